@@ -7,7 +7,8 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type { Protocol } from "quorate"
 import { makeHetPaxosClient, makePaxosClient } from "quorate/consensus"
-import { type LoggedEvent, recordRun, Simulation } from "quorate/testing"
+import type { Simulation } from "quorate/testing"
+import { type LoggedEvent, recordRun, toSimulateOptions } from "#internal/testing"
 import { log } from "../apps/hetpaxos/log.ts"
 import { hetpaxos } from "../apps/hetpaxos/protocol.ts"
 import { paxos } from "../apps/paxos/protocol.ts"
@@ -70,7 +71,7 @@ const recordEvents = ([protocol, call, options]: Run, seed: number): ReadonlyArr
   const sites = { names: ["here"], roundTripMs: [[0]] }
   const clients = [Effect.delay(call, START_MS)]
   const calm = { ...options, faults: "none", sites, clients } as const
-  const given = Simulation.toSimulateOptions(protocol, calm, Context.empty())
+  const given = toSimulateOptions(protocol, calm, Context.empty())
   return recordRun({ ...given, seed, crash: false }, { title: "" }).events
 }
 

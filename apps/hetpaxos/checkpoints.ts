@@ -1,5 +1,7 @@
 /** Checkpoints: nodes that lag get the log of others, and old messages are deleted. */
-import { Batches, type Service } from "quorate"
+
+import type { Service } from "quorate"
+import { Batches } from "#internal/runtime"
 import { recordProgress } from "./progress.ts"
 import type { Context, On, Volatile, When } from "./state.ts"
 

@@ -3,7 +3,8 @@
  * to decide. Two learners agree as long as the acceptors that both trust are correct.
  * @source Sheff, Wang, van Renesse, Myers, Heterogeneous Paxos, OPODIS 2020: the learner graph
  */
-import { findDisjointQuorums, type GroupProblem, makeSearchBudget, toBlockingRule } from "quorate"
+import { findDisjointQuorums, type GroupProblem, makeSearchBudget } from "quorate"
+import { toBlockingRule } from "#internal/runtime"
 import {
   allOf,
   anyOf,

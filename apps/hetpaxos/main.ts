@@ -37,7 +37,7 @@ const main = async (): Promise<void> => {
   const { svg, id, key, "data-dir": data, init, help, learner, from } = values
   const [command, group, what, ...more] = positionals
   if (help) return console.log(USAGE)
-  const { CommandLine } = await import("quorate/platform-node")
+  const { CommandLine } = await import("#internal/platform-node")
   const altered = process.argv.find(CommandLine.hasInvalidUtf8)
   if (altered !== undefined) throw new Error(`${altered} is no UTF-8`)
   if (command === "reference")

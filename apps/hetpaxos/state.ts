@@ -1,13 +1,7 @@
 /** The memory of a node: the messages of each slot, and what follows from them. */
-import {
-  type NodeId,
-  Proof,
-  type QuorumSystem,
-  type ReadOnly,
-  type Service,
-  type StateMachine
-} from "quorate"
+import { type NodeId, Proof, type QuorumSystem, type ReadOnly, type Service } from "quorate"
 import type { CommandSchema } from "quorate/gen/quorate/v1/application_pb.js"
+import type { Replication } from "#internal/runtime"
 import {
   type Batch,
   HetPaxos,
@@ -74,7 +68,7 @@ interface Declarations {
   readonly lanes: "slots" | "checkpoints"
   readonly timers: "turn" | "catchUp" | "audit"
   readonly command: typeof CommandSchema
-  readonly query: StateMachine.Query
+  readonly query: Replication.Query
 }
 /** The handler of a method. */
 export type On<Method extends keyof Service.MethodsOf<HetPaxos>> = Service.HandlerOf<

@@ -11,7 +11,8 @@
  * - If digests differ and no quorum agrees in time, every replica that saw the mismatch halts,
  *   because any of them could be wrong.
  */
-import { type NodeId, type Service, StateMachine } from "quorate"
+import type { NodeId, Service } from "quorate"
+import { Replication } from "#internal/runtime"
 import type { On, When } from "./state.ts"
 
 /** How long a mismatch may wait for the digests of slow or restarting replicas. */
@@ -37,7 +38,7 @@ export const checkpoint: On<"checkpoint"> = {
     if (others.length === 0) return []
     const nodes = others.map(({ from }) => from)
     if (others.some(({ message }) => votes.for(message).agreed(system.quorum)))
-      return halt(StateMachine.formatDivergence(slot, nodes))
+      return halt(Replication.formatDivergence(slot, nodes))
     return state.disputed
       ? []
       : [update.disputed(true), setTimer("dispute", DISPUTE_TIMEOUT_MS, { slot, nodes })]
@@ -48,4 +49,4 @@ export const checkpoint: On<"checkpoint"> = {
 export const dispute = (
   { state, halt }: Parameters<When>[0],
   { slot, nodes }: { readonly slot: number; readonly nodes: ReadonlyArray<NodeId> }
-) => (state.disputed ? halt(StateMachine.formatDivergence(slot, nodes)) : [])
+) => (state.disputed ? halt(Replication.formatDivergence(slot, nodes)) : [])

@@ -4,7 +4,8 @@
  * @source the question is the pre-vote of Ongaro, Consensus: bridging theory and practice, 2014,
  * section 9.6
  */
-import { Ballot, type NodeId, type QuorumSystem, type ReadOnly, StateMachine } from "quorate"
+import { Ballot, type NodeId, type QuorumSystem, type ReadOnly } from "quorate"
+import { Replication } from "#internal/runtime"
 import type { Proposal } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { nextTickDelayMs } from "./idle.ts"
 import { isFollowing, LEASE_MS, renewLease } from "./lease.ts"
@@ -245,6 +246,6 @@ export const chosen: On<"chosen"> = {
   each: ({ message, state: { progress }, persist, update, apply }) => [
     persist.accepted(message),
     update.progress({ ...progress, applied: Math.max(progress.applied, message.slot) }),
-    apply(StateMachine.decodeBatch(message.batch))
+    apply(Replication.decodeBatch(message.batch))
   ]
 }

@@ -10,7 +10,7 @@
  * others.
  * @source Howard, Malkhi and Spiegelman, Flexible Paxos, OPODIS 2016
  */
-import { StateMachine } from "quorate"
+import { Replication } from "#internal/runtime"
 import type { Accepted } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { compareFields } from "./knownFields.ts"
 import { grantLease, isFollowing } from "./lease.ts"
@@ -126,7 +126,7 @@ export const learn: On<"learn"> = {
       if (slot <= lanes.slots.applied) return []
       const proposal = state.accepted.get(slot)
       // Without the proposal the node waits for it, or asks for the slot: see election.ts.
-      return proposal?.ballot === ballot ? apply(StateMachine.decodeBatch(proposal.batch)) : wait
+      return proposal?.ballot === ballot ? apply(Replication.decodeBatch(proposal.batch)) : wait
     }
   }
 }

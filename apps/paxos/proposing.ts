@@ -1,6 +1,6 @@
 /** The leader gives slots to the operations that wait. */
 import type { DescMessage } from "@bufbuild/protobuf"
-import { StateMachine } from "quorate"
+import { Replication } from "#internal/runtime"
 import { completeTransfer } from "./election.ts"
 import { recordActivity } from "./idle.ts"
 import { renewLease } from "./lease.ts"
@@ -12,18 +12,18 @@ const PROPOSAL_OVERHEAD_BYTES = 64
 
 /** All nodes keep the call open, so whoever leads next proposes it. */
 export const submit =
-  <Op extends DescMessage>(application: StateMachine.OperationValidator<Op>): On<"submit"> =>
+  <Op extends DescMessage>(application: Replication.OperationValidator<Op>): On<"submit"> =>
   ({ message, bodyBytesMax, fail, wait }) => {
-    if (!StateMachine.fitsBatch(message, bodyBytesMax - PROPOSAL_OVERHEAD_BYTES)) {
+    if (!Replication.fitsBatch(message, bodyBytesMax - PROPOSAL_OVERHEAD_BYTES)) {
       const { length } = message.content
       return fail("invalid_argument", `the operation has ${length} bytes; it must fit a message`)
     }
-    const wrong = StateMachine.validateOperation(application, message)
+    const wrong = Replication.validateOperation(application, message)
     return wrong === undefined ? wait : fail("invalid_argument", wrong)
   }
 
 export const onTurnEnd =
-  <Op extends DescMessage>(application: StateMachine.OperationValidator<Op>): When =>
+  <Op extends DescMessage>(application: Replication.OperationValidator<Op>): When =>
   (context) => {
     const steps = [
       compactSlots(context),
@@ -39,7 +39,7 @@ const wakeIfPending: When = (context) =>
   context.calls.count > 0 ? recordActivity(context) : context.wait
 
 const propose = <Op extends DescMessage>(
-  application: StateMachine.OperationValidator<Op>,
+  application: Replication.OperationValidator<Op>,
   context: Parameters<When>[0]
 ) => {
   const { state, lanes, calls, clock, bodyBytesMax, update, forward, wait } = context
@@ -47,11 +47,11 @@ const propose = <Op extends DescMessage>(
   const { next: slot, proposed } = state
   if (!isLeader(state) || slot > slots.last) return wait
   const atMs = clock.nowMs
-  if (!StateMachine.shouldPropose(slot - 1 - slots.applied, proposed.atMs, atMs)) return wait
+  if (!Replication.shouldPropose(slot - 1 - slots.applied, proposed.atMs, atMs)) return wait
   const room = { bytes: bodyBytesMax - PROPOSAL_OVERHEAD_BYTES, most: BATCH_MAX }
   const waiting = calls.after(proposed.lastCall)
-  const { batch, last: lastCall } = StateMachine.takeBatch(waiting, room, atMs, (operation) =>
-    StateMachine.checkPeerSupport(application, operation, state.unknownFields)
+  const { batch, last: lastCall } = Replication.takeBatch(waiting, room, atMs, (operation) =>
+    Replication.checkPeerSupport(application, operation, state.unknownFields)
   )
   if (lastCall === 0) return wait
   return [

@@ -3,7 +3,8 @@
  * @source Lamport, Paxos made simple, 2001
  */
 import type { DescMessage } from "@bufbuild/protobuf"
-import { StateMachine, VERSION } from "quorate"
+import { type StateMachine, VERSION } from "quorate"
+import { Replication } from "#internal/runtime"
 import { Paxos, RecordSchema } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { checkpoint, dispute, onDigest } from "./divergence.ts"
 import {
@@ -62,14 +63,14 @@ export const makePaxosParts = <State, Op extends DescMessage, Res extends DescMe
       replicas: { rounds: "latest" }
     },
     // A slot is chosen once a quorum has accepted it, durably.
-    stateMachine: { ...StateMachine.toSpec(application), sendBeforeSync: true },
+    stateMachine: { ...Replication.toSpec(application), sendBeforeSync: true },
     timers: { look, order, raise, dispute },
     intersecting: [["elect", "accept"]],
     // A leader without a quorum goes on for a while, and gets nothing decided.
     leader: (node: LeaderContext) =>
       hasLeaderTimedOut(node.state, node.system) ? 0 : getLeader(node),
     onStart: (context: Parameters<When>[0]) =>
-      [announceFields(context, StateMachine.getFieldIds(application)), onStart(context)].flat(),
+      [announceFields(context, Replication.getFieldIds(application)), onStart(context)].flat(),
     onLagging,
     onSnapshotInstalled,
     onStateDigest: onDigest,

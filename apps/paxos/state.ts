@@ -1,6 +1,7 @@
 /** The state of a node, beside its votes. */
-import { Ballot, type NodeId, type ReadOnly, type Service, type StateMachine } from "quorate"
+import { Ballot, type NodeId, type ReadOnly, type Service } from "quorate"
 import type { CommandSchema } from "quorate/gen/quorate/v1/application_pb.js"
+import type { Replication } from "#internal/runtime"
 import type { Paxos, Proposal, RecordSchema } from "../../gen/paxos/v1/paxos_quorate.ts"
 
 /** Slots that are open at once. A node keeps up to half of them after it has run them. */
@@ -74,7 +75,7 @@ interface Declarations {
   readonly lanes: "slots" | "ballots" | "questions" | "answers" | "replicas"
   readonly timers: "look" | "order" | "raise" | "dispute"
   readonly command: typeof CommandSchema
-  readonly query: StateMachine.Query
+  readonly query: Replication.Query
 }
 /** The handler of a method. */
 export type On<Method extends keyof Service.MethodsOf<Paxos>> = Service.HandlerOf<

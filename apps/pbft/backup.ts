@@ -8,7 +8,7 @@ import * as Schedule from "effect/Schedule"
 import * as Stream from "effect/Stream"
 import { Group, type NodeId, Quorum, type QuorumSystem } from "quorate"
 import type { Result } from "quorate/gen/quorate/v1/application_pb.js"
-import { Backup } from "quorate/platform-node"
+import { Backup } from "#internal/platform-node"
 import { Pbft, type State } from "../../gen/pbft/v1/pbft_quorate.ts"
 
 class DigestMismatchError extends Data.TaggedError("DigestMismatchError")<{

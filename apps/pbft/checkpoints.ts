@@ -3,7 +3,8 @@
  * @source Castro and Liskov, OSDI 1999, section 4.3
  */
 import * as Stream from "effect/Stream"
-import { Batches, HandlerError, Proof, type QuorumSystem, type Service } from "quorate"
+import { HandlerError, Proof, type QuorumSystem, type Service } from "quorate"
+import { Batches } from "#internal/runtime"
 import { Pbft } from "../../gen/pbft/v1/pbft_quorate.ts"
 import type { On, When } from "./state.ts"
 

@@ -3,7 +3,8 @@
  * @source Castro and Liskov, OSDI 1999, sections 4.1, 4.2, 4.6 and 5
  */
 import type { DescMessage } from "@bufbuild/protobuf"
-import { Batches, Proof, type QuorumSystem, type ReadOnly, StateMachine } from "quorate"
+import { Proof, type QuorumSystem, type ReadOnly } from "quorate"
+import { Batches, Replication } from "#internal/runtime"
 import { type Batch, Pbft, type Proposal as PrePrepare } from "../../gen/pbft/v1/pbft_quorate.ts"
 import { getLastProvableSlot, getWatermarks } from "./checkpoints.ts"
 import {
@@ -63,7 +64,7 @@ const decode = (batch: Batch) => {
 const isStopSign = ({ signature }: Proof.SignedRequest): boolean => signature.length === 0
 
 export const submit =
-  <Op extends DescMessage>(application: StateMachine.OperationValidator<Op>): On<"submit"> =>
+  <Op extends DescMessage>(application: Replication.OperationValidator<Op>): On<"submit"> =>
   ({ message, proof, bodyBytesMax, fail, wait }) => {
     const room = bodyBytesMax - Batches.REQUEST_OVERHEAD_BYTES
     const wrong = Batches.validateRequest(application, { message, proof }, room)
@@ -72,18 +73,18 @@ export const submit =
 
 /** Reads after all that the node may have answered tentatively, so no client reads the past. */
 export const read =
-  <Op extends DescMessage>(application: StateMachine.OperationValidator<Op>): On<"read"> =>
+  <Op extends DescMessage>(application: Replication.OperationValidator<Op>): On<"read"> =>
   ({ message, call, state, lanes: { slots }, read, fail }) => {
-    const wrong = StateMachine.validateOperation(application, message, true)
+    const wrong = Replication.validateOperation(application, message, true)
     if (wrong !== undefined) return fail("invalid_argument", wrong)
     let index = slots.applied
     while (state.prepared.has(index + 1)) index++
-    return read(StateMachine.toQuery(message, call), { index })
+    return read(Replication.toQuery(message, call), { index })
   }
 
 /** The primary gives slots to what its view begins with, then to what clients wait for. */
 export const propose =
-  (application: StateMachine.VersionSchedule): When =>
+  (application: Replication.VersionSchedule): When =>
   (context) => {
     const { state, system, self, lanes, calls, clock, bodyBytesMax, update, forward, wait } =
       context
@@ -107,13 +108,13 @@ export const propose =
     // A new view proposes all open calls again.
     const { lastCall: before, atMs: beforeMs } =
       state.proposed.view === view ? state.proposed : NO_PROPOSAL
-    if (slot > last || !StateMachine.shouldPropose(slot - 1 - applied, beforeMs, clock.nowMs))
+    if (slot > last || !Replication.shouldPropose(slot - 1 - applied, beforeMs, clock.nowMs))
       return steps
     const { requests, last: lastCall } = takeBatch(calls.after(before), bodyBytesMax)
     if (requests.length === 0) return steps
     const proposed = { view, lastCall, atMs: clock.nowMs }
     const timeMs = Batches.estimateTime(state.time, clock.nowMs)
-    const version = StateMachine.getVersionAt(application, timeMs)
+    const version = Replication.getVersionAt(application, timeMs)
     return [
       ...steps,
       update.proposed(proposed),
@@ -157,7 +158,7 @@ const getNewViewDigest = ({ viewStart }: ReadOnly<State>, slot: number): Uint8Ar
   viewStart.digests[slot - viewStart.above - 1]
 
 export const prePrepare = <Op extends DescMessage>(
-  application: StateMachine.OperationValidator<Op> & StateMachine.VersionSchedule
+  application: Replication.OperationValidator<Op> & Replication.VersionSchedule
 ): On<"prePrepare"> => ({
   ...slots,
   // A node cannot apply a batch of any length.
@@ -218,7 +219,7 @@ const DECLINED = "other replicas rejected the operation; upgrade every replica b
 
 type ValidationContext = Pick<Parameters<When>[0], "state" | "system" | "clock" | "calls">
 const isCurrentBatch = (
-  application: StateMachine.VersionSchedule,
+  application: Replication.VersionSchedule,
   batch: Batch,
   { state, system, clock }: ValidationContext
 ): boolean =>
@@ -233,8 +234,8 @@ const getUnknownRequests = ({ requests }: Batch, { calls }: ValidationContext) =
  * prepared. The client accepts a tentative result only from a quorum (section 5.1).
  */
 export const prepare = <Op extends DescMessage>(
-  application: StateMachine.OperationValidator<Op> &
-    StateMachine.VersionSchedule & { readonly tentative?: boolean }
+  application: Replication.OperationValidator<Op> &
+    Replication.VersionSchedule & { readonly tentative?: boolean }
 ): On<"prepare"> => ({
   ...slots,
   agreed: {

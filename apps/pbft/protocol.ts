@@ -5,7 +5,8 @@
  * sections
  */
 import type { DescMessage } from "@bufbuild/protobuf"
-import { StateMachine } from "quorate"
+import type { StateMachine } from "quorate"
+import { Replication } from "#internal/runtime"
 import { Pbft, RecordSchema } from "../../gen/pbft/v1/pbft_quorate.ts"
 import {
   checkpoint,
@@ -62,7 +63,7 @@ export const pbft = <State, Op extends DescMessage, Res extends DescMessage>(
         views: { rounds: "latest" },
         relays: { rounds: "latest" }
       },
-      stateMachine: StateMachine.toSpec(application),
+      stateMachine: Replication.toSpec(application),
       timers: { look: look(tickMs) },
       leader: ({ state, system }) => (state.active ? getPrimary(state.view, system) : 0),
       onStart: onStart(tickMs),

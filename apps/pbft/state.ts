@@ -2,9 +2,10 @@
 import { createHash } from "node:crypto"
 import { create, toBinary } from "@bufbuild/protobuf"
 import { base64Encode } from "@bufbuild/protobuf/wire"
-import type { NodeId, QuorumSystem, ReadOnly, Service, StateMachine } from "quorate"
+import type { NodeId, QuorumSystem, ReadOnly, Service } from "quorate"
 import type { CommandSchema } from "quorate/gen/quorate/v1/application_pb.js"
 import type { Certificate } from "quorate/gen/quorate/v1/proof_pb.js"
+import type { Replication } from "#internal/runtime"
 import {
   type Batch,
   BatchSchema,
@@ -65,7 +66,7 @@ interface Declarations {
   readonly lanes: "slots" | "checkpoints" | "suspicions" | "views" | "relays"
   readonly timers: "look"
   readonly command: typeof CommandSchema
-  readonly query: StateMachine.Query
+  readonly query: Replication.Query
 }
 /** The handler of a method. */
 export type On<Method extends keyof Service.MethodsOf<Pbft>> = Service.HandlerOf<

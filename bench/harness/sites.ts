@@ -2,7 +2,8 @@
 import { once } from "node:events"
 import { readFileSync } from "node:fs"
 import { type AddressInfo, connect, createServer, type Socket } from "node:net"
-import { checkSites, findSiteIndex, getNodeSite, type Sites, WanPath } from "quorate/testing"
+import type { Sites } from "quorate/testing"
+import { checkSites, findSiteIndex, getNodeSite, WanPath } from "#internal/testing"
 import type { Settings } from "./types.ts"
 
 /** @throws if the file is wrong, or has no such site for the client */

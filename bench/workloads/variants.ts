@@ -2,7 +2,8 @@
  * The key-value store with three ways to agree. All else is the same, so a benchmark compares the
  * ways alone.
  */
-import { Ballot, StateMachine } from "quorate"
+import { Ballot } from "quorate"
+import { Replication } from "#internal/runtime"
 import { ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
 import { store } from "../../apps/paxos/kv/store.ts"
 import { slots } from "../../apps/paxos/paxos.ts"
@@ -33,7 +34,7 @@ const learn: On<"learn"> = {
       const proposal = state.accepted.get(slot)
       if (proposal?.ballot !== ballot) return wait
       return [
-        apply(StateMachine.decodeBatch(proposal.batch)),
+        apply(Replication.decodeBatch(proposal.batch)),
         forward.chosen(proposal, { to: "others" })
       ]
     }
@@ -50,7 +51,7 @@ const onTurnEnd: When = (context) => {
     if (slot > lanes.slots.last) break
     const room = { bytes: bodyBytesMax, most: 1 }
     const atMs = clock.nowMs
-    const { batch, last: lastCall } = StateMachine.takeBatch([call], room, atMs)
+    const { batch, last: lastCall } = Replication.takeBatch([call], room, atMs)
     steps.push(
       forward.accept({ ballot: state.promised, slot: slot++, batch }),
       update.next(slot),

@@ -5,7 +5,8 @@
  */
 import { createHash } from "node:crypto"
 import { create, toBinary } from "@bufbuild/protobuf"
-import { Batches, Proof, type QuorumSystem, type Service } from "quorate"
+import { Proof, type QuorumSystem, type Service } from "quorate"
+import { Batches } from "quorate/consensus"
 import {
   type Block,
   BlockSchema,

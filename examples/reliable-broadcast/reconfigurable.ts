@@ -4,8 +4,9 @@
  */
 import { readFileSync } from "node:fs"
 import { Effect, Layer } from "effect"
+import type { GroupConfig } from "quorate"
 import { NodeGroup, runMain } from "quorate/platform-node"
-import { type GroupConfig, Replica } from "quorate/server"
+import { Replica } from "quorate/server"
 import { Bracha } from "./bracha.ts"
 
 const [file, id, dataDir, next] = process.argv.slice(2) as [string, string, string, string]

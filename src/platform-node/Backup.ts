@@ -126,7 +126,12 @@ export const writeFile = (
   }
 }
 
-/** Writes a line of JSON, and the state after it, as {@link writeFile} does. */
+/**
+ * Writes a backup file that `quorate recover --backup` can read: a line of JSON, then the state.
+ * An existing file is replaced only once the new one is on disk.
+ *
+ * @returns false if `file` is a pipe or a device
+ */
 export const write = <A extends WithState>(file: string, { state, ...about }: A): boolean =>
   writeFile(file, [encodeHeader(about), state], true)
 

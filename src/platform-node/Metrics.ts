@@ -15,8 +15,6 @@ import { formatDebugReport, isAllowedHostHeader, isLoopback } from "./debugPage.
 import { getListenHint } from "./files/systemError.ts"
 import { formatNetworkError, splitHostPort } from "./http2/http2Sessions.ts"
 
-export { readDebug } from "./readDebug.ts"
-
 export interface PrometheusOptions {
   /**
    * A port of 127.0.0.1, or any `host:port`, such as "0.0.0.0:9100" or "[::]:9100". Port 0 takes a

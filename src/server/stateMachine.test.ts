@@ -1,6 +1,5 @@
 import { Effect } from "effect"
 import { describe, expect, it } from "vitest"
-import { encodeCalls, simulate } from "../../src/testing/index.ts"
 import { makeCounter } from "../../test/support/counter.ts"
 import { EngineGroup, makeRequest } from "../../test/support/engines.ts"
 import {
@@ -11,6 +10,7 @@ import {
   put,
   write
 } from "../../test/support/ledger.ts"
+import { encodeCalls, simulate } from "../testing/internal.ts"
 
 const add = (index: number, by = 1) => makeRequest("ctr", "add", { by }, { index })
 

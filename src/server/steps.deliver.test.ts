@@ -1,6 +1,5 @@
 import { describe, expect, it } from "vitest"
 import type { Delivery, ProtocolSpec } from "../../src/server/types/protocol.ts"
-import { simulate } from "../../src/testing/index.ts"
 import {
   bracha,
   EngineGroup,
@@ -9,6 +8,7 @@ import {
   makeRequest,
   makeSession
 } from "../../test/support/engines.ts"
+import { simulate } from "../testing/internal.ts"
 
 type To = (message: { readonly text: string }, delivery: Delivery) => void
 

@@ -1,8 +1,8 @@
 /** The commands in docs/do/look-inside.md that look into a service, as they stand there. */
 import { existsSync } from "node:fs"
 import { join } from "node:path"
-import { CommandLine } from "quorate/platform-node"
 import { assert, it, onTestFinished, vi } from "vitest"
+import { CommandLine } from "#internal/platform-node"
 import { backup, restore } from "../../apps/cli/replicated/backup.ts"
 import { state } from "../../apps/cli/replicated/state.ts"
 import { queue } from "../../examples/queue/queue.ts"

@@ -1,8 +1,8 @@
 /** All attacks of Byzantine nodes, twins, and rogue clients. */
 import { describe, expect, it } from "vitest"
+import { encodeCalls, type SimulateOptions, simulate } from "#internal/testing"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { Prng } from "../../src/base/prng.ts"
-import { encodeCalls, type SimulateOptions, simulate } from "../../src/testing/index.ts"
 import { SimNetwork } from "../../src/testing/simulator/network/simNetwork.ts"
 import { Adversary, ATTACKS } from "../../src/testing/simulator/replica/byzantine.ts"
 import { garble } from "../../src/testing/simulator/replica/forgedMessages.ts"

@@ -1,5 +1,5 @@
 import { expect, it } from "vitest"
-import { encodeCalls, simulate } from "../../src/testing/index.ts"
+import { encodeCalls, simulate } from "#internal/testing"
 import { makeProtocol } from "../support/engines.ts"
 
 const echo = makeProtocol("echo", {

@@ -1,5 +1,5 @@
 import { expect, it } from "vitest"
-import { encodeCalls, simulate } from "../../src/testing/index.ts"
+import { encodeCalls, simulate } from "#internal/testing"
 import { RUNS } from "../../tools/sim/protocols.ts"
 
 const HOUR_MS = 3_600_000

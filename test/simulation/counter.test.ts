@@ -2,10 +2,11 @@
 
 import { Effect } from "effect"
 import { describe, expect, it } from "vitest"
+import { encodeCalls, type SimulateOptions } from "#internal/testing"
 import { CounterNode } from "../../examples/counter/counter.ts"
 import { wrapHandlers } from "../../src/server/handlers/wrapHandlers.ts"
 import type { MethodSpec, ProtocolSpec } from "../../src/server/types/protocol.ts"
-import { encodeCalls, type SimulateOptions, Simulation } from "../../src/testing/index.ts"
+import { Simulation } from "../../src/testing/index.ts"
 import { withAmnesia } from "../support/amnesia.ts"
 import { scaleSeeds } from "../support/seeds.ts"
 import { findFirstFailure, quorumOneShort } from "./mutations.ts"

@@ -1,8 +1,8 @@
 /** Messages that name others, with all faults and a node that tells every member something else. */
 import { expect, it } from "vitest"
+import { encodeCalls, simulate } from "#internal/testing"
 import { recordMarks } from "../../src/base/coverageMark.ts"
 import type { Engine } from "../../src/server/engine.ts"
-import { encodeCalls, simulate } from "../../src/testing/index.ts"
 import { Graph } from "../../tools/sim/dagProtocol.ts"
 import { jsonCodec } from "../../tools/sim/sumProtocol.ts"
 import { scaleSeeds } from "../support/seeds.ts"

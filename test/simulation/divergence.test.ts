@@ -9,8 +9,8 @@ import {
   paxos,
   pbft
 } from "quorate/consensus"
-import { encodeCalls, type SimulateOptions, simulate, toPrograms } from "quorate/testing"
 import { describe, expect, it } from "vitest"
+import { encodeCalls, type SimulateOptions, simulate, toPrograms } from "#internal/testing"
 import { DISPUTE_TIMEOUT_MS } from "../../apps/paxos/divergence.ts"
 import { newPayments, oldPayments, type Payments } from "../../tools/sim/payments.ts"
 import { RUNS, withWindow } from "../../tools/sim/protocols.ts"

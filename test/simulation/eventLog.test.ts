@@ -1,14 +1,14 @@
 /** The event log, and what a simulated run leaves in it. */
 import { describe, expect, it } from "vitest"
-import { CounterNode } from "../../examples/counter/counter.ts"
-import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import {
   EventLog,
   encodeCalls,
   type LoggedEvent,
   type SimulateOptions,
   simulate
-} from "../../src/testing/index.ts"
+} from "#internal/testing"
+import { CounterNode } from "../../examples/counter/counter.ts"
+import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 
 const OPTIONS: SimulateOptions = {
   spec: Bracha.spec,

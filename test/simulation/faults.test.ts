@@ -1,11 +1,11 @@
 /** The faults of a run: how they are planned, and what they do to networks and disks. */
 import { describe, expect, it } from "vitest"
+import { encodeCalls, type SimulateOptions, shrink, simulate } from "#internal/testing"
 import { put } from "../../apps/paxos/kv/commands.ts"
 import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { LIMITS } from "../../src/base/limits.ts"
 import { Prng } from "../../src/base/prng.ts"
-import { encodeCalls, type SimulateOptions, shrink, simulate } from "../../src/testing/index.ts"
 import { SimLinks } from "../../src/testing/simulator/network/simLinks.ts"
 import { SimNetwork } from "../../src/testing/simulator/network/simNetwork.ts"
 import { diffTraffic, sumTrafficByKind } from "../../src/testing/simulator/network/traffic.ts"

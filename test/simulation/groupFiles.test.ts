@@ -2,7 +2,8 @@
 import { describe, expect, it } from "@effect/vitest"
 import { Context, Effect } from "effect"
 import type { GroupConfig } from "quorate"
-import { Simulation, simulate } from "quorate/testing"
+import { Simulation } from "quorate/testing"
+import { simulate, toSimulateOptions } from "#internal/testing"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { GROUP_FILES } from "../../tools/sim/groupFiles.ts"
 import { runSeeds } from "../../tools/sim/seeds.ts"
@@ -44,7 +45,7 @@ describe("the `group` option of Simulation", () => {
   }
   const calls = { broadcast: [{ text: "a" }] }
   const optionsOf = (options: Simulation.Options<any>) =>
-    Simulation.toSimulateOptions(Bracha, { ...options, calls }, Context.empty())
+    toSimulateOptions(Bracha, { ...options, calls }, Context.empty())
 
   it("runs the members, quorums and limits of a file that has remote addresses and no keys", () => {
     const options = optionsOf({ group, faults: "none" })

@@ -1,19 +1,19 @@
 /** The checkers of P1, P6 and P8 on planted faults, and P12 and P14 in simulated runs. */
 
 import { describe, expect, it } from "vitest"
-import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
-import { LIMITS } from "../../src/base/limits.ts"
-import { DIRECTIVES } from "../../src/server/handlers/directives.ts"
-import { getRules } from "../../src/server/handlers/rules.ts"
-import { wrapHandlers } from "../../src/server/handlers/wrapHandlers.ts"
-import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
 import {
   encodeCalls,
   type ScriptContext,
   type SimulateOptions,
   type SimulationRun,
   simulate
-} from "../../src/testing/index.ts"
+} from "#internal/testing"
+import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
+import { LIMITS } from "../../src/base/limits.ts"
+import { DIRECTIVES } from "../../src/server/handlers/directives.ts"
+import { getRules } from "../../src/server/handlers/rules.ts"
+import { wrapHandlers } from "../../src/server/handlers/wrapHandlers.ts"
+import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
 import {
   computeBounds,
   findExceededBound,

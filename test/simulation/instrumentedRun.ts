@@ -1,9 +1,5 @@
 /** Simulated runs that count events of nodes, and the sizes of their sent logs. */
-import { put } from "../../apps/paxos/kv/commands.ts"
-import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
-import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
-import type { NodeId } from "../../src/base/NodeId.ts"
-import type { Engine } from "../../src/server/engine.ts"
+
 import {
   encodeCalls,
   type ReplicaDecorator,
@@ -11,7 +7,12 @@ import {
   type SimulateOptions,
   type SimulationRun,
   simulate
-} from "../../src/testing/index.ts"
+} from "#internal/testing"
+import { put } from "../../apps/paxos/kv/commands.ts"
+import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
+import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
+import type { NodeId } from "../../src/base/NodeId.ts"
+import type { Engine } from "../../src/server/engine.ts"
 import type { SimReplica } from "../../src/testing/simulator/replica/simNode.ts"
 import { overrideEngine } from "./mutations.ts"
 

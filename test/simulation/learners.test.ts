@@ -2,13 +2,8 @@
 import { expect, it } from "@effect/vitest"
 import { Effect } from "effect"
 import type { QuorumRule } from "quorate"
-import {
-  type Attack,
-  encodeCalls,
-  type SimulateOptions,
-  Simulation,
-  simulate
-} from "quorate/testing"
+import { type Attack, Simulation } from "quorate/testing"
+import { encodeCalls, type SimulateOptions, simulate } from "#internal/testing"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 

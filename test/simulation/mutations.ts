@@ -1,4 +1,7 @@
 /** Bugs that are wrapped around a node from outside. */
+
+import type { ReplicaDecorator, SimulateOptions, SimulationRun } from "#internal/testing"
+import { simulate } from "#internal/testing"
 import type { NodeId } from "../../src/base/NodeId.ts"
 import type { Quorum, QuorumSystem } from "../../src/quorum/QuorumSystem.ts"
 import type { EndpointChannel } from "../../src/replica/endpoint.ts"
@@ -6,8 +9,6 @@ import type { ReplicaEngine } from "../../src/replica/replicaCore.ts"
 import type { Engine } from "../../src/server/engine.ts"
 import type { Input } from "../../src/server/types/input.ts"
 import type { Output } from "../../src/server/types/output.ts"
-import type { ReplicaDecorator, SimulateOptions, SimulationRun } from "../../src/testing/index.ts"
-import { simulate } from "../../src/testing/index.ts"
 import { makeHello } from "../../src/testing/simulator/network/endpoints.ts"
 import type { PortFactory } from "../../src/testing/simulator/network/simNetwork.ts"
 import { encodeMessage } from "../../src/wire/envelope.ts"

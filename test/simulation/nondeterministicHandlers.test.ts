@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest"
+import { simulate } from "#internal/testing"
 import { withDeterminismCheck } from "../../src/server/handlers/wrapHandlers.ts"
-import { simulate } from "../../src/testing/index.ts"
 import { bracha, EngineGroup, jsonCodec, makeProtocol, makeRequest } from "../support/engines.ts"
 
 let drawn = 0

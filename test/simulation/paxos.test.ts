@@ -1,13 +1,13 @@
 /** Paxos in the simulator, and bugs that the simulator must find. */
 import { describe, expect, it } from "vitest"
-import { compareAndSet, del, get, put } from "../../apps/paxos/kv/commands.ts"
-import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
 import {
   encodeCalls,
   type ReplicaDecorator,
   type SimulateOptions,
   simulate
-} from "../../src/testing/index.ts"
+} from "#internal/testing"
+import { compareAndSet, del, get, put } from "../../apps/paxos/kv/commands.ts"
+import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
 import { scaleSeeds } from "../support/seeds.ts"
 import {
   findFirstFailure,

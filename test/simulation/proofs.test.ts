@@ -3,10 +3,10 @@
  * relay. Byzantine nodes refer to calls that do not exist, and change or invent requests.
  */
 import { describe, expect, it } from "vitest"
+import { encodeCalls, type ReplicaDecorator, simulate } from "#internal/testing"
 import type { Engine } from "../../src/server/engine.ts"
 import { wrapRules } from "../../src/server/handlers/rules.ts"
 import type { HandlerFunction, MethodSpec } from "../../src/server/types/protocol.ts"
-import { encodeCalls, type ReplicaDecorator, simulate } from "../../src/testing/index.ts"
 import { encodeLane } from "../../src/wire/messages/laneKey.ts"
 import { causal } from "../support/causalBroadcast.ts"
 import { scaleSeeds } from "../support/seeds.ts"

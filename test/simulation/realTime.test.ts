@@ -1,9 +1,9 @@
 /** The checker of real time, on small histories, and on a node that answers too early. */
 import { describe, expect, it } from "vitest"
+import { encodeCalls, type SimulateOptions } from "#internal/testing"
 import type { Route } from "../../src/server/types/input.ts"
 import type { Output } from "../../src/server/types/output.ts"
 import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
-import { encodeCalls, type SimulateOptions } from "../../src/testing/index.ts"
 import {
   findRealTimeViolation,
   type OrderPosition,

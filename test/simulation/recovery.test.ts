@@ -1,7 +1,8 @@
 /** The bounded-recovery property, and the protocols that must have it. */
 import { describe, expect, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { encodeCalls, type SimulateOptions, Simulation, simulate } from "quorate/testing"
+import { Simulation } from "quorate/testing"
+import { encodeCalls, type SimulateOptions, simulate } from "#internal/testing"
 import { RaftNode } from "../../examples/raft/raft.ts"
 import { TendermintNode } from "../../examples/tendermint/tendermint.ts"
 import type { ProtocolSpec } from "../../src/server/types/protocol.ts"

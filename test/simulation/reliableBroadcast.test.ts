@@ -1,15 +1,15 @@
 /** Reliable broadcast with all faults of the simulator, and bugs that it must find. */
 import { Context, Effect } from "effect"
 import { describe, expect, it } from "vitest"
-import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
-import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import {
   encodeCalls,
   type ReplicaDecorator,
   type SimulateOptions,
-  Simulation,
   simulate
-} from "../../src/testing/index.ts"
+} from "#internal/testing"
+import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
+import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
+import { Simulation } from "../../src/testing/index.ts"
 import { scaleSeeds } from "../support/seeds.ts"
 import {
   findFirstFailure,

@@ -2,8 +2,8 @@
  * Many clients and room for few sessions: nodes evict sessions, and never run their calls again.
  */
 import { expect, it } from "vitest"
+import { encodeCalls, type SimulateOptions, simulate } from "#internal/testing"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
-import { encodeCalls, type SimulateOptions, simulate } from "../../src/testing/index.ts"
 import { scaleSeeds } from "../support/seeds.ts"
 import { findFirstFailure, skipOnReplay } from "./mutations.ts"
 

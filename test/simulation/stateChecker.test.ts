@@ -1,13 +1,13 @@
 /** The checker of states: an application's state must be that of a sequential run. */
 import { describe, expect, it } from "vitest"
-import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
 import {
   crashAt,
   encodeCalls,
   listCrashPoints,
   type ReplicaDecorator,
   type SimulateOptions
-} from "../../src/testing/index.ts"
+} from "#internal/testing"
+import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
 import { PROTOCOLS } from "../../tools/sim/protocols.ts"
 import { SCENARIOS } from "../../tools/sim/scenarios.ts"
 import { Sum } from "../../tools/sim/sumProtocol.ts"

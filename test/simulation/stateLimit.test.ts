@@ -1,9 +1,9 @@
 import type { MessageInitShape } from "@bufbuild/protobuf"
 import { assert, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
-import { StateMachine } from "quorate"
 import { makePaxosClient, makePbftClient, paxos, pbft } from "quorate/consensus"
 import { Simulation } from "quorate/testing"
+import { Replication } from "#internal/runtime"
 import { store } from "../../apps/pbft/store.ts"
 import type { StoreOperationSchema } from "../../gen/pbft/v1/applications_pb.ts"
 
@@ -46,7 +46,7 @@ it.effect("PBFT rejects an operation that exceeds stateBytesMax until space is f
   })
 )
 
-it("StateMachine.toSpec rejects an application that defines growth without size", () => {
+it("Replication.toSpec rejects an application that defines growth without size", () => {
   const { size: _, ...unsized } = store
-  assert.throws(() => StateMachine.toSpec(unsized), /"growth" requires "size"/)
+  assert.throws(() => Replication.toSpec(unsized), /"growth" requires "size"/)
 })

@@ -1,7 +1,7 @@
 /** P8: the sizes of a node's tables with small limits and a client that floods. */
 import { expect, it } from "vitest"
+import { encodeCalls, type ScriptContext, simulate } from "#internal/testing"
 import { LIMITS, type Limits } from "../../src/base/limits.ts"
-import { encodeCalls, type ScriptContext, simulate } from "../../src/testing/index.ts"
 import { computeBounds, toGroupShape } from "../../src/testing/invariants/checkBounds.ts"
 import { makeClientChannels } from "../../src/testing/simulator/network/endpoints.ts"
 import { START_MS } from "../../src/testing/simulator/network/world.ts"

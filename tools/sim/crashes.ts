@@ -1,6 +1,6 @@
 /** `npm run tool -- crash-points`: crashes a node at every step and disk operation in turn. */
 import { parseArgs } from "node:util"
-import { crashAt, listCrashPoints } from "quorate/testing"
+import { crashAt, listCrashPoints } from "#internal/testing"
 import { type FailUsage, makeIntegerParser, makeUsage, parseOrExit } from "../lib/options.ts"
 import { SCENARIOS } from "./scenarios.ts"
 

@@ -3,7 +3,7 @@
  * slot every node sends one message a layer. It names all messages of the layer below that it has.
  */
 import { Proof } from "quorate"
-import type { SimulateOptions } from "quorate/testing"
+import type { SimulateOptions } from "#internal/testing"
 import { jsonCodec } from "./sumProtocol.ts"
 
 type Spec = SimulateOptions["spec"]

@@ -7,14 +7,8 @@
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import { type GroupConfig, StateMachine } from "quorate"
-import {
-  linearizable,
-  loadGroupOptions,
-  Models,
-  operation,
-  type Property,
-  toPrograms
-} from "quorate/testing"
+import { linearizable, Models, operation } from "quorate/testing"
+import { loadGroupOptions, type Property, toPrograms } from "#internal/testing"
 import { makeLocalGroup } from "../../apps/paxos/kv/cli/localGroup.ts"
 import { makePbftGroup } from "../../apps/pbft/cli/groupFiles.ts"
 import { makeWorker } from "../../examples/allreduce/worker.ts"

@@ -4,16 +4,16 @@ import { availableParallelism, tmpdir } from "node:os"
 import { join, relative } from "node:path"
 import { parseArgs } from "node:util"
 import { Worker } from "node:worker_threads"
+import type { NetworkKind } from "quorate/testing"
 import {
   EventHash,
   FAULT_KINDS,
-  type NetworkKind,
   type RecordedRun,
   type Recovery,
   renderRunPage,
   serializeRun,
   sumTrafficByKind
-} from "quorate/testing"
+} from "#internal/testing"
 import { type FailUsage, makeIntegerParser, makeUsage, parseOrExit } from "../lib/options.ts"
 import { GROUP_FILES, loadSimulation } from "./groupFiles.ts"
 import { modelCheckAll } from "./modelCheck.ts"

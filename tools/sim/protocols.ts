@@ -8,7 +8,7 @@ import {
   type Property,
   type SimulateOptions,
   toPrograms
-} from "quorate/testing"
+} from "#internal/testing"
 import { log } from "../../apps/hetpaxos/log.ts"
 import { hetpaxos as hetpaxosOf } from "../../apps/hetpaxos/protocol.ts"
 import { compareAndSet, del, get, put } from "../../apps/paxos/kv/commands.ts"

@@ -1,5 +1,5 @@
 /** Runs without faults. `npm run tool -- crash-points` repeats them with a crash at every step. */
-import { encodeCalls, type SimulateOptions } from "quorate/testing"
+import { encodeCalls, type SimulateOptions } from "#internal/testing"
 import { put } from "../../apps/paxos/kv/commands.ts"
 import { encodeCommand } from "../../apps/paxos/kv/replicatedStore.ts"
 import { makeFaultFreeRun, PROTOCOLS } from "./protocols.ts"

@@ -1,11 +1,11 @@
 /** Runs a protocol with some seeds in a row, in this thread. */
+
+import type { Faults, NetworkKind } from "quorate/testing"
 import {
   checkRun,
   encodeCalls,
   FAULT_KINDS,
-  type Faults,
   formatFault,
-  type NetworkKind,
   type RecordedRun,
   type Recovery,
   recordRun,
@@ -13,7 +13,7 @@ import {
   shrink,
   sumTrafficByKind,
   type Traffic
-} from "quorate/testing"
+} from "#internal/testing"
 import { loadSimulation } from "./groupFiles.ts"
 import { RUNS, type SimulatedProtocol } from "./protocols.ts"
 import { REPLICATED_MODES, runReplicatedSeeds } from "./replicatedSeeds.ts"

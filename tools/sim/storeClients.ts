@@ -3,7 +3,8 @@ import { create } from "@bufbuild/protobuf"
 import * as Effect from "effect/Effect"
 import * as Random from "effect/Random"
 import * as Stream from "effect/Stream"
-import { linearizable, operation, type Property } from "quorate/testing"
+import { linearizable, operation } from "quorate/testing"
+import type { Property } from "#internal/testing"
 import {
   REVISION_QUERY,
   read,

@@ -2,7 +2,7 @@
  * A replicated sum on one page, without protobuf. Node 1 gives each call a slot, all nodes accept,
  * and a node that hears a quorum accept adds. The simplest simulated protocol with a lane.
  */
-import type { SimulateOptions } from "quorate/testing"
+import type { SimulateOptions } from "#internal/testing"
 
 type Spec = SimulateOptions["spec"]
 type Method = Spec["methods"][number]

@@ -1,7 +1,8 @@
 /** A short training run of examples/allreduce for the simulator, and the check of its result. */
 import { isDeepStrictEqual } from "node:util"
 import type * as Effect from "effect/Effect"
-import { operation, type Property } from "quorate/testing"
+import { operation } from "quorate/testing"
+import type { Property } from "#internal/testing"
 import { type Model, trainLocally } from "../../examples/allreduce/model.ts"
 import { type Progress, train } from "../../examples/allreduce/train.ts"
 

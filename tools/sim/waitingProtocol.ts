@@ -2,7 +2,7 @@
  * The simulator's plainest protocol with messages that wait, and a state per call: a vote on calls
  * that a node knows from their client alone. Votes wait until their call has come.
  */
-import type { SimulateOptions } from "quorate/testing"
+import type { SimulateOptions } from "#internal/testing"
 import { jsonCodec } from "./sumProtocol.ts"
 
 type Spec = SimulateOptions["spec"]

@@ -1,5 +1,5 @@
 /** Runs of Heterogeneous Paxos, with the messages of the specification HPaxos. */
-import { encodeCalls } from "quorate/testing"
+import { encodeCalls } from "#internal/testing"
 import { type Ballot, derive, isAbove, isSameBallot, type Vertex } from "../../apps/hetpaxos/dag.ts"
 import { buildGraph } from "../../apps/hetpaxos/groupGraph.ts"
 import {

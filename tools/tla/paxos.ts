@@ -1,5 +1,5 @@
 /** Runs of single-decree Paxos, with the messages of Lamport's specification. */
-import { encodeCalls } from "quorate/testing"
+import { encodeCalls } from "#internal/testing"
 import { DecreeNode } from "../../examples/single-decree/decree.ts"
 import { wrapHandlers } from "../../src/server/handlers/wrapHandlers.ts"
 import { type LoggedMessage, recordMessages } from "./loggedMessages.ts"

@@ -2,7 +2,7 @@ import { create } from "@bufbuild/protobuf"
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { TestClock } from "effect/testing"
-import { StateMachine } from "quorate"
+import { Replication } from "#internal/runtime"
 import { submit } from "../../../apps/paxos/kv/client.ts"
 import { putWithTtl } from "../../../apps/paxos/kv/commands.ts"
 import { initialState, type State, store } from "../../../apps/paxos/kv/store.ts"
@@ -12,7 +12,7 @@ import { Result_Outcome } from "../../../gen/paxos/v1/store_pb.ts"
 import { CommandSchema } from "../../../gen/quorate/v1/application_pb.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
 
-const { apply, read } = StateMachine.toSpec(store)
+const { apply, read } = Replication.toSpec(store)
 
 /** Three nodes with one store. */
 const nodesOf = (state: State) =>

@@ -3,8 +3,9 @@ import { writeFileSync } from "node:fs"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import { Group, Telemetry } from "quorate"
-import { Backup, CommandLine, Metrics, NodeGroup, runMain } from "quorate/platform-node"
+import { Metrics, NodeGroup, runMain, writeBackup } from "quorate/platform-node"
 import { Replica } from "quorate/server"
+import { CommandLine } from "#internal/platform-node"
 import { makeMembership } from "../../paxos/members.ts"
 import { backup } from "../backup.ts"
 import { ledger } from "../ledger.ts"
@@ -100,12 +101,12 @@ const status = (values: Values): void => {
   }).pipe(Effect.provide(Pbft.layer), Effect.provide(links), runMain)
 }
 
-const writeBackup = ({ group, key, file, ...files }: Values): void => {
+const saveBackup = ({ group, key, file, ...files }: Values): void => {
   const links = NodeGroup.layerFile(group!, { key, tls: getTlsOptions(files).tls })
   backup.pipe(
     Effect.tap((made) =>
       Effect.sync(() => {
-        const isFile = writeOrExit(() => Backup.write(file!, made), "give --file another path")
+        const isFile = writeOrExit(() => writeBackup(file!, made), "give --file another path")
         const tell = isFile ? console.log : console.error
         tell(`${made.state.length} bytes, the state after slot ${made.index}`)
       })
@@ -155,7 +156,7 @@ await runCommand("pbft: a group that survives Byzantine nodes (3f + 1 nodes, of 
     about: "writes the state of the group to a file, from which quorate recover makes a new group",
     needs: ["group", "file"],
     takes: ["key", ...TLS_FLAGS],
-    run: writeBackup
+    run: saveBackup
   },
   members: {
     about: "shows and changes the members while clients go on; see members --help",

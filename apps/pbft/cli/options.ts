@@ -1,6 +1,6 @@
 /** The command line of the programs in this folder. */
 import { parseArgs } from "node:util"
-import { CommandLine } from "quorate/platform-node"
+import { CommandLine } from "#internal/platform-node"
 
 const FLAGS = {
   group: "FILE     the group file",

@@ -1,15 +1,15 @@
 import { PassThrough } from "node:stream"
 import { create } from "@bufbuild/protobuf"
 import { Effect } from "effect"
-import { StateMachine } from "quorate"
 import { CommandSchema } from "quorate/gen/quorate/v1/application_pb.js"
 import { expect, it, vi } from "vitest"
+import { Replication } from "#internal/runtime"
 import { runLines, SHELLS } from "../../../apps/pbft/cli/shell.ts"
 import { store } from "../../../apps/pbft/store.ts"
 import { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
 
 const run = async (app: string, ...lines: ReadonlyArray<string | Uint8Array>) => {
-  const { initial, apply, read } = StateMachine.toSpec(store)
+  const { initial, apply, read } = Replication.toSpec(store)
   const state = initial()
   const submit = ({ content }: { readonly content: Uint8Array }) =>
     apply(state, create(CommandSchema, { content }), { call: undefined, stateBytesMax: 2 ** 20 })!

@@ -1,6 +1,6 @@
 /** Runs lines of text as operations of an application, and prints a line for each. */
 import * as Effect from "effect/Effect"
-import { CommandLine } from "quorate/platform-node"
+import { CommandLine } from "#internal/platform-node"
 import { LedgerResult_Outcome } from "../../../gen/pbft/v1/applications_pb.ts"
 import type { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
 import { makeClient } from "../client.ts"

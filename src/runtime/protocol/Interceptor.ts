@@ -5,16 +5,16 @@
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
-import type * as Fiber from "effect/Fiber"
 import * as Layer from "effect/Layer"
 import type { ErrorCode } from "../../base/errorCode.ts"
 import type { Metadata } from "../../base/metadata.ts"
 import type { NodeId } from "../../base/NodeId.ts"
-import { CallError } from "../../client/effect/CallError.ts"
+import type { CallError } from "../../client/effect/CallError.ts"
 import type { Directive, Step } from "../../server/types/directive.ts"
 import type { HandlerFunction, MethodSpec, ProtocolSpec } from "../../server/types/protocol.ts"
 import type { Class, Protocol } from "../Service.ts"
-import { HandlerError } from "./HandlerError.ts"
+import type { HandlerError } from "./HandlerError.ts"
+import { CurrentInterceptors, compose, type Next } from "./interceptorChain.ts"
 import type { Input } from "./method.ts"
 
 export type { Metadata } from "../../base/metadata.ts"
@@ -91,25 +91,7 @@ export const mapRequest = <I, C>(call: C & Call<Request<I>>, change: (request: I
   return { ...call, request: each }
 }
 
-type Next = (call: any) => Effect.Effect<any, any>
-/** The first interceptor is the outermost one. */
-const compose = (
-  interceptors: ReadonlyArray<(call: any, next: any) => Effect.Effect<any, any, any>>,
-  last: Next
-): Next =>
-  interceptors.reduceRight<Next>(
-    (next, one) => (call) => Effect.suspend(() => one(call, next) as Effect.Effect<any, any>),
-    last
-  )
-
 // ---------------------------------------------------------------- clients
-
-const CurrentInterceptors = Context.Reference<ReadonlyArray<ClientInterceptor>>(
-  "quorate/Interceptors",
-  {
-    defaultValue: () => []
-  }
-)
 
 /**
  * Puts interceptors around all calls of a program, the first outermost, and within those that are
@@ -138,27 +120,6 @@ export const around =
     Effect.flatMap(CurrentInterceptors, (before) =>
       Effect.provideService(effect, CurrentInterceptors, [...before, ...interceptors])
     )
-
-let cachedLookup: { readonly context: object; readonly found: ReadonlyArray<ClientInterceptor> }
-/** Caches the latest context: the next call mostly has the same one. */
-export const getInterceptors = (fiber: Fiber.Fiber<any, any>): typeof cachedLookup.found => {
-  const { context } = fiber
-  if (cachedLookup?.context !== context)
-    cachedLookup = { context, found: fiber.getRef(CurrentInterceptors) }
-  return cachedLookup.found
-}
-
-export const interceptCall = (
-  interceptors: ReadonlyArray<ClientInterceptor>,
-  call: ClientCall,
-  last: (call: ClientCall) => Effect.Effect<unknown, CallError>
-): Effect.Effect<unknown, CallError> =>
-  Effect.mapError(compose(interceptors, last)(call), (error: CallError | HandlerError) =>
-    error instanceof HandlerError ? toCallError(call.method, error) : error
-  )
-
-const toCallError = (method: string, { code, detail }: HandlerError): CallError =>
-  new CallError({ code, method, needed: 0, got: 0, outcomes: [], detail })
 
 // ---------------------------------------------------------------- nodes
 

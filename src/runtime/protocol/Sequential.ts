@@ -1,12 +1,6 @@
-/** Lets Effects of handlers run one after the other for each client. */
-import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import { PER_CLIENT } from "../../server/types/protocol.ts"
-
-/** Tells the node that the next Effect of the client may begin. */
-export const Release = Context.Reference<() => void>("quorate/Order/Release", {
-  defaultValue: () => () => {}
-})
+import { Release } from "./release.ts"
 
 /**
  * Runs the Effect of a handler once all earlier ones of the same client, in any method, have ended

@@ -7,7 +7,7 @@ import * as Fiber from "effect/Fiber"
 import { getErrorMessage } from "../../base/errorMessage.ts"
 import { type EffectOutcome, type HandlerResult, RELEASED } from "../../server/types/protocol.ts"
 import { HandlerError } from "../protocol/HandlerError.ts"
-import { Release } from "../protocol/Sequential.ts"
+import { Release } from "../protocol/release.ts"
 import { HandlerStreams, OpenStreams } from "./handlerStreams.ts"
 
 export class HandlerFibers {

@@ -1,7 +1,8 @@
 /** Trains small models with examples/allreduce in the simulator. */
 import { describe, expect, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { checkRun, type SimulateOptions, Simulation, toPrograms } from "quorate/testing"
+import { Simulation } from "quorate/testing"
+import { checkRun, type SimulateOptions, toPrograms } from "#internal/testing"
 import { AllReduce } from "../../../examples/allreduce/gen/allreduce/v1/allreduce_quorate.ts"
 import type { Model } from "../../../examples/allreduce/model.ts"
 import { type Progress, train } from "../../../examples/allreduce/train.ts"

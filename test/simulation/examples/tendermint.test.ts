@@ -1,6 +1,6 @@
 import { create, toBinary } from "@bufbuild/protobuf"
 import { expect, it } from "@effect/vitest"
-import { encodeCalls, simulate } from "quorate/testing"
+import { encodeCalls, simulate } from "#internal/testing"
 import { VoteSchema } from "../../../examples/tendermint/gen/tendermint/v1/tendermint_pb.ts"
 import { RUNS } from "../../../tools/sim/protocols.ts"
 

@@ -3,9 +3,9 @@
  * others relay it. Duplicates are dropped and counted. A second value is kept as evidence.
  */
 import { describe, expect, it } from "vitest"
+import { encodeCalls, type ReplicaDecorator, simulate } from "#internal/testing"
 import { wrapHandlers } from "../../../src/server/handlers/wrapHandlers.ts"
 import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
-import { encodeCalls, type ReplicaDecorator, simulate } from "../../../src/testing/index.ts"
 import { bracha, makeProtocol } from "../../support/engines.ts"
 import { withAllSigned } from "../../support/proofs.ts"
 import { scaleSeeds } from "../../support/seeds.ts"

@@ -4,12 +4,12 @@
  */
 
 import { describe, expect, it } from "vitest"
+import { encodeCalls, type SimulateOptions, simulate } from "#internal/testing"
 import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
 import type { Engine } from "../../../src/server/engine.ts"
 import { wrapHandlers } from "../../../src/server/handlers/wrapHandlers.ts"
 import type { WalEntry } from "../../../src/server/types/logRecord.ts"
 import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
-import { encodeCalls, type SimulateOptions, simulate } from "../../../src/testing/index.ts"
 import { encodeLane } from "../../../src/wire/messages/laneKey.ts"
 import { methodId } from "../../../src/wire/messages/message.ts"
 import { echo, getLogEntries, receive } from "../../support/engineHelpers.ts"

@@ -1,9 +1,9 @@
 /** P8: Every queue and table of a node has a documented limit, whatever others send. */
 import { describe, expect, it } from "vitest"
+import { encodeCalls, type ReplicaDecorator, simulate } from "#internal/testing"
 import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
 import { LIMITS, type Limits } from "../../../src/base/limits.ts"
 import type { Engine } from "../../../src/server/engine.ts"
-import { encodeCalls, type ReplicaDecorator, simulate } from "../../../src/testing/index.ts"
 import { computeMemoryBounds, type MemoryBound } from "../../../src/testing/invariants/worstCase.ts"
 import { readSource } from "../../repository/sources.ts"
 import { scaleSeeds } from "../../support/seeds.ts"

@@ -1,10 +1,10 @@
 /** P13: The same seed gives the same run, to the byte. */
 import { Clock, Effect, Random } from "effect"
 import { describe, expect, it } from "vitest"
+import { encodeCalls, type SimulateOptions, simulate } from "#internal/testing"
 import { put } from "../../../apps/paxos/kv/commands.ts"
 import { encodeCommand, ReplicatedStore } from "../../../apps/paxos/kv/replicatedStore.ts"
 import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
-import { encodeCalls, type SimulateOptions, simulate } from "../../../src/testing/index.ts"
 import { makeProtocol } from "../../support/engines.ts"
 
 /** Each node answers with its clock and a random number. */

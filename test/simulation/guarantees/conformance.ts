@@ -3,11 +3,12 @@
  * faults. A row has a promise, its scenario, and the counts that show that the run has tested it.
  * The checkers of the simulator check each run.
  */
+
+import { encodeCalls } from "#internal/testing"
 import { CounterNode } from "../../../examples/counter/counter.ts"
 import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
 import type { Prng } from "../../../src/base/prng.ts"
 import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
-import { encodeCalls } from "../../../src/testing/index.ts"
 import type { ConnectionFaults, StreamFaults } from "../../../tools/lib/faultProxy.ts"
 import type { RealTransport } from "../../support/realGroup.ts"
 import {

@@ -1,7 +1,7 @@
 /** Runs a scenario of the battery in the simulator, with the simulator's faults too. */
 
+import { type ReplicaDecorator, type ScriptContext, simulate } from "#internal/testing"
 import type { Engine } from "../../../src/server/engine.ts"
-import { type ReplicaDecorator, type ScriptContext, simulate } from "../../../src/testing/index.ts"
 import { toCallKey } from "../../../src/testing/invariants/checkResults.ts"
 import { isSession } from "../../../src/wire/messages/laneKey.ts"
 import type { Coverage, RealRun } from "../../support/realRun.ts"

@@ -1,7 +1,7 @@
 import { expect, it } from "vitest"
+import { encodeCalls, simulate } from "#internal/testing"
 import { getLeader, getTimeoutMs } from "../../../apps/hetpaxos/ballots.ts"
 import { wrapHandlers } from "../../../src/server/handlers/wrapHandlers.ts"
-import { encodeCalls, simulate } from "../../../src/testing/index.ts"
 import { RUNS } from "../../../tools/sim/protocols.ts"
 
 it("a node that was away fetches the log, and takes part again", () => {

@@ -1,5 +1,6 @@
-import { Attack, encodeCalls, simulate } from "quorate/testing"
+import { Attack } from "quorate/testing"
 import { describe, expect, it } from "vitest"
+import { encodeCalls, simulate } from "#internal/testing"
 import { HetPaxos } from "../../../apps/hetpaxos/protocol.ts"
 import { RUNS } from "../../../tools/sim/protocols.ts"
 import { recordEvents } from "../../support/recordEvents.ts"

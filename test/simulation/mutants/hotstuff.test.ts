@@ -1,6 +1,6 @@
 /** The easiest mistake in HotStuff: the rule "safeNode" without its lock. */
 import { expect, it } from "@effect/vitest"
-import { encodeCalls, simulate } from "quorate/testing"
+import { encodeCalls, simulate } from "#internal/testing"
 import { HotStuffNode } from "../../../examples/hotstuff/hotstuff.ts"
 import { mutateHandlers } from "../../support/mutateHandlers.ts"
 

@@ -2,7 +2,8 @@
 /** Locks and temporary keys in the simulator: with crashes, changes of leaders, and dead owners. */
 import { assert, it } from "@effect/vitest"
 import { Effect, Random } from "effect"
-import { operation, type Property, Simulation } from "quorate/testing"
+import { operation, Simulation } from "quorate/testing"
+import type { Property } from "#internal/testing"
 import { read, submit } from "../../../apps/paxos/kv/client.ts"
 import {
   type CommandInit,

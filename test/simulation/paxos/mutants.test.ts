@@ -1,10 +1,11 @@
 /** The simulator finds bugs that were planted into the elections and votes of Paxos. */
 import { expect, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
+import { checkRun, encodeCalls } from "#internal/testing"
 import { put } from "../../../apps/paxos/kv/commands.ts"
 import { encodeCommand, ReplicatedStore } from "../../../apps/paxos/kv/replicatedStore.ts"
 import { wrapHandlers } from "../../../src/server/handlers/wrapHandlers.ts"
-import { checkRun, encodeCalls, ModelChecker } from "../../../src/testing/index.ts"
+import { ModelChecker } from "../../../src/testing/index.ts"
 import { PROTOCOLS, RUNS } from "../../../tools/sim/protocols.ts"
 import { findViolation } from "../../support/paxosRun.ts"
 import { scaleSeeds } from "../../support/seeds.ts"

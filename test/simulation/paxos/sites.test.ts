@@ -1,9 +1,9 @@
 /** Elections among nodes that are far from each other. */
 import { expect, it } from "vitest"
+import { encodeCalls, type ScriptContext, simulate } from "#internal/testing"
 import { isLeader } from "../../../apps/paxos/state.ts"
 import { readSites } from "../../../bench/harness/sites.ts"
 import { Prng } from "../../../src/base/prng.ts"
-import { encodeCalls, type ScriptContext, simulate } from "../../../src/testing/index.ts"
 import { PROTOCOLS } from "../../../tools/sim/protocols.ts"
 import { scaleSeeds } from "../../support/seeds.ts"
 

@@ -1,9 +1,9 @@
 /** The variants of the store that benchmarks compare are correct, too. */
 import { expect, it } from "vitest"
+import { encodeCalls } from "#internal/testing"
 import { compareAndSet, get, put } from "../../../apps/paxos/kv/commands.ts"
 import { encodeCommand } from "../../../apps/paxos/kv/replicatedStore.ts"
 import { PAXOS_VARIANTS } from "../../../bench/workloads/variants.ts"
-import { encodeCalls } from "../../../src/testing/index.ts"
 import { scaleSeeds } from "../../support/seeds.ts"
 import { findFirstFailure } from "../mutations.ts"
 

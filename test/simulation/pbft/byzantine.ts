@@ -11,10 +11,9 @@ import {
   linearizable,
   Models,
   operation,
-  type ReplicaDecorator,
-  type SimulateOptions,
   Simulation
 } from "quorate/testing"
+import type { ReplicaDecorator, SimulateOptions } from "#internal/testing"
 import { makeClient } from "../../../apps/pbft/client.ts"
 import { pbft } from "../../../apps/pbft/protocol.ts"
 import { store } from "../../../apps/pbft/store.ts"

@@ -1,6 +1,6 @@
 /** The leader's disk is put back from an older copy while all nodes are down. */
 import { expect, it } from "vitest"
-import { encodeCalls, type ReplicaDecorator, simulate } from "../../../src/testing/index.ts"
+import { encodeCalls, type ReplicaDecorator, simulate } from "#internal/testing"
 import { PROTOCOLS } from "../../../tools/sim/protocols.ts"
 import { skipOnReplay } from "../mutations.ts"
 

@@ -1,16 +1,16 @@
 /** A group that changes from 4 to 7 and back to 4 members under load, and bugs planted in it. */
 import { describe, expect, it } from "vitest"
-import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
-import type { Limits } from "../../../src/base/limits.ts"
-import type { ReplicaPorts } from "../../../src/replica/ports.ts"
-import type { Output } from "../../../src/server/types/output.ts"
 import {
   encodeCalls,
   type ReplicaDecorator,
   type SimulateOptions,
   type SimulationRun,
   simulate
-} from "../../../src/testing/index.ts"
+} from "#internal/testing"
+import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
+import type { Limits } from "../../../src/base/limits.ts"
+import type { ReplicaPorts } from "../../../src/replica/ports.ts"
+import type { Output } from "../../../src/server/types/output.ts"
 import { scaleSeeds } from "../../support/seeds.ts"
 import { wrapStep } from "../mutations.ts"
 

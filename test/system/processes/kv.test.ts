@@ -1,8 +1,8 @@
 /** `quorate-kv` on the command line, with replicas that are killed. */
 import { readFileSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
-import { Backup } from "quorate/platform-node"
 import { assert, it } from "vitest"
+import { Backup } from "#internal/platform-node"
 import { PaxosCluster } from "../../support/paxosCluster.ts"
 import { isAlive, type Program, runSource } from "../../support/processes.ts"
 import { KV } from "../../support/spawn.ts"

@@ -6,17 +6,15 @@ import { createClient } from "@connectrpc/connect"
 import { createConnectTransport } from "@connectrpc/connect-node"
 import * as grpc from "@grpc/grpc-js"
 import { Effect, Layer } from "effect"
+import type { GroupConfigError } from "quorate"
+import type { StorageError } from "quorate/server"
 import { assert, describe, it } from "vitest"
 import {
   DeliverySchema,
   MessageSchema,
   ReliableBroadcast
 } from "../../../examples/reliable-broadcast/gen/rb/v1/broadcast_pb.ts"
-import {
-  type GroupConfigError,
-  NodeGroup,
-  type StorageError
-} from "../../../src/platform-node/index.ts"
+import { NodeGroup } from "../../../src/platform-node/index.ts"
 import {
   BroadcastClient,
   BroadcastCluster,

@@ -1,5 +1,11 @@
 /** Nodes that write checkpoints, crash and restart from them; and bugs that must be found. */
 import { describe, expect, it } from "vitest"
+import {
+  encodeCalls,
+  type ReplicaDecorator,
+  type SimulateOptions,
+  simulate
+} from "#internal/testing"
 import { compareAndSet, put } from "../../../apps/paxos/kv/commands.ts"
 import { encodeCommand, ReplicatedStore } from "../../../apps/paxos/kv/replicatedStore.ts"
 import { CounterNode } from "../../../examples/counter/counter.ts"
@@ -7,12 +13,6 @@ import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
 import { recordMarks } from "../../../src/base/coverageMark.ts"
 import type { Engine } from "../../../src/server/engine.ts"
 import type { WalEntry } from "../../../src/server/types/logRecord.ts"
-import {
-  encodeCalls,
-  type ReplicaDecorator,
-  type SimulateOptions,
-  simulate
-} from "../../../src/testing/index.ts"
 import { findFirstFailure, overrideEngine } from "../../simulation/mutations.ts"
 import { scaleSeeds } from "../../support/seeds.ts"
 

@@ -1,15 +1,10 @@
 /** Crashes a node at one crash point in 151. `npm run tool -- crash-points` tries all. */
 import { describe, expect, it } from "vitest"
+import { crashAt, listCrashPoints, type SimulationRun, simulate } from "#internal/testing"
 import { recordMarks } from "../../../src/base/coverageMark.ts"
 import type { NodeId } from "../../../src/base/NodeId.ts"
 import { wrapHandlers } from "../../../src/server/handlers/wrapHandlers.ts"
 import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
-import {
-  crashAt,
-  listCrashPoints,
-  type SimulationRun,
-  simulate
-} from "../../../src/testing/index.ts"
 import { methodId } from "../../../src/wire/messages/message.ts"
 import { makeFaultFreeRun } from "../../../tools/sim/protocols.ts"
 import { SCENARIOS } from "../../../tools/sim/scenarios.ts"

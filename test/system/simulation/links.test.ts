@@ -3,6 +3,13 @@
  * in them. `npm run sim -- --network links` has longer runs.
  */
 import { afterEach, describe, expect, it } from "vitest"
+import {
+  encodeCalls,
+  type ScriptContext,
+  type SimulateOptions,
+  shrink,
+  simulate
+} from "#internal/testing"
 import { recordMarks } from "../../../src/base/coverageMark.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
 import type { Cipher } from "../../../src/base/ports.ts"
@@ -14,13 +21,6 @@ import {
   Reassembler,
   SendQueue
 } from "../../../src/link/link.ts"
-import {
-  encodeCalls,
-  type ScriptContext,
-  type SimulateOptions,
-  shrink,
-  simulate
-} from "../../../src/testing/index.ts"
 import { SimCrypto } from "../../../src/testing/simulator/network/simCrypto.ts"
 import type { SimLinks } from "../../../src/testing/simulator/network/simLinks.ts"
 import { decodeFrame } from "../../../src/wire/frame.ts"

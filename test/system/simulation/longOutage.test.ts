@@ -1,7 +1,7 @@
 /** A member is away for long. The others neither wait for it nor keep much for it. */
 import { describe, expect, it } from "vitest"
+import type { ScriptContext } from "#internal/testing"
 import type { Engine } from "../../../src/server/engine.ts"
-import type { ScriptContext } from "../../../src/testing/index.ts"
 import {
   BRACHA,
   type Group,

@@ -3,6 +3,12 @@
  * checker that never fails proves nothing.
  */
 import { describe, expect, it } from "vitest"
+import {
+  encodeCalls,
+  type ReplicaDecorator,
+  type SimulateOptions,
+  simulate
+} from "#internal/testing"
 import type { NodeId } from "../../../src/base/NodeId.ts"
 import type { Quorum } from "../../../src/quorum/QuorumSystem.ts"
 import { wrapHandlers } from "../../../src/server/handlers/wrapHandlers.ts"
@@ -10,12 +16,6 @@ import type { Input } from "../../../src/server/types/input.ts"
 import type { WalEntry } from "../../../src/server/types/logRecord.ts"
 import type { Output } from "../../../src/server/types/output.ts"
 import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
-import {
-  encodeCalls,
-  type ReplicaDecorator,
-  type SimulateOptions,
-  simulate
-} from "../../../src/testing/index.ts"
 import type { PeerMessage } from "../../../src/wire/messages/message.ts"
 import { PROTOCOLS } from "../../../tools/sim/protocols.ts"
 import {

@@ -3,16 +3,16 @@
  * member is ever disconnected, which the checkers verify, and all calls are answered.
  */
 import { describe, expect, it } from "vitest"
-import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
-import type { Limits } from "../../../src/base/limits.ts"
-import type { PenaltyPolicy } from "../../../src/replica/penalties.ts"
 import {
   encodeCalls,
   type ScriptContext,
   type SimulateOptions,
   type SimulationRun,
   simulate
-} from "../../../src/testing/index.ts"
+} from "#internal/testing"
+import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
+import type { Limits } from "../../../src/base/limits.ts"
+import type { PenaltyPolicy } from "../../../src/replica/penalties.ts"
 import { makeClientChannels } from "../../../src/testing/simulator/network/endpoints.ts"
 import { START_MS } from "../../../src/testing/simulator/network/world.ts"
 import { encodeMessage } from "../../../src/wire/envelope.ts"

@@ -1,7 +1,7 @@
 /** Sent logs of a few dozen messages, and members that are away for longer. */
 import { describe, expect, it } from "vitest"
+import type { ScriptContext } from "#internal/testing"
 import type { Engine } from "../../../src/server/engine.ts"
-import type { ScriptContext } from "../../../src/testing/index.ts"
 import {
   BRACHA,
   type Group,

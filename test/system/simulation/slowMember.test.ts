@@ -1,7 +1,7 @@
 /** A member with more latency than the others. */
 import { describe, expect, it } from "vitest"
+import type { ScriptContext } from "#internal/testing"
 import { LIMITS } from "../../../src/base/limits.ts"
-import type { ScriptContext } from "../../../src/testing/index.ts"
 import {
   BRACHA,
   type Group,

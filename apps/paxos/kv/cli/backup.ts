@@ -10,7 +10,7 @@ import * as Command from "effect/cli/Command"
 import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
-import { Backup } from "quorate/platform-node"
+import { Backup } from "#internal/platform-node"
 import {
   CommandSchema,
   type Item,

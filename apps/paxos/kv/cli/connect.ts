@@ -5,7 +5,8 @@ import * as GlobalFlag from "effect/cli/GlobalFlag"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
-import { CommandLine, NodeGroup } from "quorate/platform-node"
+import { NodeGroup } from "quorate/platform-node"
+import { CommandLine } from "#internal/platform-node"
 import { Paxos } from "../../../../gen/paxos/v1/paxos_quorate.ts"
 
 export const GroupFile = GlobalFlag.Setting("group")({

@@ -3,7 +3,7 @@ import * as Console from "effect/Console"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Effect from "effect/Effect"
-import { Metrics } from "quorate/platform-node"
+import { readDebug } from "#internal/platform-node"
 import { ReportedError } from "./results.ts"
 
 export const DEBUG = Command.make(
@@ -15,7 +15,7 @@ export const DEBUG = Command.make(
   },
   ({ address }) =>
     Effect.tryPromise({
-      try: () => Metrics.readDebug(address),
+      try: () => readDebug(address),
       catch: (error) => (error as Error).message
     }).pipe(
       Effect.flatMap(Console.log),

@@ -3,7 +3,7 @@ import * as CliError from "effect/cli/CliError"
 import * as Flag from "effect/cli/Flag"
 import * as GlobalFlag from "effect/cli/GlobalFlag"
 import * as Effect from "effect/Effect"
-import { CommandLine } from "quorate/platform-node"
+import { CommandLine } from "#internal/platform-node"
 import { ZERO_REVISION } from "../client.ts"
 import { toBytes } from "../commands.ts"
 

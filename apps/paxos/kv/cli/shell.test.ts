@@ -3,8 +3,8 @@ import { PassThrough } from "node:stream"
 import { text } from "node:stream/consumers"
 import { create } from "@bufbuild/protobuf"
 import { Console, Effect, Exit, Fiber, type Layer } from "effect"
-import { StateMachine } from "quorate"
 import { assert, describe, it } from "vitest"
+import { Replication } from "#internal/runtime"
 import { Paxos } from "../../../../gen/paxos/v1/paxos_quorate.ts"
 import { CommandSchema } from "../../../../gen/quorate/v1/application_pb.ts"
 import { LIMITS } from "../../../../src/base/limits.ts"
@@ -13,7 +13,7 @@ import { runShell } from "./shell.ts"
 
 /** One replica without the others. */
 const replica = (state = initialState()): Layer.Layer<Paxos> => {
-  const { apply, read } = StateMachine.toSpec(store)
+  const { apply, read } = Replication.toSpec(store)
   return Paxos.mock(
     {
       submit: ({ content }) =>

@@ -1,0 +1,5 @@
+/** `#internal/platform-node`: helpers for this repository's commands, benchmarks and tests. */
+export * as Backup from "./Backup.ts"
+export * as CommandLine from "./CommandLine.ts"
+export { makeConnectTransport } from "./http2/connectTransport.ts"
+export { readDebug } from "./readDebug.ts"

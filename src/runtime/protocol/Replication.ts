@@ -1,0 +1,256 @@
+/**
+ * Building blocks for a consensus protocol that replicates any `StateMachine`: operation
+ * validation, batching and pipelining. Applications that only use a protocol do not need them.
+ */
+import type { DescMessage, MessageShape } from "@bufbuild/protobuf"
+import {
+  type Batch,
+  BatchSchema,
+  type Command,
+  CommandSchema,
+  type Operation
+} from "../../../gen/quorate/v1/application_pb.ts"
+import { NO_BYTES } from "../../base/bytes.ts"
+import { getErrorMessage } from "../../base/errorMessage.ts"
+import type { NodeId } from "../../base/NodeId.ts"
+import type { CallId } from "../../server/types/directive.ts"
+import { OperationRejectedError } from "../../server/types/rejection.ts"
+import { exceedsStateLimit, formatStateFull } from "../../state/stateLimit.ts"
+import { isMadeOfTables } from "../../state/Table.ts"
+import { takePrefix } from "./batchPrefix.ts"
+import { getCodec } from "./codec.ts"
+import type { ClientCall } from "./context.ts"
+import { findUnknown, listFieldIds } from "./knownFields.ts"
+import type { Caller, OperationContext, StateMachine } from "./StateMachine.ts"
+import type { ReadOnly } from "./stateful.ts"
+
+/** The part of an application that looks at operations before they run. */
+export type OperationValidator<Op extends DescMessage> = Pick<
+  StateMachine<never, Op, never>,
+  "operation" | "validate"
+>
+/** The part that tells when its rules change. */
+export type VersionSchedule = Pick<StateMachine<never, never, never>, "version">
+
+/** The version of the rules at a time. 0: they never change. */
+export const getVersionAt = ({ version }: VersionSchedule, timeMs: number): number =>
+  version?.(timeMs) ?? 0
+
+class CommandContext implements OperationContext {
+  readonly clientKey: Uint8Array
+  readonly operator: boolean
+  readonly timeMs: number
+  readonly version: number
+  readonly stateBytesMax: number
+  private readonly named: { readonly key: string } | undefined
+
+  constructor(
+    { clientKey, operator, timeMs, version }: Command,
+    named: { readonly key: string } | undefined,
+    stateBytesMax: number
+  ) {
+    this.clientKey = clientKey
+    this.operator = operator
+    this.timeMs = timeMs
+    this.version = version
+    this.stateBytesMax = stateBytesMax
+    this.named = named
+  }
+  /** Few applications read it, and it costs more than a small operation. */
+  get call(): string {
+    return this.named?.key ?? ""
+  }
+}
+
+/**
+ * Converts an application to the form in which a protocol declares it. The protocol must commit
+ * only operations that a correct node has checked with {@link validateOperation}, because a node
+ * halts if it cannot interpret a committed operation.
+ *
+ * @throws TypeError if `tentative` is set for a state that cannot be rolled back, or if `growth` is
+ * defined without `size`
+ */
+export const toSpec = <State, Op extends DescMessage, Res extends DescMessage>(
+  application: StateMachine<State, Op, Res>
+) => {
+  const { operation, result, initial, apply, read, gauges, size, onRecovered, comparable } =
+    application
+  const { tentative = false, growth } = application
+  if (growth !== undefined && size === undefined)
+    throw new TypeError('"growth" requires "size", which returns the size of the state in bytes')
+  if (tentative && !isMadeOfTables(initial()))
+    throw new TypeError('"tentative" requires a state that is a Table or an object of Tables')
+  const { encode } = getCodec(result)
+  return {
+    command: CommandSchema,
+    initial,
+    tentative,
+    apply: (
+      state: State,
+      command: Command,
+      {
+        call,
+        stateBytesMax
+      }: {
+        readonly call: { readonly key: string } | undefined
+        readonly stateBytesMax: number
+      }
+    ) => {
+      if (command.rejection !== "") throw new OperationRejectedError(command.rejection)
+      const decoded = decode(operation, command.content)
+      if (typeof decoded === "string") throw new Error(formatUninterpretable(decoded))
+      if (growth !== undefined) {
+        const before = state as ReadOnly<State>
+        const [bytes, added] = [size!(before), growth(before, decoded)]
+        if (exceedsStateLimit(bytes, added, stateBytesMax))
+          throw new OperationRejectedError(formatStateFull(bytes + added, stateBytesMax))
+      }
+      const about = new CommandContext(command, call, stateBytesMax)
+      return { content: encode(apply(state, decoded, about)) }
+    },
+    read: (state: ReadOnly<State>, { content, clientKey = NO_BYTES, operator = false }: Query) => {
+      const decoded = decode(operation, content)
+      if (typeof decoded === "string") throw new OperationRejectedError(formatInvalid(decoded))
+      const found = read(state, decoded, { clientKey, operator })
+      return found && { content: encode(found) }
+    },
+    gauges,
+    ...(size && { size }),
+    ...(comparable && { comparable }),
+    reconfigurable: true,
+    ...(onRecovered && { onRecovered })
+  }
+}
+
+/** An operation that changes nothing, as the directive `read` takes it. Default: nobody asks. */
+export interface Query extends Pick<Operation, "content">, Partial<Caller> {}
+
+/** Makes a query of a call. It tells who asks, as the client's link has proven. */
+export const toQuery = ({ content }: Pick<Operation, "content">, call: CallerFields): Query => ({
+  content,
+  ...toCaller(call)
+})
+
+type CallerFields = Pick<ClientCall, "clientKey" | "isOperator">
+/** Where links prove no key, an operator is nobody in particular. */
+const toCaller = ({ clientKey, isOperator }: CallerFields): Caller => ({
+  clientKey,
+  operator: isOperator === true && clientKey.length > 0
+})
+
+/**
+ * Returns the reason to reject an operation: it is malformed, it contains a field or enum value
+ * that this node does not know, or the application's `validate` objects to it.
+ */
+export const validateOperation = <Op extends DescMessage>(
+  { operation, validate }: OperationValidator<Op>,
+  { content }: Pick<Operation, "content">,
+  reads = false
+): string | undefined => {
+  const decoded = decode(operation, content)
+  return typeof decoded === "string" ? formatInvalid(decoded) : validate?.(decoded, reads)
+}
+
+/** Returns IDs of the fields and enum values that this node knows, for other nodes to compare. */
+export const getFieldIds = <Op extends DescMessage>({
+  operation
+}: OperationValidator<Op>): Array<number> => listFieldIds(operation)
+
+/**
+ * Returns the reason to reject an operation that uses a field which another node does not know.
+ *
+ * @param lacking for each node, the IDs from {@link getFieldIds} that it lacks
+ */
+export const checkPeerSupport = <Op extends DescMessage>(
+  { operation }: OperationValidator<Op>,
+  { content }: Pick<Operation, "content">,
+  lacking: ReadonlyMap<NodeId, ReadonlySet<number>>
+): string | undefined => {
+  for (const [node, ids] of lacking) {
+    const unknown = findUnknown(operation, content, ids)
+    if (unknown !== undefined) return formatInvalid(`${unknown} on node ${node}`)
+  }
+  return undefined
+}
+
+/** Returns the operation, or a description of what this node cannot interpret. */
+const decode = <Op extends DescMessage>(
+  schema: Op,
+  content: Uint8Array
+): MessageShape<Op> | string => {
+  try {
+    return findUnknown(schema, content) ?? (getCodec(schema).decode(content) as MessageShape<Op>)
+  } catch (error) {
+    return `malformed bytes (${getErrorMessage(error)})`
+  }
+}
+
+const formatInvalid = (problem: string): string =>
+  `invalid operation: ${problem}; upgrade every replica before using a new field`
+
+const formatUninterpretable = (problem: string): string =>
+  `cannot interpret a committed operation: ${problem}; upgrade this replica and restart it`
+
+/** The error with which a replica halts if its state differs from the state of other nodes. */
+export const formatDivergence = (slot: number, others: ReadonlyArray<NodeId>): string =>
+  `replica state diverged: its digest after slot ${slot} differs from that of nodes ` +
+  `[${others.join(", ")}]; make the state machine deterministic and identical on every replica, ` +
+  "then replace the replicas whose state is wrong"
+
+/** At least the bytes that the operation takes in a batch. */
+const getBatchedSize = ({ content }: Pick<Operation, "content">): number => content.length + 128
+
+/** True if the operation fits a batch of so many bytes. A leader could propose nothing after it. */
+export const fitsBatch = (operation: Pick<Operation, "content">, bytes: number): boolean =>
+  getBatchedSize(operation) <= bytes
+
+/**
+ * Makes an encoded `quorate.v1.Batch` of the first of these calls, as many as there is room for.
+ * @param reject returns a reason if the replicas should reject an operation instead of executing it
+ * @returns `last`: the number of the last one
+ */
+export const takeBatch = (
+  calls: Iterable<{
+    readonly number: number
+    readonly call: CallId & CallerFields
+    readonly message: Pick<Operation, "content">
+  }>,
+  room: { readonly bytes: number; readonly most: number },
+  timeMs: number,
+  reject?: (operation: Pick<Operation, "content">) => string | undefined
+) => {
+  const first = takePrefix(
+    calls,
+    room,
+    ({ message }) => getBatchedSize(message) + (reject?.(message)?.length ?? 0)
+  )
+  const entries = first.map(({ call, message }) => {
+    const rejection = reject?.(message)
+    // The client's own bytes may set what only the group decides.
+    const command =
+      rejection === undefined
+        ? { content: message.content, timeMs, ...toCaller(call) }
+        : { rejection }
+    return { call, command: getCodec(CommandSchema).encode(command) }
+  })
+  return { batch: getCodec(BatchSchema).encode({ entries }), last: first.at(-1)?.number ?? 0 }
+}
+
+/** A leader fills so many slots at once, or more if they take longer than `SLOT_MS`. */
+const PIPELINE_DEPTH = 2
+const PIPELINE_DEPTH_MAX = 8
+const SLOT_MS = 20
+
+/**
+ * True if a leader should propose the calls that wait. With few slots under way more calls share
+ * one, which costs less for each. But members far from each other need long for a slot, so there
+ * the next ones do not wait for it. A leader looks again when anything arrives.
+ * @param underWay slots that were proposed, and have not run
+ * @param proposedMs the time of the last proposal
+ */
+export const shouldPropose = (underWay: number, proposedMs: number, nowMs: number): boolean =>
+  underWay < PIPELINE_DEPTH || (underWay < PIPELINE_DEPTH_MAX && nowMs >= proposedMs + SLOT_MS)
+
+/** Returns what the directive `apply` takes for a batch. */
+export const decodeBatch = (batch: Uint8Array) =>
+  (getCodec(BatchSchema).decode(batch) as Batch).entries

@@ -1,0 +1,46 @@
+/** Stores and runs the interceptors of a call. */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import type * as Fiber from "effect/Fiber"
+import { CallError } from "../../client/effect/CallError.ts"
+import { HandlerError } from "./HandlerError.ts"
+import type { ClientCall, ClientInterceptor } from "./Interceptor.ts"
+
+export type Next = (call: any) => Effect.Effect<any, any>
+/** The first interceptor is the outermost one. */
+export const compose = (
+  interceptors: ReadonlyArray<(call: any, next: any) => Effect.Effect<any, any, any>>,
+  last: Next
+): Next =>
+  interceptors.reduceRight<Next>(
+    (next, one) => (call) => Effect.suspend(() => one(call, next) as Effect.Effect<any, any>),
+    last
+  )
+
+export const CurrentInterceptors = Context.Reference<ReadonlyArray<ClientInterceptor>>(
+  "quorate/Interceptors",
+  {
+    defaultValue: () => []
+  }
+)
+
+let cachedLookup: { readonly context: object; readonly found: ReadonlyArray<ClientInterceptor> }
+/** Caches the latest context: the next call mostly has the same one. */
+export const getInterceptors = (fiber: Fiber.Fiber<any, any>): typeof cachedLookup.found => {
+  const { context } = fiber
+  if (cachedLookup?.context !== context)
+    cachedLookup = { context, found: fiber.getRef(CurrentInterceptors) }
+  return cachedLookup.found
+}
+
+export const interceptCall = (
+  interceptors: ReadonlyArray<ClientInterceptor>,
+  call: ClientCall,
+  last: (call: ClientCall) => Effect.Effect<unknown, CallError>
+): Effect.Effect<unknown, CallError> =>
+  Effect.mapError(compose(interceptors, last)(call), (error: CallError | HandlerError) =>
+    error instanceof HandlerError ? toCallError(call.method, error) : error
+  )
+
+const toCallError = (method: string, { code, detail }: HandlerError): CallError =>
+  new CallError({ code, method, needed: 0, got: 0, outcomes: [], detail })

@@ -1,0 +1,29 @@
+/** `#internal/testing`: the simulator's low-level API, for this repository's tools and tests. */
+export { EventLog, type LoggedEvent } from "../telemetry/eventLog.ts"
+export { type RecordedRun, serializeRun } from "../telemetry/recordedRun.ts"
+export { renderRunPage } from "../telemetry/runPage.ts"
+export type { Guarantees } from "./invariants/checkers.ts"
+export { encodeCalls, toPrograms, toSimulateOptions } from "./simulationSetup.ts"
+export type { CallChoice } from "./simulator/client/randomCalls.ts"
+export {
+  checkSites,
+  findSiteIndex,
+  getNodeSite,
+  WanPath
+} from "./simulator/network/sites.ts"
+export { sumTrafficByKind, type Traffic } from "./simulator/network/traffic.ts"
+export type { ReplicaDecorator } from "./simulator/replica/simNodeOptions.ts"
+export { checkRun, type Property } from "./simulator/run/checkRun.ts"
+export { type CrashPoint, crashAt, listCrashPoints } from "./simulator/run/crashPoints.ts"
+export { FAULT_KINDS, formatFault } from "./simulator/run/faults.ts"
+export { loadGroupOptions } from "./simulator/run/groupFile.ts"
+export { recordRun } from "./simulator/run/recordRun.ts"
+export type { GroupAtFailure, Recovery } from "./simulator/run/recovery.ts"
+export { shrink } from "./simulator/run/shrink.ts"
+export { simulate } from "./simulator/run/simulate.ts"
+export type {
+  ScriptContext,
+  SimulateOptions,
+  SimulationRun
+} from "./simulator/run/simulateOptions.ts"
+export { EventHash } from "./simulator/time/eventHash.ts"

@@ -1,0 +1,127 @@
+/** Converts the options of `Simulation.check` into the simulator's own options. */
+import * as Context from "effect/Context"
+import type * as Effect from "effect/Effect"
+import { LIMITS } from "../base/limits.ts"
+import type { Protocol } from "../runtime/Service.ts"
+import type { ProtocolSpec } from "../server/types/protocol.ts"
+import type { ByzantineOptions, Options } from "./Simulation.ts"
+import type { Program } from "./simulator/client/clientProgram.ts"
+import type { CallChoice } from "./simulator/client/randomCalls.ts"
+import { type GroupOptions, loadGroupOptions } from "./simulator/run/groupFile.ts"
+import { getMethod } from "./simulator/run/run.ts"
+import type { SimulateOptions } from "./simulator/run/simulateOptions.ts"
+
+export const toSimulateOptions = <Self, R, RC>(
+  protocol: Protocol<Self, R>,
+  options: Options<Self, RC>,
+  context: Context.Context<never>
+): Omit<SimulateOptions, "seed"> => {
+  const { spec } = protocol
+  const { nodes = 0, byzantine, clients = [], calls, faults = "all", epochs = 1 } = options
+  const { durable = true, leader, transport = "envelopes", limits, f, quorums } = options
+  const { learners, agree, allowBlocking, mayLag = false, sites, windows } = options
+  const isByzantine = byzantine !== undefined || learners !== undefined
+  const evil = typeof byzantine === "object" && !("length" in byzantine) ? byzantine : undefined
+  const faulty =
+    evil === undefined
+      ? (byzantine as Exclude<typeof byzantine, ByzantineOptions<Self>>)
+      : (evil.nodes ?? 1)
+  const programs = toPrograms(protocol, clients, context)
+  const file = readFileOptions(options)
+  const tolerated = file?.model === "byzantine" ? file.f : undefined
+  return {
+    spec,
+    nodes,
+    f,
+    quorums,
+    faults,
+    epochs,
+    durable,
+    leader,
+    programs,
+    crash: true,
+    byzantine: faulty ?? tolerated ?? 0,
+    model: isByzantine ? "byzantine" : "crash",
+    learners,
+    agree,
+    allowStalls: options.allowStalls,
+    allowBlocking,
+    sites,
+    windows,
+    highIndexes: options.highIndexes,
+    recovery: options.recovery,
+    choices: calls === undefined ? [] : encodeCalls(spec, calls),
+    network: transport,
+    guarantees: { totality: !mayLag && "decisions", quorums: false },
+    limits: { bodyBytesMax: LIMITS.bodyBytesMax, ...limits },
+    services: context,
+    ...(evil && { byzantineSpec: (evil.faultyProtocol ?? protocol).spec, attack: evil.attack }),
+    ...file
+  }
+}
+
+/** The options that a group file replaces. */
+const FILE_OPTIONS = [
+  "nodes",
+  "f",
+  "quorums",
+  "durable",
+  "learners",
+  "agree",
+  "allowStalls"
+] as const
+
+/** @throws RangeError unless either `group` or `nodes`, but not both, describes the group */
+const readFileOptions = <Self, RC>(options: Options<Self, RC>): GroupOptions | undefined => {
+  if (options.group === undefined) {
+    if (options.nodes === undefined) throw new RangeError("missing option: set `nodes` or `group`")
+    return undefined
+  }
+  const conflict = FILE_OPTIONS.find((name) => options[name] !== undefined)
+  if (conflict !== undefined)
+    throw new RangeError(
+      `conflicting options: the group file determines \`${conflict}\`; remove it`
+    )
+  const file = loadGroupOptions(options.group)
+  if (file.model === "crash" && options.byzantine !== undefined)
+    throw new RangeError('conflicting options: `byzantine` needs "faults": "byzantine" in the file')
+  return file
+}
+
+/**
+ * Makes what simulated clients run.
+ * @param clients see {@link Options.clients}
+ * @param context the services that they need beside the client of the protocol
+ */
+export const toPrograms = <Self, R, RC>(
+  protocol: Protocol<Self, R>,
+  clients: ReadonlyArray<Effect.Effect<unknown, unknown, RC>>,
+  context: Context.Context<never> = Context.empty()
+): ReadonlyArray<Program> =>
+  clients.map((effect) => (port) => ({
+    effect: effect as Effect.Effect<unknown, unknown>,
+    context: Context.merge(context, protocol["~quorate/Protocol"].client(port))
+  }))
+
+/**
+ * Encodes the requests in `calls`.
+ * @param calls requests by the local name of a method that clients can call
+ */
+export const encodeCalls = (
+  spec: ProtocolSpec,
+  calls: { readonly [method: string]: ReadonlyArray<object> | undefined }
+): ReadonlyArray<CallChoice> => {
+  const choices: Array<CallChoice> = []
+  const names = Object.keys(calls)
+  const rounds = Math.max(0, ...names.map((name) => calls[name]?.length ?? 0))
+  for (let i = 0; i < rounds; i++) {
+    for (const name of names) {
+      const init = calls[name]?.[i]
+      if (init === undefined) continue
+      const method = getMethod(spec, name)
+      choices.push({ method, body: method.input.encode(init) })
+    }
+  }
+  if (choices.length === 0) throw new RangeError("calls: name at least one request")
+  return choices
+}
