@@ -31,9 +31,9 @@ const makeGroup = Effect.gen(function* () {
   })
   const six: GroupConfig = { group: "payments", faults: "byzantine", durable: true, nodes }
   const start = (config: GroupConfig, id: number) => {
-    const { promise, resolve: operator } = Promise.withResolvers<Reconfigurator>()
+    const { promise, resolve: onStart } = Promise.withResolvers<Reconfigurator>()
     const files = { dataDir: join(folder, `${id}`), key: join(folder, `${id}.pem`) }
-    const member = NodeGroup.layerMember(config, id, { ...files, init: true, operator })
+    const member = NodeGroup.layerMember(config, id, { ...files, init: true, onStart })
     const node = Replica.layer(hetpaxos(log)).pipe(Layer.provide(member))
     return Effect.andThen(
       Layer.build(node),
@@ -48,8 +48,8 @@ describe("a learner graph that can stall", () => {
     Effect.gen(function* () {
       const { stalling, start } = yield* makeGroup
       expect((yield* Effect.flip(start(stalling, 1))).message).toMatch(REJECTION)
-      const operator = yield* start({ ...stalling, allowStalls: true }, 1)
-      expect(operator.epochs()[0]!.group.allowStalls).toBe(true)
+      const reconfigurator = yield* start({ ...stalling, allowStalls: true }, 1)
+      expect(reconfigurator.epochs()[0]!.group.allowStalls).toBe(true)
     })
   )
 
@@ -59,12 +59,12 @@ describe("a learner graph that can stall", () => {
   ] as const)("is rejected as a membership change by a node that %s", ([, id]) =>
     Effect.gen(function* () {
       const { six, stalling, start } = yield* makeGroup
-      const operator = yield* start(six, id)
-      const epochs = () => operator.epochs().map(({ epoch }) => epoch)
+      const reconfigurator = yield* start(six, id)
+      const epochs = () => reconfigurator.epochs().map(({ epoch }) => epoch)
       const next = { ...stalling, epoch: 2 }
-      expect((yield* Effect.flip(operator.announce(next))).message).toMatch(REJECTION)
+      expect((yield* Effect.flip(reconfigurator.announce(next))).message).toMatch(REJECTION)
       expect(epochs()).toEqual([1])
-      yield* operator.announce({ ...next, allowStalls: true })
+      yield* reconfigurator.announce({ ...next, allowStalls: true })
       expect(epochs()).toEqual([1, 2])
     })
   )

@@ -36,7 +36,7 @@ export const makeMembership = () => {
       )
     }
   })
-  return { changes, operator: (operator: Reconfigurator) => void (running = operator) }
+  return { changes, onStart: (reconfigurator: Reconfigurator) => void (running = reconfigurator) }
 }
 
 const applyStep = (node: Reconfigurator, { step }: Step): Effect.Effect<void, Error> => {

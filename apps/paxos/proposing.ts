@@ -48,7 +48,7 @@ const propose = <Op extends DescMessage>(
   if (!isLeader(state) || slot > slots.last) return wait
   const atMs = clock.nowMs
   if (!Replication.shouldPropose(slot - 1 - slots.applied, proposed.atMs, atMs)) return wait
-  const room = { bytes: bodyBytesMax - PROPOSAL_OVERHEAD_BYTES, most: BATCH_MAX }
+  const room = { bytes: bodyBytesMax - PROPOSAL_OVERHEAD_BYTES, countMax: BATCH_MAX }
   const waiting = calls.after(proposed.lastCall)
   const { batch, last: lastCall } = Replication.takeBatch(waiting, room, atMs, (operation) =>
     Replication.checkPeerSupport(application, operation, state.unknownFields)

@@ -39,7 +39,7 @@ export const takeBatch = (
   bodyBytesMax: number
 ): ReturnType<typeof Batches.takeBatch> => {
   const bytes = Math.min(bodyBytesMax, BATCH_BYTES_MAX) - Batches.REQUEST_OVERHEAD_BYTES
-  return Batches.takeBatch(calls, { bytes, most: BATCH_MAX })
+  return Batches.takeBatch(calls, { bytes, countMax: BATCH_MAX })
 }
 
 /** A batch is applied twice, tentatively and for good, but decoded once. */

@@ -110,7 +110,7 @@ describe.each(MODES)("idempotency keys in %s mode", (mode) => {
     const group = new MemoryGroup(mode, bank)
     await group.call(2, "pay", 1)
     const order = group.lastOrder!
-    expect(await group.resend(order)).toMatchObject({ kind: "ran" })
+    expect(await group.resend(order)).toMatchObject({ kind: "executed" })
     await overflowHistory(group)
     expect(await group.resend(order)).toEqual({ kind: "forgotten" })
     expect(group.replica(1).instance.state).toEqual({ paid: 1 })

@@ -29,7 +29,7 @@ const storing = (fields: Record<string, Schema.Codec<any>>) =>
 const ABOUT = {
   call: "",
   clientKey: NO_BYTES,
-  operator: false,
+  isOperator: false,
   timeMs: 0,
   version: 1,
   stateBytesMax: 2 ** 20
@@ -187,7 +187,13 @@ describe("preflight", () => {
       const outcomes = [
         { node: 2, outcome: "failed", ran: "yes", code: "invalid_argument", detail: "no cc" }
       ] as const
-      throw new CallError({ code: "invalid_argument", method: "Read", needed: 3, got: 1, outcomes })
+      throw new CallError({
+        code: "invalid_argument",
+        method: "Read",
+        needed: 3,
+        received: 1,
+        outcomes
+      })
     })
     const service = serviceOf(({ sent }, { to, cc }) => sent.push(to, cc))
     const reasons = []

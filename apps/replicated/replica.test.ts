@@ -67,7 +67,10 @@ it("answers a caller once it has the entry, also before the leader has told", as
 })
 
 it("fails a call with OutcomeUnknownError if its result has left the history", async () => {
-  const instance = instanceOf({ leader: () => 2, forward: async () => ({ kind: "ran", index: 0 }) })
+  const instance = instanceOf({
+    leader: () => 2,
+    forward: async () => ({ kind: "executed", index: 0 })
+  })
   await expect(instance.call("book", encodeState(null), {}, "1")).rejects.toThrow(
     OutcomeUnknownError
   )

@@ -60,7 +60,7 @@ export interface CommandRequest {
 
 /** How an order ended at the instance that leads. */
 export type Outcome =
-  | { readonly kind: "ran"; readonly index: number }
+  | { readonly kind: "executed"; readonly index: number }
   /** The command threw, and changed nothing. */
   | { readonly kind: "failed"; readonly error: unknown }
   /** Another instance leads, or soon will. */
@@ -198,7 +198,7 @@ export class ServiceReplica<State> {
     for (const { resolve } of ready) resolve()
     for (const call of this.outcomeListeners.keys()) {
       const ran = findCallIndex(machine, call)
-      if (ran !== undefined) this.settle(call, { kind: "ran", index: ran })
+      if (ran !== undefined) this.settle(call, { kind: "executed", index: ran })
     }
     this.term?.onApplied()
     this.notifyApplied()
@@ -359,7 +359,7 @@ export class ServiceReplica<State> {
         await this.group.pause()
         continue
       }
-      if (outcome.kind === "ran") await this.waitForIndex(outcome.index)
+      if (outcome.kind === "executed") await this.waitForIndex(outcome.index)
       const kept = findResult(this.machine, order.call)
       // Asked again, the group could run the command a second time.
       if (kept === undefined)
@@ -373,7 +373,7 @@ export class ServiceReplica<State> {
   private async dispatch(order: CommandRequest): Promise<Outcome> {
     const leader = this.group.leader()
     const ran = findCallIndex(this.machine, order.call)
-    if (ran !== undefined) return { kind: "ran", index: ran }
+    if (ran !== undefined) return { kind: "executed", index: ran }
     if (leader === 0) return { kind: "elsewhere" }
     if (leader === this.group.self) return this.executeAsLeader(order)
     // The entry often comes before the answer of the one who made it.
@@ -432,7 +432,7 @@ export class ServiceReplica<State> {
   /** Returns the outcome of an order that need not run here, or may not. */
   private getKnownOutcome({ call }: CommandRequest): Outcome | undefined {
     const ran = findCallIndex(this.machine, call)
-    if (ran !== undefined) return { kind: "ran", index: ran }
+    if (ran !== undefined) return { kind: "executed", index: ran }
     if (this.outcomeListeners.size >= IN_FLIGHT_MAX || this.closed !== undefined)
       return { kind: "elsewhere" }
     return undefined

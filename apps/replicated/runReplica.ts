@@ -89,7 +89,7 @@ export const runReplica = async <State>({
     closed ??= Effect.runPromise(Scope.close(scope, Exit.void)).then(() => onClosed?.())
     return closed
   }
-  const halted = (failure: Error): void => {
+  const halt = (failure: Error): void => {
     onHalt?.(failure)
     reject(failure)
     void close(failure)
@@ -101,9 +101,9 @@ export const runReplica = async <State>({
       Member,
       Effect.map(Member, (it) => ({
         ...it,
-        halted,
-        left: halted,
-        warn: report
+        onHalt: halt,
+        onLeave: halt,
+        onWarning: report
       }))
     ),
     Layer.effect(

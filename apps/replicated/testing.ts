@@ -144,7 +144,7 @@ const formatFailure = ({ failure, schedule, history }: ServiceRun, seed: number)
 }
 
 const formatCall = ({ name, input, outcome }: Operation): string =>
-  outcome.kind === "answered"
+  outcome.kind === "ok"
     ? `${name}(${formatValue(input)}) → ${formatValue(outcome.output)}`
     : `${name}(${formatValue(input)}): ${outcome.error}`
 

@@ -69,11 +69,11 @@ export const makeSecureTransport = (
   tls: Required<LiveTls>,
   ports: HostPorts
 ): Transport["Service"] => {
-  const carrier = ports.makeTransport(tls)
+  const transport = ports.makeTransport(tls)
   return {
-    ...carrier,
+    ...transport,
     isSecure: true,
-    dial: (address, events) => carrier.dial(`https://${address}`, events),
-    fetches: (address, limits) => carrier.fetches(`https://${address}`, limits)
+    dial: (address, events) => transport.dial(`https://${address}`, events),
+    openFetchChannel: (address, limits) => transport.openFetchChannel(`https://${address}`, limits)
   }
 }

@@ -113,7 +113,7 @@ class Group {
       limits: LIMITS,
       isEffect: () => false
     })
-    this.engine.step({ kind: "booted", atMs: AT_MS, expiryWatermarkMs: 0 })
+    this.engine.step({ kind: "started", atMs: AT_MS, expiryWatermarkMs: 0 })
     for (const peer of this.peers) {
       this.engine.step({ kind: "peerUp", atMs: AT_MS, peer, storeId: `${peer}` })
       this.engine.step(this.from(peer, { kind: "retransmit", sequence: 0 }))

@@ -44,11 +44,11 @@ const makeHello = (node: number): Hello => ({
   clockMs: 0
 })
 
-const credentials = { suite: nodeCrypto, signer: makeSigner() }
+const credentials = { crypto: nodeCrypto, signer: makeSigner() }
 
 /** Makes the links of this process, which work in turns like those of a node. */
 const makeLinkPool = (more: Partial<LinkPoolOptions>): LinkPool => {
-  const carrier = makeConnectTransport()
+  const transport = makeConnectTransport()
   const turn = new TurnScheduler(() => {
     for (const channel of channels) channel.release()
     links.flush()
@@ -57,7 +57,7 @@ const makeLinkPool = (more: Partial<LinkPoolOptions>): LinkPool => {
     limits: LIMITS,
     clock: makeClock(),
     random: (below) => Math.floor(Math.random() * below),
-    dial: (address, events) => carrier.dial(address, events),
+    dial: (address, events) => transport.dial(address, events),
     scheduleFlush: () => turn.wake(),
     onLinkEnd: () => {},
     ...more

@@ -49,7 +49,7 @@ const onTurnEnd: When = (context) => {
   let slot = state.next
   for (const call of calls.after(state.proposed.lastCall)) {
     if (slot > lanes.slots.last) break
-    const room = { bytes: bodyBytesMax, most: 1 }
+    const room = { bytes: bodyBytesMax, countMax: 1 }
     const atMs = clock.nowMs
     const { batch, last: lastCall } = Replication.takeBatch([call], room, atMs)
     steps.push(

@@ -11,7 +11,7 @@ const group = `${import.meta.dirname}/group.json`
 const options = {
   mayLag: true,
   // Without the publishers there are too few events to wait for.
-  faults: { clientDies: false }
+  faults: { clientCrash: false }
 } as const
 
 it.effect("subscribers lose no event, get none twice, and see the same order", () =>
@@ -38,7 +38,7 @@ it.effect("so they do if one of four nodes lies", () =>
 
 it("the bus rejects a position that is too old or comes from a different bus", () => {
   const state = bus.initial()
-  const by = { clientKey: new Uint8Array(), operator: false }
+  const by = { clientKey: new Uint8Array(), isOperator: false }
   const about = { ...by, call: "first", timeMs: 0, version: 0, stateBytesMax: 1 }
   const event = create(RequestSchema, { topic: "a", payload: new Uint8Array(500_000) })
   for (let i = 0; i < 200; i++) bus.apply(state, event, about)

@@ -74,7 +74,7 @@ it.effect("two texts are chosen if a majority is a fast quorum", () =>
     const found = yield* Effect.flip(
       ModelChecker.check(Wrong, { ...collision, quorums: quorumsOf(3, 2) }, oneText)
     )
-    expect(found.schedule, found.message).toHaveLength(7)
+    expect(found.trace, found.message).toHaveLength(7)
     // About one run in a hundred shows it.
     const drawn = { ...five, quorums: quorumsOf(5, 3), faults: "none", seed: 264 } as const
     const { reason } = yield* Effect.flip(Simulation.check(Wrong, drawn, oneText))

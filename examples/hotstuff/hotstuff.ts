@@ -208,7 +208,7 @@ export const HotStuffNode = HotStuff.protocol(
       if (getLeader(view, system) !== self || calls.count === 0) return wait
       if (!isAbove({ view, height }, proposed) || height > lanes.blocks.last) return wait
       const before = view === proposed.view ? proposed.call : 0
-      const room = { bytes: bodyBytesMax / 2, most: BATCH }
+      const room = { bytes: bodyBytesMax / 2, countMax: BATCH }
       const { requests, last } = Batches.takeBatch(calls.after(before), room)
       return [
         update.proposed({ height, view, call: Math.max(before, last) }),

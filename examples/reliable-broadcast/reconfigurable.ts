@@ -18,7 +18,7 @@ const run = (step: Effect.Effect<void, Error>): unknown =>
 const member = NodeGroup.layerMember(file, Number(id), {
   dataDir,
   init: true,
-  operator: (it) => {
+  onStart: (it) => {
     process.on("SIGHUP", () => run(Effect.suspend(() => it.announce(readNext()))))
     process.on("SIGUSR2", () => run(Effect.suspend(() => it.activate(readNext().epoch ?? 1))))
   }

@@ -60,8 +60,8 @@ const COMMANDS: ReadonlyMap<string, Command> = new Map<string, Command>(
       Stream.unwrap(
         Storage.useSync((it) => it.read.correctable({ key }, Quorum.majority(), to))
       ).pipe(
-        Stream.map(({ answer, level, isFinal }) => {
-          const text = formatEntry(newest(answer.map((one) => one.message)))
+        Stream.map(({ result, level, isFinal }) => {
+          const text = formatEntry(newest(result.map((one) => one.message)))
           return `${text}, by ${level} of the nodes${isFinal ? "" : " so far"}`
         })
       ),

@@ -59,7 +59,7 @@ const formatTitle = (event: LoggedEvent): string => {
       )
     case "timer":
       return `runs its timer ${event.name}`
-    case "booted":
+    case "started":
       return "starts"
     case "halted":
       return `stops: ${event.reason}`

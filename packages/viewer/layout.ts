@@ -98,7 +98,7 @@ const findPauses = (
     const { kind, at: place } = events[at]!
     const from = down.get(place)
     if (kind === "halted" && from === undefined) down.set(place, ys[at]!)
-    if (kind !== "booted" || from === undefined) continue
+    if (kind !== "started" || from === undefined) continue
     pauses.push({ place, from, until: ys[at]! })
     down.delete(place)
   }
@@ -133,7 +133,7 @@ const isShown = (event: LoggedEvent, { call, hidden }: Filter): boolean => {
 }
 
 /** Faults matter for every call. */
-const ALWAYS_SHOWN: ReadonlySet<string> = new Set(["booted", "halted", "fault"])
+const ALWAYS_SHOWN: ReadonlySet<string> = new Set(["started", "halted", "fault"])
 
 /** Returns the first entry whose height is at least `y`; the length if there is none. */
 export const lowerBound = <T>(

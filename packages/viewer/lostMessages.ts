@@ -22,7 +22,7 @@ export const findLost = (
     if (event.kind === "up" || event.kind === "down") {
       settle(toLinkKey(event.at, event.peer), at)
       settle(toLinkKey(event.peer, event.at), at)
-    } else if (event.kind === "halted" || event.kind === "booted") settle(`${event.at}`, at)
+    } else if (event.kind === "halted" || event.kind === "started") settle(`${event.at}`, at)
   }
   const lost = messages.filter(
     ({ from, to, sent, arrived }) =>

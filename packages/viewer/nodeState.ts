@@ -70,8 +70,8 @@ export const computeNodeView = (
     if (event.kind === "fault") fault = event
     if (event.at !== place) continue
     if (event.kind === "state") states.set(event.protocol, event.state)
-    else if (event.kind === "booted" || event.kind === "halted") {
-      running = event.kind === "booted"
+    else if (event.kind === "started" || event.kind === "halted") {
+      running = event.kind === "started"
       votes.clear()
       states.clear()
     }

@@ -349,7 +349,7 @@ const getMarker = (
       return { colour: ink }
     case "final":
       return { colour: event.code === undefined ? ink : bad }
-    case "booted":
+    case "started":
       return { colour: muted, label: "starts" }
     case "halted":
       return { colour: bad, label: event.reason }

@@ -113,7 +113,7 @@ describe("the layout", () => {
   })
 
   it("shows the faults before a call's end, and none after it", () => {
-    const fault = { at: "simulator", kind: "fault", what: "cut", detail: "" } as const
+    const fault = { at: "simulator", kind: "fault", what: "partition", detail: "" } as const
     const run = readRun({
       events: [{ ...fault, atMs: 0 }, ...makeBroadcastEvents(LANE, 10), { ...fault, atMs: 90 }]
     })
@@ -125,9 +125,9 @@ describe("the layout", () => {
     const { pauses } = layOut(
       readRun({
         events: [
-          { ...at(0, 1), kind: "booted" },
+          { ...at(0, 1), kind: "started" },
           { ...at(10, 1), kind: "halted", reason: "crash" },
-          { ...at(20, 1), kind: "booted" },
+          { ...at(20, 1), kind: "started" },
           { ...at(30, 2), kind: "halted", reason: "the disk is full" }
         ]
       }),

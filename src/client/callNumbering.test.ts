@@ -58,7 +58,7 @@ describe("windows", () => {
     const client = new TestClient({ limits: small }).up(1, 2, 3)
     const call = { call: "rpc", targets: [2], policy: first() } as const
     for (let i = 0; i < 2 * LIMITS.clientSessionsMax; i++) {
-      client.call({ ...call, waits: true })
+      client.call({ ...call, isLongPoll: true })
       client.take()
       many(() => client.call(call), small.windowCalls)
       const asked = client.asked()

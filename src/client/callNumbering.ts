@@ -170,7 +170,7 @@ export class CallSequencer {
   }
 
   private queues({ spec }: PendingCall): ReadonlyArray<CallQueue> {
-    return spec.waits === true ? this.longPolls : this.nodes
+    return spec.isLongPoll === true ? this.longPolls : this.nodes
   }
 
   /** The queue of a call that is no multiparty call, at one target. */

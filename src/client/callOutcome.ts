@@ -133,17 +133,17 @@ const findFailedWith = (
 
 export const getProgress = (
   call: PendingCall
-): { readonly needed: number; readonly got: number } => {
+): { readonly needed: number; readonly received: number } => {
   const { collector } = call
   if (collector === undefined) {
     const skipped = call.states.filter((state) => state === SKIPPED).length
-    const got = call.states.filter((state) => state === REPLIED).length
-    return { needed: call.states.length - skipped, got }
+    const received = call.states.filter((state) => state === REPLIED).length
+    return { needed: call.states.length - skipped, received }
   }
   try {
-    return { needed: collector.needed, got: collector.received() }
+    return { needed: collector.needed, received: collector.received() }
   } catch {
-    return { needed: collector.needed, got: call.received }
+    return { needed: collector.needed, received: call.received }
   }
 }
 
@@ -157,6 +157,6 @@ export const rejectCall = (
   const outcomes = targets.nodes.map(
     (node): NodeOutcome => ({ node, outcome: "pending", ran: "no", detail: "not sent" })
   )
-  spec.done({ ok: false, code, needed: targets.nodes.length, got: 0, outcomes, detail })
+  spec.done({ ok: false, code, needed: targets.nodes.length, received: 0, outcomes, detail })
   return 0
 }

@@ -295,21 +295,21 @@ export class CallTable {
     if (call.multiparty && call.hedgeAtMs < Number.POSITIVE_INFINITY)
       this.attempts.preferred.recordReply(call.id)
     this.sequencer.releaseTarget(call, slot)
-    let found: { readonly answer: unknown } | undefined
+    let found: { readonly result: unknown } | undefined
     try {
       spec.onReply?.(node, reply, metadata)
       if (call.isDone) return
       found = count.add(node, reply)
       if (found === undefined) {
-        const got = count.received()
-        if (got <= call.received) call.states[slot] = DISAGREED
-        call.received = got
+        const received = count.received()
+        if (received <= call.received) call.states[slot] = DISAGREED
+        call.received = received
       }
     } catch (error) {
       return this.fail(call, "internal", `the policy threw: ${getErrorMessage(error)}`)
     }
     if (found === undefined) this.checkCanSucceed(call)
-    else this.finish(call, { ok: true, answer: found.answer })
+    else this.finish(call, { ok: true, value: found.result })
   }
 
   /** Counts a reply that the node will replace: the state of the target stays. */
@@ -323,13 +323,13 @@ export class CallTable {
       this.counters.malformed++
       return
     }
-    let found: { readonly answer: unknown } | undefined
+    let found: { readonly result: unknown } | undefined
     try {
       found = collector.addTentative(call.targets.nodes[slot]!, reply)
     } catch (error) {
       return this.fail(call, "internal", `the policy threw: ${getErrorMessage(error)}`)
     }
-    if (found !== undefined) this.finish(call, { ok: true, answer: found.answer })
+    if (found !== undefined) this.finish(call, { ok: true, value: found.result })
   }
 
   private handleRetryable(call: PendingCall, slot: number, reply: Reply): void {
@@ -406,7 +406,7 @@ export class CallTable {
   private checkOneWay(call: PendingCall): void {
     if (call.isDone) return
     if (call.states.includes(FAILED)) this.fail(call, getErrorCode(call, this.system))
-    else if (call.pending === 0) this.finish(call, { ok: true, answer: undefined })
+    else if (call.pending === 0) this.finish(call, { ok: true, value: undefined })
   }
 
   // ------------------------------------------------------------ the life of a call

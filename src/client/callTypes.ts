@@ -59,7 +59,7 @@ export interface CallSpec<R, A> {
    * A node may answer late on purpose. So no other call waits for the end of this one, and it tells
    * nothing about latencies. Not for multiparty calls.
    */
-  readonly waits?: boolean | undefined
+  readonly isLongPoll?: boolean | undefined
   /**
    * For calls that each node answers on its own: the nearest nodes that are enough for the policy
    * get the call first, and the others after so many milliseconds. Absent: all get it at once.
@@ -80,12 +80,12 @@ export interface CallSpec<R, A> {
 }
 
 export type CallResult<A> =
-  | { readonly ok: true; readonly answer: A }
+  | { readonly ok: true; readonly value: A }
   | {
       readonly ok: false
       readonly code: ErrorCode
       readonly needed: number
-      readonly got: number
+      readonly received: number
       /** One per target, in member order. */
       readonly outcomes: ReadonlyArray<NodeOutcome>
       /** Explains the code, for example with an error that the policy threw. */

@@ -87,7 +87,7 @@ class Client {
     }
   }
   get ends(): ReadonlyArray<string | number> {
-    return this.results.map((result) => (result.ok ? result.answer : result.code))
+    return this.results.map((result) => (result.ok ? result.value : result.code))
   }
 }
 

@@ -53,7 +53,7 @@ describe("a call that needs equal answers", () => {
       }
       expect(call.result?.ok ?? false).toBe(place < 2)
       if (place === 2) client.reply(named, 7)
-      expect(call).toMatchObject({ ends: 1, result: { ok: true, answer: 7 } })
+      expect(call).toMatchObject({ ends: 1, result: { ok: true, value: 7 } })
       client.pass(10_000)
       expect(client.take()).toEqual([])
       expect({ ...client.core.size(), sessions: 0 }).toEqual(EMPTY_SIZE)
@@ -65,7 +65,7 @@ describe("a call that needs equal answers", () => {
     const { client, call, named, others, digest } = start({ policy })
     for (const other of others.slice(0, 2)) digest(other, 7, { tentative: true })
     client.tentative(named, 7)
-    expect(call.result).toEqual({ ok: true, answer: 7 })
+    expect(call.result).toEqual({ ok: true, value: 7 })
   })
 
   it("asks all nodes once more if the designated one is silent, and spares it for a while", () => {
@@ -82,7 +82,7 @@ describe("a call that needs equal answers", () => {
     client.pass(1_000)
     expect([call.result, client.take()]).toEqual([undefined, []])
     for (const other of others) client.reply(other, 7)
-    expect(call.result).toEqual({ ok: true, answer: 7 })
+    expect(call.result).toEqual({ ok: true, value: 7 })
     const next = () => {
       client.call({ call: "multiparty", policy: same })
       return client.asked()[0]!.message.designated
@@ -99,7 +99,7 @@ describe("a call that needs equal answers", () => {
     const again = client.asked()
     expect(getRecipients(again)).toEqual(getRecipients(others))
     for (const attempt of again) client.reply(attempt, 7)
-    expect(call.result).toEqual({ ok: true, answer: 7 })
+    expect(call.result).toEqual({ ok: true, value: 7 })
   })
 
   it("takes a slow answer that comes after all", () => {
@@ -107,7 +107,7 @@ describe("a call that needs equal answers", () => {
     for (const other of others) digest(other, 7)
     client.pass(client.limits.retryMsMin)
     client.reply(named, 7)
-    expect(call.result).toEqual({ ok: true, answer: 7 })
+    expect(call.result).toEqual({ ok: true, value: 7 })
   })
 
   it("needs nothing of a node whose digest fits no answer", () => {
@@ -116,7 +116,7 @@ describe("a call that needs equal answers", () => {
     digest(liar!, 9)
     client.reply(named, 7)
     for (const other of correct) digest(other, 7)
-    expect(call.result).toEqual({ ok: true, answer: 7 })
+    expect(call.result).toEqual({ ok: true, value: 7 })
     expect(client.take()).toEqual([])
   })
 
@@ -130,7 +130,7 @@ describe("a call that needs equal answers", () => {
     for (const other of others) digest(other, 5)
     expect(call.result).toBeUndefined()
     client.reply(named, 5)
-    expect(call.result).toEqual({ ok: true, answer: 5 })
+    expect(call.result).toEqual({ ok: true, value: 5 })
   })
 })
 

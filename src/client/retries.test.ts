@@ -278,7 +278,7 @@ describe("one-way calls", () => {
     expect(call.result).toBeUndefined()
     client.up(3)
     expect(getRecipients(client.take())).toEqual([3])
-    expect(call.result).toEqual({ ok: true, answer: undefined })
+    expect(call.result).toEqual({ ok: true, value: undefined })
     expect(client.core.size()).toEqual(EMPTY_SIZE)
   })
 
@@ -318,7 +318,7 @@ describe("one-way calls", () => {
     const client = new TestClient({ limits: { bodyBytesMax: 4 } }).up(1, 2, 3)
     const body = (node: number) => new Uint8Array(node === 1 ? 5 : 4)
     const call = client.call({ call: "multicast", body })
-    expect(call.result).toMatchObject({ ok: false, code: "too_large", needed: 3, got: 0 })
+    expect(call.result).toMatchObject({ ok: false, code: "too_large", needed: 3, received: 0 })
     expect(client.take()).toEqual([])
   })
 })

@@ -259,7 +259,7 @@ export class RequestSender {
   private sendRequest(call: PendingCall, slot: number, request: Request, nowMs: number): void {
     call.states[slot] = SENT
     // Nodes answer a multiparty call together, and a call that waits late on purpose.
-    if (!call.multiparty && call.spec.waits !== true) {
+    if (!call.multiparty && call.spec.isLongPoll !== true) {
       const { session, index } = request
       this.latencies.recordSent(call.targets.ranks[slot]!, session, index, nowMs)
     }

@@ -128,10 +128,10 @@ describe.each(["encrypted"] as const)("on %s links", (security) => {
         known.all.push(...packets, ...back)
         if (!b.core.isClosed) a.take(back)
         // What has arrived is always the beginning of what was sent.
-        const got = receivedSequences(b)
-        expect(got, `seed ${seed}`).toEqual(got.map((_, i) => i + 1))
+        const received = receivedSequences(b)
+        expect(received, `seed ${seed}`).toEqual(received.map((_, i) => i + 1))
       }
-      arrived += b.got.length
+      arrived += b.received.length
       // A missing packet is noticed at the next one, if not before.
       a.channel!.send(retransmit(sequence))
       b.take(a.flushAll())

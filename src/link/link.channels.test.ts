@@ -27,7 +27,7 @@ describe("credit", () => {
     expect(first).toBeLessThan(9)
     a.channel!.send(retransmit(3))
     deliverAll(a, b)
-    expect(b.got.at(-1), "control passes").toEqual(retransmit(3))
+    expect(b.received.at(-1), "control passes").toEqual(retransmit(3))
     b.release()
     deliverAll(a, b)
     expect(receivedSequences(b)).toEqual(Array.from({ length: 9 }, (_, i) => i + 1))
@@ -47,7 +47,7 @@ describe("credit", () => {
     for (const ask of asks) a.channel!.send(ask)
     deliverAll(a, b)
     expect(b.core.end).toBeUndefined()
-    expect(b.got.filter(({ kind }) => kind === "retransmitLane")).toEqual(asks)
+    expect(b.received.filter(({ kind }) => kind === "retransmitLane")).toEqual(asks)
     expect(receivedSequences(b)).toEqual([1])
   })
 
@@ -90,7 +90,7 @@ describe("credit", () => {
         client.release()
         client.core.tick(i)
       }
-      const codes = client.got.map((message) => (message.kind === "reply" ? message.code : ""))
+      const codes = client.received.map((message) => (message.kind === "reply" ? message.code : ""))
       expect(codes).toHaveLength(29)
       const late = codes.indexOf("link_overrun")
       expect(late).toBeGreaterThan(9)
@@ -122,7 +122,7 @@ describe("channels of a link", () => {
     client.channel!.send({ kind: "oneWay", method: 1, body, metadata })
     deliverAll(client, node)
     expect(node.core.end).toBeUndefined()
-    expect(node.got).toHaveLength(1)
+    expect(node.received).toHaveLength(1)
   })
 
   it("take turns: a small message passes between the fragments of another channel", () => {
@@ -164,6 +164,6 @@ describe("a channel that is replaced before it has answered", () => {
     deliverAll(a, b)
     expect([a.core.isOpen, b.core.isOpen]).toEqual([true, true])
     expect(a.ends.map((end) => end.goodbye?.code)).toEqual(["replaced"])
-    expect(a.got).toEqual([])
+    expect(a.received).toEqual([])
   })
 })

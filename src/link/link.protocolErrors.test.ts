@@ -92,7 +92,7 @@ describe("a link closes, and tells the peer, for", () => {
         detail: `${detail}: the sender does not follow docs/PROTOCOL.md`
       }
       expect(side.core.end).toMatchObject({ by: "us", goodbye })
-      expect(side.got, "nothing of such a frame is delivered").toEqual([])
+      expect(side.received, "nothing of such a frame is delivered").toEqual([])
       expect(side.contents()).toEqual([{ kind: "goodbye", channel: 0, goodbye }])
       side.core.receive(third)
     })
@@ -124,7 +124,7 @@ describe("a link closes, and tells the peer, for", () => {
     client.channel!.send(request)
     node.channel!.send({ kind: "reply", session, index: 1, body })
     deliverAll(client, node)
-    expect([client.got.length, node.got.length]).toEqual([1, 1])
+    expect([client.received.length, node.received.length]).toEqual([1, 1])
     client.channel!.send(retransmit(1))
     node.channel!.send(request)
     const [up, down] = [client.flushAll(), node.flushAll()]

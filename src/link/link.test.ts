@@ -46,7 +46,7 @@ describe("opening a link", () => {
     expect(b.opened).toEqual([makeHello(1)])
     deliverAll(a, b)
     expect(a.opened).toEqual([makeHello(2)])
-    expect(b.got).toEqual([retransmit(1)])
+    expect(b.received).toEqual([retransmit(1)])
   })
 
   it("is refused by the handshake: the other side gets only a goodbye", () => {
@@ -96,7 +96,7 @@ describe("opening a channel", () => {
     expect([a, b, called, back].map(({ opened }) => opened.length)).toEqual([2, 2, 1, 1])
     called.channel!.send(phaseMessage(1, 10))
     deliverAll(a, b)
-    expect([a, b, called, back].map(({ got }) => got.length)).toEqual([0, 0, 0, 1])
+    expect([a, b, called, back].map(({ received }) => received.length)).toEqual([0, 0, 0, 1])
   })
 
   it("is refused for an unknown group, and beyond channelsMax", () => {
@@ -156,8 +156,8 @@ describe("an open link", () => {
     const packets = a.flushAll()
     expect(packets.length).toBe(1)
     b.take(packets)
-    expect(b.got.map(({ kind }) => kind)).toEqual(["phase", "progress", "retransmit"])
-    expect(b.got[1]).toEqual({ kind: "progress", received: 8, finished: 0 })
+    expect(b.received.map(({ kind }) => kind)).toEqual(["phase", "progress", "retransmit"])
+    expect(b.received[1]).toEqual({ kind: "progress", received: 8, finished: 0 })
   })
 
   it("keeps control messages that ask for different things", () => {
@@ -168,7 +168,7 @@ describe("an open link", () => {
     ] as const
     for (const one of asked) a.channel!.send(one)
     deliverAll(a, b)
-    expect(b.got).toEqual(asked)
+    expect(b.received).toEqual(asked)
   })
 
   it("answers with credit only, on a frame with messages if there is one", () => {
@@ -195,7 +195,7 @@ describe("an open link", () => {
       expect(a.channel!.queuedBytes).toBe(0)
       deliverAll(a, b)
       expect(b.ends).toMatchObject([{ by: "peer", goodbye: { code: "link_overrun" } }])
-      expect(b.got, "what was queued is dropped").toEqual([])
+      expect(b.received, "what was queued is dropped").toEqual([])
       expect([a.core.isOpen, b.core.isOpen]).toEqual([true, true])
     })
     expect(marks.get("channel: overrun")).toBe(1)
@@ -237,7 +237,7 @@ describe("an open link", () => {
     const [a, b] = linkMembers(LIMITS, { receive: (channel) => channel.close(goodbye) })
     for (let i = 1; i < 4; i++) a.channel!.send(phaseMessage(i, 10))
     b.take(a.flushAll())
-    expect(b.got.length).toBe(1)
+    expect(b.received.length).toBe(1)
     deliverAll(a, b)
     expect(a.ends).toMatchObject([{ by: "peer", goodbye }])
   })

@@ -123,27 +123,27 @@ const makeClientTransport = Effect.fnUntraced(function* (
   path: string,
   options: FileOptions | undefined
 ) {
-  const carrier = yield* makeTransport(path, options)
+  const transport = yield* makeTransport(path, options)
   const key = options?.key ?? findDefaultKey(path, yield* Group)
   const signer = key === undefined ? undefined : yield* readKey(key)
-  const keyed = signer === undefined ? carrier : { ...carrier, makeKey: () => signer }
+  const keyed = signer === undefined ? transport : { ...transport, makeKey: () => signer }
   return yield* addDiscovery(keyed, { where: path, discovery: options?.discovery })
 })
 
-/** Adds discovery to a carrier if the options ask for it. */
+/** Adds discovery to a transport if the options ask for it. */
 const addDiscovery = Effect.fnUntraced(function* (
-  carrier: Transport["Service"],
+  transport: Transport["Service"],
   {
     discovery,
     key,
     ...host
   }: Pick<MemberOptions, "discovery" | "key"> & { readonly where: string; readonly self?: NodeId }
 ) {
-  if (discovery === undefined) return carrier
+  if (discovery === undefined) return transport
   const group = yield* Group
-  const signer = key === undefined ? carrier.makeKey!() : yield* readKey(key)
+  const signer = key === undefined ? transport.makeKey!() : yield* readKey(key)
   const print = makeLogPrinter(yield* Effect.context<never>(), { group: group.name })
-  return yield* withDiscovery(carrier, { ...host, discovery, group, signer, print })
+  return yield* withDiscovery(transport, { ...host, discovery, group, signer, print })
 })
 
 const makeTransport = Effect.fnUntraced(function* (
@@ -169,16 +169,19 @@ const makeTransport = Effect.fnUntraced(function* (
     }),
     isNode
   })
-  const carrier = (yield* HostPorts).makeTransport({
+  const transport = (yield* HostPorts).makeTransport({
     dial,
     listen,
     sharedAddress: options?.sharedAddress
   })
   const usual = group.security === "plaintext" ? group.transport : "http2"
   if ((options?.transport ?? usual) === "unary") {
-    return { ...carrier, unary: (channel: ClientChannelOptions) => openUnaryChannel(channel, dial) }
+    return {
+      ...transport,
+      openUnaryChannel: (channel: ClientChannelOptions) => openUnaryChannel(channel, dial)
+    }
   }
-  return options?.transport === undefined ? carrier : forceHttp2(carrier)
+  return options?.transport === undefined ? transport : forceHttp2(transport)
 })
 
 const makeMemberTransport = Effect.fnUntraced(function* (
@@ -189,21 +192,21 @@ const makeMemberTransport = Effect.fnUntraced(function* (
   const shared = yield* Effect.serviceOption(SharedHost)
   const { discovery, key } = options ?? {}
   if (Option.isNone(shared)) {
-    const carrier = yield* makeTransport(path, options, id)
-    return yield* addDiscovery(carrier, { where: path, self: id, discovery, key })
+    const transport = yield* makeTransport(path, options, id)
+    return yield* addDiscovery(transport, { where: path, self: id, discovery, key })
   }
   if (discovery !== undefined) {
     const what = "discovery is not supported on a shared host"
     return yield* makeConfigError(path, what, 'give the node its own host, or remove "discovery"')
   }
   const given = HOST_OPTIONS.find((option) => options?.[option] !== undefined)
-  if (given === undefined) return shared.value.carrier
+  if (given === undefined) return shared.value.transport
   const what = `"${given}" is the host's, which the node shares with others`
   return yield* makeConfigError(path, what, "give it to NodeGroup.layerHost")
 })
 
 export interface MemberOptions
-  extends Pick<Member["Service"], "learner" | "operator" | "penalties" | "allowAnonymous"> {
+  extends Pick<Member["Service"], "learner" | "onStart" | "penalties" | "allowAnonymous"> {
   /** Folder for the node's log; required in a durable group. No two processes may share it. */
   readonly dataDir?: string
   /**
@@ -286,8 +289,8 @@ export const layerHost = (options: HostOptions): Layer.Layer<SharedHost, GroupCo
       const print = makeLogPrinter(yield* Effect.context<never>(), { host: address })
       const files = { dial: tls, listen: listenTls }
       const { dial, listen } = yield* openTls(files, { name, print, isNode: true })
-      const carrier = (yield* HostPorts).makeTransport({ dial, listen, sharedAddress })
-      return yield* makeSharedHost({ carrier, signer, address, name, print })
+      const transport = (yield* HostPorts).makeTransport({ dial, listen, sharedAddress })
+      return yield* makeSharedHost({ transport, signer, address, name, print })
     })
   )
 
@@ -355,15 +358,14 @@ const makeMember = Effect.fnUntraced(function* (
     const what = `with these limits it would no longer hold that ${broken}`
     return yield* makeConfigError(path, what, "change all limits that this is about")
   }
-  const operator =
-    options?.watch === true ? yield* followGroupFile(path, options) : options?.operator
+  const onStart = options?.watch === true ? yield* followGroupFile(path, options) : options?.onStart
   const problem = penalties && validatePenalties(penalties)
   if (problem !== undefined) return yield* new GroupConfigError({ where: path, ...problem })
   const ports = yield* HostPorts
   const same = {
     id,
     init,
-    halted: exitOnHalt,
+    onHalt: exitOnHalt,
     verifier: ports.verifier,
     sha256: nodeSha256,
     ...listen,
@@ -373,7 +375,7 @@ const makeMember = Effect.fnUntraced(function* (
     learner,
     penalties,
     limits,
-    operator,
+    onStart,
     ...ports.member
   }
   if (!group.durable) return Member.of({ ...same, disk: undefined })
@@ -386,7 +388,7 @@ const makeMember = Effect.fnUntraced(function* (
 })
 
 /** Lets the node follow its group file, from when it listens until the scope ends. */
-const followGroupFile = Effect.fnUntraced(function* (path: string, { operator }: MemberOptions) {
+const followGroupFile = Effect.fnUntraced(function* (path: string, { onStart }: MemberOptions) {
   const { readJson } = yield* HostPorts
   const over = yield* Effect.acquireRelease(
     Effect.sync(() => new AbortController()),
@@ -395,7 +397,7 @@ const followGroupFile = Effect.fnUntraced(function* (path: string, { operator }:
   return (running: Reconfigurator) => {
     const warn = (message: string) => void process.emitWarning(message)
     void followGroup(() => readJson(path), running, over.signal, warn)
-    operator?.(running)
+    onStart?.(running)
   }
 })
 

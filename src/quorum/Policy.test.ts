@@ -103,9 +103,9 @@ const walk = (one: Case, system: QuorumSystem, targets: NodeSet): number => {
     let answers = 0
     history.forEach(({ rank, reply }, i) => {
       if (reply === undefined) return
-      const answer = count.add(system.member(rank), reply)
+      const result = count.add(system.member(rank), reply)
       const due = answers === 0 && one.answered(repliesOf(history.slice(0, i + 1)), system, targets)
-      if ((answer !== undefined) !== due) throw new Error(`${one.name}: ${JSON.stringify(history)}`)
+      if ((result !== undefined) !== due) throw new Error(`${one.name}: ${JSON.stringify(history)}`)
       if (due) answers++
     })
     steps++
@@ -163,8 +163,8 @@ describe("every policy", () => {
           const { rank, reply } = history[i]!
           const soFar = history.slice(0, i + 1)
           const due = one.answered(repliesOf(soFar), system, targets)
-          const answer = reply === undefined ? undefined : count.add(system.member(rank), reply)
-          expect(answer !== undefined).toBe(due && reply !== undefined)
+          const result = reply === undefined ? undefined : count.add(system.member(rank), reply)
+          expect(result !== undefined).toBe(due && reply !== undefined)
           if (due) return
           const pending = targets.minus(NodeSet.of(n, ranksOf(soFar)))
           expect(count.canSucceed(pending)).toBe(
@@ -208,9 +208,9 @@ describe("every policy", () => {
     const system = systemOf(3, "crash")
     const count = Policy.majority<string>().start(system, everyone(system))
     count.add(30, "c")
-    const answer = count.add(10, "a")?.answer
+    const result = count.add(10, "a")?.result
     count.add(20, "b")
-    expect(answer).toEqual([
+    expect(result).toEqual([
       { from: 10, message: "a" },
       { from: 30, message: "c" }
     ])
@@ -257,7 +257,7 @@ describe("threshold", () => {
       [write<string>(), 3]
     ] as const) {
       const count = start(policy)
-      const answers = nodes.map((node) => count.add(node, "a")?.answer.length)
+      const answers = nodes.map((node) => count.add(node, "a")?.result.length)
       expect(answers.indexOf(needed)).toBe(needed - 1)
     }
     expect(() => Policy.readWrite({ read: some(1), write: some(3) })).toThrow(
@@ -296,7 +296,7 @@ describe("matching", () => {
     expect(count.add(10, reply(10, 1, 2))).toBeUndefined()
     expect(count.add(20, reply(20, 1, 3))).toBeUndefined()
     expect(count.received()).toBe(1)
-    expect(count.add(30, reply(30, 1, 2))).toEqual({ answer: reply(30, 1, 2) })
+    expect(count.add(30, reply(30, 1, 2))).toEqual({ result: reply(30, 1, 2) })
     expect(count.received()).toBe(2)
   })
 
@@ -309,7 +309,7 @@ describe("matching", () => {
       const correct = Array.from({ length: system.faults + 1 }, (_, i) =>
         count.add(system.member(system.faults + i), "truth")
       )
-      expect(correct.filter((answer) => answer !== undefined)).toEqual([{ answer: "truth" }])
+      expect(correct.filter((result) => result !== undefined)).toEqual([{ result: "truth" }])
     }
   })
 
@@ -337,7 +337,7 @@ describe("matching", () => {
     expect(count.canSucceed(NodeSet.of(4, [2, 3]))).toBe(true)
     expect(count.canSucceed(NodeSet.of(4, [3]))).toBe(false)
     count.add(30, { text: "a" })
-    expect(count.add(40, { text: " a" })).toEqual({ answer: { text: " a" } })
+    expect(count.add(40, { text: " a" })).toEqual({ result: { text: " a" } })
     const none = Policy.matching((r: { text?: string }) => r.text as string)
     const other = none.start(system, everyone(system))
     expect([other.add(10, {}), other.add(20, {}), other.received()]).toEqual([
@@ -364,7 +364,7 @@ describe("fold", () => {
     expect([count.add(10, 4), count.add(20, 5)]).toEqual([undefined, undefined])
     expect(count.received()).toBe(2)
     expect(count.canSucceed(NodeSet.of(4, [2, 3]))).toBe(true)
-    expect(count.add(30, 6)).toEqual({ answer: 15 })
+    expect(count.add(30, 6)).toEqual({ result: 15 })
     expect(count.add(40, 6)).toBeUndefined()
   })
 
@@ -379,7 +379,7 @@ describe("fold", () => {
     for (let call = 0; call < 2; call++) {
       const count = names.start(system, everyone(system))
       count.add(30, "c")
-      expect(count.add(10, "a")).toEqual({ answer: ["30: c", "10: a"] })
+      expect(count.add(10, "a")).toEqual({ result: ["30: c", "10: a"] })
     }
     expect(seen).toEqual([
       [1, 1],

@@ -21,12 +21,12 @@ export interface Policy<in R, out A> {
 /** Counts the replies of one call: one per target, and those of no other node. */
 export interface Collector<in R, out A> {
   /** Takes a reply, and returns the answer once. */
-  readonly add: (from: NodeId, reply: R) => { readonly answer: A } | undefined
+  readonly add: (from: NodeId, reply: R) => { readonly result: A } | undefined
   /**
    * Takes a tentative reply, which the node's next reply replaces. Absent: tentative replies do not
    * count.
    */
-  readonly addTentative?: (from: NodeId, reply: R) => { readonly answer: A } | undefined
+  readonly addTentative?: (from: NodeId, reply: R) => { readonly result: A } | undefined
   /** False once no answer is possible, whatever the `pending` ranks reply. */
   readonly canSucceed: (pending: NodeSet) => boolean
   /** Fewest replies that make an answer. */
@@ -36,7 +36,7 @@ export interface Collector<in R, out A> {
   /** Replies so far towards the most likely answer. */
   readonly received: () => number
   /** The most likely answer, for correctable calls. Absent: they have the final answer only. */
-  readonly partial?: () => { readonly answer: A } | undefined
+  readonly partial?: () => { readonly result: A } | undefined
 }
 
 /** The first reply of any node. Use it if all nodes are correct. */
@@ -149,7 +149,7 @@ export const matching = <R>(
       agreed = set.count
       return true
     }
-    const addTentative = (from: NodeId, reply: R): { readonly answer: R } | undefined => {
+    const addTentative = (from: NodeId, reply: R): { readonly result: R } | undefined => {
       const rank = gate.rank(from)
       if (rank < 0) return undefined
       const value = tryOrUndefined(() => key(reply))
@@ -181,7 +181,7 @@ export const matching = <R>(
       received: () => Math.max(agreed, findLargestGroup(tally)?.count ?? 0),
       partial: () => {
         const [vote] = findLargestGroup(tally)?.votes() ?? []
-        return vote && { answer: vote.vote }
+        return vote && { result: vote.vote }
       }
     }
   }
@@ -199,25 +199,25 @@ const findLargestGroup = <R>({ groups }: Tally<R>): TallyGroup<R> | undefined =>
  */
 export const fold = <R, A>(
   initial: A,
-  step: (answer: A, reply: R, from: NodeId) => A,
-  done: (answer: A, count: number) => boolean
+  step: (result: A, reply: R, from: NodeId) => A,
+  done: (result: A, count: number) => boolean
 ): Policy<R, A> => ({
   start: (system, targets) => {
     const gate = new ReplyFilter(system, targets)
-    let answer = initial
+    let result = initial
     let count = 0
     return {
       add: (from, reply) => {
         if (gate.admit(from) < 0) return undefined
-        const next = tryOrUndefined(() => ({ answer: step(answer, reply, from) }))
+        const next = tryOrUndefined(() => ({ result: step(result, reply, from) }))
         if (next === undefined) return undefined
-        answer = next.answer
-        return done(answer, ++count) ? gate.finish(answer) : undefined
+        result = next.result
+        return done(result, ++count) ? gate.finish(result) : undefined
       },
       canSucceed: (pending) => gate.canReceive(pending),
       needed: 1,
       received: () => count,
-      partial: () => ({ answer })
+      partial: () => ({ result })
     }
   }
 })
@@ -243,7 +243,7 @@ const collect = <R>(
         gate.canReceive(pending) && enough.has(gate.seen.clone().unionWith(pending)),
       needed: enough.needed,
       received: () => gate.seen.count,
-      partial: () => ({ answer: votes.values })
+      partial: () => ({ result: votes.values })
     }
   }
 })
@@ -274,9 +274,9 @@ class ReplyFilter {
     return !this.isDone && this.targets.has(rank) && !this.seen.has(rank) ? rank : -1
   }
 
-  finish<A>(answer: A): { readonly answer: A } {
+  finish<A>(result: A): { readonly result: A } {
     this.isDone = true
-    return { answer }
+    return { result }
   }
 
   /** Returns true if a pending node may still reply. */

@@ -12,15 +12,15 @@ const system = makeQuorumSystem([1, 2, 3, 4], "byzantine")
 /** Returns the answers as text, with their levels; `!` marks the final one. */
 const answers = <A>(policy: Policy<string, A>, replies: ReadonlyArray<Reply>): Array<string> => {
   const shown: Array<string> = []
-  const show = ({ answer, level, isFinal }: Correctable<A>): void => {
-    const text = Array.isArray(answer) ? answer.map((v) => v.message).join("") : String(answer)
+  const show = ({ result, level, isFinal }: Correctable<A>): void => {
+    const text = Array.isArray(result) ? result.map((v) => v.message).join("") : String(result)
     shown.push(`${level} ${text}${isFinal ? "!" : ""}`)
   }
   const count = makeCorrectable(policy, show).start(system, NodeSet.of(4, [0, 1, 2, 3]))
   for (const [from, reply, kind] of replies) {
     const done = kind === "tentative" ? count.addTentative!(from, reply) : count.add(from, reply)
     if (done === undefined) continue
-    show(done.answer)
+    show(done.result)
     break
   }
   return shown

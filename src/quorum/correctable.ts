@@ -7,7 +7,7 @@ import type { Policy } from "./Policy.ts"
  * objects, OSDI 2016
  */
 export interface Correctable<out A> {
-  readonly answer: A
+  readonly result: A
   /** Number of nodes whose replies make the answer. It grows until the final answer. */
   readonly level: number
   /** True for the last answer, which is that of the policy. */
@@ -20,7 +20,7 @@ export interface Correctable<out A> {
  */
 export const makeCorrectable = <R, A>(
   policy: Policy<R, A>,
-  improved: (answer: Correctable<A>) => void
+  improved: (result: Correctable<A>) => void
 ): Policy<R, Correctable<A>> => ({
   start: (system, targets) => {
     const count = policy.start(system, targets)
@@ -31,15 +31,15 @@ export const makeCorrectable = <R, A>(
     const improve = (): void => {
       // Counted anew, because a reply may replace a tentative one.
       const now = policy.start(system, targets)
-      let answer: { readonly answer: A } | undefined
-      for (const [from, reply] of latest) answer ??= now.add(from, reply)
-      answer ??= now.partial?.()
-      if (answer === undefined || now.received() <= level) return
+      let result: { readonly result: A } | undefined
+      for (const [from, reply] of latest) result ??= now.add(from, reply)
+      result ??= now.partial?.()
+      if (result === undefined || now.received() <= level) return
       level = now.received()
-      improved({ ...answer, level, isFinal: false })
+      improved({ ...result, level, isFinal: false })
     }
-    const take = (from: NodeId, reply: R, done: { readonly answer: A } | undefined) => {
-      if (done !== undefined) return { answer: { ...done, level: received(), isFinal: true } }
+    const take = (from: NodeId, reply: R, done: { readonly result: A } | undefined) => {
+      if (done !== undefined) return { result: { ...done, level: received(), isFinal: true } }
       latest.set(from, reply)
       improve()
       return undefined

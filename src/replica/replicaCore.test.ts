@@ -381,7 +381,7 @@ it("reads that found nothing look again for a small part of the time, whatever t
   const makeEngine = (make: () => Engine): Engine => {
     const engine = make()
     const step = (input: Input) => {
-      if (input.kind !== "readAgain") return engine.step(input)
+      if (input.kind !== "retryReads") return engine.step(input)
       looks++
       atMs += 12
       return []

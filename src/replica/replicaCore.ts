@@ -194,7 +194,7 @@ export class ReplicaCore {
     const atMs = this.ports.clock.nowMs()
     const expiryWatermarkMs = this.watermarkAt(startMs)
     this.begun = true
-    this.step({ kind: "booted", atMs, expiryWatermarkMs, groupMs })
+    this.step({ kind: "started", atMs, expiryWatermarkMs, groupMs })
     this.release()
   }
 
@@ -268,7 +268,7 @@ export class ReplicaCore {
 
   /** Takes news of an Effect that {@link ReplicaPorts.run} started. */
   handleEffectResult(token: number, result: EffectOutcome): void {
-    this.push({ kind: "ran", atMs: this.ports.clock.nowMs(), token, result })
+    this.push({ kind: "effectResult", atMs: this.ports.clock.nowMs(), token, result })
   }
 
   /** @param begins the node begins if it waits for other members, which may have left for good */
@@ -376,7 +376,7 @@ export class ReplicaCore {
     if (!this.engine.readsDue) return
     const { clock } = this.ports
     for (let atMs = clock.nowMs(); this.readBudgetMs > 0 && this.engine.readsDue; ) {
-      this.step({ kind: "readAgain", atMs })
+      this.step({ kind: "retryReads", atMs })
       const endMs = clock.nowMs()
       this.readBudgetMs -= endMs - atMs
       atMs = endMs

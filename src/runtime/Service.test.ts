@@ -19,7 +19,7 @@ const recorder = () => {
     nodes: () => [],
     start: (spec) => {
       specs.push(spec)
-      spec.done({ ok: true, answer: "answer" as any })
+      spec.done({ ok: true, value: "answer" as any })
       return () => {}
     }
   }
@@ -44,8 +44,8 @@ describe("without a policy", () => {
   )
   it.effect("a multiparty call on which all differ has no answer", () =>
     Effect.gen(function* () {
-      const { needed, got } = yield* Effect.flip(broadcast)
-      assert.deepEqual([needed, got], [2, 1])
+      const { needed, received } = yield* Effect.flip(broadcast)
+      assert.deepEqual([needed, received], [2, 1])
     }).pipe(Effect.provide(answering("a", "b", "c", "d")))
   )
   it.effect("a quorum call gives the replies of a quorum", () =>
@@ -134,7 +134,7 @@ describe("calls in the call table", () => {
   )
 })
 
-/** A carrier whose connections stay silent. It records their addresses. */
+/** A transport whose connections stay silent. It records their addresses. */
 const silent = (dialled: Array<string>) =>
   Layer.succeed(Transport, {
     dial: (address) => {
@@ -149,7 +149,7 @@ const silent = (dialled: Array<string>) =>
       }
     },
     listen: () => Effect.fail({ what: "nobody listens here", remedy: "" }),
-    fetches: () => ({ request: () => {}, close: () => {} })
+    openFetchChannel: () => ({ request: () => {}, close: () => {} })
   } as Transport["Service"])
 const group = (port: number) =>
   Group.layer({

@@ -23,7 +23,7 @@ const node = (more: Partial<ConstructorParameters<typeof Engine>[0]> = {}) => {
     getCaller: (name) => ({ key: Uint8Array.of(Number(name)), isOperator: name === "1" }),
     ...more
   })
-  engine.step({ kind: "booted", atMs: NOW_MS, expiryWatermarkMs: 0 })
+  engine.step({ kind: "started", atMs: NOW_MS, expiryWatermarkMs: 0 })
   return (client: string, n: number, index = 1) => {
     const call = makeRequest("who", "ami", {}, { session: makeSession(n, NOW_MS), index })
     const outputs = engine.step({ kind: "request", atMs: NOW_MS, route: 1, request: call, client })

@@ -31,7 +31,7 @@ const client = (limits = {}) => {
       client: name
     })
   const ran = (token: number, result: unknown = []) =>
-    ofEffects(step({ kind: "ran", token, result }))
+    ofEffects(step({ kind: "effectResult", token, result }))
   const cancel = (index: number) =>
     ofEffects(step({ kind: "cancel", route: 1, session: makeSession(1), index }))
   return { engine, step, codes, call, make, ran, cancel }

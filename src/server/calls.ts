@@ -371,7 +371,7 @@ export const startNextEffect = (state: EngineState, token: number): void => {
 
 export const handleEffectResult = (
   state: EngineState,
-  input: Extract<Input, { kind: "ran" }>
+  input: Extract<Input, { kind: "effectResult" }>
 ): void => {
   const { token, result } = input
   const invocation = state.effects.get(token)

@@ -73,7 +73,7 @@ describe("P8: a client fills only bounded tables", () => {
     const { engine, codes, call, step } = makeSingleEngine(slow, { handlerRunsMax: 4 })
     expect([1, 2, 3].flatMap((i) => codes(call("ask", i)))).toEqual(["resource_exhausted"])
     expect(engine.size()["effects"]).toBe(2)
-    step({ kind: "ran", token: 1, result: [] })
+    step({ kind: "effectResult", token: 1, result: [] })
     const again = step(call("ask", 3)).map(({ kind }) => kind)
     expect(again).toEqual(["run"])
   })

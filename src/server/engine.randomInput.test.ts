@@ -70,7 +70,7 @@ class Fuzz {
       const record = decodeRecord(bytes)!
       for (const output of this.engine.step({ kind: "replay", record })) this.output(output)
     }
-    this.step({ kind: "booted", atMs: this.atMs, expiryWatermarkMs: 0 })
+    this.step({ kind: "started", atMs: this.atMs, expiryWatermarkMs: 0 })
     return this.engine
   }
 
@@ -277,7 +277,7 @@ class Fuzz {
       case 6: {
         const result = random.pick<any>([[], { failure: "f" }, undefined, null, 1, "x", [null]])
         const token = this.tokens.splice(random.below(this.tokens.length + 1), 1)[0] ?? 99
-        return this.step({ kind: "ran", atMs, token, result })
+        return this.step({ kind: "effectResult", atMs, token, result })
       }
       case 7:
       case 8:

@@ -19,7 +19,7 @@ class Node extends SteppedGroup {
       "p",
       {
         store: ["rpc", ({ message, persist, reply }) => [persist(message), reply({})]],
-        set: ["rpc", ({ message, reply }) => [{ kind: "set", ...message }, reply({})]],
+        set: ["rpc", ({ message, reply }) => [{ kind: "update", ...message }, reply({})]],
         read: ["rpc", ({ state, reply }) => reply(state)]
       },
       { ...STATEFUL, ...changes }

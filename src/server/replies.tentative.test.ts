@@ -165,7 +165,7 @@ describe("a call with tentative replies", () => {
     for (const attempt of asked.slice(0, 2)) client.tentative(attempt, 5)
     expect(call.result).toBeUndefined()
     client.tentative(asked[2]!, 5)
-    expect(call.result).toEqual({ ok: true, answer: 5 })
+    expect(call.result).toEqual({ ok: true, value: 5 })
     client.reply(asked[0]!, 5)
     expect([call.ends, client.core.counters.repliesDropped]).toEqual([1, 1])
     client.pass(10_000)
@@ -179,7 +179,7 @@ describe("a call with tentative replies", () => {
     for (const attempt of asked) client.tentative(attempt, 5)
     expect(call.result).toBeUndefined()
     for (const attempt of asked.slice(2)) client.reply(attempt, 6)
-    expect(call.result).toEqual({ ok: true, answer: 6 })
+    expect(call.result).toEqual({ ok: true, value: 6 })
   })
 
   it("sends an attempt again where the link breaks after a tentative reply", () => {

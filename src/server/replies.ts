@@ -19,10 +19,10 @@ type ReplyContent = Omit<Reply, "kind" | "session" | "index">
  * The way in which a restart finds the answer: `logged` as an entry of the log, `decided` by
  * replaying the decision. A restart does not find the answer of a call without phases (`alone`).
  */
-export type ReplyDurability = "logged" | "decided" | "alone"
+export type ReplyDurability = "logged" | "decided" | "volatile"
 
 export const getDurability = (called: Method | undefined): ReplyDurability =>
-  called?.call === "rpc" || called?.call === "quorum" ? "alone" : "logged"
+  called?.call === "rpc" || called?.call === "quorum" ? "volatile" : "logged"
 
 /** Gives the final answer of a call at this node. Later answers are ignored. */
 export const completeCall = (
@@ -34,7 +34,7 @@ export const completeCall = (
   const { sessions } = state
   // A faulty member may have proposed calls of many sessions.
   const isShown = kept === "decided" && state.booted
-  const session = isShown ? sessions.openRelayed(key) : sessions.open(key, kept === "alone")
+  const session = isShown ? sessions.openRelayed(key) : sessions.open(key, kept === "volatile")
   if (session === undefined) return state.count("answer_without_session")
   if (session.isFinished(index)) return
   // An answer from the log was in the window when it was written.

@@ -71,7 +71,7 @@ const bootFrom = (records: ReadonlyArray<WalRecord>, protocol: ProtocolSpec, n: 
   const options = { self: 1, system, protocols: [protocol], limits: LIMITS }
   const engine = new Engine({ ...options, isEffect: () => false })
   for (const record of records) engine.step({ kind: "replay", record })
-  engine.step({ kind: "booted", atMs: 2_000, expiryWatermarkMs: 0 })
+  engine.step({ kind: "started", atMs: 2_000, expiryWatermarkMs: 0 })
   return engine
 }
 /** The record as a restart reads it. */

@@ -13,7 +13,7 @@ it("an evicted session ends its Effects, and their directives are ignored", () =
     step({ atMs: 20_000, ...call("ask", 1, { session: opened(n) }) }).map(({ kind }) => kind)
   expect([ask(1), ask(2)]).toEqual([["run"], ["run"]])
   expect(ask(3)).toEqual(["store", "expiryWatermark", "interrupt", "reply", "run"])
-  expect(step({ kind: "ran", token: 1, result: [] })).toEqual([])
+  expect(step({ kind: "effectResult", token: 1, result: [] })).toEqual([])
 })
 
 describe("the expiry watermark", () => {

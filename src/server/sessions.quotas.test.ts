@@ -32,7 +32,7 @@ const node = (limits: Partial<typeof LIMITS> = {}) => {
     limits: { ...LIMITS, ...limits },
     isEffect: () => false
   })
-  engine.step({ kind: "booted", atMs: NOW, expiryWatermarkMs: 0 })
+  engine.step({ kind: "started", atMs: NOW, expiryWatermarkMs: 0 })
   const ask = (client: string, n: number, more: Partial<Request> & { bytes?: number } = {}) => {
     const { bytes, ...rest } = more
     const call = makeRequest("b", "ask", { bytes }, { session: makeSession(n, NOW + n), ...rest })

@@ -752,7 +752,7 @@ export const submitRead = (
     if (call !== undefined) call.hasTriedRead = true
     return false
   }
-  if (call !== undefined && getDurability(call.method) === "alone") state.abandonable.add(call)
+  if (call !== undefined && getDurability(call.method) === "volatile") state.abandonable.add(call)
   if (looks) reads.addRetry({ ...read, index: lane.applied + 1 })
   else reads.add(read)
   return true
@@ -886,7 +886,7 @@ export const warnIfNearlyFull = (state: EngineState): void => {
 /** Takes the result of an Effect. Returns false if no application started it. */
 export const handleApplyResult = (
   state: EngineState,
-  { token, result }: Extract<Input, { kind: "ran" }>
+  { token, result }: Extract<Input, { kind: "effectResult" }>
 ): boolean => {
   const application = [...state.machines.values()].find((one) => one.token === token)
   if (application === undefined) return false
@@ -973,7 +973,7 @@ const isReadFinished = (
   { call }: PendingRead
 ): boolean => {
   const { session, index, method } = call
-  return getDurability(protocol.methods.get(method)) === "alone"
+  return getDurability(protocol.methods.get(method)) === "volatile"
     ? state.sessions.get(session, true)?.isFinished(index) !== false
     : state.isFinished(session, index)
 }

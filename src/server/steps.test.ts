@@ -29,10 +29,10 @@ describe("a step", () => {
   it("sends its messages before anything else happens", () => {
     const message = { slot: 2, value: "a" }
     const nodes = nodeWith([
-      { kind: "store", record: { value: "a" } },
+      { kind: "persist", record: { value: "a" } },
       { kind: "forward", method: "accept", message, to: [2, 3] },
       { kind: "wait" },
-      { kind: "arm", timer: "retry", ms: 50 },
+      { kind: "setTimer", timer: "retry", ms: 50 },
       { kind: "reply", message: { ok: true } }
     ])
     expect(entriesOf(nodes)).toMatchObject([
@@ -46,8 +46,8 @@ describe("a step", () => {
   it("with a mistake does nothing, whatever stands before it", () => {
     const nodes = nodeWith([
       { kind: "forward", method: "accept", message: { slot: 1 }, to: "all" },
-      { kind: "store", record: { value: "a" } },
-      { kind: "arm", timer: "other", ms: 1 }
+      { kind: "persist", record: { value: "a" } },
+      { kind: "setTimer", timer: "other", ms: 1 }
     ])
     expect(nodes.logged(1)).toEqual(["final"])
     expect(nodes.replies[0]!.reply).toMatchObject({
@@ -57,7 +57,7 @@ describe("a step", () => {
   })
   it("that refuses its call has no other effect", () => {
     const refuse = { kind: "refuse", code: "resource_exhausted" } as const
-    const nodes = nodeWith([{ kind: "store", record: { value: "a" } }, refuse])
+    const nodes = nodeWith([{ kind: "persist", record: { value: "a" } }, refuse])
     expect(nodes.logged(1)).toEqual(["final"])
     expect(nodes.replies[0]!.reply.detail).toMatch("refuses, and returns other directives as well")
   })

@@ -8,6 +8,6 @@ it("a listener that throws stops neither the node that records, nor other listen
     throw new Error("the file is gone")
   })
   eventLog.subscribe((event) => seen.push(event))
-  for (const atMs of [1, 2]) eventLog.push({ kind: "booted", atMs, at: 1 })
+  for (const atMs of [1, 2]) eventLog.push({ kind: "started", atMs, at: 1 })
   expect([seen.length, eventLog.listenerErrors]).toEqual([2, 2])
 })

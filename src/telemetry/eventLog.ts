@@ -76,7 +76,7 @@ type EventBody =
   | { readonly kind: "dropped"; readonly reason: string; readonly count: number }
   | { readonly kind: "report"; readonly what: string; readonly detail: string }
   | { readonly kind: "up" | "down"; readonly peer: ParticipantId }
-  | { readonly kind: "booted" }
+  | { readonly kind: "started" }
   /** The node stopped. `reason` is "crash" where the simulator killed it. */
   | { readonly kind: "halted"; readonly reason: string }
   /** A fault of a simulated run. It is `at` the "simulator". */

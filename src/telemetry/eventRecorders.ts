@@ -129,8 +129,8 @@ export class ReplicaEventRecorder {
   before(input: Input): void {
     const { recorder: place } = this
     switch (input.kind) {
-      case "booted":
-        return place.record({ kind: "booted" })
+      case "started":
+        return place.record({ kind: "started" })
       case "peerUp":
       case "peerDown":
         return place.record({ kind: input.kind === "peerUp" ? "up" : "down", peer: input.peer })

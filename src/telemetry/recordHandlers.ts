@@ -23,7 +23,7 @@ export const recordHandlers = (
         : of
     const { directives } = listDirectives(result)
     eventLog.handled({ ...about, directives })
-    if (directives.includes("set")) eventLog.markStateChanged(spec.name)
+    if (directives.includes("update")) eventLog.markStateChanged(spec.name)
     return result
   })
   const { stateful } = wrapped

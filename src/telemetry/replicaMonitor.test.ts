@@ -13,12 +13,18 @@ const watched = () => {
   const report = (line: string): void => void lines.push(line)
   const leaders: Array<number> = []
   const replaced: Array<number> = []
-  const led = (by: number, previous?: number): void => {
+  const onLeaderChange = (by: number, previous?: number): void => {
     leaders.push(by)
     if (previous !== undefined) replaced.push(previous)
   }
   const others = () => [2, 3]
-  const watch = new HealthMonitor({ node, writingMs: () => disk.writingMs, others, report, led })
+  const watch = new HealthMonitor({
+    node,
+    writingMs: () => disk.writingMs,
+    others,
+    report,
+    onLeaderChange
+  })
   let atMs = 0
   const tick = (ms: number, step = 50): void => {
     for (const endMs = atMs + ms; atMs < endMs; ) watch.tick((atMs += step))

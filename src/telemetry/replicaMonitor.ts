@@ -77,7 +77,7 @@ export class HealthMonitor {
   private readonly report: (line: string, about?: NodeId) => void
   private readonly onLeaderChange: (by: NodeId | 0, replaced?: NodeId) => void
   /** When each member was connected last, and whether the operator knows that it is away. */
-  private readonly seen = new Map<NodeId, { atMs: number; isAway: boolean }>()
+  private readonly seen = new Map<NodeId, { atMs: number; isUnreachable: boolean }>()
   /** Those of the last second, the oldest first. */
   private samples: Array<TickSample> = []
   /** The looks since calls are slow, by reason. */
@@ -95,13 +95,13 @@ export class HealthMonitor {
      * Called when another member leads, or none (0).
      * @param replaced the previous leader, if a different member has taken over from it
      */
-    readonly led: (by: NodeId | 0, replaced?: NodeId) => void
+    readonly onLeaderChange: (by: NodeId | 0, replaced?: NodeId) => void
   }) {
     this.node = parts.node
     this.writingMs = parts.writingMs
     this.others = parts.others
     this.report = parts.report
-    this.onLeaderChange = parts.led
+    this.onLeaderChange = parts.onLeaderChange
   }
 
   /** Call it every `tickMs`. */
@@ -154,15 +154,15 @@ export class HealthMonitor {
     for (const member of this.others()) {
       const seen = this.seen.get(member)
       if (this.node.channelTo(member) === undefined) {
-        if (seen === undefined || seen.isAway || atMs - seen.atMs < UNREACHABLE_MS) continue
-        seen.isAway = true
+        if (seen === undefined || seen.isUnreachable || atMs - seen.atMs < UNREACHABLE_MS) continue
+        seen.isUnreachable = true
         this.report(`node ${member} is away: not connected for ${UNREACHABLE_MS / 1_000} s`, member)
-      } else if (seen === undefined) this.seen.set(member, { atMs, isAway: false })
+      } else if (seen === undefined) this.seen.set(member, { atMs, isUnreachable: false })
       else {
         const awayMs = atMs - seen.atMs
-        if (seen.isAway)
+        if (seen.isUnreachable)
           this.report(`node ${member} is back after ${Math.round(awayMs / 1_000)} s`, member)
-        seen.isAway = false
+        seen.isUnreachable = false
         seen.atMs = atMs
       }
     }

@@ -176,7 +176,7 @@ describe("a traced call at a node", () => {
     expect(all.effect(4, "effect")).toEqual(["effect"])
     expect(all.effect(5, "effect")).toBe("effect")
     step(
-      { kind: "ran", atMs: 0, token: 4, result: { kind: "wait" } },
+      { kind: "effectResult", atMs: 0, token: 4, result: { kind: "wait" } },
       stored(envelope("log", 9, NOTHING))
     )
     expect(traceOf(envelope("log", 9, NOTHING))).toEqual(contextOf(1))

@@ -132,7 +132,7 @@ export class ReplicaTracer {
         if (input.request.trace !== undefined)
           this.handleRequest(input.request, input.request.trace)
         return
-      case "ran":
+      case "effectResult":
         this.current = this.running.get(input.token)
         this.running.delete(input.token)
         return

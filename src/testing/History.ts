@@ -87,5 +87,5 @@ export const operation = <A, E, R>(
 
 const toOutcome = (exit: Exit.Exit<unknown, unknown>): Outcome =>
   Exit.isSuccess(exit)
-    ? { kind: "answered", output: exit.value }
+    ? { kind: "ok", output: exit.value }
     : { kind: "unknown", error: String(Exit.getCause(exit)) }

@@ -94,14 +94,14 @@ export interface CheckResult {
    * With a higher limit the search would see more. "timers": somewhere a timer was armed that had
    * fired as often as `timers` allows.
    */
-  readonly boundsReached: ReadonlyArray<"seconds" | "states" | "timers">
+  readonly boundsReached: ReadonlyArray<"cpuSecondsMax" | "statesMax" | "timers">
 }
 
 /** Some order of messages breaks the property. */
 export class CounterexampleError extends Data.TaggedError("CounterexampleError")<{
   readonly why: string
   /** The events, step by step. No order with fewer steps breaks the property. */
-  readonly schedule: ReadonlyArray<string>
+  readonly trace: ReadonlyArray<string>
   readonly message: string
 }> {}
 
@@ -127,15 +127,15 @@ export const check = <Self, R = never>(
       options
     )
     if (counterexample === undefined) return { states, depth, isComplete, boundsReached }
-    const schedule = counterexample.trace.map((choice) => texts.formatStep(choice))
-    const steps = schedule.map((step, i) => `  ${i + 1}. ${step}`)
+    const trace = counterexample.trace.map((choice) => texts.formatStep(choice))
+    const steps = trace.map((step, i) => `  ${i + 1}. ${step}`)
     const message = [
       counterexample.reason,
       "It happens in this order:",
       ...steps,
       EXPLORE_HINT
     ].join("\n")
-    return yield* new CounterexampleError({ why: counterexample.reason, schedule, message })
+    return yield* new CounterexampleError({ why: counterexample.reason, trace, message })
   })
 
 const EXPLORE_HINT = "ModelChecker.explore with the same arguments shows the nodes after each step."
@@ -155,11 +155,11 @@ export const explore = <Self, R = never>(
   Effect.gen(function* () {
     const { spec } = protocol
     const prepared = yield* prepare(protocol, options, property, atQuiescence)
-    const { ids, calls, situations, rules, texts } = prepared
-    const exploration = new Explorer(situations, {
+    const { ids, calls, space, rules, texts } = prepared
+    const exploration = new Explorer(space, {
       ...rules,
       formatter: texts,
-      columns: listColumns(situations, ids, calls.length > 0)
+      columns: listColumns(space, ids, calls.length > 0)
     })
     const find = Effect.gen(function* () {
       // The search has tables of its own, so that people can go on meanwhile.
@@ -229,7 +229,7 @@ const prepare = <Self, R>(
     const programs = toPrograms(protocol, options.clients ?? [], context as Context.Context<never>)
     if (calls.length + programs.length === 0)
       throw new RangeError("nobody calls the group: name at least one request, or a client")
-    const situations = new StateSpace({
+    const space = new StateSpace({
       spec,
       system,
       byzantine: byzantine ?? [],
@@ -248,14 +248,14 @@ const prepare = <Self, R>(
       property: bindProperty(calls, property),
       atQuiescence: bindProperty(calls, atQuiescence)
     }
-    const search = new Search(situations, { statesMax, ...rules })
+    const search = new Search(space, { statesMax, ...rules })
     return {
       ids,
       calls,
-      situations,
+      space,
       search,
       rules,
-      texts: new TraceFormatter(spec, identities, situations.events)
+      texts: new TraceFormatter(spec, identities, space.events)
     }
   })
 

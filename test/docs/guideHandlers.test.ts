@@ -50,7 +50,7 @@ describe("Effects of handlers", () => {
       Reader,
       { nodes: 3, runs: 3, calls: { plain: [{ key: "a" }] } },
       ({ calls }) =>
-        calls.some(({ outcome }) => outcome.kind === "answered")
+        calls.some(({ outcome }) => outcome.kind === "ok")
           ? { holds: true }
           : { holds: false, reason: "no answer" }
     ).pipe(Effect.provide(Kv.mock({ read: (_, node) => ({ labels: { node: `${node}` } }) })))

@@ -57,8 +57,8 @@ const corrected = Effect.gen(function* () {
   const kv = yield* Kv
   const answers = kv.read.correctable({ key: "a" })
   return yield* answers.pipe(
-    Stream.map(({ answer, level, isFinal }) => {
-      const times = answer.map(({ message }) => message.labels["time"]!)
+    Stream.map(({ result, level, isFinal }) => {
+      const times = result.map(({ message }) => message.labels["time"]!)
       return `${times.sort().at(-1)}, say ${level} nodes${isFinal ? ": enough" : ""}`
     }),
     Stream.runCollect

@@ -35,7 +35,7 @@ const buyTwice = Effect.gen(function* () {
   const client = (name: string) => history.record(name, operation("buy", 1, buy(1)))
   yield* Effect.all([client("Ada"), client("Bob")], { concurrency: "unbounded" })
   const result = checkLinearizability(history.operations, tickets)
-  return result.kind === "not-linearizable" ? formatViolation(result.contradiction) : result.kind
+  return result.kind === "not-linearizable" ? formatViolation(result.violation) : result.kind
 })
 
 it.live("two clients buy the same ticket", () =>

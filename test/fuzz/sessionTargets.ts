@@ -113,7 +113,7 @@ const link: Target = {
     if ((side.channel?.queuedBytes ?? 0) > SMALL_LIMITS.linkQueueBytesMax)
       throw new Error("the queue is above its limit")
     if (side.ends.length > 1) throw new Error("a channel ended twice")
-    return !side.core.isClosed && side.ends.length === 0 && side.got.length > 0
+    return !side.core.isClosed && side.ends.length === 0 && side.received.length > 0
   }
 }
 

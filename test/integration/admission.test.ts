@@ -15,7 +15,7 @@ const REFUSED = "demo.v1.Demo/Refused"
 
 const listening = async (change: Partial<Limits>, sharedAddress = false) => {
   const at = await findFreeAddress()
-  const carrier = makeConnectTransport({ ...LIMITS, ...change }, { sharedAddress })
+  const transport = makeConnectTransport({ ...LIMITS, ...change }, { sharedAddress })
   const accepted: Array<Connection> = []
   const reported: Array<string> = []
   const services = makeHostServices((connection) => {
@@ -29,7 +29,7 @@ const listening = async (change: Partial<Limits>, sharedAddress = false) => {
     return () => {}
   }
   const listener = await Effect.runPromise(
-    carrier.listen(at, { ...services, onProtocolError, unary })
+    transport.listen(at, { ...services, onProtocolError, unary })
   )
   onTestFinished(() => Effect.runPromise(listener.close))
   const open = (): ClientHttp2Session => {

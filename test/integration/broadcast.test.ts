@@ -1,4 +1,4 @@
-/** Multiparty calls over each carrier. */
+/** Multiparty calls over each transport. */
 import { assert, describe, it } from "@effect/vitest"
 import {
   Context,

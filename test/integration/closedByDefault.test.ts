@@ -152,7 +152,7 @@ describe("a group that keygen made with its defaults", () => {
     await run(storeNode(`${out}.json`, 1, { key: keyOf(1), dataDir: out, init: false }))
 
     const { promise, resolve } = Promise.withResolvers<Reconfigurator>()
-    await run(storeNode(file, 2, { key: keyOf(2), operator: resolve }))
+    await run(storeNode(file, 2, { key: keyOf(2), onStart: resolve }))
     const former = await promise
     await eventually(() => former.epochs().every(({ epoch }) => epoch > 1))
     const asFormer = NodeGroup.layerFile(`${out}.json`, { key: keyOf(2) })

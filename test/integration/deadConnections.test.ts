@@ -13,18 +13,18 @@ import { makeHello } from "../support/link.ts"
 const LARGE = new Uint8Array(1_000_000)
 
 it("a connection that nobody reads ends a while after it was closed, on both sides", async () => {
-  const carrier = makeConnectTransport({ ...LIMITS, shutdownMs: 100 })
+  const transport = makeConnectTransport({ ...LIMITS, shutdownMs: 100 })
   const at = await findFreeAddress()
   const [near, far] = [new ConnectionRecorder(), new ConnectionRecorder()]
   let accepted: Connection | undefined
-  await listen(carrier, at, (connection) => {
+  await listen(transport, at, (connection) => {
     accepted = connection
     connection.send({ frame: Uint8Array.of(2) })
     return far.events
   })
   const proxy = await FaultProxy.open({ target: at })
   onTestFinished(() => proxy.close())
-  const dialled = carrier.dial(proxy.address, near.events)
+  const dialled = transport.dial(proxy.address, near.events)
   dialled.send({ frame: Uint8Array.of(1) })
   await near.until(() => near.packets.length === 1)
   await far.until(() => far.packets.length === 1)

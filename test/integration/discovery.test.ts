@@ -125,7 +125,7 @@ describe.each([
   })
 })
 
-describe("a carrier with discovery", () => {
+describe("a transport with discovery", () => {
   const ignore = (): void => {}
 
   /** Starts node 3, and a client whose group does not include that node, as in an earlier epoch. */
@@ -142,7 +142,10 @@ describe("a carrier with discovery", () => {
         // The test's own connections never notice that their peer has gone.
         dial: (address, events) =>
           real.dial(address, events.onPacket === ignore ? { ...events, onClose: ignore } : events),
-        fetches: (address) => ({ request: () => void fetched.push(address), close: ignore })
+        openFetchChannel: (address) => ({
+          request: () => void fetched.push(address),
+          close: ignore
+        })
       }
     }
     const { context } = await run(
@@ -150,9 +153,9 @@ describe("a carrier with discovery", () => {
         Layer.provide(Layer.succeed(HostPorts, { ...nodeHostPorts, makeTransport }))
       )
     )
-    const carrier = Context.get(context, Transport)
+    const transport = Context.get(context, Transport)
     const key = fromHex(config.nodes[2]!.key!)!
-    const channel = carrier.fetches("127.0.0.1:3", LIMITS, key)
+    const channel = transport.openFetchChannel("127.0.0.1:3", LIMITS, key)
     const fetchesFrom = (address: string) =>
       eventually(() => {
         channel.request({ token: NO_BYTES } as FetchCall, ignore)
@@ -162,7 +165,7 @@ describe("a carrier with discovery", () => {
     const dial = () =>
       new Promise<string>((onClose) => {
         const events = { onPacket: ignore, onDrain: ignore, onGoAway: ignore, onClose }
-        const connection = carrier.dial("127.0.0.1:3", events, key)
+        const connection = transport.dial("127.0.0.1:3", events, key)
         onTestFinished(() => connection.close())
       })
     return { node, start, fetched, fetchesFrom, dial }

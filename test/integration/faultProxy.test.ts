@@ -20,7 +20,7 @@ class End {
     socket.on("end", () => (this.ended ??= "end"))
     socket.on("error", (error: NodeJS.ErrnoException) => (this.ended ??= error.code))
   }
-  get got(): Buffer {
+  get received(): Buffer {
     return Buffer.concat(this.parts)
   }
   async has(bytes: number): Promise<void> {
@@ -66,7 +66,7 @@ describe("the fault proxy", () => {
     far.socket.write(text)
     await far.has(2 + text.length)
     await near.has(text.length)
-    expect(far.got.subarray(2).equals(text) && near.got.equals(text)).toBe(true)
+    expect(far.received.subarray(2).equals(text) && near.received.equals(text)).toBe(true)
     expect(await far.ends()).toBe("end")
     far.socket.end()
     expect(await near.ends()).toBe("end")
@@ -82,7 +82,7 @@ describe("the fault proxy", () => {
     for (let at = 0; at < text.length; at += 1_000) near.socket.write(text.subarray(at, at + 1_000))
     near.socket.end()
     expect(await far.ends()).toBe("end")
-    expect(far.got.subarray(2).equals(text)).toBe(true)
+    expect(far.received.subarray(2).equals(text)).toBe(true)
     expect(performance.now() - metMs).toBeGreaterThan(20 + text.length / 2_000 - 15)
   })
 
@@ -92,10 +92,12 @@ describe("the fault proxy", () => {
     near.socket.write(text)
     expect(await near.ends()).toMatch(/ECONNRESET|EPIPE/)
     expect(await far.ends()).toBe("ECONNRESET")
-    expect(far.got.length).toBe(1_002)
-    const differs = [...far.got.subarray(2)].flatMap((byte, i) => (byte === text[i] ? [] : [i]))
+    expect(far.received.length).toBe(1_002)
+    const differs = [...far.received.subarray(2)].flatMap((byte, i) =>
+      byte === text[i] ? [] : [i]
+    )
     expect(differs).toEqual([10])
-    expect(far.got[12]! ^ text[10]!).toBe(1 << 4)
+    expect(far.received[12]! ^ text[10]!).toBe(1 << 4)
     expect(proxy.connections).toBe(0)
   })
 
@@ -109,7 +111,7 @@ describe("the fault proxy", () => {
     near.socket.resetAndDestroy()
     // Another connection sees all of this pass.
     const other = await join()
-    expect(far.got.toString()).toBe("hi")
+    expect(far.received.toString()).toBe("hi")
     expect(far.ended).toBeUndefined()
     proxy.cut("end")
     expect(await far.ends()).toBe("end")
@@ -122,7 +124,7 @@ describe("the fault proxy", () => {
     near.socket.write(text)
     await eventually(() => expect(proxy.bytes).toBe(2 + text.length))
     await far.has(5)
-    expect(far.got.toString()).toBe("hi012")
+    expect(far.received.toString()).toBe("hi012")
     expect(far.ended).toBeUndefined()
   })
 

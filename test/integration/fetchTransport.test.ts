@@ -1,4 +1,4 @@
-/** Fetches between hosts, over each carrier. */
+/** Fetches between hosts, over each transport. */
 import { connect } from "node:http2"
 import { Effect } from "effect"
 import { assert, describe, it, onTestFinished } from "vitest"
@@ -33,7 +33,7 @@ const CALL: FetchCall = {
 }
 type Fetch = (call: FetchCall) => RangeReply | Goodbye
 
-const listen = async (carrier: Transport["Service"], at: string, fetch: Fetch | undefined) => {
+const listen = async (transport: Transport["Service"], at: string, fetch: Fetch | undefined) => {
   const open = makeHostServices(() => ({
     onPacket: () => {},
     onDrain: () => {},
@@ -41,12 +41,12 @@ const listen = async (carrier: Transport["Service"], at: string, fetch: Fetch | 
     onClose: () => {}
   }))
   const served = fetch === undefined ? open : { ...open, fetch }
-  const listener = await Effect.runPromise(carrier.listen(at, served))
+  const listener = await Effect.runPromise(transport.listen(at, served))
   onTestFinished(() => Effect.runPromise(listener.close))
   return listener
 }
-const channelTo = (carrier: Transport["Service"], at: string): FetchChannel => {
-  const channel = carrier.fetches(at, limits)
+const channelTo = (transport: Transport["Service"], at: string): FetchChannel => {
+  const channel = transport.openFetchChannel(at, limits)
   onTestFinished(() => channel.close())
   return channel
 }
@@ -55,17 +55,20 @@ const ask = (channel: FetchChannel, call = CALL): Promise<FetchResult> =>
 const stop = (listener: Listener): Promise<void> => Effect.runPromise(listener.close)
 
 const secure = (): Transport["Service"] => {
-  const carrier = makeConnectTransport(limits, makeTransportTls())
-  return { ...carrier, fetches: (at, own) => carrier.fetches(`https://${at}`, own) }
+  const transport = makeConnectTransport(limits, makeTransportTls())
+  return {
+    ...transport,
+    openFetchChannel: (at, own) => transport.openFetchChannel(`https://${at}`, own)
+  }
 }
 
 describe.each([
-  ["memory", () => makeMemoryNetwork().carrier],
+  ["memory", () => makeMemoryNetwork().transport],
   ["http2", () => makeConnectTransport(limits)],
   ["tls", secure]
 ])("over %s", (_, make) => {
   it("an ask is answered, whatever the answer", async () => {
-    const [carrier, at] = [make(), await findFreeAddress()]
+    const [transport, at] = [make(), await findFreeAddress()]
     const answers: ReadonlyArray<RangeReply> = [
       { kind: "ok", bytes },
       { kind: "ok", bytes: new Uint8Array(0) },
@@ -73,22 +76,22 @@ describe.each([
       { kind: "throttled", waitMs: 70_000 }
     ]
     const calls: Array<FetchCall> = []
-    await listen(carrier, at, (call) => {
+    await listen(transport, at, (call) => {
       calls.push(call)
       return answers[calls.length - 1]!
     })
-    const channel = channelTo(carrier, at)
+    const channel = channelTo(transport, at)
     for (const answer of answers) assert.deepEqual(await ask(channel), answer)
     assert.deepEqual(calls[0], CALL)
   })
 
   it("many are answered at once, each with its own", async () => {
-    const [carrier, at] = [make(), await findFreeAddress()]
-    await listen(carrier, at, ({ offset }) => ({
+    const [transport, at] = [make(), await findFreeAddress()]
+    await listen(transport, at, ({ offset }) => ({
       kind: "ok",
       bytes: new Uint8Array(9).fill(offset)
     }))
-    const channel = channelTo(carrier, at)
+    const channel = channelTo(transport, at)
     const asked = Array.from({ length: 8 }, (_, offset) => ask(channel, { ...CALL, offset }))
     for (const [offset, result] of (await Promise.all(asked)).entries()) {
       assert.deepEqual(result, { kind: "ok", bytes: new Uint8Array(9).fill(offset) })
@@ -96,16 +99,16 @@ describe.each([
   })
 
   it("a refused or failed ask is unreachable, and a later one is answered", async () => {
-    const [carrier, at] = [make(), await findFreeAddress()]
-    const channel = channelTo(carrier, at)
+    const [transport, at] = [make(), await findFreeAddress()]
+    const channel = channelTo(transport, at)
     assert.deepEqual(await ask(channel), { kind: "unreachable" })
-    const closed = await listen(carrier, at, undefined)
+    const closed = await listen(transport, at, undefined)
     assert.deepEqual(await ask(channel), { kind: "unreachable" })
     await stop(closed)
-    const refuses = await listen(carrier, at, () => ({ code: "unauthenticated", detail: "who?" }))
+    const refuses = await listen(transport, at, () => ({ code: "unauthenticated", detail: "who?" }))
     assert.deepEqual(await ask(channel), { kind: "unreachable" })
     await stop(refuses)
-    await listen(carrier, at, () => ({ kind: "ok", bytes }))
+    await listen(transport, at, () => ({ kind: "ok", bytes }))
     assert.deepEqual(await ask(channel), { kind: "ok", bytes })
   })
 })
@@ -130,9 +133,9 @@ describe("over http2", () => {
   }
 
   it("P15: malformed requests are refused, and do not reach the node", async () => {
-    const [carrier, at] = [makeConnectTransport(limits), await findFreeAddress()]
+    const [transport, at] = [makeConnectTransport(limits), await findFreeAddress()]
     let asked = 0
-    await listen(carrier, at, () => {
+    await listen(transport, at, () => {
       asked++
       return { kind: "not_offered" }
     })
@@ -153,8 +156,8 @@ describe("over http2", () => {
   })
 
   it("P8: a member that does not read its answers gets only a few of them", async () => {
-    const [carrier, at] = [makeConnectTransport(limits), await findFreeAddress()]
-    await listen(carrier, at, () => ({ kind: "ok", bytes }))
+    const [transport, at] = [makeConnectTransport(limits), await findFreeAddress()]
+    await listen(transport, at, () => ({ kind: "ok", bytes }))
     const session = connect(`http://${at}`, { settings: { initialWindowSize: 1_000 } })
     onTestFinished(() => session.destroy())
     const headers = { ":method": "POST", ":path": FETCH_PATH, "content-type": "application/proto" }
@@ -174,11 +177,11 @@ describe("over http2", () => {
   })
 
   it("a connection that nobody asks over ends by itself", async () => {
-    const [carrier, at] = [makeConnectTransport(limits), await findFreeAddress()]
-    await listen(carrier, at, () => ({ kind: "not_offered" }))
+    const [transport, at] = [makeConnectTransport(limits), await findFreeAddress()]
+    await listen(transport, at, () => ({ kind: "not_offered" }))
     const proxy = await FaultProxy.open({ target: at })
     onTestFinished(() => proxy.close())
-    const channel = carrier.fetches(proxy.address, { ...limits, fetchTimeoutMs: 100 })
+    const channel = transport.openFetchChannel(proxy.address, { ...limits, fetchTimeoutMs: 100 })
     onTestFinished(() => channel.close())
     for (let round = 0; round < 2; round++) {
       assert.deepEqual(await ask(channel), { kind: "not_offered" })

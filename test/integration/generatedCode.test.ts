@@ -80,7 +80,7 @@ for (const [target, service] of [
         assert.include(failed.message, "kv.v1.Kv/Info: 0 of 1; node 2 failed")
         assert.include(failed.message, "node 2 is shy")
         const silent = yield* Effect.flip(kv.read({ key: "" }, Quorum.all()))
-        assert.deepEqual([silent.code, silent.needed, silent.got], ["deadline_exceeded", 4, 3])
+        assert.deepEqual([silent.code, silent.needed, silent.received], ["deadline_exceeded", 4, 3])
         const left = yield* Effect.flip(kv.plain(1, {}))
         assert.equal(left.code, "unimplemented")
       })

@@ -28,7 +28,7 @@ writeFileSync(
 
 const clientKey = (options?: NodeGroup.FileOptions, file = made.group): Promise<string> =>
   Effect.runPromise(
-    Transport.use((carrier) => Effect.succeed(toHex(carrier.makeKey!().publicKey))).pipe(
+    Transport.use((transport) => Effect.succeed(toHex(transport.makeKey!().publicKey))).pipe(
       Effect.provide(NodeGroup.layerFile(file, options))
     )
   )

@@ -36,28 +36,31 @@ const start = async (first: object, options?: (port: number) => NodeGroup.Member
     ...options?.(port),
     key,
     init: true,
-    operator: resolve
+    onStart: resolve
   })
   const scope = Scope.makeUnsafe()
   onTestFinished(() => Effect.runPromise(Scope.close(scope, Exit.void)))
   const node = Replica.layer(paxos(store)).pipe(Layer.provide(member))
   await Effect.runPromise(Layer.buildWithScope(node, scope))
   const stop = () => Effect.runPromise(Scope.close(scope, Exit.void))
-  return { address, group, publicKey, key, stop, operator: await promise }
+  return { address, group, publicKey, key, stop, reconfigurator: await promise }
 }
 
 it.each(["allowAnonymous", "clients"])("closes the group to plain clients by %s", async (field) => {
   const open = { clients: "any" } as const
-  const { address, group, publicKey, operator } = await start({ ...open, allowAnonymous: true })
+  const { address, group, publicKey, reconfigurator } = await start({
+    ...open,
+    allowAnonymous: true
+  })
   const transport = createConnectTransport({ baseUrl: `http://${address}`, httpVersion: "2" })
   const plain = createClient(Paxos, transport)
   const write = () =>
     plain.submit(StateMachine.encodeOperation(store, put("key", "value")), LONG_TIMEOUT)
   await write()
   const closed = field === "clients" ? { clients: [publicKey] } : { allowAnonymous: false }
-  await Effect.runPromise(operator.announce({ ...group, ...open, ...closed, epoch: 2 }))
-  await Effect.runPromise(operator.activate(2))
-  await eventually(() => assert.strictEqual(operator.epochs().at(-1)!.state, "active"))
+  await Effect.runPromise(reconfigurator.announce({ ...group, ...open, ...closed, epoch: 2 }))
+  await Effect.runPromise(reconfigurator.activate(2))
+  await eventually(() => assert.strictEqual(reconfigurator.epochs().at(-1)!.state, "active"))
   const told = await write().then(() => "done", String)
   assert.match(told, /serves only clients of Quorate/)
 })
@@ -65,15 +68,17 @@ it.each(["allowAnonymous", "clients"])("closes the group to plain clients by %s"
 it("does not open links to other machines by a file that forgets the keys", async () => {
   // An address of this machine, written so that a node takes it for another one.
   const listen = (port: number) => ({ listen: `[::ffff:127.0.0.1]:${port}` })
-  const { address, group, operator } = await start({}, listen)
-  const next = operator.announce({ ...group, epoch: 2, nodes: [{ id: 1, address }] })
+  const { address, group, reconfigurator } = await start({}, listen)
+  const next = reconfigurator.announce({ ...group, epoch: 2, nodes: [{ id: 1, address }] })
   const told = await Effect.runPromise(next).then(() => "done", String)
   assert.match(told, /is reached from other machines, and links are plaintext by default only/)
 })
 
 it("logs a command once, and starts a new log for the next epoch", async () => {
   const dataDir = join(makeTempDir(), "data")
-  const { address, group, operator } = await start({ security: "plaintext" }, () => ({ dataDir }))
+  const { address, group, reconfigurator } = await start({ security: "plaintext" }, () => ({
+    dataDir
+  }))
   const transport = createConnectTransport({ baseUrl: `http://${address}`, httpVersion: "2" })
   const value = "a value of some length".repeat(10)
   const { submit } = createClient(Paxos, transport)
@@ -82,7 +87,7 @@ it("logs a command once, and starts a new log for the next epoch", async () => {
     await submit(StateMachine.encodeOperation(store, put("a", one)), LONG_TIMEOUT)
   const logIn = (folder: string) => readFileSync(join(dataDir, folder, "log-0000000001"))
   assert.lengthOf(logIn(".").toString().split(value), 2)
-  await Effect.runPromise(operator.announce({ ...group, epoch: 2 }))
+  await Effect.runPromise(reconfigurator.announce({ ...group, epoch: 2 }))
   assert.strictEqual(logIn("epoch-2").readUInt32BE(8), 1)
 })
 
@@ -94,7 +99,7 @@ it("continues the first epoch when a node restarts with the next group file", as
 
   const { promise, resolve } = Promise.withResolvers<Reconfigurator>()
   const next = { ...group, ...plaintext, epoch: 2 }
-  const member = NodeGroup.layerMember(next, 1, { dataDir, key, operator: resolve })
+  const member = NodeGroup.layerMember(next, 1, { dataDir, key, onStart: resolve })
   const epochs = await Effect.runPromise(
     Effect.provide(
       Effect.promise(async () => (await promise).epochs()),

@@ -21,11 +21,11 @@ describe.each<NetworkKind>(["memory", "http2", "tcp", "unary alone"])("over %s",
       const counting = (id: number) =>
         Layer.effect(
           Transport,
-          Effect.map(Transport, (carrier): Transport["Service"] => ({
-            ...carrier,
+          Effect.map(Transport, (transport): Transport["Service"] => ({
+            ...transport,
             dial: (address, events) => {
               links.add(`${id} ${address}`)
-              return carrier.dial(address, events)
+              return transport.dial(address, events)
             }
           }))
         ).pipe(Layer.provideMerge(testGroup.layer))
@@ -46,7 +46,7 @@ describe.each<NetworkKind>(["memory", "http2", "tcp", "unary alone"])("over %s",
       ).pipe(Effect.provide(Layer.provide(Kv.layer, testGroup.client)))
       for (const { labels } of seen) assert.strictEqual(labels["seen"], "1,2,3")
       assert.strictEqual(last.labels["measured"], "3", "the node itself included")
-      // Of unary links a carrier has others to dial.
+      // Of unary links a transport has others to dial.
       assert.strictEqual(links.size, kind === "unary alone" ? 0 : 3, "one link for each pair")
     }).pipe(Effect.scoped)
   )

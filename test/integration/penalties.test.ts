@@ -42,7 +42,7 @@ const open = async (
   const config = { group: "p", faults: "byzantine", durable: false, security: "plaintext", nodes }
   const group = parseGroup(config, "test")
   if (!("system" in group)) throw group
-  const { carrier } = makeMemoryNetwork()
+  const { transport } = makeMemoryNetwork()
   const printed: Array<string> = []
   const hosts: Array<HostBinding> = []
   for (const [id, signer] of signers) {
@@ -50,13 +50,13 @@ const open = async (
     const name = `node ${id}`
     const all = { ...LIMITS, ...HASTY, sessionAheadMsMax: AHEAD_MS, ...change }
     const print = (_level: string, line: string) => void printed.push(line)
-    const process = new Host({ limits: all, carrier, name, print })
+    const process = new Host({ limits: all, transport, name, print })
     const host = new HostBinding({
       host: process,
       group,
       self: id,
       protocols: [spec],
-      carrier,
+      transport,
       wal: undefined,
       limits: all,
       ports: { run: () => {}, interrupt: () => {}, halt: () => {} },
@@ -65,7 +65,7 @@ const open = async (
     })
     host.node.boot()
     const listener = await Effect.runPromise(
-      carrier.listen(group.addresses.get(id)!, {
+      transport.listen(group.addresses.get(id)!, {
         accept: (connection) => process.accept(connection),
         services: [],
         unary: () => () => {},
@@ -170,7 +170,7 @@ describe("a member whose key signed two values", () => {
     await until(() => shown.length === 1)
     assert.isTrue(shown[0]!.proven)
     const verdict = verifyEvidence(group, shown[0]!, { verify })
-    assert.deepStrictEqual(verdict, { holds: true, author: 2 })
+    assert.deepStrictEqual(verdict, { isValid: true, author: 2 })
     await broadcast(hosts, 1)
   })
 })

@@ -1,4 +1,4 @@
-/** Signed messages, requests and certificates over each carrier. */
+/** Signed messages, requests and certificates over each transport. */
 import { mkdtempSync, writeFileSync } from "node:fs"
 import { tmpdir } from "node:os"
 import { join } from "node:path"
@@ -19,8 +19,8 @@ import type { NetworkKind } from "../support/testGroup.ts"
 import { verifyCertificate } from "../support/thirdParty.ts"
 
 const KINDS: ReadonlyArray<NetworkKind> = ["memory", "http2", "unary"]
-/** A carrier that changes the author of all phase messages of its node. */
-const inTheNameOf = (author: number, carrier: Transport["Service"]): Transport["Service"] => {
+/** A transport that changes the author of all phase messages of its node. */
+const inTheNameOf = (author: number, transport: Transport["Service"]): Transport["Service"] => {
   const forged = (packet: Packet): Packet => {
     const frame = decodeFrame(packet.frame)
     if (frame?.content.kind !== "messages") return packet
@@ -41,11 +41,14 @@ const inTheNameOf = (author: number, carrier: Transport["Service"]): Transport["
     close: () => connection.close()
   })
   return {
-    ...carrier,
+    ...transport,
     // Which of two members dials is up to their keys.
-    dial: (address, events) => forging(carrier.dial(address, events)),
+    dial: (address, events) => forging(transport.dial(address, events)),
     listen: (address, host) =>
-      carrier.listen(address, { ...host, accept: (connection) => host.accept(forging(connection)) })
+      transport.listen(address, {
+        ...host,
+        accept: (connection) => host.accept(forging(connection))
+      })
   }
 }
 
@@ -84,14 +87,14 @@ describe.each(KINDS)("over %s", (kind) => {
       const certificate = fromBinary(CertificateSchema, stored)
       const file = join(mkdtempSync(join(tmpdir(), "quorate-proofs-")), "group.json")
       writeFileSync(file, JSON.stringify(config))
-      assert.isTrue((yield* verifyCertificate(file, stored, PREPARE)).holds)
+      assert.isTrue((yield* verifyCertificate(file, stored, PREPARE)).isValid)
       const options = { verify, method: PREPARE }
       const verdict = Proof.verifyCertificate(group, certificate, options)
-      assert.isTrue(verdict.holds)
+      assert.isTrue(verdict.isValid)
       const votes = certificate.votes.slice(1)
       const why = (other: Proof.Certificate, more = {}) => {
         const verdict = Proof.verifyCertificate(group, other, { ...options, ...more })
-        return verdict.holds ? "holds" : verdict.why
+        return verdict.isValid ? "holds" : verdict.why
       }
       const { author } = certificate.votes[0]!
       assert.match(why({ ...certificate, votes }), /are no quorum$/)
@@ -109,7 +112,7 @@ describe.each(KINDS)("over %s", (kind) => {
       )
       const other = { ...group, keys: new Map(), digest: new Uint8Array(32) }
       const elsewhere = Proof.verifyCertificate(other, certificate, options)
-      assert.deepEqual(elsewhere, { holds: false, why: "the group file has no keys" })
+      assert.deepEqual(elsewhere, { isValid: false, why: "the group file has no keys" })
     }).pipe(Effect.scoped)
   )
 })
@@ -119,7 +122,7 @@ describe("P2 over memory", () => {
     Effect.gen(function* () {
       const committed: Array<Committed> = []
       const { client, group } = yield* startSigning("memory", committed, {
-        carrierOf: (id, it) => (id === 4 ? inTheNameOf(3, it) : it)
+        wrapTransport: (id, it) => (id === 4 ? inTheNameOf(3, it) : it)
       })
       yield* Effect.gen(function* () {
         const proofs = yield* Proofs
@@ -140,7 +143,7 @@ describe("P2 over memory", () => {
       assert.isAbove(shown.length, 5)
       for (const { certificate } of shown) {
         const verdict = Proof.verifyCertificate(group, certificate, { verify, method: PREPARE })
-        assert.deepEqual(verdict, { holds: true, authors: [1, 2, 3] })
+        assert.deepEqual(verdict, { isValid: true, authors: [1, 2, 3] })
       }
     }).pipe(Effect.scoped)
   )

@@ -185,10 +185,10 @@ describe("a durable node", () => {
   const member = (
     testGroup: TestGroup,
     disk: Disk,
-    halted: (failure: ReplicaError) => void = () => {}
+    onHalt: (failure: ReplicaError) => void = () => {}
   ) =>
     Replica.layer(Bracha).pipe(
-      Layer.provide(Layer.succeed(Member, { id: 1, disk, init: true, halted })),
+      Layer.provide(Layer.succeed(Member, { id: 1, disk, init: true, onHalt })),
       Layer.provide(testGroup.layer)
     )
   const alone = { size: 1, f: 0, durable: true }
@@ -239,8 +239,14 @@ describe("a durable node", () => {
       const client = Layer.provide(ReliableBroadcast.layer, testGroup.client)
       const disk = new MemoryDisk({ later: setImmediate })
       const warnings: Array<string> = []
-      const warn = (line: string) => void warnings.push(line)
-      const scrubbed = Member.of({ id: 1, disk, init: true, warn, limits: { scrubPauseMs: 0 } })
+      const onWarning = (line: string) => void warnings.push(line)
+      const scrubbed = Member.of({
+        id: 1,
+        disk,
+        init: true,
+        onWarning,
+        limits: { scrubPauseMs: 0 }
+      })
       const node = Replica.layer(Bracha).pipe(
         Layer.provide(Layer.succeed(Member, scrubbed)),
         Layer.provide(testGroup.layer)
@@ -257,7 +263,7 @@ describe("a durable node", () => {
     }).pipe(Effect.scoped)
   )
 
-  it.live("halts when its disk fails, and calls `halted`", () =>
+  it.live("halts when its disk fails, and calls `onHalt`", () =>
     Effect.gen(function* () {
       const testGroup = yield* makeTestGroup("memory", alone)
       const halted = yield* Deferred.make<ReplicaError>()

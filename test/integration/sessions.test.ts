@@ -34,9 +34,9 @@ it.each([
 
 const session = async (change: Partial<Limits> = {}): Promise<ClientHttp2Session> => {
   const at = await findFreeAddress()
-  const carrier = makeConnectTransport({ ...LIMITS, ...change })
+  const transport = makeConnectTransport({ ...LIMITS, ...change })
   const listener = await Effect.runPromise(
-    carrier.listen(
+    transport.listen(
       at,
       makeHostServices(() => new ConnectionRecorder().events)
     )

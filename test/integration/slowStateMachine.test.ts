@@ -1,4 +1,4 @@
-/** P14 with an application whose commands take their time, over the memory carrier. */
+/** P14 with an application whose commands take their time, over the memory transport. */
 import { assert, it } from "@effect/vitest"
 import { Context, Deferred, Effect, Layer } from "effect"
 import * as Quorum from "../../src/quorum/Policy.ts"

@@ -246,7 +246,7 @@ it.live("a correctable call improves with tentative replies", () =>
       Effect.provide(ReliableBroadcast.layer.pipe(Layer.provide(group.client)))
     )
     assert.deepStrictEqual(
-      answers.map(({ answer, level, isFinal }) => [answer.length, level, isFinal]),
+      answers.map(({ result, level, isFinal }) => [result.length, level, isFinal]),
       NODES.map((level) => [level, level, false])
     )
   }).pipe(Effect.scoped)

@@ -1,4 +1,4 @@
-/** TLS of the carrier: both ends report failures, and none waits for ever. */
+/** TLS of the transport: both ends report failures, and none waits for ever. */
 import { createSecureServer } from "node:http2"
 import { connect as connectSocket, createServer, type Server } from "node:net"
 import {
@@ -29,10 +29,10 @@ const listening = async (tls: ListenTls | undefined, limits = LIMITS) => {
   const at = await findFreeAddress()
   const reported: Array<string> = []
   const remotes: Array<string> = []
-  const carrier = makeConnectTransport(limits, { listen: tls })
+  const transport = makeConnectTransport(limits, { listen: tls })
   const waiting: Array<() => void> = []
   const listener = await Effect.runPromise(
-    carrier.listen(at, {
+    transport.listen(at, {
       ...makeHostServices(() => new ConnectionRecorder().events),
       onProtocolError: (remote, what) => {
         remotes.push(remote)

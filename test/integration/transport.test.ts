@@ -1,4 +1,4 @@
-/** The promises of every carrier, tested over memory, HTTP/2, TLS and plain sockets. */
+/** The promises of every transport, tested over memory, HTTP/2, TLS and plain sockets. */
 import { createServer } from "node:http2"
 import { connectNodeAdapter } from "@connectrpc/connect-node"
 import { Effect } from "effect"
@@ -27,13 +27,13 @@ const frame = (length: number): Packet => ({ frame: Buffer.alloc(length, PATTERN
 const limits = { ...LIMITS, shutdownMs: 100 }
 const SIZES = [0, 1, 127, 128, 16_383, 16_384, 70_000, LIMITS.batchBytesMax]
 
-const dials = (scheme: string, carrier: Transport["Service"]): Transport["Service"] => ({
-  ...carrier,
-  dial: (at, events) => carrier.dial(`${scheme}://${at}`, events)
+const dials = (scheme: string, transport: Transport["Service"]): Transport["Service"] => ({
+  ...transport,
+  dial: (at, events) => transport.dial(`${scheme}://${at}`, events)
 })
 
 describe.each([
-  ["memory", () => makeMemoryNetwork().carrier],
+  ["memory", () => makeMemoryNetwork().transport],
   ["http2", () => makeConnectTransport(limits)],
   ["tls", () => dials("https", makeConnectTransport(limits, makeTransportTls()))],
   ["tcp", () => dials("tcp", makeConnectTransport(limits))]
@@ -103,10 +103,10 @@ describe.each([
   })
 
   it("an address has one listener", async () => {
-    const carrier = make()
+    const transport = make()
     const at = await findFreeAddress()
-    await listen(carrier, at, () => new ConnectionRecorder().events)
-    const second = carrier.listen(
+    await listen(transport, at, () => new ConnectionRecorder().events)
+    const second = transport.listen(
       at,
       makeHostServices(() => new ConnectionRecorder().events)
     )
@@ -115,23 +115,23 @@ describe.each([
   })
 
   it("a listener that refuses keeps its connections and takes no others", async () => {
-    const carrier = make()
-    const { listener, dialled, far, at } = await connectPair(carrier)
+    const transport = make()
+    const { listener, dialled, far, at } = await connectPair(transport)
     listener.stopAccepting()
     const other = new ConnectionRecorder()
-    carrier.dial(at, other.events)
+    transport.dial(at, other.events)
     await other.until(() => other.closes.length > 0)
     dialled.send(frame(9))
     await far.until(() => far.packets.length === 2)
   })
 
   it("a listener that closes ends its connections, and its address is free", async () => {
-    const carrier = make()
-    const { listener, near, far, at } = await connectPair(carrier)
+    const transport = make()
+    const { listener, near, far, at } = await connectPair(transport)
     await Effect.runPromise(listener.close)
     await near.until(() => near.closes.length > 0)
     await far.until(() => far.closes.length > 0)
-    await listen(carrier, at, () => new ConnectionRecorder().events)
+    await listen(transport, at, () => new ConnectionRecorder().events)
   })
 })
 
@@ -151,7 +151,7 @@ it("tells the dialer that the other side stops, and keeps its stream", async () 
 
 it("tells the dialer over memory that the other side is leaving", async () => {
   const network = makeMemoryNetwork()
-  const { near, far, dialled, at } = await connectPair(network.carrier)
+  const { near, far, dialled, at } = await connectPair(network.transport)
   network.leave(at, "a proxy is reloaded")
   network.leave(at, "again")
   assert.deepEqual([near.departures, far.departures], [["a proxy is reloaded"], []])
@@ -188,10 +188,10 @@ it("can dial a server of the Connect library", async () => {
 })
 
 it("a port takes links with HTTP/2 and without at the same time", async () => {
-  const carrier = makeConnectTransport(limits)
-  const { at, dialled, far } = await connectPair(carrier)
+  const transport = makeConnectTransport(limits)
+  const { at, dialled, far } = await connectPair(transport)
   const other = new ConnectionRecorder()
-  const plain = carrier.dial(`tcp://${at}`, other.events)
+  const plain = transport.dial(`tcp://${at}`, other.events)
   plain.send(frame(1))
   dialled.send(frame(9))
   await far.until(() => far.packets.length === 3)

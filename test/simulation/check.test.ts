@@ -38,15 +38,15 @@ it.effect("a check without an answer fails", () =>
 
 it.effect("a check without a fault that it asks for fails", () =>
   Effect.gen(function* () {
-    const faults = { crash: true, diskStalls: true }
+    const faults = { crash: true, diskStall: true }
     const check = Simulation.check(Bracha, { nodes: 4, byzantine: 0, runs: 1, calls, faults })
-    expect(yield* message(check)).toMatch(/these faults did not happen: .*diskStalls/)
+    expect(yield* message(check)).toMatch(/these faults did not happen: .*diskStall/)
   })
 )
 
 it.effect("faults that are switched off do not happen", () =>
   Effect.gen(function* () {
-    const faults = { cut: false, mute: false, crash: false, diskLost: false }
+    const faults = { partition: false, mute: false, crash: false, diskLost: false }
     const check = Simulation.check(
       Bracha,
       { nodes: 4, runs: 5, calls, faults },

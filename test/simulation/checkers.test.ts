@@ -119,7 +119,7 @@ const check = (
 const log = (checkers: Checkers, node: number, ...entries: ReadonlyArray<WalEntry>): void =>
   checkers.onDurable(node, { entries })
 const answered = (checkers: Checkers, call: SimCall, value: number): void =>
-  checkers.onCallEnded(call, { ok: true, answer: bytes(value) })
+  checkers.onCallEnded(call, { ok: true, value: bytes(value) })
 
 /** A correct run: both nodes send, both finish, the client accepts the answer. */
 const clean = (checkers: Checkers, call: SimCall): void => {
@@ -175,7 +175,7 @@ describe("the checkers", () => {
     [
       "call 1 failed: aborted",
       (c, call) =>
-        c.onCallEnded(call, { ok: false, code: "aborted", needed: 2, got: 0, outcomes: [] })
+        c.onCallEnded(call, { ok: false, code: "aborted", needed: 2, received: 0, outcomes: [] })
     ]
   ]
   it.each(planted)("find: %s", (what, history) => {

@@ -40,7 +40,7 @@ it.effect("the same seed gives the same history", () =>
       })
     }
     expect(histories.slice(0, 5)).toEqual(histories.slice(5))
-    expect(histories[0]).toContain("answered")
+    expect(histories[0]).toContain('"kind":"ok"')
   })
 )
 
@@ -80,7 +80,7 @@ it.effect("the same program is recorded outside the simulator", () =>
     yield* history.record("me", Effect.exit(operation("write", 2, Effect.fail("no"))))
     const [first, second] = history.operations
     expect(first).toMatchObject({ client: "me", name: "write", input: 1 })
-    expect(first?.outcome).toEqual({ kind: "answered", output: "done" })
+    expect(first?.outcome).toEqual({ kind: "ok", output: "done" })
     expect(second?.outcome.kind).toBe("unknown")
     expect(first!.endedMs).toBeLessThan(second!.beganMs)
   })

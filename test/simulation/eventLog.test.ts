@@ -120,7 +120,7 @@ describe("the event log of a simulated run", () => {
       "dropped",
       "up",
       "down",
-      "booted",
+      "started",
       "fault"
     ] as const) {
       expect(count(events, kind), kind).toBeGreaterThan(0)
@@ -133,9 +133,9 @@ describe("an event log", () => {
     const eventLog = new EventLog(3)
     const seen: Array<number> = []
     const stop = eventLog.subscribe(({ atMs }) => seen.push(atMs))
-    for (let atMs = 1; atMs <= 5; atMs++) eventLog.push({ atMs, at: 1, kind: "booted" })
+    for (let atMs = 1; atMs <= 5; atMs++) eventLog.push({ atMs, at: 1, kind: "started" })
     stop()
-    eventLog.push({ atMs: 6, at: 1, kind: "booted" })
+    eventLog.push({ atMs: 6, at: 1, kind: "started" })
     expect(eventLog.events().map(({ atMs }) => atMs)).toEqual([4, 5, 6])
     expect([eventLog.missed, seen]).toEqual([3, [1, 2, 3, 4, 5]])
   })

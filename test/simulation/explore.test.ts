@@ -49,7 +49,7 @@ it.live("the page shows what the program of a client has done", () =>
       RegisterNode,
       { nodes: 3, clients },
       ({ operations }) =>
-        operations.some(({ outcome }) => outcome.kind === "answered")
+        operations.some(({ outcome }) => outcome.kind === "ok")
           ? { holds: false, reason: "it is written" }
           : { holds: true }
     )

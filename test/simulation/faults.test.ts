@@ -75,7 +75,7 @@ describe("planned faults", () => {
       expect(atMs).toBeLessThan(3500)
     }
     expect(planFaults(new Prng(7), OPTIONS)).toEqual(planned[7])
-    const memoryLost = faults.filter(({ kind }) => kind === "diskLost" || kind === "diskOlder")
+    const memoryLost = faults.filter(({ kind }) => kind === "diskLost" || kind === "diskRollback")
     expect(memoryLost).toHaveLength(200)
   })
 
@@ -95,7 +95,7 @@ describe("planned faults", () => {
   it("partition the group into two and three parts, around a bridge, and into a ring", () => {
     const shapes = new Set<string>()
     for (const fault of faults) {
-      if (fault.kind !== "cut") continue
+      if (fault.kind !== "partition") continue
       const members = fault.drawn.pairs.filter(([, b]) => b <= 5)
       const cutOff = [1, 2, 3, 4, 5].map(
         (node) => members.filter((pair) => pair.includes(node)).length
@@ -114,7 +114,9 @@ describe("planned faults", () => {
     const kinds = Array.from({ length: 100 }, (_, i) => planFaults(new Prng(i), options))
       .flat()
       .map(({ kind }) => kind)
-    expect(new Set(kinds)).toEqual(new Set(["cut", "mute", "delay", "clockJumps", "clientDies"]))
+    expect(new Set(kinds)).toEqual(
+      new Set(["partition", "mute", "delay", "clockJump", "clientCrash"])
+    )
   })
 
   it("can be left out one by one, and the others stay the same", () => {
@@ -133,7 +135,7 @@ describe("planned faults", () => {
         drawFaulty(new Prng(seed), { ...RB, faults, seed }, [[1, 2, 3, 4]])
       ).flatMap(({ forgetting }) => forgetting)
     expect(faulty("all")).not.toEqual([])
-    expect(faulty({ diskLost: false, diskOlder: false })).toEqual([])
+    expect(faulty({ diskLost: false, diskRollback: false })).toEqual([])
   })
 
   it("of a failing run are shrunk to those that it needs to fail", () => {
@@ -277,7 +279,7 @@ describe("a group", () => {
     for (let seed = 1; seed <= 5; seed++) {
       const { calls } = simulate({ ...options, seed, clients: 5, callsPerClient: 1 })
       expect(calls).toHaveLength(5)
-      expect(calls.filter(({ outcome }) => outcome.kind !== "answered")).toEqual([])
+      expect(calls.filter(({ outcome }) => outcome.kind !== "ok")).toEqual([])
     }
   })
 

@@ -45,7 +45,7 @@ it.effect("three of five nodes get a call while all is well", () =>
     const client = Effect.repeat(newest, { times: 99 })
     const options = { nodes: 5, runs: 1, faults: "none", clients: [client] } as const
     yield* Simulation.check(node, options, ({ calls }) => {
-      expect(calls.filter(({ outcome }) => outcome.kind === "answered")).toHaveLength(100)
+      expect(calls.filter(({ outcome }) => outcome.kind === "ok")).toHaveLength(100)
       return []
     })
     // Now and then a call goes to all, so that the client knows which nodes are near.

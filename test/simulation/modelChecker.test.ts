@@ -68,7 +68,7 @@ it.effect("the shortest order is found in which a Byzantine node breaks agreemen
     const found = yield* Effect.flip(
       ModelChecker.check(Hasty, options, (group) => group.agreement("broadcast", (it) => it.text))
     )
-    expect(found.schedule).toHaveLength(6)
+    expect(found.trace).toHaveLength(6)
     expect(found.message).toContain('node 4 → node 1: echo {text: "a"} (call 1)')
   })
 )
@@ -80,7 +80,7 @@ it.effect("Paxos decides twice if a node accepts below its promise", () =>
     }))
     const options = { ...TWO_PROPOSERS, cpuSecondsMax: 60 }
     const found = yield* Effect.flip(ModelChecker.check(wrong, options, checkAgreement))
-    expect(found.schedule).toHaveLength(11)
+    expect(found.trace).toHaveLength(11)
   })
 )
 
@@ -121,7 +121,7 @@ it.effect("a search ends after its seconds, also where the clock stands still", 
     )
     expect({ isComplete, reached: boundsReached }).toEqual({
       isComplete: false,
-      reached: ["seconds", "timers"]
+      boundsReached: ["cpuSecondsMax", "timers"]
     })
   })
 )
@@ -158,7 +158,7 @@ it.effect("a read that does not write back misses what the read before it has se
         linearizable(group.operations, Models.register(""))
       )
     )
-    expect(found.schedule).toHaveLength(16)
+    expect(found.trace).toHaveLength(16)
   })
 )
 
@@ -222,8 +222,8 @@ it.effect("a timer fires when the clock of its node has reached its time", () =>
         isSilent("propose")
       )
     expect((yield* within(1)).isComplete).toBe(true)
-    const { schedule } = yield* Effect.flip(within(2))
-    expect(schedule.filter((step) => step === "node 2: 60 ms pass")).toHaveLength(2)
+    const { trace } = yield* Effect.flip(within(2))
+    expect(trace.filter((step) => step === "node 2: 60 ms pass")).toHaveLength(2)
   })
 )
 
@@ -248,14 +248,14 @@ it("a Byzantine node shows no signature of a node that has not signed", () => {
   const requests = [{ event: requestOf(entry, identities, 1, init!), to: [3, 4] }]
   // The others leave the first view, and node 2 leads the next one.
   const group = { spec, system, identities, requests, programs: [], byzantine: [2], crashes: 0 }
-  const situations = new StateSpace({ ...group, timers: () => 3, clock: STILL })
-  const { adversary, initial } = situations
+  const space = new StateSpace({ ...group, timers: () => 3, clock: STILL })
+  const { adversary, initial } = space
   adversary.generate()
   const signed = adversary.all
     .filter(({ dependencies }) => dependencies.length > 0)
     .map(({ event }) => event)
   expect(signed.length).toBeGreaterThan(0)
-  const faults = situations.getFaultEvents(initial, 0)
+  const faults = space.getFaultEvents(initial, 0)
   expect(faults.length).toBeGreaterThan(0)
   expect(faults.filter((event) => signed.includes(event))).toEqual([])
 })
@@ -303,7 +303,7 @@ it.each([
     return { event: requestOf(entry, identities, i + 1, { text }), to: [i + 1, 3] }
   })
   const same = { spec, system, identities, requests, programs: [], clock: STILL, ...init }
-  const outcomes = (look: (situations: StateSpace, property: Property) => void) => {
+  const outcomes = (look: (space: StateSpace, property: Property) => void) => {
     const found = new Set<string>()
     const property: Property = (nodes) => {
       found.add(nodes.map(({ finals }) => finals.map(({ body }) => toHex(body))).join(" | "))
@@ -312,8 +312,8 @@ it.each([
     look(new StateSpace({ ...same, timers: () => 0 }), property)
     return [...found].sort()
   }
-  const quick = outcomes((situations, property) => {
-    const search = new Search(situations, {
+  const quick = outcomes((space, property) => {
+    const search = new Search(space, {
       statesMax: 1e6,
       property,
       atQuiescence: () => undefined
@@ -326,23 +326,19 @@ it.each([
 })
 
 /** Each event is a step. */
-const tryAll = (situations: StateSpace, property: Property): void => {
-  const { automata, initial, adversary, restart } = situations
+const tryAll = (space: StateSpace, property: Property): void => {
+  const { automata, initial, adversary, restart } = space
   adversary.generate()
   do {
     const rows = new Map([[`${initial}`, initial]])
     for (const row of rows.values()) {
-      situations.findViolation(row, "", property)
+      space.findViolation(row, "", property)
       for (const [part, automaton] of automata.entries()) {
         const { timers } = automaton.states[row[part]!]!
-        const events = [
-          situations.getExpectedEvents(row, part),
-          situations.getFaultEvents(row, part),
-          timers
-        ]
+        const events = [space.getExpectedEvents(row, part), space.getFaultEvents(row, part), timers]
         for (const event of events.flat()) {
           const next = row.slice()
-          situations.enter(next, part, automaton.next(row[part]!, event), event === restart)
+          space.enter(next, part, automaton.next(row[part]!, event), event === restart)
           rows.set(`${next}`, next)
         }
       }

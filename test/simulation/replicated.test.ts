@@ -18,7 +18,7 @@ describe("the simulation of a replicated service", () => {
     for (const { failure, schedule, history } of runs) {
       assert.isUndefined(failure, schedule.join("\n"))
       assert.isNotEmpty(schedule)
-      assert.isAbove(history.filter(({ outcome }) => outcome.kind === "answered").length, 10)
+      assert.isAbove(history.filter(({ outcome }) => outcome.kind === "ok").length, 10)
     }
     assert.strictEqual(new Set(runs.map(({ hash }) => hash)).size, new Set(seeds).size)
   })

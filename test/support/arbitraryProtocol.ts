@@ -38,20 +38,20 @@ const anything = (c: any): unknown => {
     case "deliver":
       return [{ kind: "deliver", message: {} }, c.forward?.each?.(message) ?? []].flat()
     case "count":
-      return { kind: "count", proof: proofOf(message) }
+      return { kind: "countVotes", proof: proofOf(message) }
     case "admit":
       return { kind: "admit", request: admittedOf(message) }
     case "store":
       return [
-        { kind: "store", record: { n: 1 } },
-        { kind: "set", field: "junk", value: message.junk }
+        { kind: "persist", record: { n: 1 } },
+        { kind: "update", field: "junk", value: message.junk }
       ]
     case "refuseOdd":
       return { kind: "refuse", code: message.junk, node: message.slot }
     case "setLowWatermark":
       return { kind: "setLowWatermark", lane: "high", index: message.slot }
     case "arm":
-      return { kind: "arm", timer: "t", ms: message.slot }
+      return { kind: "setTimer", timer: "t", ms: message.slot }
     default:
       return message.to === undefined
         ? []

@@ -6,7 +6,7 @@ import type { Operation } from "../../src/testing/linearizability/operation.ts"
  * without those whose outcome is unknown.
  */
 export const checkByBruteForce = (history: ReadonlyArray<Operation>, model: Model): boolean => {
-  const answered = history.filter(({ outcome }) => outcome.kind === "answered")
+  const answered = history.filter(({ outcome }) => outcome.kind === "ok")
   const unknown = history.filter(({ outcome }) => outcome.kind === "unknown")
   return subsetsOf(unknown).some((some) =>
     ordersOf([...answered, ...some]).some((order) => isInTime(order) && explains(order, model))
@@ -36,7 +36,7 @@ const explains = (order: ReadonlyArray<Operation>, model: Model): boolean => {
     const before = states.has(key) ? states.get(key) : model.initial
     const applied = model.operations[name]!(before, input, operation)
     states.set(key, applied.state)
-    if (outcome.kind !== "answered" || !("output" in applied)) return true
+    if (outcome.kind !== "ok" || !("output" in applied)) return true
     return JSON.stringify(applied.output ?? null) === JSON.stringify(outcome.output ?? null)
   })
 }

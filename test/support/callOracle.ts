@@ -175,7 +175,7 @@ export class CallOracle {
     this.must(call.result.ok === (expected === "ok"), told)
     if (call.result.ok) return
     if (expected !== "failed") this.must(call.result.code === expected, told)
-    this.must(call.result.got === call.replied.size, "it tells what it got")
+    this.must(call.result.received === call.replied.size, "it tells what it got")
     this.must(call.result.needed === call.needed, "it tells what it needed")
     for (const { node, outcome, ran } of call.result.outcomes) {
       const is = call.replied.has(node) ? "replied" : call.failed.has(node) ? "failed" : "pending"

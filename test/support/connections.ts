@@ -1,4 +1,4 @@
-/** Connections of a carrier without hosts. */
+/** Connections of a transport without hosts. */
 import { Effect } from "effect"
 import { onTestFinished } from "vitest"
 import type { Connection, ConnectionEvents, Packet } from "../../src/base/ports.ts"
@@ -51,11 +51,11 @@ export const findFreeAddress = async (): Promise<string> =>
   `127.0.0.1:${(await findFreePorts(1))[0]}`
 
 export const listen = async (
-  carrier: Transport["Service"],
+  transport: Transport["Service"],
   at: string,
   accept: HostServices["accept"]
 ) => {
-  const listener = await Effect.runPromise(carrier.listen(at, makeHostServices(accept)))
+  const listener = await Effect.runPromise(transport.listen(at, makeHostServices(accept)))
   onTestFinished(() => Effect.runPromise(listener.close))
   return listener
 }
@@ -71,19 +71,19 @@ export interface ConnectionPair {
 
 /** A connection over which each side has sent one packet, and trusts the other. */
 export const connectPair = async (
-  carrier: Transport["Service"],
+  transport: Transport["Service"],
   trusting = true
 ): Promise<ConnectionPair> => {
   const at = await findFreeAddress()
   const near = new ConnectionRecorder()
   const far = new ConnectionRecorder()
   let accepted: Connection | undefined
-  const listener = await listen(carrier, at, (connection) => {
+  const listener = await listen(transport, at, (connection) => {
     accepted = connection
     connection.send({ frame: Uint8Array.of(2) })
     return far.events
   })
-  const dialled = carrier.dial(at, near.events)
+  const dialled = transport.dial(at, near.events)
   dialled.send({ frame: Uint8Array.of(1) })
   await near.until(() => near.packets.length === 1)
   await far.until(() => far.packets.length === 1)

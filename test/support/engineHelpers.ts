@@ -60,7 +60,7 @@ export const makeSingleEngine = (protocol: ProtocolSpec, limits: Partial<typeof 
     limits: { ...LIMITS, ...limits },
     isEffect: (value: any) => value?.effect !== undefined
   })
-  engine.step({ kind: "booted", atMs: 2_000, expiryWatermarkMs: 0 })
+  engine.step({ kind: "started", atMs: 2_000, expiryWatermarkMs: 0 })
   const step = (input: any): ReadonlyArray<Output> =>
     engine.step({ atMs: 2_000, ...input } as Input)
   const codes = (input: any) =>

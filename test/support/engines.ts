@@ -157,14 +157,14 @@ export class EngineGroup {
     if (started?.output.kind !== "run") return false
     this.outputs.splice(this.outputs.indexOf(started), 1)
     const { token, effect } = started.output as { token: number; effect: any }
-    this.input(id, { kind: "ran", token, result: effect.effect() })
+    this.input(id, { kind: "effectResult", token, result: effect.effect() })
     return true
   }
 
   /** Starts a new engine from the log of the node. */
   boot(id: NodeId, expiryWatermarkMs = 0): void {
     this.replay(id)
-    this.input(id, { kind: "booted", expiryWatermarkMs })
+    this.input(id, { kind: "started", expiryWatermarkMs })
   }
 
   /** The new engine has its log, and waits for other members. */
@@ -226,7 +226,7 @@ export class EngineGroup {
       moved = false
       for (const id of this.ids) this.input(id, { kind: "tick" })
       for (const [id, engine] of this.engines)
-        while (engine.readsDue) this.input(id, { kind: "readAgain" })
+        while (engine.readsDue) this.input(id, { kind: "retryReads" })
       for (const [pair, queue] of this.queues) {
         const [from, to] = pair.split(">").map(Number) as [NodeId, NodeId]
         while (queue[0] !== undefined && only(from, to, queue[0])) {

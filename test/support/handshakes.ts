@@ -18,7 +18,7 @@ export const eve = makeSigner()
 
 export const makeDialer = (options?: Partial<DialerOptions>): Handshake =>
   makeDialerHandshake({
-    suite: nodeCrypto,
+    crypto: nodeCrypto,
     signer: alice,
     security: "encrypted",
     expectedKey: bob.publicKey,
@@ -27,7 +27,7 @@ export const makeDialer = (options?: Partial<DialerOptions>): Handshake =>
 
 export const makeAcceptor = (options?: Partial<AcceptorOptions>): Handshake =>
   makeAcceptorHandshake({
-    suite: nodeCrypto,
+    crypto: nodeCrypto,
     signer: bob,
     securityLevels: ["encrypted"],
     allow: () => undefined,
@@ -41,7 +41,7 @@ export interface HandshakeOutcome {
   readonly dialer: LinkSession | undefined
   readonly acceptor: LinkSession | undefined
   /** Codes of both sides' refusals. */
-  readonly refused: ReadonlyArray<string>
+  readonly rejected: ReadonlyArray<string>
 }
 
 /** Runs a handshake until both sides are done or one refuses. */
@@ -51,19 +51,19 @@ export const runHandshake = (
   tamper: Tamper = (parts) => parts
 ): HandshakeOutcome => {
   const sessions: [LinkSession | undefined, LinkSession | undefined] = [undefined, undefined]
-  const refused: Array<string> = []
+  const rejected: Array<string> = []
   let parts = dialer.start()
   for (let place = 0; parts !== undefined; place++) {
     const taker = (place + 1) % 2
     const step: HandshakeStep = (taker === 0 ? dialer : acceptor).receive(tamper(parts, place))
-    if ("refused" in step) {
-      refused.push(step.refused.code)
+    if ("rejected" in step) {
+      rejected.push(step.rejected.code)
       break
     }
     if (step.session !== undefined) sessions[taker] = step.session
     parts = step.send
   }
-  return { dialer: sessions[0], acceptor: sessions[1], refused }
+  return { dialer: sessions[0], acceptor: sessions[1], rejected }
 }
 
 /** The messages of an undisturbed handshake, in order. */

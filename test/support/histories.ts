@@ -102,7 +102,7 @@ export const generateHistory = (
     if (luck === 0) {
       if (answer === undefined) late.push(takeEffect)
       end(LOST)
-    } else if (answer !== undefined) end({ kind: "answered", ...answer })
+    } else if (answer !== undefined) end({ kind: "ok", ...answer })
     else if (luck === 1) end({ kind: "failed", error: "refused" })
     else takeEffect()
     if (prng.chance(200)) late.pop()?.()

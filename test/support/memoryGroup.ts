@@ -106,7 +106,7 @@ export class MemoryGroup<State> {
     // A replica never applies an operation within the call that submits it.
     await Promise.resolve()
     const { timeMs, stateBytesMax } = this
-    const about = { call: "", clientKey: NO_BYTES, operator: false, timeMs, stateBytesMax }
+    const about = { call: "", clientKey: NO_BYTES, isOperator: false, timeMs, stateBytesMax }
     const [result] = this.replicas.map(({ application, machine }) => {
       const version = application.version?.(timeMs) ?? 0
       return application.apply(machine, operation, { ...about, version })

@@ -15,8 +15,8 @@ const pairs = [1, 2, 3, 4].map(() => generateKey())
 export interface SigningOptions {
   readonly size?: number
   readonly faults?: GroupConfig["faults"]
-  /** Replaces the carrier of a node, for Byzantine ones. */
-  readonly carrierOf?: (id: number, carrier: Transport["Service"]) => Transport["Service"]
+  /** Replaces the transport of a node, for Byzantine ones. */
+  readonly wrapTransport?: (id: number, transport: Transport["Service"]) => Transport["Service"]
 }
 
 /** Starts all nodes. The client `client` has a key, `keyless` has none. */
@@ -26,7 +26,7 @@ export const startSigning = (
   options: SigningOptions = {}
 ) =>
   Effect.gen(function* () {
-    const { size = 4, faults = "byzantine", carrierOf = (_, it) => it } = options
+    const { size = 4, faults = "byzantine", wrapTransport = (_, it) => it } = options
     const testGroup = yield* makeTestGroup(kind, { size, faults })
     const nodes = testGroup.config.nodes.map((n, i) => ({ ...n, key: pairs[i]!.publicKey }))
     const config = { ...testGroup.config, security: "plaintext", nodes } as const
@@ -44,12 +44,12 @@ export const startSigning = (
         Layer.fresh(
           Replica.layer(makeProofProtocol(committed)).pipe(
             Layer.provide(Layer.succeed(Member, member)),
-            Layer.provide(over(testGroup.layer, (it) => carrierOf(id, it)))
+            Layer.provide(over(testGroup.layer, (it) => wrapTransport(id, it)))
           )
         )
       )
     }
-    // The memory carrier makes no keys.
+    // The memory transport makes no keys.
     const client = over(testGroup.client, (it) => ({
       ...it,
       makeKey: makeConnectTransport().makeKey!

@@ -28,17 +28,17 @@ export const startNode = async (
   const nodes = ports.map((port, i) => ({ id: i + 1, address: `127.0.0.1:${port}` }))
   const group = parseGroup({ group: "demo", faults: "crash", durable, nodes }, "test")
   if (!("system" in group)) throw group
-  const carrier = makeConnectTransport({ ...LIMITS, shutdownMs: 200 })
+  const transport = makeConnectTransport({ ...LIMITS, shutdownMs: 200 })
   const printed: Array<string> = []
   const print = (_level: string, line: string) => void printed.push(line)
-  const process = new Host({ limits, carrier, name: "node 2", print })
+  const process = new Host({ limits, transport, name: "node 2", print })
   const hosted = new HostBinding({
     host: process,
     group,
     self: 2,
     protocols: [makeKv().spec],
     limits,
-    carrier,
+    transport,
     wal: undefined,
     ports: { run: () => {}, interrupt: () => {}, halt: () => {} }
   })
@@ -46,7 +46,7 @@ export const startNode = async (
   // Nobody drives this node, so it would wait for the others for good.
   if (!durable) hosted.node.core.begin()
   const listener: Listener = await Effect.runPromise(
-    carrier.listen(nodes[1]!.address, {
+    transport.listen(nodes[1]!.address, {
       accept: (connection) => process.accept(connection),
       services: [Kv.descriptor],
       unary: (_, done) => {

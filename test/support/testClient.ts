@@ -211,12 +211,12 @@ export const formatResult = (result: CallResult<unknown> | undefined): string =>
     return `${node} ${outcome}${why === "" ? "" : ` (${why})`}`
   })
   const detail = result.detail === undefined ? "" : ` (${result.detail})`
-  return `${result.code}${detail} ${result.got}/${result.needed}; ${nodes.join("; ")}`
+  return `${result.code}${detail} ${result.received}/${result.needed}; ${nodes.join("; ")}`
 }
 
 export const unwrapResult = <A>(caller: Caller<A>): A => {
   if (!caller.result?.ok) throw new Error(`no answer: ${formatResult(caller.result)}`)
-  return caller.result.answer
+  return caller.result.value
 }
 
 /** A multiparty call that any reply answers. */

@@ -46,12 +46,12 @@ const slow = (random: Prng): ConnectionFaults => ({
   down: { delayMs: random.below(6), bytesPerMs: 20 + random.below(200) }
 })
 
-const carrierOf = async (
+const makeTransport = async (
   kind: NetworkKind,
   { nodes }: GroupConfig,
   memory: MemoryNetwork
 ): Promise<Transport["Service"]> => {
-  if (kind === "memory") return memory.carrier
+  if (kind === "memory") return memory.transport
   // A test often ends before its clients do, and a node would wait for them.
   const real = makeConnectTransport({ ...LIMITS, shutdownMs: 200 })
   if (kind !== "slow lines") return real
@@ -82,12 +82,12 @@ export const makeTestGroup = (
       ...(kind === "tcp" && { transport: "tcp" }),
       ...rest
     }
-    const carrier = await carrierOf(kind, config, memory)
+    const transport = await makeTransport(kind, config, memory)
     const group = Layer.orDie(Group.layer(config))
-    const layer = Layer.merge(group, Layer.succeed(Transport, carrier))
+    const layer = Layer.merge(group, Layer.succeed(Transport, transport))
     const client =
       kind === "unary" || kind === "unary alone"
-        ? Layer.merge(group, Layer.succeed(Transport, { ...carrier, unary: openUnaryChannel }))
+        ? Layer.merge(group, Layer.succeed(Transport, { ...transport, openUnaryChannel }))
         : layer
     return {
       config,

@@ -142,9 +142,9 @@ const start = async (
   const scope = Scope.makeUnsafe()
   onTestFinished(() => Effect.runPromise(Scope.close(scope, Exit.void)))
   const nodes = group.nodes.slice(0, count).map(({ id }) => {
-    const { changes, operator } = makeMembership()
+    const { changes, onStart } = makeMembership()
     const key = files.get(`node-${id}`)!
-    const options = { key, operator, init: true, dataDir: join(folder, `${id}`) }
+    const options = { key, onStart, init: true, dataDir: join(folder, `${id}`) }
     return Replica.layer(protocol as Protocol<any, any>, changes).pipe(
       Layer.provide(NodeGroup.layerMember(file, id, options))
     )

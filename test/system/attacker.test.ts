@@ -64,7 +64,7 @@ const call = (by: GroupClient, text: string, deadlineMs = 20_000): Promise<CallR
   })
 /** Checks that the group answers a call. */
 const serves = async (): Promise<void> => {
-  assert.deepEqual(await call(client, "served"), { ok: true, answer: "served" })
+  assert.deepEqual(await call(client, "served"), { ok: true, value: "served" })
 }
 
 const refusals = (): number => {
@@ -146,11 +146,11 @@ it("a recorded handshake with all later bytes is refused when it is repeated", a
   const by = `127.0.0.1:${(recorder.address() as AddressInfo).port}`
   const real = makeConnectTransport(group.limits)
   const watched = group.client({
-    carrier: {
+    transport: {
       dial: (to, events) => real.dial(to === group.address(VICTIM) ? by : to, events)
     }
   })
-  assert.deepEqual(await call(watched, "recorded"), { ok: true, answer: "recorded" })
+  assert.deepEqual(await call(watched, "recorded"), { ok: true, value: "recorded" })
   watched.close()
   const before = refusals()
   // The node ends the stream. The connection may open another one.

@@ -36,7 +36,7 @@ it.each([
 
 describe("findLogAnomaly", () => {
   const answered = (input: unknown, output: unknown, beganMs = 0): Operation => {
-    const outcome = { kind: "answered", output } as const
+    const outcome = { kind: "ok", output } as const
     return { client: 1, name: "", input, beganMs, endedMs: beganMs + 10, outcome }
   }
   const [a, b] = [answered("a", 1), answered("b", 2, 5)]

@@ -54,7 +54,7 @@ const check = (file: string, format: Format, seconds: number, explain: boolean):
   })
   process.stdout.write(`${file} ${result.kind}\n`)
   if (explain && result.kind === "not-linearizable") {
-    process.stdout.write(`${formatViolation(result.contradiction).replaceAll(/^/gm, "  ")}\n`)
+    process.stdout.write(`${formatViolation(result.violation).replaceAll(/^/gm, "  ")}\n`)
   }
 }
 

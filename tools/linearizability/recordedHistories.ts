@@ -21,7 +21,7 @@ const PROCESS_LINE = /^INFO\s+jepsen\.util\s+-\s+\d|^{:process \d/
 
 /** @param type the types of Jepsen: after `info` nobody knows whether the operation took effect */
 const parseOutcome = (type: string, text: string, output: unknown): Outcome => {
-  if (type === "ok") return { kind: "answered", output }
+  if (type === "ok") return { kind: "ok", output }
   return { kind: type === "fail" ? "failed" : "unknown", error: text }
 }
 

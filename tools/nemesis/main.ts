@@ -209,7 +209,7 @@ const injectFaults = async (untilMs: number) => {
     count[name] = (count[name] ?? 0) + 1
     await sleep(random.below(PAUSE_MS_MAX))
     const answered = history.operations.find(
-      (one) => one.beganMs > beganMs && one.outcome.kind === "answered"
+      (one) => one.beganMs > beganMs && one.outcome.kind === "ok"
     )
     if (leads > 0 && answered) withoutLeaderMs.push(answered.endedMs - beganMs)
   }

@@ -42,7 +42,7 @@ const allReduce: Workload = {
   guarantees,
   programs: toPrograms(worker, [trainingClient(SMALL_MODEL, 6)]),
   // The coordinator must survive, so that every run has final weights to check.
-  without: ["clientDies"],
+  without: ["clientCrash"],
   property: matchesLocalTraining
 }
 
@@ -64,7 +64,7 @@ const bus: Workload = {
   guarantees: { totality: false, quorums: false },
   programs: toPrograms(BusNode, makeBusWorkload({ publish, subscribe })),
   // Subscribers wait for a fixed number of events, so the publishers must not die.
-  without: ["clientDies"],
+  without: ["clientCrash"],
   property: (run) => linearizable(run.operations, listModel)
 }
 

@@ -63,6 +63,6 @@ export const LEASE_GROUP = {
 export const checkLeaseExclusive = ({
   operations
 }: Pick<ModelChecker.GroupState<any>, "operations">): Verdict =>
-  operations.some(({ outcome }) => outcome.kind === "answered")
+  operations.some(({ outcome }) => outcome.kind === "ok")
     ? { holds: false, reason: "node 2 leads, and node 1 answers without the others" }
     : { holds: true }

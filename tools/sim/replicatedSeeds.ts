@@ -57,11 +57,11 @@ const findViolation = ({ history }: ServiceRun): string | undefined => {
   const operations = history.flatMap((operation) => {
     const { name, outcome } = operation
     if (name === "add") return [operation]
-    if (name !== "read" || outcome.kind !== "answered") return []
+    if (name !== "read" || outcome.kind !== "ok") return []
     return [{ ...operation, outcome: { ...outcome, output: (outcome.output as Sales).total } }]
   })
   const result = checkLinearizability(operations, COUNTER)
-  return result.kind === "not-linearizable" ? formatViolation(result.contradiction) : undefined
+  return result.kind === "not-linearizable" ? formatViolation(result.violation) : undefined
 }
 
 type ReplicatedSeeds = SeedBatch & { readonly protocol: string }
@@ -91,7 +91,7 @@ export const runReplicatedSeeds = async (seeds: ReplicatedSeeds): Promise<BatchR
   let [answered, steps, virtualMs] = [0, 0, 0]
   for (let seed = seeds.first; seed < seeds.first + seeds.count; seed++) {
     const run = await runReplicated(seeds, seed)
-    answered += run.history.filter(({ outcome }) => outcome.kind === "answered").length
+    answered += run.history.filter(({ outcome }) => outcome.kind === "ok").length
     steps += run.events
     virtualMs += run.virtualMs
     hashes.push(run.hash)

@@ -19,7 +19,7 @@ export const trainingClient = (
 /** Checks that every finished run left the weights of single-process training at every worker. */
 export const matchesLocalTraining: Property = ({ operations }) =>
   operations.flatMap(({ input: { model, steps }, outcome }) => {
-    if (outcome.kind !== "answered") return []
+    if (outcome.kind !== "ok") return []
     const { results } = outcome.output as Effect.Success<ReturnType<typeof train>>
     const workers = results.map(({ worker }) => worker)
     const expected = trainLocally(model, workers, steps)

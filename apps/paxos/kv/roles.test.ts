@@ -19,14 +19,14 @@ import { decodeState, encodeState } from "../../../src/state/stateCodec.ts"
 import { formatCanonical } from "../../../src/testing/linearizability/formatValue.ts"
 
 const { DENIED, DONE } = Result_Outcome
-const callerOf = (byte: number, operator = false) => ({
+const callerOf = (byte: number, isOperator = false) => ({
   clientKey: new Uint8Array(32).fill(byte),
-  operator
+  isOperator
 })
 const OPERATOR = callerOf(1, true)
 const ANN = callerOf(0xaa)
 const BOB = callerOf(0xbb)
-const NOBODY = { clientKey: new Uint8Array(), operator: false }
+const NOBODY = { clientKey: new Uint8Array(), isOperator: false }
 
 const run = (state: State, by: typeof ANN, command: CommandInit) => {
   const { stateBytesMax } = LIMITS
@@ -123,10 +123,10 @@ describe("roles", () => {
 })
 
 it("a node lets only operators change the members, also where the file names none", async () => {
-  const { changes, operator } = makeMembership()
+  const { changes, onStart } = makeMembership()
   const canceled: Array<number> = []
   const cancel = (epoch: number) => Effect.sync(() => void canceled.push(epoch))
-  operator({ epochs: () => [], cancel } as never)
+  onStart({ epochs: () => [], cancel } as never)
   const change = changes.spec.methods[0]!.handler as (context: object) => unknown
   const step = { case: "cancel", value: 2 }
   const ask = async (isOperator: boolean | undefined) => {

@@ -45,9 +45,9 @@ export const checkAccess = (
 ): string | undefined => {
   const all = otherwise.length === 0 ? operations : [...operations, ...otherwise]
   const changes = all.filter(({ operation }) => ROLE_OPERATIONS.has(operation.case))
-  if (changes.length > 0 && !by.operator) return formatNotOperator(by.clientKey)
+  if (changes.length > 0 && !by.isOperator) return formatNotOperator(by.clientKey)
   if (rules === undefined) return undefined
-  if (by.operator) {
+  if (by.isOperator) {
     const grants = changes.filter(({ operation }) => operation.case === "grant").length
     const isFull = grants > 0 && rules.roles.length + grants > ROLES_MAX
     return isFull ? `the store has ${rules.roles.length} roles: revoke some` : undefined

@@ -38,7 +38,7 @@ const SIZE = makeCommand({ case: "size", value: {} })
 const CALL = `${"0".repeat(44)}/1`
 
 const { stateBytesMax } = LIMITS
-const NOBODY = { clientKey: new Uint8Array(), operator: false }
+const NOBODY = { clientKey: new Uint8Array(), isOperator: false }
 
 const run = (state: State, command: CommandInit) => {
   const about = { ...NOBODY, call: CALL, timeMs: 0, stateBytesMax }

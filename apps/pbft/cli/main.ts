@@ -26,11 +26,11 @@ const getTlsOptions = ({ ca, cert, "cert-key": certKey, "client-ca": clientCa }:
 
 const layerMember = (values: Values) => {
   const { group, id, "data-dir": data, init = false, key } = values
-  const options = { dataDir: data!, init, key, watch: true, operator, ...getTlsOptions(values) }
+  const options = { dataDir: data!, init, key, watch: true, onStart, ...getTlsOptions(values) }
   return NodeGroup.layerMember(group!, Number(id), options)
 }
 
-const { changes, operator } = makeMembership()
+const { changes, onStart } = makeMembership()
 
 const serve = (values: Values, member = layerMember(values)): void => {
   getShell(values)

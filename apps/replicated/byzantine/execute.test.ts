@@ -50,7 +50,7 @@ class Node {
   run(once: string, name: string, argument: unknown, timeMs = 0) {
     const input = encodeState(argument)
     const call = `${once}${digestCall(name, input)}`
-    const about = { call: "", clientKey: new Uint8Array(), operator: false, timeMs }
+    const about = { call: "", clientKey: new Uint8Array(), isOperator: false, timeMs }
     const version = this.application.version!(timeMs)
     const order = create(OrderSchema, { call, name, input, since: BigInt(this.machine.index) })
     this.application.apply(this.machine, order, { ...about, version, stateBytesMax: 2 ** 20 })

@@ -284,7 +284,7 @@ export class ByzantineGroupPort implements GroupPort {
     }
     const { index, rejection, forgotten } = told
     if (forgotten) return { kind: "forgotten" }
-    if (rejection === undefined) return { kind: "ran", index: Number(index) }
+    if (rejection === undefined) return { kind: "executed", index: Number(index) }
     if (!again) return { kind: "failed", error: toError(rejection) }
     // The group does not record a rejection, so an attempt that timed out can still be executed.
     const error = new OutcomeUnknownError(

@@ -68,9 +68,9 @@ export class Bootstrapper implements BootstrapHandler {
 
   async handle(order: BootstrapMethod): ReturnType<BootstrapHandler["handle"]> {
     const problem = order === "begin" ? await this.bootstrap() : undefined
-    if (problem !== undefined) return { isDone: false, told: problem }
+    if (problem !== undefined) return { ok: false, message: problem }
     if (order !== "status") this.markBootstrapped()
-    return { isDone: true, told: this.identity }
+    return { ok: true, message: this.identity }
   }
 
   private async checkPeer(address: string): Promise<string | undefined> {

@@ -32,7 +32,7 @@ export interface BootstrapHandler {
   readonly onProbe: () => void
   readonly handle: (
     order: BootstrapMethod
-  ) => Promise<{ readonly isDone: boolean; readonly told: string }>
+  ) => Promise<{ readonly ok: boolean; readonly message: string }>
 }
 
 export interface ControlPlane {
@@ -70,8 +70,8 @@ export const makeHttpControlPlane = (tls: LiveTls | undefined): ControlPlane => 
   },
   serveBootstrap: async (address, handler) => {
     const addressHint = 'name another port, or take any free one with listen: "127.0.0.1:0"'
-    const carrier = makeConnectTransport(LIMITS, { listen: tls?.listen, addressHint })
-    const listener = await carrier.listen(address, makeBootstrapHost(handler)).pipe(
+    const transport = makeConnectTransport(LIMITS, { listen: tls?.listen, addressHint })
+    const listener = await transport.listen(address, makeBootstrapHost(handler)).pipe(
       Effect.mapError(({ what, remedy }) => new Error(`${address}: ${what}; ${remedy}`)),
       Effect.runPromise
     )
@@ -93,12 +93,10 @@ const makeBootstrapHost = (handler: BootstrapHandler): HostServices => ({
       handler.onProbe()
       done(makeUnaryError(NOT_READY.code, NOT_READY.detail))
     } else {
-      void handler
-        .handle(rpc.localName as BootstrapMethod)
-        .then(({ isDone: ok, told: message }) => {
-          const reply = create(BootstrapReplySchema, { ok, message })
-          done({ body: toBinary(BootstrapReplySchema, reply) })
-        })
+      void handler.handle(rpc.localName as BootstrapMethod).then(({ ok, message }) => {
+        const reply = create(BootstrapReplySchema, { ok, message })
+        done({ body: toBinary(BootstrapReplySchema, reply) })
+      })
     }
     return () => {}
   },

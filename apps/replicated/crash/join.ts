@@ -60,7 +60,7 @@ export const joinCrashGroup = <State>(
         await replica.executeAsLeader({ ...order, fence: Number(fence), since: Number(since) })
       )
   })
-  const { changes, operator } = makeMembership()
+  const { changes, onStart } = makeMembership()
   const { address } = group.nodes.find((node) => node.id === id)!
   const inspection = makeInspection(replica, {
     name: group.group,
@@ -96,9 +96,9 @@ export const joinCrashGroup = <State>(
         // Whoever may connect is trusted. New instances ask for a place without knowing the group.
         allowAnonymous: true,
         init: !isTaken,
-        operator: (running) => {
+        onStart: (running) => {
           calls.reconfigurator = running
-          operator(running)
+          onStart(running)
         }
       }
     ],

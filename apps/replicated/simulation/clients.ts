@@ -72,12 +72,12 @@ export class Clients {
 
   /** Returns true if the cluster commits a command. */
   async probe(): Promise<boolean> {
-    return (await this.call(PROBE, undefined)).kind === "answered"
+    return (await this.call(PROBE, undefined)).kind === "ok"
   }
 
   /** Returns true if a linearizable read succeeds at this replica. */
   async readAt(running: ReplicaProcess): Promise<boolean> {
-    return (await this.call(READ, undefined, running)).kind === "answered"
+    return (await this.call(READ, undefined, running)).kind === "ok"
   }
 
   private callAny(): void {
@@ -141,7 +141,7 @@ export class Clients {
     }
     try {
       const output = await Promise.race([process.run(invoke), exited])
-      return process.isAlive ? { kind: "answered", output } : RETRY
+      return process.isAlive ? { kind: "ok", output } : RETRY
     } catch (error) {
       if (!process.isAlive || error instanceof OutcomeUnknownError) return RETRY
       if (error instanceof RejectedError)

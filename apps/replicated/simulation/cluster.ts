@@ -64,7 +64,7 @@ export class Cluster {
       ...options,
       network: this.network,
       keys: this.keys,
-      suite: new SimCrypto(scheduler.random.fork(), this.keys),
+      crypto: new SimCrypto(scheduler.random.fork(), this.keys),
       optionsFor: (replica) => this.optionsFor(replica),
       groupFile: () => this.groupFile()
     }

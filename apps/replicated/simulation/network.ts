@@ -1,5 +1,5 @@
 /**
- * The network between simulated machines, which implements the carrier and the control plane.
+ * The network between simulated machines, which implements the transport and the control plane.
  *
  * It behaves like TCP. Each connection delivers in order, and a partition delays packets until it
  * heals. A killed process resets its connections immediately. After a power cut, the peers see
@@ -84,7 +84,7 @@ export class SimNetwork {
           })
           return { stopAccepting, close }
         }),
-      fetches: (address, { fetchTimeoutMs }) => ({
+      openFetchChannel: (address, { fetchTimeoutMs }) => ({
         request: (call, done) =>
           void this.request<FetchResult>(local, address, fetchTimeoutMs, ({ host }, respond) => {
             const range = host?.fetch?.(call)
@@ -111,7 +111,7 @@ export class SimNetwork {
       callBootstrap: (address, order) =>
         this.request(local, address, BOOTSTRAP_TIMEOUT_MS, ({ bootstrap }, respond) => {
           if (bootstrap === undefined) return respond(undefined)
-          void bootstrap.handle(order).then(({ told }) => respond(told))
+          void bootstrap.handle(order).then(({ message }) => respond(message))
         }),
       serveBootstrap: async (_, bootstrap) => {
         const close = this.listen({ ...local, bootstrap })

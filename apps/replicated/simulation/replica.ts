@@ -32,7 +32,7 @@ export interface SimEnvironment {
   readonly scheduler: Scheduler
   readonly network: SimNetwork
   readonly keys: SimKeys
-  readonly suite: Crypto
+  readonly crypto: Crypto
   readonly member: NonNullable<Platform["member"]>
   readonly guard: CommandGuard
   readonly optionsFor: (replica: SimReplica) => Omit<StartOptions, "dataDir">
@@ -170,13 +170,13 @@ export class SimReplica {
   }
 
   private makePlatform(process: SimProcess): Platform {
-    const { network, keys, suite, member, guard, groupFile } = this.environment
+    const { network, keys, crypto, member, guard, groupFile } = this.environment
     const endpoint = { process, address: this.address }
     const open = this.files.mount(process)
     return {
       makeTransport: () => ({
         ...network.transport(endpoint),
-        suite,
+        crypto,
         sha256: nodeSha256,
         makeKey: () => keys.signer(`client ${process.random.below(2 ** 32)}`)
       }),

@@ -13,14 +13,14 @@ const EXAMPLES_BY_NAME = new Map<string, readonly [Example, "right" | "wrong"]>(
   ...FROM_PAPERS.map((it) => [it.name, [it, "wrong"]] as const)
 ])
 
-const NO_LINK_FAULTS = { cut: false, mute: false, delay: false, link: false }
-const NO_CRASHES = { crash: false, clientDies: false }
+const NO_LINK_FAULTS = { partition: false, mute: false, delay: false, link: false }
+const NO_CRASHES = { crash: false, clientCrash: false }
 const NO_OTHER_FAULTS = {
-  diskFails: false,
-  diskStalls: false,
+  diskError: false,
+  diskStall: false,
   diskLost: false,
-  diskOlder: false,
-  clockJumps: false
+  diskRollback: false,
+  clockJump: false
 }
 const FAULTS: { readonly [name: string]: Overrides["faults"] } = {
   all: "all",

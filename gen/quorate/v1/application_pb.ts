@@ -12,7 +12,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file quorate/v1/application.proto.
  */
 export const file_quorate_v1_application: GenFile = /*@__PURE__*/
-  fileDesc("ChxxdW9yYXRlL3YxL2FwcGxpY2F0aW9uLnByb3RvEgpxdW9yYXRlLnYxIi8KCU9wZXJhdGlvbhIPCgdjb250ZW50GAEgASgMEhEKCWlzX2JhY2t1cBgFIAEoCCIZCgZSZXN1bHQSDwoHY29udGVudBgBIAEoDCJ1CgdDb21tYW5kEg8KB2NvbnRlbnQYASABKAwSEgoKY2xpZW50X2tleRgCIAEoDBIPCgd0aW1lX21zGAMgASgBEg8KB3ZlcnNpb24YBCABKA0SEAoIb3BlcmF0b3IYBiABKAgSEQoJcmVqZWN0aW9uGAcgASgJIisKBUJhdGNoEiIKB2VudHJpZXMYASADKAsyES5xdW9yYXRlLnYxLkVudHJ5IjoKBUVudHJ5EiAKBGNhbGwYASABKAsyEi5xdW9yYXRlLnYxLkNhbGxJZBIPCgdjb21tYW5kGAIgASgMYgZwcm90bzM", [file_quorate_v1_call]);
+  fileDesc("ChxxdW9yYXRlL3YxL2FwcGxpY2F0aW9uLnByb3RvEgpxdW9yYXRlLnYxIi8KCU9wZXJhdGlvbhIPCgdjb250ZW50GAEgASgMEhEKCWlzX2JhY2t1cBgFIAEoCCIZCgZSZXN1bHQSDwoHY29udGVudBgBIAEoDCJ4CgdDb21tYW5kEg8KB2NvbnRlbnQYASABKAwSEgoKY2xpZW50X2tleRgCIAEoDBIPCgd0aW1lX21zGAMgASgBEg8KB3ZlcnNpb24YBCABKA0SEwoLaXNfb3BlcmF0b3IYBiABKAgSEQoJcmVqZWN0aW9uGAcgASgJIisKBUJhdGNoEiIKB2VudHJpZXMYASADKAsyES5xdW9yYXRlLnYxLkVudHJ5IjoKBUVudHJ5EiAKBGNhbGwYASABKAsyEi5xdW9yYXRlLnYxLkNhbGxJZBIPCgdjb21tYW5kGAIgASgMYgZwcm90bzM", [file_quorate_v1_call]);
 
 /**
  * What clients send to a group that replicates an application, and what they get. The application
@@ -95,9 +95,9 @@ export type Command = Message<"quorate.v1.Command"> & {
   /**
    * In a crash group: the client may operate the group, as the leader's group file says.
    *
-   * @generated from field: bool operator = 6;
+   * @generated from field: bool is_operator = 6;
    */
-  operator: boolean;
+  isOperator: boolean;
 
   /**
    * If set, the leader rejected the operation, and every replica fails the call with this reason.

@@ -19,7 +19,7 @@ export class CallError extends Data.TaggedError("CallError")<{
   readonly method: string
   /** Fewest replies that make an answer. */
   readonly needed: number
-  readonly got: number
+  readonly received: number
   /** One for each called node, also for pending ones. */
   readonly outcomes: ReadonlyArray<NodeOutcome>
   readonly detail?: string
@@ -39,7 +39,8 @@ export class CallError extends Data.TaggedError("CallError")<{
     if (more > 0) nodes.push(`and ${more} more`)
     const list = nodes.length === 0 ? "no node was called" : nodes.join("; ")
     const effect = describeEffect(this.outcomes)
-    return `[${this.code}] ${this.method}: ${this.got} of ${this.needed}${detail}${effect}; ${list}`
+    const counts = `${this.received} of ${this.needed}`
+    return `[${this.code}] ${this.method}: ${counts}${detail}${effect}; ${list}`
   }
 }
 

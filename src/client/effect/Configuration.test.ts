@@ -34,7 +34,7 @@ describe("a configuration", () => {
       { node: 3, outcome: "pending", ran: "maybe" },
       { node: 4, outcome: "disagreed", ran: "yes" }
     ]
-    return new CallError({ code, method: "a.B/C", needed: 3, got: 1, outcomes })
+    return new CallError({ code, method: "a.B/C", needed: 3, received: 1, outcomes })
   }
   it("leaves out failed nodes, and silent ones if the call waited for them to the end", () => {
     expect(withoutFailed([5, 4, 3, 2, 1], failed("unavailable"))).toEqual([5, 4, 3, 1])

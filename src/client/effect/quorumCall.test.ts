@@ -150,7 +150,7 @@ describe("a quorum call", () => {
         code: "deadline_exceeded",
         method: NAME,
         needed: 3,
-        got: 1
+        received: 1
       })
       expect(failed.outcomes).toHaveLength(5)
       expect(failed.message).toBe(
@@ -170,7 +170,7 @@ describe("a quorum call", () => {
       ran: "no" as const,
       detail: "x".repeat(1_000)
     }))
-    const more = { code: "unavailable", method: NAME, needed: 1, got: 0 } as const
+    const more = { code: "unavailable", method: NAME, needed: 1, received: 0 } as const
     const { message } = new CallError({ ...more, outcomes })
     expect(message).toContain("node 16 failed")
     expect(message).not.toContain("node 17")
@@ -213,7 +213,7 @@ describe("the replies of a call", () => {
       client.pass(1_000)
       const failed = yield* Fiber.join(fiber)
       expect(seen).toEqual([5])
-      expect(failed).toMatchObject({ code: "deadline_exceeded", got: 1, needed: 3 })
+      expect(failed).toMatchObject({ code: "deadline_exceeded", received: 1, needed: 3 })
     })
   )
 
@@ -270,8 +270,8 @@ describe("as in Gorums", () => {
     ["Fail-fast filter keeps going after an error", sum(2), 2, 30]
   ])("%s", ([_, policy, count, answer]) =>
     Effect.gen(function* () {
-      const got = yield* run((client) => callOf(client, policy), ok(count))
-      expect(Array.isArray(got) ? messages(got) : got).toEqual(answer)
+      const received = yield* run((client) => callOf(client, policy), ok(count))
+      expect(Array.isArray(received) ? messages(received) : received).toEqual(answer)
     })
   )
 
@@ -294,7 +294,7 @@ describe("as in Gorums", () => {
       const call = callOf(client, majority())
       const fiber = yield* Effect.forkChild(Effect.flip(call), { startImmediately: true })
       serve(client, (node) => (node <= 2 ? node : "internal"))
-      expect(yield* Fiber.join(fiber)).toMatchObject({ needed: 3, got: 2 })
+      expect(yield* Fiber.join(fiber)).toMatchObject({ needed: 3, received: 2 })
     })
   )
 
@@ -353,18 +353,18 @@ describe("as in Gorums", () => {
       const votes = yield* run((client) => callOf(client, all(), { body }), ok(3))
       expect(messages(votes)).toEqual([20, 30])
       const none = run((client) => callOf(client, first(), { body: () => undefined }), ok(3))
-      expect((yield* Effect.flip(none)).got).toBe(0)
+      expect((yield* Effect.flip(none)).received).toBe(0)
     })
   )
 
   it.effect("Matching: wrong replies do not count", () =>
     Effect.gen(function* () {
       const policy = matching((value: number) => value, { quorum: ({ quorum }) => quorum })
-      const got = yield* run(
+      const received = yield* run(
         (client) => callOf(client, policy),
         (node) => (node === 2 ? 1 : 7)
       )
-      expect(got).toBe(7)
+      expect(received).toBe(7)
     })
   )
 

@@ -29,7 +29,7 @@ export const quorumCall = <R, A>(
       port.start<R, A>({
         ...spec,
         done: (result) =>
-          resume(result.ok ? Effect.succeed(result.answer) : Effect.fail(toCallError(spec, result)))
+          resume(result.ok ? Effect.succeed(result.value) : Effect.fail(toCallError(spec, result)))
       })
     )
   )
@@ -70,7 +70,7 @@ export const streamCorrectables = <R, A>(
   spec: QuorumCallSpec<R, A>
 ): Stream.Stream<Correctable<A>, CallError> =>
   Stream.callback((queue) => {
-    const improved = (answer: Correctable<A>) => Queue.offerUnsafe(queue, answer)
+    const improved = (result: Correctable<A>) => Queue.offerUnsafe(queue, result)
     const policy = makeCorrectable(spec.policy, improved)
     return Effect.flatMap(quorumCall(port, { ...spec, policy }), (final) => {
       improved(final)
@@ -81,12 +81,12 @@ export const streamCorrectables = <R, A>(
 /** Has an answer when every target replied; none once some failed and none is pending. */
 const allRepliesPolicy: Policy<unknown, void> = {
   start: (_, targets) => {
-    let got = 0
+    let received = 0
     return {
-      add: () => (++got === targets.count ? { answer: undefined } : undefined),
+      add: () => (++received === targets.count ? { result: undefined } : undefined),
       canSucceed: (pending) => pending.count > 0,
       needed: targets.count,
-      received: () => got
+      received: () => received
     }
   }
 }

@@ -36,9 +36,9 @@ const rewriting = (place: number, change: Partial<LinkHello>): Tamper =>
   tamperAt(place, (parts) => ({ ...parts, hello: rewritten(parts.hello, change) }))
 
 const codeOf = (step: HandshakeStep): string | undefined =>
-  "refused" in step ? step.refused.code : undefined
+  "rejected" in step ? step.rejected.code : undefined
 
-const NOBODY = { dialer: undefined, acceptor: undefined, refused: ["unauthenticated"] }
+const NOBODY = { dialer: undefined, acceptor: undefined, rejected: ["unauthenticated"] }
 
 describe("a recorded handshake", () => {
   const parts = recordHandshake(makeDialer(), makeAcceptor())
@@ -79,7 +79,7 @@ describe("downgrades", () => {
     expect(runHandshake(...sides(), rewriting(0, stripped))).toEqual(NOBODY)
     expect(runHandshake(...sides(), rewriting(1, { version: LINK_VERSION }))).toEqual(NOBODY)
     const unknown = runHandshake(...sides(), rewriting(1, { version: next + 1 }))
-    expect(unknown.refused).toEqual(["unsupported_version"])
+    expect(unknown.rejected).toEqual(["unsupported_version"])
   })
 
   it("to plaintext fail", () => {
@@ -131,7 +131,7 @@ const forged = (options: {
 describe("an attacker without the key of the host that it claims to be", () => {
   it("is refused by the acceptor, although it made the exchange", () => {
     const exchange = nodeCrypto.makeKeyExchange()
-    const mine = { suite: { ...nodeCrypto, makeKeyExchange: () => exchange }, signer: eve }
+    const mine = { crypto: { ...nodeCrypto, makeKeyExchange: () => exchange }, signer: eve }
     for (const [signer, claimed] of [
       [eve, alice.publicKey],
       [eve, eve.publicKey]
@@ -270,12 +270,12 @@ describe("invalid keys", () => {
   })
 
   /** Eve dials Bob with her own key, and with the given exchange and suite. */
-  const asEve = (exchange: KeyExchange, suite: Crypto, claimed = eve.publicKey) => {
-    const mine = { suite: { ...nodeCrypto, makeKeyExchange: () => exchange }, signer: eve }
+  const asEve = (exchange: KeyExchange, crypto: Crypto, claimed = eve.publicKey) => {
+    const mine = { crypto: { ...nodeCrypto, makeKeyExchange: () => exchange }, signer: eve }
     const hello = rewritten(makeDialer(mine).start()!.hello, { hostKey: claimed })
-    const acceptor = makeAcceptor({ suite })
+    const acceptor = makeAcceptor({ crypto })
     const step = acceptor.receive({ hello })
-    if ("refused" in step) return step.refused.code
+    if ("rejected" in step) return step.rejected.code
     const hellos = { dialer: hello, acceptor: step.send!.hello! }
     return codeOf(
       acceptor.receive({

@@ -35,8 +35,8 @@ describe("any change on the way", () => {
           bytes[i]! ^= 1 + random.below(255)
           return withPart(parts, name, bytes)
         })
-        const { dialer, acceptor, refused } = runHandshake(makeDialer(), makeAcceptor(), changed)
-        expect(refused).toHaveLength(1)
+        const { dialer, acceptor, rejected } = runHandshake(makeDialer(), makeAcceptor(), changed)
+        expect(rejected).toHaveLength(1)
         expect(acceptor).toBeUndefined()
         if (place < 2) expect(dialer).toBeUndefined()
       }
@@ -64,8 +64,8 @@ describe("any change on the way", () => {
             return {}
         }
       })
-      const { acceptor, refused } = runHandshake(makeDialer(), makeAcceptor(), wild)
-      expect({ seed, acceptor, refusals: refused.length }).toMatchObject({
+      const { acceptor, rejected } = runHandshake(makeDialer(), makeAcceptor(), wild)
+      expect({ seed, acceptor, refusals: rejected.length }).toMatchObject({
         seed,
         acceptor: undefined,
         refusals: 1

@@ -20,8 +20,8 @@ const proven = (session: LinkSession | undefined): LinkAuth => session!.auth!
 describe("two hosts", () => {
   it("open an encrypted link", () => {
     const security = "encrypted"
-    const { dialer, acceptor, refused } = runHandshake(makeDialer(), makeAcceptor())
-    expect(refused).toEqual([])
+    const { dialer, acceptor, rejected } = runHandshake(makeDialer(), makeAcceptor())
+    expect(rejected).toEqual([])
     expect(dialer).toMatchObject({ version: LINK_VERSION, security })
     expect(acceptor).toMatchObject({ version: LINK_VERSION, security })
     expect(proven(dialer).peerKey).toEqual(bob.publicKey)
@@ -39,11 +39,11 @@ describe("two hosts", () => {
       makeDialer({ security: "plaintext" }),
       makeAcceptor({ securityLevels: ["plaintext"] })
     ] as const
-    const { dialer, acceptor, refused } = runHandshake(...sides)
-    expect({ dialer, acceptor, refused }).toEqual({
+    const { dialer, acceptor, rejected } = runHandshake(...sides)
+    expect({ dialer, acceptor, rejected }).toEqual({
       dialer: { version: LINK_VERSION, security: "plaintext" },
       acceptor: { version: LINK_VERSION, security: "plaintext" },
-      refused: []
+      rejected: []
     })
   })
 
@@ -61,15 +61,15 @@ describe("two hosts", () => {
     expect(version([4, 5], [5, 4]).acceptor?.version).toBe(5)
     expect(version([4], [5])).toMatchObject({
       acceptor: undefined,
-      refused: ["unsupported_version"]
+      rejected: ["unsupported_version"]
     })
   })
 })
 
 describe("the dialer", () => {
   it("accepts only the host that it expects", () => {
-    const { dialer, refused } = runHandshake(makeDialer(), makeAcceptor({ signer: eve }))
-    expect({ dialer, refused }).toEqual({ dialer: undefined, refused: ["unauthenticated"] })
+    const { dialer, rejected } = runHandshake(makeDialer(), makeAcceptor({ signer: eve }))
+    expect({ dialer, rejected }).toEqual({ dialer: undefined, rejected: ["unauthenticated"] })
   })
 
   it("accepts any host if it expects none, and learns its key", () => {
@@ -85,17 +85,17 @@ describe("the acceptor", () => {
   const levels: ReadonlyArray<SecurityLevel> = ["plaintext", "encrypted"]
   it.each(levels)("accepts only its own security levels when asked for %s", (security) => {
     for (const own of levels) {
-      const { refused } = runHandshake(
+      const { rejected } = runHandshake(
         makeDialer({ security }),
         makeAcceptor({ securityLevels: [own] })
       )
-      expect(refused).toEqual(own === security ? [] : ["unauthenticated"])
+      expect(rejected).toEqual(own === security ? [] : ["unauthenticated"])
     }
   })
 
   it("checks its list, and only then computes", () => {
     const order: Array<string> = []
-    const suite = {
+    const crypto = {
       ...nodeCrypto,
       makeKeyExchange: () => {
         order.push("cryptography")
@@ -104,16 +104,16 @@ describe("the acceptor", () => {
     }
     const acceptor = (listed: boolean): Handshake =>
       makeAcceptor({
-        suite,
+        crypto,
         allow: (key) => {
           expect(key).toEqual(alice.publicKey)
           order.push("list")
           return listed ? undefined : { code: "unauthenticated", detail: "not listed" }
         }
       })
-    expect(runHandshake(makeDialer(), acceptor(false)).refused).toEqual(["unauthenticated"])
+    expect(runHandshake(makeDialer(), acceptor(false)).rejected).toEqual(["unauthenticated"])
     expect(order.splice(0)).toEqual(["list"])
-    expect(runHandshake(makeDialer(), acceptor(true)).refused).toEqual([])
+    expect(runHandshake(makeDialer(), acceptor(true)).rejected).toEqual([])
     expect(order).toEqual(["list", "cryptography"])
   })
 })
@@ -122,15 +122,15 @@ describe("a handshake that is over", () => {
   it("stays refused, whatever comes", () => {
     const [hello] = recordHandshake(makeDialer(), makeAcceptor())
     const acceptor = makeAcceptor({ securityLevels: ["plaintext"] })
-    const first = acceptor.receive(hello!) as Extract<HandshakeStep, { refused: unknown }>
-    expect(first.refused.code).toBe("unauthenticated")
+    const first = acceptor.receive(hello!) as Extract<HandshakeStep, { rejected: unknown }>
+    expect(first.rejected.code).toBe("unauthenticated")
     expect(acceptor.receive(makeDialer({ security: "plaintext" }).start()!)).toEqual(first)
   })
 
   it("is not repeated", () => {
     const acceptor = makeAcceptor()
     const parts = recordHandshake(makeDialer(), acceptor)
-    expect(acceptor.receive(parts[2]!)).toMatchObject({ refused: { code: "malformed" } })
-    expect(acceptor.receive(parts[0]!)).toMatchObject({ refused: { code: "malformed" } })
+    expect(acceptor.receive(parts[2]!)).toMatchObject({ rejected: { code: "malformed" } })
+    expect(acceptor.receive(parts[0]!)).toMatchObject({ rejected: { code: "malformed" } })
   })
 })

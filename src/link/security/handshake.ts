@@ -31,7 +31,7 @@ import { deriveLinkKeys, hashTranscript, type LinkRole, proofPreimage } from "./
 
 interface HandshakeOptions {
   /** Absent for a host without a key, which has plaintext links only. */
-  readonly suite?: Crypto
+  readonly crypto?: Crypto
   readonly signer?: Signer
   /** Versions that this host speaks, the preferred one first. */
   readonly versions?: ReadonlyArray<number>
@@ -69,7 +69,7 @@ export interface LinkAuth {
 /** Send `send`. With `session` the handshake is done; with `refused` it has failed for good. */
 export type HandshakeStep =
   | { readonly send?: HandshakeParts; readonly session?: LinkSession }
-  | { readonly refused: Goodbye }
+  | { readonly rejected: Goodbye }
 
 export interface Handshake {
   /** The first messages of a dialer. An acceptor waits. */
@@ -120,11 +120,11 @@ const guardHandshake = (
       if (end !== undefined) return end
       try {
         const step = take(parts)
-        if ("session" in step) end = { refused: rejectMalformed("a second handshake").goodbye }
+        if ("session" in step) end = { rejected: rejectMalformed("a second handshake").goodbye }
         return step
-      } catch (refused) {
-        if (!(refused instanceof HandshakeRejection)) throw refused
-        return (end = { refused: refused.goodbye })
+      } catch (rejected) {
+        if (!(rejected instanceof HandshakeRejection)) throw rejected
+        return (end = { rejected: rejected.goodbye })
       }
     }
   }
@@ -208,20 +208,20 @@ const makeSide = (
     const none = { hostKey: NO_BYTES, nonce: NO_BYTES, ephemeralKey: NO_BYTES }
     return { role, pair: undefined, hello: encodeLinkHello({ ...chosen, ...none }) }
   }
-  const { suite, signer } = requireKeys(options)
-  const pair = suite.makeKeyExchange()
+  const { crypto, signer } = requireKeys(options)
+  const pair = crypto.makeKeyExchange()
   const hello = encodeLinkHello({
     ...chosen,
     hostKey: signer.publicKey,
-    nonce: suite.random(LINK_NONCE_BYTES),
+    nonce: crypto.random(LINK_NONCE_BYTES),
     ephemeralKey: pair.publicKey
   })
   return { role, pair, hello }
 }
 
-const requireKeys = ({ suite, signer }: HandshakeOptions) => {
-  assert(suite !== undefined && signer !== undefined, "a host without a key has plaintext links")
-  return { suite, signer }
+const requireKeys = ({ crypto, signer }: HandshakeOptions) => {
+  assert(crypto !== undefined && signer !== undefined, "a host without a key has plaintext links")
+  return { crypto, signer }
 }
 
 /** Both hellos are known: each side can prove its key. */
@@ -238,7 +238,7 @@ const agreeOnKeys = (
   theirs: LinkHello,
   theirBytes: Uint8Array
 ): KeyAgreement => {
-  const { suite, signer } = requireKeys(options)
+  const { crypto, signer } = requireKeys(options)
   const { hostKey: peerKey, ephemeralKey } = theirs
   const reflected = bytesEqual(ephemeralKey, pair!.publicKey)
   const secret = reflected ? undefined : pair!.deriveSecret(ephemeralKey)
@@ -252,8 +252,8 @@ const agreeOnKeys = (
   const peerRole = role === "dialer" ? "acceptor" : "dialer"
   const [dialer, acceptor] = role === "dialer" ? [hello, theirBytes] : [theirBytes, hello]
   const session = hashTranscript({ dialer, acceptor })
-  const keys = deriveLinkKeys(suite, session, secret)
-  const sealing = (of: LinkRole): FrameCipher => new FrameCipher(suite.cipher(keys[of].sealing))
+  const keys = deriveLinkKeys(crypto, session, secret)
+  const sealing = (of: LinkRole): FrameCipher => new FrameCipher(crypto.cipher(keys[of].sealing))
   return {
     proven: {
       peerKey,
@@ -264,15 +264,15 @@ const agreeOnKeys = (
     },
     prove: () => {
       const preimage = proofPreimage(session, role, signer.publicKey)
-      const mac = suite.hmac(keys[role].proof, preimage)
+      const mac = crypto.hmac(keys[role].proof, preimage)
       return encodeLinkProof({ signature: signer.sign(preimage), mac })
     },
     check: (bytes) => {
       const proof = decodeLinkProof(bytes)
       if (proof === undefined) throw rejectMalformed("a malformed proof")
       const preimage = proofPreimage(session, peerRole, peerKey)
-      const hasSecret = timingSafeEqual(proof.mac, suite.hmac(keys[peerRole].proof, preimage))
-      if (hasSecret && suite.verifySync(peerKey, preimage, proof.signature)) return
+      const hasSecret = timingSafeEqual(proof.mac, crypto.hmac(keys[peerRole].proof, preimage))
+      if (hasSecret && crypto.verifySync(peerKey, preimage, proof.signature)) return
       const what = `the other side does not prove to be the host ${toShortHex(peerKey)}`
       const remedy = "somebody changes this link, or a key file is wrong"
       throw makeRejection("unauthenticated", what, remedy)

@@ -53,12 +53,12 @@ const fixed = ({ ephemeral, nonce }: { readonly ephemeral: string; readonly nonc
       return new Uint8Array(diffieHellman({ privateKey, publicKey }))
     }
   }
-  const suite: Crypto = {
+  const crypto: Crypto = {
     ...nodeCrypto,
     random: (length) => new Uint8Array(length).fill(nonce),
     makeKeyExchange: () => exchange
   }
-  return { exchange, suite }
+  return { exchange, crypto }
 }
 
 const VERSIONS = { versions: [LINK_VERSION] }
@@ -66,12 +66,12 @@ const [d, a] = [fixed(RAW.dialer), fixed(RAW.acceptor)]
 const [alice, bob] = [signerOf(RAW.dialer.host), signerOf(RAW.acceptor.host)]
 const dialer = makeDialer({
   ...VERSIONS,
-  suite: d.suite,
+  crypto: d.crypto,
   signer: alice,
   expectedKey: bob.publicKey
 })
-const acceptor = makeAcceptor({ ...VERSIONS, suite: a.suite, signer: bob })
-type Sent = Exclude<HandshakeStep, { readonly refused: unknown }>
+const acceptor = makeAcceptor({ ...VERSIONS, crypto: a.crypto, signer: bob })
+type Sent = Exclude<HandshakeStep, { readonly rejected: unknown }>
 
 const first = dialer.start()!
 const second = acceptor.receive(first) as Sent

@@ -42,11 +42,11 @@ export interface LinkKeys extends Readonly<Record<LinkRole, SideKeys>> {
 }
 
 export const deriveLinkKeys = (
-  suite: Crypto,
+  crypto: Crypto,
   session: Uint8Array,
   secret: Uint8Array
 ): LinkKeys => {
-  const bytes = hkdf(suite, { secret, salt: session, info: KEYS, length: 5 * HASH_BYTES })
+  const bytes = hkdf(crypto, { secret, salt: session, info: KEYS, length: 5 * HASH_BYTES })
   const key = (i: number): Uint8Array => bytes.slice(i * HASH_BYTES, (i + 1) * HASH_BYTES)
   return {
     dialer: { proof: key(0), sealing: key(2) },

@@ -72,26 +72,26 @@ const ANNOUNCED_ADDRESSES_MAX = 8
 const NOT_FOUND =
   "address not discovered yet: check that the node is running with discovery enabled"
 
-/** Returns a carrier that dials each member at its discovered address, until the scope closes. */
+/** Returns a transport that dials each member at its discovered address, until the scope closes. */
 export const withDiscovery = Effect.fnUntraced(function* (
-  carrier: Transport["Service"],
+  transport: Transport["Service"],
   options: DiscoveryOptions
 ): Effect.fn.Return<Transport["Service"], GroupConfigError, Scope.Scope> {
   const { discovery, group, where, signer } = options
   yield* checkGroup(group, where)
   const resolver = yield* Effect.acquireRelease(
-    Effect.sync(() => new Resolver(carrier, options)),
+    Effect.sync(() => new Resolver(transport, options)),
     (it) => Effect.sync(() => it.close())
   )
   const session = yield* discovery.open(resolver.listener)
   yield* scheduleLookups(session)
   return {
-    ...carrier,
+    ...transport,
     dial: (target, events, key) => resolver.dial(target, events, key!),
-    fetches: (target, limits, key) =>
-      resolver.fetches(target, key!, (found) => carrier.fetches(found, limits)),
+    openFetchChannel: (target, limits, key) =>
+      resolver.fetches(target, key!, (found) => transport.openFetchChannel(found, limits)),
     listen: (address, host) =>
-      Effect.tap(carrier.listen(address, host), () =>
+      Effect.tap(transport.listen(address, host), () =>
         Effect.sync(() => session.announce?.(() => makeAnnouncements(group.name, address, signer)))
       )
   }
@@ -156,7 +156,7 @@ class Resolver {
       group: group.name,
       clock,
       random: randomInt,
-      verify: transport.suite!.verifySync,
+      verify: transport.crypto!.verifySync,
       probe: (address, done) => this.prober.probe(scheme + address, done),
       onAddressChange: (key, address) => {
         this.disconnect(key, `the node has moved to ${address}`)

@@ -40,7 +40,7 @@ export class Prober {
     const link: LinkDriver = new LinkDriver({
       limits,
       remote: target,
-      handshake: makeDialerHandshake({ security: "encrypted", signer, suite: transport.suite! }),
+      handshake: makeDialerHandshake({ security: "encrypted", signer, crypto: transport.crypto! }),
       nowMs: clock.nowMs,
       onOpen: () => link.core.close(PROBE_DONE),
       onChannelOffer: () => PROBE_DONE,

@@ -33,7 +33,7 @@ const begins = async (
   ]
   let looks = 0
   let isActivated = false
-  const operator = {
+  const reconfigurator = {
     epochs: () => {
       looks++
       return epochs
@@ -44,7 +44,7 @@ const begins = async (
   const over = new AbortController()
   const following = followGroup(
     () => readJson(path),
-    operator,
+    reconfigurator,
     over.signal,
     () => {}
   )

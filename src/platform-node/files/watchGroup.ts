@@ -72,7 +72,7 @@ const MISSING_MEMBER_MS = 10_000
  */
 export const followGroup = async (
   readFile: () => unknown,
-  operator: Reconfigurator,
+  reconfigurator: Reconfigurator,
   over: AbortSignal,
   warn: (message: string) => void
 ): Promise<void> => {
@@ -80,7 +80,7 @@ export const followGroup = async (
   let warned = ""
   while (!over.aborted) {
     await sleep(MEMBER_POLL_MS, undefined, { ref: false })
-    const epochs = operator.epochs()
+    const epochs = reconfigurator.epochs()
     const last = epochs.at(-1)
     if (last === undefined || over.aborted) return
     try {
@@ -89,10 +89,10 @@ export const followGroup = async (
       const isWaiting = epoch === last.epoch && last.state === "announced"
       if (epoch <= last.epoch && !isWaiting) continue
       // This fails if somebody has announced other members under the same number.
-      await Effect.runPromise(operator.announce(next))
+      await Effect.runPromise(reconfigurator.announce(next))
       if (!isWaiting) announcedMs = performance.now()
       else if (canActivate(epochs, last, performance.now() > announcedMs + MISSING_MEMBER_MS))
-        await Effect.runPromise(Effect.ignore(operator.activate(epoch)))
+        await Effect.runPromise(Effect.ignore(reconfigurator.activate(epoch)))
     } catch (error) {
       const message = getErrorMessage(error)
       if (message !== warned) warn(message)

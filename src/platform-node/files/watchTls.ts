@@ -35,7 +35,7 @@ export interface TlsOwner {
   readonly isNode: boolean
 }
 
-/** The TLS of a carrier, whose fields change with the files. */
+/** The TLS of a transport, whose fields change with the files. */
 export interface LiveTls {
   readonly dial?: DialTls
   readonly listen?: ListenTls

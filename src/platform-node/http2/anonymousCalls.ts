@@ -69,8 +69,8 @@ const makeCallPort = (
       { ...call, body: body(LOCAL_NODE)!, deadlineMs },
       ({ code, detail = "", body: reply }) => {
         // A reader takes the first reply as the answer.
-        if (code === undefined) done({ ok: true, answer: decode(reply) as never })
-        else done({ ok: false, code, detail, needed: 1, got: 0, outcomes: [] })
+        if (code === undefined) done({ ok: true, value: decode(reply) as never })
+        else done({ ok: false, code, detail, needed: 1, received: 0, outcomes: [] })
       }
     )
 })

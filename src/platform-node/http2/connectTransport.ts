@@ -1,6 +1,6 @@
 /**
- * The carrier of real hosts: Connect over HTTP/2, with or without TLS. Each link has a session, or
- * is a plain socket.
+ * The transport of real hosts: Connect over HTTP/2, with or without TLS. Each link has a session,
+ * or is a plain socket.
  */
 import {
   constants,
@@ -87,10 +87,10 @@ export const makeConnectTransport = (
           resume(failure === undefined ? Effect.succeed(server) : Effect.fail(failure))
         )
       }),
-    fetches: (address, limits) => openFetchChannel(address, limits, options.dial),
+    openFetchChannel: (address, limits) => openFetchChannel(address, limits, options.dial),
     makeKey: makeSigner,
     sha256: nodeSha256,
-    suite: nodeCrypto
+    crypto: nodeCrypto
   }
 }
 

@@ -17,10 +17,10 @@ const TCP = "tcp://"
 /** True for the target of a link without HTTP/2. */
 export const isTcp = (address: string): boolean => address.startsWith(TCP)
 
-/** A carrier for one who reaches the nodes through proxies, whatever their group file says. */
-export const forceHttp2 = (carrier: Transport["Service"]): Transport["Service"] => ({
-  ...carrier,
-  dial: (address, events) => carrier.dial(address.replace(TCP, ""), events)
+/** A transport for one who reaches the nodes through proxies, whatever their group file says. */
+export const forceHttp2 = (transport: Transport["Service"]): Transport["Service"] => ({
+  ...transport,
+  dial: (address, events) => transport.dial(address.replace(TCP, ""), events)
 })
 
 /** Opens a link's connection without HTTP/2. */

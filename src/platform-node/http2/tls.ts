@@ -1,5 +1,5 @@
 /**
- * TLS of the carrier. It protects bytes as far as the node, or as a proxy before it. It does not
+ * TLS of the transport. It protects bytes as far as the node, or as a proxy before it. It does not
  * prove to a group who a host is: the handshake of the link does that, with or without TLS.
  */
 import type { Http2Server, SecureServerOptions } from "node:http2"

@@ -32,18 +32,18 @@ export const makePlaintextCredential = (token: Uint8Array): FetchCredential => (
  * @param token the `fetchToken` in the hello of the host that serves
  */
 export const makeSealedCredential = (
-  suite: Crypto,
+  crypto: Crypto,
   exporter: Uint8Array,
   token: Uint8Array
 ): FetchCredential => {
   const length = CIPHER_KEY_BYTES + token.length
-  const keys = hkdf(suite, { secret: exporter, salt: token, info: INFO, length })
+  const keys = hkdf(crypto, { secret: exporter, salt: token, info: INFO, length })
   const key = keys.subarray(0, CIPHER_KEY_BYTES)
-  const cipher = (range: FetchRange) => suite.cipher(suite.hmac(key, encodeRange(range)))
+  const cipher = (range: FetchRange) => crypto.cipher(crypto.hmac(key, encodeRange(range)))
   return {
     token: keys.subarray(CIPHER_KEY_BYTES),
     seal: (range, bytes) => {
-      const nonce = suite.random(NONCE_BYTES)
+      const nonce = crypto.random(NONCE_BYTES)
       const { frame, tag } = cipher(range).encrypt(nonce, bytes)
       return concatBytes(nonce, frame, tag)
     },

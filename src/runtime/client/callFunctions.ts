@@ -52,8 +52,8 @@ const matchingBodies = matching<DecodedReply>((reply) => reply.body)
 const equalBytesPolicy: Policy<DecodedReply, object> = {
   start: (system, targets) => {
     const count = matchingBodies.start(system, targets)
-    const messageOf = (of: { readonly answer: DecodedReply } | undefined) =>
-      of && { answer: of.answer.message }
+    const messageOf = (of: { readonly result: DecodedReply } | undefined) =>
+      of && { result: of.result.message }
     return {
       ...count,
       add: (from, reply) => messageOf(count.add(from, reply)),
@@ -240,7 +240,7 @@ class MethodCaller {
         code: "invalid_argument",
         method: name,
         needed: 1,
-        got: 0,
+        received: 0,
         outcomes: [],
         detail
       })

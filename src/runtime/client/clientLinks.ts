@@ -23,10 +23,10 @@ export class ClientLinks extends Context.Service<
     ClientLinks,
     Effect.gen(function* () {
       const group = yield* Group
-      const carrier = yield* Transport
+      const transport = yield* Transport
       const on = yield* currentObservers
       const client = yield* Effect.acquireRelease(
-        Effect.sync(() => new GroupClient({ group, carrier, observers: on })),
+        Effect.sync(() => new GroupClient({ group, transport, observers: on })),
         (it) => Effect.sync(() => it.close())
       )
       if (group.watch !== undefined) {

@@ -22,7 +22,7 @@ import { type ChannelOpener, type ClientDeps, EpochClient } from "./memberConnec
 
 export interface GroupClientOptions {
   readonly group: Group["Service"]
-  readonly carrier: Transport["Service"]
+  readonly transport: Transport["Service"]
   readonly limits?: Limits
   readonly observers?: Observers
   /** False: the client stays in the group's epoch, and does not follow to later ones. */
@@ -57,32 +57,32 @@ export class GroupClient implements CallPort {
   constructor(options: GroupClientOptions) {
     const {
       group,
-      carrier,
+      transport,
       limits = LIMITS,
       observers = NO_OBSERVERS,
       followsEpochs = true
     } = options
     const named = options.publicKey
-    const signer = named === undefined ? (options.signer ?? carrier.makeKey?.()) : undefined
+    const signer = named === undefined ? (options.signer ?? transport.makeKey?.()) : undefined
     const clock = makeClock()
     this.links = new LinkPool({
       limits,
       clock,
       random: randomInt,
-      dial: (address, events, { key }) => carrier.dial(address, events, key),
+      dial: (address, events, { key }) => transport.dial(address, events, key),
       scheduleFlush: this.turn.wake,
       onLinkEnd: () => {}
     })
     const publicKey = named ?? signer?.publicKey ?? randomBytes(KEY_BYTES)
     this.parts = {
-      carrier,
+      transport,
       limits,
       clock,
       observers,
       signer,
       publicKey,
       wake: this.turn.wake,
-      open: options.open ?? makeDialingOpener(this.links, carrier, signer),
+      open: options.open ?? makeDialingOpener(this.links, transport, signer),
       isSigned: (method) => this.signed.has(method),
       methodName: (method) => this.names.get(method)
     }
@@ -90,7 +90,7 @@ export class GroupClient implements CallPort {
       clock,
       // The unary transport works in the first epoch only: its calls do not name their epoch.
       read: (text) =>
-        followsEpochs && carrier.unary === undefined
+        followsEpochs && transport.openUnaryChannel === undefined
           ? decodePlan(text, group.name, this.view)
           : undefined,
       // Every plan comes from `toEpochPlan` or `read`, so it is a GroupPlan.
@@ -117,7 +117,8 @@ export class GroupClient implements CallPort {
   /** Takes a later version of the group: other addresses, or the next epoch. */
   follow(group: Group["Service"]): void {
     this.live.get(group.epoch)?.redial(group)
-    if (this.parts.carrier.unary === undefined) this.epochs.moveTo(toEpochPlan(this.view(group)))
+    if (this.parts.transport.openUnaryChannel === undefined)
+      this.epochs.moveTo(toEpochPlan(this.view(group)))
   }
 
   nodes(): ReadonlyArray<PeerStatus> {
@@ -172,7 +173,7 @@ export class GroupClient implements CallPort {
     return (
       other === undefined &&
       calls?.isFullyConnected === true &&
-      this.parts.carrier.unary === undefined
+      this.parts.transport.openUnaryChannel === undefined
     )
   }
 
@@ -183,12 +184,12 @@ export class GroupClient implements CallPort {
   }
 }
 
-/** Opens channels on links that the client dials, or makes unary calls if the carrier does so. */
+/** Opens channels on links that the client dials, or makes unary calls if the transport does so. */
 const makeDialingOpener =
-  (links: LinkPool, carrier: Transport["Service"], signer: Signer | undefined): ChannelOpener =>
+  (links: LinkPool, transport: Transport["Service"], signer: Signer | undefined): ChannelOpener =>
   (group, node, options) => {
-    if (carrier.unary !== undefined) return carrier.unary(options)
-    const handshake = () => makeDialHandshake(group, node, { signer, suite: carrier.suite })
+    if (transport.openUnaryChannel !== undefined) return transport.openUnaryChannel(options)
+    const handshake = () => makeDialHandshake(group, node, { signer, crypto: transport.crypto })
     const target = { ...getLinkTarget(group, node), handshake }
     return new LinkChannel({
       ...options,

@@ -62,7 +62,7 @@ const readMockStream = <R, A>(
   >
   return Effect.runCallback(Effect.provideService(answer, HandlerStreams, streams), {
     onExit: (exit) => {
-      if (Exit.isSuccess(exit)) return done({ ok: true, answer: decode(exit.value) as never })
+      if (Exit.isSuccess(exit)) return done({ ok: true, value: decode(exit.value) as never })
       if (Cause.hasInterrupts(exit.cause)) return
       const error = Cause.squash(exit.cause)
       const { code, detail } =
@@ -70,7 +70,7 @@ const readMockStream = <R, A>(
           ? error
           : ({ code: "handler_threw", detail: getErrorMessage(error) } as const)
       const outcome = { node, outcome: "failed", code, detail, ran: "yes" } as const
-      done({ ok: false, code, needed: 1, got: 0, outcomes: [outcome] })
+      done({ ok: false, code, needed: 1, received: 0, outcomes: [outcome] })
     }
   })
 }
@@ -107,17 +107,17 @@ class MockCall<R, A> {
       const decoded = spec.decode(getCodec(info.desc.output).encode(reply))
       spec.onReply?.(node, decoded)
       const done = count.add(node, decoded)
-      if (done !== undefined) return spec.done({ ok: true, answer: done.answer })
+      if (done !== undefined) return spec.done({ ok: true, value: done.result })
     }
     if (info.call === "unicast" || info.call === "multicast") {
-      return spec.done({ ok: true, answer: undefined as A })
+      return spec.done({ ok: true, value: undefined as A })
     }
     const outcomes = bodies.map(({ node }) => this.outcomes.get(node)!)
     spec.done({
       ok: false,
       code: getErrorCode(outcomes),
       needed: count.needed,
-      got: count.received(),
+      received: count.received(),
       outcomes
     })
   }

@@ -13,7 +13,7 @@ const read = (answer: (request: Uint8Array) => { items?: Array<Uint8Array>; ende
   const port: Pick<CallPort, "start"> = {
     start: ({ body, decode, done }) => {
       const items = create(ReadStreamResponseSchema, answer(body(1)!))
-      done({ ok: true, answer: decode(toBinary(ReadStreamResponseSchema, items)) as never })
+      done({ ok: true, value: decode(toBinary(ReadStreamResponseSchema, items)) as never })
       return () => {}
     }
   }

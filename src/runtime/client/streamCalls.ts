@@ -112,7 +112,7 @@ class StreamReader<R> {
       targets: this.targets,
       body: () => encoded,
       // A node without new items answers late.
-      waits: true,
+      isLongPoll: true,
       deadlineMs: Math.min(deadlineMs + LIMITS.streamWaitMs, LIMITS.callTimeoutMsMax),
       policy: FIRST,
       decode: (bytes: Uint8Array): StreamBatch<R> => {
@@ -146,6 +146,6 @@ const mergeErrors = (
       error?.outcomes ?? [{ node: targets[i]!, outcome: "replied", ran: "yes" }]
   )
   const [code] = codes.size === 1 ? codes : (["unavailable"] as const)
-  const got = ends.filter((error) => error === undefined).length
-  return new CallError({ code: code!, method, needed: targets.length, got, outcomes })
+  const received = ends.filter((error) => error === undefined).length
+  return new CallError({ code: code!, method, needed: targets.length, received, outcomes })
 }

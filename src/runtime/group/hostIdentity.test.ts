@@ -107,7 +107,7 @@ describe("a channel on a link that is not plaintext", () => {
 })
 
 describe("the handshakes of a group", () => {
-  const identity = (signer: typeof alice) => ({ signer, suite: nodeCrypto })
+  const identity = (signer: typeof alice) => ({ signer, crypto: nodeCrypto })
   const dial = (ours: ReturnType<typeof group>, signer = alice, node = 2) =>
     makeDialHandshake(ours, node, identity(signer))
 
@@ -115,7 +115,7 @@ describe("the handshakes of a group", () => {
     const ours = group("encrypted")
     const offer = (versions: ReadonlyArray<number>) =>
       runHandshake(makeDialer({ versions }), makeAcceptHandshake([ours], identity(bob)))
-    expect(offer([2, 3])).toMatchObject({ acceptor: undefined, refused: ["unsupported_version"] })
+    expect(offer([2, 3])).toMatchObject({ acceptor: undefined, rejected: ["unsupported_version"] })
     const { acceptor } = offer([2, LINK_VERSION])
     expect(acceptor).toMatchObject({ version: 1, auth: { peerKey: alice.publicKey } })
     const { frame } = acceptor!.auth!.sealer.seal(1, Buffer.from("top secret"))
@@ -125,14 +125,14 @@ describe("the handshakes of a group", () => {
   it("fail if another host is at the node's address", () => {
     const ours: AccessConfig = group("encrypted")
     const wrong = runHandshake(dial(ours, alice, 1), makeAcceptHandshake([ours], identity(bob)))
-    expect(wrong).toMatchObject({ dialer: undefined, refused: ["unauthenticated"] })
+    expect(wrong).toMatchObject({ dialer: undefined, rejected: ["unauthenticated"] })
   })
 
   it("are for members and those who may call", () => {
     const closed = group("encrypted", [eve.publicKey])
-    const refused = (signer: typeof alice) =>
-      runHandshake(dial(closed, signer), makeAcceptHandshake([closed], identity(bob))).refused
-    expect([alice, eve, makeSigner()].map(refused)).toEqual([[], [], ["unauthenticated"]])
+    const rejected = (signer: typeof alice) =>
+      runHandshake(dial(closed, signer), makeAcceptHandshake([closed], identity(bob))).rejected
+    expect([alice, eve, makeSigner()].map(rejected)).toEqual([[], [], ["unauthenticated"]])
   })
 
   it("accept what any group on the host accepts; channels check the rest", () => {
@@ -146,7 +146,7 @@ describe("the handshakes of a group", () => {
   it("need no keys where links are plaintext", () => {
     const ours = group("plaintext")
     expect(
-      runHandshake(makeDialHandshake(ours, 2, {}), makeAcceptHandshake([ours], {})).refused
+      runHandshake(makeDialHandshake(ours, 2, {}), makeAcceptHandshake([ours], {})).rejected
     ).toEqual([])
   })
 })

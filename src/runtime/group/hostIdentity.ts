@@ -21,12 +21,12 @@ import { type AccessConfig, allowsAnonymous, canConnect, isMember } from "./link
 /** The key and cryptography with which a host proves its identity. Absent: plaintext links only. */
 export interface Identity {
   readonly signer?: Signer | undefined
-  readonly suite?: Crypto | undefined
+  readonly crypto?: Crypto | undefined
 }
 
-const toKeyOptions = ({ signer, suite }: Identity) => ({
+const toKeyOptions = ({ signer, crypto }: Identity) => ({
   ...(signer && { signer }),
-  ...(suite && { suite })
+  ...(crypto && { crypto })
 })
 
 /**

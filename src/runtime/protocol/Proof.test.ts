@@ -69,7 +69,7 @@ describe("a certificate for a third party", () => {
       return "no certificate"
     }
     const verdict = verifyCertificate(group, certificate, { verify, method: PREPARE })
-    if (!verdict.holds) return verdict.why.replaceAll(/\d+/g, "N")
+    if (!verdict.isValid) return verdict.why.replaceAll(/\d+/g, "N")
     for (const it of unpackProof(certificate)!) {
       expect(signed.has(hex(phasePreimage(scope, it)))).toBe(true)
     }

@@ -139,8 +139,8 @@ export interface CertificateOptions {
 }
 
 export type CertificateVerdict =
-  | { readonly holds: true; readonly authors: ReadonlyArray<NodeId> }
-  | { readonly holds: false; readonly why: string }
+  | { readonly isValid: true; readonly authors: ReadonlyArray<NodeId> }
+  | { readonly isValid: false; readonly why: string }
 
 /**
  * Checks that a quorum of the group signed the certificate's lane, index, round and body. Needs
@@ -164,7 +164,7 @@ export const verifyCertificate = (
   if (!isQuorumCertificate(system, certificate, quorum(system), agreeOn)) {
     return makeRejection(`nodes ${authors.join(", ")} are no quorum`)
   }
-  return { holds: true, authors }
+  return { isValid: true, authors }
 }
 
 /** Evidence of equivocation: two values of one member where it may send one. */
@@ -176,8 +176,8 @@ export interface Evidence {
   readonly messages: readonly [SignedMessage, SignedMessage]
 }
 export type EvidenceVerdict =
-  | { readonly holds: true; readonly author: NodeId }
-  | { readonly holds: false; readonly why: string }
+  | { readonly isValid: true; readonly author: NodeId }
+  | { readonly isValid: false; readonly why: string }
 
 /**
  * Checks that a member signed two different values for one lane, index, phase and round, which no
@@ -201,8 +201,8 @@ export const verifyEvidence = (
   const jobs = makeEvidenceJobs({ scope: { digest, epoch: 0 }, keys }, evidence)
   if (jobs === undefined)
     return makeRejection(`both messages are equal, or node ${author} has no key`)
-  const holds = jobs.every((job) => isValid(job, verify))
-  return holds ? { holds, author } : makeRejection(`node ${author} did not sign both`)
+  const isSigned = jobs.every((job) => isValid(job, verify))
+  return isSigned ? { isValid: true, author } : makeRejection(`node ${author} did not sign both`)
 }
 
 const isValid = (job: VerifyJob, verify: Verify): boolean => {
@@ -217,7 +217,7 @@ const isSamePosition = (a: SignedMessage, b: SignedMessage): boolean =>
   a.round === b.round &&
   bytesEqual(a.lane, b.lane)
 
-const makeRejection = (why: string): { readonly holds: false; readonly why: string } => ({
-  holds: false,
+const makeRejection = (why: string): { readonly isValid: false; readonly why: string } => ({
+  isValid: false,
   why
 })

@@ -38,19 +38,19 @@ export const getVersionAt = ({ version }: VersionSchedule, timeMs: number): numb
 
 class CommandContext implements OperationContext {
   readonly clientKey: Uint8Array
-  readonly operator: boolean
+  readonly isOperator: boolean
   readonly timeMs: number
   readonly version: number
   readonly stateBytesMax: number
   private readonly named: { readonly key: string } | undefined
 
   constructor(
-    { clientKey, operator, timeMs, version }: Command,
+    { clientKey, isOperator, timeMs, version }: Command,
     named: { readonly key: string } | undefined,
     stateBytesMax: number
   ) {
     this.clientKey = clientKey
-    this.operator = operator
+    this.isOperator = isOperator
     this.timeMs = timeMs
     this.version = version
     this.stateBytesMax = stateBytesMax
@@ -108,10 +108,13 @@ export const toSpec = <State, Op extends DescMessage, Res extends DescMessage>(
       const about = new CommandContext(command, call, stateBytesMax)
       return { content: encode(apply(state, decoded, about)) }
     },
-    read: (state: ReadOnly<State>, { content, clientKey = NO_BYTES, operator = false }: Query) => {
+    read: (
+      state: ReadOnly<State>,
+      { content, clientKey = NO_BYTES, isOperator = false }: Query
+    ) => {
       const decoded = decode(operation, content)
       if (typeof decoded === "string") throw new OperationRejectedError(formatInvalid(decoded))
-      const found = read(state, decoded, { clientKey, operator })
+      const found = read(state, decoded, { clientKey, isOperator })
       return found && { content: encode(found) }
     },
     gauges,
@@ -135,7 +138,7 @@ type CallerFields = Pick<ClientCall, "clientKey" | "isOperator">
 /** Where links prove no key, an operator is nobody in particular. */
 const toCaller = ({ clientKey, isOperator }: CallerFields): Caller => ({
   clientKey,
-  operator: isOperator === true && clientKey.length > 0
+  isOperator: isOperator === true && clientKey.length > 0
 })
 
 /**
@@ -215,7 +218,7 @@ export const takeBatch = (
     readonly call: CallId & CallerFields
     readonly message: Pick<Operation, "content">
   }>,
-  room: { readonly bytes: number; readonly most: number },
+  room: { readonly bytes: number; readonly countMax: number },
   timeMs: number,
   reject?: (operation: Pick<Operation, "content">) => string | undefined
 ) => {

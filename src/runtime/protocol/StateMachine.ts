@@ -109,7 +109,7 @@ export interface Caller {
    * The group file lists that key under `operators`, or a member has it. Never true for `apply` in
    * a Byzantine group, where the leader alone would say so.
    */
-  readonly operator: boolean
+  readonly isOperator: boolean
 }
 
 /** All that a node knows of an operation. It is the same at every node. */

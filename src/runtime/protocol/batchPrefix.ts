@@ -4,14 +4,14 @@
  */
 export const takePrefix = <Call>(
   calls: Iterable<Call>,
-  { bytes, most }: { readonly bytes: number; readonly most: number },
+  { bytes, countMax }: { readonly bytes: number; readonly countMax: number },
   bytesOf: (call: Call) => number
 ): ReadonlyArray<Call> => {
   const first: Array<Call> = []
   let left = bytes
   for (const call of calls) {
     left -= bytesOf(call)
-    if ((left < 0 && first.length > 0) || first.length === most) break
+    if ((left < 0 && first.length > 0) || first.length === countMax) break
     first.push(call)
   }
   return first

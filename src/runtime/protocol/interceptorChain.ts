@@ -43,4 +43,4 @@ export const interceptCall = (
   )
 
 const toCallError = (method: string, { code, detail }: HandlerError): CallError =>
-  new CallError({ code, method, needed: 0, got: 0, outcomes: [], detail })
+  new CallError({ code, method, needed: 0, received: 0, outcomes: [], detail })

@@ -1,6 +1,6 @@
 import * as Context from "effect/Context"
 
 /** Tells the node that the next Effect of the client may begin. */
-export const Release = Context.Reference<() => void>("quorate/Order/Release", {
+export const Release = Context.Reference<() => void>("quorate/Sequential/Release", {
   defaultValue: () => () => {}
 })

@@ -27,8 +27,8 @@ type StreamResult =
 export const makeStreamMethod = (
   { input, output }: DescMethod,
   handler: HandlerFunction
-): Pick<MethodSpec, "input" | "output" | "handler" | "waits"> => ({
-  waits: true,
+): Pick<MethodSpec, "input" | "output" | "handler" | "isLongPoll"> => ({
+  isLongPoll: true,
   input: makeReadCodec(getCodec(input)),
   output: getCodec(ReadStreamResponseSchema),
   handler: (context: any) => {

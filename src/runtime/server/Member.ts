@@ -40,20 +40,20 @@ export class Member extends Context.Service<
      */
     readonly development?: boolean
     /** Called once the node listens, with the functions that change the group's members. */
-    readonly operator?: ((operator: Reconfigurator) => void) | undefined
+    readonly onStart?: ((reconfigurator: Reconfigurator) => void) | undefined
     /** Limits of this node, in place of the usual ones. */
     readonly limits?: Partial<Limits> | undefined
     /** Makes the core of the node. Tests make one that is Byzantine. */
     readonly makeCore?: (options: ReplicaCoreOptions) => ReplicaCore
     /** Called when the node has halted: its disk failed, or its application threw. */
-    readonly halted?: (failure: ReplicaError) => void
+    readonly onHalt?: (failure: ReplicaError) => void
     /**
      * Receives the warnings that every product must show, in addition to the logger: equivocation,
      * penalties, leader changes, events of the `report` directive, a truncated or corrupt log, and
      * contact between members that `quorate recover` has separated.
      */
-    readonly warn?: (line: string) => void
+    readonly onWarning?: (line: string) => void
     /** Called when the last epoch of the node has ended, so that it takes part in nothing. */
-    readonly left?: (failure: ReplicaError) => void
+    readonly onLeave?: (failure: ReplicaError) => void
   }
 >()("quorate/Member") {}

@@ -39,11 +39,11 @@ export const layer = <const P extends ReadonlyArray<Protocol<any, any>>>(
   Layer.effectDiscard(start(protocols)) as Layer.Layer<never, ReplicaError, any>
 
 const start = Effect.fnUntraced(function* (protocols: ReadonlyArray<Protocol<any, any>>) {
-  const [given, member, carrier] = [yield* Group, yield* Member, yield* Transport]
+  const [given, member, transport] = [yield* Group, yield* Member, yield* Transport]
   const group = withMemberView(given, member)
   const context = yield* Effect.context<never>()
   const print = makeLogPrinter(context, { group: group.name, node: member.id })
-  const role = { protocols, member, carrier }
+  const role = { protocols, member, transport }
   yield* checkProtocols(role, group)
   const unknown = validateLearner(group, member.learner)
   if (unknown !== undefined) {
@@ -65,11 +65,11 @@ const start = Effect.fnUntraced(function* (protocols: ReadonlyArray<Protocol<any
   yield* openEpochs(epochs, parts, group)
   yield* epochs.start
   // Before the line is printed: a program that waits for it may then operate the node.
-  member.operator?.(epochs)
+  member.onStart?.(epochs)
   for (const run of epochs.runs.values()) {
     print("Info", formatStartMessage(run, parts), { reason: "listening" })
   }
-  const notice = getPlaintextWarning(group, carrier.isSecure)
+  const notice = getPlaintextWarning(group, transport.isSecure)
   if (notice !== undefined) {
     print("Info", `node ${member.id}: ${notice}`, { reason: "plaintext" })
   }
@@ -157,16 +157,16 @@ const checkProtocols = (
 
 /** The host in the context, or a new one for this node alone. */
 const acquireHost = Effect.fnUntraced(function* (
-  { member, carrier }: ReplicaSetup,
+  { member, transport }: ReplicaSetup,
   group: Group["Service"],
   print: LogPrinter
 ) {
   const shared = yield* Effect.serviceOption(SharedHost)
   // A shared host stops with its own scope: it may have nodes of other groups.
-  if (Option.isSome(shared)) return { ...shared.value, refuse: () => {} }
+  if (Option.isSome(shared)) return { ...shared.value, stopAccepting: () => {} }
   const address = member.listen ?? group.addresses.get(member.id)!
   const { signer } = member
-  return yield* makeSharedHost({ carrier, signer, address, name: `node ${member.id}`, print })
+  return yield* makeSharedHost({ transport, signer, address, name: `node ${member.id}`, print })
 })
 
 const formatStartMessage = ({ group, log, disk }: EpochRuntime, parts: ReplicaDeps): string => {
@@ -188,7 +188,7 @@ const sleepRealTime = (ms: number): Effect.Effect<void> =>
   })
 
 const stop = Effect.fnUntraced(function* ({ sharedHost }: ReplicaDeps, epochs: ReplicaEpochs) {
-  sharedHost.refuse()
+  sharedHost.stopAccepting()
   epochs.stopAccepting()
   const runs = [...epochs.runs.values()]
   yield* Effect.all(runs.map((run) => run.stopHandlers))

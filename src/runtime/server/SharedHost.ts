@@ -16,7 +16,7 @@ export class SharedHost extends Context.Service<
   SharedHost,
   {
     readonly host: Host
-    readonly carrier: Transport["Service"]
+    readonly transport: Transport["Service"]
     /** The host's private key; absent: plaintext links only. */
     readonly signer?: Signer | undefined
     /** `host:port` at which the host listens. */
@@ -26,7 +26,7 @@ export class SharedHost extends Context.Service<
      */
     readonly open: (node: ReplicaServices) => Effect.Effect<() => void, ListenFailure>
     /** Refuses new connections, links and channels from now on. */
-    readonly refuse: () => void
+    readonly stopAccepting: () => void
   }
 >()("quorate/SharedHost") {}
 
@@ -38,22 +38,22 @@ export interface SharedHostOptions extends Omit<HostOptions, "limits"> {
 export const makeSharedHost = Effect.fnUntraced(function* (
   options: SharedHostOptions
 ): Effect.fn.Return<SharedHost["Service"], never, Scope.Scope> {
-  const { carrier, signer, address } = options
+  const { transport, signer, address } = options
   const host = new Host({ ...options, limits: LIMITS })
   const router = new CallRouter(host)
   let listener: Listener | undefined
   const listening = yield* Effect.cached(
-    Effect.map(carrier.listen(address, router), (it) => {
+    Effect.map(transport.listen(address, router), (it) => {
       listener = it
     })
   )
-  const refuse = (): void => {
+  const stopAccepting = (): void => {
     host.stopAccepting(STOPPING)
     listener?.stopAccepting()
   }
   yield* Effect.addFinalizer(() =>
     Effect.suspend(() => {
-      refuse()
+      stopAccepting()
       host.close(STOPPING)
       return listener?.close ?? Effect.void
     })
@@ -63,5 +63,5 @@ export const makeSharedHost = Effect.fnUntraced(function* (
       const leave = router.add(node)
       return Effect.as(listening, leave).pipe(Effect.onError(() => Effect.sync(leave)))
     })
-  return { host, carrier, signer, address, open, refuse }
+  return { host, transport, signer, address, open, stopAccepting }
 })

@@ -96,7 +96,7 @@ export class EpochRuntime {
     const options = { ...given, group: withAnonymousPolicy(given) }
     this.options = options
     const { parts, group } = options
-    const { protocols, member, carrier, observers, limits } = parts
+    const { protocols, member, transport, observers, limits } = parts
     this.group = given.group
     this.disk = options.disk
     this.log = log
@@ -110,7 +110,7 @@ export class EpochRuntime {
     this.binding = this.makeNode(this.observed)
     this.node = this.binding.node
     const { signer } = member
-    const client = { ...own, node: this.node, carrier, observers, signer }
+    const client = { ...own, node: this.node, transport, observers, signer }
     this.client = new ReplicaClient({ ...client, name: LOCAL_CLIENT })
     // The node does not lend them its key: they would have the rights of a member.
     const publicKey = signer && deriveAnonymousKey(signer.publicKey)
@@ -145,7 +145,7 @@ export class EpochRuntime {
       others: () => (this.options.state() === "active" ? others : []),
       report: (line, peer) =>
         host.reporter.log(line, { ...about, reason: peer === undefined ? "slow" : "away", peer }),
-      led: (by, replaced) => {
+      onLeaderChange: (by, replaced) => {
         recordLine("Info", `node ${member.id}: ${by === 0 ? "nobody" : `node ${by}`} leads`)
         if (replaced === undefined) return
         const detail = `node ${by} has replaced node ${replaced}`
@@ -188,7 +188,7 @@ export class EpochRuntime {
   private warn(reason: string, line: string): void {
     const { print, member } = this.options.parts
     print("Warn", `node ${member.id}: ${line}`, { reason })
-    member.warn?.(line)
+    member.onWarning?.(line)
   }
 
   /** Serves the node at its host's address, and connects it to the other members. */
@@ -247,7 +247,7 @@ export class EpochRuntime {
 
   private makeNode({ protocols, watch }: ReturnType<typeof observeNode>): HostBinding {
     const { parts, group, ports } = this.options
-    const { member, carrier, limits, sharedHost } = parts
+    const { member, transport, limits, sharedHost } = parts
     const where = `node ${member.id} of group "${group.name}"`
     const { signer, verifier, makeCore } = member
     const { digest, keys } = group
@@ -260,12 +260,12 @@ export class EpochRuntime {
         protocols,
         observers: watch,
         limits,
-        carrier,
+        transport,
         sha256: member.sha256,
         wal: this.log,
         keyring,
         makeCore,
-        warn: member.warn,
+        warn: member.onWarning,
         penalties: toPenaltyOptions(member.penalties ?? {}, group.security !== "plaintext"),
         getCaller: (name) => getCaller(group, name, signer?.publicKey),
         ports: {

@@ -10,8 +10,8 @@ import { makeHello } from "../../../test/support/link.ts"
 it("a plain client with many open calls has sessions apart from those of others", () => {
   const apart: Array<boolean> = []
   const client = {
-    start: ({ waits }: { readonly waits: boolean }) => {
-      apart.push(waits)
+    start: ({ isLongPoll }: { readonly isLongPoll: boolean }) => {
+      apart.push(isLongPoll)
       return () => {}
     }
   }

@@ -186,7 +186,7 @@ export class Gateway {
       method: methodId(method.fullName),
       call: method.call,
       // Plain clients share sessions, whose windows close while many calls wait for news.
-      waits: method.waits === true || (!everywhere && own >= SHARED_SESSION_CALLS_MAX),
+      isLongPoll: method.isLongPoll === true || (!everywhere && own >= SHARED_SESSION_CALLS_MAX),
       signed: method.signed === true,
       body: () => call.body,
       trace: span?.context,
@@ -218,9 +218,9 @@ const matchingBodies: Policy<Uint8Array, Uint8Array> = matching((body) => body)
 const firstReply: Policy<Uint8Array, Uint8Array> = first()
 
 const toUnaryReply = (result: CallResult<Uint8Array>): UnaryReply => {
-  if (result.ok) return { body: result.answer ?? NO_BYTES }
-  const { code, detail, outcomes, got, needed } = result
+  if (result.ok) return { body: result.value ?? NO_BYTES }
+  const { code, detail, outcomes, received, needed } = result
   const nodes = outcomes.map((it) => `node ${it.node} ${it.detail ?? it.code ?? it.outcome}`)
-  const what = detail ?? `${got} of ${needed} replies; ${nodes.join("; ")}`
+  const what = detail ?? `${received} of ${needed} replies; ${nodes.join("; ")}`
   return makeUnaryError(code, `${what}${describeEffect(outcomes)}`)
 }

@@ -8,9 +8,9 @@ import { makeMemoryNetwork } from "../../../src/runtime/transport/memoryTranspor
 import { eventually } from "../../../test/support/eventually.ts"
 
 const hostOf = (): Host => {
-  const { carrier } = makeMemoryNetwork()
+  const { transport } = makeMemoryNetwork()
   const print = (): void => {}
-  return new Host({ limits: LIMITS, carrier, name: "host", print })
+  return new Host({ limits: LIMITS, transport, name: "host", print })
 }
 
 /** A node that takes `turns` turns for its work. */

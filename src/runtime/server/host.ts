@@ -21,7 +21,7 @@ import type { PeerDialer } from "./memberTransport.ts"
 
 export interface HostOptions {
   readonly limits: Limits
-  readonly carrier: Transport["Service"]
+  readonly transport: Transport["Service"]
   /** The host's private key; absent: plaintext links only. */
   readonly signer?: Signer | undefined
   /** Stands before each line for the operator. */
@@ -59,14 +59,14 @@ export class Host {
   private readonly turn = new TurnScheduler(() => this.runTurn())
   private readonly ticker: Ticker
 
-  constructor({ limits, carrier, signer, name, print }: HostOptions) {
+  constructor({ limits, transport, signer, name, print }: HostOptions) {
     const clock = makeClock()
     this.ticker = new Ticker(
       limits,
       () => this.tick(),
       () => this.isIdle
     )
-    this.identity = { signer, suite: carrier.suite }
+    this.identity = { signer, crypto: transport.crypto }
     this.warn = (line, about) => print("Warn", `${name}: ${line}`, about)
     this.reporter = new RateLimitedLogger(this.warn, clock.nowMs)
     this.links = new LinkPool({
@@ -75,7 +75,7 @@ export class Host {
       random: randomInt,
       dial: (address, events, { key, unary }) =>
         unary === undefined
-          ? carrier.dial(address, events, key)
+          ? transport.dial(address, events, key)
           : this.getGroupDialer(unary)(address, events, unary),
       makeAcceptHandshake: () =>
         makeAcceptHandshake(this.groups, this.identity, (key) => this.links.admits(key)),

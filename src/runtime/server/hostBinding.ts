@@ -25,7 +25,7 @@ export interface HostBindingOptions
   extends Omit<EndpointOptions<Channel>, "group" | "system" | "epoch" | "isEffect" | "ports"> {
   readonly host: Host
   readonly group: Group["Service"]
-  readonly carrier: Transport["Service"]
+  readonly transport: Transport["Service"]
   /** Receives the log lines of incidents, in addition to the host's logger. */
   readonly warn?: ((line: string) => void) | undefined
   /** The host implements the others. */

@@ -63,22 +63,22 @@ export class PeerFetcher {
 
   /** @param host whose hello has the token: the host that serves */
   private getCredential(member: NodeId, host: "ours" | "theirs"): FetchCredential | undefined {
-    const { carrier } = this.options
+    const { transport } = this.options
     // The hellos of the members' link carried the tokens.
     const link = this.getNode().channelTo(member)
     const token = link?.[host]?.fetchToken
     if (token === undefined) return undefined
     const proven = link!.session?.auth
     return proven
-      ? makeSealedCredential(carrier.suite!, proven.exporter, token)
+      ? makeSealedCredential(transport.crypto!, proven.exporter, token)
       : makePlaintextCredential(token)
   }
 
   private channelTo(peer: NodeId): FetchChannel {
-    const { group, carrier, limits } = this.options
+    const { group, transport, limits } = this.options
     let channel = this.channels.get(peer)
     if (channel === undefined) {
-      channel = carrier.fetches(group.addresses.get(peer)!, limits, group.keys.get(peer))
+      channel = transport.openFetchChannel(group.addresses.get(peer)!, limits, group.keys.get(peer))
       this.channels.set(peer, channel)
     }
     return channel

@@ -33,9 +33,9 @@ export class PeerDialer {
     events: ConnectionEvents,
     ends?: UnaryEndpoints
   ): Connection => {
-    const { carrier } = this.options
-    if (ends === undefined) return carrier.dial(address, events)
-    return carrier.dialUnary!({ ...ends, address, methodName: this.methodName }, events)
+    const { transport } = this.options
+    if (ends === undefined) return transport.dial(address, events)
+    return transport.dialUnary!({ ...ends, address, methodName: this.methodName }, events)
   }
 
   /** The address of a member that dials this node by unary calls, or why this node refuses it. */

@@ -418,12 +418,12 @@ export class ReplicaEpochs implements Reconfigurator {
     print("Error", failure.message, { reason: "halted" })
     // The nodes of other groups go on without it.
     if (sharedHost.host.size > 1) this.stop({ code: "not_ready", detail: failure.what })
-    else member.halted?.(failure)
+    else member.onHalt?.(failure)
   }
 
   private warnExcluded(line: string): void {
     this.report(line)
-    this.parts.member.warn?.(line)
+    this.parts.member.onWarning?.(line)
   }
 
   /** Tells the program that this node takes part in nothing any more. */
@@ -431,7 +431,7 @@ export class ReplicaEpochs implements Reconfigurator {
     const remedy = "to let it join the group again, keep its data folder, and start it once more"
     if (this.runs.size > 0) return
     const removed = [...this.endNotices.values()].every(({ recovered }) => recovered !== true)
-    this.parts.member.left?.(new ReplicaError({ where: this.where, what, remedy, removed }))
+    this.parts.member.onLeave?.(new ReplicaError({ where: this.where, what, remedy, removed }))
   }
 
   /** @param close deletes the epoch's store, or moves it. @returns what has run here */

@@ -7,16 +7,16 @@ import type { Protocol } from "../Service.ts"
 import type { Transport } from "../transport/Transport.ts"
 import type { Member } from "./Member.ts"
 
-/** The protocols that a node is to run, as which member, over which carrier. */
+/** The protocols that a node is to run, as which member, over which transport. */
 export interface ReplicaSetup {
   readonly protocols: ReadonlyArray<Protocol<any, any>>
   readonly member: Member["Service"]
-  readonly carrier: Transport["Service"]
+  readonly transport: Transport["Service"]
 }
 
 /** Returns why the node cannot start in this group, if it cannot. */
 export const validateMember = (
-  { protocols, member, carrier }: ReplicaSetup,
+  { protocols, member, transport }: ReplicaSetup,
   group: Group["Service"]
 ): ReplicaError | undefined => {
   const fail = (what: string, remedy: string) =>
@@ -30,12 +30,18 @@ export const validateMember = (
       const what = `links are ${group.security}, and this node was given no private key`
       return fail(what, 'name the file of its key with "key"')
     }
-    if (carrier.suite === undefined) {
-      return fail(`links are ${group.security}, and this carrier has none`, "take another carrier")
+    if (transport.crypto === undefined) {
+      return fail(
+        `links are ${group.security}, and this transport has none`,
+        "take another transport"
+      )
     }
   }
-  if (group.transport === "unary" && carrier.dialUnary === undefined) {
-    return fail("its members use unary calls, and this carrier has none", "take another carrier")
+  if (group.transport === "unary" && transport.dialUnary === undefined) {
+    return fail(
+      "its members use unary calls, and this transport has none",
+      "take another transport"
+    )
   }
   if (group.epoch > 1 && (!group.durable || group.transport === "unary")) {
     const what = `it is epoch ${group.epoch}, and its members cannot change`

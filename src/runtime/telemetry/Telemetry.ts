@@ -21,16 +21,19 @@ export { type RecordedRun, serializeRun } from "../../telemetry/recordedRun.ts"
 export { Metrics }
 
 /** The event log of nodes and clients; default: none. */
-export const CurrentEventLog = Context.Reference<EventLog | undefined>("quorate/Observe/EventLog", {
-  defaultValue: () => undefined
-})
+export const CurrentEventLog = Context.Reference<EventLog | undefined>(
+  "quorate/Telemetry/EventLog",
+  {
+    defaultValue: () => undefined
+  }
+)
 
 /** Nodes and clients built with this layer record their events in `eventLog`. */
 export const layerEventLog = (eventLog: EventLog): Layer.Layer<never> =>
   Layer.succeed(CurrentEventLog, eventLog)
 
 /** The metrics of nodes and clients; default: none. */
-export const CurrentMetrics = Context.Reference<Metrics | undefined>("quorate/Observe/Metrics", {
+export const CurrentMetrics = Context.Reference<Metrics | undefined>("quorate/Telemetry/Metrics", {
   defaultValue: () => undefined
 })
 
@@ -45,7 +48,7 @@ export const layerMetrics = (metrics: Metrics): Layer.Layer<never> =>
  * The share of calls to trace, 0 to 1; default: 0.01. A call within a span follows that span
  * instead. Traces need a tracer, which an exporter's layer provides.
  */
-export const SampleRate = Context.Reference<number>("quorate/Observe/SampleRate", {
+export const SampleRate = Context.Reference<number>("quorate/Telemetry/SampleRate", {
   defaultValue: () => 0.01
 })
 export const layerSampleRate = (rate: number): Layer.Layer<never> => Layer.succeed(SampleRate, rate)

@@ -169,19 +169,19 @@ export class Transport extends Context.Service<
     readonly dial: (address: string, events: ConnectionEvents, key?: Uint8Array) => Connection
     /** True: all connections have TLS, also to addresses that do not ask for it. Default: false. */
     readonly isSecure?: boolean
-    /** The same by unary calls, to a member. Absent: this carrier has no unary calls. */
+    /** The same by unary calls, to a member. Absent: this transport has no unary calls. */
     readonly dialUnary?: (peer: UnaryPeer, events: ConnectionEvents) => Connection
     /** Serves `host` at `address`. */
     readonly listen: (address: string, host: HostServices) => Effect.Effect<Listener, ListenFailure>
     /** Opens a client's channel by unary calls. Absent: clients use links. */
-    readonly unary?: (options: ClientChannelOptions) => ClientChannel
+    readonly openUnaryChannel?: (options: ClientChannelOptions) => ClientChannel
     /** Opens a channel to fetch ranges from a host. `key` has the same meaning as in `dial`. */
-    readonly fetches: (address: string, limits: Limits, key?: Uint8Array) => FetchChannel
-    /** Makes an ed25519 key for a client. Absent: clients of this carrier sign nothing. */
+    readonly openFetchChannel: (address: string, limits: Limits, key?: Uint8Array) => FetchChannel
+    /** Makes an ed25519 key for a client. Absent: clients of this transport sign nothing. */
     readonly makeKey?: () => Signer
     /** For digests of answers. Default: an implementation in JavaScript. */
     readonly sha256?: Sha256
     /** Cryptography for authenticated and encrypted links. Absent: all links are plaintext. */
-    readonly suite?: Crypto
+    readonly crypto?: Crypto
   }
 >()("quorate/Transport") {}

@@ -1,11 +1,11 @@
-/** A carrier between hosts of one process: for tests, and for a group inside one program. */
+/** A transport between hosts of one process: for tests, and for a group inside one program. */
 import * as Effect from "effect/Effect"
 import { LIMITS } from "../../base/limits.ts"
 import type { Connection, ConnectionEvents, Packet } from "../../base/ports.ts"
 import type { FetchChannel, HostServices, Listener, ListenFailure, Transport } from "./Transport.ts"
 
 export interface MemoryNetwork {
-  readonly carrier: Transport["Service"]
+  readonly transport: Transport["Service"]
   /** Breaks every connection to the host that listens at `address`. */
   readonly cut: (address: string) => void
   /** Tells everybody who dialled the host at `address` that it is `onGoAway`. Connections stay. */
@@ -161,14 +161,14 @@ class Network {
 export const makeMemoryNetwork = (): MemoryNetwork => {
   const network = new Network()
   return {
-    carrier: {
+    transport: {
       dial: (address, events) => network.dial(address, events),
       listen: (address, host) =>
         Effect.suspend(() => {
           const listener = network.listen(address, host)
           return "what" in listener ? Effect.fail(listener) : Effect.succeed(listener)
         }),
-      fetches: (address) => network.fetches(address)
+      openFetchChannel: (address) => network.fetches(address)
     },
     cut: (address) => network.cut(address),
     leave: (address, why) => network.leave(address, why),

@@ -103,9 +103,9 @@ export type Directive =
       readonly call?: CallId
     }
   /** Gives `record` to `evolve`, and logs it before any message of the step leaves. */
-  | { readonly kind: "store"; readonly record: object }
+  | { readonly kind: "persist"; readonly record: object }
   /** Replaces a field of the volatile state. A restart resets the field to its initial value. */
-  | { readonly kind: "set"; readonly field: string; readonly value: unknown }
+  | { readonly kind: "update"; readonly field: string; readonly value: unknown }
   /**
    * Decides the index of the instance. The application runs the commands in the order of the lane,
    * and each result answers its call.
@@ -126,13 +126,13 @@ export type Directive =
   /** Finishes the instances below `index`, in a lane with `manualWatermark: true`. Logged. */
   | { readonly kind: "setLowWatermark"; readonly lane: string; readonly index: number }
   | {
-      readonly kind: "arm"
+      readonly kind: "setTimer"
       readonly timer: string
       readonly ms: number
       readonly argument?: unknown
     }
   | { readonly kind: "halt"; readonly reason: string }
-  | { readonly kind: "count"; readonly proof: SignedMessage | Certificate }
+  | { readonly kind: "countVotes"; readonly proof: SignedMessage | Certificate }
   | { readonly kind: "admit"; readonly request: SignedRequest }
 
 /**

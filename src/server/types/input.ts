@@ -14,7 +14,7 @@ export type Input =
   | { readonly kind: "replay"; readonly record: WalRecord }
   /** Ends the boot. `expiryWatermarkMs` is 0 in a durable group, whose log has it. */
   | {
-      readonly kind: "booted"
+      readonly kind: "started"
       readonly atMs: number
       readonly expiryWatermarkMs: number
       /** The time by which sessions are opened (src/quorum/groupTime.ts). Default: `atMs`. */
@@ -62,7 +62,7 @@ export type Input =
     }
   /** News of the Effect of an output `run`. */
   | {
-      readonly kind: "ran"
+      readonly kind: "effectResult"
       readonly atMs: number
       readonly token: number
       readonly result: EffectOutcome
@@ -86,7 +86,7 @@ export type Input =
   /** The records that preceded the `barrier` output with this token are durable. */
   | { readonly kind: "durable"; readonly atMs: number; readonly token: number }
   /** A read that found nothing looks at the newer state. */
-  | { readonly kind: "readAgain"; readonly atMs: number }
+  | { readonly kind: "retryReads"; readonly atMs: number }
   /** An armed timer fires, whenever it is due. For searches that have no time. */
   | { readonly kind: "timer"; readonly atMs: number; readonly name: string }
   /** The inbox is empty. */

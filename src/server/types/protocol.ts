@@ -104,7 +104,7 @@ export interface MethodSpec {
   /** The method changes nothing, so a client may make the call again in another epoch. */
   readonly readOnly?: boolean
   /** The method returns a stream, and may answer late on purpose. */
-  readonly waits?: boolean
+  readonly isLongPoll?: boolean
   /** Finds the proofs in a decoded input, which are verified first. Absent: it can hold none. */
   readonly proofs?: (message: object) => ReadonlyArray<Proof>
 }
@@ -355,7 +355,7 @@ export interface StateMachineOptions<
 }
 export interface StateMachineSpec extends StateMachineOptions {
   /** The call that a command names in its field of type `quorate.v1.CallId`. */
-  readonly callOf?: (command: any) => CallId | undefined
+  readonly getCall?: (command: any) => CallId | undefined
   /** See src/runtime/protocol/stateful.ts. */
   readonly apply: (state: any, command: any, context: ApplyContext) => unknown
 }

@@ -348,13 +348,13 @@ export class Checkers {
     }
     if (call.method.call !== "multiparty" || !call.consistent) return
     // The policy of a program makes its answer from decoded replies.
-    if (!(result.answer instanceof Uint8Array)) return
+    if (!(result.value instanceof Uint8Array)) return
     if (call.key === undefined) return this.fail(`call ${call.number} was answered and never sent`)
     const { replies, decisions } = this.getAgreement(call.client)
     const { key } = call
     const answer = replies.getResult(key)
-    if (answer === undefined || !bytesEqual(answer, result.answer)) {
-      const [accepted, given] = [result.answer, answer].map((it) => it && this.decodeReply(key, it))
+    if (answer === undefined || !bytesEqual(answer, result.value)) {
+      const [accepted, given] = [result.value, answer].map((it) => it && this.decodeReply(key, it))
       const what = `a client accepted an answer to ${formatCall(key)} that no correct node gave`
       this.fail(`${what}: ${formatDiff("it has", accepted, "they gave", given)}`)
     }

@@ -18,13 +18,13 @@ const LOST = { kind: "unknown", error: "timeout" } as const
 /** Operations of clients 1, 2, 3 … */
 const historyOf = (...rows: ReadonlyArray<Row>): ReadonlyArray<Operation> =>
   rows.map(([beganMs, endedMs, name, input, output], at) => {
-    const outcome = { kind: "answered", output } as const
+    const outcome = { kind: "ok", output } as const
     return { client: at + 1, name, input, beganMs, endedMs, outcome }
   })
 
 const explain = (history: ReadonlyArray<Operation>, model: Model): string => {
   const result = checkLinearizability(history, model)
-  return result.kind === "not-linearizable" ? formatViolation(result.contradiction) : result.kind
+  return result.kind === "not-linearizable" ? formatViolation(result.violation) : result.kind
 }
 
 const write = (beganMs: number, endedMs: number, value: unknown): Row => [

@@ -6,8 +6,8 @@ const OPERATIONS_SHOWN = 5
 const LENGTH_MAX = 60
 
 /** Tells a person in a few lines why a history is not linearizable. */
-export const formatViolation = (contradiction: Violation): string => {
-  const { operation, order, state, expected } = contradiction
+export const formatViolation = (violation: Violation): string => {
+  const { operation, order, state, expected } = violation
   const hidden = order.length - OPERATIONS_SHOWN
   const before = [
     "An order that explains all earlier answers ends with",
@@ -26,7 +26,7 @@ export const formatViolation = (contradiction: Violation): string => {
 export const formatOperation = (operation: Operation): string => {
   const { client, name, input, beganMs, endedMs, outcome } = operation
   const asked = `${name} ${formatShort(input)}`.replace(/ ({}|null)$/, "")
-  if (outcome.kind === "answered") {
+  if (outcome.kind === "ok") {
     const answer = outcome.output === undefined ? "done" : formatShort(outcome.output)
     return `client ${client}, ${formatMs(beganMs)} to ${formatMs(endedMs)} ms: ${asked} → ${answer}`
   }

@@ -27,11 +27,11 @@ const overlapsOf = (
 }
 
 const CHOICES: ReadonlyArray<Pick<Operation, "name" | "input" | "outcome">> = [
-  { name: "write", input: 1, outcome: { kind: "answered", output: undefined } },
+  { name: "write", input: 1, outcome: { kind: "ok", output: undefined } },
   { name: "write", input: 2, outcome: { kind: "unknown", error: "timeout" } },
-  { name: "read", input: null, outcome: { kind: "answered", output: null } },
-  { name: "read", input: null, outcome: { kind: "answered", output: 1 } },
-  { name: "read", input: null, outcome: { kind: "answered", output: 2 } }
+  { name: "read", input: null, outcome: { kind: "ok", output: null } },
+  { name: "read", input: null, outcome: { kind: "ok", output: 1 } },
+  { name: "read", input: null, outcome: { kind: "ok", output: 2 } }
 ]
 
 describe("linearizability", () => {
@@ -55,15 +55,15 @@ describe("linearizability", () => {
   it("of many reads that overlap takes few steps", () => {
     const during = { client: 1, beganMs: 0, endedMs: 100, name: "read", input: null }
     const history = Array.from({ length: 60 }, (_, i): Operation => {
-      return { ...during, outcome: { kind: "answered", output: i % 2 === 0 ? null : 1 } }
+      return { ...during, outcome: { kind: "ok", output: i % 2 === 0 ? null : 1 } }
     })
     const write = { ...during, name: "write", input: 1 }
-    history.unshift({ ...write, outcome: { kind: "answered", output: undefined } })
+    history.unshift({ ...write, outcome: { kind: "ok", output: undefined } })
     const limits = { stepsMax: 10_000 }
     const kindOf = (some: ReadonlyArray<Operation>) =>
       checkLinearizability(some, Models.register(), limits).kind
     expect(kindOf(history)).toBe("linearizable")
-    const wrong: Operation = { ...during, outcome: { kind: "answered", output: 2 } }
+    const wrong: Operation = { ...during, outcome: { kind: "ok", output: 2 } }
     expect(kindOf([...history, wrong])).toBe("not-linearizable")
   })
 

@@ -12,7 +12,7 @@ import { findLinearization, type Violation } from "./search.ts"
 
 export type LinearizabilityResult =
   | { readonly kind: "linearizable" }
-  | { readonly kind: "not-linearizable"; readonly contradiction: Violation }
+  | { readonly kind: "not-linearizable"; readonly violation: Violation }
   /** The search was ended by a limit. */
   | { readonly kind: "unknown" }
 
@@ -50,7 +50,7 @@ export const checkLinearizability = (
       () => ++steps > stepsMax || (steps % STOP_CHECK_INTERVAL === 0 && shouldStop())
     )
     if (found === "over") result = { kind: "unknown" }
-    else if (found !== "found") return { kind: "not-linearizable", contradiction: found }
+    else if (found !== "found") return { kind: "not-linearizable", violation: found }
   }
   return result
 }

@@ -11,7 +11,7 @@ export interface Operation<I = unknown, O = unknown> {
 }
 
 export type Outcome<O = unknown> =
-  | { readonly kind: "answered"; readonly output: O }
+  | { readonly kind: "ok"; readonly output: O }
   /** The operation took no effect. */
   | { readonly kind: "failed"; readonly error: string }
   /** It may take effect at any time after `beganMs`, or never. */

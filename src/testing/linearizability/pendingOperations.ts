@@ -17,7 +17,7 @@ export class RemainingOperations {
   /** @param operations by the time at which they began */
   constructor(operations: ReadonlyArray<Operation>) {
     const nodes = operations.length + 1
-    this.completed = operations.filter(({ outcome }) => outcome.kind === "answered").length
+    this.completed = operations.filter(({ outcome }) => outcome.kind === "ok").length
     this.operations = operations
     this.next = Int32Array.from({ length: nodes }, (_, node) => (node + 1) % nodes)
     this.previous = Int32Array.from({ length: nodes }, (_, node) => (node + nodes - 1) % nodes)
@@ -29,7 +29,7 @@ export class RemainingOperations {
     this.next[this.previous[node]!] = this.next[node]!
     this.previous[this.next[node]!] = this.previous[node]!
     this.taken[Math.floor(index / BITS)]! |= 1 << (index % BITS)
-    if (this.operations[index]!.outcome.kind === "answered") this.completed--
+    if (this.operations[index]!.outcome.kind === "ok") this.completed--
   }
 
   /** Undoes the last {@link take} that was not undone. */
@@ -38,7 +38,7 @@ export class RemainingOperations {
     this.next[this.previous[node]!] = node
     this.previous[this.next[node]!] = node
     this.taken[Math.floor(index / BITS)]! &= ~(1 << (index % BITS))
-    if (this.operations[index]!.outcome.kind === "answered") this.completed++
+    if (this.operations[index]!.outcome.kind === "ok") this.completed++
   }
 
   /**
@@ -52,7 +52,7 @@ export class RemainingOperations {
     for (let node = this.next[0]!; node !== 0; node = this.next[node]!) {
       const operation = this.operations[node - 1]!
       if (operation.beganMs > endedMs) break
-      if (operation.outcome.kind === "answered") {
+      if (operation.outcome.kind === "ok") {
         endedMs = Math.min(endedMs, operation.endedMs)
         answered.push(node - 1)
       } else unknown.push(node - 1)

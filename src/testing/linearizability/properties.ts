@@ -32,15 +32,13 @@ export const linearizable = (history: History, model: Model): Verdict => {
   const result = checkLinearizability(history, model)
   if (result.kind === "linearizable") return HOLDS
   if (result.kind === "not-linearizable")
-    return { holds: false, reason: `not linearizable\n${formatViolation(result.contradiction)}` }
+    return { holds: false, reason: `not linearizable\n${formatViolation(result.violation)}` }
   return makeFailedVerdict("linearizable or not: the search was too long. Let clients do less")
 }
 
 /** Every operation that began at `sinceMs` or later was answered. */
 export const allCompleted = (history: History, sinceMs = 0): Verdict => {
-  const open = history.find(
-    ({ beganMs, outcome }) => beganMs >= sinceMs && outcome.kind !== "answered"
-  )
+  const open = history.find(({ beganMs, outcome }) => beganMs >= sinceMs && outcome.kind !== "ok")
   return open === undefined ? HOLDS : makeFailedVerdict("this operation has no answer", open)
 }
 
@@ -91,6 +89,4 @@ export const inRealTimeOrder = (
 
 /** In the order in which they began. */
 const sortCompleted = (history: History): History =>
-  history
-    .filter(({ outcome }) => outcome.kind === "answered")
-    .toSorted((a, b) => a.beganMs - b.beganMs)
+  history.filter(({ outcome }) => outcome.kind === "ok").toSorted((a, b) => a.beganMs - b.beganMs)

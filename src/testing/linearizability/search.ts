@@ -110,7 +110,7 @@ const apply = (model: Model, from: State, operation: Operation): StepResult & St
 
 /** `undefined` if the operation got no answer. */
 const formatOutput = ({ outcome }: Operation): string | undefined =>
-  outcome.kind === "answered" ? formatCanonical(outcome.output) : undefined
+  outcome.kind === "ok" ? formatCanonical(outcome.output) : undefined
 
 const matchesOutput = (applied: StepResult, answer: string): boolean =>
   !("output" in applied) || formatCanonical(applied.output) === answer
@@ -118,7 +118,7 @@ const matchesOutput = (applied: StepResult, answer: string): boolean =>
 /** The answered candidate that ended first. There is one while an answer has no place. */
 const findFirstCompleted = (candidates: ReadonlyArray<Operation>): Operation =>
   candidates
-    .filter(({ outcome }) => outcome.kind === "answered")
+    .filter(({ outcome }) => outcome.kind === "ok")
     .reduce((first, other) => (other.endedMs < first.endedMs ? other : first))
 
 /** Configurations from which no order went on: a state, and the operations that led to it. */

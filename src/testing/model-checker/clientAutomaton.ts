@@ -216,14 +216,14 @@ class PendingCall {
     this.fingerprint += `${from} ${formatCanonical(reply)} `
     if (code === undefined) spec.onReply?.(from, reply)
     const found = code === undefined ? collector.add(from, reply) : undefined
-    if (found !== undefined) return this.done({ ok: true, answer: found.answer })
+    if (found !== undefined) return this.done({ ok: true, value: found.result })
     if (collector.canSucceed(pending)) return
-    const got = collector.received()
+    const received = collector.received()
     this.done({
       ok: false,
       code: code ?? "unavailable",
       needed: collector.needed,
-      got,
+      received,
       outcomes: []
     })
   }
@@ -235,7 +235,7 @@ class PendingCall {
   private done(result: CallResult<unknown>): void {
     this.isOver = true
     // Replies no longer count, only what the program has got.
-    this.fingerprint = formatCanonical(result.ok ? result.answer : result.code)
+    this.fingerprint = formatCanonical(result.ok ? result.value : result.code)
     this.spec.done(result)
   }
 }

@@ -103,8 +103,8 @@ export class Explorer {
   private readonly options: ExplorerOptions
   private readonly formatter: TraceFormatter
 
-  constructor(situations: StateSpace, options: ExplorerOptions) {
-    this.space = situations
+  constructor(space: StateSpace, options: ExplorerOptions) {
+    this.space = space
     this.options = options
     this.formatter = options.formatter
   }
@@ -191,10 +191,10 @@ export class Explorer {
   }
 
   /** The address of the situation after these steps, which a search has found. */
-  toAddress(schedule: ReadonlyArray<Choice>): string {
+  toAddress(trace: ReadonlyArray<Choice>): string {
     // Byzantine nodes may repeat all that anybody says in it.
-    for (const { event } of schedule) this.space.events.intern(event)
-    return schedule.reduce(appendStep, "")
+    for (const { event } of trace) this.space.events.intern(event)
+    return trace.reduce(appendStep, "")
   }
 
   private listSteps(row: Int32Array): ReadonlyArray<Step> {

@@ -139,7 +139,7 @@ export class TraceFormatter {
   formatHistoryEvent({ name, input, outcome }: HistoryEvent): string {
     const operation = `${name} ${this.formatValue(input)}`
     if (outcome === undefined) return `begins ${operation}`
-    const end = outcome.kind === "answered" ? this.formatValue(outcome.output) : outcome.error
+    const end = outcome.kind === "ok" ? this.formatValue(outcome.output) : outcome.error
     return `ends ${operation}: ${end}`
   }
 

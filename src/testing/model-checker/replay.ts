@@ -64,7 +64,7 @@ export const replay = <Self, RC = never>(
     )
     // A node may crash while it starts.
     const isWhole = ({ event, inputs }: RecordedStep): boolean =>
-      event.kind !== "restart" || inputs.some(({ kind }) => kind === "booted")
+      event.kind !== "restart" || inputs.some(({ kind }) => kind === "started")
     const last = exploration.follow(happened.filter(isWhole))
     const note =
       reason === undefined ? "Nothing is wrong in this run." : `The run ended so: ${reason}`
@@ -162,7 +162,7 @@ const makeExplorer = <M>(
   const calls = extractCalls(run, spec, happened)
   for (const { number, request } of calls)
     identities.registerCall(request.session, request.index, number)
-  const situations = new StateSpace({
+  const space = new StateSpace({
     spec,
     system,
     limits,
@@ -179,12 +179,12 @@ const makeExplorer = <M>(
     timers: () => Number.POSITIVE_INFINITY,
     clock: { beginMs: START_MS, stepMs: 0, steps: 0 }
   })
-  const exploration = new Explorer(situations, {
-    property: (...situation) =>
-      bindProperty(calls, property)(...situation) ?? makeAgreementProperty(calls)(...situation),
+  const exploration = new Explorer(space, {
+    property: (...state) =>
+      bindProperty(calls, property)(...state) ?? makeAgreementProperty(calls)(...state),
     atQuiescence: () => undefined,
-    formatter: new TraceFormatter(spec, identities, situations.events),
-    columns: listColumns(situations, system.members, true)
+    formatter: new TraceFormatter(spec, identities, space.events),
+    columns: listColumns(space, system.members, true)
   })
   return { exploration, spec }
 }

@@ -167,7 +167,7 @@ export class ReplicaAutomaton extends Automaton {
       decided: new Map(),
       wrong
     }
-    this.step(running, { kind: "booted", atMs: this.getTimeMs(running), expiryWatermarkMs: 0 })
+    this.step(running, { kind: "started", atMs: this.getTimeMs(running), expiryWatermarkMs: 0 })
     return running
   }
 
@@ -217,7 +217,7 @@ export class ReplicaAutomaton extends Automaton {
         running.engine = this.makeEngine()
         this.objects.reset()
         for (const record of running.log) running.engine.step({ kind: "replay", record })
-        return this.step(running, { kind: "booted", atMs, expiryWatermarkMs: 0 })
+        return this.step(running, { kind: "started", atMs, expiryWatermarkMs: 0 })
     }
   }
 
@@ -258,7 +258,7 @@ export class ReplicaAutomaton extends Automaton {
     const { engine } = running
     const atMs = this.getTimeMs(running)
     this.recordOutputs(running, engine.step({ kind: "turnEnd", atMs }))
-    while (engine.readsDue) this.recordOutputs(running, engine.step({ kind: "readAgain", atMs }))
+    while (engine.readsDue) this.recordOutputs(running, engine.step({ kind: "retryReads", atMs }))
     this.recordFinals(running)
   }
 

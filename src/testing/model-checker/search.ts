@@ -77,10 +77,10 @@ export class Search {
   /** By what each part has sent, part, and state. This is quicker than to list the messages. */
   private readonly knownBySent = new Map<number, ReadonlyArray<Map<number, StepFrontier>>>()
 
-  constructor(situations: StateSpace, options: SearchOptions) {
-    this.space = situations
+  constructor(space: StateSpace, options: SearchOptions) {
+    this.space = space
     this.options = options
-    this.table = new StateTable(situations.initial.length)
+    this.table = new StateTable(space.initial.length)
   }
 
   get states(): number {
@@ -88,9 +88,9 @@ export class Search {
   }
 
   /** With a higher limit the search would see more. */
-  get boundsReached(): ReadonlyArray<"seconds" | "states" | "timers"> {
+  get boundsReached(): ReadonlyArray<"cpuSecondsMax" | "statesMax" | "timers"> {
     const { isComplete, options, space, states } = this
-    const ended = states > options.statesMax ? "states" : "seconds"
+    const ended = states > options.statesMax ? "statesMax" : "cpuSecondsMax"
     const hasIdle = space.automata.some((part) => part.states.some((it) => it.hasIdleTimer))
     return [...(isComplete ? [] : ([ended] as const)), ...(hasIdle ? (["timers"] as const) : [])]
   }

@@ -21,20 +21,24 @@ describe("P9: in the call table", () => {
             ...Array.from({ length: nodes }, (_, i) => i + 1)
           )
           const call = client.call({ policy: Quorum.threshold<number>(needed) })
-          let [got, failed] = [0, 0]
+          let [received, failed] = [0, 0]
           for (const attempt of client.asked()) {
-            const over = got >= needed || failed > nodes - needed
+            const over = received >= needed || failed > nodes - needed
             assert.strictEqual(call.result !== undefined, over, `${nodes} ${needed} ${order}`)
             if (over) break
             const well = ((order >> (attempt.to - 1)) & 1) === 1
             if (well) client.reply(attempt, 1)
             else client.fail(attempt, "not_found", { detail: `at ${attempt.to}` })
-            if (well) got++
+            if (well) received++
             else failed++
           }
           const { result } = call
           if (result === undefined || result.ok) continue
-          expect([result.code, result.needed, result.got]).toEqual(["not_found", needed, got])
+          expect([result.code, result.needed, result.received]).toEqual([
+            "not_found",
+            needed,
+            received
+          ])
           expect(result.outcomes).toHaveLength(nodes)
         }
       }
@@ -84,7 +88,7 @@ describeRim.each(KINDS)("P9: over %s", (kind) => {
       const read = Kv.use((it) => it.read({ key: "a" }, Quorum.majority(), { timeoutMs: 300_000 }))
       const failed = (yield* Effect.flip(Effect.provide(read, client))) as CallError
       assert.strictEqual(failed.code, "wrong_group")
-      assert.deepStrictEqual([failed.needed, failed.got], [2, 0])
+      assert.deepStrictEqual([failed.needed, failed.received], [2, 0])
       assert.isAtLeast(failed.outcomes.filter(({ code }) => code === "wrong_group").length, 2)
     }).pipe(Effect.scoped)
   )

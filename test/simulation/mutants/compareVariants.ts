@@ -20,7 +20,7 @@ export const modelCheckBoth = <Self>(forms: Forms<Self>) =>
   Effect.gen(function* () {
     const { wrong, right, steps, property, atQuiescence } = forms
     const found = yield* Effect.flip(ModelChecker.check(wrong, forms, property, atQuiescence))
-    expect(found.schedule, found.message).toHaveLength(steps)
+    expect(found.trace, found.message).toHaveLength(steps)
     const result = yield* ModelChecker.check(right, forms, property, atQuiescence)
     expect(result.isComplete).toBe(true)
     // A protocol that never answers breaks nothing.

@@ -117,7 +117,7 @@ const inTime: Property = ({ operations, faultsEndMs }) => {
     (all) =>
       all!.slice(1).map((next, i) => {
         const last = all![i]!
-        if (last.outcome.kind !== "answered" || next.outcome.kind !== "answered") return undefined
+        if (last.outcome.kind !== "ok" || next.outcome.kind !== "ok") return undefined
         if (!last.outcome.output || next.name !== "renew") return undefined
         const isThere = next.outcome.output
         if (!isThere && next.endedMs - last.beganMs < 1_000 * TTL_SECONDS) return "goes too early"

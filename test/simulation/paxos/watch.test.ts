@@ -15,7 +15,7 @@ const options = { nodes: 3, clients: [writer, writer, watcher, watcher] }
 it.effect("misses no change and repeats none, whatever fails", () =>
   Simulation.check(
     ReplicatedStore,
-    { ...options, runs: scaleSeeds(8), faults: { clientDies: false } },
+    { ...options, runs: scaleSeeds(8), faults: { clientCrash: false } },
     isLinearizableStore
   )
 )

@@ -70,7 +70,7 @@ export const testMutants = (bugs: { readonly [name: string]: Mutant }): void => 
       const found = yield* Effect.flip(
         ModelChecker.check(planted, options, () => ({ holds: true }))
       )
-      expect(found.schedule, found.message).toHaveLength(steps)
+      expect(found.trace, found.message).toHaveLength(steps)
     })
   )
 }

@@ -21,7 +21,7 @@ const both = (context: any, { to, how }: { to: number; how?: string }): unknown 
   if (how === "write") context.state.left = to
   const left = how === "set" ? context.update.touched(true) : context.persist({ left: to })
   if (how === "throw" || how === "set") throw new Error("between the two")
-  if (how === "mistake") return [left, { kind: "store" }, context.forward.nobody?.() ?? null]
+  if (how === "mistake") return [left, { kind: "persist" }, context.forward.nobody?.() ?? null]
   if (how === "effect") return { effect: () => ({ failure: "between the two" }) }
   return [left, context.persist({ right: to })]
 }

@@ -186,7 +186,7 @@ describe("redirected call", () => {
     scene.pass(2_000)
     scene.settle()
     expect(scene.attempts).toEqual(["2/1", "3/1", "2/1", "3/1"])
-    expect(call.result).toEqual({ ok: true, answer: '{"slot":1,"log":"a"}' })
+    expect(call.result).toEqual({ ok: true, value: '{"slot":1,"log":"a"}' })
     // The former leader learns of it, and answers an attempt as the others do.
     for (const id of [2, 3]) nodes.link(1, id)
     scene.lead(2, 1)
@@ -208,7 +208,7 @@ describe("redirected call", () => {
     scene.lead(2, 2, 3)
     scene.pass(2_000)
     scene.settle()
-    expect(call.result).toEqual({ ok: true, answer: '{"slot":1,"log":"a"}' })
+    expect(call.result).toEqual({ ok: true, value: '{"slot":1,"log":"a"}' })
     for (const id of [2, 3]) nodes.link(1, id)
     scene.settle()
     const finals = nodes.ids.map((id) => nodes.sizes(id)["answers"])
@@ -226,7 +226,7 @@ describe("redirected call", () => {
       "tentative",
       "final"
     ])
-    expect(call.result).toEqual({ ok: true, answer: '{"slot":1,"log":"a"}' })
+    expect(call.result).toEqual({ ok: true, value: '{"slot":1,"log":"a"}' })
     scene.pass(10_000)
     expect(scene.attempts).toEqual(["1/1", "2/1", "3/1"])
   })

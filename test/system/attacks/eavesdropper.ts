@@ -51,13 +51,13 @@ export const holdMessages = () => {
   passes = promise
   return { called: new Promise<void>((resolve) => (opened = resolve)), release }
 }
-/** Wraps the victim's carrier. She is on the way to these addresses. */
+/** Wraps the victim's transport. She is on the way to these addresses. */
 export const delayTransport =
   (addresses: ReadonlyArray<string>) =>
-  (carrier: Transport["Service"]): Transport["Service"] => ({
-    ...carrier,
+  (transport: Transport["Service"]): Transport["Service"] => ({
+    ...transport,
     dial: (address, events) => {
-      const connection = carrier.dial(address, events)
+      const connection = transport.dial(address, events)
       if (!addresses.includes(address)) return connection
       const send = connection.send.bind(connection)
       const later = (packet: Packet): void => void passes.then(() => send(packet))

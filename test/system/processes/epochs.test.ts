@@ -75,12 +75,12 @@ const node = (
 ) =>
   Effect.gen(function* () {
     const scope = yield* Scope.make()
-    let operator: Reconfigurator | undefined
+    let reconfigurator: Reconfigurator | undefined
     const options = {
       dataDir: join(folder, `data-${id}`),
       init: true,
       key: join(folder, `${id}.pem`),
-      operator: (it: Reconfigurator) => (operator = it)
+      onStart: (it: Reconfigurator) => (reconfigurator = it)
     }
     const member = NodeGroup.layerMember(fileOf(folder, epoch), id, options)
     const hasty = Layer.effect(
@@ -90,19 +90,19 @@ const node = (
     const layer = Replica.layer(protocol).pipe(Layer.provide(hasty), Layer.provide(member))
     yield* Layer.buildWithScope(Layer.fresh(layer), scope)
     yield* Effect.addFinalizer(() => Scope.close(scope, Exit.void))
-    return { operator: operator!, stop: Scope.close(scope, Exit.void) }
+    return { reconfigurator: reconfigurator!, stop: Scope.close(scope, Exit.void) }
   })
 type Running = Effect.Success<ReturnType<typeof node>>
 
 const until = (holds: () => boolean) =>
   Effect.promise(() => eventually(() => assert.isTrue(holds())))
-const stateOf = ({ operator }: Running, epoch: number) =>
-  operator.epochs().find((it) => it.epoch === epoch)
+const stateOf = ({ reconfigurator }: Running, epoch: number) =>
+  reconfigurator.epochs().find((it) => it.epoch === epoch)
 const broadcast = (text: string) =>
   ReliableBroadcast.use((rb) => rb.broadcast({ text }, undefined, { timeoutMs: 300_000 }))
 
 const announce = (nodes: ReadonlyArray<Running>, file: GroupConfig) =>
-  Effect.all(nodes.map(({ operator }) => operator.announce(file)))
+  Effect.all(nodes.map(({ reconfigurator }) => reconfigurator.announce(file)))
 
 describe("a group whose members change", () => {
   it.live("goes from four to seven to four while a client calls: each call is answered once", () =>
@@ -141,7 +141,7 @@ describe("a group whose members change", () => {
           const before = calls
           yield* until(() => calls > before + 3)
           const deciding = EPOCHS[epoch - 2]!.slice(-3).map((id) => nodes.get(id)!)
-          yield* Effect.all(deciding.map(({ operator }) => operator.activate(epoch)))
+          yield* Effect.all(deciding.map(({ reconfigurator }) => reconfigurator.activate(epoch)))
           yield* until(() => inIt.every((it) => stateOf(it, epoch)?.state === "active"))
           yield* until(() => all.every((it) => stateOf(it, epoch - 1) === undefined))
           const since = calls
@@ -172,14 +172,14 @@ describe("a group whose members change", () => {
         yield* nodes[3]!.stop
         const both = yield* node(at, 4, 1)
         assert.deepEqual(
-          both.operator.epochs().map(({ epoch, state }) => [epoch, state]),
+          both.reconfigurator.epochs().map(({ epoch, state }) => [epoch, state]),
           [
             [1, "active"],
             [2, "announced"]
           ]
         )
-        for (const { operator } of [...nodes.slice(0, 3), both, others[0]!])
-          yield* operator.activate(2)
+        for (const { reconfigurator } of [...nodes.slice(0, 3), both, others[0]!])
+          yield* reconfigurator.activate(2)
         yield* until(() => [both, ...others].every((it) => stateOf(it, 2)?.state === "active"))
         yield* until(() => [both, nodes[0]!].every((it) => stateOf(it, 1) === undefined))
 
@@ -189,7 +189,7 @@ describe("a group whose members change", () => {
         yield* both.stop
         const again = yield* node(at, 4, 1)
         assert.deepEqual(
-          again.operator.epochs().map(({ epoch, state }) => [epoch, state]),
+          again.reconfigurator.epochs().map(({ epoch, state }) => [epoch, state]),
           [[2, "active"]]
         )
         yield* until(() => stateOf(again, 2)?.connected.length === 3)
@@ -205,7 +205,7 @@ describe("a group whose members change", () => {
   it.live("refuses to announce what cannot be a next epoch of it, with one line", () =>
     Effect.gen(function* () {
       const at = yield* place
-      const { operator } = yield* node(at, 4, 1)
+      const { reconfigurator } = yield* node(at, 4, 1)
       const next = at.files[1]!
       const wrong: ReadonlyArray<readonly [object, string]> = [
         [{ group: "other" }, 'the file is of group "other"'],
@@ -215,13 +215,13 @@ describe("a group whose members change", () => {
         [{ transport: "unary" }, 'members that use transport "unary" have one epoch']
       ]
       for (const [change, what] of wrong) {
-        const { message } = yield* Effect.flip(operator.announce({ ...next, ...change }))
+        const { message } = yield* Effect.flip(reconfigurator.announce({ ...next, ...change }))
         assert.include(message, what)
       }
-      const { message } = yield* Effect.flip(operator.activate(2))
+      const { message } = yield* Effect.flip(reconfigurator.activate(2))
       assert.include(message, "it is not announced; announce it first")
       const group = at.files[0]!
-      assert.deepEqual(operator.epochs(), [
+      assert.deepEqual(reconfigurator.epochs(), [
         { epoch: 1, state: "active", connected: [], seen: [], starting: [], group }
       ])
     }).pipe(Effect.scoped)
@@ -241,8 +241,8 @@ describe("a group whose members change", () => {
   it.live("refuses to announce where a service has lanes of its own", () =>
     Effect.gen(function* () {
       const at = yield* place
-      const { operator } = yield* node(at, 1, 1, CounterNode)
-      const { message } = yield* Effect.flip(operator.announce(at.files[1]!))
+      const { reconfigurator } = yield* node(at, 1, 1, CounterNode)
+      const { message } = yield* Effect.flip(reconfigurator.announce(at.files[1]!))
       assert.include(message, "the state of counter.v1.Counter stays with its members")
     }).pipe(Effect.scoped)
   )

@@ -31,19 +31,19 @@ const makeLink = (handshake: Handshake) => {
 describe.each(PROXIES)("through %s that closes idle streams", (name) => {
   it("a link stays open, and a silent stream does not", async () => {
     const proxy = await StockProxy.start(name, "between", { changes: IDLE_1S[name] })
-    const carrier = makeConnectTransport(limits)
+    const transport = makeConnectTransport(limits)
     const [near, far] = [makeLink(plaintextDialer()), makeLink(plaintextAcceptor())]
     // The first connection is the link, the second one stays silent.
     const taken = [far.link]
-    await listen(carrier, proxy.address(7101), (connection) => {
+    await listen(transport, proxy.address(7101), (connection) => {
       const link = taken.shift()
       link?.begin(connection)
       return link?.events ?? new ConnectionRecorder().events
     })
-    near.link.begin(carrier.dial(proxy.address(7001), near.link.events))
+    near.link.begin(transport.dial(proxy.address(7001), near.link.events))
     await eventually(() => near.link.core.isOpen)
     const silent = new ConnectionRecorder()
-    carrier.dial(proxy.address(7001), silent.events)
+    transport.dial(proxy.address(7001), silent.events)
     const cut = (): boolean => {
       near.link.tick()
       far.link.tick()

@@ -78,9 +78,9 @@ describe.each(RELOADABLE)("%s is reloaded", (name) => {
   it("and tells a dialer, whose stream goes on", async () => {
     const proxy = await StockProxy.start(name, "between")
     const [near, far] = [new ConnectionRecorder(), new ConnectionRecorder()]
-    const carrier = makeConnectTransport()
-    await listen(carrier, proxy.address(7101), () => far.events)
-    const dialled = carrier.dial(proxy.address(7001), near.events)
+    const transport = makeConnectTransport()
+    await listen(transport, proxy.address(7101), () => far.events)
+    const dialled = transport.dial(proxy.address(7001), near.events)
     dialled.send({ frame: Uint8Array.of(1) })
     await far.until(() => far.packets.length === 1)
     await proxy.reload()

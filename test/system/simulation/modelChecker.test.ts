@@ -23,7 +23,7 @@ it.effect("Paxos decides twice if a node forgets its promise when it starts agai
     const wrong = { ...DecreeNode, spec }
     const options = { ...TWO_PROPOSERS, crashes: 1, cpuSecondsMax: 300 }
     const found = yield* Effect.flip(ModelChecker.check(wrong, options, checkAgreement))
-    expect(found.schedule).toHaveLength(12)
+    expect(found.trace).toHaveLength(12)
   })
 )
 
@@ -36,7 +36,7 @@ it.effect("nodes of PBFT decide different batches if two of four are enough", ()
     const planted = { ...wrong, spec: withQuorum(wrong.spec, ["prepare", "commit"], "oneCorrect") }
     const found = yield* Effect.flip(ModelChecker.check(planted, options, () => ({ holds: true })))
     expect(found.why).toBe("nodes 2 and 3 decided different commands at slots/1")
-    expect(found.schedule).toHaveLength(6)
+    expect(found.trace).toHaveLength(6)
   })
 )
 
@@ -60,6 +60,6 @@ it.effect.each([
     const wrong = mutateContext(LeasedLeader, [method], change)
     const options = { ...LEASE_GROUP, ...bounds, cpuSecondsMax: 300 }
     const found = yield* Effect.flip(ModelChecker.check(wrong, options, checkLeaseExclusive))
-    expect(found.schedule).toHaveLength(steps)
+    expect(found.trace).toHaveLength(steps)
   })
 )

@@ -143,7 +143,7 @@ export class Cluster {
   writesOf(learner: string, from = 0) {
     return this.history.operations
       .slice(from)
-      .filter(({ name, outcome }) => name === WRITE && outcome.kind === "answered")
+      .filter(({ name, outcome }) => name === WRITE && outcome.kind === "ok")
       .filter(({ client }) => this.clients[client as number]!.learner === learner)
   }
 

@@ -15,7 +15,7 @@ export interface LogHistory {
 
 const filterCompleted = (operations: ReadonlyArray<Operation>) =>
   operations.flatMap(({ outcome, ...operation }) =>
-    outcome.kind === "answered" ? [{ ...operation, output: outcome.output }] : []
+    outcome.kind === "ok" ? [{ ...operation, output: outcome.output }] : []
   )
 
 /** Describes the first anomaly in a history, or returns `undefined` if the history is correct. */

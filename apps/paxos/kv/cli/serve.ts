@@ -45,8 +45,8 @@ const serve = Effect.fnUntraced(function* (
   // With a parent that started it over a channel, a node does not outlive the parent.
   process.on("disconnect", () => process.kill(process.pid, "SIGTERM"))
   const network = { listen: Option.getOrUndefined(listen), discovery: yield* discovery, ...tls }
-  const { changes, operator } = makeMembership()
-  const options = { init, key, operator, ...network }
+  const { changes, onStart } = makeMembership()
+  const options = { init, key, onStart, ...network }
   const server = Replica.layer(ReplicatedStore, changes).pipe(
     Layer.provide(NodeGroup.layerMember(group, id, { dataDir: data, ...options }))
   )

@@ -298,7 +298,7 @@ export class SimClient {
 }
 
 const toOutcome = (method: MethodSpec, result: CallResult<unknown>): Outcome => {
-  if (result.ok) return { kind: "answered", output: decodeResult(method, result.answer) }
+  if (result.ok) return { kind: "ok", output: decodeResult(method, result.value) }
   const kind = tookEffect(result.outcomes) === "no" ? "failed" : "unknown"
   return { kind, error: result.code }
 }

@@ -97,9 +97,9 @@ export class LinkHost {
 
   /** Keeps a channel to a node, of the run's group or another. */
   keepChannel(peer: Endpoint, port: Port = this.portTo(peer)): void {
-    const { security, crypto: suite, getSigner } = this.world
+    const { security, crypto, getSigner } = this.world
     const expectedKey = getSigner(peer).publicKey
-    const keys = { suite, signer: getSigner(this.endpoint), expectedKey }
+    const keys = { crypto, signer: getSigner(this.endpoint), expectedKey }
     const handshake = (): Handshake => {
       this.connecting = { stream: undefined }
       return this.trackSession(
@@ -197,12 +197,12 @@ export class LinkHost {
   }
 
   private makeAcceptorHandshake(): Handshake {
-    const { security, crypto: suite, getSigner, findKeyOwner } = this.world
+    const { security, crypto, getSigner, findKeyOwner } = this.world
     const unknown: Goodbye = { code: "unauthenticated", detail: "nobody has this key" }
     return makeAcceptorHandshake({
       securityLevels: [security],
       allow: (key) => (findKeyOwner(key) === undefined ? unknown : undefined),
-      ...(security !== "plaintext" && { suite, signer: getSigner(this.endpoint) })
+      ...(security !== "plaintext" && { crypto, signer: getSigner(this.endpoint) })
     })
   }
 

@@ -42,7 +42,7 @@ export class VacuityCheck {
     if (run.recovery?.wasLeader === true) this.needsFailover = false
     this.error ??= run.errors[0]
     for (const { name, outcome } of run.calls) {
-      if (outcome.kind === "answered" && this.multiparty.has(name)) this.compared++
+      if (outcome.kind === "ok" && this.multiparty.has(name)) this.compared++
     }
     for (const { kind, atMs } of run.faults) if (atMs < run.virtualMs) this.faultKinds.add(kind)
   }

@@ -70,7 +70,7 @@ const defineFault = <Drawn extends object>(fault: FaultKind<Drawn>): FaultKind<D
 
 const FAULTS = {
   /** Pairs lose their connections and get no new ones for a while: a partition of any shape. */
-  cut: defineFault({
+  partition: defineFault({
     weight: () => 61,
     draw: (random, run) => ({ apartMs: drawPartitionMs(random), pairs: drawPairs(random, run) }),
     describe: ({ pairs, apartMs }) => `no connection for ${apartMs} ms: ${formatPairs(pairs)}`,
@@ -130,7 +130,7 @@ const FAULTS = {
     }
   }),
   /** The disk refuses the next write: the node halts, and is started again. */
-  diskFails: defineFault({
+  diskError: defineFault({
     weight: ({ durable, crashing }) => (durable && crashing.length > 0 ? 3 : 0),
     draw: (random, { crashing, downMsMax }) => ({
       node: random.pick(crashing),
@@ -142,7 +142,7 @@ const FAULTS = {
     }
   }),
   /** The disk finishes no sync for a while. */
-  diskStalls: defineFault({
+  diskStall: defineFault({
     weight: ({ durable }) => (durable ? 2 : 0),
     draw: (random, { nodes }) => ({
       node: random.pick(nodes),
@@ -169,7 +169,7 @@ const FAULTS = {
     }
   }),
   /** A node starts from an older copy of its disk. `backMs` later it gets the newest one back. */
-  diskOlder: defineFault({
+  diskRollback: defineFault({
     // Planned like `diskLost`.
     weight: () => 0,
     draw: (random, { losingDisk, downMsMax, amnesia }) => ({
@@ -185,7 +185,7 @@ const FAULTS = {
     }
   }),
   /** Somebody sets the clock of a machine. Its node notices it when it starts next. */
-  clockJumps: defineFault({
+  clockJump: defineFault({
     weight: () => 2,
     draw: (random, { nodes }) => ({ node: random.pick(nodes), byMs: drawSkewMs(random) }),
     describe: ({ node, byMs }) => `the clock of node ${node} jumps by ${byMs} ms`,
@@ -194,7 +194,7 @@ const FAULTS = {
     }
   }),
   /** A client's process is killed, or its program is interrupted. */
-  clientDies: defineFault({
+  clientCrash: defineFault({
     weight: () => 3,
     draw: (random, { clients }) => ({
       client: random.pick(clients),
@@ -264,11 +264,11 @@ export const planFaults = (random: Prng, run: FaultOptions): ReadonlyArray<Plann
   }
   for (const node of run.losingDisk) {
     const atMs = fromMs + random.below(untilMs - fromMs)
-    const kind = run.amnesia && random.chance(500) ? "diskOlder" : "diskLost"
+    const kind = run.amnesia && random.chance(500) ? "diskRollback" : "diskLost"
     planned.push(plan(atMs, kind, { ...run, losingDisk: [node] }))
   }
   for (const node of run.restored) {
-    const fault = plan(0, "diskOlder", { ...run, amnesia: false, losingDisk: [node] })
+    const fault = plan(0, "diskRollback", { ...run, amnesia: false, losingDisk: [node] })
     const { ageMs } = fault.drawn as { readonly ageMs: number }
     planned.push({ ...fault, atMs: untilMs + HEALED_MS - ageMs })
   }

@@ -182,7 +182,10 @@ export const drawFaulty = (
   const forgetfulMax = durable && !random.chance(200) ? spared : left
   // Checks skip faulty nodes, so no node counts as faulty for a fault that the run excludes.
   const keepsDisks =
-    durable && typeof faults === "object" && faults.diskLost === false && faults.diskOlder === false
+    durable &&
+    typeof faults === "object" &&
+    faults.diskLost === false &&
+    faults.diskRollback === false
   const forgetting = keepsDisks ? [] : order.filter((node) => node !== leader)
   // A node that is a member only of larger epochs may be Byzantine too: these tolerate one more.
   const visitors = (epochs[1] ?? []).filter((node) =>

@@ -94,7 +94,7 @@ export const toRunView = <M>(
   }
   const seen = (all: ReadonlyArray<Operation>): ReadonlyArray<Operation<any, any>> => {
     const history = all.filter(({ client }) => isShown(Number(client)))
-    look(history.filter(({ outcome }) => outcome.kind === "answered").length)
+    look(history.filter(({ outcome }) => outcome.kind === "ok").length)
     return history
   }
   return {

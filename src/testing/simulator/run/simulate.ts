@@ -505,7 +505,7 @@ class Simulator {
       })
     })
     this.recovery = check
-    const isRestored = this.planned.some(({ kind }) => kind === "diskOlder")
+    const isRestored = this.planned.some(({ kind }) => kind === "diskRollback")
     const startMs = Math.max(this.time.nowMs, isRestored ? this.faultsEndMs + RESTORED_MS : 0)
     this.time.at(startMs, () => check.start())
     this.runUntil(() => check.isOver)
