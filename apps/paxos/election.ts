@@ -14,11 +14,12 @@ import { isLeader, type On, type State, type When, WINDOW } from "./state.ts"
 
 /** How often a node looks for progress. */
 const TICK_MS = 100
-/** A node with this many idle looks supports others who ask, unless an election has failed. */
+/** A node with this many idle ticks supports others who ask, unless an election has failed. */
 const LEADER_TIMEOUT_TICKS = 5
 /**
- * After this many a node asks the others, and again after as many. It is more than SILENT, so that
- * the others see no progress either. Clients of a leader that has died wait less than a second.
+ * After this many a node asks the others, and again after as many. It is more than
+ * {@link LEADER_TIMEOUT_TICKS}, so that the others see no progress either. Clients of a leader
+ * that has died wait less than a second.
  */
 const ELECTION_TICKS = 6
 /** After so many failed elections the time grows no more. */
@@ -46,7 +47,7 @@ export const hasLeaderTimedOut = (
 export const onStart: When = ({ state, lanes: { slots }, update, setTimer }) => [
   // The first node asks at once, and gets no support if the group has a leader.
   update.progress({ applied: slots.applied, stalledTicks: ELECTION_TICKS - 1 }),
-  setTimer("look", state.promised === 0 ? 0 : LEASE_MS + TICK_MS)
+  setTimer("tick", state.promised === 0 ? 0 : LEASE_MS + TICK_MS)
 ]
 
 /** The others have deleted messages that this node lacks. */
@@ -55,25 +56,25 @@ export const onLagging: When<{ readonly lane: string }> = (context) => {
   const least = getElectionTicks(self, system)
   if (lane !== "slots" || state.progress.stalledTicks >= least) return wait
   const value = { applied: lanes.slots.applied, stalledTicks: least - 1 }
-  return [update.progress(value), setTimer("look", 0)]
+  return [update.progress(value), setTimer("tick", 0)]
 }
 
-export const look: When = (context) => {
+export const tick: When = (context) => {
   const { state, self, system, update, forward, setTimer, clock, wait } = context
   const { slots } = context.lanes
   // A fetch can outlast its purpose by seconds, if the missing slots arrive in another way.
   const moved = slots.applied > state.progress.applied || slots.fetching > slots.applied
   const stalledTicks = moved ? 0 : state.progress.stalledTicks + 1
   const nextMs = nextTickDelayMs(context, TICK_MS)
-  const looked = [
+  const bookkeeping = [
     update.progress({ applied: slots.applied, stalledTicks }),
-    setTimer("look", nextMs)
+    setTimer("tick", nextMs)
   ]
   // An empty slot shows the others that the leader is alive, and has a quorum. Without one they
   // would replace a new leader that has no commands yet.
   if (stalledTicks > 0 && isLeader(state) && state.next === slots.applied + 1)
     return [
-      ...looked,
+      ...bookkeeping,
       renewLease(state.next, { state, clock, update, wait }),
       forward.accept({ ballot: state.promised, slot: state.next }),
       update.next(state.next + 1)
@@ -84,28 +85,31 @@ export const look: When = (context) => {
   const isRetry =
     state.progress.isPreVoteRejected === true && period < stalledTicks && stalledTicks < 2 * period
   const isDue = stalledTicks > 0 && stalledTicks % period === 0
-  return isDue || isRetry ? [...looked, ...startPreVote(context)] : looked
+  return isDue || isRetry ? [...bookkeeping, ...startPreVote(context)] : bookkeeping
 }
 
 type HookContext = Parameters<When>[0]
 
-const startPreVote = ({ state, lanes, persist, update, forward }: HookContext, ordered = false) => {
-  const number = state.asked + 1
+const startPreVote = (
+  { state, lanes, persist, update, forward }: HookContext,
+  isTransfer = false
+) => {
+  const number = state.lastPreVote + 1
   const slot = lanes.slots.applied + 1
   return [
-    persist.asked(number),
+    persist.lastPreVote(number),
     update.pendingPreVote(number),
-    forward.ask({ number, slot, promised: state.promised, ordered })
+    forward.preVote({ number, slot, promised: state.promised, isTransfer })
   ]
 }
 
 /** An operator, or a leader that stops, wants this node to lead. So it asks for room. */
-export const lead: On<"lead"> = ({ call, setTimer, reply, fail }) =>
+export const transferLeadership: On<"transferLeadership"> = ({ call, setTimer, reply, fail }) =>
   call.isOperator === false
     ? fail("invalid_argument", 'only "operators" in the group file may choose the leader')
-    : [setTimer("order", 0), reply({})]
+    : [setTimer("requestTransfer", 0), reply({})]
 
-export const order: When = (context) => startPreVote(context, true)
+export const requestTransfer: When = (context) => startPreVote(context, true)
 
 /**
  * The leader has made room for this node, and proposes nothing more. Its proposals came before its
@@ -118,8 +122,8 @@ export const completeTransfer: When = (context) => {
   return prepareAbove(Math.max(promised, transferBallot), context, transferBallot)
 }
 
-/** This node has led, and has promised a ballot above its own: see {@link ask}. */
-export const raise: When = (context) => {
+/** This node has led, and has promised a ballot above its own: see {@link preVote}. */
+export const raiseBallot: When = (context) => {
   const { promised } = context.state
   // The node has promised that number before others hear it: see lease.ts.
   return prepareAbove(promised, context, promised)
@@ -133,7 +137,7 @@ interface PrepareContext
  * Asks for promises in a ballot above this one. It is new, because nodes that refused the last one
  * do not look at it again.
  */
-export const prepareAbove = (promised: number, context: PrepareContext, over = 0) => {
+export const prepareAbove = (promised: number, context: PrepareContext, transferBallot = 0) => {
   const { state, self, system, lanes, update, forward } = context
   const ballot = Ballot.next(Math.max(promised, state.preparing), self, system)
   return [
@@ -141,7 +145,7 @@ export const prepareAbove = (promised: number, context: PrepareContext, over = 0
     update.transferBallot(0),
     update.preparing(ballot),
     update.reported(new Map()),
-    forward.prepare({ ballot, slot: lanes.slots.applied + 1, over })
+    forward.prepare({ ballot, slot: lanes.slots.applied + 1, transferBallot })
   ]
 }
 
@@ -155,8 +159,8 @@ export const prepareAbove = (promised: number, context: PrepareContext, over = 0
  * @source Lamport, Paxos made simple, 2001, section 2.4: a proposer that hears of a higher number
  * begins again with one above it
  */
-export const ask: On<"ask"> = {
-  lane: "questions",
+export const preVote: On<"preVote"> = {
+  lane: "preVotes",
   index: () => 1,
   round: (m) => m.number,
   each: (context) => {
@@ -165,33 +169,36 @@ export const ask: On<"ask"> = {
     const { slots } = context.lanes
     const { number } = message
     const to = { to: author }
-    const answer = { place: system.rank(author) + 1, number, promised: state.promised }
+    const reply = { candidateIndex: system.rank(author) + 1, number, promised: state.promised }
     const kept = getChosenProposals(message.slot, state, slots)
     // A node that was told to lead asks for no slots: those that it lacks may be on their way.
-    const lacks = message.ordered ? [] : kept
+    const lacks = message.isTransfer ? [] : kept
     // A node that lacks slots which nobody has any more cannot lead.
     const isNear = kept !== undefined && slots.applied - message.slot < TRANSFER_LAG_LIMIT
-    if (message.ordered && isNear && isLeader(state) && author !== self) {
+    if (message.isTransfer && isNear && isLeader(state) && author !== self) {
       const promised = state.promised + 1
       return [
         ...(lacks ?? []).map((proposal) => forward.chosen(proposal, to)),
         persist.promised(promised),
-        forward.preVote({ ...answer, promised, yields: true }, to)
+        forward.preVoteReply({ ...reply, promised, stepsDown: true }, to)
       ]
     }
     // The other node gets what it lacks when it asks again.
     if (message.promised > state.promised && isLeader(state))
-      return [persist.promised(message.promised), setTimer("raise", 0)]
+      return [persist.promised(message.promised), setTimer("raiseBallot", 0)]
     if (lacks === undefined) {
       const made = recentSnapshot(message.slot)
       if (made === undefined) return ignore("the state is not encoded yet")
       const { index: slot, digest, length } = made
-      return [offer(made), forward.preVote({ ...answer, state: { slot, digest, length } }, to)]
+      return [
+        offer(made),
+        forward.preVoteReply({ ...reply, snapshot: { slot, digest, length } }, to)
+      ]
     }
-    const silent = hasLeaderTimedOut(state, system) && !isFollowing(state, clock.uptimeMs)
+    const granted = hasLeaderTimedOut(state, system) && !isFollowing(state, clock.uptimeMs)
     return [
       ...lacks.map((proposal) => forward.chosen(proposal, to)),
-      forward.preVote({ ...answer, silent }, to)
+      forward.preVoteReply({ ...reply, granted }, to)
     ]
   }
 }
@@ -215,21 +222,21 @@ const getChosenProposals = (
   return all
 }
 
-export const preVote: On<"preVote"> = {
-  lane: "answers",
-  index: (m) => m.place,
+export const preVoteReply: On<"preVoteReply"> = {
+  lane: "preVoteReplies",
+  index: (m) => m.candidateIndex,
   round: (m) => m.number,
-  agreeOn: (m) => m.silent,
+  agreeOn: (m) => m.granted,
   each: (context) => {
     const { message, author, votes, round: number, state, system, lanes } = context
     const { fetch, update } = context
-    if (message.state !== undefined) {
-      const { slot: index, digest, length } = message.state
+    if (message.snapshot !== undefined) {
+      const { slot: index, digest, length } = message.snapshot
       return index > lanes.slots.applied ? fetch({ index, digest, length, from: author }) : []
     }
-    if (message.yields) return update.transferBallot(message.promised)
+    if (message.stepsDown) return update.transferBallot(message.promised)
     if (number !== state.pendingPreVote) return []
-    if (!message.silent) return update.progress({ ...state.progress, isPreVoteRejected: true })
+    if (!message.granted) return update.progress({ ...state.progress, isPreVoteRejected: true })
     if (!votes.agreed(system.named("elect"))) return []
     // Meanwhile the node may have promised to follow another one.
     if (!hasLeaderTimedOut(state, system)) return []

@@ -18,11 +18,11 @@ const isIdle = (state: ReadOnly<State>, uptimeMs: number): boolean =>
 
 type Context = Parameters<When>[0]
 
-/** How long to wait until the next look. */
+/** How long to wait until the next tick. */
 export const nextTickDelayMs = (
   { state, clock }: Pick<Context, "state" | "clock">,
-  lookMs: number
-): number => (isIdle(state, clock.uptimeMs) ? IDLE_TICK_FACTOR * lookMs : lookMs)
+  tickMs: number
+): number => (isIdle(state, clock.uptimeMs) ? IDLE_TICK_FACTOR * tickMs : tickMs)
 
 /** A call has come. */
 export const recordActivity = ({
@@ -34,5 +34,5 @@ export const recordActivity = ({
 }: Pick<Context, "state" | "clock" | "update" | "setTimer" | "wait">) => {
   if (uptimeMs < state.lastActivityMs + ACTIVITY_INTERVAL_MS) return wait
   const noted = update.lastActivityMs(uptimeMs)
-  return isIdle(state, uptimeMs) ? [noted, setTimer("look", 0)] : noted
+  return isIdle(state, uptimeMs) ? [noted, setTimer("tick", 0)] : noted
 }

@@ -2,8 +2,8 @@
 import * as Effect from "effect/Effect"
 import type { GroupConfig } from "quorate"
 import type { Reconfigurator } from "quorate/server"
-import type { Epoch, Here } from "../../gen/paxos/v1/members_pb.ts"
-import { Members, type Step } from "../../gen/paxos/v1/members_quorate.ts"
+import type { ChangeResponse, Epoch } from "../../gen/paxos/v1/members_pb.ts"
+import { type ChangeRequest, Members } from "../../gen/paxos/v1/members_quorate.ts"
 import { formatClient, formatNotOperator } from "./kv/roles.ts"
 
 /** Makes the protocol for one node, and the function that gives it the node's operator. */
@@ -13,13 +13,13 @@ export const makeMembership = () => {
     change: ({ message, call, reply, refuse }) => {
       const node = running
       if (node === undefined) return refuse.overloaded()
-      const answer = (problem = "") => {
+      const answer = (error = "") => {
         const epochs = node.epochs().map(({ epoch: number, state, group, ...members }) => {
-          const [linked, seen] = [[...members.connected], [...members.seen]]
+          const [connected, seen] = [[...members.connected], [...members.seen]]
           const starting = [...members.starting]
-          return { number, state, linked, seen, starting, group: JSON.stringify(group) }
+          return { number, state, connected, seen, starting, group: JSON.stringify(group) }
         })
-        return reply({ epochs, problem })
+        return reply({ epochs, error })
       }
       // Whoever may change the members could replace all of them by its own.
       if (message.step.case !== undefined && call.isOperator !== true)
@@ -39,7 +39,7 @@ export const makeMembership = () => {
   return { changes, onStart: (reconfigurator: Reconfigurator) => void (running = reconfigurator) }
 }
 
-const applyStep = (node: Reconfigurator, { step }: Step): Effect.Effect<void, Error> => {
+const applyStep = (node: Reconfigurator, { step }: ChangeRequest): Effect.Effect<void, Error> => {
   switch (step.case) {
     case "announce":
       return Effect.try({
@@ -73,7 +73,10 @@ export interface EpochView extends Omit<Epoch, "group" | "starting" | "$typeName
  * Joins what the members know, in the order of the epochs.
  * @param needed so many members must agree on something: one of them is correct
  */
-export const mergeEpochs = (answers: Iterable<Here>, needed = 1): ReadonlyArray<EpochView> => {
+export const mergeEpochs = (
+  answers: Iterable<ChangeResponse>,
+  needed = 1
+): ReadonlyArray<EpochView> => {
   // A faulty member may name an epoch more than once.
   const named = Array.from(answers, ({ epochs }) => new Map(epochs.map((it) => [it.number, it])))
   const numbers = new Set(named.flatMap((epochs) => [...epochs.keys()]))
@@ -91,10 +94,12 @@ export const mergeEpochs = (answers: Iterable<Here>, needed = 1): ReadonlyArray<
         STATES_LATEST_FIRST.slice(STATES_LATEST_FIRST.indexOf(epoch.state))
       ).sort((a, b) => STATES_LATEST_FIRST.indexOf(a) - STATES_LATEST_FIRST.indexOf(b))
       if (group === undefined || state === undefined) return []
-      const linked = agreed((epoch) => epoch.linked)
+      const connected = agreed((epoch) => epoch.connected)
       const seen = agreed((epoch) => epoch.seen)
-      const caughtUp = agreed((epoch) => epoch.linked.filter((id) => !epoch.starting.includes(id)))
-      return [{ number, state, linked, seen, caughtUp, group: JSON.parse(group) }]
+      const caughtUp = agreed((epoch) =>
+        epoch.connected.filter((id) => !epoch.starting.includes(id))
+      )
+      return [{ number, state, connected, seen, caughtUp, group: JSON.parse(group) }]
     })
 }
 const countEqual = <A>(values: ReadonlyArray<A>, value: A): number =>

@@ -33,9 +33,9 @@ const NO_OP = new Uint8Array(0)
 export const prepare: On<"prepare"> = {
   ...ballots,
   each: ({ message, author, state, clock, lanes, persist, update, forward, ignore }) => {
-    const { ballot, slot, over } = message
+    const { ballot, slot, transferBallot } = message
     if (ballot <= state.promised) return ignore("an old ballot")
-    if (state.followed >= over && isFollowing(state, clock.uptimeMs))
+    if (state.followed >= transferBallot && isFollowing(state, clock.uptimeMs))
       return ignore("another leader has a lease")
     if (slot < lanes.slots.lowWatermark) return ignore("it lacks slots that are deleted here")
     const to = { to: author }

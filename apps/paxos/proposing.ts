@@ -82,7 +82,7 @@ export const compactSlots: When = ({
     acceptedBytes -= state.accepted.get(from)?.batch.length ?? 0
   }
   if (from === lowWatermark) return wait
-  return [persist.keptFrom(from), setLowWatermark("slots", from)]
+  return [persist.lowWatermark(from), setLowWatermark("slots", from)]
 }
 
 /** A state has taken the place of slots. What the node had accepted in them may not be chosen. */
@@ -90,4 +90,4 @@ export const onSnapshotInstalled: When<{ readonly index: number }> = ({
   index,
   persist,
   setLowWatermark
-}) => [persist.keptFrom(index + 1), setLowWatermark("slots", index + 1)]
+}) => [persist.lowWatermark(index + 1), setLowWatermark("slots", index + 1)]

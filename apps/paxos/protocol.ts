@@ -8,16 +8,16 @@ import { Replication } from "#internal/runtime"
 import { Paxos, RecordSchema } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { checkpoint, dispute, onDigest } from "./divergence.ts"
 import {
-  ask,
   chosen,
   hasLeaderTimedOut,
-  lead,
-  look,
   onLagging,
   onStart,
-  order,
   preVote,
-  raise
+  preVoteReply,
+  raiseBallot,
+  requestTransfer,
+  tick,
+  transferLeadership
 } from "./election.ts"
 import { announce, announceFields } from "./knownFields.ts"
 import { read } from "./lease.ts"
@@ -57,14 +57,14 @@ export const makePaxosParts = <State, Op extends DescMessage, Res extends DescMe
     lanes: {
       slots: { window: WINDOW, rounds: "latest", manualWatermark: true },
       ballots: { rounds: "latest" },
-      questions: { rounds: "latest" },
+      preVotes: { rounds: "latest" },
       // Each node that asks has an index of its own.
-      answers: { rounds: "latest", window: 1_024 },
+      preVoteReplies: { rounds: "latest", window: 1_024 },
       replicas: { rounds: "latest" }
     },
     // A slot is chosen once a quorum has accepted it, durably.
     stateMachine: { ...Replication.toSpec(application), sendBeforeSync: true },
-    timers: { look, order, raise, dispute },
+    timers: { tick, requestTransfer, raiseBallot, dispute },
     intersecting: [["elect", "accept"]],
     // A leader without a quorum goes on for a while, and gets nothing decided.
     leader: (node: LeaderContext) =>
@@ -80,14 +80,14 @@ export const makePaxosParts = <State, Op extends DescMessage, Res extends DescMe
     submit: submit(application),
     read: read(application),
     status,
-    lead,
+    transferLeadership,
     prepare,
     report,
     promise,
     accept,
     learn,
-    ask,
     preVote,
+    preVoteReply,
     chosen,
     announce,
     checkpoint

@@ -21,15 +21,15 @@ export interface Durable {
   acceptedBytes: number
   /** The highest slot in which the node has accepted a proposal. */
   lastAccepted: number
-  /** The number of the node's last question. */
-  asked: number
+  /** The number of the node's last pre-vote. */
+  lastPreVote: number
   /** How many times the node has restarted. See knownFields.ts. */
   restarts: number
 }
 
 /** The state that a restart resets. */
 export interface Volatile {
-  /** The number of the question whose answers the node awaits. */
+  /** The number of the pre-vote whose replies the node awaits. */
   pendingPreVote: number
   /** The ballot in which the node has asked for promises since it started. */
   preparing: number
@@ -72,8 +72,8 @@ interface Declarations {
   readonly state: Durable
   readonly volatile: Volatile
   readonly record: typeof RecordSchema
-  readonly lanes: "slots" | "ballots" | "questions" | "answers" | "replicas"
-  readonly timers: "look" | "order" | "raise" | "dispute"
+  readonly lanes: "slots" | "ballots" | "preVotes" | "preVoteReplies" | "replicas"
+  readonly timers: "tick" | "requestTransfer" | "raiseBallot" | "dispute"
   readonly command: typeof CommandSchema
   readonly query: Replication.Query
 }
@@ -94,7 +94,7 @@ export const initialState = (): Durable => ({
   accepted: new Map(),
   acceptedBytes: 0,
   lastAccepted: 0,
-  asked: 0,
+  lastPreVote: 0,
   restarts: 0
 })
 
@@ -126,7 +126,7 @@ export const evolve: Service.EvolveOf<Durable, typeof RecordSchema> = {
     state.accepted.set(slot, proposal)
     state.lastAccepted = Math.max(state.lastAccepted, slot)
   },
-  keptFrom: (state, from) => {
+  lowWatermark: (state, from) => {
     for (const [slot, { batch }] of state.accepted) {
       if (slot >= from) continue
       state.accepted.delete(slot)

@@ -9,7 +9,7 @@ import * as Stream from "effect/Stream"
 import { Group, type NodeId, Quorum, type QuorumSystem } from "quorate"
 import type { Result } from "quorate/gen/quorate/v1/application_pb.js"
 import { Backup } from "#internal/platform-node"
-import { Pbft, type State } from "../../gen/pbft/v1/pbft_quorate.ts"
+import { Pbft, type Snapshot } from "../../gen/pbft/v1/pbft_quorate.ts"
 
 class DigestMismatchError extends Data.TaggedError("DigestMismatchError")<{
   readonly message: string
@@ -18,7 +18,7 @@ class DigestMismatchError extends Data.TaggedError("DigestMismatchError")<{
 /** Two quorums share a correct node. So the second one offers what the first one has run. */
 const quorum = (system: QuorumSystem) => system.quorum
 const EXECUTED = Quorum.matching(({ content }: Result) => content, { quorum })
-const OFFERED = Quorum.matching(({ slot, digest }: State) => [slot, digest], { quorum })
+const OFFERED = Quorum.matching(({ slot, digest }: Snapshot) => [slot, digest], { quorum })
 
 /** In a busy group the nodes go on to other states, and not all at once. */
 const RETRY_POLICY = {
@@ -33,7 +33,7 @@ export const backup = Effect.gen(function* () {
   const { members } = (yield* Group).system
   const pbft = yield* Pbft
   yield* pbft.submit({ isBackup: true }, EXECUTED)
-  return yield* pbft.offered({}, OFFERED).pipe(
+  return yield* pbft.getSnapshot({}, OFFERED).pipe(
     Effect.flatMap((wanted) =>
       // All at once: while one that has stopped is waited for, the others go on to other states.
       Effect.raceAll(members.map((node) => download(node, wanted)))
@@ -46,7 +46,7 @@ export const backup = Effect.gen(function* () {
 const TIMEOUT_SECONDS_MIN = 30
 const BYTES_PER_SECOND_MIN = 100_000
 
-const download = Effect.fnUntraced(function* (node: NodeId, wanted: State) {
+const download = Effect.fnUntraced(function* (node: NodeId, wanted: Snapshot) {
   const { slot: index, digest, length } = wanted
   const pbft = yield* Pbft
   let bytes = 0

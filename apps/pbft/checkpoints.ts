@@ -76,7 +76,7 @@ export const toSnapshotOffer = (certificate: Proof.Certificate) => {
 
 // ---------------------------------------------------------------- backups: see backup.ts
 
-export const offered: On<"offered"> = ({ offeredSnapshot, reply }) => {
+export const getSnapshot: On<"getSnapshot"> = ({ offeredSnapshot, reply }) => {
   const state = offeredSnapshot()
   return state === undefined
     ? reply({})

@@ -101,7 +101,7 @@ export const propose =
       if (batch === undefined) {
         const wanted = { view, slot, digest }
         const noted = update.requestedBatch(getBatchKey(wanted))
-        return [...steps, noted, forward.want(wanted, { to: "others" })]
+        return [...steps, noted, forward.fetchBatch(wanted, { to: "others" })]
       }
       steps.push(forward.prePrepare({ view, slot, batch }))
     }
@@ -142,7 +142,7 @@ const validatePrePrepare = (
 ): string | undefined => {
   if (view < state.view) return "the view is over"
   // A quorum has run these slots. A node that has not fetches the state.
-  if (slot <= state.viewStart.above) return "a slot below those of the view"
+  if (slot <= state.viewStart.stableSlot) return "a slot below those of the view"
   const { digest, length } = digestBatch(batch)
   // A later primary proposes it again, with longer numbers.
   if (length + Batches.REQUEST_OVERHEAD_BYTES > bodyBytesMax) return "a batch that is too large"
@@ -155,7 +155,7 @@ const validatePrePrepare = (
 
 /** The batch with which the view begins in this slot. */
 const getNewViewDigest = ({ viewStart }: ReadOnly<State>, slot: number): Uint8Array | undefined =>
-  viewStart.digests[slot - viewStart.above - 1]
+  viewStart.digests[slot - viewStart.stableSlot - 1]
 
 export const prePrepare = <Op extends DescMessage>(
   application: Replication.OperationValidator<Op> & Replication.VersionSchedule
@@ -186,15 +186,15 @@ export const prePrepare = <Op extends DescMessage>(
       const { view, slot, batch = NULL_BATCH } = message
       if (isFutureView(state, view) || slot > getWatermarks(context).last) return wait
       if (validatePrePrepare(message, state, bodyBytesMax) !== undefined) return []
-      const choice = { view, slot, digest: digestBatch(batch).digest }
-      const prepares = forward.prepare(choice)
+      const vote = { view, slot, digest: digestBatch(batch).digest }
+      const prepares = forward.prepare(vote)
       if (getNewViewDigest(state, slot) !== undefined) return prepares
       if (!isCurrentBatch(application, batch, context)) return []
       if (getUnknownRequests(batch, context).length > 0) return wait
       const positions = decodeCached(batch).commands.flatMap((command, position) =>
         Batches.isValid(application, [command]) ? [] : [position]
       )
-      return positions.length === 0 ? prepares : forward.decline({ ...choice, positions })
+      return positions.length === 0 ? prepares : forward.decline({ ...vote, positions })
     }
   ]
 })
@@ -294,7 +294,7 @@ export const commit: On<"commit"> = {
   }
 }
 
-export const want: On<"want"> = {
+export const fetchBatch: On<"fetchBatch"> = {
   ...slots,
   each: ({ message, author, state, forward, wait, ignore }) => {
     const { view, slot } = message
@@ -303,18 +303,18 @@ export const want: On<"want"> = {
     const batch = getBatch(state, message)
     return batch === undefined
       ? ignore("the node lacks the batch, too")
-      : forward.give({ view, slot, batch }, { to: author })
+      : forward.batchReply({ view, slot, batch }, { to: author })
   }
 }
 
-export const give: On<"give"> = {
+export const batchReply: On<"batchReply"> = {
   ...slots,
   each: ({ message: proposal, state, persist, ignore }) => {
     const { slot, batch } = proposal
     const { digest } = digestBatch(batch)
     const key = getBatchKey({ slot, digest })
     if (state.requestedBatch !== key || state.batches.has(key)) return ignore("not wanted")
-    return persist.given({ proposal, digest })
+    return persist.fetched({ proposal, digest })
   }
 }
 

@@ -5,10 +5,10 @@
 import { create, type DescMessage, type MessageInitShape, toBinary } from "@bufbuild/protobuf"
 import { expect, it } from "vitest"
 import {
-  ChangeSchema,
-  ChangesSchema,
-  ChoiceSchema,
-  StateSchema
+  NewViewMessageSchema,
+  SnapshotSchema,
+  ViewChangeMessageSchema,
+  VoteSchema
 } from "../../gen/pbft/v1/pbft_pb.ts"
 import { CertificateSchema } from "../../gen/quorate/v1/proof_pb.ts"
 import { Prng } from "../../src/base/prng.ts"
@@ -78,7 +78,7 @@ const viewOfPaper = (begins: Begins) => {
     const last = here.find((one) => here.every((other) => other.view <= one.view))
     digests.push(last === undefined ? NULL_DIGEST : digestOf(last))
   }
-  return { view, above: low, digests }
+  return { view, stableSlot: low, digests }
 }
 
 const encoded = <Desc extends DescMessage>(schema: Desc, init: MessageInitShape<Desc>) =>
@@ -101,27 +101,27 @@ const certificate = (
   })
 
 const changeOf = ({ view, stable, prepared }: Shown) =>
-  encoded(ChangeSchema, {
+  encoded(ViewChangeMessageSchema, {
     view,
     ...(stable && {
       stable: certificate(
         stable,
         { index: 1, round: stable.slot },
-        encoded(StateSchema, { slot: stable.slot })
+        encoded(SnapshotSchema, { slot: stable.slot })
       )
     }),
     prepared: prepared.map((one) => {
       const { slot, view: round } = one
-      const choice = { slot, view: round, digest: digestOf(one) }
-      return certificate(one, { index: slot, round }, encoded(ChoiceSchema, choice))
+      const vote = { slot, view: round, digest: digestOf(one) }
+      return certificate(one, { index: slot, round }, encoded(VoteSchema, vote))
     })
   })
 
 const changesOf = (begins: Begins) => {
   const { view, signedView, shown } = begins
-  const changes = certificate(begins, { index: 1, round: signedView }, new Uint8Array())
-  for (const [at, vote] of changes.votes.entries()) vote.body = changeOf(shown[at]!)
-  return create(ChangesSchema, { view, changes })
+  const viewChanges = certificate(begins, { index: 1, round: signedView }, new Uint8Array())
+  for (const [at, vote] of viewChanges.votes.entries()) vote.body = changeOf(shown[at]!)
+  return create(NewViewMessageSchema, { view, viewChanges })
 }
 
 const VIEW = 4
@@ -192,13 +192,13 @@ it("4.4: a node that was away gets the state with which the view begins", () => 
       state: { ...initialState(), offered: { index: offered } },
       system: makeQuorumSystem(all, "byzantine"),
       lanes: { slots: { applied } },
-      persist: { begun: say("begun"), stable: say("stable") },
+      persist: { viewInstalled: say("viewInstalled"), stable: say("stable") },
       update: { offered: say("offered") },
       setLowWatermark: say("setLowWatermark")
     }) as ReadonlyArray<Array<unknown>>
     return steps.map(([kind]) => kind)
   }
-  expect(after(0)).toEqual(["offered", "begun"])
-  expect(after(0, 8)).toEqual(["begun"])
-  expect(after(4)).toEqual(["stable", "setLowWatermark", "begun"])
+  expect(after(0)).toEqual(["offered", "viewInstalled"])
+  expect(after(0, 8)).toEqual(["viewInstalled"])
+  expect(after(4)).toEqual(["stable", "setLowWatermark", "viewInstalled"])
 })

@@ -4,7 +4,12 @@
  */
 import { fromBinary } from "@bufbuild/protobuf"
 import { Proof, type QuorumSystem } from "quorate"
-import { type Change, type Changes, ChoiceSchema, Pbft } from "../../gen/pbft/v1/pbft_quorate.ts"
+import {
+  type NewViewMessage,
+  Pbft,
+  type ViewChangeMessage,
+  VoteSchema
+} from "../../gen/pbft/v1/pbft_quorate.ts"
 import { getWindow } from "./checkpoints.ts"
 import { NULL_DIGEST } from "./state.ts"
 
@@ -14,15 +19,15 @@ import { NULL_DIGEST } from "./state.ts"
  */
 export const isValidViewChange = (
   system: QuorumSystem,
-  { view, stable, prepared }: Change
+  { view, stable, prepared }: ViewChangeMessage
 ): boolean => {
   if (stable !== undefined && verifyCertificate(system, "checkpoint", stable) === undefined)
     return false
-  const above = stable?.round ?? 0
-  const last = above + getWindow(system)
+  const stableSlot = stable?.round ?? 0
+  const last = stableSlot + getWindow(system)
   const slots = prepared.map(({ index }) => index)
   return (
-    slots.every((slot, i) => slot > (slots[i - 1] ?? above) && slot <= last) &&
+    slots.every((slot, i) => slot > (slots[i - 1] ?? stableSlot) && slot <= last) &&
     prepared.every((one) => (verifyCertificate(system, "prepare", one)?.round ?? view) < view)
   )
 }
@@ -57,9 +62,9 @@ const VOTE_OVERHEAD_BYTES = 256
  * gets the batch that was prepared for it in the highest view, or none. `undefined`: the changes do
  * not prove that a quorum has left the earlier views.
  */
-export const computeNewView = (system: QuorumSystem, { view, changes }: Changes) => {
-  if (changes === undefined) return undefined
-  const left = Proof.agreed(Pbft, "viewChange", changes, system, system.quorum, () => true)
+export const computeNewView = (system: QuorumSystem, { view, viewChanges }: NewViewMessage) => {
+  if (viewChanges === undefined) return undefined
+  const left = Proof.agreed(Pbft, "viewChange", viewChanges, system, system.quorum, () => true)
   if (left?.round !== view) return undefined
   const shown = left.votes.map(({ message }) => message)
   if (!shown.every((one) => one.view === view && isValidViewChange(system, one))) return undefined
@@ -67,16 +72,16 @@ export const computeNewView = (system: QuorumSystem, { view, changes }: Changes)
     (highest, one) => ((one.stable?.round ?? 0) > (highest?.round ?? 0) ? one.stable : highest),
     undefined
   )
-  const above = stable?.round ?? 0
+  const stableSlot = stable?.round ?? 0
   const highest = new Map<number, Proof.Certificate>()
   for (const one of shown.flatMap(({ prepared }) => prepared)) {
     const slot = one.index
-    if (slot > above && one.round >= (highest.get(slot)?.round ?? 0)) highest.set(slot, one)
+    if (slot > stableSlot && one.round >= (highest.get(slot)?.round ?? 0)) highest.set(slot, one)
   }
-  const last = Math.max(above, ...highest.keys())
-  const digests = Array.from({ length: last - above }, (_, i) => {
-    const one = highest.get(above + 1 + i)
-    return one === undefined ? NULL_DIGEST : fromBinary(ChoiceSchema, one.body).digest
+  const last = Math.max(stableSlot, ...highest.keys())
+  const digests = Array.from({ length: last - stableSlot }, (_, i) => {
+    const one = highest.get(stableSlot + 1 + i)
+    return one === undefined ? NULL_DIGEST : fromBinary(VoteSchema, one.body).digest
   })
-  return { view: { view, above, digests }, stable }
+  return { view: { view, stableSlot, digests }, stable }
 }

@@ -11,25 +11,25 @@ import { Pbft, RecordSchema } from "../../gen/pbft/v1/pbft_quorate.ts"
 import {
   checkpoint,
   download,
-  offered,
+  getSnapshot,
   onSnapshotInstalled,
   onSnapshotTaken,
   WINDOW
 } from "./checkpoints.ts"
 import {
+  batchReply,
   commit,
   decline,
-  give,
+  fetchBatch,
   prePrepare,
   prepare,
   propose,
   read,
   relay,
-  submit,
-  want
+  submit
 } from "./ordering.ts"
 import { checkGroup, evolve, getPrimary, initialState, initialVolatile } from "./state.ts"
-import { look, newView, onStart, suspect, viewChange } from "./viewChange.ts"
+import { newView, onStart, suspect, tick, viewChange } from "./viewChange.ts"
 
 export { Pbft }
 
@@ -64,7 +64,7 @@ export const pbft = <State, Op extends DescMessage, Res extends DescMessage>(
         relays: { rounds: "latest" }
       },
       stateMachine: Replication.toSpec(application),
-      timers: { look: look(tickMs) },
+      timers: { tick: tick(tickMs) },
       leader: ({ state, system }) => (state.active ? getPrimary(state.view, system) : 0),
       onStart: onStart(tickMs),
       onTurnEnd: propose(application),
@@ -82,14 +82,14 @@ export const pbft = <State, Op extends DescMessage, Res extends DescMessage>(
           applied: lanes.slots.applied,
           stable: state.stable?.round ?? 0
         }),
-      offered,
+      getSnapshot,
       download,
       prePrepare: prePrepare(application),
       prepare: prepare(application),
       decline,
       commit,
-      want,
-      give,
+      fetchBatch,
+      batchReply,
       checkpoint,
       relay,
       suspect,

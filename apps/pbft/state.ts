@@ -9,12 +9,12 @@ import type { Replication } from "#internal/runtime"
 import {
   type Batch,
   BatchSchema,
-  type Choice,
+  type ClockSample,
   type Pbft,
   type Proposal,
   type RecordSchema,
-  type Time,
-  type View
+  type View,
+  type Vote
 } from "../../gen/pbft/v1/pbft_quorate.ts"
 import { INITIAL_THROUGHPUT, type Throughput } from "./throughputMonitor.ts"
 import { startTimer, type ViewTimer } from "./viewTimer.ts"
@@ -29,8 +29,8 @@ export interface Durable {
   active: boolean
   /** The highest view that this replica has asked for in a `Suspect` message. */
   suspected: number
-  /** The batches with which the view begins, for the slots after `viewStart.above`. */
-  viewStart: Pick<View, "above" | "digests">
+  /** The batches with which the view begins, for the slots after `viewStart.stableSlot`. */
+  viewStart: Pick<View, "stableSlot" | "digests">
   /** The slot that the primary proposes next. */
   next: number
   /** By slot and digest. */
@@ -41,7 +41,7 @@ export interface Durable {
   /** The number of this node's last message to a primary. */
   relayed: number
   /** The group's time: see the end of ordering.ts. */
-  time: Omit<Time, "$typeName"> | undefined
+  time: Omit<ClockSample, "$typeName"> | undefined
 }
 
 /** The state that a restart resets. */
@@ -52,7 +52,7 @@ export interface Volatile {
   requestedBatch: string
   /** The last checkpoint that a correct node has, and this one lacks. */
   offered: (Service.SnapshotMetadata & { readonly from: ReadonlyArray<NodeId> }) | undefined
-  /** The last slot that had been applied at the last look. */
+  /** The last slot that had been applied at the last tick. */
   lastApplied: number
   timer: ViewTimer
   throughput: Throughput
@@ -64,7 +64,7 @@ interface Declarations {
   readonly volatile: Volatile
   readonly record: typeof RecordSchema
   readonly lanes: "slots" | "checkpoints" | "suspicions" | "views" | "relays"
-  readonly timers: "look"
+  readonly timers: "tick"
   readonly command: typeof CommandSchema
   readonly query: Replication.Query
 }
@@ -92,7 +92,7 @@ export const initialState = (): Durable => ({
   view: 0,
   active: true,
   suspected: 0,
-  viewStart: { above: 0, digests: [] },
+  viewStart: { stableSlot: 0, digests: [] },
   next: 1,
   batches: new Map(),
   prepared: new Map(),
@@ -120,21 +120,21 @@ export const evolve: Service.EvolveOf<Durable, typeof RecordSchema> = {
     if (view === state.view) state.next = slot + 1
   },
   // A primary still has to propose what another node gave it.
-  given: (state, { proposal, digest }) => storeBatch(state, proposal!, digest),
+  fetched: (state, { proposal, digest }) => storeBatch(state, proposal!, digest),
   prepared: ({ prepared }, certificate) => void prepared.set(certificate.index, certificate),
   stable: (state, certificate) => {
     state.stable = certificate
     discardThrough(state, certificate.round)
   },
-  leftFor: (state, view) => {
+  viewChangeStarted: (state, view) => {
     state.view = view
     state.active = false
   },
-  begun: (state, { view, above, digests }) => {
+  viewInstalled: (state, { view, stableSlot, digests }) => {
     state.view = view
     state.active = true
-    state.viewStart = { above, digests }
-    state.next = above + 1
+    state.viewStart = { stableSlot, digests }
+    state.next = stableSlot + 1
   }
 }
 
@@ -148,7 +148,7 @@ const discardThrough = ({ batches, prepared }: Durable, stable: number): void =>
   for (const slot of prepared.keys()) if (slot <= stable) prepared.delete(slot)
 }
 
-type BatchId = Pick<Choice, "slot" | "digest">
+type BatchId = Pick<Vote, "slot" | "digest">
 export const getBatchKey = ({ slot, digest }: BatchId): string => `${slot}/${base64Encode(digest)}`
 
 /** The "null request": it fills a slot for which nothing was prepared (4.4). */

@@ -6,7 +6,7 @@ import {
   type Throughput
 } from "./throughputMonitor.ts"
 
-/** The pace after two seconds in which so many calls ended, and so many were open at each look. */
+/** The pace after two seconds in which so many calls ended, and so many were open at each tick. */
 const after = (
   pace: Throughput,
   ...times: ReadonlyArray<readonly [done: number, open: number]>

@@ -38,7 +38,7 @@ it("4.3: a stable checkpoint replaces what came before it, and a view begins abo
     [...state.batches.values()].map(({ slot }) => slot),
     [5, 6]
   )
-  add(state, { record: { case: "begun", value: { view: 1, above: 4 } } })
+  add(state, { record: { case: "viewInstalled", value: { view: 1, stableSlot: 4 } } })
   assert.strictEqual(state.next, 5)
 })
 
@@ -58,6 +58,6 @@ it("a node that starts vouches for the last state of the epoch before, but no la
   // It has run slots of this epoch. A view that began later proposes from the first one on.
   const state = initialState()
   add(state, { record: { case: "accepted", value: { proposal: { slot: 17 } } } })
-  add(state, { record: { case: "begun", value: { view: 1 } } })
+  add(state, { record: { case: "viewInstalled", value: { view: 1 } } })
   assert.deepStrictEqual(boot(state), ["starts", "looks", "waits"] as never)
 })

@@ -28,7 +28,7 @@ import { advanceTimer, hasExpired, startTimer } from "./viewTimer.ts"
  * that state, which new members need, and with which view changes begin.
  */
 export const onStart =
-  (lookMs: number): When =>
+  (tickMs: number): When =>
   (context) => {
     const { state, lanes, update, setTimer, wait } = context
     const hasBegun = state.batches.size > 0 || state.stable !== undefined
@@ -36,7 +36,7 @@ export const onStart =
     const timer = update.timer(startTimer(state.view, state.active))
     return [
       timer,
-      setTimer("look", lookMs),
+      setTimer("tick", tickMs),
       isInherited ? onSnapshotInstalled(context) : wait
     ].flat()
   }
@@ -49,11 +49,11 @@ const makeViewChange = (view: number, { prepared, stable }: ReadOnly<State>) => 
 })
 
 /**
- * Runs every `lookMs`. A replica that is behind starts a state transfer. Any other replica relays
+ * Runs every `tickMs`. A replica that is behind starts a state transfer. Any other replica relays
  * late calls to the primary, and suspects the primary when the timer of viewTimer.ts expires.
  */
-export const look =
-  (lookMs: number): When =>
+export const tick =
+  (tickMs: number): When =>
   ({ state, system, self, lanes: { slots }, calls, ...say }) => {
     const { view, active, offered } = state
     const { applied } = slots
@@ -74,7 +74,7 @@ export const look =
       say.update.timer(timer),
       say.update.throughput(pace),
       say.update.lastApplied(applied),
-      say.setTimer("look", lookMs)
+      say.setTimer("tick", tickMs)
     ]
     if (isBehind) {
       // A replica that is about to reach the checkpoint from messages in flight needs no transfer.
@@ -108,7 +108,7 @@ export const suspect: On<"suspect"> = {
       const peer = getPrimary(state.view, system)
       const leaving = `leaving view ${state.view} (primary: node ${peer}) for view ${view}`
       return [
-        persist.leftFor(view),
+        persist.viewChangeStarted(view),
         report("view change", `${leaving}; ${describeSuspicion(state)}`, { peer }),
         forward.viewChange(makeViewChange(view, state))
       ]
@@ -130,9 +130,9 @@ export const viewChange: On<"viewChange"> = {
   each: ({ votes, round, state: { view, active }, system, self, bodyBytesMax, forward }) => {
     if (active || round !== view || getPrimary(view, system) !== self) return []
     if (!votes.agreed(system.quorum)) return []
-    const { certificate: changes, bytes } = trimCertificate(votes.certificate, system)
+    const { certificate: viewChanges, bytes } = trimCertificate(votes.certificate, system)
     // A faulty node's change may fill a message. All correct nodes send one that is shorter.
-    return bytes > bodyBytesMax ? [] : forward.newView({ view, changes })
+    return bytes > bodyBytesMax ? [] : forward.newView({ view, viewChanges })
   }
 }
 
@@ -145,7 +145,7 @@ export const newView: On<"newView"> = {
     const begins = computeNewView(system, message)
     if (begins === undefined) return say.ignore("changes that prove no view")
     const { stable } = begins
-    const steps = [say.persist.begun(begins.view)]
+    const steps = [say.persist.viewInstalled(begins.view)]
     // A node that was away may have missed the votes for it. It needs the state, and room for the
     // next slots: without its votes the others may have no quorum.
     if (stable === undefined || stable.round <= (state.stable?.round ?? 0)) return steps

@@ -16,7 +16,7 @@
  */
 
 export interface ViewTimer {
-  /** The view at the last look, and whether it had begun. */
+  /** The view at the last tick, and whether it had begun. */
   readonly view: number
   readonly active: boolean
   /** How many times the base timeout is doubled. */

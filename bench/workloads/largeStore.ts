@@ -129,7 +129,7 @@ const main = async (): Promise<void> => {
         const { outcome } = await Effect.runPromise(
           Effect.provideContext(submit({ operations }, { timeoutMs: 60_000 }), context)
         )
-        if (outcome !== Result_Outcome.DONE) throw new Error(`a put ended with outcome ${outcome}`)
+        if (outcome !== Result_Outcome.OK) throw new Error(`a put ended with outcome ${outcome}`)
         times.push(performance.now() - startMs)
       }
     }

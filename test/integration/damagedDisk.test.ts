@@ -6,7 +6,7 @@ import { runRecover } from "../../apps/cli/recover.ts"
 import { broadcastStep, type ReplicaIdentity } from "../../apps/replicated/crash/identity.ts"
 import { replicated } from "../../apps/replicated/index.ts"
 import { makeNodePlatform } from "../../apps/replicated/platform.ts"
-import type { Step } from "../../gen/paxos/v1/members_pb.ts"
+import type { ChangeRequest } from "../../gen/paxos/v1/members_pb.ts"
 import { eventually } from "../support/eventually.ts"
 import { findFreePorts, makeTempDir } from "../support/processes.ts"
 
@@ -64,7 +64,7 @@ class Cluster {
     assert.isAbove(this.place(self).id, this.nodes.length)
   }
   /** Sends a step of a membership change to some replicas, until each of them has accepted it. */
-  async order(selves: ReadonlyArray<number>, step: Step["step"]): Promise<void> {
+  async order(selves: ReadonlyArray<number>, step: ChangeRequest["step"]): Promise<void> {
     const addresses = selves.map((self) => this.nodes[self - 1]!)
     await eventually(async () => {
       const answers = await broadcastStep(
@@ -73,7 +73,7 @@ class Cluster {
         makeNodePlatform().controlPlane(undefined)
       )
       assert.deepEqual(
-        answers.map(({ problem }) => problem),
+        answers.map(({ error }) => error),
         selves.map(() => "")
       )
     })

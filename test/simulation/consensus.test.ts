@@ -65,9 +65,9 @@ it.effect("PBFT runs the key-value store of apps/paxos, too", () => {
   const client = Effect.gen(function* () {
     yield* submit(put("k", "v"))
     const { outcome } = yield* submit(compareAndSet("k", "v", "w"))
-    assert.strictEqual(outcome, Result_Outcome.DONE)
-    const { answers } = yield* read(get("k"))
-    assert.strictEqual(Buffer.from(answers[0]!.items[0]!.value).toString(), "w")
+    assert.strictEqual(outcome, Result_Outcome.OK)
+    const { responses } = yield* read(get("k"))
+    assert.strictEqual(Buffer.from(responses[0]!.items[0]!.value).toString(), "w")
   })
   return Simulation.check(pbft(store), { ...answered, nodes: 4, byzantine: 1, clients: [client] })
 })

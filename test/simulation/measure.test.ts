@@ -94,12 +94,12 @@ it.effect("a primary that dies or lies holds calls up for two to three looks", (
     const dies = { node: 1, afterSeconds: 0.5 }
     expect((yield* ordered({})).maxUs).toBeLessThan(100_000)
     for (const fault of [dies, { ...dies, attack: ATTACKS["equivocate"]! }])
-      for (const lookMs of [250, 1_000]) {
-        const { maxUs, errors } = yield* ordered({ fault }, lookMs)
+      for (const tickMs of [250, 1_000]) {
+        const { maxUs, errors } = yield* ordered({ fault }, tickMs)
         expect(errors).toBe(0)
-        expect(maxUs / 1000).toBeGreaterThan(2 * lookMs)
+        expect(maxUs / 1000).toBeGreaterThan(2 * tickMs)
         // The view change takes two round trips.
-        expect(maxUs / 1000).toBeLessThan(3 * lookMs + 400)
+        expect(maxUs / 1000).toBeLessThan(3 * tickMs + 400)
       }
   })
 )

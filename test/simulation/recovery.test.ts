@@ -47,7 +47,7 @@ describe("bounded recovery", () => {
     /** Like a replica that logs each increase of its backoff, but no decrease. */
     const restoringBackoff = (spec: ProtocolSpec): ProtocolSpec => {
       let restored: number | undefined
-      return mutateHandlers(spec, ["look"], (context, run) => {
+      return mutateHandlers(spec, ["tick"], (context, run) => {
         const { view, timer } = context.state
         restored ??= Math.min(view, 6)
         const backoff = Math.max(timer.backoff, restored)

@@ -131,8 +131,8 @@ const commandOf = (line: string): object => {
   return COMMANDS[verb!]!(...data)
 }
 
-const textOf = ({ outcome, answers }: Result): string => {
-  if (outcome !== Result_Outcome.DONE) return "conflict"
-  const item = answers[0]?.items[0]
+const textOf = ({ outcome, responses }: Result): string => {
+  if (outcome !== Result_Outcome.OK) return "conflict"
+  const item = responses[0]?.items[0]
   return item === undefined ? "ok" : Buffer.from(item.value).toString()
 }

@@ -87,8 +87,10 @@ export class PaxosGroup extends EngineGroup {
     this.settle()
   }
   /** Tells a node to lead. */
-  lead(id: number): void {
-    const method = methodId(spec.methods.find(({ name }) => name === "lead")!.fullName)
+  transferLeadership(id: number): void {
+    const method = methodId(
+      spec.methods.find(({ name }) => name === "transferLeadership")!.fullName
+    )
     const request = {
       ...put(++this.calls),
       session: makeSession(9),

@@ -31,7 +31,7 @@ export const findViolation = (seed: number, spec?: ProtocolSpec): string | undef
     for (let left = ACTIONS; left > 0; left--) {
       const id = random.pick(others)
       const dice = random.below(4)
-      if (dice === 0) group.lead(id)
+      if (dice === 0) group.transferLeadership(id)
       else if (dice === 1) group.put(1, others)
       else if (dice === 2) group.pass(random.below(30))
       else {

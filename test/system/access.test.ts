@@ -21,7 +21,7 @@ import { assert, expect, it, onTestFinished } from "vitest"
 import { makeMembership } from "../../apps/paxos/members.ts"
 import { HetPaxos as HetPaxosService } from "../../gen/hetpaxos/v1/hetpaxos_pb.ts"
 import { HetPaxos } from "../../gen/hetpaxos/v1/hetpaxos_quorate.ts"
-import { Members as MembersService, type Step } from "../../gen/paxos/v1/members_pb.ts"
+import { type ChangeRequest, Members as MembersService } from "../../gen/paxos/v1/members_pb.ts"
 import { Members } from "../../gen/paxos/v1/members_quorate.ts"
 import { Paxos as PaxosService } from "../../gen/paxos/v1/paxos_pb.ts"
 import { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
@@ -68,9 +68,9 @@ const clientWith =
       read: () => runtime.runPromise(calls.read({})),
       write: () => runtime.runPromise(calls.submit({ amount: 1 })),
       stop: async () => {
-        const { problem } = await runtime.runPromise(announce)
+        const { error } = await runtime.runPromise(announce)
         // An operator learns that this is no group file.
-        assert.notMatch(problem, /operator/)
+        assert.notMatch(error, /operator/)
       }
     }
   }
@@ -164,8 +164,8 @@ const plainWith = (address: string, service: DescService) => {
     read: () => calls.read(StateMachine.encodeOperation(sum, {})),
     write: () => calls.submit(StateMachine.encodeOperation(sum, { amount: 1 })),
     stop: async () => {
-      const { problem } = await members.change({ step: { case: "announce", value: "{}" } })
-      assert.notMatch(problem, /operator/)
+      const { error } = await members.change({ step: { case: "announce", value: "{}" } })
+      assert.notMatch(error, /operator/)
     }
   }
 }
@@ -192,7 +192,7 @@ const connected = async (file: string, key: string) => {
   const runtime = ManagedRuntime.make(Layer.provideMerge(Members.layer, links))
   onTestFinished(() => runtime.dispose())
   const { change } = await runtime.runPromise(Members)
-  return async (step: Step["step"]) => {
+  return async (step: ChangeRequest["step"]) => {
     const replies = change.replies({ step }, { timeoutMs: 2_000 })
     const all = await runtime.runPromise(Stream.runCollect(replies))
     return [...all].map(({ message }) => message)
@@ -252,5 +252,5 @@ it("whoever was an operator is none any more in a group that has gone on without
   const back = { ...group, epoch: 3 }
   const answers = await former({ case: "announce", value: JSON.stringify(back) })
   assert.isAbove(answers.length, 0)
-  for (const { problem } of answers) assert.match(problem, /is no operator of the group/)
+  for (const { error } of answers) assert.match(error, /is no operator of the group/)
 })

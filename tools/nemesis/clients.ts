@@ -26,12 +26,12 @@ export type Changes = Map<bigint, string>
 /** Returns true if the store was changed. */
 const write = (changes: Changes, key: string, value: string, command = put(key, value)) =>
   Effect.map(submit(command), ({ outcome, revision }) => {
-    const isDone = outcome === Result_Outcome.DONE
+    const isDone = outcome === Result_Outcome.OK
     if (isDone) changes.set(revision, `${key} ${value}`)
     return isDone
   })
-const getValue = ({ answers }: Result): string | null => {
-  const item = answers[0]?.items[0]
+const getValue = ({ responses }: Result): string | null => {
+  const item = responses[0]?.items[0]
   return item === undefined ? null : Buffer.from(item.value).toString()
 }
 

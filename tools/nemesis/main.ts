@@ -153,7 +153,10 @@ const findLeader = Paxos.use((paxos) => paxos.status({}, undefined, { timeoutMs:
 )
 
 const transferLeadership = (id: number): Promise<void> =>
-  runAsClient(0, Effect.ignore(Paxos.use((paxos) => paxos.lead(id, {}, { timeoutMs: 2_000 }))))
+  runAsClient(
+    0,
+    Effect.ignore(Paxos.use((paxos) => paxos.transferLeadership(id, {}, { timeoutMs: 2_000 })))
+  )
 
 let lastId = nodeCount
 /** Does what an operator would: runs `quorate-kv members replace`, and starts the new member. */

@@ -46,7 +46,7 @@ export const MUTANTS: { readonly [name: string]: (spec: ProtocolSpec) => Protoco
       const { operations } = fromBinary(CommandSchema, asked.content)
       if (operations[0]?.operation.case !== "changes" || answer === undefined) return answer
       const result = fromBinary(ResultSchema, answer.content)
-      for (const one of result.answers) one.items = one.items.slice(0, 1)
+      for (const one of result.responses) one.items = one.items.slice(0, 1)
       return { content: toBinary(ResultSchema, result) }
     }
     return { ...spec, stateful: { ...spec.stateful!, stateMachine: { ...stateMachine!, read } } }

@@ -33,7 +33,7 @@ export const LeasedLeader = Paxos.protocol(
     },
     timers: {
       ...declarations.timers,
-      look: (context) => prepareAbove(context.state.promised, context)
+      tick: (context) => prepareAbove(context.state.promised, context)
     }
   },
   handlers

@@ -40,7 +40,7 @@ export const recordCommand = <E, R>(
   name = "submit"
 ) => {
   const message = create(CommandSchema, command)
-  const known = (result: Result) => ({ ...result, origin: result.origin && CLUSTER_ID })
+  const known = (result: Result) => ({ ...result, clusterId: result.clusterId && CLUSTER_ID })
   return operation(name, message, Effect.map(by(message), known))
 }
 export const submit = (command: CommandInit) => recordCommand(command, submitted)
@@ -62,9 +62,9 @@ const readByPages = Effect.gen(function* () {
   })
   items.sort((a, b) => Buffer.compare(a.key, b.key))
   return create(ResultSchema, {
-    outcome: Result_Outcome.DONE,
+    outcome: Result_Outcome.OK,
     ...revision,
-    answers: [{ items }]
+    responses: [{ items }]
   })
 })
 
@@ -118,8 +118,8 @@ export const watcher = recordCommand(
       }
       const { revision } = yield* read(REVISION_QUERY)
       if (seen.revision < revision) yield* follow(revision)
-      const { DONE: outcome } = Result_Outcome
-      return create(ResultSchema, { outcome, ...seen, answers: [{ items }] })
+      const { OK: outcome } = Result_Outcome
+      return create(ResultSchema, { outcome, ...seen, responses: [{ items }] })
     }),
   "readStale"
 )
@@ -133,7 +133,7 @@ const operator = Effect.gen(function* () {
   for (let i = 0; i < TRANSFERS; i++) {
     yield* Effect.sleep(yield* Random.nextIntBetween(0, TRANSFER_MS_MAX))
     const { node } = yield* Random.choice(yield* Paxos.nodes)
-    yield* Effect.ignore(paxos.lead(node, {}, { timeoutMs: TRANSFER_MS_MAX }))
+    yield* Effect.ignore(paxos.transferLeadership(node, {}, { timeoutMs: TRANSFER_MS_MAX }))
   }
 })
 

@@ -5,11 +5,11 @@
 import { create, type MessageInitShape } from "@bufbuild/protobuf"
 import type { Model } from "quorate/testing"
 import {
-  type AnswerSchema,
   type Command,
   type Item,
   ItemSchema,
   type Operation,
+  type OperationResponseSchema,
   type Range,
   Result_Outcome,
   ResultSchema
@@ -52,7 +52,7 @@ const applyLimit = (items: Changes, limit: number) => {
 const evaluate = (
   { revision, changes }: Pick<State, "revision" | "changes">,
   { operation: { case: kind, value } }: Operation
-): MessageInitShape<typeof AnswerSchema> => {
+): MessageInitShape<typeof OperationResponseSchema> => {
   if (kind === "get")
     return { items: latestPerKey(changes).filter(({ key }) => bytesEqual(key, value)) }
   if (kind === "range") {
@@ -63,11 +63,11 @@ const evaluate = (
     }
   }
   if (kind !== "changes") return {}
-  const { range, after, origin } = value
-  if (after > 0n && origin !== getClusterId(revision)) return { forgotten: true }
+  const { range, after, clusterId } = value
+  if (after > 0n && clusterId !== getClusterId(revision)) return { compacted: true }
   // Nobody can tell whether changes stood where the store was raised before its first one.
   const first = changes[0]?.revision ?? revision + 1n
-  if (after < revision && after + 1n < first) return { forgotten: true }
+  if (after < revision && after + 1n < first) return { compacted: true }
   const later = changes.filter(({ revision }) => revision > after)
   return applyLimit(
     range ? later.filter((item) => isInRange(range, item)) : later,
@@ -77,33 +77,33 @@ const evaluate = (
 
 const submit = ({ revision: last, changes, seconds, ends }: State, command: Command) => {
   const items = latestPerKey(changes)
-  const held = command.compare.every(({ key, test, origin }) => {
+  const held = command.compare.every(({ key, test, clusterId }) => {
     const item = items.find((one) => bytesEqual(one.key, key))
     if (test.case === "value") return item !== undefined && bytesEqual(item.value, test.value)
-    return test.value === (item?.revision ?? 0n) && (item === undefined || origin === CLUSTER_ID)
+    return test.value === (item?.revision ?? 0n) && (item === undefined || clusterId === CLUSTER_ID)
   })
   const operations = held ? command.operations : command.otherwise
-  const raised = operations.flatMap(({ operation: it }) => (it.case === "raise" ? it.value : []))
+  const raised = operations.flatMap(({ operation: it }) =>
+    it.case === "bumpRevision" ? it.value : []
+  )
   const before = [last, ...raised].reduce((a, b) => (a > b ? a : b))
   const revision = before + 1n
-  const counts = operations.some(
-    ({ operation: it }) => it.case === "second" && it.value === seconds
-  )
+  const counts = operations.some(({ operation: it }) => it.case === "tick" && it.value === seconds)
   const over = ends.filter(({ second }) => counts && second === seconds + 1).map(({ key }) => key)
   const made = operations.flatMap(({ operation: { case: kind, value } }) => {
-    if (kind === "put" || kind === "temporary") {
-      const ttl = kind === "temporary" && { ttlSeconds: value.ttlSeconds }
+    if (kind === "put" || kind === "putWithTtl") {
+      const ttl = kind === "putWithTtl" && { ttlSeconds: value.ttlSeconds }
       return create(ItemSchema, { key: value.key, value: value.value, revision, ...ttl })
     }
-    return (kind === "delete" ? [value] : kind === "second" ? over.sort(Buffer.compare) : [])
+    return (kind === "delete" ? [value] : kind === "tick" ? over.sort(Buffer.compare) : [])
       .filter((key) => items.some((item) => bytesEqual(item.key, key)))
       .map((key) => create(ItemSchema, { key, revision, deleted: true }))
   })
   const now = made.length > 0 ? revision : before
   const output = create(ResultSchema, {
-    outcome: held ? Result_Outcome.DONE : Result_Outcome.OTHERWISE,
+    outcome: held ? Result_Outcome.OK : Result_Outcome.COMPARE_FAILED,
     revision: now,
-    answers: operations.map((operation) => evaluate({ revision: before, changes }, operation))
+    responses: operations.map((operation) => evaluate({ revision: before, changes }, operation))
   })
   const renewed = items.filter(({ key }) =>
     operations.some(({ operation: it }) => it.case === "renew" && bytesEqual(it.value, key))
@@ -119,7 +119,7 @@ const submit = ({ revision: last, changes, seconds, ends }: State, command: Comm
       ...begun.map(({ key, ttlSeconds }) => ({ key, second: seconds + 1 + ttlSeconds }))
     ]
   }
-  return { state, output: { ...output, origin: getClusterId(now) } }
+  return { state, output: { ...output, clusterId: getClusterId(now) } }
 }
 
 const READS = ["get", "range", "changes"]

@@ -221,8 +221,8 @@ class Writer {
     const found = new Map<string, string>()
     const text = (bytes: Uint8Array): string => Buffer.from(bytes).toString()
     await this.runtime.runPromise(
-      Stream.runForEach(readPages({ limit: 0 }), ({ answers }) => {
-        for (const { key, value } of answers[0]!.items) found.set(text(key), text(value))
+      Stream.runForEach(readPages({ limit: 0 }), ({ responses }) => {
+        for (const { key, value } of responses[0]!.items) found.set(text(key), text(value))
         return Effect.void
       })
     )

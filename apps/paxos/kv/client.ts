@@ -6,8 +6,8 @@ import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"
 import type { CallError } from "quorate"
 import {
-  type Answer,
   type Item,
+  type OperationResponse,
   type Range,
   type RangeSchema,
   type Result,
@@ -85,7 +85,7 @@ interface PagedRange extends Partial<Omit<Range, keyof Message>> {
 export const readPages = (range: PagedRange, by: typeof read | typeof readStale = read) =>
   Stream.paginate(range, (rest) =>
     Effect.map(by(makeCommand({ case: "range", value: rest })), (result) => {
-      const { items, more } = result.answers[0]!
+      const { items, more } = result.responses[0]!
       const left = rest.limit - items.length
       if (!more || left === 0) return [[result], Option.none()] as const
       const start = keyAfter(items.at(-1)!.key)
@@ -124,19 +124,19 @@ export const readInOrder = Effect.fnUntraced(function* <E, R, F>(
   // All keys below it have been read. No key is smaller.
   let start = Uint8Array.of(0)
   for (;;) {
-    const since = { after: seen.revision, origin: seen.origin }
+    const since = { after: seen.revision, clusterId: seen.clusterId }
     const command = makeCommand(
       { case: "changes", value: { range: { end: start }, ...since } },
       { case: "range", value: { start } }
     )
     const result = yield* by(command)
-    const [changes, page] = result.answers as [Answer, Answer]
-    if (changes.forgotten) return yield* new CompactedError(seen)
+    const [changes, page] = result.responses as [OperationResponse, OperationResponse]
+    if (changes.compacted) return yield* new CompactedError(seen)
     for (const item of changes.items) changed.set(toLatin1(item.key), item)
     yield* take(page.items)
-    const { revision, origin } = result
-    if (!changes.more && !page.more) return { revision, origin, changed }
-    seen = { revision: changes.more ? changes.items.at(-1)!.revision : revision, origin }
+    const { revision, clusterId } = result
+    if (!changes.more && !page.more) return { revision, clusterId, changed }
+    seen = { revision: changes.more ? changes.items.at(-1)!.revision : revision, clusterId }
     if (page.items.length > 0) start = keyAfter(page.items.at(-1)!.key)
   }
 })
@@ -150,12 +150,13 @@ const keyAfter = (key: Uint8Array) => Buffer.concat([key, Buffer.of(0)])
 export interface Revision {
   readonly revision: bigint
   /** Names the store. One that was restored from a backup is another one. */
-  readonly origin: string
+  readonly clusterId: string
 }
 /** Before the first change of any store. */
-export const ZERO_REVISION: Revision = { revision: 0n, origin: "" }
+export const ZERO_REVISION: Revision = { revision: 0n, clusterId: "" }
 /** Names a revision as users read and write it. */
-export const formatRevision = ({ revision, origin }: Revision): string => `${revision}@${origin}`
+export const formatRevision = ({ revision, clusterId }: Revision): string =>
+  `${revision}@${clusterId}`
 
 /** The store lacks changes that a watch has not seen. Read the range, and watch again. */
 export class CompactedError extends Data.TaggedError("CompactedError")<Revision> {
@@ -189,21 +190,21 @@ const WATCH_PROGRESS_REVISIONS = 1_000n
 export const watch = (range: MessageInitShape<typeof RangeSchema>, from: Revision) =>
   Stream.paginate(from, (seen) =>
     Effect.suspend(() => {
-      const { revision: after, origin } = seen
-      const command = makeCommand({ case: "changes", value: { range, after, origin } })
+      const { revision: after, clusterId } = seen
+      const command = makeCommand({ case: "changes", value: { range, after, clusterId } })
       return readFirst(
         { ...command, until: after + WATCH_PROGRESS_REVISIONS },
         { timeoutMs: WATCH_TIMEOUT_MS }
       ).pipe(Effect.flatMap((result) => resubmitIfDenied(result, command)))
     }).pipe(
-      Effect.flatMap(({ revision, origin, answers }) => {
-        const { items, more, forgotten } = answers[0]!
-        if (forgotten) return new CompactedError(seen)
+      Effect.flatMap(({ revision, clusterId, responses }) => {
+        const { items, more, compacted } = responses[0]!
+        if (compacted) return new CompactedError(seen)
         const byRevision = Map.groupBy(items, (item) => item.revision)
         const changes = Array.from(byRevision, ([revision, items]): WatchEvent => {
-          return { revision, origin, items }
+          return { revision, clusterId, items }
         })
-        const last = more ? changes.at(-1)! : { revision, origin }
+        const last = more ? changes.at(-1)! : { revision, clusterId }
         return Effect.succeed([changes, Option.some<Revision>(last)] as const)
       }),
       Effect.catchIf(isTransient, () =>

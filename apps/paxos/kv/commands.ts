@@ -34,7 +34,7 @@ export const put = (key: Data, value: Data) =>
 /** The store deletes the key after this time, unless it is written again or renewed. */
 export const putWithTtl = (key: Data, value: Data, ttlSeconds: number) =>
   makeCommand({
-    case: "temporary",
+    case: "putWithTtl",
     value: { key: toBytes(key), value: toBytes(value), ttlSeconds }
   })
 
@@ -85,7 +85,7 @@ export const validateCommand = (command: Command, reads = false): string | undef
     if (branch.length > 1 && branch.filter((it) => it.operation.case === "changes").length > 1)
       return "a branch has several changes operations (limit: 1): use one range that covers all"
     const lonely = branch.find(
-      ({ operation: { case: kind } }) => kind === "second" || kind === "raise"
+      ({ operation: { case: kind } }) => kind === "tick" || kind === "bumpRevision"
     )
     if (parts > 1 && lonely !== undefined) return `a ${lonely.operation.case} stands alone`
   }
@@ -95,10 +95,10 @@ export const validateCommand = (command: Command, reads = false): string | undef
 }
 
 /** Without it a revision of a lost store would stand for one of the store that took its place. */
-const MISSING_CLUSTER_ID = "a revision has no origin"
+const MISSING_CLUSTER_ID = "a revision has no cluster ID"
 
-const validateComparison = ({ key, test, origin }: Compare): string | undefined => {
-  if (test.case === "revision" && test.value > 0n && origin === "") return MISSING_CLUSTER_ID
+const validateComparison = ({ key, test, clusterId }: Compare): string | undefined => {
+  if (test.case === "revision" && test.value > 0n && clusterId === "") return MISSING_CLUSTER_ID
   if (test.case === undefined) return "a comparison has neither a value nor a revision"
   return key.length === 0 ? "a comparison has no key" : undefined
 }
@@ -121,18 +121,18 @@ const validateOperation = (
     case "changes":
       return (
         validateRange(value.range) ??
-        (value.after > 0n && value.origin === "" ? MISSING_CLUSTER_ID : undefined)
+        (value.after > 0n && value.clusterId === "" ? MISSING_CLUSTER_ID : undefined)
       )
     case "get":
       return value.length === 0 ? "a get has no key" : undefined
     default: {
       if (reads) return NOT_READ_ONLY
-      if (kind === "second") return undefined
-      if (kind === "raise")
-        return value > REVISION_BUMP_MAX ? `a raise above ${REVISION_BUMP_MAX}` : undefined
+      if (kind === "tick") return undefined
+      if (kind === "bumpRevision")
+        return value > REVISION_BUMP_MAX ? `a bumpRevision above ${REVISION_BUMP_MAX}` : undefined
       const key = value instanceof Uint8Array ? value : value.key
       if (key.length === 0) return `a ${kind} has no key`
-      return kind === "temporary" && value.ttlSeconds === 0 ? "a temporary has no time" : undefined
+      return kind === "putWithTtl" && value.ttlSeconds === 0 ? "a putWithTtl has no TTL" : undefined
     }
   }
 }
@@ -155,7 +155,7 @@ const validateRange = (range: Range | undefined): string | undefined =>
 const getOperationBytes = ({ case: kind, value }: Operation["operation"]): number => {
   if (typeof value !== "object" || kind === "size" || kind === "roles") return 0
   if (kind === "grant" || kind === "revoke") return value.client.length + value.prefix.length
-  if (kind === "put" || kind === "temporary") return value.key.length + value.value.length
+  if (kind === "put" || kind === "putWithTtl") return value.key.length + value.value.length
   if (kind === "get" || kind === "delete" || kind === "renew") return value.length
   const range = kind === "range" ? value : value.range
   return range ? range.prefix.length + range.start.length + range.end.length : 0
@@ -164,7 +164,7 @@ const getOperationBytes = ({ case: kind, value }: Operation["operation"]): numbe
 const hasDuplicateWrite = (operations: ReadonlyArray<Operation>): boolean => {
   if (operations.length < 2) return false
   const written = operations.flatMap(({ operation: { case: kind, value } }) => {
-    if (kind === "put" || kind === "temporary") return toLatin1(value.key)
+    if (kind === "put" || kind === "putWithTtl") return toLatin1(value.key)
     return kind === "delete" ? toLatin1(value) : []
   })
   return new Set(written).size < written.length

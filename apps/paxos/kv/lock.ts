@@ -1,9 +1,9 @@
 /**
  * Keys that go with their owner, and locks made of them.
  *
- * Who wants a lock writes a key of its own below the lock's name: its ticket. The revision that
- * wrote the ticket is the place in line, and the lowest one has the lock. So whoever gets the lock
- * later has a higher number, and a resource can refuse those who had it before.
+ * A client that wants a lock writes its own key below the lock's name. The revision of this lock
+ * key is the client's position in the queue, and the lowest revision holds the lock. A later holder
+ * therefore has a higher revision, so a resource can reject earlier holders.
  * @source Burrows, The Chubby lock service for loosely-coupled distributed systems, OSDI 2006,
  * section 2.4: sequencers
  */
@@ -47,8 +47,8 @@ const RELEASE_TIMEOUT_MS = 2_000
 const nowMs = Effect.map(Clock.monotonicTimeNanos, (nanos) => Number(nanos) / 1e6)
 
 /** A command with this part does nothing if the key was deleted, or written again. */
-export const ifOwned = ({ key, revision, origin }: OwnedKey) => ({
-  compare: [{ key, test: { case: "revision", value: revision } as const, origin }]
+export const ifOwned = ({ key, revision, clusterId }: OwnedKey) => ({
+  compare: [{ key, test: { case: "revision", value: revision } as const, clusterId }]
 })
 
 /**
@@ -68,8 +68,8 @@ export const acquireKey = Effect.fnUntraced(function* (
     Effect.gen(function* () {
       aliveMs = yield* nowMs
       const result = yield* submit(putWithTtl(key, value, ttlSeconds))
-      if (result.outcome !== Result_Outcome.DONE) return yield* new KeyWriteError({ result })
-      return { key: toBytes(key), revision: result.revision, origin: result.origin }
+      if (result.outcome !== Result_Outcome.OK) return yield* new KeyWriteError({ result })
+      return { key: toBytes(key), revision: result.revision, clusterId: result.clusterId }
     }),
     (owned) =>
       Effect.ignore(submit({ ...ifOwned(owned), ...del(key) }, { timeoutMs: RELEASE_TIMEOUT_MS }))
@@ -86,7 +86,7 @@ export const acquireKey = Effect.fnUntraced(function* (
       const result = yield* submit(again, { timeoutMs }).pipe(
         Effect.catchIf(isTransient, () => Effect.undefined)
       )
-      if (result?.outcome === Result_Outcome.OTHERWISE)
+      if (result?.outcome === Result_Outcome.COMPARE_FAILED)
         return yield* new KeyLostError({ message: "the store has deleted it" })
       if (result !== undefined) aliveMs = askedMs
     }
@@ -118,22 +118,22 @@ export interface LockOptions {
 /**
  * Waits in line for a lock, and then runs a job. Fails with `KeyLostError`, and interrupts the job,
  * when somebody else may have the lock soon. The lock is free once the job has ended.
- * @param job gets its ticket, whose revision rises from owner to owner. What the job writes with
+ * @param job gets its lock key, whose revision rises from owner to owner. What the job writes with
  * `ifOwned` is refused once the lock is lost
  */
 export const withLock = <A, E, R>(
   { name, owner, ttlSeconds }: LockOptions,
-  job: (ticket: OwnedKey) => Effect.Effect<A, E, R>
+  job: (lockKey: OwnedKey) => Effect.Effect<A, E, R>
 ) =>
   Effect.suspend(() => {
-    const tickets = Buffer.concat([toBytes(name), toBytes("/lock-")])
+    const lockPrefix = Buffer.concat([toBytes(name), toBytes("/lock-")])
     let hasBegun = false
     const attempt = Effect.gen(function* () {
       const id = Math.floor((yield* Random.next) * 2 ** 52).toString(16)
-      const key = Buffer.concat([tickets, toBytes(id.padStart(ID_CHARS, "0"))])
+      const key = Buffer.concat([lockPrefix, toBytes(id.padStart(ID_CHARS, "0"))])
       const { owned, lost } = yield* acquireKey(key, owner, ttlSeconds)
       const turn = Effect.gen(function* () {
-        yield* waitForLock(tickets, owned)
+        yield* waitForLock(lockPrefix, owned)
         hasBegun = true
         return yield* job(owned)
       })
@@ -145,14 +145,17 @@ export const withLock = <A, E, R>(
   })
 const ID_CHARS = 13
 
-/** Each one waits for the ticket before its own. So a lock that is free wakes nobody else. */
-const waitForLock = Effect.fnUntraced(function* (tickets: Uint8Array, { key, revision }: OwnedKey) {
+/** Each one waits for the lock key before its own. So a lock that is free wakes nobody else. */
+const waitForLock = Effect.fnUntraced(function* (
+  lockPrefix: Uint8Array,
+  { key, revision }: OwnedKey
+) {
   for (;;) {
-    const pages = yield* Stream.runCollect(readPages({ prefix: tickets, limit: 0 })).pipe(
+    const pages = yield* Stream.runCollect(readPages({ prefix: lockPrefix, limit: 0 })).pipe(
       Effect.retry({ while: isTransient, schedule: Schedule.spaced(RETRY_MS) })
     )
     const line = pages
-      .flatMap(({ answers }) => answers.flatMap(({ items }) => items))
+      .flatMap(({ responses }) => responses.flatMap(({ items }) => items))
       // The name of another lock may begin like this one.
       .filter((item) => item.key.length === key.length && item.revision <= revision)
       .sort((a, b) => Number(a.revision - b.revision))

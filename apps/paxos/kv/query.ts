@@ -2,17 +2,17 @@
 import type { MessageInitShape } from "@bufbuild/protobuf"
 import type { ReadOnly } from "quorate"
 import type {
-  AnswerSchema,
   Changes,
   ItemSchema,
   Operation,
+  OperationResponseSchema,
   Range
 } from "../../../gen/paxos/v1/store_pb.ts"
 import { fromLatin1, toLatin1 } from "./commands.ts"
 import { getRolesBytes, listRoles } from "./roles.ts"
 import type { Change, State } from "./store.ts"
 
-type Answer = MessageInitShape<typeof AnswerSchema>
+type OperationResponse = MessageInitShape<typeof OperationResponseSchema>
 type Item = MessageInitShape<typeof ItemSchema>
 
 /**
@@ -49,7 +49,7 @@ export const runQuery = (
   state: ReadOnly<State>,
   { case: kind, value }: Operation["operation"],
   room: ResultBudget
-): Answer => {
+): OperationResponse => {
   if (kind === "range") {
     const page = takePage(
       scanRange(state, value),
@@ -62,7 +62,7 @@ export const runQuery = (
   if (kind === "changes") return queryChanges(state, value, room)
   if (kind === "size") {
     const { items, bytes, seconds, expiryIndex } = state
-    return { size: { keys: items.size, bytes, seconds, temporary: expiryIndex.size } }
+    return { size: { keys: items.size, bytes, seconds, ttlKeys: expiryIndex.size } }
   }
   if (kind === "roles") return listRoles(state.rules)
   if (kind !== "get") return {}
@@ -83,12 +83,16 @@ function* scanRange({ items }: ReadOnly<State>, range: Range): Generator<Revisio
   }
 }
 
-const queryChanges = (state: ReadOnly<State>, wanted: Changes, room: ResultBudget): Answer => {
-  const { range, after, origin } = wanted
-  if (after > 0n && origin !== state.clusterId) return { forgotten: true }
+const queryChanges = (
+  state: ReadOnly<State>,
+  wanted: Changes,
+  room: ResultBudget
+): OperationResponse => {
+  const { range, after, clusterId } = wanted
+  if (after > 0n && clusterId !== state.clusterId) return { compacted: true }
   if (after >= state.revision) return {}
   const [[, [oldest]] = ["", []]] = state.changes.entries()
-  if (oldest === undefined || after + 1n < oldest.revision) return { forgotten: true }
+  if (oldest === undefined || after + 1n < oldest.revision) return { compacted: true }
   const limit = Math.min(range?.limit || Infinity, CHANGES_ITEMS_MAX)
   return takePage(scanChanges(state, Number(after) + 1, range), limit, room)
 }

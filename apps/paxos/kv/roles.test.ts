@@ -18,7 +18,7 @@ import { LIMITS } from "../../../src/base/limits.ts"
 import { decodeState, encodeState } from "../../../src/state/stateCodec.ts"
 import { formatCanonical } from "../../../src/testing/linearizability/formatValue.ts"
 
-const { DENIED, DONE } = Result_Outcome
+const { DENIED, OK } = Result_Outcome
 const callerOf = (byte: number, isOperator = false) => ({
   clientKey: new Uint8Array(32).fill(byte),
   isOperator
@@ -49,20 +49,20 @@ const roles = makeCommand({ case: "roles", value: {} })
 describe("roles", () => {
   it("are needed once there is one, and are those of a key or of everybody", () => {
     const state = initialState()
-    expect(run(state, ANN, put("a", "1")).outcome).toBe(DONE)
-    expect(run(state, OPERATOR, grant(ANN, false, "a")).outcome).toBe(DONE)
-    expect(look(state, ANN, get("a")).outcome).toBe(DONE)
+    expect(run(state, ANN, put("a", "1")).outcome).toBe(OK)
+    expect(run(state, OPERATOR, grant(ANN, false, "a")).outcome).toBe(OK)
+    expect(look(state, ANN, get("a")).outcome).toBe(OK)
     expect(look(state, BOB, get("a")).denied).toBe(
       `the client ${"bb".repeat(32)} may not read "a": ` +
         "an operator can allow it with `quorate-kv roles grant`"
     )
     expect(run(state, ANN, put("a", "2")).denied).toMatch(/^the client (aa){32} may not write "a"/)
-    expect(run(state, OPERATOR, put("a", "2")).outcome).toBe(DONE)
+    expect(run(state, OPERATOR, put("a", "2")).outcome).toBe(OK)
     run(state, OPERATOR, grant(NOBODY, true, "b"))
     expect([ANN, BOB, NOBODY].map((by) => run(state, by, put("b", "")).outcome)).toEqual([
-      DONE,
-      DONE,
-      DONE
+      OK,
+      OK,
+      OK
     ])
     expect(look(state, NOBODY, get("a")).denied).toMatch(/^a client that has proven no key may not/)
     // Without any role nobody may do anything, but operators.
@@ -87,13 +87,13 @@ describe("roles", () => {
     run(state, OPERATOR, revoke(BOB, true, "a"))
     run(state, OPERATOR, revoke(ANN, true, "a"))
     // A replica that starts again has them from its checkpoint.
-    const [answer] = look(decodeState(encodeState(state)) as State, OPERATOR, roles).answers
+    const [answer] = look(decodeState(encodeState(state)) as State, OPERATOR, roles).responses
     expect(answer!.roles).toEqual([])
-    const changes = answer!.roleChanges.map(({ role, revoked, by, timeMs }) => [
+    const changes = answer!.roleChanges.map(({ role, revoked, operatorKey, timeMs }) => [
       revoked,
       role!.client[0],
       `${role!.prefix}`,
-      by[0],
+      operatorKey[0],
       timeMs
     ])
     expect(changes).toEqual([
@@ -109,7 +109,7 @@ describe("roles", () => {
       "the store has 1000 roles: revoke some"
     )
     run(state, OPERATOR, revoke(ANN, true, "7"))
-    expect(run(state, OPERATOR, grant(BOB, true)).outcome).toBe(DONE)
+    expect(run(state, OPERATOR, grant(BOB, true)).outcome).toBe(OK)
   })
 
   it.each([
@@ -131,7 +131,7 @@ it("a node lets only operators change the members, also where the file names non
   const step = { case: "cancel", value: 2 }
   const ask = async (isOperator: boolean | undefined) => {
     const call = { clientKey: ANN.clientKey, isOperator }
-    const reply = ({ problem }: { readonly problem: string }) => problem
+    const reply = ({ error }: { readonly error: string }) => error
     const result = change({ message: { step }, call, reply })
     return Effect.isEffect(result) ? Effect.runPromise(result as Effect.Effect<string>) : result
   }
@@ -155,10 +155,10 @@ const operation = fc
     fc.record({ case: fc.constant("delete" as const), value: key }),
     fc.record({ case: fc.constant("renew" as const), value: key }),
     fc.record({
-      case: fc.constant("temporary" as const),
+      case: fc.constant("putWithTtl" as const),
       value: fc.record({ key, value, ttlSeconds: fc.constant(5) })
     }),
-    fc.record({ case: fc.constant("second" as const), value: fc.nat({ max: 2 }) }),
+    fc.record({ case: fc.constant("tick" as const), value: fc.nat({ max: 2 }) }),
     fc.record({ case: fc.constant("range" as const), value: range }),
     fc.record({ case: fc.constant("size" as const), value: fc.constant({}) }),
     fc.record({

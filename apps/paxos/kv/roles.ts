@@ -24,7 +24,7 @@ export interface Role {
 interface RoleChange {
   readonly role: Role
   readonly revoked: boolean
-  readonly by: string
+  readonly operatorKey: string
   readonly timeMs: number
 }
 /** A store has them once somebody was granted a role. Before that each client may do all. */
@@ -116,7 +116,7 @@ const getKeySpan = (key: Uint8Array, write = false): KeySpan => {
 const getSpans = ({ operation: { case: kind, value } }: Operation): ReadonlyArray<KeySpan> => {
   if (kind === "get") return [getKeySpan(value)]
   if (kind === "delete" || kind === "renew") return [getKeySpan(value, true)]
-  if (kind === "put" || kind === "temporary") return [getKeySpan(value.key, true)]
+  if (kind === "put" || kind === "putWithTtl") return [getKeySpan(value.key, true)]
   if (kind === "range") return getRangeSpans(value)
   if (kind === "changes" && value.range !== undefined) return getRangeSpans(value.range)
   return [{ ...ALL_KEYS, write: kind !== "changes" && kind !== "size" }]
@@ -158,7 +158,7 @@ export const applyRoleChanges = (
     const others = roles.filter((one) => !isSameRole(one, role))
     if (revoked === (others.length === roles.length)) continue
     roles = revoked ? others : [...roles, role]
-    const change = { role, revoked, by: toLatin1(clientKey), timeMs }
+    const change = { role, revoked, operatorKey: toLatin1(clientKey), timeMs }
     changes = [...changes, change].slice(-ROLES_MAX)
   }
   return changes.length === 0 ? undefined : { roles, changes }
@@ -180,10 +180,10 @@ export const getRolesBytes = (rules: ReadOnly<AccessRules> | undefined): number 
 export const listRoles = (rules: ReadOnly<AccessRules> | undefined) => ({
   roles: rules?.roles.map(toRoleMessage) ?? [],
   roleChanges:
-    rules?.changes.map(({ role, by, ...change }) => ({
+    rules?.changes.map(({ role, operatorKey, ...change }) => ({
       ...change,
       role: toRoleMessage(role),
-      by: fromLatin1(by)
+      operatorKey: fromLatin1(operatorKey)
     })) ?? []
 })
 const toRoleMessage = ({ client, write, prefix }: ReadOnly<Role>) => ({

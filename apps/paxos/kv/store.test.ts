@@ -31,10 +31,10 @@ import { decodeState, encodeState } from "../../../src/state/stateCodec.ts"
 import { formatCanonical } from "../../../src/testing/linearizability/formatValue.ts"
 import { CLUSTER_ID, storeModel } from "../../../tools/sim/storeModel.ts"
 
-const { DONE, FULL, TOO_LARGE } = Result_Outcome
+const { OK, FULL, TOO_LARGE } = Result_Outcome
 const SIZE = makeCommand({ case: "size", value: {} })
 
-/** It gives the store the origin of the model. */
+/** It gives the store the cluster ID of the model. */
 const CALL = `${"0".repeat(44)}/1`
 
 const { stateBytesMax } = LIMITS
@@ -46,7 +46,7 @@ const run = (state: State, command: CommandInit) => {
 }
 
 const second = (value: number) =>
-  create(CommandSchema, makeCommand({ case: "second", value: Math.max(0, value) }))
+  create(CommandSchema, makeCommand({ case: "tick", value: Math.max(0, value) }))
 
 const bytes = (text: string) => new TextEncoder().encode(text)
 
@@ -58,13 +58,13 @@ describe("the store", () => {
   const maybe = fc.oneof(fc.constant(new Uint8Array()), key)
   const value = fc.uint8Array({ maxLength: 2 })
   const revision = fc.bigInt({ min: 0n, max: 12n })
-  const origin = fc.constantFrom(CLUSTER_ID, CLUSTER_ID, "another")
+  const clusterId = fc.constantFrom(CLUSTER_ID, CLUSTER_ID, "another")
   const range = fc.record({ prefix: maybe, start: maybe, end: maybe, limit: fc.nat({ max: 3 }) })
   const operation = fc
     .oneof(
       fc.record({ case: fc.constant("put" as const), value: fc.record({ key, value }) }),
       fc.record({
-        case: fc.constant("temporary" as const),
+        case: fc.constant("putWithTtl" as const),
         value: fc.record({ key, value, ttlSeconds: fc.constantFrom(1, 2) })
       }),
       fc.record({ case: fc.constant("renew" as const), value: key }),
@@ -73,7 +73,11 @@ describe("the store", () => {
       fc.record({ case: fc.constant("range" as const), value: range }),
       fc.record({
         case: fc.constant("changes" as const),
-        value: fc.record({ range: fc.option(range, { nil: undefined }), after: revision, origin })
+        value: fc.record({
+          range: fc.option(range, { nil: undefined }),
+          after: revision,
+          clusterId
+        })
       })
     )
     .map((it) => ({ operation: it as OperationInit }))
@@ -83,7 +87,7 @@ describe("the store", () => {
   )
   const command = fc
     .record({
-      compare: fc.array(fc.record({ key, test, origin }), { maxLength: 1 }),
+      compare: fc.array(fc.record({ key, test, clusterId }), { maxLength: 1 }),
       operations: fc.array(operation, { maxLength: 4 }),
       otherwise: fc.array(operation, { maxLength: 2 })
     })
@@ -91,7 +95,7 @@ describe("the store", () => {
     .filter((it) => validateCommand(it) === undefined)
   const raised = fc
     .bigInt({ min: 0n, max: 24n })
-    .map((value) => create(CommandSchema, makeCommand({ case: "raise", value })))
+    .map((value) => create(CommandSchema, makeCommand({ case: "bumpRevision", value })))
   /** A replica counts a second. It may know only of the one before. */
   const late = fc.constantFrom(0, 0, 0, 1)
 
@@ -120,19 +124,19 @@ describe("the store", () => {
     const value = "v".repeat(COMMAND_BYTES_MAX / 4)
     const outcome = (one: CommandInit) => run(state, one).outcome
     let keys = 0
-    while (outcome(put(`k${keys}`, value)) === DONE) keys++
+    while (outcome(put(`k${keys}`, value)) === OK) keys++
     expect(keys).toBe(895)
     expect(state.bytes).toBeLessThanOrEqual(stateBytesMax)
     const { revision } = state
     expect(outcome(compareAndSet("k0", value, `${value}${value}`))).toBe(FULL)
     expect(
       outcome({ operations: [...put("k0", "").operations, ...put("l", value).operations] })
-    ).toBe(DONE)
-    expect([outcome(get("k0")), outcome(put("k1", value))]).toEqual([DONE, DONE])
+    ).toBe(OK)
+    expect([outcome(get("k0")), outcome(put("k1", value))]).toEqual([OK, OK])
     expect([outcome(put("m", value)), outcome(del("k1")), outcome(put("m", value))]).toEqual([
       FULL,
-      DONE,
-      DONE
+      OK,
+      OK
     ])
     expect(state.revision).toBe(revision + 4)
     for (const [key] of [...state.items.entries()]) outcome(del(key))
@@ -141,12 +145,12 @@ describe("the store", () => {
 
   it("reports keys with a TTL in its size until they expire", () => {
     const state = initialState()
-    const size = () => read(state, create(CommandSchema, SIZE), NOBODY)!.answers![0]!.size
-    expect(size()).toMatchObject({ seconds: 0, temporary: 0 })
-    expect(run(state, putWithTtl("a", "", 1)).outcome).toBe(DONE)
-    expect(size()).toMatchObject({ seconds: 0, temporary: 1 })
+    const size = () => read(state, create(CommandSchema, SIZE), NOBODY)!.responses![0]!.size
+    expect(size()).toMatchObject({ seconds: 0, ttlKeys: 0 })
+    expect(run(state, putWithTtl("a", "", 1)).outcome).toBe(OK)
+    expect(size()).toMatchObject({ seconds: 0, ttlKeys: 1 })
     for (const passed of [0, 1]) run(state, second(passed))
-    expect([state.bytes, size()]).toMatchObject([0, { keys: 0, temporary: 0 }])
+    expect([state.bytes, size()]).toMatchObject([0, { keys: 0, ttlKeys: 0 }])
   })
 
   it("counts on above what a lost store has told", () => {
@@ -154,15 +158,15 @@ describe("the store", () => {
     run(state, put("a", "1"))
     store.onRecovered!(state, "another")
     expect([state.revision, state.clusterId]).toEqual([1 + LOST_REVISIONS_MAX, "another"])
-    run(state, makeCommand({ case: "raise", value: 2n ** 52n }))
+    run(state, makeCommand({ case: "bumpRevision", value: 2n ** 52n }))
     const { revision } = run(state, put("b", "1"))
     expect(revision).toBe(2n ** 52n + 1n)
-    const changes = { after: revision - 1n, origin: "another" }
-    const [answer] = run(state, makeCommand({ case: "changes", value: changes })).answers
+    const changes = { after: revision - 1n, clusterId: "another" }
+    const [answer] = run(state, makeCommand({ case: "changes", value: changes })).responses
     expect(answer!.items.map(({ revision }) => revision)).toEqual([revision])
   })
 
-  it("deletes as many temporary keys in a second as an answer has room for", () => {
+  it("deletes as many keys with a TTL in a second as an answer has room for", () => {
     const state = initialState()
     run(state, second(0))
     for (const key of ["a", "b", "c"]) run(state, putWithTtl(key.repeat(200_000), "", 1))
@@ -177,7 +181,10 @@ describe("the store", () => {
     const state = initialState()
     for (let i = 0; i <= CHANGES_ITEMS_MAX; i++) run(state, put(`${i}`, ""))
     const pages = (...operations: ReadonlyArray<OperationInit>) =>
-      run(state, makeCommand(...operations)).answers.map(({ items, more }) => [items.length, more])
+      run(state, makeCommand(...operations)).responses.map(({ items, more }) => [
+        items.length,
+        more
+      ])
     const range = (limit: number) => ({ case: "range", value: { limit } }) as const
     expect(pages({ case: "changes", value: {} }, range(24), range(0), range(1e9))).toEqual([
       [CHANGES_ITEMS_MAX, true],
@@ -194,15 +201,15 @@ describe("the store", () => {
         state,
         makeCommand({
           case: "changes",
-          value: { range: { prefix: bytes(prefix) }, after: BigInt(after), origin: CLUSTER_ID }
+          value: { range: { prefix: bytes(prefix) }, after: BigInt(after), clusterId: CLUSTER_ID }
         })
-      ).answers[0]!
+      ).responses[0]!
     const value = "v".repeat(COMMAND_BYTES_MAX / 4)
     for (let i = 1; i <= 100; i++) run(state, put(`k${i}`, value))
     expect(state.changesBytes).toBeGreaterThanOrEqual(CHANGES_BYTES_MIN)
     expect(state.changesBytes).toBeLessThan(CHANGES_BYTES_MIN + 16 * (value.length + 64))
-    expect(changes(62)).toMatchObject({ forgotten: true, items: [] })
-    expect(changes(63)).toMatchObject({ forgotten: false, more: true })
+    expect(changes(62)).toMatchObject({ compacted: true, items: [] })
+    expect(changes(63)).toMatchObject({ compacted: false, more: true })
     expect(changes(63).items[0]!.revision).toBe(64n)
     expect(changes(63, "k99").items.map(({ revision }) => revision)).toEqual([99n])
     for (let i = 1; i <= 100; i++) run(state, del(`k${i}`))
@@ -218,11 +225,11 @@ describe("the store", () => {
     const outcomeOf = (...operations: ReadonlyArray<OperationInit>) => {
       const result = run(state, makeCommand(...operations))
       expect(toBinary(ResultSchema, result).length).toBeLessThan(LIMITS.bodyBytesMax)
-      const answers = result.answers.map(({ items, more }) => [
+      const responses = result.responses.map(({ items, more }) => [
         items.map(({ key }) => toLatin1(key)).join(),
         more
       ])
-      return result.outcome === DONE ? answers : result.outcome
+      return result.outcome === OK ? responses : result.outcome
     }
     expect(outcomeOf(range)).toEqual([["a,b", true]])
     expect(outcomeOf(range, getOf("b"), getOf("d"))).toEqual([
@@ -249,10 +256,10 @@ describe("a command is refused if", () => {
     ["a comparison has neither a value nor a revision", { ...get("a"), compare: [{}] }],
     ["a comparison has no key", compareAndSet("", "a", "b")],
     [
-      "a revision has no origin",
+      "a revision has no cluster ID",
       { ...get("a"), compare: [{ key: bytes("a"), test: { case: "revision", value: 1n } }] }
     ],
-    ["a revision has no origin", makeCommand({ case: "changes", value: { after: 1n } })],
+    ["a revision has no cluster ID", makeCommand({ case: "changes", value: { after: 1n } })],
     [
       "a branch has several changes operations (limit: 1): use one range that covers all",
       makeCommand({ case: "changes", value: {} }, { case: "changes", value: {} })
@@ -260,18 +267,21 @@ describe("a command is refused if", () => {
     ["an operation is empty", makeCommand(none)],
     ["a put has no key", put("", "a")],
     ["a get has no key", get("")],
-    ["a temporary has no key", putWithTtl("", "a", 1)],
-    ["a temporary has no time", putWithTtl("a", "b", 0)],
+    ["a putWithTtl has no key", putWithTtl("", "a", 1)],
+    ["a putWithTtl has no TTL", putWithTtl("a", "b", 0)],
     ["a renew has no key", renew("")],
     [
-      "a second stands alone",
-      makeCommand({ case: "second", value: 1 }, { case: "delete", value: bytes("a") })
+      "a tick stands alone",
+      makeCommand({ case: "tick", value: 1 }, { case: "delete", value: bytes("a") })
     ],
     [
-      "a raise stands alone",
-      makeCommand({ case: "raise", value: 1n }, { case: "delete", value: bytes("a") })
+      "a bumpRevision stands alone",
+      makeCommand({ case: "bumpRevision", value: 1n }, { case: "delete", value: bytes("a") })
     ],
-    ["a raise above 4503599627370496", makeCommand({ case: "raise", value: 2n ** 53n })],
+    [
+      "a bumpRevision above 4503599627370496",
+      makeCommand({ case: "bumpRevision", value: 2n ** 53n })
+    ],
     ["a delete has no key", { ...get("a"), otherwise: del("").operations }],
     ["a range ends before it starts", range("b", "a")],
     ["a range ends before it starts", range("a", "a")],

@@ -31,7 +31,7 @@ const RESULT_BYTES_MAX = 1_044_480
 export const LOST_REVISIONS_MAX = 1e9
 /** Keys and values are texts of `toLatin1`. */
 export interface State {
-  /** Each command that changes something raises it by one, and `raise` by more. */
+  /** Each command that changes something raises it by one, and `bumpRevision` by more. */
   revision: number
   /** Names the call that wrote revision 1, or the recovery since then. It is empty before. */
   clusterId: string
@@ -44,7 +44,7 @@ export interface State {
   changesBytes: number
   /** The store counts them: see ttl.ts. */
   seconds: number
-  /** The temporary keys, in the order in which they go. */
+  /** The keys with a TTL, in the order in which they go. */
   readonly expiryIndex: Table<0>
   /** The rights of each user. Without rules everybody may do all. */
   rules?: AccessRules
@@ -53,7 +53,7 @@ interface Item {
   readonly value: string
   /** The one that wrote the value. */
   readonly revision: number
-  /** A temporary key has so many seconds in all, and goes in the second `expiresAt`. */
+  /** A key with a TTL has so many seconds in all, and goes in the second `expiresAt`. */
   readonly ttl?: number
   readonly expiresAt?: number
 }
@@ -62,7 +62,7 @@ export interface Change {
   /** `undefined`: the key was deleted. */
   readonly value: string | undefined
   readonly revision: number
-  /** Only a temporary key has it: see {@link Item}. */
+  /** Only a key with a TTL has it: see {@link Item}. */
   readonly ttl?: number
 }
 
@@ -91,7 +91,7 @@ export const apply = (
   if (short !== undefined) return short
   const branch = chooseBranch(state, command)
   for (const { operation } of branch.operations) {
-    if (operation.case === "raise") bumpRevision(state, Number(operation.value), about)
+    if (operation.case === "bumpRevision") bumpRevision(state, Number(operation.value), about)
   }
   // No key is in two of them.
   const changes = branch.operations.flatMap(({ operation }) => computeChanges(state, operation))
@@ -104,7 +104,7 @@ export const apply = (
   if (result.outcome === Result_Outcome.TOO_LARGE) return result
   for (const { operation } of branch.operations) {
     if (operation.case === "renew") renewTtl(state, toLatin1(operation.value))
-    if (operation.case === "second" && operation.value === state.seconds) state.seconds++
+    if (operation.case === "tick" && operation.value === state.seconds) state.seconds++
   }
   const rules = applyRoleChanges(state.rules, branch.operations, about)
   if (rules !== undefined) state.rules = rules
@@ -116,7 +116,7 @@ export const apply = (
     else putItem(state, change)
   }
   appendHistory(state, changes)
-  return { ...result, revision: BigInt(state.revision), origin: state.clusterId }
+  return { ...result, revision: BigInt(state.revision), clusterId: state.clusterId }
 }
 
 const EMPTY_RESPONSES = [{}]
@@ -142,10 +142,10 @@ const trySinglePut = (
   appendHistory(state, [{ key, value, revision }])
   const { clusterId } = state
   return {
-    outcome: Result_Outcome.DONE,
+    outcome: Result_Outcome.OK,
     revision: BigInt(revision),
-    origin: clusterId,
-    answers: EMPTY_RESPONSES
+    clusterId,
+    responses: EMPTY_RESPONSES
   }
 }
 
@@ -177,8 +177,8 @@ export const read = (
   // A node that has run nothing cannot tell whether it lags, or whether its store is a new one.
   if (state.revision === 0 && until > 0n) return undefined
   const result = runQueries(state, chooseBranch(state, command))
-  const { answers = [] } = result
-  const found = answers.some(({ items = [], forgotten }) => items.length > 0 || forgotten)
+  const { responses = [] } = result
+  const found = responses.some(({ items = [], compacted }) => items.length > 0 || compacted)
   return found || state.revision >= until ? result : undefined
 }
 
@@ -190,23 +190,22 @@ const runQueries = (
   const revision = BigInt(state.revision)
   // Nobody expects that a `get` leaves out an item. A range may be cut, and says so.
   const got = operations.reduce((sum, { operation }) => sum + getRequiredBytes(state, operation), 0)
-  if (got > RESULT_BYTES_MAX)
-    return { outcome: Result_Outcome.TOO_LARGE, revision, origin: clusterId }
+  if (got > RESULT_BYTES_MAX) return { outcome: Result_Outcome.TOO_LARGE, revision, clusterId }
   const room = { bytes: RESULT_BYTES_MAX - got, rangeItems: RANGE_ITEMS_MAX }
-  const answers = operations.map(({ operation }) => runQuery(state, operation, room))
-  return { outcome, revision, origin: clusterId, answers }
+  const responses = operations.map(({ operation }) => runQuery(state, operation, room))
+  return { outcome, revision, clusterId, responses }
 }
 
 const chooseBranch = (state: ReadOnly<State>, { compare, operations, otherwise }: Command) =>
   compare.every((comparison) => isSatisfied(state, comparison))
-    ? { outcome: Result_Outcome.DONE, operations }
-    : { outcome: Result_Outcome.OTHERWISE, operations: otherwise }
+    ? { outcome: Result_Outcome.OK, operations }
+    : { outcome: Result_Outcome.COMPARE_FAILED, operations: otherwise }
 
-const isSatisfied = (state: ReadOnly<State>, { key, test, origin }: Compare): boolean => {
+const isSatisfied = (state: ReadOnly<State>, { key, test, clusterId }: Compare): boolean => {
   const item = state.items.get(toLatin1(key))
   if (test.case === "value") return item?.value === toLatin1(test.value)
   if (item === undefined) return test.value === 0n
-  return test.value === BigInt(item.revision) && origin === state.clusterId
+  return test.value === BigInt(item.revision) && clusterId === state.clusterId
 }
 
 const computeChanges = (
@@ -214,11 +213,11 @@ const computeChanges = (
   { case: kind, value: given }: Operation["operation"]
 ): ReadonlyArray<Change> => {
   const revision = state.revision + 1
-  if (kind === "put" || kind === "temporary") {
-    const ttl = kind === "temporary" && { ttl: given.ttlSeconds }
+  if (kind === "put" || kind === "putWithTtl") {
+    const ttl = kind === "putWithTtl" && { ttl: given.ttlSeconds }
     return [{ key: toLatin1(given.key), value: toLatin1(given.value), revision, ...ttl }]
   }
-  const isOver = kind === "second" && given === state.seconds
+  const isOver = kind === "tick" && given === state.seconds
   const gone = kind === "delete" ? [toLatin1(given)] : isOver ? getExpiredKeys(state) : []
   return gone
     .filter((key) => state.items.has(key))
@@ -230,7 +229,7 @@ const computeGrowth = ({ items }: ReadOnly<State>, { key, value, ttl }: Change):
   return getStoredBytes(key, value, ttl) - getStoredBytes(key, before?.value, before?.ttl)
 }
 
-/** A temporary key is in two tables. */
+/** A key with a TTL is in two tables. */
 const getStoredBytes = (
   key: string,
   value: string | undefined,

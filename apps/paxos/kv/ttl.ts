@@ -1,9 +1,9 @@
 /**
- * The store deletes temporary keys after their time. It counts the seconds itself, with commands
+ * The store deletes keys with a TTL after their time. It counts the seconds itself, with commands
  * like any others. So all nodes delete a key at the same place of the one order.
  *
  * Why does no key go too early? A node sees how many seconds the store has counted, waits for a
- * second by its own clock, and submits `second` with that number. If another node was faster,
+ * second by its own clock, and submits `tick` with that number. If another node was faster,
  * the number is an old one, and nothing happens. So the store never counts faster than a clock
  * that runs right, whoever leads, whatever date a machine has, and however many nodes count.
  * While the group has no quorum, its time stands still.

@@ -34,7 +34,7 @@ it.effect("runTtlTicker expires a key with a TTL, then stops counting", () =>
     const nodes = nodesOf(state)
     yield* Effect.forkScoped(Effect.provide(runTtlTicker, nodes))
     const write = submit(putWithTtl("a", "", 5)).pipe(Effect.provide(nodes))
-    assert.strictEqual((yield* write).outcome, Result_Outcome.DONE)
+    assert.strictEqual((yield* write).outcome, Result_Outcome.OK)
     yield* TestClock.adjust("5 seconds")
     assert.strictEqual(state.items.size, 1)
     yield* TestClock.adjust("10 seconds")

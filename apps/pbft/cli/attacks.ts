@@ -3,10 +3,10 @@ import { fromBinary, toBinary } from "@bufbuild/protobuf"
 import { ResultSchema } from "quorate/gen/quorate/v1/application_pb.js"
 import { Attack } from "quorate/testing"
 import {
-  ChoiceSchema,
   Pbft,
   type Proposal,
-  ProposalSchema
+  ProposalSchema,
+  VoteSchema
 } from "../../../gen/pbft/v1/pbft_quorate.ts"
 
 const dropFirstRequest = (proposal: Proposal): Proposal => {
@@ -53,8 +53,8 @@ export const ATTACKS: { readonly [name: string]: Attack.Attack & { readonly abou
     about: "prepares and commits what nobody proposed, and gives clients wrong results",
     toMember: ({ phase, body }) => {
       if (phase !== "prepare" && phase !== "commit") return body
-      const choice = fromBinary(ChoiceSchema, body)
-      return toBinary(ChoiceSchema, { ...choice, digest: makeOnes(choice.digest.length) })
+      const vote = fromBinary(VoteSchema, body)
+      return toBinary(VoteSchema, { ...vote, digest: makeOnes(vote.digest.length) })
     },
     toClient: forgeResult
   },

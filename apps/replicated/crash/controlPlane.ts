@@ -6,7 +6,11 @@
 import { create, toBinary } from "@bufbuild/protobuf"
 import { createClient } from "@connectrpc/connect"
 import * as Effect from "effect/Effect"
-import { type Here, Members, type Step } from "../../../gen/paxos/v1/members_pb.ts"
+import {
+  type ChangeRequest,
+  type ChangeResponse,
+  Members
+} from "../../../gen/paxos/v1/members_pb.ts"
 import { Bootstrap, BootstrapReplySchema } from "../../../gen/replicated/v1/bootstrap_pb.ts"
 import { Inspection } from "../../../gen/replicated/v1/inspection_pb.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
@@ -42,9 +46,9 @@ export interface ControlPlane {
    */
   readonly changeMembers: (
     address: string,
-    step: Step["step"],
+    step: ChangeRequest["step"],
     closed?: (address: string) => void
-  ) => Promise<Here>
+  ) => Promise<ChangeResponse>
   /** Sends a bootstrap request. Rejects unless a waiting replica responds in time. */
   readonly callBootstrap: (address: string, order: BootstrapMethod) => Promise<string>
   /** Serves bootstrap requests. Resolves with a function that releases the address. */

@@ -7,7 +7,7 @@
  * - A replica that the group has removed never waits in its old epoch. It rejoins as a new member.
  */
 import { setTimeout as sleep } from "node:timers/promises"
-import type { Here } from "../../../gen/paxos/v1/members_pb.ts"
+import type { ChangeResponse } from "../../../gen/paxos/v1/members_pb.ts"
 import { isDataLossError, ReplicaError } from "../../../src/runtime/group/errors.ts"
 import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
 import { type EpochView, mergeEpochs } from "../../paxos/members.ts"
@@ -85,11 +85,14 @@ const proposeRemoval = async (
     { case: "announce", value: JSON.stringify(next) },
     control
   )
-  if (2 * answers.filter(({ problem }) => problem === "").length > staying.length)
+  if (2 * answers.filter(({ error }) => error === "").length > staying.length)
     await broadcastStep(peers, { case: "activate", value: epoch }, control)
 }
 
-const isActiveAtMajority = ({ number, group }: EpochView, answers: ReadonlyArray<Here>): boolean =>
+const isActiveAtMajority = (
+  { number, group }: EpochView,
+  answers: ReadonlyArray<ChangeResponse>
+): boolean =>
   findActive(mergeEpochs(answers, Math.floor(group.nodes.length / 2) + 1))?.number === number
 
 /** The group has continued without the member in this data directory. */

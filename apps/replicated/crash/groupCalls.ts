@@ -162,7 +162,9 @@ export class CrashGroupPort implements GroupPort {
   }
 
   readonly transferLeadership = async (node: number): Promise<void> => {
-    await this.call(Paxos.use((it) => it.lead(node, {}, { timeoutMs: CONTROL_TIMEOUT_MS })))
+    await this.call(
+      Paxos.use((it) => it.transferLeadership(node, {}, { timeoutMs: CONTROL_TIMEOUT_MS }))
+    )
   }
 
   /** So the others need not find out that nobody leads, which takes them half a second. */

@@ -10,7 +10,7 @@
  *   `quorate recover` can salvage the data if no majority is left.
  */
 import { setTimeout as sleep } from "node:timers/promises"
-import type { Here, Step } from "../../../gen/paxos/v1/members_pb.ts"
+import type { ChangeRequest, ChangeResponse } from "../../../gen/paxos/v1/members_pb.ts"
 import { getErrorMessage } from "../../../src/base/errorMessage.ts"
 import type { Disk } from "../../../src/base/ports.ts"
 import type { LiveTls } from "../../../src/platform-node/files/watchTls.ts"
@@ -204,7 +204,7 @@ const waitForIdentity = async (
   for (;;) {
     const news = firstStart.waitForChange()
     // The first of them to begin waits for the others, and would answer them late.
-    const nobody = firstStart.bootstrapped.then((): ReadonlyArray<Here> => [])
+    const nobody = firstStart.bootstrapped.then((): ReadonlyArray<ChangeResponse> => [])
     const answers = await Promise.race([
       broadcastStep(others, { case: undefined }, control, closed),
       nobody
@@ -294,7 +294,7 @@ const announceJoin = async (
   if (last.state === "announced") {
     const isMember = (id: number) => group.nodes.some((node) => node.id === id)
     // Another instance takes a place now, and fetches the state.
-    if (last.linked.some((id) => !isMember(id))) return undefined
+    if (last.connected.some((id) => !isMember(id))) return undefined
     // It has not come yet, or died.
     await sleep(JOIN_JITTER_MS_MAX * Math.random(), undefined, { signal })
     const now = mergeEpochs(await broadcastStep(others, { case: undefined }, control)).at(-1)
@@ -317,7 +317,7 @@ const announceJoin = async (
     { case: "announce", value: JSON.stringify(next) },
     control
   )
-  const isAnnounced = answers.filter(({ problem }) => problem === "").length * 2 > staying.length
+  const isAnnounced = answers.filter(({ error }) => error === "").length * 2 > staying.length
   return isAnnounced ? { id, group: next, isTaken: false } : undefined
 }
 
@@ -352,7 +352,7 @@ export const activateEpoch = async (
     if (here?.state === "canceled")
       throw new JoinPreemptedError("another change of the group came first: try again")
     // The instance fetches the state first, which may take minutes.
-    if (here?.linked.includes(id)) untilMs = performance.now() + JOIN_TIMEOUT_MS
+    if (here?.connected.includes(id)) untilMs = performance.now() + JOIN_TIMEOUT_MS
     if (performance.now() > untilMs)
       throw new Error("the group did not answer in time: start the others, and try again")
   }
@@ -386,10 +386,10 @@ export const restrictToService = (
 /** Asks each instance that answers. These calls need no knowledge of the group's members. */
 export const broadcastStep = async (
   addresses: ReadonlyArray<string>,
-  step: Step["step"],
+  step: ChangeRequest["step"],
   control: ControlPlane,
   closed?: (address: string) => void
-): Promise<ReadonlyArray<Here>> => {
+): Promise<ReadonlyArray<ChangeResponse>> => {
   const answers = await Promise.allSettled(
     addresses.map((address) => control.changeMembers(address, step, closed))
   )

@@ -37,7 +37,7 @@ export const removeReplicas = async (
     { case: "announce", value: JSON.stringify(group) },
     control
   )
-  const problems = told.flatMap(({ problem }) => (problem === "" ? [] : [problem]))
+  const problems = told.flatMap(({ error }) => (error === "" ? [] : [error]))
   if (2 * (told.length - problems.length) <= staying.length)
     throw new Error(problems[0] ?? "too few instances answer: try again")
   // No member has the id 0, so no replica joins.

@@ -11,16 +11,16 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file paxos/v1/members.proto.
  */
 export const file_paxos_v1_members: GenFile = /*@__PURE__*/
-  fileDesc("ChZwYXhvcy92MS9tZW1iZXJzLnByb3RvEghwYXhvcy52MSJICgRTdGVwEhIKCGFubm91bmNlGAEgASgJSAASEgoIYWN0aXZhdGUYAiABKA1IABIQCgZjYW5jZWwYAyABKA1IAEIGCgRzdGVwIjgKBEhlcmUSHwoGZXBvY2hzGAEgAygLMg8ucGF4b3MudjEuRXBvY2gSDwoHcHJvYmxlbRgCIAEoCSJlCgVFcG9jaBIOCgZudW1iZXIYASABKA0SDQoFc3RhdGUYAiABKAkSDgoGbGlua2VkGAMgAygNEg0KBWdyb3VwGAQgASgJEgwKBHNlZW4YBSADKA0SEAoIc3RhcnRpbmcYBiADKA0yOQoHTWVtYmVycxIuCgZDaGFuZ2USDi5wYXhvcy52MS5TdGVwGg4ucGF4b3MudjEuSGVyZSIE+OMYBGIGcHJvdG8z", [file_quorate_v1_options]);
+  fileDesc("ChZwYXhvcy92MS9tZW1iZXJzLnByb3RvEghwYXhvcy52MSJRCg1DaGFuZ2VSZXF1ZXN0EhIKCGFubm91bmNlGAEgASgJSAASEgoIYWN0aXZhdGUYAiABKA1IABIQCgZjYW5jZWwYAyABKA1IAEIGCgRzdGVwIkAKDkNoYW5nZVJlc3BvbnNlEh8KBmVwb2NocxgBIAMoCzIPLnBheG9zLnYxLkVwb2NoEg0KBWVycm9yGAIgASgJImgKBUVwb2NoEg4KBm51bWJlchgBIAEoDRINCgVzdGF0ZRgCIAEoCRIRCgljb25uZWN0ZWQYAyADKA0SDQoFZ3JvdXAYBCABKAkSDAoEc2VlbhgFIAMoDRIQCghzdGFydGluZxgGIAMoDTJMCgdNZW1iZXJzEkEKBkNoYW5nZRIXLnBheG9zLnYxLkNoYW5nZVJlcXVlc3QaGC5wYXhvcy52MS5DaGFuZ2VSZXNwb25zZSIE+OMYBGIGcHJvdG8z", [file_quorate_v1_options]);
 
 /**
  * A step of a change. An empty one only asks.
  *
- * @generated from message paxos.v1.Step
+ * @generated from message paxos.v1.ChangeRequest
  */
-export type Step = Message<"paxos.v1.Step"> & {
+export type ChangeRequest = Message<"paxos.v1.ChangeRequest"> & {
   /**
-   * @generated from oneof paxos.v1.Step.step
+   * @generated from oneof paxos.v1.ChangeRequest.step
    */
   step: {
     /**
@@ -50,18 +50,18 @@ export type Step = Message<"paxos.v1.Step"> & {
 };
 
 /**
- * Describes the message paxos.v1.Step.
- * Use `create(StepSchema)` to create a new message.
+ * Describes the message paxos.v1.ChangeRequest.
+ * Use `create(ChangeRequestSchema)` to create a new message.
  */
-export const StepSchema: GenMessage<Step> = /*@__PURE__*/
+export const ChangeRequestSchema: GenMessage<ChangeRequest> = /*@__PURE__*/
   messageDesc(file_paxos_v1_members, 0);
 
 /**
  * The epochs of the group at a node.
  *
- * @generated from message paxos.v1.Here
+ * @generated from message paxos.v1.ChangeResponse
  */
-export type Here = Message<"paxos.v1.Here"> & {
+export type ChangeResponse = Message<"paxos.v1.ChangeResponse"> & {
   /**
    * @generated from field: repeated paxos.v1.Epoch epochs = 1;
    */
@@ -70,16 +70,16 @@ export type Here = Message<"paxos.v1.Here"> & {
   /**
    * Why the node refuses the step.
    *
-   * @generated from field: string problem = 2;
+   * @generated from field: string error = 2;
    */
-  problem: string;
+  error: string;
 };
 
 /**
- * Describes the message paxos.v1.Here.
- * Use `create(HereSchema)` to create a new message.
+ * Describes the message paxos.v1.ChangeResponse.
+ * Use `create(ChangeResponseSchema)` to create a new message.
  */
-export const HereSchema: GenMessage<Here> = /*@__PURE__*/
+export const ChangeResponseSchema: GenMessage<ChangeResponse> = /*@__PURE__*/
   messageDesc(file_paxos_v1_members, 1);
 
 /**
@@ -101,9 +101,9 @@ export type Epoch = Message<"paxos.v1.Epoch"> & {
   /**
    * Members that the node is connected to.
    *
-   * @generated from field: repeated uint32 linked = 3;
+   * @generated from field: repeated uint32 connected = 3;
    */
-  linked: number[];
+  connected: number[];
 
   /**
    * The group file, as JSON.
@@ -147,8 +147,8 @@ export const Members: GenService<{
    */
   change: {
     methodKind: "unary";
-    input: typeof StepSchema;
-    output: typeof HereSchema;
+    input: typeof ChangeRequestSchema;
+    output: typeof ChangeResponseSchema;
   },
 }> = /*@__PURE__*/
   serviceDesc(file_paxos_v1_members, 0);

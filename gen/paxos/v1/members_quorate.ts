@@ -3,7 +3,7 @@
 /* eslint-disable */
 
 import { Service } from "quorate";
-import type { Here, Step } from "./members_pb.ts";
+import type { ChangeRequest, ChangeResponse } from "./members_pb.ts";
 import { Members as Members$1 } from "./members_pb.ts";
 
 export * from "./members_pb.ts";
@@ -24,12 +24,12 @@ export interface MembersClient {
    *
    * @generated from rpc paxos.v1.Members.Change
    */
-  readonly change: Service.QuorumCall<Step, Here>;
+  readonly change: Service.QuorumCall<ChangeRequest, ChangeResponse>;
 }
 
 /**
  * The methods that nodes of Members handle.
  */
 export interface MembersMethods {
-  readonly change: Service.Unary<Step, Here>;
+  readonly change: Service.Unary<ChangeRequest, ChangeResponse>;
 }

@@ -15,7 +15,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file paxos/v1/paxos.proto.
  */
 export const file_paxos_v1_paxos: GenFile = /*@__PURE__*/
-  fileDesc("ChRwYXhvcy92MS9wYXhvcy5wcm90bxIIcGF4b3MudjEiOAoFUXVlcnkSDwoHY29udGVudBgBIAEoDBIOCgZsYXRlc3QYAiABKAgSDgoGbGVhc2VkGAMgASgIIkMKCFByb3Bvc2FsEhQKBmJhbGxvdBgBIAEoAUIEmOQYARISCgRzbG90GAIgASgBQgSY5BgBEg0KBWJhdGNoGAMgASgMIjQKCEFjY2VwdGVkEhQKBmJhbGxvdBgBIAEoAUIEmOQYARISCgRzbG90GAIgASgBQgSY5BgBIl0KCFF1ZXN0aW9uEhQKBm51bWJlchgBIAEoAUIEmOQYARISCgRzbG90GAIgASgBQgSY5BgBEhYKCHByb21pc2VkGAMgASgBQgSY5BgBEg8KB29yZGVyZWQYBCABKAgihAEKBVJlcGx5Eg0KBXBsYWNlGAEgASgNEhQKBm51bWJlchgCIAEoAUIEmOQYARIOCgZzaWxlbnQYAyABKAgSFgoIcHJvbWlzZWQYBCABKAFCBJjkGAESHgoFc3RhdGUYBSABKAsyDy5wYXhvcy52MS5TdGF0ZRIOCgZ5aWVsZHMYBiABKAgiOwoFU3RhdGUSEgoEc2xvdBgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwSDgoGbGVuZ3RoGAMgASgNIkYKBkJhbGxvdBIUCgZiYWxsb3QYASABKAFCBJjkGAESEgoEc2xvdBgCIAEoAUIEmOQYARISCgRvdmVyGAMgASgBQgSY5BgBIkYKCFJlcG9ydGVkEhQKBmJhbGxvdBgBIAEoAUIEmOQYARIkCghwcm9wb3NhbBgCIAEoCzISLnBheG9zLnYxLlByb3Bvc2FsIlYKCFByb21pc2VkEhQKBmJhbGxvdBgBIAEoAUIEmOQYARIkCghhY2NlcHRlZBgCIAMoCzISLnBheG9zLnYxLkFjY2VwdGVkEg4KBmZpZWxkcxgDIAMoByI2CgxBbm5vdW5jZW1lbnQSFgoIcmVzdGFydHMYASABKAFCBJjkGAESDgoGZmllbGRzGAIgAygHIiwKBkRpZ2VzdBISCgRzbG90GAEgASgBQgSY5BgBEg4KBmRpZ2VzdBgCIAEoDCKgAQoGUmVjb3JkEhgKCHByb21pc2VkGAEgASgBQgSY5BgBSAASJgoIYWNjZXB0ZWQYAiABKAsyEi5wYXhvcy52MS5Qcm9wb3NhbEgAEhUKBWFza2VkGAMgASgBQgSY5BgBSAASGQoJa2VwdF9mcm9tGAogASgBQgSY5BgBSAASGAoIcmVzdGFydHMYDyABKAFCBJjkGAFIAEIICgZyZWNvcmQiXAoKTm9kZVN0YXR1cxIOCgZsZWFkZXIYASABKA0SFgoIYWNjZXB0ZWQYAiABKAFCBJjkGAESFQoHYXBwbGllZBgDIAEoAUIEmOQYARIPCgd2ZXJzaW9uGAQgASgJMssHCgVQYXhvcxJBCgZTdWJtaXQSFS5xdW9yYXRlLnYxLk9wZXJhdGlvbhoSLnF1b3JhdGUudjEuUmVzdWx0Igz44xgFguQYBG5vbmUSNAoEUmVhZBIPLnBheG9zLnYxLlF1ZXJ5GhIucXVvcmF0ZS52MS5SZXN1bHQiB5ACAfjjGAQSPwoGU3RhdHVzEhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5GhQucGF4b3MudjEuTm9kZVN0YXR1cyIHkAIB+OMYBBI8CgRMZWFkEhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgBEkMKBkFjY2VwdBISLnBheG9zLnYxLlByb3Bvc2FsGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ig344xgGguQYBUxlYXJuEkMKBUxlYXJuEhIucGF4b3MudjEuQWNjZXB0ZWQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDvjjGAaC5BgGQ2hvc2VuEkwKA0FzaxISLnBheG9zLnYxLlF1ZXN0aW9uGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ihn44xgGguQYBkNob3NlboLkGAdQcmVWb3RlEkIKBkNob3NlbhISLnBheG9zLnYxLlByb3Bvc2FsGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igz44xgGguQYBG5vbmUSQwoHUHJlVm90ZRIPLnBheG9zLnYxLlJlcGx5GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ig/44xgGguQYB1ByZXBhcmUSTgoHUHJlcGFyZRIQLnBheG9zLnYxLkJhbGxvdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIZ+OMYBoLkGAZSZXBvcnSC5BgHUHJvbWlzZRJCCgZSZXBvcnQSEi5wYXhvcy52MS5SZXBvcnRlZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lEkUKB1Byb21pc2USEi5wYXhvcy52MS5Qcm9taXNlZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIO+OMYBoLkGAZBY2NlcHQSSAoIQW5ub3VuY2USFi5wYXhvcy52MS5Bbm5vdW5jZW1lbnQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgEbm9uZRJECgpDaGVja3BvaW50EhAucGF4b3MudjEuRGlnZXN0GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igz44xgGguQYBG5vbmViBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options]);
+  fileDesc("ChRwYXhvcy92MS9wYXhvcy5wcm90bxIIcGF4b3MudjEiOAoFUXVlcnkSDwoHY29udGVudBgBIAEoDBIOCgZsYXRlc3QYAiABKAgSDgoGbGVhc2VkGAMgASgIIkMKCFByb3Bvc2FsEhQKBmJhbGxvdBgBIAEoAUIEmOQYARISCgRzbG90GAIgASgBQgSY5BgBEg0KBWJhdGNoGAMgASgMIjQKCEFjY2VwdGVkEhQKBmJhbGxvdBgBIAEoAUIEmOQYARISCgRzbG90GAIgASgBQgSY5BgBImcKDlByZVZvdGVSZXF1ZXN0EhQKBm51bWJlchgBIAEoAUIEmOQYARISCgRzbG90GAIgASgBQgSY5BgBEhYKCHByb21pc2VkGAMgASgBQgSY5BgBEhMKC2lzX3RyYW5zZmVyGAQgASgIIqMBCg9QcmVWb3RlUmVzcG9uc2USFwoPY2FuZGlkYXRlX2luZGV4GAEgASgNEhQKBm51bWJlchgCIAEoAUIEmOQYARIPCgdncmFudGVkGAMgASgIEhYKCHByb21pc2VkGAQgASgBQgSY5BgBEiQKCHNuYXBzaG90GAUgASgLMhIucGF4b3MudjEuU25hcHNob3QSEgoKc3RlcHNfZG93bhgGIAEoCCI+CghTbmFwc2hvdBISCgRzbG90GAEgASgBQgSY5BgBEg4KBmRpZ2VzdBgCIAEoDBIOCgZsZW5ndGgYAyABKA0iUQoGQmFsbG90EhQKBmJhbGxvdBgBIAEoAUIEmOQYARISCgRzbG90GAIgASgBQgSY5BgBEh0KD3RyYW5zZmVyX2JhbGxvdBgDIAEoAUIEmOQYASJGCghSZXBvcnRlZBIUCgZiYWxsb3QYASABKAFCBJjkGAESJAoIcHJvcG9zYWwYAiABKAsyEi5wYXhvcy52MS5Qcm9wb3NhbCJWCghQcm9taXNlZBIUCgZiYWxsb3QYASABKAFCBJjkGAESJAoIYWNjZXB0ZWQYAiADKAsyEi5wYXhvcy52MS5BY2NlcHRlZBIOCgZmaWVsZHMYAyADKAciNgoMQW5ub3VuY2VtZW50EhYKCHJlc3RhcnRzGAEgASgBQgSY5BgBEg4KBmZpZWxkcxgCIAMoByIsCgZEaWdlc3QSEgoEc2xvdBgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwirAEKBlJlY29yZBIYCghwcm9taXNlZBgBIAEoAUIEmOQYAUgAEiYKCGFjY2VwdGVkGAIgASgLMhIucGF4b3MudjEuUHJvcG9zYWxIABIdCg1sYXN0X3ByZV92b3RlGAMgASgBQgSY5BgBSAASHQoNbG93X3dhdGVybWFyaxgKIAEoAUIEmOQYAUgAEhgKCHJlc3RhcnRzGA8gASgBQgSY5BgBSABCCAoGcmVjb3JkIlwKCk5vZGVTdGF0dXMSDgoGbGVhZGVyGAEgASgNEhYKCGFjY2VwdGVkGAIgASgBQgSY5BgBEhUKB2FwcGxpZWQYAyABKAFCBJjkGAESDwoHdmVyc2lvbhgEIAEoCTL3BwoFUGF4b3MSQQoGU3VibWl0EhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIM+OMYBYLkGARub25lEjQKBFJlYWQSDy5wYXhvcy52MS5RdWVyeRoSLnF1b3JhdGUudjEuUmVzdWx0IgeQAgH44xgEEj8KBlN0YXR1cxIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoULnBheG9zLnYxLk5vZGVTdGF0dXMiB5ACAfjjGAQSSgoSVHJhbnNmZXJMZWFkZXJzaGlwEhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgBEkMKBkFjY2VwdBISLnBheG9zLnYxLlByb3Bvc2FsGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ig344xgGguQYBUxlYXJuEkMKBUxlYXJuEhIucGF4b3MudjEuQWNjZXB0ZWQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDvjjGAaC5BgGQ2hvc2VuElsKB1ByZVZvdGUSGC5wYXhvcy52MS5QcmVWb3RlUmVxdWVzdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIe+OMYBoLkGAZDaG9zZW6C5BgMUHJlVm90ZVJlcGx5EkIKBkNob3NlbhISLnBheG9zLnYxLlByb3Bvc2FsGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igz44xgGguQYBG5vbmUSUgoMUHJlVm90ZVJlcGx5EhkucGF4b3MudjEuUHJlVm90ZVJlc3BvbnNlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ig/44xgGguQYB1ByZXBhcmUSTgoHUHJlcGFyZRIQLnBheG9zLnYxLkJhbGxvdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIZ+OMYBoLkGAZSZXBvcnSC5BgHUHJvbWlzZRJCCgZSZXBvcnQSEi5wYXhvcy52MS5SZXBvcnRlZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lEkUKB1Byb21pc2USEi5wYXhvcy52MS5Qcm9taXNlZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIO+OMYBoLkGAZBY2NlcHQSSAoIQW5ub3VuY2USFi5wYXhvcy52MS5Bbm5vdW5jZW1lbnQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgEbm9uZRJECgpDaGVja3BvaW50EhAucGF4b3MudjEuRGlnZXN0GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igz44xgGguQYBG5vbmViBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options]);
 
 /**
  * An operation that changes nothing.
@@ -109,11 +109,11 @@ export const AcceptedSchema: GenMessage<Accepted> = /*@__PURE__*/
   messageDesc(file_paxos_v1_paxos, 2);
 
 /**
- * @generated from message paxos.v1.Question
+ * @generated from message paxos.v1.PreVoteRequest
  */
-export type Question = Message<"paxos.v1.Question"> & {
+export type PreVoteRequest = Message<"paxos.v1.PreVoteRequest"> & {
   /**
-   * Rises with every question of this node.
+   * Rises with every pre-vote of this node.
    *
    * @generated from field: double number = 1;
    */
@@ -134,30 +134,30 @@ export type Question = Message<"paxos.v1.Question"> & {
   promised: number;
 
   /**
-   * The node was told to lead.
+   * Whether the pre-vote requests a leadership transfer.
    *
-   * @generated from field: bool ordered = 4;
+   * @generated from field: bool is_transfer = 4;
    */
-  ordered: boolean;
+  isTransfer: boolean;
 };
 
 /**
- * Describes the message paxos.v1.Question.
- * Use `create(QuestionSchema)` to create a new message.
+ * Describes the message paxos.v1.PreVoteRequest.
+ * Use `create(PreVoteRequestSchema)` to create a new message.
  */
-export const QuestionSchema: GenMessage<Question> = /*@__PURE__*/
+export const PreVoteRequestSchema: GenMessage<PreVoteRequest> = /*@__PURE__*/
   messageDesc(file_paxos_v1_paxos, 3);
 
 /**
- * @generated from message paxos.v1.Reply
+ * @generated from message paxos.v1.PreVoteResponse
  */
-export type Reply = Message<"paxos.v1.Reply"> & {
+export type PreVoteResponse = Message<"paxos.v1.PreVoteResponse"> & {
   /**
-   * The place of the node that asked, from 1, and the number of its question.
+   * The rank of the candidate, from 1, and the number of its pre-vote.
    *
-   * @generated from field: uint32 place = 1;
+   * @generated from field: uint32 candidate_index = 1;
    */
-  place: number;
+  candidateIndex: number;
 
   /**
    * @generated from field: double number = 2;
@@ -165,11 +165,11 @@ export type Reply = Message<"paxos.v1.Reply"> & {
   number: number;
 
   /**
-   * The node that answers sees no progress. It has promised this ballot.
+   * Whether the sender has timed out too, and the ballot that it has promised.
    *
-   * @generated from field: bool silent = 3;
+   * @generated from field: bool granted = 3;
    */
-  silent: boolean;
+  granted: boolean;
 
   /**
    * @generated from field: double promised = 4;
@@ -179,31 +179,31 @@ export type Reply = Message<"paxos.v1.Reply"> & {
   /**
    * Set if the node has deleted the slots that the other one lacks.
    *
-   * @generated from field: paxos.v1.State state = 5;
+   * @generated from field: paxos.v1.Snapshot snapshot = 5;
    */
-  state?: State | undefined;
+  snapshot?: Snapshot | undefined;
 
   /**
-   * The node has led, and makes room for the other one: it has promised a higher ballot.
+   * The sender was the leader, and has stepped down by promising a higher ballot.
    *
-   * @generated from field: bool yields = 6;
+   * @generated from field: bool steps_down = 6;
    */
-  yields: boolean;
+  stepsDown: boolean;
 };
 
 /**
- * Describes the message paxos.v1.Reply.
- * Use `create(ReplySchema)` to create a new message.
+ * Describes the message paxos.v1.PreVoteResponse.
+ * Use `create(PreVoteResponseSchema)` to create a new message.
  */
-export const ReplySchema: GenMessage<Reply> = /*@__PURE__*/
+export const PreVoteResponseSchema: GenMessage<PreVoteResponse> = /*@__PURE__*/
   messageDesc(file_paxos_v1_paxos, 4);
 
 /**
  * The state after a slot. It takes the place of all slots up to it.
  *
- * @generated from message paxos.v1.State
+ * @generated from message paxos.v1.Snapshot
  */
-export type State = Message<"paxos.v1.State"> & {
+export type Snapshot = Message<"paxos.v1.Snapshot"> & {
   /**
    * @generated from field: double slot = 1;
    */
@@ -221,10 +221,10 @@ export type State = Message<"paxos.v1.State"> & {
 };
 
 /**
- * Describes the message paxos.v1.State.
- * Use `create(StateSchema)` to create a new message.
+ * Describes the message paxos.v1.Snapshot.
+ * Use `create(SnapshotSchema)` to create a new message.
  */
-export const StateSchema: GenMessage<State> = /*@__PURE__*/
+export const SnapshotSchema: GenMessage<Snapshot> = /*@__PURE__*/
   messageDesc(file_paxos_v1_paxos, 5);
 
 /**
@@ -244,11 +244,11 @@ export type Ballot = Message<"paxos.v1.Ballot"> & {
   slot: number;
 
   /**
-   * The last leader has made room for the node. No leader below this ballot has a lease.
+   * The previous leader has stepped down for the sender. No leader below this ballot has a lease.
    *
-   * @generated from field: double over = 3;
+   * @generated from field: double transfer_ballot = 3;
    */
-  over: number;
+  transferBallot: number;
 };
 
 /**
@@ -390,20 +390,20 @@ export type Record = Message<"paxos.v1.Record"> & {
     case: "accepted";
   } | {
     /**
-     * The number of this node's last question.
+     * The number of this node's last pre-vote.
      *
-     * @generated from field: double asked = 3;
+     * @generated from field: double last_pre_vote = 3;
      */
     value: number;
-    case: "asked";
+    case: "lastPreVote";
   } | {
     /**
-     * This node has forgotten the slots below this one.
+     * This node has discarded the slots below this one.
      *
-     * @generated from field: double kept_from = 10;
+     * @generated from field: double low_watermark = 10;
      */
     value: number;
-    case: "keptFrom";
+    case: "lowWatermark";
   } | {
     /**
      * How many times this node has restarted.
@@ -500,9 +500,9 @@ export const Paxos: GenService<{
   /**
    * Makes a node the leader, in place of the one that leads now.
    *
-   * @generated from rpc paxos.v1.Paxos.Lead
+   * @generated from rpc paxos.v1.Paxos.TransferLeadership
    */
-  lead: {
+  transferLeadership: {
     methodKind: "unary";
     input: typeof EmptySchema;
     output: typeof EmptySchema;
@@ -530,11 +530,11 @@ export const Paxos: GenService<{
   /**
    * A node that sees no progress asks the others for what it lacks, and whether it may lead.
    *
-   * @generated from rpc paxos.v1.Paxos.Ask
+   * @generated from rpc paxos.v1.Paxos.PreVote
    */
-  ask: {
+  preVote: {
     methodKind: "unary";
-    input: typeof QuestionSchema;
+    input: typeof PreVoteRequestSchema;
     output: typeof EmptySchema;
   },
   /**
@@ -550,11 +550,11 @@ export const Paxos: GenService<{
   /**
    * This node sees no progress either, or it has a newer state.
    *
-   * @generated from rpc paxos.v1.Paxos.PreVote
+   * @generated from rpc paxos.v1.Paxos.PreVoteReply
    */
-  preVote: {
+  preVoteReply: {
     methodKind: "unary";
-    input: typeof ReplySchema;
+    input: typeof PreVoteResponseSchema;
     output: typeof EmptySchema;
   },
   /**

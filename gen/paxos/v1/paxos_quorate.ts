@@ -3,7 +3,7 @@
 /* eslint-disable */
 
 import { Service } from "quorate";
-import type { Accepted, Announcement, Ballot, Digest, NodeStatus, Promised, Proposal, Query, Question, Reply, Reported } from "./paxos_pb.ts";
+import type { Accepted, Announcement, Ballot, Digest, NodeStatus, PreVoteRequest, PreVoteResponse, Promised, Proposal, Query, Reported } from "./paxos_pb.ts";
 import { Paxos as Paxos$1 } from "./paxos_pb.ts";
 import type { Operation, Result } from "../../quorate/v1/application_pb.ts";
 import type { Empty } from "@bufbuild/protobuf/wkt";
@@ -43,9 +43,9 @@ export interface PaxosClient {
   /**
    * Makes a node the leader, in place of the one that leads now.
    *
-   * @generated from rpc paxos.v1.Paxos.Lead
+   * @generated from rpc paxos.v1.Paxos.TransferLeadership
    */
-  readonly lead: Service.RpcCall<Empty, Empty>;
+  readonly transferLeadership: Service.RpcCall<Empty, Empty>;
 }
 
 /**
@@ -55,12 +55,12 @@ export interface PaxosMethods {
   readonly submit: Service.Multiparty<Operation, Result, never>;
   readonly read: Service.Unary<Query, Result>;
   readonly status: Service.Unary<Empty, NodeStatus>;
-  readonly lead: Service.Unary<Empty, Empty>;
+  readonly transferLeadership: Service.Unary<Empty, Empty>;
   readonly accept: Service.Phase<Proposal, "learn", "submit">;
   readonly learn: Service.Phase<Accepted, "chosen", "submit">;
-  readonly ask: Service.Phase<Question, "chosen" | "preVote", "submit">;
+  readonly preVote: Service.Phase<PreVoteRequest, "chosen" | "preVoteReply", "submit">;
   readonly chosen: Service.Phase<Proposal, never, "submit">;
-  readonly preVote: Service.Phase<Reply, "prepare", "submit">;
+  readonly preVoteReply: Service.Phase<PreVoteResponse, "prepare", "submit">;
   readonly prepare: Service.Phase<Ballot, "report" | "promise", "submit">;
   readonly report: Service.Phase<Reported, never, "submit">;
   readonly promise: Service.Phase<Promised, "accept", "submit">;

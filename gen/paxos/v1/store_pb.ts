@@ -12,7 +12,7 @@ import type { Message, UnknownEnum } from "@bufbuild/protobuf";
  * Describes the file paxos/v1/store.proto.
  */
 export const file_paxos_v1_store: GenFile = /*@__PURE__*/
-  fileDesc("ChRwYXhvcy92MS9zdG9yZS5wcm90bxIIcGF4b3MudjEijQEKB0NvbW1hbmQSIgoHY29tcGFyZRgBIAMoCzIRLnBheG9zLnYxLkNvbXBhcmUSJwoKb3BlcmF0aW9ucxgCIAMoCzITLnBheG9zLnYxLk9wZXJhdGlvbhImCglvdGhlcndpc2UYAyADKAsyEy5wYXhvcy52MS5PcGVyYXRpb24SDQoFdW50aWwYBCABKAQiUwoHQ29tcGFyZRILCgNrZXkYASABKAwSDwoFdmFsdWUYAiABKAxIABISCghyZXZpc2lvbhgDIAEoBEgAEg4KBm9yaWdpbhgEIAEoCUIGCgR0ZXN0IpEDCglPcGVyYXRpb24SHAoDcHV0GAEgASgLMg0ucGF4b3MudjEuUHV0SAASDQoDZ2V0GAIgASgMSAASEAoGZGVsZXRlGAMgASgMSAASIAoFcmFuZ2UYBCABKAsyDy5wYXhvcy52MS5SYW5nZUgAEiQKB2NoYW5nZXMYBSABKAsyES5wYXhvcy52MS5DaGFuZ2VzSAASJgoEc2l6ZRgGIAEoCzIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eUgAEigKCXRlbXBvcmFyeRgHIAEoCzITLnBheG9zLnYxLlRlbXBvcmFyeUgAEg8KBXJlbmV3GAggASgMSAASEAoGc2Vjb25kGAkgASgNSAASHwoFZ3JhbnQYCiABKAsyDi5wYXhvcy52MS5Sb2xlSAASIAoGcmV2b2tlGAsgASgLMg4ucGF4b3MudjEuUm9sZUgAEicKBXJvbGVzGAwgASgLMhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5SAASDwoFcmFpc2UYDSABKARIAEILCglvcGVyYXRpb24iNQoEUm9sZRIOCgZjbGllbnQYASABKAwSDQoFd3JpdGUYAiABKAgSDgoGcHJlZml4GAMgASgMIlgKClJvbGVDaGFuZ2USHAoEcm9sZRgBIAEoCzIOLnBheG9zLnYxLlJvbGUSDwoHcmV2b2tlZBgCIAEoCBIKCgJieRgDIAEoDBIPCgd0aW1lX21zGAQgASgBIiEKA1B1dBILCgNrZXkYASABKAwSDQoFdmFsdWUYAiABKAwiPAoJVGVtcG9yYXJ5EgsKA2tleRgBIAEoDBINCgV2YWx1ZRgCIAEoDBITCgt0dGxfc2Vjb25kcxgDIAEoDSJCCgVSYW5nZRIOCgZwcmVmaXgYASABKAwSDQoFc3RhcnQYAiABKAwSCwoDZW5kGAMgASgMEg0KBWxpbWl0GAQgASgNIkgKB0NoYW5nZXMSHgoFcmFuZ2UYASABKAsyDy5wYXhvcy52MS5SYW5nZRINCgVhZnRlchgCIAEoBBIOCgZvcmlnaW4YAyABKAkikwIKBlJlc3VsdBIpCgdvdXRjb21lGAEgASgOMhgucGF4b3MudjEuUmVzdWx0Lk91dGNvbWUSEAoIcmV2aXNpb24YAiABKAQSIQoHYW5zd2VycxgDIAMoCzIQLnBheG9zLnYxLkFuc3dlchIOCgZvcmlnaW4YBCABKAkSDgoGZGVuaWVkGAogASgJIogBCgdPdXRjb21lEhcKE09VVENPTUVfVU5TUEVDSUZJRUQQABIQCgxPVVRDT01FX0RPTkUQARIVChFPVVRDT01FX09USEVSV0lTRRACEhAKDE9VVENPTUVfRlVMTBADEhUKEU9VVENPTUVfVE9PX0xBUkdFEAQSEgoOT1VUQ09NRV9ERU5JRUQQCiKxAQoGQW5zd2VyEh0KBWl0ZW1zGAEgAygLMg4ucGF4b3MudjEuSXRlbRIMCgRtb3JlGAIgASgIEhEKCWZvcmdvdHRlbhgDIAEoCBIcCgRzaXplGAQgASgLMg4ucGF4b3MudjEuU2l6ZRIdCgVyb2xlcxgKIAMoCzIOLnBheG9zLnYxLlJvbGUSKgoMcm9sZV9jaGFuZ2VzGAsgAygLMhQucGF4b3MudjEuUm9sZUNoYW5nZSJHCgRTaXplEgwKBGtleXMYASABKA0SDQoFYnl0ZXMYAiABKA0SDwoHc2Vjb25kcxgDIAEoDRIRCgl0ZW1wb3JhcnkYBCABKA0iWgoESXRlbRILCgNrZXkYASABKAwSDQoFdmFsdWUYAiABKAwSEAoIcmV2aXNpb24YAyABKAQSDwoHZGVsZXRlZBgEIAEoCBITCgt0dGxfc2Vjb25kcxgFIAEoDWIGcHJvdG8z", [file_google_protobuf_empty]);
+  fileDesc("ChRwYXhvcy92MS9zdG9yZS5wcm90bxIIcGF4b3MudjEijQEKB0NvbW1hbmQSIgoHY29tcGFyZRgBIAMoCzIRLnBheG9zLnYxLkNvbXBhcmUSJwoKb3BlcmF0aW9ucxgCIAMoCzITLnBheG9zLnYxLk9wZXJhdGlvbhImCglvdGhlcndpc2UYAyADKAsyEy5wYXhvcy52MS5PcGVyYXRpb24SDQoFdW50aWwYBCABKAQiVwoHQ29tcGFyZRILCgNrZXkYASABKAwSDwoFdmFsdWUYAiABKAxIABISCghyZXZpc2lvbhgDIAEoBEgAEhIKCmNsdXN0ZXJfaWQYBCABKAlCBgoEdGVzdCKbAwoJT3BlcmF0aW9uEhwKA3B1dBgBIAEoCzINLnBheG9zLnYxLlB1dEgAEg0KA2dldBgCIAEoDEgAEhAKBmRlbGV0ZRgDIAEoDEgAEiAKBXJhbmdlGAQgASgLMg8ucGF4b3MudjEuUmFuZ2VIABIkCgdjaGFuZ2VzGAUgASgLMhEucGF4b3MudjEuQ2hhbmdlc0gAEiYKBHNpemUYBiABKAsyFi5nb29nbGUucHJvdG9idWYuRW1wdHlIABIsCgxwdXRfd2l0aF90dGwYByABKAsyFC5wYXhvcy52MS5QdXRXaXRoVHRsSAASDwoFcmVuZXcYCCABKAxIABIOCgR0aWNrGAkgASgNSAASHwoFZ3JhbnQYCiABKAsyDi5wYXhvcy52MS5Sb2xlSAASIAoGcmV2b2tlGAsgASgLMg4ucGF4b3MudjEuUm9sZUgAEicKBXJvbGVzGAwgASgLMhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5SAASFwoNYnVtcF9yZXZpc2lvbhgNIAEoBEgAQgsKCW9wZXJhdGlvbiI1CgRSb2xlEg4KBmNsaWVudBgBIAEoDBINCgV3cml0ZRgCIAEoCBIOCgZwcmVmaXgYAyABKAwiYgoKUm9sZUNoYW5nZRIcCgRyb2xlGAEgASgLMg4ucGF4b3MudjEuUm9sZRIPCgdyZXZva2VkGAIgASgIEhQKDG9wZXJhdG9yX2tleRgDIAEoDBIPCgd0aW1lX21zGAQgASgBIiEKA1B1dBILCgNrZXkYASABKAwSDQoFdmFsdWUYAiABKAwiPQoKUHV0V2l0aFR0bBILCgNrZXkYASABKAwSDQoFdmFsdWUYAiABKAwSEwoLdHRsX3NlY29uZHMYAyABKA0iQgoFUmFuZ2USDgoGcHJlZml4GAEgASgMEg0KBXN0YXJ0GAIgASgMEgsKA2VuZBgDIAEoDBINCgVsaW1pdBgEIAEoDSJMCgdDaGFuZ2VzEh4KBXJhbmdlGAEgASgLMg8ucGF4b3MudjEuUmFuZ2USDQoFYWZ0ZXIYAiABKAQSEgoKY2x1c3Rlcl9pZBgDIAEoCSKnAgoGUmVzdWx0EikKB291dGNvbWUYASABKA4yGC5wYXhvcy52MS5SZXN1bHQuT3V0Y29tZRIQCghyZXZpc2lvbhgCIAEoBBIuCglyZXNwb25zZXMYAyADKAsyGy5wYXhvcy52MS5PcGVyYXRpb25SZXNwb25zZRISCgpjbHVzdGVyX2lkGAQgASgJEg4KBmRlbmllZBgKIAEoCSKLAQoHT3V0Y29tZRIXChNPVVRDT01FX1VOU1BFQ0lGSUVEEAASDgoKT1VUQ09NRV9PSxABEhoKFk9VVENPTUVfQ09NUEFSRV9GQUlMRUQQAhIQCgxPVVRDT01FX0ZVTEwQAxIVChFPVVRDT01FX1RPT19MQVJHRRAEEhIKDk9VVENPTUVfREVOSUVEEAoivAEKEU9wZXJhdGlvblJlc3BvbnNlEh0KBWl0ZW1zGAEgAygLMg4ucGF4b3MudjEuSXRlbRIMCgRtb3JlGAIgASgIEhEKCWNvbXBhY3RlZBgDIAEoCBIcCgRzaXplGAQgASgLMg4ucGF4b3MudjEuU2l6ZRIdCgVyb2xlcxgKIAMoCzIOLnBheG9zLnYxLlJvbGUSKgoMcm9sZV9jaGFuZ2VzGAsgAygLMhQucGF4b3MudjEuUm9sZUNoYW5nZSJGCgRTaXplEgwKBGtleXMYASABKA0SDQoFYnl0ZXMYAiABKA0SDwoHc2Vjb25kcxgDIAEoDRIQCgh0dGxfa2V5cxgEIAEoDSJaCgRJdGVtEgsKA2tleRgBIAEoDBINCgV2YWx1ZRgCIAEoDBIQCghyZXZpc2lvbhgDIAEoBBIPCgdkZWxldGVkGAQgASgIEhMKC3R0bF9zZWNvbmRzGAUgASgNYgZwcm90bzM", [file_google_protobuf_empty]);
 
 /**
  * A transaction: `operations` run if every comparison holds, else `otherwise`. They run all at
@@ -82,11 +82,11 @@ export type Compare = Message<"paxos.v1.Compare"> & {
   } | { case: undefined; value?: undefined };
 
   /**
-   * `Result.origin` of that revision.
+   * `Result.cluster_id` of that revision.
    *
-   * @generated from field: string origin = 4;
+   * @generated from field: string cluster_id = 4;
    */
-  origin: string;
+  clusterId: string;
 };
 
 /**
@@ -151,13 +151,13 @@ export type Operation = Message<"paxos.v1.Operation"> & {
     /**
      * Like `put`, and the store deletes the key after `ttl_seconds`, or somewhat later.
      *
-     * @generated from field: paxos.v1.Temporary temporary = 7;
+     * @generated from field: paxos.v1.PutWithTtl put_with_ttl = 7;
      */
-    value: Temporary;
-    case: "temporary";
+    value: PutWithTtl;
+    case: "putWithTtl";
   } | {
     /**
-     * Gives a temporary key its whole time again. Its value and its revision stay.
+     * Gives a key with a TTL its whole time again. Its value and its revision stay.
      *
      * @generated from field: bytes renew = 8;
      */
@@ -167,10 +167,10 @@ export type Operation = Message<"paxos.v1.Operation"> & {
     /**
      * A second has passed since the store had counted so many. See ttl.ts.
      *
-     * @generated from field: uint32 second = 9;
+     * @generated from field: uint32 tick = 9;
      */
     value: number;
-    case: "second";
+    case: "tick";
   } | {
     /**
      * Gives a client a role. From the first one on a client may do only what its roles allow.
@@ -200,10 +200,10 @@ export type Operation = Message<"paxos.v1.Operation"> & {
      * The next revision is above this one. Does nothing if it is anyway. Ask all nodes before
      * whether they know this operation: see `Size`.
      *
-     * @generated from field: uint64 raise = 13;
+     * @generated from field: uint64 bump_revision = 13;
      */
     value: bigint;
-    case: "raise";
+    case: "bumpRevision";
   } | { case: undefined; value?: undefined };
 };
 
@@ -264,9 +264,9 @@ export type RoleChange = Message<"paxos.v1.RoleChange"> & {
   /**
    * The public key of the operator.
    *
-   * @generated from field: bytes by = 3;
+   * @generated from field: bytes operator_key = 3;
    */
-  by: Uint8Array;
+  operatorKey: Uint8Array;
 
   /**
    * Milliseconds since 1970.
@@ -306,9 +306,9 @@ export const PutSchema: GenMessage<Put> = /*@__PURE__*/
   messageDesc(file_paxos_v1_store, 5);
 
 /**
- * @generated from message paxos.v1.Temporary
+ * @generated from message paxos.v1.PutWithTtl
  */
-export type Temporary = Message<"paxos.v1.Temporary"> & {
+export type PutWithTtl = Message<"paxos.v1.PutWithTtl"> & {
   /**
    * @generated from field: bytes key = 1;
    */
@@ -326,10 +326,10 @@ export type Temporary = Message<"paxos.v1.Temporary"> & {
 };
 
 /**
- * Describes the message paxos.v1.Temporary.
- * Use `create(TemporarySchema)` to create a new message.
+ * Describes the message paxos.v1.PutWithTtl.
+ * Use `create(PutWithTtlSchema)` to create a new message.
  */
-export const TemporarySchema: GenMessage<Temporary> = /*@__PURE__*/
+export const PutWithTtlSchema: GenMessage<PutWithTtl> = /*@__PURE__*/
   messageDesc(file_paxos_v1_store, 6);
 
 /**
@@ -388,11 +388,11 @@ export type Changes = Message<"paxos.v1.Changes"> & {
   after: bigint;
 
   /**
-   * `Result.origin` of that revision.
+   * `Result.cluster_id` of that revision.
    *
-   * @generated from field: string origin = 3;
+   * @generated from field: string cluster_id = 3;
    */
-  origin: string;
+  clusterId: string;
 };
 
 /**
@@ -413,7 +413,7 @@ export type Result = Message<"paxos.v1.Result"> & {
 
   /**
    * Of the store, after the command. Each command that changes something raises it by one, and
-   * `raise` by more.
+   * `bump_revision` by more.
    *
    * @generated from field: uint64 revision = 2;
    */
@@ -422,17 +422,17 @@ export type Result = Message<"paxos.v1.Result"> & {
   /**
    * One for each operation that ran.
    *
-   * @generated from field: repeated paxos.v1.Answer answers = 3;
+   * @generated from field: repeated paxos.v1.OperationResponse responses = 3;
    */
-  answers: Answer[];
+  responses: OperationResponse[];
 
   /**
    * Names the store by the call that wrote its first revision. Empty: there is none yet. Revisions
-   * of different origins have nothing in common, also if the stores have the same addresses.
+   * of different clusters have nothing in common, also if the stores have the same addresses.
    *
-   * @generated from field: string origin = 4;
+   * @generated from field: string cluster_id = 4;
    */
-  origin: string;
+  clusterId: string;
 
   /**
    * Who may not do what, and how to change that.
@@ -461,16 +461,16 @@ export const Result_Outcome = {
   /**
    * Every comparison held, and `operations` ran.
    *
-   * @generated from enum value: OUTCOME_DONE = 1;
+   * @generated from enum value: OUTCOME_OK = 1;
    */
-  DONE: 1,
+  OK: 1,
 
   /**
    * A comparison did not hold, and `otherwise` ran.
    *
-   * @generated from enum value: OUTCOME_OTHERWISE = 2;
+   * @generated from enum value: OUTCOME_COMPARE_FAILED = 2;
    */
-  OTHERWISE: 2,
+  COMPARE_FAILED: 2,
 
   /**
    * Nothing ran: the store has no room for what the command writes. Deleting makes room.
@@ -506,9 +506,9 @@ export const Result_OutcomeSchema: GenEnum<Result_Outcome> = /*@__PURE__*/
   enumDesc(file_paxos_v1_store, 9, 0);
 
 /**
- * @generated from message paxos.v1.Answer
+ * @generated from message paxos.v1.OperationResponse
  */
-export type Answer = Message<"paxos.v1.Answer"> & {
+export type OperationResponse = Message<"paxos.v1.OperationResponse"> & {
   /**
    * @generated from field: repeated paxos.v1.Item items = 1;
    */
@@ -523,11 +523,11 @@ export type Answer = Message<"paxos.v1.Answer"> & {
 
   /**
    * Of `changes`: the store has forgotten changes after that revision, or never had it, because it
-   * has another origin. Read the range instead.
+   * has a different cluster ID. Read the range instead.
    *
-   * @generated from field: bool forgotten = 3;
+   * @generated from field: bool compacted = 3;
    */
-  forgotten: boolean;
+  compacted: boolean;
 
   /**
    * Of `size`.
@@ -552,10 +552,10 @@ export type Answer = Message<"paxos.v1.Answer"> & {
 };
 
 /**
- * Describes the message paxos.v1.Answer.
- * Use `create(AnswerSchema)` to create a new message.
+ * Describes the message paxos.v1.OperationResponse.
+ * Use `create(OperationResponseSchema)` to create a new message.
  */
-export const AnswerSchema: GenMessage<Answer> = /*@__PURE__*/
+export const OperationResponseSchema: GenMessage<OperationResponse> = /*@__PURE__*/
   messageDesc(file_paxos_v1_store, 10);
 
 /**
@@ -580,11 +580,11 @@ export type Size = Message<"paxos.v1.Size"> & {
   seconds: number;
 
   /**
-   * Of the keys.
+   * The number of keys with a TTL.
    *
-   * @generated from field: uint32 temporary = 4;
+   * @generated from field: uint32 ttl_keys = 4;
    */
-  temporary: number;
+  ttlKeys: number;
 };
 
 /**
@@ -623,7 +623,7 @@ export type Item = Message<"paxos.v1.Item"> & {
   deleted: boolean;
 
   /**
-   * Of a temporary key: its whole time.
+   * Of a key with a TTL: its whole time.
    *
    * @generated from field: uint32 ttl_seconds = 5;
    */

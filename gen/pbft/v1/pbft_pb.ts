@@ -17,7 +17,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file pbft/v1/pbft.proto.
  */
 export const file_pbft_v1_pbft: GenFile = /*@__PURE__*/
-  fileDesc("ChJwYmZ0L3YxL3BiZnQucHJvdG8SB3BiZnQudjEibgoKTm9kZVN0YXR1cxISCgR2aWV3GAEgASgBQgSY5BgBEg8KB3ByaW1hcnkYAiABKA0SDgoGYWN0aXZlGAMgASgIEhUKB2FwcGxpZWQYBCABKAFCBJjkGAESFAoGc3RhYmxlGAUgASgBQgSY5BgBIkwKB1JlbGF5ZWQSFAoGbnVtYmVyGAEgASgBQgSY5BgBEisKCHJlcXVlc3RzGAIgAygLMhkucXVvcmF0ZS52MS5TaWduZWRSZXF1ZXN0IlYKBUJhdGNoEisKCHJlcXVlc3RzGAEgAygLMhkucXVvcmF0ZS52MS5TaWduZWRSZXF1ZXN0Eg8KB3RpbWVfbXMYAiABKAESDwoHdmVyc2lvbhgDIAEoDSJRCghQcm9wb3NhbBISCgR2aWV3GAEgASgBQgSY5BgBEhIKBHNsb3QYAiABKAFCBJjkGAESHQoFYmF0Y2gYAyABKAsyDi5wYmZ0LnYxLkJhdGNoIkAKBkNob2ljZRISCgR2aWV3GAEgASgBQgSY5BgBEhIKBHNsb3QYAiABKAFCBJjkGAESDgoGZGlnZXN0GAMgASgMIlUKCERlY2xpbmVkEhIKBHZpZXcYASABKAFCBJjkGAESEgoEc2xvdBgCIAEoAUIEmOQYARIOCgZkaWdlc3QYAyABKAwSEQoJcG9zaXRpb25zGAQgAygNIjsKBVN0YXRlEhIKBHNsb3QYASABKAFCBJjkGAESDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSIfCglTdXNwaWNpb24SEgoEdmlldxgBIAEoAUIEmOQYASJwCgZDaGFuZ2USEgoEdmlldxgBIAEoAUIEmOQYARInCgZzdGFibGUYAiABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlEikKCHByZXBhcmVkGAMgAygLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSJHCgdDaGFuZ2VzEhIKBHZpZXcYASABKAFCBJjkGAESKAoHY2hhbmdlcxgCIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUiQAoEVmlldxISCgR2aWV3GAEgASgBQgSY5BgBEhMKBWFib3ZlGAIgASgBQgSY5BgBEg8KB2RpZ2VzdHMYAyADKAwiPwoIQWNjZXB0ZWQSIwoIcHJvcG9zYWwYASABKAsyES5wYmZ0LnYxLlByb3Bvc2FsEg4KBmRpZ2VzdBgCIAEoDCI6CgRUaW1lEhIKBHZpZXcYASABKAFCBJjkGAESDwoHdGltZV9tcxgCIAEoARINCgVhdF9tcxgDIAEoASLCAgoGUmVjb3JkEiUKCGFjY2VwdGVkGAEgASgLMhEucGJmdC52MS5BY2NlcHRlZEgAEisKCHByZXBhcmVkGAIgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZUgAEikKBnN0YWJsZRgDIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGVIABIYCghsZWZ0X2ZvchgEIAEoAUIEmOQYAUgAEh4KBWJlZ3VuGAUgASgLMg0ucGJmdC52MS5WaWV3SAASFwoHcmVsYXllZBgGIAEoAUIEmOQYAUgAEiIKBWdpdmVuGAwgASgLMhEucGJmdC52MS5BY2NlcHRlZEgAEh0KBHRpbWUYDSABKAsyDS5wYmZ0LnYxLlRpbWVIABIZCglzdXNwZWN0ZWQYDiABKAFCBJjkGAFIAEIICgZyZWNvcmQy1QgKBFBiZnQSRQoGU3VibWl0EhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIQ+OMYBYLkGARub25liOQYARI3CgRSZWFkEhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIE+OMYBBI7CgZTdGF0dXMSFi5nb29nbGUucHJvdG9idWYuRW1wdHkaEy5wYmZ0LnYxLk5vZGVTdGF0dXMiBPjjGAESNwoHT2ZmZXJlZBIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoOLnBiZnQudjEuU3RhdGUiBPjjGAQSNgoIRG93bmxvYWQSDi5wYmZ0LnYxLlN0YXRlGhIucXVvcmF0ZS52MS5SZXN1bHQiBPjjGAEwARJFCgVSZWxheRIQLnBiZnQudjEuUmVsYXllZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIS+OMYBoLkGApQcmVQcmVwYXJlElMKClByZVByZXBhcmUSES5wYmZ0LnYxLlByb3Bvc2FsGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ihr44xgGguQYB1ByZXBhcmWC5BgHRGVjbGluZRJCCgdEZWNsaW5lEhEucGJmdC52MS5EZWNsaW5lZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lElEKB1ByZXBhcmUSDy5wYmZ0LnYxLkNob2ljZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSId+OMYBoLkGAdQcmVwYXJlguQYBkNvbW1pdIjkGAESPwoGQ29tbWl0Eg8ucGJmdC52MS5DaG9pY2UaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgEbm9uZRI9CgRXYW50Eg8ucGJmdC52MS5DaG9pY2UaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgER2l2ZRI/CgRHaXZlEhEucGJmdC52MS5Qcm9wb3NhbBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lEkYKCkNoZWNrcG9pbnQSDi5wYmZ0LnYxLlN0YXRlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhD44xgGguQYBG5vbmWI5BgBElQKB1N1c3BlY3QSEi5wYmZ0LnYxLlN1c3BpY2lvbhoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSId+OMYBoLkGAdTdXNwZWN0guQYClZpZXdDaGFuZ2USSgoKVmlld0NoYW5nZRIPLnBiZnQudjEuQ2hhbmdlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhP44xgGguQYB05ld1ZpZXeI5BgBEkEKB05ld1ZpZXcSEC5wYmZ0LnYxLkNoYW5nZXMaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgEV2FudGIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("ChJwYmZ0L3YxL3BiZnQucHJvdG8SB3BiZnQudjEibgoKTm9kZVN0YXR1cxISCgR2aWV3GAEgASgBQgSY5BgBEg8KB3ByaW1hcnkYAiABKA0SDgoGYWN0aXZlGAMgASgIEhUKB2FwcGxpZWQYBCABKAFCBJjkGAESFAoGc3RhYmxlGAUgASgBQgSY5BgBIkwKB1JlbGF5ZWQSFAoGbnVtYmVyGAEgASgBQgSY5BgBEisKCHJlcXVlc3RzGAIgAygLMhkucXVvcmF0ZS52MS5TaWduZWRSZXF1ZXN0IlYKBUJhdGNoEisKCHJlcXVlc3RzGAEgAygLMhkucXVvcmF0ZS52MS5TaWduZWRSZXF1ZXN0Eg8KB3RpbWVfbXMYAiABKAESDwoHdmVyc2lvbhgDIAEoDSJRCghQcm9wb3NhbBISCgR2aWV3GAEgASgBQgSY5BgBEhIKBHNsb3QYAiABKAFCBJjkGAESHQoFYmF0Y2gYAyABKAsyDi5wYmZ0LnYxLkJhdGNoIj4KBFZvdGUSEgoEdmlldxgBIAEoAUIEmOQYARISCgRzbG90GAIgASgBQgSY5BgBEg4KBmRpZ2VzdBgDIAEoDCJVCghEZWNsaW5lZBISCgR2aWV3GAEgASgBQgSY5BgBEhIKBHNsb3QYAiABKAFCBJjkGAESDgoGZGlnZXN0GAMgASgMEhEKCXBvc2l0aW9ucxgEIAMoDSI+CghTbmFwc2hvdBISCgRzbG90GAEgASgBQgSY5BgBEg4KBmRpZ2VzdBgCIAEoDBIOCgZsZW5ndGgYAyABKA0iHwoJU3VzcGljaW9uEhIKBHZpZXcYASABKAFCBJjkGAEiewoRVmlld0NoYW5nZU1lc3NhZ2USEgoEdmlldxgBIAEoAUIEmOQYARInCgZzdGFibGUYAiABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlEikKCHByZXBhcmVkGAMgAygLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSJTCg5OZXdWaWV3TWVzc2FnZRISCgR2aWV3GAEgASgBQgSY5BgBEi0KDHZpZXdfY2hhbmdlcxgCIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUiRgoEVmlldxISCgR2aWV3GAEgASgBQgSY5BgBEhkKC3N0YWJsZV9zbG90GAIgASgBQgSY5BgBEg8KB2RpZ2VzdHMYAyADKAwiPwoIQWNjZXB0ZWQSIwoIcHJvcG9zYWwYASABKAsyES5wYmZ0LnYxLlByb3Bvc2FsEg4KBmRpZ2VzdBgCIAEoDCJBCgtDbG9ja1NhbXBsZRISCgR2aWV3GAEgASgBQgSY5BgBEg8KB3RpbWVfbXMYAiABKAESDQoFYXRfbXMYAyABKAEi3wIKBlJlY29yZBIlCghhY2NlcHRlZBgBIAEoCzIRLnBiZnQudjEuQWNjZXB0ZWRIABIrCghwcmVwYXJlZBgCIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGVIABIpCgZzdGFibGUYAyABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlSAASIwoTdmlld19jaGFuZ2Vfc3RhcnRlZBgEIAEoAUIEmOQYAUgAEicKDnZpZXdfaW5zdGFsbGVkGAUgASgLMg0ucGJmdC52MS5WaWV3SAASFwoHcmVsYXllZBgGIAEoAUIEmOQYAUgAEiQKB2ZldGNoZWQYDCABKAsyES5wYmZ0LnYxLkFjY2VwdGVkSAASJAoEdGltZRgNIAEoCzIULnBiZnQudjEuQ2xvY2tTYW1wbGVIABIZCglzdXNwZWN0ZWQYDiABKAFCBJjkGAFIAEIICgZyZWNvcmQyhgkKBFBiZnQSRQoGU3VibWl0EhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIQ+OMYBYLkGARub25liOQYARI3CgRSZWFkEhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIE+OMYBBI7CgZTdGF0dXMSFi5nb29nbGUucHJvdG9idWYuRW1wdHkaEy5wYmZ0LnYxLk5vZGVTdGF0dXMiBPjjGAESPgoLR2V0U25hcHNob3QSFi5nb29nbGUucHJvdG9idWYuRW1wdHkaES5wYmZ0LnYxLlNuYXBzaG90IgT44xgEEjkKCERvd25sb2FkEhEucGJmdC52MS5TbmFwc2hvdBoSLnF1b3JhdGUudjEuUmVzdWx0IgT44xgBMAESRQoFUmVsYXkSEC5wYmZ0LnYxLlJlbGF5ZWQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiEvjjGAaC5BgKUHJlUHJlcGFyZRJTCgpQcmVQcmVwYXJlEhEucGJmdC52MS5Qcm9wb3NhbBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIa+OMYBoLkGAdQcmVwYXJlguQYB0RlY2xpbmUSQgoHRGVjbGluZRIRLnBiZnQudjEuRGVjbGluZWQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgEbm9uZRJPCgdQcmVwYXJlEg0ucGJmdC52MS5Wb3RlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ih344xgGguQYB1ByZXBhcmWC5BgGQ29tbWl0iOQYARI9CgZDb21taXQSDS5wYmZ0LnYxLlZvdGUaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgEbm9uZRJHCgpGZXRjaEJhdGNoEg0ucGJmdC52MS5Wb3RlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhL44xgGguQYCkJhdGNoUmVwbHkSRQoKQmF0Y2hSZXBseRIRLnBiZnQudjEuUHJvcG9zYWwaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgEbm9uZRJJCgpDaGVja3BvaW50EhEucGJmdC52MS5TbmFwc2hvdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIQ+OMYBoLkGARub25liOQYARJUCgdTdXNwZWN0EhIucGJmdC52MS5TdXNwaWNpb24aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiHfjjGAaC5BgHU3VzcGVjdILkGApWaWV3Q2hhbmdlElUKClZpZXdDaGFuZ2USGi5wYmZ0LnYxLlZpZXdDaGFuZ2VNZXNzYWdlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhP44xgGguQYB05ld1ZpZXeI5BgBEk4KB05ld1ZpZXcSFy5wYmZ0LnYxLk5ld1ZpZXdNZXNzYWdlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhL44xgGguQYCkZldGNoQmF0Y2hiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * @generated from message pbft.v1.NodeStatus
@@ -147,9 +147,9 @@ export const ProposalSchema: GenMessage<Proposal> = /*@__PURE__*/
   messageDesc(file_pbft_v1_pbft, 3);
 
 /**
- * @generated from message pbft.v1.Choice
+ * @generated from message pbft.v1.Vote
  */
-export type Choice = Message<"pbft.v1.Choice"> & {
+export type Vote = Message<"pbft.v1.Vote"> & {
   /**
    * @generated from field: double view = 1;
    */
@@ -169,10 +169,10 @@ export type Choice = Message<"pbft.v1.Choice"> & {
 };
 
 /**
- * Describes the message pbft.v1.Choice.
- * Use `create(ChoiceSchema)` to create a new message.
+ * Describes the message pbft.v1.Vote.
+ * Use `create(VoteSchema)` to create a new message.
  */
-export const ChoiceSchema: GenMessage<Choice> = /*@__PURE__*/
+export const VoteSchema: GenMessage<Vote> = /*@__PURE__*/
   messageDesc(file_pbft_v1_pbft, 4);
 
 /**
@@ -212,9 +212,9 @@ export const DeclinedSchema: GenMessage<Declined> = /*@__PURE__*/
   messageDesc(file_pbft_v1_pbft, 5);
 
 /**
- * @generated from message pbft.v1.State
+ * @generated from message pbft.v1.Snapshot
  */
-export type State = Message<"pbft.v1.State"> & {
+export type Snapshot = Message<"pbft.v1.Snapshot"> & {
   /**
    * @generated from field: double slot = 1;
    */
@@ -232,10 +232,10 @@ export type State = Message<"pbft.v1.State"> & {
 };
 
 /**
- * Describes the message pbft.v1.State.
- * Use `create(StateSchema)` to create a new message.
+ * Describes the message pbft.v1.Snapshot.
+ * Use `create(SnapshotSchema)` to create a new message.
  */
-export const StateSchema: GenMessage<State> = /*@__PURE__*/
+export const SnapshotSchema: GenMessage<Snapshot> = /*@__PURE__*/
   messageDesc(file_pbft_v1_pbft, 6);
 
 /**
@@ -256,9 +256,9 @@ export const SuspicionSchema: GenMessage<Suspicion> = /*@__PURE__*/
   messageDesc(file_pbft_v1_pbft, 7);
 
 /**
- * @generated from message pbft.v1.Change
+ * @generated from message pbft.v1.ViewChangeMessage
  */
-export type Change = Message<"pbft.v1.Change"> & {
+export type ViewChangeMessage = Message<"pbft.v1.ViewChangeMessage"> & {
   /**
    * @generated from field: double view = 1;
    */
@@ -280,16 +280,16 @@ export type Change = Message<"pbft.v1.Change"> & {
 };
 
 /**
- * Describes the message pbft.v1.Change.
- * Use `create(ChangeSchema)` to create a new message.
+ * Describes the message pbft.v1.ViewChangeMessage.
+ * Use `create(ViewChangeMessageSchema)` to create a new message.
  */
-export const ChangeSchema: GenMessage<Change> = /*@__PURE__*/
+export const ViewChangeMessageSchema: GenMessage<ViewChangeMessage> = /*@__PURE__*/
   messageDesc(file_pbft_v1_pbft, 8);
 
 /**
- * @generated from message pbft.v1.Changes
+ * @generated from message pbft.v1.NewViewMessage
  */
-export type Changes = Message<"pbft.v1.Changes"> & {
+export type NewViewMessage = Message<"pbft.v1.NewViewMessage"> & {
   /**
    * @generated from field: double view = 1;
    */
@@ -298,16 +298,16 @@ export type Changes = Message<"pbft.v1.Changes"> & {
   /**
    * Of ViewChange.
    *
-   * @generated from field: quorate.v1.Certificate changes = 2;
+   * @generated from field: quorate.v1.Certificate view_changes = 2;
    */
-  changes?: Certificate | undefined;
+  viewChanges?: Certificate | undefined;
 };
 
 /**
- * Describes the message pbft.v1.Changes.
- * Use `create(ChangesSchema)` to create a new message.
+ * Describes the message pbft.v1.NewViewMessage.
+ * Use `create(NewViewMessageSchema)` to create a new message.
  */
-export const ChangesSchema: GenMessage<Changes> = /*@__PURE__*/
+export const NewViewMessageSchema: GenMessage<NewViewMessage> = /*@__PURE__*/
   messageDesc(file_pbft_v1_pbft, 9);
 
 /**
@@ -324,9 +324,9 @@ export type View = Message<"pbft.v1.View"> & {
   /**
    * The digests belong to the slots after this one.
    *
-   * @generated from field: double above = 2;
+   * @generated from field: double stable_slot = 2;
    */
-  above: number;
+  stableSlot: number;
 
   /**
    * @generated from field: repeated bytes digests = 3;
@@ -368,9 +368,9 @@ export const AcceptedSchema: GenMessage<Accepted> = /*@__PURE__*/
 /**
  * The group's time was `time_ms` when this node's was `at_ms`.
  *
- * @generated from message pbft.v1.Time
+ * @generated from message pbft.v1.ClockSample
  */
-export type Time = Message<"pbft.v1.Time"> & {
+export type ClockSample = Message<"pbft.v1.ClockSample"> & {
   /**
    * @generated from field: double view = 1;
    */
@@ -388,10 +388,10 @@ export type Time = Message<"pbft.v1.Time"> & {
 };
 
 /**
- * Describes the message pbft.v1.Time.
- * Use `create(TimeSchema)` to create a new message.
+ * Describes the message pbft.v1.ClockSample.
+ * Use `create(ClockSampleSchema)` to create a new message.
  */
-export const TimeSchema: GenMessage<Time> = /*@__PURE__*/
+export const ClockSampleSchema: GenMessage<ClockSample> = /*@__PURE__*/
   messageDesc(file_pbft_v1_pbft, 12);
 
 /**
@@ -431,18 +431,18 @@ export type Record = Message<"pbft.v1.Record"> & {
     /**
      * Stored: the node takes part in no view below this one.
      *
-     * @generated from field: double left_for = 4;
+     * @generated from field: double view_change_started = 4;
      */
     value: number;
-    case: "leftFor";
+    case: "viewChangeStarted";
   } | {
     /**
      * Stored: the view has begun here.
      *
-     * @generated from field: pbft.v1.View begun = 5;
+     * @generated from field: pbft.v1.View view_installed = 5;
      */
     value: View;
-    case: "begun";
+    case: "viewInstalled";
   } | {
     /**
      * Stored: how often the node has relayed.
@@ -455,17 +455,17 @@ export type Record = Message<"pbft.v1.Record"> & {
     /**
      * Stored: another node gave this batch.
      *
-     * @generated from field: pbft.v1.Accepted given = 12;
+     * @generated from field: pbft.v1.Accepted fetched = 12;
      */
     value: Accepted;
-    case: "given";
+    case: "fetched";
   } | {
     /**
      * Stored once in each view.
      *
-     * @generated from field: pbft.v1.Time time = 13;
+     * @generated from field: pbft.v1.ClockSample time = 13;
      */
-    value: Time;
+    value: ClockSample;
     case: "time";
   } | {
     /**
@@ -525,12 +525,12 @@ export const Pbft: GenService<{
   /**
    * The last state that the node offers, for a backup. A quorum must have the same.
    *
-   * @generated from rpc pbft.v1.Pbft.Offered
+   * @generated from rpc pbft.v1.Pbft.GetSnapshot
    */
-  offered: {
+  getSnapshot: {
     methodKind: "unary";
     input: typeof EmptySchema;
-    output: typeof StateSchema;
+    output: typeof SnapshotSchema;
   },
   /**
    * The bytes of that state. One node's claim: they must have the digest on which a quorum agrees.
@@ -539,7 +539,7 @@ export const Pbft: GenService<{
    */
   download: {
     methodKind: "server_streaming";
-    input: typeof StateSchema;
+    input: typeof SnapshotSchema;
     output: typeof ResultSchema;
   },
   /**
@@ -579,7 +579,7 @@ export const Pbft: GenService<{
    */
   prepare: {
     methodKind: "unary";
-    input: typeof ChoiceSchema;
+    input: typeof VoteSchema;
     output: typeof EmptySchema;
   },
   /**
@@ -589,25 +589,25 @@ export const Pbft: GenService<{
    */
   commit: {
     methodKind: "unary";
-    input: typeof ChoiceSchema;
+    input: typeof VoteSchema;
     output: typeof EmptySchema;
   },
   /**
    * The new primary must propose this batch, and knows only its digest.
    *
-   * @generated from rpc pbft.v1.Pbft.Want
+   * @generated from rpc pbft.v1.Pbft.FetchBatch
    */
-  want: {
+  fetchBatch: {
     methodKind: "unary";
-    input: typeof ChoiceSchema;
+    input: typeof VoteSchema;
     output: typeof EmptySchema;
   },
   /**
    * The batch that the new primary wants.
    *
-   * @generated from rpc pbft.v1.Pbft.Give
+   * @generated from rpc pbft.v1.Pbft.BatchReply
    */
-  give: {
+  batchReply: {
     methodKind: "unary";
     input: typeof ProposalSchema;
     output: typeof EmptySchema;
@@ -619,7 +619,7 @@ export const Pbft: GenService<{
    */
   checkpoint: {
     methodKind: "unary";
-    input: typeof StateSchema;
+    input: typeof SnapshotSchema;
     output: typeof EmptySchema;
   },
   /**
@@ -639,7 +639,7 @@ export const Pbft: GenService<{
    */
   viewChange: {
     methodKind: "unary";
-    input: typeof ChangeSchema;
+    input: typeof ViewChangeMessageSchema;
     output: typeof EmptySchema;
   },
   /**
@@ -649,7 +649,7 @@ export const Pbft: GenService<{
    */
   newView: {
     methodKind: "unary";
-    input: typeof ChangesSchema;
+    input: typeof NewViewMessageSchema;
     output: typeof EmptySchema;
   },
 }> = /*@__PURE__*/

@@ -3,7 +3,7 @@
 /* eslint-disable */
 
 import { Service } from "quorate";
-import type { Change, Changes, Choice, Declined, NodeStatus, Proposal, Relayed, State, Suspicion } from "./pbft_pb.ts";
+import type { Declined, NewViewMessage, NodeStatus, Proposal, Relayed, Snapshot, Suspicion, ViewChangeMessage, Vote } from "./pbft_pb.ts";
 import { Pbft as Pbft$1 } from "./pbft_pb.ts";
 import type { Operation, Result } from "../../quorate/v1/application_pb.ts";
 import type { Empty } from "@bufbuild/protobuf/wkt";
@@ -43,15 +43,15 @@ export interface PbftClient {
   /**
    * The last state that the node offers, for a backup. A quorum must have the same.
    *
-   * @generated from rpc pbft.v1.Pbft.Offered
+   * @generated from rpc pbft.v1.Pbft.GetSnapshot
    */
-  readonly offered: Service.QuorumCall<Empty, State>;
+  readonly getSnapshot: Service.QuorumCall<Empty, Snapshot>;
   /**
    * The bytes of that state. One node's claim: they must have the digest on which a quorum agrees.
    *
    * @generated from rpc pbft.v1.Pbft.Download
    */
-  readonly download: Service.RpcStream<State, Result>;
+  readonly download: Service.RpcStream<Snapshot, Result>;
 }
 
 /**
@@ -61,17 +61,17 @@ export interface PbftMethods {
   readonly submit: Service.Multiparty<Operation, Result, never>;
   readonly read: Service.Unary<Operation, Result>;
   readonly status: Service.Unary<Empty, NodeStatus>;
-  readonly offered: Service.Unary<Empty, State>;
-  readonly download: Service.Streaming<State, Result>;
+  readonly getSnapshot: Service.Unary<Empty, Snapshot>;
+  readonly download: Service.Streaming<Snapshot, Result>;
   readonly relay: Service.Phase<Relayed, "prePrepare", "submit">;
   readonly prePrepare: Service.Phase<Proposal, "prepare" | "decline", "submit">;
   readonly decline: Service.Phase<Declined, never, "submit">;
-  readonly prepare: Service.Phase<Choice, "prepare" | "commit", "submit">;
-  readonly commit: Service.Phase<Choice, never, "submit">;
-  readonly want: Service.Phase<Choice, "give", "submit">;
-  readonly give: Service.Phase<Proposal, never, "submit">;
-  readonly checkpoint: Service.Phase<State, never, "submit">;
+  readonly prepare: Service.Phase<Vote, "prepare" | "commit", "submit">;
+  readonly commit: Service.Phase<Vote, never, "submit">;
+  readonly fetchBatch: Service.Phase<Vote, "batchReply", "submit">;
+  readonly batchReply: Service.Phase<Proposal, never, "submit">;
+  readonly checkpoint: Service.Phase<Snapshot, never, "submit">;
   readonly suspect: Service.Phase<Suspicion, "suspect" | "viewChange", "submit">;
-  readonly viewChange: Service.Phase<Change, "newView", "submit">;
-  readonly newView: Service.Phase<Changes, "want", "submit">;
+  readonly viewChange: Service.Phase<ViewChangeMessage, "newView", "submit">;
+  readonly newView: Service.Phase<NewViewMessage, "fetchBatch", "submit">;
 }

@@ -1,6 +1,6 @@
 /** Who leads the key-value store, whatever connections fail. */
 import { describe, expect, it } from "vitest"
-import { ask } from "../../../apps/paxos/election.ts"
+import { preVote } from "../../../apps/paxos/election.ts"
 import { ReplicatedStore } from "../../../apps/paxos/kv/replicatedStore.ts"
 import { initialState } from "../../../apps/paxos/state.ts"
 import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
@@ -44,7 +44,7 @@ describe("the first candidate replaces a failed leader within a second", () => {
   const ledByNode2 = (): PaxosGroup => {
     const group = new PaxosGroup(3)
     group.put(1)
-    group.lead(2)
+    group.transferLeadership(2)
     group.put(1)
     return group
   }
@@ -154,7 +154,7 @@ it("the only node that reaches a quorum leads", () => {
 it("a node leads at once when it is told to", () => {
   const group = new PaxosGroup(3)
   group.put(1)
-  group.lead(2)
+  group.transferLeadership(2)
   for (const id of group.ids) expect(leaderOf(group, id)).toBe(2)
   const before = group.applied(1)
   group.put(1)
@@ -177,7 +177,7 @@ it("nobody takes over from a leader with a lease that hears no order", () => {
   group.away(1)
   const before = group.applied(2)
   for (const id of [2, 3, 1, 2]) {
-    group.lead(id)
+    group.transferLeadership(id)
     group.put(1, [2, 3])
     expect(group.applied(2)).toBe(before)
     expect(group.answersAlone(1)).toBe(true)
@@ -196,7 +196,7 @@ it("a node that restarts helps nobody to lead while the leader may have a lease"
   group.boot(2)
   group.link(2, 3)
   group.settle()
-  group.lead(3)
+  group.transferLeadership(3)
   group.put(1, [2, 3])
   expect(group.answersAlone(1)).toBe(true)
   expect(group.applied(3)).toBeLessThanOrEqual(group.applied(1))
@@ -262,7 +262,7 @@ it("a node leads only with all that a quorum has accepted", () => {
   group.put(5)
   group.away(1)
   // Node 2 hears the promises, but not the proposals, as if these stood above its window.
-  group.lead(2)
+  group.transferLeadership(2)
   group.later(3 * ELECTION_TIMEOUT_MS)
   group.put(1)
   expect(group.decided(2).size).toBeGreaterThan(5)
@@ -271,10 +271,10 @@ it("a node leads only with all that a quorum has accepted", () => {
 
 it("a leader steps down for no node that lacks slots which are deleted", () => {
   const accepted = new Map([[515, {}]])
-  const { each } = ask as { readonly each: (context: object) => ReadonlyArray<unknown> }
-  const after = (slot: number, ordered: boolean) =>
+  const { each } = preVote as { readonly each: (context: object) => ReadonlyArray<unknown> }
+  const after = (slot: number, isTransfer: boolean) =>
     each({
-      message: { number: 1, slot, promised: 8, ordered },
+      message: { number: 1, slot, promised: 8, isTransfer },
       author: 3,
       self: 1,
       system: makeQuorumSystem([1, 2, 3], "crash"),
@@ -282,12 +282,15 @@ it("a leader steps down for no node that lacks slots which are deleted", () => {
       lanes: { slots: { applied: 515, lowWatermark: 515 } },
       recentSnapshot: () => ({ index: 515, digest: "digest", length: 1 }),
       offer: () => "offers a state",
-      store: { promised: (ballot: number) => `promises ${ballot}` },
-      arm: (timer: string) => timer,
-      forward: { chosen: () => "sends a slot", preVote: ({ yields = false }) => ({ yields }) }
+      persist: { promised: (ballot: number) => `promises ${ballot}` },
+      setTimer: (timer: string) => timer,
+      forward: {
+        chosen: () => "sends a slot",
+        preVoteReply: ({ stepsDown = false }) => ({ stepsDown })
+      }
     })
-  expect(after(515, true)).toEqual(["promises 7", { yields: true }])
-  const goesOn = ["promises 8", "raise"]
+  expect(after(515, true)).toEqual(["promises 7", { stepsDown: true }])
+  const goesOn = ["promises 8", "raiseBallot"]
   expect(after(515, false)).toEqual(goesOn)
   expect(after(400, false)).toEqual(goesOn)
   expect(after(400, true)).toEqual(goesOn)

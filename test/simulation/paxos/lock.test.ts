@@ -29,17 +29,17 @@ const pause = (mostMs: number) =>
 
 const numberIn = (value: Uint8Array | undefined) => Number(Buffer.from(value ?? []).toString())
 
-type Fence = (ticket: OwnedKey) => Partial<ReturnType<typeof ifOwned>>
+type Fence = (lockKey: OwnedKey) => Partial<ReturnType<typeof ifOwned>>
 
 /** Adds one in two steps, which others must not disturb. */
-const addOne = (fence: Fence) => (ticket: OwnedKey) =>
+const addOne = (fence: Fence) => (lockKey: OwnedKey) =>
   Effect.gen(function* () {
-    const { answers } = yield* read(get("count"))
+    const { responses } = yield* read(get("count"))
     // As if this owner had stood still for so long that others have its lock.
-    if (yield* Random.nextBoolean) yield* submit(del(ticket.key))
+    if (yield* Random.nextBoolean) yield* submit(del(lockKey.key))
     yield* pause(3_000)
-    const next = numberIn(answers[0]?.items[0]?.value) + 1
-    yield* submit({ ...fence(ticket), ...put("count", `${next}`) })
+    const next = numberIn(responses[0]?.items[0]?.value) + 1
+    yield* submit({ ...fence(lockKey), ...put("count", `${next}`) })
     // Like a command that goes on although it was told to end.
   }).pipe(Effect.uninterruptible)
 
@@ -51,8 +51,8 @@ const adder = (fence: Fence) =>
     for (let turn = 0; turn < TURNS; turn++)
       yield* Effect.ignore(operation("add", null, withLock(lock, addOne(fence))))
     const range = { prefix: Buffer.from("count") }
-    const { answers } = yield* read(makeCommand({ case: "changes", value: { range } }))
-    const counts = answers[0]!.items.map(({ value }) => numberIn(value))
+    const { responses } = yield* read(makeCommand({ case: "changes", value: { range } }))
+    const counts = responses[0]!.items.map(({ value }) => numberIn(value))
     assert.deepEqual(
       counts,
       counts.map((_, i) => i + 1)
@@ -87,7 +87,7 @@ const renewer = (key: string) =>
       operation(
         name,
         key,
-        Effect.map(submit(command), ({ outcome }) => outcome === Result_Outcome.DONE)
+        Effect.map(submit(command), ({ outcome }) => outcome === Result_Outcome.OK)
       ).pipe(Effect.orElseSucceed(() => undefined))
     let isThere: boolean | undefined = false
     for (let i = 0; i < RENEWALS; i++) {
@@ -102,10 +102,12 @@ const IS_EMPTY = { case: "value", value: new Uint8Array() } as const
 
 /** Tells nodes to lead, at any time. */
 const operator = Effect.gen(function* () {
-  const { lead } = yield* Paxos
+  const { transferLeadership } = yield* Paxos
   for (let i = 0; i < RENEWALS; i++) {
     yield* pause(2_500)
-    yield* Effect.ignore(lead(yield* Random.choice([1, 2, 3]), {}, { timeoutMs: 500 }))
+    yield* Effect.ignore(
+      transferLeadership(yield* Random.choice([1, 2, 3]), {}, { timeoutMs: 500 })
+    )
   }
 })
 

@@ -62,7 +62,7 @@ const bugs: { readonly [name: string]: Bug } = {
     first: 526
   },
   "nodes that never ask to lead": {
-    changes: { look: seeing({ looked: { idle: 0 } }) },
+    changes: { tick: seeing({ progress: { stalledTicks: 0 } }) },
     sign: /no answer/,
     first: 1
   }
@@ -127,7 +127,10 @@ const others: { readonly [name: string]: readonly [changes: Bug["changes"], sign
     { prepare: seeing({ accepted: new Map() }) },
     /two commands/
   ],
-  "a restart that forgets whom the node follows": [{ ask: forgetful, prepare: forgetful }, /stale/],
+  "a restart that forgets whom the node follows": [
+    { preVote: forgetful, prepare: forgetful },
+    /stale/
+  ],
   "promises without the slots that the node has run": [{ prepare: applied }, /two commands/]
 }
 it.each(Object.entries(others))("finds %s", (_, [changes, sign]) => {
@@ -141,7 +144,7 @@ it.each(Object.entries(others))("finds %s", (_, [changes, sign]) => {
  */
 const eager = wrapHandlers(spec, (run, { kind, ...of }) => {
   if (kind === "hook" && "name" in of && of.name === "onStart")
-    return ({ setTimer }) => setTimer("look", 1)
+    return ({ setTimer }) => setTimer("tick", 1)
   // No leader has such a ballot yet, so no lease forbids it.
   if (kind === "timer") return ({ self, update }) => update.transferBallot(10 * self)
   return run

@@ -24,7 +24,7 @@ it.effect("finds a store that does not say that an answer is cut", () =>
   Effect.gen(function* () {
     const read: typeof store.read = (state, command, by) => {
       const result = store.read(state, command, by)
-      for (const one of result?.answers ?? []) one.more = false
+      for (const one of result?.responses ?? []) one.more = false
       return result
     }
     const check = Simulation.check(

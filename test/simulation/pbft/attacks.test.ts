@@ -15,10 +15,10 @@ import { checkGroup, MEMBERS_MAX } from "../../../apps/pbft/state.ts"
 import { store } from "../../../apps/pbft/store.ts"
 import type { StoreOperation } from "../../../gen/pbft/v1/applications_pb.ts"
 import {
-  ChangeSchema,
-  ChangesSchema,
-  ChoiceSchema,
-  ProposalSchema
+  NewViewMessageSchema,
+  ProposalSchema,
+  ViewChangeMessageSchema,
+  VoteSchema
 } from "../../../gen/pbft/v1/pbft_pb.ts"
 import { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
 import { CertificateSchema } from "../../../gen/quorate/v1/proof_pb.ts"
@@ -67,8 +67,8 @@ it.effect.each(Object.keys(ATTACKS))(
       // A long value is returned in full by one replica, and as a digest by the others.
       for (let slot = 1; slot <= 4; slot++) yield* put("x", `${slot}`.repeat(1_000))
       yield* get("x")
-      const { slot } = yield* pbft.offered({}, Quorum.first(), { to: [2] })
-      yield* Effect.ignore(pbft.offered({}, Quorum.first(), { ...options, to: [1] }))
+      const { slot } = yield* pbft.getSnapshot({}, Quorum.first(), { to: [2] })
+      yield* Effect.ignore(pbft.getSnapshot({}, Quorum.first(), { ...options, to: [1] }))
       yield* Effect.ignore(Effect.timeout(Stream.runDrain(pbft.download(1, { slot })), 500))
       const status = yield* Effect.option(pbft.status(1, {}, options))
       assert.strictEqual(Option.isSome(status), name !== "silent")
@@ -116,7 +116,7 @@ it.effect("a batch that fits view 0, and no later view, is not accepted", () => 
   const onTurnEnd = ({ state, forward, wait }: any) =>
     state.next === 1 ? forward.prePrepare(proposal) : wait
   return expectTolerated({
-    faultyProtocol: overrideHandlers({ onTurnEnd, look: ({ wait }) => wait })
+    faultyProtocol: overrideHandlers({ onTurnEnd, tick: ({ wait }) => wait })
   })
 })
 
@@ -138,19 +138,19 @@ it.effect("a correct primary proposes what another node had to give it", () => {
 
 it.effect("one node fills the tables of the others with sessions, and clients find room", () => {
   const client = new ColludingClient()
-  const look = ({ state, persist, forward, setTimer }: any) => {
+  const tick = ({ state, persist, forward, setTimer }: any) => {
     const number = state.relayed + 1
     const requests = Array.from({ length: 32 }, (_, at) =>
       client.put(client.session(32 * number + at, 50_000), 1, "y", "")
     )
     const relayed = persist.relayed(number)
-    return [relayed, forward.relay({ number, requests }), setTimer("look", number < 8 ? 50 : 5_000)]
+    return [relayed, forward.relay({ number, requests }), setTimer("tick", number < 8 ? 50 : 5_000)]
   }
   const late = startAfter(1_000, put("x", "a"))
   const limits = { sessionsMax: 128 }
   return expectTolerated({
     node: 4,
-    faultyProtocol: overrideHandlers({ look }),
+    faultyProtocol: overrideHandlers({ tick }),
     clients: [late],
     limits
   })
@@ -246,16 +246,19 @@ it.each(SIZES)("a new view of %i nodes fits a message, with all slots prepared",
       body,
       votes: Array.from({ length: needed }, (_, at) => ({ author: at + 1, signature }))
     })
-  const choice = signed(toBinary(ChoiceSchema, create(ChoiceSchema, { view, slot, digest })))
-  const change = create(ChangeSchema, {
+  const vote = signed(toBinary(VoteSchema, create(VoteSchema, { view, slot, digest })))
+  const change = create(ViewChangeMessageSchema, {
     view,
-    stable: choice,
-    prepared: new Array(window).fill(choice)
+    stable: vote,
+    prepared: new Array(window).fill(vote)
   })
-  const body = toBinary(ChangeSchema, change)
-  const changes = signed(new Uint8Array())
-  for (const vote of changes.votes) vote.body = body
-  const bytes = toBinary(ChangesSchema, create(ChangesSchema, { view, changes })).length
+  const body = toBinary(ViewChangeMessageSchema, change)
+  const viewChanges = signed(new Uint8Array())
+  for (const vote of viewChanges.votes) vote.body = body
+  const bytes = toBinary(
+    NewViewMessageSchema,
+    create(NewViewMessageSchema, { view, viewChanges })
+  ).length
   assert.isAtMost(bytes, bodyBytesMax)
   assert.isAtMost(needed * (1 + needed * (1 + window)), LIMITS.signaturesPerMessageMax)
 })

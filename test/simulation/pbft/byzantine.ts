@@ -169,8 +169,8 @@ export class ColludingClient {
 /** The primary serves one call after the other, and 16 of them wait. */
 export const oneAtATime = {
   faultyProtocol: overrideHandlers({
-    look: ({ state, lanes, calls, clock, forward, setTimer }) => {
-      const again = setTimer("look", 100)
+    tick: ({ state, lanes, calls, clock, forward, setTimer }) => {
+      const again = setTimer("tick", 100)
       const { next: slot, view } = state
       if (view > 0 || calls.oldest === undefined || slot > lanes.slots.applied + 1) return again
       const batch = { requests: [calls.oldest.proof], timeMs: clock.nowMs }

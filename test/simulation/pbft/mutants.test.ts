@@ -108,10 +108,10 @@ testMutants({
   "nodes that do not tell the primary what clients told them": {
     sign: /AssertionError/,
     handlers: {
-      look: withContext(({ forward, wait }) => ({ forward: { ...forward, relay: () => wait } }))
+      tick: withContext(({ forward, wait }) => ({ forward: { ...forward, relay: () => wait } }))
     },
     node: 4,
-    faultyProtocol: overrideHandlers({ look: ({ forward }) => forward.relay(oneCall) }),
+    faultyProtocol: overrideHandlers({ tick: ({ forward }) => forward.relay(oneCall) }),
     attack: dropMessages((phase, to) => phase === "relay" && to === 1),
     clients: [Effect.andThen(startAfter(2_000, put("x", "a")), expectView(0))]
   },
@@ -179,7 +179,7 @@ testMutants({
       }))
     },
     faultyProtocol: overrideHandlers({
-      look: ({ forward }) =>
+      tick: ({ forward }) =>
         forward.checkpoint({ slot: 1_000, digest: new Uint8Array(32), length: 1 })
     }),
     attack: dropMessages((phase) => phase !== "checkpoint")
@@ -197,7 +197,7 @@ testMutants({
       }))
     },
     node: 4,
-    faultyProtocol: overrideHandlers({ look: ({ forward }) => forward.relay(oneCall) }),
+    faultyProtocol: overrideHandlers({ tick: ({ forward }) => forward.relay(oneCall) }),
     // Node 3 has no room for the call that the others get.
     attack: {
       toMember: ({ phase, to }) => {

@@ -8,7 +8,7 @@ import type { ReplicaDecorator } from "#internal/testing"
 import { pbft } from "../../../apps/pbft/protocol.ts"
 import { store } from "../../../apps/pbft/store.ts"
 import { startTimer } from "../../../apps/pbft/viewTimer.ts"
-import { ChangeSchema } from "../../../gen/pbft/v1/pbft_pb.ts"
+import { ViewChangeMessageSchema } from "../../../gen/pbft/v1/pbft_pb.ts"
 import type { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
 import { withWindow } from "../../../tools/sim/protocols.ts"
 import { BYZANTINE_PRIMARY } from "../../../tools/sim/smallGroups.ts"
@@ -81,9 +81,9 @@ export const withContext =
   (context, _, handler) =>
     handler({ ...context, ...change(context) })
 
-/** A node leaves its view at its first look: how long it waits must not matter to agreement. */
+/** A node leaves its view at its first tick: how long it waits must not matter to agreement. */
 const impatient: Handlers = {
-  look: withContext(({ state }) => ({
+  tick: withContext(({ state }) => ({
     state: {
       ...state,
       timer: { ...startTimer(state.view, state.active), waited: 1, lastCall: 1_000 }
@@ -103,8 +103,8 @@ export const dropMessages = (isLost: (phase: string, to: number) => boolean): At
   toMember: ({ phase, to, body }) => {
     if (isLost(phase, to)) return undefined
     if (phase !== "viewChange") return body
-    const { view } = fromBinary(ChangeSchema, body)
-    return toBinary(ChangeSchema, create(ChangeSchema, { view }))
+    const { view } = fromBinary(ViewChangeMessageSchema, body)
+    return toBinary(ViewChangeMessageSchema, create(ViewChangeMessageSchema, { view }))
   }
 })
 

@@ -26,7 +26,7 @@ it.effect("4.4: the primary is replaced before and after checkpoints", () =>
         onTurnEnd: ({ state: { view, next } }, correct) =>
           view === 0 && next > last ? [] : correct(),
         commit: ({ state: { viewStart } }, correct) => {
-          above = Math.max(above, viewStart.above)
+          above = Math.max(above, viewStart.stableSlot)
           return correct()
         }
       })

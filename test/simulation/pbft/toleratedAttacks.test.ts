@@ -3,10 +3,10 @@ import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
 import { it } from "@effect/vitest"
 import { ATTACKS } from "../../../apps/pbft/cli/attacks.ts"
 import {
-  ChangeSchema,
-  ChangesSchema,
-  ChoiceSchema,
-  ProposalSchema
+  NewViewMessageSchema,
+  ProposalSchema,
+  ViewChangeMessageSchema,
+  VoteSchema
 } from "../../../gen/pbft/v1/pbft_pb.ts"
 import { encodeLane, makeStopSignSession } from "../../../src/wire/messages/laneKey.ts"
 import {
@@ -29,10 +29,10 @@ const sends = (toMember: (message: Message) => Uint8Array | undefined) => ({ att
 
 const SCHEMAS: { readonly [phase: string]: any } = {
   prePrepare: ProposalSchema,
-  prepare: ChoiceSchema,
-  commit: ChoiceSchema,
-  viewChange: ChangeSchema,
-  newView: ChangesSchema
+  prepare: VoteSchema,
+  commit: VoteSchema,
+  viewChange: ViewChangeMessageSchema,
+  newView: NewViewMessageSchema
 }
 /** Sends messages of these phases with other fields. */
 const changes = (phases: ReadonlyArray<string>, change: (message: any, to: number) => object) =>
@@ -46,7 +46,7 @@ const changes = (phases: ReadonlyArray<string>, change: (message: any, to: numbe
 /** Sends the same again and again. */
 const repeats = (step: (context: any) => object) => ({
   node: 4,
-  faultyProtocol: overrideHandlers({ look: (it) => [it.setTimer("look", 50), step(it)] })
+  faultyProtocol: overrideHandlers({ tick: (it) => [it.setTimer("tick", 50), step(it)] })
 })
 
 const client = new ColludingClient()
@@ -130,8 +130,8 @@ const TRIES: { readonly [name: string]: AttackOptions } = {
     const { slot = 0 } = phase === "prePrepare" ? fromBinary(ProposalSchema, body) : {}
     if (slot > 2 || phase === "commit") return undefined
     if (phase !== "viewChange") return body
-    const { view } = fromBinary(ChangeSchema, body)
-    return toBinary(ChangeSchema, create(ChangeSchema, { view }))
+    const { view } = fromBinary(ViewChangeMessageSchema, body)
+    return toBinary(ViewChangeMessageSchema, create(ViewChangeMessageSchema, { view }))
   }),
   "shows a new view to one node": {
     node: 2,
@@ -143,8 +143,8 @@ const TRIES: { readonly [name: string]: AttackOptions } = {
     node: 2,
     faults: "all",
     seed: 2,
-    ...changes(["newView"], ({ changes: all }, to) => ({
-      changes: { ...all, votes: all.votes.slice(to % 2) }
+    ...changes(["newView"], ({ viewChanges: all }, to) => ({
+      viewChanges: { ...all, votes: all.votes.slice(to % 2) }
     }))
   },
   "leaves for the last view": repeats(({ forward }) => forward.viewChange({ view: LAST })),

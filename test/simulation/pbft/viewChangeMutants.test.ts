@@ -66,7 +66,7 @@ testMutants({
     sign: DISAGREEMENT,
     handlers: { prePrepare: inItsView, prepare: inItsView },
     faultyProtocol: overrideHandlers({
-      look: ({ forward }) => forward.suspect({ view: 1 }),
+      tick: ({ forward }) => forward.suspect({ view: 1 }),
       suspect: doNothing,
       viewChange: ({ votes, update, wait }) => (votes.count > 1 ? update.lastApplied(1) : wait),
       // Nodes 3 and 4 have left.
@@ -80,13 +80,13 @@ testMutants({
   },
   "nodes that never leave a view": {
     sign: STALLED,
-    handlers: { look: doNothing },
+    handlers: { tick: doNothing },
     attack: ATTACKS["silent"]!
   },
   "nodes that wait for each primary as long as for the first": {
     sign: STALLED,
     handlers: {
-      look: withContext(({ state }) => ({
+      tick: withContext(({ state }) => ({
         state: { ...state, timer: { ...state.timer, backoff: 0 } }
       }))
     },
@@ -100,7 +100,7 @@ testMutants({
       }))
     },
     // Node 4 replaces one primary after the other, and nobody hears of it in time.
-    faultyProtocol: overrideHandlers({ look: ({ forward }) => forward.relay(oneCall) }),
+    faultyProtocol: overrideHandlers({ tick: ({ forward }) => forward.relay(oneCall) }),
     attack: dropMessages((phase, to) => phase !== "relay" || to !== 4),
     clients: [startAfter(30_000, put("x", "a"))]
   },
@@ -111,7 +111,7 @@ testMutants({
     },
     // The timer of node 4 never expires, so only its echo can complete the quorum.
     protocol: overrideHandlers({
-      look: ({ self, wait }, correct) => (self === 4 ? wait : correct())
+      tick: ({ self, wait }, correct) => (self === 4 ? wait : correct())
     }),
     attack: ATTACKS["silent"]!
   },
@@ -125,7 +125,7 @@ testMutants({
     sign: DISAGREEMENT,
     handlers: { viewChange: twoOfFour, newView: twoOfFour },
     attack: decidedAtNode3,
-    faultyProtocol: overrideHandlers({ look: leavingEarly })
+    faultyProtocol: overrideHandlers({ tick: leavingEarly })
   },
   "a new primary that skips slots for which nothing was prepared": {
     sign: STALLED,
@@ -151,7 +151,7 @@ testMutants({
     },
     node: 2,
     faultyProtocol: overrideHandlers({
-      look: leavingEarly,
+      tick: leavingEarly,
       onTurnEnd: ({ state: { view, next, active, viewStart }, forward }, correct) =>
         active && view === 1 && next <= viewStart.digests.length
           ? forward.prePrepare({ view, slot: next, batch: {} })
@@ -164,7 +164,7 @@ testMutants({
     sign: DISAGREEMENT,
     handlers: {
       prePrepare: withContext(({ state }) => ({
-        state: { ...state, viewStart: { above: 0, digests: [] } }
+        state: { ...state, viewStart: { stableSlot: 0, digests: [] } }
       })),
       newView: withoutCheckpoint
     },
@@ -173,8 +173,8 @@ testMutants({
     faultyProtocol: overrideHandlers({
       checkpoint: doNothing,
       newView: withoutCheckpoint,
-      look: ({ state: { view }, lanes: { slots }, forward, setTimer }) => {
-        const again = setTimer("look", 400)
+      tick: ({ state: { view }, lanes: { slots }, forward, setTimer }) => {
+        const again = setTimer("tick", 400)
         return slots.applied < CHECKPOINT_EVERY || view > 0
           ? again
           : [again, forward.suspect({ view: 1 })]
@@ -183,7 +183,7 @@ testMutants({
         [correct()].flat().filter(({ method }) => method !== "newView" || votes.count === 4),
       onTurnEnd: ({ state: { view, active, viewStart }, forward, wait }) =>
         active && view === 1
-          ? Array.from({ length: viewStart.above }, (_, at) =>
+          ? Array.from({ length: viewStart.stableSlot }, (_, at) =>
               forward.prePrepare({ view, slot: at + 1, batch: {} })
             )
           : wait
@@ -203,7 +203,7 @@ testMutants({
   "nodes that keep a primary that serves one call after the other": {
     sign: /AssertionError/,
     handlers: {
-      look: withContext(({ calls: { oldest, endedCount, count } }) => ({
+      tick: withContext(({ calls: { oldest, endedCount, count } }) => ({
         calls: { oldest, endedCount, count, after: () => (oldest === undefined ? [] : [oldest]) }
       }))
     },

@@ -6,7 +6,7 @@ import { hash } from "node:crypto"
 import { create, toBinary } from "@bufbuild/protobuf"
 import { Proof } from "quorate"
 import { NodeGroup } from "quorate/platform-node"
-import { BatchSchema, ChoiceSchema } from "../../../gen/pbft/v1/pbft_pb.ts"
+import { BatchSchema, VoteSchema } from "../../../gen/pbft/v1/pbft_pb.ts"
 import { nodeVerifier, parseSigner, verify } from "../../../src/platform-node/keys/nodeKeys.ts"
 import { BatchSigner } from "../../../src/replica/signing/batchSigner.ts"
 import { type GroupConfig, parseGroup } from "../../../src/runtime/group/Group.ts"
@@ -36,7 +36,7 @@ const batchAt = (timeMs: number): Buffer =>
 /** The vote for a batch without requests. */
 const voteFor = (timeMs: number, slot = SLOT): Uint8Array => {
   const digest = hash("sha256", batchAt(timeMs), "buffer")
-  return toBinary(ChoiceSchema, create(ChoiceSchema, { slot, digest }))
+  return toBinary(VoteSchema, create(VoteSchema, { slot, digest }))
 }
 
 /** What a correct node signs: the vote, and another message of the same turn. */

@@ -32,5 +32,5 @@ const roles = await run(submit(makeCommand({ case: "roles", value: {} }), LONG_T
 printAndExit({
   ...shown,
   stored: formatResult(await run(submit(get("app/x"), LONG_TIMEOUT))),
-  roles: typeof roles === "string" ? roles : roles.answers[0]!.roles.length
+  roles: typeof roles === "string" ? roles : roles.responses[0]!.roles.length
 })

@@ -10,8 +10,8 @@ import { type AttackedGroup, LONG_TIMEOUT } from "./attackedGroup.ts"
 /** The value that a command has found. `done`: none. */
 export const formatResult = (result: Result | string): string => {
   if (typeof result === "string") return result
-  if (result.outcome !== Result_Outcome.DONE) return result.denied
-  return Buffer.from(result.answers[0]?.items[0]?.value ?? "").toString() || "done"
+  if (result.outcome !== Result_Outcome.OK) return result.denied
+  return Buffer.from(result.responses[0]?.items[0]?.value ?? "").toString() || "done"
 }
 
 /** A command of a client without a key, such as curl, to one node. */

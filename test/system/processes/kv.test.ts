@@ -32,7 +32,7 @@ it("tells by its exit code whether the command did what was asked", async () => 
   assert.deepEqual(await run("range", "--start", "b"), [0, "b\t2\n$'\\xff'\t$'\\x00\\xff'\n"])
   const [code, json] = await run("range", "--start", "b", "--json")
   assert.deepEqual(
-    [code, JSON.parse(json).answers[0].items],
+    [code, JSON.parse(json).responses[0].items],
     [
       0,
       [
@@ -98,13 +98,13 @@ it("a watch sees each change once, whoever is killed", async () => {
   const { cluster, start, run } = await startCluster()
   await run("put", "k", "0")
   const watch = start("watch", "k", "--prefix", "--after", "0")
-  const [, origin] = await watch.prints(/^1(@\w+)\tput\tk\t0$/m)
-  const expected = [`1${origin}\tput\tk\t0`]
+  const [, clusterId] = await watch.prints(/^1(@\w+)\tput\tk\t0$/m)
+  const expected = [`1${clusterId}\tput\tk\t0`]
   for (const id of cluster.ids) {
     await cluster.kill(id)
     assert.deepEqual(await run("put", `k${id}`, "1"), [0, "ok\n"])
     assert.deepEqual(await run("del", `k${id}`), [0, "ok\n"])
-    expected.push(`${2 * id}${origin}\tput\tk${id}\t1`, `${2 * id + 1}${origin}\tdel\tk${id}`)
+    expected.push(`${2 * id}${clusterId}\tput\tk${id}\t1`, `${2 * id + 1}${clusterId}\tdel\tk${id}`)
     await watch.prints(new RegExp(`^${2 * id + 1}@\\w+\tdel\t`, "m"))
     await cluster.start(id)
   }
@@ -118,18 +118,18 @@ it("a lock has one owner at a time, and the next one gets it from the dead", asy
     const options = ["--ttl", "3s", "--group", cluster.groupFile]
     return runSource(KV, ["lock", "a", ...options, "--", "sh", "-c", script], { input: "open" })
   }
-  const ticketOf = async (owner: Program) => (await owner.prints(/^a\/lock-\w+ (\d+)@\w+$/m))!
+  const getLockKey = async (owner: Program) => (await owner.prints(/^a\/lock-\w+ (\d+)@\w+$/m))!
   const first = lock('echo "$QUORATE_LOCK"; cat')
-  const [ticket, number] = await ticketOf(first)
+  const [lockKey, number] = await getLockKey(first)
   const second = lock('echo "$QUORATE_FENCING_TOKEN"; exit 7')
   while ((await run("range", "a/"))[1].split("\n").length < 3);
   assert.strictEqual(second.stdout, "")
-  // The command itself goes on, and may still write. So it names its ticket.
+  // The command itself goes on, and may still write. So it names its lock key.
   first.child.kill("SIGKILL")
   const { code, stdout } = await second.ended
   assert.strictEqual(code, 7)
   assert.isAbove(Number(stdout), Number(number))
-  const late = ["txn", "--if-revision", ticket, "--then", "put b 1"]
+  const late = ["txn", "--if-revision", lockKey, "--then", "put b 1"]
   assert.deepEqual(await run(...late), [1, "conflict\n"])
   first.child.stdin!.end()
 
@@ -137,7 +137,7 @@ it("a lock has one owner at a time, and the next one gets it from the dead", asy
     `(trap "" TERM; while :; do sleep 0.1; done) & echo "step $!"
     trap "echo told; exit 9" TERM; echo "$QUORATE_LOCK"; while :; do sleep 0.1; done`
   )
-  const [key] = (await ticketOf(third))[0].split(" ")
+  const [key] = (await getLockKey(third))[0].split(" ")
   assert.deepEqual(await run("del", key!), [0, "ok\n"])
   const lost = await third.ended
   assert.match(lost.stdout, /\ntold\n$/)
@@ -147,7 +147,7 @@ it("a lock has one owner at a time, and the next one gets it from the dead", asy
   assert.match(lost.stderr, /^the lock is lost: the store has deleted it$/m)
 })
 
-it("temporary keys go after their time, or with the command that they belong to", async () => {
+it("keys with a TTL go after their time, or with the command that they belong to", async () => {
   const { cluster, run } = await startCluster()
   assert.deepEqual(await run("put", "a", "1", "--ttl", "1s"), [0, "ok\n"])
   while ((await run("get", "a"))[0] === 0);

@@ -71,7 +71,7 @@ it("a store goes on with what one replica has, and loses what only the others ha
   }
   assert.strictEqual(await kv(group, "get", "late"), "(nil)\n")
   // The lost store had other items at the next revisions.
-  const seen = `${last.revision}@${last.origin}`
+  const seen = `${last.revision}@${last.clusterId}`
   const watch = await runSource(KV, ["watch", "a", "--after", seen, "--group", group]).ended
   assert.match(watch.stderr, /it has forgotten them, or began anew/)
 
@@ -98,7 +98,7 @@ it("a store goes on with what one replica has, and loses what only the others ha
   const values = await kv(group, "range", "")
   await left.stop("SIGKILL")
   await newcomer.stop("SIGKILL")
-  const second = join(cluster.folder, "second")
+  const second = join(cluster.folder, "tick")
   const more = await recover("--group", group, "--id=2", "--data-dir", out, "--out", second)
   assert.strictEqual(more.code, 0, more.stderr)
   serve("--group", `${second}.json`, "--id", "2", "--data-dir", second)

@@ -209,15 +209,15 @@ export const RESTORE = Command.make(
         return isSameItem(item ?? undefined, there)
       }
     }
-    yield* Stream.runForEach(readPages({ limit: 0 }, readWithRetry), ({ answers }) =>
+    yield* Stream.runForEach(readPages({ limit: 0 }, readWithRetry), ({ responses }) =>
       Effect.flatMap(
-        tryFile(file, () => answers[0]!.items.every(compare)),
+        tryFile(file, () => responses[0]!.items.every(compare)),
         (fits) => (fits ? Effect.void : new BackupError({ message: NOT_EMPTY_MESSAGE }))
       )
     )
     known.return()
     // Before the first item is there, so that no lock gets a lower number.
-    yield* submit(makeCommand({ case: "raise", value: yield* getRestoreRevision(survey) }))
+    yield* submit(makeCommand({ case: "bumpRevision", value: yield* getRestoreRevision(survey) }))
     const parts = batchItems(readItems(file), first)
     const writeParts = Effect.gen(function* () {
       for (;;) {
@@ -237,14 +237,16 @@ export const RESTORE = Command.make(
 /** Writes what the store lacks of some items. */
 const writeMissing = Effect.fnUntraced(function* (items: ReadonlyArray<Item>) {
   for (let left = items; left.length > 0; ) {
-    const { outcome, answers } = yield* retryTransient((options) =>
+    const { outcome, responses } = yield* retryTransient((options) =>
       submit(putIfAbsent(left), options)
     )
     if (outcome === Result_Outcome.FULL)
       return yield* new BackupError({ message: "the store is full" })
-    if (outcome !== Result_Outcome.OTHERWISE) return
+    if (outcome !== Result_Outcome.COMPARE_FAILED) return
     // An earlier attempt has written some of them, unless somebody else did.
-    const there = new Map(answers.flatMap(({ items }) => items.map((it) => [toLatin1(it.key), it])))
+    const there = new Map(
+      responses.flatMap(({ items }) => items.map((it) => [toLatin1(it.key), it]))
+    )
     const others = left.filter((item) => !there.has(toLatin1(item.key)))
     if (
       left.some(

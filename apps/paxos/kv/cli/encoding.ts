@@ -41,13 +41,13 @@ export const validateArgs = Effect.fnUntraced(function* (words: ReadonlyArray<st
 
 /** Reads what `formatRevision` writes. 0 is before the first revision of any store. */
 export const parseRevision = Effect.fnUntraced(function* (text: string) {
-  const [, revision, origin] = /^([1-9]\d*)@(\w+)$/.exec(text) ?? []
+  const [, revision, clusterId] = /^([1-9]\d*)@(\w+)$/.exec(text) ?? []
   if (text === "0") return ZERO_REVISION
-  if (revision === undefined || origin === undefined) {
+  if (revision === undefined || clusterId === undefined) {
     const remedy = "write 0, or a revision as `watch` prints it, with its @"
     return yield* usageError(`${text} is no revision; ${remedy}`)
   }
-  return { revision: BigInt(revision), origin }
+  return { revision: BigInt(revision), clusterId }
 })
 
 const UNITS: { readonly [unit: string]: number } = { s: 1, m: 60, h: 3_600, d: 86_400 }

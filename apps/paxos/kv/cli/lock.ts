@@ -32,11 +32,11 @@ export const LOCK = Command.make(
       owner: `${hostname()} ${process.pid}`,
       ttlSeconds
     }
-    yield* withLock(lock, (ticket) =>
-      Effect.flatMap(formatEscaped(ticket.key), (key) =>
+    yield* withLock(lock, (lockKey) =>
+      Effect.flatMap(formatEscaped(lockKey.key), (key) =>
         runChild(command, {
-          QUORATE_FENCING_TOKEN: `${ticket.revision}`,
-          QUORATE_LOCK: `${key} ${formatRevision(ticket)}`
+          QUORATE_FENCING_TOKEN: `${lockKey.revision}`,
+          QUORATE_LOCK: `${key} ${formatRevision(lockKey)}`
         })
       )
     ).pipe(

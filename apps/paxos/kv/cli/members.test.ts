@@ -1,18 +1,19 @@
 /** What `members list` believes of the answers of the members. */
 import { create } from "@bufbuild/protobuf"
 import { assert, it } from "vitest"
-import { HereSchema } from "../../../../gen/paxos/v1/members_pb.ts"
+import { ChangeResponseSchema } from "../../../../gen/paxos/v1/members_pb.ts"
 import { mergeEpochs } from "../../members.ts"
 
-const epoch = (number: number, state: string, group = "old", linked = [1]) => ({
+const epoch = (number: number, state: string, group = "old", connected = [1]) => ({
   number,
   state,
-  linked,
+  connected,
   group: JSON.stringify({ group })
 })
-const here = (...epochs: Array<ReturnType<typeof epoch>>) => create(HereSchema, { epochs })
+const here = (...epochs: Array<ReturnType<typeof epoch>>) =>
+  create(ChangeResponseSchema, { epochs })
 const told = (known: ReturnType<typeof mergeEpochs>) =>
-  known.map(({ number, state, group, linked }) => [number, state, group.group, linked])
+  known.map(({ number, state, group, connected }) => [number, state, group.group, connected])
 
 it("joins the answers, as members reach a state one after the other", () => {
   const answers = [here(epoch(2, "announced"), epoch(1, "active")), here(epoch(1, "closing"))]
@@ -23,7 +24,7 @@ it("joins the answers, as members reach a state one after the other", () => {
 })
 
 it("tells which members have begun with an epoch", () => {
-  const connected = { ...epoch(2, "active"), linked: [3, 4] }
+  const connected = { ...epoch(2, "active"), connected: [3, 4] }
   const starting = { ...connected, starting: [4] }
   const begunIn = (...answers: Parameters<typeof mergeEpochs>) =>
     mergeEpochs(...answers)[0]!.caughtUp

@@ -11,7 +11,7 @@ import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"
 import { Group, type GroupConfig } from "quorate"
-import type { Epoch, Here } from "../../../../gen/paxos/v1/members_pb.ts"
+import type { ChangeResponse, Epoch } from "../../../../gen/paxos/v1/members_pb.ts"
 import { Members } from "../../../../gen/paxos/v1/members_quorate.ts"
 import { type EpochView, mergeEpochs, withNodes } from "../../members.ts"
 import { GroupFile, GroupLayer } from "./connect.ts"
@@ -127,7 +127,7 @@ const changeMembers = Effect.fnUntraced(function* (left?: number, added?: Member
     ...withNodes(newest.group, members),
     ...(quorums && { quorums: replaceInQuorums(quorums, left, added?.id) })
   }
-  const starting = newest.linked.filter((id) => id !== left && !newest.caughtUp.includes(id))
+  const starting = newest.connected.filter((id) => id !== left && !newest.caughtUp.includes(id))
   // After an earlier change a member may still need the one that leaves now.
   for (const id of isAgain ? [added!.id] : starting) yield* waitForCatchUp(id, newest.number)
   const start = (serve: string) => `start it: ${serve} --init`
@@ -201,7 +201,7 @@ export const reconfigure = Effect.fnUntraced(function* (
     )
     if (agree(active!) && !agree(others!)) break
     const wasReady = isReady
-    isReady = agree(here.filter(({ linked }) => !awaited || linked.includes(awaited.id)))
+    isReady = agree(here.filter(({ connected }) => !awaited || connected.includes(awaited.id)))
     if (awaited !== undefined && !isReady && performance.now() > lateMs!)
       return yield* cancelChange(epoch, awaited)
     if (awaited !== undefined && agree(here) && (!isReady || wasReady)) {
@@ -256,7 +256,7 @@ const waitForCatchUp = Effect.fnUntraced(function* (id: number, epoch: number) {
     if (newest?.caughtUp.includes(id) === true) return
     if (newest !== undefined && !newest.group.nodes.some((node) => node.id === id))
       return yield* notMemberError(id, newest)
-    const line = newest?.linked.includes(id)
+    const line = newest?.connected.includes(id)
       ? `node ${id} fetches the state; stop no other node before it has that`
       : `node ${id} has not got the state, and is not connected; start it again`
     if (newest !== undefined && line !== told) yield* Console.error(line)
@@ -273,10 +273,10 @@ const isSameGroup = (one: GroupConfig, other: GroupConfig): boolean =>
 const formatMembers = ({ nodes }: GroupConfig): string =>
   nodes.map(({ id, address }) => `${id}=${address}`).join(" ")
 
-const formatEpoch = ({ number, state, linked, caughtUp, group }: EpochView): string => {
-  const missing = group.nodes.filter(({ id }) => !linked.includes(id)).map(({ id }) => id)
+const formatEpoch = ({ number, state, connected, caughtUp, group }: EpochView): string => {
+  const missing = group.nodes.filter(({ id }) => !connected.includes(id)).map(({ id }) => id)
   const away = missing.length === 0 ? "" : `; no connection to ${missing.join(", ")}`
-  const fetching = state === "active" ? linked.filter((id) => !caughtUp.includes(id)) : []
+  const fetching = state === "active" ? connected.filter((id) => !caughtUp.includes(id)) : []
   const lacking = fetching.length === 0 ? "" : `; no state yet at ${fetching.join(", ")}`
   return `epoch ${number}, ${state}: ${formatMembers(group)}${away}${lacking}`
 }
@@ -308,11 +308,11 @@ const oneCorrectSize = Effect.map(Group, ({ system }) => system.oneCorrect.neede
 /** Tells all members. Returns the answers. Fails if a correct member has a problem. */
 const broadcastStep = Effect.fnUntraced(function* (step: Parameters<typeof collectReplies>[0]) {
   const answers = yield* collectReplies(step)
-  const problems = [...answers].filter(([, { problem }]) => problem !== "")
+  const problems = [...answers].filter(([, { error }]) => error !== "")
   const least = yield* oneCorrectSize
   if (problems.length < least) return answers
-  for (const [node, { problem }] of problems.slice(0, least))
-    yield* Console.error(`node ${node}: ${problem}`)
+  for (const [node, { error }] of problems.slice(0, least))
+    yield* Console.error(`node ${node}: ${error}`)
   return yield* new ReportedError()
 })
 
@@ -322,7 +322,7 @@ const collectReplies = Effect.fnUntraced(function* (
     | { readonly case: "announce"; readonly value: string }
     | { readonly case: "activate" | "cancel"; readonly value: number }
 ) {
-  const answers = new Map<number, Here>()
+  const answers = new Map<number, ChangeResponse>()
   const { change } = yield* Members
   yield* change.replies({ step }, { timeoutMs: REPLY_TIMEOUT_MS }).pipe(
     Stream.runForEach(({ from, message }) => Effect.sync(() => answers.set(from, message))),

@@ -40,7 +40,7 @@ const makeGetCommand = (show: typeof formatRaw | typeof formatEscaped) =>
     Effect.fnUntraced(function* ({ key, stale, leader }) {
       const by = stale ? readStale : leader ? readLeased : read
       const result = yield* by(get(yield* parseBytes(key)))
-      const item = result.answers[0]?.items[0]
+      const item = result.responses[0]?.items[0]
       yield* printResult(result, () =>
         Effect.map(item ? show(item.value) : Effect.succeed("(nil)"), (text) => [text])
       )

@@ -21,21 +21,21 @@ export const printResult = Effect.fnUntraced(function* <E, R>(
 ) {
   if (yield* Json) yield* Console.log(toJsonString(ResultSchema, result))
   else for (const line of yield* text(result)) yield* Console.log(line)
-  if (result.outcome !== Result_Outcome.DONE) yield* new ReportedError()
+  if (result.outcome !== Result_Outcome.OK) yield* new ReportedError()
 })
 
 const OUTCOMES: { readonly [outcome: number]: string } = {
-  [Result_Outcome.DONE]: "ok",
-  [Result_Outcome.OTHERWISE]: "conflict",
+  [Result_Outcome.OK]: "ok",
+  [Result_Outcome.COMPARE_FAILED]: "conflict",
   [Result_Outcome.FULL]: "full",
   [Result_Outcome.TOO_LARGE]: "too large"
 }
 export const formatOutcome = ({ outcome }: Result) => Effect.succeed([OUTCOMES[outcome]!])
 
 /** A line for each item: the key, a tab and the value. */
-export const formatItems = ({ answers }: Result) =>
+export const formatItems = ({ responses }: Result) =>
   Effect.forEach(
-    answers.flatMap(({ items }) => items),
+    responses.flatMap(({ items }) => items),
     formatItem
   )
 

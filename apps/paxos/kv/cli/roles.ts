@@ -45,7 +45,7 @@ const parseRole = Effect.fnUntraced(function* ({ client, right, prefix }: RoleAr
 const submitRoleChanges = (...operations: ReadonlyArray<OperationInit>) =>
   Effect.map(
     submit(makeCommand({ case: "roles", value: {} }, ...operations)),
-    ({ answers }) => answers[0]!
+    ({ responses }) => responses[0]!
   )
 
 /**
@@ -121,9 +121,9 @@ const LIST = Command.make("list", {}, () =>
 const LOG = Command.make("log", {}, () =>
   Effect.gen(function* () {
     const { roleChanges } = yield* submitRoleChanges()
-    for (const { role, revoked, by, timeMs } of roleChanges) {
+    for (const { role, revoked, operatorKey, timeMs } of roleChanges) {
       const what = `${revoked ? "revoke" : "grant"} ${yield* formatRole(role!)}`
-      yield* Console.log(`${new Date(timeMs).toISOString()} ${toHex(by)} ${what}`)
+      yield* Console.log(`${new Date(timeMs).toISOString()} ${toHex(operatorKey)} ${what}`)
     }
   })
 ).pipe(Command.withDescription("Prints who has granted and revoked roles to read and write."))

@@ -65,6 +65,6 @@ export const formatStatus = (
 const getStoreStats = (result: Result | undefined) => {
   if (result === undefined) return { revision: UNKNOWN, keys: UNKNOWN, bytes: UNKNOWN }
   if (result.outcome === Result_Outcome.DENIED) return undefined
-  const { keys, bytes } = result.answers[0]!.size!
+  const { keys, bytes } = result.responses[0]!.size!
   return { revision: `${result.revision}`, keys, bytes }
 }

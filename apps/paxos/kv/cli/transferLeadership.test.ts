@@ -10,11 +10,11 @@ import { stepDown } from "./transferLeadership.ts"
 const leaderAfter = Effect.fnUntraced(function* (self: number, before: number) {
   let leader = before
   const status = (_: unknown, node: number) => ({ leader, applied: node === 2 ? 8 : 7 })
-  const lead = (_: unknown, node: number) => {
+  const transferLeadership = (_: unknown, node: number) => {
     leader = node
     return {}
   }
-  const nodes = Paxos.mock({ status, lead }, { nodes: 5, faults: "crash" })
+  const nodes = Paxos.mock({ status, transferLeadership }, { nodes: 5, faults: "crash" })
   const stopping = yield* Effect.forkChild(Effect.provide(stepDown(self), nodes))
   yield* TestClock.adjust("1 second")
   yield* Fiber.join(stopping)

@@ -30,8 +30,8 @@ const STATUS_TIMEOUT_MS = 500
  * order. A leader before it may not know yet that it leads no more, if much else waits for it.
  */
 export const transferLeadershipTo = Effect.fnUntraced(function* (node: number, timeoutMs: number) {
-  const { lead, status } = yield* Paxos
-  const order = lead(node, {}).pipe(
+  const { transferLeadership, status } = yield* Paxos
+  const order = transferLeadership(node, {}).pipe(
     Effect.andThen(Effect.sleep(RETRY_MS)),
     Effect.andThen(status({}, undefined, { timeoutMs: STATUS_TIMEOUT_MS })),
     Effect.catchIf(isTransient, () => Effect.succeed([]))

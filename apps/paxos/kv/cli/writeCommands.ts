@@ -93,9 +93,9 @@ export const TXN = Command.make(
     for (const line of revisions) {
       const [key = "", text = "", more] = yield* splitArgs(line)
       if (more !== undefined) return yield* usageError(`"${line}" is not KEY and a revision`)
-      const { revision, origin } = yield* parseRevision(text)
+      const { revision, clusterId } = yield* parseRevision(text)
       const test = { case: "revision", value: revision } as const
-      compare.push({ key: yield* parseBytes(key), test, origin })
+      compare.push({ key: yield* parseBytes(key), test, clusterId })
     }
     const command = {
       compare,
