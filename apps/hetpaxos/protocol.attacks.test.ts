@@ -113,18 +113,24 @@ it("a leader that proposes more than a node can apply does not stop the log", ()
   expect(group.append(1)).toEqual([1, 3, 4])
 })
 
-it.each([
-  ["above the window", signed(LIMITS.windowCalls + 1)],
-  ["too long", { ...signed(1), body: textOf("a".repeat(ENTRY_LENGTH_MAX + 1)) }]
-])("a leader cannot append texts that nodes refuse to take from their clients: %s", (_, text) => {
+/** Proposes `text`, appends another text, and returns the second text's position at each node. */
+const appendAfter = (text: ReturnType<typeof signed>) => {
   const group = new Group()
   group.send("Propose", 0, proposalOf([text]))
   expect(group.append(1)).toEqual([1, 3, 4])
-  const places = group.replies.map(({ reply }) => {
+  return group.replies.map(({ reply }) => {
     const result = fromBinary(ResultSchema, reply.body)
     return StateMachine.decodeResult(log, result).place
   })
-  expect(places).toEqual([1, 1, 1])
+}
+
+it("a leader cannot append a text that nodes would reject from a client as too long", () => {
+  const body = textOf("a".repeat(ENTRY_LENGTH_MAX + 1))
+  expect(appendAfter({ ...signed(1), body })).toEqual([1, 1, 1])
+})
+
+it("a leader can append a signed text although the client's acknowledgments are missing", () => {
+  expect(appendAfter(signed(LIMITS.windowCalls + 1))).toEqual([2, 2, 2])
 })
 
 it("a leader that has many proposals for one ballot does not use up the places of others", () => {
