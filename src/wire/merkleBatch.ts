@@ -6,7 +6,7 @@
  */
 import { bytesEqual, concatBytes, encodeAscii, NO_BYTES } from "../base/bytes.ts"
 import type { VerifyJob } from "../base/ports.ts"
-import { sha256Into } from "../base/sha256.ts"
+import { sha256 } from "../base/sha256.ts"
 
 /** An ed25519 signature, which comes first. */
 export const SIGNATURE_BYTES = 64
@@ -19,8 +19,6 @@ export const SIGNATURE_BYTES_MAX = SIGNATURE_BYTES + HEIGHT_MAX * DIGEST_BYTES
 
 /** Carries the tree's format version. It is not a prefix of any other tag of signed bytes. */
 const TAG = encodeAscii("quorate-branch/1")
-
-const hashBytes = (bytes: Uint8Array): Uint8Array => sha256Into(bytes, new Uint8Array(DIGEST_BYTES))
 
 /** The branch that was joined last: the tag, then the lower digest, then the higher digest. */
 const branch = concatBytes(TAG, new Uint8Array(2 * DIGEST_BYTES))
@@ -40,14 +38,14 @@ const setBranch = (a: Uint8Array, b: Uint8Array): void => {
  */
 const branchCache = Array.from({ length: HEIGHT_MAX }, () => ({
   branch: branch.slice(),
-  digest: hashBytes(branch)
+  digest: sha256(branch)
 }))
 
 const hashBranch = (height: number): Uint8Array => {
   const last = branchCache[height]!
   if (!bytesEqual(last.branch, branch)) {
     last.branch.set(branch)
-    sha256Into(branch, last.digest)
+    last.digest = sha256(branch)
   }
   return last.digest
 }
@@ -64,7 +62,7 @@ export const toRootJob = (job: VerifyJob): VerifyJob => {
   if (signature.length === SIGNATURE_BYTES) return job
   const path = signature.subarray(SIGNATURE_BYTES)
   for (let height = 0; height * DIGEST_BYTES < path.length; height++) {
-    const digest = height === 0 ? hashBytes(message) : hashBranch(height)
+    const digest = height === 0 ? sha256(message) : hashBranch(height)
     setBranch(digest, path.subarray(height * DIGEST_BYTES, (height + 1) * DIGEST_BYTES))
   }
   return { key, message: branch.slice(), signature: signature.subarray(0, SIGNATURE_BYTES) }
@@ -81,7 +79,7 @@ export interface MerkleBatch {
 export const buildMerkleBatch = (messages: ReadonlyArray<Uint8Array>): MerkleBatch => {
   if (messages.length <= 1)
     return { root: messages[0] ?? NO_BYTES, signatures: (ofRoot) => messages.map(() => ofRoot) }
-  const levels = [messages.map((message) => hashBytes(message))]
+  const levels = [messages.map((message) => sha256(message))]
   for (let level = levels[0]!; level.length > 2; levels.push(level))
     level = computeParentLevel(level)
   const [left, right] = levels.at(-1)!
@@ -98,7 +96,7 @@ const computeParentLevel = (level: ReadonlyArray<Uint8Array>): Array<Uint8Array>
   for (let i = 0; i < level.length; i += 2) {
     const partner = level[i + 1]
     if (partner !== undefined) setBranch(level[i]!, partner)
-    next.push(partner === undefined ? level[i]! : hashBytes(branch))
+    next.push(partner === undefined ? level[i]! : sha256(branch))
   }
   return next
 }
