@@ -2,7 +2,7 @@
  * Loads a group with calls, and measures how long they take. The guide "Measure a protocol" has an
  * example.
  */
-import { performance } from "node:perf_hooks"
+import { createHistogram, performance } from "node:perf_hooks"
 import { setTimeout as sleep } from "node:timers/promises"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -10,10 +10,6 @@ import * as Exit from "effect/Exit"
 /** Calls that an open loop has under way at most. Further ones fail. */
 const IN_FLIGHT_MAX = 50_000
 const NS_PER_MS = 1e6
-
-/** Durations in one bucket differ by a thousandth. */
-const BUCKET_SCALE = 1000
-const MAX_NS = 3600e9
 
 export interface Latencies {
   readonly meanUs: number
@@ -23,31 +19,28 @@ export interface Latencies {
   readonly maxUs: number
 }
 
-/** Counts durations up to an hour, each to a thousandth of its length. */
+/** Records durations. Percentiles have three significant digits; the mean and maximum are exact. */
 export class LatencyHistogram {
-  private readonly counts = new Float64Array(Math.ceil(BUCKET_SCALE * Math.log(MAX_NS)) + 1)
+  private readonly histogram = createHistogram({ figures: 3 })
   private maxNs = 0
   private sumNs = 0
-  count = 0
+
+  get count(): number {
+    return this.histogram.count
+  }
 
   add(ns: number): void {
-    const given = Math.min(Math.max(1, ns), MAX_NS)
-    this.counts[Math.round(BUCKET_SCALE * Math.log(given))]!++
+    // The histogram accepts only positive integers.
+    this.histogram.record(Math.max(1, Math.round(ns)))
     this.maxNs = Math.max(this.maxNs, ns)
-    this.count++
     this.sumNs += ns
   }
 
   latencies(): Latencies {
-    const us = (share: number) => Math.min(this.maxNs, this.quantileNs(share)) / 1000
+    const us = (percentile: number) =>
+      Math.min(this.maxNs, this.histogram.percentile(percentile)) / 1000
     const [meanUs, maxUs] = [this.sumNs / Math.max(1, this.count) / 1000, this.maxNs / 1000]
-    return { meanUs, p50Us: us(0.5), p99Us: us(0.99), p999Us: us(0.999), maxUs }
-  }
-
-  private quantileNs(share: number): number {
-    if (this.count === 0) return 0
-    let left = share * this.count
-    return Math.exp(this.counts.findIndex((count) => (left -= count) <= 0) / BUCKET_SCALE)
+    return { meanUs, p50Us: us(50), p99Us: us(99), p999Us: us(99.9), maxUs }
   }
 }
 
