@@ -14,7 +14,10 @@ export class Table<Value> {
   private ownerToken: object | undefined = {}
   /** Pages with entries that should rest now. */
   private dirtyPages = new Set<Page<Value>>()
-  /** The frozen table of which this one is a copy. */
+  /**
+   * The frozen table of which this one is a copy.
+   * @internal
+   */
   base: Table<Value> | undefined
   /** Rises whenever entries may stand in other places than before. */
   private layoutVersion = 0
@@ -22,7 +25,10 @@ export class Table<Value> {
   get size(): number {
     return this.count
   }
-  /** All of them, in order. Whoever asks looks at the whole table. */
+  /**
+   * All of them, in order. Whoever asks looks at the whole table.
+   * @internal
+   */
   get pages(): ReadonlyArray<Page<Value>> {
     return collectPages(this.roots)
   }
@@ -37,7 +43,10 @@ export class Table<Value> {
     return page.keyAt(at) === key ? page.valueAt(at) : undefined
   }
 
-  /** True if the entry is there, as bytes. */
+  /**
+   * True if the entry is there, as bytes.
+   * @internal
+   */
   isPacked(key: string): boolean {
     const page = this.findPage(key)
     const at = page?.search(key) ?? 0
@@ -93,7 +102,10 @@ export class Table<Value> {
     return true
   }
 
-  /** Adds a page behind the others. Returns `undefined` if the keys do not rise from there. */
+  /**
+   * Adds a page behind the others. Returns `undefined` if the keys do not rise from there.
+   * @internal
+   */
   appendPage(entries: Array<Entry<Value>>): Page<Value> | undefined {
     const before = this.findPage()
     let last = before?.keyAt(before.size - 1)
@@ -128,7 +140,10 @@ export class Table<Value> {
     return this
   }
 
-  /** True if one is a copy of the other, and nobody has written into them since. */
+  /**
+   * True if one is a copy of the other, and nobody has written into them since.
+   * @internal
+   */
   isCopyOf(other: Table<Value>): boolean {
     return this.root === other.root
   }
@@ -137,6 +152,7 @@ export class Table<Value> {
    * Finds the entries that another table lacks or has in another place, and those that only the
    * other one has. Where one table comes from the other, this looks only at pages that have
    * changed. Entries with one key come together. They may be equal all the same.
+   * @internal
    */
   *diff(other: Table<Value>): Generator<CursorPair<Value>, void> {
     const [own, others] = findUnsharedPages(this.roots, other.roots)
@@ -200,7 +216,10 @@ export class Table<Value> {
     return [page, page?.keyAt(at) === key ? at : at - 1]
   }
 
-  /** Returns the pages with entries that should rest now, once. */
+  /**
+   * Returns the pages with entries that should rest now, once.
+   * @internal
+   */
   takeDirtyPages(): ReadonlyArray<Page<Value>> {
     if (this.dirtyPages.size === 0) return NO_PAGES
     const pages = [...this.dirtyPages]
