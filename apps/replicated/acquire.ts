@@ -3,7 +3,8 @@ import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
 import { OutcomeUnknownError, RejectedError } from "./errors.ts"
 import type { CallOptions } from "./replica.ts"
-import type { Commands, Replica, ReplicatedService, StartOptions } from "./replicated.ts"
+import type { Commands, Replica, ReplicatedService } from "./replicated.ts"
+import type { StartOptions } from "./startOptions.ts"
 
 type EffectCommand<Call> = Call extends (
   input: infer Input,

@@ -12,7 +12,7 @@ export {
   type Replica,
   type ReplicatedService,
   replicated,
-  type ServiceClient,
-  type StartOptions
+  type ServiceClient
 } from "./replicated.ts"
+export type { ByzantineStartOptions, CrashStartOptions, StartOptions } from "./startOptions.ts"
 export { type Index, type IndexKey, type IndexRange, indexBy } from "./state/secondaryIndex.ts"

@@ -28,8 +28,9 @@ import { FIRST_POSITION } from "./position.ts"
 import type { CallOptions } from "./replica.ts"
 import type { RunningReplica } from "./runReplica.ts"
 import { type DueTime, guardScheduled, runScheduler, type Schedules } from "./scheduled.ts"
+import type { ByzantineStartOptions, InternalStartOptions, StartOptions } from "./startOptions.ts"
 import { CurrentStartup, Startup } from "./startup.ts"
-import { layerSecret, layerTls, ReplicaTls, type ReplicaTlsFiles } from "./tls.ts"
+import { layerSecret, layerTls, ReplicaTls } from "./tls.ts"
 import type { TypedProgram } from "./versions.ts"
 import { guardReport, makeWarningEmitter } from "./warnings.ts"
 
@@ -97,87 +98,6 @@ export interface Definition<State, C extends Commands<State>> {
    */
   readonly previous?: { readonly program: TypedProgram<any, any> }
   readonly activeFrom?: Date
-}
-
-export interface StartOptions {
-  /**
-   * The addresses of all instances: a list, or a text such as `host:port,host:port,host:port`.
-   * Default: this instance is the only one.
-   */
-  readonly nodes?: string | ReadonlyArray<string> | undefined
-  /** The place of this instance in `nodes`, from 1 on. Default: 1. */
-  readonly id?: string | number | undefined
-  /**
-   * `host:port` at which this instance listens, if others reach it at another address, as behind a
-   * proxy or in a container. An instance that is alone may take port 0, which is any free one.
-   * Default: its address in `nodes`, or in the group file.
-   */
-  readonly listen?: string | undefined
-  /** The folder in which this instance keeps its state. */
-  readonly dataDir: string
-  /**
-   * True: a new group begins once all instances run, and none has a state. False: they also wait
-   * for a person, who runs `npx quorate bootstrap` once; with a group file they end. After a power
-   * cut they may be an old group that has lost its disks. Default: true where all addresses are on
-   * this machine.
-   */
-  readonly bootstrap?: boolean | undefined
-  /**
-   * The group file that `npx quorate keygen` made, in place of `nodes`. Its instances may lie, as
-   * long as there are fewer than a third of them. `key` is the private key of this one.
-   */
-  readonly group?: string | undefined
-  readonly key?: string | undefined
-  /**
-   * A text that all instances have, and nobody else: at least 16 characters, without commas. With
-   * it they encrypt what they tell each other, and refuse whoever does not know it. `openssl rand
-   * -hex 32` makes one. To change it, restart the instances one after the other with "old,new",
-   * then with "new,old", then with "new". Default, also for an empty text: QUORATE_SECRET of the
-   * environment.
-   */
-  readonly secret?: string | undefined
-  /**
-   * Lets instances on several machines start without `secret` and `tls`. Whoever reaches them can
-   * then read and change the state.
-   */
-  readonly security?: "plaintext" | undefined
-  /**
-   * The paths of three PEM files: the instances then use TLS 1.3, and refuse whoever shows no
-   * certificate of `ca`. Files that are renewed count without a restart. Give it to all instances,
-   * or to none. With a group file, write `"security": "encrypted"` there instead.
-   */
-  readonly tls?: ReplicaTlsFiles | undefined
-  /**
-   * A port of this machine, or `host:port` such as `0.0.0.0:9100`, with `/metrics` for Prometheus
-   * and the probes `/healthz` and `/readyz`. Default: none.
-   */
-  readonly metrics?: string | number | undefined
-  /**
-   * The maximum size of the state in bytes, from 1 MiB to 2 GiB; default: 112 MiB. Each replica
-   * reports a warning at 80% of the limit. A command that would grow the state beyond the limit is
-   * rejected with status 507, but commands that shrink the state still succeed.
-   *
-   * The value is fixed when the group is bootstrapped, and must be the same at every replica. In
-   * Byzantine mode, set it in the group file instead.
-   */
-  readonly stateBytesMax?: number | undefined
-  /**
-   * Receives a warning when the replica has to wait for others, finds corrupt data, truncates its
-   * log, meets replicas that `quorate recover` has left behind, or has a certificate that expires
-   * or is rejected. It also receives leader and view changes, evidence of equivocation, and
-   * throttled peers. Default: `process.emitWarning`.
-   */
-  readonly onWarning?: ((line: string) => void) | undefined
-  /**
-   * Cancels the start. `start` then releases the address and the data directory, and rejects with
-   * the signal's reason. The signal has no effect once `start` has resolved.
-   */
-  readonly signal?: AbortSignal | undefined
-}
-
-/** The options of `start()`, including the one that only the simulator sets. */
-export interface InternalStartOptions extends StartOptions {
-  readonly platform?: Platform
 }
 
 type Call<Command, Options = CallOptions> = Command extends {
@@ -505,11 +425,11 @@ const makeServiceClient = <C extends Commands<any>>(
   return { run: Object.fromEntries(calls), close }
 }
 
-const toByzantineOptions = (name: string, options: StartOptions) => {
+const toByzantineOptions = (name: string, options: ByzantineStartOptions) => {
   const { group, id = 1, dataDir, listen, key, bootstrap } = options
   const remedy = `npx quorate keygen --group ${name} --nodes 4 --durable --out keys`
   if (key === undefined) throw new TypeError(`"key" is missing; to make keys, run: ${remedy}`)
-  return { group: group!, id: Number(id), dataDir, listen, key, bootstrap }
+  return { group, id: Number(id), dataDir, listen, key, bootstrap }
 }
 
 const makeCrashGroup = (

@@ -5,7 +5,11 @@ import { connect, getCACertificates, setDefaultCACertificates } from "node:tls"
 import { assert, it, onTestFinished, vi } from "vitest"
 import { bootstrap } from "../../apps/cli/replicated/bootstrap.ts"
 import { state } from "../../apps/cli/replicated/state.ts"
-import { replicated, type StartOptions } from "../../apps/replicated/index.ts"
+import {
+  type CrashStartOptions,
+  replicated,
+  type StartOptions
+} from "../../apps/replicated/index.ts"
 import { LIMITS } from "../../src/base/limits.ts"
 import { ClientSessions } from "../../src/platform-node/http2/clientSessions.ts"
 import { makeConnectTransport } from "../../src/platform-node/http2/connectTransport.ts"
@@ -36,7 +40,7 @@ const makeGroup = async (host = "127.1") => {
   const nodes = (await findFreePorts(3)).map((port) => `${host}:${port}`)
   const lines: Array<string> = []
   const started = new Set<{ readonly stop: () => Promise<void> }>()
-  const start = async (id: number, dataDir: string, options: Partial<StartOptions>) => {
+  const start = async (id: number, dataDir: string, options: Partial<CrashStartOptions>) => {
     const onWarning = (line: string): void => void lines.push(line)
     const node = await seats.start({ nodes, id, dataDir, onWarning, ...options })
     started.add(node)

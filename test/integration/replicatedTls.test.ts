@@ -2,7 +2,11 @@
 import { assert, it, onTestFinished } from "vitest"
 import { bootstrap } from "../../apps/cli/replicated/bootstrap.ts"
 import { state } from "../../apps/cli/replicated/state.ts"
-import { replicated, type StartOptions } from "../../apps/replicated/index.ts"
+import {
+  type CrashStartOptions,
+  replicated,
+  type StartOptions
+} from "../../apps/replicated/index.ts"
 import { makeAuthority } from "../support/certificates.ts"
 import { eventually } from "../support/eventually.ts"
 import { findFreePorts, makeTempDir } from "../support/processes.ts"
@@ -26,7 +30,7 @@ const makeGroup = async () => {
   const nodes = (await findFreePorts(3)).map((port) => `${HOST}:${port}`)
   const lines: Array<string> = []
   const started: Array<{ readonly stop: () => Promise<void> }> = []
-  const start = async (id: number, dataDir: string, options: Partial<StartOptions>) => {
+  const start = async (id: number, dataDir: string, options: Partial<CrashStartOptions>) => {
     const onWarning = (line: string): void => void lines.push(line)
     const node = await seats.start({ nodes, id, dataDir, onWarning, ...options })
     started.push(node)
@@ -103,6 +107,6 @@ it.each([
     /none\.pem: it cannot be read: .*; name a file in PEM/
   ]
 ])("says what is wrong with its files: %o", async (wrong, what) => {
-  const started = seats.start({ dataDir: makeTempDir(), ...wrong })
+  const started = seats.start({ dataDir: makeTempDir(), ...wrong } as StartOptions)
   assert.match(await started.then(String, String), what)
 })

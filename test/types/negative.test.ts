@@ -15,7 +15,7 @@ const FILES = {
   "negativeDirectives.ts": 11,
   "negativeTimers.ts": 10,
   "negativeStateMachines.ts": 10,
-  "negativeReplicated.ts": 6,
+  "negativeReplicated.ts": 14,
   "negativeRecords.ts": 7
 }
 const EXPECTED = /^\s*\/\/ @ts-expect-error (?<reason>.+)$/

@@ -12,7 +12,7 @@ import { SimKeys } from "../../../src/testing/simulator/network/simKeys.ts"
 import { mergeEpochs } from "../../paxos/members.ts"
 import { broadcastStep } from "../crash/identity.ts"
 import { removeReplicas } from "../crash/removeReplicas.ts"
-import type { StartOptions } from "../replicated.ts"
+import type { StartOptions } from "../startOptions.ts"
 import { SimNetwork } from "./network.ts"
 import {
   type AnyService,
@@ -189,11 +189,12 @@ export class Cluster {
     this.epoch++
   }
 
-  private optionsFor(replica: SimReplica): Omit<StartOptions, "dataDir"> {
+  private optionsFor(replica: SimReplica): StartOptions {
+    const dataDir = "/data"
     const id = this.ids.get(replica)
-    if (this.mode === "byzantine") return { group: "group.json", id, key: getKeyPath(id!) }
+    if (this.mode === "byzantine") return { group: "group.json", id, key: getKeyPath(id!), dataDir }
     const nodes = [...new Set([...this.members, replica])].map(({ address }) => address)
-    return { nodes, id: nodes.indexOf(replica.address) + 1 }
+    return { nodes, id: nodes.indexOf(replica.address) + 1, dataDir }
   }
 
   private groupFile(): unknown {

@@ -9,12 +9,8 @@ import type { Crypto } from "../../../src/base/ports.ts"
 import { nodeSha256 } from "../../../src/platform-node/keys/nodeCrypto.ts"
 import type { SimKeys } from "../../../src/testing/simulator/network/simKeys.ts"
 import type { Platform } from "../platform.ts"
-import type {
-  InternalStartOptions,
-  Replica,
-  ReplicatedService,
-  StartOptions
-} from "../replicated.ts"
+import type { Replica, ReplicatedService } from "../replicated.ts"
+import type { InternalStartOptions, StartOptions } from "../startOptions.ts"
 import type { CommandGuard } from "../versions.ts"
 import { SimFileSystem } from "./fileSystem.ts"
 import type { SimNetwork } from "./network.ts"
@@ -35,7 +31,7 @@ export interface SimEnvironment {
   readonly crypto: Crypto
   readonly member: NonNullable<Platform["member"]>
   readonly guard: CommandGuard
-  readonly optionsFor: (replica: SimReplica) => Omit<StartOptions, "dataDir">
+  readonly optionsFor: (replica: SimReplica) => StartOptions
   readonly groupFile: () => unknown
   /** Called in the replica's process when `start()` resolves. */
   readonly onStarted: (running: ReplicaProcess) => void
@@ -150,7 +146,6 @@ export class SimReplica {
     const halt = (error: unknown): void => ended("halted", error, this.mayFail)
     const options: InternalStartOptions = {
       ...optionsFor(this),
-      dataDir: "/data",
       onWarning: (line) => scheduler.trace(`${name}: ${line}`),
       platform: this.makePlatform(process)
     }
