@@ -20,7 +20,7 @@ const waits = makeProtocol("p", { ask: ["multiparty", ({ wait }) => wait] })
 /** Ends a call when its client cancels it. */
 const slow = { ...waits, methods: waits.methods.map((it) => ({ ...it, abandon: true })) }
 
-const nodeOf = (nowMs: () => number, more: object = {}) =>
+const nodeOf = (nowMs: () => number, more: Partial<EndpointOptions<never>> = {}) =>
   new ReplicaEndpoint({
     group: { name: "g", digest, durable: false, keys: new Map() },
     self: 1,
@@ -33,7 +33,7 @@ const nodeOf = (nowMs: () => number, more: object = {}) =>
       clock: { nowMs },
       randomBytes: (length: number) => new Uint8Array(length),
       report: () => {},
-      scheduleFlush: () => {},
+      wake: () => {},
       wakeAt: () => {}
     },
     ...more
@@ -92,7 +92,7 @@ it("names the next epoch where too few members are left of one that is over", ()
   const node = nodeOf(() => nowMs, {
     group: { name: "g", digest, durable: true, keys: new Map() },
     system: makeQuorumSystem([1, 2, 3], "crash"),
-    log: openWithoutReplay(new SteppedDisk(writeWalFiles([[...over]]))) as Wal
+    wal: openWithoutReplay(new SteppedDisk(writeWalFiles([[...over]]))) as Wal
   })
   node.boot()
   const told = () => {
