@@ -113,7 +113,7 @@ interface Survivor extends Member {
 /**
  * An instance keeps its place in the group beside its log: see apps/replicated/crash/identity.ts.
  */
-const IDENTITY_FILE = "place.json"
+const IDENTITY_FILE = "identity.json"
 
 const readSurvivor = (folder: string, file?: string, id?: string): Survivor => {
   // What an instance has set aside lies in its log's folder, whose name is its id.
@@ -170,7 +170,7 @@ const recoverSurvivor = (survivor: Survivor, making: string, out: string): strin
     }
     if (applied === undefined)
       throw new CliError(1, `${folder} has no state yet; take the folder of another member`)
-    const place = { id, group: toGroupConfig(plan), isTaken: true }
+    const place = { id, group: toGroupConfig(plan), hasJoined: true }
     if (isInstance) openDirectory(making).create(IDENTITY_FILE, encodeMetadataFile(place))
     else writeJson(`${out}.json`, toGroupConfig(plan))
     const ran = applied.map(({ lane, index }) => `${lane} 1 to ${index}`).join(", ")

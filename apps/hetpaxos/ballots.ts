@@ -55,7 +55,7 @@ export const getFailedLeaders = (context: Context, slot: number, ballot: number)
 const requestNextBallot = (context: Context, slot: number, current: number) => {
   const requests = []
   for (let ballot = current + 1; ballot < BALLOTS_MAX; ballot++) {
-    requests.push(context.forward.turn({ slot, ballot }))
+    requests.push(context.forward.ballotChange({ slot, ballot }))
     if (!isSkipped(context, slot, ballot)) break
   }
   return requests
@@ -67,7 +67,7 @@ const requestNextBallot = (context: Context, slot: number, current: number) => {
  */
 export const rejectBallot = (context: Context, slot: number, ballot: number) => {
   const isCurrent =
-    slot === getPendingSlot(context) && ballot === context.state.open.get(slot)?.turn
+    slot === getPendingSlot(context) && ballot === context.state.open.get(slot)?.currentBallot
   return isCurrent && ballot < context.system.size ? requestNextBallot(context, slot, ballot) : []
 }
 
@@ -78,7 +78,7 @@ export const updateBallotTimer = (context: Context) => {
   const slot = getPendingSlot(context)
   if (slot === undefined || slot > lanes.slots.last)
     return waiting === undefined ? [] : [update.waiting(undefined)]
-  const ballot = state.open.get(slot)?.turn ?? 0
+  const ballot = state.open.get(slot)?.currentBallot ?? 0
   if (waiting?.slot === slot && waiting.ballot === ballot) return []
   // A restarted node has no reason to expect the current ballot to succeed, so it waits briefly.
   // The later ballots are exempt, because a node in a crash loop would use up one per restart.
@@ -87,7 +87,7 @@ export const updateBallotTimer = (context: Context) => {
   const timeoutMs = getTimeoutMs(failures)
   return [
     update.waiting({ slot, ballot, untilMs: clock.uptimeMs + timeoutMs }),
-    setTimer("turn", timeoutMs),
+    setTimer("ballotTimeout", timeoutMs),
     ...(isSkipped(context, slot, ballot) ? requestNextBallot(context, slot, ballot) : [])
   ]
 }
@@ -99,16 +99,16 @@ export const onBallotTimeout: When = (context) => {
 }
 
 /** Joins a request of a correct node, so that a quorum enters each ballot together. */
-export const turn: On<"turn"> = {
+export const ballotChange: On<"ballotChange"> = {
   ...byBallot,
   isValid: ({ message }) => message.ballot < BALLOTS_MAX,
   each: ({ votes, index, round, state, system, persist, forward, report }) => {
     if (!votes.agreed(system.oneCorrect)) return []
-    if (isDecided(state, index) || round <= (state.open.get(index)?.turn ?? 0)) return []
-    const join = forward.turn(votes.message)
+    if (isDecided(state, index) || round <= (state.open.get(index)?.currentBallot ?? 0)) return []
+    const join = forward.ballotChange(votes.message)
     if (!votes.agreed(system.quorum)) return join
     const peer = getLeader(index, round - 1, system)
     const detail = `slot ${index} is leaving ballot ${round - 1} (leader: node ${peer})`
-    return [join, persist.turned(votes.message), report("ballot change", detail, { peer })]
+    return [join, persist.ballotChanged(votes.message), report("ballot change", detail, { peer })]
   }
 }

@@ -26,7 +26,7 @@ export interface Message {
   /** The messages that it names. */
   readonly refs: ReadonlyArray<string>
   /** Only a promise has it: the proposal that it answers. */
-  readonly answers?: Ballot | undefined
+  readonly promisedBallot?: Ballot | undefined
 }
 
 /** A vote as others remember it. */
@@ -147,7 +147,7 @@ const computePast = (
 export const derive = (
   graph: LearnerGraph,
   nodes: Dag,
-  { name, author, refs, answers }: Message
+  { name, author, refs, promisedBallot }: Message
 ): Vertex | string => {
   const named = refs.flatMap((ref) => nodes.get(ref) ?? [])
   if (named.length < refs.length) return "it names a message that no correct acceptor sends"
@@ -159,10 +159,10 @@ export const derive = (
   const own = before?.own ?? graph.learners.map(() => ({}))
   const heads = past.last.map((last) => last?.name)
   const node = { name, author, depth, heads, caught, highest, own }
-  if (answers !== undefined) {
-    if (!isAbove(answers, past.ballot)) return "its author knew a ballot as high as this one"
-    const fresh = getFreshLearners(graph, nodes, past, { author, own, value: answers.value })
-    return { ...node, ballot: answers, fresh, votes: 0, served: 0 }
+  if (promisedBallot !== undefined) {
+    if (!isAbove(promisedBallot, past.ballot)) return "its author knew a ballot as high as this one"
+    const fresh = getFreshLearners(graph, nodes, past, { author, own, value: promisedBallot.value })
+    return { ...node, ballot: promisedBallot, fresh, votes: 0, served: 0 }
   }
   const { ballot } = past
   if (before === undefined || !isSameBallot(before.ballot, ballot))

@@ -17,7 +17,7 @@ import { type Bits, containsSet, hasBit, intersectsAll, type LearnerGraph } from
 export interface SpecMessage {
   readonly author: number
   /** The proposal that a promise answers. Absent: a vote. */
-  readonly answers: Ballot | undefined
+  readonly promisedBallot: Ballot | undefined
   /** Tran(x): the message, and all that it names, directly or not. */
   readonly tran: ReadonlySet<SpecMessage>
   readonly ballot: Ballot
@@ -99,7 +99,7 @@ const isValidVote = ({ graph, author, all, caught }: Past, l: number, ballot: Ba
  */
 export const defineMessage = (
   graph: LearnerGraph,
-  { author, answers }: Pick<SpecMessage, "author" | "answers">,
+  { author, promisedBallot }: Pick<SpecMessage, "author" | "promisedBallot">,
   refs: ReadonlyArray<SpecMessage>
 ): SpecMessage | undefined => {
   const tran = new Set(refs.flatMap((ref) => [...ref.tran]))
@@ -109,16 +109,16 @@ export const defineMessage = (
   const past = { graph, author, all, caught }
   const none = { number: -1, value: "" }
   const highest = all.reduce((top, m) => (isAbove(m.ballot, top) ? m.ballot : top), none)
-  if (answers !== undefined && !isAbove(answers, highest)) return undefined
-  const ballot = answers ?? highest
+  if (promisedBallot !== undefined && !isAbove(promisedBallot, highest)) return undefined
+  const ballot = promisedBallot ?? highest
   const learners = graph.learners.map((_, l) => l)
-  const isPromise = answers !== undefined
+  const isPromise = promisedBallot !== undefined
   const served = learners.filter((l) => (isPromise ? isFresh : isValidVote)(past, l, ballot))
   if (!isPromise && served.length === 0) return undefined
   const set = toBits(served)
   const defined: SpecMessage = {
     author,
-    answers,
+    promisedBallot,
     tran,
     ballot,
     caught,

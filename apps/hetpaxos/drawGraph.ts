@@ -17,15 +17,15 @@ const drawText = (x: number, y: number, text: string, bold = false): string => {
 export const drawGraph = (graph: LearnerGraph): string => {
   const { learners, quorums, trust } = graph
   const height = learners.length > 2 ? 600 : 220
-  const places = learners.map((_, l) => {
+  const positions = learners.map((_, l) => {
     const angle = Math.PI * (1 + (2 * l) / learners.length)
     const x = WIDTH / 2 + (learners.length > 1 ? 300 * Math.cos(angle) : 0)
     return { x: Math.round(x), y: Math.round(height / 2 - 30 + 200 * Math.sin(angle)) }
   })
   const lines: Array<string> = []
   const labels: Array<string> = []
-  for (const [a, from] of places.entries()) {
-    for (const [b, to] of places.entries()) {
+  for (const [a, from] of positions.entries()) {
+    for (const [b, to] of positions.entries()) {
       const sets = trust[a]![b]!
       if (b <= a || !areConnected(graph, a, b)) continue
       lines.push(`<line x1="${from.x}" y1="${from.y}" x2="${to.x}" y2="${to.y}"/>`)
@@ -35,8 +35,8 @@ export const drawGraph = (graph: LearnerGraph): string => {
       labels.push(drawText(Math.round(x), Math.round(y) - 8, formatRule(graph, sets)))
     }
   }
-  const circles = places.map(({ x, y }) => `<circle cx="${x}" cy="${y}" r="52"/>`)
-  const names = places.flatMap(({ x, y }, l) => [
+  const circles = positions.map(({ x, y }) => `<circle cx="${x}" cy="${y}" r="52"/>`)
+  const names = positions.flatMap(({ x, y }, l) => [
     drawText(x, y + 5, learners[l]!, true),
     drawText(x, y + 72, `needs ${formatRule(graph, quorums[l]!)}`),
     drawText(x, y + 90, `trusts ${formatRule(graph, trust[l]![l]!)}`)

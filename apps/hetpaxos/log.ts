@@ -18,10 +18,10 @@ interface Log {
 }
 
 const read = ({ length, texts }: ReadOnly<Log>, { operation }: LogOperation) => {
-  const place = operation.case === "place" ? operation.value : 0
-  if (place > length) return undefined
-  const text = texts.get(place)
-  return text === undefined ? { place } : { place, text }
+  const position = operation.case === "get" ? operation.value : 0
+  if (position > length) return undefined
+  const text = texts.get(position)
+  return text === undefined ? { position } : { position, text }
 }
 
 export const log: StateMachine.StateMachine<
@@ -33,18 +33,18 @@ export const log: StateMachine.StateMachine<
   result: LogResultSchema,
   initial: () => ({ length: 0, texts: new Map() }),
   validate: ({ operation }, reads) => {
-    if (operation.case !== (reads ? "place" : "append"))
-      return "a place is read, and a text is appended"
+    if (operation.case !== (reads ? "get" : "append"))
+      return "a position is read, and a text is appended"
     const isLong = operation.case === "append" && operation.value.length > ENTRY_LENGTH_MAX
     return isLong ? `a text has at most ${ENTRY_LENGTH_MAX} letters` : undefined
   },
   apply: (state, { operation }) => {
     if (operation.case !== "append") return {}
-    const place = ++state.length
+    const position = ++state.length
     // A faulty client and a faulty leader together can propose a longer one.
-    state.texts.set(place, operation.value.slice(0, ENTRY_LENGTH_MAX))
-    state.texts.delete(place - ENTRIES_MAX)
-    return { place }
+    state.texts.set(position, operation.value.slice(0, ENTRY_LENGTH_MAX))
+    state.texts.delete(position - ENTRIES_MAX)
+    return { position }
   },
   read
 }

@@ -12,9 +12,9 @@ const USAGE = `hetpaxos: learners that trust different nodes
       runs node N of a log until it is told to stop; --init makes the folder, at the first start;
       --metrics serves /metrics, /healthz and /readyz on a local port, or on HOST:PORT
   append GROUP TEXT [--learner NAME] [--key FILE]
-      appends a text to the log, and prints its place there
+      appends a text to the log, and prints its position there
   follow GROUP [--from PLACE] [--learner NAME] [--key FILE]
-      prints the texts of the log from this place on, by default from 1, and those to come
+      prints the texts of the log from this position on, by default from 1, and those to come
   reference acceptor|learner|proposer CONFIG
       takes part in a cluster of the Rust reference: see apps/hetpaxos/reference/README.md`
 

@@ -3,7 +3,11 @@ import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
 import { StateMachine } from "quorate"
 import { OperationSchema, ResultSchema } from "quorate/gen/quorate/v1/application_pb.js"
 import { expect, it } from "vitest"
-import { BatchSchema, MessageSchema, ProposalSchema } from "../../gen/hetpaxos/v1/hetpaxos_pb.ts"
+import {
+  AcceptorMessageSchema,
+  BatchSchema,
+  ProposalSchema
+} from "../../gen/hetpaxos/v1/hetpaxos_pb.ts"
 import { concatBytes } from "../../src/base/bytes.ts"
 import { LIMITS } from "../../src/base/limits.ts"
 import { NodeSet } from "../../src/base/nodeSet.ts"
@@ -54,7 +58,7 @@ class Group extends EngineGroup {
   }
 
   /** The faulty node sends a message in slot 1 to all others. */
-  send(phase: "Propose" | "Tell", round: number, body: Uint8Array): void {
+  send(phase: "Propose" | "PromiseOrVote", round: number, body: Uint8Array): void {
     const message = { ...messageOf(phase, round, body), sequence: ++this.sent, ackedBelow: 0 }
     for (const to of this.ids) if (to !== FAULTY) receive(this, to, FAULTY, message)
   }
@@ -120,7 +124,7 @@ const appendAfter = (text: ReturnType<typeof signed>) => {
   expect(group.append(1)).toEqual([1, 3, 4])
   return group.replies.map(({ reply }) => {
     const result = fromBinary(ResultSchema, reply.body)
-    return StateMachine.decodeResult(log, result).place
+    return StateMachine.decodeResult(log, result).position
   })
 }
 
@@ -142,10 +146,10 @@ it("a leader that has many proposals for one ballot does not use up the places o
       name: digestMessage({ ...messageOf("Propose", 0, body), author: FAULTY })
     }))
     .sort((a, b) => (decodeLane(a.name) < decodeLane(b.name) ? -1 : 1))
-  for (const [place, { body, name }] of proposals.entries()) {
+  for (const [position, { body, name }] of proposals.entries()) {
     // Nodes take a second proposal where another message names it.
-    const message = create(MessageSchema, { slot: 1, place, answers: name })
-    group.send("Tell", place, toBinary(MessageSchema, message))
+    const message = create(AcceptorMessageSchema, { slot: 1, position, proposal: name })
+    group.send("PromiseOrVote", position, toBinary(AcceptorMessageSchema, message))
     group.send("Propose", 0, body)
     // Faster than other nodes are heard.
     group.settle(() => false)
@@ -155,8 +159,11 @@ it("a leader that has many proposals for one ballot does not use up the places o
 
 it("a member cannot fill the memory of others with large messages", () => {
   const group = new Group()
-  const message = toBinary(MessageSchema, create(MessageSchema, { slot: 1, place: 1 }))
-  group.send("Tell", 1, padded(message))
+  const message = toBinary(
+    AcceptorMessageSchema,
+    create(AcceptorMessageSchema, { slot: 1, position: 1 })
+  )
+  group.send("PromiseOrVote", 1, padded(message))
   const refused = group.outputs.filter(({ output }) => output.kind === "fault")
   expect(refused.map(({ from }) => from)).toEqual([1, 3, 4])
 })
@@ -228,7 +235,7 @@ it("nodes that only another learner trusts cannot end ballots", () => {
   const learners = graph({ red, blue }, agree("red", red), agree("blue", blue))
   const system = makeQuorumSystem([1, 2, 3, 4], "byzantine", 0, {}, learners)
   const { methods, stateful } = SPEC
-  const [turn] = getRules(methods.find(({ name }) => name === "turn")!.handler)
+  const [turn] = getRules(methods.find(({ name }) => name === "ballotChange")!.handler)
   const agreed = (one: Quorum) => one.has(NodeSet.of(4, [2, 3]))
   const context = { system, state: stateful!.state!({ self: 1, system }) }
   expect(turn!.run({ ...context, votes: { agreed }, index: 1, round: 62 })).toEqual([])

@@ -87,23 +87,23 @@ const runClient = <E>(
 export const append = (text: string, client: ClientOptions): void =>
   runClient(
     client,
-    Effect.map(logClient.submit({ operation: { case: "append", value: text } }), ({ place }) =>
-      console.log(place)
+    Effect.map(logClient.submit({ operation: { case: "append", value: text } }), ({ position }) =>
+      console.log(position)
     )
   )
 
 /** Prints the text at a place, once the log is that long, and then all that follow. */
 export const follow = (from: number, client: ClientOptions): void => {
-  const printAt = (place: number): Effect.Effect<void, unknown, HetPaxos> =>
-    logClient.read({ operation: { case: "place", value: place } }).pipe(
+  const printAt = (position: number): Effect.Effect<void, unknown, HetPaxos> =>
+    logClient.read({ operation: { case: "get", value: position } }).pipe(
       // The log is not that long yet.
       Effect.retry({ while: ({ code }) => code === "deadline_exceeded" }),
       Effect.map(({ text }) =>
         console.log(
-          `${place} ${text === undefined ? "(forgotten)" : CommandLine.formatValue(text)}`
+          `${position} ${text === undefined ? "(forgotten)" : CommandLine.formatValue(text)}`
         )
       ),
-      Effect.andThen(() => printAt(place + 1))
+      Effect.andThen(() => printAt(position + 1))
     )
   runClient(client, printAt(from))
 }

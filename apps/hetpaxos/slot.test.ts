@@ -48,8 +48,10 @@ const compare = (graph: LearnerGraph, seed: number, seen: { [what: string]: numb
       return last && prng.chance(rank === author ? 1_000 - forks : 333) ? [last] : []
     })
     if (prng.chance(250)) number++
-    const answers = prng.chance(500) ? { number, value: VALUES[(number * 7) % 3]! } : undefined
-    const message = { name: `${i}`, author, refs: refs.map(([{ name }]) => name), answers }
+    const promisedBallot = prng.chance(500)
+      ? { number, value: VALUES[(number * 7) % 3]! }
+      : undefined
+    const message = { name: `${i}`, author, refs: refs.map(([{ name }]) => name), promisedBallot }
     const node = derive(graph, nodes, message)
     const defined = defineMessage(
       graph,
@@ -63,15 +65,15 @@ const compare = (graph: LearnerGraph, seed: number, seen: { [what: string]: numb
       continue
     }
     const { ballot, caught, fresh, votes } = defined
-    const ours = [node.ballot, node.caught, answers && node.fresh, node.votes]
-    expect(ours, where).toEqual([ballot, caught, answers && fresh, votes])
+    const ours = [node.ballot, node.caught, promisedBallot && node.fresh, node.votes]
+    expect(ours, where).toEqual([ballot, caught, promisedBallot && fresh, votes])
     known.push([node, defined])
     nodes.set(node.name, node)
     seen["messages"]!++
     if (votes !== 0) seen["votes"]!++
     if (caught !== 0) seen["caught"]!++
     const others = node.own.some(({ first }) => first && first.ballot.value !== ballot.value)
-    if (answers !== undefined && others) seen[fresh === 0 ? "bound" : "freed"]!++
+    if (promisedBallot !== undefined && others) seen[fresh === 0 ? "bound" : "freed"]!++
   }
 }
 
@@ -126,7 +128,12 @@ it("a Byzantine acceptor that promises many times keeps no other one from voting
   for (const acceptor of acceptors) acceptor.promise(ballot)
   const [first] = acceptors
   for (let i = 0; i < 64; i++)
-    addMessage(graph, first!.slot, { name: `fork ${i}`, author: 3, refs: [], answers: ballot })
+    addMessage(graph, first!.slot, {
+      name: `fork ${i}`,
+      author: 3,
+      refs: [],
+      promisedBallot: ballot
+    })
   for (const acceptor of acceptors) first!.hear(acceptor)
   first!.vote()
   expect(first!.messages).toHaveLength(4)
@@ -143,13 +150,13 @@ it("a Byzantine acceptor cannot stall a slot by hiding its vote behind later mes
     voter.vote()
   }
   voteFor(first!, { number: 0, value: "v" })
-  const answers = { number: 1, value: "w" }
-  voteFor(byzantine, answers)
+  const promisedBallot = { number: 1, value: "w" }
+  voteFor(byzantine, promisedBallot)
   // Leaders now repeat "w", which the first acceptor supports only once its own vote is buried.
   for (const acceptor of correct) {
     acceptor.hear(byzantine)
     for (let i = 0; i < 124; i++)
-      addMessage(graph, acceptor.slot, { name: `fork ${i}`, author: 3, refs: [], answers })
+      addMessage(graph, acceptor.slot, { name: `fork ${i}`, author: 3, refs: [], promisedBallot })
   }
   const exchange = () => {
     for (const to of correct) for (const from of correct) to.hear(from)

@@ -108,7 +108,7 @@ const findBestInformed = (nodes: ReadonlyArray<Vertex>, learner: number): Vertex
 const makeDraft = (
   { self, recent, decided }: ReadOnly<Slot>,
   isNamed: (ballot: Ballot) => boolean,
-  answers?: Ballot
+  promisedBallot?: Ballot
 ): Draft => {
   const known = recent.filter(({ ballot }) => isNamed(ballot))
   const counts: Array<number> = []
@@ -118,17 +118,17 @@ const makeDraft = (
   })
   const informed = decided.flatMap((_, l) => findBestInformed([...named, ...known], l) ?? [])
   const refs = new Set([...named, ...informed].map(({ name }) => name))
-  return { author: self, refs: [...refs], answers }
+  return { author: self, refs: [...refs], promisedBallot }
 }
 
 /**
  * Returns the acceptor's answer to a proposal, or nothing if it has promised a ballot with a number
  * as high. A leader with many values for one number gets one answer.
  */
-export const draftPromise = (slot: ReadOnly<Slot>, answers: Ballot): Draft | undefined => {
+export const draftPromise = (slot: ReadOnly<Slot>, promisedBallot: Ballot): Draft | undefined => {
   const before = getLastSent(slot)?.ballot
-  if (before !== undefined && answers.number <= before.number) return undefined
-  return makeDraft(slot, (ballot) => isAbove(answers, ballot), answers)
+  if (before !== undefined && promisedBallot.number <= before.number) return undefined
+  return makeDraft(slot, (ballot) => isAbove(promisedBallot, ballot), promisedBallot)
 }
 
 /** Returns the vote that the acceptor can send now, if there is one. */

@@ -4,9 +4,9 @@ import type { CommandSchema } from "quorate/gen/quorate/v1/application_pb.js"
 import type { Replication } from "#internal/runtime"
 import {
   type Batch,
+  type ClockSample,
   HetPaxos,
-  type RecordSchema,
-  type Time
+  type RecordSchema
 } from "../../gen/hetpaxos/v1/hetpaxos_quorate.ts"
 import type { Ballot } from "./dag.ts"
 import { buildGraph } from "./groupGraph.ts"
@@ -23,7 +23,7 @@ export interface OpenSlot {
   /** By name: the ballot of a proposal. Its value is the name of the proposal that had it first. */
   readonly proposals: Map<string, Ballot>
   /** The number of the ballot whose leader may propose now. */
-  turn: number
+  currentBallot: number
   /** This node has passed its learner's decision to the application. */
   isApplied: boolean
 }
@@ -44,7 +44,7 @@ export interface State {
    * The group's time at the last decision that changed it: see `Batches.estimateTime`. The clocks
    * of machines may be wrong by years. `undefined`: nothing was decided yet.
    */
-  time: Pick<Time, "timeMs" | "atMs"> | undefined
+  time: Pick<ClockSample, "timeMs" | "atMs"> | undefined
 }
 
 export interface Volatile {
@@ -66,7 +66,7 @@ interface Declarations {
   readonly volatile: Volatile
   readonly record: typeof RecordSchema
   readonly lanes: "slots" | "checkpoints"
-  readonly timers: "turn" | "catchUp" | "audit"
+  readonly timers: "ballotTimeout" | "catchUp" | "audit"
   readonly command: typeof CommandSchema
   readonly query: Replication.Query
 }
@@ -116,7 +116,8 @@ export const initialVolatile = ({ system }: { readonly system: QuorumSystem }): 
 /** Each function applies one kind of record. Any other record replaces the field of its name. */
 export const evolve: Service.EvolveOf<State, typeof RecordSchema> = {
   received: (state, signed) => receive(state, signed),
-  turned: (state, { slot, ballot }) => void (getOrOpenSlot(state, slot).turn = ballot),
+  ballotChanged: (state, { slot, ballot }) =>
+    void (getOrOpenSlot(state, slot).currentBallot = ballot),
   decided: (state, slot) => {
     state.open.get(slot)!.isApplied = true
     closeIfDone(state, slot)
@@ -132,7 +133,7 @@ const getOrOpenSlot = ({ graph, self, open }: State, index: number): OpenSlot =>
     slot: makeSlot(graph, self),
     signed: new Map(),
     proposals: new Map(),
-    turn: 0,
+    currentBallot: 0,
     isApplied: false
   })
   const found = open.get(index) ?? fresh()
@@ -176,17 +177,18 @@ const receive = (state: State, signed: Proof.SignedMessage): void => {
   const proposal = Proof.read(HetPaxos, "propose", signed)?.message
   if (proposal !== undefined) {
     const { ballot: number, value } = proposal
-    const first = value.case === "repeats" ? proposals.get(toHex(value.value))?.value : name
+    const first = value.case === "original" ? proposals.get(toHex(value.value))?.value : name
     if (first !== undefined) proposals.set(name, { number, value: first })
     return
   }
-  const told = Proof.read(HetPaxos, "tell", signed)?.message
+  const told = Proof.read(HetPaxos, "promiseOrVote", signed)?.message
   if (told === undefined) return
-  const answers = told.answers.length === 0 ? undefined : proposals.get(toHex(told.answers))
+  const promisedBallot =
+    told.proposal.length === 0 ? undefined : proposals.get(toHex(told.proposal))
   // A promise that answers no proposal.
-  if (told.answers.length > 0 && answers === undefined) return
+  if (told.proposal.length > 0 && promisedBallot === undefined) return
   const author = state.members.indexOf(signed.author)
-  addMessage(state.graph, slot, { name, author, refs: told.refs.map(toHex), answers })
+  addMessage(state.graph, slot, { name, author, refs: told.refs.map(toHex), promisedBallot })
   closeIfDone(state, signed.index)
 }
 

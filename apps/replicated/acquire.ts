@@ -9,11 +9,11 @@ import type { StartOptions } from "./startOptions.ts"
 type EffectCommand<Call> = Call extends (
   input: infer Input,
   options?: CallOptions
-) => Promise<infer Answer>
+) => Promise<infer Result>
   ? (
       input: Input,
       options?: CallOptions
-    ) => Effect.Effect<Answer, RejectedError | OutcomeUnknownError>
+    ) => Effect.Effect<Result, RejectedError | OutcomeUnknownError>
   : never
 
 /** Its commands fail with `RejectedError` or `OutcomeUnknownError`. Any other error is a defect. */

@@ -23,8 +23,8 @@ interface Issue {
 }
 
 /** A command whose input is checked. */
-export type CheckedCommand<State, Input, Output, Answer> = {
-  (state: State, input: Output): Answer
+export type CheckedCommand<State, Input, Output, Result> = {
+  (state: State, input: Output): Result
   readonly schema: Schema<Input, Output>
 }
 
@@ -33,10 +33,10 @@ export type CheckedCommand<State, Input, Output, Answer> = {
  * validate the input, which must be plain data. A call fails with `RejectedError` if the input is
  * invalid or has a field that the schema would drop.
  */
-export const command = <State, Input, Output, Answer>(
+export const command = <State, Input, Output, Result>(
   schema: Schema<Input, Output>,
-  run: (state: State, input: Output) => Answer
-): CheckedCommand<State, Input, Output, Answer> =>
+  run: (state: State, input: Output) => Result
+): CheckedCommand<State, Input, Output, Result> =>
   Object.assign((state: State, input: Output) => run(state, input), { schema, wrapped: run })
 
 type WithSchema = { readonly schema: Schema<unknown, unknown> }

@@ -112,7 +112,7 @@ describe.each(MODES)("idempotency keys in %s mode", (mode) => {
     const order = group.lastOrder!
     expect(await group.resend(order)).toMatchObject({ kind: "executed" })
     await overflowHistory(group)
-    expect(await group.resend(order)).toEqual({ kind: "forgotten" })
+    expect(await group.resend(order)).toEqual({ kind: "expired" })
     expect(group.replica(1).instance.state).toEqual({ paid: 1 })
   })
 })

@@ -46,7 +46,7 @@ export interface KeyStore {
 export interface ExecutionRecord {
   readonly index: number
   /** The encoded result. */
-  readonly answer: Uint8Array
+  readonly result: Uint8Array
   readonly failure?: Failure | undefined
 }
 
@@ -148,8 +148,8 @@ export const computeExpiry = (timeMs: number, ttlMs: number): number =>
 const RECORD_BYTES = 96
 
 /** Returns the bytes that a keyed call occupies in the store. */
-export const getKeyBytes = (call: string, answer: Uint8Array, failure?: Failure): number =>
-  RECORD_BYTES + measure(call) + measure(parseKey(call)) + answer.length + measure(failure)
+export const getKeyBytes = (call: string, result: Uint8Array, failure?: Failure): number =>
+  RECORD_BYTES + measure(call) + measure(parseKey(call)) + result.length + measure(failure)
 
 /**
  * Stores the key of an applied entry, if the entry has one, and sweeps expired keys. The sweep
@@ -164,7 +164,7 @@ export const retain = (
   const targetBytes = store.keyBytes - SWEEP_BYTES
   if (expiresMs !== undefined) {
     const key = parseKey(call)
-    const bytes = getKeyBytes(call, executed.answer, executed.failure)
+    const bytes = getKeyBytes(call, executed.result, executed.failure)
     remove(store, key)
     store.keys.set(key, { ...executed, digest: call.slice(-DIGEST_LENGTH), expiresMs })
     store.keyExpiries.set(toExpiryKey(expiresMs, key), bytes)

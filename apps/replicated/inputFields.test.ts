@@ -2,7 +2,7 @@
 import { create } from "@bufbuild/protobuf"
 import * as Schema from "effect/Schema"
 import { describe, expect, it } from "vitest"
-import { EntriesSchema, OrderSchema } from "../../gen/replicated/v1/replicated_pb.ts"
+import { CommandRequestSchema, EntriesSchema } from "../../gen/replicated/v1/replicated_pb.ts"
 import { NO_BYTES } from "../../src/base/bytes.ts"
 import { CallError } from "../../src/client/effect/CallError.ts"
 import { encodeState } from "../../src/state/stateCodec.ts"
@@ -38,7 +38,7 @@ const ABOUT = {
 const orderOf = ({ program }: { readonly program: Program<Outbox> }, given: unknown) => {
   const input = encodeState(given)
   const call = digestCall("send", input)
-  return create(OrderSchema, {
+  return create(CommandRequestSchema, {
     call,
     name: "send",
     input,
@@ -206,13 +206,13 @@ describe("preflight", () => {
 
 describe("the log of a crash-tolerant group", () => {
   const { validate, initial, apply, comparable } = makeLogMachine<unknown>(() => {})
-  const entry = { id: "a", after: "", timeMs: 0, call: "a", answer: 0 }
+  const entry = { id: "a", parent: "", timeMs: 0, call: "a", result: 0 }
   const operationOf = (more: object) =>
     create(EntriesSchema, { entries: [encodeState({ ...entry, ...more })] })
 
   it.each([
-    ["field", { changes: [], priority: 1 }],
-    ["kind of change", { changes: [{ move: ["state"], to: ["other"] }] }]
+    ["field", { patches: [], priority: 1 }],
+    ["kind of change", { patches: [{ move: ["state"], to: ["other"] }] }]
   ])("rejects an entry with an unknown %s, and halts if it commits anyway", (_, more) => {
     const operation = operationOf(more)
     expect(validate!(operation, false)).toMatch(/^invalid log entry/)
@@ -221,7 +221,7 @@ describe("the log of a crash-tolerant group", () => {
 
   it("compares equal whether or not a reader has applied the pending changes", () => {
     const [read, unread] = [initial(), initial()]
-    const operation = operationOf({ changes: [{ at: ["state"], value: { a: 1 } }] })
+    const operation = operationOf({ patches: [{ set: ["state"], value: { a: 1 } }] })
     for (const machine of [read, unread]) apply(machine, operation, ABOUT)
     getState(read)
     expect(encodeState(read)).not.toEqual(encodeState(unread))

@@ -7,13 +7,13 @@ import type { MessageInitShape } from "@bufbuild/protobuf"
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import {
-  type AboutSchema,
+  type ExecutedCommandSchema,
+  type GetStateRequest,
   Inspection,
   type PartSchema,
-  type PieceSchema,
-  type Question,
-  type RanSchema,
-  Role
+  Role,
+  type StateChunkSchema,
+  type StateInfoSchema
 } from "../../gen/replicated/v1/inspection_quorate.ts"
 import { bytesEqual, concatAll } from "../../src/base/bytes.ts"
 import { formatThrown } from "../../src/base/errorMessage.ts"
@@ -58,8 +58,8 @@ export const makeInspection = <State>(
       : Stream.fail(new HandlerError({ code: "invalid_argument", detail: NOT_OWNER }))
   const [show, follow] = [makeShow(instance, about), makeFollow(instance)]
   const protocol = Inspection.protocol({
-    show: ({ call, message }) => answer(call, show(message)),
-    follow: ({ call }) => answer(call, Stream.fromAsyncIterable(follow(), toHandlerError))
+    getState: ({ call, message }) => answer(call, show(message)),
+    watch: ({ call }) => answer(call, Stream.fromAsyncIterable(follow(), toHandlerError))
   })
   return { ...protocol, spec: { ...protocol.spec, isForClients: true } }
 }
@@ -71,24 +71,24 @@ const toHandlerError = (error: unknown): HandlerError =>
 const attempt = <A>(run: () => A): Effect.Effect<A, HandlerError> =>
   Effect.try({ try: run, catch: toHandlerError })
 
-type Piece = MessageInitShape<typeof PieceSchema>
+type StateChunk = MessageInitShape<typeof StateChunkSchema>
 
 const makeShow = <State>(instance: ServiceReplica<State>, surroundings: InspectionOptions) => {
   const throttle = makeThrottle()
   const exports = new Exports()
-  const piecesOf = (data: Export): Stream.Stream<Piece, HandlerError> =>
+  const piecesOf = (data: Export): Stream.Stream<StateChunk, HandlerError> =>
     Stream.unfold(data, () =>
       Effect.map(throttle(attempt(() => exports.read(data, performance.now()))), (bytes) =>
         bytes === undefined ? undefined : ([{ bytes }, data] as const)
       )
     )
-  return (question: Question): Stream.Stream<Piece, HandlerError> =>
+  return (question: GetStateRequest): Stream.Stream<StateChunk, HandlerError> =>
     Effect.gen(function* () {
       const isNewest = yield* Effect.promise(() => instance.catchUpWithin(STALENESS_MS_MAX))
-      const { about, data } = yield* throttle(
+      const { info, data } = yield* throttle(
         attempt(() => takeSnapshot(instance, surroundings, question, isNewest))
       )
-      const header = Stream.succeed<Piece>({ about })
+      const header = Stream.succeed<StateChunk>({ info })
       if (question.entriesMax === 0) return header
       yield* Effect.acquireRelease(
         attempt(() => exports.add(data, performance.now())),
@@ -102,13 +102,13 @@ const makeShow = <State>(instance: ServiceReplica<State>, surroundings: Inspecti
 const takeSnapshot = <State>(
   instance: ServiceReplica<State>,
   { name, version, address, group }: InspectionOptions,
-  { path, entriesMax }: Question,
+  { path, entriesMax }: GetStateRequest,
   isNewest: boolean
 ) => {
   const { state, index } = instance
   const part = resolvePath(state, path)
   const { nodes, stateBytesMax = 0 } = group()
-  const about: MessageInitShape<typeof AboutSchema> = {
+  const info: MessageInitShape<typeof StateInfoSchema> = {
     name,
     version,
     index: BigInt(index),
@@ -118,14 +118,14 @@ const takeSnapshot = <State>(
     addresses: nodes.map((node) => node.address),
     role: getRole(instance, isNewest),
     stateBytesMax: BigInt(stateBytesMax),
-    isThere: part !== undefined,
+    found: part !== undefined,
     parts:
       path.length === 0 && isRecord(part)
         ? takeEntries(part, PARTS_MAX).map(([key, value]) => summarizeField(key, value))
         : [],
     ...countEntries(part)
   }
-  return { about, data: rechunk(encodeSteps(part, entriesMax)) }
+  return { info, data: rechunk(encodeSteps(part, entriesMax)) }
 }
 
 /** Joins small pieces, and cuts large ones: a single entry may be larger than a message. */
@@ -145,9 +145,9 @@ function* rechunk(pieces: Iterable<Uint8Array>): Generator<Uint8Array, void> {
 }
 
 const getRole = (instance: ServiceReplica<any>, isNewest: boolean): Role => {
-  if (!isNewest) return Role.CUT_OFF
-  if (instance.isByzantine) return Role.RUNS_ALL
-  return instance.isExecutor ? Role.LEADS : Role.FOLLOWS
+  if (!isNewest) return Role.PARTITIONED
+  if (instance.isByzantine) return Role.BYZANTINE_MODE
+  return instance.isExecutor ? Role.LEADER : Role.FOLLOWER
 }
 
 const resolvePath = (state: unknown, path: ReadonlyArray<string>): unknown => {
@@ -185,7 +185,7 @@ const takeEntries = (part: Record<string, unknown>, count: number) =>
 
 const makeFollow = <State>(instance: ServiceReplica<State>) => {
   let followers = 0
-  return async function* (): AsyncGenerator<MessageInitShape<typeof RanSchema>, void> {
+  return async function* (): AsyncGenerator<MessageInitShape<typeof ExecutedCommandSchema>, void> {
     if (followers === SUBSCRIBERS_MAX)
       throw new Error(`too many clients are following (limit: ${SUBSCRIBERS_MAX}): retry later`)
     followers++
@@ -196,7 +196,7 @@ const makeFollow = <State>(instance: ServiceReplica<State>) => {
           : {
               index: BigInt(change.index),
               command: change.command,
-              answer: encodeState(change.answer)
+              result: encodeState(change.result)
             }
     } finally {
       // A canceled request gets here only after the next command, and holds memory until then.

@@ -26,7 +26,7 @@ describe.each(MODES)("the change feed in %s mode", (mode) => {
     group.restart(2)
     group.leader = 3
     await order(group, 1)
-    expect(await eventAfter(group, position)).toMatchObject({ command: "order", answer: 2 })
+    expect(await eventAfter(group, position)).toMatchObject({ command: "order", result: 2 })
   })
 
   it.each([1, 2, 3])("resets for another group's position, after %i orders", async (count) => {
@@ -36,7 +36,7 @@ describe.each(MODES)("the change feed in %s mode", (mode) => {
     const reset = await eventAfter(group, position)
     expect(reset).toMatchObject({ reset: { orders: count } })
     await order(group, 1)
-    expect(await eventAfter(group, reset.position)).toMatchObject({ answer: count + 1 })
+    expect(await eventAfter(group, reset.position)).toMatchObject({ result: count + 1 })
   })
 
   it("resets after each restore, even if the same backup is restored twice", async () => {
@@ -49,7 +49,7 @@ describe.each(MODES)("the change feed in %s mode", (mode) => {
       const restored = group.replica(1).instance.position
       await order(group, count)
       expect(await eventAfter(group, lost)).toMatchObject({ reset: { orders: 1 + count } })
-      expect(await eventAfter(group, restored)).toMatchObject({ answer: 2 })
+      expect(await eventAfter(group, restored)).toMatchObject({ result: 2 })
     }
   })
 

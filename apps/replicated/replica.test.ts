@@ -60,8 +60,16 @@ it("answers a caller once it has the entry, also before the leader has told", as
   const instance = instanceOf({ leader: () => 2, forward: () => new Promise(() => {}) })
   const call = instance.call("book", encodeState(null), {}, "1")
   const machine = makeMachine<{ bookings: number }>()
-  const entry = { id: "a", after: "", timeMs: 1, call: "1", name: "book", answer: "A1", begins: 1 }
-  applyEntry(machine, { ...entry, changes: [] })
+  const entry = {
+    id: "a",
+    parent: "",
+    timeMs: 1,
+    call: "1",
+    name: "book",
+    result: "A1",
+    termVersion: 1
+  }
+  applyEntry(machine, { ...entry, patches: [] })
   instance.onApplied(machine)
   expect(await call).toBe("A1")
 })

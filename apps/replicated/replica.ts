@@ -42,14 +42,14 @@ export interface CommandRequest {
    * The command belongs to the job of this term; 0: to none. See {@link
    * ServiceReplica.whileLeader}.
    */
-  readonly fence: number
+  readonly fencingToken: number
   /** An instance that was asked before has not answered. Perhaps the command never ends. */
-  readonly again: boolean
+  readonly isRetry: boolean
   /**
    * An index by which the call had not been executed. The group executes the call only while its
    * history reaches back to this index, so that no retry or delayed duplicate can run twice.
    */
-  readonly since: number
+  readonly sinceIndex: number
   /** How long the group keeps the call's idempotency key, if the call has a key. */
   readonly keyTtlMs: number
   /** The version of the caller's program. */
@@ -64,9 +64,9 @@ export type Outcome =
   /** The command threw, and changed nothing. */
   | { readonly kind: "failed"; readonly error: unknown }
   /** Another instance leads, or soon will. */
-  | { readonly kind: "elsewhere" }
+  | { readonly kind: "notLeader" }
   /** The command may have run: the group has forgotten what ran at that time. */
-  | { readonly kind: "forgotten" }
+  | { readonly kind: "expired" }
 
 /** Stands for the leader where instances may lie: each runs the commands of all. */
 export const ALL_REPLICAS = -1
@@ -127,7 +127,7 @@ const DRAIN_TIMEOUT_MS = 5_000
 
 /** A command that has run, or the state where the group has forgotten what came before it. */
 export type ChangeEvent<State> = { readonly index: number; readonly position: string } & (
-  | { readonly command: string; readonly answer: unknown }
+  | { readonly command: string; readonly result: unknown }
   | { readonly reset: State }
 )
 
@@ -308,9 +308,9 @@ export class ServiceReplica<State> {
       call,
       name,
       input,
-      fence: fencingToken,
-      again: false,
-      since: this.machine.index,
+      fencingToken,
+      isRetry: false,
+      sinceIndex: this.machine.index,
       keyTtlMs: this.program.keyTtlMs ?? KEY_TTL_MS_DEFAULT,
       version: this.program.version,
       sourceDigest: digestSource(findCommand(this.program, name))
@@ -338,7 +338,7 @@ export class ServiceReplica<State> {
     this.closed ??= why
     for (const end of this.pendingCalls) end(why)
     for (const { reject } of this.indexWaiters.splice(0)) reject(why)
-    for (const call of this.outcomeListeners.keys()) this.settle(call, { kind: "elsewhere" })
+    for (const call of this.outcomeListeners.keys()) this.settle(call, { kind: "notLeader" })
     this.notifyApplied()
   }
 
@@ -349,13 +349,13 @@ export class ServiceReplica<State> {
       checkVersion(this.program, this.machine)
       // Advancing `since` keeps a call that waits for a leader from outliving the history.
       const { machine } = this
-      if (hasHistoryAfter(machine, order.since) && !machine.calls.has(order.call))
-        order = { ...order, since: machine.index }
+      if (hasHistoryAfter(machine, order.sinceIndex) && !machine.calls.has(order.call))
+        order = { ...order, sinceIndex: machine.index }
       const outcome = await this.dispatch(order).catch(() => {
-        order = { ...order, again: true }
+        order = { ...order, isRetry: true }
       })
       if (outcome?.kind === "failed") throw outcome.error
-      if (outcome === undefined || outcome.kind === "elsewhere") {
+      if (outcome === undefined || outcome.kind === "notLeader") {
         await this.group.pause()
         continue
       }
@@ -365,7 +365,7 @@ export class ServiceReplica<State> {
       if (kept === undefined)
         throw new OutcomeUnknownError(`${order.name}: the group has forgotten whether it ran`)
       if (kept.failure !== undefined) throw toError(kept.failure)
-      return kept.answer
+      return kept.result
     }
     return undefined
   }
@@ -374,7 +374,7 @@ export class ServiceReplica<State> {
     const leader = this.group.leader()
     const ran = findCallIndex(this.machine, order.call)
     if (ran !== undefined) return { kind: "executed", index: ran }
-    if (leader === 0) return { kind: "elsewhere" }
+    if (leader === 0) return { kind: "notLeader" }
     if (leader === this.group.self) return this.executeAsLeader(order)
     // The entry often comes before the answer of the one who made it.
     const { promise, resolve } = Promise.withResolvers<Outcome>()
@@ -395,7 +395,7 @@ export class ServiceReplica<State> {
   async executeAsLeader(order: CommandRequest): Promise<Outcome> {
     const validating = makeInputReader(this.program, order)
     const readInput = validating instanceof Promise ? await validating : validating
-    if (!this.hasActiveTerm && !(await this.canLead())) return { kind: "elsewhere" }
+    if (!this.hasActiveTerm && !(await this.canLead())) return { kind: "notLeader" }
     const known = this.getKnownOutcome(order)
     if (known !== undefined) return known
     let term: Term<State>
@@ -407,10 +407,10 @@ export class ServiceReplica<State> {
     }
     return new Promise((tell) => {
       this.addOutcomeListener(order.call, tell)
-      let isNew = order.again
+      let isNew = order.isRetry
       let check = () => {}
       const run = (draft: State) => {
-        if (order.fence !== 0 && order.fence !== term.fencingToken)
+        if (order.fencingToken !== 0 && order.fencingToken !== term.fencingToken)
           throw new RejectedError("another instance does this job now")
         // A command may use its input up, and runs again if its entry is lost.
         let input = readInput()
@@ -424,8 +424,8 @@ export class ServiceReplica<State> {
         isNew = false
         return (this.program.guard ?? this.group.runWithCpuLimit)(order.name, run, mayBeEndless)
       }
-      const { call, name, since, keyTtlMs } = order
-      term.run({ call, name, since, keyTtlMs, run, limited, check: () => check() })
+      const { call, name, sinceIndex, keyTtlMs } = order
+      term.run({ call, name, sinceIndex, keyTtlMs, run, limited, check: () => check() })
     })
   }
 
@@ -434,7 +434,7 @@ export class ServiceReplica<State> {
     const ran = findCallIndex(this.machine, call)
     if (ran !== undefined) return { kind: "executed", index: ran }
     if (this.outcomeListeners.size >= IN_FLIGHT_MAX || this.closed !== undefined)
-      return { kind: "elsewhere" }
+      return { kind: "notLeader" }
     return undefined
   }
 
@@ -447,29 +447,29 @@ export class ServiceReplica<State> {
    * @returns a promise that rejects with the job's error
    */
   async whileLeader(
-    job: (signal: AbortSignal, fence: number) => Promise<unknown>,
+    job: (signal: AbortSignal, fencingToken: number) => Promise<unknown>,
     over: AbortSignal,
     isCutOff: () => boolean
   ): Promise<void> {
     let waited = 0
     while (!over.aborted) {
       const mayWork = !isCutOff() && (this.hasActiveTerm || (await this.canLead()))
-      const fence = mayWork ? this.getOrStartTerm().fencingToken : undefined
-      if (fence === undefined) {
+      const fencingToken = mayWork ? this.getOrStartTerm().fencingToken : undefined
+      if (fencingToken === undefined) {
         await this.group.pause()
         continue
       }
-      if (fence > 1 && waited !== fence) {
+      if (fencingToken > 1 && waited !== fencingToken) {
         // The instance before may be cut off, and notices that only then.
         await new Promise<void>((go) => void this.group.startTimer(STALENESS_MS_MAX, go))
-        waited = fence
+        waited = fencingToken
         continue
       }
       const ended = new AbortController()
-      const running = job(AbortSignal.any([over, ended.signal]), fence)
+      const running = job(AbortSignal.any([over, ended.signal]), fencingToken)
       let failed = false
       running.catch(() => (failed = true))
-      while (!failed && !over.aborted && !isCutOff() && this.machine.term === fence)
+      while (!failed && !over.aborted && !isCutOff() && this.machine.term === fencingToken)
         await this.group.pause()
       ended.abort()
       await running
@@ -538,9 +538,9 @@ export class ServiceReplica<State> {
       } else {
         const index = seen + 1
         position = formatPosition(machine.lineage, index)
-        const { name, answer } = machine.history.get(toHistoryKey(index))!
+        const { name, result } = machine.history.get(toHistoryKey(index))!
         if (name !== undefined)
-          yield { index, position, command: name, answer: decodeState(answer) }
+          yield { index, position, command: name, result: decodeState(result) }
       }
     }
   }
@@ -617,10 +617,10 @@ export class ServiceReplica<State> {
       onFailed: (call, error) =>
         this.settle(
           call,
-          error instanceof HistoryExpiredError ? { kind: "forgotten" } : { kind: "failed", error }
+          error instanceof HistoryExpiredError ? { kind: "expired" } : { kind: "failed", error }
         ),
       onEnded: (calls) => {
-        for (const call of calls) this.settle(call, { kind: "elsewhere" })
+        for (const call of calls) this.settle(call, { kind: "notLeader" })
       }
     })
     return term

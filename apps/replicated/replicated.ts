@@ -102,10 +102,10 @@ export interface Definition<State, C extends Commands<State>> {
 
 type Call<Command, Options = CallOptions> = Command extends {
   readonly schema: Schema<infer Input, any>
-} & ((...args: never) => infer Answer)
-  ? (input: Input, options?: Options) => Promise<Awaited<Answer>>
-  : Command extends (state: never, input: infer Input) => infer Answer
-    ? (input: Input, options?: Options) => Promise<Awaited<Answer>>
+} & ((...args: never) => infer Result)
+  ? (input: Input, options?: Options) => Promise<Awaited<Result>>
+  : Command extends (state: never, input: infer Input) => infer Result
+    ? (input: Input, options?: Options) => Promise<Awaited<Result>>
     : never
 
 type CommandEvent<State, C> =
@@ -116,7 +116,7 @@ type CommandEvent<State, C> =
         readonly position: string
         readonly reset?: undefined
         readonly command: Name
-        readonly answer: C[Name] extends (...args: never) => infer Answer ? Answer : never
+        readonly result: C[Name] extends (...args: never) => infer Result ? Result : never
       }
     }[keyof C]
 
@@ -161,7 +161,7 @@ export type Replica<State, C> = { readonly [Name in keyof C]: Call<C[Name]> } & 
    * promise resolves after {@link stop}, and rejects with an error of the job.
    */
   readonly whileLeader: (
-    job: (signal: AbortSignal, fence: number) => Promise<unknown>
+    job: (signal: AbortSignal, fencingToken: number) => Promise<unknown>
   ) => Promise<void>
   /** Ends this instance. The others go on. */
   readonly stop: () => Promise<void>
@@ -413,13 +413,13 @@ const makeServiceClient = <C extends Commands<any>>(
         idempotencyKey === undefined
           ? randomUUID() + digestCall(name, input)
           : makeKeyedCallId(name, idempotencyKey, input)
-      const order = { call, name, input, keyTtlMs, since: NEVER_RETRIED }
-      const { answer, failure, rejection } = await run(order).catch((error: Error) => {
+      const order = { call, name, input, keyTtlMs, sinceIndex: NEVER_RETRIED }
+      const { result, failure, rejection } = await run(order).catch((error: Error) => {
         throw new OutcomeUnknownError(`${name}: ${error.message}`)
       })
       const failed = rejection ?? failure
       if (failed !== undefined) throw toError(failed)
-      return decodeState(answer)
+      return decodeState(result)
     }
   ])
   return { run: Object.fromEntries(calls), close }
@@ -474,7 +474,7 @@ const makeReplica = <State, C extends Commands<State>>(
     states: () => replica.states(),
     changes: (after: string | 0 = replica.position) =>
       replica.changes(after === 0 ? FIRST_POSITION : String(after)),
-    whileLeader: (job: (signal: AbortSignal, fence: number) => Promise<unknown>) =>
+    whileLeader: (job: (signal: AbortSignal, fencingToken: number) => Promise<unknown>) =>
       replica.whileLeader(job, stopping, () => staleness?.isStale() === true),
     read: async <A>(of: (state: State) => A) => {
       await replica.confirmRead()

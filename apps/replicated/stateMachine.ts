@@ -24,7 +24,7 @@ export interface Entry {
   /** Names the entry, for ever. */
   readonly id: string
   /** The entry on whose state the command ran. */
-  readonly after: string
+  readonly parent: string
   /** The time of the group when it ran. */
   readonly timeMs: number
   /** The command. Of several entries for one command only the first one counts. */
@@ -32,17 +32,17 @@ export interface Entry {
   /** The cluster time until which the call's idempotency key is kept, if the call has a key. */
   readonly keyExpiresMs?: number
   /** Absent: no message has room for them, and the entries before this one have their parts. */
-  readonly changes?: ReadonlyArray<Patch>
+  readonly patches?: ReadonlyArray<Patch>
   /** The size of the state after these changes. If it is absent, the size is unchanged. */
   readonly stateBytes?: number
-  readonly part?: { readonly place: number; readonly bytes: Uint8Array }
+  readonly part?: { readonly index: number; readonly bytes: Uint8Array }
   /** Which command it was. Absent: none, a node has begun to run commands. */
   readonly name?: string
-  readonly answer: unknown
+  readonly result: unknown
   /** Set where instances may lie: the command threw, and does so for ever. */
   readonly failure?: Failure
   /** A node begins to run commands with this entry. From now on the state has this version. */
-  readonly begins?: number
+  readonly termVersion?: number
 }
 
 /** Only {@link applyEntry} and {@link flushPatches} write it. */
@@ -79,7 +79,7 @@ export interface Machine<State> extends KeyStore {
 
 interface HistoryRecord extends Pick<Entry, "call" | "name" | "failure"> {
   /** Encoded, so that each caller gets an answer of its own. */
-  readonly answer: Uint8Array
+  readonly result: Uint8Array
 }
 
 /** The log takes no larger entry. */
@@ -133,9 +133,9 @@ export const findExecution = (
 export const findResult = (
   machine: Machine<unknown>,
   call: string
-): { readonly answer: unknown; readonly failure: Failure | undefined } | undefined => {
+): { readonly result: unknown; readonly failure: Failure | undefined } | undefined => {
   const outcome = findExecution(machine, call)
-  return outcome && { answer: decodeState(outcome.answer), failure: outcome.failure }
+  return outcome && { result: decodeState(outcome.result), failure: outcome.failure }
 }
 
 /**
@@ -180,34 +180,34 @@ const findTables = (box: Box<unknown>): ReadonlyArray<Table<unknown>> => {
 
 /** Takes the next entry of the log, if it counts. */
 export const applyEntry = <State>(machine: Machine<State>, entry: Entry): void => {
-  if (entry.after !== machine.lastId || machine.calls.has(entry.call)) return
-  const { part, begins } = entry
+  if (entry.parent !== machine.lastId || machine.calls.has(entry.call)) return
+  const { part, termVersion } = entry
   if (part === undefined) {
-    const changes = entry.changes ?? decodePatches(concatAll(machine.parts))
-    machine.pendingPatches = [...machine.pendingPatches, changes]
+    const patches = entry.patches ?? decodePatches(concatAll(machine.parts))
+    machine.pendingPatches = [...machine.pendingPatches, patches]
     // Nobody reads the state while a node starts, so its new entries may rest at once.
     if (machine.pendingPatches.length === PENDING_PATCHES_MAX)
       packPages(findTables(flushPatches(machine)))
   }
   // An earlier try may have left some.
-  const parts = part === undefined || part.place === 0 ? [] : machine.parts
+  const parts = part === undefined || part.index === 0 ? [] : machine.parts
   machine.parts = part === undefined ? [] : [...parts, part.bytes]
   machine.stateBytes = entry.stateBytes ?? machine.stateBytes
   machine.lastId = entry.id
   machine.lineage = advanceLineage(machine.lineage, entry)
   machine.index++
   machine.timeMs = entry.timeMs
-  if (begins !== undefined) {
+  if (termVersion !== undefined) {
     machine.term = machine.index
-    machine.version = begins
+    machine.version = termVersion
   }
   const { call, name, failure } = entry
-  const answer = encodeState(entry.answer)
-  const kept = { call, answer, ...(name && { name }), ...(failure && { failure }) }
+  const result = encodeState(entry.result)
+  const kept = { call, result, ...(name && { name }), ...(failure && { failure }) }
   machine.history.set(toHistoryKey(machine.index), kept)
   machine.calls.set(call, machine.index)
   machine.historyBytes += getHistoryBytes(kept)
-  retain(machine, entry, { index: machine.index, answer, ...(failure && { failure }) })
+  retain(machine, entry, { index: machine.index, result, ...(failure && { failure }) })
   while (isHistoryFull(machine)) {
     const [first] = machine.history.entries()
     const [place, oldest] = first!

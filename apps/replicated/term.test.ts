@@ -260,8 +260,8 @@ describe("commands", () => {
 
   it("fail every read of the state if their changes do not fit it", () => {
     const machine = makeMachine()
-    const changes = [{ at: ["state", "b", "c"], value: 1 }]
-    applyEntry(machine, { id: "a", after: "", timeMs: 0, call: "a", changes, answer: 0 })
+    const changes = [{ set: ["state", "b", "c"], value: 1 }]
+    applyEntry(machine, { id: "a", parent: "", timeMs: 0, call: "a", patches: changes, result: 0 })
     expect(() => getState(machine)).toThrow("replica state diverged")
     expect(() => getState(machine)).toThrow("replica state diverged")
   })
@@ -290,7 +290,7 @@ describe("commands", () => {
           expect(group.refused.has(call)).toBe(!isBooked)
         }
         const answers = [...group.seatsOf.keys()].flatMap(
-          (one) => findResult(first!, one)?.answer ?? []
+          (one) => findResult(first!, one)?.result ?? []
         )
         expect(new Set(answers).size).toBe(answers.length)
       }),

@@ -172,7 +172,7 @@ const checkDeterminism = (
         return runDeterministic(i, "", () => runWithCpuLimit(name, again, budget.guarded-- > 0))
       } catch (error) {
         if (error instanceof CpuLimitError) throw error
-        return { state, answer: String(error) }
+        return { state, result: String(error) }
       }
     })
     if (!bytesEqual(encodeState(one), encodeState(other))) {

@@ -49,5 +49,5 @@ it("the commands of the guide look into a queue, and back it up", async () => {
   const [seen, wanted] = [outputs[0]!, `${shown}\n`].map((text) => text.replaceAll(/ +/g, " "))
   assert.strictEqual(seen, wanted)
   assert.match(outputs[1]!, /"worker": "bob"/)
-  assert.isTrue(existsSync(join(folder, "data-1", "place.json")))
+  assert.isTrue(existsSync(join(folder, "data-1", "identity.json")))
 })

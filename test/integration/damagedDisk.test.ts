@@ -57,7 +57,7 @@ class Cluster {
     flip(this.log(self), (bytes) => bytes.indexOf(seat))
   }
   place(self: number): ReplicaIdentity {
-    return JSON.parse(readFileSync(this.path(self, "place.json"), "utf8"))
+    return JSON.parse(readFileSync(this.path(self, "identity.json"), "utf8"))
   }
   /** The id is 4 unless an announcement timed out, in which case the replica takes a higher id. */
   assertIsNewMember(self: number): void {
@@ -100,8 +100,8 @@ class Cluster {
 
 const DAMAGE: Record<string, (cluster: Cluster) => void> = {
   "a flipped bit in its log": (cluster) => cluster.corruptBooking(2, "seat-3"),
-  "a flipped bit in place.json": (cluster) =>
-    flip(cluster.path(2, "place.json"), (bytes) => bytes.indexOf('"id":2') + 5),
+  "a flipped bit in identity.json": (cluster) =>
+    flip(cluster.path(2, "identity.json"), (bytes) => bytes.indexOf('"id":2') + 5),
   "a corrupt epochs file": (cluster) => writeFileSync(cluster.path(2, "2", "epochs"), "{"),
   "a missing log": (cluster) => rmSync(cluster.log(2))
 }

@@ -210,12 +210,12 @@ describe("inspection of a large state", () => {
         .then(() => "accepted", String)
     const exports = await Promise.all(
       Array.from({ length: EXPORTS_MAX + 1 }, () =>
-        firstOf(client.show({ path: ["rows"], entriesMax: 4e9 }, { signal: end.signal }))
+        firstOf(client.getState({ path: ["rows"], entriesMax: 4e9 }, { signal: end.signal }))
       )
     )
     assert.match(exports.filter((it) => it !== "accepted").join(), /too many exports/)
     const followers = Array.from({ length: SUBSCRIBERS_MAX + 1 }, () =>
-      firstOf(client.follow({}, { signal: end.signal }))
+      firstOf(client.watch({}, { signal: end.signal }))
     )
     assert.match(await Promise.race(followers), /too many clients are following/)
     assert.isTrue(await node.deleteLast(undefined))

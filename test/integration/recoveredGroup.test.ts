@@ -146,7 +146,7 @@ it("an instance whose place another one has does not join the group again", asyn
   // It was member 3, and has heard that its epoch is over.
   const data = makeTempDir()
   const group = { group: "shop", nodes: [{ id: 3, address: gone }] }
-  writeFileSync(join(data, "place.json"), encodeMetadataFile({ id: 3, group, isTaken: true }))
+  writeFileSync(join(data, "identity.json"), encodeMetadataFile({ id: 3, group, hasJoined: true }))
   mkdirSync(join(data, "3"))
   writeFileSync(join(data, "3", "epochs"), encodeMetadataFile({ ended: 1, digests: [], live: [] }))
   const why = await start(3, [a, b, gone], data).then(() => "", String)

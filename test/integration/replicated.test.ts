@@ -194,10 +194,10 @@ describe("three instances", () => {
     await first.book({ seat: "1A", user: "ann" })
     const known = second.changes(0)
     const { value: booked } = await known.next()
-    assert.deepInclude(booked, { command: "book", answer: { seat: "1A", number: 1 } })
+    assert.deepInclude(booked, { command: "book", result: { seat: "1A", number: 1 } })
     const next = known.next()
     await first.book({ seat: "1B", user: "bob" })
-    assert.deepInclude((await next).value, { command: "book", answer: { seat: "1B", number: 2 } })
+    assert.deepInclude((await next).value, { command: "book", result: { seat: "1B", number: 2 } })
     // Whoever knows more than there is knows another group.
     const { value: reset } = await first.changes(first.position.replace(/^\d+/, "99")).next()
     assert.deepInclude(reset, { reset: first.state })
@@ -526,7 +526,7 @@ describe("three instances", () => {
     const client = Paxos.layer.pipe(
       Layer.provide(NodeGroup.layer({ ...group, nodes: [{ id: 1, address }] }))
     )
-    const entries = [Uint8Array.of(255), encodeState(undefined), encodeState({ after: "" })]
+    const entries = [Uint8Array.of(255), encodeState(undefined), encodeState({ parent: "" })]
     const { submit } = makeClient(makeLogMachine(() => {}))
     for (const entry of entries) {
       const rejected = submit({ entries: [entry] }).pipe(Effect.flip, Effect.provide(client))

@@ -55,7 +55,7 @@ const input = Buffer.from(encodeState({ seat: "1A", user: "eve" })).toString("ba
 const ORDER = { call: "1", name: "book", input }
 /** What somebody can send who reaches an instance. */
 const REQUESTS = [
-  ["runs a command", "/replicated.v1.Instances/Run", "application/json", ORDER],
+  ["runs a command", "/replicated.v1.Replicas/Execute", "application/json", ORDER],
   ["joins", "/paxos.v1.Members/Change", "application/json", { announce: "{}" }],
   ["reads the state", FETCH_PATH, "application/proto", {}],
   ["poses as an instance", LINK_PATH, LINK_CONTENT_TYPE, {}]

@@ -16,10 +16,10 @@ import {
 import type { Machine } from "../../apps/replicated/stateMachine.ts"
 import type { Program } from "../../apps/replicated/versions.ts"
 import {
+  CommandRequestSchema,
   EntriesSchema,
-  OrderSchema,
-  type Told,
-  ToldSchema
+  type ExecutionResult,
+  ExecutionResultSchema
 } from "../../gen/replicated/v1/replicated_pb.ts"
 import { NO_BYTES } from "../../src/base/bytes.ts"
 import type { StateMachine } from "../../src/runtime/protocol/StateMachine.ts"
@@ -102,7 +102,7 @@ export class MemoryGroup<State> {
     return { program, application, machine, instance, port }
   }
 
-  private async commit(operation: Message): Promise<Told> {
+  private async commit(operation: Message): Promise<ExecutionResult> {
     // A replica never applies an operation within the call that submits it.
     await Promise.resolve()
     const { timeMs, stateBytesMax } = this
@@ -111,7 +111,7 @@ export class MemoryGroup<State> {
       const version = application.version?.(timeMs) ?? 0
       return application.apply(machine, operation, { ...about, version })
     })
-    return create(ToldSchema, result as Told)
+    return create(ExecutionResultSchema, result as ExecutionResult)
   }
 
   private crashPort(self: number): GroupPort {
@@ -133,7 +133,7 @@ export class MemoryGroup<State> {
 
   private byzantinePort(self: number): GroupPort {
     return new ByzantineGroupPort(self, new AbortController().signal, {
-      run: (order) => this.commit(create(OrderSchema, order)),
+      run: (order) => this.commit(create(CommandRequestSchema, order)),
       refreshState: () => {},
       close: async () => {}
     })

@@ -76,7 +76,7 @@ IsSame(event) ==
           /\ B(m, event.bal)
           /\ event.learners = {l \in Learner : Fresh(l, m)}
 
-Tell(event) ==
+PromiseOrVote(event) ==
   LET a == event.acc
       due == SelectSeq(event.receives, LAMBDA k : ~(sent[k] \subseteq known_msgs[a]))
   IN IF IsBusy(a) THEN Continue(a) /\ Stay
@@ -96,7 +96,7 @@ GoOn ==
   /\ CASE Event.type = "proposal" ->
             Send1a(Event.bal) /\ Done({[type |-> "1a", bal |-> Event.bal, ref |-> {}]})
        [] Event.type = "decision" -> Decide(Event)
-       [] OTHER -> Tell(Event)
+       [] OTHER -> PromiseOrVote(Event)
 
 End == at > Len(Runs[run].events) /\ UNCHANGED all
 

@@ -53,7 +53,7 @@ class Slot {
     this.ballots = [...this.proposals.values()].sort((a, b) => (isAbove(a, b) ? 1 : -1))
     for (const one of here) {
       if (one.phase === "propose") this.propose(one)
-      if (one.phase === "tell") this.tell(one)
+      if (one.phase === "promiseOrVote") this.promiseOrVote(one)
       if (one.phase === "decide") this.decide(one)
     }
   }
@@ -68,24 +68,24 @@ class Slot {
     this.past.set(name, new Set([this.events.length]))
   }
 
-  private tell({ from, name, message }: LoggedMessage): void {
+  private promiseOrVote({ from, name, message }: LoggedMessage): void {
     const { graph, nodes, past } = this
     const refs: ReadonlyArray<string> = message.refs.map(toHex)
-    const proposal = toHex(message.answers)
-    const answers = this.proposals.get(proposal)
-    const node = derive(graph, nodes, { name, author: from - 1, refs, answers })
+    const proposal = toHex(message.proposal)
+    const promisedBallot = this.proposals.get(proposal)
+    const node = derive(graph, nodes, { name, author: from - 1, refs, promisedBallot })
     if (typeof node === "string") throw new Error(`node ${from} sends a message, but ${node}`)
     nodes.set(name, node)
     const known = this.known.get(from) ?? new Set()
     this.known.set(from, known)
     const answered = [...(past.get(proposal) ?? [])]
     const named = new Set(refs.flatMap((ref) => [...past.get(ref)!]).sort((a, b) => a - b))
-    const isLate = answers !== undefined && this.hasSkipped(from, refs, named)
+    const isLate = promisedBallot !== undefined && this.hasSkipped(from, refs, named)
     // The proposal comes last, because their acceptor answers it at once.
     const receives = [...(isLate ? [] : named), ...answered].filter((it) => !known.has(it))
-    const learners = formatIds(answers ? node.fresh : node.votes, graph.acceptors.length + 1)
+    const learners = formatIds(promisedBallot ? node.fresh : node.votes, graph.acceptors.length + 1)
     this.events.push(
-      `[type |-> "${answers ? "promise" : "vote"}", acc |-> ${from}, ` +
+      `[type |-> "${promisedBallot ? "promise" : "vote"}", acc |-> ${from}, ` +
         `bal |-> ${this.numberOf(node.ballot)}, learners |-> ${learners}, ` +
         `receives |-> <<${receives}>>]`
     )

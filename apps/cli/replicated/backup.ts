@@ -4,7 +4,7 @@ import { parseArgs } from "node:util"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import { Paxos } from "../../../gen/paxos/v1/paxos_pb.ts"
-import type { About } from "../../../gen/replicated/v1/inspection_pb.ts"
+import type { StateInfo } from "../../../gen/replicated/v1/inspection_pb.ts"
 import { toHex } from "../../../src/base/bytes.ts"
 import { getErrorMessage } from "../../../src/base/errorMessage.ts"
 import { open, type SavedState, writeStream } from "../../../src/platform-node/Backup.ts"
@@ -36,7 +36,7 @@ import { createDataDirectory, writeEpoch } from "../epochDirectory.ts"
 import { Inspector, SOURCE_HELP, SOURCE_OPTIONS } from "./source.ts"
 
 /** The header of a backup file. */
-interface BackupHeader extends Pick<About, "name" | "version" | "timeMs" | "addresses"> {
+interface BackupHeader extends Pick<StateInfo, "name" | "version" | "timeMs" | "addresses"> {
   readonly index: number
   readonly stateBytesMax: number
 }
@@ -111,7 +111,7 @@ const toHeader = ({
   timeMs,
   addresses,
   stateBytesMax
-}: About): BackupHeader => {
+}: StateInfo): BackupHeader => {
   return {
     name,
     version,
@@ -220,7 +220,7 @@ const initDataDir = (
     for (const record of buildRestoreWal(installed, pieces())) append(record)
     return [installed]
   })
-  saveIdentity(openDirectory(folder), { id: 1, group: toGroupConfig(plan), isTaken: true })
+  saveIdentity(openDirectory(folder), { id: 1, group: toGroupConfig(plan), hasJoined: true })
 }
 const NAME_BYTES = 6
 

@@ -34,7 +34,7 @@ export const bootstrap = async (args: ReadonlyArray<string>): Promise<CommandRes
     if (address === undefined || another !== undefined) throw new CliError(2, "give one HOST:PORT")
     checkAddress(address)
     const client = createClient(Bootstrap, makeRpcTransport(address, resolveDialTls(values)))
-    return client.begin({}, { timeoutMs: TIMEOUT_MS }).then(
+    return client.bootstrap({}, { timeoutMs: TIMEOUT_MS }).then(
       ({ ok, message }): CommandResult =>
         ok
           ? { code: 0, stdout: `the group begins: ${message}\n` }

@@ -6,13 +6,13 @@ import * as Layer from "effect/Layer"
 import * as Stream from "effect/Stream"
 import { Inspection as Described } from "../../../gen/replicated/v1/inspection_pb.ts"
 import {
-  type About,
+  type ExecutedCommand,
+  type GetStateRequestSchema,
   Inspection,
   type InspectionClient,
-  type Piece,
-  type QuestionSchema,
-  type Ran,
-  Role
+  Role,
+  type StateChunk,
+  type StateInfo
 } from "../../../gen/replicated/v1/inspection_quorate.ts"
 import type { CallError } from "../../../src/client/effect/CallError.ts"
 import { readJson } from "../../../src/platform-node/files/readText.ts"
@@ -40,7 +40,7 @@ export const SOURCE_HELP = `${TLS_HELP}      --group FILE --key FILE
 type Values = { readonly [Name in keyof typeof SOURCE_OPTIONS]?: string | undefined }
 
 export interface StateSnapshot<State = Uint8Array> {
-  readonly about: About
+  readonly about: StateInfo
   /** The part that was asked for, as plain data. */
   readonly state: State
 }
@@ -58,11 +58,11 @@ interface Selection {
 
 /** Calls to one instance. */
 interface ReplicaConnection {
-  readonly show: (
-    question: MessageInitShape<typeof QuestionSchema>,
+  readonly getState: (
+    question: MessageInitShape<typeof GetStateRequestSchema>,
     options: Cancelable
-  ) => AsyncIterable<Piece>
-  readonly follow: (nothing: object, options: Cancelable) => AsyncIterable<Ran>
+  ) => AsyncIterable<StateChunk>
+  readonly watch: (nothing: object, options: Cancelable) => AsyncIterable<ExecutedCommand>
 }
 
 interface Cancelable {
@@ -116,18 +116,18 @@ export class Inspector {
     const request = new AbortController()
     const timer = setTimeout(() => request.abort(TIMEOUT_ERROR), RESPONSE_TIMEOUT_MS)
     const { signal } = request
-    const pieces = this.read(at, (line) => line.show(question, { signal }))
+    const pieces = this.read(at, (line) => line.getState(question, { signal }))
     try {
       const { value: first } = await pieces.next().finally(() => clearTimeout(timer))
-      const about = first?.about
+      const about = first?.info
       if (about === undefined) throw new CliError(1, `${at} ended before it had shown its state`)
-      if (about.role === Role.CUT_OFF && linearizable)
+      if (about.role === Role.PARTITIONED && linearizable)
         throw new CliError(
           1,
           `${at} cannot reach a quorum, so its state may be stale: use another replica`
         )
-      if (!about.isThere) throw new CliError(1, await this.describeMissing(path, at))
-      if (about.role === Role.CUT_OFF && at === this.address) this.warn(about)
+      if (!about.found) throw new CliError(1, await this.describeMissing(path, at))
+      if (about.role === Role.PARTITIONED && at === this.address) this.warn(about)
       return await use({ about, state: streamBytes(pieces) })
     } finally {
       request.abort()
@@ -136,7 +136,7 @@ export class Inspector {
   }
 
   /** Also where only a program reads the output. */
-  private warn({ address, timeMs }: About): void {
+  private warn({ address, timeMs }: StateInfo): void {
     if (this.isWarned) return
     this.isWarned = true
     const last = new Date(timeMs).toISOString()
@@ -159,10 +159,10 @@ export class Inspector {
   }
 
   /** Emits each command that runs from now on. Throws {@link CliError} in the end. */
-  async *follow(): AsyncGenerator<Ran, void> {
+  async *follow(): AsyncGenerator<ExecutedCommand, void> {
     const request = new AbortController()
     try {
-      yield* this.read(this.address, (line) => line.follow({}, { signal: request.signal }))
+      yield* this.read(this.address, (line) => line.watch({}, { signal: request.signal }))
     } finally {
       request.abort()
     }
@@ -180,7 +180,7 @@ export class Inspector {
   }
 }
 
-async function* streamBytes(pieces: AsyncIterable<Piece>): AsyncGenerator<Uint8Array, void> {
+async function* streamBytes(pieces: AsyncIterable<StateChunk>): AsyncGenerator<Uint8Array, void> {
   for await (const { bytes } of pieces) yield bytes
 }
 
@@ -219,7 +219,7 @@ const connectOverLink = (
       (all: Stream.Stream<A, CallError | GroupConfigError>) => Stream.toAsyncIterable(all)
     )
   return {
-    show: (question) => read((it) => it.show(node, question)),
-    follow: () => read((it) => it.follow(node, {}))
+    getState: (question) => read((it) => it.getState(node, question)),
+    watch: () => read((it) => it.watch(node, {}))
   }
 }

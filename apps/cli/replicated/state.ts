@@ -1,6 +1,6 @@
 /** The command `quorate state`. */
 import { parseArgs } from "node:util"
-import { type About, Role } from "../../../gen/replicated/v1/inspection_pb.ts"
+import { Role, type StateInfo } from "../../../gen/replicated/v1/inspection_pb.ts"
 import { getErrorMessage } from "../../../src/base/errorMessage.ts"
 import { formatValue } from "../../../src/platform-node/CommandLine.ts"
 import {
@@ -118,14 +118,14 @@ const makeKey = (): CommandResult => {
 }
 
 const ROLES: { readonly [role: number]: string } = {
-  [Role.FOLLOWS]: "follows",
-  [Role.LEADS]: "leads",
-  [Role.CUT_OFF]: "is cut off",
-  [Role.RUNS_ALL]: "runs all commands"
+  [Role.FOLLOWER]: "follows",
+  [Role.LEADER]: "leads",
+  [Role.PARTITIONED]: "is cut off",
+  [Role.BYZANTINE_MODE]: "runs all commands"
 }
 
 /** Tells a person what he sees, beside the output. */
-const formatSummary = ({ name, address, index, timeMs }: About): string =>
+const formatSummary = ({ name, address, index, timeMs }: StateInfo): string =>
   `${formatValue(name)} at ${address}, after command ${index}, ${new Date(timeMs).toISOString()}\n`
 
 const showOverview = async (source: Inspector): Promise<CommandResult> => {
@@ -153,11 +153,11 @@ const showOverview = async (source: Inspector): Promise<CommandResult> => {
 }
 
 const follow = async (source: Inspector): Promise<CommandResult> => {
-  for await (const { index, command, answer } of source.follow()) {
+  for await (const { index, command, result } of source.follow()) {
     const what =
       command === ""
         ? "(commands are missing)"
-        : `${formatValue(command)} ${formatJson(decodeState(answer))}`
+        : `${formatValue(command)} ${formatJson(decodeState(result))}`
     if (!(await print(`${index} ${what}\n`))) return { code: 0 }
   }
   return { code: 1, stderr: `quorate state: ${source.address} has ended\n` }

@@ -8,7 +8,7 @@
  * Invariant: {@link findMismatch} depends only on the order and the program. A committed order has
  * passed it at a correct replica, so no client can halt correct replicas that run the same code.
  */
-import type { Order } from "../../../gen/replicated/v1/replicated_pb.ts"
+import type { CommandRequest } from "../../../gen/replicated/v1/replicated_pb.ts"
 import { getErrorMessage } from "../../../src/base/errorMessage.ts"
 import { CallError } from "../../../src/client/effect/CallError.ts"
 import { decodeState, encodeState } from "../../../src/state/stateCodec.ts"
@@ -18,7 +18,7 @@ import { digestCall } from "../idempotency.ts"
 import { getFieldNames, mentionsField } from "../inputFields.ts"
 import { findCommand, type Program } from "../versions.ts"
 
-type CheckedRequest = Pick<Order, "name" | "input" | "version" | "fields" | "timeMs">
+type CheckedRequest = Pick<CommandRequest, "name" | "input" | "version" | "fields" | "timeMs">
 
 /** Returns what a replica needs to know about the caller's program in order to check an order. */
 export const describeCaller = (program: Program<any>, name: string, input: Uint8Array) => {

@@ -6,7 +6,7 @@ import { runDeterministic } from "../../../apps/replicated/deterministic.ts"
 import { digestCall } from "../../../apps/replicated/idempotency.ts"
 import { RejectedError, replicated } from "../../../apps/replicated/index.ts"
 import { findResult, getState, type Machine } from "../../../apps/replicated/stateMachine.ts"
-import { OrderSchema } from "../../../gen/replicated/v1/replicated_pb.ts"
+import { CommandRequestSchema } from "../../../gen/replicated/v1/replicated_pb.ts"
 import { encodeState } from "../../../src/state/stateCodec.ts"
 
 const SINCE_MS = Date.UTC(2030, 0)
@@ -52,7 +52,12 @@ class Node {
     const call = `${once}${digestCall(name, input)}`
     const about = { call: "", clientKey: new Uint8Array(), isOperator: false, timeMs }
     const version = this.application.version!(timeMs)
-    const order = create(OrderSchema, { call, name, input, since: BigInt(this.machine.index) })
+    const order = create(CommandRequestSchema, {
+      call,
+      name,
+      input,
+      sinceIndex: BigInt(this.machine.index)
+    })
     this.application.apply(this.machine, order, { ...about, version, stateBytesMax: 2 ** 20 })
     return findResult(this.machine, call)!
   }
@@ -88,8 +93,8 @@ it("keeps no text of an error that another machine may not have", () => {
   const { failure } = node.book("", 0)
   assert.strictEqual(failure?.message, "book broke; each instance has warned of the reason")
   assert.match(node.warnings[0]!, /^book: TypeError: a text/)
-  assert.strictEqual(node.book("1A", 0).answer, 1)
-  assert.strictEqual(node.book("1A", 1).answer, 1)
+  assert.strictEqual(node.book("1A", 0).result, 1)
+  assert.strictEqual(node.book("1A", 1).result, 1)
 })
 
 it("runs no command whose answer is too long to reach anybody", () => {
@@ -102,7 +107,7 @@ it("runs no command whose answer is too long to reach anybody", () => {
   const { failure } = node.book("1000001", 0)
   assert.match(failure?.message ?? "", /answers with 1000\d{3} bytes/)
   assert.deepStrictEqual(node.state, { booked: 0 })
-  assert.strictEqual(node.book("3", 0).answer, "111")
+  assert.strictEqual(node.book("3", 0).result, "111")
 })
 
 it("does not remember long names and errors for ever, which any client may choose", () => {
@@ -117,14 +122,14 @@ describe("an update where instances may lie", () => {
   it("keeps the rules of the old version until its time has come", () => {
     const [old, updated] = [new Node(first), new Node(next)]
     for (const node of [old, updated]) {
-      assert.strictEqual(node.book("1A", SINCE_MS - 2).answer, 1)
-      assert.deepInclude(node.book("1A", SINCE_MS - 1), { answer: 1 })
-      assert.strictEqual(node.book("1B", SINCE_MS - 1).answer, 2)
+      assert.strictEqual(node.book("1A", SINCE_MS - 2).result, 1)
+      assert.deepInclude(node.book("1A", SINCE_MS - 1), { result: 1 })
+      assert.strictEqual(node.book("1B", SINCE_MS - 1).result, 2)
     }
     assert.deepEqual(old.state, updated.state)
-    assert.strictEqual(updated.book("1C", SINCE_MS).answer, 7)
+    assert.strictEqual(updated.book("1C", SINCE_MS).result, 7)
     // An instance may also get the new program after that time, with the state that it had.
-    assert.strictEqual(old.restart(next).book("1C", SINCE_MS + 1).answer, 7)
+    assert.strictEqual(old.restart(next).book("1C", SINCE_MS + 1).result, 7)
   })
 
   it("halts an instance that needs another program, and says which one", () => {
@@ -135,7 +140,7 @@ describe("an update where instances may lie", () => {
     const commands = { book: (state: { left: number }, _: string) => --state.left }
     const definition = { name: "seats", state: none, commands }
     const alone = replicated({ ...definition, version: 2, migrate: { 2: none } })
-    assert.strictEqual(new Node(first).restart(alone).book("1B", 0).answer, 9)
+    assert.strictEqual(new Node(first).restart(alone).book("1B", 0).result, 9)
     const broken = { 2: () => assert.fail("no seat map") }
     const stuck = replicated({ ...definition, version: 2, migrate: broken })
     assert.throws(() => new Node(first).restart(stuck).book("1B", 0), /as "previous"/)
@@ -147,7 +152,7 @@ describe("an update where instances may lie", () => {
         throw new Error("no seat map")
       })
     )
-    assert.strictEqual(node.book("1A", SINCE_MS).answer, 1)
+    assert.strictEqual(node.book("1A", SINCE_MS).result, 1)
     assert.deepEqual(node.state, { sold: ["1A"] })
     assert.deepEqual(node.warnings, ["the state cannot move to version 2: no seat map"])
   })

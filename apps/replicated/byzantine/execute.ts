@@ -3,9 +3,9 @@
  * a command has changed, so each runs all commands itself, in the order on which they agree.
  */
 import {
-  OrderSchema,
-  type Order as Sent,
-  ToldSchema
+  CommandRequestSchema,
+  ExecutionResultSchema,
+  type CommandRequest as Sent
 } from "../../../gen/replicated/v1/replicated_pb.ts"
 import { formatThrown, getErrorMessage } from "../../../src/base/errorMessage.ts"
 import type { StateMachine } from "../../../src/runtime/protocol/StateMachine.ts"
@@ -42,8 +42,8 @@ import { findMismatch } from "./admission.ts"
 
 export type ByzantineMachine<State> = StateMachine<
   Machine<State>,
-  typeof OrderSchema,
-  typeof ToldSchema
+  typeof CommandRequestSchema,
+  typeof ExecutionResultSchema
 >
 
 /**
@@ -57,16 +57,16 @@ export const executeByzantine = <State>(
 ): ByzantineMachine<State> => {
   const told = (machine: Machine<State>, call = "") => {
     follow(machine)
-    const { answer, failure } = findExecution(machine, call) ?? {}
+    const { result, failure } = findExecution(machine, call) ?? {}
     return {
       index: BigInt(machine.index),
-      ...(answer && { answer }),
+      ...(result && { result }),
       ...(failure && { failure })
     }
   }
   return {
-    operation: OrderSchema,
-    result: ToldSchema,
+    operation: CommandRequestSchema,
+    result: ExecutionResultSchema,
     version: (timeMs) => getVersionAt(program, timeMs),
     validate: (order) => {
       const problem = findMismatch(program, order)
@@ -101,8 +101,8 @@ export const executeByzantine = <State>(
       // A caller that only wants to know how far the group is names no command.
       const isCommand = name !== "" && call.endsWith(digestCall(name, input))
       if (isCommand && findCallIndex(machine, call) === undefined) {
-        if (!hasHistoryAfter(machine, Number(order.since)))
-          return { ...told(machine), forgotten: true }
+        if (!hasHistoryAfter(machine, Number(order.sinceIndex)))
+          return { ...told(machine), expired: true }
         const problem = order.version === machine.version && findMismatch(program, order)
         if (problem) throw new Error(formatUnknownEntry(problem))
         try {
@@ -159,22 +159,22 @@ const executeCommand = <State>(
   const { timeMs } = machine
   if (isKeyed(call)) checkKey(machine, call, { timeMs, stateBytesMax })
   const key = isKeyed(call) && { keyExpiresMs: computeExpiry(timeMs, keyTtlMs) }
-  const place = { id: call, after: machine.lastId, call, timeMs, ...key }
+  const header = { id: call, parent: machine.lastId, call, timeMs, ...key }
   const current = getProgram(program, machine.version)
   const before = { state: flushPatches(machine), bytes: machine.stateBytes }
   let after: Box<State>
-  let answer: EncodedValue
+  let result: EncodedValue
   let watch: ReturnType<typeof watchInput> | undefined
   try {
     const valid = revalidateInput(current, name, decodeState(input))
     if (version > current.version) watch = watchInput(valid, name)
-    const result = runInBox(
+    const executed = runInBox(
       before.state,
       bindCommand(current, { name, input: watch?.input ?? valid })
     )
-    after = result.box
-    answer = new EncodedValue(result.answer)
-    const { length } = answer.bytes
+    after = executed.box
+    result = new EncodedValue(executed.result)
+    const { length } = result.bytes
     if (length > ENTRY_BYTES_MAX)
       throw new RejectedError(
         `it answers with ${length} bytes, and may with ${ENTRY_BYTES_MAX}`,
@@ -182,16 +182,16 @@ const executeCommand = <State>(
       )
   } catch (error) {
     return {
-      ...place,
-      changes: [],
-      answer: undefined,
+      ...header,
+      patches: [],
+      result: undefined,
       failure: toDeterministicFailure(name, error, warn)
     }
   }
   watch?.check()
   const changes = diffStates(before.state, after)
   const stateBytes = checkNewSize(before, after, changes, stateBytesMax)
-  return { ...place, name, changes, stateBytes, answer }
+  return { ...header, name, patches: changes, stateBytes, result }
 }
 
 /** Errors of JavaScript itself. Their texts differ between versions of Node. */

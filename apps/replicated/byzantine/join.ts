@@ -6,9 +6,9 @@ import type * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as ManagedRuntime from "effect/ManagedRuntime"
 import {
-  type Order as Sent,
-  type Told,
-  ToldSchema
+  type ExecutionResult,
+  ExecutionResultSchema,
+  type CommandRequest as Sent
 } from "../../../gen/replicated/v1/replicated_pb.ts"
 import { HostPorts, nodeHostPorts } from "../../../src/platform-node/hostPorts.ts"
 import * as NodeGroup from "../../../src/platform-node/NodeGroup.ts"
@@ -167,10 +167,10 @@ const withInstallHook = <Protocol extends { readonly spec: ProtocolSpec }>(
   })
 })
 
-type RequestFields = Partial<Pick<Sent, "call" | "name" | "input" | "since" | "keyTtlMs">>
+type RequestFields = Partial<Pick<Sent, "call" | "name" | "input" | "sinceIndex" | "keyTtlMs">>
 export interface ConsensusClient {
   /** Runs a command, or none. */
-  readonly run: (order: RequestFields) => Promise<Told>
+  readonly run: (order: RequestFields) => Promise<ExecutionResult>
   /** Sends a read to all nodes, which makes each of them show its state to its replica. */
   readonly refreshState: () => void
   readonly close: () => Promise<void>
@@ -198,19 +198,19 @@ const makeConsensus = (
   )
   const callsOf = <R>(
     runtime: ManagedRuntime.ManagedRuntime<R, unknown>,
-    submit: (order: RequestFields) => Effect.Effect<Told, Error, R>,
+    submit: (order: RequestFields) => Effect.Effect<ExecutionResult, Error, R>,
     readAtQuorum: (operation: { readonly content: Uint8Array }) => Effect.Effect<unknown, Error, R>
   ): ConsensusClient => {
     const objection = makePreflight((order) =>
       runtime.runPromise(readAtQuorum(encodeOperation(application, order)))
     )
-    const run = async (asked: RequestFields): Promise<Told> => {
+    const run = async (asked: RequestFields): Promise<ExecutionResult> => {
       const { name, input } = asked
       if (name === undefined || input === undefined) return runtime.runPromise(submit(asked))
       const order = { ...asked, name, input, ...describeCaller(program, name, input) }
       const message = await objection(order)
       if (message === undefined) return runtime.runPromise(submit(order))
-      return create(ToldSchema, { rejection: { message, statusCode: 503 } })
+      return create(ExecutionResultSchema, { rejection: { message, statusCode: 503 } })
     }
     const refreshState = (): void =>
       void runtime.runPromise(readAtQuorum(encodeOperation(application, {}))).catch(() => {})
@@ -271,9 +271,9 @@ export class ByzantineGroupPort implements GroupPort {
 
   readonly leader = (): number => ALL_REPLICAS
   readonly forward = async (_: number, order: CommandRequest): Promise<Outcome> => {
-    const { call, name, input, again, since, keyTtlMs } = order
-    const asked = { call, name, input, since: BigInt(since), keyTtlMs }
-    let told: Told
+    const { call, name, input, isRetry, sinceIndex, keyTtlMs } = order
+    const asked = { call, name, input, sinceIndex: BigInt(sinceIndex), keyTtlMs }
+    let told: ExecutionResult
     try {
       told = await this.calls.run(asked)
     } catch (error) {
@@ -282,10 +282,10 @@ export class ByzantineGroupPort implements GroupPort {
       const what = `replicas rejected ${name}, but it may still execute after their upgrade`
       return { kind: "failed", error: new OutcomeUnknownError(`${what}: ${reason}`) }
     }
-    const { index, rejection, forgotten } = told
-    if (forgotten) return { kind: "forgotten" }
+    const { index, rejection, expired } = told
+    if (expired) return { kind: "expired" }
     if (rejection === undefined) return { kind: "executed", index: Number(index) }
-    if (!again) return { kind: "failed", error: toError(rejection) }
+    if (!isRetry) return { kind: "failed", error: toError(rejection) }
     // The group does not record a rejection, so an attempt that timed out can still be executed.
     const error = new OutcomeUnknownError(
       `${name} timed out, and its retry failed: ${rejection.message}`

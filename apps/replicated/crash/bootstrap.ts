@@ -67,7 +67,7 @@ export class Bootstrapper implements BootstrapHandler {
   }
 
   async handle(order: BootstrapMethod): ReturnType<BootstrapHandler["handle"]> {
-    const problem = order === "begin" ? await this.bootstrap() : undefined
+    const problem = order === "bootstrap" ? await this.bootstrap() : undefined
     if (problem !== undefined) return { ok: false, message: problem }
     if (order !== "status") this.markBootstrapped()
     return { ok: true, message: this.identity }

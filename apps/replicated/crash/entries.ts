@@ -31,25 +31,25 @@ const struct =
 
 const isPath = array((key) => isString(key) || isNumber(key))
 const PATCH_SHAPES = [
-  struct({ at: isPath, value: isAnything }),
-  struct({ gone: isPath }),
-  struct({ list: isPath, from: isNumber, count: isNumber, added: Array.isArray })
+  struct({ set: isPath, value: isAnything }),
+  struct({ delete: isPath }),
+  struct({ splice: isPath, from: isNumber, count: isNumber, added: Array.isArray })
 ]
 const isPatchList = array((change) => PATCH_SHAPES.some((check) => check(change)))
 
 const ENTRY_FIELDS: Record<keyof Entry, Check> = {
   id: isString,
-  after: isString,
+  parent: isString,
   timeMs: isNumber,
   call: isString,
   keyExpiresMs: optional(isNumber),
-  changes: optional(isPatchList),
+  patches: optional(isPatchList),
   stateBytes: optional(isNumber),
-  part: optional(struct({ place: isNumber, bytes: (value) => value instanceof Uint8Array })),
+  part: optional(struct({ index: isNumber, bytes: (value) => value instanceof Uint8Array })),
   name: optional(isString),
-  answer: isAnything,
+  result: isAnything,
   failure: optional(struct({ message: isString, statusCode: isNumber })),
-  begins: optional(isNumber)
+  termVersion: optional(isNumber)
 }
 
 /** Returns the entry, or a description of what this replica cannot interpret. */

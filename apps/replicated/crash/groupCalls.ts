@@ -3,7 +3,7 @@ import { randomUUID } from "node:crypto"
 import { setTimeout as sleep } from "node:timers/promises"
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
-import { Instances } from "../../../gen/replicated/v1/replicated_quorate.ts"
+import { Replicas } from "../../../gen/replicated/v1/replicated_quorate.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
 import { CallError } from "../../../src/client/effect/CallError.ts"
 import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
@@ -112,16 +112,16 @@ export class CrashGroupPort implements GroupPort {
     )
   private readonly forwardBatched = makeBatcher(
     async (all: ReadonlyArray<ForwardedRequest>): Promise<ReadonlyArray<Outcome>> => {
-      const [first, ...others] = all.map(({ order: { fence, since, ...more } }) => {
-        return { ...more, fence: BigInt(fence), since: BigInt(since) }
+      const [first, ...batched] = all.map(({ order: { fencingToken, sinceIndex, ...more } }) => {
+        return { ...more, fencingToken: BigInt(fencingToken), sinceIndex: BigInt(sinceIndex) }
       })
       // If another one leads by now, this one says so.
       const { node } = all[0]!
-      const run = Instances.use((it) =>
-        it.run(node, { ...first, others }, { timeoutMs: FORWARD_TIMEOUT_MS })
+      const run = Replicas.use((it) =>
+        it.execute(node, { ...first, batched }, { timeoutMs: FORWARD_TIMEOUT_MS })
       )
-      const told = await this.call(run, this.leaderCalls.signal)
-      return [told, ...told.others].map(({ outcome }) => decodeOutcome(outcome))
+      const response = await this.call(run, this.leaderCalls.signal)
+      return [response, ...response.batched].map(({ outcome }) => decodeOutcome(outcome))
     }
   )
 
@@ -132,7 +132,7 @@ export class CrashGroupPort implements GroupPort {
     return new Map(answers.flatMap((it) => (it.status === "fulfilled" ? [it.value] : [])))
   }
   private fetchVersion(node: number) {
-    return this.call(Instances.use((it) => it.version(node, {}, { timeoutMs: CONTROL_TIMEOUT_MS })))
+    return this.call(Replicas.use((it) => it.version(node, {}, { timeoutMs: CONTROL_TIMEOUT_MS })))
   }
 
   /** How far the time of the group is ahead of `performance.now()`, which never jumps. */
@@ -144,14 +144,14 @@ export class CrashGroupPort implements GroupPort {
    * time that stands still for a while does less harm than time that is over too soon.
    */
   readonly syncClock = async (): Promise<void> => {
-    const told = [Date.now() - performance.now()]
+    const response = [Date.now() - performance.now()]
     const clocks = this.peers.map(async (node) => {
       const askedMs = performance.now()
       const { timeMs } = await this.fetchVersion(node)
-      told.push(timeMs - (askedMs + performance.now()) / 2)
+      response.push(timeMs - (askedMs + performance.now()) / 2)
     })
     await Promise.allSettled(clocks)
-    this.clockOffsetMs = told.sort((one, other) => one - other)[(told.length - 1) >> 1]!
+    this.clockOffsetMs = response.sort((one, other) => one - other)[(response.length - 1) >> 1]!
   }
 
   private async runClockSync(over: AbortSignal): Promise<void> {
@@ -207,7 +207,7 @@ export class CrashGroupPort implements GroupPort {
   }
 
   private async call<A>(
-    call: Effect.Effect<A, Error, Paxos | Instances>,
+    call: Effect.Effect<A, Error, Paxos | Replicas>,
     signal?: AbortSignal
   ): Promise<A> {
     let clients = this.reconfigurator?.clients()
@@ -215,7 +215,7 @@ export class CrashGroupPort implements GroupPort {
       this.stopping.throwIfAborted()
       await this.pause()
     }
-    const served = Effect.provide(call, clients as Context.Context<Paxos | Instances>)
+    const served = Effect.provide(call, clients as Context.Context<Paxos | Replicas>)
     return Effect.runPromise(served, { signal: signal ?? this.epochCalls.signal })
   }
 }

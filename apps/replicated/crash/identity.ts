@@ -31,9 +31,9 @@ export interface ReplicaIdentity {
   /** The group when the instance took its place. The group itself knows later changes. */
   readonly group: GroupConfig
   /** The member that it was before it lost its disk, as far as its folder tells. */
-  readonly before?: number
+  readonly previousId?: number
   /** The group has accepted this member, which has all that it needs on its disk. */
-  readonly isTaken: boolean
+  readonly hasJoined: boolean
   /** Why this member must never run again, once it is quarantined. */
   readonly dataLoss?: string
 }
@@ -61,7 +61,7 @@ interface JoinOptions {
   readonly signal?: AbortSignal | undefined
 }
 
-const IDENTITY_FILE = "place.json"
+const IDENTITY_FILE = "identity.json"
 const POLL_MS = 200
 /** Several instances may wait for one that takes a place. Each waits for a random part of this. */
 const JOIN_JITTER_MS_MAX = 10_000
@@ -83,7 +83,7 @@ const isMemberDirectory = (name: string): boolean => /^\d+$/.test(name)
 
 /** Deletes the logs of the members that this replica was before it took `place`. */
 export const removeFormerMembers = async (data: Disk, place: ReplicaIdentity): Promise<void> => {
-  if (place.before === undefined) return
+  if (place.previousId === undefined) return
   for (const name of data.list()) {
     const isMember = isMemberDirectory(name) && name !== `${place.id}`
     // What was set aside may be the only copy of something: see docs/decisions/0038-recovery.md.
@@ -122,7 +122,7 @@ export const resolveIdentity = async (options: JoinOptions): Promise<ReplicaIden
   const dataLoss = "what" in file ? formatCause(file) : (options.dataLoss ?? kept?.dataLoss)
   if (dataLoss !== undefined) return quarantine({ ...options, dataLoss }, kept, address)
   const isLeft = kept !== undefined && (options.isRemoved === true || hasLeft(data, kept.id))
-  if (kept?.isTaken === true && !isLeft) {
+  if (kept?.hasJoined === true && !isLeft) {
     // Some of the others only dial this instance: it would never hear that they refuse it.
     void broadcastStep(getPeers(options), { case: undefined }, control, makeTlsWarner(options, 1))
     return kept
@@ -227,12 +227,12 @@ const waitForIdentity = async (
         control,
         signal
       })
-      if (taken !== undefined) return { ...taken, ...(kept && { before: kept.id }) }
+      if (taken !== undefined) return { ...taken, ...(kept && { previousId: kept.id }) }
     } else if (kept && !isLeft && !hasMost) return kept
     else if (isNew && (hasMost || isBootstrapped))
-      return { id: place.id, group: newest!.group, isTaken: false }
+      return { id: place.id, group: newest!.group, hasJoined: false }
     else if (answers.length === 0 && isBootstrapped)
-      return { id: self, group: initialGroup, isTaken: false }
+      return { id: self, group: initialGroup, hasJoined: false }
     if (performance.now() > quietUntilMs) {
       quietUntilMs = Number.POSITIVE_INFINITY
       const files = tls?.dial.ca === undefined ? "" : " --ca FILE --cert FILE --cert-key FILE"
@@ -318,7 +318,7 @@ const announceJoin = async (
     control
   )
   const isAnnounced = answers.filter(({ error }) => error === "").length * 2 > staying.length
-  return isAnnounced ? { id, group: next, isTaken: false } : undefined
+  return isAnnounced ? { id, group: next, hasJoined: false } : undefined
 }
 
 /** The group with other members. It survives as many faults as it can. */

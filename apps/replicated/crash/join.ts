@@ -43,7 +43,7 @@ export const joinCrashGroup = <State>(
     readonly report: (line: string) => void
   }
 ): Promise<RunningReplica<State>> => {
-  const { id, group, isTaken } = place
+  const { id, group, hasJoined } = place
   const stopping = new AbortController()
   const calls = new CrashGroupPort(id, group, stopping.signal)
   const replica = new ServiceReplica(program, calls)
@@ -55,9 +55,13 @@ export const joinCrashGroup = <State>(
     onSnapshotInstalled: () => void replica.catchUp().catch(() => {}),
     gauges: (machine) => readGauges(program, machine),
     onLeader: (node) => calls.setLeader(node),
-    run: async ({ fence, since, ...order }) =>
+    run: async ({ fencingToken, sinceIndex, ...order }) =>
       encodeOutcome(
-        await replica.executeAsLeader({ ...order, fence: Number(fence), since: Number(since) })
+        await replica.executeAsLeader({
+          ...order,
+          fencingToken: Number(fencingToken),
+          sinceIndex: Number(sinceIndex)
+        })
       )
   })
   const { changes, onStart } = makeMembership()
@@ -73,14 +77,14 @@ export const joinCrashGroup = <State>(
       ?.epochs()
       .findLast(({ state }) => state !== "announced" && state !== "canceled")?.group ?? group
   // A founding member was not added by this start: the operator has listed it.
-  const isJoining = !isTaken && (group.epoch ?? 1) > 1
+  const isJoining = !hasJoined && (group.epoch ?? 1) > 1
   const hasMetPeer = () =>
     calls.reconfigurator?.epochs().some(({ seen }) => seen.length > 0) ?? true
   const watch = (signal: AbortSignal): Promise<never> =>
-    isTaken
+    hasJoined
       ? watchForRemoval(place, newestGroup, control, signal)
       : resumeBootstrap(new Bootstrapper(group, address, control), hasMetPeer, signal)
-  if (!isTaken) saveIdentity(data, place)
+  if (!hasJoined) saveIdentity(data, place)
   return runReplica({
     replica,
     context,
@@ -95,7 +99,7 @@ export const joinCrashGroup = <State>(
         listen,
         // Whoever may connect is trusted. New instances ask for a place without knowing the group.
         allowAnonymous: true,
-        init: !isTaken,
+        init: !hasJoined,
         onStart: (running) => {
           calls.reconfigurator = running
           onStart(running)
@@ -103,14 +107,14 @@ export const joinCrashGroup = <State>(
       }
     ],
     onListening: async () => {
-      if (!isTaken) await activateEpoch(place, control, stopping.signal)
+      if (!hasJoined) await activateEpoch(place, control, stopping.signal)
     },
     onCaughtUp: async () => {
-      if (isTaken) return
-      saveIdentity(data, { ...place, isTaken: true })
+      if (hasJoined) return
+      saveIdentity(data, { ...place, hasJoined: true })
       await removeFormerMembers(data, place)
     },
-    watch: isTaken || (canBootstrap && !isJoining) ? watch : undefined,
+    watch: hasJoined || (canBootstrap && !isJoining) ? watch : undefined,
     onStartFailed: async (error) => {
       if (!isJoining || canRejoinAfter(error)) return
       const startup = Context.get(context, CurrentStartup)

@@ -1,11 +1,11 @@
 /** The protocols of an instance's node: Multi-Paxos orders the entries of the service. */
 import * as Effect from "effect/Effect"
 import {
+  AppliedIndexSchema,
+  type CommandRequest,
+  type CommandResponse,
   EntriesSchema,
-  Instances,
-  type Order,
-  type Outcome,
-  PlaceSchema
+  Replicas
 } from "../../../gen/replicated/v1/replicated_quorate.ts"
 import type { StateMachine } from "../../../src/runtime/protocol/StateMachine.ts"
 import { makePaxosParts, Paxos } from "../../paxos/protocol.ts"
@@ -25,7 +25,7 @@ export interface ReplicaPort<State> {
   readonly gauges: (machine: Machine<State>) => Gauges
   /** The node that leads, as far as this one knows; 0: none. */
   readonly onLeader: (node: number) => void
-  readonly run: (order: Order) => Promise<Outcome["outcome"]>
+  readonly run: (order: CommandRequest) => Promise<CommandResponse["outcome"]>
   /** See `Program`. */
   readonly version: number
 }
@@ -33,14 +33,14 @@ export interface ReplicaPort<State> {
 /** The group's log. An instance submits entries, and reads how far the group is. */
 export const makeLogMachine = <State>(
   follow: ReplicaPort<State>["onApplied"]
-): StateMachine<Machine<State>, typeof EntriesSchema, typeof PlaceSchema> => {
+): StateMachine<Machine<State>, typeof EntriesSchema, typeof AppliedIndexSchema> => {
   const told = (machine: Machine<State>) => {
     follow(machine)
     return { index: BigInt(machine.index) }
   }
   return {
     operation: EntriesSchema,
-    result: PlaceSchema,
+    result: AppliedIndexSchema,
     initial: makeMachine,
     validate: ({ entries }) => {
       const problem = entries.map(decodeEntry).find((entry) => typeof entry === "string")
@@ -86,13 +86,13 @@ export const makeProtocols = <State>(port: ReplicaPort<State>) => {
   }
   return [
     Paxos.protocol({ ...declarations, state, onTurnEnd, onSnapshotInstalled }, handlers),
-    Instances.protocol({
+    Replicas.protocol({
       version: ({ reply }) => reply({ version: port.version, timeMs: Date.now() }),
-      run: ({ message, reply }) =>
+      execute: ({ message, reply }) =>
         Effect.map(
-          Effect.promise(() => Promise.all([message, ...message.others].map(port.run))),
+          Effect.promise(() => Promise.all([message, ...message.batched].map(port.run))),
           ([outcome, ...others]) =>
-            reply({ outcome: outcome!, others: others.map((outcome) => ({ outcome })) })
+            reply({ outcome: outcome!, batched: others.map((outcome) => ({ outcome })) })
         )
     })
   ] as const

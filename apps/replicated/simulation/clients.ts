@@ -135,9 +135,9 @@ export class Clients {
         if (process.isAlive) observer.read(index, after, running)
         return state
       }
-      const answer = await command(input, { idempotencyKey })
-      if (process.isAlive) observer.acknowledge(name, answer, after, running)
-      return answer
+      const result = await command(input, { idempotencyKey })
+      if (process.isAlive) observer.acknowledge(name, result, after, running)
+      return result
     }
     try {
       const output = await Promise.race([process.run(invoke), exited])

@@ -71,8 +71,8 @@ export class Observer {
   }
 
   /** Records a command's result. `after` is {@link newest} from before the first attempt. */
-  acknowledge(command: string, answer: unknown, after: number, { node }: ReplicaProcess): void {
-    this.acknowledged.push({ text: formatChange(command, answer), after, upTo: node.index })
+  acknowledge(command: string, result: unknown, after: number, { node }: ReplicaProcess): void {
+    this.acknowledged.push({ text: formatChange(command, result), after, upTo: node.index })
     this.newest = Math.max(this.newest, node.index)
   }
 
@@ -124,7 +124,7 @@ export class Observer {
           this.events,
           index,
           index,
-          formatChange(change.command, change.answer),
+          formatChange(change.command, change.result),
           running
         )
       } else feed.resetAt = index
@@ -141,8 +141,8 @@ export class Observer {
   private followFencingTokens(running: ReplicaProcess): Promise<void> {
     const { node, process } = running
     const text = `the fencing token of ${process.name}, started at ${process.timeOrigin}`
-    return node.whileLeader(async (signal, fence) => {
-      if (process.isAlive) this.observe(this.events, fence, fence, text, running)
+    return node.whileLeader(async (signal, fencingToken) => {
+      if (process.isAlive) this.observe(this.events, fencingToken, fencingToken, text, running)
       if (!signal.aborted) await once(signal, "abort")
     })
   }
@@ -181,5 +181,5 @@ export class Observer {
   }
 }
 
-const formatChange = (command: string, answer: unknown): string =>
-  `${command} → ${formatValue(answer)}`
+const formatChange = (command: string, result: unknown): string =>
+  `${command} → ${formatValue(result)}`

@@ -66,40 +66,40 @@ export const makeBox = <State>(state: State): Box<State> =>
   finalize({ state }, new Drafts(), BOX_PATH) as Box<State>
 
 /** Runs a command as {@link runOnDraft} does, on the state in a box. */
-export const runInBox = <State, Answer>(
+export const runInBox = <State, Result>(
   before: Box<State>,
-  command: (draft: State, box: { state: State }) => Answer
-): { readonly box: Box<State>; readonly answer: Answer } => {
-  const { state: box, answer } = runOnDraft(
+  command: (draft: State, box: { state: State }) => Result
+): { readonly box: Box<State>; readonly result: Result } => {
+  const { state: box, result } = runOnDraft(
     before,
     (draft) => command(draft.state, draft),
     BOX_PATH
   )
-  return { box, answer }
+  return { box, result }
 }
 
 /**
  * Runs a command on a draft. The old state stays as it is, also if the command throws.
  * @throws NotSerializableError if the new state or the answer is no plain data
  */
-export const runOnDraft = <State, Answer>(
+export const runOnDraft = <State, Result>(
   state: State,
-  command: (draft: State) => Answer,
+  command: (draft: State) => Result,
   path: Path = ["state"]
-): { readonly state: State; readonly answer: Answer } => {
+): { readonly state: State; readonly result: Result } => {
   const drafts = new Drafts()
   origins.clear()
   try {
     const draft = createDraft(freeze(state) as object, drafts)
-    const answer = command(draft as State)
-    if (answer instanceof Promise) {
+    const result = command(draft as State)
+    if (result instanceof Promise) {
       // The command fails as soon as it looks at the draft again.
-      answer.catch(() => {})
+      result.catch(() => {})
       throw new NotSerializableError("the answer is a promise: a command cannot be async")
     }
     return {
       state: materialize(finalize(draft, drafts, path)) as State,
-      answer: materialize(finalize(answer, drafts, ["answer"])) as Answer
+      result: materialize(finalize(result, drafts, ["result"])) as Result
     }
   } finally {
     drafts.isRevoked = true

@@ -108,10 +108,10 @@ describe("changes", () => {
     for (const path of [["list"], ["inner"], []]) {
       for (const name of ["constructor", "__proto__"]) {
         const at = [...path, name, "prototype", "isAdmin"]
-        expect(() => applyPatches(before, [{ at, value: true }])).toThrow("another state")
+        expect(() => applyPatches(before, [{ set: at, value: true }])).toThrow("another state")
       }
     }
-    expect(() => applyPatches(before, [{ at: ["list", "length"], value: 1e9 }])).toThrow("another")
+    expect(() => applyPatches(before, [{ set: ["list", "length"], value: 1e9 }])).toThrow("another")
     expect(Reflect.get({}, "isAdmin")).toBeUndefined()
   })
 
@@ -130,10 +130,10 @@ describe("changes", () => {
       draft.same.big = "x".repeat(100)
     })
     expect(diffStates(before, state)).toEqual([
-      { at: ["owners", "b"], value: "bob" },
-      { gone: ["owners", "a"] },
-      { list: ["log"], from: 3, count: 0, added: [4] },
-      { at: ["people", "x"], value: "3" }
+      { set: ["owners", "b"], value: "bob" },
+      { delete: ["owners", "a"] },
+      { splice: ["log"], from: 3, count: 0, added: [4] },
+      { set: ["people", "x"], value: "3" }
     ])
     expect(state.same).toBe(before.same)
   })
@@ -175,7 +175,7 @@ describe("changes", () => {
     for (let n = 0; n < 10_000; n++) all.set(`${n}`, { n })
     const before = freeze({ all: received(all) })
     const { state } = runOnDraft(before, (draft) => void draft.all.set("7", { n: 0 }))
-    expect(diffStates(before, state)).toEqual([{ at: ["all", "7"], value: { n: 0 } }])
+    expect(diffStates(before, state)).toEqual([{ set: ["all", "7"], value: { n: 0 } }])
   })
 
   it("of a large table cost what has changed", () => {
@@ -186,7 +186,7 @@ describe("changes", () => {
     const whole = vi.spyOn(Table.prototype, "pages", "get")
     const { state } = runOnDraft(before, (draft) => draft.table.set("k5", -1).delete("k70000"))
     const changes = diffStates(before, state)
-    expect(changes).toEqual([{ at: ["table", "k5"], value: -1 }, { gone: ["table", "k70000"] }])
+    expect(changes).toEqual([{ set: ["table", "k5"], value: -1 }, { delete: ["table", "k70000"] }])
     expect(diffStates(applyPatches(before, changes), state)).toEqual([])
     expect(whole).not.toHaveBeenCalled()
     whole.mockRestore()
@@ -257,7 +257,7 @@ describe("a draft", () => {
   it.each([
     ["state.at", (draft: any) => (draft.at = new Date(0)), "of class Date"],
     ["state.list[0].f", (draft: any) => (draft.list[0].f = () => 1), "a function"],
-    ["answer", () => new Map(), "of class Map"],
+    ["result", () => new Map(), "of class Map"],
     ["state.list", (draft: any) => (draft.list[2] = draft), "levels deep"]
   ])("refuses what is no plain data, and names it: %s", (where, command, what) => {
     const go = () => runOnDraft(before, command)

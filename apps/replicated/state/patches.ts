@@ -12,12 +12,12 @@ type Path = ReadonlyArray<string | number>
 
 export type Patch =
   /** The place has this value now. */
-  | { readonly at: Path; readonly value: unknown }
+  | { readonly set: Path; readonly value: unknown }
   /** The key is gone. */
-  | { readonly gone: Path }
+  | { readonly delete: Path }
   /** In the list at this place `added` takes the place of `count` items from `from` on. */
   | {
-      readonly list: Path
+      readonly splice: Path
       readonly from: number
       readonly count: number
       readonly added: ReadonlyArray<unknown>
@@ -39,20 +39,20 @@ function* diff(before: unknown, after: unknown, at: Path): Generator<Patch> {
       new Set([after, before].flatMap((one) => Object.keys(materialize(one) as object)))
     for (const key of keys) {
       const place = [...at, key]
-      if (!hasProperty(after, key)) yield { gone: place }
+      if (!hasProperty(after, key)) yield { delete: place }
       else if (hasProperty(before, key) && !moved.has(key))
         yield* diff(getProperty(before, key), getProperty(after, key), place)
       else {
         // A key that was gone for a while stands last, as in any object.
-        if (hasProperty(before, key)) yield { gone: place }
-        yield { at: place, value: materialize(getProperty(after, key)) }
+        if (hasProperty(before, key)) yield { delete: place }
+        yield { set: place, value: materialize(getProperty(after, key)) }
       }
     }
     return
   }
   if (before instanceof Uint8Array && after instanceof Uint8Array && bytesEqual(before, after))
     return
-  yield { at, value: materialize(after) }
+  yield { set: at, value: materialize(after) }
 }
 
 /** The keys of both that stand behind others now. */
@@ -86,14 +86,14 @@ function* diffArrays(
   const count = before.length - same - from
   const added = after.slice(from, after.length - same)
   if (count === 1 && added.length === 1) return yield* diff(before[from], added[0], [...at, from])
-  yield { list: at, from, count, added }
+  yield { splice: at, from, count, added }
 }
 
 function* diffTables(before: Table<unknown>, after: Table<unknown>, at: Path): Generator<Patch> {
   for (const [is, was] of after.diff(before)) {
-    if (is === undefined) yield { gone: [...at, was!.key] }
+    if (is === undefined) yield { delete: [...at, was!.key] }
     else if (was === undefined || !isSameEntry(was, is))
-      yield { at: [...at, is.key], value: is.value }
+      yield { set: [...at, is.key], value: is.value }
   }
 }
 /** An entry that rests gives a new value each time, so its bytes are compared. */
@@ -116,8 +116,8 @@ export const applyPatches = <State extends object>(
     state,
     (draft) => {
       for (const change of changes) {
-        if ("list" in change) {
-          const list = resolvePath(draft, change.list) as Array<unknown>
+        if ("splice" in change) {
+          const list = resolvePath(draft, change.splice) as Array<unknown>
           // Later changes must not write into the log.
           const added = change.added.map((item) => freeze(item))
           list.splice(change.from, change.count)
@@ -126,15 +126,15 @@ export const applyPatches = <State extends object>(
             list.splice(change.from + i, 0, ...added.slice(i, i + SPLICE_ITEMS_MAX))
           continue
         }
-        const path = [...("gone" in change ? change.gone : change.at)]
+        const path = [...("delete" in change ? change.delete : change.set)]
         const key = path.pop()!
         const place = resolvePath(draft, path)
         if (Array.isArray(place) && !(Number(key) < place.length))
           throw new Error("the changes belong to another state")
         if (place instanceof Table) {
-          if ("gone" in change) place.delete(String(key))
+          if ("delete" in change) place.delete(String(key))
           else place.set(String(key), freeze(change.value))
-        } else if ("gone" in change) Reflect.deleteProperty(place, key)
+        } else if ("delete" in change) Reflect.deleteProperty(place, key)
         else Reflect.set(place, key, freeze(change.value))
       }
     },

@@ -91,12 +91,12 @@ it("lets a command delete what it goes through", () => {
   const { state } = runOnDraft({ jobs: new Table<Job>() }, ({ jobs }) => {
     for (let i = 0; i < 300; i++) jobs.set(`${i}`, { user: "a", dueMs: i, waits: true })
   })
-  const { answer } = runOnDraft(state, ({ jobs }) => {
+  const { result } = runOnDraft(state, ({ jobs }) => {
     for (const [key] of byTime(jobs, { to: 250 })) jobs.delete(key)
     for (const [key] of jobs.entries()) jobs.delete(key)
     return [jobs.size, keysOf(byTime(jobs)).length]
   })
-  assert.deepStrictEqual(answer, [0, 0])
+  assert.deepStrictEqual(result, [0, 0])
   assert.strictEqual(keysOf(byTime(state.jobs)).length, 300)
 })
 

@@ -66,11 +66,11 @@ export const checkNewSize = (
 }
 
 const computeGrowth = (before: object, after: object, change: Patch): number => {
-  if ("at" in change) return measureEntry(after, change.at) - measureEntry(before, change.at)
+  if ("set" in change) return measureEntry(after, change.set) - measureEntry(before, change.set)
   // A key that moves to the end of its object is deleted and written again. Only the write counts.
-  if ("gone" in change)
-    return measureEntry(after, change.gone) > 0 ? 0 : -measureEntry(before, change.gone)
-  const list = resolvePath(before, change.list) as ReadonlyArray<unknown>
+  if ("delete" in change)
+    return measureEntry(after, change.delete) > 0 ? 0 : -measureEntry(before, change.delete)
+  const list = resolvePath(before, change.splice) as ReadonlyArray<unknown>
   return measure(change.added) - measure(list.slice(change.from, change.from + change.count))
 }
 

@@ -11,20 +11,20 @@ import { file_quorate_v1_application } from "../../quorate/v1/application_pb.ts"
 import { file_quorate_v1_options } from "../../quorate/v1/options_pb.ts";
 import type { SignedMessage, SignedRequest } from "../../quorate/v1/proof_pb.ts";
 import { file_quorate_v1_proof } from "../../quorate/v1/proof_pb.ts";
-import type { Message as Message$1 } from "@bufbuild/protobuf";
+import type { Message } from "@bufbuild/protobuf";
 
 /**
  * Describes the file hetpaxos/v1/hetpaxos.proto.
  */
 export const file_hetpaxos_v1_hetpaxos: GenFile = /*@__PURE__*/
-  fileDesc("ChpoZXRwYXhvcy92MS9oZXRwYXhvcy5wcm90bxILaGV0cGF4b3MudjEiVgoFQmF0Y2gSKwoIcmVxdWVzdHMYASADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSDwoHdGltZV9tcxgCIAEoARIPCgd2ZXJzaW9uGAMgASgNIiwKBkJhbGxvdBISCgRzbG90GAEgASgBQgSY5BgBEg4KBmJhbGxvdBgCIAEoDSJvCghQcm9wb3NhbBISCgRzbG90GAEgASgBQgSY5BgBEg4KBmJhbGxvdBgCIAEoDRIjCgViYXRjaBgDIAEoCzISLmhldHBheG9zLnYxLkJhdGNoSAASEQoHcmVwZWF0cxgEIAEoDEgAQgcKBXZhbHVlIksKB01lc3NhZ2USEgoEc2xvdBgBIAEoAUIEmOQYARINCgVwbGFjZRgCIAEoDRIMCgRyZWZzGAMgAygMEg8KB2Fuc3dlcnMYBCABKAwiLAoIRGVjaXNpb24SEgoEc2xvdBgBIAEoAUIEmOQYARIMCgRyZWZzGAIgAygMIjsKBVN0YXRlEhIKBHNsb3QYASABKAFCBJjkGAESDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSK8AQoGUmVjb3JkEi0KCHJlY2VpdmVkGAEgASgLMhkucXVvcmF0ZS52MS5TaWduZWRNZXNzYWdlSAASJQoGdHVybmVkGAIgASgLMhMuaGV0cGF4b3MudjEuQmFsbG90SAASFwoHZGVjaWRlZBgDIAEoAUIEmOQYAUgAEhYKBnN0YWJsZRgEIAEoAUIEmOQYAUgAEiEKBHRpbWUYBSABKAsyES5oZXRwYXhvcy52MS5UaW1lSABCCAoGcmVjb3JkIiYKBFRpbWUSDwoHdGltZV9tcxgBIAEoARINCgVhdF9tcxgCIAEoATLwAwoISGV0UGF4b3MSRQoGU3VibWl0EhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIQ+OMYBYLkGARub25liOQYARI3CgRSZWFkEhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIE+OMYBBJKCgdQcm9wb3NlEhUuaGV0cGF4b3MudjEuUHJvcG9zYWwaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiEPjjGAaC5BgEbm9uZYjkGAESRgoEVGVsbBIULmhldHBheG9zLnYxLk1lc3NhZ2UaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiEPjjGAaC5BgEbm9uZYjkGAESRQoGRGVjaWRlEhUuaGV0cGF4b3MudjEuRGVjaXNpb24aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgEbm9uZRJBCgRUdXJuEhMuaGV0cGF4b3MudjEuQmFsbG90GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igz44xgGguQYBFR1cm4SRgoKQ2hlY2twb2ludBISLmhldHBheG9zLnYxLlN0YXRlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igz44xgGguQYBG5vbmViBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("ChpoZXRwYXhvcy92MS9oZXRwYXhvcy5wcm90bxILaGV0cGF4b3MudjEiVgoFQmF0Y2gSKwoIcmVxdWVzdHMYASADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSDwoHdGltZV9tcxgCIAEoARIPCgd2ZXJzaW9uGAMgASgNIiwKBkJhbGxvdBISCgRzbG90GAEgASgBQgSY5BgBEg4KBmJhbGxvdBgCIAEoDSJwCghQcm9wb3NhbBISCgRzbG90GAEgASgBQgSY5BgBEg4KBmJhbGxvdBgCIAEoDRIjCgViYXRjaBgDIAEoCzISLmhldHBheG9zLnYxLkJhdGNoSAASEgoIb3JpZ2luYWwYBCABKAxIAEIHCgV2YWx1ZSJXCg9BY2NlcHRvck1lc3NhZ2USEgoEc2xvdBgBIAEoAUIEmOQYARIQCghwb3NpdGlvbhgCIAEoDRIMCgRyZWZzGAMgAygMEhAKCHByb3Bvc2FsGAQgASgMIiwKCERlY2lzaW9uEhIKBHNsb3QYASABKAFCBJjkGAESDAoEcmVmcxgCIAMoDCI+CghTbmFwc2hvdBISCgRzbG90GAEgASgBQgSY5BgBEg4KBmRpZ2VzdBgCIAEoDBIOCgZsZW5ndGgYAyABKA0iywEKBlJlY29yZBItCghyZWNlaXZlZBgBIAEoCzIZLnF1b3JhdGUudjEuU2lnbmVkTWVzc2FnZUgAEi0KDmJhbGxvdF9jaGFuZ2VkGAIgASgLMhMuaGV0cGF4b3MudjEuQmFsbG90SAASFwoHZGVjaWRlZBgDIAEoAUIEmOQYAUgAEhYKBnN0YWJsZRgEIAEoAUIEmOQYAUgAEigKBHRpbWUYBSABKAsyGC5oZXRwYXhvcy52MS5DbG9ja1NhbXBsZUgAQggKBnJlY29yZCItCgtDbG9ja1NhbXBsZRIPCgd0aW1lX21zGAEgASgBEg0KBWF0X21zGAIgASgBMpQECghIZXRQYXhvcxJFCgZTdWJtaXQSFS5xdW9yYXRlLnYxLk9wZXJhdGlvbhoSLnF1b3JhdGUudjEuUmVzdWx0IhD44xgFguQYBG5vbmWI5BgBEjcKBFJlYWQSFS5xdW9yYXRlLnYxLk9wZXJhdGlvbhoSLnF1b3JhdGUudjEuUmVzdWx0IgT44xgEEkoKB1Byb3Bvc2USFS5oZXRwYXhvcy52MS5Qcm9wb3NhbBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIQ+OMYBoLkGARub25liOQYARJXCg1Qcm9taXNlT3JWb3RlEhwuaGV0cGF4b3MudjEuQWNjZXB0b3JNZXNzYWdlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhD44xgGguQYBG5vbmWI5BgBEkUKBkRlY2lkZRIVLmhldHBheG9zLnYxLkRlY2lzaW9uGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igz44xgGguQYBG5vbmUSUQoMQmFsbG90Q2hhbmdlEhMuaGV0cGF4b3MudjEuQmFsbG90GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhT44xgGguQYDEJhbGxvdENoYW5nZRJJCgpDaGVja3BvaW50EhUuaGV0cGF4b3MudjEuU25hcHNob3QaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgEbm9uZWIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * As their clients signed them: no leader can invent one.
  *
  * @generated from message hetpaxos.v1.Batch
  */
-export type Batch = Message$1<"hetpaxos.v1.Batch"> & {
+export type Batch = Message<"hetpaxos.v1.Batch"> & {
   /**
    * @generated from field: repeated quorate.v1.SignedRequest requests = 1;
    */
@@ -55,7 +55,7 @@ export const BatchSchema: GenMessage<Batch> = /*@__PURE__*/
 /**
  * @generated from message hetpaxos.v1.Ballot
  */
-export type Ballot = Message$1<"hetpaxos.v1.Ballot"> & {
+export type Ballot = Message<"hetpaxos.v1.Ballot"> & {
   /**
    * @generated from field: double slot = 1;
    */
@@ -77,7 +77,7 @@ export const BallotSchema: GenMessage<Ballot> = /*@__PURE__*/
 /**
  * @generated from message hetpaxos.v1.Proposal
  */
-export type Proposal = Message$1<"hetpaxos.v1.Proposal"> & {
+export type Proposal = Message<"hetpaxos.v1.Proposal"> & {
   /**
    * @generated from field: double slot = 1;
    */
@@ -99,12 +99,12 @@ export type Proposal = Message$1<"hetpaxos.v1.Proposal"> & {
     case: "batch";
   } | {
     /**
-     * The name of the proposal that had the batch first.
+     * The digest of the proposal that first carried the batch.
      *
-     * @generated from field: bytes repeats = 4;
+     * @generated from field: bytes original = 4;
      */
     value: Uint8Array;
-    case: "repeats";
+    case: "original";
   } | { case: undefined; value?: undefined };
 };
 
@@ -116,11 +116,11 @@ export const ProposalSchema: GenMessage<Proposal> = /*@__PURE__*/
   messageDesc(file_hetpaxos_v1_hetpaxos, 2);
 
 /**
- * Messages have names: see `Proof.nameOf`.
+ * Messages reference each other by digest: see `Proof.digestOf`.
  *
- * @generated from message hetpaxos.v1.Message
+ * @generated from message hetpaxos.v1.AcceptorMessage
  */
-export type Message = Message$1<"hetpaxos.v1.Message"> & {
+export type AcceptorMessage = Message<"hetpaxos.v1.AcceptorMessage"> & {
   /**
    * @generated from field: double slot = 1;
    */
@@ -129,9 +129,9 @@ export type Message = Message$1<"hetpaxos.v1.Message"> & {
   /**
    * 1, 2, 3 … for the messages of this author in this slot.
    *
-   * @generated from field: uint32 place = 2;
+   * @generated from field: uint32 position = 2;
    */
-  place: number;
+  position: number;
 
   /**
    * Its last message, and the latest ones of others that it has received since.
@@ -143,22 +143,22 @@ export type Message = Message$1<"hetpaxos.v1.Message"> & {
   /**
    * The proposal that a promise answers. Empty: this is a vote.
    *
-   * @generated from field: bytes answers = 4;
+   * @generated from field: bytes proposal = 4;
    */
-  answers: Uint8Array;
+  proposal: Uint8Array;
 };
 
 /**
- * Describes the message hetpaxos.v1.Message.
- * Use `create(MessageSchema)` to create a new message.
+ * Describes the message hetpaxos.v1.AcceptorMessage.
+ * Use `create(AcceptorMessageSchema)` to create a new message.
  */
-export const MessageSchema: GenMessage<Message> = /*@__PURE__*/
+export const AcceptorMessageSchema: GenMessage<AcceptorMessage> = /*@__PURE__*/
   messageDesc(file_hetpaxos_v1_hetpaxos, 3);
 
 /**
  * @generated from message hetpaxos.v1.Decision
  */
-export type Decision = Message$1<"hetpaxos.v1.Decision"> & {
+export type Decision = Message<"hetpaxos.v1.Decision"> & {
   /**
    * @generated from field: double slot = 1;
    */
@@ -178,9 +178,9 @@ export const DecisionSchema: GenMessage<Decision> = /*@__PURE__*/
   messageDesc(file_hetpaxos_v1_hetpaxos, 4);
 
 /**
- * @generated from message hetpaxos.v1.State
+ * @generated from message hetpaxos.v1.Snapshot
  */
-export type State = Message$1<"hetpaxos.v1.State"> & {
+export type Snapshot = Message<"hetpaxos.v1.Snapshot"> & {
   /**
    * @generated from field: double slot = 1;
    */
@@ -200,10 +200,10 @@ export type State = Message$1<"hetpaxos.v1.State"> & {
 };
 
 /**
- * Describes the message hetpaxos.v1.State.
- * Use `create(StateSchema)` to create a new message.
+ * Describes the message hetpaxos.v1.Snapshot.
+ * Use `create(SnapshotSchema)` to create a new message.
  */
-export const StateSchema: GenMessage<State> = /*@__PURE__*/
+export const SnapshotSchema: GenMessage<Snapshot> = /*@__PURE__*/
   messageDesc(file_hetpaxos_v1_hetpaxos, 5);
 
 /**
@@ -211,7 +211,7 @@ export const StateSchema: GenMessage<State> = /*@__PURE__*/
  *
  * @generated from message hetpaxos.v1.Record
  */
-export type Record = Message$1<"hetpaxos.v1.Record"> & {
+export type Record = Message<"hetpaxos.v1.Record"> & {
   /**
    * @generated from oneof hetpaxos.v1.Record.record
    */
@@ -227,10 +227,10 @@ export type Record = Message$1<"hetpaxos.v1.Record"> & {
     /**
      * The slot is in this ballot now.
      *
-     * @generated from field: hetpaxos.v1.Ballot turned = 2;
+     * @generated from field: hetpaxos.v1.Ballot ballot_changed = 2;
      */
     value: Ballot;
-    case: "turned";
+    case: "ballotChanged";
   } | {
     /**
      * The slot is decided.
@@ -249,9 +249,9 @@ export type Record = Message$1<"hetpaxos.v1.Record"> & {
     case: "stable";
   } | {
     /**
-     * @generated from field: hetpaxos.v1.Time time = 5;
+     * @generated from field: hetpaxos.v1.ClockSample time = 5;
      */
-    value: Time;
+    value: ClockSample;
     case: "time";
   } | { case: undefined; value?: undefined };
 };
@@ -266,9 +266,9 @@ export const RecordSchema: GenMessage<Record> = /*@__PURE__*/
 /**
  * The time of a batch, and that of this node when it was decided.
  *
- * @generated from message hetpaxos.v1.Time
+ * @generated from message hetpaxos.v1.ClockSample
  */
-export type Time = Message$1<"hetpaxos.v1.Time"> & {
+export type ClockSample = Message<"hetpaxos.v1.ClockSample"> & {
   /**
    * @generated from field: double time_ms = 1;
    */
@@ -281,10 +281,10 @@ export type Time = Message$1<"hetpaxos.v1.Time"> & {
 };
 
 /**
- * Describes the message hetpaxos.v1.Time.
- * Use `create(TimeSchema)` to create a new message.
+ * Describes the message hetpaxos.v1.ClockSample.
+ * Use `create(ClockSampleSchema)` to create a new message.
  */
-export const TimeSchema: GenMessage<Time> = /*@__PURE__*/
+export const ClockSampleSchema: GenMessage<ClockSample> = /*@__PURE__*/
   messageDesc(file_hetpaxos_v1_hetpaxos, 7);
 
 /**
@@ -327,11 +327,11 @@ export const HetPaxos: GenService<{
   /**
    * A promise ("1b") or a vote ("2a").
    *
-   * @generated from rpc hetpaxos.v1.HetPaxos.Tell
+   * @generated from rpc hetpaxos.v1.HetPaxos.PromiseOrVote
    */
-  tell: {
+  promiseOrVote: {
     methodKind: "unary";
-    input: typeof MessageSchema;
+    input: typeof AcceptorMessageSchema;
     output: typeof EmptySchema;
   },
   /**
@@ -347,9 +347,9 @@ export const HetPaxos: GenService<{
   /**
    * A node has waited too long, and wants the next ballot.
    *
-   * @generated from rpc hetpaxos.v1.HetPaxos.Turn
+   * @generated from rpc hetpaxos.v1.HetPaxos.BallotChange
    */
-  turn: {
+  ballotChange: {
     methodKind: "unary";
     input: typeof BallotSchema;
     output: typeof EmptySchema;
@@ -361,7 +361,7 @@ export const HetPaxos: GenService<{
    */
   checkpoint: {
     methodKind: "unary";
-    input: typeof StateSchema;
+    input: typeof SnapshotSchema;
     output: typeof EmptySchema;
   },
 }> = /*@__PURE__*/

@@ -3,7 +3,7 @@
 /* eslint-disable */
 
 import { Service } from "quorate";
-import type { Ballot, Decision, Message, Proposal, State } from "./hetpaxos_pb.ts";
+import type { AcceptorMessage, Ballot, Decision, Proposal, Snapshot } from "./hetpaxos_pb.ts";
 import { HetPaxos as HetPaxos$1 } from "./hetpaxos_pb.ts";
 import type { Operation, Result } from "../../quorate/v1/application_pb.ts";
 
@@ -42,8 +42,8 @@ export interface HetPaxosMethods {
   readonly submit: Service.Multiparty<Operation, Result, never>;
   readonly read: Service.Unary<Operation, Result>;
   readonly propose: Service.Phase<Proposal, never, "submit">;
-  readonly tell: Service.Phase<Message, never, "submit">;
+  readonly promiseOrVote: Service.Phase<AcceptorMessage, never, "submit">;
   readonly decide: Service.Phase<Decision, never, "submit">;
-  readonly turn: Service.Phase<Ballot, "turn", "submit">;
-  readonly checkpoint: Service.Phase<State, never, "submit">;
+  readonly ballotChange: Service.Phase<Ballot, "ballotChange", "submit">;
+  readonly checkpoint: Service.Phase<Snapshot, never, "submit">;
 }

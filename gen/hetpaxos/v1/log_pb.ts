@@ -11,7 +11,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file hetpaxos/v1/log.proto.
  */
 export const file_hetpaxos_v1_log: GenFile = /*@__PURE__*/
-  fileDesc("ChVoZXRwYXhvcy92MS9sb2cucHJvdG8SC2hldHBheG9zLnYxIkQKDExvZ09wZXJhdGlvbhIQCgZhcHBlbmQYASABKAlIABIVCgVwbGFjZRgCIAEoAUIEmOQYAUgAQgsKCW9wZXJhdGlvbiI8CglMb2dSZXN1bHQSEwoFcGxhY2UYASABKAFCBJjkGAESEQoEdGV4dBgCIAEoCUgAiAEBQgcKBV90ZXh0YgZwcm90bzM", [file_quorate_v1_options]);
+  fileDesc("ChVoZXRwYXhvcy92MS9sb2cucHJvdG8SC2hldHBheG9zLnYxIkIKDExvZ09wZXJhdGlvbhIQCgZhcHBlbmQYASABKAlIABITCgNnZXQYAiABKAFCBJjkGAFIAEILCglvcGVyYXRpb24iPwoJTG9nUmVzdWx0EhYKCHBvc2l0aW9uGAEgASgBQgSY5BgBEhEKBHRleHQYAiABKAlIAIgBAUIHCgVfdGV4dGIGcHJvdG8z", [file_quorate_v1_options]);
 
 /**
  * A log of texts.
@@ -24,7 +24,7 @@ export type LogOperation = Message<"hetpaxos.v1.LogOperation"> & {
    */
   operation: {
     /**
-     * Appends a text, and answers with its place.
+     * Appends a text, and answers with its position.
      *
      * @generated from field: string append = 1;
      */
@@ -32,12 +32,12 @@ export type LogOperation = Message<"hetpaxos.v1.LogOperation"> & {
     case: "append";
   } | {
     /**
-     * Answers with the text at this place, once the log is that long.
+     * Answers with the text at this position, once the log is that long.
      *
-     * @generated from field: double place = 2;
+     * @generated from field: double get = 2;
      */
     value: number;
-    case: "place";
+    case: "get";
   } | { case: undefined; value?: undefined };
 };
 
@@ -55,9 +55,9 @@ export type LogResult = Message<"hetpaxos.v1.LogResult"> & {
   /**
    * From 1.
    *
-   * @generated from field: double place = 1;
+   * @generated from field: double position = 1;
    */
-  place: number;
+  position: number;
 
   /**
    * Absent: the nodes have forgotten it.

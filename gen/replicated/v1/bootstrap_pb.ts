@@ -12,7 +12,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file replicated/v1/bootstrap.proto.
  */
 export const file_replicated_v1_bootstrap: GenFile = /*@__PURE__*/
-  fileDesc("Ch1yZXBsaWNhdGVkL3YxL2Jvb3RzdHJhcC5wcm90bxINcmVwbGljYXRlZC52MSItCg5Cb290c3RyYXBSZXBseRIKCgJvaxgBIAEoCBIPCgdtZXNzYWdlGAIgASgJMs8BCglCb290c3RyYXASPwoGU3RhdHVzEhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Gh0ucmVwbGljYXRlZC52MS5Cb290c3RyYXBSZXBseRI+CgVCZWdpbhIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRodLnJlcGxpY2F0ZWQudjEuQm9vdHN0cmFwUmVwbHkSQQoIQW5ub3VuY2USFi5nb29nbGUucHJvdG9idWYuRW1wdHkaHS5yZXBsaWNhdGVkLnYxLkJvb3RzdHJhcFJlcGx5YgZwcm90bzM", [file_google_protobuf_empty]);
+  fileDesc("Ch1yZXBsaWNhdGVkL3YxL2Jvb3RzdHJhcC5wcm90bxINcmVwbGljYXRlZC52MSItCg5Cb290c3RyYXBSZXBseRIKCgJvaxgBIAEoCBIPCgdtZXNzYWdlGAIgASgJMtMBCglCb290c3RyYXASPwoGU3RhdHVzEhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Gh0ucmVwbGljYXRlZC52MS5Cb290c3RyYXBSZXBseRJCCglCb290c3RyYXASFi5nb29nbGUucHJvdG9idWYuRW1wdHkaHS5yZXBsaWNhdGVkLnYxLkJvb3RzdHJhcFJlcGx5EkEKCEFubm91bmNlEhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Gh0ucmVwbGljYXRlZC52MS5Cb290c3RyYXBSZXBseWIGcHJvdG8z", [file_google_protobuf_empty]);
 
 /**
  * @generated from message replicated.v1.BootstrapReply
@@ -57,9 +57,9 @@ export const Bootstrap: GenService<{
   /**
    * Bootstraps the group, provided that every replica is waiting for it.
    *
-   * @generated from rpc replicated.v1.Bootstrap.Begin
+   * @generated from rpc replicated.v1.Bootstrap.Bootstrap
    */
-  begin: {
+  bootstrap: {
     methodKind: "unary";
     input: typeof EmptySchema;
     output: typeof BootstrapReplySchema;

@@ -13,12 +13,12 @@ import type { Message, UnknownEnum } from "@bufbuild/protobuf";
  * Describes the file replicated/v1/inspection.proto.
  */
 export const file_replicated_v1_inspection: GenFile = /*@__PURE__*/
-  fileDesc("Ch5yZXBsaWNhdGVkL3YxL2luc3BlY3Rpb24ucHJvdG8SDXJlcGxpY2F0ZWQudjEiQgoIUXVlc3Rpb24SDAoEcGF0aBgBIAMoCRIYCgtlbnRyaWVzX21heBgCIAEoDUgAiAEBQg4KDF9lbnRyaWVzX21heCI7CgVQaWVjZRIjCgVhYm91dBgBIAEoCzIULnJlcGxpY2F0ZWQudjEuQWJvdXQSDQoFYnl0ZXMYAiABKAwi+AEKBUFib3V0EgwKBG5hbWUYASABKAkSDwoHdmVyc2lvbhgCIAEoDRINCgVpbmRleBgDIAEoBBIPCgd0aW1lX21zGAQgASgBEg8KB2FkZHJlc3MYBSABKAkSEQoJYWRkcmVzc2VzGAYgAygJEiEKBHJvbGUYByABKA4yEy5yZXBsaWNhdGVkLnYxLlJvbGUSFwoPc3RhdGVfYnl0ZXNfbWF4GAggASgEEhAKCGlzX3RoZXJlGAkgASgIEhEKBHNpemUYCiABKARIAIgBARIiCgVwYXJ0cxgLIAMoCzITLnJlcGxpY2F0ZWQudjEuUGFydEIHCgVfc2l6ZSI/CgRQYXJ0EgwKBG5hbWUYASABKAkSEQoEc2l6ZRgCIAEoBEgAiAEBEg0KBXZhbHVlGAMgASgMQgcKBV9zaXplIjUKA1JhbhINCgVpbmRleBgBIAEoBBIPCgdjb21tYW5kGAIgASgJEg4KBmFuc3dlchgDIAEoDCo5CgRSb2xlEgsKB0ZPTExPV1MQABIJCgVMRUFEUxABEgsKB0NVVF9PRkYQAhIMCghSVU5TX0FMTBADMokBCgpJbnNwZWN0aW9uEj0KBFNob3cSFy5yZXBsaWNhdGVkLnYxLlF1ZXN0aW9uGhQucmVwbGljYXRlZC52MS5QaWVjZSIE+OMYATABEjwKBkZvbGxvdxIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoSLnJlcGxpY2F0ZWQudjEuUmFuIgT44xgBMAFiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_options]);
+  fileDesc("Ch5yZXBsaWNhdGVkL3YxL2luc3BlY3Rpb24ucHJvdG8SDXJlcGxpY2F0ZWQudjEiSQoPR2V0U3RhdGVSZXF1ZXN0EgwKBHBhdGgYASADKAkSGAoLZW50cmllc19tYXgYAiABKA1IAIgBAUIOCgxfZW50cmllc19tYXgiQwoKU3RhdGVDaHVuaxImCgRpbmZvGAEgASgLMhgucmVwbGljYXRlZC52MS5TdGF0ZUluZm8SDQoFYnl0ZXMYAiABKAwi+QEKCVN0YXRlSW5mbxIMCgRuYW1lGAEgASgJEg8KB3ZlcnNpb24YAiABKA0SDQoFaW5kZXgYAyABKAQSDwoHdGltZV9tcxgEIAEoARIPCgdhZGRyZXNzGAUgASgJEhEKCWFkZHJlc3NlcxgGIAMoCRIhCgRyb2xlGAcgASgOMhMucmVwbGljYXRlZC52MS5Sb2xlEhcKD3N0YXRlX2J5dGVzX21heBgIIAEoBBINCgVmb3VuZBgJIAEoCBIRCgRzaXplGAogASgESACIAQESIgoFcGFydHMYCyADKAsyEy5yZXBsaWNhdGVkLnYxLlBhcnRCBwoFX3NpemUiPwoEUGFydBIMCgRuYW1lGAEgASgJEhEKBHNpemUYAiABKARIAIgBARINCgV2YWx1ZRgDIAEoDEIHCgVfc2l6ZSJBCg9FeGVjdXRlZENvbW1hbmQSDQoFaW5kZXgYASABKAQSDwoHY29tbWFuZBgCIAEoCRIOCgZyZXN1bHQYAyABKAwqRQoEUm9sZRIMCghGT0xMT1dFUhAAEgoKBkxFQURFUhABEg8KC1BBUlRJVElPTkVEEAISEgoOQllaQU5USU5FX01PREUQAzKkAQoKSW5zcGVjdGlvbhJNCghHZXRTdGF0ZRIeLnJlcGxpY2F0ZWQudjEuR2V0U3RhdGVSZXF1ZXN0GhkucmVwbGljYXRlZC52MS5TdGF0ZUNodW5rIgT44xgBMAESRwoFV2F0Y2gSFi5nb29nbGUucHJvdG9idWYuRW1wdHkaHi5yZXBsaWNhdGVkLnYxLkV4ZWN1dGVkQ29tbWFuZCIE+OMYATABYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_options]);
 
 /**
- * @generated from message replicated.v1.Question
+ * @generated from message replicated.v1.GetStateRequest
  */
-export type Question = Message<"replicated.v1.Question"> & {
+export type GetStateRequest = Message<"replicated.v1.GetStateRequest"> & {
   /**
    * The way to a part of the state: keys of objects, lists and tables. None: all of it.
    *
@@ -35,22 +35,22 @@ export type Question = Message<"replicated.v1.Question"> & {
 };
 
 /**
- * Describes the message replicated.v1.Question.
- * Use `create(QuestionSchema)` to create a new message.
+ * Describes the message replicated.v1.GetStateRequest.
+ * Use `create(GetStateRequestSchema)` to create a new message.
  */
-export const QuestionSchema: GenMessage<Question> = /*@__PURE__*/
+export const GetStateRequestSchema: GenMessage<GetStateRequest> = /*@__PURE__*/
   messageDesc(file_replicated_v1_inspection, 0);
 
 /**
  * The first one tells about the state. The bytes of all together are the part, as plain data.
  *
- * @generated from message replicated.v1.Piece
+ * @generated from message replicated.v1.StateChunk
  */
-export type Piece = Message<"replicated.v1.Piece"> & {
+export type StateChunk = Message<"replicated.v1.StateChunk"> & {
   /**
-   * @generated from field: replicated.v1.About about = 1;
+   * @generated from field: replicated.v1.StateInfo info = 1;
    */
-  about?: About | undefined;
+  info?: StateInfo | undefined;
 
   /**
    * @generated from field: bytes bytes = 2;
@@ -59,16 +59,16 @@ export type Piece = Message<"replicated.v1.Piece"> & {
 };
 
 /**
- * Describes the message replicated.v1.Piece.
- * Use `create(PieceSchema)` to create a new message.
+ * Describes the message replicated.v1.StateChunk.
+ * Use `create(StateChunkSchema)` to create a new message.
  */
-export const PieceSchema: GenMessage<Piece> = /*@__PURE__*/
+export const StateChunkSchema: GenMessage<StateChunk> = /*@__PURE__*/
   messageDesc(file_replicated_v1_inspection, 1);
 
 /**
- * @generated from message replicated.v1.About
+ * @generated from message replicated.v1.StateInfo
  */
-export type About = Message<"replicated.v1.About"> & {
+export type StateInfo = Message<"replicated.v1.StateInfo"> & {
   /**
    * The name of the service, and the version of its state.
    *
@@ -94,7 +94,7 @@ export type About = Message<"replicated.v1.About"> & {
   timeMs: number;
 
   /**
-   * The address of the instance that answers, and those of all.
+   * The address of the replica that answers, and those of all.
    *
    * @generated from field: string address = 5;
    */
@@ -120,9 +120,9 @@ export type About = Message<"replicated.v1.About"> & {
   /**
    * The state has the part that was asked for.
    *
-   * @generated from field: bool is_there = 9;
+   * @generated from field: bool found = 9;
    */
-  isThere: boolean;
+  found: boolean;
 
   /**
    * How many entries it has. Absent: it is a single value.
@@ -140,10 +140,10 @@ export type About = Message<"replicated.v1.About"> & {
 };
 
 /**
- * Describes the message replicated.v1.About.
- * Use `create(AboutSchema)` to create a new message.
+ * Describes the message replicated.v1.StateInfo.
+ * Use `create(StateInfoSchema)` to create a new message.
  */
-export const AboutSchema: GenMessage<About> = /*@__PURE__*/
+export const StateInfoSchema: GenMessage<StateInfo> = /*@__PURE__*/
   messageDesc(file_replicated_v1_inspection, 2);
 
 /**
@@ -178,9 +178,9 @@ export const PartSchema: GenMessage<Part> = /*@__PURE__*/
   messageDesc(file_replicated_v1_inspection, 3);
 
 /**
- * @generated from message replicated.v1.Ran
+ * @generated from message replicated.v1.ExecutedCommand
  */
-export type Ran = Message<"replicated.v1.Ran"> & {
+export type ExecutedCommand = Message<"replicated.v1.ExecutedCommand"> & {
   /**
    * @generated from field: uint64 index = 1;
    */
@@ -196,16 +196,16 @@ export type Ran = Message<"replicated.v1.Ran"> & {
   /**
    * Plain data.
    *
-   * @generated from field: bytes answer = 3;
+   * @generated from field: bytes result = 3;
    */
-  answer: Uint8Array;
+  result: Uint8Array;
 };
 
 /**
- * Describes the message replicated.v1.Ran.
- * Use `create(RanSchema)` to create a new message.
+ * Describes the message replicated.v1.ExecutedCommand.
+ * Use `create(ExecutedCommandSchema)` to create a new message.
  */
-export const RanSchema: GenMessage<Ran> = /*@__PURE__*/
+export const ExecutedCommandSchema: GenMessage<ExecutedCommand> = /*@__PURE__*/
   messageDesc(file_replicated_v1_inspection, 4);
 
 /**
@@ -213,30 +213,30 @@ export const RanSchema: GenMessage<Ran> = /*@__PURE__*/
  */
 export const Role = {
   /**
-   * Another instance runs the commands.
+   * Another replica runs the commands.
    *
-   * @generated from enum value: FOLLOWS = 0;
+   * @generated from enum value: FOLLOWER = 0;
    */
-  FOLLOWS: 0,
+  FOLLOWER: 0,
 
   /**
-   * @generated from enum value: LEADS = 1;
+   * @generated from enum value: LEADER = 1;
    */
-  LEADS: 1,
+  LEADER: 1,
 
   /**
    * It hears less than half of the others, so it may lack the last commands.
    *
-   * @generated from enum value: CUT_OFF = 2;
+   * @generated from enum value: PARTITIONED = 2;
    */
-  CUT_OFF: 2,
+  PARTITIONED: 2,
 
   /**
-   * Each instance runs all commands, because some may lie.
+   * Each replica runs all commands, because some may lie.
    *
-   * @generated from enum value: RUNS_ALL = 3;
+   * @generated from enum value: BYZANTINE_MODE = 3;
    */
-  RUNS_ALL: 3,
+  BYZANTINE_MODE: 3,
 } as const;
 
 /**
@@ -251,7 +251,7 @@ export const RoleSchema: GenEnum<Role> = /*@__PURE__*/
   enumDesc(file_replicated_v1_inspection, 0);
 
 /**
- * Shows a service to people outside, by `npx quorate state` and its like. No instance calls it.
+ * Shows a service to people outside, by `npx quorate state` and its like. No replica calls it.
  *
  * @generated from service replicated.v1.Inspection
  */
@@ -259,22 +259,22 @@ export const Inspection: GenService<{
   /**
    * Sends the state as it is at one moment, or a part of it.
    *
-   * @generated from rpc replicated.v1.Inspection.Show
+   * @generated from rpc replicated.v1.Inspection.GetState
    */
-  show: {
+  getState: {
     methodKind: "server_streaming";
-    input: typeof QuestionSchema;
-    output: typeof PieceSchema;
+    input: typeof GetStateRequestSchema;
+    output: typeof StateChunkSchema;
   },
   /**
-   * Sends each command that runs from now on, with its answer.
+   * Sends each command that runs from now on, with its result.
    *
-   * @generated from rpc replicated.v1.Inspection.Follow
+   * @generated from rpc replicated.v1.Inspection.Watch
    */
-  follow: {
+  watch: {
     methodKind: "server_streaming";
     input: typeof EmptySchema;
-    output: typeof RanSchema;
+    output: typeof ExecutedCommandSchema;
   },
 }> = /*@__PURE__*/
   serviceDesc(file_replicated_v1_inspection, 0);

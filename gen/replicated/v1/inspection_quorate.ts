@@ -3,14 +3,14 @@
 /* eslint-disable */
 
 import { Service } from "quorate";
-import type { Piece, Question, Ran } from "./inspection_pb.ts";
+import type { ExecutedCommand, GetStateRequest, StateChunk } from "./inspection_pb.ts";
 import { Inspection as Inspection$1 } from "./inspection_pb.ts";
 import type { Empty } from "@bufbuild/protobuf/wkt";
 
 export * from "./inspection_pb.ts";
 
 /**
- * Shows a service to people outside, by `npx quorate state` and its like. No instance calls it.
+ * Shows a service to people outside, by `npx quorate state` and its like. No replica calls it.
  *
  * @generated from service replicated.v1.Inspection
  */
@@ -23,21 +23,21 @@ export interface InspectionClient {
   /**
    * Sends the state as it is at one moment, or a part of it.
    *
-   * @generated from rpc replicated.v1.Inspection.Show
+   * @generated from rpc replicated.v1.Inspection.GetState
    */
-  readonly show: Service.RpcStream<Question, Piece>;
+  readonly getState: Service.RpcStream<GetStateRequest, StateChunk>;
   /**
-   * Sends each command that runs from now on, with its answer.
+   * Sends each command that runs from now on, with its result.
    *
-   * @generated from rpc replicated.v1.Inspection.Follow
+   * @generated from rpc replicated.v1.Inspection.Watch
    */
-  readonly follow: Service.RpcStream<Empty, Ran>;
+  readonly watch: Service.RpcStream<Empty, ExecutedCommand>;
 }
 
 /**
  * The methods that nodes of Inspection handle.
  */
 export interface InspectionMethods {
-  readonly show: Service.Streaming<Question, Piece>;
-  readonly follow: Service.Streaming<Empty, Ran>;
+  readonly getState: Service.Streaming<GetStateRequest, StateChunk>;
+  readonly watch: Service.Streaming<Empty, ExecutedCommand>;
 }

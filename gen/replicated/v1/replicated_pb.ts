@@ -13,7 +13,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file replicated/v1/replicated.proto.
  */
 export const file_replicated_v1_replicated: GenFile = /*@__PURE__*/
-  fileDesc("Ch5yZXBsaWNhdGVkL3YxL3JlcGxpY2F0ZWQucHJvdG8SDXJlcGxpY2F0ZWQudjEiGgoHRW50cmllcxIPCgdlbnRyaWVzGAEgAygMIhYKBVBsYWNlEg0KBWluZGV4GAEgASgEIjIKDlByb2dyYW1WZXJzaW9uEg8KB3ZlcnNpb24YASABKA0SDwoHdGltZV9tcxgCIAEoASLiAQoFT3JkZXISDAoEY2FsbBgBIAEoCRIMCgRuYW1lGAIgASgJEg0KBWlucHV0GAMgASgMEg0KBWZlbmNlGAQgASgEEg0KBWFnYWluGAUgASgIEg0KBXNpbmNlGAYgASgEEg8KB3ZlcnNpb24YByABKA0SJAoGb3RoZXJzGAggAygLMhQucmVwbGljYXRlZC52MS5PcmRlchISCgprZXlfdHRsX21zGAkgASgNEhUKDXNvdXJjZV9kaWdlc3QYCiABKAcSDgoGZmllbGRzGAsgAygJEg8KB3RpbWVfbXMYDCABKAEiogEKB091dGNvbWUSDwoFaW5kZXgYASABKARIABIpCgdmYWlsdXJlGAIgASgLMhYucmVwbGljYXRlZC52MS5GYWlsdXJlSAASEwoJZWxzZXdoZXJlGAMgASgISAASEwoJZm9yZ290dGVuGAQgASgISAASJgoGb3RoZXJzGAUgAygLMhYucmVwbGljYXRlZC52MS5PdXRjb21lQgkKB291dGNvbWUijAEKBFRvbGQSDQoFaW5kZXgYASABKAQSDgoGYW5zd2VyGAIgASgMEicKB2ZhaWx1cmUYAyABKAsyFi5yZXBsaWNhdGVkLnYxLkZhaWx1cmUSKQoJcmVqZWN0aW9uGAQgASgLMhYucmVwbGljYXRlZC52MS5GYWlsdXJlEhEKCWZvcmdvdHRlbhgFIAEoCCIvCgdGYWlsdXJlEg8KB21lc3NhZ2UYASABKAkSEwoLc3RhdHVzX2NvZGUYAiABKA0yjgEKCUluc3RhbmNlcxI5CgNSdW4SFC5yZXBsaWNhdGVkLnYxLk9yZGVyGhYucmVwbGljYXRlZC52MS5PdXRjb21lIgT44xgBEkYKB1ZlcnNpb24SFi5nb29nbGUucHJvdG9idWYuRW1wdHkaHS5yZXBsaWNhdGVkLnYxLlByb2dyYW1WZXJzaW9uIgT44xgBYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_options]);
+  fileDesc("Ch5yZXBsaWNhdGVkL3YxL3JlcGxpY2F0ZWQucHJvdG8SDXJlcGxpY2F0ZWQudjEiGgoHRW50cmllcxIPCgdlbnRyaWVzGAEgAygMIh0KDEFwcGxpZWRJbmRleBINCgVpbmRleBgBIAEoBCIyCg5Qcm9ncmFtVmVyc2lvbhIPCgd2ZXJzaW9uGAEgASgNEg8KB3RpbWVfbXMYAiABKAEihgIKDkNvbW1hbmRSZXF1ZXN0EgwKBGNhbGwYASABKAkSDAoEbmFtZRgCIAEoCRINCgVpbnB1dBgDIAEoDBIVCg1mZW5jaW5nX3Rva2VuGAQgASgEEhAKCGlzX3JldHJ5GAUgASgIEhMKC3NpbmNlX2luZGV4GAYgASgEEg8KB3ZlcnNpb24YByABKA0SLgoHYmF0Y2hlZBgIIAMoCzIdLnJlcGxpY2F0ZWQudjEuQ29tbWFuZFJlcXVlc3QSEgoKa2V5X3R0bF9tcxgJIAEoDRIVCg1zb3VyY2VfZGlnZXN0GAogASgHEg4KBmZpZWxkcxgLIAMoCRIPCgd0aW1lX21zGAwgASgBIrIBCg9Db21tYW5kUmVzcG9uc2USDwoFaW5kZXgYASABKARIABIpCgdmYWlsdXJlGAIgASgLMhYucmVwbGljYXRlZC52MS5GYWlsdXJlSAASFAoKbm90X2xlYWRlchgDIAEoCEgAEhEKB2V4cGlyZWQYBCABKAhIABIvCgdiYXRjaGVkGAUgAygLMh4ucmVwbGljYXRlZC52MS5Db21tYW5kUmVzcG9uc2VCCQoHb3V0Y29tZSKVAQoPRXhlY3V0aW9uUmVzdWx0Eg0KBWluZGV4GAEgASgEEg4KBnJlc3VsdBgCIAEoDBInCgdmYWlsdXJlGAMgASgLMhYucmVwbGljYXRlZC52MS5GYWlsdXJlEikKCXJlamVjdGlvbhgEIAEoCzIWLnJlcGxpY2F0ZWQudjEuRmFpbHVyZRIPCgdleHBpcmVkGAUgASgIIi8KB0ZhaWx1cmUSDwoHbWVzc2FnZRgBIAEoCRITCgtzdGF0dXNfY29kZRgCIAEoDTKiAQoIUmVwbGljYXMSTgoHRXhlY3V0ZRIdLnJlcGxpY2F0ZWQudjEuQ29tbWFuZFJlcXVlc3QaHi5yZXBsaWNhdGVkLnYxLkNvbW1hbmRSZXNwb25zZSIE+OMYARJGCgdWZXJzaW9uEhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Gh0ucmVwbGljYXRlZC52MS5Qcm9ncmFtVmVyc2lvbiIE+OMYAWIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_options]);
 
 /**
  * What commands have changed, in their order. Each is plain data: see
@@ -38,9 +38,9 @@ export const EntriesSchema: GenMessage<Entries> = /*@__PURE__*/
 /**
  * The number of the last entry that counted.
  *
- * @generated from message replicated.v1.Place
+ * @generated from message replicated.v1.AppliedIndex
  */
-export type Place = Message<"replicated.v1.Place"> & {
+export type AppliedIndex = Message<"replicated.v1.AppliedIndex"> & {
   /**
    * @generated from field: uint64 index = 1;
    */
@@ -48,10 +48,10 @@ export type Place = Message<"replicated.v1.Place"> & {
 };
 
 /**
- * Describes the message replicated.v1.Place.
- * Use `create(PlaceSchema)` to create a new message.
+ * Describes the message replicated.v1.AppliedIndex.
+ * Use `create(AppliedIndexSchema)` to create a new message.
  */
-export const PlaceSchema: GenMessage<Place> = /*@__PURE__*/
+export const AppliedIndexSchema: GenMessage<AppliedIndex> = /*@__PURE__*/
   messageDesc(file_replicated_v1_replicated, 1);
 
 /**
@@ -64,7 +64,7 @@ export type ProgramVersion = Message<"replicated.v1.ProgramVersion"> & {
   version: number;
 
   /**
-   * By the clock of the instance, in milliseconds since 1970.
+   * By the clock of the replica, in milliseconds since 1970.
    *
    * @generated from field: double time_ms = 2;
    */
@@ -79,9 +79,9 @@ export const ProgramVersionSchema: GenMessage<ProgramVersion> = /*@__PURE__*/
   messageDesc(file_replicated_v1_replicated, 2);
 
 /**
- * @generated from message replicated.v1.Order
+ * @generated from message replicated.v1.CommandRequest
  */
-export type Order = Message<"replicated.v1.Order"> & {
+export type CommandRequest = Message<"replicated.v1.CommandRequest"> & {
   /**
    * Names the command, for ever. With the same name it runs once.
    *
@@ -104,24 +104,24 @@ export type Order = Message<"replicated.v1.Order"> & {
   /**
    * The number of the entry with which the term began whose job gives the order. 0: it is of none.
    *
-   * @generated from field: uint64 fence = 4;
+   * @generated from field: uint64 fencing_token = 4;
    */
-  fence: bigint;
+  fencingToken: bigint;
 
   /**
-   * An instance that was asked before has not answered. Perhaps the command never ends.
+   * A replica that was asked before has not answered. Perhaps the command never ends.
    *
-   * @generated from field: bool again = 5;
+   * @generated from field: bool is_retry = 5;
    */
-  again: boolean;
+  isRetry: boolean;
 
   /**
    * An index by which the call had not been executed. The group executes the call only while its
    * history reaches back to this index.
    *
-   * @generated from field: uint64 since = 6;
+   * @generated from field: uint64 since_index = 6;
    */
-  since: bigint;
+  sinceIndex: bigint;
 
   /**
    * The version of the caller's program. An older program refuses input that it would ignore.
@@ -131,11 +131,11 @@ export type Order = Message<"replicated.v1.Order"> & {
   version: number;
 
   /**
-   * What the same instance asks for in the same turn.
+   * What the same replica asks for in the same turn.
    *
-   * @generated from field: repeated replicated.v1.Order others = 8;
+   * @generated from field: repeated replicated.v1.CommandRequest batched = 8;
    */
-  others: Order[];
+  batched: CommandRequest[];
 
   /**
    * How long the group keeps the call's idempotency key, if the call has a key.
@@ -166,18 +166,18 @@ export type Order = Message<"replicated.v1.Order"> & {
 };
 
 /**
- * Describes the message replicated.v1.Order.
- * Use `create(OrderSchema)` to create a new message.
+ * Describes the message replicated.v1.CommandRequest.
+ * Use `create(CommandRequestSchema)` to create a new message.
  */
-export const OrderSchema: GenMessage<Order> = /*@__PURE__*/
+export const CommandRequestSchema: GenMessage<CommandRequest> = /*@__PURE__*/
   messageDesc(file_replicated_v1_replicated, 3);
 
 /**
- * @generated from message replicated.v1.Outcome
+ * @generated from message replicated.v1.CommandResponse
  */
-export type Outcome = Message<"replicated.v1.Outcome"> & {
+export type CommandResponse = Message<"replicated.v1.CommandResponse"> & {
   /**
-   * @generated from oneof replicated.v1.Outcome.outcome
+   * @generated from oneof replicated.v1.CommandResponse.outcome
    */
   outcome: {
     /**
@@ -197,43 +197,43 @@ export type Outcome = Message<"replicated.v1.Outcome"> & {
     case: "failure";
   } | {
     /**
-     * Another instance leads, or soon will. Ask again.
+     * Another replica leads, or soon will. Ask again.
      *
-     * @generated from field: bool elsewhere = 3;
+     * @generated from field: bool not_leader = 3;
      */
     value: boolean;
-    case: "elsewhere";
+    case: "notLeader";
   } | {
     /**
      * The command may have run: the group has forgotten what ran at that time.
      *
-     * @generated from field: bool forgotten = 4;
+     * @generated from field: bool expired = 4;
      */
     value: boolean;
-    case: "forgotten";
+    case: "expired";
   } | { case: undefined; value?: undefined };
 
   /**
-   * Those of the other orders, in their order.
+   * The responses to the batched requests, in order.
    *
-   * @generated from field: repeated replicated.v1.Outcome others = 5;
+   * @generated from field: repeated replicated.v1.CommandResponse batched = 5;
    */
-  others: Outcome[];
+  batched: CommandResponse[];
 };
 
 /**
- * Describes the message replicated.v1.Outcome.
- * Use `create(OutcomeSchema)` to create a new message.
+ * Describes the message replicated.v1.CommandResponse.
+ * Use `create(CommandResponseSchema)` to create a new message.
  */
-export const OutcomeSchema: GenMessage<Outcome> = /*@__PURE__*/
+export const CommandResponseSchema: GenMessage<CommandResponse> = /*@__PURE__*/
   messageDesc(file_replicated_v1_replicated, 4);
 
 /**
- * How a command ended where all instances run it.
+ * How a command ended where all replicas run it.
  *
- * @generated from message replicated.v1.Told
+ * @generated from message replicated.v1.ExecutionResult
  */
-export type Told = Message<"replicated.v1.Told"> & {
+export type ExecutionResult = Message<"replicated.v1.ExecutionResult"> & {
   /**
    * The number of the last entry until then.
    *
@@ -244,9 +244,9 @@ export type Told = Message<"replicated.v1.Told"> & {
   /**
    * Plain data.
    *
-   * @generated from field: bytes answer = 2;
+   * @generated from field: bytes result = 2;
    */
-  answer: Uint8Array;
+  result: Uint8Array;
 
   /**
    * @generated from field: replicated.v1.Failure failure = 3;
@@ -264,16 +264,16 @@ export type Told = Message<"replicated.v1.Told"> & {
   /**
    * The group did not execute the command, because an earlier attempt may have left the history.
    *
-   * @generated from field: bool forgotten = 5;
+   * @generated from field: bool expired = 5;
    */
-  forgotten: boolean;
+  expired: boolean;
 };
 
 /**
- * Describes the message replicated.v1.Told.
- * Use `create(ToldSchema)` to create a new message.
+ * Describes the message replicated.v1.ExecutionResult.
+ * Use `create(ExecutionResultSchema)` to create a new message.
  */
-export const ToldSchema: GenMessage<Told> = /*@__PURE__*/
+export const ExecutionResultSchema: GenMessage<ExecutionResult> = /*@__PURE__*/
   messageDesc(file_replicated_v1_replicated, 5);
 
 /**
@@ -286,7 +286,7 @@ export type Failure = Message<"replicated.v1.Failure"> & {
   message: string;
 
   /**
-   * Set if the command threw `Refused`.
+   * Set if the command threw `RejectedError`.
    *
    * @generated from field: uint32 status_code = 2;
    */
@@ -301,25 +301,25 @@ export const FailureSchema: GenMessage<Failure> = /*@__PURE__*/
   messageDesc(file_replicated_v1_replicated, 6);
 
 /**
- * The instances of a service that share a state.
+ * The replicas of a service that share a state.
  *
- * @generated from service replicated.v1.Instances
+ * @generated from service replicated.v1.Replicas
  */
-export const Instances: GenService<{
+export const Replicas: GenService<{
   /**
-   * Runs a command at the instance that leads, or several.
+   * Runs a command at the replica that leads, or several.
    *
-   * @generated from rpc replicated.v1.Instances.Run
+   * @generated from rpc replicated.v1.Replicas.Execute
    */
-  run: {
+  execute: {
     methodKind: "unary";
-    input: typeof OrderSchema;
-    output: typeof OutcomeSchema;
+    input: typeof CommandRequestSchema;
+    output: typeof CommandResponseSchema;
   },
   /**
-   * Which version of the state an instance's program expects.
+   * Which version of the state a replica's program expects.
    *
-   * @generated from rpc replicated.v1.Instances.Version
+   * @generated from rpc replicated.v1.Replicas.Version
    */
   version: {
     methodKind: "unary";

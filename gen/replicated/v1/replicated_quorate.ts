@@ -3,41 +3,41 @@
 /* eslint-disable */
 
 import { Service } from "quorate";
-import type { Order, Outcome, ProgramVersion } from "./replicated_pb.ts";
-import { Instances as Instances$1 } from "./replicated_pb.ts";
+import type { CommandRequest, CommandResponse, ProgramVersion } from "./replicated_pb.ts";
+import { Replicas as Replicas$1 } from "./replicated_pb.ts";
 import type { Empty } from "@bufbuild/protobuf/wkt";
 
 export * from "./replicated_pb.ts";
 
 /**
- * The instances of a service that share a state.
+ * The replicas of a service that share a state.
  *
- * @generated from service replicated.v1.Instances
+ * @generated from service replicated.v1.Replicas
  */
-export class Instances extends Service.make<Instances, InstancesMethods, InstancesClient>()(Instances$1) {}
+export class Replicas extends Service.make<Replicas, ReplicasMethods, ReplicasClient>()(Replicas$1) {}
 
 /**
- * The client of Instances.
+ * The client of Replicas.
  */
-export interface InstancesClient {
+export interface ReplicasClient {
   /**
-   * Runs a command at the instance that leads, or several.
+   * Runs a command at the replica that leads, or several.
    *
-   * @generated from rpc replicated.v1.Instances.Run
+   * @generated from rpc replicated.v1.Replicas.Execute
    */
-  readonly run: Service.RpcCall<Order, Outcome>;
+  readonly execute: Service.RpcCall<CommandRequest, CommandResponse>;
   /**
-   * Which version of the state an instance's program expects.
+   * Which version of the state a replica's program expects.
    *
-   * @generated from rpc replicated.v1.Instances.Version
+   * @generated from rpc replicated.v1.Replicas.Version
    */
   readonly version: Service.RpcCall<Empty, ProgramVersion>;
 }
 
 /**
- * The methods that nodes of Instances handle.
+ * The methods that nodes of Replicas handle.
  */
-export interface InstancesMethods {
-  readonly run: Service.Unary<Order, Outcome>;
+export interface ReplicasMethods {
+  readonly execute: Service.Unary<CommandRequest, CommandResponse>;
   readonly version: Service.Unary<Empty, ProgramVersion>;
 }

@@ -41,7 +41,7 @@ const client = makeClient(application, { timeoutMs: 2 * OUTAGE_MS })
 const appendAndRead = (appends: number) =>
   client.submit({ operation: { case: "append", value: "entry" } }).pipe(
     Effect.repeat({ times: appends - 1 }),
-    Effect.flatMap(({ place }) => client.read({ operation: { case: "place", value: place } })),
+    Effect.flatMap(({ position }) => client.read({ operation: { case: "get", value: position } })),
     Effect.filterOrFail(({ text }) => text === "entry")
   )
 

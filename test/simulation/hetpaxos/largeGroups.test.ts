@@ -21,11 +21,11 @@ it.effect.each([
   ]
 ] as const)("hetpaxos appends an entry with %s", ([, group]) =>
   Effect.gen(function* () {
-    const places: Array<number> = []
+    const positions: Array<number> = []
     const append = makeClient(log).submit({ operation: { case: "append", value: "a" } })
-    const clients = [Effect.map(append, ({ place }) => places.push(place))]
+    const clients = [Effect.map(append, ({ position }) => positions.push(position))]
     const options = { runs: 1, clients, faults: "none", byzantine: 0, mayLag: true } as const
     yield* Simulation.check(hetpaxos(log), { ...options, ...group })
-    expect(new Set(places)).toEqual(new Set([1]))
+    expect(new Set(positions)).toEqual(new Set([1]))
   })
 )

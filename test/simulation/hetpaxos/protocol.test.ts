@@ -8,13 +8,13 @@ import { hetpaxos } from "../../../apps/hetpaxos/protocol.ts"
 const submit = ["a", "b"].map((value) =>
   StateMachine.encodeOperation(log, { operation: { case: "append", value } })
 )
-const placeOf = (result: Result): number => StateMachine.decodeResult(log, result).place
+const getPosition = (result: Result): number => StateMachine.decodeResult(log, result).position
 const calls = { submit }
 const options = { runs: 2, calls, mayLag: true }
 
 it.effect("correct nodes have the same log, with one Byzantine node of four", () =>
   Simulation.check(hetpaxos(log), { ...options, nodes: 4, byzantine: 1 }, (run) => [
-    run.agreement("submit", placeOf),
+    run.agreement("submit", getPosition),
     run.replied("submit", 3)
   ])
 )
@@ -23,6 +23,6 @@ it.effect("the bank and the customer agree although their own nodes are Byzantin
   Simulation.check(
     hetpaxos(log),
     { ...options, group: "apps/hetpaxos/payments.json", byzantine: [1, 5] },
-    (run) => run.agreement("submit", placeOf)
+    (run) => run.agreement("submit", getPosition)
   )
 )

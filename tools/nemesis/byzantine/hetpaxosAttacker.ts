@@ -22,7 +22,7 @@ const ATTACKS: { readonly [name: string]: Attack.Attack } = {
               }
             }
           : undefined,
-      tell: ({ refs }) => ({ refs: refs.toReversed() })
+      promiseOrVote: ({ refs }) => ({ refs: refs.toReversed() })
     }),
     toClient: (body) => body.map((byte, i) => (i === body.length - 1 ? byte ^ 1 : byte))
   },

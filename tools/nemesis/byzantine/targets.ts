@@ -119,14 +119,14 @@ const hetpaxos: Target<HetPaxos> = {
     let length = 0
     const append = (text: string) => {
       const result = submit({ operation: { case: "append", value: text } })
-      const position = Effect.map(result, ({ place }) => {
-        length = Math.max(length, place)
-        return place
+      const position = Effect.map(result, ({ position }) => {
+        length = Math.max(length, position)
+        return position
       })
       return operation(WRITE, text, position)
     }
     const readAt = (position: number) => {
-      const result = read({ operation: { case: "place", value: position } })
+      const result = read({ operation: { case: "get", value: position } })
       return operation(
         "get",
         position,
