@@ -42,8 +42,8 @@ it("the bus rejects a position that is too old or comes from a different bus", (
   const about = { ...by, call: "first", timeMs: 0, version: 0, stateBytesMax: 1 }
   const event = create(RequestSchema, { topic: "a", payload: new Uint8Array(500_000) })
   for (let i = 0; i < 200; i++) bus.apply(state, event, about)
-  const after = (number: bigint, origin = "first") =>
-    create(RequestSchema, { topic: "a", after: number, origin })
+  const after = (number: bigint, clusterId = "first") =>
+    create(RequestSchema, { topic: "a", after: number, clusterId })
   expect(bus.read(state, after(1n), by)).toEqual({ deleted: true })
   const oldest = bus.read(state, after(0n), by)!
   expect(bus.read(state, after(oldest.last! - 1n), by)).toEqual(oldest)

@@ -3,7 +3,7 @@ import type { MessageInitShape } from "@bufbuild/protobuf"
 import { Data, Effect, Option, Schedule, Stream } from "effect"
 import type { CallError } from "quorate"
 import { makePaxosClient } from "quorate/consensus"
-import type { Answer, RequestSchema } from "./gen/bus/v1/bus_pb.ts"
+import type { RequestSchema, Response } from "./gen/bus/v1/bus_pb.ts"
 import { bus } from "./node.ts"
 
 /** The subscriber has fallen too far behind, or its position comes from a different bus. */
@@ -18,9 +18,9 @@ export class EventsDeletedError extends Data.TaggedError("EventsDeletedError")<{
 /** Identifies an event. Every event that a subscriber receives is a valid position. */
 export interface Position {
   readonly number: bigint
-  readonly origin: string
+  readonly clusterId: string
 }
-const START: Position = { number: 0n, origin: "" }
+const START: Position = { number: 0n, clusterId: "" }
 
 /** A node waits so long for an event. Then the subscriber asks again. */
 const WAIT = { timeoutMs: 60_000 }
@@ -28,7 +28,7 @@ const WAIT = { timeoutMs: 60_000 }
 type Call<R> = (
   request: MessageInitShape<typeof RequestSchema>,
   options?: typeof WAIT
-) => Effect.Effect<Answer, CallError, R>
+) => Effect.Effect<Response, CallError, R>
 
 /** The calls of the bus, by Paxos, or by `makePbftClient(bus)` if nodes may lie. */
 export const makeBusClient = <R>({
@@ -47,14 +47,14 @@ export const makeBusClient = <R>({
    */
   subscribe: (topic: string, after = START) =>
     Stream.paginate(after, (seen) =>
-      read({ topic, after: seen.number, origin: seen.origin }, WAIT).pipe(
+      read({ topic, after: seen.number, clusterId: seen.clusterId }, WAIT).pipe(
         Effect.retry(Schedule.spaced("100 millis")),
-        Effect.flatMap(({ events, last, origin, deleted }) =>
+        Effect.flatMap(({ events, last, clusterId, deleted }) =>
           deleted
             ? new EventsDeletedError({ after: seen.number })
             : Effect.succeed([
-                events.map((event) => ({ ...event, origin })),
-                Option.some({ number: last, origin })
+                events.map((event) => ({ ...event, clusterId })),
+                Option.some({ number: last, clusterId })
               ] as const)
         )
       )

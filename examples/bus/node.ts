@@ -1,7 +1,7 @@
 /** A node of the bus. All nodes keep the same events in the same order, which Paxos gives them. */
 import { type ReadOnly, type StateMachine, Table } from "quorate"
 import { paxos } from "quorate/consensus"
-import { AnswerSchema, type Request, RequestSchema } from "./gen/bus/v1/bus_pb.ts"
+import { type Request, RequestSchema, ResponseSchema } from "./gen/bus/v1/bus_pb.ts"
 
 /** The bus deletes its oldest events when all of them have more bytes. */
 const TOTAL_BYTES_MAX = 64 * 1_048_576
@@ -21,7 +21,7 @@ interface State {
   last: bigint
   bytes: number
   /** The ID of the call that published the first event, or the name of the last recovery. */
-  origin: string
+  clusterId: string
 }
 
 /** Tables sort their keys as texts. */
@@ -31,7 +31,7 @@ const eventBytes = ({ topic, payload }: Pick<Event, "topic" | "payload">): numbe
   100 + topic.length + payload.length
 
 const add = (state: State, topic: string, payload: Uint8Array, call: string) => {
-  state.origin ||= call
+  state.clusterId ||= call
   const event = { number: ++state.last, topic, payload }
   state.events.set(toKey(event.number), event)
   state.bytes += eventBytes(event)
@@ -44,10 +44,10 @@ const add = (state: State, topic: string, payload: Uint8Array, call: string) => 
 }
 
 /** Finds the next events of a topic. `undefined`: there is none yet. */
-const find = (state: ReadOnly<State>, { topic, after, origin }: Request) => {
-  // A node without an origin may only be lagging, so it cannot judge the subscriber's position.
-  if (state.origin === "") return undefined
-  const isLost = origin !== state.origin || after + 1n < state.first
+const find = (state: ReadOnly<State>, { topic, after, clusterId }: Request) => {
+  // A node without a cluster ID may only be lagging, so it cannot judge the position.
+  if (state.clusterId === "") return undefined
+  const isLost = clusterId !== state.clusterId || after + 1n < state.first
   if (after > 0n && isLost) return { deleted: true }
   const events: Array<Event> = []
   let last = after
@@ -56,25 +56,25 @@ const find = (state: ReadOnly<State>, { topic, after, origin }: Request) => {
     last = event.number
     if (event.topic === topic) events.push(event)
     bytes += eventBytes(event)
-    if (bytes > SCAN_BYTES) return { events, last, origin: state.origin }
+    if (bytes > SCAN_BYTES) return { events, last, clusterId: state.clusterId }
   }
-  return events.length > 0 ? { events, last, origin: state.origin } : undefined
+  return events.length > 0 ? { events, last, clusterId: state.clusterId } : undefined
 }
 
-export const bus: StateMachine.StateMachine<State, typeof RequestSchema, typeof AnswerSchema> = {
+export const bus: StateMachine.StateMachine<State, typeof RequestSchema, typeof ResponseSchema> = {
   operation: RequestSchema,
-  result: AnswerSchema,
-  initial: () => ({ events: new Table(), first: 1n, last: 0n, bytes: 0, origin: "" }),
+  result: ResponseSchema,
+  initial: () => ({ events: new Table(), first: 1n, last: 0n, bytes: 0, clusterId: "" }),
   validate: ({ topic, payload = new Uint8Array() }) =>
     eventBytes({ topic, payload }) > EVENT_BYTES_MAX
       ? `an event has at most ${EVENT_BYTES_MAX} bytes`
       : undefined,
   apply: (state, request, { call }) =>
     request.payload === undefined
-      ? (find(state, request) ?? { last: request.after, origin: request.origin })
+      ? (find(state, request) ?? { last: request.after, clusterId: request.clusterId })
       : add(state, request.topic, request.payload, call),
   read: find,
-  onRecovered: (state, name) => void (state.origin = name)
+  onRecovered: (state, name) => void (state.clusterId = name)
 }
 
 export const BusNode = paxos(bus)

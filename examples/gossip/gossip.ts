@@ -31,15 +31,15 @@ export const gossip = (fanOut: number) => {
     {
       spread: ({ message: data, persist, forward, reply, ...chance }) => [
         persist(data),
-        forward.pass(data, { to: some(chance) }),
+        forward.push(data, { to: some(chance) }),
         reply({})
       ],
-      pass: {
+      push: {
         heard: {
           // Acts once. In a group whose nodes may lie, one of these is correct.
           oneCorrect: ({ votes: { message: data }, persist, forward, ...chance }) => [
             persist(data),
-            forward.pass(data, { to: some(chance) })
+            forward.push(data, { to: some(chance) })
           ]
         }
       },

@@ -9,18 +9,18 @@ import { Proof, type QuorumSystem, type Service } from "quorate"
 import { Batches } from "quorate/consensus"
 import {
   type Block,
+  type BlockRef,
+  BlockRefSchema,
   BlockSchema,
+  type CertifiedChain,
+  CertifiedChainSchema,
   type Chain,
   ChainSchema,
-  type State as Checkpoint,
   CommandSchema,
   HotStuff,
-  type Kept,
-  type Name,
-  NameSchema,
-  type Proven,
-  ProvenSchema,
-  RecordSchema
+  RecordSchema,
+  type Snapshot,
+  type StoredBlock
 } from "./gen/hotstuff/v1/hotstuff_quorate.ts"
 
 /** Commands of a block. */
@@ -33,11 +33,11 @@ const VIEW_TIMEOUT_MS = 1000
 interface State {
   view: number
   /** In the paper: `vheight`, `b_lock` and `qc_high`. */
-  voted: Name
-  locked: Name
-  high: Proven
+  voted: BlockRef
+  locked: BlockRef
+  high: CertifiedChain
   /** By id: what leaders have proposed, and what this node wants from others. */
-  readonly blocks: Map<string, Kept>
+  readonly blocks: Map<string, StoredBlock>
 }
 interface Volatile {
   /** The highest view that this node has asked for. */
@@ -45,14 +45,14 @@ interface Volatile {
   /** The last proposal of this node, and the last call that it has proposed in that view. */
   proposed: { height: number; view: number; call: number }
   /** A checkpoint of others that this node had not reached. */
-  offered: { state: Checkpoint; from: Array<number> } | undefined
+  offered: { state: Snapshot; from: Array<number> } | undefined
 }
 interface Declared {
   readonly state: State
   readonly volatile: Volatile
   readonly record: typeof RecordSchema
   readonly lanes: "blocks" | "views" | "checkpoints"
-  readonly timers: "look"
+  readonly timers: "tick"
   readonly command: typeof CommandSchema
   readonly query: never
 }
@@ -60,16 +60,16 @@ type Context<Part extends keyof Hook> = Pick<Hook, Part>
 type Hook = Parameters<Service.HookOf<HotStuff, Declared>>[0]
 
 /** The first block stands on it. It needs no proof. */
-const GENESIS = create(NameSchema)
+const GENESIS = create(BlockRefSchema)
 
-const toKey = ({ id }: Pick<Name, "id">) => Buffer.from(id).toString("hex")
+const toKey = ({ id }: Pick<BlockRef, "id">) => Buffer.from(id).toString("hex")
 const toBlockRef = (block: Block) => {
   const id = Uint8Array.from(createHash("sha256").update(toBinary(BlockSchema, block)).digest())
-  return create(NameSchema, { height: block.height, view: block.view, id })
+  return create(BlockRefSchema, { height: block.height, view: block.view, id })
 }
 const getLeader = (view: number, system: QuorumSystem) => system.member(view % system.size)
 
-type Position = Pick<Name, "height" | "view">
+type Position = Pick<BlockRef, "height" | "view">
 /** All blocks of a view are above those of earlier views. So a node votes once for each place. */
 const isAbove = (one: Position, other: Position) =>
   one.view > other.view || (one.view === other.view && one.height > other.height)
@@ -92,7 +92,7 @@ const updateHighQc = (
   const stored = persist.high({ chain, certificate })
   // The first certified block of the view ends the backoff, including that of the running timer.
   const endsBackoff = before.view < state.view && top.view >= state.view
-  return endsBackoff ? [stored, setTimer("look", VIEW_TIMEOUT_MS, NO_PROGRESS)] : [stored]
+  return endsBackoff ? [stored, setTimer("tick", VIEW_TIMEOUT_MS, NO_PROGRESS)] : [stored]
 }
 
 /** update: b'' is proven, so the node locks b'. It decides b if all three are of one view. */
@@ -150,7 +150,7 @@ export const HotStuffNode = HotStuff.protocol(
       view: 0,
       voted: GENESIS,
       locked: GENESIS,
-      high: create(ProvenSchema, { chain: {} }),
+      high: create(CertifiedChainSchema, { chain: {} }),
       blocks: new Map()
     }),
     volatile: (): Volatile => ({
@@ -160,10 +160,10 @@ export const HotStuffNode = HotStuff.protocol(
     }),
     record: RecordSchema,
     evolve: {
-      block: ({ blocks }, kept) => {
-        const { height } = kept.name!
-        blocks.set(toKey(kept.name!), kept)
-        for (const [id, { name }] of blocks) if (name!.height <= height - WINDOW) blocks.delete(id)
+      block: ({ blocks }, stored) => {
+        const { height } = stored.ref!
+        blocks.set(toKey(stored.ref!), stored)
+        for (const [id, { ref }] of blocks) if (ref!.height <= height - WINDOW) blocks.delete(id)
       }
     },
     lanes: {
@@ -178,18 +178,18 @@ export const HotStuffNode = HotStuff.protocol(
     },
     leader: ({ state, system }) => getLeader(state.view, system),
     onStart: ({ state, setTimer }) =>
-      setTimer("look", viewTimeoutMs(state.view, state), NO_PROGRESS),
+      setTimer("tick", viewTimeoutMs(state.view, state), NO_PROGRESS),
     timers: {
       // The paper leaves open when a node wants another leader. Here its oldest call waits, and the
       // leader serves nobody, or many others first. A busy leader serves those that came earlier.
-      look: ({ lanes, calls, fetch, setTimer, ...moves }, before: Progress) => {
+      tick: ({ lanes, calls, fetch, setTimer, ...moves }, before: Progress) => {
         const { view, asked, offered } = moves.state
         const { applied } = lanes.blocks
         const { oldest, endedCount, count } = calls
         const call = oldest?.number ?? 0
         const waits = call > 0 && call === before.call
         const due = waits ? before.due : endedCount + 2 * count
-        const again = setTimer("look", viewTimeoutMs(view, moves.state), {
+        const again = setTimer("tick", viewTimeoutMs(view, moves.state), {
           applied,
           call,
           ended: endedCount,
@@ -237,9 +237,9 @@ export const HotStuffNode = HotStuff.protocol(
         const parent = chain && getTip(chain)
         if (parent?.height !== height - 1 || parent.view > view)
           return ignore("it stands on no proven block")
-        const name = toBlockRef(message)
+        const ref = toBlockRef(message)
         const learned = [
-          persist.block({ name, block: message }),
+          persist.block({ ref, block: message }),
           ...updateHighQc(moves, chain!, justify),
           ...update(moves, chain!)
         ]
@@ -247,8 +247,8 @@ export const HotStuffNode = HotStuff.protocol(
         return view === state.view && isSafe
           ? [
               ...learned,
-              persist.voted(name),
-              forward.vote({ blocks: [name, ...chain!.blocks.slice(0, 2)] }, { to: author })
+              persist.voted(ref),
+              forward.vote({ blocks: [ref, ...chain!.blocks.slice(0, 2)] }, { to: author })
             ]
           : learned
       }
@@ -278,7 +278,7 @@ export const HotStuffNode = HotStuff.protocol(
         ({ votes, system, state, persist, setTimer }) => {
           const view = votes.highestRound(system.quorum)
           return view > state.view
-            ? [persist.view(view), setTimer("look", viewTimeoutMs(view, state), NO_PROGRESS)]
+            ? [persist.view(view), setTimer("tick", viewTimeoutMs(view, state), NO_PROGRESS)]
             : []
         }
       ]
@@ -289,7 +289,7 @@ export const HotStuffNode = HotStuff.protocol(
         ({ message, author, self, index, state, lanes, persist, forward }) =>
           author !== self || index <= lanes.blocks.applied || state.blocks.has(toKey(message))
             ? []
-            : [persist.block({ name: message }), forward.want(message, { to: "others" })],
+            : [persist.block({ ref: message }), forward.fetchBlock(message, { to: "others" })],
         // onCommit
         ({ message, author, self, index, state, lanes, forward, apply, wait }) => {
           const { applied } = lanes.blocks
@@ -304,20 +304,20 @@ export const HotStuffNode = HotStuff.protocol(
         }
       ]
     },
-    want: {
+    fetchBlock: {
       ...blocks,
       each: ({ message, author, state, forward, wait }) => {
         const block = state.blocks.get(toKey(message))?.block
-        return block === undefined ? wait : forward.give(block, { to: author })
+        return block === undefined ? wait : forward.blockReply(block, { to: author })
       }
     },
-    give: {
+    blockReply: {
       ...blocks,
       each: ({ message, state, persist, ignore }) => {
-        const name = toBlockRef(message)
-        const kept = state.blocks.get(toKey(name))
-        return kept !== undefined && kept.block === undefined
-          ? persist.block({ name, block: message })
+        const ref = toBlockRef(message)
+        const stored = state.blocks.get(toKey(ref))
+        return stored !== undefined && stored.block === undefined
+          ? persist.block({ ref, block: message })
           : ignore("not wanted")
       }
     },

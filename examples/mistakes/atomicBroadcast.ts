@@ -1,14 +1,18 @@
 /**
- * Each node proposes a time for a text, and the latest one gives it its place (Skeen's algorithm).
+ * Each node proposes a time for a text, and the latest time orders the text (Skeen's algorithm).
  * @source Birman and Joseph, Reliable communication in the presence of failures, 1987 (ABCAST)
  */
-import { AtomicBroadcast, type Stamped, StampedSchema } from "./gen/mistakes/v1/mistakes_quorate.ts"
+import {
+  AtomicBroadcast,
+  type Timestamped,
+  TimestampedSchema
+} from "./gen/mistakes/v1/mistakes_quorate.ts"
 
 export const Skeen = AtomicBroadcast.protocol(
   {
     // In the order in which they have come.
-    state: () => ({ queue: new Map<string, Stamped>() }),
-    record: StampedSchema,
+    state: () => ({ queue: new Map<string, Timestamped>() }),
+    record: TimestampedSchema,
     evolve: ({ queue }, stamped) => void queue.set(stamped.text, stamped)
   },
   {
@@ -27,8 +31,8 @@ export const Skeen = AtomicBroadcast.protocol(
           ({ votes, state, reply, wait }) => {
             const order = [...state.queue.values()]
             order.sort((a, b) => a.time - b.time || (a.text < b.text ? -1 : 1))
-            const place = order.findIndex((it) => it.text === votes.value)
-            return order.slice(0, place).every((it) => it.final) ? reply({ place }) : wait
+            const position = order.findIndex((it) => it.text === votes.value)
+            return order.slice(0, position).every((it) => it.final) ? reply({ position }) : wait
           }
         ]
       }

@@ -1,18 +1,22 @@
 /** A node of the register: it keeps the newest value that it has heard of. */
 import { create } from "@bufbuild/protobuf"
-import { Register, type Stamped, StampedSchema } from "./gen/register/v1/register_quorate.ts"
+import {
+  Register,
+  type TaggedValue,
+  TaggedValueSchema
+} from "./gen/register/v1/register_quorate.ts"
 
-export const isNewer = (a: Stamped, b: Stamped): boolean =>
-  a.number > b.number || (a.number === b.number && a.tie > b.tie)
+export const isNewer = (a: TaggedValue, b: TaggedValue): boolean =>
+  a.number > b.number || (a.number === b.number && a.tiebreaker > b.tiebreaker)
 
 interface State {
-  newest: Stamped
+  newest: TaggedValue
 }
 
 export const RegisterNode = Register.protocol(
   {
-    state: (): State => ({ newest: create(StampedSchema) }),
-    record: StampedSchema,
+    state: (): State => ({ newest: create(TaggedValueSchema) }),
+    record: TaggedValueSchema,
     evolve: (state, stored) => {
       state.newest = stored
     }

@@ -3,7 +3,7 @@
  * @source Attiya, Bar-Noy and Dolev, Sharing memory robustly in message-passing systems, 1995
  */
 import { Effect, Random } from "effect"
-import { Register, type Stamped } from "./gen/register/v1/register_quorate.ts"
+import { Register, type TaggedValue } from "./gen/register/v1/register_quorate.ts"
 import { isNewer } from "./node.ts"
 
 /** The newest value that a quorum knows. */
@@ -11,7 +11,7 @@ export const readNewest = Effect.gen(function* () {
   const register = yield* Register
   const replies = yield* register.query({})
   return replies
-    .map(({ message }): Stamped => message)
+    .map(({ message }): TaggedValue => message)
     .reduce((best, one) => (isNewer(one, best) ? one : best))
 })
 
@@ -20,7 +20,7 @@ export const write = (value: string) =>
   Effect.gen(function* () {
     const register = yield* Register
     const { number } = yield* readNewest
-    yield* register.update({ number: number + 1, tie: yield* Random.next, value })
+    yield* register.update({ number: number + 1, tiebreaker: yield* Random.next, value })
   })
 
 /** Returns the value of the latest write, or "" before the first. */

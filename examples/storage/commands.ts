@@ -9,10 +9,10 @@ get NODE KEY            asks one node (RPC)
 read KEY                asks a quorum, and takes the newest value (QUORUM)
 correctable KEY         the same, and shows what it knows after each reply
 write KEY VALUE         writes to a quorum (QUORUM)
-tell NODE KEY VALUE     tells one node, without an answer (UNICAST)
-tellall KEY VALUE       tells all nodes, without an answer (MULTICAST)
-readfor NODE KEY        asks one node, which asks a quorum
-on NODE,NODE COMMAND    read, correctable, write or tellall, but with these nodes only`
+notify NODE KEY VALUE   tells one node, without an answer (UNICAST)
+notifyall KEY VALUE     tells all nodes, without an answer (MULTICAST)
+proxyread NODE KEY      asks one node, which asks a quorum
+on NODE,NODE COMMAND    read, correctable, write or notifyall, but with these nodes only`
 
 /** The lines of an answer. */
 type Output = Stream.Stream<string, Error, Storage>
@@ -67,9 +67,9 @@ const COMMANDS: ReadonlyMap<string, Command> = new Map<string, Command>(
       ),
     write: ([key, value], to) =>
       send(key, value, (it, entry) => it.write(entry, Quorum.majority(), to)),
-    tell: ([node, key, value]) => send(key, value, (it, entry) => it.tell(Number(node), entry)),
-    tellall: ([key, value], to) => send(key, value, (it, entry) => it.tellAll(entry, to)),
-    readfor: ([node, key = ""]) => query((it) => it.readFor(Number(node), { key })),
+    notify: ([node, key, value]) => send(key, value, (it, entry) => it.notify(Number(node), entry)),
+    notifyall: ([key, value], to) => send(key, value, (it, entry) => it.notifyAll(entry, to)),
+    proxyread: ([node, key = ""]) => query((it) => it.proxyRead(Number(node), { key })),
     on: ([nodes = "", name = "", ...args]) =>
       COMMANDS.get(name)?.(args, { to: nodes.split(",").map(Number) }) ?? Stream.make(HELP)
   } satisfies { readonly [name: string]: Command })

@@ -24,11 +24,11 @@ export const StorageNode = Storage.protocol(
     read: ({ message, state, reply }) => reply(getEntry(state.entries, message.key)),
     write: ({ message, state, persist, reply }) =>
       isNewer(state.entries, message) ? [persist(message), reply({})] : reply({}),
-    tell: ({ message, state, persist, wait }) =>
+    notify: ({ message, state, persist, wait }) =>
       isNewer(state.entries, message) ? persist(message) : wait,
-    tellAll: ({ message, state, persist, wait }) =>
+    notifyAll: ({ message, state, persist, wait }) =>
       isNewer(state.entries, message) ? persist(message) : wait,
-    readFor: ({ message, reply }) =>
+    proxyRead: ({ message, reply }) =>
       Storage.use((storage) => storage.read(message)).pipe(
         Effect.map((replies) => reply(newest(replies.map((one) => one.message)))),
         Effect.mapError(({ message }) => new HandlerError({ code: "unavailable", detail: message }))

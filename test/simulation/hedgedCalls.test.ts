@@ -13,7 +13,7 @@ const newest = Effect.gen(function* () {
 })
 const write = (value: string) =>
   Effect.gen(function* () {
-    const stamped = { number: (yield* newest).number + 1, tie: yield* Random.next, value }
+    const stamped = { number: (yield* newest).number + 1, tiebreaker: yield* Random.next, value }
     yield* (yield* Register).update(stamped, undefined, hedged)
   })
 const read = Effect.gen(function* () {

@@ -5,7 +5,7 @@ import { Effect } from "effect"
 import { linearizable, Models, operation, Simulation } from "quorate/testing"
 import {
   Register,
-  StampedSchema
+  TaggedValueSchema
 } from "../../examples/register/gen/register/v1/register_quorate.ts"
 import { isNewer, RegisterNode } from "../../examples/register/node.ts"
 import { read, readNewest, write } from "../../examples/register/register.ts"
@@ -15,11 +15,11 @@ const readWithoutWritingBack = Effect.map(readNewest, ({ value }) => value)
 const writeWithAnOldTimestamp = (value: string) =>
   Effect.gen(function* () {
     const register = yield* Register
-    yield* register.update({ number: (yield* readNewest).number + 1, tie: 0, value })
+    yield* register.update({ number: (yield* readNewest).number + 1, tiebreaker: 0, value })
   })
 
 const ForgetfulNode = Register.protocol(
-  { volatile: () => ({ newest: create(StampedSchema) }) },
+  { volatile: () => ({ newest: create(TaggedValueSchema) }) },
   {
     query: ({ state, reply }) => reply(state.newest),
     update: ({ message, state, update, reply }) =>

@@ -13,12 +13,12 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file benor/v1/benor.proto.
  */
 export const file_benor_v1_benor: GenFile = /*@__PURE__*/
-  fileDesc("ChRiZW5vci92MS9iZW5vci5wcm90bxIIYmVub3IudjEiFwoIT3BpbmlvbnMSCwoDeWVzGAEgAygNIiUKB09waW5pb24SDQoFcm91bmQYASABKA0SCwoDeWVzGAIgASgIIjMKCFByb3Bvc2FsEg0KBXJvdW5kGAEgASgNEhAKA3llcxgCIAEoCEgAiAEBQgYKBF95ZXMiFQoGQW5zd2VyEgsKA3llcxgBIAEoCDLeAQoFQmVuT3ISPQoFQWdyZWUSEi5iZW5vci52MS5PcGluaW9ucxoQLmJlbm9yLnYxLkFuc3dlciIO+OMYBYLkGAZSZXBvcnQSRAoGUmVwb3J0EhEuYmVub3IudjEuT3BpbmlvbhoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIP+OMYBoLkGAdQcm9wb3NlElAKB1Byb3Bvc2USEi5iZW5vci52MS5Qcm9wb3NhbBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIZ+OMYBoLkGAZSZXBvcnSC5BgHUHJvcG9zZWIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_options]);
+  fileDesc("ChRiZW5vci92MS9iZW5vci5wcm90bxIIYmVub3IudjEiHAoNSW5pdGlhbFZhbHVlcxILCgN5ZXMYASADKA0iJgoIRXN0aW1hdGUSDQoFcm91bmQYASABKA0SCwoDeWVzGAIgASgIIjMKCFByb3Bvc2FsEg0KBXJvdW5kGAEgASgNEhAKA3llcxgCIAEoCEgAiAEBQgYKBF95ZXMiFwoIRGVjaXNpb24SCwoDeWVzGAEgASgIMuYBCgVCZW5PchJECgVBZ3JlZRIXLmJlbm9yLnYxLkluaXRpYWxWYWx1ZXMaEi5iZW5vci52MS5EZWNpc2lvbiIO+OMYBYLkGAZSZXBvcnQSRQoGUmVwb3J0EhIuYmVub3IudjEuRXN0aW1hdGUaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiD/jjGAaC5BgHUHJvcG9zZRJQCgdQcm9wb3NlEhIuYmVub3IudjEuUHJvcG9zYWwaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiGfjjGAaC5BgGUmVwb3J0guQYB1Byb3Bvc2ViBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_options]);
 
 /**
- * @generated from message benor.v1.Opinions
+ * @generated from message benor.v1.InitialValues
  */
-export type Opinions = Message<"benor.v1.Opinions"> & {
+export type InitialValues = Message<"benor.v1.InitialValues"> & {
   /**
    * These nodes begin with "yes", and all others with "no".
    *
@@ -28,16 +28,16 @@ export type Opinions = Message<"benor.v1.Opinions"> & {
 };
 
 /**
- * Describes the message benor.v1.Opinions.
- * Use `create(OpinionsSchema)` to create a new message.
+ * Describes the message benor.v1.InitialValues.
+ * Use `create(InitialValuesSchema)` to create a new message.
  */
-export const OpinionsSchema: GenMessage<Opinions> = /*@__PURE__*/
+export const InitialValuesSchema: GenMessage<InitialValues> = /*@__PURE__*/
   messageDesc(file_benor_v1_benor, 0);
 
 /**
- * @generated from message benor.v1.Opinion
+ * @generated from message benor.v1.Estimate
  */
-export type Opinion = Message<"benor.v1.Opinion"> & {
+export type Estimate = Message<"benor.v1.Estimate"> & {
   /**
    * @generated from field: uint32 round = 1;
    */
@@ -50,10 +50,10 @@ export type Opinion = Message<"benor.v1.Opinion"> & {
 };
 
 /**
- * Describes the message benor.v1.Opinion.
- * Use `create(OpinionSchema)` to create a new message.
+ * Describes the message benor.v1.Estimate.
+ * Use `create(EstimateSchema)` to create a new message.
  */
-export const OpinionSchema: GenMessage<Opinion> = /*@__PURE__*/
+export const EstimateSchema: GenMessage<Estimate> = /*@__PURE__*/
   messageDesc(file_benor_v1_benor, 1);
 
 /**
@@ -81,9 +81,9 @@ export const ProposalSchema: GenMessage<Proposal> = /*@__PURE__*/
   messageDesc(file_benor_v1_benor, 2);
 
 /**
- * @generated from message benor.v1.Answer
+ * @generated from message benor.v1.Decision
  */
-export type Answer = Message<"benor.v1.Answer"> & {
+export type Decision = Message<"benor.v1.Decision"> & {
   /**
    * @generated from field: bool yes = 1;
    */
@@ -91,10 +91,10 @@ export type Answer = Message<"benor.v1.Answer"> & {
 };
 
 /**
- * Describes the message benor.v1.Answer.
- * Use `create(AnswerSchema)` to create a new message.
+ * Describes the message benor.v1.Decision.
+ * Use `create(DecisionSchema)` to create a new message.
  */
-export const AnswerSchema: GenMessage<Answer> = /*@__PURE__*/
+export const DecisionSchema: GenMessage<Decision> = /*@__PURE__*/
   messageDesc(file_benor_v1_benor, 3);
 
 /**
@@ -110,8 +110,8 @@ export const BenOr: GenService<{
    */
   agree: {
     methodKind: "unary";
-    input: typeof OpinionsSchema;
-    output: typeof AnswerSchema;
+    input: typeof InitialValuesSchema;
+    output: typeof DecisionSchema;
   },
   /**
    * The opinion of a node in a round.
@@ -120,7 +120,7 @@ export const BenOr: GenService<{
    */
   report: {
     methodKind: "unary";
-    input: typeof OpinionSchema;
+    input: typeof EstimateSchema;
     output: typeof EmptySchema;
   },
   /**

@@ -3,7 +3,7 @@
 /* eslint-disable */
 
 import { Service } from "quorate";
-import type { Answer, Opinion, Opinions, Proposal } from "./benor_pb.ts";
+import type { Decision, Estimate, InitialValues, Proposal } from "./benor_pb.ts";
 import { BenOr as BenOr$1 } from "./benor_pb.ts";
 
 export * from "./benor_pb.ts";
@@ -24,14 +24,14 @@ export interface BenOrClient {
    *
    * @generated from rpc benor.v1.BenOr.Agree
    */
-  readonly agree: Service.MultipartyCall<Opinions, Answer>;
+  readonly agree: Service.MultipartyCall<InitialValues, Decision>;
 }
 
 /**
  * The methods that nodes of BenOr handle.
  */
 export interface BenOrMethods {
-  readonly agree: Service.Multiparty<Opinions, Answer, "report">;
-  readonly report: Service.Phase<Opinion, "propose", "agree">;
+  readonly agree: Service.Multiparty<InitialValues, Decision, "report">;
+  readonly report: Service.Phase<Estimate, "propose", "agree">;
   readonly propose: Service.Phase<Proposal, "report" | "propose", "agree">;
 }

@@ -10,7 +10,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file bus/v1/bus.proto.
  */
 export const file_bus_v1_bus: GenFile = /*@__PURE__*/
-  fileDesc("ChBidXMvdjEvYnVzLnByb3RvEgZidXMudjEiWQoHUmVxdWVzdBINCgV0b3BpYxgBIAEoCRIUCgdwYXlsb2FkGAIgASgMSACIAQESDQoFYWZ0ZXIYAyABKAQSDgoGb3JpZ2luGAQgASgJQgoKCF9wYXlsb2FkIlYKBkFuc3dlchIMCgRsYXN0GAEgASgEEh0KBmV2ZW50cxgCIAMoCzINLmJ1cy52MS5FdmVudBIPCgdkZWxldGVkGAMgASgIEg4KBm9yaWdpbhgEIAEoCSIoCgVFdmVudBIOCgZudW1iZXIYASABKAQSDwoHcGF5bG9hZBgCIAEoDGIGcHJvdG8z");
+  fileDesc("ChBidXMvdjEvYnVzLnByb3RvEgZidXMudjEiXQoHUmVxdWVzdBINCgV0b3BpYxgBIAEoCRIUCgdwYXlsb2FkGAIgASgMSACIAQESDQoFYWZ0ZXIYAyABKAQSEgoKY2x1c3Rlcl9pZBgEIAEoCUIKCghfcGF5bG9hZCJcCghSZXNwb25zZRIMCgRsYXN0GAEgASgEEh0KBmV2ZW50cxgCIAMoCzINLmJ1cy52MS5FdmVudBIPCgdkZWxldGVkGAMgASgIEhIKCmNsdXN0ZXJfaWQYBCABKAkiKAoFRXZlbnQSDgoGbnVtYmVyGAEgASgEEg8KB3BheWxvYWQYAiABKAxiBnByb3RvMw");
 
 /**
  * Publishes an event, or asks for the next ones of a topic.
@@ -38,11 +38,11 @@ export type Request = Message<"bus.v1.Request"> & {
   after: bigint;
 
   /**
-   * The `origin` of the event with that number.
+   * The `cluster_id` of the event with that number.
    *
-   * @generated from field: string origin = 4;
+   * @generated from field: string cluster_id = 4;
    */
-  origin: string;
+  clusterId: string;
 };
 
 /**
@@ -53,9 +53,9 @@ export const RequestSchema: GenMessage<Request> = /*@__PURE__*/
   messageDesc(file_bus_v1_bus, 0);
 
 /**
- * @generated from message bus.v1.Answer
+ * @generated from message bus.v1.Response
  */
-export type Answer = Message<"bus.v1.Answer"> & {
+export type Response = Message<"bus.v1.Response"> & {
   /**
    * The number of the published event, or how far the node has looked.
    *
@@ -69,7 +69,7 @@ export type Answer = Message<"bus.v1.Answer"> & {
   events: Event[];
 
   /**
-   * The bus has deleted events that the client lacks, or the client's origin is a different bus.
+   * The bus has deleted events that the client lacks, or the client's cluster ID is not this bus's.
    *
    * @generated from field: bool deleted = 3;
    */
@@ -78,16 +78,16 @@ export type Answer = Message<"bus.v1.Answer"> & {
   /**
    * Identifies this bus. A bus that is bootstrapped again or recovered reuses event numbers.
    *
-   * @generated from field: string origin = 4;
+   * @generated from field: string cluster_id = 4;
    */
-  origin: string;
+  clusterId: string;
 };
 
 /**
- * Describes the message bus.v1.Answer.
- * Use `create(AnswerSchema)` to create a new message.
+ * Describes the message bus.v1.Response.
+ * Use `create(ResponseSchema)` to create a new message.
  */
-export const AnswerSchema: GenMessage<Answer> = /*@__PURE__*/
+export const ResponseSchema: GenMessage<Response> = /*@__PURE__*/
   messageDesc(file_bus_v1_bus, 1);
 
 /**

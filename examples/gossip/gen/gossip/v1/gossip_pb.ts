@@ -13,7 +13,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file gossip/v1/gossip.proto.
  */
 export const file_gossip_v1_gossip: GenFile = /*@__PURE__*/
-  fileDesc("ChZnb3NzaXAvdjEvZ29zc2lwLnByb3RvEglnb3NzaXAudjEiFAoERGF0YRIMCgRkYXRhGAEgASgMMsEBCgZHb3NzaXASPwoGU3ByZWFkEg8uZ29zc2lwLnYxLkRhdGEaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAWC5BgEUGFzcxI9CgRQYXNzEg8uZ29zc2lwLnYxLkRhdGEaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgEUGFzcxI3CgZMYXRlc3QSFi5nb29nbGUucHJvdG9idWYuRW1wdHkaDy5nb3NzaXAudjEuRGF0YSIE+OMYBGIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_options]);
+  fileDesc("ChZnb3NzaXAvdjEvZ29zc2lwLnByb3RvEglnb3NzaXAudjEiFAoERGF0YRIMCgRkYXRhGAEgASgMMsEBCgZHb3NzaXASPwoGU3ByZWFkEg8uZ29zc2lwLnYxLkRhdGEaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAWC5BgEUHVzaBI9CgRQdXNoEg8uZ29zc2lwLnYxLkRhdGEaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgEUHVzaBI3CgZMYXRlc3QSFi5nb29nbGUucHJvdG9idWYuRW1wdHkaDy5nb3NzaXAudjEuRGF0YSIE+OMYBGIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_options]);
 
 /**
  * @generated from message gossip.v1.Data
@@ -51,9 +51,9 @@ export const Gossip: GenService<{
   /**
    * A node passes the data on.
    *
-   * @generated from rpc gossip.v1.Gossip.Pass
+   * @generated from rpc gossip.v1.Gossip.Push
    */
-  pass: {
+  push: {
     methodKind: "unary";
     input: typeof DataSchema;
     output: typeof EmptySchema;

@@ -38,7 +38,7 @@ export interface GossipClient {
  * The methods that nodes of Gossip handle.
  */
 export interface GossipMethods {
-  readonly spread: Service.Multiparty<Data, Empty, "pass">;
-  readonly pass: Service.Phase<Data, "pass", "spread">;
+  readonly spread: Service.Multiparty<Data, Empty, "push">;
+  readonly push: Service.Phase<Data, "push", "spread">;
   readonly latest: Service.Unary<Empty, Data>;
 }

@@ -15,7 +15,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file hotstuff/v1/hotstuff.proto.
  */
 export const file_hotstuff_v1_hotstuff: GenFile = /*@__PURE__*/
-  fileDesc("Chpob3RzdHVmZi92MS9ob3RzdHVmZi5wcm90bxILaG90c3R1ZmYudjEiGQoHQ29tbWFuZBIOCgZhbW91bnQYASABKAUiFQoGUmVzdWx0EgsKA3N1bRgBIAEoBSKIAQoFQmxvY2sSFAoGaGVpZ2h0GAEgASgBQgSY5BgBEhIKBHZpZXcYAiABKAFCBJjkGAESKAoHanVzdGlmeRgDIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUSKwoIcmVxdWVzdHMYBCADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QiPAoETmFtZRIUCgZoZWlnaHQYASABKAFCBJjkGAESEgoEdmlldxgCIAEoAUIEmOQYARIKCgJpZBgDIAEoDCIqCgVDaGFpbhIhCgZibG9ja3MYASADKAsyES5ob3RzdHVmZi52MS5OYW1lIkQKBFZpZXcSEgoEdmlldxgBIAEoAUIEmOQYARIoCgdqdXN0aWZ5GAIgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSI8CgVTdGF0ZRITCgVpbmRleBgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwSDgoGbGVuZ3RoGAMgASgNIroBCgZSZWNvcmQSFAoEdmlldxgBIAEoAUIEmOQYAUgAEiIKBXZvdGVkGAMgASgLMhEuaG90c3R1ZmYudjEuTmFtZUgAEiMKBmxvY2tlZBgEIAEoCzIRLmhvdHN0dWZmLnYxLk5hbWVIABIjCgRoaWdoGAUgASgLMhMuaG90c3R1ZmYudjEuUHJvdmVuSAASIgoFYmxvY2sYBiABKAsyES5ob3RzdHVmZi52MS5LZXB0SABCCAoGcmVjb3JkIlkKBlByb3ZlbhIhCgVjaGFpbhgBIAEoCzISLmhvdHN0dWZmLnYxLkNoYWluEiwKC2NlcnRpZmljYXRlGAIgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSJKCgRLZXB0Eh8KBG5hbWUYASABKAsyES5ob3RzdHVmZi52MS5OYW1lEiEKBWJsb2NrGAIgASgLMhIuaG90c3R1ZmYudjEuQmxvY2sy9gMKCEhvdFN0dWZmEkUKBlN1Ym1pdBIULmhvdHN0dWZmLnYxLkNvbW1hbmQaEy5ob3RzdHVmZi52MS5SZXN1bHQiEPjjGAWC5BgEbm9uZYjkGAESOwoHUHJvcG9zZRISLmhvdHN0dWZmLnYxLkJsb2NrGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGEjwKBFZvdGUSEi5ob3RzdHVmZi52MS5DaGFpbhoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSII+OMYBojkGAESOgoHTmV3VmlldxIRLmhvdHN0dWZmLnYxLlZpZXcaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSOQoGRGVjaWRlEhEuaG90c3R1ZmYudjEuTmFtZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhI3CgRXYW50EhEuaG90c3R1ZmYudjEuTmFtZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhI4CgRHaXZlEhIuaG90c3R1ZmYudjEuQmxvY2saFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSPgoKQ2hlY2twb2ludBISLmhvdHN0dWZmLnYxLlN0YXRlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("Chpob3RzdHVmZi92MS9ob3RzdHVmZi5wcm90bxILaG90c3R1ZmYudjEiGQoHQ29tbWFuZBIOCgZhbW91bnQYASABKAUiFQoGUmVzdWx0EgsKA3N1bRgBIAEoBSKIAQoFQmxvY2sSFAoGaGVpZ2h0GAEgASgBQgSY5BgBEhIKBHZpZXcYAiABKAFCBJjkGAESKAoHanVzdGlmeRgDIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUSKwoIcmVxdWVzdHMYBCADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QiQAoIQmxvY2tSZWYSFAoGaGVpZ2h0GAEgASgBQgSY5BgBEhIKBHZpZXcYAiABKAFCBJjkGAESCgoCaWQYAyABKAwiLgoFQ2hhaW4SJQoGYmxvY2tzGAEgAygLMhUuaG90c3R1ZmYudjEuQmxvY2tSZWYiRAoEVmlldxISCgR2aWV3GAEgASgBQgSY5BgBEigKB2p1c3RpZnkYAiABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlIj8KCFNuYXBzaG90EhMKBWluZGV4GAEgASgBQgSY5BgBEg4KBmRpZ2VzdBgCIAEoDBIOCgZsZW5ndGgYAyABKA0i0QEKBlJlY29yZBIUCgR2aWV3GAEgASgBQgSY5BgBSAASJgoFdm90ZWQYAyABKAsyFS5ob3RzdHVmZi52MS5CbG9ja1JlZkgAEicKBmxvY2tlZBgEIAEoCzIVLmhvdHN0dWZmLnYxLkJsb2NrUmVmSAASKwoEaGlnaBgFIAEoCzIbLmhvdHN0dWZmLnYxLkNlcnRpZmllZENoYWluSAASKQoFYmxvY2sYBiABKAsyGC5ob3RzdHVmZi52MS5TdG9yZWRCbG9ja0gAQggKBnJlY29yZCJhCg5DZXJ0aWZpZWRDaGFpbhIhCgVjaGFpbhgBIAEoCzISLmhvdHN0dWZmLnYxLkNoYWluEiwKC2NlcnRpZmljYXRlGAIgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSJUCgtTdG9yZWRCbG9jaxIiCgNyZWYYASABKAsyFS5ob3RzdHVmZi52MS5CbG9ja1JlZhIhCgVibG9jaxgCIAEoCzISLmhvdHN0dWZmLnYxLkJsb2NrMo0ECghIb3RTdHVmZhJFCgZTdWJtaXQSFC5ob3RzdHVmZi52MS5Db21tYW5kGhMuaG90c3R1ZmYudjEuUmVzdWx0IhD44xgFguQYBG5vbmWI5BgBEjsKB1Byb3Bvc2USEi5ob3RzdHVmZi52MS5CbG9jaxoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhI8CgRWb3RlEhIuaG90c3R1ZmYudjEuQ2hhaW4aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiCPjjGAaI5BgBEjoKB05ld1ZpZXcSES5ob3RzdHVmZi52MS5WaWV3GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGEj0KBkRlY2lkZRIVLmhvdHN0dWZmLnYxLkJsb2NrUmVmGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGEkEKCkZldGNoQmxvY2sSFS5ob3RzdHVmZi52MS5CbG9ja1JlZhoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhI+CgpCbG9ja1JlcGx5EhIuaG90c3R1ZmYudjEuQmxvY2saFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSQQoKQ2hlY2twb2ludBIVLmhvdHN0dWZmLnYxLlNuYXBzaG90GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * @generated from message hotstuff.v1.Command
@@ -88,9 +88,9 @@ export const BlockSchema: GenMessage<Block> = /*@__PURE__*/
   messageDesc(file_hotstuff_v1_hotstuff, 2);
 
 /**
- * @generated from message hotstuff.v1.Name
+ * @generated from message hotstuff.v1.BlockRef
  */
-export type Name = Message<"hotstuff.v1.Name"> & {
+export type BlockRef = Message<"hotstuff.v1.BlockRef"> & {
   /**
    * @generated from field: double height = 1;
    */
@@ -110,23 +110,23 @@ export type Name = Message<"hotstuff.v1.Name"> & {
 };
 
 /**
- * Describes the message hotstuff.v1.Name.
- * Use `create(NameSchema)` to create a new message.
+ * Describes the message hotstuff.v1.BlockRef.
+ * Use `create(BlockRefSchema)` to create a new message.
  */
-export const NameSchema: GenMessage<Name> = /*@__PURE__*/
+export const BlockRefSchema: GenMessage<BlockRef> = /*@__PURE__*/
   messageDesc(file_hotstuff_v1_hotstuff, 3);
 
 /**
- * A block and the two below it, the highest first. With these names a certificate shows what to
- * lock and what to decide, also to a node that lacks the blocks.
+ * A block and the two below it, the highest first. With these references, a certificate shows what
+ * to lock and what to decide, even to a node that lacks the blocks.
  *
  * @generated from message hotstuff.v1.Chain
  */
 export type Chain = Message<"hotstuff.v1.Chain"> & {
   /**
-   * @generated from field: repeated hotstuff.v1.Name blocks = 1;
+   * @generated from field: repeated hotstuff.v1.BlockRef blocks = 1;
    */
-  blocks: Name[];
+  blocks: BlockRef[];
 };
 
 /**
@@ -161,9 +161,9 @@ export const ViewSchema: GenMessage<View> = /*@__PURE__*/
   messageDesc(file_hotstuff_v1_hotstuff, 5);
 
 /**
- * @generated from message hotstuff.v1.State
+ * @generated from message hotstuff.v1.Snapshot
  */
-export type State = Message<"hotstuff.v1.State"> & {
+export type Snapshot = Message<"hotstuff.v1.Snapshot"> & {
   /**
    * @generated from field: double index = 1;
    */
@@ -181,10 +181,10 @@ export type State = Message<"hotstuff.v1.State"> & {
 };
 
 /**
- * Describes the message hotstuff.v1.State.
- * Use `create(StateSchema)` to create a new message.
+ * Describes the message hotstuff.v1.Snapshot.
+ * Use `create(SnapshotSchema)` to create a new message.
  */
-export const StateSchema: GenMessage<State> = /*@__PURE__*/
+export const SnapshotSchema: GenMessage<Snapshot> = /*@__PURE__*/
   messageDesc(file_hotstuff_v1_hotstuff, 6);
 
 /**
@@ -204,27 +204,27 @@ export type Record = Message<"hotstuff.v1.Record"> & {
     case: "view";
   } | {
     /**
-     * @generated from field: hotstuff.v1.Name voted = 3;
+     * @generated from field: hotstuff.v1.BlockRef voted = 3;
      */
-    value: Name;
+    value: BlockRef;
     case: "voted";
   } | {
     /**
-     * @generated from field: hotstuff.v1.Name locked = 4;
+     * @generated from field: hotstuff.v1.BlockRef locked = 4;
      */
-    value: Name;
+    value: BlockRef;
     case: "locked";
   } | {
     /**
-     * @generated from field: hotstuff.v1.Proven high = 5;
+     * @generated from field: hotstuff.v1.CertifiedChain high = 5;
      */
-    value: Proven;
+    value: CertifiedChain;
     case: "high";
   } | {
     /**
-     * @generated from field: hotstuff.v1.Kept block = 6;
+     * @generated from field: hotstuff.v1.StoredBlock block = 6;
      */
-    value: Kept;
+    value: StoredBlock;
     case: "block";
   } | { case: undefined; value?: undefined };
 };
@@ -237,9 +237,9 @@ export const RecordSchema: GenMessage<Record> = /*@__PURE__*/
   messageDesc(file_hotstuff_v1_hotstuff, 7);
 
 /**
- * @generated from message hotstuff.v1.Proven
+ * @generated from message hotstuff.v1.CertifiedChain
  */
-export type Proven = Message<"hotstuff.v1.Proven"> & {
+export type CertifiedChain = Message<"hotstuff.v1.CertifiedChain"> & {
   /**
    * @generated from field: hotstuff.v1.Chain chain = 1;
    */
@@ -252,22 +252,22 @@ export type Proven = Message<"hotstuff.v1.Proven"> & {
 };
 
 /**
- * Describes the message hotstuff.v1.Proven.
- * Use `create(ProvenSchema)` to create a new message.
+ * Describes the message hotstuff.v1.CertifiedChain.
+ * Use `create(CertifiedChainSchema)` to create a new message.
  */
-export const ProvenSchema: GenMessage<Proven> = /*@__PURE__*/
+export const CertifiedChainSchema: GenMessage<CertifiedChain> = /*@__PURE__*/
   messageDesc(file_hotstuff_v1_hotstuff, 8);
 
 /**
  * Without `block`: the node wants it.
  *
- * @generated from message hotstuff.v1.Kept
+ * @generated from message hotstuff.v1.StoredBlock
  */
-export type Kept = Message<"hotstuff.v1.Kept"> & {
+export type StoredBlock = Message<"hotstuff.v1.StoredBlock"> & {
   /**
-   * @generated from field: hotstuff.v1.Name name = 1;
+   * @generated from field: hotstuff.v1.BlockRef ref = 1;
    */
-  name?: Name | undefined;
+  ref?: BlockRef | undefined;
 
   /**
    * @generated from field: hotstuff.v1.Block block = 2;
@@ -276,10 +276,10 @@ export type Kept = Message<"hotstuff.v1.Kept"> & {
 };
 
 /**
- * Describes the message hotstuff.v1.Kept.
- * Use `create(KeptSchema)` to create a new message.
+ * Describes the message hotstuff.v1.StoredBlock.
+ * Use `create(StoredBlockSchema)` to create a new message.
  */
-export const KeptSchema: GenMessage<Kept> = /*@__PURE__*/
+export const StoredBlockSchema: GenMessage<StoredBlock> = /*@__PURE__*/
   messageDesc(file_hotstuff_v1_hotstuff, 9);
 
 /**
@@ -333,23 +333,23 @@ export const HotStuff: GenService<{
    */
   decide: {
     methodKind: "unary";
-    input: typeof NameSchema;
+    input: typeof BlockRefSchema;
     output: typeof EmptySchema;
   },
   /**
    * The sender lacks a decided block. A faulty leader shows each one to a quorum only.
    *
-   * @generated from rpc hotstuff.v1.HotStuff.Want
+   * @generated from rpc hotstuff.v1.HotStuff.FetchBlock
    */
-  want: {
+  fetchBlock: {
     methodKind: "unary";
-    input: typeof NameSchema;
+    input: typeof BlockRefSchema;
     output: typeof EmptySchema;
   },
   /**
-   * @generated from rpc hotstuff.v1.HotStuff.Give
+   * @generated from rpc hotstuff.v1.HotStuff.BlockReply
    */
-  give: {
+  blockReply: {
     methodKind: "unary";
     input: typeof BlockSchema;
     output: typeof EmptySchema;
@@ -361,7 +361,7 @@ export const HotStuff: GenService<{
    */
   checkpoint: {
     methodKind: "unary";
-    input: typeof StateSchema;
+    input: typeof SnapshotSchema;
     output: typeof EmptySchema;
   },
 }> = /*@__PURE__*/

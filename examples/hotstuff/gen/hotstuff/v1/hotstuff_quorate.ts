@@ -3,7 +3,7 @@
 /* eslint-disable */
 
 import { Service } from "quorate";
-import type { Block, Chain, Command, Name, Result, State, View } from "./hotstuff_pb.ts";
+import type { Block, BlockRef, Chain, Command, Result, Snapshot, View } from "./hotstuff_pb.ts";
 import { HotStuff as HotStuff$1 } from "./hotstuff_pb.ts";
 
 export * from "./hotstuff_pb.ts";
@@ -30,11 +30,11 @@ export interface HotStuffClient {
  */
 export interface HotStuffMethods {
   readonly submit: Service.Multiparty<Command, Result, never>;
-  readonly propose: Service.Phase<Block, "propose" | "vote" | "newView" | "decide" | "want" | "give" | "checkpoint", "submit">;
-  readonly vote: Service.Phase<Chain, "propose" | "vote" | "newView" | "decide" | "want" | "give" | "checkpoint", "submit">;
-  readonly newView: Service.Phase<View, "propose" | "vote" | "newView" | "decide" | "want" | "give" | "checkpoint", "submit">;
-  readonly decide: Service.Phase<Name, "propose" | "vote" | "newView" | "decide" | "want" | "give" | "checkpoint", "submit">;
-  readonly want: Service.Phase<Name, "propose" | "vote" | "newView" | "decide" | "want" | "give" | "checkpoint", "submit">;
-  readonly give: Service.Phase<Block, "propose" | "vote" | "newView" | "decide" | "want" | "give" | "checkpoint", "submit">;
-  readonly checkpoint: Service.Phase<State, "propose" | "vote" | "newView" | "decide" | "want" | "give" | "checkpoint", "submit">;
+  readonly propose: Service.Phase<Block, "propose" | "vote" | "newView" | "decide" | "fetchBlock" | "blockReply" | "checkpoint", "submit">;
+  readonly vote: Service.Phase<Chain, "propose" | "vote" | "newView" | "decide" | "fetchBlock" | "blockReply" | "checkpoint", "submit">;
+  readonly newView: Service.Phase<View, "propose" | "vote" | "newView" | "decide" | "fetchBlock" | "blockReply" | "checkpoint", "submit">;
+  readonly decide: Service.Phase<BlockRef, "propose" | "vote" | "newView" | "decide" | "fetchBlock" | "blockReply" | "checkpoint", "submit">;
+  readonly fetchBlock: Service.Phase<BlockRef, "propose" | "vote" | "newView" | "decide" | "fetchBlock" | "blockReply" | "checkpoint", "submit">;
+  readonly blockReply: Service.Phase<Block, "propose" | "vote" | "newView" | "decide" | "fetchBlock" | "blockReply" | "checkpoint", "submit">;
+  readonly checkpoint: Service.Phase<Snapshot, "propose" | "vote" | "newView" | "decide" | "fetchBlock" | "blockReply" | "checkpoint", "submit">;
 }

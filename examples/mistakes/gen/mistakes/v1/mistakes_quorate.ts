@@ -3,7 +3,7 @@
 /* eslint-disable */
 
 import { Service } from "quorate";
-import type { Lease, Outcome, Place, Proposal, Report, Round, Stamped, Text, Time, Total } from "./mistakes_pb.ts";
+import type { Lease, Outcome, Position, Proposal, Report, Round, Text, Time, Timestamped, Total } from "./mistakes_pb.ts";
 import { Account as Account$1, AtomicBroadcast as AtomicBroadcast$1, Commitment as Commitment$1, Exclusion as Exclusion$1, Paxos as Paxos$1, Raft as Raft$1, Zyzzyva as Zyzzyva$1 } from "./mistakes_pb.ts";
 import type { Empty } from "@bufbuild/protobuf/wkt";
 
@@ -135,15 +135,15 @@ export interface AtomicBroadcastClient {
    *
    * @generated from rpc mistakes.v1.AtomicBroadcast.Broadcast
    */
-  readonly broadcast: Service.MultipartyCall<Text, Place>;
+  readonly broadcast: Service.MultipartyCall<Text, Position>;
 }
 
 /**
  * The methods that nodes of AtomicBroadcast handle.
  */
 export interface AtomicBroadcastMethods {
-  readonly broadcast: Service.Multiparty<Text, Place, "propose">;
-  readonly propose: Service.Phase<Stamped, "propose", "broadcast">;
+  readonly broadcast: Service.Multiparty<Text, Position, "propose">;
+  readonly propose: Service.Phase<Timestamped, "propose", "broadcast">;
 }
 
 /**

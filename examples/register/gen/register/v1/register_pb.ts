@@ -13,14 +13,14 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file register/v1/register.proto.
  */
 export const file_register_v1_register: GenFile = /*@__PURE__*/
-  fileDesc("ChpyZWdpc3Rlci92MS9yZWdpc3Rlci5wcm90bxILcmVnaXN0ZXIudjEiOwoHU3RhbXBlZBIUCgZudW1iZXIYASABKAFCBJjkGAESCwoDdGllGAIgASgBEg0KBXZhbHVlGAMgASgJMoUBCghSZWdpc3RlchI7CgVRdWVyeRIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoULnJlZ2lzdGVyLnYxLlN0YW1wZWQiBPjjGAQSPAoGVXBkYXRlEhQucmVnaXN0ZXIudjEuU3RhbXBlZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBGIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_options]);
+  fileDesc("ChpyZWdpc3Rlci92MS9yZWdpc3Rlci5wcm90bxILcmVnaXN0ZXIudjEiRgoLVGFnZ2VkVmFsdWUSFAoGbnVtYmVyGAEgASgBQgSY5BgBEhIKCnRpZWJyZWFrZXIYAiABKAESDQoFdmFsdWUYAyABKAkyjQEKCFJlZ2lzdGVyEj8KBVF1ZXJ5EhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5GhgucmVnaXN0ZXIudjEuVGFnZ2VkVmFsdWUiBPjjGAQSQAoGVXBkYXRlEhgucmVnaXN0ZXIudjEuVGFnZ2VkVmFsdWUaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGARiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_options]);
 
 /**
  * A value and its timestamp. The higher number is newer.
  *
- * @generated from message register.v1.Stamped
+ * @generated from message register.v1.TaggedValue
  */
-export type Stamped = Message<"register.v1.Stamped"> & {
+export type TaggedValue = Message<"register.v1.TaggedValue"> & {
   /**
    * @generated from field: double number = 1;
    */
@@ -29,9 +29,9 @@ export type Stamped = Message<"register.v1.Stamped"> & {
   /**
    * Random, for the order of two writes with the same number.
    *
-   * @generated from field: double tie = 2;
+   * @generated from field: double tiebreaker = 2;
    */
-  tie: number;
+  tiebreaker: number;
 
   /**
    * @generated from field: string value = 3;
@@ -40,10 +40,10 @@ export type Stamped = Message<"register.v1.Stamped"> & {
 };
 
 /**
- * Describes the message register.v1.Stamped.
- * Use `create(StampedSchema)` to create a new message.
+ * Describes the message register.v1.TaggedValue.
+ * Use `create(TaggedValueSchema)` to create a new message.
  */
-export const StampedSchema: GenMessage<Stamped> = /*@__PURE__*/
+export const TaggedValueSchema: GenMessage<TaggedValue> = /*@__PURE__*/
   messageDesc(file_register_v1_register, 0);
 
 /**
@@ -60,7 +60,7 @@ export const Register: GenService<{
   query: {
     methodKind: "unary";
     input: typeof EmptySchema;
-    output: typeof StampedSchema;
+    output: typeof TaggedValueSchema;
   },
   /**
    * Stores a value, unless this node has a newer one.
@@ -69,7 +69,7 @@ export const Register: GenService<{
    */
   update: {
     methodKind: "unary";
-    input: typeof StampedSchema;
+    input: typeof TaggedValueSchema;
     output: typeof EmptySchema;
   },
 }> = /*@__PURE__*/

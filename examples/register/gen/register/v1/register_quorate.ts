@@ -3,7 +3,7 @@
 /* eslint-disable */
 
 import { Service } from "quorate";
-import type { Stamped } from "./register_pb.ts";
+import type { TaggedValue } from "./register_pb.ts";
 import { Register as Register$1 } from "./register_pb.ts";
 import type { Empty } from "@bufbuild/protobuf/wkt";
 
@@ -25,19 +25,19 @@ export interface RegisterClient {
    *
    * @generated from rpc register.v1.Register.Query
    */
-  readonly query: Service.QuorumCall<Empty, Stamped>;
+  readonly query: Service.QuorumCall<Empty, TaggedValue>;
   /**
    * Stores a value, unless this node has a newer one.
    *
    * @generated from rpc register.v1.Register.Update
    */
-  readonly update: Service.QuorumCall<Stamped, Empty>;
+  readonly update: Service.QuorumCall<TaggedValue, Empty>;
 }
 
 /**
  * The methods that nodes of Register handle.
  */
 export interface RegisterMethods {
-  readonly query: Service.Unary<Empty, Stamped>;
-  readonly update: Service.Unary<Stamped, Empty>;
+  readonly query: Service.Unary<Empty, TaggedValue>;
+  readonly update: Service.Unary<TaggedValue, Empty>;
 }

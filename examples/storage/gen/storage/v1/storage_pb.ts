@@ -13,7 +13,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file storage/v1/storage.proto.
  */
 export const file_storage_v1_storage: GenFile = /*@__PURE__*/
-  fileDesc("ChhzdG9yYWdlL3YxL3N0b3JhZ2UucHJvdG8SCnN0b3JhZ2UudjEiEgoDS2V5EgsKA2tleRgBIAEoCSI0CgVFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAkSDwoHdGltZV9tcxgDIAEoATLQAgoHU3RvcmFnZRIvCgNHZXQSDy5zdG9yYWdlLnYxLktleRoRLnN0b3JhZ2UudjEuRW50cnkiBPjjGAESMAoEUmVhZBIPLnN0b3JhZ2UudjEuS2V5GhEuc3RvcmFnZS52MS5FbnRyeSIE+OMYBBI4CgVXcml0ZRIRLnN0b3JhZ2UudjEuRW50cnkaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAQSNwoEVGVsbBIRLnN0b3JhZ2UudjEuRW50cnkaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAISOgoHVGVsbEFsbBIRLnN0b3JhZ2UudjEuRW50cnkaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAMSMwoHUmVhZEZvchIPLnN0b3JhZ2UudjEuS2V5GhEuc3RvcmFnZS52MS5FbnRyeSIE+OMYAWIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_options]);
+  fileDesc("ChhzdG9yYWdlL3YxL3N0b3JhZ2UucHJvdG8SCnN0b3JhZ2UudjEiEgoDS2V5EgsKA2tleRgBIAEoCSI0CgVFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAkSDwoHdGltZV9tcxgDIAEoATLWAgoHU3RvcmFnZRIvCgNHZXQSDy5zdG9yYWdlLnYxLktleRoRLnN0b3JhZ2UudjEuRW50cnkiBPjjGAESMAoEUmVhZBIPLnN0b3JhZ2UudjEuS2V5GhEuc3RvcmFnZS52MS5FbnRyeSIE+OMYBBI4CgVXcml0ZRIRLnN0b3JhZ2UudjEuRW50cnkaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAQSOQoGTm90aWZ5EhEuc3RvcmFnZS52MS5FbnRyeRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYAhI8CglOb3RpZnlBbGwSES5zdG9yYWdlLnYxLkVudHJ5GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgDEjUKCVByb3h5UmVhZBIPLnN0b3JhZ2UudjEuS2V5GhEuc3RvcmFnZS52MS5FbnRyeSIE+OMYAWIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_options]);
 
 /**
  * @generated from message storage.v1.Key
@@ -100,17 +100,17 @@ export const Storage: GenService<{
   /**
    * The same without an answer, to one node and to all.
    *
-   * @generated from rpc storage.v1.Storage.Tell
+   * @generated from rpc storage.v1.Storage.Notify
    */
-  tell: {
+  notify: {
     methodKind: "unary";
     input: typeof EntrySchema;
     output: typeof EmptySchema;
   },
   /**
-   * @generated from rpc storage.v1.Storage.TellAll
+   * @generated from rpc storage.v1.Storage.NotifyAll
    */
-  tellAll: {
+  notifyAll: {
     methodKind: "unary";
     input: typeof EntrySchema;
     output: typeof EmptySchema;
@@ -118,9 +118,9 @@ export const Storage: GenService<{
   /**
    * One node reads from a quorum for the client.
    *
-   * @generated from rpc storage.v1.Storage.ReadFor
+   * @generated from rpc storage.v1.Storage.ProxyRead
    */
-  readFor: {
+  proxyRead: {
     methodKind: "unary";
     input: typeof KeySchema;
     output: typeof EntrySchema;

@@ -41,19 +41,19 @@ export interface StorageClient {
   /**
    * The same without an answer, to one node and to all.
    *
-   * @generated from rpc storage.v1.Storage.Tell
+   * @generated from rpc storage.v1.Storage.Notify
    */
-  readonly tell: Service.Unicast<Entry>;
+  readonly notify: Service.Unicast<Entry>;
   /**
-   * @generated from rpc storage.v1.Storage.TellAll
+   * @generated from rpc storage.v1.Storage.NotifyAll
    */
-  readonly tellAll: Service.Multicast<Entry>;
+  readonly notifyAll: Service.Multicast<Entry>;
   /**
    * One node reads from a quorum for the client.
    *
-   * @generated from rpc storage.v1.Storage.ReadFor
+   * @generated from rpc storage.v1.Storage.ProxyRead
    */
-  readonly readFor: Service.RpcCall<Key, Entry>;
+  readonly proxyRead: Service.RpcCall<Key, Entry>;
 }
 
 /**
@@ -63,7 +63,7 @@ export interface StorageMethods {
   readonly get: Service.Unary<Key, Entry>;
   readonly read: Service.Unary<Key, Entry>;
   readonly write: Service.Unary<Entry, Empty>;
-  readonly tell: Service.OneWay<Entry>;
-  readonly tellAll: Service.OneWay<Entry>;
-  readonly readFor: Service.Unary<Key, Entry>;
+  readonly notify: Service.OneWay<Entry>;
+  readonly notifyAll: Service.OneWay<Entry>;
+  readonly proxyRead: Service.Unary<Key, Entry>;
 }
