@@ -128,8 +128,8 @@ const main = async (): Promise<number> => {
   } catch (error) {
     const text = error instanceof Error ? error.message : String(error)
     const wrong = error instanceof UsageError
-    const remedy = wrong ? "; npm run bench -- --help lists names and options" : ""
-    process.stderr.write(`bench: ${text}${remedy}\n`)
+    const hint = wrong ? "; npm run bench -- --help lists names and options" : ""
+    process.stderr.write(`bench: ${text}${hint}\n`)
     return wrong ? 2 : 1
   }
 }

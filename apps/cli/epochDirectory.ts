@@ -133,7 +133,7 @@ export const openWal = (disk: Disk, id: NodeId, group: string, init = false): Wa
 }
 
 export const unwrapStorage = <A extends object>(made: A | Problem): A => {
-  if ("what" in made) throw new StorageError(made)
+  if ("reason" in made) throw new StorageError(made)
   return made
 }
 

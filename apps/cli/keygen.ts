@@ -281,8 +281,8 @@ const writeFiles = (files: ReadonlyArray<OutputFile>): void => {
       for (const made of files.slice(0, i)) rmSync(made.file, { force: true })
       const exists = getSystemErrorCode(error) === "EEXIST"
       const why = exists ? "it exists, and nothing is overwritten" : formatSystemError(error)
-      const remedy = exists ? "" : `; ${getSystemErrorHint(error)}`
-      throw new CliError(1, `${file}: ${why}; nothing was made${remedy}`)
+      const hint = exists ? "" : `; ${getSystemErrorHint(error)}`
+      throw new CliError(1, `${file}: ${why}; nothing was made${hint}`)
     }
   }
 }

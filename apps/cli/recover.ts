@@ -126,9 +126,9 @@ const readSurvivor = (folder: string, file?: string, id?: string): Survivor => {
     withoutRepairs(openDirectory(dirname(place))),
     IDENTITY_FILE
   )
-  if ("what" in read) {
-    const remedy = read.dataLoss === true ? "use another member's data directory" : read.remedy
-    throw new CliError(1, `${formatCause(read)}; ${remedy}`)
+  if ("reason" in read) {
+    const hint = read.dataLoss === true ? "use another member's data directory" : read.hint
+    throw new CliError(1, `${formatCause(read)}; ${hint}`)
   }
   const kept = read.value!
   if (isAside) return { id: Number(basename(member)), group: kept.group, folder, isInstance: true }
@@ -165,8 +165,8 @@ const recoverSurvivor = (survivor: Survivor, making: string, out: string): strin
     const applied = writeEpoch(made, epoch, (append) => buildRecoveryWal(source.logs, append))
     const [corruption] = source.corruptions
     if (corruption !== undefined && (applied ?? []).length === 0) {
-      const remedy = "use another member's data directory, or restore a backup"
-      throw new CliError(1, `${corruption}; no complete state precedes the corruption: ${remedy}`)
+      const hint = "use another member's data directory, or restore a backup"
+      throw new CliError(1, `${corruption}; no complete state precedes the corruption: ${hint}`)
     }
     if (applied === undefined)
       throw new CliError(1, `${folder} has no state yet; take the folder of another member`)

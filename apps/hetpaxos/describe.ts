@@ -67,11 +67,11 @@ export const describeStalls = (graph: LearnerGraph): ReadonlyArray<string> => {
  */
 export const findProblem = (graph: LearnerGraph): GroupProblem | undefined => {
   const clash = describeClash(graph)
-  if (clash !== undefined) return { what: `invalid learner graph: ${clash}`, remedy: CLASH_HINT }
+  if (clash !== undefined) return { reason: `invalid learner graph: ${clash}`, hint: CLASH_HINT }
   if (graph.isMerged || graph.allowStalls) return undefined
   const lines = describeStalls(graph)
   // One schedule and the cause are enough for an error message.
-  return { what: lines.toSpliced(1, lines.length - 2).join("; "), remedy: STALL_HINT }
+  return { reason: lines.toSpliced(1, lines.length - 2).join("; "), hint: STALL_HINT }
 }
 
 export interface GraphReport {

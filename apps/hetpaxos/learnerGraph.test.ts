@@ -105,7 +105,7 @@ describe("checkGroup", () => {
     const learners = (needed: number) =>
       graph({ red: { needed, of } }, agree("red", { needed, of }))
     expect(problemIn(size, learners(needed))).toBeUndefined()
-    expect(problemIn(size, learners(needed - 1))?.what).toMatch(/^invalid learner graph: /)
+    expect(problemIn(size, learners(needed - 1))?.reason).toMatch(/^invalid learner graph: /)
   })
 
   it("analyzes seven organizations of four nodes", () => {
@@ -114,16 +114,16 @@ describe("checkGroup", () => {
       of: range(7, 0).map((i) => ({ needed: 3, of: range(4, 1 + 4 * i) }))
     })
     const problem = (red: number, blue: number) =>
-      problemIn(28, graph({ red: most(red), blue: most(blue) }, agree("red blue", most(5))))?.what
+      problemIn(28, graph({ red: most(red), blue: most(blue) }, agree("red blue", most(5))))?.reason
     expect(problem(5, 5)).toBeUndefined()
     expect(problem(5, 6)).toBeUndefined()
     expect(problem(4, 4)).toMatch(/^invalid learner graph: /)
   })
 
   it("rejects too many acceptors or learners", () => {
-    expect(problemIn(32)?.what).toBe("too many acceptors: 32")
+    expect(problemIn(32)?.reason).toBe("too many acceptors: 32")
     const learners = Object.fromEntries(range(11).map((name) => [`l${name}`, threshold(1, "1")]))
-    expect(problemIn(1, graph(learners, agree("l1", threshold(1, "1"))))?.what).toBe(
+    expect(problemIn(1, graph(learners, agree("l1", threshold(1, "1"))))?.reason).toBe(
       "too many learners: 11"
     )
   })
@@ -134,7 +134,7 @@ describe("checkGroup", () => {
       of: range(31).map((node) => ({ needed: 2, of: [node, 1 + ((node * step) % 31)] }))
     })
     const tangled = graph({ red: pairs(7) }, agree("red", pairs(12)))
-    expect(problemIn(31, tangled)?.what).toBe("the learner graph is too complex to analyze")
+    expect(problemIn(31, tangled)?.reason).toBe("the learner graph is too complex to analyze")
   })
 })
 

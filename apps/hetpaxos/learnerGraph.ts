@@ -34,13 +34,13 @@ export interface LearnerGraph {
 /** The graph cannot be used. The message tells where the mistake is, and the remedy. */
 export class LearnerGraphError extends Error implements GroupProblem {
   override readonly name = "LearnerGraphError"
-  readonly what: string
-  readonly remedy: string
+  readonly reason: string
+  readonly hint: string
 
-  constructor(what: string, remedy: string) {
-    super(`${what}; ${remedy}`)
-    this.what = what
-    this.remedy = remedy
+  constructor(reason: string, hint: string) {
+    super(`${reason}; ${hint}`)
+    this.reason = reason
+    this.hint = hint
   }
 }
 

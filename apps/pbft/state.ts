@@ -84,8 +84,8 @@ export const checkGroup = ({ size }: QuorumSystem) =>
   size <= MEMBERS_MAX
     ? undefined
     : {
-        what: `the group has ${size} members, but PBFT supports at most ${MEMBERS_MAX}`,
-        remedy: "remove members from the group file"
+        reason: `the group has ${size} members, but PBFT supports at most ${MEMBERS_MAX}`,
+        hint: "remove members from the group file"
       }
 
 export const initialState = (): Durable => ({

@@ -133,11 +133,8 @@ export const checkKey = (
     used -= bytes
   }
   if (used < capacity) return
-  const remedy = "retry when older keys have expired, or lower idempotencyKeyTtlMs"
-  throw new RejectedError(
-    `idempotency key store is full (limit: ${capacity} bytes): ${remedy}`,
-    503
-  )
+  const hint = "retry when older keys have expired, or lower idempotencyKeyTtlMs"
+  throw new RejectedError(`idempotency key store is full (limit: ${capacity} bytes): ${hint}`, 503)
 }
 
 /** Returns when a key expires that is stored at `timeMs`. A client chooses `ttlMs`. */

@@ -357,8 +357,8 @@ const resolveListenPort = async (listen: string | undefined): Promise<string | u
 const checkStateLimit = ({ stateBytesMax, onWarning }: StartOptions, group: GroupConfig): void => {
   const actual = group.stateBytesMax ?? LIMITS.stateBytesMax
   if (stateBytesMax === undefined || stateBytesMax === actual) return
-  const remedy = "to change it, take a backup and run quorate restore --state-bytes-max"
-  onWarning?.(`ignoring stateBytesMax ${stateBytesMax}: the group's limit is ${actual}; ${remedy}`)
+  const hint = "to change it, take a backup and run quorate restore --state-bytes-max"
+  onWarning?.(`ignoring stateBytesMax ${stateBytesMax}: the group's limit is ${actual}; ${hint}`)
 }
 
 const checkTls = ({ tls, group }: StartOptions): void => {
@@ -427,8 +427,8 @@ const makeServiceClient = <C extends Commands<any>>(
 
 const toByzantineOptions = (name: string, options: ByzantineStartOptions) => {
   const { group, id = 1, dataDir, listen, key, bootstrap } = options
-  const remedy = `npx quorate keygen --group ${name} --nodes 4 --durable --out keys`
-  if (key === undefined) throw new TypeError(`"key" is missing; to make keys, run: ${remedy}`)
+  const hint = `npx quorate keygen --group ${name} --nodes 4 --durable --out keys`
+  if (key === undefined) throw new TypeError(`"key" is missing; to make keys, run: ${hint}`)
   return { group, id: Number(id), dataDir, listen, key, bootstrap }
 }
 

@@ -67,7 +67,7 @@ class Worker {
   private readonly child: ChildProcess
   private readonly exited: Promise<void>
   private waiting: { kind: string; resolve: (m: any) => void; reject: (e: Error) => void }[] = []
-  private why: Error | undefined
+  private reason: Error | undefined
   /** The process has this id on its host. */
   private pid: number | undefined
 
@@ -96,7 +96,7 @@ class Worker {
     kind: K,
     msMax: number
   ): Promise<WorkerReply<K>> {
-    if (this.why !== undefined) return Promise.reject(this.why)
+    if (this.reason !== undefined) return Promise.reject(this.reason)
     return new Promise((resolve, reject) => {
       const late = () => this.fail(`did not answer "${message.kind}" within ${msMax} ms`)
       const timer = setTimeout(late, msMax)
@@ -136,16 +136,16 @@ class Worker {
   }
 
   private heard(message: FromWorker): void {
-    if (message.kind === "failed") return this.fail(message.why)
+    if (message.kind === "failed") return this.fail(message.reason)
     if (message.kind === "started") this.pid = message.pid
     const index = this.waiting.findIndex(({ kind }) => kind === message.kind)
     const [answered] = index < 0 ? [] : this.waiting.splice(index, 1)
     answered?.resolve(message)
   }
 
-  private fail(why: string): void {
-    this.why ??= new Error(`${this.name}: ${why}`)
-    for (const { reject } of this.waiting.splice(0)) reject(this.why)
+  private fail(reason: string): void {
+    this.reason ??= new Error(`${this.name}: ${reason}`)
+    for (const { reject } of this.waiting.splice(0)) reject(this.reason)
   }
 }
 

@@ -34,7 +34,7 @@ export type FromWorker =
   | ({ readonly kind: "usage" } & ResourceUsage)
   | { readonly kind: "profiled" }
   | ({ readonly kind: "measured" } & Benchmark.Measurement & Pick<Measurement, "warm">)
-  | { readonly kind: "failed"; readonly why: string }
+  | { readonly kind: "failed"; readonly reason: string }
 
 const STOP_MS_MAX = 1_000
 /** The file to which it writes its answers. */
@@ -50,7 +50,7 @@ const sendToParent = (message: FromWorker): void => {
 const fail = (thrown: unknown): void => {
   sendToParent({
     kind: "failed",
-    why: thrown instanceof Error ? `${thrown.stack}` : String(thrown)
+    reason: thrown instanceof Error ? `${thrown.stack}` : String(thrown)
   })
 }
 

@@ -57,7 +57,7 @@ const callWorker = async (child: ChildProcess, message: ToWorker): Promise<Round
     const [answer] = (await Promise.race([once(child, "message", { signal }), ended])) as [
       FromWorker
     ]
-    if (answer.kind === "failed") throw new Error(answer.why)
+    if (answer.kind === "failed") throw new Error(answer.reason)
     return answer
   } finally {
     ended.catch(() => {})

@@ -24,7 +24,7 @@ export interface Round extends Omit<Measurement, "cpuUs" | "more"> {
   readonly cpuUs: number
   readonly spans: number
 }
-export type FromWorker = Round | { readonly kind: "failed"; readonly why: string }
+export type FromWorker = Round | { readonly kind: "failed"; readonly reason: string }
 
 let spans = 0
 /** An exporter that drops its spans: the cost of exporting is not measured. */
@@ -102,7 +102,7 @@ const handleMessage = (message: ToWorker): Promise<Round> =>
 process.on("message", (message: ToWorker) => {
   handleMessage(message).then(
     (found) => process.send?.(found),
-    (thrown) => process.send?.({ kind: "failed", why: String(thrown?.stack ?? thrown) })
+    (thrown) => process.send?.({ kind: "failed", reason: String(thrown?.stack ?? thrown) })
   )
 })
 process.on("disconnect", () => process.exit(0))

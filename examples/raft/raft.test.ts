@@ -25,6 +25,6 @@ it.effect("the first leader counts a call, in every order", () =>
         group.replies("add").length === 0 ? { holds: true } : { holds: false, reason: "answered" }
       )
     )
-    expect(found.why).toBe("answered")
+    expect(found.reason).toBe("answered")
   })
 )

@@ -64,13 +64,13 @@ const formatTitle = (event: LoggedEvent): string => {
     case "halted":
       return `stops: ${event.reason}`
     case "report":
-      return `reports: ${event.what}`
+      return `reports: ${event.type}`
     case "up":
       return `has a link to ${formatActorName(event.peer)}`
     case "down":
       return `has no link to ${formatActorName(event.peer)} any more`
     case "fault":
-      return `Fault: ${event.what}`
+      return `Fault: ${event.type}`
     default:
       return event.kind
   }
@@ -163,7 +163,7 @@ const describeEffect = (event: LoggedEvent): ReadonlyArray<string> => {
     case "dropped":
       return [`drops ${event.count}: ${event.reason}`]
     case "report":
-      return [`reports ${event.what}: ${event.detail}`]
+      return [`reports ${event.type}: ${event.detail}`]
     default:
       return []
   }

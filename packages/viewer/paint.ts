@@ -356,7 +356,7 @@ const getMarker = (
     case "timer":
       return { colour: muted, label: `timer ${event.name}` }
     case "report":
-      return { colour: bad, label: event.what }
+      return { colour: bad, label: event.type }
     case "up":
     case "down":
       return { colour: muted, label: `${formatActorName(event.peer)} ${event.kind}` }

@@ -113,7 +113,7 @@ describe("the layout", () => {
   })
 
   it("shows the faults before a call's end, and none after it", () => {
-    const fault = { at: "simulator", kind: "fault", what: "partition", detail: "" } as const
+    const fault = { at: "simulator", kind: "fault", type: "partition", detail: "" } as const
     const run = readRun({
       events: [{ ...fault, atMs: 0 }, ...makeBroadcastEvents(LANE, 10), { ...fault, atMs: 90 }]
     })
@@ -153,13 +153,13 @@ describe("the situation of a node", () => {
     const run = readRun({
       events: [
         { ...at(0, 1), kind: "state", protocol: "a.B", state: { leader: 1 } },
-        { ...at(1, "simulator"), kind: "fault", what: "diskLost", detail: "node 1 loses its disk" },
+        { ...at(1, "simulator"), kind: "fault", type: "diskLost", detail: "node 1 loses its disk" },
         { ...at(2, 1), kind: "timer", name: "silence", directives: [] },
         { ...at(3, 1), kind: "halted", reason: "crash" }
       ]
     })
     const { running, states, fault } = computeNodeView(run, 1, 2)
-    expect([running, [...states], fault?.what]).toEqual([
+    expect([running, [...states], fault?.type]).toEqual([
       true,
       [["a.B", { leader: 1 }]],
       "diskLost"

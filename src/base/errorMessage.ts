@@ -11,9 +11,9 @@ export const formatThrown = (thrown: unknown): string => {
 export const getErrorMessage = (thrown: unknown): string =>
   formatThrown(thrown instanceof Error ? thrown.message : thrown)
 
-/** The remedy that an error of a disk has for the operator, or `otherwise`. */
+/** Returns the hint that a disk error has for the operator, or `otherwise`. */
 export const getErrorHint = (thrown: unknown, otherwise: string): string =>
-  thrown instanceof Error && "remedy" in thrown ? String(thrown.remedy) : otherwise
+  thrown instanceof Error && "hint" in thrown ? String(thrown.hint) : otherwise
 
 /** Whether an error of a disk means that the stored data is unreadable or missing. */
 export const isDataLoss = (thrown: unknown): boolean =>

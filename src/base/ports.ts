@@ -22,7 +22,7 @@ export interface Disk {
   /** Sorted names of the files, without those that the disk keeps for itself. */
   readonly list: () => ReadonlyArray<string>
   /**
-   * Returns the whole file. Throws an Error whose message is for an operator. A `remedy` of the
+   * Returns the whole file. Throws an Error whose message is for an operator. A `hint` of the
    * Error says what to do, and its `dataLoss` is true if the data is unreadable or missing.
    */
   readonly read: (name: string) => Uint8Array

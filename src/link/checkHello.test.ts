@@ -45,8 +45,8 @@ describe("two hellos", () => {
       'both sides are node 1 of group "g": give every process its own id'
     ]
   ]
-  for (const [what, theirs, code, detail] of refused) {
-    it(`are refused with a reason and a remedy for different ${what}`, () => {
+  for (const [reason, theirs, code, detail] of refused) {
+    it(`are refused with a reason and a hint for different ${reason}`, () => {
       const protocols = new Uint8Array(32).fill(0xcd)
       expect(checkHello(makeHello(1, { protocols }), theirs)).toEqual({ code, detail })
     })
@@ -56,9 +56,9 @@ describe("two hellos", () => {
 it("a node whose log ends before what a member has received is told to put the newest back", () => {
   expect(checkRollback(1, makeHello(2, { receivedSequence: 7 }), 7)).toBeUndefined()
   expect(checkRollback(1, makeHello(2, { receivedSequence: 7 }), 6)).toEqual({
-    what:
+    reason:
       "node 2 has received message 7 of node 1, whose log ends at 6: " +
       "its data folder is empty or an older copy",
-    remedy: "put the newest folder back, or replace this node by a member with a new id"
+    hint: "put the newest folder back, or replace this node by a member with a new id"
   })
 })

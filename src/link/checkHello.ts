@@ -8,27 +8,27 @@ export const checkHello = (ours: Hello, theirs: Hello): Goodbye | undefined => {
   const [we, they] = [describeSender(ours), describeSender(theirs)]
   if (!LINK_VERSIONS.includes(theirs.version)) {
     const spoken = LINK_VERSIONS.join(" and ")
-    const what = `${they} speaks link version ${theirs.version}, ${we} speaks ${spoken}`
-    return { code: "unsupported_version", detail: `${what}: run one version of Quorate on both` }
+    const reason = `${they} speaks link version ${theirs.version}, ${we} speaks ${spoken}`
+    return { code: "unsupported_version", detail: `${reason}: run one version of Quorate on both` }
   }
   if (theirs.group !== ours.group) {
-    const what = `${they} belongs to group "${theirs.group}", ${we} to "${ours.group}"`
-    return { code: "wrong_group", detail: `${what}: check the address in the group file` }
+    const reason = `${they} belongs to group "${theirs.group}", ${we} to "${ours.group}"`
+    return { code: "wrong_group", detail: `${reason}: check the address in the group file` }
   }
   if (!bytesEqual(theirs.groupDigest, ours.groupDigest)) {
     const [here, there] = [toShortHex(ours.groupDigest), toShortHex(theirs.groupDigest)]
-    const what = `group "${ours.group}" has digest ${there} at ${they}, ${here} at ${we}`
+    const reason = `group "${ours.group}" has digest ${there} at ${they}, ${here} at ${we}`
     const differs = "epoch, faults, f, durable, the node ids or keys differ"
-    return { code: "wrong_group", detail: `${what}: ${differs}; use one group file everywhere` }
+    return { code: "wrong_group", detail: `${reason}: ${differs}; use one group file everywhere` }
   }
   const told = theirs.protocols !== undefined && ours.protocols !== undefined
   if (told && !bytesEqual(theirs.protocols, ours.protocols)) {
-    const what = `${they} runs other services, methods or lanes than ${we} of "${ours.group}"`
-    return { code: "wrong_group", detail: `${what}: run one version of the program on all` }
+    const reason = `${they} runs other services, methods or lanes than ${we} of "${ours.group}"`
+    return { code: "wrong_group", detail: `${reason}: run one version of the program on all` }
   }
   if (theirs.node !== 0 && theirs.node === ours.node) {
-    const what = `both sides are node ${ours.node} of group "${ours.group}"`
-    return { code: "wrong_group", detail: `${what}: give every process its own id` }
+    const reason = `both sides are node ${ours.node} of group "${ours.group}"`
+    return { code: "wrong_group", detail: `${reason}: give every process its own id` }
   }
   return undefined
 }
@@ -40,10 +40,10 @@ export const checkHello = (ours: Hello, theirs: Hello): Goodbye | undefined => {
 export const checkStoreId = (first: string | undefined, theirs: Hello): Goodbye | undefined => {
   if (first === undefined || first === toHex(theirs.storeId)) return undefined
   const stores = `${toShortHex(theirs.storeId)}, first ${first.slice(0, 16)}`
-  const what =
+  const reason =
     `${describeSender(theirs)} has another store than before ` + `(${stores}): it has lost its log`
-  const remedy = "restore its data folder, or replace it by a member with a new id"
-  return { code: "wrong_store", detail: `${what}; ${remedy}` }
+  const hint = "restore its data folder, or replace it by a member with a new id"
+  return { code: "wrong_store", detail: `${reason}; ${hint}` }
 }
 
 /**
@@ -55,20 +55,20 @@ export const checkRollback = (
   self: NodeId,
   { node, receivedSequence }: Hello,
   last: number
-): { readonly what: string; readonly remedy: string } | undefined => {
+): { readonly reason: string; readonly hint: string } | undefined => {
   if (receivedSequence <= last) return undefined
   const missing = `node ${node} has received message ${receivedSequence} of node ${self}`
   return {
-    what: `${missing}, whose log ends at ${last}: its data folder is empty or an older copy`,
-    remedy: "put the newest folder back, or replace this node by a member with a new id"
+    reason: `${missing}, whose log ends at ${last}: its data folder is empty or an older copy`,
+    hint: "put the newest folder back, or replace this node by a member with a new id"
   }
 }
 
 /** Returns a goodbye when a peer is not the node that the group file has at its address. */
 export const checkNodeId = (node: NodeId, address: string, theirs: Hello): Goodbye | undefined => {
   if (theirs.node === node) return undefined
-  const what = `${address} is node ${theirs.node}, not ${node}`
-  return { code: "wrong_group", detail: `${what}: check the group file's addresses` }
+  const reason = `${address} is node ${theirs.node}, not ${node}`
+  return { code: "wrong_group", detail: `${reason}: check the group file's addresses` }
 }
 
 const describeSender = (hello: Hello): string =>

@@ -245,7 +245,7 @@ describe("an open link", () => {
   it("tells its channels that the connection broke", () => {
     const [a] = linkMembers()
     a.core.handleDisconnect("connection reset")
-    const end = { what: "link", by: "peer", goodbye: undefined, text: "connection reset" }
+    const end = { scope: "link", by: "peer", goodbye: undefined, text: "connection reset" }
     expect(a.core.end).toEqual(end)
     expect(a.ends).toEqual([end])
     expect(a.flushAll()).toEqual([])

@@ -212,7 +212,7 @@ export class LinkPool {
         : (group.checkHost(peerKey) ?? group.port)
     if ("code" in answer) {
       const end = {
-        what: "channel",
+        scope: "channel",
         by: "us",
         goodbye: answer,
         text: formatGoodbye(answer)

@@ -212,9 +212,9 @@ export const open = <A extends WithState = SavedState>(file: string): OpenedBack
   if (format !== FORMAT_VERSION) {
     pieces.return()
     if (format === undefined) throw new Error(CORRUPT_MESSAGE)
-    const remedy = "use the version of Quorate that wrote it"
+    const hint = "use the version of Quorate that wrote it"
     throw new Error(
-      `unsupported backup format version ${format} (expected ${FORMAT_VERSION}); ${remedy}`
+      `unsupported backup format version ${format} (expected ${FORMAT_VERSION}); ${hint}`
     )
   }
   function* state(): Generator<Uint8Array, void> {

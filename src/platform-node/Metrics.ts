@@ -143,9 +143,9 @@ const listen = (
   Effect.callback((resume) => {
     const [, host = "127.0.0.1", port] = /^(?:\[?([^[\]]+)\]?:)?(\d+)$/.exec(String(at)) ?? []
     const isAddress = port !== undefined && Number(port) <= PORT_MAX
-    const where = `metrics at ${isAddress ? `${host}:${port}` : at}`
-    const fail = (what: string, remedy: string): void =>
-      resume(Effect.fail(new MetricsError({ where, what, remedy })))
+    const location = `metrics at ${isAddress ? `${host}:${port}` : at}`
+    const fail = (reason: string, hint: string): void =>
+      resume(Effect.fail(new MetricsError({ location, reason, hint })))
     if (!isAddress)
       return fail("this is no address", 'give a port, or "host:port" such as 0.0.0.0:9100')
     const options = { requestTimeout: REQUEST_MS_MAX, headersTimeout: REQUEST_MS_MAX }

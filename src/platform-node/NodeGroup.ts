@@ -110,12 +110,12 @@ export const layer = (
 const INLINE_GROUP = "group"
 
 const layerClient = (
-  where: string,
+  location: string,
   options: FileOptions | undefined,
   group: Effect.Effect<Group["Service"], GroupConfigError>
 ) =>
   Layer.provideMerge(
-    Layer.effect(Transport, makeClientTransport(where, options)),
+    Layer.effect(Transport, makeClientTransport(location, options)),
     Layer.effect(Group, group)
   )
 
@@ -127,7 +127,7 @@ const makeClientTransport = Effect.fnUntraced(function* (
   const key = options?.key ?? findDefaultKey(path, yield* Group)
   const signer = key === undefined ? undefined : yield* readKey(key)
   const keyed = signer === undefined ? transport : { ...transport, makeKey: () => signer }
-  return yield* addDiscovery(keyed, { where: path, discovery: options?.discovery })
+  return yield* addDiscovery(keyed, { location: path, discovery: options?.discovery })
 })
 
 /** Adds discovery to a transport if the options ask for it. */
@@ -137,7 +137,10 @@ const addDiscovery = Effect.fnUntraced(function* (
     discovery,
     key,
     ...host
-  }: Pick<MemberOptions, "discovery" | "key"> & { readonly where: string; readonly self?: NodeId }
+  }: Pick<MemberOptions, "discovery" | "key"> & {
+    readonly location: string
+    readonly self?: NodeId
+  }
 ) {
   if (discovery === undefined) return transport
   const group = yield* Group
@@ -155,9 +158,9 @@ const makeTransport = Effect.fnUntraced(function* (
 ) {
   const group = yield* Group
   if (options?.tls !== undefined && ![...group.addresses.values()].some(isTlsAddress)) {
-    const what = `"tls" was given, and group "${group.name}" has no node that is dialled with TLS`
-    const remedy = 'write "tls": true beside the addresses of those that are'
-    return yield* makeConfigError(path, what, remedy)
+    const reason = `"tls" was given, and group "${group.name}" has no node that is dialled with TLS`
+    const hint = 'write "tls": true beside the addresses of those that are'
+    return yield* makeConfigError(path, reason, hint)
   }
   const files = { dial: options?.tls, listen: options?.listenTls }
   const isNode = node !== undefined
@@ -193,16 +196,16 @@ const makeMemberTransport = Effect.fnUntraced(function* (
   const { discovery, key } = options ?? {}
   if (Option.isNone(shared)) {
     const transport = yield* makeTransport(path, options, id)
-    return yield* addDiscovery(transport, { where: path, self: id, discovery, key })
+    return yield* addDiscovery(transport, { location: path, self: id, discovery, key })
   }
   if (discovery !== undefined) {
-    const what = "discovery is not supported on a shared host"
-    return yield* makeConfigError(path, what, 'give the node its own host, or remove "discovery"')
+    const reason = "discovery is not supported on a shared host"
+    return yield* makeConfigError(path, reason, 'give the node its own host, or remove "discovery"')
   }
   const given = HOST_OPTIONS.find((option) => options?.[option] !== undefined)
   if (given === undefined) return shared.value.transport
-  const what = `"${given}" is the host's, which the node shares with others`
-  return yield* makeConfigError(path, what, "give it to NodeGroup.layerHost")
+  const reason = `"${given}" is the host's, which the node shares with others`
+  return yield* makeConfigError(path, reason, "give it to NodeGroup.layerHost")
 })
 
 export interface MemberOptions
@@ -277,10 +280,10 @@ export const layerHost = (options: HostOptions): Layer.Layer<SharedHost, GroupCo
     Effect.gen(function* () {
       const { listen: address, key, listenTls, tls, sharedAddress } = options
       if (!isAddress(address)) {
-        const what = `a host cannot listen at "${address}"`
+        const reason = `a host cannot listen at "${address}"`
         return yield* makeFileError(
           "NodeGroup.layerHost",
-          what,
+          reason,
           'write "host:port", port 1 to 65535'
         )
       }
@@ -306,9 +309,9 @@ export const layerMember = (
   id: NodeId,
   options?: MemberOptions
 ): Layer.Layer<Group | Transport | Member, GroupConfigError | StorageError> => {
-  const where = typeof group === "string" ? group : INLINE_GROUP
-  return Layer.effect(Member, makeMember(where, id, options)).pipe(
-    Layer.provideMerge(Layer.effect(Transport, makeMemberTransport(where, id, options))),
+  const location = typeof group === "string" ? group : INLINE_GROUP
+  return Layer.effect(Member, makeMember(location, id, options)).pipe(
+    Layer.provideMerge(Layer.effect(Transport, makeMemberTransport(location, id, options))),
     Layer.provideMerge(
       Layer.effect(
         Group,
@@ -349,18 +352,18 @@ const makeMember = Effect.fnUntraced(function* (
   const listen = shared === undefined ? yield* checkListen(group, id, path, options) : {}
   const listensAt = shared?.address ?? listen.listen
   const reached = checkListenAddress(group, listensAt)
-  if (reached !== undefined) return yield* new GroupConfigError({ where: path, ...reached })
+  if (reached !== undefined) return yield* new GroupConfigError({ location: path, ...reached })
   const { allowAnonymous, learner, penalties, limits } = options ?? {}
   // A port may serve several nodes. It has room for the usual number of clients.
   const { clientLinksMax } = LIMITS
   const broken = limits && findViolatedConstraint({ ...LIMITS, ...limits, clientLinksMax })
   if (broken !== undefined) {
-    const what = `with these limits it would no longer hold that ${broken}`
-    return yield* makeConfigError(path, what, "change all limits that this is about")
+    const reason = `with these limits it would no longer hold that ${broken}`
+    return yield* makeConfigError(path, reason, "change all limits that this is about")
   }
   const onStart = options?.watch === true ? yield* followGroupFile(path, options) : options?.onStart
   const problem = penalties && validatePenalties(penalties)
-  if (problem !== undefined) return yield* new GroupConfigError({ where: path, ...problem })
+  if (problem !== undefined) return yield* new GroupConfigError({ location: path, ...problem })
   const ports = yield* HostPorts
   const same = {
     id,
@@ -380,8 +383,8 @@ const makeMember = Effect.fnUntraced(function* (
   }
   if (!group.durable) return Member.of({ ...same, disk: undefined })
   if (options?.dataDir === undefined) {
-    const what = `group "${group.name}" is durable, and node ${id} was given no data folder`
-    return yield* makeConfigError(path, what, 'name one with "dataDir"')
+    const reason = `group "${group.name}" is durable, and node ${id} was given no data folder`
+    return yield* makeConfigError(path, reason, 'name one with "dataDir"')
   }
   const disk = yield* openDisk(options.dataDir, init)
   return Member.of({ ...same, disk })
@@ -405,31 +408,31 @@ const followGroupFile = Effect.fnUntraced(function* (path: string, { onStart }: 
 const checkListen = (
   group: Group["Service"],
   id: NodeId,
-  where: string,
+  location: string,
   options: MemberOptions | undefined
 ): Effect.Effect<{ readonly listen?: string }, GroupConfigError> => {
   const { listen, listenTls } = options ?? {}
-  const fail = (what: string, remedy: string) => makeConfigError(where, what, remedy)
+  const fail = (reason: string, hint: string) => makeConfigError(location, reason, hint)
   if (listen !== undefined && !isAddress(listen)) {
     return fail(`node ${id} cannot listen at "${listen}"`, 'write "host:port", port 1 to 65535')
   }
   if (listen !== undefined) return Effect.succeed({ listen })
   const dialled = isTlsAddress(group.addresses.get(id)!)
   if (dialled && listenTls === undefined) {
-    const what = `node ${id} is dialled with TLS, and listens there itself without`
-    const remedy = "give it listenTls (--cert), or the address behind the proxy that ends TLS"
-    return fail(what, `${remedy} (listen)`)
+    const reason = `node ${id} is dialled with TLS, and listens there itself without`
+    const hint = "give it listenTls (--cert), or the address behind the proxy that ends TLS"
+    return fail(reason, `${hint} (listen)`)
   }
   if (!dialled && listenTls !== undefined) {
-    const what = `node ${id} has listenTls, and is dialled without TLS`
-    return fail(what, `write "tls": true beside its address, or leave listenTls out`)
+    const reason = `node ${id} has listenTls, and is dialled without TLS`
+    return fail(reason, `write "tls": true beside its address, or leave listenTls out`)
   }
   if (options?.discovery === undefined) return Effect.succeed({})
   return Effect.succeed({ listen: `0.0.0.0:${splitHostPort(group.addresses.get(id)!).port}` })
 }
 
-const makeFileError = (path: string, what: string, remedy: string) =>
-  makeConfigError(resolve(path), what, remedy)
+const makeFileError = (path: string, reason: string, hint: string) =>
+  makeConfigError(resolve(path), reason, hint)
 
 /** Reads a private key from a file. */
 const readKey = (path: string): Effect.Effect<Signer, GroupConfigError> =>
@@ -444,9 +447,9 @@ const checkMemberKey = Effect.fnUntraced(function* (
   const listed = group.keys.get(id)
   if (listed !== undefined && toHex(listed) === key) return
   const named = listed === undefined ? "no key" : `key ${toHex(listed)}`
-  const what = `its public key is ${key}, and the group file has ${named} for node ${id}`
-  const remedy = `name node ${id}'s own file, or write "key": "${key}" in every group file`
-  return yield* makeFileError(path, what, remedy)
+  const reason = `its public key is ${key}, and the group file has ${named} for node ${id}`
+  const hint = `name node ${id}'s own file, or write "key": "${key}" in every group file`
+  return yield* makeFileError(path, reason, hint)
 })
 
 /**
@@ -477,7 +480,7 @@ const openDisk = (directory: string, init: boolean) =>
   Effect.acquireRelease(
     Effect.flatMap(HostPorts, (ports) => {
       const disk = ports.openDisk({ directory, init })
-      return "what" in disk ? Effect.fail(new StorageError(disk)) : Effect.succeed(disk)
+      return "reason" in disk ? Effect.fail(new StorageError(disk)) : Effect.succeed(disk)
     }),
     (disk) =>
       Effect.callback<void>((resume) => {
@@ -500,11 +503,11 @@ const loadGroup = (
 ): Effect.Effect<Group["Service"], GroupConfigError> =>
   Effect.flatMap(HostPorts, ({ readJson }) =>
     tryConfig(() => {
-      const where = typeof source === "string" ? source : INLINE_GROUP
-      const group = parseGroup(typeof source === "string" ? readJson(source) : source, where)
+      const location = typeof source === "string" ? source : INLINE_GROUP
+      const group = parseGroup(typeof source === "string" ? readJson(source) : source, location)
       if (group instanceof GroupConfigError) throw group
       const problem = validateLearner(group, learner)
-      if (problem !== undefined) throw new GroupConfigError({ where, ...problem })
+      if (problem !== undefined) throw new GroupConfigError({ location, ...problem })
       return withLearnerView(group, learner)
     })
   )

@@ -240,7 +240,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
 
   /** Runs a turn, then gives credit to the channels whose messages it handled. */
   drain(): void {
-    if (this.staleWal !== undefined) this.core.halt(this.staleWal.what, this.staleWal.remedy, true)
+    if (this.staleWal !== undefined) this.core.halt(this.staleWal.reason, this.staleWal.hint, true)
     this.tryBegin()
     this.core.drain()
     if (!this.core.isCaughtUp) return
@@ -388,7 +388,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
       this.staleWal = older
       ports.wake()
     }
-    return { code: "wrong_store", detail: `${older.what}; ${older.remedy}` }
+    return { code: "wrong_store", detail: `${older.reason}; ${older.hint}` }
   }
 
   private handleOpened(channel: C, theirs: Hello): void {
@@ -475,7 +475,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
       }
     }
     // The end of a link is reported once for all its channels.
-    if (end.what === "channel") this.options.ports.onChannelClosed?.(channel.remote, end, wasOpen)
+    if (end.scope === "channel") this.options.ports.onChannelClosed?.(channel.remote, end, wasOpen)
   }
 
   /** Where the reply names a node that sends the answer whole, the client gets only the digest. */

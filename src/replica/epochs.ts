@@ -322,8 +322,8 @@ export class Epochs {
     }
     if (!isNews || !system.oneCorrect.has(live.ended)) return
     if (hasReached(this.durableState(live), "closing") || this.isLost(live)) return
-    const remedy = "start this node with the newest group file"
-    this.ports.report(`epoch ${number} has ended while this node was away: ${remedy}`)
+    const hint = "start this node with the newest group file"
+    this.ports.report(`epoch ${number} has ended while this node was away: ${hint}`)
   }
 
   /** No change of members is under way, so a tick has nothing to do. */

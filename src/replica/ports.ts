@@ -24,14 +24,14 @@ export interface ReplicaPorts {
   readonly epoch?: (of: NodeId, status: EpochStatus) => void
   /** Asks a peer for a range; `fetches.answered` takes the answer. Absent: nothing is fetched. */
   readonly ask?: (ask: PeerFetch) => void
-  readonly report: (what: ReportKind, detail: string, about?: ReportSubject) => void
+  readonly report: (type: ReportKind, detail: string, about?: ReportSubject) => void
   /** Absent: members and clients are only reported. */
   readonly penalize?: (penalty: Penalty) => void
   /**
    * Reports that the node has stopped and sends nothing more.
    * @param dataLoss true if the node's log lacks messages that the node has sent
    */
-  readonly halt: (reason: string, remedy?: string, dataLoss?: boolean) => void
+  readonly halt: (reason: string, hint?: string, dataLoss?: boolean) => void
   /** Calls `ReplicaCore.drain` once, soon, but not before it returns. */
   readonly wake: () => void
   /** Calls `ReplicaCore.handleTimer` at this time of `clock`. Replaces an earlier request. */

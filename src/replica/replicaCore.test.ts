@@ -32,7 +32,7 @@ class BrokenDisk extends SlowDisk {
 const openLog = (disk: Disk): Wal => {
   const storeId = new Uint8Array(16)
   const log = Wal.open({ disk, limits: LIMITS, init: true, storeId, owner: "node 1" })
-  if (!(log instanceof Wal)) throw new Error(log.what)
+  if (!(log instanceof Wal)) throw new Error(log.reason)
   return log
 }
 
@@ -287,7 +287,7 @@ describe("boot", () => {
     openLog(disk).append(Uint8Array.of(99))
     disk.writes.shift()!()
     const { node } = nodeOn(openLog(disk))
-    expect(node.boot()).toMatchObject({ where: "log record 1" })
+    expect(node.boot()).toMatchObject({ location: "log record 1" })
   })
 })
 

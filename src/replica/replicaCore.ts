@@ -539,7 +539,7 @@ export class ReplicaCore {
       case "epoch":
         return ports.epoch?.(output.of, output.status)
       case "report":
-        return ports.report(output.what, output.detail, output.about)
+        return ports.report(output.type, output.detail, output.about)
       case "fault": {
         const { of, fault, evidence } = output
         return this.penalties.recordFault(of, fault, ports.clock.nowMs(), evidence)
@@ -552,10 +552,10 @@ export class ReplicaCore {
     }
   }
 
-  halt(reason: string, remedy?: string, dataLoss?: boolean): void {
+  halt(reason: string, hint?: string, dataLoss?: boolean): void {
     if (this.stopped) return
     this.stopped = true
-    this.ports.halt(reason, remedy, dataLoss)
+    this.ports.halt(reason, hint, dataLoss)
   }
 
   private checkWalSpace(): void {

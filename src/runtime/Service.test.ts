@@ -148,7 +148,7 @@ const silent = (dialled: Array<string>) =>
         close: nothing
       }
     },
-    listen: () => Effect.fail({ what: "nobody listens here", remedy: "" }),
+    listen: () => Effect.fail({ reason: "nobody listens here", hint: "" }),
     openFetchChannel: () => ({ request: () => {}, close: () => {} })
   } as Transport["Service"])
 const group = (port: number) =>

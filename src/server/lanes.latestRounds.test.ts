@@ -52,8 +52,8 @@ const agreed = (nodes: EngineGroup, id: number): ReadonlyArray<string> =>
     .flatMap(({ entries }) => entries)
     .flatMap((e) => (e.kind === "phase" && e.lane === "log" ? [jsonCodec.decode(e.body)] : []))
     .map((m: any) => `${m.round}${m.value}`)
-const counted = (nodes: EngineGroup, id: number, what: string) =>
-  nodes.engines.get(id)!.counters[what] ?? 0
+const counted = (nodes: EngineGroup, id: number, reason: string) =>
+  nodes.engines.get(id)!.counters[reason] ?? 0
 const started = (n = 3): EngineGroup => {
   calls = 0
   return new EngineGroup(views, n, "crash")

@@ -113,7 +113,7 @@ describe("a state that is fetched", () => {
     nodes.input(3, { kind: "fetched", protocol, digest, result: "no peer is left to ask" })
     expect(heard).toEqual([["lagging", "slots", 4]])
     expect(outputs(nodes, 3, "report")).toEqual([
-      { kind: "report", what: "fetch_failed", detail: "slots/3: no peer is left to ask" }
+      { kind: "report", type: "fetch_failed", detail: "slots/3: no peer is left to ask" }
     ])
     offers(nodes, 2)
     expect(outputs(nodes, 3, "fetch")).toHaveLength(2)
@@ -240,15 +240,15 @@ it("a state that is too large to be fetched is not offered, and the operator is 
   const nodes = group({ fetchBytesMax: 10 })
   nodes.call(1, put(9, { slot: 4, offers: 1, round: 0 }))
   expect(outputs(nodes, 1, "offer")).toEqual([])
-  const [{ what, detail } = {} as Of<"report">] = outputs(nodes, 1, "report")
-  expect(`${what}: ${detail}`).toMatch(
+  const [{ type, detail } = {} as Of<"report">] = outputs(nodes, 1, "report")
+  expect(`${type}: ${detail}`).toMatch(
     /^fetch_failed: a state of \d+ bytes is not offered: at most 10 are fetched$/
   )
 })
 
 describe("an author's mistake", () => {
   const poisoned = (nodes: EngineGroup, id: number): string | undefined =>
-    outputs(nodes, id, "report").find(({ what }) => what === "handler_threw")?.detail
+    outputs(nodes, id, "report").find(({ type }) => type === "handler_threw")?.detail
 
   it("is to fetch from a node that is no member", () => {
     const nodes = group()

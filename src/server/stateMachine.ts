@@ -877,9 +877,10 @@ export const warnIfNearlyFull = (state: EngineState): void => {
     application.isNearlyFull =
       bytes >= (isNearlyFull ? WARN_AGAIN_RATIO : NEARLY_FULL_RATIO) * stateBytesMax
     if (isNearlyFull || !application.isNearlyFull) continue
-    const what = `state is nearly full: ${bytes} of ${stateBytesMax} bytes (${protocol.spec.name})`
-    const remedy = "delete data or raise stateBytesMax before writes are rejected"
-    state.report("state_filled", `${what}; ${remedy}`)
+    const { name } = protocol.spec
+    const reason = `state is nearly full: ${bytes} of ${stateBytesMax} bytes (${name})`
+    const hint = "delete data or raise stateBytesMax before writes are rejected"
+    state.report("state_filled", `${reason}; ${hint}`)
   }
 }
 

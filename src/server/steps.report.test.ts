@@ -13,11 +13,11 @@ const reportsAbout = (peer: number) => {
 describe("the report directive", () => {
   it("emits the event with its peer", () => {
     const about = { event: "slot blocked", peer: 1 }
-    expect(reportsAbout(1)).toEqual([{ kind: "report", what: "event", detail: "no quorum", about }])
+    expect(reportsAbout(1)).toEqual([{ kind: "report", type: "event", detail: "no quorum", about }])
   })
 
   it("rejects a peer that is not a member, because the peer becomes a metric label", () => {
     const detail = expect.stringContaining("node 9, which is not a member")
-    expect(reportsAbout(9)).toMatchObject([{ what: "handler_threw", detail }])
+    expect(reportsAbout(9)).toMatchObject([{ type: "handler_threw", detail }])
   })
 })

@@ -181,7 +181,7 @@ describe("proofs in handlers", () => {
     const nodes = new EngineGroup(spec, 4, "byzantine")
     nodes.call(1, makeRequest("rb", "broadcast", { text: "a" }))
     expect(nodes.outputs.find(({ output }) => output.kind === "report")?.output).toMatchObject({
-      what: "handler_threw",
+      type: "handler_threw",
       detail: expect.stringContaining("rb/echo is not signed")
     })
   })

@@ -74,13 +74,13 @@ type EventBody =
   | ({ readonly kind: "final" } & EventDetails)
   /** The node dropped messages; `reason` as in the metric `quorate_node_dropped_total`. */
   | { readonly kind: "dropped"; readonly reason: string; readonly count: number }
-  | { readonly kind: "report"; readonly what: string; readonly detail: string }
+  | { readonly kind: "report"; readonly type: string; readonly detail: string }
   | { readonly kind: "up" | "down"; readonly peer: ParticipantId }
   | { readonly kind: "started" }
   /** The node stopped. `reason` is "crash" where the simulator killed it. */
   | { readonly kind: "halted"; readonly reason: string }
   /** A fault of a simulated run. It is `at` the "simulator". */
-  | { readonly kind: "fault"; readonly what: string; readonly detail: string }
+  | { readonly kind: "fault"; readonly type: string; readonly detail: string }
 
 export type LoggedEvent = { readonly atMs: number; readonly at: ParticipantId } & EventBody
 export type EventKind = LoggedEvent["kind"]

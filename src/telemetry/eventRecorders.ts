@@ -154,8 +154,8 @@ export class ReplicaEventRecorder {
       if (output.kind === "store")
         for (const entry of output.record.entries) this.recordEntry(entry)
       else if (output.kind === "report") {
-        const { kind, what, detail } = output
-        this.recorder.record({ kind, what, detail })
+        const { kind, type, detail } = output
+        this.recorder.record({ kind, type, detail })
       } else if (output.kind === "halt")
         this.recorder.record({ kind: "halted", reason: output.reason })
     }

@@ -99,7 +99,7 @@ export interface CheckResult {
 
 /** Some order of messages breaks the property. */
 export class CounterexampleError extends Data.TaggedError("CounterexampleError")<{
-  readonly why: string
+  readonly reason: string
   /** The events, step by step. No order with fewer steps breaks the property. */
   readonly trace: ReadonlyArray<string>
   readonly message: string
@@ -135,7 +135,7 @@ export const check = <Self, R = never>(
       ...steps,
       EXPLORE_HINT
     ].join("\n")
-    return yield* new CounterexampleError({ why: counterexample.reason, trace, message })
+    return yield* new CounterexampleError({ reason: counterexample.reason, trace, message })
   })
 
 const EXPLORE_HINT = "ModelChecker.explore with the same arguments shows the nodes after each step."

@@ -176,7 +176,7 @@ export const check = <Self, R, RC = never>(
       const checked = checkRun({ ...base, seed }, property as never)
       const { run, reason } = checked
       if (reason !== undefined) {
-        const failed = { run, why: reason }
+        const failed = { run, reason }
         const explained = explain({ ...base, seed }, failed, property as never, options.diagramDir)
         if (corpus !== undefined) saveSeed(corpus, spec.name, seed, explained.message)
         return yield* new SimulationError({ seed, ...explained })

@@ -47,7 +47,7 @@ const stores = (seed: number): ReadonlyArray<Uint8Array> =>
   fc.sample(fc.array(arbEntry, { maxLength: 12 }), { seed, numRuns: 40 }).flatMap((entries) => {
     const disk = new SteppedDisk()
     const log = tryOpenWal(disk, { init: true, segment: 1_500 })
-    if (!(log instanceof Wal)) throw new Error(log.what)
+    if (!(log instanceof Wal)) throw new Error(log.reason)
     log.listen({ onDurable: () => {}, onFailure: () => {} })
     for (const it of entries) {
       log.append(encodeRecord({ entries: [it] }))
@@ -66,7 +66,7 @@ const store: Target = {
     for (const it of files.values()) decodeSegmentHeader(it)
     const log = tryOpenWal(new SteppedDisk(files))
     if (!(log instanceof Wal)) {
-      if (log.what === "" || log.remedy === "") throw new Error("refused without a reason")
+      if (log.reason === "" || log.hint === "") throw new Error("refused without a reason")
       return false
     }
     for (const record of getReplayed(log)) decodeRecord(Uint8Array.from(record))

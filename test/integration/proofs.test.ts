@@ -94,7 +94,7 @@ describe.each(KINDS)("over %s", (kind) => {
       const votes = certificate.votes.slice(1)
       const why = (other: Proof.Certificate, more = {}) => {
         const verdict = Proof.verifyCertificate(group, other, { ...options, ...more })
-        return verdict.isValid ? "holds" : verdict.why
+        return verdict.isValid ? "holds" : verdict.reason
       }
       const { author } = certificate.votes[0]!
       assert.match(why({ ...certificate, votes }), /are no quorum$/)
@@ -112,7 +112,7 @@ describe.each(KINDS)("over %s", (kind) => {
       )
       const other = { ...group, keys: new Map(), digest: new Uint8Array(32) }
       const elsewhere = Proof.verifyCertificate(other, certificate, options)
-      assert.deepEqual(elsewhere, { isValid: false, why: "the group file has no keys" })
+      assert.deepEqual(elsewhere, { isValid: false, reason: "the group file has no keys" })
     }).pipe(Effect.scoped)
   )
 })

@@ -110,8 +110,8 @@ describe.each([
       at,
       makeHostServices(() => new ConnectionRecorder().events)
     )
-    const { what } = await Effect.runPromise(Effect.flip(second))
-    assert.strictEqual(what, "the address is in use")
+    const { reason } = await Effect.runPromise(Effect.flip(second))
+    assert.strictEqual(reason, "the address is in use")
   })
 
   it("a listener that refuses keeps its connections and takes no others", async () => {

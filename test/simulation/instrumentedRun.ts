@@ -92,8 +92,8 @@ export const runWatched = (
         if (input.kind === "message" && input.message.kind === "lagging") seen.lagging++
         seen.wasLagging ||= engine.isLagging
         for (const output of outputs) {
-          if (output.kind === "report" && output.what === "truncated") seen.truncated++
-          if (output.kind === "report" && output.what === "lost") seen.lost++
+          if (output.kind === "report" && output.type === "truncated") seen.truncated++
+          if (output.kind === "report" && output.type === "lost") seen.lost++
           if (output.kind !== "store") continue
           if (output.record.entries.some(({ kind }) => kind === "installed")) seen.installed++
         }

@@ -140,7 +140,7 @@ it.effect("a search names the nodes whose timers it did not allow to fire", () =
             : { holds: false, reason: "nobody answers" }
       )
     const found = yield* Effect.flip(check(0))
-    expect(found.why).toBe(
+    expect(found.reason).toBe(
       "nobody answers\nnode 2: timers wait, and have fired as often as `timers` allows. If the " +
         "group needs them here, raise it."
     )
@@ -207,7 +207,7 @@ it.effect("answers of applications count", () =>
   Effect.gen(function* () {
     const options = { nodes: 3, calls: { add: [{ amount: 1 }] } }
     const found = yield* Effect.flip(ModelChecker.check(SimpleNode, options, isSilent("add")))
-    expect(found.why).toBe("an answer")
+    expect(found.reason).toBe("an answer")
   })
 )
 

@@ -9,13 +9,13 @@ import { openFileDisk } from "../../src/platform-node/files/fileDisk.ts"
 import { Wal } from "../../src/replica/wal/wal.ts"
 import { OWNER } from "./wal.ts"
 
-const fail = (invalid: { where: string; what: string; remedy: string }): never => {
-  writeSync(2, `${invalid.where}: ${invalid.what}; ${invalid.remedy}\n`)
+const fail = (invalid: { location: string; reason: string; hint: string }): never => {
+  writeSync(2, `${invalid.location}: ${invalid.reason}; ${invalid.hint}\n`)
   return process.exit(1)
 }
 
 const disk = openFileDisk({ directory: process.argv[2]!, init: true })
-if ("what" in disk) fail(disk)
+if ("reason" in disk) fail(disk)
 else {
   const limits = { ...LIMITS, logSegmentBytes: 50_000 }
   const storeId = new Uint8Array(16).fill(7)
@@ -35,7 +35,7 @@ else {
         writeSync(1, `${found + log.durable}\n`)
         while (log.appended - log.durable < 5) append()
       },
-      onFailure: (failure) => fail({ where: "", what: failure, remedy: "" })
+      onFailure: (failure) => fail({ location: "", reason: failure, hint: "" })
     })
     append()
   }

@@ -9,7 +9,7 @@ import { Wal } from "../../src/replica/wal/wal.ts"
  */
 export const readInstalledSnapshots = (directory: string, owner: string): ReadonlyArray<number> => {
   const disk = openFileDisk({ directory, init: false })
-  if (!(disk instanceof FileDisk)) throw new Error(disk.what)
+  if (!(disk instanceof FileDisk)) throw new Error(disk.reason)
   const log = Wal.open({
     disk,
     limits: LIMITS,
@@ -17,7 +17,7 @@ export const readInstalledSnapshots = (directory: string, owner: string): Readon
     storeId: new Uint8Array(16),
     owner
   })
-  if (!(log instanceof Wal)) throw new Error(log.what)
+  if (!(log instanceof Wal)) throw new Error(log.reason)
   const indexes: Array<number> = []
   log.replay((bytes) => {
     for (const entry of decodeRecord(bytes)?.entries ?? []) {

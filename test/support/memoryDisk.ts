@@ -15,9 +15,9 @@ export class MemoryDisk implements Disk {
   constructor(options: {
     readonly later: (run: () => void) => void
     readonly files?: ReadonlyMap<string, Uint8Array>
-    readonly where?: string
+    readonly location?: string
   }) {
-    this.path = options.where ?? "memory"
+    this.path = options.location ?? "memory"
     this.later = options.later
     for (const [name, bytes] of options.files ?? []) this.files.set(name, [bytes])
   }

@@ -63,7 +63,7 @@ export const makeSigningHost = (protocol: ProtocolSpec) => {
       sendToClient: (route, reply) => out.push(`${reply.code ?? "answer"} to client ${route}`),
       run: () => {},
       interrupt: () => {},
-      report: (what, detail) => out.push(`${what}: ${detail}`),
+      report: (type, detail) => out.push(`${type}: ${detail}`),
       halt: (reason) => out.push(`halt: ${reason}`),
       wake: () => {},
       wakeAt: () => {}

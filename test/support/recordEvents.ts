@@ -6,10 +6,10 @@ export const recordEvents = () => {
   const decorate: ReplicaDecorator = {
     ports: (ports, by) => ({
       ...ports,
-      report: (what, detail, about) => {
-        const event = what === "equivocation" ? what : about?.event
+      report: (type, detail, about) => {
+        const event = type === "equivocation" ? type : about?.event
         if (event !== undefined) events.push({ by, text: `${event} ${about?.peer}` })
-        ports.report(what, detail, about)
+        ports.report(type, detail, about)
       }
     })
   }

@@ -302,7 +302,7 @@ export class SteppedGroup {
   /** What the node has reported to its operator. */
   reports(node: NodeId): ReadonlyArray<string> {
     return this.nodes.outputs.flatMap(({ from, output }) =>
-      from === node && output.kind === "report" ? [`${output.what} ${output.detail}`] : []
+      from === node && output.kind === "report" ? [`${output.type} ${output.detail}`] : []
     )
   }
   /** How often the node dropped or refused something, by reason. */

@@ -77,7 +77,7 @@ export const tryOpenWal = (disk: Disk, options?: OpenOptions): Wal | StorageProb
 export const openWal = (...args: Parameters<typeof tryOpenWal>): Wal => {
   const log = tryOpenWal(...args)
   if (log instanceof Wal) return log
-  throw new Error(`refused: ${log.where}: ${log.what}; ${log.remedy}`)
+  throw new Error(`refused: ${log.location}: ${log.reason}; ${log.hint}`)
 }
 
 /** Returns the records that {@link tryOpenWal} has found. */

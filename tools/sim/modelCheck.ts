@@ -8,7 +8,7 @@ import { SMALL_GROUPS } from "./smallGroups.ts"
 export type WorkerEvent =
   | { readonly kind: "progress"; readonly soFar: ModelChecker.Progress }
   | { readonly kind: "complete" | "open"; readonly result: ModelChecker.CheckResult }
-  | { readonly kind: "broken"; readonly why: string }
+  | { readonly kind: "broken"; readonly reason: string }
 
 const formatNumber = (value: number): string => Math.round(value).toLocaleString("en-US")
 
@@ -49,7 +49,7 @@ const modelCheck = (name: string, seconds: number): Promise<boolean> =>
         return
       }
       const { about } = SMALL_GROUPS[name]!
-      if (news.kind === "broken") process.stdout.write(`${about}:\n${news.why}\n`)
+      if (news.kind === "broken") process.stdout.write(`${about}:\n${news.reason}\n`)
       else {
         const { states, depth } = news.result
         const tried = news.kind === "complete" ? "all" : `up to ${depth - 1} events`

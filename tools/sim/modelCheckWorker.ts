@@ -13,7 +13,7 @@ const check = SMALL_GROUPS[name]!.check({
 })
 await Effect.runPromise(
   Effect.match(check, {
-    onFailure: ({ message }) => post({ kind: "broken", why: message }),
+    onFailure: ({ message }) => post({ kind: "broken", reason: message }),
     onSuccess: (result) => post({ kind: result.isComplete ? "complete" : "open", result })
   })
 )

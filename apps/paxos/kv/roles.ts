@@ -66,20 +66,20 @@ const ROLE_OPERATIONS: ReadonlySet<string | undefined> = new Set(["grant", "revo
 export const formatNotOperator = (clientKey: Uint8Array): string => {
   const list = 'list it under "operators" in each group file, and restart the nodes'
   if (clientKey.length > 0) return `${formatClient(clientKey)} is no operator of the group: ${list}`
-  const remedy = 'write "security": "encrypted" and "operators" into each group file'
-  return `only operators may do this, and this client has proven no key: ${remedy}`
+  const hint = 'write "security": "encrypted" and "operators" into each group file'
+  return `only operators may do this, and this client has proven no key: ${hint}`
 }
 
 const formatDenial = ({ clientKey }: StateMachine.Caller, { write, from, to }: KeySpan): string => {
   const right = write ? "write" : "read"
   const isKey = to === `${from}\0`
-  const what = isKey
+  const reason = isKey
     ? formatKey(from)
     : from === MIN_KEY
       ? "all keys"
       : `keys from ${formatKey(from)} on`
-  const remedy = "an operator can allow it with `quorate-kv roles grant`"
-  return `${formatClient(clientKey)} may not ${right} ${what}: ${remedy}`
+  const hint = "an operator can allow it with `quorate-kv roles grant`"
+  return `${formatClient(clientKey)} may not ${right} ${reason}: ${hint}`
 }
 
 export const formatClient = (clientKey: Uint8Array): string =>

@@ -73,11 +73,11 @@ export const lookup = <T>(table: { readonly [name: string]: T }, name: string): 
   Object.hasOwn(table, name) ? table[name] : undefined
 
 /** Writes files. If that fails, it ends the program. */
-export const writeOrExit = <T>(write: () => T, remedy: string): T => {
+export const writeOrExit = <T>(write: () => T, hint: string): T => {
   try {
     return write()
   } catch (cause) {
-    return fail(`${(cause as Error).message}; ${remedy}`)
+    return fail(`${(cause as Error).message}; ${hint}`)
   }
 }
 

@@ -139,8 +139,8 @@ const getProgram = <State>(program: Program<State>, version: number): Program<St
   if (program.version < version)
     throw new Error(`the commands have version ${version} now: start the newer program`)
   if (program.previous !== undefined) return getProgram(program.previous, version)
-  const remedy = `give version ${program.version} the service before it as "previous"`
-  throw new Error(`the group has version ${version}, and this program lacks it: ${remedy}`)
+  const hint = `give version ${program.version} the service before it as "previous"`
+  throw new Error(`the group has version ${version}, and this program lacks it: ${hint}`)
 }
 
 /**

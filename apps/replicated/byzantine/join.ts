@@ -147,8 +147,8 @@ export const joinByzantineGroup = async <State>(
     if (!isDataLossError(error)) throw error
     // The identity is a key in the group file, which only the group's owners can replace. Voting
     // under the old key could equivocate, and would use up one of the faults that are tolerated.
-    const remedy = `replace this replica with a new key: ${formatReplaceCommand(group, self)}`
-    throw new Error(`${formatCause(error)}; ${remedy}`, { cause: error })
+    const hint = `replace this replica with a new key: ${formatReplaceCommand(group, self)}`
+    throw new Error(`${formatCause(error)}; ${hint}`, { cause: error })
   })
 }
 

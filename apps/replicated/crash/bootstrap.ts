@@ -76,8 +76,8 @@ export class Bootstrapper implements BootstrapHandler {
   private async checkPeer(address: string): Promise<string | undefined> {
     const text = await this.fetchIdentity(address)
     if (text === undefined) {
-      const remedy = "start all instances, and delete no disk: one with a state is of an old group"
-      return `${address} does not wait for a first start: ${remedy}`
+      const hint = "start all instances, and delete no disk: one with a state is of an old group"
+      return `${address} does not wait for a first start: ${hint}`
     }
     return this.describeConflict(address, text)
   }

@@ -76,7 +76,7 @@ export const makeHttpControlPlane = (tls: LiveTls | undefined): ControlPlane => 
     const addressHint = 'name another port, or take any free one with listen: "127.0.0.1:0"'
     const transport = makeConnectTransport(LIMITS, { listen: tls?.listen, addressHint })
     const listener = await transport.listen(address, makeBootstrapHost(handler)).pipe(
-      Effect.mapError(({ what, remedy }) => new Error(`${address}: ${what}; ${remedy}`)),
+      Effect.mapError(({ reason, hint }) => new Error(`${address}: ${reason}; ${hint}`)),
       Effect.runPromise
     )
     return () => Effect.runPromise(listener.close)

@@ -110,8 +110,8 @@ const hasLeft = (data: Disk, id: number): boolean => {
 export const resolveIdentity = async (options: JoinOptions): Promise<ReplicaIdentity> => {
   const { data, control } = options
   const file = readMetadataFile<ReplicaIdentity>(data, IDENTITY_FILE)
-  if ("what" in file && file.dataLoss !== true) throw new StorageError(file)
-  const kept = "what" in file ? undefined : file.value
+  if ("reason" in file && file.dataLoss !== true) throw new StorageError(file)
+  const kept = "reason" in file ? undefined : file.value
   const [own, service] = [options.initialGroup.group, kept?.group.group]
   if (service !== undefined && service !== own)
     throw new Error(`${data.path} has the state of "${service}": give "${own}" a folder`)
@@ -119,7 +119,7 @@ export const resolveIdentity = async (options: JoinOptions): Promise<ReplicaIden
   const other = kept?.group.nodes.find(({ id }) => id === kept.id)?.address
   if (other !== undefined && other !== address)
     throw new Error(`${data.path} is the folder of ${other}: give each instance its own`)
-  const dataLoss = "what" in file ? formatCause(file) : (options.dataLoss ?? kept?.dataLoss)
+  const dataLoss = "reason" in file ? formatCause(file) : (options.dataLoss ?? kept?.dataLoss)
   if (dataLoss !== undefined) return quarantine({ ...options, dataLoss }, kept, address)
   const isLeft = kept !== undefined && (options.isRemoved === true || hasLeft(data, kept.id))
   if (kept?.hasJoined === true && !isLeft) {
@@ -184,8 +184,8 @@ const makeTlsWarner = ({ report }: JoinOptions, least: number): ((address: strin
   return (address) => {
     const count = (times.get(address) ?? 0) + 1
     times.set(address, count)
-    const remedy = "if it has a secret, give this instance the same"
-    if (count === least) report(`${address} ends connections without TLS; ${remedy}`)
+    const hint = "if it has a secret, give this instance the same"
+    if (count === least) report(`${address} ends connections without TLS; ${hint}`)
   }
 }
 
@@ -267,8 +267,8 @@ const checkVacancy = (
 ): void => {
   if (nodes.length < initialGroup.nodes.length) return
   const others = nodes.map((node) => node.address).join(", ")
-  const remedy = 'stop this one, or name its address in the "nodes" of all'
-  throw new Error(`the group runs at ${others}, and not at ${address} any more: ${remedy}`)
+  const hint = 'stop this one, or name its address in the "nodes" of all'
+  throw new Error(`the group runs at ${others}, and not at ${address} any more: ${hint}`)
 }
 
 /**

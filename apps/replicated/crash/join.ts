@@ -120,10 +120,8 @@ export const joinCrashGroup = <State>(
       const startup = Context.get(context, CurrentStartup)
       report(`withdrawing from the group after a failed start: ${getErrorMessage(error)}`)
       if (await withdraw(place, control, startup.signal)) return
-      const remedy = `start it again, or run: npx quorate remove ${address} --endpoint HOST:PORT`
-      report(
-        `failed to withdraw from the group: ${address} may count as a failed member; ${remedy}`
-      )
+      const hint = `start it again, or run: npx quorate remove ${address} --endpoint HOST:PORT`
+      report(`failed to withdraw from the group: ${address} may count as a failed member; ${hint}`)
     },
     onHalt: (failure) => {
       if (!isDataLossError(failure)) return

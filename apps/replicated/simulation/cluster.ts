@@ -159,7 +159,7 @@ export class Cluster {
   private describeEpochs({ files, logDirectory }: SimReplica): string {
     const disk = files.inspect(logDirectory, this.scheduler.driver)
     const store = EpochStore.open(disk, this.groupName)
-    if (!(store instanceof EpochStore)) return `(${store.what})`
+    if (!(store instanceof EpochStore)) return `(${store.reason})`
     return store.live.map(({ group }) => formatAddresses(group.addresses.values())).join(" ")
   }
 

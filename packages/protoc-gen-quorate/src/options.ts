@@ -148,10 +148,10 @@ const checkMaps = (method: DescMethod, why: string, problems: Diagnostics): void
   const map = findMap(method.input, new Set())
   if (map === undefined) return
   const path = [method.input.name, ...map.map((field) => field.name)].join(".")
-  const remedy = "use a repeated message of key and value, sorted by its author"
+  const hint = "use a repeated message of key and value, sorted by its author"
   problems.add(
     method,
-    `sends ${path}, a map; ${why}, and the bytes of a map may differ in order: ${remedy}`
+    `sends ${path}, a map; ${why}, and the bytes of a map may differ in order: ${hint}`
   )
 }
 
@@ -180,10 +180,10 @@ const readForwards = (
   const names = getOption(method, forwards)
   if (kind !== "multiparty" && kind !== "phase") {
     if (names.length === 0) return []
-    const what = `is ${kind.toUpperCase()} and forwards to ${names.join(", ")}`
+    const reason = `is ${kind.toUpperCase()} and forwards to ${names.join(", ")}`
     problems.add(
       method,
-      `${what}, but only MULTIPARTY and PHASE methods forward; remove the option`
+      `${reason}, but only MULTIPARTY and PHASE methods forward; remove the option`
     )
     return []
   }
@@ -193,8 +193,8 @@ const readForwards = (
   for (const name of names) {
     const phase = phases.find((p) => p.name === name)
     if (name === NONE) {
-      const remedy = `write "none" alone, or remove it`
-      problems.add(method, `forwards to "none" and to a phase; ${remedy}`)
+      const hint = `write "none" alone, or remove it`
+      problems.add(method, `forwards to "none" and to a phase; ${hint}`)
     } else if (phase === undefined) {
       const list = phases.length === 0 ? "none" : phases.map((p) => p.name).join(", ")
       problems.add(method, `forwards to ${name}, which is no PHASE method; phases: ${list}`)

@@ -84,8 +84,8 @@ class HandshakeRejection {
     this.goodbye = goodbye
   }
 }
-const makeRejection = (code: Goodbye["code"], what: string, remedy: string): HandshakeRejection =>
-  new HandshakeRejection({ code, detail: `${what}: ${remedy}` })
+const makeRejection = (code: Goodbye["code"], reason: string, hint: string): HandshakeRejection =>
+  new HandshakeRejection({ code, detail: `${reason}: ${hint}` })
 
 const rejectMalformed = (what: string): HandshakeRejection =>
   makeRejection("malformed", what, "it does not speak Quorate, or bytes were changed on the way")
@@ -150,9 +150,9 @@ export const makeDialerHandshake = (options: DialerOptions): Handshake => {
     checkKey(theirs.hostKey)
     if (expectedKey !== undefined && !bytesEqual(theirs.hostKey, expectedKey)) {
       const [here, there] = [toShortHex(theirs.hostKey), toShortHex(expectedKey)]
-      const what = `the host at this address has key ${here}, not ${there}`
-      const remedy = "check its address and key in the group file"
-      throw makeRejection("unauthenticated", what, remedy)
+      const reason = `the host at this address has key ${here}, not ${there}`
+      const hint = "check its address and key in the group file"
+      throw makeRejection("unauthenticated", reason, hint)
     }
     const exchanged = agreeOnKeys(options, own, theirs, parts.hello!)
     exchanged.check(parts.proof!)
@@ -273,9 +273,9 @@ const agreeOnKeys = (
       const preimage = proofPreimage(session, peerRole, peerKey)
       const hasSecret = timingSafeEqual(proof.mac, crypto.hmac(keys[peerRole].proof, preimage))
       if (hasSecret && crypto.verifySync(peerKey, preimage, proof.signature)) return
-      const what = `the other side does not prove to be the host ${toShortHex(peerKey)}`
-      const remedy = "somebody changes this link, or a key file is wrong"
-      throw makeRejection("unauthenticated", what, remedy)
+      const reason = `the other side does not prove to be the host ${toShortHex(peerKey)}`
+      const hint = "somebody changes this link, or a key file is wrong"
+      throw makeRejection("unauthenticated", reason, hint)
     }
   }
 }

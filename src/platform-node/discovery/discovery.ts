@@ -57,7 +57,7 @@ export interface DiscoveryOptions {
   readonly discovery: Discovery
   readonly group: Group["Service"]
   /** The group file, for errors. */
-  readonly where: string
+  readonly location: string
   /** The key of this host, for probes and announcements. */
   readonly signer: Signer
   /** The id of this node; absent for a client. */
@@ -77,8 +77,8 @@ export const withDiscovery = Effect.fnUntraced(function* (
   transport: Transport["Service"],
   options: DiscoveryOptions
 ): Effect.fn.Return<Transport["Service"], GroupConfigError, Scope.Scope> {
-  const { discovery, group, where, signer } = options
-  yield* checkGroup(group, where)
+  const { discovery, group, location, signer } = options
+  yield* checkGroup(group, location)
   const resolver = yield* Effect.acquireRelease(
     Effect.sync(() => new Resolver(transport, options)),
     (it) => Effect.sync(() => it.close())
@@ -99,25 +99,25 @@ export const withDiscovery = Effect.fnUntraced(function* (
 
 const checkGroup = (
   group: Group["Service"],
-  where: string
+  location: string
 ): Effect.Effect<void, GroupConfigError> => {
   if (group.security === "plaintext") {
-    const what = "discovery requires encrypted links, because any host could pose as a member"
-    const remedy =
+    const reason = "discovery requires encrypted links, because any host could pose as a member"
+    const hint =
       group.keys.size === 0
         ? "create keys with npx quorate keygen --from FILE --out DIR"
         : 'set "security" to "encrypted"'
-    return makeConfigError(where, what, remedy)
+    return makeConfigError(location, reason, hint)
   }
   if (group.transport === "unary")
     return makeConfigError(
-      where,
+      location,
       'discovery does not support transport "unary"',
       'use "http2" or "tcp"'
     )
   if (new Set([...group.addresses.values()].map(isTlsAddress)).size > 1) {
-    const what = "discovery cannot tell whether an address needs TLS, because the nodes differ"
-    return makeConfigError(where, what, 'set "tls" for all nodes or for none')
+    const reason = "discovery cannot tell whether an address needs TLS, because the nodes differ"
+    return makeConfigError(location, reason, 'set "tls" for all nodes or for none')
   }
   return Effect.void
 }

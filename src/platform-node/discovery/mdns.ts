@@ -74,13 +74,13 @@ const openSocket = Effect.gen(function* () {
     }),
     (it) => Effect.callback<void>((resume) => it.destroy(() => resume(Effect.void)))
   )
-  const remedy = "stop the program that holds UDP port 5353 exclusively"
+  const hint = "stop the program that holds UDP port 5353 exclusively"
   yield* Effect.callback<void, Error>((resume) => {
     socket.once("ready", () => resume(Effect.void))
     // This listener stays, because an error without a listener would end the process.
     socket.on("error", (error) => resume(Effect.fail(error)))
   }).pipe(
-    Effect.mapError((error) => makeConfigError("multicast DNS", getErrorMessage(error), remedy))
+    Effect.mapError((error) => makeConfigError("multicast DNS", getErrorMessage(error), hint))
   )
   return socket
 })

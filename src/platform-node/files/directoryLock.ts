@@ -35,8 +35,8 @@ export const lockDirectory = (folder: string): (() => void) | StorageProblem => 
   }
   const module = loadSqlite()
   if (module === undefined) {
-    const what = "it cannot be locked, because this Node.js has no SQLite"
-    return { where: folder, what, remedy: "use Node 22.19 or newer" }
+    const reason = "it cannot be locked, because this Node.js has no SQLite"
+    return { location: folder, reason, hint: "use Node 22.19 or newer" }
   }
   let database: DatabaseSync | undefined
   try {
@@ -49,15 +49,15 @@ export const lockDirectory = (folder: string): (() => void) | StorageProblem => 
     const { errcode } = thrown as { errcode?: number }
     if (errcode === SQLITE_BUSY) return makeInUseError(folder, path)
     if (errcode === SQLITE_NOTADB) {
-      const remedy = "delete that file, and no other, while no process uses the folder"
-      return { where: path, what: "this file should be empty", remedy }
+      const hint = "delete that file, and no other, while no process uses the folder"
+      return { location: path, reason: "this file should be empty", hint }
     }
     // SQLite does not say why it cannot write.
     fs.accessSync(folder, fs.constants.W_OK)
     return {
-      where: folder,
-      what: `it cannot be locked: ${formatSystemError(thrown)}`,
-      remedy: "keep it on a file system that has locks, such as a local disk"
+      location: folder,
+      reason: `it cannot be locked: ${formatSystemError(thrown)}`,
+      hint: "keep it on a file system that has locks, such as a local disk"
     }
   }
 }
@@ -77,12 +77,12 @@ const makeInUseError = (folder: string, path: string): StorageProblem => {
   const owner = findLockOwner(path)
   const elsewhere = "another process has it open, perhaps in another container or on another host"
   return {
-    where: folder,
-    what:
+    location: folder,
+    reason:
       owner === undefined
         ? elsewhere
         : `${owner === process.pid ? "this process" : `process ${owner}`} has it open`,
-    remedy: "stop that process first, or give every node a folder of its own"
+    hint: "stop that process first, or give every node a folder of its own"
   }
 }
 

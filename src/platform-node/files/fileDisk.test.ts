@@ -36,14 +36,14 @@ afterAll(() => rmSync(root, { recursive: true }))
 
 const diskAt = (directory: string, init = true, inMemory = false): FileDisk => {
   const disk = openFileDisk({ directory, init, inMemory })
-  if (!(disk instanceof FileDisk)) throw new Error(`refused: ${disk.what}`)
+  if (!(disk instanceof FileDisk)) throw new Error(`refused: ${disk.reason}`)
   disks.push(disk)
   return disk
 }
 const refusedAt = (directory: string, init = true): StorageProblem => {
   const disk = openFileDisk({ directory, init })
   if (disk instanceof FileDisk) throw new Error("opened")
-  for (const line of [disk.where, disk.what, disk.remedy]) expect(line).toMatch(/^[^\n]+$/)
+  for (const line of [disk.location, disk.reason, disk.hint]) expect(line).toMatch(/^[^\n]+$/)
   return disk
 }
 const append = (disk: FileDisk, name: string, ...chunks: Array<string>) =>
@@ -193,23 +193,23 @@ describe("a folder belongs to one process", () => {
     writeFileSync(file, "")
     for (const folder of [file, join(file, "below")]) {
       expect(refusedAt(folder)).toEqual({
-        where: folder,
-        what: "a file stands where the data folder should be",
-        remedy: "name a folder, or move the file away"
+        location: folder,
+        reason: "a file stands where the data folder should be",
+        hint: "name a folder, or move the file away"
       })
     }
     const missing = refusedAt(freshFolder(), false)
-    expect(missing.what).toBe("the folder is empty or missing")
-    expect(existsSync(missing.where)).toBe(false)
-    expect(refusedAt(join(root, "n".repeat(300))).what).toBe("name too long (ENAMETOOLONG)")
+    expect(missing.reason).toBe("the folder is empty or missing")
+    expect(existsSync(missing.location)).toBe(false)
+    expect(refusedAt(join(root, "n".repeat(300))).reason).toBe("name too long (ENAMETOOLONG)")
   })
   it("names a lock that something else has written", () => {
     const folder = freshFolder()
     diskAt(folder).close()
     writeFileSync(join(folder, "lock"), "x".repeat(1_000))
     expect(refusedAt(folder)).toMatchObject({
-      where: join(folder, "lock"),
-      what: "this file should be empty"
+      location: join(folder, "lock"),
+      reason: "this file should be empty"
     })
   })
   it("names the cause and the remedy of what the system refuses", () => {
@@ -220,9 +220,9 @@ describe("a folder belongs to one process", () => {
       throw full
     })
     syncBuiltinESMExports()
-    const { what, remedy } = refusedAt(freshFolder())
-    expect(what).toBe("no space left on device (ENOSPC)")
-    expect(remedy).toBe("make room on that disk, but delete nothing in a data folder")
+    const { reason, hint } = refusedAt(freshFolder())
+    expect(reason).toBe("no space left on device (ENOSPC)")
+    expect(hint).toBe("make room on that disk, but delete nothing in a data folder")
   })
   it("creates missing parent directories and syncs each new entry, but only with init", () => {
     const top = freshFolder()
@@ -235,8 +235,8 @@ describe("a folder belongs to one process", () => {
     expect(synced).toEqual([root, top, join(top, "a")].map((path) => fs.statSync(path).ino))
   })
   it.runIf(existsSync("/proc/self/stat"))("refuses to be where no folder can be made", () => {
-    expect(refusedAt("/proc/foo").what).toBe("no such file or directory (ENOENT)")
-    expect(refusedAt("/proc/foo/bar").what).toBe("no such file or directory (ENOENT)")
+    expect(refusedAt("/proc/foo").reason).toBe("no such file or directory (ENOENT)")
+    expect(refusedAt("/proc/foo/bar").reason).toBe("no such file or directory (ENOENT)")
   })
   it("with init takes a folder that a crash left empty", () => {
     const folder = freshFolder()
@@ -249,7 +249,7 @@ describe("a folder belongs to one process", () => {
   it("refuses a second opening in this process until the first is closed", () => {
     const folder = freshFolder()
     const disk = diskAt(folder)
-    expect(refusedAt(folder).what).toBe("this process has it open")
+    expect(refusedAt(folder).reason).toBe("this process has it open")
     disk.close()
     disk.close()
     diskAt(folder)
@@ -259,7 +259,7 @@ describe("a folder belongs to one process", () => {
     const disk = diskAt(folder)
     const write = append(disk, LOG, "abc")
     disk.close()
-    expect(refusedAt(folder).what).toBe("this process has it open")
+    expect(refusedAt(folder).reason).toBe("this process has it open")
     expect(await write).toBe(undefined)
     expect(text(diskAt(folder), LOG)).toBe("abc")
     expect(await append(disk, LOG, "late")).toBe(`${folder} is closed`)
@@ -267,11 +267,11 @@ describe("a folder belongs to one process", () => {
   it("changes nothing in a folder in which no store is, and none may be made", () => {
     const empty = freshFolder()
     mkdirSync(empty)
-    expect(refusedAt(empty, false).what).toBe("the folder is empty or missing")
+    expect(refusedAt(empty, false).reason).toBe("the folder is empty or missing")
     expect(readdirSync(empty)).toEqual([])
     writeFileSync(join(empty, "notes.txt"), "")
-    expect(refusedAt(empty, false).what).toBe("the folder is empty or missing")
-    expect(refusedAt(empty).what).toBe("it holds no store, but another file: notes.txt")
+    expect(refusedAt(empty, false).reason).toBe("the folder is empty or missing")
+    expect(refusedAt(empty).reason).toBe("it holds no store, but another file: notes.txt")
     expect(readdirSync(empty)).toEqual(["notes.txt"])
   })
 })
@@ -312,7 +312,8 @@ describe("a process that is killed", () => {
     diskAt(folder)
     const link = freshFolder()
     symlinkSync(folder, link)
-    for (const path of [folder, link]) expect(refusedAt(path).what).toBe("this process has it open")
+    for (const path of [folder, link])
+      expect(refusedAt(path).reason).toBe("this process has it open")
     let output = ""
     for await (const chunk of start(link).stderr) output += chunk
     expect(output).toContain(`: process ${process.pid} has it open; `)
@@ -322,11 +323,11 @@ describe("a process that is killed", () => {
     const child = start(folder)
     await once(child.stdout, "data")
     const refused = refusedAt(folder)
-    expect(refused.what).toBe(`process ${child.pid} has it open`)
+    expect(refused.reason).toBe(`process ${child.pid} has it open`)
     const second = start(folder)
     let output = ""
     for await (const chunk of second.stderr) output += chunk
-    expect(output).toBe(`${refused.where}: ${refused.what}; ${refused.remedy}\n`)
+    expect(output).toBe(`${refused.location}: ${refused.reason}; ${refused.hint}\n`)
     child.kill("SIGKILL")
     await once(child, "exit")
     expect(openWal(diskAt(folder)) instanceof Wal).toBe(true)

@@ -46,7 +46,7 @@ export const openFileDisk = (options: FileDiskOptions): FileDisk | StorageProble
     return new FileDisk(folder, lock, options.inMemory ?? fs.statfsSync(folder).type === TMPFS)
   } catch (thrown) {
     if (getSystemErrorCode(thrown) === "ENOTDIR") return makeNotDirectoryError(folder)
-    return { where: folder, what: formatSystemError(thrown), remedy: getSystemErrorHint(thrown) }
+    return { location: folder, reason: formatSystemError(thrown), hint: getSystemErrorHint(thrown) }
   }
 }
 
@@ -76,9 +76,9 @@ const revokeWorldAccess = (folder: string, { mode }: fs.Stats): void => {
 const TMPFS = 0x01021994
 
 const makeNotDirectoryError = (folder: string): StorageProblem => ({
-  where: folder,
-  what: "a file stands where the data folder should be",
-  remedy: "name a folder, or move the file away"
+  location: folder,
+  reason: "a file stands where the data folder should be",
+  hint: "name a folder, or move the file away"
 })
 
 export class FileDisk implements Disk {
@@ -289,7 +289,7 @@ export class FileDisk implements Disk {
 /** Converts a system error into the Error that {@link Disk.read} describes. */
 const toDiskError = (thrown: unknown): Error =>
   Object.assign(new Error(formatSystemError(thrown)), {
-    remedy: getSystemErrorHint(thrown),
+    hint: getSystemErrorHint(thrown),
     dataLoss: ["EIO", "ENOENT"].includes(getSystemErrorCode(thrown))
   })
 

@@ -16,8 +16,8 @@ export const readText = (path: string, wrongPath: string): string => {
   try {
     return new TextDecoder().decode(readFileSync(path))
   } catch (error) {
-    const what = `it cannot be read: ${formatSystemError(error)}`
-    throw makeConfigError(resolve(path), what, getSystemErrorHint(error, wrongPath))
+    const reason = `it cannot be read: ${formatSystemError(error)}`
+    throw makeConfigError(resolve(path), reason, getSystemErrorHint(error, wrongPath))
   }
 }
 
@@ -25,8 +25,8 @@ export const readText = (path: string, wrongPath: string): string => {
 export const readKeyFile = (path: string): Signer => {
   const signer = parseSigner(readText(path, "name the file of a private key"))
   if (signer === undefined) {
-    const remedy = "make one with npx quorate keygen"
-    throw makeConfigError(resolve(path), "it holds no ed25519 private key in PEM", remedy)
+    const hint = "make one with npx quorate keygen"
+    throw makeConfigError(resolve(path), "it holds no ed25519 private key in PEM", hint)
   }
   checkKeyPermissions(path)
   return signer
@@ -36,8 +36,8 @@ export const readKeyFile = (path: string): Signer => {
 export const checkKeyPermissions = (path: string): void => {
   const stat = statSync(path)
   if (process.platform === "win32" || !isTooPermissive(stat)) return
-  const what = `other users of this machine can read this private key (mode ${formatMode(stat)})`
-  throw makeConfigError(resolve(path), what, `run chmod ${stat.uid === 0 ? 640 : 600} on it`)
+  const reason = `other users of this machine can read this private key (mode ${formatMode(stat)})`
+  throw makeConfigError(resolve(path), reason, `run chmod ${stat.uid === 0 ? 640 : 600} on it`)
 }
 
 /**
@@ -74,7 +74,7 @@ export const readJson = (path: string): unknown => {
   try {
     return JSON.parse(text)
   } catch (error) {
-    const what = `it is no JSON: ${getErrorMessage(error)}`
-    throw makeConfigError(path, what.replaceAll(/\s+/g, " "), "correct it")
+    const reason = `it is no JSON: ${getErrorMessage(error)}`
+    throw makeConfigError(path, reason.replaceAll(/\s+/g, " "), "correct it")
   }
 }

@@ -32,8 +32,8 @@ describe("a failed system call", () => {
     ["ENOENT", "name the group's file"],
     ["EISDIR", "name the group's file"],
     ["EODD", "remove the cause"]
-  ])("%s has a remedy of its own", (code, remedy) => {
-    expect(getSystemErrorHint(failure(code), "name the group's file")).toBe(remedy)
+  ])("%s has a remedy of its own", (code, hint) => {
+    expect(getSystemErrorHint(failure(code), "name the group's file")).toBe(hint)
   })
 
   it.each([
@@ -44,7 +44,7 @@ describe("a failed system call", () => {
     ],
     ["EACCES", "give this user the right to use ports below 1024, or give another port"],
     ["EMFILE", "allow this process more open files (ulimit -n)"]
-  ])("%s of a server that cannot listen, too", (code, remedy) => {
-    expect(getListenHint(failure(code), "give another port")).toBe(remedy)
+  ])("%s of a server that cannot listen, too", (code, hint) => {
+    expect(getListenHint(failure(code), "give another port")).toBe(hint)
   })
 })

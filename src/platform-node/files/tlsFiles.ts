@@ -66,8 +66,8 @@ export const readTls = ({ dial, listen }: TlsFiles, nowMs: number): TlsConfig =>
     checkKeyPair(own!, key, { certPath, keyPath })
     checkKeyPermissions(keyPath)
     if (Date.parse(own!.validFrom) > nowMs) {
-      const what = `it is not valid before ${own!.validFrom}`
-      throw makeConfigError(resolve(certPath), what, "compare the clocks")
+      const reason = `it is not valid before ${own!.validFrom}`
+      throw makeConfigError(resolve(certPath), reason, "compare the clocks")
     }
     expiries.set(resolve(certPath), checkNotExpired(certPath, Date.parse(own!.validTo), nowMs))
     checkSecureContext(certPath, { cert, key })
@@ -130,8 +130,8 @@ const checkKeyPair = (
     throw makeConfigError(resolve(keyPath), "it holds no private key in PEM", "name the key's file")
   }
   if (matches) return
-  const what = `it is not the key of the certificate in ${resolve(certPath)}`
-  throw makeConfigError(resolve(keyPath), what, "name the two files of one certificate")
+  const reason = `it is not the key of the certificate in ${resolve(certPath)}`
+  throw makeConfigError(resolve(keyPath), reason, "name the two files of one certificate")
 }
 
 /** A weak key, for example, is only refused by TLS itself. A listener would throw then. */

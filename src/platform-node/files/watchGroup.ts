@@ -50,13 +50,13 @@ const validateSuccessor = (
   path: string
 ): GroupConfigError | undefined => {
   if (next.name !== last.name) {
-    const what = `it describes group "${next.name}" now, and the client belongs to "${last.name}"`
-    return makeConfigError(path, what, "put the old file back, or start the client again")
+    const reason = `it describes group "${next.name}" now, and the client belongs to "${last.name}"`
+    return makeConfigError(path, reason, "put the old file back, or start the client again")
   }
   if (next.epoch > last.epoch) return undefined
   if (next.epoch === last.epoch && bytesEqual(next.digest, last.digest)) return undefined
-  const what = `its members changed, and "epoch" is ${next.epoch} after ${last.epoch}`
-  return makeConfigError(path, what, "raise it by one with each change of members")
+  const reason = `its members changed, and "epoch" is ${next.epoch} after ${last.epoch}`
+  return makeConfigError(path, reason, "raise it by one with each change of members")
 }
 
 /** A node looks for the next version of its group file after so long. */

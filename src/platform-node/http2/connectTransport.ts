@@ -210,7 +210,7 @@ class NodeServer implements Listener {
   listen(address: string, hint: string, done: (failure: ListenFailure | undefined) => void): void {
     const { server } = this
     const refused = (error: Error): void =>
-      done({ what: formatNetworkError(error), remedy: getListenHint(error, hint) })
+      done({ reason: formatNetworkError(error), hint: getListenHint(error, hint) })
     server.once("error", refused)
     server.listen(splitHostPort(address), () => {
       server.off("error", refused)

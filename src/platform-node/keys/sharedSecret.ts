@@ -21,8 +21,8 @@ const deriveKey = (text: string): PreSharedKey => {
   if (text.startsWith(READ_ONLY_PREFIX))
     throw new TypeError("this key may only look: give the secret itself")
   if (text.length < CHARS_MIN) {
-    const remedy = "to make one, run: openssl rand -hex 32"
-    throw new TypeError(`the secret needs at least ${CHARS_MIN} characters; ${remedy}`)
+    const hint = "to make one, run: openssl rand -hex 32"
+    throw new TypeError(`the secret needs at least ${CHARS_MIN} characters; ${hint}`)
   }
   // Whoever records a connection can try texts. This makes each try cost him 0.1 s.
   return toPreSharedKey(scryptSync(text, "quorate/replicated", 32))

@@ -21,7 +21,7 @@ describe("metadata file", () => {
     const body = Buffer.from('"format":2,"id":2}')
     const checksum = crc32c(body, 0, body.length).toString(16).padStart(8, "0")
     const result = read(Buffer.from(`{"crc32c":"${checksum}",${body}`))
-    expect(result).toMatchObject({ what: "unsupported metadata format version 2 (expected 1)" })
+    expect(result).toMatchObject({ reason: "unsupported metadata format version 2 (expected 1)" })
     expect(result).not.toHaveProperty("dataLoss")
   })
 

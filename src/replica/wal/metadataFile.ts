@@ -35,25 +35,25 @@ export const readMetadataFile = <A extends object>(
   disk: Disk,
   name: string
 ): { readonly value: A | undefined } | StorageProblem => {
-  const where = `${disk.path}/${name}`
+  const location = `${disk.path}/${name}`
   let bytes: Uint8Array
   try {
     if (!disk.list().includes(name)) return { value: undefined }
     disk.sync(name)
     bytes = disk.read(name)
   } catch (thrown) {
-    return describeReadError(where, thrown)
+    return describeReadError(location, thrown)
   }
   const body = bytes.subarray(PREFIX_BYTES)
   if (
     body.length === 0 ||
     !bytesEqual(bytes.subarray(0, PREFIX_BYTES), encodeChecksumPrefix(body))
   ) {
-    const remedy = "delete nothing, and replace this node with a new member"
-    return { where, what: "the file is corrupt: checksum mismatch", remedy, dataLoss: true }
+    const hint = "delete nothing, and replace this node with a new member"
+    return { location, reason: "the file is corrupt: checksum mismatch", hint, dataLoss: true }
   }
   const { format, ...value } = JSON.parse(`{${utf8Decode(body, 0, body.length)}`)
   if (format === FORMAT) return { value }
-  const what = `unsupported metadata format version ${format} (expected ${FORMAT})`
-  return { where, what, remedy: "use the version of Quorate that wrote it" }
+  const reason = `unsupported metadata format version ${format} (expected ${FORMAT})`
+  return { location, reason, hint: "use the version of Quorate that wrote it" }
 }

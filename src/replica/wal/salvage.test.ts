@@ -97,7 +97,7 @@ describe("Wal.replay", () => {
     const disk = flipped(whole, name!, HEADER + 28, 0x40)
     const records: Array<number> = []
     const log = openWithoutReplay(disk)
-    const invalid = "what" in log ? log : log.replay((record) => records.push(...record))
+    const invalid = "reason" in log ? log : log.replay((record) => records.push(...record))
     expect([invalid?.dataLoss, records]).toEqual([true, []])
   })
 })

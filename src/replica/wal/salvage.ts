@@ -61,9 +61,9 @@ const isWithin = (prefix: Disk, at: WalPosition, end: WalPosition): boolean =>
 const verify = (disk: Disk, owner: string): Uint8Array | StorageProblem | undefined => {
   const store = findStore(disk, owner)
   if (typeof store === "string") return undefined
-  if ("what" in store) return store
+  if ("reason" in store) return store
   const scan = runToEnd(readStore(disk, store, () => {}))
-  return "what" in scan ? scan : store.storeId
+  return "reason" in scan ? scan : store.storeId
 }
 
 /** Returns a view of `disk` in which the log ends at `end`. */

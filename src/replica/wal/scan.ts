@@ -27,9 +27,9 @@ import {
 
 /** Tells an operator why a store was not opened. Each text is one line. */
 export interface StorageProblem {
-  readonly where: string
-  readonly what: string
-  readonly remedy: string
+  readonly location: string
+  readonly reason: string
+  readonly hint: string
   /** True if data that was durable is corrupt or missing, so the node may have forgotten votes. */
   readonly dataLoss?: boolean
   /** The start of the corrupt or unreadable part of a log. */
@@ -44,15 +44,15 @@ export interface WalPosition {
 
 /** Stops the reading of a store. */
 class ScanError extends Error {
-  readonly why: StorageProblem
+  readonly problem: StorageProblem
 
-  constructor(why: StorageProblem) {
-    super(why.what)
-    this.why = why
+  constructor(problem: StorageProblem) {
+    super(problem.reason)
+    this.problem = problem
   }
 }
 const unwrapScanError = (thrown: unknown): StorageProblem => {
-  if (thrown instanceof ScanError) return thrown.why
+  if (thrown instanceof ScanError) return thrown.problem
   throw thrown
 }
 
@@ -95,51 +95,51 @@ const RESTORE_HINT =
 const INIT_HINT = "start with init only if this member has never run"
 
 /** The folder is missing or holds no segment, and `init` is not set. */
-export const describeMissingStore = (where: string): StorageProblem => ({
-  where,
-  what: "the folder is empty or missing",
-  remedy: `check that the disk is mounted and the path is right; ${INIT_HINT}`,
+export const describeMissingStore = (location: string): StorageProblem => ({
+  location,
+  reason: "the folder is empty or missing",
+  hint: `check that the disk is mounted and the path is right; ${INIT_HINT}`,
   dataLoss: true
 })
 
 /** A crash came before the header of the first segment was durable. */
-export const describeUnfinishedStore = (where: string): StorageProblem => ({
-  where,
-  what: "a crash interrupted the making of the store; it holds nothing",
-  remedy: INIT_HINT,
+export const describeUnfinishedStore = (location: string): StorageProblem => ({
+  location,
+  reason: "a crash interrupted the making of the store; it holds nothing",
+  hint: INIT_HINT,
   dataLoss: true
 })
 
 /** `init` is set, and the folder has files that no store writes. */
-export const describeForeignFile = (where: string, name: string): StorageProblem => ({
-  where,
-  what: `it holds no store, but another file: ${name}`,
-  remedy: "name a folder of the node's own, empty or not yet made"
+export const describeForeignFile = (location: string, name: string): StorageProblem => ({
+  location,
+  reason: `it holds no store, but another file: ${name}`,
+  hint: "name a folder of the node's own, empty or not yet made"
 })
 
-const describeWrongOwner = (where: string, found: string, ours: string): StorageProblem => ({
-  where,
-  what: `this is the store of ${found}, not of ${ours}`,
-  remedy: `name the data folder of ${ours}`
+const describeWrongOwner = (location: string, found: string, ours: string): StorageProblem => ({
+  location,
+  reason: `this is the store of ${found}, not of ${ours}`,
+  hint: `name the data folder of ${ours}`
 })
 
-const describeWrongVersion = (where: string, version: number): StorageProblem => ({
-  where,
-  what: `unsupported log format version ${version} (expected ${WAL_VERSION})`,
-  remedy: "start the node with the version of Quorate that wrote this log"
+const describeWrongVersion = (location: string, version: number): StorageProblem => ({
+  location,
+  reason: `unsupported log format version ${version} (expected ${WAL_VERSION})`,
+  hint: "start the node with the version of Quorate that wrote this log"
 })
 
 export const describeBadRecord = (recordNumber: number): StorageProblem => ({
-  where: `log record ${recordNumber}`,
-  what: "its checksum holds, but it is no record of this version",
-  remedy: "start the version of Quorate that wrote it"
+  location: `log record ${recordNumber}`,
+  reason: "its checksum holds, but it is no record of this version",
+  hint: "start the version of Quorate that wrote it"
 })
 
-const makeCorruptionError = (disk: Disk, name: string, offset: number, what: string): ScanError =>
+const makeCorruptionError = (disk: Disk, name: string, offset: number, reason: string): ScanError =>
   new ScanError({
-    where: `${disk.path}/${name} at byte ${offset}`,
-    what: `the log is damaged: ${what}`,
-    remedy: RESTORE_HINT,
+    location: `${disk.path}/${name} at byte ${offset}`,
+    reason: `the log is damaged: ${reason}`,
+    hint: RESTORE_HINT,
     dataLoss: true,
     corruptAt: { segment: parseSegmentName(name)!, offset }
   })
@@ -155,15 +155,15 @@ const guardRead = <A>(disk: Disk, name: string, offset: number, read: () => A): 
   }
 }
 
-export const describeDiskError = (where: string, thrown: unknown): StorageProblem => ({
-  where,
-  what: getErrorMessage(thrown),
-  remedy: getErrorHint(thrown, "check the disk")
+export const describeDiskError = (location: string, thrown: unknown): StorageProblem => ({
+  location,
+  reason: getErrorMessage(thrown),
+  hint: getErrorHint(thrown, "check the disk")
 })
 
 /** Describes a failed read. Unlike a failed write, it can mean that durable data is lost. */
-export const describeReadError = (where: string, thrown: unknown): StorageProblem => ({
-  ...describeDiskError(where, thrown),
+export const describeReadError = (location: string, thrown: unknown): StorageProblem => ({
+  ...describeDiskError(location, thrown),
   dataLoss: isDataLoss(thrown)
 })
 
@@ -188,14 +188,14 @@ export const findForeignFile = (disk: Disk): string | StorageProblem | undefined
 
 /** Refuses a folder in which no store is, and none may be made. `names`: its files. */
 export const checkDataDir = (
-  where: string,
+  location: string,
   names: ReadonlyArray<string>,
   init: boolean
 ): StorageProblem | undefined => {
   if (names.some(isStoreFile)) return undefined
-  if (!init) return describeMissingStore(where)
+  if (!init) return describeMissingStore(location)
   const foreign = names.find(isForeign)
-  return foreign === undefined ? undefined : describeForeignFile(where, foreign)
+  return foreign === undefined ? undefined : describeForeignFile(location, foreign)
 }
 
 /**
@@ -464,8 +464,8 @@ class StoreReader {
       const sequence = segment!.sequence + count
       const header = decodeBlockHeader(beginning, 0, seed)
       if (header !== undefined && header.sequence !== sequence) {
-        const what = `block ${header.sequence} stands where block ${sequence} should`
-        throw makeCorruptionError(disk, name, at, what)
+        const reason = `block ${header.sequence} stands where block ${sequence} should`
+        throw makeCorruptionError(disk, name, at, reason)
       }
       const isPart = isCheckpointBlock(beginning, 0)
       const isLeft = !ofParts && isPart && sequence <= this.lastPart
@@ -492,8 +492,8 @@ class StoreReader {
             ? next
             : -1
       if (behind < 0) return { count, firstBytes, partBytes, end: at, size: bytes.length }
-      const what = `block ${sequence} does not read, and more was written at byte ${behind}`
-      throw makeCorruptionError(disk, name, at, what)
+      const reason = `block ${sequence} does not read, and more was written at byte ${behind}`
+      throw makeCorruptionError(disk, name, at, reason)
     }
     return { count, firstBytes, partBytes, end: at, size: at }
   }

@@ -94,7 +94,7 @@ describe("a log with a checkpoint", () => {
       for (const crash of disk.crashes.slice(files.before)) {
         const left = new SteppedDisk(crash)
         const booted = tryOpenWal(left, { segment: SEGMENT })
-        if (!(booted instanceof Wal)) throw new Error(`refused: ${booted.what}`)
+        if (!(booted instanceof Wal)) throw new Error(`refused: ${booted.reason}`)
         const records = getReplayed(booted)
         expect(reaches(records)).toBeGreaterThanOrEqual(durable)
         const values = records.map(([value]) => value!)
@@ -155,7 +155,7 @@ describe("a log with a checkpoint", () => {
       between.settle()
       for (const second of between.crashes) {
         const again = tryOpenWal(new SteppedDisk(second), { segment: SEGMENT })
-        if (!(again instanceof Wal)) throw new Error(`refused: ${again.where} ${again.what}`)
+        if (!(again instanceof Wal)) throw new Error(`refused: ${again.location} ${again.reason}`)
       }
     }
   })

@@ -36,7 +36,7 @@ const bootTwice = (files: Files): Array<Array<number>> | undefined => {
   if (!(log instanceof Wal)) {
     expect(disk.snapshot()).toEqual(new Map(files))
     expect(disk.truncated).toEqual([])
-    expect(log.dataLoss, log.what).toBe(true)
+    expect(log.dataLoss, log.reason).toBe(true)
     return undefined
   }
   const records = getReplayed(log)
@@ -151,9 +151,11 @@ describe("damage", () => {
   it("is reported with the file, the byte, and a remedy that loses no message", () => {
     const files = changeFile(TWO, LAST, (file) => file.fill(0xaa, HEADER, HEADER + 1))
     expect(tryOpenWal(new SteppedDisk(files))).toEqual({
-      where: `memory/${LAST} at byte ${HEADER}`,
-      what: `the log is damaged: block 4 does not read, and more was written at byte ${LAST_BLOCK}`,
-      remedy:
+      location: `memory/${LAST} at byte ${HEADER}`,
+      reason:
+        "the log is damaged: block 4 does not read, " +
+        `and more was written at byte ${LAST_BLOCK}`,
+      hint:
         "delete nothing; restore this folder exactly as it last was (an older copy lacks " +
         "messages that this node has sent), or replace this node by a member with a new id",
       dataLoss: true,

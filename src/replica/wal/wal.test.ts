@@ -28,7 +28,7 @@ const MAGIC = [...Buffer.from("\xf7QUORBLK", "latin1")]
 const recordOf = (...bytes: Array<number>): Uint8Array => Uint8Array.from(bytes)
 const invalid = (log: Wal | StorageProblem): StorageProblem => {
   if (log instanceof Wal) throw new Error("opened")
-  for (const line of [log.where, log.what, log.remedy]) expect(line).toMatch(/^[^\n]+$/)
+  for (const line of [log.location, log.reason, log.hint]) expect(line).toMatch(/^[^\n]+$/)
   return log
 }
 
@@ -232,8 +232,8 @@ describe("group commit", () => {
 describe("opening", () => {
   it("refuses a missing or empty folder without init", () => {
     const refused = invalid(tryOpenWal(new SteppedDisk()))
-    expect(refused.what).toBe("the folder is empty or missing")
-    expect(refused.remedy).toContain("init only if this member has never run")
+    expect(refused.reason).toBe("the folder is empty or missing")
+    expect(refused.hint).toContain("init only if this member has never run")
     const disk = new SteppedDisk()
     const log = openWal(disk, { init: true })
     expect([log.wasCreated, log.storeId, log.repairWarning]).toEqual([true, STORE_ID, undefined])
@@ -260,16 +260,16 @@ describe("opening", () => {
     for (const ours of ['node 2 of group "reg"', 'node 3 of group "other"']) {
       const disk = new SteppedDisk(torn)
       expect(invalid(tryOpenWal(disk, { owner: ours, init: true }))).toEqual({
-        where: "memory",
-        what: `this is the store of node 3 of group "reg", not of ${ours}`,
-        remedy: `name the data folder of ${ours}`
+        location: "memory",
+        reason: `this is the store of node 3 of group "reg", not of ${ours}`,
+        hint: `name the data folder of ${ours}`
       })
       expect([disk.snapshot(), disk.truncated]).toEqual([new Map(torn), []])
     }
     const disk = new SteppedDisk()
     const widest = `node 65535 of group "${"g".repeat(64)}"`
     openWal(disk, { init: true, owner: widest })
-    expect(invalid(tryOpenWal(disk)).what).toBe(`this is the store of ${widest}, not of ${OWNER}`)
+    expect(invalid(tryOpenWal(disk)).reason).toBe(`this is the store of ${widest}, not of ${OWNER}`)
   })
   it("with init creates no store among foreign files, and names one", () => {
     for (const name of ["notes.txt", "log-3", "lock-1"]) {
@@ -280,9 +280,9 @@ describe("opening", () => {
         ])
       )
       expect(invalid(tryOpenWal(disk, { init: true }))).toEqual({
-        where: "memory",
-        what: `it holds no store, but another file: ${name}`,
-        remedy: "name a folder of the node's own, empty or not yet made"
+        location: "memory",
+        reason: `it holds no store, but another file: ${name}`,
+        hint: "name a folder of the node's own, empty or not yet made"
       })
       expect(disk.list()).toEqual([name, "zebra"])
     }
@@ -295,7 +295,7 @@ describe("opening", () => {
       const zeros = header.slice().fill(0, cut)
       for (const torn of [header.slice(0, cut), zeros].slice(0, cut < HEADER - 3 ? 2 : 1)) {
         const disk = new SteppedDisk(new Map([["log-0000000001", torn]]))
-        expect(invalid(tryOpenWal(disk)).what).toContain(
+        expect(invalid(tryOpenWal(disk)).reason).toContain(
           "a crash interrupted the making of the store"
         )
         let log: Wal | undefined
@@ -313,11 +313,13 @@ describe("opening", () => {
   it("never creates a store where later segments or records exist", () => {
     const two = writeWalFiles([new Array(90).fill(1), new Array(90).fill(2)], HEADER + 106)
     const emptied = changeFile(two, "log-0000000001", () => new Uint8Array(0))
-    expect(invalid(tryOpenWal(new SteppedDisk(emptied), { init: true })).what).toContain("damaged")
+    expect(invalid(tryOpenWal(new SteppedDisk(emptied), { init: true })).reason).toContain(
+      "damaged"
+    )
     const one = changeFile(writeWalFiles([[1]]), "log-0000000001", (file) =>
       file.fill(0, 0, HEADER)
     )
-    expect(invalid(tryOpenWal(new SteppedDisk(one), { init: true })).what).toContain("damaged")
+    expect(invalid(tryOpenWal(new SteppedDisk(one), { init: true })).reason).toContain("damaged")
   })
   it("resumes a log whose first segment begins with a single-block checkpoint", () => {
     const id = [...STORE_ID]
@@ -347,9 +349,9 @@ describe("opening", () => {
         return file
       })
       expect(invalid(tryOpenWal(new SteppedDisk(later)))).toEqual({
-        where: `memory/${name}`,
-        what: "unsupported log format version 2 (expected 1)",
-        remedy: "start the node with the version of Quorate that wrote this log"
+        location: `memory/${name}`,
+        reason: "unsupported log format version 2 (expected 1)",
+        hint: "start the node with the version of Quorate that wrote this log"
       })
     }
   })
@@ -364,33 +366,33 @@ describe("opening", () => {
       new SteppedDisk(
         new Map(all.flatMap((f, at) => (f === undefined ? [] : [[`log-000000000${at + 1}`, f]])))
       )
-    expect(invalid(tryOpenWal(files(undefined, two, last))).what).toContain("segment is missing")
-    expect(invalid(tryOpenWal(files(one, undefined, last))).what).toContain("segment is missing")
-    expect(invalid(tryOpenWal(files(one, last, two))).what).toContain("under another name")
-    expect(invalid(tryOpenWal(files(one, two, two))).what).toContain("under another name")
+    expect(invalid(tryOpenWal(files(undefined, two, last))).reason).toContain("segment is missing")
+    expect(invalid(tryOpenWal(files(one, undefined, last))).reason).toContain("segment is missing")
+    expect(invalid(tryOpenWal(files(one, last, two))).reason).toContain("under another name")
+    expect(invalid(tryOpenWal(files(one, two, two))).reason).toContain("under another name")
     const foreign = Uint8Array.from([
       ...modelHeader(new Array(16).fill(9), OWNER, 2, 2),
       ...modelBlock(new Array(16).fill(9), 2, [[1]])
     ])
-    expect(invalid(tryOpenWal(files(one, foreign))).what).toContain("another store")
+    expect(invalid(tryOpenWal(files(one, foreign))).reason).toContain("another store")
     const gap = Uint8Array.from(modelHeader([...STORE_ID], OWNER, 2, 3))
-    expect(invalid(tryOpenWal(files(one, gap))).what).toContain("begins with block 3")
+    expect(invalid(tryOpenWal(files(one, gap))).reason).toContain("begins with block 3")
   })
   it("reports the error of the disk, and the file", () => {
-    const broken = (what: "list" | "read" | "sync" | "truncate" | "create") => {
+    const broken = (reason: "list" | "read" | "sync" | "truncate" | "create") => {
       const torn = changeFile(writeWalFiles([[1]]), "log-0000000001", (file) => file.slice(0, -1))
-      const disk = new SteppedDisk(what === "create" ? undefined : torn)
+      const disk = new SteppedDisk(reason === "create" ? undefined : torn)
       Object.assign(disk, {
-        [what]: () => {
+        [reason]: () => {
           throw new Error("input/output error (EIO)")
         }
       })
       return invalid(tryOpenWal(disk, { init: true }))
     }
-    expect(broken("list").where).toBe("memory")
-    for (const what of ["read", "sync", "truncate", "create"] as const) {
-      expect(broken(what).where).toBe("memory/log-0000000001")
-      expect(broken(what).what).toBe("input/output error (EIO)")
+    expect(broken("list").location).toBe("memory")
+    for (const reason of ["read", "sync", "truncate", "create"] as const) {
+      expect(broken(reason).location).toBe("memory/log-0000000001")
+      expect(broken(reason).reason).toBe("input/output error (EIO)")
     }
   })
   it("replays only records that survive a power cut, after a kill between write and sync", () => {

@@ -167,12 +167,12 @@ export class Wal {
     assert(options.storeId.length === STORE_ID_BYTES, "a storeId has 16 bytes")
     const store = findStore(disk, owner)
     if (store !== "missing" && store !== "unfinished")
-      return "what" in store ? store : new Wal(options, store, false)
+      return "reason" in store ? store : new Wal(options, store, false)
     if (!init)
       return (store === "missing" ? describeMissingStore : describeUnfinishedStore)(disk.path)
     if (store === "unfinished") mark("log: making a store was interrupted")
     const made = createStore(options)
-    if ("what" in made) return made
+    if ("reason" in made) return made
     const log = new Wal(options, made, true)
     const end = SEGMENT_HEADER_BYTES
     const ends = new Map([[1, end]])
@@ -204,7 +204,7 @@ export class Wal {
       return describeDiskError(`${disk.path}/${name}`, thrown)
     }
     const scan = yield* readStore(disk, found, each)
-    if ("what" in scan) return scan
+    if ("reason" in scan) return scan
     const end = scan.ends.get(number)!
     if (end < scan.lastSize) {
       try {

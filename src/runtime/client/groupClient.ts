@@ -129,7 +129,8 @@ export class GroupClient implements CallPort {
   size(): Record<string, number> {
     const sum: Record<string, number> = {}
     for (const { core } of this.live.values()) {
-      for (const [what, count] of Object.entries(core.size())) sum[what] = (sum[what] ?? 0) + count
+      for (const [reason, count] of Object.entries(core.size()))
+        sum[reason] = (sum[reason] ?? 0) + count
     }
     return sum
   }

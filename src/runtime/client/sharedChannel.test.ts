@@ -22,7 +22,7 @@ it("a channel that was open opens again soon, however often it has closed", () =
     expect(opened).toHaveLength(times)
     const port = opened.at(-1)!
     port.onOpen(beside, {} as never)
-    port.onClose(beside, { what: "channel", by: "peer", goodbye: undefined, text: "" })
+    port.onClose(beside, { scope: "channel", by: "peer", goodbye: undefined, text: "" })
     channel.tick()
     expect(opened).toHaveLength(times)
     nowMs += LIMITS.redialMsMin

@@ -253,9 +253,9 @@ it("takes keys of all nodes, which the digest covers, or of none", () => {
     const odd = { ...config, nodes: [{ ...first, key: it }, ...others] }
     assert.match(refusal(odd), /^g\.json: nodes\[0\]: .* is no key; write 64 hexadecimal digits$/)
   }
-  const remedy =
+  const hint =
     /^g\.json: nodes\[0\]: anybody can sign for the key "0+…; make one with npx quorate keygen$/
-  assert.match(refusal(keyed("0", "b", "c")), remedy)
+  assert.match(refusal(keyed("0", "b", "c")), hint)
 })
 
 const near = ["127.0.0.1:1", "127.9.9.9:2", "localhost:3"]
@@ -289,8 +289,9 @@ it("defaults to plaintext links only without keys and on one machine", () => {
   for (const address of elsewhere) {
     assert.equal(security([address, ...near], true), "encrypted", address)
     const told = refusal(linked([...near, address], false))
-    const what = "is not on this machine, and nodes have no keys; make keys with npx quorate keygen"
-    assert.include(told, `g.json: node 4's address ${address} ${what}`)
+    const reason =
+      "is not on this machine, and nodes have no keys; make keys with npx quorate keygen"
+    assert.include(told, `g.json: node 4's address ${address} ${reason}`)
   }
 })
 
@@ -305,7 +306,7 @@ it("has them whether nodes are dialled with TLS or not", () => {
 it("lets a node listen for other machines only with keys or explicit plaintext links", () => {
   const problem = (listen: string, more: object, keyed = false) =>
     checkListenAddress(parsed(linked(near, keyed, more)), listen)
-  assert.match(problem("0.0.0.0:1", {})!.what, /^0\.0\.0\.0:1 is reached from other machines, /)
+  assert.match(problem("0.0.0.0:1", {})!.reason, /^0\.0\.0\.0:1 is reached from other machines, /)
   assert.isUndefined(problem("127.0.0.1:9", {}))
   assert.isUndefined(problem("0.0.0.0:1", { security: "plaintext" }))
   assert.isUndefined(problem("0.0.0.0:1", {}, true))

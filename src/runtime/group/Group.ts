@@ -130,15 +130,17 @@ export class Group extends Context.Service<Group, ParsedGroup>()("quorate/Group"
   /** The `nodes` of a {@link GroupConfig} from a list, a map or a text of addresses. */
   static readonly nodes = (addresses: Addresses): GroupConfig["nodes"] => parseAddresses(addresses)
 
-  /** Fails with one line that names the mistake and its remedy. `where`: the file's name in it. */
+  /**
+   * Fails with one line that names the mistake and its remedy. `location`: the file's name in it.
+   */
   static readonly layer = (
     config: GroupConfig,
-    where = "group"
+    location = "group"
   ): Layer.Layer<Group, GroupConfigError> =>
     Layer.effect(
       Group,
       Effect.suspend(() => {
-        const group = parseGroup(config, where)
+        const group = parseGroup(config, location)
         return group instanceof GroupConfigError
           ? Effect.fail(group)
           : Effect.succeed(Group.of(group))

@@ -1,18 +1,21 @@
 /**
- * Errors that keep a program from starting. Each message is a line for the operator: the place, the
- * mistake and the remedy. `runMain` prints it without a stack.
+ * Errors that prevent a process from starting. Each message is one line for the operator, in the
+ * form `location: reason; hint`. `runMain` prints it without a stack trace.
  */
 import * as Data from "effect/Data"
 
 interface ErrorFields {
-  readonly where: string
-  readonly what: string
-  readonly remedy: string
+  /** Where the problem is, such as a file, a key in that file, or a node. */
+  readonly location: string
+  /** What is wrong. */
+  readonly reason: string
+  /** How to fix the problem. */
+  readonly hint: string
 }
-/** Describes a problem without its remedy, for a caller that knows a better remedy. */
-export const formatCause = ({ where, what }: ErrorFields): string => `${where}: ${what}`
+/** Describes a problem without its hint, for a caller that has a better hint. */
+export const formatCause = ({ location, reason }: ErrorFields): string => `${location}: ${reason}`
 export const formatProblem = (problem: ErrorFields): string =>
-  `${formatCause(problem)}; ${problem.remedy}`
+  `${formatCause(problem)}; ${problem.hint}`
 
 /** A group file or value that cannot be used. */
 export class GroupConfigError extends Data.TaggedError("GroupConfigError")<ErrorFields> {
@@ -20,8 +23,8 @@ export class GroupConfigError extends Data.TaggedError("GroupConfigError")<Error
     return formatProblem(this)
   }
 }
-export const makeConfigError = (where: string, what: string, remedy: string): GroupConfigError =>
-  new GroupConfigError({ where, what, remedy })
+export const makeConfigError = (location: string, reason: string, hint: string): GroupConfigError =>
+  new GroupConfigError({ location, reason, hint })
 
 interface ReplicaErrorFields extends ErrorFields {
   /**

@@ -8,17 +8,17 @@ export const isObject = (value: unknown): value is Fields =>
 /** Returns an object that has no other keys than these. @throws GroupConfigError */
 export const parseFields = (
   value: unknown,
-  where: string,
+  location: string,
   known: ReadonlyArray<string>
 ): Fields => {
   if (!isObject(value)) {
-    const remedy = `write { ${known.map((key) => `"${key}": …`).join(", ")} }`
-    throw makeConfigError(where, `${formatValue(value)} is no object`, remedy)
+    const hint = `write { ${known.map((key) => `"${key}": …`).join(", ")} }`
+    throw makeConfigError(location, `${formatValue(value)} is no object`, hint)
   }
   const unknown = Object.keys(value).find((key) => !known.includes(key))
   if (unknown === undefined) return value
   throw makeConfigError(
-    where,
+    location,
     `unknown key ${formatValue(unknown)}`,
     `known keys: ${known.join(", ")}`
   )

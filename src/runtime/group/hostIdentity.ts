@@ -83,8 +83,8 @@ export const checkAdmitted = (
   if (group.security === "plaintext") return undefined
   if (peerKey !== undefined)
     return canConnect(group, peerKey) ? undefined : rejectUnlistedKey(peerKey)
-  const what = "the group's links are encrypted, and this one is plaintext"
-  return rejectIdentity(`${what}: write the same "security" in every group file`)
+  const reason = "the group's links are encrypted, and this one is plaintext"
+  return rejectIdentity(`${reason}: write the same "security" in every group file`)
 }
 
 /** Refuses a channel whose hello names a node or client that its host has not proven to be. */
@@ -109,8 +109,8 @@ export const checkIdentity = (
   }
   const key = group.keys.get(theirs.node)
   if (key !== undefined && bytesEqual(shown, key)) return undefined
-  const what = `the host says that it is node ${theirs.node}, and proved another key`
-  return rejectIdentity(`${what}, ${toHex(shown)}: check "key" in every group file`)
+  const reason = `the host says that it is node ${theirs.node}, and proved another key`
+  return rejectIdentity(`${reason}, ${toHex(shown)}: check "key" in every group file`)
 }
 
 /** Returns why a call outside links is refused, if it is: its client has proven no key. */
@@ -120,8 +120,8 @@ export const checkUnaryAccess = (
 ): string | undefined => {
   if (isPlainClient) return allowsAnonymous(group) ? undefined : ANONYMOUS_DENIED
   if (group.security === "plaintext") return undefined
-  const remedy = 'call over links (transport "http2")'
-  return `the group's links are ${group.security}, and this call came outside any: ${remedy}`
+  const hint = 'call over links (transport "http2")'
+  return `the group's links are ${group.security}, and this call came outside any: ${hint}`
 }
 
 const ANONYMOUS_DENIED =
@@ -130,6 +130,6 @@ const ANONYMOUS_DENIED =
 
 const rejectIdentity = (detail: string): Goodbye => ({ code: "unauthenticated", detail })
 const rejectUnlistedKey = (key: Uint8Array): Goodbye => {
-  const remedy = 'use a listed key, such as client.pem, or add this key to "clients"'
-  return rejectIdentity(`the key ${toHex(key)} is not listed: ${remedy}`)
+  const hint = 'use a listed key, such as client.pem, or add this key to "clients"'
+  return rejectIdentity(`the key ${toHex(key)} is not listed: ${hint}`)
 }

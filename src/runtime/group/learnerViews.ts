@@ -34,11 +34,11 @@ export const withMemberView = (
 export const validateLearner = (
   group: Parsed,
   learner: string | undefined
-): { readonly what: string; readonly remedy: string } | undefined => {
+): { readonly reason: string; readonly hint: string } | undefined => {
   if (learner === undefined || hasLearner(group, learner)) return undefined
   const names = Object.keys(group.system.learners?.named ?? {})
   return {
-    what: `group "${group.name}" has no learner "${learner}"`,
-    remedy: names.length === 0 ? 'leave "learner" out' : `name one of ${names.join(", ")}`
+    reason: `group "${group.name}" has no learner "${learner}"`,
+    hint: names.length === 0 ? 'leave "learner" out' : `name one of ${names.join(", ")}`
   }
 }

@@ -65,11 +65,11 @@ export const allowsAnonymous = ({
 export const checkListenAddress = (
   { security, hasExplicitSecurity }: Pick<Group["Service"], "security" | "hasExplicitSecurity">,
   listen: string | undefined
-): { readonly what: string; readonly remedy: string } | undefined => {
+): { readonly reason: string; readonly hint: string } | undefined => {
   if (security !== "plaintext" || hasExplicitSecurity || listen === undefined || isLoopback(listen))
     return undefined
-  const what = `${listen} is reached from other machines, and links are plaintext by default only`
-  return { what, remedy: 'write "security": "encrypted" in the group file, or "plaintext"' }
+  const reason = `${listen} is reached from other machines, and links are plaintext by default only`
+  return { reason, hint: 'write "security": "encrypted" in the group file, or "plaintext"' }
 }
 
 /**

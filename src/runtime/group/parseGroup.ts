@@ -1,4 +1,4 @@
-/** Parses group files. The first mistake ends the parse with one line: where, what, remedy. */
+/** Parses group files. The first mistake ends the parse with one line: location, reason, hint. */
 import { fromHex, toHex } from "../../base/bytes.ts"
 import { isSmallOrder } from "../../base/ed25519.ts"
 import { LIMITS } from "../../base/limits.ts"
@@ -17,10 +17,10 @@ import { parseQuorums } from "./parseQuorums.ts"
 
 type Parsed = Group["Service"]
 
-/** Checks any value, such as a parsed JSON file. `where`: the file, for the error. */
-export const parseGroup = (value: unknown, where: string): Parsed | GroupConfigError => {
+/** Checks any value, such as a parsed JSON file. `location`: the file, for the error. */
+export const parseGroup = (value: unknown, location: string): Parsed | GroupConfigError => {
   try {
-    return parseOrThrow(value, where)
+    return parseOrThrow(value, location)
   } catch (error) {
     if (error instanceof GroupConfigError) return error
     throw error
@@ -74,17 +74,17 @@ const FIELD_TYPES: { readonly [key: string]: readonly [string, string] } = {
 const parseField = <A>(
   fields: Fields,
   key: string,
-  where: string,
+  location: string,
   hasType: (value: unknown) => value is A,
   otherwise?: A
 ): A => {
   const value = fields[key] === undefined ? otherwise : fields[key]
   const [type, values] = FIELD_TYPES[key]!
   if (value === undefined)
-    throw makeConfigError(where, `"${key}" is missing`, `write "${key}": ${values}`)
+    throw makeConfigError(location, `"${key}" is missing`, `write "${key}": ${values}`)
   if (hasType(value)) return value
   throw makeConfigError(
-    `${where}: "${key}"`,
+    `${location}: "${key}"`,
     `${formatValue(value)} is no ${type}`,
     `write ${values}`
   )
@@ -117,31 +117,31 @@ export const isAddress = (value: unknown): value is string => {
   return port >= 1 && port <= 65_535 && URL.canParse(`http://${value}`)
 }
 
-const parseOrThrow = (value: unknown, where: string): Parsed => {
-  const config = parseFields(value, where, GROUP_KEYS)
-  const name = parseField(config, "group", where, isName)
-  const epoch = parseField(config, "epoch", where, isEpoch, 1)
-  const faults = parseField(config, "faults", where, isFaultModel)
-  const durable = parseField(config, "durable", where, isBoolean)
-  const transport = parseField(config, "transport", where, isTransportKind, "http2")
-  const voteFanOut = parseField(config, "voteFanOut", where, isFanOut, 0)
+const parseOrThrow = (value: unknown, location: string): Parsed => {
+  const config = parseFields(value, location, GROUP_KEYS)
+  const name = parseField(config, "group", location, isName)
+  const epoch = parseField(config, "epoch", location, isEpoch, 1)
+  const faults = parseField(config, "faults", location, isFaultModel)
+  const durable = parseField(config, "durable", location, isBoolean)
+  const transport = parseField(config, "transport", location, isTransportKind, "http2")
+  const voteFanOut = parseField(config, "voteFanOut", location, isFanOut, 0)
   const { stateBytesMax: usual } = LIMITS
-  const stateBytesMax = parseField(config, "stateBytesMax", where, isStateSize, usual)
-  const { addresses, keys } = parseNodes(parseField(config, "nodes", where, isList), where)
+  const stateBytesMax = parseField(config, "stateBytesMax", location, isStateSize, usual)
+  const { addresses, keys } = parseNodes(parseField(config, "nodes", location, isList), location)
   if (transport === "tcp" && [...addresses.values()].some((it) => it.startsWith("https://"))) {
-    const remedy = 'write "security": "encrypted" in place of "tls", or "transport": "http2"'
+    const hint = 'write "security": "encrypted" in place of "tls", or "transport": "http2"'
     throw makeConfigError(
-      where,
+      location,
       '"transport" is "tcp", which has no TLS, and a node has it',
-      remedy
+      hint
     )
   }
-  const system = parseQuorumSystem([...addresses.keys()], faults, config, where)
+  const system = parseQuorumSystem([...addresses.keys()], faults, config, location)
   const hasExplicitSecurity = config["security"] !== undefined
-  const security = parseSecurity(config, addresses, keys, where)
-  const clients = parseClients(config, security, where)
-  const operators = parseKeyList(config, "operators", security, where)
-  const allowAnonymous = parseAllowAnonymous(config, clients, where)
+  const security = parseSecurity(config, addresses, keys, location)
+  const clients = parseClients(config, security, location)
+  const operators = parseKeyList(config, "operators", security, location)
+  const allowAnonymous = parseAllowAnonymous(config, clients, location)
   const digest = computeGroupDigest({ name, epoch, faults, durable, system, keys, stateBytesMax })
   return {
     name,
@@ -165,20 +165,20 @@ const parseOrThrow = (value: unknown, where: string): Parsed => {
 
 const parseNodes = (
   nodes: ReadonlyArray<unknown>,
-  where: string
+  location: string
 ): Pick<Parsed, "addresses" | "keys"> => {
   if (nodes.length === 0 || nodes.length > LIMITS.membersMax) {
-    const what = `"nodes" lists ${nodes.length} members`
-    throw makeConfigError(where, what, `list 1 to ${LIMITS.membersMax}`)
+    const reason = `"nodes" lists ${nodes.length} members`
+    throw makeConfigError(location, reason, `list 1 to ${LIMITS.membersMax}`)
   }
   const addresses = new Map<NodeId, string>()
   const keys = new Map<NodeId, Uint8Array>()
   const seen = new Set<string>()
   for (const [i, entry] of nodes.entries()) {
-    const here = `${where}: nodes[${i}]`
-    const once = (what: string, same = what): void => {
+    const here = `${location}: nodes[${i}]`
+    const once = (reason: string, same = reason): void => {
       if (seen.has(same))
-        throw makeConfigError(here, `${what} is used twice`, "give each node its own")
+        throw makeConfigError(here, `${reason} is used twice`, "give each node its own")
       seen.add(same)
     }
     const node = parseFields(entry, here, NODE_KEYS)
@@ -195,19 +195,19 @@ const parseNodes = (
   }
   const keyless = [...addresses.keys()].find((id) => !keys.has(id))
   if (keys.size === 0 || keyless === undefined) return { addresses, keys }
-  const what = `node ${keyless} has no key, and others have`
-  throw makeConfigError(where, what, "give all nodes a key, or none")
+  const reason = `node ${keyless} has no key, and others have`
+  throw makeConfigError(location, reason, "give all nodes a key, or none")
 }
 
 /** A public key of 64 hexadecimal digits. */
-const parseKey = (key: unknown, where: string): Uint8Array => {
+const parseKey = (key: unknown, location: string): Uint8Array => {
   const bytes = typeof key === "string" ? fromHex(key.toLowerCase()) : undefined
   if (bytes?.length !== KEY_BYTES) {
-    throw makeConfigError(where, `${formatValue(key)} is no key`, "write 64 hexadecimal digits")
+    throw makeConfigError(location, `${formatValue(key)} is no key`, "write 64 hexadecimal digits")
   }
   if (!isSmallOrder(bytes)) return bytes
-  const remedy = "make one with npx quorate keygen"
-  throw makeConfigError(where, `anybody can sign for the key ${formatValue(key)}`, remedy)
+  const hint = "make one with npx quorate keygen"
+  throw makeConfigError(location, `anybody can sign for the key ${formatValue(key)}`, hint)
 }
 
 /** Without `f`, a group that survives no fault is an error: `"f": 0` asks for one. */
@@ -215,32 +215,32 @@ const parseQuorumSystem = (
   members: ReadonlyArray<NodeId>,
   faults: FaultModel,
   config: Fields,
-  where: string
+  location: string
 ): QuorumSystem => {
   const { f } = config
-  const quorums = parseQuorums(config["quorums"], members, where)
-  const learners = parseLearners(config, members, where)
+  const quorums = parseQuorums(config["quorums"], members, location)
+  const learners = parseLearners(config, members, location)
   if (learners !== undefined) {
     const twice = Object.keys(learners.named).find((name) => Object.hasOwn(quorums, name))
     if (twice === undefined) return makeQuorumSystem(members, faults, 0, quorums, learners)
-    const what = `"${twice}" is also a learner, and both have a quorum of this name`
-    throw makeConfigError(`${where}: "quorums"`, what, "rename one")
+    const reason = `"${twice}" is also a learner, and both have a quorum of this name`
+    throw makeConfigError(`${location}: "quorums"`, reason, "rename one")
   }
   const most = faultsMax(faults, members.length)
   const wanted = f === undefined ? Math.max(1, most) : f
   if (typeof wanted !== "number" || !Number.isSafeInteger(wanted) || wanted < 0) {
-    const remedy = `write a whole number from 0 to ${most}, or leave it out for ${most}`
+    const hint = `write a whole number from 0 to ${most}, or leave it out for ${most}`
     throw makeConfigError(
-      `${where}: "f"`,
+      `${location}: "f"`,
       `${formatValue(f)} is no number of faulty members`,
-      remedy
+      hint
     )
   }
   if (wanted <= most) return makeQuorumSystem(members, faults, wanted, quorums)
   const survive = wanted === 1 ? "a fault" : `${wanted} faults`
-  const what = `${members.length} nodes are too few to survive ${survive} in a ${faults} group`
-  const remedy = `list at least ${membersMin(faults, wanted)} nodes, or write "f": ${most}`
-  throw makeConfigError(where, what, remedy)
+  const reason = `${members.length} nodes are too few to survive ${survive} in a ${faults} group`
+  const hint = `list at least ${membersMin(faults, wanted)} nodes, or write "f": ${most}`
+  throw makeConfigError(location, reason, hint)
 }
 
 /** Links default to plaintext only in a group that has no keys and stays on this machine. */
@@ -248,33 +248,33 @@ const parseSecurity = (
   config: Fields,
   addresses: Parsed["addresses"],
   keys: Parsed["keys"],
-  where: string
+  location: string
 ): SecurityLevel => {
   const remote = [...addresses].find(([, address]) => !isLoopback(address))
   const byDefault = remote === undefined && keys.size === 0 ? "plaintext" : "encrypted"
-  const security = parseField(config, "security", where, isSecurityLevel, byDefault)
+  const security = parseField(config, "security", location, isSecurityLevel, byDefault)
   if (security === "plaintext" || keys.size > 0) return security
-  const remedy = "make keys with npx quorate keygen --from FILE --out DIR"
+  const hint = "make keys with npx quorate keygen --from FILE --out DIR"
   if (config["security"] !== undefined) {
     throw makeConfigError(
-      `${where}: "security"`,
+      `${location}: "security"`,
       `${security} links need a key of each node`,
-      remedy
+      hint
     )
   }
-  const what = `node ${remote![0]}'s address ${remote![1]} is not on this machine`
-  throw makeConfigError(where, `${what}, and nodes have no keys`, remedy)
+  const reason = `node ${remote![0]}'s address ${remote![1]} is not on this machine`
+  throw makeConfigError(location, `${reason}, and nodes have no keys`, hint)
 }
 
 /** A group that can authenticate clients is closed unless its file opens it. */
 const parseClients = (
   config: Fields,
   security: SecurityLevel,
-  where: string
+  location: string
 ): Parsed["clients"] => {
   if (config["clients"] === "any") return "any"
   return (
-    parseKeyList(config, "clients", security, where) ??
+    parseKeyList(config, "clients", security, location) ??
     (security === "plaintext" ? "any" : new Set())
   )
 }
@@ -284,32 +284,32 @@ const parseKeyList = (
   config: Fields,
   list: "clients" | "operators",
   security: SecurityLevel,
-  where: string
+  location: string
 ): ReadonlySet<string> | undefined => {
   if (config[list] === undefined) return undefined
   const isShort = (value: unknown): value is ReadonlyArray<unknown> =>
     isList(value) && value.length <= LIMITS.clientsListedMax
-  const keys = parseField(config, list, where, isShort)
+  const keys = parseField(config, list, location, isShort)
   if (security === "plaintext") {
-    const what = "on plaintext links no client proves its key"
-    const remedy = 'write "security": "encrypted", or leave the list out'
-    throw makeConfigError(`${where}: "${list}"`, what, remedy)
+    const reason = "on plaintext links no client proves its key"
+    const hint = 'write "security": "encrypted", or leave the list out'
+    throw makeConfigError(`${location}: "${list}"`, reason, hint)
   }
-  return new Set(keys.map((key, i) => toHex(parseKey(key, `${where}: ${list}[${i}]`))))
+  return new Set(keys.map((key, i) => toHex(parseKey(key, `${location}: ${list}[${i}]`))))
 }
 
 const parseAllowAnonymous = (
   config: Fields,
   clients: Parsed["clients"],
-  where: string
+  location: string
 ): boolean | undefined => {
   if (config["allowAnonymous"] === undefined) return undefined
-  const allowAnonymous = parseField(config, "allowAnonymous", where, isBoolean)
+  const allowAnonymous = parseField(config, "allowAnonymous", location, isBoolean)
   if (!allowAnonymous || clients === "any") return allowAnonymous
-  const what = '"allowAnonymous" admits callers without a key, but the group is closed'
+  const reason = '"allowAnonymous" admits callers without a key, but the group is closed'
   throw makeConfigError(
-    where,
-    what,
+    location,
+    reason,
     'write "clients": "any" to open it, or remove "allowAnonymous"'
   )
 }

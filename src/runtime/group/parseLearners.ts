@@ -17,12 +17,12 @@ const NAME = /^[A-Za-z][A-Za-z0-9._-]{0,63}$/
 export const parseLearners = (
   config: Fields,
   members: ReadonlyArray<NodeId>,
-  where: string
+  location: string
 ): Learners | undefined => {
-  checkKeys(config, where)
+  checkKeys(config, location)
   if (config["learners"] === undefined) return undefined
-  const ruleOf = makeRuleParser(members, where)
-  const here = `${where}: "learners"`
+  const ruleOf = makeRuleParser(members, location)
+  const here = `${location}: "learners"`
   const names = parseLearnerNames(config["learners"], here)
   const learnerOf = (value: unknown, name: string): Learner => {
     const at = `${here}.${name}`
@@ -31,42 +31,42 @@ export const parseLearners = (
   }
   const entries = Object.entries(config["learners"] as Fields)
   const named = Object.fromEntries(entries.map(([name, value]) => [name, learnerOf(value, name)]))
-  const agree = parseAgreements(config["agree"], names, ruleOf, `${where}: "agree"`)
+  const agree = parseAgreements(config["agree"], names, ruleOf, `${location}: "agree"`)
   const loose = names.find((name) => !agree.some(({ learners }) => learners.includes(name)))
   if (loose !== undefined) {
-    const what = `learner "${loose}" is in no agreement, so it could decide twice`
-    const remedy = `add { "learners": ["${loose}"], "while": … }, with the nodes that it trusts`
-    throw makeConfigError(`${where}: "agree"`, what, remedy)
+    const reason = `learner "${loose}" is in no agreement, so it could decide twice`
+    const hint = `add { "learners": ["${loose}"], "while": … }, with the nodes that it trusts`
+    throw makeConfigError(`${location}: "agree"`, reason, hint)
   }
   const quorums = Object.values(named).flatMap(({ quorum }) => listRuleMembers(quorum))
   const idle = members.find((node) => !quorums.includes(node))
   if (idle !== undefined) {
-    const remedy = 'add it to the "quorum" of a learner, or remove it from "nodes"'
-    throw makeConfigError(here, `node ${idle} is in no learner's quorum`, remedy)
+    const hint = 'add it to the "quorum" of a learner, or remove it from "nodes"'
+    throw makeConfigError(here, `node ${idle} is in no learner's quorum`, hint)
   }
   const { allowStalls = false } = config
   if (typeof allowStalls !== "boolean") {
-    const what = `invalid value ${formatValue(allowStalls)}`
-    throw makeConfigError(`${where}: "allowStalls"`, what, "write true or false")
+    const reason = `invalid value ${formatValue(allowStalls)}`
+    throw makeConfigError(`${location}: "allowStalls"`, reason, "write true or false")
   }
   return { named, agree, ...(allowStalls && { allowStalls }) }
 }
 
 /** Refuses keys that do not go together. */
-const checkKeys = (config: Fields, where: string): void => {
+const checkKeys = (config: Fields, location: string): void => {
   if (config["learners"] === undefined) {
     const alone = ["agree", "allowStalls"].find((key) => config[key] !== undefined)
     if (alone === undefined) return
-    const remedy = 'name them under "learners", or leave this out'
-    throw makeConfigError(`${where}: "${alone}"`, "the group has no learners", remedy)
+    const hint = 'name them under "learners", or leave this out'
+    throw makeConfigError(`${location}: "${alone}"`, "the group has no learners", hint)
   }
   if (config["faults"] !== "byzantine") {
-    const what = "learners need a group whose members may do anything"
-    throw makeConfigError(`${where}: "learners"`, what, 'write "faults": "byzantine"')
+    const reason = "learners need a group whose members may do anything"
+    throw makeConfigError(`${location}: "learners"`, reason, 'write "faults": "byzantine"')
   }
   if (config["f"] === undefined) return
-  const what = 'in a group with learners, "agree" says which nodes may be faulty'
-  throw makeConfigError(`${where}: "f"`, what, "leave it out")
+  const reason = 'in a group with learners, "agree" says which nodes may be faulty'
+  throw makeConfigError(`${location}: "f"`, reason, "leave it out")
 }
 
 const parseLearnerNames = (value: unknown, here: string): ReadonlyArray<string> => {
@@ -77,8 +77,8 @@ const parseLearnerNames = (value: unknown, here: string): ReadonlyArray<string> 
     throw makeConfigError(here, `${names.length} learners`, `name 1 to ${LEARNERS_MAX}`)
   const odd = names.find((name) => !NAME.test(name))
   if (odd === undefined) return names
-  const remedy = 'write a letter, then up to 63 letters, digits, ".", "_" or "-"'
-  throw makeConfigError(here, `${formatValue(odd)} is no name of a learner`, remedy)
+  const hint = 'write a letter, then up to 63 letters, digits, ".", "_" or "-"'
+  throw makeConfigError(here, `${formatValue(odd)} is no name of a learner`, hint)
 }
 
 const parseAgreements = (
@@ -106,11 +106,11 @@ const parseLearnerList = (
   names: ReadonlyArray<string>,
   at: string
 ): ReadonlyArray<string> => {
-  const remedy = `list some of ${names.map((name) => `"${name}"`).join(", ")}`
-  if (!Array.isArray(value)) throw makeConfigError(at, `${formatValue(value)} is no list`, remedy)
+  const hint = `list some of ${names.map((name) => `"${name}"`).join(", ")}`
+  if (!Array.isArray(value)) throw makeConfigError(at, `${formatValue(value)} is no list`, hint)
   const unknown = value.find((name) => !names.includes(name))
   if (unknown !== undefined)
-    throw makeConfigError(at, `${formatValue(unknown)} is no learner`, remedy)
+    throw makeConfigError(at, `${formatValue(unknown)} is no learner`, hint)
   if (new Set(value).size === value.length) return [...value]
   throw makeConfigError(at, "a learner is listed twice", "list it once")
 }

@@ -15,10 +15,10 @@ const PART_HINT = 'list node ids, or further { "needed": …, "of": … }'
 export const parseQuorums = (
   value: unknown,
   members: ReadonlyArray<NodeId>,
-  where: string
+  location: string
 ): QuorumRules => {
   if (value === undefined) return {}
-  const here = `${where}: "quorums"`
+  const here = `${location}: "quorums"`
   if (!isObject(value))
     throw makeConfigError(here, "the value is no object", `write { "NAME": ${RULE_EXAMPLE} }`)
   const entries = Object.entries(value)
@@ -43,8 +43,8 @@ export const makeRuleParser = (members: ReadonlyArray<NodeId>, here: string) => 
       throw makeConfigError(here, "the quorums are too large", `write ${most}`)
     }
     if (!Number.isSafeInteger(needed) || Number(needed) < 1 || Number(needed) > of.length) {
-      const remedy = `write a whole number from 1 to ${Math.max(1, of.length)}, the parts of "of"`
-      throw makeConfigError(at, `"needed" is ${formatValue(needed)}`, remedy)
+      const hint = `write a whole number from 1 to ${Math.max(1, of.length)}, the parts of "of"`
+      throw makeConfigError(at, `"needed" is ${formatValue(needed)}`, hint)
     }
     const partOf = (part: unknown, i: number) => {
       const inner = `${at}.of[${i}]`

@@ -16,8 +16,8 @@ export const validateGroup = (
 ): GroupProblem | undefined => {
   for (const { stateful } of specs) {
     for (const names of stateful?.intersecting ?? []) {
-      const what = checkIntersection(system, names)
-      if (what !== undefined) return { what, remedy: INTERSECTION_HINT }
+      const reason = checkIntersection(system, names)
+      if (reason !== undefined) return { reason, hint: INTERSECTION_HINT }
     }
     const problem = stateful?.checkGroup?.(system)
     if (problem !== undefined) return problem

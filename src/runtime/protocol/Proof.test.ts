@@ -69,7 +69,7 @@ describe("a certificate for a third party", () => {
       return "no certificate"
     }
     const verdict = verifyCertificate(group, certificate, { verify, method: PREPARE })
-    if (!verdict.isValid) return verdict.why.replaceAll(/\d+/g, "N")
+    if (!verdict.isValid) return verdict.reason.replaceAll(/\d+/g, "N")
     for (const it of unpackProof(certificate)!) {
       expect(signed.has(hex(phasePreimage(scope, it)))).toBe(true)
     }
@@ -105,8 +105,8 @@ describe("a certificate for a third party", () => {
       seen.add(verdictOn(wire(patched(random))))
       seen.add(verdictOn(random.bytes(random.below(64))))
     }
-    for (const why of ["holds", "no certificate", "its phase is not proofs.vN.Proofs/Prepare"]) {
-      expect(seen).toContain(why)
+    for (const reason of ["holds", "no certificate", "its phase is not proofs.vN.Proofs/Prepare"]) {
+      expect(seen).toContain(reason)
     }
     expect(seen).toContain("its votes are for different values")
     expect(seen).toContain("node N did not sign it")

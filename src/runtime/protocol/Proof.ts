@@ -140,7 +140,7 @@ export interface CertificateOptions {
 
 export type CertificateVerdict =
   | { readonly isValid: true; readonly authors: ReadonlyArray<NodeId> }
-  | { readonly isValid: false; readonly why: string }
+  | { readonly isValid: false; readonly reason: string }
 
 /**
  * Checks that a quorum of the group signed the certificate's lane, index, round and body. Needs
@@ -177,7 +177,7 @@ export interface Evidence {
 }
 export type EvidenceVerdict =
   | { readonly isValid: true; readonly author: NodeId }
-  | { readonly isValid: false; readonly why: string }
+  | { readonly isValid: false; readonly reason: string }
 
 /**
  * Checks that a member signed two different values for one lane, index, phase and round, which no
@@ -217,7 +217,7 @@ const isSamePosition = (a: SignedMessage, b: SignedMessage): boolean =>
   a.round === b.round &&
   bytesEqual(a.lane, b.lane)
 
-const makeRejection = (why: string): { readonly isValid: false; readonly why: string } => ({
+const makeRejection = (reason: string): { readonly isValid: false; readonly reason: string } => ({
   isValid: false,
-  why
+  reason
 })

@@ -80,8 +80,8 @@ describe("records that are cases of a oneof", () => {
 
   it("must change something: else the node does not start", () => {
     const start = () => new Registry({ ...node, protocols: [changes({})] }, running)
-    const remedy = 'write evolve.chosen, or give the state a field "chosen"'
-    assert.equal(refused(start), `record "chosen" of decree.v1.Decree changes nothing; ${remedy}`)
+    const hint = 'write evolve.chosen, or give the state a field "chosen"'
+    assert.equal(refused(start), `record "chosen" of decree.v1.Decree changes nothing; ${hint}`)
   })
 })
 

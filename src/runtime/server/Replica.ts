@@ -47,7 +47,7 @@ const start = Effect.fnUntraced(function* (protocols: ReadonlyArray<Protocol<any
   yield* checkProtocols(role, group)
   const unknown = validateLearner(group, member.learner)
   if (unknown !== undefined) {
-    return yield* new ReplicaError({ where: `node ${member.id}`, ...unknown })
+    return yield* new ReplicaError({ location: `node ${member.id}`, ...unknown })
   }
   const invalid = validateMember(role, group)
   if (invalid !== undefined) return yield* invalid
@@ -75,9 +75,9 @@ const start = Effect.fnUntraced(function* (protocols: ReadonlyArray<Protocol<any
   }
   const forgetful = protocols.find(({ spec }) => spec.stateful?.record !== undefined)
   if (!group.durable && forgetful !== undefined) {
-    const what = `a restart loses what ${forgetful.spec.name} stores: the group is not durable`
-    const remedy = 'write "durable": true in the group file'
-    print("Warn", `node ${member.id}: ${what}; ${remedy}`, { reason: "not_durable" })
+    const reason = `a restart loses what ${forgetful.spec.name} stores: the group is not durable`
+    const hint = 'write "durable": true in the group file'
+    print("Warn", `node ${member.id}: ${reason}; ${hint}`, { reason: "not_durable" })
   }
 })
 
@@ -88,7 +88,7 @@ const openStore = (
   Effect.suspend(() => {
     if (member.disk === undefined || !group.durable) return Effect.undefined
     const store = EpochStore.open(member.disk, group.name, (one) => withMemberView(one, member))
-    return "what" in store ? new ReplicaError(store) : Effect.succeed(store)
+    return "reason" in store ? new ReplicaError(store) : Effect.succeed(store)
   })
 
 /** The group with the node's address: the newest one, if the epoch of the file has ended. */

@@ -213,7 +213,7 @@ export class EpochRuntime {
         this.binding.start()
       },
       onFailure: (why) =>
-        new ReplicaError({ where: `node ${member.id}, address ${sharedHost.address}`, ...why })
+        new ReplicaError({ location: `node ${member.id}, address ${sharedHost.address}`, ...why })
     })
   })
 
@@ -307,9 +307,9 @@ const makeHandlerContext = (
 }
 
 /** @throws `error`, if it is no {@link ProtocolDefinitionError} */
-export const toReplicaError = (error: unknown, where: string): ReplicaError => {
+export const toReplicaError = (error: unknown, location: string): ReplicaError => {
   if (!(error instanceof ProtocolDefinitionError)) throw error
-  return new ReplicaError({ where, what: error.message, remedy: "change the protocol" })
+  return new ReplicaError({ location, reason: error.message, hint: "change the protocol" })
 }
 
 /** The name, not the digest: the log stays valid when addresses, f or members change. */

@@ -77,15 +77,15 @@ export class EpochStore {
 
   /** Reads the file, and deletes the stores of ended epochs that a crash has left behind. */
   static open(disk: Disk, group: string, view?: View): EpochStore | StorageProblem {
-    const where = `${disk.path}/${FILE}`
+    const location = `${disk.path}/${FILE}`
     const file = readMetadataFile<EpochsFile>(disk, FILE)
-    if ("what" in file) return file
+    if ("reason" in file) return file
     if (file.value === undefined) return new EpochStore(disk, group, NO_EPOCHS)
     try {
       const kept = parseManifest(file.value, group, view)
       if (kept === undefined) {
-        const what = `it does not say which epochs of group "${group}" this node is in`
-        return { where, what, remedy: "check that the data directory belongs to this group" }
+        const reason = `it does not say which epochs of group "${group}" this node is in`
+        return { location, reason, hint: "check that the data directory belongs to this group" }
       }
       const store = new EpochStore(disk, group, kept)
       for (const number of store.findLeftovers()) store.remove(number, () => {})
@@ -93,8 +93,8 @@ export class EpochStore {
         if (name.startsWith(DISCARDED_PREFIX)) disk.removeDirectory!(name, () => {})
       return store
     } catch (thrown) {
-      const remedy = getErrorHint(thrown, "check the disk")
-      return { where, what: getErrorMessage(thrown), remedy, dataLoss: isDataLoss(thrown) }
+      const hint = getErrorHint(thrown, "check the disk")
+      return { location, reason: getErrorMessage(thrown), hint, dataLoss: isDataLoss(thrown) }
     }
   }
 
@@ -263,7 +263,7 @@ export class EpochStore {
 const openQuarantine = (disk: Disk, group: string): EpochStore => {
   const store = EpochStore.open(disk, group)
   if (store instanceof EpochStore) return store
-  throw Object.assign(new Error(`${store.where}: ${store.what}`), store)
+  throw Object.assign(new Error(`${store.location}: ${store.reason}`), store)
 }
 
 const toGroupJson = ({ group }: GroupPlan): unknown =>

@@ -157,12 +157,12 @@ export class HostBinding {
       clock: this.clock,
       randomBytes,
       ask: this.fetches.request,
-      report: (what, detail, about = {}) => {
-        const event = what === "equivocation" ? what : about.event
+      report: (type, detail, about = {}) => {
+        const event = type === "equivocation" ? type : about.event
         if (event !== undefined)
           this.incidents.report(event, detail, { peer: about.peer, call: formatCall(about) })
-        else if (what === "ignored") this.ignored++
-        else host.reporter.report(what, detail, { ...about, group: group.name, node: self })
+        else if (type === "ignored") this.ignored++
+        else host.reporter.report(type, detail, { ...about, group: group.name, node: self })
       },
       wake: () => host.wake(this),
       wakeAt: (atMs) => this.wakeAt(atMs),

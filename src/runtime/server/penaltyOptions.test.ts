@@ -7,7 +7,7 @@ import {
 
 const problem = (penalties: object): string | undefined => {
   const found = validatePenalties(penalties as PenaltyConfig)
-  return found && `${found.what}; ${found.remedy}`
+  return found && `${found.reason}; ${found.hint}`
 }
 
 describe("penalties of a member", () => {

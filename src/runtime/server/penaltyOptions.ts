@@ -15,15 +15,15 @@ export interface PenaltyConfig extends Partial<PenaltyPolicy> {
 export const validatePenalties = ({
   onSpam,
   onFault
-}: PenaltyConfig): { readonly what: string; readonly remedy: string } | undefined => {
+}: PenaltyConfig): { readonly reason: string; readonly hint: string } | undefined => {
   const wrong = [
     ["onSpam", onSpam, ["report", "throttle", "disconnect"]],
     ["onFault", onFault, ["report", "disconnect"]]
   ] as const
   for (const [name, value, values] of wrong) {
     if (value === undefined || (values as ReadonlyArray<string>).includes(value)) continue
-    const remedy = `write ${values.map((it) => `"${it}"`).join(" or ")}`
-    return { what: `penalties: ${name} is ${JSON.stringify(value)}`, remedy }
+    const hint = `write ${values.map((it) => `"${it}"`).join(" or ")}`
+    return { reason: `penalties: ${name} is ${JSON.stringify(value)}`, hint }
   }
   return undefined
 }

@@ -41,7 +41,7 @@ export class ReplicaEpochs implements Reconfigurator {
   /** `undefined` where the node has no disk. */
   private readonly store: EpochStore | undefined
   private readonly self: NodeId
-  private readonly where: string
+  private readonly location: string
   private readonly core: Epochs
   private starting = true
   /** Epochs that `opening` has yet to open. */
@@ -59,7 +59,7 @@ export class ReplicaEpochs implements Reconfigurator {
     this.group = group
     this.store = store
     this.self = parts.member.id
-    this.where = `node ${this.self} of group "${group.name}"`
+    this.location = `node ${this.self} of group "${group.name}"`
     this.excludedMembers = new ExcludedMembers(store?.recovered, (line) => this.warnExcluded(line))
     const ports: EpochPorts = {
       clock: makeClock(),
@@ -171,14 +171,14 @@ export class ReplicaEpochs implements Reconfigurator {
     return known ?? decodePlan(description, this.group.name, this.view)
   }
 
-  private makeError(epoch: number, what: string, remedy: string): ReplicaError {
-    return new ReplicaError({ where: `${this.where}, epoch ${epoch}`, what, remedy })
+  private makeError(epoch: number, reason: string, hint: string): ReplicaError {
+    return new ReplicaError({ location: `${this.location}, epoch ${epoch}`, reason, hint })
   }
 
   private validatePlan(plan: GroupPlan): ReplicaError | undefined {
     const { number, group, description } = plan
     const { parts, group: ours, store } = this
-    const fail = (what: string, remedy: string) => this.makeError(number, what, remedy)
+    const fail = (reason: string, hint: string) => this.makeError(number, reason, hint)
     if (group.name !== ours.name) {
       return fail(`the file is of group "${group.name}"`, "announce a file of this group")
     }
@@ -208,13 +208,13 @@ export class ReplicaEpochs implements Reconfigurator {
       return isFixed && stateful?.stateMachine?.reconfigurable !== true
     })
     if (fixed !== undefined) {
-      const what = `the state of ${fixed.name} stays with its members: it has no "reconfigurable"`
-      return fail(what, "start a new group under another name")
+      const reason = `the state of ${fixed.name} stays with its members: it has no "reconfigurable"`
+      return fail(reason, "start a new group under another name")
     }
     const newcomers = this.findNewMembers(group)
     if (inherits && listQuorums(group.system).some((quorum) => quorum.has(newcomers))) {
-      const what = `${newcomers.count} of ${group.system.size} members are new, and lack the state`
-      return fail(what, "replace fewer members at once")
+      const reason = `${newcomers.count} of ${group.system.size} members are new and lack the state`
+      return fail(reason, "replace fewer members at once")
     }
     if (!ours.durable || !group.durable || store?.supportsEpochs !== true) {
       return fail(
@@ -232,18 +232,18 @@ export class ReplicaEpochs implements Reconfigurator {
     if (group.system.rank(this.self) < 0) {
       // A member that leaves must not close its epoch for a group in which no node can start.
       const problem = validateGroup(specs, group.system)
-      return problem && fail(problem.what, problem.remedy)
+      return problem && fail(problem.reason, problem.hint)
     }
     const key = group.keys.get(this.self)
     const { signer } = parts.member
     if (key !== undefined && signer !== undefined && !bytesEqual(key, signer.publicKey)) {
-      const what = `it has key ${toHex(key)} for this node, whose key is another`
-      return fail(what, `write "key": "${toHex(signer.publicKey)}"`)
+      const reason = `it has key ${toHex(key)} for this node, whose key is another`
+      return fail(reason, `write "key": "${toHex(signer.publicKey)}"`)
     }
     const open = checkListenAddress(group, parts.sharedHost.address)
     return open === undefined
       ? validateMember(parts, group)
-      : new ReplicaError({ where: this.where, ...open })
+      : new ReplicaError({ location: this.location, ...open })
   }
 
   /** The members that the newest epoch does not have, among those that take effect. */
@@ -267,9 +267,9 @@ export class ReplicaEpochs implements Reconfigurator {
     const same = ({ group: kept }: GroupPlan) => bytesEqual(kept.digest, group.digest)
     if (live.length > 0) return live.map((plan) => (same(plan) ? file : plan))
     throw new ReplicaError({
-      where: this.where,
-      what: `epoch ${file.number} has ended here, and the data folder holds no later one`,
-      remedy: "start it with the newest group file, or not at all where that has no such node"
+      location: this.location,
+      reason: `epoch ${file.number} has ended here, and the data folder holds no later one`,
+      hint: "start it with the newest group file, or not at all where that has no such node"
     })
   }
 
@@ -317,7 +317,7 @@ export class ReplicaEpochs implements Reconfigurator {
       disk: store === undefined ? parts.member.disk : this.getDisk(number, store),
       state: () => this.core.getState(number),
       ports: {
-        halt: (reason, remedy, dataLoss) => this.halt(reason, remedy, dataLoss),
+        halt: (reason, hint, dataLoss) => this.halt(reason, hint, dataLoss),
         epoch: (of, status) => this.handleStatus(number, of, status),
         onEpochEnded: (member, goodbye) => {
           const { nextEpoch } = goodbye
@@ -407,17 +407,17 @@ export class ReplicaEpochs implements Reconfigurator {
     parts.sharedHost.host.reporter.log(`group ${group.name}: ${what}`, about, `epoch: ${what}`)
   }
 
-  private halt(reason: string, remedy = "remove the cause", dataLoss = false): void {
+  private halt(reason: string, hint = "remove the cause", dataLoss = false): void {
     const { print, member, sharedHost } = this.parts
     const failure = new ReplicaError({
-      where: this.where,
-      what: `halted: ${reason}`,
-      remedy: `${remedy}, then start the node again`,
+      location: this.location,
+      reason: `halted: ${reason}`,
+      hint: `${hint}, then start the node again`,
       dataLoss
     })
     print("Error", failure.message, { reason: "halted" })
     // The nodes of other groups go on without it.
-    if (sharedHost.host.size > 1) this.stop({ code: "not_ready", detail: failure.what })
+    if (sharedHost.host.size > 1) this.stop({ code: "not_ready", detail: failure.reason })
     else member.onHalt?.(failure)
   }
 
@@ -427,11 +427,13 @@ export class ReplicaEpochs implements Reconfigurator {
   }
 
   /** Tells the program that this node takes part in nothing any more. */
-  private notifyLeft(what: string): void {
-    const remedy = "to let it join the group again, keep its data folder, and start it once more"
+  private notifyLeft(reason: string): void {
+    const hint = "to let it join the group again, keep its data folder, and start it once more"
     if (this.runs.size > 0) return
     const removed = [...this.endNotices.values()].every(({ recovered }) => recovered !== true)
-    this.parts.member.onLeave?.(new ReplicaError({ where: this.where, what, remedy, removed }))
+    this.parts.member.onLeave?.(
+      new ReplicaError({ location: this.location, reason, hint, removed })
+    )
   }
 
   /** @param close deletes the epoch's store, or moves it. @returns what has run here */
@@ -489,9 +491,9 @@ export class ReplicaEpochs implements Reconfigurator {
     try {
       return work()
     } catch (thrown) {
-      const what = getErrorMessage(thrown)
-      const remedy = getErrorHint(thrown, "check the disk")
-      throw new ReplicaError({ where: this.where, what, remedy })
+      const reason = getErrorMessage(thrown)
+      const hint = getErrorHint(thrown, "check the disk")
+      throw new ReplicaError({ location: this.location, reason, hint })
     }
   }
 }

@@ -19,16 +19,16 @@ export const validateMember = (
   { protocols, member, transport }: ReplicaSetup,
   group: Group["Service"]
 ): ReplicaError | undefined => {
-  const fail = (what: string, remedy: string) =>
-    new ReplicaError({ where: `node ${member.id} of group "${group.name}"`, what, remedy })
+  const fail = (reason: string, hint: string) =>
+    new ReplicaError({ location: `node ${member.id} of group "${group.name}"`, reason, hint })
   if (group.system.rank(member.id) < 0) {
     const members = group.system.members.join(", ")
     return fail("the group has no such node", `start one of its nodes: ${members}`)
   }
   if (group.security !== "plaintext") {
     if (member.signer === undefined) {
-      const what = `links are ${group.security}, and this node was given no private key`
-      return fail(what, 'name the file of its key with "key"')
+      const reason = `links are ${group.security}, and this node was given no private key`
+      return fail(reason, 'name the file of its key with "key"')
     }
     if (transport.crypto === undefined) {
       return fail(
@@ -44,8 +44,8 @@ export const validateMember = (
     )
   }
   if (group.epoch > 1 && (!group.durable || group.transport === "unary")) {
-    const what = `it is epoch ${group.epoch}, and its members cannot change`
-    return fail(what, 'leave "epoch" out, or write "durable": true and "transport": "http2"')
+    const reason = `it is epoch ${group.epoch}, and its members cannot change`
+    return fail(reason, 'leave "epoch" out, or write "durable": true and "transport": "http2"')
   }
   if (group.durable && member.disk === undefined) {
     return fail("the group is durable, and this node has no data folder", "give it a dataDir")
@@ -75,9 +75,9 @@ export const validateMember = (
   const { system } = group
   const broken = Object.keys(system.learners?.named ?? {})
     .map((name) => checkIntersection(system.forLearner(name), [name, name]))
-    .find((what) => what !== undefined)
+    .find((reason) => reason !== undefined)
   if (broken !== undefined) return fail(broken, INTERSECTION_HINT)
   const specs = protocols.map(({ spec }) => spec)
   const problem = validateGroup(specs, system)
-  return problem && fail(problem.what, problem.remedy)
+  return problem && fail(problem.reason, problem.hint)
 }

@@ -60,12 +60,12 @@ export class RateLimitedLogger {
 
   /** Prints a report of the engine. */
   report(
-    what: ReportKind,
+    type: ReportKind,
     detail: string,
     about: ReportSubject & Pick<LogAnnotations, "group" | "node">
   ): void {
     const { peer, group, node } = about
-    this.log(`${what}: ${detail}`, { reason: what, group, node, peer, call: formatCall(about) })
+    this.log(`${type}: ${detail}`, { reason: type, group, node, peer, call: formatCall(about) })
   }
 
   private remember(cause: string, printedMs: number): void {

@@ -131,8 +131,8 @@ export interface Listener {
 
 /** Tells the operator why a host cannot listen, and what to do. */
 export interface ListenFailure {
-  readonly what: string
-  readonly remedy: string
+  readonly reason: string
+  readonly hint: string
 }
 
 /** A client's channel to one node, over a link or by unary calls. */

@@ -118,7 +118,7 @@ class Network {
   }
   listen(address: string, host: HostServices): Listener | ListenFailure {
     if (this.hosts.has(address)) {
-      return { what: "the address is in use", remedy: "give each host an address of its own" }
+      return { reason: "the address is in use", hint: "give each host an address of its own" }
     }
     this.hosts.set(address, host)
     const stopAccepting = () => {
@@ -166,7 +166,7 @@ export const makeMemoryNetwork = (): MemoryNetwork => {
       listen: (address, host) =>
         Effect.suspend(() => {
           const listener = network.listen(address, host)
-          return "what" in listener ? Effect.fail(listener) : Effect.succeed(listener)
+          return "reason" in listener ? Effect.fail(listener) : Effect.succeed(listener)
         }),
       openFetchChannel: (address) => network.fetches(address)
     },

@@ -47,7 +47,7 @@ export type Output =
   /** An event for the operator. */
   | {
       readonly kind: "report"
-      readonly what: ReportKind
+      readonly type: ReportKind
       readonly detail: string
       readonly about?: ReportSubject
     }

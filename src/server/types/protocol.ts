@@ -254,8 +254,8 @@ export interface Declarations<
 
 /** Why a protocol rejects a group. Errors show both parts in one line. */
 export interface GroupProblem {
-  readonly what: string
-  readonly remedy: string
+  readonly reason: string
+  readonly hint: string
 }
 
 export interface StatefulSpec extends Declarations {

@@ -281,7 +281,7 @@ export class ReplicaAutomaton extends Automaton {
     const { log, sent, decided, wrong } = running
     for (const output of outputs) {
       if (output.kind === "halt") wrong.add(`halts: ${output.reason}`)
-      if (output.kind === "report" && output.what === "handler_threw") wrong.add(output.detail)
+      if (output.kind === "report" && output.type === "handler_threw") wrong.add(output.detail)
       if (output.kind === "fault" && isCorrect(output.of))
         wrong.add(`blames node ${output.of}, which is correct: ${output.fault}`)
       if (output.kind === "reply" && output.reply.tentative !== true) {

@@ -24,7 +24,7 @@ class Watched {
   constructor(protocol = bracha) {
     const open = { disk: this.disk, limits: LIMITS, init: true, owner: "node 1" }
     const wal = Wal.open({ ...open, storeId: new Uint8Array(16) })
-    if (!(wal instanceof Wal)) throw new Error(wal.what)
+    if (!(wal instanceof Wal)) throw new Error(wal.reason)
     this.log = wal
     this.core = new ReplicaCore({
       self: 1,
@@ -53,7 +53,7 @@ class Watched {
     const entries: Array<WalEntry> = []
     const open = { disk: this.disk, limits: LIMITS, init: false, owner: "node 1" }
     const log = Wal.open({ ...open, storeId: this.log.storeId })
-    if (!(log instanceof Wal)) throw new Error(log.what)
+    if (!(log instanceof Wal)) throw new Error(log.reason)
     let count = 0
     const repeats = new Dedup()
     log.replay((record) => {

@@ -173,7 +173,7 @@ it.effect.each(searched)("finds in every order: %s", ([name, steps]) =>
     }
     const planted = { ...ReplicatedStore, spec: plantedBy(changes, eager) }
     const found = yield* Effect.flip(ModelChecker.check(planted, group, () => ({ holds: true })))
-    expect(found.why).toMatch(/different commands|two commands/)
+    expect(found.reason).toMatch(/different commands|two commands/)
     expect(found.trace, found.message).toHaveLength(steps)
   })
 )

@@ -221,7 +221,7 @@ const group = (size: number) =>
 
 it("a group that is too large refuses to start", () => {
   assert.isUndefined(checkGroup(group(MEMBERS_MAX)))
-  assert.match(checkGroup(group(MEMBERS_MAX + 1))!.what, /at most 31/)
+  assert.match(checkGroup(group(MEMBERS_MAX + 1))!.reason, /at most 31/)
 })
 
 const SIZES = Array.from({ length: MEMBERS_MAX - 3 }, (_, at) => at + 4)

@@ -95,7 +95,7 @@ const certified = (body: Uint8Array, others: ReadonlyArray<number>) => {
     votes: [{ author: 2, signature: ofNode2 }, ...votes]
   }
   const verdict = Proof.verifyCertificate(group, certificate as any, { verify, method: PREPARE })
-  return verdict.isValid ? "prepared" : verdict.why
+  return verdict.isValid ? "prepared" : verdict.reason
 }
 
 printAndExit({

@@ -44,8 +44,8 @@ export const parseRevision = Effect.fnUntraced(function* (text: string) {
   const [, revision, clusterId] = /^([1-9]\d*)@(\w+)$/.exec(text) ?? []
   if (text === "0") return ZERO_REVISION
   if (revision === undefined || clusterId === undefined) {
-    const remedy = "write 0, or a revision as `watch` prints it, with its @"
-    return yield* usageError(`${text} is no revision; ${remedy}`)
+    const hint = "write 0, or a revision as `watch` prints it, with its @"
+    return yield* usageError(`${text} is no revision; ${hint}`)
   }
   return { revision: BigInt(revision), clusterId }
 })

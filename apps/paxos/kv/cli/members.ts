@@ -115,8 +115,8 @@ const changeMembers = Effect.fnUntraced(function* (left?: number, added?: Member
   // A member that has lost its disk may keep its id: in the next epoch it is like a new one.
   const former = nodes.find(({ id }) => id === left && id === added?.id)
   if (added !== undefined && !isAgain && !former && nodes.some(({ id }) => id === added.id)) {
-    const remedy = "give a new member another id, or move this one with: members update"
-    return yield* usageError(`node ${added.id} is a member; ${remedy}`)
+    const hint = "give a new member another id, or move this one with: members update"
+    return yield* usageError(`node ${added.id} is a member; ${hint}`)
   }
   const staying = nodes.filter(({ id }) => id !== left && id !== added?.id)
   // A member that joins is dialled as all others are.

@@ -9,12 +9,12 @@ import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
 import { makeLocalGroup } from "./localGroup.ts"
 
-/** The nodes could not be started; `what` is the first one's error. */
+/** The nodes could not be started; `reason` is the first one's error. */
 export class ClusterStartError extends Data.TaggedError("ClusterStartError")<{
-  readonly what: string
+  readonly reason: string
 }> {
   override get message(): string {
-    return `the nodes do not start: ${this.what}`
+    return `the nodes do not start: ${this.reason}`
   }
 }
 
@@ -40,7 +40,7 @@ const OUTPUT_CHARS_MAX = 4_096
 export const startNodes = Effect.fnUntraced(function* (
   folder: string,
   count: number,
-  lost: (what: string) => void
+  lost: (reason: string) => void
 ) {
   const running = yield* Effect.acquireRelease(
     Effect.sync(() => new Set<ServerProcess>()),
@@ -70,7 +70,7 @@ export const startNodes = Effect.fnUntraced(function* (
       return { groupFile, processes: nodes.map(({ child }) => child) } satisfies LocalCluster
     }
     yield* Effect.promise(() => stopAll(running))
-    if (attempt === ATTEMPTS_MAX || !IN_USE.test(refused.what)) return yield* refused
+    if (attempt === ATTEMPTS_MAX || !IN_USE.test(refused.reason)) return yield* refused
   }
 })
 
@@ -131,7 +131,7 @@ class ServerProcess {
 
   /** Waits for the line that a node prints once it serves; fails with any other output. */
   get started(): Effect.Effect<void, ClusterStartError> {
-    const fail = (what: string) => Effect.fail(new ClusterStartError({ what }))
+    const fail = (reason: string) => Effect.fail(new ClusterStartError({ reason }))
     return Effect.callback<void, ClusterStartError>((resume) => {
       this.child.stdout?.on("data", () => {
         if (/node \d+: group .*\n/m.test(this.output)) resume(Effect.void)

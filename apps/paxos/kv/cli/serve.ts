@@ -73,12 +73,12 @@ const serve = Effect.fnUntraced(function* (
   )
 })
 
-/** Adds the command that resolves a data loss to the error's remedy. */
+/** Adds the command that resolves a data loss to the error's hint. */
 const withRejoinHint = (failure: ReplicaError): ReplicaError => {
-  const { where, what, remedy, dataLoss = false } = failure
+  const { location, reason, hint, dataLoss = false } = failure
   if (!dataLoss) return failure
-  const hint = 'to rejoin the group, run this command with "rejoin" instead of "serve"'
-  return new ReplicaError({ where, what, remedy: `${remedy}; ${hint}`, dataLoss })
+  const rejoin = 'to rejoin the group, run this command with "rejoin" instead of "serve"'
+  return new ReplicaError({ location, reason, hint: `${hint}; ${rejoin}`, dataLoss })
 }
 
 export const SERVE = Command.make(

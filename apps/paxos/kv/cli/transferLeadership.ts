@@ -43,8 +43,8 @@ export const transferLeadershipTo = Effect.fnUntraced(function* (node: number, t
     Effect.timeoutOrElse({
       duration: timeoutMs,
       orElse: () => {
-        const remedy = "`status` tells whether it runs, and lacks slots"
-        return new LeaderTransferError({ message: `node ${node} does not lead yet: ${remedy}` })
+        const hint = "`status` tells whether it runs, and lacks slots"
+        return new LeaderTransferError({ message: `node ${node} does not lead yet: ${hint}` })
       }
     })
   )

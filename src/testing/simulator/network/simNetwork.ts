@@ -160,7 +160,7 @@ const REDIAL_REJECTED_MS = 1000
 const CREDIT_BYTES = 32_768
 const ENDPOINTS_MAX = 2_097_152
 const CONNECTION_BROKEN: LinkEnd = {
-  what: "link",
+  scope: "link",
   by: "us",
   goodbye: undefined,
   text: "the connection broke"
@@ -299,7 +299,7 @@ export class SimNetwork implements Network {
     if (end.closed) return
     const text = formatGoodbye(goodbye)
     const wasOpen = end.pair.open[end.side] === end
-    const ended = (by: "us" | "peer"): LinkEnd => ({ what: "channel", by, goodbye, text })
+    const ended = (by: "us" | "peer"): LinkEnd => ({ scope: "channel", by, goodbye, text })
     const arrives = this.transmit(end, () => this.finishClose(end.other, ended("peer")))
     if (!arrives) this.scheduleClose(end.other, DEAD_MS_MAX)
     if (end.pair.current === getDialerEnd(end)) {

@@ -44,7 +44,7 @@ const formatClientName = (endpoint: number): string => `client ${endpoint}`
 
 export const recordByzantine = ({ events: eventLog, time }: World, node: NodeId): void => {
   const detail = `node ${node} is Byzantine`
-  eventLog?.push({ atMs: time.nowMs, at: "simulator", kind: "fault", what: "byzantine", detail })
+  eventLog?.push({ atMs: time.nowMs, at: "simulator", kind: "fault", type: "byzantine", detail })
 }
 
 export const recordCrash = ({ events: eventLog, time }: World, node: NodeId): void =>

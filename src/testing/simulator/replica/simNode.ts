@@ -100,7 +100,9 @@ export class SimReplica {
     // It may have died while it cut off a torn write.
     disk?.throwIfKilled()
     if (invalid !== undefined) {
-      return checkers.fail(`node ${this.node} does not boot: ${invalid.where}: ${invalid.what}`)
+      return checkers.fail(
+        `node ${this.node} does not boot: ${invalid.location}: ${invalid.reason}`
+      )
     }
     this.group = group
     network.attach(this.node, (node) =>
@@ -293,10 +295,10 @@ export class SimReplica {
         world.fetches.request(this.node, ask, random, (result) =>
           later(0, () => this.core?.transfer.handleResult(ask.id, result))
         ),
-      report: (what, detail) => {
-        world.record(`${what} ${detail}`, this.node, 0)
-        if (what === "stuck") checkers.stuck.set(this.node, detail)
-        if (what === "handler_threw" && !allowHandlerThrows && correct()) {
+      report: (type, detail) => {
+        world.record(`${type} ${detail}`, this.node, 0)
+        if (type === "stuck") checkers.stuck.set(this.node, detail)
+        if (type === "handler_threw" && !allowHandlerThrows && correct()) {
           checkers.fail(`node ${this.node} poisoned an instance: ${detail}`)
         }
       },
@@ -423,9 +425,9 @@ export class SimReplica {
   }
 
   /** A correct node must not refuse or disconnect a correct member. */
-  private checkEnd({ theirs }: EndpointChannel, { what, by, goodbye, text }: LinkEnd): void {
+  private checkEnd({ theirs }: EndpointChannel, { scope, by, goodbye, text }: LinkEnd): void {
     const { world, checkers } = this.options
-    if (what === "link" || by === "peer" || goodbye === undefined || theirs === undefined) return
+    if (scope === "link" || by === "peer" || goodbye === undefined || theirs === undefined) return
     if (isGraceful(goodbye) || goodbye.code === "link_overrun") return
     const peer = getEndpoint(theirs)
     world.record(`refused: ${goodbye.code}`, this.node, peer)

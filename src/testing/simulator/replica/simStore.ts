@@ -79,7 +79,7 @@ export class SimStorage {
       return this.checker.wrap(log)
     }
     if (empty) world.record("refused its empty disk", node, 0)
-    else checkers.fail(`the store of node ${node} is refused: ${log.where}: ${log.what}`)
+    else checkers.fail(`the store of node ${node} is refused: ${log.location}: ${log.reason}`)
     return undefined
   }
 

@@ -57,12 +57,12 @@ export class VacuityCheck {
     }
     if (this.hasProperty && this.resultsSeen === 0) return `${vain} the property saw no answer.`
     if (!this.hasProperty && this.compared === 0) {
-      const remedy = "Add a property, for example `linearizable`"
-      return `${vain} nobody checked an answer: nodes answer these calls on their own. ${remedy}.`
+      const hint = "Add a property, for example `linearizable`"
+      return `${vain} nobody checked an answer: nodes answer these calls on their own. ${hint}.`
     }
     if (this.needsFailover) {
-      const remedy = "Ask for more runs, or for fewer Byzantine nodes"
-      return `${vain} the fault budget never allowed the leader to crash. ${remedy}.`
+      const hint = "Ask for more runs, or for fewer Byzantine nodes"
+      return `${vain} the fault budget never allowed the leader to crash. ${hint}.`
     }
     if (this.faults === "none") return undefined
     if (this.faultKinds.size === 0) return `${vain} no fault happened.`

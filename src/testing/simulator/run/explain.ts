@@ -27,7 +27,7 @@ const NONDETERMINISM_HINT =
 /** Repeats a failed run with as few faults as possible, and writes the page that shows it. */
 export const explain = (
   options: SimulateOptions,
-  failed: { readonly run: SimulationRun; readonly why: string },
+  failed: { readonly run: SimulationRun; readonly reason: string },
   property: Property | undefined,
   folder: string | undefined
 ): Explanation => {
@@ -36,7 +36,7 @@ export const explain = (
   const isSame = runAgain(options).run.hash === failed.run.hash
   const again = isSame ? shrink(options, runAgain) : undefined
   if (again?.reason === undefined)
-    return { reason: failed.why, message: `${failed.why}\n${NONDETERMINISM_HINT}` }
+    return { reason: failed.reason, message: `${failed.reason}\n${NONDETERMINISM_HINT}` }
   const { run, reason, drop } = again
   const failure = [
     reason,
@@ -76,9 +76,9 @@ const formatFaults = (
 }
 
 /** None if the reason names those that matter. */
-const formatLastOperations = (run: SimulationRun, why: string): ReadonlyArray<string> => {
+const formatLastOperations = (run: SimulationRun, reason: string): ReadonlyArray<string> => {
   const history = run.operations.length > 0 ? run.operations : run.calls
-  if (history.length === 0 || /^ *client /m.test(why)) return []
+  if (history.length === 0 || /^ *client /m.test(reason)) return []
   const last = history.slice(-OPERATIONS_SHOWN).map((one) => `  ${formatOperation(one)}`)
   return ["The last operations of clients:", ...last]
 }

@@ -293,8 +293,8 @@ export const startFaults = (
   drop: ReadonlySet<number>
 ): void => {
   const { time, record: happened, events: eventLog } = run.world
-  const record = (what: string, detail: string): void =>
-    eventLog?.push({ atMs: time.nowMs, at: "simulator", kind: "fault", what, detail })
+  const record = (type: string, detail: string): void =>
+    eventLog?.push({ atMs: time.nowMs, at: "simulator", kind: "fault", type, detail })
   for (const [i, fault] of planned.entries()) {
     if (drop.has(i + 1)) continue
     const { atMs, kind, drawn } = fault

@@ -86,7 +86,7 @@ export const buildInitialSystem = (
     Array.from({ length: nodes }, (_, i) => i + 1)
   )
   const problem = validateGroup([spec], system)
-  if (problem !== undefined) throw new RangeError(`quorums: ${problem.what}; ${problem.remedy}`)
+  if (problem !== undefined) throw new RangeError(`quorums: ${problem.reason}; ${problem.hint}`)
   return system
 }
 
