@@ -17,7 +17,7 @@ const after = (...from: ReadonlyArray<number>): unknown => {
     state: { progress: [16] },
     system,
     lanes: { slots: { lowWatermark: 1, last: 32, applied: 16 } },
-    store: { stable: () => "stable" },
+    persist: { stable: () => "stable" },
     setLowWatermark: (_: string, slot: number) => slot
   }
   const [rule] = getRules(checkpoint as AnyHandler)
