@@ -105,7 +105,7 @@ const measureSimulated = async <Self>(
     elapsedUs: (1e6 * operations) / opsPerSec,
     cpuUs: { client: 0, nodes: nodesUsPerOp * operations },
     rssBytes: process.memoryUsage.rss(),
-    more: { messagesPerOp, timedMessagesPerSec: controlMessagesPerSec }
+    more: { messagesPerOp, controlMessagesPerSec }
   }
 }
 

@@ -106,7 +106,7 @@ export const warmUp = async (
   }
 }
 
-/** Starts calls in a closed or an open loop. `measure` is easier to use. */
+/** Starts calls in a closed or an open loop. `run` is easier to use. */
 export class LoadGenerator {
   private readonly operation: Operation
   private readonly options: LoopOptions

@@ -22,7 +22,9 @@ export interface ReplicaPorts {
   readonly interrupt: (token: number) => void
   /** Takes the status of the epoch at a member, or the durable status at this node. */
   readonly epoch?: (of: NodeId, status: EpochStatus) => void
-  /** Asks a peer for a range; `fetches.answered` takes the answer. Absent: nothing is fetched. */
+  /**
+   * Asks a peer for a range; `fetches.handleResult` takes the answer. Absent: nothing is fetched.
+   */
   readonly ask?: (ask: PeerFetch) => void
   readonly report: (type: ReportKind, detail: string, about?: ReportSubject) => void
   /** Absent: members and clients are only reported. */

@@ -222,12 +222,12 @@ describe("an author's mistake", () => {
     ["needs a lane that keeps its rounds", graph(elsewhere)],
     ["needs a lane that keeps its rounds", graph(tell, "latest")],
     ["needs a handler `each`", graph({ ...tell, each: [], agreed: ({ wait }) => wait })],
-    ["needs `named` in its protocol", graph(tell, 8, false)]
+    ["needs `lookup` in its protocol", graph(tell, 8, false)]
   ])("%s", (why, spec) => {
-    expect(() => new EngineGroup(spec, 1, "crash")).toThrow(`graph/tell has refs, and ${why}`)
+    expect(() => new EngineGroup(spec, 1, "crash")).toThrow(`graph/tell has parents, and ${why}`)
   })
 
-  it("a `named` that throws is told, and finds nothing", () => {
+  it("a `lookup` that throws is told, and finds nothing", () => {
     const spec = graph()
     const lookup = () => {
       throw new Error("no state")

@@ -210,7 +210,7 @@ const lookupMessage = (
   try {
     return spec.stateful?.lookup?.({ state: its, ...wanted })
   } catch (thrown) {
-    state.report("handler_threw", `"named" of ${spec.name} threw: ${formatThrown(thrown)}`)
+    state.report("handler_threw", `"lookup" of ${spec.name} threw: ${formatThrown(thrown)}`)
     return undefined
   }
 }

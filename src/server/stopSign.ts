@@ -138,7 +138,7 @@ const openStopSign = (state: EngineState, { protocol }: StateMachineRunner, key:
   if (hooks.has("onTurnEnd")) state.activeProtocols.add(protocol)
 }
 
-/** Nobody signs the last call. Each node finds out itself whether the epoch ends: see `knows`. */
+/** Nobody signs the last call. Each node finds out itself whether the epoch ends: see `hasSeen`. */
 const UNSIGNED = { clientKey: NO_BYTES, nonce: NO_BYTES, signature: NO_BYTES }
 
 /** The application runs no more calls. */

@@ -93,7 +93,7 @@ const calls = Effect.gen(function* () {
   // One node, and one-way.
   const info = yield* kv.info(2, {})
   yield* kv.hint({ key: "a" }, { to: [2, 3] })
-  // A failure has `code`, `needed`, `got`, and the outcome at every node.
+  // A failure has `code`, `needed`, `received`, and the outcome at every node.
   const { code } = yield* Effect.flip(kv.plain(1, { key: "a" }))
   return { some, own, two, info, code }
 })

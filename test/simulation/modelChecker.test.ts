@@ -119,7 +119,7 @@ it.effect("a search ends after its seconds, also where the clock stands still", 
       options,
       checkAgreement
     )
-    expect({ isComplete, reached: boundsReached }).toEqual({
+    expect({ isComplete, boundsReached }).toEqual({
       isComplete: false,
       boundsReached: ["cpuSecondsMax", "timers"]
     })

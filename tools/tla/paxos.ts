@@ -34,10 +34,10 @@ const formatEvent = ({ from, phase, message }: LoggedMessage): string => {
  */
 const withDuelingProposers = (hasBug: boolean): typeof DecreeNode.spec =>
   wrapHandlers(DecreeNode.spec, (run, of) => (context: any) => {
-    const arm = (name: string, ms: number) => context.setTimer(name, Math.ceil(ms / 20))
+    const setTimer = (name: string, ms: number) => context.setTimer(name, Math.ceil(ms / 20))
     const forgets = hasBug && of.kind === "method" && of.method.name === "accept"
     const state = forgets ? { ...context.state, promised: 0 } : context.state
-    return run({ ...context, arm, state })
+    return run({ ...context, setTimer, state })
   })
 
 export const paxos: TlaTarget = {

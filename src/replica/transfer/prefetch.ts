@@ -43,7 +43,7 @@ export class Prefetcher {
   private lastKeepAliveMs = 0
   private turnMs = TURN_MS
   private turnUntilMs = 0
-  /** Below zero: a {@link Download} has the others. */
+  /** Below zero: a {@link Downloader} has the others. */
   private lastId = 0
   /** The request for the list of states. */
   private pollId = 0

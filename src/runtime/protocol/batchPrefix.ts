@@ -1,6 +1,6 @@
 /**
- * Returns the first of the calls: at most `most`, and of at most `bytes` together. The very first
- * may have more.
+ * Returns the first of the calls: at most `countMax`, and of at most `bytes` together. The very
+ * first may have more.
  */
 export const takePrefix = <Call>(
   calls: Iterable<Call>,

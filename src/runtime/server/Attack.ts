@@ -64,7 +64,7 @@ const POSITIONS_MAX = 1_024
  * ```ts
  * Attack.equivocate(Tendermint, {
  *   propose: () => ({ value: OTHER }),
- *   prevote: (_, { propose }) => propose && { id: idOf(propose.value!) }
+ *   prevote: (_, { propose }) => propose && { id: hashValue(propose.value!) }
  * })
  * ```
  *

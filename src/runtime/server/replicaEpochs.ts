@@ -31,7 +31,7 @@ import { ExcludedMembers } from "./excludedMembers.ts"
 import type { EpochInfo, Reconfigurator } from "./Reconfigurator.ts"
 import { validateMember } from "./validateMember.ts"
 
-/** Call `opening` first. */
+/** Call `openAll` first. */
 export class ReplicaEpochs implements Reconfigurator {
   /** The running epochs, by number. */
   readonly runs = new Map<number, EpochRuntime>()
@@ -44,7 +44,7 @@ export class ReplicaEpochs implements Reconfigurator {
   private readonly location: string
   private readonly core: Epochs
   private starting = true
-  /** Epochs that `opening` has yet to open. */
+  /** Epochs that `openAll` has yet to open. */
   private readonly unopened: Array<GroupPlan> = []
   private stopTicks: () => void = () => {}
   private readonly view = (group: Group["Service"]) => withMemberView(group, this.parts.member)

@@ -45,7 +45,7 @@ const hasty: ReplicaDecorator = {
       return [...step(input), ...step({ ...input, status: { ...input.status, state: "over" } })]
     })(engine, node)
     const all = () => [...engine.state.machines.values()]
-    return Object.create(begins, { ended: { get: all } })
+    return Object.create(begins, { stoppedMachines: { get: all } })
   }
 }
 it("finds a member that does not wait for the last call", () => {

@@ -160,7 +160,7 @@ testMutants({
     attack: ATTACKS["forge"]!
   },
   "checkpoints that two of four nodes have": {
-    sign: /forwards to viewChange what its "valid" refuses/,
+    sign: /forwards to viewChange what its "isValid" refuses/,
     handlers: { checkpoint: twoOfFour },
     faultyProtocol: overrideHandlers({ onTurnEnd: fillingSlots }),
     attack: {
@@ -222,7 +222,7 @@ testMutants({
   },
   "nodes that prepare calls of clients that the primary invented": {
     sign: WRONG,
-    handlers: { prePrepare: withContext(() => ({ calls: { knows: () => true } })) },
+    handlers: { prePrepare: withContext(() => ({ calls: { hasSeen: () => true } })) },
     faultyProtocol: proposeFirst(...invented),
     clients: [readsZ],
     limits: { sessionsMax: 128 }

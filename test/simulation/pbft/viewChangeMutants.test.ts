@@ -96,7 +96,7 @@ testMutants({
     sign: STALLED,
     handlers: {
       suspect: withContext(({ votes, state }) => ({
-        votes: { ...votes, reached: () => state.suspected }
+        votes: { ...votes, highestRound: () => state.suspected }
       }))
     },
     // Node 4 replaces one primary after the other, and nobody hears of it in time.
