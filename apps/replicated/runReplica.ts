@@ -58,7 +58,7 @@ interface RunOptions<State> {
 const makeStateFullLogger = (report: (line: string) => void) =>
   Logger.make(({ message, fiber }) => {
     const { reason } = fiber.getRef(References.CurrentLogAnnotations)
-    if (reason === "state_filled") report(String(message))
+    if (reason === "state_nearly_full") report(String(message))
   })
 
 export const runReplica = async <State>({

@@ -9,17 +9,17 @@ tests:
       - { series: 'quorate_node_ready{group="kv", node="1"}', values: 1x60 }
       - { series: 'quorate_node_ready{group="kv", node="2"}', values: 0x60 }
       # An election takes some seconds.
-      - { series: 'quorate_node_leader{group="kv", node="1"}', values: 1x20 0 2x39 }
+      - { series: 'quorate_node_leader_id{group="kv", node="1"}', values: 1x20 0 2x39 }
       - { series: 'quorate_node_applied_index{group="kv", node="1", lane="slots"}', values: 0+900x60 }
       # Asked 14 seconds earlier.
       - { series: 'quorate_node_applied_index{group="kv", node="2", lane="slots"}', values: 0 0+900x59 }
       # The next members begin to count anew.
       - { series: 'quorate_node_applied_index{group="kv", node="1", lane="slots", epoch="2"}', values: 0x60 }
-      - { series: 'quorate_node_store_bytes{group="kv", node="1"}', values: 79x60 }
-      - { series: 'quorate_node_store_limit_bytes{group="kv", node="1"}', values: 100x60 }
+      - { series: 'quorate_node_state_bytes{group="kv", node="1"}', values: 79x60 }
+      - { series: 'quorate_node_state_limit_bytes{group="kv", node="1"}', values: 100x60 }
       - { series: 'quorate_certificate_expiry_timestamp_seconds{instance="a", file="ca.pem"}', values: 1300000x60 }
-      - { series: 'quorate_node_disk_sync_duration_seconds_bucket{group="kv", node="1", le="0.1"}', values: 0+99x60 }
-      - { series: 'quorate_node_disk_sync_duration_seconds_bucket{group="kv", node="1", le="+Inf"}', values: 0+99x60 }
+      - { series: 'quorate_node_wal_fsync_duration_seconds_bucket{group="kv", node="1", le="0.1"}', values: 0+99x60 }
+      - { series: 'quorate_node_wal_fsync_duration_seconds_bucket{group="kv", node="1", le="+Inf"}', values: 0+99x60 }
       - { series: 'quorate_node_events_total{group="kv", node="1", event="equivocation", peer="4"}', values: 0x60 }
       # A penalty that ended long ago, and a rolling upgrade.
       - { series: 'quorate_node_events_total{group="kv", node="1", event="peer throttled", peer="4"}', values: 0 1x59 }
@@ -40,17 +40,17 @@ tests:
     interval: 15s
     input_series:
       - { series: 'up{job="quorate", instance="a"}', values: 0x60 }
-      - { series: 'quorate_node_leader{group="kv", node="1"}', values: 0x60 }
+      - { series: 'quorate_node_leader_id{group="kv", node="1"}', values: 0x60 }
       # It has no leader in any case.
       - { series: 'quorate_node_ready{group="broadcast", node="1"}', values: 0x60 }
       - { series: 'quorate_node_applied_index{group="kv", node="1", lane="slots"}', values: 0+900x60 }
       - { series: 'quorate_node_applied_index{group="kv", node="2", lane="slots"}', values: 5000x60 }
-      - { series: 'quorate_node_store_bytes{group="kv", node="1"}', values: 81x60 }
-      - { series: 'quorate_node_store_limit_bytes{group="kv", node="1"}', values: 100x60 }
+      - { series: 'quorate_node_state_bytes{group="kv", node="1"}', values: 81x60 }
+      - { series: 'quorate_node_state_limit_bytes{group="kv", node="1"}', values: 100x60 }
       - { series: 'quorate_certificate_expiry_timestamp_seconds{instance="a", file="ca.pem"}', values: 87300x60 }
-      - { series: 'quorate_node_disk_sync_duration_seconds_bucket{group="kv", node="1", le="0.5"}', values: 0+9x60 }
-      - { series: 'quorate_node_disk_sync_duration_seconds_bucket{group="kv", node="1", le="1"}', values: 0+10x60 }
-      - { series: 'quorate_node_disk_sync_duration_seconds_bucket{group="kv", node="1", le="+Inf"}', values: 0+10x60 }
+      - { series: 'quorate_node_wal_fsync_duration_seconds_bucket{group="kv", node="1", le="0.5"}', values: 0+9x60 }
+      - { series: 'quorate_node_wal_fsync_duration_seconds_bucket{group="kv", node="1", le="1"}', values: 0+10x60 }
+      - { series: 'quorate_node_wal_fsync_duration_seconds_bucket{group="kv", node="1", le="+Inf"}', values: 0+10x60 }
       - { series: 'quorate_node_events_total{group="kv", node="1", event="equivocation", peer="4"}', values: 0 1x59 }
       - { series: 'quorate_node_events_total{group="kv", node="1", event="peer throttled", peer="4"}', values: 0x50 1x9 }
       - { series: 'quorate_node_events_total{group="kv", node="1", event="view change", peer="4"}', values: 0+1x60 }

@@ -4,7 +4,7 @@ groups:
     rules:
       - alert: QuorateGroupStopped
         expr: >-
-          max by (group) (quorate_node_leader) == 0
+          max by (group) (quorate_node_leader_id) == 0
           or max by (group) (quorate_node_ready) == 0
         for: 30s
         labels: { severity: critical }
@@ -38,7 +38,7 @@ groups:
       - alert: QuorateDiskSlow
         expr: >-
           histogram_quantile(0.99,
-          sum by (group, node, le) (rate(quorate_node_disk_sync_duration_seconds_bucket[5m]))) > 0.5
+          sum by (group, node, le) (rate(quorate_node_wal_fsync_duration_seconds_bucket[5m]))) > 0.5
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -47,7 +47,7 @@ groups:
           guide: docs/do/alerts.md#quoratediskslow
 
       - alert: QuorateStoreFull
-        expr: quorate_node_store_bytes / quorate_node_store_limit_bytes > 0.8
+        expr: quorate_node_state_bytes / quorate_node_state_limit_bytes > 0.8
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -54,7 +54,7 @@ export class CallTable {
     /** Replies to no open call, of no target, or after the target's final reply. */
     repliesDropped: 0,
     malformed: 0,
-    refusedForNow: 0,
+    retryableRejections: 0,
     resourceExhausted: 0
   }
   private readonly limits: Limits
@@ -333,7 +333,7 @@ export class CallTable {
   }
 
   private handleRetryable(call: PendingCall, slot: number, reply: Reply): void {
-    this.counters.refusedForNow++
+    this.counters.retryableRejections++
     const nowMs = this.ports.clock.nowMs()
     this.attempts.startBackoff(call, slot, reply, nowMs)
     const { retryMs } = call.failures![slot]!

@@ -32,9 +32,9 @@ export class Admission {
   readonly counters = {
     connections: 0,
     rate: 0,
-    wasted: 0,
+    resets: 0,
     streams: 0,
-    streamsOfAll: 0,
+    streamsTotal: 0,
     failed: 0
   }
   private readonly limits: Limits
@@ -60,7 +60,7 @@ export class Admission {
       ? undefined
       : (this.findAddress(remote) ?? this.add(remote, atMs))
     if (address !== undefined && address.resets.waitMs(atMs) > 0) {
-      this.counters.wasted++
+      this.counters.resets++
       return "that address gave up too many requests, or had too many refused"
     }
     if (address?.limiter.tryTake(0, atMs) === false) {
@@ -135,7 +135,7 @@ export class Admission {
   admitStream(remote: string): string | undefined {
     const { handshakesOpenMax, handshakesOpenPerAddressMax } = this.limits
     if (this.handshakes >= handshakesOpenMax) {
-      this.counters.streamsOfAll++
+      this.counters.streamsTotal++
       return `${handshakesOpenMax} streams have not done their handshake`
     }
     const address = this.findAddress(remote)

@@ -58,7 +58,7 @@ export const handleRequest = (
   client = ""
 ): void => {
   const { epoch } = state
-  if (isStopSignSession(request.session)) return state.count("last_call")
+  if (isStopSignSession(request.session)) return state.count("stop_sign")
   const method = state.handlers.byId.get(request.method)
   const kind = method?.call
   const refuse = (code: ErrorCode, more?: Partial<Reply>): void =>
@@ -325,7 +325,7 @@ const getCachedReply = (state: EngineState, { method, session, index }: CallStat
 
 export const handleOneWay = (state: EngineState, oneWay: OneWay, client = ""): void => {
   const { method: id, body, forged } = oneWay
-  if (!state.epoch.acceptsCalls) return state.count("one_way_refused")
+  if (!state.epoch.acceptsCalls) return state.count("one_way_rejected")
   const method = state.handlers.byId.get(id)
   if (method?.call !== "unicast" && method?.call !== "multicast")
     return state.count("unimplemented")

@@ -75,7 +75,7 @@ const texts = (nodes: EngineGroup, id: number) => {
   const { messages } = protocol!.state as { messages: Messages }
   return [...messages.values()].map(({ body }) => (jsonCodec.decode(body) as { text: string }).text)
 }
-const waiting = (nodes: EngineGroup, id: number) => nodes.engines.get(id)!.size()["naming"]
+const waiting = (nodes: EngineGroup, id: number) => nodes.engines.get(id)!.size()["orphans"]
 const asked = (nodes: EngineGroup, by: number) =>
   nodes.outputs.flatMap(({ from, output }) =>
     from === by && output.kind === "send" && output.message.kind === "retransmitByDigest"

@@ -84,9 +84,9 @@ describe("P8: a client fills only bounded tables", () => {
       nodes.call(1, makeRequest("ctr", "add", { by: 1 }, { index: i, ackedBelow: i }))
       nodes.settle()
     }
-    expect(nodes.engines.get(2)!.size()["answers"]).toBeLessThanOrEqual(4)
+    expect(nodes.engines.get(2)!.size()["replies"]).toBeLessThanOrEqual(4)
     nodes.boot(2)
-    expect(nodes.engines.get(2)!.size()["answers"]).toBeLessThanOrEqual(4)
+    expect(nodes.engines.get(2)!.size()["replies"]).toBeLessThanOrEqual(4)
   })
 })
 

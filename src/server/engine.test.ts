@@ -113,7 +113,7 @@ describe("sessions", () => {
     nodes.call(1, rb("a"))
     expect(nodes.answers()).toEqual(["1: already_acknowledged"])
     nodes.settle()
-    expect(nodes.engines.get(1)!.size()["answers"]).toBe(1)
+    expect(nodes.engines.get(1)!.size()["replies"]).toBe(1)
   })
 
   it("a session opened at or below the expiry watermark never runs", () => {
@@ -204,7 +204,7 @@ describe("sent messages", () => {
     nodes.settle()
     call(21, "all")
     nodes.settle()
-    expect(nodes.engines.get(3)!.size()).toMatchObject({ answers: 1 })
+    expect(nodes.engines.get(3)!.size()).toMatchObject({ replies: 1 })
     // Nor until the next tick.
     for (let index = 22; index <= 60; index++) {
       call(index, 2)

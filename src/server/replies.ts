@@ -35,10 +35,10 @@ export const completeCall = (
   // A faulty member may have proposed calls of many sessions.
   const isShown = kept === "decided" && state.booted
   const session = isShown ? sessions.openRelayed(key) : sessions.open(key, kept === "volatile")
-  if (session === undefined) return state.count("answer_without_session")
+  if (session === undefined) return state.count("reply_without_session")
   if (session.isFinished(index)) return
   // An answer from the log was in the window when it was written.
-  if (state.booted && !session.inWindow(index)) return state.count("answer_above_window")
+  if (state.booted && !session.inWindow(index)) return state.count("reply_above_window")
   // A client calls only inside the window, so it has acknowledged all calls below. This bounds the
   // answers at a node that gets no acknowledgements from the client.
   acknowledge(state, session, index - session.window + 1)

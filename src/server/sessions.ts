@@ -442,9 +442,9 @@ export type CallerLookup = (name: string) => Caller
 /** Any client where nobody proves a key. */
 export const UNAUTHENTICATED: Caller = { key: NO_BYTES, isOperator: true }
 
-/** Names for calls that a node makes at itself: for its handlers, and for plain clients. */
-export const LOCAL_CLIENT = "itself"
-export const ANONYMOUS_CLIENTS = "plain clients"
+/** Client names for a node's calls to itself, on behalf of its handlers or anonymous clients. */
+export const LOCAL_CLIENT = "local"
+export const ANONYMOUS_CLIENTS = "anonymous clients"
 /** Names the plain clients whose calls another member brings. They have proven no key. */
 export const nameProxiedClients = (member: string): string => `${ANONYMOUS_CLIENTS} of ${member}`
 

@@ -15,11 +15,11 @@ it("a state that fills up is reported once, and again after it was smaller", () 
     nodes.call(1, makeRequest("ctr", "add", { by }, { index: ++index }))
     nodes.settle()
     for (let i = 0; i < 3; i++) engine.step({ kind: "tick", atMs: 0 })
-    return engine.counters["state_filled"] ?? 0
+    return engine.counters["state_nearly_full"] ?? 0
   }
   expect([79, 1, 10, -15, 10, -20, 20].map(reportsAfter)).toEqual([0, 1, 1, 1, 1, 1, 2])
   expect(engine.gauges).toEqual({
-    quorate_node_store_bytes: 85,
-    quorate_node_store_limit_bytes: 100
+    quorate_node_state_bytes: 85,
+    quorate_node_state_limit_bytes: 100
   })
 })

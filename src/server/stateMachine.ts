@@ -880,7 +880,7 @@ export const warnIfNearlyFull = (state: EngineState): void => {
     const { name } = protocol.spec
     const reason = `state is nearly full: ${bytes} of ${stateBytesMax} bytes (${name})`
     const hint = "delete data or raise stateBytesMax before writes are rejected"
-    state.report("state_filled", `${reason}; ${hint}`)
+    state.report("state_nearly_full", `${reason}; ${hint}`)
   }
 }
 

@@ -157,7 +157,7 @@ export class ReplicaMetrics {
         samples: called.map((row) => row.latencySec.read({ ...labels, method: row.name }))
       },
       makeCounter(
-        "quorate_node_messages_logged_total",
+        "quorate_node_messages_created_total",
         "Phase messages of this node, once each.",
         by("phase", phases, (row) => row.logged)
       ),
@@ -262,8 +262,8 @@ export const collectStateMetrics = (
   const one = (value: number) => [{ labels, value }]
   const { applied, learnerIndexes, gauges } = node.core.engine
   const store = log && {
-    quorate_node_store_bytes: log.stateBytes,
-    quorate_node_store_limit_bytes: stateBytesMax
+    quorate_node_state_bytes: log.stateBytes,
+    quorate_node_state_limit_bytes: stateBytesMax
   }
   return [
     makeGauge(
@@ -275,7 +275,7 @@ export const collectStateMetrics = (
       ? []
       : [
           makeGauge(
-            "quorate_node_leader",
+            "quorate_node_leader_id",
             "The member that leads, as far as this node knows; 0: none.",
             one(watch.leader)
           )
@@ -295,7 +295,7 @@ export const collectStateMetrics = (
           )
         ]),
     makeGauge(
-      "quorate_node_waiting_calls",
+      "quorate_node_pending_calls",
       "Calls that wait for the answer of the group, by the reason for which they wait.",
       toSamples(watch.waiting, "reason", labels)
     ),
@@ -303,12 +303,12 @@ export const collectStateMetrics = (
       ? []
       : [
           makeGauge(
-            "quorate_node_log_bytes",
+            "quorate_node_wal_bytes",
             "Bytes of the node's log on the disk.",
             one(log.bytes)
           ),
           {
-            name: "quorate_node_disk_sync_duration_seconds",
+            name: "quorate_node_wal_fsync_duration_seconds",
             help: "Time until the disk has made a write of the log durable.",
             type: "histogram" as const,
             samples: [disk.durationSec.read(labels)]
@@ -361,7 +361,7 @@ export const collectHostMetrics = (host: HostStats, labels: Labels): ReadonlyArr
     makeCounter(
       "quorate_node_penalties_total",
       "Penalties for members and clients that send too much or break the protocol.",
-      toSamples(core.penalties.counters, "what", labels)
+      toSamples(core.penalties.counters, "type", labels)
     ),
     makeCounter(
       "quorate_node_events_total",
@@ -372,15 +372,17 @@ export const collectHostMetrics = (host: HostStats, labels: Labels): ReadonlyArr
       }))
     ),
     makeCounter(
-      "quorate_node_fetches_total",
+      "quorate_node_state_transfer_events_total",
       "Parts of fetched states, received and given; members that sent wrong bytes or were slow.",
-      toSamples(core.transfer.counters, "what", labels)
+      toSamples(core.transfer.counters, "type", labels)
     ),
-    makeGauge("quorate_node_clients", "Connected clients.", [{ labels, value: clientCount }]),
+    makeGauge("quorate_node_connected_clients", "Connected clients.", [
+      { labels, value: clientCount }
+    ]),
     makeCounter(
-      "quorate_node_link_ends_total",
+      "quorate_node_link_errors_total",
       "Links and connections that ended with an error, by reason.",
-      toSamples(host.counters, "what", labels)
+      toSamples(host.counters, "reason", labels)
     ),
     makeGauge(
       "quorate_node_link_up",

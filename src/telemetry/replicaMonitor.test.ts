@@ -83,15 +83,15 @@ describe("the watch of a node", () => {
       tick(50)
       return Object.entries(watch.waiting).filter(([, count]) => count > 0)
     }
-    expect(reasons()).toEqual([["members", 3]])
+    expect(reasons()).toEqual([["awaiting_peers", 3]])
     engine.leader = 0
-    expect(reasons()).toEqual([["leader", 3]])
+    expect(reasons()).toEqual([["no_leader", 3]])
     disk.writingMs = 200
     expect(reasons()).toEqual([["disk", 3]])
     node.isParticipating = false
-    expect(reasons()).toEqual([["quorum", 3]])
+    expect(reasons()).toEqual([["no_quorum", 3]])
     engine.isLagging = true
-    expect(reasons()).toEqual([["behind", 3]])
+    expect(reasons()).toEqual([["catching_up", 3]])
   })
 
   it("is silent while each call is answered within a second, however many there are", () => {

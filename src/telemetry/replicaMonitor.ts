@@ -6,13 +6,13 @@ import type { NodeId } from "../base/NodeId.ts"
 
 /** Why the calls of a node wait. The first reason that holds hides those after it. */
 const WAIT_REASONS = {
-  process: "this process stood still",
-  behind: "this node had to catch up",
-  quorum: "no quorum was connected",
+  process_paused: "this process stood still",
+  catching_up: "this node had to catch up",
+  no_quorum: "no quorum was connected",
   disk: "the disk wrote",
-  leader: "no leader made progress",
+  no_leader: "no leader made progress",
   /** This node has found no local cause. The protocol may report one. */
-  members: "the group had not answered yet"
+  awaiting_peers: "the group had not answered yet"
 } as const
 type WaitReason = keyof typeof WAIT_REASONS
 
@@ -70,7 +70,7 @@ export class HealthMonitor {
   leader: NodeId | 0 | undefined
   /** The last member that led, and when it was heard. */
   private lastLeader: { readonly leader: NodeId; readonly atMs: number } | undefined
-  private reason: WaitReason = "quorum"
+  private reason: WaitReason = "no_quorum"
   private readonly node: MonitoredReplica
   private readonly writingMs: () => number
   private readonly others: () => ReadonlyArray<NodeId>
@@ -114,7 +114,7 @@ export class HealthMonitor {
       return this.recordRecovered()
     }
     const tookMs = atMs - (this.samples.at(-1)?.atMs ?? atMs)
-    this.reason = tookMs > LATE_TICK_MS ? "process" : this.findReason()
+    this.reason = tookMs > LATE_TICK_MS ? "process_paused" : this.findReason()
     const { reason } = this
     const look = { atMs, tookMs, reason, newest: pendingCalls.map(({ newest }) => newest) }
     this.samples.push(look)
@@ -170,9 +170,9 @@ export class HealthMonitor {
 
   private findReason(): WaitReason {
     const { isParticipating, core } = this.node
-    if (!isParticipating) return core.engine.isLagging ? "behind" : "quorum"
+    if (!isParticipating) return core.engine.isLagging ? "catching_up" : "no_quorum"
     if (this.writingMs() > SLOW_WRITE_MS) return "disk"
-    return core.engine.leader === 0 ? "leader" : "members"
+    return core.engine.leader === 0 ? "no_leader" : "awaiting_peers"
   }
 
   private recordSlow(look: TickSample): void {

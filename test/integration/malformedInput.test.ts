@@ -140,22 +140,22 @@ describe("at the socket", () => {
       Buffer.from(`PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n${"x".repeat(99)}`)
     ]
   ])("%s", async (_, data) => {
-    const before = node.hosted.counters.garbage
+    const before = node.hosted.counters.protocolErrors
     await raw(data)
-    assert.isAbove(node.hosted.counters.garbage, before)
+    assert.isAbove(node.hosted.counters.protocolErrors, before)
     await alive()
   })
 })
 
 it("a connection that ends without a byte is no fault, as of a health check", async () => {
-  const before = node.hosted.counters.garbage
+  const before = node.hosted.counters.protocolErrors
   await new Promise<void>((resolve) => {
     const socket = connectSocket(node.port, "127.0.0.1", () => socket.end())
     socket.resume()
     socket.on("close", () => resolve())
   })
   await alive()
-  assert.strictEqual(node.hosted.counters.garbage, before)
+  assert.strictEqual(node.hosted.counters.protocolErrors, before)
 })
 
 it("a link that its dialer drops at once does no harm", async () => {
@@ -222,7 +222,7 @@ it("a connection that stays without a byte is cut, and is counted", async () => 
   const socket = connectSocket(hasty.port, "127.0.0.1")
   socket.resume()
   await new Promise<void>((resolve) => socket.on("close", () => resolve()))
-  assert.strictEqual(hasty.hosted.counters.garbage, 1)
+  assert.strictEqual(hasty.hosted.counters.protocolErrors, 1)
 })
 
 describe("in a stream", () => {
@@ -233,9 +233,9 @@ describe("in a stream", () => {
     ["a length beyond every limit", [message(bytes(10, 0), 0, 0xffff_ffff)]],
     ["a first message that is no mere hello", [message(bytes(10, 0), 0, 4121)]]
   ])("%s cuts it, and is counted", async (_, parts) => {
-    const before = node.hosted.counters.garbage
+    const before = node.hosted.counters.protocolErrors
     await post(parts)
-    assert.strictEqual(node.hosted.counters.garbage, before + 1)
+    assert.strictEqual(node.hosted.counters.protocolErrors, before + 1)
     await alive()
   })
 
@@ -264,23 +264,23 @@ describe("in a stream", () => {
     ["a node that is no member", "wrong_group", () => opening(member(9))],
     ["this node itself", "wrong_group", () => opening(member(2))]
   ])("%s is told why before the stream ends: %s", async (_, code, parts) => {
-    const before = node.hosted.counters.linksRefused + node.hosted.counters.linksCut
+    const before = node.hosted.counters.linksRejected + node.hosted.counters.linksDropped
     const { status, frames } = await post(parts())
     assert.strictEqual(status, 200)
     const last = frames.at(-1)?.content
     assert.strictEqual(last?.kind === "goodbye" ? last.goodbye.code : last?.kind, code)
     assert.strictEqual(
-      node.hosted.counters.linksRefused + node.hosted.counters.linksCut,
+      node.hosted.counters.linksRejected + node.hosted.counters.linksDropped,
       before + 1
     )
     await alive()
   })
   it("a member that asks the one that dials it is told to wait, and is no fault", async () => {
-    const { linksRefused, linksCut } = node.hosted.counters
+    const { linksRejected, linksDropped } = node.hosted.counters
     const { frames } = await post(opening(member(3)))
     const last = frames.at(-1)?.content
     assert.strictEqual(last?.kind === "goodbye" && last.goodbye.code, "not_ready")
-    assert.include(node.hosted.counters, { linksRefused, linksCut })
+    assert.include(node.hosted.counters, { linksRejected, linksDropped })
   })
   const member = (id: number): Partial<Hello> => ({
     node: id,

@@ -73,10 +73,10 @@ const check = (families: ReturnType<typeof parseExposition>): void => {
     const timed = of("quorate_node_call_duration_seconds_count", `${here},method="${METHOD}"`)
     assert.isAtLeast(timed!, 21)
     // The others may have decided the first call before this node had begun.
-    assert.isAtLeast(of("quorate_node_messages_logged_total", `${here},phase="${ECHO}"`)!, 20)
+    assert.isAtLeast(of("quorate_node_messages_created_total", `${here},phase="${ECHO}"`)!, 20)
     assert.isAtLeast(of("quorate_node_messages_sent_total", `${here},phase="${ECHO}"`)!, 40)
     assert.isAtLeast(of("quorate_node_messages_received_total", `${here},phase="${ECHO}"`)!, 40)
-    assert.strictEqual(of("quorate_node_messages_logged_total", `${here},phase="other"`), 0)
+    assert.strictEqual(of("quorate_node_messages_created_total", `${here},phase="other"`), 0)
     assert.isDefined(of("quorate_node_table_entries", `${here},table="sessions"`))
     assert.isDefined(of("quorate_node_table_bytes", `${here},table="sentBytes"`))
     assert.isDefined(of("quorate_node_queue_entries", `${here},queue="inbox"`))

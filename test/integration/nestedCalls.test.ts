@@ -72,7 +72,7 @@ it.live("a handler can tell calls of its own node from those of plain clients", 
     )
     assert.deepEqual(
       [own.labels, plain.labels],
-      [{ client: "itself" }, { client: "plain clients" }]
+      [{ client: "local" }, { client: "anonymous clients" }]
     )
   }).pipe(Effect.scoped)
 )

@@ -118,7 +118,7 @@ it("members above their rate get no credit for a while, and all messages arrive"
   const slowed = hosts.map(({ node }) => node.core.penalties.counters.throttled)
   assert.isAbove(Math.max(...slowed), 0)
   assert.deepStrictEqual(
-    hosts.map(({ counters }) => counters.linksCut),
+    hosts.map(({ counters }) => counters.linksDropped),
     [0, 0, 0, 0]
   )
 })

@@ -240,7 +240,7 @@ describe("three instances", () => {
     onTestFinished(() => Promise.all(started.map((node) => node.stop())).then(() => {}))
     const leaderAt = async (port: number): Promise<number> => {
       const metrics = await (await fetch(`http://127.0.0.1:${port}/metrics`)).text()
-      return Number(/^quorate_node_leader\{.*\} (\d)$/m.exec(metrics)?.[1])
+      return Number(/^quorate_node_leader_id\{.*\} (\d)$/m.exec(metrics)?.[1])
     }
     let leader = 0
     await eventually(async () => {
@@ -440,8 +440,8 @@ describe("three instances", () => {
     const here = '{group="orders",node="1"}'
     const of = (name: string) => metrics.get(name)?.series.get(`${name}${here}`)
     assert.strictEqual(of("shop_open_orders"), 1)
-    assert.isAbove(of("quorate_node_leader")!, 0)
-    assert.strictEqual(of("quorate_node_store_limit_bytes"), 117_440_512)
+    assert.isAbove(of("quorate_node_leader_id")!, 0)
+    assert.strictEqual(of("quorate_node_state_limit_bytes"), 117_440_512)
     await node.stop()
     assert.instanceOf(await refusal(get("/healthz")), Error)
   })

@@ -110,7 +110,9 @@ export class PaxosCluster {
 /** The parts of states that a node has fetched since it started. */
 export const countFetchedChunks = async (metrics: number): Promise<number> => {
   const text = await (await fetch(`http://127.0.0.1:${metrics}/metrics`)).text()
-  return Number(/^quorate_node_fetches_total\{.*what="chunks".*\} (\d+)$/m.exec(text)![1])
+  return Number(
+    /^quorate_node_state_transfer_events_total\{.*type="chunks".*\} (\d+)$/m.exec(text)![1]
+  )
 }
 
 export interface Client {

@@ -211,8 +211,8 @@ class Run {
     for (const [reason, count] of Object.entries(hosted.node.core.engine.counters)) {
       this.dropped[reason] = (this.dropped[reason] ?? 0) + count
     }
-    const { linksRefused, linksCut, garbage } = hosted.counters
-    this.tally.refused += linksRefused + linksCut + garbage
+    const { linksRejected, linksDropped, protocolErrors } = hosted.counters
+    this.tally.refused += linksRejected + linksDropped + protocolErrors
   }
 
   private checkSizes(): void {

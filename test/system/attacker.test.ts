@@ -68,8 +68,8 @@ const serves = async (): Promise<void> => {
 }
 
 const refusals = (): number => {
-  const { linksRefused, linksCut, garbage } = group.running.get(VICTIM)!.hosted.counters
-  return linksRefused + linksCut + garbage
+  const { linksRejected, linksDropped, protocolErrors } = group.running.get(VICTIM)!.hosted.counters
+  return linksRejected + linksDropped + protocolErrors
 }
 /** Connections of this process, which runs the nodes. */
 const sockets = (): number =>

@@ -83,9 +83,9 @@ const updatePeaks = (): void => {
 const readDropped = (): Sample["dropped"] => {
   const dropped: { [reason: string]: number } = {}
   for (const { name, ...family } of metrics.read()) {
-    if (family.type === "histogram" || !/_(dropped|link_ends)_total$/.test(name)) continue
+    if (family.type === "histogram" || !/_(dropped|link_errors)_total$/.test(name)) continue
     for (const { labels, value } of family.samples) {
-      if (value > 0) dropped[labels["reason"] ?? `link ${labels["what"]}`] = value
+      if (value > 0) dropped[labels["reason"]!] = value
     }
   }
   return dropped

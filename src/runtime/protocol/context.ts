@@ -162,8 +162,8 @@ export interface ClientCall extends CallIdentity {
   /**
    * The client's key in hexadecimal; the client has proven it, unless links are plaintext. Empty
    * where the call came outside links, or another member showed it. Calls that handlers make have
-   * "itself" at their own node, and its key at others. Those of plain clients begin with "plain
-   * clients".
+   * "local" at their own node, and its key at others. For an anonymous client, the value begins
+   * with "anonymous clients".
    */
   readonly client: string
   /** The public key that the client has proven. Empty: it has proven none. */

@@ -86,7 +86,7 @@ export class EpochRuntime {
     // A node that is alone begins at once, and may run Effects.
     const invalid = yield* run.node.bootSteps()
     if (invalid !== undefined) throw new ReplicaError(invalid)
-    if (run.log?.repairWarning !== undefined) run.warn("log_truncated", run.log.repairWarning)
+    if (run.log?.repairWarning !== undefined) run.warn("wal_truncated", run.log.repairWarning)
     run.observe(times)
     run.scrub()
     return run
@@ -144,7 +144,11 @@ export class EpochRuntime {
       // Members that have left the group stop.
       others: () => (this.options.state() === "active" ? others : []),
       report: (line, peer) =>
-        host.reporter.log(line, { ...about, reason: peer === undefined ? "slow" : "away", peer }),
+        host.reporter.log(line, {
+          ...about,
+          reason: peer === undefined ? "slow" : "unreachable",
+          peer
+        }),
       onLeaderChange: (by, replaced) => {
         recordLine("Info", `node ${member.id}: ${by === 0 ? "nobody" : `node ${by}`} leads`)
         if (replaced === undefined) return
@@ -156,7 +160,8 @@ export class EpochRuntime {
     const tick = (): void => {
       watch.tick(preciseMs())
       const warning = checkCheckpointSize(log?.stateBytes ?? 0, limits.fetchBytesMax)
-      if (warning !== undefined) host.reporter.log(warning, { ...about, reason: "state_filled" })
+      if (warning !== undefined)
+        host.reporter.log(warning, { ...about, reason: "state_nearly_full" })
     }
     const unwatch = host.addTickable({ tick, isIdle: true })
     const stateBytesMax = limits.fetchBytesMax
@@ -172,7 +177,7 @@ export class EpochRuntime {
     const { log, disk } = this
     if (log === undefined || disk === undefined) return
     const { limits, sharedHost } = this.options.parts
-    const warn = (line: string) => this.warn("log_corrupt", line)
+    const warn = (line: string) => this.warn("wal_corrupt", line)
     const scrubber = new WalScrubber({ log, disk, pauseMs: limits.scrubPauseMs, warn })
     const stopTicks = sharedHost.host.addTickable({
       tick: () => scrubber.tick(preciseMs()),

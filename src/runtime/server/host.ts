@@ -51,7 +51,7 @@ export class Host {
   readonly reporter: RateLimitedLogger
   /** Prints a warning without the rate limit of {@link reporter}. */
   readonly warn: (line: string, about: LogAnnotations) => void
-  readonly counters = { linksRefused: 0, linksCut: 0, garbage: 0 }
+  readonly counters = { linksRejected: 0, linksDropped: 0, protocolErrors: 0 }
   private readonly nodes = new Set<HostedReplica>()
   private readonly ticks = new Set<Tickable>()
   /** The nodes to drain in the next turn. */
@@ -124,17 +124,18 @@ export class Host {
 
   /** Reports a connection that was dropped because of what came in on it. */
   onProtocolError(remote: string, what: string): void {
-    this.counters.garbage++
-    const about = { reason: "garbage", remote }
-    this.reporter.log(`dropped a connection from ${remote}: ${what}`, about, `garbage: ${what}`)
+    this.counters.protocolErrors++
+    const about = { reason: "protocol_error", remote }
+    const line = `dropped a connection from ${remote}: ${what}`
+    this.reporter.log(line, about, `protocol_error: ${what}`)
   }
 
   /** Reports a link or channel that ended, unless its end is part of normal operation. */
   onLinkEnd(remote: string, end: LinkEnd, wasOpen: boolean): void {
     const { goodbye } = end
     if (goodbye === undefined || isGraceful(goodbye) || goodbye.code === "epoch_gone") return
-    if (wasOpen) this.counters.linksCut++
-    else this.counters.linksRefused++
+    if (wasOpen) this.counters.linksDropped++
+    else this.counters.linksRejected++
     const by = end.by === "peer" ? "refused by" : "refused"
     const about = { reason: goodbye.code, remote }
     this.reporter.log(`link ${by} ${remote}: ${end.text}`, about, `${by}: ${end.text}`)

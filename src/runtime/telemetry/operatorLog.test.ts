@@ -25,7 +25,7 @@ describe("lines for the operator", () => {
       }
       const print = makeLogPrinter(Context.make(Console.Console, console), LABELS)
       print("Info", "node 3: it listens", { reason: "listening" })
-      print("Warn", "node 3: something is wrong", { reason: "garbage" })
+      print("Warn", "node 3: something is wrong", { reason: "protocol_error" })
       print("Error", "node 3: it halts", { reason: "halted" })
       assert.deepStrictEqual(out, ["INFO node 3: it listens"])
       assert.deepStrictEqual(err, ["WARN node 3: something is wrong", "ERROR node 3: it halts"])
@@ -40,7 +40,7 @@ describe("lines for the operator", () => {
       const waiting = vi.spyOn(process.stderr, "writableLength", "get")
       for (const chars of [1_000_000, 2_000_000, 0]) {
         waiting.mockReturnValue(chars)
-        print("Warn", `${chars} characters wait`, { reason: "garbage" })
+        print("Warn", `${chars} characters wait`, { reason: "protocol_error" })
       }
       waiting.mockRestore()
       assert.deepStrictEqual(err, ["WARN 1000000 characters wait", "WARN 0 characters wait"])

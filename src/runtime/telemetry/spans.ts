@@ -170,7 +170,7 @@ const emitPhaseSpans = (
 ): void => {
   const { lane, index, missed, events, endMs } = traced
   span.attribute("quorate.instance", `${formatLane(lane)}/${index}`)
-  if (missed > 0) span.attribute("quorate.events_missed", missed)
+  if (missed > 0) span.attribute("quorate.events_dropped", missed)
   for (const { kind, atMs, method } of events) {
     if (method === undefined) span.event(kind, toNanos(atMs))
   }

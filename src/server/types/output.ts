@@ -98,4 +98,4 @@ export type ReportKind =
   | "penalty"
   | "ignored"
   | "fetch_failed"
-  | "state_filled"
+  | "state_nearly_full"

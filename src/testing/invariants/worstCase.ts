@@ -57,7 +57,7 @@ export const computeMemoryBounds = (l: Limits, group: GroupShape): ReadonlyArray
       2,
       "clientBytes"
     ],
-    ["kept answers, without bodies", answers, ENTRY_BYTES, "answers"],
+    ["kept answers, without bodies", answers, ENTRY_BYTES, "replies"],
     ["open calls without phases, without bodies", l.callsMax, ENTRY_BYTES, "running"],
     ["open instances, without votes", instances, ENTRY_BYTES * (1 + group.rows), "instances"],
     ["votes of open instances, without bodies", votes, VOTE_BYTES],
@@ -76,7 +76,7 @@ export const computeMemoryBounds = (l: Limits, group: GroupShape): ReadonlyArray
       "messages that wait for others",
       votes + group.members * l.unresolvedMessagesMax,
       ENTRY_BYTES,
-      "naming"
+      "orphans"
     ],
     ["bytes of second values that wait", group.members, l.peerInFlightBytesMax],
     ["rules that wait", votes * (group.rules ?? 1), ENTRY_BYTES, "waits"],

@@ -51,7 +51,7 @@ describe("P10: at the nodes", () => {
     expect(group.told).toEqual([])
     for (const id of group.ids) {
       expect(group.ended(id)).toEqual([1])
-      expect(group.sizes(id)).toMatchObject({ instances: 0, answers: 1, sent: 0 })
+      expect(group.sizes(id)).toMatchObject({ instances: 0, replies: 1, sent: 0 })
     }
   })
 })

@@ -88,7 +88,7 @@ const run = (last: number, limits: Partial<Limits> = {}): Scene => {
   for (const id of scene.nodes.ids) {
     const size = scene.nodes.sizes(id)
     // Call 1 is still open, for it may yet be agreed on. The answer of the last call is kept.
-    expect(size).toMatchObject({ sessions: 1, instances: id === 1 ? 1 : 0, answers: 1 })
+    expect(size).toMatchObject({ sessions: 1, instances: id === 1 ? 1 : 0, replies: 1 })
     expect(size["earlyVotes"]).toBe(id === 1 ? 0 : 1)
   }
   return scene

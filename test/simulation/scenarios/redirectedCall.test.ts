@@ -211,7 +211,7 @@ describe("redirected call", () => {
     expect(call.result).toEqual({ ok: true, value: '{"slot":1,"log":"a"}' })
     for (const id of [2, 3]) nodes.link(1, id)
     scene.settle()
-    const finals = nodes.ids.map((id) => nodes.sizes(id)["answers"])
+    const finals = nodes.ids.map((id) => nodes.sizes(id)["replies"])
     // Nodes 2 and 3 were told who leads, too.
     expect(finals).toEqual([1, 2, 2])
   })
