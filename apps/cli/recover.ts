@@ -22,7 +22,7 @@ import {
   toEpochPlan,
   toGroupConfig
 } from "../../src/runtime/group/groupDescription.ts"
-import { EpochStore, QUARANTINE_DIR } from "../../src/runtime/server/epochStore.ts"
+import { EpochStore, QUARANTINED_EPOCHS_DIR } from "../../src/runtime/server/epochStore.ts"
 import { randomBytes } from "../../src/runtime/transport/clocks.ts"
 import { parseLastEndedEpoch } from "../../src/server/stateMachine.ts"
 import { CliError, type CommandResult, readOptions, runCommand } from "./command.ts"
@@ -53,7 +53,7 @@ If several members are left, take the one that wrote last.
 A corrupt log is salvaged up to the corruption, and the output states what is missing.
 
 A member that was left behind, and comes back, sets its data aside. To read them, give the folder
-"set-aside" as --data-dir, and a free address.
+"quarantined-epochs" as --data-dir, and a free address.
 
 Exit codes: 0 made, 1 not made, 2 not understood.
 `
@@ -119,7 +119,7 @@ const readSurvivor = (folder: string, file?: string, id?: string): Survivor => {
   // What an instance has set aside lies in its log's folder, whose name is its id.
   const member = dirname(resolve(folder))
   const isAside =
-    basename(folder) === QUARANTINE_DIR && fs.existsSync(join(member, "..", IDENTITY_FILE))
+    basename(folder) === QUARANTINED_EPOCHS_DIR && fs.existsSync(join(member, "..", IDENTITY_FILE))
   const place = isAside ? join(member, "..", IDENTITY_FILE) : join(folder, IDENTITY_FILE)
   if (!fs.existsSync(place)) return { ...readMember(file, id), folder, isInstance: false }
   const read = readMetadataFile<Member & Pick<Survivor, "dataLoss">>(
@@ -148,10 +148,10 @@ const recoverSurvivor = (survivor: Survivor, making: string, out: string): strin
     const given = toEpochPlan(parseGroupOrThrow(group))
     const { name } = given.group
     const store = unwrapStorage(EpochStore.open(withoutRepairs(disk), name))
-    if (store.live.length === 0 && disk.list().includes(QUARANTINE_DIR))
+    if (store.live.length === 0 && disk.list().includes(QUARANTINED_EPOCHS_DIR))
       throw new CliError(
         1,
-        `${folder} has set its data aside; give --data-dir ${join(folder, QUARANTINE_DIR)}`
+        `${folder} has set its data aside; give --data-dir ${join(folder, QUARANTINED_EPOCHS_DIR)}`
       )
     const plans = store.live.length > 0 ? store.live : [given]
     const previous = [...plans, ...store.canceled]
@@ -292,7 +292,7 @@ const withoutRepairs = (disk: Disk): Disk =>
 /** When the logs were written last. */
 const getLastWriteTime = (disks: ReadonlyArray<Disk>): string => {
   const logs = disks.flatMap((disk) =>
-    disk.list().flatMap((name) => (name.startsWith("log-") ? join(disk.path, name) : []))
+    disk.list().flatMap((name) => (name.startsWith("wal-") ? join(disk.path, name) : []))
   )
   return new Date(Math.max(...logs.map((path) => fs.statSync(path).mtimeMs))).toISOString()
 }

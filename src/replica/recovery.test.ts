@@ -34,15 +34,15 @@ class Application {
     const index = this.applied + more.length
     const installed = { kind: "installed", ...this.at, index } as const
     if (!isInParts) return [{ ...installed, body: concatAll(pieces) }]
-    const parts = pieces.map((body, place) => {
-      return { kind: "part", protocol: this.at.protocol, place, body } as const
+    const parts = pieces.map((body, partNumber) => {
+      return { kind: "part", protocol: this.at.protocol, partNumber, body } as const
     })
     // A crash has ended an earlier row.
     return [parts[0]!, ...parts, { ...installed, body: NO_BYTES }]
   }
   take(entry: WalEntry): void {
     if (!("protocol" in entry) || entry.protocol !== this.at.protocol) return
-    if (entry.kind === "part") this.parts = [...this.parts.slice(0, entry.place), entry.body]
+    if (entry.kind === "part") this.parts = [...this.parts.slice(0, entry.partNumber), entry.body]
     if (entry.kind === "installed") {
       const bytes = entry.body.length > 0 ? entry.body : concatAll(this.parts.splice(0))
       const [, ran, commands] = decodeState(bytes) as [number, object, Array<string>]
@@ -149,7 +149,7 @@ class Member {
     for (const one of again) one.epoch = number
     for (const entry of records.flatMap(({ entries }) => entries)) {
       for (const one of again) {
-        if (entry.kind === "lowWaterMark" && entry.lane === one.at.lane)
+        if (entry.kind === "lowWatermark" && entry.lane === one.at.lane)
           expect(entry.index).toBe(one.applied + 1)
         one.take(entry)
       }

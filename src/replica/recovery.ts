@@ -54,7 +54,7 @@ export const buildRecoveryWal = (
     let parts: Array<Uint8Array> = []
     const goOn = (entry: WalEntry): ReadonlyArray<WalEntry> => {
       if (entry.kind === "part") {
-        if (entry.place === 0) parts = []
+        if (entry.partNumber === 0) parts = []
         parts.push(entry.body)
         return [entry]
       }
@@ -65,7 +65,7 @@ export const buildRecoveryWal = (
     }
     replay(({ entries }) => append({ entries: entries.flatMap(goOn) }))
     const begins = [...applications.values()].map(({ lane, index }): WalEntry => {
-      return { kind: "lowWaterMark", lane, index: index + 1 }
+      return { kind: "lowWatermark", lane, index: index + 1 }
     })
     append({ entries: begins })
     for (const application of applications.values()) application.beginEpoch()
@@ -93,13 +93,13 @@ export function* buildRestoreWal(
   state: Iterable<Uint8Array>
 ): Generator<WalRecord, void> {
   const protocol = methodId(service)
-  let place = 0
+  let partNumber = 0
   for (const body of splitAtValues(state))
-    yield { entries: [{ kind: "part", protocol, place: place++, body }] }
+    yield { entries: [{ kind: "part", protocol, partNumber: partNumber++, body }] }
   yield {
     entries: [
       { kind: "installed", protocol, lane, index, body: NO_BYTES },
-      { kind: "lowWaterMark", lane, index: index + 1 }
+      { kind: "lowWatermark", lane, index: index + 1 }
     ]
   }
 }

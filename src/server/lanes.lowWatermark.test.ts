@@ -140,8 +140,8 @@ describe("a low-water mark that the protocol sets", () => {
     decide(nodes, 1, 2)
     raise(nodes, 1, 3)
     const entries = nodes.logs.get(1)!.flatMap((r) => decodeRecord(encodeRecord(r))!.entries)
-    expect(entries.filter(({ kind }) => kind === "lowWaterMark")).toEqual([
-      { kind: "lowWaterMark", lane: "slots", index: 3 }
+    expect(entries.filter(({ kind }) => kind === "lowWatermark")).toEqual([
+      { kind: "lowWatermark", lane: "slots", index: 3 }
     ])
     nodes.boot(1)
     expect(laneOf(nodes, 1)).toEqual({ lowWatermark: 3, applied: 2, open: [] })

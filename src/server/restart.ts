@@ -104,7 +104,7 @@ const replayEntry = (state: EngineState, entry: WalEntry): void => {
       return
     case "decided":
       return queueDecided(state, entry)
-    case "lowWaterMark":
+    case "lowWatermark":
       return raiseLowWatermark(state, entry)
     case "expiryWatermark":
       return void sessions.raiseWatermark(entry.expiryWatermarkMs)

@@ -36,7 +36,7 @@ const unpack = (bytes: Uint8Array): Files => {
   const files = new Map<string, Uint8Array>()
   for (let at = 0; at + 2 <= bytes.length && files.size < FILES_MAX; ) {
     const end = at + 2 + (bytes[at]! << 8) + bytes[at + 1]!
-    const name = `log-${String(files.size + 1).padStart(10, "0")}`
+    const name = `wal-${String(files.size + 1).padStart(10, "0")}`
     files.set(name, bytes.slice(at + 2, end))
     at = end
   }

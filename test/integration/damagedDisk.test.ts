@@ -51,7 +51,7 @@ class Cluster {
     return join(this.root, "data", `${self}`, ...names)
   }
   log(self: number): string {
-    return this.path(self, `${self}`, "log-0000000001")
+    return this.path(self, `${self}`, "wal-0000000001")
   }
   corruptBooking(self: number, seat: string): void {
     flip(this.log(self), (bytes) => bytes.indexOf(seat))
@@ -128,7 +128,7 @@ describe("a replica with a damaged disk", () => {
     const stale = cluster.start(2, undefined, stop.signal).then(() => "started", String)
     // Without replica 3 there is no majority to admit a new member, and no quorum for replica 1.
     const first = cluster.start(1)
-    await cluster.warns(/^log tail truncated: .*log-0000000001: cut \d+ bytes/)
+    await cluster.warns(/^log tail truncated: .*wal-0000000001: cut \d+ bytes/)
     await cluster.warns(/^replica data quarantined: .* has received message/)
     stop.abort()
     assert.match(await stale, /abort/i)
@@ -148,7 +148,7 @@ describe("a replica with a damaged disk", () => {
     const next = JSON.stringify({ ...cluster.place(2).group, epoch: 2 })
     await cluster.order([1, 2, 3], { case: "announce", value: next })
     await cluster.order([2], { case: "cancel", value: 2 })
-    writeFileSync(cluster.path(2, "2", "epoch-2", "log-0000000001"), "corrupt".repeat(100))
+    writeFileSync(cluster.path(2, "2", "epoch-2", "wal-0000000001"), "corrupt".repeat(100))
     await cluster.order([1, 3], { case: "activate", value: 2 })
     assert.match(await damaged!.stopped.then(() => "stopped", String), /the log is damaged/)
     assert.match(cluster.place(2).dataLoss!, /epoch-2.*the log is damaged/)
@@ -160,7 +160,7 @@ describe("a replica with a damaged disk", () => {
     const { stdout } = runRecover(["--data-dir", cluster.path(1), "--out", cluster.path("out")])
     assert.match(stdout!, /Warning: log tail truncated: .* cut 4 bytes/)
     const replica = await cluster.start(1)
-    await cluster.warns(/^log tail truncated: .*log-0000000001: cut 4 bytes/)
+    await cluster.warns(/^log tail truncated: .*wal-0000000001: cut 4 bytes/)
     assert.deepEqual([cluster.place(1).id, replica.state.seats], [1, SEATS])
   })
 
@@ -193,7 +193,7 @@ describe("a service whose disks are all damaged", () => {
 
     const out = cluster.path("recovered", "3")
     const { stdout, stderr } = runRecover(["--data-dir", cluster.path(3), "--out", out])
-    assert.match(stdout ?? stderr!, /Warning: .*log-0000000001 at byte \d+: the log is damaged/)
+    assert.match(stdout ?? stderr!, /Warning: .*wal-0000000001 at byte \d+: the log is damaged/)
     const [, from, to] = /Missing: slots (\d+) to at least (\d+)\./.exec(stdout!)!
     assert.isAtLeast(Number(to) - Number(from), 1)
     const replicas = [await cluster.start(3, out), ...(await others)]

@@ -85,7 +85,7 @@ it("logs a command once, and starts a new log for the next epoch", async () => {
   // After the second one the log has the decision of the first.
   for (const one of [value, ""])
     await submit(StateMachine.encodeOperation(store, put("a", one)), LONG_TIMEOUT)
-  const logIn = (folder: string) => readFileSync(join(dataDir, folder, "log-0000000001"))
+  const logIn = (folder: string) => readFileSync(join(dataDir, folder, "wal-0000000001"))
   assert.lengthOf(logIn(".").toString().split(value), 2)
   await Effect.runPromise(reconfigurator.announce({ ...group, epoch: 2 }))
   assert.strictEqual(logIn("epoch-2").readUInt32BE(8), 1)

@@ -67,7 +67,7 @@ class Parted {
   async check(left: Shop): Promise<void> {
     assert.strictEqual(await left.book({ seat: "2", user: "bob" }), "bob")
     for (const self of this.others) {
-      const aside = join(this.data(self), `${self}`, "set-aside")
+      const aside = join(this.data(self), `${self}`, "quarantined-epochs")
       const isTold = (pattern: RegExp) => this.lines.some((line) => pattern.test(line))
       const back = `node ${self}, .* is back: it was at index \\d+, and this group .* from \\d+`
       await eventually(() => assert.isTrue(isTold(new RegExp(back)), this.lines.join("\n")))

@@ -253,11 +253,11 @@ describe("a durable node", () => {
       )
       yield* Effect.gen(function* () {
         yield* call
-        const name = "log-0000000001"
+        const name = "wal-0000000001"
         disk.create(name, disk.read(name).with(0, 0))
         yield* Effect.promise(() => eventually(() => assert.notInclude(disk.list(), name)))
       }).pipe(Effect.provide(Layer.fresh(node)), Effect.provide(client))
-      assert.match(warnings.join(), /^log corruption detected: memory\/log-0000000001: /)
+      assert.match(warnings.join(), /^log corruption detected: memory\/wal-0000000001: /)
       const reply = yield* call.pipe(Effect.provide(Layer.fresh(node)), Effect.provide(client))
       assert.strictEqual(reply.text, "a")
     }).pipe(Effect.scoped)

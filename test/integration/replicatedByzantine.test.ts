@@ -215,7 +215,7 @@ it("fails a read without a quorum when it times out, or when the replica stops",
 
 it("refuses to start from a corrupt log, and names the command that replaces its key", async () => {
   const { file, folder, start } = await makeGroup()
-  const [log, garbage] = [join(folder, "data-1", "log-0000000001"), "x".repeat(200)]
+  const [log, garbage] = [join(folder, "data-1", "wal-0000000001"), "x".repeat(200)]
   mkdirSync(join(folder, "data-1"))
   writeFileSync(log, garbage)
   const why = await start(1, seats).then(String, String)

@@ -106,7 +106,7 @@ const modelRecords = (payload: ReadonlyArray<number>): Array<Array<number>> => {
   return records
 }
 
-/** Returns the records that a boot must find in the files `log-0000000001` …, or a refusal. */
+/** Returns the records that a boot must find in the files `wal-0000000001` …, or a refusal. */
 export const modelRecover = (
   files: ReadonlyArray<ReadonlyArray<number>>,
   owner: string

@@ -19,7 +19,7 @@ import { encodeMetadataFile, readMetadataFile } from "../../../src/replica/wal/m
 import { QUARANTINE } from "../../../src/replica/wal/scan.ts"
 import { formatCause, StorageError } from "../../../src/runtime/group/errors.ts"
 import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
-import { QUARANTINE_DIR } from "../../../src/runtime/server/epochStore.ts"
+import { QUARANTINED_EPOCHS_DIR } from "../../../src/runtime/server/epochStore.ts"
 import { type EpochView, mergeEpochs } from "../../paxos/members.ts"
 import { REPORT_AFTER_MS } from "../startup.ts"
 import { Bootstrapper } from "./bootstrap.ts"
@@ -87,7 +87,7 @@ export const removeFormerMembers = async (data: Disk, place: ReplicaIdentity): P
   for (const name of data.list()) {
     const isMember = isMemberDirectory(name) && name !== `${place.id}`
     // What was set aside may be the only copy of something: see docs/decisions/0038-recovery.md.
-    if (!isMember || data.openDirectory!(name).list().includes(QUARANTINE_DIR)) continue
+    if (!isMember || data.openDirectory!(name).list().includes(QUARANTINED_EPOCHS_DIR)) continue
     const failure = await new Promise<string | undefined>((done) =>
       data.removeDirectory!(name, done)
     )

@@ -181,9 +181,9 @@ class SimDirectory implements LockedDisk {
   }
   create(name: string, bytes: Uint8Array): void {
     const file = makeSyncedFile(new Uint8Array(bytes))
-    this.set(`${name}.making`, file)
+    this.set(`${name}.tmp`, file)
     this.set(name, file)
-    this.entries.delete(`${name}.making`)
+    this.entries.delete(`${name}.tmp`)
   }
   truncate(name: string, length: number): void {
     const { bytes, lastAppendAt } = this.file(name)

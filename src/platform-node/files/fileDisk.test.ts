@@ -22,7 +22,7 @@ import { type StorageProblem, Wal } from "../../../src/replica/wal/wal.ts"
 import { findExposedPaths } from "../../../test/support/openPaths.ts"
 import { getReplayed, openWal } from "../../../test/support/wal.ts"
 
-const LOG = "log-0000000001"
+const LOG = "wal-0000000001"
 const root = mkdtempSync(join(tmpdir(), "quorate-disk-"))
 const disks: Array<FileDisk> = []
 let folders = 0
@@ -241,8 +241,8 @@ describe("a folder belongs to one process", () => {
   it("with init takes a folder that a crash left empty", () => {
     const folder = freshFolder()
     const disk = diskAt(folder)
-    writeFileSync(join(folder, "log-0000000001.making"), "")
-    expect(disk.list()).toEqual(["log-0000000001.making"])
+    writeFileSync(join(folder, "wal-0000000001.tmp"), "")
+    expect(disk.list()).toEqual(["wal-0000000001.tmp"])
     openWal(disk, { init: true })
     disk.close()
   })

@@ -142,15 +142,15 @@ export class FileDisk implements Disk {
   create(name: string, bytes: Uint8Array): void {
     this.withSystemErrors(() => {
       const path = join(this.path, name)
-      const making = `${path}.making`
-      const fd = fs.openSync(making, "w", PRIVATE_FILE_MODE)
+      const temporary = `${path}.tmp`
+      const fd = fs.openSync(temporary, "w", PRIVATE_FILE_MODE)
       try {
         fs.writeFileSync(fd, bytes)
         fs.fsyncSync(fd)
       } finally {
         fs.closeSync(fd)
       }
-      fs.renameSync(making, path)
+      fs.renameSync(temporary, path)
       syncDirectory(this.path)
     })
   }

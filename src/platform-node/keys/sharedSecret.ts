@@ -34,11 +34,11 @@ const toPreSharedKey = (key: Uint8Array): PreSharedKey => ({
 })
 
 /** Begins the text of a key that may only look. */
-const READ_ONLY_PREFIX = "look-"
+const READ_ONLY_PREFIX = "readonly-"
 
 /** Returns the key that may only look. It is made of the other one, and tells nothing about it. */
 export const deriveReadOnlyKey = ({ key }: PreSharedKey): PreSharedKey =>
-  toPreSharedKey(createHmac("sha256", key).update("may only look").digest())
+  toPreSharedKey(createHmac("sha256", key).update("read-only").digest())
 
 /** Returns the text that somebody gets who may look, and change nothing. @throws TypeError */
 export const formatReadOnlyKey = (secret: string): string =>

@@ -90,10 +90,10 @@ const findBlockMagic = (bytes: Uint8Array, from: number): number => {
 }
 
 export const formatSegmentName = (number: number): string =>
-  `log-${String(number).padStart(10, "0")}`
+  `wal-${String(number).padStart(10, "0")}`
 /** Returns `undefined` unless the name is that of a segment. */
 export const parseSegmentName = (name: string): number | undefined =>
-  /^log-\d{10}$/.test(name) ? Number(name.slice(4)) : undefined
+  /^wal-\d{10}$/.test(name) ? Number(name.slice(4)) : undefined
 
 export interface SegmentHeader {
   readonly storeId: Uint8Array

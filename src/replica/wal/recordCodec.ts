@@ -195,7 +195,7 @@ const ENTRIES: Entries = {
   session: [6, { session, ackedBelow: uint, unfinished: rising }],
   lane: [7, { lane, lowWatermark: uint, ahead: rising }],
   state: [8, { protocol, body: block }],
-  lowWaterMark: [9, { lane, index }],
+  lowWatermark: [9, { lane, index }],
   delivered: [10, { protocol, lane, index, call: text, body: block }],
   expiryWatermark: [11, { expiryWatermarkMs: uint }],
   member: [12, { node, storeId, finished: uint }],
@@ -204,7 +204,7 @@ const ENTRIES: Entries = {
   heard: [15, { node, sequence: uint }],
   heardBy: [16, { node, sequence: uint }],
   offered: [17, { protocol, index: uint }],
-  part: [18, { protocol, place: uint, body: block }],
+  part: [18, { protocol, partNumber: uint, body: block }],
   recovered: [19, { name: text }],
   snapshotDue: [20, { protocol, index }],
   storedSent: [21, { protocol, head: block }],
@@ -260,15 +260,15 @@ function* splitSnapshotEntry(entry: InstalledEntry, partBytes: number): Generato
   const { snapshot, kind, protocol, lane, index } = entry
   if (snapshot === undefined) return yield entry
   let first: Array<Uint8Array> = []
-  let [place, bytes] = [0, 0]
+  let [partNumber, bytes] = [0, 0]
   for (const piece of snapshot.encode()) {
     first.push(piece)
     bytes += piece.length
     if (bytes < partBytes) continue
-    for (const body of first) yield { kind: "part", protocol, place: place++, body }
+    for (const body of first) yield { kind: "part", protocol, partNumber: partNumber++, body }
     first = []
   }
-  yield { kind, protocol, lane, index, body: place > 0 ? NO_BYTES : concatAll(first) }
+  yield { kind, protocol, lane, index, body: partNumber > 0 ? NO_BYTES : concatAll(first) }
 }
 
 const beginRecord = (to: Writer): void => {

@@ -61,9 +61,9 @@ describe("salvageWal", () => {
   })
 
   it("stops at the earliest of several corruptions", () => {
-    const header = changeFile(files, "log-0000000003", (file) => file.fill(0, 0, 1))
+    const header = changeFile(files, "wal-0000000003", (file) => file.fill(0, 0, 1))
     const { prefix, corruption } = salvageWal(
-      flipped(header, "log-0000000001", SEGMENT - 1),
+      flipped(header, "wal-0000000001", SEGMENT - 1),
       OWNER
     )!
     expect(corruption.corruptAt).toEqual({ segment: 1, offset: HEADER + BLOCK })

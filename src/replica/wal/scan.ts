@@ -172,7 +172,7 @@ export const QUARANTINE = "quarantine"
 
 /** Files of this store, of an interrupted `create`, of other epochs, and what was moved aside. */
 const STORE_FILE_PATTERN =
-  /^(log-\d{10}(\.making)?|epochs(\.making)?|epoch-\d+|set-aside|quarantine)$/
+  /^(wal-\d{10}(\.tmp)?|epochs(\.tmp)?|epoch-\d+|quarantined-epochs|quarantine)$/
 export const isStoreFile = (name: string): boolean => STORE_FILE_PATTERN.test(name)
 /** A new file system has this folder. */
 const isForeign = (name: string): boolean => !isStoreFile(name) && name !== "lost+found"

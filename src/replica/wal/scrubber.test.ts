@@ -12,7 +12,7 @@ import { MODEL_HEADER as HEADER } from "../../../test/support/walModel.ts"
 
 const PAUSE_MS = 60_000
 const TWO_SEGMENTS = writeWalFiles([[1], [2, 2], [3], [4, 4]], HEADER + 80)
-const FIRST = "log-0000000001"
+const FIRST = "wal-0000000001"
 
 class ObservedDisk extends SteppedDisk {
   reads = 0

@@ -76,8 +76,8 @@ describe("a log with a checkpoint", () => {
   it("begins with it, and has no earlier segments", () => {
     const disk = new CrashingDisk()
     const log = twoCheckpoints(disk)
-    expect(disk.list()).toEqual(["log-0000000004"])
-    expect(log.bytes).toBe(disk.read("log-0000000004").length)
+    expect(disk.list()).toEqual(["wal-0000000004"])
+    expect(log.bytes).toBe(disk.read("wal-0000000004").length)
     const again = openWal(new SteppedDisk(disk.snapshot()))
     expect(getReplayed(again)).toEqual([[101], [9, 9]])
     expect(again.bytes).toBe(log.bytes)
@@ -107,7 +107,7 @@ describe("a log with a checkpoint", () => {
           [50, 50]
         ])
         const checkpointed = values[0] === 100 || values[0] === 101
-        if (checkpointed) expect(numbers[0]).not.toBe("log-0000000001")
+        if (checkpointed) expect(numbers[0]).not.toBe("wal-0000000001")
       }
       files.before = disk.crashes.length
     }
@@ -242,13 +242,13 @@ describe("a log with a checkpoint", () => {
     const disk = new CrashingDisk()
     twoCheckpoints(disk)
     const both = disk.crashes.find(
-      (files) => files.has("log-0000000003") && opensWith(files, 100) && files.size > 2
+      (files) => files.has("wal-0000000003") && opensWith(files, 100) && files.size > 2
     )!
     const left = new SteppedDisk(both)
     const marks = recordMarks(() => openWal(left))
     expect(marks.get("log: leftovers")).toBe(1)
     left.settle()
-    expect(left.list()[0]).toBe("log-0000000003")
+    expect(left.list()[0]).toBe("wal-0000000003")
   })
 
   it("is refused if the checkpoint is damaged and the older segments are deleted", () => {

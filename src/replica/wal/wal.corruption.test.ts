@@ -25,7 +25,7 @@ const RECORDS = [
 ]
 /** Header and three blocks of 35, 36 and 36 bytes; header and two blocks, of 35 and 37. */
 const TWO = writeWalFiles(RECORDS, HEADER + 116)
-const LAST = "log-0000000002"
+const LAST = "wal-0000000002"
 const LAST_BLOCK = HEADER + 35
 const LAST_BYTES = LAST_BLOCK + 37
 
@@ -106,7 +106,7 @@ describe("a torn write", () => {
   it("is found although its record holds a forged later block", () => {
     const forged = [6, 7].flatMap((sequence) => modelBlock([...STORE_ID], sequence, [[66]]))
     const files = writeWalFiles([...RECORDS, forged])
-    const name = "log-0000000001"
+    const name = "wal-0000000001"
     const start = HEADER + RECORDS.reduce((sum, record) => sum + 28 + 5 + record.length, 0)
     expect(getReplayed(openWal(new SteppedDisk(files)))).toEqual([...RECORDS, forged])
     for (let end = start + 1; end <= start + 28; end++) {
@@ -143,7 +143,7 @@ describe("damage", () => {
     }
   })
   it("at the end of an earlier segment is refused", () => {
-    const name = "log-0000000001"
+    const name = "wal-0000000001"
     for (let cut = 0; cut < TWO.get(name)!.length; cut++) {
       expect(bootTwice(changeFile(TWO, name, (file) => file.slice(0, cut)))).toBe(undefined)
     }
@@ -243,7 +243,7 @@ describe("random damage", () => {
       const file = random.chance(500)
         ? Uint8Array.from([...TWO.get(LAST)!.slice(0, HEADER), ...garbage])
         : garbage
-      tryOpenWal(new SteppedDisk(new Map([["log-0000000001", file]])))
+      tryOpenWal(new SteppedDisk(new Map([["wal-0000000001", file]])))
       bootTwice(changeFile(TWO, LAST, (whole) => Uint8Array.from([...whole, ...garbage])))
     }
   })

@@ -77,7 +77,7 @@ describe("the bytes on disk", () => {
         ...modelBlock([...STORE_ID], 1, [first!])
       ]
       if (others.length > 0) model.push(...modelBlock([...STORE_ID], 2, others))
-      expect([...disk.read("log-0000000001")]).toEqual(model)
+      expect([...disk.read("wal-0000000001")]).toEqual(model)
       expect(getReplayed(openWal(new SteppedDisk(disk.snapshot())))).toEqual(records)
     }
   })
@@ -94,13 +94,13 @@ describe("the bytes on disk", () => {
   })
   it("hold the block magic only where a block begins", () => {
     const files = writeWalFiles([MAGIC, [...MAGIC, ...MAGIC], [1, ...MAGIC, 2]])
-    const text = Buffer.from(files.get("log-0000000001")!).toString("latin1")
+    const text = Buffer.from(files.get("wal-0000000001")!).toString("latin1")
     expect(text.split("\xf7QUORBLK").length - 1).toBe(3)
   })
   it("fill segments up to their limit; a larger record has one of its own", () => {
     const records = Array.from({ length: 30 }, (_, at) => new Array(at === 11 ? 300 : at).fill(at))
     const files = writeWalFiles(records, HEADER + 156)
-    expect([...files.keys()]).toContain("log-0000000005")
+    expect([...files.keys()]).toContain("wal-0000000005")
     for (const [name, bytes] of files) {
       if (bytes.length <= HEADER + 156) continue
       expect([name, bytes.length]).toEqual([name, HEADER + 28 + 5 + 300])
@@ -248,13 +248,13 @@ describe("opening", () => {
   })
   it("ignores files that are not its own", () => {
     const files = writeWalFiles([[1]])
-    for (const name of ["lost+found", "notes.txt", "log-0000000002.making", "log-3"]) {
+    for (const name of ["lost+found", "notes.txt", "wal-0000000002.tmp", "wal-3"]) {
       files.set(name, recordOf(1))
     }
     expect(getReplayed(openWal(new SteppedDisk(files)))).toEqual([[1]])
   })
   it("refuses the store of another node or group, and leaves it as it is", () => {
-    const torn = changeFile(writeWalFiles([[1], [2]]), "log-0000000001", (file) =>
+    const torn = changeFile(writeWalFiles([[1], [2]]), "wal-0000000001", (file) =>
       file.slice(0, -1)
     )
     for (const ours of ['node 2 of group "reg"', 'node 3 of group "other"']) {
@@ -272,7 +272,7 @@ describe("opening", () => {
     expect(invalid(tryOpenWal(disk)).reason).toBe(`this is the store of ${widest}, not of ${OWNER}`)
   })
   it("with init creates no store among foreign files, and names one", () => {
-    for (const name of ["notes.txt", "log-3", "lock-1"]) {
+    for (const name of ["notes.txt", "wal-3", "lock-1"]) {
       const disk = new SteppedDisk(
         new Map([
           ["zebra", recordOf(1)],
@@ -286,15 +286,15 @@ describe("opening", () => {
       })
       expect(disk.list()).toEqual([name, "zebra"])
     }
-    const own = ["log-0000000001.making", "lost+found"].map((name) => [name, recordOf(1)] as const)
+    const own = ["wal-0000000001.tmp", "lost+found"].map((name) => [name, recordOf(1)] as const)
     expect(openWal(new SteppedDisk(new Map(own)), { init: true }).wasCreated).toBe(true)
   })
   it("with init creates a store again after a crash interrupted that", () => {
-    const header = writeWalFiles([]).get("log-0000000001")!
+    const header = writeWalFiles([]).get("wal-0000000001")!
     for (let cut = 0; cut < header.length; cut++) {
       const zeros = header.slice().fill(0, cut)
       for (const torn of [header.slice(0, cut), zeros].slice(0, cut < HEADER - 3 ? 2 : 1)) {
-        const disk = new SteppedDisk(new Map([["log-0000000001", torn]]))
+        const disk = new SteppedDisk(new Map([["wal-0000000001", torn]]))
         expect(invalid(tryOpenWal(disk)).reason).toContain(
           "a crash interrupted the making of the store"
         )
@@ -312,11 +312,11 @@ describe("opening", () => {
   })
   it("never creates a store where later segments or records exist", () => {
     const two = writeWalFiles([new Array(90).fill(1), new Array(90).fill(2)], HEADER + 106)
-    const emptied = changeFile(two, "log-0000000001", () => new Uint8Array(0))
+    const emptied = changeFile(two, "wal-0000000001", () => new Uint8Array(0))
     expect(invalid(tryOpenWal(new SteppedDisk(emptied), { init: true })).reason).toContain(
       "damaged"
     )
-    const one = changeFile(writeWalFiles([[1]]), "log-0000000001", (file) =>
+    const one = changeFile(writeWalFiles([[1]]), "wal-0000000001", (file) =>
       file.fill(0, 0, HEADER)
     )
     expect(invalid(tryOpenWal(new SteppedDisk(one), { init: true })).reason).toContain("damaged")
@@ -326,7 +326,7 @@ describe("opening", () => {
     const first = [...modelHeader(id, OWNER, 3, 7, 3), ...modelBlock(id, 7, [[100]])]
     const second = [...modelHeader(id, OWNER, 4, 8, 3), ...modelBlock(id, 8, [[1], [2]])]
     const disk = new SteppedDisk(
-      new Map([first, second].map((file, i) => [`log-000000000${3 + i}`, Uint8Array.from(file)]))
+      new Map([first, second].map((file, i) => [`wal-000000000${3 + i}`, Uint8Array.from(file)]))
     )
     const log = openWal(disk)
     expect(log.ensureCheckpoint()).toBe(true)
@@ -364,7 +364,7 @@ describe("opening", () => {
     const [one, two, last] = [...three.values()] as [Uint8Array, Uint8Array, Uint8Array]
     const files = (...all: Array<Uint8Array | undefined>) =>
       new SteppedDisk(
-        new Map(all.flatMap((f, at) => (f === undefined ? [] : [[`log-000000000${at + 1}`, f]])))
+        new Map(all.flatMap((f, at) => (f === undefined ? [] : [[`wal-000000000${at + 1}`, f]])))
       )
     expect(invalid(tryOpenWal(files(undefined, two, last))).reason).toContain("segment is missing")
     expect(invalid(tryOpenWal(files(one, undefined, last))).reason).toContain("segment is missing")
@@ -380,7 +380,7 @@ describe("opening", () => {
   })
   it("reports the error of the disk, and the file", () => {
     const broken = (reason: "list" | "read" | "sync" | "truncate" | "create") => {
-      const torn = changeFile(writeWalFiles([[1]]), "log-0000000001", (file) => file.slice(0, -1))
+      const torn = changeFile(writeWalFiles([[1]]), "wal-0000000001", (file) => file.slice(0, -1))
       const disk = new SteppedDisk(reason === "create" ? undefined : torn)
       Object.assign(disk, {
         [reason]: () => {
@@ -391,7 +391,7 @@ describe("opening", () => {
     }
     expect(broken("list").location).toBe("memory")
     for (const reason of ["read", "sync", "truncate", "create"] as const) {
-      expect(broken(reason).location).toBe("memory/log-0000000001")
+      expect(broken(reason).location).toBe("memory/wal-0000000001")
       expect(broken(reason).reason).toBe("input/output error (EIO)")
     }
   })

@@ -108,13 +108,13 @@ describe("a data folder", () => {
     const store = storeAt(disk)
     store.add(ONE)
     store.add(TWO)
-    disk.create("log-0000000001", bytes("words"))
-    store.getDisk(2).create("log-0000000001", bytes("words"))
+    disk.create("wal-0000000001", bytes("words"))
+    store.getDisk(2).create("wal-0000000001", bytes("words"))
     // A crash after the file was written, before the store is deleted.
     const [removed, { remove }] = [[] as Array<string>, disk]
     Object.assign(disk, { remove: (name: string) => void removed.push(name) })
     store.end(ONE, () => {})
-    assert.deepEqual(removed, ["log-0000000001"])
+    assert.deepEqual(removed, ["wal-0000000001"])
     assert.include(readFileSync(join(folder, "epochs"), "utf8"), '"ended":1')
     Object.assign(disk, { remove })
     const later = storeAt(disk)
@@ -123,8 +123,8 @@ describe("a data folder", () => {
       later.live.map(({ number }) => number),
       [2]
     )
-    while (readdirSync(folder).includes("log-0000000001")) await new Promise(setImmediate)
-    assert.isTrue(existsSync(join(folder, "epoch-2", "log-0000000001")))
+    while (readdirSync(folder).includes("wal-0000000001")) await new Promise(setImmediate)
+    assert.isTrue(existsSync(join(folder, "epoch-2", "wal-0000000001")))
     assert.isUndefined(await new Promise((done) => later.end(TWO, done)))
     assert.isFalse(existsSync(join(folder, "epoch-2")))
     assert.equal(storeAt(disk).ended, 2)
@@ -135,7 +135,7 @@ describe("a data folder", () => {
     const folder = join(makeTempDir(), "data")
     const disk = diskAt(folder)
     const store = storeAt(disk)
-    const log = "log-0000000001"
+    const log = "wal-0000000001"
     store.add(ONE)
     store.add(TWO)
     disk.create(log, bytes("one"))
@@ -154,8 +154,8 @@ describe("a data folder", () => {
     assert.equal(readFileSync(join(aside, `${log}.later`), "utf8"), "late")
 
     assert.isUndefined(await new Promise((done) => later.quarantine(TWO, done)))
-    assert.deepEqual(disk.list(), ["epochs", "set-aside"])
-    const copy = storeAt(disk.openDirectory("set-aside"))
+    assert.deepEqual(disk.list(), ["epochs", "quarantined-epochs"])
+    const copy = storeAt(disk.openDirectory("quarantined-epochs"))
     assert.deepEqual(
       copy.live.map(({ number }) => text(copy.getDisk(number).read(log))),
       ["one", "two"]
@@ -166,10 +166,10 @@ describe("a data folder", () => {
   it("discards the store of a canceled epoch only for a rival with the same number", async () => {
     const disk = diskAt(join(makeTempDir(), "data"))
     const store = storeAt(disk)
-    store.getDisk(2).create("log-1", bytes("two"))
+    store.getDisk(2).create("wal-1", bytes("two"))
     store.cancel(TWO)
     store.discardConflicting(TWO, () => {})
-    assert.deepEqual(store.getDisk(2).list(), ["log-1"])
+    assert.deepEqual(store.getDisk(2).list(), ["wal-1"])
 
     const rival = toEpochPlan(groupOf(config(2, 2, 3, 5)))
     const deleted = new Promise((done) => store.discardConflicting(rival, done))

@@ -3,8 +3,8 @@
  * itself, each later one a folder in it. The file `epochs` lists the running and the ended epochs.
  * It is replaced as a whole, and is durable before a store is made or deleted.
  *
- * The folder `set-aside` has the stores of epochs that others have ended without this node. It is
- * built like a data folder, so `quorate recover` reads it.
+ * The directory `quarantined-epochs` contains the stores of epochs that other members ended without
+ * this node. It is laid out like a data directory, so `quorate recover` can read it.
  */
 import { bytesEqual, fromHex, toHex } from "../../base/bytes.ts"
 import { getErrorHint, getErrorMessage, isDataLoss } from "../../base/errorMessage.ts"
@@ -20,7 +20,7 @@ type DiskCallback = (failure: DiskFailure | undefined) => void
 
 const FILE = "epochs"
 /** It lies in the data folder, which may be a disk of its own: a file cannot leave that. */
-export const QUARANTINE_DIR = "set-aside"
+export const QUARANTINED_EPOCHS_DIR = "quarantined-epochs"
 /**
  * Number of ended epochs whose digests are kept. Whoever knows only one of them is told where the
  * group is now.
@@ -183,11 +183,11 @@ export class EpochStore {
   }
 
   /**
-   * Lists an epoch as ended, then moves its store into the folder {@link QUARANTINE_DIR}.
+   * Lists an epoch as ended, then moves its store into the folder {@link QUARANTINED_EPOCHS_DIR}.
    * @returns the path of that folder. @throws Error, as `getDisk`
    */
   quarantine(plan: GroupPlan, done: DiskCallback): string {
-    const aside = this.disk.openDirectory!(QUARANTINE_DIR)
+    const aside = this.disk.openDirectory!(QUARANTINED_EPOCHS_DIR)
     // The list there tells after a crash that the store is to be moved, and not deleted.
     openQuarantine(aside, plan.group.name).add(plan)
     this.end(plan, done)
@@ -225,7 +225,7 @@ export class EpochStore {
   private findLeftovers(): ReadonlyArray<number> {
     const lives = new Set(this.manifest.live.map(({ number }) => number))
     const numbers = this.disk.list().map((name) => {
-      if (name.startsWith("log-")) return 1
+      if (name.startsWith("wal-")) return 1
       return Number(/^epoch-(\d+)$/.exec(name)?.[1] ?? 0)
     })
     const gone = numbers.filter((it) => it > 0 && it <= this.manifest.ended && !lives.has(it))
@@ -237,24 +237,24 @@ export class EpochStore {
     if (number > 1 && !this.disk.list().includes(getEpochDir(number))) return
     if (this.isQuarantined(number)) return this.move(number, done)
     if (number > 1) return this.disk.removeDirectory!(getEpochDir(number), done)
-    const files = this.disk.list().filter((name) => name.startsWith("log-"))
+    const files = this.disk.list().filter((name) => name.startsWith("wal-"))
     for (const name of files) this.disk.remove(name, done)
   }
 
   private isQuarantined(number: number): boolean {
-    if (!this.disk.list().includes(QUARANTINE_DIR)) return false
-    const { live } = openQuarantine(this.disk.openDirectory!(QUARANTINE_DIR), this.group)
+    if (!this.disk.list().includes(QUARANTINED_EPOCHS_DIR)) return false
+    const { live } = openQuarantine(this.disk.openDirectory!(QUARANTINED_EPOCHS_DIR), this.group)
     return live.some((plan) => plan.number === number)
   }
 
   private move(number: number, done: DiskCallback): void {
     const isOfEpoch = (name: string): boolean =>
-      number === 1 ? name.startsWith("log-") : name === getEpochDir(number)
+      number === 1 ? name.startsWith("wal-") : name === getEpochDir(number)
     try {
-      this.disk.moveInto!(QUARANTINE_DIR, this.disk.list().filter(isOfEpoch))
+      this.disk.moveInto!(QUARANTINED_EPOCHS_DIR, this.disk.list().filter(isOfEpoch))
       done(undefined)
     } catch (thrown) {
-      done(`${this.disk.path}/${QUARANTINE_DIR}: ${getErrorMessage(thrown)}`)
+      done(`${this.disk.path}/${QUARANTINED_EPOCHS_DIR}: ${getErrorMessage(thrown)}`)
     }
   }
 }

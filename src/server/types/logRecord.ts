@@ -39,7 +39,7 @@ export interface SnapshotPartEntry {
   readonly kind: "part"
   readonly protocol: MethodId
   /** 0, 1, 2 … A crash may have ended an earlier row. */
-  readonly place: number
+  readonly partNumber: number
   readonly body: Uint8Array
 }
 /** The protocol offered the application's state after `index` to other members. */
@@ -82,7 +82,7 @@ export interface ExpiryEntry {
 }
 /** The protocol needs no instance below `index` of its lane any more. */
 export interface WatermarkEntry {
-  readonly kind: "lowWaterMark"
+  readonly kind: "lowWatermark"
   readonly lane: LaneKey
   readonly index: number
 }

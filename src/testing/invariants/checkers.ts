@@ -264,7 +264,7 @@ export class Checkers {
       else if (entry.kind === "decided") {
         decisions.onLogged(node, entry)
         this.checkQuorum(node, entry.lane, entry.index)
-      } else if (entry.kind === "lowWaterMark") {
+      } else if (entry.kind === "lowWatermark") {
         decisions.onLowWatermark(node, entry)
       }
     }

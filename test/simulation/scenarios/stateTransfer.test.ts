@@ -109,7 +109,7 @@ describe("a lagging node with accepted values", () => {
     expect(installing).toBeGreaterThanOrEqual(before)
     // One record holds the state and the low-water mark: both are kept, or neither.
     const kinds = group.logs.get(3)![installing]!.entries.map(({ kind }) => kind)
-    expect(kinds).toEqual(expect.arrayContaining(["installed", "stored", "lowWaterMark"]))
+    expect(kinds).toEqual(expect.arrayContaining(["installed", "stored", "lowWatermark"]))
     expect(group.kept(3)).toMatchObject({ log: ["a", "b", "c", "d"], slots: [] })
 
     group.crash(3, group.logs.get(3)!.length - installing)

@@ -121,7 +121,7 @@ it("a data folder with a corrupt log", async () => {
   assert.strictEqual(name, data)
   first.child.kill("SIGTERM")
   assert.strictEqual((await first.ended).code, 0)
-  for (const file of readdirSync(data).filter((name) => name.startsWith("log-"))) {
+  for (const file of readdirSync(data).filter((name) => name.startsWith("wal-"))) {
     const bytes = readFileSync(join(data, file))
     bytes.fill(0x5a, 0, 16)
     writeFileSync(join(data, file), bytes)

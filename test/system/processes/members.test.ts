@@ -142,13 +142,13 @@ it("quorate-kv rejoin quarantines a corrupt log and restores the node in one com
   assert.match((await rejoin().ended).stderr, /has it open; stop that process first/)
 
   await cluster.kill(2)
-  const log = join(data, "log-0000000001")
+  const log = join(data, "wal-0000000001")
   const corrupt = readFileSync(log).fill(0, 0, 1)
   writeFileSync(log, corrupt)
   assert.match((await cluster.run(2).ended).stderr, /is damaged: .* with "rejoin" instead of/)
   const rejoining = rejoin()
   await rejoining.prints(/node 2 has rejoined/)
-  assert.deepEqual(readFileSync(join(data, "quarantine", "log-0000000001")), corrupt)
+  assert.deepEqual(readFileSync(join(data, "quarantine", "wal-0000000001")), corrupt)
   assert.strictEqual(await client.execute("cas a 1 2"), "ok")
 
   // The node restarts with its usual command, and completes a quorum.

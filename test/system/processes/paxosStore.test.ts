@@ -208,8 +208,8 @@ const writtenStore = async (): Promise<{ cluster: PaxosCluster; segment: string 
     assert.isBelow(performance.now() - startMs, 2_000)
   }
   const data = cluster.dataDir(3)
-  assert.deepEqual(readdirSync(data), ["epochs", "lock", "log-0000000001"])
-  return { cluster, segment: join(data, "log-0000000001") }
+  assert.deepEqual(readdirSync(data), ["epochs", "lock", "wal-0000000001"])
+  return { cluster, segment: join(data, "wal-0000000001") }
 }
 
 it("stops with open streams, repairs a torn write, and refuses a damaged log", async () => {

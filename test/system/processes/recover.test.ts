@@ -86,7 +86,7 @@ it("a store goes on with what one replica has, and loses what only the others ha
   // What the store has lost can be read from there, while both run.
   const [free] = await findFreePorts(1)
   const look = join(cluster.folder, "look")
-  const aside = ["--data-dir", join(cluster.dataDir(1), "set-aside"), "--out", look]
+  const aside = ["--data-dir", join(cluster.dataDir(1), "quarantined-epochs"), "--out", look]
   const member = ["--group", cluster.groupFile, "--id=1", "--address", `127.0.0.1:${free}`]
   const read = await recover(...aside, ...member)
   assert.strictEqual(read.code, 0, read.stderr)
