@@ -1,8 +1,11 @@
 /** `quorate.v1.Goodbye`. */
+import { create, toBinary } from "@bufbuild/protobuf"
+import type { ErrorCode as WireErrorCode } from "../../gen/quorate/v1/error_pb.ts"
+import { GoodbyeSchema } from "../../gen/quorate/v1/link_pb.ts"
 import { NO_BYTES } from "../base/bytes.ts"
 import { type ErrorCode, fromErrorNumber, toErrorNumber } from "../base/errorCode.ts"
-import { truncateUtf8 } from "../base/utf8.ts"
-import { decodeFields, encodeFields, TEXT_BYTES_MAX } from "./smallMessageCodec.ts"
+import { truncateUtf8, utf8Length } from "../base/utf8.ts"
+import { decodeStrict } from "./decodeStrict.ts"
 
 /** Why a link or channel was refused or closed. `detail` says what happened, and what to do. */
 export interface Goodbye {
@@ -14,32 +17,32 @@ export interface Goodbye {
   readonly recovered?: boolean
 }
 
-const ABSENT = { code: 0, detail: "", nextEpoch: NO_BYTES, recovered: 0 }
+const DETAIL_BYTES_MAX = 512
 /** A longer description is left out. The peer then needs the newest group file. */
 const NEXT_EPOCH_BYTES_MAX = 65_536
 
-export const encodeGoodbye = ({
-  code,
-  detail,
-  nextEpoch = NO_BYTES,
-  recovered
-}: Goodbye): Uint8Array =>
-  encodeFields(ABSENT, {
-    code: toErrorNumber(code),
-    detail: truncateUtf8(detail, TEXT_BYTES_MAX),
+export const encodeGoodbye = (goodbye: Goodbye): Uint8Array => {
+  const { code, detail, nextEpoch = NO_BYTES, recovered = false } = goodbye
+  const message = create(GoodbyeSchema, {
+    code: toErrorNumber(code) as WireErrorCode,
+    detail: truncateUtf8(detail, DETAIL_BYTES_MAX),
     nextEpoch: nextEpoch.length > NEXT_EPOCH_BYTES_MAX ? NO_BYTES : nextEpoch,
-    recovered: recovered === true ? 1 : 0
+    recovered
   })
+  return toBinary(GoodbyeSchema, message)
+}
 
 export const decodeGoodbye = (bytes: Uint8Array): Goodbye | undefined => {
-  const found = decodeFields(ABSENT, bytes, NEXT_EPOCH_BYTES_MAX)
-  const code = found && fromErrorNumber(found.code)
-  if (code === undefined) return undefined
-  const { detail, nextEpoch, recovered } = found!
+  const message = decodeStrict(GoodbyeSchema, bytes)
+  const code = message && fromErrorNumber(message.code)
+  if (message === undefined || code === undefined) return undefined
+  const { detail, nextEpoch, recovered } = message
+  if (utf8Length(detail) > DETAIL_BYTES_MAX || nextEpoch.length > NEXT_EPOCH_BYTES_MAX)
+    return undefined
   return {
     code,
     detail,
-    ...(nextEpoch.length > 0 && { nextEpoch }),
-    ...(recovered !== 0 && { recovered: true })
+    ...(nextEpoch.length > 0 && { nextEpoch: new Uint8Array(nextEpoch) }),
+    ...(recovered && { recovered })
   }
 }

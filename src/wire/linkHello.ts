@@ -1,10 +1,15 @@
 /** `quorate.v1.LinkHello` and `LinkProof`, the messages of a link's handshake. */
+import { create, toBinary } from "@bufbuild/protobuf"
+import {
+  type LinkHello_SecurityLevel,
+  LinkHelloSchema,
+  LinkProofSchema
+} from "../../gen/quorate/v1/link_pb.ts"
 import { assert } from "../base/assert.ts"
-import { Reader, UINT32_MAX, Writer } from "../base/binary.ts"
-import { NO_BYTES } from "../base/bytes.ts"
+import { UINT32_MAX } from "../base/binary.ts"
+import { decodeStrict } from "./decodeStrict.ts"
 import { SIGNATURE_BYTES } from "./merkleBatch.ts"
 import { KEY_BYTES } from "./signedBytes.ts"
-import { decodeFields, encodeFields } from "./smallMessageCodec.ts"
 
 /**
  * How a link is protected. `plaintext`: not at all. `encrypted`: both hosts prove who they are, and
@@ -44,16 +49,6 @@ export interface HandshakeParts {
   readonly proof?: Uint8Array
 }
 
-const NO_HELLO = {
-  version: 0,
-  security: 0,
-  hostKey: NO_BYTES,
-  nonce: NO_BYTES,
-  ephemeralKey: NO_BYTES,
-  versions: NO_BYTES
-}
-const NO_PROOF: LinkProof = { signature: NO_BYTES, mac: NO_BYTES }
-
 const isWellFormed = (h: LinkHello): boolean => {
   const [key, nonce] = h.security === "plaintext" ? [0, 0] : [KEY_BYTES, LINK_NONCE_BYTES]
   return (
@@ -67,37 +62,33 @@ const isWellFormed = (h: LinkHello): boolean => {
 
 export const encodeLinkHello = (hello: LinkHello): Uint8Array => {
   assert(isWellFormed(hello), "this side's hello is well formed")
-  const security = 1 + SECURITY_LEVELS.indexOf(hello.security)
-  return encodeFields(NO_HELLO, { ...hello, security, versions: packed(hello.versions) })
+  const security = (1 + SECURITY_LEVELS.indexOf(hello.security)) as LinkHello_SecurityLevel
+  const message = create(LinkHelloSchema, { ...hello, security, versions: [...hello.versions] })
+  return toBinary(LinkHelloSchema, message)
 }
 
 export const decodeLinkHello = (bytes: Uint8Array): LinkHello | undefined => {
-  const found = bytes.length <= MESSAGE_BYTES_MAX ? decodeFields(NO_HELLO, bytes) : undefined
-  const security = found && SECURITY_LEVELS[found.security - 1]
-  const versions = found && unpacked(found.versions)
-  if (security === undefined || versions === undefined) return undefined
-  const hello = { ...found!, security, versions }
+  const message =
+    bytes.length > MESSAGE_BYTES_MAX ? undefined : decodeStrict(LinkHelloSchema, bytes)
+  const security = message && SECURITY_LEVELS[message.security - 1]
+  if (message === undefined || security === undefined) return undefined
+  const hello: LinkHello = {
+    version: message.version,
+    security,
+    hostKey: new Uint8Array(message.hostKey),
+    nonce: new Uint8Array(message.nonce),
+    ephemeralKey: new Uint8Array(message.ephemeralKey),
+    versions: message.versions
+  }
   return isWellFormed(hello) ? hello : undefined
 }
 
-/** A repeated number is a block of varints. */
-const packed = (numbers: ReadonlyArray<number>): Uint8Array => {
-  const writer = new Writer(8 * VERSIONS_MAX)
-  for (const number of numbers) writer.uint(number)
-  return writer.take()
-}
-const unpacked = (bytes: Uint8Array): ReadonlyArray<number> | undefined => {
-  const reader = new Reader()
-  reader.set(bytes, 0, bytes.length)
-  const numbers: Array<number> = []
-  while (reader.hasMore) numbers.push(reader.uint())
-  return reader.ok ? numbers : undefined
-}
-
-export const encodeLinkProof = (proof: LinkProof): Uint8Array => encodeFields(NO_PROOF, proof)
+export const encodeLinkProof = (proof: LinkProof): Uint8Array =>
+  toBinary(LinkProofSchema, create(LinkProofSchema, proof))
 
 export const decodeLinkProof = (bytes: Uint8Array): LinkProof | undefined => {
-  const proof = bytes.length <= MESSAGE_BYTES_MAX ? decodeFields(NO_PROOF, bytes) : undefined
-  const whole = proof?.signature.length === SIGNATURE_BYTES && proof.mac.length === MAC_BYTES
-  return whole ? proof : undefined
+  const proof = bytes.length > MESSAGE_BYTES_MAX ? undefined : decodeStrict(LinkProofSchema, bytes)
+  if (proof?.signature.length !== SIGNATURE_BYTES || proof.mac.length !== MAC_BYTES)
+    return undefined
+  return { signature: new Uint8Array(proof.signature), mac: new Uint8Array(proof.mac) }
 }

@@ -1,0 +1,50 @@
+/** Decodes untrusted hellos, goodbyes and link proofs with their generated schemas. */
+import { type DescMessage, fromBinary, type MessageShape, ScalarType } from "@bufbuild/protobuf"
+import { Reader } from "../base/binary.ts"
+
+/**
+ * Returns `undefined` for malformed input, and never throws. In the result, 64-bit fields are safe
+ * integers, and bytes fields are views of `bytes`.
+ */
+export const decodeStrict = <Schema extends DescMessage>(
+  schema: Schema,
+  bytes: Uint8Array
+): MessageShape<Schema> | undefined => {
+  if (!hasValidFields(schema, bytes)) return undefined
+  try {
+    return fromBinary(schema, bytes, { readUnknownFields: false })
+  } catch {
+    return undefined
+  }
+}
+
+const VARINT = 0
+const LENGTH_DELIMITED = 2
+
+/** `fromBinary` ignores wire types and truncates integers. docs/PROTOCOL.md forbids both. */
+const hasValidFields = (schema: DescMessage, bytes: Uint8Array): boolean => {
+  const reader = new Reader()
+  reader.set(bytes, 0, bytes.length)
+  while (reader.hasMore) {
+    const tag = reader.tag()
+    const wireType = tag & 7
+    const field = schema.fields.find(({ number }) => number === tag >>> 3)
+    const isBlock =
+      field?.fieldKind === "list" ||
+      field?.scalar === ScalarType.BYTES ||
+      field?.scalar === ScalarType.STRING
+    if (field !== undefined && wireType !== (isBlock ? LENGTH_DELIMITED : VARINT)) return false
+    if (field?.fieldKind === "list") skipPackedUint32(reader)
+    else if (field === undefined || isBlock) reader.skip(wireType)
+    else if (field.scalar === ScalarType.UINT64) reader.uint()
+    else reader.uint32()
+  }
+  return reader.ok
+}
+
+const skipPackedUint32 = (reader: Reader): void => {
+  const length = reader.blockLength(reader.end)
+  const end = reader.at + length
+  while (reader.at < end) reader.uint32()
+  if (reader.at > end) reader.fail()
+}
