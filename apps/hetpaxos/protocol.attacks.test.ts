@@ -213,7 +213,7 @@ it("keeps half of a slot's ballots while nodes restart repeatedly", () => {
   // No ballot can succeed, because only requests for the next ballot arrive.
   group.passes = (_, message) => {
     if (message.kind !== "phase") return true
-    const isRequest = message.method === methodId(`${PROTOCOL}/Turn`)
+    const isRequest = message.method === methodId(`${PROTOCOL}/BallotChange`)
     if (isRequest) requested = Math.max(requested, message.round)
     return isRequest
   }

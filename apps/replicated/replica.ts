@@ -441,8 +441,8 @@ export class ServiceReplica<State> {
   /**
    * Runs a job at one instance: the one that runs the commands. `job` starts whenever this instance
    * becomes that one. The signal aborts when another one takes over, or when this one is cut off.
-   * A job that does not end at once may meet the next one. So its commands name its `fence`, which
-   * rises from job to job. A job that ends earlier does not begin again here.
+   * A job that does not end at once may meet the next one. So its commands carry its fencing
+   * token, which increases from job to job. A job that ends earlier is not restarted here.
    * @param isCutOff this instance has heard too few others for {@link STALENESS_MS_MAX}
    * @returns a promise that rejects with the job's error
    */

@@ -156,9 +156,9 @@ export type Replica<State, C> = { readonly [Name in keyof C]: Call<C[Name]> } & 
    * Runs a job at one instance at a time. `job` starts whenever that is this one, and must end when
    * the signal aborts. That happens also when this instance has heard less than half of the others
    * for three seconds, and no other one begins before. To be safe against a machine that stands
-   * still, give the job's commands its `fence`: `node.book(input, { fence })`. They are refused
-   * once another one has begun. The
-   * promise resolves after {@link stop}, and rejects with an error of the job.
+   * still, pass the job's fencing token to its commands: `node.book(input, { fencingToken })`. They
+   * are rejected once another job has started. The promise resolves after {@link stop}, and rejects
+   * with an error of the job.
    */
   readonly whileLeader: (
     job: (signal: AbortSignal, fencingToken: number) => Promise<unknown>
