@@ -2,7 +2,7 @@
 import type { Operation } from "quorate/testing"
 import { describe, expect, it } from "vitest"
 import { findLogAnomaly } from "../../tools/nemesis/byzantine/logHistory.ts"
-import { findWatchAnomaly } from "../../tools/nemesis/clients.ts"
+import { findWatchAnomaly } from "../../tools/nemesis/kv/workload.ts"
 import { findAnomalies } from "../../tools/nemesis/service/bank.ts"
 import { runSource } from "../support/processes.ts"
 

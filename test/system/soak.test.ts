@@ -1,6 +1,6 @@
 /** A slice of the soak, and the check of its curves. */
 import { describe, expect, it } from "vitest"
-import { assessGrowth, drawSparkline, estimateRise } from "../../tools/soak/curve.ts"
+import { assessGrowth, drawSparkline, estimateRise } from "../../tools/nemesis/soak/memory.ts"
 import { runSource } from "../support/processes.ts"
 
 describe("a curve of memory", () => {
@@ -40,8 +40,10 @@ describe.each(["http2", "unary"])("a slice of the soak, clients on %s", (transpo
   it("answers and delivers each call once, though connections are cut", async () => {
     const calls = 400
     const args = ["--calls", String(calls), "--cut-every", "40", "--transport", transport]
-    const { code, stdout, stderr } = await runSource("tools/soak/main.ts", [...args, "--json"])
-      .ended
+    const { code, stdout, stderr } = await runSource("tools/nemesis/soak/scenario.ts", [
+      ...args,
+      "--json"
+    ]).ended
     expect(stderr).toBe("")
     const result = JSON.parse(stdout)
     expect(result.wrong).toEqual([])
@@ -59,7 +61,7 @@ describe.each(["http2", "unary"])("a slice of the soak, clients on %s", (transpo
 
 it("calls that the client interrupts leave nothing behind", async () => {
   const args = ["--calls", "300", "--cut-every", "0", "--interrupt", "33", "--json"]
-  const { stdout } = await runSource("tools/soak/main.ts", args).ended
+  const { stdout } = await runSource("tools/nemesis/soak/scenario.ts", args).ended
   const { wrong, answered, interrupted } = JSON.parse(stdout)
   expect(wrong).toEqual([])
   expect(answered + interrupted).toBe(300)
@@ -67,7 +69,8 @@ it("calls that the client interrupts leave nothing behind", async () => {
 })
 
 it("says what is wrong with its options", async () => {
-  const { code, stderr } = await runSource("tools/soak/main.ts", ["--links", "none"]).ended
+  const { code, stderr } = await runSource("tools/nemesis/soak/scenario.ts", ["--links", "none"])
+    .ended
   expect([code, stderr]).toEqual([
     2,
     "soak: --links none is none of plaintext, encrypted; --help lists the options\n"

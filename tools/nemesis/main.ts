@@ -14,8 +14,12 @@ import { Prng } from "../../src/base/prng.ts"
 import { findFreeAddresses } from "../lib/freePorts.ts"
 import { makeIntegerParser, makeUsage, parseOrExit } from "../lib/options.ts"
 import { BYZANTINE_FAULTS } from "./byzantine/faults.ts"
-import { runByzantine } from "./byzantine/run.ts"
-import { TARGETS } from "./byzantine/targets.ts"
+import { TARGETS } from "./byzantine/protocols.ts"
+import { runByzantine } from "./byzantine/scenario.ts"
+import { FAULTS } from "./core/faults.ts"
+import { Network } from "./core/network.ts"
+import { MUTANTS } from "./kv/mutants.ts"
+import { checkWithPorcupine, toJsonLines } from "./kv/porcupine.ts"
 import {
   type Changes,
   findWatchAnomaly,
@@ -23,14 +27,10 @@ import {
   watcher,
   writer,
   writeSentinel
-} from "./clients.ts"
-import { FAULTS } from "./faults.ts"
-import { MUTANTS } from "./mutants.ts"
-import { Network } from "./network.ts"
-import { checkWithPorcupine, toJsonLines } from "./porcupine.ts"
+} from "./kv/workload.ts"
 import { Replica } from "./replica.ts"
 import { SERVICE_FAULTS } from "./service/faults.ts"
-import { runServiceNemesis } from "./service/run.ts"
+import { runServiceNemesis } from "./service/scenario.ts"
 
 const HELP = `Starts the key-value store of apps/paxos as processes, and clients that use it.
 Meanwhile one node after the other is killed, stopped, cut off, told to lead, replaced, or finds

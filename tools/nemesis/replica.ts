@@ -1,10 +1,10 @@
 /** A node process that runs a shipped command, with its connections routed through the proxies. */
 import { spawn } from "node:child_process"
 import { appendFileSync, existsSync } from "node:fs"
-import { FaultyProcess } from "./faultyProcess.ts"
-import type { PreloadOptions } from "./preload.ts"
+import type { PreloadOptions } from "./core/preload.ts"
+import { FaultyProcess } from "./core/process.ts"
 
-const PRELOAD = new URL("./preload.ts", import.meta.url).href
+const PRELOAD = new URL("./core/preload.ts", import.meta.url).href
 
 export class Replica extends FaultyProcess {
   readonly id: number

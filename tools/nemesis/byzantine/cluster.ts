@@ -11,9 +11,9 @@ import type { GroupConfig, QuorumRule } from "quorate"
 import { NodeGroup } from "quorate/platform-node"
 import { History } from "quorate/testing"
 import { Prng } from "../../../src/base/prng.ts"
-import type { Network } from "../network.ts"
+import type { Network } from "../core/network.ts"
 import { Replica } from "../replica.ts"
-import { type Status, type Target, type Workload, WRITE } from "./targets.ts"
+import { type Status, type Target, type Workload, WRITE } from "./protocols.ts"
 
 const QUORATE = fileURLToPath(new URL("../../../apps/cli/main.ts", import.meta.url))
 /** A group that acknowledges no write for this long has stalled, and the run fails. */

@@ -1,11 +1,11 @@
 /** An instance of the bank, as the nemesis sees it. */
 import { spawn } from "node:child_process"
 import { fileURLToPath } from "node:url"
-import { FaultyProcess } from "../faultyProcess.ts"
+import { FaultyProcess } from "../core/process.ts"
 import type { BankSummary } from "./bank.ts"
-import type { FromReplica, Settings, ToReplica } from "./main.ts"
+import type { FromReplica, Settings, ToReplica } from "./worker.ts"
 
-const PROGRAM = fileURLToPath(new URL("./main.ts", import.meta.url))
+const PROGRAM = fileURLToPath(new URL("./worker.ts", import.meta.url))
 /** A process that stands still gives no answer. */
 const REPLY_MS_MAX = 15_000
 

@@ -1,5 +1,5 @@
 /** A proxy stands between every two processes of the nemesis, so that each way can fail alone. */
-import { FaultProxy } from "../lib/faultProxy.ts"
+import { FaultProxy } from "../../lib/faultProxy.ts"
 
 interface Route {
   /** A node's id; 0: the clients. */

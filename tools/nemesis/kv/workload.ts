@@ -8,11 +8,11 @@ import {
   submit as submitted,
   watch,
   ZERO_REVISION
-} from "../../apps/paxos/kv/client.ts"
-import { type CommandInit, compareAndSet, get, put } from "../../apps/paxos/kv/commands.ts"
-import type { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
-import { type Result, Result_Outcome } from "../../gen/paxos/v1/store_pb.ts"
-import type { Prng } from "../../src/base/prng.ts"
+} from "../../../apps/paxos/kv/client.ts"
+import { type CommandInit, compareAndSet, get, put } from "../../../apps/paxos/kv/commands.ts"
+import type { Paxos } from "../../../gen/paxos/v1/paxos_quorate.ts"
+import { type Result, Result_Outcome } from "../../../gen/paxos/v1/store_pb.ts"
+import type { Prng } from "../../../src/base/prng.ts"
 
 /** After this time a client goes on, and nobody knows whether the operation took effect. */
 const CALL_MS_MAX = 5_000

@@ -3,7 +3,7 @@ import { spawnSync } from "node:child_process"
 import { fileURLToPath } from "node:url"
 import type { Operation } from "quorate/testing"
 
-const PROGRAM = fileURLToPath(new URL("../linearizability/porcupine", import.meta.url))
+const PROGRAM = fileURLToPath(new URL("../../linearizability/porcupine", import.meta.url))
 
 /** The history of each key as a line of JSON. Whole numbers stand for the times. */
 export const toJsonLines = (operations: ReadonlyArray<Operation>): ReadonlyArray<string> => {

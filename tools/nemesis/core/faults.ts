@@ -1,8 +1,8 @@
 /** The faults of the nemesis. Each hits one node, lasts a while, and is over when it resolves. */
 import { setTimeout as sleep } from "node:timers/promises"
-import type { Prng } from "../../src/base/prng.ts"
+import type { Prng } from "../../../src/base/prng.ts"
+import type { Replica } from "../replica.ts"
 import type { Network } from "./network.ts"
-import type { Replica } from "./replica.ts"
 
 interface FaultContext {
   readonly network: Network

@@ -1,14 +1,14 @@
 /** `npm run soak`: many calls through a group whose connections are cut all the time. */
 import { parseArgs } from "node:util"
-import { LIMITS } from "../../src/base/limits.ts"
-import { Prng } from "../../src/base/prng.ts"
+import { LIMITS } from "../../../src/base/limits.ts"
+import { Prng } from "../../../src/base/prng.ts"
 import {
   computeBounds,
   findExceededBound,
   toGroupShape
-} from "../../src/testing/invariants/checkBounds.ts"
-import { type FailUsage, makeIntegerParser, makeUsage, parseOrExit } from "../lib/options.ts"
-import { assessGrowth, formatVerdict, type Verdict } from "./curve.ts"
+} from "../../../src/testing/invariants/checkBounds.ts"
+import { type FailUsage, makeIntegerParser, makeUsage, parseOrExit } from "../../lib/options.ts"
+import { assessGrowth, formatVerdict, type Verdict } from "./memory.ts"
 import { type Cluster, startCluster, type Worker } from "./processes.ts"
 import { DeliveryTracker, makeSoakProtocol } from "./protocol.ts"
 import type { Failures, Sample } from "./worker.ts"

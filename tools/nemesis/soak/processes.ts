@@ -5,9 +5,9 @@ import { tmpdir } from "node:os"
 import { join } from "node:path"
 import { fileURLToPath } from "node:url"
 import { NodeGroup } from "quorate/platform-node"
-import type { FaultProxy } from "../lib/faultProxy.ts"
-import { findFreeAddresses } from "../lib/freePorts.ts"
-import { ProxiedGroup } from "../lib/proxiedGroup.ts"
+import type { FaultProxy } from "../../lib/faultProxy.ts"
+import { findFreeAddresses } from "../../lib/freePorts.ts"
+import { ProxiedGroup } from "../../lib/proxiedGroup.ts"
 import type { FromWorker, StartMessage, ToWorker } from "./worker.ts"
 
 const WORKER = fileURLToPath(new URL("./worker.ts", import.meta.url))

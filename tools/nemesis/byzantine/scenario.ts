@@ -10,10 +10,10 @@ import { join } from "node:path"
 import { setTimeout as sleep } from "node:timers/promises"
 import { Prng } from "../../../src/base/prng.ts"
 import { findFreeAddresses } from "../../lib/freePorts.ts"
-import { Network } from "../network.ts"
+import { Network } from "../core/network.ts"
 import { Cluster } from "./cluster.ts"
 import { BYZANTINE_FAULTS, OTHER_LEARNERS_DOWN } from "./faults.ts"
-import type { Target } from "./targets.ts"
+import type { Target } from "./protocols.ts"
 
 export interface ByzantineOptions {
   readonly seconds: number

@@ -1,9 +1,9 @@
 /** Bugs of the key-value store that the nemesis must find: `npm run nemesis -- --bug NAME`. */
 import { fromBinary, toBinary } from "@bufbuild/protobuf"
-import type { Query } from "../../gen/paxos/v1/paxos_pb.ts"
-import { CommandSchema, ResultSchema } from "../../gen/paxos/v1/store_pb.ts"
-import { type HandlerWrapper, wrapHandlers } from "../../src/server/handlers/wrapHandlers.ts"
-import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
+import type { Query } from "../../../gen/paxos/v1/paxos_pb.ts"
+import { CommandSchema, ResultSchema } from "../../../gen/paxos/v1/store_pb.ts"
+import { type HandlerWrapper, wrapHandlers } from "../../../src/server/handlers/wrapHandlers.ts"
+import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
 
 /** Changes what the handler `read` gets. */
 const mutateRead =
@@ -55,6 +55,6 @@ export const MUTANTS: { readonly [name: string]: (spec: ProtocolSpec) => Protoco
 
 /** Changes the protocol of this process, before its program uses it. */
 export const applyMutant = async (bug: string): Promise<void> => {
-  const { ReplicatedStore } = await import("../../apps/paxos/kv/replicatedStore.ts")
+  const { ReplicatedStore } = await import("../../../apps/paxos/kv/replicatedStore.ts")
   Object.assign(ReplicatedStore.spec, MUTANTS[bug]!(ReplicatedStore.spec))
 }

@@ -15,12 +15,12 @@ import * as Layer from "effect/Layer"
 import * as ManagedRuntime from "effect/ManagedRuntime"
 import * as Stream from "effect/Stream"
 import { NodeGroup } from "quorate/platform-node"
-import { readPages, submit } from "../../apps/paxos/kv/client.ts"
-import { put } from "../../apps/paxos/kv/commands.ts"
-import { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
-import { bundle } from "../lib/bundle.ts"
-import { findFreeAddresses } from "../lib/freePorts.ts"
-import { makeIntegerParser, makeUsage, parseOrExit } from "../lib/options.ts"
+import { readPages, submit } from "../../../apps/paxos/kv/client.ts"
+import { put } from "../../../apps/paxos/kv/commands.ts"
+import { Paxos } from "../../../gen/paxos/v1/paxos_quorate.ts"
+import { bundle } from "../../lib/bundle.ts"
+import { findFreeAddresses } from "../../lib/freePorts.ts"
+import { makeIntegerParser, makeUsage, parseOrExit } from "../../lib/options.ts"
 
 const HELP = `Starts the key-value store as processes, with TLS, and does what an operator does in a
 year: more members and fewer again, a lost disk, new certificates, an upgrade, a moved address,
@@ -60,7 +60,7 @@ const jobs = parseInteger("jobs", values.jobs, 1, 100)
 
 const folder = mkdtempSync(join(tmpdir(), "quorate-year-"))
 const PROGRAM = join(folder, "quorate-kv.mjs")
-await bundle(fileURLToPath(new URL("../../apps/paxos/kv/cli/main.ts", import.meta.url)), PROGRAM)
+await bundle(fileURLToPath(new URL("../../../apps/paxos/kv/cli/main.ts", import.meta.url)), PROGRAM)
 const [first, second, third, fourth, fifth, sixth, seventh] = await findFreeAddresses(7)
 let commands = 0
 

@@ -4,8 +4,8 @@
  * and the program is that of production.
  */
 import { Socket } from "node:net"
-import { LIMITS } from "../../src/base/limits.ts"
-import { applyMutant } from "./mutants.ts"
+import { LIMITS } from "../../../src/base/limits.ts"
+import { applyMutant } from "../kv/mutants.ts"
 
 export interface PreloadOptions {
   readonly routes: { readonly [port: number]: number }
