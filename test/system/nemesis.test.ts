@@ -1,4 +1,4 @@
-/** A slice of `npm run nemesis`: real replicas fail while clients read and write. */
+/** Short runs of the nemesis scenarios, and the checks that they apply. */
 import type { Operation } from "quorate/testing"
 import { describe, expect, it } from "vitest"
 import { findLogAnomaly } from "../../tools/nemesis/byzantine/logHistory.ts"
@@ -6,32 +6,65 @@ import { findWatchAnomaly } from "../../tools/nemesis/kv/workload.ts"
 import { findAnomalies } from "../../tools/nemesis/service/bank.ts"
 import { runSource } from "../support/processes.ts"
 
+const nemesis = (line: string) => runSource("tools/nemesis/main.ts", line.split(" ")).ended
+
+/** Runs a scenario that must pass, and returns its report. */
+const pass = async (line: string): Promise<string> => {
+  const { code, stdout, stderr } = await nemesis(line)
+  expect({ code, stderr }, stdout).toEqual({ code: 0, stderr: "" })
+  return stdout
+}
+
 it("the key-value store is linearizable while its nodes fail", async () => {
-  const args = ["--seconds", "8", "--clients", "4", "--seed", "6"]
-  const { code, stdout, stderr } = await runSource("tools/nemesis/main.ts", args).ended
-  expect({ code, stderr }).toEqual({ code: 0, stderr: "" })
-  const right = "changes: each came once\nthe history is linearizable\n"
-  expect(stdout).toMatch(/^[1-9]\d* operations, .*\nfaults: \w.*\n.*\n2 watches of [1-9]/)
-  expect(stdout.endsWith(right), stdout).toBe(true)
+  const report = await pass("kv --seconds 8 --clients 4 --seed 6")
+  expect(report).toMatch(/^[1-9]\d* operations, .*\n[\w-]+: injected [1-9]/)
+  expect(report).toMatch(/^changes per watch: [1-9]\d*, [1-9]\d*$/m)
+  expect(report).toContain("ok: each watch received every change once, in order\n")
+  expect(report).toContain("ok: linearizability\n")
 })
 
-it("a replicated service does each operation once while its instances fail", async () => {
-  const args = ["--service", "--seconds", "8", "--clients", "4"]
-  const { code, stdout, stderr } = await runSource("tools/nemesis/main.ts", args).ended
-  expect({ code, stderr }, stdout).toEqual({ code: 0, stderr: "" })
-  expect(stdout).toMatch(
-    /^[1-9]\d* operations, .*\nfaults: \w.*\n.*\neach operation took effect once\n$/
-  )
+it("a replicated service executes each operation once while its replicas fail", async () => {
+  const report = await pass("service --seconds 8 --clients 4")
+  expect(report).toMatch(/^[1-9]\d* operations, .*\n[\w-]+: injected [1-9]/)
+  expect(report).toContain("ok: no operation was lost or repeated\n")
 })
 
 it.each([
-  ["pbft", "killed as leader"],
-  ["hetpaxos", "all restarted"]
-])("%s stays safe and live as real processes under the fault '%s'", async (protocol, fault) => {
-  const args = ["--protocol", protocol, "--fault", fault, "--seconds", "1", "--clients", "2"]
-  const { code, stdout, stderr } = await runSource("tools/nemesis/main.ts", args).ended
-  expect({ code, stderr }, stdout).toEqual({ code: 0, stderr: "" })
-  expect(stdout).toMatch(new RegExp(`^[1-9]\\d* operations, .*\\n${fault}: .*\\n.* no anomaly\\n$`))
+  ["pbft", "kill-leader"],
+  ["hetpaxos", "restart-all"]
+])("%s stays safe and live as real processes under the fault %s", async (protocol, fault) => {
+  const report = await pass(`${protocol} --fault ${fault} --seconds 1 --clients 2`)
+  expect(report).toMatch(new RegExp(`^[1-9]\\d* operations, .*\\n${fault}: .*\\nok: safety\\n$`))
+})
+
+it("no write fails while members are added, replaced, restarted and moved", async () => {
+  const report = await pass("operations --rate 50 --pause 0 --tasks 5")
+  expect(report).toMatch(/^change-address: injected 1, .*; [1-9]\d* writes, slowest \d+ ms/m)
+  expect(report).toContain("ok: no write failed\nok: no write was lost\n")
+})
+
+describe("the soak scenario", () => {
+  it.each(["http2", "unary"])(
+    "answers and delivers each call once over %s while connections are cut",
+    async (transport) => {
+      const report = await pass(`soak --calls 400 --cut-every 40 --transport ${transport} --json`)
+      const { faults, details } = JSON.parse(report)
+      expect(details.delivered).toHaveLength(4)
+      for (const { once, again, lost } of details.delivered)
+        expect([once + lost, again]).toEqual([400, 0])
+      expect(details.calls.answered).toBe(400)
+      expect(faults.cut.count).toBeGreaterThan(5)
+      for (const { peak, limit } of details.tables) expect(peak).toBeLessThanOrEqual(limit)
+    }
+  )
+
+  it("leaves no state behind when the client interrupts calls", async () => {
+    const report = await pass("soak --calls 300 --cut-every 0 --interrupt 33 --json")
+    const { checks, details } = JSON.parse(report)
+    expect(checks["no state outlives its call"]).toEqual([])
+    expect(details.calls.answered + details.calls.interrupted).toBe(300)
+    expect(details.calls.interrupted).toBeGreaterThan(10)
+  })
 })
 
 describe("findLogAnomaly", () => {
@@ -85,8 +118,12 @@ it("says what is wrong with a watch", () => {
   expect(findWatchAnomaly([change(2n), change(2n)], changes)).toBe("revision 2 came after 2")
 })
 
-it("says what is wrong with its options", async () => {
-  const { code, stderr } = await runSource("tools/nemesis/main.ts", ["--nodes", "2"]).ended
-  const line = "nemesis: --nodes 2 is no whole number from 3 to 9; --help lists the options\n"
-  expect({ code, stderr }).toEqual({ code: 2, stderr: line })
+it.each([
+  ["kv --nodes 2", "--nodes 2 is no whole number from 3 to 9"],
+  ["soak --security none", 'invalid --security "none": expected one of plaintext, encrypted'],
+  ["raft", 'unknown scenario "raft": expected one of kv, service, pbft, hetpaxos, soak, operations']
+])("rejects the command line '%s'", async (line, error) => {
+  const { code, stderr } = await nemesis(line)
+  const expected = `nemesis: ${error}; --help lists the options\n`
+  expect({ code, stderr }).toEqual({ code: 2, stderr: expected })
 })

@@ -1,7 +1,6 @@
-/** A slice of the soak, and the check of its curves. */
+/** The detection of memory growth in the soak scenario. */
 import { describe, expect, it } from "vitest"
 import { assessGrowth, drawSparkline, estimateRise } from "../../tools/nemesis/soak/memory.ts"
-import { runSource } from "../support/processes.ts"
 
 describe("a curve of memory", () => {
   const values = (count: number, at: (i: number) => number) =>
@@ -34,45 +33,4 @@ describe("a curve of memory", () => {
     expect(verdict.flat).toBe(false)
     expect(verdict.riseMiB).toBeCloseTo(22, 0)
   })
-})
-
-describe.each(["http2", "unary"])("a slice of the soak, clients on %s", (transport) => {
-  it("answers and delivers each call once, though connections are cut", async () => {
-    const calls = 400
-    const args = ["--calls", String(calls), "--cut-every", "40", "--transport", transport]
-    const { code, stdout, stderr } = await runSource("tools/nemesis/soak/scenario.ts", [
-      ...args,
-      "--json"
-    ]).ended
-    expect(stderr).toBe("")
-    const result = JSON.parse(stdout)
-    expect(result.wrong).toEqual([])
-    expect(code).toBe(0)
-    for (const { once, again, lost } of result.delivered) {
-      expect([once + lost, again]).toEqual([calls, 0])
-    }
-    expect(result.answered).toBe(calls)
-    expect(result.cuts).toBeGreaterThan(5)
-    for (const [most, limit] of Object.values<[number, number]>(result.tables)) {
-      expect(most).toBeLessThanOrEqual(limit)
-    }
-  })
-})
-
-it("calls that the client interrupts leave nothing behind", async () => {
-  const args = ["--calls", "300", "--cut-every", "0", "--interrupt", "33", "--json"]
-  const { stdout } = await runSource("tools/nemesis/soak/scenario.ts", args).ended
-  const { wrong, answered, interrupted } = JSON.parse(stdout)
-  expect(wrong).toEqual([])
-  expect(answered + interrupted).toBe(300)
-  expect(interrupted).toBeGreaterThan(10)
-})
-
-it("says what is wrong with its options", async () => {
-  const { code, stderr } = await runSource("tools/nemesis/soak/scenario.ts", ["--links", "none"])
-    .ended
-  expect([code, stderr]).toEqual([
-    2,
-    "soak: --links none is none of plaintext, encrypted; --help lists the options\n"
-  ])
 })

@@ -1,26 +1,17 @@
-/** A Byzantine group that runs as separate processes, together with its closed-loop clients. */
-import { execFileSync } from "node:child_process"
-import { writeFileSync } from "node:fs"
+/** A Byzantine fault-tolerant group that runs its shipped commands as separate processes. */
 import { join } from "node:path"
-import { setTimeout as sleep } from "node:timers/promises"
-import { fileURLToPath } from "node:url"
-import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
-import * as ManagedRuntime from "effect/ManagedRuntime"
 import type { GroupConfig, QuorumRule } from "quorate"
 import { NodeGroup } from "quorate/platform-node"
-import { History } from "quorate/testing"
-import { Prng } from "../../../src/base/prng.ts"
-import type { Network } from "../core/network.ts"
-import { Replica } from "../replica.ts"
-import { type Status, type Target, type Workload, WRITE } from "./protocols.ts"
+import type { Session } from "../core/clients.ts"
+import { Network } from "../core/network.ts"
+import { memberArgs, Process, sourceCommand, spawnCommand } from "../core/process.ts"
+import type { Run } from "../core/run.ts"
+import { Target } from "../core/target.ts"
+import type { Protocol, Status } from "./protocols.ts"
 
-const QUORATE = fileURLToPath(new URL("../../../apps/cli/main.ts", import.meta.url))
-/** A group that acknowledges no write for this long has stalled, and the run fails. */
-const STALL_MS = 60_000
-const POLL_MS = 20
-/** The name of the only learner of a group whose file declares none. */
-const ALL_CLIENTS = "all clients"
+/** This fault applies only to a group whose learners need different acceptors. */
+export const KILL_OTHER_LEARNERS = "kill-other-learners"
 
 const isSatisfied = ({ needed, of }: QuorumRule, isUp: (id: number) => boolean): boolean =>
   of.filter((part) => (typeof part === "number" ? isUp(part) : isSatisfied(part, isUp))).length >=
@@ -29,191 +20,116 @@ const isSatisfied = ({ needed, of }: QuorumRule, isUp: (id: number) => boolean):
 const mentions = ({ of }: QuorumRule, id: number): boolean =>
   of.some((part) => (typeof part === "number" ? part === id : mentions(part, id)))
 
-export class Cluster {
-  readonly history = new History(() => performance.now())
-  readonly replicas: ReadonlyArray<Replica>
+export class Cluster extends Target {
   readonly network: Network
-  readonly learners: ReadonlyArray<string>
+  /** The sessions of the clients, in the order in which they connected. */
+  readonly sessions: Array<Session<unknown>> = []
 
-  private readonly target: Target
+  private readonly protocol: Protocol
   private readonly config: GroupConfig
-  private readonly folder: string
-  private readonly workload: Workload<unknown>
-  private readonly clients: Array<{
-    readonly learner: string
-    readonly runtime: ManagedRuntime.ManagedRuntime<unknown, unknown>
-  }> = []
-  private loops: ReadonlyArray<Promise<void>> = []
-  private mode: "running" | "idle" | "stopped" = "running"
-  private inFlight = 0
   private attacks = 0
 
-  /** Writes the group file and the keys into `folder`. No process starts until {@link start}. */
-  constructor(target: Target, config: GroupConfig, network: Network, folder: string) {
-    this.target = target
+  private constructor(run: Run, protocol: Protocol, config: GroupConfig, network: Network) {
+    super(run)
+    this.protocol = protocol
     this.config = config
     this.network = network
-    this.folder = folder
-    this.workload = target.workload()
-    this.learners = config.learners ? Object.keys(config.learners) : [ALL_CLIENTS]
-
-    const nodes = config.nodes.map(({ id }) => ({ id, address: network.addresses[id - 1] }))
-    const template = join(folder, "template.json")
-    writeFileSync(template, JSON.stringify({ ...config, nodes }))
-    const keygen = [QUORATE, "keygen", "--from", template, "--out", join(folder, "keys")]
-    execFileSync(process.execPath, ["--conditions=quorate-source", ...keygen])
-    this.replicas = nodes.map(({ id }) => {
-      const preloaded = { routes: network.routesOf(id), bug: undefined }
-      return new Replica(id, this.commandOf(id), join(folder, `data-${id}`), preloaded)
+    this.nodes = config.nodes.map(({ id }) => {
+      const command = () => this.commandOf(id)
+      return new Process(run, { id, command, env: network.envOf(id), ipc: true, failOnExit: true })
     })
   }
 
-  /** The replicas whose crash leaves every learner with a quorum. */
-  get mayCrash(): ReadonlyArray<Replica> {
-    const quorums = Object.values(this.config.learners ?? {}).map(({ quorum }) => quorum)
-    return this.replicas.filter(({ id }) => quorums.every((q) => isSatisfied(q, (n) => n !== id)))
+  /** Generates the keys and the group file, and starts the nodes. */
+  static async start(run: Run, protocol: Protocol, config: GroupConfig): Promise<Cluster> {
+    const network = await Network.open(run, config.nodes.length)
+    const nodes = config.nodes.map(({ id }) => ({ id, address: network.addresses[id - 1] }))
+    const template = run.writeJson("template.json", { ...config, nodes })
+    const keygen = ["keygen", "--from", template, "--out", join(run.dir, "keys")]
+    await spawnCommand(run, sourceCommand("apps/cli/main.ts", ...keygen)).succeeded()
+    const cluster = new Cluster(run, protocol, config, network)
+    await Promise.all(cluster.nodes.map((node) => node.start()))
+    return cluster
   }
 
-  /** The replicas that can be Byzantine without violating any learner's assumptions. */
-  get mayBeByzantine(): ReadonlyArray<Replica> {
+  /** The nodes whose crash leaves every learner with a quorum. */
+  override get mayCrash(): ReadonlyArray<Process> {
+    const quorums = Object.values(this.config.learners ?? {}).map(({ quorum }) => quorum)
+    return this.nodes.filter(({ id }) => quorums.every((q) => isSatisfied(q, (n) => n !== id)))
+  }
+
+  /** The nodes that can be Byzantine without violating any learner's assumptions. */
+  get mayBeByzantine(): ReadonlyArray<Process> {
     const { agree = [] } = this.config
     return this.mayCrash.filter(({ id }) =>
       agree.every((edge) => isSatisfied(edge.while, (n) => n !== id))
     )
   }
 
-  /** The learners whose quorums leave out some replica. */
+  /** The learners whose quorums leave out some node. */
   get independentLearners(): ReadonlyArray<string> {
     const learners = Object.keys(this.config.learners ?? {})
     return learners.filter((learner) => this.notNeededBy(learner).length > 0)
   }
 
-  notNeededBy(learner: string): ReadonlyArray<Replica> {
-    return this.replicas.filter(({ id }) => !mentions(this.config.learners![learner]!.quorum, id))
+  notNeededBy(learner: string): ReadonlyArray<Process> {
+    return this.nodes.filter(({ id }) => !mentions(this.config.learners![learner]!.quorum, id))
   }
 
-  /** Starts the replicas and `count` clients, which are distributed evenly among the learners. */
-  async start(count: number, seed: number): Promise<void> {
-    await Promise.all(this.replicas.map((replica) => replica.start()))
-    for (let i = 0; i < Math.max(count, this.learners.length); i++) {
-      const learner = this.learners[i % this.learners.length]!
-      const group = NodeGroup.layerFile(this.groupFile, this.config.learners ? { learner } : {})
-      const runtime = ManagedRuntime.make(Layer.provide(this.target.client, group) as never)
-      this.clients.push({ learner, runtime })
-    }
-    this.loops = this.clients.map((_, client) =>
-      this.runClient(client, new Prng(seed + client + 1))
-    )
+  connect(client: number): Session<unknown> {
+    const { clients } = this.run
+    const options = this.config.learners ? { learner: clients.learnerOf(client) } : {}
+    const group = NodeGroup.layerFile(this.keyPath("group.json"), options)
+    const session = clients.connect(client, Layer.provide(this.protocol.client, group) as never)
+    this.sessions.push(session)
+    return session
   }
 
-  /** Returns the attacks of the protocol in rotation. */
-  nextAttack(): string {
-    const { attacks } = this.target
-    return attacks[this.attacks++ % attacks.length]!
+  /** Starts a node as an attacker, and returns the attack. The attacks are used in rotation. */
+  async startAttacker(node: Process): Promise<string> {
+    const { attacks } = this.protocol
+    const attack = attacks[this.attacks++ % attacks.length]!
+    await node.start(this.commandOf(node.id, attack))
+    return attack
   }
 
-  startAttacker(replica: Replica, attack: string): Promise<void> {
-    return replica.start(this.commandOf(replica.id, attack))
+  /** A fault lasts until the clients have made progress, so that its end cannot hide a stall. */
+  override async hold(): Promise<void> {
+    await this.run.clients.waitForProgress()
+    await super.hold()
   }
 
-  /** Returns the current leader, or `undefined` if the protocol has no stable leader. */
-  async leader(): Promise<Replica | undefined> {
-    const byPrimary = Map.groupBy(await this.statuses(), ({ primary }) => primary)
-    const leader = [...byPrimary].sort(([, a], [, b]) => b.length - a.length)[0]?.[0]
-    return this.replicas.find(({ id }) => id === leader)
-  }
-
-  /**
-   * Waits until every replica has applied what any replica had applied at the time of this call. A
-   * replica that is catching up cannot vote, so it uses up the fault budget until then.
-   * @throws Error if a replica does not catch up
-   */
-  async caughtUp(): Promise<void> {
+  /** A node that is catching up cannot vote, so it uses up the fault budget until it is done. */
+  override async settle(): Promise<void> {
+    await this.run.clients.waitForProgress()
     const applied = async () => (await this.statuses()).map((status) => status.applied)
-    const target = Math.max(...(await applied()))
-    const deadlineMs = performance.now() + STALL_MS
-    while ((await applied()).some((index) => index < target)) {
-      if (performance.now() > deadlineMs)
-        throw new Error(`stalled: a replica has not applied slot ${target} in ${STALL_MS} ms`)
-      await sleep(10 * POLL_MS)
-    }
+    const slot = Math.max(...(await applied()))
+    await this.run.until(`all nodes to apply slot ${slot}`, async () =>
+      (await applied()).every((index) => index >= slot)
+    )
+    await super.settle()
   }
 
-  /** Returns the acknowledged writes of a learner, beginning at an index into the history. */
-  writesOf(learner: string, from = 0) {
-    return this.history.operations
-      .slice(from)
-      .filter(({ name, outcome }) => name === WRITE && outcome.kind === "ok")
-      .filter(({ client }) => this.clients[client as number]!.learner === learner)
+  override canInject(fault: string): boolean {
+    return fault !== KILL_OTHER_LEARNERS || this.independentLearners.length > 0
   }
 
-  /**
-   * Waits until each learner has acknowledged a write that began after this call.
-   * @throws Error if a learner stalls
-   */
-  async progress(learners = this.learners): Promise<void> {
-    const from = this.history.operations.length
-    const deadlineMs = performance.now() + STALL_MS
-    for (const learner of learners) {
-      while (this.writesOf(learner, from).length === 0) {
-        if (performance.now() > deadlineMs)
-          throw new Error(`stalled: no write acknowledged for ${learner} in ${STALL_MS} ms`)
-        await sleep(POLL_MS)
-      }
-    }
-  }
-
-  /** Runs `action` while no client has a request in flight. */
-  async whileIdle(action: () => Promise<void>): Promise<void> {
-    this.mode = "idle"
-    while (this.inFlight > 0) await sleep(POLL_MS)
-    await action()
-    this.mode = "running"
-  }
-
-  /** Stops the clients, and reads earlier writes back as each learner. */
-  async finish(): Promise<void> {
-    this.mode = "stopped"
-    await Promise.all(this.loops)
-    for (const [client, { runtime }] of this.clients.slice(0, this.learners.length).entries())
-      await runtime.runPromise(this.history.record(client, this.workload.readBack))
-  }
-
-  async close(): Promise<void> {
-    this.mode = "stopped"
-    await Promise.all(this.clients.map(({ runtime }) => runtime.dispose()))
-    await Promise.allSettled(this.loops)
-    await Promise.all(this.replicas.map((replica) => replica.kill()))
+  protected override async reportedLeaders(): Promise<ReadonlyArray<number>> {
+    return (await this.statuses()).map(({ primary }) => primary)
   }
 
   private async statuses(): Promise<ReadonlyArray<Status>> {
-    const { status } = this.target
+    const { status } = this.protocol
     if (status === undefined) return []
-    const { runtime } = this.clients[0]!
-    return Promise.all(this.replicas.map(({ id }) => runtime.runPromise(status(id))))
+    return Promise.all(this.nodes.map(({ id }) => this.sessions[0]!(status(id))))
   }
 
-  private get groupFile(): string {
-    return join(this.folder, "keys", "group.json")
+  private keyPath(name: string): string {
+    return join(this.run.dir, "keys", name)
   }
 
   private commandOf(id: number, attack?: string): ReadonlyArray<string> {
-    const key = join(this.folder, "keys", `node-${id}.pem`)
-    return [...this.target.command(this.groupFile, attack), "--key", key]
-  }
-
-  private async runClient(client: number, random: Prng): Promise<void> {
-    const { runtime } = this.clients[client]!
-    for (let sequence = 1; this.mode !== "stopped"; sequence++) {
-      if (this.mode === "idle") {
-        await sleep(POLL_MS)
-        continue
-      }
-      const next = this.history.record(client, this.workload.next(random, `${client}.${sequence}`))
-      this.inFlight++
-      // The history records a failed operation with an unknown outcome.
-      await runtime.runPromiseExit(Effect.catch(next, () => Effect.sleep(POLL_MS)))
-      this.inFlight--
-    }
+    const command = this.protocol.command(this.keyPath("group.json"), attack)
+    return [...command, "--key", this.keyPath(`node-${id}.pem`), ...memberArgs(this.run, id)]
   }
 }

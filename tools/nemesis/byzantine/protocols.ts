@@ -1,10 +1,9 @@
 /** The Byzantine fault-tolerant protocols that the nemesis runs through their shipped commands. */
 import { readFileSync } from "node:fs"
-import { fileURLToPath } from "node:url"
 import * as Effect from "effect/Effect"
 import type * as Layer from "effect/Layer"
 import type { GroupConfig } from "quorate"
-import { linearizable, Models, type Operation, operation } from "quorate/testing"
+import { type Operation, operation } from "quorate/testing"
 import { makeClient as hetpaxosClientOf } from "../../../apps/hetpaxos/client.ts"
 import { log } from "../../../apps/hetpaxos/log.ts"
 import { HetPaxos } from "../../../apps/hetpaxos/protocol.ts"
@@ -13,10 +12,13 @@ import { makeClient as pbftClientOf } from "../../../apps/pbft/client.ts"
 import { Pbft } from "../../../apps/pbft/protocol.ts"
 import { store } from "../../../apps/pbft/store.ts"
 import type { Prng } from "../../../src/base/prng.ts"
+import { WRITE } from "../core/clients.ts"
+import { findMapAnomaly, pickKey } from "../core/keys.ts"
+import { repoPath, sourceCommand } from "../core/process.ts"
 import { findLogAnomaly } from "./logHistory.ts"
 
 /** A protocol under test. `Client` is the service through which its clients call the group. */
-export interface Target<Client = any> {
+export interface Protocol<Client = any> {
   /** Returns the group to run. The nemesis replaces its addresses and adds keys. */
   readonly group: (nodes: number | undefined) => GroupConfig
   /** Returns the command that starts a node. The node is Byzantine if `attack` is given. */
@@ -43,18 +45,11 @@ export interface Workload<Client> {
   readonly readBack: Effect.Effect<unknown, unknown, Client>
 }
 
-/** The name under which every workload records its writes. Only writes count as progress. */
-export const WRITE = "put"
-
+const HETPAXOS_ATTACKER = "tools/nemesis/byzantine/hetpaxosAttacker.ts"
 const CALL = { timeoutMs: 10_000 }
 const READ_BACK = { concurrency: 16, discard: true }
-/** Clients move to new keys at this interval, because long key histories are slow to check. */
-const KEY_LIFETIME_MS = 3_000
-const KEYS = 5
 /** Reads go to the newest entries, because the log application retains only its tail. */
 const RECENT_ENTRIES = 200
-
-const resolvePath = (relative: string): string => fileURLToPath(new URL(relative, import.meta.url))
 
 const makeUniformGroup = (count: number): GroupConfig => ({
   group: "nemesis",
@@ -63,13 +58,19 @@ const makeUniformGroup = (count: number): GroupConfig => ({
   nodes: Array.from({ length: count }, (_, i) => ({ id: i + 1, address: "" }))
 })
 
-const pbft: Target<Pbft> = {
+export const PBFT: Protocol<Pbft> = {
   group: (nodes = 4) => makeUniformGroup(nodes),
-  command: (groupFile, attack) => [
-    resolvePath("../../../apps/pbft/cli/main.ts"),
-    ...(attack === undefined ? ["serve"] : ["attack", "--strategy", attack]),
-    ...["--app", "store", "--group", groupFile]
-  ],
+  command: (groupFile, attack) => {
+    const subcommand = attack === undefined ? ["serve"] : ["attack", "--strategy", attack]
+    return sourceCommand(
+      "apps/pbft/cli/main.ts",
+      ...subcommand,
+      "--app",
+      "store",
+      "--group",
+      groupFile
+    )
+  },
   attacks: Object.keys(ATTACKS),
   client: Pbft.layer,
   status: (id) => Pbft.use((pbft) => pbft.status(id, {}, CALL)),
@@ -90,28 +91,24 @@ const pbft: Target<Pbft> = {
     }
     return {
       next: (random, value) => {
-        const key = `${Math.floor(performance.now() / KEY_LIFETIME_MS)}-${random.below(KEYS)}`
-        keys.add(key)
+        const key = pickKey(random, keys)
         return random.chance(250) ? get(key) : put(key, value)
       },
       readBack: Effect.suspend(() => Effect.forEach(keys, get, READ_BACK))
     }
   },
-  findAnomaly: (history) => {
-    const verdict = linearizable(history, Models.map())
-    return verdict.holds ? undefined : `the history is ${verdict.reason}`
-  }
+  findAnomaly: findMapAnomaly
 }
 
-const hetpaxos: Target<HetPaxos> = {
+export const HETPAXOS: Protocol<HetPaxos> = {
   group: (nodes) =>
     nodes === undefined
-      ? JSON.parse(readFileSync(resolvePath("../../../apps/hetpaxos/payments.json"), "utf8"))
+      ? JSON.parse(readFileSync(repoPath("apps/hetpaxos/payments.json"), "utf8"))
       : makeUniformGroup(nodes),
   command: (groupFile, attack) =>
     attack === undefined
-      ? [resolvePath("../../../apps/hetpaxos/main.ts"), "serve", groupFile]
-      : [resolvePath("./hetpaxosAttacker.ts"), "--strategy", attack, "--group", groupFile],
+      ? sourceCommand("apps/hetpaxos/main.ts", "serve", groupFile)
+      : sourceCommand(HETPAXOS_ATTACKER, "--strategy", attack, "--group", groupFile),
   attacks: ["silent", "equivocate", "delay", "flood"],
   client: HetPaxos.layer,
   workload: () => {
@@ -119,11 +116,11 @@ const hetpaxos: Target<HetPaxos> = {
     let length = 0
     const append = (text: string) => {
       const result = submit({ operation: { case: "append", value: text } })
-      const position = Effect.map(result, ({ position }) => {
+      const appended = Effect.map(result, ({ position }) => {
         length = Math.max(length, position)
         return position
       })
-      return operation(WRITE, text, position)
+      return operation(WRITE, text, appended)
     }
     const readAt = (position: number) => {
       const result = read({ operation: { case: "get", value: position } })
@@ -147,5 +144,3 @@ const hetpaxos: Target<HetPaxos> = {
       reads: history.filter(({ name }) => name !== WRITE)
     })
 }
-
-export const TARGETS: { readonly [name: string]: Target } = { pbft, hetpaxos }

@@ -1,123 +1,77 @@
 /**
- * `npm run nemesis -- --protocol NAME`: injects faults into a Byzantine group of real processes.
- *
+ * Runs PBFT or Heterogeneous Paxos under faults that stay within the group's failure assumptions.
  * The run fails if the history has an anomaly, if a learner stalls, or if a node exits by itself.
- * A *pause* is an interval in which no write of some learner is acknowledged.
  */
-import { mkdtemp, rm } from "node:fs/promises"
-import { tmpdir } from "node:os"
-import { join } from "node:path"
-import { setTimeout as sleep } from "node:timers/promises"
-import { Prng } from "../../../src/base/prng.ts"
-import { findFreeAddresses } from "../../lib/freePorts.ts"
-import { Network } from "../core/network.ts"
-import { Cluster } from "./cluster.ts"
-import { BYZANTINE_FAULTS, OTHER_LEARNERS_DOWN } from "./faults.ts"
-import type { Target } from "./protocols.ts"
+import { tolerateFailure } from "../core/clients.ts"
+import * as faults from "../core/faults.ts"
+import { integer, type ValuesOf } from "../core/options.ts"
+import type { Scenario } from "../core/run.ts"
+import { type Faults, HOLD_MS_MAX, injectRandomFaults, randomFaultOptions } from "../core/target.ts"
+import { Cluster, KILL_OTHER_LEARNERS } from "./cluster.ts"
+import { HETPAXOS, PBFT, type Protocol } from "./protocols.ts"
 
-export interface ByzantineOptions {
-  readonly seconds: number
-  /** The number of equal nodes. Default: the target's own group. */
-  readonly nodes: number | undefined
-  readonly clients: number
-  readonly seed: number
-  /** The only fault to inject. Default: all faults, in random order. */
-  readonly fault: string | undefined
-}
-
-/** The pauses in milliseconds, by the fault that caused them. */
-type Pauses = Map<string, Array<number>>
-
-const BETWEEN_FAULTS_MS_MAX = 2_000
-
-/** Returns a learner's longest pause between `fromMs` and now. */
-const longestPause = (cluster: Cluster, learner: string, fromMs: number): number => {
-  const acknowledged = cluster
-    .writesOf(learner)
-    .map(({ endedMs }) => endedMs)
-    .filter((endedMs) => endedMs > fromMs)
-    .sort((a, b) => a - b)
-  let [previousMs, longestMs] = [fromMs, 0]
-  for (const timeMs of [...acknowledged, performance.now()]) {
-    longestMs = Math.max(longestMs, timeMs - previousMs)
-    previousMs = timeMs
-  }
-  return longestMs
-}
-
-const injectFaults = async (
-  cluster: Cluster,
-  { seconds, seed, fault }: ByzantineOptions,
-  pauses: Pauses
-): Promise<void> => {
-  const random = new Prng(seed)
-  const applicable = Object.keys(BYZANTINE_FAULTS).filter(
-    (name) => name !== OTHER_LEARNERS_DOWN || cluster.independentLearners.length > 0
-  )
-  const record = (name: string, pauseMs: number) =>
-    pauses.set(name, [...(pauses.get(name) ?? []), pauseMs])
-  const untilMs = performance.now() + seconds * 1_000
-  let remaining: Array<string> = []
-  while (performance.now() < untilMs) {
-    if (remaining.length === 0) remaining = random.shuffled(fault ? [fault] : applicable)
-    const name = remaining.pop()!
-    const beganMs = performance.now()
-    try {
-      const injected = await BYZANTINE_FAULTS[name]!(cluster, random)
-      const { variant, availableMs = beganMs, learners = cluster.learners } = injected
-      const endedMs = performance.now()
-      await cluster.progress()
-      await cluster.caughtUp()
-      await sleep(random.below(BETWEEN_FAULTS_MS_MAX))
-      const pauseOf = (learner: string): number =>
-        longestPause(cluster, learner, learners.includes(learner) ? availableMs : endedMs)
-      record(variant ? `${name} (${variant})` : name, Math.max(...cluster.learners.map(pauseOf)))
-    } catch (cause) {
-      throw new Error(`fault "${name}": ${(cause as Error).message}`, { cause })
-    }
-    for (const replica of cluster.replicas) {
-      const failure = replica.failure()
-      if (failure !== undefined) throw failure
-    }
+const FAULTS: Faults<Cluster> = {
+  kill: faults.kill,
+  "kill-leader": faults.killLeader,
+  pause: faults.pause,
+  "restart-all": faults.restartAll,
+  "delay-links": faults.delayLinks,
+  attack: async (cluster) => {
+    const { run } = cluster
+    const node = await cluster.pickLikelyLeader(cluster.mayBeByzantine)
+    // Without pending requests there is no view change, so a leader returns as a Byzantine leader.
+    const variant = await run.clients.whileIdle(async () => {
+      await node.kill()
+      return cluster.startAttacker(node)
+    })
+    const availableMs = performance.now()
+    await run.sleep(HOLD_MS_MAX)
+    await cluster.hold()
+    await node.kill()
+    await node.start()
+    return { variant, availableMs }
+  },
+  [KILL_OTHER_LEARNERS]: async (cluster) => {
+    const { run } = cluster
+    const learner = run.random.pick(cluster.independentLearners)
+    const others = cluster.notNeededBy(learner)
+    await Promise.all(others.map((node) => node.kill()))
+    await run.clients.waitForProgress([learner])
+    await run.sleep(2 * HOLD_MS_MAX)
+    await run.clients.waitForProgress([learner])
+    await Promise.all(others.map((node) => node.start()))
+    return { learners: [learner] }
   }
 }
 
-const formatReport = ({ history: { operations } }: Cluster, pauses: Pauses): string => {
-  const unknown = operations.filter(({ outcome }) => outcome.kind === "unknown").length
-  const rows = [...pauses.keys()].sort().map((name) => {
-    const sorted = pauses.get(name)!.toSorted((a, b) => a - b)
-    const [median, longest] = [sorted[sorted.length >> 1]!, sorted.at(-1)!].map(Math.round)
-    return `${name}: ${sorted.length} times, median pause ${median} ms, longest ${longest} ms\n`
-  })
-  return `${operations.length} operations, ${unknown} with an unknown outcome\n${rows.join("")}`
+const OPTIONS = {
+  ...randomFaultOptions(FAULTS),
+  nodes: integer("Run this many equal nodes instead of the default group", undefined, [4, 16])
 }
 
-/** Runs the scenario and prints its report. Returns true if the group stayed safe and live. */
-export const runByzantine = async (target: Target, options: ByzantineOptions): Promise<boolean> => {
-  const config = target.group(options.nodes)
-  const folder = await mkdtemp(join(tmpdir(), "quorate-nemesis-"))
-  const network = await Network.open(await findFreeAddresses(config.nodes.length), options.seed)
-  const cluster = new Cluster(target, config, network, folder)
-  const pauses: Pauses = new Map()
-  let failure: string | undefined
-  try {
-    await cluster.start(options.clients, options.seed)
-    await cluster.progress()
-    await injectFaults(cluster, options, pauses)
-    await cluster.finish()
-  } catch (error) {
-    failure = (error as Error).message
-  } finally {
-    await cluster.close()
-    await network.close()
+const makeScenario = (name: string, protocol: Protocol): Scenario<ValuesOf<typeof OPTIONS>> => ({
+  summary: `Check safety and liveness of ${name} under crashes, delays and attacks`,
+  options: OPTIONS,
+  run: async (run, options) => {
+    const { clients, report } = run
+    // The history is checked even after a stall, because a safety violation may be its cause.
+    run.defer(() => report.check("safety", [protocol.findAnomaly(clients.history.operations)]))
+    const config = protocol.group(options.nodes)
+    if (config.learners) clients.learners = Object.keys(config.learners)
+    const cluster = await Cluster.start(run, protocol, config)
+
+    const workload = protocol.workload()
+    clients.start(Math.max(options.clients, clients.learners.length), (client, random) => {
+      const session = cluster.connect(client)
+      return (sequence) => session(tolerateFailure(workload.next(random, `${client}.${sequence}`)))
+    })
+    await clients.waitForProgress()
+    await injectRandomFaults(cluster, FAULTS, options)
+    await clients.stop()
+    for (const session of cluster.sessions.slice(0, clients.learners.length))
+      await session(workload.readBack)
   }
-  const anomaly = target.findAnomaly(cluster.history.operations)
-  process.stdout.write(
-    `${formatReport(cluster, pauses)}${anomaly ?? "the history has no anomaly"}\n`
-  )
-  if (failure !== undefined) process.stderr.write(`nemesis: ${failure}\n`)
-  const passed = failure === undefined && anomaly === undefined
-  if (passed) await rm(folder, { recursive: true, force: true })
-  else process.stderr.write(`nemesis: the node logs and data directories are in ${folder}\n`)
-  return passed
-}
+})
+
+export const pbft = makeScenario("PBFT", PBFT)
+export const hetpaxos = makeScenario("Heterogeneous Paxos", HETPAXOS)

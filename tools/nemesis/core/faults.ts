@@ -1,77 +1,82 @@
-/** The faults of the nemesis. Each hits one node, lasts a while, and is over when it resolves. */
-import { setTimeout as sleep } from "node:timers/promises"
-import type { Prng } from "../../../src/base/prng.ts"
-import type { Replica } from "../replica.ts"
+/** The process and network faults that scenarios put into their fault tables. */
 import type { Network } from "./network.ts"
+import type { Process } from "./process.ts"
+import type { Fault, Target } from "./target.ts"
 
-interface FaultContext {
-  readonly network: Network
-  readonly replica: Replica
-  readonly random: Prng
-  /** Finds the node that leads; 0: nobody does. */
-  readonly leader: () => Promise<number>
-  /** Tells a node to lead. Resolves when it has answered, or not in time. */
-  readonly lead: (id: number) => Promise<void>
-  /** Puts a new member in the place of this one. */
-  readonly replace: (replica: Replica) => Promise<void>
+type ProxiedTarget = Target & { readonly network: Network }
+
+const DELAY_MS_MAX = 900
+/** Link delays are redrawn this many times per fault. */
+const DELAY_CHANGES = 8
+
+const pickNode = ({ run, mayCrash }: Target): Process => run.random.pick(mayCrash)
+
+const crash = async (target: Target, node: Process): Promise<void> => {
+  await node.kill()
+  await target.hold()
+  await node.start()
 }
 
-const FAULT_MS_MAX = 4_000
-const holdFault = (random: Prng): Promise<void> => sleep(random.below(FAULT_MS_MAX))
-const getRoutes = ({ network, replica: { id } }: FaultContext) =>
-  network.ways.filter(({ from, to }) => from === id || to === id)
+export const kill: Fault<Target> = (target) => crash(target, pickNode(target))
 
-const kill = async ({ replica, random }: FaultContext): Promise<void> => {
-  await replica.kill()
-  await holdFault(random)
-  await replica.start()
+export const killLeader: Fault<Target> = async (target) =>
+  crash(target, (await target.leader()) ?? pickNode(target))
+
+export const pause: Fault<Target> = async (target) => {
+  const node = await target.pickLikelyLeader()
+  node.signal("SIGSTOP")
+  await target.hold()
+  node.signal("SIGCONT")
 }
 
-export const FAULTS: { readonly [name: string]: (place: FaultContext) => Promise<void> } = {
-  killed: kill,
-  "killed as leader": kill,
-  stopped: async ({ replica, random }) => {
-    replica.signal("SIGSTOP")
-    await holdFault(random)
-    replica.signal("SIGCONT")
-  },
-  disconnected: async (place) => {
-    for (const { proxy } of getRoutes(place)) proxy.cut()
-  },
-  // Nobody notices such a connection but by its silence.
-  "half open": async (place) => {
-    for (const { proxy } of getRoutes(place)) proxy.swallow()
-    await holdFault(place.random)
-  },
-  // The node hears others, and nobody hears it.
-  "cut off one way": async (place) => {
-    const ways = getRoutes(place)
-    for (const { from, proxy } of ways) {
-      proxy.swallow(from === place.replica.id ? "up" : "down")
-      proxy.admission = "swallow"
-    }
-    await holdFault(place.random)
-    for (const { proxy } of ways) {
-      proxy.admission = "pass"
-      proxy.cut()
-    }
-  },
-  // The leader may not have heard of the first order when the second one comes. It may even hear no
-  // member for a while, and clients still ask it.
-  "told to lead": async ({ network, replica, random, leader, lead }) => {
-    const before = await leader()
-    const isCut = ({ from, to }: { readonly from: number; readonly to: number }) =>
-      from > 0 && (from === before || to === before)
-    const cut = random.chance(500) ? network.ways.filter(isCut) : []
-    for (const { proxy } of cut) proxy.swallow()
-    await Promise.all([lead(replica.id), sleep(random.below(100)).then(() => lead(replica.id))])
-    if (cut.length > 0) await holdFault(random)
-  },
-  replaced: ({ replica, replace }) => replace(replica),
-  "disk full": async ({ replica, random }) => {
-    await replica.fillDisk()
-    await replica.kill()
-    await holdFault(random)
-    await replica.start()
+export const restartAll: Fault<Target> = async ({ nodes }) => {
+  await Promise.all(nodes.map((node) => node.kill()))
+  await Promise.all(nodes.map((node) => node.start()))
+  return { availableMs: performance.now() }
+}
+
+export const diskFull: Fault<Target> = async (target) => {
+  const node = pickNode(target)
+  await node.fillDisk()
+  await crash(target, node)
+}
+
+/** Resets all connections of a node. */
+export const disconnect: Fault<ProxiedTarget> = async (target) => {
+  for (const { proxy } of target.network.routesOf(pickNode(target).id)) proxy.cut()
+}
+
+/** Silently drops all bytes on a node's open connections, which only a timeout can detect. */
+export const halfOpen: Fault<ProxiedTarget> = async (target) => {
+  for (const { proxy } of target.network.routesOf(pickNode(target).id)) proxy.swallow()
+  await target.hold()
+}
+
+/** Drops the bytes that a node sends, while the node continues to receive. */
+export const partitionOneWay: Fault<ProxiedTarget> = async (target) => {
+  const { id } = pickNode(target)
+  const routes = target.network.routesOf(id)
+  for (const { from, proxy } of routes) {
+    proxy.swallow(from === id ? "up" : "down")
+    proxy.admission = "swallow"
   }
+  await target.hold()
+  for (const { proxy } of routes) {
+    proxy.admission = "pass"
+    proxy.cut()
+  }
+}
+
+/** Delays random links between nodes. The clients must make progress despite the delays. */
+export const delayLinks: Fault<ProxiedTarget> = async ({ run, nodes, network }) => {
+  const { random } = run
+  const setDelays = (delayMs: () => number): void => {
+    for (const from of nodes) for (const to of nodes) network.delay(from.id, to.id, delayMs())
+  }
+  for (let change = 0; change < DELAY_CHANGES; change++) {
+    setDelays(() => (random.chance(300) ? random.below(DELAY_MS_MAX) : 0))
+    await run.sleep(random.below(2 * DELAY_MS_MAX))
+  }
+  await run.clients.waitForProgress()
+  setDelays(() => 0)
 }

@@ -1,8 +1,12 @@
-/** A proxy stands between every two processes of the nemesis, so that each way can fail alone. */
+/** Places a fault proxy between every two processes, so that each route can fail independently. */
 import { FaultProxy } from "../../lib/faultProxy.ts"
+import { findFreeAddresses } from "../../lib/freePorts.ts"
+import type { Run } from "./run.ts"
+
+const PRELOAD = new URL("./preload.ts", import.meta.url).href
 
 interface Route {
-  /** A node's id; 0: the clients. */
+  /** The ID of the dialing node, or 0 for clients. */
   readonly from: number
   readonly to: number
   readonly proxy: FaultProxy
@@ -13,51 +17,57 @@ interface Route {
 const parsePort = (address: string): number => Number(address.split(":")[1])
 
 export class Network {
+  /** The addresses at which nodes 1, 2, 3 and so on listen. */
   readonly addresses: ReadonlyArray<string>
-  readonly ways: ReadonlyArray<Route>
+  readonly routes: ReadonlyArray<Route>
 
-  private constructor(addresses: ReadonlyArray<string>, ways: ReadonlyArray<Route>) {
+  private constructor(addresses: ReadonlyArray<string>, routes: ReadonlyArray<Route>) {
     this.addresses = addresses
-    this.ways = ways
+    this.routes = routes
   }
 
-  /** @param addresses those of nodes 1, 2, 3 …, also of those that join later */
-  static async open(addresses: ReadonlyArray<string>, seed: number): Promise<Network> {
-    const ids = Array.from({ length: addresses.length + 1 }, (_, id) => id)
+  /** @param nodes the number of nodes, including nodes that join later */
+  static async open(run: Run, nodes: number): Promise<Network> {
+    const addresses = await findFreeAddresses(nodes)
+    const ids = Array.from({ length: nodes + 1 }, (_, id) => id)
     const pairs = ids.flatMap((from) =>
       ids.filter((to) => to !== 0 && to !== from).map((to) => ({ from, to }))
     )
-    const ways = pairs.map(async ({ from, to }, i) => {
-      const target = addresses[to - 1]!
+    const routes = pairs.map(async ({ from, to }) => {
       const faults = { up: { delayMs: 0 }, down: { delayMs: 0 } }
-      const proxy = await FaultProxy.open({ target, seed: seed * 1_000 + i, draw: () => faults })
+      const proxy = await FaultProxy.open({ target: addresses[to - 1]!, draw: () => faults })
+      run.defer(() => proxy.close())
       return { from, to, proxy, faults }
     })
-    return new Network(addresses, await Promise.all(ways))
+    return new Network(addresses, await Promise.all(routes))
   }
 
-  /** The proxy's address by which the clients reach a node. */
-  addressOf(id: number): string {
-    return this.ways.find(({ from, to }) => from === 0 && to === id)!.proxy.address
+  /** Returns the routes from and to a node. */
+  routesOf(id: number): ReadonlyArray<Route> {
+    return this.routes.filter(({ from, to }) => from === id || to === id)
   }
 
-  /** The ports of a node's proxies, by the port of the node to which each leads. */
-  routesOf(id: number): { readonly [port: number]: number } {
-    const ways = this.ways.filter(({ from }) => from === id)
-    return Object.fromEntries(
-      ways.map(({ to, proxy }) => [parsePort(this.addresses[to - 1]!), parsePort(proxy.address)])
-    )
+  /** Returns the proxy address through which clients in this process reach a node. */
+  clientAddressOf(id: number): string {
+    return this.routes.find(({ from, to }) => from === 0 && to === id)!.proxy.address
+  }
+
+  /** Returns the environment variables that send a process's connections through its proxies. */
+  envOf(id: number): { readonly NODE_OPTIONS: string; readonly NEMESIS_ROUTES: string } {
+    const ports = this.routes
+      .filter(({ from }) => from === id)
+      .map(({ to, proxy }) => [this.addresses[to - 1]!, proxy.address].map(parsePort))
+    return {
+      NODE_OPTIONS: `${process.env["NODE_OPTIONS"] ?? ""} --import=${PRELOAD}`,
+      NEMESIS_ROUTES: JSON.stringify(Object.fromEntries(ports))
+    }
   }
 
   /** Delays the bytes that one node sends to another, whichever of the two has dialed. */
   delay(sender: number, receiver: number, delayMs: number): void {
-    for (const { from, to, faults } of this.ways) {
+    for (const { from, to, faults } of this.routes) {
       if (from === sender && to === receiver) faults.up.delayMs = delayMs
       if (from === receiver && to === sender) faults.down.delayMs = delayMs
     }
-  }
-
-  async close(): Promise<void> {
-    await Promise.all(this.ways.map(({ proxy }) => proxy.close()))
   }
 }

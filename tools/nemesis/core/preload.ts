@@ -1,27 +1,17 @@
 /**
- * Runs in each replica before its program: sends its connections through the proxies, and plants a
- * bug if the nemesis is told to. So group files have the true addresses, as members that join need,
- * and the program is that of production.
+ * Runs in a process before its program, and redirects its connections to the fault proxies. Group
+ * files can therefore hold the real addresses, as joining members require, and the program is
+ * unmodified.
  */
 import { Socket } from "node:net"
-import { LIMITS } from "../../../src/base/limits.ts"
-import { applyMutant } from "../kv/mutants.ts"
 
-export interface PreloadOptions {
-  readonly routes: { readonly [port: number]: number }
-  readonly bug: string | undefined
-}
-
-const { routes, bug }: PreloadOptions = JSON.parse(process.env["NEMESIS"]!)
+/** The proxies' ports, by the ports of their targets. */
+const routes: { readonly [port: number]: number } = JSON.parse(process.env["NEMESIS_ROUTES"]!)
 
 const { connect } = Socket.prototype
 Socket.prototype.connect = function (this: Socket, ...args: ReadonlyArray<any>) {
-  // Node.js passes its own functions' arguments on as an array.
+  // Functions inside Node.js pass their normalized arguments as an array.
   const [options] = Array.isArray(args[0]) ? args[0] : args
   options.port = routes[options.port] ?? options.port
   return Reflect.apply(connect, this, args)
 } as typeof connect
-
-// Only a few epochs may run at once, and members are replaced one after the other.
-Object.assign(LIMITS, { epochLingerMs: 2_000 })
-if (bug !== undefined) await applyMutant(bug)

@@ -1,4 +1,4 @@
-/** Bugs of the key-value store that the nemesis must find: `npm run nemesis -- --bug NAME`. */
+/** Bugs that the `kv` scenario must detect: `npm run nemesis -- kv --mutant NAME`. */
 import { fromBinary, toBinary } from "@bufbuild/protobuf"
 import type { Query } from "../../../gen/paxos/v1/paxos_pb.ts"
 import { CommandSchema, ResultSchema } from "../../../gen/paxos/v1/store_pb.ts"
@@ -54,7 +54,7 @@ export const MUTANTS: { readonly [name: string]: (spec: ProtocolSpec) => Protoco
 }
 
 /** Changes the protocol of this process, before its program uses it. */
-export const applyMutant = async (bug: string): Promise<void> => {
+export const applyMutant = async (name: string): Promise<void> => {
   const { ReplicatedStore } = await import("../../../apps/paxos/kv/replicatedStore.ts")
-  Object.assign(ReplicatedStore.spec, MUTANTS[bug]!(ReplicatedStore.spec))
+  Object.assign(ReplicatedStore.spec, MUTANTS[name]!(ReplicatedStore.spec))
 }

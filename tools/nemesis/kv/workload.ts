@@ -13,12 +13,11 @@ import { type CommandInit, compareAndSet, get, put } from "../../../apps/paxos/k
 import type { Paxos } from "../../../gen/paxos/v1/paxos_quorate.ts"
 import { type Result, Result_Outcome } from "../../../gen/paxos/v1/store_pb.ts"
 import type { Prng } from "../../../src/base/prng.ts"
+import { WRITE } from "../core/clients.ts"
+import { pickKey } from "../core/keys.ts"
 
 /** After this time a client goes on, and nobody knows whether the operation took effect. */
 const CALL_MS_MAX = 5_000
-/** New keys come so often, because a key with a long history takes long to check. */
-const KEY_LIFETIME_MS = 3_000
-const KEYS = 5
 
 const submit = (command: CommandInit) => submitted(command, { timeoutMs: CALL_MS_MAX })
 /** The changes that were answered: key and value, by their revision. */
@@ -47,7 +46,7 @@ export const readKey = (key: string, way: keyof typeof READ_MODES) =>
 /** Ends the watches. */
 const SENTINEL_KEY = "last"
 export const writeSentinel = (changes: Changes) => write(changes, SENTINEL_KEY, "")
-interface Change {
+export interface Change {
   readonly revision: bigint
   readonly text: string
 }
@@ -84,21 +83,11 @@ export const findWatchAnomaly = (
   return undefined
 }
 
-interface WriterOptions {
-  readonly client: number
-  readonly random: Prng
-  readonly untilMs: number
-  /** Gets every key that the client has used. */
-  readonly keys: Set<string>
-  readonly changes: Changes
-}
-export const writer = ({ client, random, untilMs, keys, changes }: WriterOptions) => {
-  let written = 0
+/** Returns a function that creates a client's next operation from a unique value. */
+export const makeWorkload = (random: Prng, keys: Set<string>, changes: Changes) => {
   let known: string | null = null
-  const next = Effect.suspend((): Effect.Effect<unknown, unknown, Paxos> => {
-    const key = `${Math.floor(performance.now() / KEY_LIFETIME_MS)}-${random.below(KEYS)}`
-    const value = `${client}.${++written}`
-    keys.add(key)
+  return (value: string): Effect.Effect<unknown, unknown, Paxos> => {
+    const key = pickKey(random, keys)
     const seen = (found: string | null) => Effect.sync(() => (known = found))
     switch (random.below(5)) {
       case 0:
@@ -114,13 +103,7 @@ export const writer = ({ client, random, untilMs, keys, changes }: WriterOptions
         return operation("compareAndSet", input, swapped)
       }
       default:
-        return operation("put", { key, value }, Effect.asVoid(write(changes, key, value)))
+        return operation(WRITE, { key, value }, Effect.asVoid(write(changes, key, value)))
     }
-  })
-  // The history has a failed operation, with an unknown outcome.
-  return Effect.whileLoop({
-    while: () => performance.now() < untilMs,
-    body: () => Effect.ignore(next),
-    step: () => {}
-  })
+  }
 }

@@ -1,199 +1,198 @@
-/** The instances of the bank, and all that its clients have seen. */
+/** The replicas of the bank, its workload, and the checks that run after each fault. */
 import { randomUUID } from "node:crypto"
 import { join } from "node:path"
-import { setTimeout as sleep } from "node:timers/promises"
 import type { Prng } from "../../../src/base/prng.ts"
 import type { Machines } from "../../lib/machines.ts"
+import { type Step, WRITE } from "../core/clients.ts"
+import { sourceCommand } from "../core/process.ts"
+import { type Run, STALL_MS } from "../core/run.ts"
+import { Target } from "../core/target.ts"
+import { Worker } from "../core/worker.ts"
 import { findAnomalies, LOAD_BYTES, type ObservedOperation } from "./bank.ts"
-import { BankReplica } from "./bankReplica.ts"
+import type { Api, Settings, Status } from "./worker.ts"
 
-const REPLICAS = 3
-/** After a fault all must work again within this time, also on a busy machine. */
-const RECOVERY_MS_MAX = 60_000
-/** A new member first fetches the state. For each megabyte everybody waits so much longer. */
+/** A paused replica does not respond, so its client gives up after this time. */
+const CALL_MS = 15_000
+/** Each megabyte of state extends the timeouts by this much, to allow for state transfers. */
 const MEGABYTE_MS = 500
-/** So late an instance or this process hears what is the case: messages take time. */
-const LATE_MS_MAX = 2_000
+/** An invariant may appear violated for this long, because status updates arrive with a delay. */
+const STATUS_LAG_MS = 2_000
 const POLL_MS = 100
-/** A client pauses, so that the instances have the processor. */
+/** Clients wait between operations, to leave CPU time for the replicas. */
 const THINK_MS = 20
 
-/** The time in which nobody could write. */
-interface Outage {
-  readonly ms: number
-  readonly during: string
+export class BankReplica extends Worker<Api, Status> {
+  /** The settings for the next start. */
+  readonly settings: Settings
+
+  constructor(run: Run, machines: Machines, settings: Settings) {
+    const command = () => [
+      ...machines.within(settings.id),
+      ...sourceCommand("tools/nemesis/service/worker.ts", JSON.stringify(settings))
+    ]
+    super(run, { id: settings.id, command })
+    this.settings = settings
+  }
+
+  async execute(...args: Parameters<Api["execute"]>): Promise<ObservedOperation["outcome"]> {
+    return (await this.call(CALL_MS, "execute", ...args)) ?? "unknown"
+  }
+
+  read() {
+    return this.call(CALL_MS, "read")
+  }
+
+  async setClock(skewMs: number): Promise<void> {
+    this.settings.skewMs = skewMs
+    await this.call(CALL_MS, "setClock", skewMs)
+  }
 }
 
-export class BankGroup {
-  readonly machines: Machines
-  readonly folder: string
-  readonly replicas: ReadonlyArray<BankReplica>
-  /** What goes on, for people. */
-  fault = "the start"
-  /** What went wrong first. Then all ends. */
-  wrong: string | undefined
-  readonly failed = Promise.withResolvers<void>()
-  longest: Outage = { ms: 0, during: "" }
-  /** Operations that have ended, by their names. */
-  readonly seen = new Map<string, ObservedOperation>()
-  updates = 0
-  isOver = false
-  private patienceMs = RECOVERY_MS_MAX
-  private writtenMs: number | undefined
-  /** What should not be, and since when. */
-  private readonly since = new Map<string, number>()
+export class BankGroup extends Target<BankReplica> {
+  /** The completed operations that the replicas' states must agree with, by ID. */
+  readonly observed = new Map<string, ObservedOperation>()
+  /** The anomalies that audits have found. */
+  readonly anomalies: Array<string> = []
+  upgrades = 0
 
-  constructor(machines: Machines, folder: string, ports: ReadonlyArray<string>) {
+  private readonly machines: Machines
+  private timeoutMs = STALL_MS
+
+  /** @param probes the address of each replica's readiness probe */
+  constructor(run: Run, machines: Machines, probes: ReadonlyArray<string>) {
+    super(run)
     this.machines = machines
-    this.folder = folder
-    const nodes = machines.addresses.slice(0, REPLICAS)
-    const secret = randomUUID()
-    this.replicas = nodes.map((_, i) => {
-      const dataDir = join(folder, `${i + 1}`)
-      const metrics = ports[i]!
-      const first = { version: 1, aheadMs: 0, bootstrap: true, stateBytesMax: 2 ** 30, secret }
-      return new BankReplica(
-        { nodes, id: i + 1, dataDir, metrics, ...first },
-        machines.within(i + 1)
-      )
+    const shared = { nodes: machines.addresses, secret: randomUUID(), stateBytesMax: 2 ** 30 }
+    this.nodes = probes.map((metrics, i) => {
+      const own = { id: i + 1, dataDir: join(run.dir, `data-${i + 1}`), metrics }
+      const initial = { version: 1, skewMs: 0, bootstrap: true }
+      return new BankReplica(run, machines, { ...shared, ...own, ...initial })
     })
   }
 
-  /** Remembers the first thing that went wrong. */
-  found(what: string): void {
-    this.failed.resolve()
-    this.wrong ??= `${this.fault}: ${what}`
+  /** Returns the replicas in random order. A fault targets the first replica. */
+  shuffled(): readonly [BankReplica, ...Array<BankReplica>] {
+    const [first, ...others] = this.run.random.shuffled(this.nodes)
+    return [first!, ...others]
   }
 
-  /** Loses what the first one of each pair sends the second one, until the result is called. */
-  cut(ways: ReadonlyArray<readonly [BankReplica, BankReplica]>): () => void {
-    const ids = ways.map(([from, to]) => [from.settings.id, to.settings.id] as const)
-    for (const [from, to] of ids) this.machines.cut(from, to)
-    return () => {
-      for (const [from, to] of ids) this.machines.heal(from, to)
-    }
+  /** Drops the packets from the first to the second replica of each pair while `action` runs. */
+  async partition(
+    pairs: ReadonlyArray<readonly [BankReplica, BankReplica]>,
+    action: () => Promise<void>
+  ): Promise<void> {
+    for (const [from, to] of pairs) this.machines.cut(from.id, to.id)
+    await action()
+    for (const [from, to] of pairs) this.machines.heal(from.id, to.id)
   }
 
-  /** Makes the state so large. */
+  /** Grows the state to the given size. */
   async load(megabytes: number): Promise<void> {
-    this.patienceMs += megabytes * MEGABYTE_MS
+    this.timeoutMs += megabytes * MEGABYTE_MS
     for (let i = 0; i * LOAD_BYTES < megabytes * 1e6; i++)
       await this.until(
-        () => "the state does not grow",
-        async () => (await this.replicas[0]!.run("load", { id: `${i}` }, `${i}`)).outcome === "done"
+        "the state to grow",
+        async () => (await this.nodes[0]!.execute("load", { id: `${i}` })) === "done"
       )
   }
 
-  /** Buys seats and pays until all is over. */
-  async client(name: number, random: Prng): Promise<void> {
-    for (let i = 1; !this.isOver; i++) {
-      const id = `operation ${name}.${i}`
-      // Others want the same seat.
-      const seat = random.chance(500) ? `seat ${i}` : undefined
-      const [from, to] = [random.below(4), random.below(4)]
-      const ask = (at: BankReplica) =>
-        seat === undefined ? at.run("pay", { from, to, id }, id) : at.run("book", { seat, id }, id)
-      const serving = this.replicas.filter(({ isServing }) => isServing)
-      if (serving.length === 0) {
-        await sleep(POLL_MS)
-        continue
-      }
-      // So some client always asks those that can write.
-      const home = this.replicas[name % this.replicas.length]!
-      let { outcome } = await ask(home.isServing ? home : random.pick(serving))
-      // The first try may run later.
-      if (outcome === "unknown" && (await ask(random.pick(serving))).outcome === "done")
-        outcome = "done"
-      const endedMs = performance.now()
-      this.seen.set(id, { id, seat, outcome })
-      if (outcome === "done") {
-        const ms = Math.round(endedMs - (this.writtenMs ?? endedMs))
-        if (ms > this.longest.ms) this.longest = { ms, during: this.fault }
-        this.writtenMs = endedMs
-      }
-      await sleep(THINK_MS)
+  /** Returns the step of a client, which books a seat or makes a payment. */
+  makeStep(client: number, random: Prng): Step {
+    const begin = this.run.clients.history.recorder(client)
+    // Each client prefers a fixed replica, so that some client reaches the majority's side.
+    const home = this.nodes[client % this.nodes.length]!
+    return async (sequence) => {
+      const serving = this.nodes.filter(({ isServing }) => isServing)
+      if (serving.length === 0) return this.run.sleep(POLL_MS)
+      const id = `operation ${client}.${sequence}`
+      // Clients compete for the same seats.
+      const seat = random.chance(500) ? `seat ${sequence}` : undefined
+      const input = seat ? { id, seat } : { id, from: random.below(4), to: random.below(4) }
+      const submit = (replica: BankReplica) => replica.execute(seat ? "book" : "pay", input)
+
+      const end = begin(WRITE, input)
+      let outcome = await submit(home.isServing ? home : random.pick(serving))
+      // A rejected retry proves nothing, because the first attempt may still execute.
+      if (outcome === "unknown" && (await submit(random.pick(serving))) === "done") outcome = "done"
+      if (outcome === "unknown") end({ kind: "unknown", error: "no response" })
+      else end({ kind: "ok", output: outcome })
+      this.observed.set(id, { id, seat, outcome })
+      await this.run.sleep(THINK_MS)
     }
   }
 
-  /** Waits until this is so. It went wrong if that takes too long. */
-  async until(what: () => string, ask: () => boolean | Promise<boolean>): Promise<void> {
-    const untilMs = performance.now() + this.patienceMs
-    while (this.wrong === undefined && !(await ask())) {
-      if (performance.now() > untilMs) return this.found(`${this.patienceMs} ms later ${what()}`)
-      await sleep(POLL_MS)
-    }
+  until(description: string, condition: () => boolean | Promise<boolean>): Promise<void> {
+    return this.run.until(description, condition, this.timeoutMs)
   }
 
-  /** Waits until the probe of an instance says that it is ready. */
-  ready(instance: BankReplica): Promise<void> {
-    const { settings } = instance
-    return this.until(
-      () => `instance ${settings.id} is not ready: ${instance.errors}`,
-      async () => {
-        // Something starts an instance again that has ended by itself.
-        if (instance.hasEnded) await instance.start().catch(() => {})
-        return instance.isReady
-      }
-    )
+  /** Waits for a replica's readiness probe. Like an init system, it restarts a stopped replica. */
+  waitForReady(replica: BankReplica): Promise<void> {
+    return this.until(`${replica.name} to become ready`, async () => {
+      if (!replica.isRunning) await replica.start().catch(() => {})
+      return replica.status.isReady === true
+    })
   }
 
-  /** Waits until each instance writes, and timed commands run. */
-  async calm(): Promise<void> {
-    await Promise.all(
-      this.replicas.map(async (instance) => {
-        const who = `instance ${instance.settings.id}`
-        await this.ready(instance)
-        await this.until(
-          () => `${who} writes nothing`,
-          async () => {
-            const id = `calm ${who} ${performance.now()}`
-            return (await instance.run("book", { seat: id, id }, id)).outcome === "done"
-          }
-        )
-        const { ticks } = instance
-        await this.until(
-          () => `${who} sees no timed command`,
-          () => instance.ticks > ticks + 1
-        )
+  /** Waits until every replica accepts writes and applies scheduled commands. */
+  async waitForRecovery(): Promise<void> {
+    const recover = async (replica: BankReplica): Promise<void> => {
+      await this.waitForReady(replica)
+      await this.until(`${replica.name} to accept a write`, async () => {
+        const id = `probe ${replica.name} ${performance.now()}`
+        return (await replica.execute("book", { seat: id, id })) === "done"
       })
-    )
-  }
-
-  /** Compares what each instance has with what its clients were told. */
-  async audit(): Promise<void> {
-    for (const instance of this.replicas) {
-      const seen = new Map(this.seen)
-      const told = await instance.read()
-      const wrong = told && findAnomalies(told, seen.values(), this.updates)
-      if (wrong !== undefined) this.found(`at instance ${instance.settings.id} ${wrong}`)
+      const ticks = () => replica.status.ticks ?? 0
+      const before = ticks()
+      await this.until(`${replica.name} to apply scheduled commands`, () => ticks() > before + 1)
     }
+    await Promise.all(this.nodes.map(recover))
   }
 
-  /** The state of an instance is all that is left. Returns what the group has lost since then. */
-  async forget(instance: BankReplica, before: ReadonlySet<string>): Promise<ReadonlyArray<string>> {
-    const told = await instance.read()
-    const lost = [...this.seen.values()].flatMap(({ id, outcome }) =>
-      outcome === "done" && !before.has(id) && told?.runs[id] === undefined ? [id] : []
+  /** Waits for recovery, then compares each replica's state with what the clients observed. */
+  override async settle(): Promise<void> {
+    await this.waitForRecovery()
+    for (const replica of this.nodes) {
+      const observed = [...this.observed.values()]
+      const state = await replica.read()
+      const anomaly = state && findAnomalies(state, observed, this.upgrades)
+      if (anomaly !== undefined) this.anomalies.push(`${replica.name}: ${anomaly}`)
+    }
+    if (this.anomalies.length > 0) throw new Error("the audit found an anomaly")
+  }
+
+  override canInject(fault: string): boolean {
+    return this.machines.canCut || !fault.startsWith("partition")
+  }
+
+  /**
+   * Excludes from audits the operations that disaster recovery from `survivor` has lost.
+   * @param before the operations that completed before the survivor stopped, which must remain
+   * @returns the IDs of the lost operations
+   */
+  async forgetLost(survivor: BankReplica, before: ReadonlySet<string>) {
+    const state = await survivor.read()
+    const lost = [...this.observed.values()].flatMap(({ id, outcome }) =>
+      outcome === "done" && !before.has(id) && state?.runs[id] === undefined ? [id] : []
     )
-    for (const id of lost) this.seen.delete(id)
+    for (const id of lost) this.observed.delete(id)
     return lost
   }
 
-  /** Watches what must never be, until all is over. */
-  async watch(): Promise<void> {
-    for (; !this.isOver; await sleep(POLL_MS)) {
-      const working = this.replicas.filter(({ job, isStopped }) => job > 0 && !isStopped)
-      this.never("two instances do the same job", working.length > 1)
-      for (const { settings, isReady, isServing } of this.replicas) {
-        const what = `instance ${settings.id} is ready, and has no state yet`
-        this.never(what, isReady && !isServing)
-      }
+  /** Checks the invariants until the run ends. @throws Error if an invariant is violated */
+  async monitorInvariants(): Promise<never> {
+    const violatedSinceMs = new Map<string, number>()
+    const check = (violation: string, isViolated: boolean): void => {
+      const sinceMs = violatedSinceMs.get(violation) ?? performance.now()
+      if (isViolated) violatedSinceMs.set(violation, sinceMs)
+      else violatedSinceMs.delete(violation)
+      if (performance.now() - sinceMs > STATUS_LAG_MS) throw new Error(violation)
     }
-  }
-  private never(what: string, isSo: boolean): void {
-    const sinceMs = this.since.get(what) ?? performance.now()
-    if (isSo) this.since.set(what, sinceMs)
-    else this.since.delete(what)
-    if (performance.now() - sinceMs > LATE_MS_MAX) this.found(what)
+    for (;;) {
+      const leaders = this.nodes.filter(({ status, isPaused }) => status.isRunningJob && !isPaused)
+      check("two replicas are running the leader's job", leaders.length > 1)
+      for (const { name, status, isServing } of this.nodes)
+        check(`${name} is ready before it has a state`, status.isReady === true && !isServing)
+      await this.run.sleep(POLL_MS)
+    }
   }
 }

@@ -1,97 +1,146 @@
-/** `npm run nemesis -- --service`: a replicated service sells seats while its instances fail. */
-import { mkdtemp, rm } from "node:fs/promises"
-import { tmpdir } from "node:os"
-import { join } from "node:path"
-import { Prng } from "../../../src/base/prng.ts"
+/**
+ * A replicated service books seats and transfers money while its replicas fail. Each replica runs
+ * in its own network namespace if the machine permits it.
+ */
+import { spawnSync } from "node:child_process"
+import { rm } from "node:fs/promises"
 import { findFreeAddresses } from "../../lib/freePorts.ts"
 import { Machines } from "../../lib/machines.ts"
-import { BankGroup } from "./bankGroup.ts"
-import { HOUR_MS, SERVICE_FAULTS } from "./faults.ts"
+import * as faults from "../core/faults.ts"
+import { integer, type ValuesOf } from "../core/options.ts"
+import { sourceCommand, spawnCommand } from "../core/process.ts"
+import type { Scenario } from "../core/run.ts"
+import { type Faults, injectRandomFaults, randomFaultOptions } from "../core/target.ts"
+import { BankGroup, type BankReplica } from "./bankGroup.ts"
 
-export interface ServiceOptions {
-  readonly seconds: number
-  readonly clients: number
-  readonly megabytes: number
-  readonly seed: number
-  readonly fault: string | undefined
-}
-const MACHINES = 3
+const REPLICAS = 3
+const HOUR_MS = 3_600_000
+/** An isolated replica becomes unready after three seconds, and is probed again by this time. */
+const ISOLATION_MS = 6_000
+/** The longest delay between the returns of two replicas after a disaster recovery. */
+const REJOIN_DELAY_MS = 10_000
+/** The number of operations that the survivor of a disaster has missed. */
+const MISSED_OPERATIONS = 20
 
-const listFaults = ({ machines }: BankGroup): ReadonlyArray<string> =>
-  Object.keys(SERVICE_FAULTS).filter((name) => machines.canCut || !name.startsWith("cut off"))
-
-/** The group learns the time when it begins. One clock of three is wrong, and leads perhaps. */
-const bootstrap = async (group: BankGroup, { megabytes }: ServiceOptions): Promise<void> => {
-  const first = group.replicas[0]!
-  first.setClock(HOUR_MS)
-  await Promise.all(group.replicas.map((instance) => instance.start()))
-  await group.load(megabytes)
-  await group.calm()
-  first.setClock(0)
-  await first.kill()
-  await first.start()
-  await group.calm()
+const restart = async (replica: BankReplica): Promise<void> => {
+  await replica.kill()
+  await replica.start()
 }
 
-/** Hits one instance after the other, and counts how often each fault did. */
-const injectFaults = async (
-  group: BankGroup,
-  { seconds, seed, fault }: ServiceOptions,
-  count: Record<string, number>
-): Promise<void> => {
-  const random = new Prng(seed)
-  const untilMs = performance.now() + seconds * 1_000
-  let left: ReadonlyArray<string> = []
-  while (performance.now() < untilMs && group.wrong === undefined) {
-    if (left.length === 0) left = random.shuffled(fault ? [fault] : listFaults(group))
-    const name = left[0]!
-    left = left.slice(1)
-    const instance = random.pick(group.replicas)
-    group.fault = `instance ${instance.settings.id} ${name}`
-    const others = group.replicas.filter((other) => other !== instance)
-    await SERVICE_FAULTS[name]!({ group, instance, others, random })
-    await group.calm()
-    await group.audit()
-    count[name] = (count[name] ?? 0) + 1
+const FAULTS: Faults<BankGroup> = {
+  kill: faults.kill,
+  pause: faults.pause,
+  partition: (group) => {
+    const [victim, ...others] = group.shuffled()
+    const pairs = others.flatMap((other) => [[victim, other] as const, [other, victim] as const])
+    return group.partition(pairs, async () => {
+      await group.run.sleep(ISOLATION_MS)
+      if (victim.status.isReady)
+        throw new Error(`${victim.name} is still ready after ${ISOLATION_MS} ms of isolation`)
+    })
+  },
+  "partition-one-way": (group) => {
+    const [from, to] = group.shuffled()
+    return group.partition([[from, to!]], () => group.hold())
+  },
+  // Restarting a second replica causes an election, and the new leader reads the replicas' clocks.
+  "clock-skew": async (group) => {
+    const [victim, other] = group.shuffled()
+    await victim.kill()
+    await victim.setClock(group.run.random.pick([-HOUR_MS, HOUR_MS, 24 * 365 * HOUR_MS]))
+    await victim.start()
+    await restart(other!)
+    await group.waitForRecovery()
+    await victim.setClock(0)
+  },
+  upgrade: async (group) => {
+    group.upgrades++
+    for (const replica of group.nodes) {
+      await replica.kill("SIGTERM")
+      replica.settings.version++
+      await replica.start()
+      await group.waitForReady(replica)
+    }
+  },
+  // Each replica loses its disk as soon as the previous replica reports that it is ready again.
+  "lose-disks": async (group) => {
+    const starts: Array<Promise<unknown>> = []
+    for (const replica of group.shuffled()) {
+      await replica.kill()
+      await rm(replica.settings.dataDir, { recursive: true })
+      starts.push(group.run.supervise(replica.start()))
+      await group.until(`${replica.name} to become ready`, () => replica.status.isReady === true)
+    }
+    await Promise.all(starts)
+  },
+  // Two replicas appear to be permanently lost, and return later with newer data.
+  "disaster-recovery": async (group) => {
+    const { run, observed } = group
+    const [survivor, ...others] = group.shuffled()
+    const before = new Set(observed.keys())
+    await survivor.kill()
+    await group.until("more operations", () => observed.size > before.size + MISSED_OPERATIONS)
+    await Promise.all(others.map((other) => other.kill()))
+
+    const { dataDir } = survivor.settings
+    survivor.settings.dataDir = `${dataDir}+`
+    const recover = ["recover", "--data-dir", dataDir, "--out", survivor.settings.dataDir]
+    await spawnCommand(run, sourceCommand("apps/cli/main.ts", ...recover)).succeeded()
+    await survivor.start()
+    const lost = await group.forgetLost(survivor, before)
+    await group.hold()
+
+    // If both returned at once, they could serve the old state until they reach the survivor.
+    const starts: Array<Promise<unknown>> = []
+    for (const other of others) {
+      // A returning replica exits when it learns of the recovery.
+      starts.push(other.start().catch(() => {}))
+      await Promise.race([starts.at(-1), run.sleep(REJOIN_DELAY_MS)])
+    }
+    await Promise.all(starts)
+    await group.waitForRecovery()
+    const hasLostData = ({ settings }: BankReplica) =>
+      spawnSync("grep", ["-rqF", lost.at(-1)!, settings.dataDir]).status === 0
+    if (lost.length > 0 && !others.some(hasLostData))
+      throw new Error(`${lost.length} operations were deleted instead of quarantined`)
   }
 }
 
-/** Returns true if nothing went wrong. */
-export const runServiceNemesis = async (options: ServiceOptions): Promise<boolean> => {
-  const folder = await mkdtemp(join(tmpdir(), "quorate-nemesis-"))
-  const machines = await Machines.open(MACHINES)
-  const probes = machines.canCut
-    ? machines.addresses.map(() => "127.0.0.1:9464")
-    : await findFreeAddresses(MACHINES)
-  const group = new BankGroup(machines, folder, probes)
-  try {
-    const clients = Array.from({ length: options.clients }, (_, i) =>
-      group.client(i + 1, new Prng(options.seed + i + 1))
-    )
-    const watching = group.watch()
-    const count: Record<string, number> = {}
-    const haunting = bootstrap(group, options)
-      .then(() => injectFaults(group, options, count))
-      .catch(({ message }) => group.found(message))
-    // A fault may wait for ever for what went wrong.
-    await Promise.race([haunting, group.failed.promise])
-    group.isOver = true
-    await Promise.all([...clients, watching])
-    const { seen, longest, wrong } = group
-    const outcomes = Map.groupBy(seen.values(), ({ outcome }) => outcome)
-    const [refused, unknown] = [outcomes.get("refused"), outcomes.get("unknown")]
-    const faults = Object.entries(count).map(([name, times]) => `${name} ${times}`)
-    process.stdout.write(`${seen.size} operations, ${refused?.length ?? 0} refused, \
-${unknown?.length ?? 0} with an unknown outcome
-faults: ${faults.join(", ")}
-nobody could write for at most ${longest.ms} ms: ${longest.during}
-${wrong ?? "each operation took effect once"}
-`)
-    return wrong === undefined
-  } finally {
-    group.isOver = true
-    await Promise.all(group.replicas.map((instance) => instance.kill()))
-    machines.close()
-    await rm(folder, { recursive: true, force: true })
+/** Bootstraps the group with a wrong clock on one replica, which may become the first leader. */
+const bootstrap = async (group: BankGroup, megabytes: number): Promise<void> => {
+  const first = group.nodes[0]!
+  await first.setClock(HOUR_MS)
+  await Promise.all(group.nodes.map((replica) => replica.start()))
+  await group.load(megabytes)
+  await group.waitForRecovery()
+  await first.setClock(0)
+  await restart(first)
+  await group.waitForRecovery()
+}
+
+const OPTIONS = {
+  ...randomFaultOptions(FAULTS),
+  megabytes: integer("Size of the service's state", 0, [0, 900])
+}
+
+export const service: Scenario<ValuesOf<typeof OPTIONS>> = {
+  summary: "Check that a replicated service neither loses nor repeats an operation",
+  options: OPTIONS,
+  run: async (run, options) => {
+    const { clients, report } = run
+    const machines = await Machines.open(REPLICAS)
+    run.defer(() => machines.close())
+    const probes = machines.canCut
+      ? machines.addresses.map(() => "127.0.0.1:9464")
+      : await findFreeAddresses(REPLICAS)
+    const group = new BankGroup(run, machines, probes)
+    run.defer(() => report.check("no operation was lost or repeated", group.anomalies))
+    void run.supervise(group.monitorInvariants())
+
+    clients.isWrite = ({ outcome }) => outcome.kind === "ok" && outcome.output === "done"
+    clients.start(options.clients, (client, random) => group.makeStep(client, random))
+    await bootstrap(group, options.megabytes)
+    await injectRandomFaults(group, FAULTS, options)
+    await clients.stop()
   }
 }

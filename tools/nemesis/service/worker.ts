@@ -1,58 +1,45 @@
-/** An instance of the bank, as a process that does what the nemesis tells it. */
+/** The program of a bank replica. */
 import { OutcomeUnknownError, RejectedError } from "quorate/replicated"
-import { type BankSummary, makeBank, summarize } from "./bank.ts"
+import { publish, serve } from "../core/workerApi.ts"
+import { makeBank, type ObservedOperation, summarize } from "./bank.ts"
 
 export interface Settings {
   readonly nodes: ReadonlyArray<string>
   readonly id: number
-  readonly dataDir: string
-  readonly version: number
-  /** `host:port` */
+  dataDir: string
+  version: number
+  /** The `host:port` of the readiness probe. */
   readonly metrics: string
-  /** The clock of the machine is wrong by so much. */
-  readonly aheadMs: number
+  /** The offset of the replica's wall clock. */
+  skewMs: number
   readonly stateBytesMax: number
   readonly secret: string
   readonly bootstrap: boolean
 }
 
-export type ToReplica =
-  | { readonly kind: "clock"; readonly aheadMs: number }
-  | { readonly kind: "read"; readonly id: number }
-  | {
-      readonly kind: "run"
-      readonly id: number
-      readonly command: "book" | "pay" | "load"
-      readonly input: any
-      readonly once: string
-    }
+export interface Status {
+  /** The result of the readiness probe. */
+  readonly isReady: boolean
+  /** The number of scheduled commands that the replica has applied. */
+  readonly ticks: number
+  /** True while the replica runs the job that only the leader may run. */
+  readonly isRunningJob: boolean
+}
 
-export type FromReplica =
-  | { readonly kind: "started" }
-  /** `fence` is 0 where the instance does no job. */
-  | { readonly kind: "job"; readonly fence: number }
-  | { readonly kind: "state"; readonly isReady: boolean; readonly ticks: number }
-  | {
-      readonly kind: "answer"
-      readonly id: number
-      readonly outcome: "done" | "refused" | "unknown"
-      readonly told?: BankSummary
-    }
+export type Api = typeof handlers
 
-const POLL_MS = 250
-const { version, metrics, aheadMs, ...options }: Settings = JSON.parse(process.argv[2]!)
-const sendToParent = (news: FromReplica): void => void process.send?.(news, () => {})
-process.once("disconnect", () => process.exit())
+const PROBE_MS = 250
+const { version, metrics, skewMs, ...options }: Settings = JSON.parse(process.argv[2]!)
 
 const { now } = Date
-const clock = { aheadMs }
-Date.now = () => now() + clock.aheadMs
+const clock = { skewMs }
+Date.now = () => now() + clock.skewMs
 
 let ticks = 0
 setInterval(async () => {
-  const answer = await fetch(`http://${metrics}/readyz`).catch(() => undefined)
-  sendToParent({ kind: "state", isReady: answer?.status === 200, ticks })
-}, POLL_MS).unref()
+  const response = await fetch(`http://${metrics}/readyz`).catch(() => undefined)
+  publish<Status>({ isReady: response?.status === 200, ticks })
+}, PROBE_MS).unref()
 
 const onWarning = (line: string): void => console.error(line)
 const node = await makeBank(version).start({ ...options, metrics, onWarning })
@@ -62,30 +49,26 @@ node.stopped.catch(({ message }) => {
 })
 process.once("SIGTERM", () => node.stop().finally(() => process.exit()))
 
-process.on("message", async (order: ToReplica) => {
-  if (order.kind === "clock") {
-    clock.aheadMs = order.aheadMs
-    return
-  }
-  const { id } = order
-  const answer = (outcome: "done" | "refused" | "unknown", told?: BankSummary): void =>
-    sendToParent({ kind: "answer", id, outcome, ...(told && { told }) })
-  const failed = (error: unknown): void => {
-    if (!(error instanceof RejectedError || error instanceof OutcomeUnknownError))
-      console.error(error)
-    answer(error instanceof RejectedError ? "refused" : "unknown")
-  }
-  if (order.kind === "read") await node.read(summarize).then((it) => answer("done", it), failed)
-  else {
-    const { command, input, once } = order
-    await node[command](input, { idempotencyKey: once }).then(() => answer("done"), failed)
-  }
-})
-sendToParent({ kind: "started" })
+const toOutcome = (error: unknown): ObservedOperation["outcome"] => {
+  if (error instanceof RejectedError) return "refused"
+  if (!(error instanceof OutcomeUnknownError)) console.error(error)
+  return "unknown"
+}
 
-void node.whileLeader(async (signal, fence) => {
-  sendToParent({ kind: "job", fence })
+const handlers = {
+  setClock: (skewMs: number) => {
+    clock.skewMs = skewMs
+  },
+  read: () => node.read(summarize).catch((error) => void toOutcome(error)),
+  /** Executes a command, with `input.id` as its idempotency key. */
+  execute: (command: "book" | "pay" | "load", input: any) =>
+    node[command](input, { idempotencyKey: input.id }).then(() => "done" as const, toOutcome)
+}
+serve(handlers)
+
+void node.whileLeader(async (signal) => {
+  publish<Status>({ isRunningJob: true })
   await new Promise((done) => signal.addEventListener("abort", done))
-  sendToParent({ kind: "job", fence: 0 })
+  publish<Status>({ isRunningJob: false })
 })
 for await (const state of node.states()) ticks = state.ticks

@@ -1,9 +1,21 @@
-/** Draws curves of memory, and checks whether they rise. */
+/** Measures memory usage, and detects growth in a series of measurements. */
 
 const BARS = "▁▂▃▄▅▆▇█"
 const MIB = 2 ** 20
 /** Fewer samples show how programs begin, and no growth. */
 const SAMPLES_MIN = 20
+
+export interface MemoryUsage {
+  readonly heapBytes: number
+  readonly rssBytes: number
+}
+
+/** Measures this process after a garbage collection, which requires `--expose-gc`. */
+export const measureMemory = (): MemoryUsage => {
+  globalThis.gc?.()
+  const { rss, heapUsed, arrayBuffers } = process.memoryUsage()
+  return { heapBytes: heapUsed + arrayBuffers, rssBytes: rss }
+}
 
 /** A character for each value, from the lowest to the highest. */
 export const drawSparkline = (values: ReadonlyArray<number>): string => {

@@ -3,57 +3,55 @@ import { Effect, Layer, Option, Schedule, type Scope } from "effect"
 import { Quorum, Telemetry } from "quorate"
 import { NodeGroup } from "quorate/platform-node"
 import { Replica } from "quorate/server"
+import { publish, serve } from "../core/workerApi.ts"
+import { type MemoryUsage, measureMemory } from "./memory.ts"
 import { DeliveryTracker, makeSoakProtocol, ReliableBroadcast, WARMUP_TEXT } from "./protocol.ts"
 
-export interface StartMessage {
-  readonly kind: "begin"
-  readonly calls: number
-  /** The group as this process sees it: others are behind proxies. */
-  readonly file: string
-  readonly role:
-    | {
-        readonly kind: "node"
-        readonly id: number
-        readonly listen: string
-        readonly key: string | undefined
-        readonly dataDir: string | undefined
-      }
-    | {
-        readonly kind: "client"
-        readonly open: number
-        /** Percent of the calls that the client interrupts. */
-        readonly interrupt: number
-        readonly transport?: "http2" | "unary"
-      }
+interface NodeRole {
+  readonly kind: "node"
+  readonly id: number
+  readonly key: string | undefined
+  readonly dataDir: string | undefined
 }
-/** `enough` makes the client start no more calls. */
-export type ToWorker = StartMessage | { readonly kind: "sample" } | { readonly kind: "enough" }
+interface ClientRole {
+  readonly kind: "client"
+  readonly inflight: number
+  /** The percentage of calls that the client interrupts. */
+  readonly interrupt: number
+  /** Default: the transport of the group file. */
+  readonly transport?: "http2" | "unary"
+}
+export interface Settings {
+  readonly calls: number
+  readonly groupFile: string
+  readonly role: NodeRole | ClientRole
+}
 
-/** Memory and tables of a process, after a garbage collection. */
 export interface Sample {
-  readonly kind: "sample"
-  readonly rssBytes: number
-  readonly heapBytes: number
+  readonly memory: MemoryUsage
   /** The largest size of each table since the last sample. */
   readonly tables: { readonly [table: string]: number }
   readonly dropped: { readonly [reason: string]: number }
   readonly delivered: number
   readonly again: number
 }
-export type FromWorker =
-  | { readonly kind: "ready" }
-  /** So many calls of the client have ended. */
-  | { readonly kind: "at"; readonly ended: number }
-  | {
-      readonly kind: "ended"
-      readonly made: number
-      readonly answered: number
-      readonly interrupted: number
-      readonly failed: Failures
-    }
-  | Sample
-/** How many calls failed, by code. */
-export type Failures = { readonly [code: string]: number }
+
+export interface CallCounts {
+  readonly made: number
+  readonly answered: number
+  readonly interrupted: number
+  /** The number of failed calls, by error code. */
+  readonly failed: { readonly [code: string]: number }
+}
+
+/** Only the client publishes a status. */
+export interface Status {
+  readonly completed: number
+  /** Published when all calls have ended. */
+  readonly counts: CallCounts
+}
+
+export type Api = typeof handlers
 
 const POLL_MS = 100
 const PERCENT = 100
@@ -63,10 +61,10 @@ const WARMUP_MS = 1_000
 /** An interrupted call ends within this time. */
 const INTERRUPT_MS_MAX = 20
 
-const sendToParent = (message: FromWorker): void => void process.send?.(message)
+const { calls, groupFile, role }: Settings = JSON.parse(process.argv[2]!)
 const metrics = new Telemetry.Metrics()
-let ledger = new DeliveryTracker(0)
-let callsMax = 0
+const ledger = new DeliveryTracker(calls)
+let callsMax = calls
 const peaks: { [table: string]: number } = {}
 const TABLES = /^quorate_(node|client)_(table_entries|table_bytes|queue_entries)$/
 
@@ -91,42 +89,34 @@ const readDropped = (): Sample["dropped"] => {
   return dropped
 }
 
-const sendSample = (): void => {
-  updatePeaks()
-  globalThis.gc?.()
-  const { rss, heapUsed, arrayBuffers } = process.memoryUsage()
-  const { delivered, again } = ledger
-  sendToParent({
-    kind: "sample",
-    rssBytes: rss,
-    heapBytes: heapUsed + arrayBuffers,
-    tables: { ...peaks },
-    dropped: readDropped(),
-    delivered,
-    again
-  })
-  for (const table of Object.keys(peaks)) delete peaks[table]
+const handlers = {
+  sample: (): Sample => {
+    updatePeaks()
+    const tables = { ...peaks }
+    for (const table of Object.keys(peaks)) delete peaks[table]
+    const { delivered, again } = ledger
+    return { memory: measureMemory(), tables, dropped: readDropped(), delivered, again }
+  },
+  /** Prevents the client from starting more calls. */
+  stop: (): void => {
+    callsMax = 0
+  }
 }
 
-const runNode = ({ file, role }: StartMessage) => {
-  if (role.kind !== "node") return Effect.void
-  const { id, listen, key, dataDir } = role
-  const options = { listen, ...(key && { key }), ...(dataDir && { dataDir, init: true }) }
+const runNode = ({ id, key, dataDir }: NodeRole) => {
+  const options = { ...(key && { key }), ...(dataDir && { dataDir, init: true }) }
   const layer = Replica.layer(makeSoakProtocol(ledger)).pipe(
-    Layer.provide(NodeGroup.layerMember(file, id, options))
+    Layer.provide(NodeGroup.layerMember(groupFile, id, options))
   )
   return Effect.gen(function* () {
     yield* Layer.build(layer)
-    sendToParent({ kind: "ready" })
+    serve(handlers)
     return yield* Effect.never
   })
 }
 
-/**
- * Runs one caller for each call that may be open. Each call has a number of its own as its text.
- */
-const runClient = ({ file, role, calls }: StartMessage) => {
-  if (role.kind !== "client") return Effect.void
+/** Keeps `inflight` calls pending. Each call has a unique number as its text. */
+const runClient = (role: ClientRole) => {
   const failed: { [code: string]: number } = {}
   let [next, ended, answered, interrupted] = [0, 0, 0, 0]
   const step = Math.max(1, Math.floor(calls / PERCENT))
@@ -143,7 +133,7 @@ const runClient = ({ file, role, calls }: StartMessage) => {
         if (Option.isNone(result)) interrupted++
         else if (wrong === undefined) answered++
         else failed[wrong] = (failed[wrong] ?? 0) + 1
-        if (++ended % step === 0) sendToParent({ kind: "at", ended })
+        if (++ended % step === 0) publish<Status>({ completed: ended })
       })
     )
   const caller = (rb: ReliableBroadcast["Service"]) =>
@@ -157,35 +147,18 @@ const runClient = ({ file, role, calls }: StartMessage) => {
     // A node without a disk takes no session that was opened before it started.
     const warm = rb.broadcast({ text: WARMUP_TEXT }, Quorum.all(), { timeoutMs: WARMUP_MS })
     yield* Effect.retry(warm, Schedule.spaced(WARMUP_MS / 10))
-    sendToParent({ kind: "ready" })
-    const callers = Array.from({ length: role.open }, () => caller(rb))
+    serve(handlers)
+    const callers = Array.from({ length: role.inflight }, () => caller(rb))
     yield* Effect.all(callers, { concurrency: "unbounded", discard: true })
-    sendToParent({ kind: "ended", made: next, answered, interrupted, failed })
+    publish<Status>({ counts: { made: next, answered, interrupted, failed } })
     return yield* Effect.never
   }).pipe(
     Effect.provide(ReliableBroadcast.layer),
-    Effect.provide(NodeGroup.layerFile(file, role.transport && { transport: role.transport }))
+    Effect.provide(NodeGroup.layerFile(groupFile, role.transport && { transport: role.transport }))
   )
 }
 
-const start = (message: StartMessage): void => {
-  ledger = new DeliveryTracker(message.calls)
-  callsMax = message.calls
-  setInterval(updatePeaks, POLL_MS)
-  const own: Effect.Effect<unknown, unknown, Scope.Scope> =
-    message.role.kind === "node" ? runNode(message) : runClient(message)
-  const program = Effect.scoped(own)
-  const observed = Effect.provide(program, Telemetry.layerMetrics(metrics))
-  Effect.runPromise(observed).catch((failure: unknown) => {
-    process.stderr.write(`${failure instanceof Error ? failure.message : String(failure)}\n`)
-    process.exit(1)
-  })
-}
-
-process.on("message", (message: ToWorker) => {
-  if (message.kind === "begin") start(message)
-  else if (message.kind === "sample") sendSample()
-  else callsMax = 0
-})
-// Ends with the process that started it.
-process.on("disconnect", () => process.exit(1))
+setInterval(updatePeaks, POLL_MS)
+const program: Effect.Effect<unknown, unknown, Scope.Scope> =
+  role.kind === "node" ? runNode(role) : runClient(role)
+await Effect.runPromise(Effect.provide(Effect.scoped(program), Telemetry.layerMetrics(metrics)))

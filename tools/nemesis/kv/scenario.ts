@@ -1,0 +1,187 @@
+/**
+ * Clients read, write and watch the key-value store while its nodes, disks and network fail. The
+ * next fault does not wait for the group to recover from the previous fault.
+ */
+import { writeFileSync } from "node:fs"
+import * as Effect from "effect/Effect"
+import { layerClient } from "../../../apps/paxos/kv/cli/connect.ts"
+import { Paxos } from "../../../gen/paxos/v1/paxos_quorate.ts"
+import { type Session, tolerateFailure } from "../core/clients.ts"
+import * as faults from "../core/faults.ts"
+import { findMapAnomaly } from "../core/keys.ts"
+import { Network } from "../core/network.ts"
+import { choice, file, flag, integer, type ValuesOf } from "../core/options.ts"
+import { memberArgs, Process, sourceCommand, spawnCommand } from "../core/process.ts"
+import type { Run, Scenario } from "../core/run.ts"
+import { type Faults, injectRandomFaults, randomFaultOptions, Target } from "../core/target.ts"
+import { changeMembers } from "./members.ts"
+import { MUTANTS } from "./mutants.ts"
+import { checkWithPorcupine, toJsonLines } from "./porcupine.ts"
+import {
+  type Change,
+  type Changes,
+  findWatchAnomaly,
+  makeWorkload,
+  readKey,
+  watcher,
+  writeSentinel
+} from "./workload.ts"
+
+const KV = "apps/paxos/kv/cli/main.ts"
+const PRELOAD = new URL("./preload.ts", import.meta.url).href
+const REPLACEMENTS_MAX = 4
+const WATCHES = 2
+/** A watch must receive the last change within this time. */
+const WATCH_MS_MAX = 30_000
+
+class Store extends Target {
+  readonly network: Network
+  /** The group file with the real addresses, which `quorate-kv members` keeps up to date. */
+  private readonly groupFile: string
+  /** The group file with the addresses of the clients' proxies. */
+  private readonly clientFile: string
+  private readonly mutant: string | undefined
+  private lastId: number
+
+  constructor(run: Run, network: Network, count: number, mutant: string | undefined) {
+    super(run)
+    this.network = network
+    this.mutant = mutant
+    this.lastId = count
+    const ids = Array.from({ length: count }, (_, i) => i + 1)
+    const writeGroup = (name: string, addressOf: (id: number) => string): string => {
+      const nodes = ids.map((id) => ({ id, address: addressOf(id) }))
+      return run.writeJson(name, { group: "nemesis", faults: "crash", durable: true, nodes })
+    }
+    this.groupFile = writeGroup("group.json", (id) => network.addresses[id - 1]!)
+    this.clientFile = writeGroup("client.json", (id) => network.clientAddressOf(id))
+    this.nodes = ids.map((id) => this.makeNode(id, this.groupFile))
+  }
+
+  connect(client: number): Session<Paxos> {
+    return this.run.clients.connect(client, layerClient(this.clientFile))
+  }
+
+  /** Runs a program over new connections to the current members, bypassing the proxies. */
+  readonly asOperator: Session<Paxos> = (program) => {
+    const recorded = this.run.clients.history.record(0, program)
+    return Effect.runPromise(Effect.provide(recorded, layerClient(this.groupFile)))
+  }
+
+  async replace(old: Process): Promise<void> {
+    const { run, network, groupFile } = this
+    const id = ++this.lastId
+    const args = ["replace", `${old.id}`, `${id}=${network.addresses[id - 1]}`]
+    const command = sourceCommand(KV, "members", ...args, "--group", groupFile)
+    const startNode = (epochFile: string): Promise<void> => {
+      const node = this.makeNode(id, epochFile)
+      this.nodes = [...this.nodes.filter((it) => it !== old), node]
+      return node.start()
+    }
+    await changeMembers(run, () => spawnCommand(run, command), startNode)
+    await old.kill()
+  }
+
+  override canInject(fault: string): boolean {
+    return fault !== "replace-member" || this.lastId < this.network.addresses.length
+  }
+
+  protected override reportedLeaders(): Promise<ReadonlyArray<number>> {
+    return Paxos.use((paxos) => paxos.status({}, undefined, { timeoutMs: 5_000 })).pipe(
+      Effect.map((replies) => replies.map(({ message }) => message.leader)),
+      Effect.orElseSucceed(() => []),
+      this.asOperator
+    )
+  }
+
+  private makeNode(id: number, groupFile: string): Process {
+    const { run, network, mutant } = this
+    const env = network.envOf(id)
+    const NODE_OPTIONS = `${env.NODE_OPTIONS} --import=${PRELOAD}`
+    return new Process(run, {
+      id,
+      command: () => sourceCommand(KV, "serve", "--group", groupFile, ...memberArgs(run, id)),
+      env: { ...env, NODE_OPTIONS, NEMESIS_MUTANT: mutant },
+      ipc: true
+    })
+  }
+}
+
+const FAULTS: Faults<Store> = {
+  kill: faults.kill,
+  "kill-leader": faults.killLeader,
+  pause: faults.pause,
+  "disk-full": faults.diskFull,
+  disconnect: faults.disconnect,
+  "half-open": faults.halfOpen,
+  "partition-one-way": faults.partitionOneWay,
+  // The second request may arrive before the old leader has learned of the first. Half of the
+  // time, the old leader is also partitioned from the other members while clients still reach it.
+  "move-leader": async (store) => {
+    const { run, network } = store
+    const { id } = run.random.pick(store.nodes)
+    const leader = await store.leader()
+    const isPartitioned = run.random.chance(500) && leader !== undefined
+    if (isPartitioned)
+      for (const { from, proxy } of network.routesOf(leader.id)) if (from > 0) proxy.swallow()
+    const moveLeader = () =>
+      store.asOperator(
+        Effect.ignore(Paxos.use((it) => it.transferLeadership(id, {}, { timeoutMs: 2_000 })))
+      )
+    await Promise.all([moveLeader(), run.sleep(run.random.below(100)).then(moveLeader)])
+    if (isPartitioned) await store.hold()
+  },
+  "replace-member": (store) => store.replace(store.run.random.pick(store.nodes))
+}
+
+const OPTIONS = {
+  ...randomFaultOptions(FAULTS),
+  nodes: integer("Number of nodes", 3, [3, 9]),
+  mutant: choice("Inject a bug that the checks must detect", undefined, Object.keys(MUTANTS)),
+  history: file("Write the history as JSON lines"),
+  porcupine: flag("Also check the history with Porcupine, which requires Go")
+}
+
+export const kv: Scenario<ValuesOf<typeof OPTIONS>> = {
+  summary: "Check linearizability and watches of the key-value store under crash faults",
+  options: OPTIONS,
+  run: async (run, options) => {
+    const { clients, report } = run
+    const network = await Network.open(run, options.nodes + REPLACEMENTS_MAX)
+    const store = new Store(run, network, options.nodes, options.mutant)
+    await Promise.all(store.nodes.map((node) => node.start()))
+
+    const keys = new Set<string>()
+    const changes: Changes = new Map()
+    clients.start(options.clients, (client, random) => {
+      const [session, next] = [store.connect(client), makeWorkload(random, keys, changes)]
+      return (sequence) => session(tolerateFailure(next(`${client}.${sequence}`)))
+    })
+    const watchDeadline = Promise.withResolvers<void>()
+    const watches = Array.from({ length: WATCHES }, async (_, i) => {
+      const seen: Array<Change> = []
+      const session = store.connect(options.clients + i + 1)
+      return { seen, failure: await session(watcher(seen, watchDeadline.promise)).catch(String) }
+    })
+    await injectRandomFaults(store, FAULTS, options)
+    await clients.stop()
+
+    const retry = Effect.retry({ times: 10 })
+    await store.asOperator(Effect.forEach(keys, (key) => retry(readKey(key, "quorum"))))
+    await store.asOperator(retry(writeSentinel(changes)))
+    setTimeout(watchDeadline.resolve, WATCH_MS_MAX)
+    const watched = await Promise.all(watches)
+    const counts = watched.map(({ seen }) => seen.length)
+    report.addDetails({ watched: counts }, `changes per watch: ${counts.join(", ")}`)
+    report.check(
+      "each watch received every change once, in order",
+      watched.map(({ seen, failure }) => failure ?? findWatchAnomaly(seen, changes))
+    )
+
+    const { operations } = clients.history
+    if (options.history) writeFileSync(options.history, toJsonLines(operations).join("\n"))
+    report.check("linearizability", [findMapAnomaly(operations)])
+    if (options.porcupine)
+      report.check("Porcupine", checkWithPorcupine(operations) ? [] : ["not linearizable"])
+  }
+}
