@@ -1,5 +1,6 @@
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
+import { scaleSeeds } from "../../test/support/seeds.ts"
 import { applyEntry, type Entry, findResult, getState, makeMachine } from "./stateMachine.ts"
 import { Term } from "./term.ts"
 import type { Program } from "./versions.ts"
@@ -294,7 +295,7 @@ describe("commands", () => {
         )
         expect(new Set(answers).size).toBe(answers.length)
       }),
-      { numRuns: 300 }
+      { numRuns: scaleSeeds(300) }
     )
   })
 })

@@ -1,4 +1,5 @@
 /** Faults of the peer for which a link closes. */
+
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { arbFrame, encodeFrameProtobuf } from "../../test/support/frames.ts"
@@ -15,6 +16,7 @@ import {
   retransmit,
   TestLink
 } from "../../test/support/link.ts"
+import { scaleSeeds } from "../../test/support/seeds.ts"
 import { mutate } from "../../test/support/wire.ts"
 import { recordMarks } from "../base/coverageMark.ts"
 import { LIMITS } from "../base/limits.ts"
@@ -143,7 +145,7 @@ describe("a link closes, and tells the peer, for", () => {
     const prng = new Prng(17)
     const valid = fc.sample(arbFrame, { seed: 17, numRuns: 200 }).filter(isShort)
     let alive = 0
-    for (let i = 0; i < 8_000; i++) {
+    for (let i = 0; i < scaleSeeds(8_000); i++) {
       const isOpen = i % 2 === 0
       const side = isOpen ? makeOpenLink() : new TestLink({ hello: makeHello(1) })
       const next: Frame = { ...prng.pick(valid), sequence: isOpen ? 3 : 1 }
@@ -151,7 +153,7 @@ describe("a link closes, and tells the peer, for", () => {
       if (!side.core.isClosed) alive++
       else expect(side.flushAll().length).toBeLessThanOrEqual(2)
     }
-    expect(alive).toBeGreaterThan(40)
+    expect(alive).toBeGreaterThan(scaleSeeds(40))
   })
 })
 

@@ -8,6 +8,7 @@ import {
   makeRequest,
   makeSession
 } from "../../test/support/engines.ts"
+import { scaleSeeds } from "../../test/support/seeds.ts"
 import { simulate } from "../testing/internal.ts"
 
 type To = (message: { readonly text: string }, delivery: Delivery) => void
@@ -211,7 +212,7 @@ describe("deliver in the simulator", () => {
 
   it("correct nodes deliver the same, each of them at least once", () => {
     let count = 0
-    for (let seed = 1; seed <= 8; seed++) {
+    for (let seed = 1; seed <= scaleSeeds(8); seed++) {
       const told = new Map<string, Map<number, string>>()
       const to: To = ({ text }, { self, lane, index, call }) => {
         const { key } = call as { readonly key: string }
@@ -229,6 +230,6 @@ describe("deliver in the simulator", () => {
         count++
       }
     }
-    expect(count).toBeGreaterThan(100)
+    expect(count).toBeGreaterThan(scaleSeeds(100))
   })
 })

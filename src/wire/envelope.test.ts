@@ -3,6 +3,7 @@ import fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { ErrorCode, ErrorCodeSchema } from "../../gen/quorate/v1/error_pb.ts"
 import { EnvelopeSchema } from "../../gen/quorate/v1/link_pb.ts"
+import { scaleSeeds } from "../../test/support/seeds.ts"
 import {
   arbEnvelope,
   arbMessage,
@@ -221,14 +222,14 @@ describe("random and mutated envelopes", () => {
     const valid = fc.sample(arbMessage, { seed: 7, numRuns: 200 }).map(encodeProtobuf)
     const small = valid.filter((bytes) => bytes.length < 400)
     let received = 0
-    for (let i = 0; i < 100_000; i++) {
+    for (let i = 0; i < scaleSeeds(100_000); i++) {
       const bytes = mutate(prng, prng.pick(small))
       const read = decode(bytes)
       if (read === undefined) continue
       received++
       if (i % 8 === 0) expect(meaning(read)).toEqual(protobufMeaning(bytes, read))
     }
-    expect(received).toBeGreaterThan(10_000)
+    expect(received).toBeGreaterThan(scaleSeeds(10_000))
     expect(received).toBeLessThan(90_000)
   })
 })

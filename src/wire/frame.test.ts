@@ -3,6 +3,7 @@ import fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { FrameSchema } from "../../gen/quorate/v1/link_pb.ts"
 import { arbFrame, encodeFrameProtobuf } from "../../test/support/frames.ts"
+import { scaleSeeds } from "../../test/support/seeds.ts"
 import { arbGoodbye, arbHello, mutate } from "../../test/support/wire.ts"
 import { LIMITS } from "../base/limits.ts"
 import { Prng } from "../base/prng.ts"
@@ -120,7 +121,7 @@ describe("random and mutated frames", () => {
     const valid = fc.sample(arbFrame, { seed: 11, numRuns: 300 }).map(encodeFrameProtobuf)
     const small = valid.filter((bytes) => bytes.length < 1000)
     let received = 0
-    for (let i = 0; i < 60_000; i++) {
+    for (let i = 0; i < scaleSeeds(60_000); i++) {
       const bytes = mutate(prng, prng.pick(small))
       const read = decodeFrame(bytes)
       if (read === undefined) continue
@@ -131,7 +132,7 @@ describe("random and mutated frames", () => {
       if (i % 8 === 1 && read.content.kind !== "handshake")
         expect(Number(fromBinary(FrameSchema, bytes).sequence)).toBe(read.sequence)
     }
-    expect(received).toBeGreaterThan(5_000)
+    expect(received).toBeGreaterThan(scaleSeeds(5_000))
     expect(received).toBeLessThan(55_000)
   })
 })

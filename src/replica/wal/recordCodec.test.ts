@@ -8,6 +8,7 @@ import type { WalEntry, WalRecord } from "../../../src/server/types/logRecord.ts
 import { encodeMessage } from "../../../src/wire/envelope.ts"
 import { decodeLane, SESSION_BYTES } from "../../../src/wire/messages/laneKey.ts"
 import type { PhaseMessage } from "../../../src/wire/messages/message.ts"
+import { scaleSeeds } from "../../../test/support/seeds.ts"
 import { arbEntry, arbEnvelope, mutate } from "../../../test/support/wire.ts"
 
 const record = fc.record({ entries: fc.array(arbEntry, { maxLength: 5 }) })
@@ -172,13 +173,13 @@ describe("random and mutated records", () => {
     const valid = fc.sample(record, { seed: 13, numRuns: 300 }).map((it) => encodeRecord(it))
     const small = valid.filter((bytes) => bytes.length < 1000)
     let taken = 0
-    for (let i = 0; i < 60_000; i++) {
+    for (let i = 0; i < scaleSeeds(60_000); i++) {
       const read = decodeRecord(mutate(prng, prng.pick(small)))
       if (read === undefined) continue
       taken++
       if (i % 8 === 0) expect(decodeRecord(encodeRecord(read))).toEqual(withoutWire(read))
     }
-    expect(taken).toBeGreaterThan(5_000)
+    expect(taken).toBeGreaterThan(scaleSeeds(5_000))
     expect(taken).toBeLessThan(55_000)
   })
 })

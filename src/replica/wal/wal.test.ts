@@ -88,8 +88,11 @@ describe("the bytes on disk", () => {
     const disk = new SteppedDisk()
     openWal(disk, { init: true, segment: 2 ** 25 }).append(record)
     disk.settle()
-    const log = openWal(disk)
-    expect(Buffer.compare(Uint8Array.from(getReplayed(log)[0]!), record)).toBe(0)
+    // `openWal` would copy the record into an array of numbers, which takes seconds.
+    const log = openWithoutReplay(disk) as Wal
+    const differences: Array<number> = []
+    expect(log.replay((read) => differences.push(Buffer.compare(read, record)))).toBeUndefined()
+    expect(differences).toEqual([0])
     expect(log.bytes).toBe(HEADER + 28 + record.length + 3 * 5)
   })
   it("hold the block magic only where a block begins", () => {
