@@ -1,42 +1,58 @@
 import { availableParallelism, tmpdir } from "node:os"
 import { join } from "node:path"
 import { defineConfig } from "vitest/config"
+import { BaseSequencer, type TestSpecification } from "vitest/node"
 
-// With `quorate-source`, `import "quorate"` means src/: in vitest and in what Node runs for it.
-const conditions = ["quorate-source", "node"]
+// CONTRIBUTING.md describes the suites.
+const QUICK = ["{apps,bench,packages,src}/**/*.test.ts", "test/smoke/**/*.test.ts"]
+const SLOW = "{apps,bench,packages,src}/**/*.slow.test.ts"
+const INTEGRATION = ["{examples,test}/**/*.test.ts", SLOW]
 const SYSTEM = "test/system/**/*.test.ts"
+const NOT_SOURCES = ["**/node_modules/**", "packages/*/dist/**"]
+
+/** Starts the system tests first: they take minutes each, and shorter files fill the gaps. */
+class SystemFirstSequencer extends BaseSequencer {
+  override async sort(files: Array<TestSpecification>): Promise<Array<TestSpecification>> {
+    const rank = ({ project }: TestSpecification) => (project.name === "system" ? 0 : 1)
+    return (await super.sort(files)).sort((a, b) => rank(a) - rank(b))
+  }
+}
 
 export default defineConfig({
-  resolve: { conditions },
-  ssr: { resolve: { conditions } },
   test: {
     pool: "forks",
-    // Three also where there are two cores, because tests wait for timers, sockets and disks.
+    // Use three workers even on two cores, because tests wait for timers, sockets and disks.
     maxWorkers: Math.max(3, availableParallelism()),
+    sequence: { sequencer: SystemFirstSequencer },
     silent: "passed-only",
-    // Hundreds of processes load the same modules. With this they start in half the time.
+    // Node.js runs the sources itself. Vite's module runner would turn each use of an import into
+    // a getter call, which slows simulations down.
+    experimental: { viteModuleRunner: false, nodeLoader: false },
+    // With this condition, `import "quorate"` resolves to src/.
+    execArgv: ["--conditions=quorate-source"],
+    // Hundreds of processes load the same modules, and the cache halves their startup time.
     env: { NODE_COMPILE_CACHE: join(tmpdir(), "quorate-compiled") },
-    // Ends what hangs, and nothing else: tests wait for conditions, on a slow machine too.
+    // Tests wait for conditions, so these timeouts only end a test that hangs.
     testTimeout: 600_000,
     hookTimeout: 600_000,
+    // Without isolation, a worker loads each module once rather than once per test file.
     projects: [
       {
         extends: true,
+        test: { name: "quick", include: QUICK, exclude: [SLOW, ...NOT_SOURCES], isolate: false }
+      },
+      {
+        extends: true,
         test: {
-          name: "quick",
-          include: ["{apps,bench,examples,packages,src,test}/**/*.test.ts"],
-          exclude: [SYSTEM, "**/node_modules/**", "packages/*/dist/**"],
-          // A process loads the modules once, and not for each of 200 files.
+          name: "integration",
+          include: INTEGRATION,
+          exclude: ["test/smoke/**", SYSTEM, ...NOT_SOURCES],
           isolate: false
         }
       },
       {
         extends: true,
-        test: {
-          name: "system",
-          include: [SYSTEM],
-          globalSetup: "test/support/programs.setup.ts"
-        }
+        test: { name: "system", include: [SYSTEM], globalSetup: "test/support/programs.setup.ts" }
       }
     ]
   }

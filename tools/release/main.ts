@@ -36,7 +36,7 @@ const release = async (folder: string): Promise<void> => {
   const here = { cwd: ROOT, env: process.env }
   const commit = (await sh("git describe --always --dirty", here)).trim()
   print(`Checking and packing ${version}, of commit ${commit}`)
-  await sh("npm run check && npm test -- test/repository && rm -rf tmp/release", here)
+  await sh("npm run check && npx vitest run test/repository && rm -rf tmp/release", here)
   const archives = await pack(join(ROOT, "tmp/release"))
   const { url: registry, stop } = await publish(archives, folder)
 
