@@ -91,7 +91,7 @@ describe("describeGraph", () => {
 })
 
 const range = (size: number, first = 1) => Array.from({ length: size }, (_, i) => first + i)
-const problemIn = (size: number, learners?: Learners) =>
+const findProblem = (size: number, learners?: Learners) =>
   checkGroup(makeQuorumSystem(range(size), "byzantine", undefined, {}, learners))
 
 describe("checkGroup", () => {
@@ -100,12 +100,12 @@ describe("checkGroup", () => {
     [16, 11],
     [31, 21]
   ])("accepts %i equal acceptors with quorums of %i, but not of one fewer", (size, needed) => {
-    expect(problemIn(size)).toBeUndefined()
+    expect(findProblem(size)).toBeUndefined()
     const of = range(size)
     const learners = (needed: number) =>
       graph({ red: { needed, of } }, agree("red", { needed, of }))
-    expect(problemIn(size, learners(needed))).toBeUndefined()
-    expect(problemIn(size, learners(needed - 1))?.reason).toMatch(/^invalid learner graph: /)
+    expect(findProblem(size, learners(needed))).toBeUndefined()
+    expect(findProblem(size, learners(needed - 1))?.reason).toMatch(/^invalid learner graph: /)
   })
 
   it("analyzes seven organizations of four nodes", () => {
@@ -114,16 +114,17 @@ describe("checkGroup", () => {
       of: range(7, 0).map((i) => ({ needed: 3, of: range(4, 1 + 4 * i) }))
     })
     const problem = (red: number, blue: number) =>
-      problemIn(28, graph({ red: most(red), blue: most(blue) }, agree("red blue", most(5))))?.reason
+      findProblem(28, graph({ red: most(red), blue: most(blue) }, agree("red blue", most(5))))
+        ?.reason
     expect(problem(5, 5)).toBeUndefined()
     expect(problem(5, 6)).toBeUndefined()
     expect(problem(4, 4)).toMatch(/^invalid learner graph: /)
   })
 
   it("rejects too many acceptors or learners", () => {
-    expect(problemIn(32)?.reason).toBe("too many acceptors: 32")
+    expect(findProblem(32)?.reason).toBe("too many acceptors: 32")
     const learners = Object.fromEntries(range(11).map((name) => [`l${name}`, threshold(1, "1")]))
-    expect(problemIn(1, graph(learners, agree("l1", threshold(1, "1"))))?.reason).toBe(
+    expect(findProblem(1, graph(learners, agree("l1", threshold(1, "1"))))?.reason).toBe(
       "too many learners: 11"
     )
   })
@@ -134,7 +135,7 @@ describe("checkGroup", () => {
       of: range(31).map((node) => ({ needed: 2, of: [node, 1 + ((node * step) % 31)] }))
     })
     const tangled = graph({ red: pairs(7) }, agree("red", pairs(12)))
-    expect(problemIn(31, tangled)?.reason).toBe("the learner graph is too complex to analyze")
+    expect(findProblem(31, tangled)?.reason).toBe("the learner graph is too complex to analyze")
   })
 })
 

@@ -30,7 +30,7 @@ const SPEC = hetpaxos(log).spec
 const signature = new Uint8Array(64)
 const proof = { clientKey: new Uint8Array(32), nonce: new Uint8Array(16), signature }
 
-const textOf = (value: string) => {
+const encodeText = (value: string) => {
   const { content } = StateMachine.encodeOperation(log, { operation: { case: "append", value } })
   return toBinary(OperationSchema, create(OperationSchema, { content }))
 }
@@ -40,10 +40,10 @@ const signed = (number: number) => ({
   session: encodeLane(makeSession(9)),
   index: number,
   method: methodId(`${PROTOCOL}/Submit`),
-  body: textOf(`${number}`),
+  body: encodeText(`${number}`),
   ...proof
 })
-const proposalOf = (requests: ReadonlyArray<ReturnType<typeof signed>>) => {
+const makeProposal = (requests: ReadonlyArray<ReturnType<typeof signed>>) => {
   const value = { case: "batch", value: create(BatchSchema, { requests: [...requests] }) } as const
   return toBinary(ProposalSchema, create(ProposalSchema, { slot: 1, value }))
 }
@@ -59,7 +59,7 @@ class Group extends EngineGroup {
 
   /** The faulty node sends a message in slot 1 to all others. */
   send(phase: "Propose" | "PromiseOrVote", round: number, body: Uint8Array): void {
-    const message = { ...messageOf(phase, round, body), sequence: ++this.sent, ackedBelow: 0 }
+    const message = { ...makeMessage(phase, round, body), sequence: ++this.sent, ackedBelow: 0 }
     for (const to of this.ids) if (to !== FAULTY) receive(this, to, FAULTY, message)
   }
 
@@ -80,7 +80,7 @@ class Group extends EngineGroup {
   /** Appends a text. Returns the nodes that answer. */
   append(index: number, ms = 2_000): Array<number> {
     this.replies.length = 0
-    const body = textOf(`${index}`)
+    const body = encodeText(`${index}`)
     const call = makeRequest(PROTOCOL, "Submit", {}, { index, ackedBelow: index, body, proof })
     for (const id of this.ids) this.call(id, call)
     this.pass(ms)
@@ -89,7 +89,7 @@ class Group extends EngineGroup {
       .sort()
   }
 }
-const messageOf = (phase: string, round: number, body: Uint8Array) => ({
+const makeMessage = (phase: string, round: number, body: Uint8Array) => ({
   ...({ kind: "phase", lane: "slots", index: 1 } as const),
   round,
   method: methodId(`${PROTOCOL}/${phase}`),
@@ -106,21 +106,21 @@ const padded = (message: Uint8Array): Uint8Array => {
 
 it("a client whose text fits no proposal does not stop the log", () => {
   const group = new Group()
-  const call = { session: makeSession(2), body: padded(textOf("a")), proof }
+  const call = { session: makeSession(2), body: padded(encodeText("a")), proof }
   for (const id of group.ids) group.call(id, makeRequest(PROTOCOL, "Submit", {}, call), 2)
   expect(group.append(1)).toEqual([1, 3, 4])
 })
 
 it("a leader that proposes more than a node can apply does not stop the log", () => {
   const group = new Group()
-  group.send("Propose", 0, proposalOf(Array.from({ length: 257 }, () => signed(1))))
+  group.send("Propose", 0, makeProposal(Array.from({ length: 257 }, () => signed(1))))
   expect(group.append(1)).toEqual([1, 3, 4])
 })
 
 /** Proposes `text`, appends another text, and returns the second text's position at each node. */
 const appendAfter = (text: ReturnType<typeof signed>) => {
   const group = new Group()
-  group.send("Propose", 0, proposalOf([text]))
+  group.send("Propose", 0, makeProposal([text]))
   expect(group.append(1)).toEqual([1, 3, 4])
   return group.replies.map(({ reply }) => {
     const result = fromBinary(ResultSchema, reply.body)
@@ -129,7 +129,7 @@ const appendAfter = (text: ReturnType<typeof signed>) => {
 }
 
 it("a leader cannot append a text that nodes would reject from a client as too long", () => {
-  const body = textOf("a".repeat(ENTRY_LENGTH_MAX + 1))
+  const body = encodeText("a".repeat(ENTRY_LENGTH_MAX + 1))
   expect(appendAfter({ ...signed(1), body })).toEqual([1, 1, 1])
 })
 
@@ -139,11 +139,11 @@ it("a leader can append a signed text although the client's acknowledgments are 
 
 it("a leader that has many proposals for one ballot does not use up the places of others", () => {
   const group = new Group()
-  const bodies = Array.from({ length: 64 }, (_, i) => proposalOf([signed(1 + i)]))
+  const bodies = Array.from({ length: 64 }, (_, i) => makeProposal([signed(1 + i)]))
   const proposals = bodies
     .map((body) => ({
       body,
-      name: digestMessage({ ...messageOf("Propose", 0, body), author: FAULTY })
+      name: digestMessage({ ...makeMessage("Propose", 0, body), author: FAULTY })
     }))
     .sort((a, b) => (decodeLane(a.name) < decodeLane(b.name) ? -1 : 1))
   for (const [position, { body, name }] of proposals.entries()) {

@@ -9,14 +9,14 @@ import { put } from "./kv/commands.ts"
 import { encodeCommand, ReplicatedStore } from "./kv/replicatedStore.ts"
 
 const submit = ReplicatedStore.spec.methods.find(({ name }) => name === "submit")!
-const bodyOf = (value: string) => submit.input.encode(encodeCommand(put("large", value)))
+const encodePut = (value: string) => submit.input.encode(encodeCommand(put("large", value)))
 
 it("refuses an operation that fits no proposal, which then delays no other", () => {
   const codes = new Set<string | undefined>()
   for (let length = 3_600; length <= 4_090; length += 10) {
     const group = new PaxosGroup(3)
     for (const id of group.ids)
-      group.again(id, 1, { session: makeSession(7), body: bodyOf("x".repeat(length)) })
+      group.again(id, 1, { session: makeSession(7), body: encodePut("x".repeat(length)) })
     codes.add(group.replies[0]?.reply.code)
     const before = group.applied(1)
     group.put(1)
@@ -28,7 +28,7 @@ it("refuses an operation that fits no proposal, which then delays no other", () 
 it("lets no client set the key and the version of its command", () => {
   const group = new PaxosGroup(3)
   // The fields 2 and 4 of a command, which an operation lacks.
-  const body = concatBytes(bodyOf("a"), Uint8Array.of(0x12, 1, 9, 0x20, 99))
+  const body = concatBytes(encodePut("a"), Uint8Array.of(0x12, 1, 9, 0x20, 99))
   for (const id of group.ids) group.again(id, 1, { body })
   const items = [...group.decided(1).values()].flat() as ReadonlyArray<{ command: Uint8Array }>
   const commands = items.map(({ command }) => getCodec(CommandSchema).decode(command))

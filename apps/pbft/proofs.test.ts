@@ -31,7 +31,7 @@ interface Prepared extends Signed {
   readonly view: number
 }
 /** What a node shows when it leaves for `view`. */
-interface Shown {
+interface ViewChangeProofs {
   readonly view: number
   readonly stable: (Signed & { readonly slot: number }) | undefined
   readonly prepared: ReadonlyArray<Prepared>
@@ -41,11 +41,11 @@ interface Begins extends Signed {
   readonly members: number
   readonly view: number
   readonly signedView: number
-  readonly shown: ReadonlyArray<Shown>
+  readonly shown: ReadonlyArray<ViewChangeProofs>
 }
 
 /** A quorum prepares one batch for a slot in a view. */
-const digestOf = ({ slot, view }: Prepared) => new Uint8Array(32).fill(1 + 16 * view + slot)
+const makeDigest = ({ slot, view }: Prepared) => new Uint8Array(32).fill(1 + 16 * view + slot)
 
 /** 2f + 1 of 3f + 1 nodes. In other groups so many that any two quorums share f + 1 nodes. */
 const isQuorum = ({ authors }: Signed, members: number): boolean => {
@@ -53,7 +53,7 @@ const isQuorum = ({ authors }: Signed, members: number): boolean => {
   return 2 * new Set(authors).size - members >= f + 1
 }
 
-const isProven = ({ view, stable, prepared }: Shown, members: number): boolean => {
+const isProven = ({ view, stable, prepared }: ViewChangeProofs, members: number): boolean => {
   if (stable && !(stable.phase === "Checkpoint" && isQuorum(stable, members))) return false
   const low = stable?.slot ?? 0
   for (const [i, one] of prepared.entries()) {
@@ -76,7 +76,7 @@ const viewOfPaper = (begins: Begins) => {
   for (let slot = low + 1; prepared.some((one) => one.slot >= slot); slot++) {
     const here = prepared.filter((one) => one.slot === slot)
     const last = here.find((one) => here.every((other) => other.view <= one.view))
-    digests.push(last === undefined ? NULL_DIGEST : digestOf(last))
+    digests.push(last === undefined ? NULL_DIGEST : makeDigest(last))
   }
   return { view, stableSlot: low, digests }
 }
@@ -100,7 +100,7 @@ const certificate = (
     votes: authors.map((author) => ({ author, signature }))
   })
 
-const changeOf = ({ view, stable, prepared }: Shown) =>
+const makeViewChange = ({ view, stable, prepared }: ViewChangeProofs) =>
   encoded(ViewChangeMessageSchema, {
     view,
     ...(stable && {
@@ -112,15 +112,15 @@ const changeOf = ({ view, stable, prepared }: Shown) =>
     }),
     prepared: prepared.map((one) => {
       const { slot, view: round } = one
-      const vote = { slot, view: round, digest: digestOf(one) }
+      const vote = { slot, view: round, digest: makeDigest(one) }
       return certificate(one, { index: slot, round }, encoded(VoteSchema, vote))
     })
   })
 
-const changesOf = (begins: Begins) => {
+const makeNewView = (begins: Begins) => {
   const { view, signedView, shown } = begins
   const viewChanges = certificate(begins, { index: 1, round: signedView }, new Uint8Array())
-  for (const [at, vote] of viewChanges.votes.entries()) vote.body = changeOf(shown[at]!)
+  for (const [at, vote] of viewChanges.votes.entries()) vote.body = makeViewChange(shown[at]!)
   return create(NewViewMessageSchema, { view, viewChanges })
 }
 
@@ -169,7 +169,7 @@ it("4.4: a view begins with what the paper says, or not at all", () => {
     const begins = drawn(random)
     const members = Array.from({ length: begins.members }, (_, at) => at + 1)
     const wanted = viewOfPaper(begins)
-    const begun = computeNewView(makeQuorumSystem(members, "byzantine"), changesOf(begins))
+    const begun = computeNewView(makeQuorumSystem(members, "byzantine"), makeNewView(begins))
     expect(begun?.view, `${i}`).toEqual(wanted)
     if (wanted !== undefined) proven++
   }
@@ -183,7 +183,7 @@ it("4.4: a node that was away gets the state with which the view begins", () => 
   const stable = { phase: "Checkpoint", authors: [1, 2, 3], slot: 4 } as const
   const shown = all.slice(1).map(() => ({ view: 1, stable, prepared: [] }))
   const begins = { phase: "ViewChange", authors: [2, 3, 4], members: 4, view: 1, shown } as const
-  const message = changesOf({ ...begins, signedView: 1 })
+  const message = makeNewView({ ...begins, signedView: 1 })
   const say = (kind: string) => (value: unknown) => [kind, value]
   const after = (applied: number, offered = 0) => {
     const [rule] = getRules(newView as AnyHandler)

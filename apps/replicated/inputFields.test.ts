@@ -21,7 +21,7 @@ interface Outbox {
 }
 type Send = (state: Outbox, input: any) => number | boolean
 const state = (): Outbox => ({ sent: [] })
-const serviceOf = (send: Send) => replicated({ name: "mail", state, commands: { send } })
+const makeService = (send: Send) => replicated({ name: "mail", state, commands: { send } })
 const store: Send = ({ sent }, input) => sent.push(input)
 const storing = (fields: Record<string, Schema.Codec<any>>) =>
   command(Schema.toStandardSchemaV1(Schema.Struct(fields)), store)
@@ -35,7 +35,7 @@ const ABOUT = {
   stateBytesMax: 2 ** 20
 }
 
-const orderOf = ({ program }: { readonly program: Program<Outbox> }, given: unknown) => {
+const makeRequest = ({ program }: { readonly program: Program<Outbox> }, given: unknown) => {
   const input = encodeState(given)
   const call = digestCall("send", input)
   return create(CommandRequestSchema, {
@@ -45,7 +45,7 @@ const orderOf = ({ program }: { readonly program: Program<Outbox> }, given: unkn
     ...describeCaller(program, "send", input)
   })
 }
-const replicaOf = ({ program }: { readonly program: Program<Outbox> }) =>
+const makeReplica = ({ program }: { readonly program: Program<Outbox> }) =>
   executeByzantine(
     program,
     () => {},
@@ -82,7 +82,7 @@ describe.each<{ added: string; old: Send; next: Send; input: object; reason: Reg
     reason: /by: Expected/
   }
 ])("a call with a new $added", ({ input, reason, ...sends }) => {
-  const [old, next] = [serviceOf(sends.old), serviceOf(sends.next)]
+  const [old, next] = [makeService(sends.old), makeService(sends.next)]
 
   it("is rejected by an old leader, and accepted once the leader is upgraded", async () => {
     const group = new MemoryGroup("crash", old)
@@ -97,9 +97,9 @@ describe.each<{ added: string; old: Send; next: Send; input: object; reason: Reg
   })
 
   it("is rejected by an old Byzantine replica, which halts if it commits anyway", () => {
-    const order = orderOf(next, input)
-    expect(replicaOf(next).validate!(order, false)).toBeUndefined()
-    const { validate, initial, apply } = replicaOf(old)
+    const order = makeRequest(next, input)
+    expect(makeReplica(next).validate!(order, false)).toBeUndefined()
+    const { validate, initial, apply } = makeReplica(old)
     expect(validate!(order, false)).toMatch(reason)
     expect(() => apply(initial(), order, ABOUT)).toThrow("cannot interpret a committed log entry")
   })
@@ -107,14 +107,14 @@ describe.each<{ added: string; old: Send; next: Send; input: object; reason: Reg
 
 describe.each(MODES)("a %s group whose replicas run the same code", (mode) => {
   it("accepts a field that the command reads only sometimes", async () => {
-    const service = serviceOf(({ sent }, input) => input.isDraft || sent.push(input.to))
+    const service = makeService(({ sent }, input) => input.isDraft || sent.push(input.to))
     const input = { isDraft: true, to: "ann" }
     expect(await new MemoryGroup(mode, service).call(2, "send", input)).toBe(true)
-    expect(replicaOf(service).validate!(orderOf(service, input), false)).toBeUndefined()
+    expect(makeReplica(service).validate!(makeRequest(service, input), false)).toBeUndefined()
   })
 
   it("treats inputs that differ only in key order as equal under one idempotency key", async () => {
-    const group = new MemoryGroup(mode, serviceOf(store))
+    const group = new MemoryGroup(mode, makeService(store))
     expect(
       await group.call(1, "send", { a: 1, b: { c: 2, d: 3 } }, { idempotencyKey: "key" })
     ).toBe(1)
@@ -124,7 +124,7 @@ describe.each(MODES)("a %s group whose replicas run the same code", (mode) => {
   })
 
   it("applies a schema's transformation exactly once", async () => {
-    const group = new MemoryGroup(mode, serviceOf(storing({ count: Schema.FiniteFromString })))
+    const group = new MemoryGroup(mode, makeService(storing({ count: Schema.FiniteFromString })))
     await group.call(2, "send", { count: "7" })
     expect(group.replica(3).instance.state).toEqual({ sent: [{ count: 7 }] })
   })
@@ -148,7 +148,7 @@ describe("checkInput", () => {
 
 describe("a Byzantine replica", () => {
   it("rejects a newer version's field alike before and after its own upgrade", () => {
-    const old = serviceOf(({ sent }, { to }) => sent.push(to))
+    const old = makeService(({ sent }, { to }) => sent.push(to))
     const send: Send = ({ sent }, { to, dryRun }) => dryRun || sent.push(to)
     const next = replicated({
       name: "mail",
@@ -159,8 +159,8 @@ describe("a Byzantine replica", () => {
       state,
       commands: { send }
     })
-    const order = orderOf(next, { to: "ann", dryRun: true })
-    for (const { validate, initial, apply } of [old, next].map(replicaOf)) {
+    const order = makeRequest(next, { to: "ann", dryRun: true })
+    for (const { validate, initial, apply } of [old, next].map(makeReplica)) {
       const machine = initial()
       expect(validate!(order, false)).toBeUndefined()
       expect(apply(machine, order, ABOUT).rejection).toMatchObject({ statusCode: 503 })
@@ -170,9 +170,9 @@ describe("a Byzantine replica", () => {
 
   it("does not halt on an order that it admitted, even if its schema reads the clock", () => {
     const isFuture = Schema.makeFilter((atMs: number) => atMs > Date.now())
-    const service = serviceOf(storing({ atMs: Schema.Number.check(isFuture) }))
-    const order = { ...orderOf(service, { atMs: 5 }), timeMs: 0 }
-    const { validate, initial, apply } = replicaOf(service)
+    const service = makeService(storing({ atMs: Schema.Number.check(isFuture) }))
+    const order = { ...makeRequest(service, { atMs: 5 }), timeMs: 0 }
+    const { validate, initial, apply } = makeReplica(service)
     expect(validate!(order, false)).toBeUndefined()
     expect(apply(initial(), order, { ...ABOUT, timeMs: 9 }).failure?.statusCode).toBe(400)
   })
@@ -195,10 +195,10 @@ describe("preflight", () => {
         outcomes
       })
     })
-    const service = serviceOf(({ sent }, { to, cc }) => sent.push(to, cc))
+    const service = makeService(({ sent }, { to, cc }) => sent.push(to, cc))
     const reasons = []
     for (const input of [{ to: "ann" }, { to: "bob" }, { cc: "ann" }, { cc: "ann" }])
-      reasons.push(await objection(orderOf(service, input)))
+      reasons.push(await objection(makeRequest(service, input)))
     expect(reasons).toEqual([undefined, undefined, "no cc", "no cc"])
     expect(asked).toEqual([false, true, true])
   })

@@ -7,7 +7,7 @@ import { applyEntry, makeMachine } from "./stateMachine.ts"
 const program = { version: 1, initial: () => ({ bookings: 0 }), migrate: {}, commands: {} }
 
 /** An instance of a group of which a test needs only some functions. */
-const instanceOf = (port: Partial<GroupPort>) => {
+const makeReplica = (port: Partial<GroupPort>) => {
   const never = (): never => expect.unreachable()
   return new ServiceReplica(program, {
     self: 1,
@@ -30,14 +30,14 @@ const instanceOf = (port: Partial<GroupPort>) => {
 }
 
 it("tells a state once, also before the first command", async () => {
-  const states = instanceOf({}).states()
+  const states = makeReplica({}).states()
   expect(await states.next()).toEqual({ done: false, value: { bookings: 0 } })
   const waits = new Promise((resolve) => setImmediate(resolve, "it waits"))
   expect(await Promise.race([states.next(), waits])).toBe("it waits")
 })
 
 it("tells whether it has the newest state, also while nobody answers", async () => {
-  const cutOff = instanceOf({
+  const cutOff = makeReplica({
     readIndex: () => new Promise(() => {}),
     startTimer: (_, late) => {
       late()
@@ -45,11 +45,11 @@ it("tells whether it has the newest state, also while nobody answers", async () 
     }
   })
   expect(await cutOff.catchUpWithin(1_000)).toBe(false)
-  expect(await instanceOf({ readIndex: async () => 0 }).catchUpWithin(1_000)).toBe(true)
+  expect(await makeReplica({ readIndex: async () => 0 }).catchUpWithin(1_000)).toBe(true)
 })
 
 it("fails a read with the cause of a halt, and not with a timeout", async () => {
-  const halted = instanceOf({ readIndex: () => Promise.reject(new Error("no links")) })
+  const halted = makeReplica({ readIndex: () => Promise.reject(new Error("no links")) })
   halted.close(new Error("the disk is full"))
   const error = await halted.confirmRead().catch((it) => it)
   expect(error).toBeInstanceOf(OutcomeUnknownError)
@@ -57,7 +57,7 @@ it("fails a read with the cause of a halt, and not with a timeout", async () => 
 })
 
 it("answers a caller once it has the entry, also before the leader has told", async () => {
-  const instance = instanceOf({ leader: () => 2, forward: () => new Promise(() => {}) })
+  const instance = makeReplica({ leader: () => 2, forward: () => new Promise(() => {}) })
   const call = instance.call("book", encodeState(null), {}, "1")
   const machine = makeMachine<{ bookings: number }>()
   const entry = {
@@ -75,7 +75,7 @@ it("answers a caller once it has the entry, also before the leader has told", as
 })
 
 it("fails a call with OutcomeUnknownError if its result has left the history", async () => {
-  const instance = instanceOf({
+  const instance = makeReplica({
     leader: () => 2,
     forward: async () => ({ kind: "executed", index: 0 })
   })

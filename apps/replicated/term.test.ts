@@ -12,7 +12,7 @@ interface Seats {
   plan?: string
 }
 const PLAN = "x".repeat(100)
-const programOf = (version: number): Program<Seats> => ({
+const makeProgram = (version: number): Program<Seats> => ({
   version,
   initial: () => ({ owners: {}, bookings: 0, ...(version === 2 && { plan: PLAN }) }),
   migrate: { 2: (old: Seats) => void (old.plan = PLAN) },
@@ -40,7 +40,7 @@ class Group {
   private readonly came = new Map<string, number>()
   private names = 0
   readonly nodes = [1, 1, 2].map((version) => ({
-    program: programOf(version),
+    program: makeProgram(version),
     machine: makeMachine<Seats>(),
     term: undefined as Term<Seats> | undefined,
     catchingUp: [] as Array<{ readonly number: number; readonly length: number }>,
@@ -160,7 +160,7 @@ describe("a term whose migration fails on a newer state", () => {
     const lead = (version: number) =>
       new Term({
         machine,
-        program: programOf(version),
+        program: makeProgram(version),
         partBytes: 1_000,
         now: () => 0,
         stateBytesMax: 300,

@@ -26,20 +26,20 @@ it("fewer than six values have only a range", () => {
   expect(computeInterval([7])).toEqual({ median: 7, low: 7, high: 7, sure: 0 })
 })
 
-const resultsOf = (bench: string, rates: ReadonlyArray<number>) =>
+const makeResults = (bench: string, rates: ReadonlyArray<number>) =>
   rates.map((opsPerSec, i) => {
     const own = { bench, opsPerSec, errors: 1, notWarm: i % 2 }
     return { links: "plaintext", cpuUsPerOp: 2, p99Us: opsPerSec, ...own } as unknown as Result
   })
 
 it("a ratio is that of each round, and an interval that has 1 shows no difference", () => {
-  const [one, other] = [resultsOf("one", [10, 30, 20]), resultsOf("other", [20, 20, 20])]
+  const [one, other] = [makeResults("one", [10, 30, 20]), makeResults("other", [20, 20, 20])]
   expect(formatRatio(computeRatio(one, other))).toBe(
     "one/other: 1 (0.5 to 1.5: equal) times the operations per second, " +
       "1 times the CPU of one, " +
       "1 (0.5 to 1.5: equal) times the latency of the slowest percent"
   )
-  expect(formatRatio(computeRatio(other, resultsOf("slow", [10, 5, 8])))).toMatch(
+  expect(formatRatio(computeRatio(other, makeResults("slow", [10, 5, 8])))).toMatch(
     /: 2.5 \(2 to 4\) times/
   )
 })
@@ -55,7 +55,7 @@ it("a row of the table has what all share once", () => {
     rssMiB: 70
   }
   const [one, other] = ["one", "other"].map((bench, i) =>
-    resultsOf(bench, [3000 - i * 1000]).map((result) => ({ ...result, ...point }))
+    makeResults(bench, [3000 - i * 1000]).map((result) => ({ ...result, ...point }))
   ) as [Array<Result>, Array<Result>]
   expect(formatComparisonRow([one[0]!, other[0]!], computeRatio(one, other))).toBe(
     "| one / other | 64 | 1 | 16 | disk | 3,000 / 2,000 | 2 | 0.5 | 70 | 0 | 1.5 |"
@@ -64,5 +64,5 @@ it("a row of the table has what all share once", () => {
 
 it("some rounds have medians, but errors add up, and so do cold starts", () => {
   const expected = { bench: "one", opsPerSec: 20, errors: 3, notWarm: 1 }
-  expect(computeMedians(resultsOf("one", [10, 30, 20]))).toMatchObject(expected)
+  expect(computeMedians(makeResults("one", [10, 30, 20]))).toMatchObject(expected)
 })

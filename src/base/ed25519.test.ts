@@ -8,9 +8,9 @@ import { isSmallOrder } from "./ed25519.ts"
 
 const P = 2n ** 255n - 19n
 const L = 2n ** 252n + 27742317777372353535851937790883648493n
-const bytesOf = (value: bigint): Uint8Array =>
+const makeBytes = (value: bigint): Uint8Array =>
   Uint8Array.from({ length: 32 }, (_, i) => Number((value >> BigInt(8 * i)) & 255n))
-const numberOf = (bytes: Uint8Array): bigint =>
+const toBigInt = (bytes: Uint8Array): bigint =>
   bytes.reduceRight((sum, byte) => sum * 256n + BigInt(byte), 0n)
 const sha512 = (...parts: ReadonlyArray<Uint8Array>): Uint8Array =>
   createHash("sha512").update(Buffer.concat(parts)).digest()
@@ -45,9 +45,9 @@ const signedWithoutNonce = (seed: Uint8Array, message: Uint8Array) => {
   const secret = sha512(seed).slice(0, 32)
   secret[0]! &= 248
   secret[31] = (secret[31]! & 127) | 64
-  const r = bytesOf(1n)
-  const k = numberOf(sha512(r, signer.publicKey, message)) % L
-  const s = bytesOf((k * numberOf(secret)) % L)
+  const r = makeBytes(1n)
+  const k = toBigInt(sha512(r, signer.publicKey, message)) % L
+  const s = makeBytes((k * toBigInt(secret)) % L)
   return { signer, signature: new Uint8Array([...r, ...s]) }
 }
 
@@ -56,13 +56,13 @@ const seed = new Uint8Array(32).fill(5)
 
 describe("points of small order", () => {
   it("are recognised in each of their encodings, and other points are not", () => {
-    const root = numberOf(
+    const root = toBigInt(
       Buffer.from("26e8958fc2b227b045c3f489f2ef98f0d5dfac05d3c63339b13802886d53fc05", "hex")
     )
     const near = Array.from({ length: 19 }, (_, i) => [BigInt(i), P + BigInt(i), P - BigInt(i + 1)])
     for (const y of [...near.flat(), root, P - root, root + 1n]) {
       for (const sign of [0n, 1n << 255n]) {
-        expect(isSmallOrder(bytesOf(y + sign)), String(y)).toBe(hasSmallOrder(y))
+        expect(isSmallOrder(makeBytes(y + sign)), String(y)).toBe(hasSmallOrder(y))
       }
     }
     const { publicKey } = generateKey()
@@ -82,7 +82,7 @@ describe("points of small order", () => {
   })
 
   it("are no key of a client", () => {
-    const clientKey = bytesOf(1n)
+    const clientKey = makeBytes(1n)
     const nonce = new Uint8Array(16)
     const session = encodeLane(
       makeSessionKey(9, computeSessionDigest(clientKey, scope.digest, nonce, 9))
@@ -97,9 +97,9 @@ describe("points of small order", () => {
 it("a message has one valid signature: S is reduced, and the sign of R counts", () => {
   const { signer } = signedWithoutNonce(seed, scope.digest)
   const signature = signer.sign(scope.digest)
-  const s = numberOf(signature.subarray(32))
+  const s = toBigInt(signature.subarray(32))
   for (const times of [1n, 2n, 7n]) {
-    const longer = new Uint8Array([...signature.subarray(0, 32), ...bytesOf(s + times * L)])
+    const longer = new Uint8Array([...signature.subarray(0, 32), ...makeBytes(s + times * L)])
     expect(verify(signer.publicKey, scope.digest, longer)).toBe(false)
   }
   const other = signature.slice()

@@ -12,38 +12,38 @@ const expectSame = (set: NodeSet, model: ReadonlySet<number>): void => {
 }
 
 /** The ranks of a small subset, given as bits. */
-const ranksOf = (size: number, subset: number): Array<number> =>
+const listRanks = (size: number, subset: number): Array<number> =>
   Array.from({ length: size }, (_, rank) => rank).filter((rank) => subset & (1 << rank))
 
 /** Sizes around the word boundaries, where the representation changes. */
 const sizes = [1, 2, 31, 32, 33, 63, 64, 65, 96, 100, 1023, 1024]
-const sizeOf = fc.constantFrom(...sizes)
+const arbSize = fc.constantFrom(...sizes)
 const ranksBelow = (size: number) => fc.uniqueArray(fc.nat(size - 1), { maxLength: size })
 
 describe("NodeSet", () => {
   it("behaves like a Set for every subset of up to 5 ranks", () => {
     for (let size = 0; size <= 5; size++) {
       for (let subset = 0; subset < 1 << size; subset++) {
-        const ranks = ranksOf(size, subset)
+        const ranks = listRanks(size, subset)
         const set = NodeSet.of(size, ranks)
         expect(set.ranks()).toEqual(ranks)
         expect(set.count).toBe(ranks.length)
-        expect(set.complement().ranks()).toEqual(ranksOf(size, ~subset))
+        expect(set.complement().ranks()).toEqual(listRanks(size, ~subset))
         for (let rank = 0; rank < size; rank++) {
           expect(set.has(rank)).toBe(ranks.includes(rank))
           expect(set.countBelow(rank)).toBe(ranks.filter((r) => r < rank).length)
         }
         for (let other = 0; other < 1 << size; other++) {
-          const right = NodeSet.of(size, ranksOf(size, other))
-          expect(set.minus(right).ranks()).toEqual(ranksOf(size, subset & ~other))
-          expect(set.clone().unionWith(right).ranks()).toEqual(ranksOf(size, subset | other))
+          const right = NodeSet.of(size, listRanks(size, other))
+          expect(set.minus(right).ranks()).toEqual(listRanks(size, subset & ~other))
+          expect(set.clone().unionWith(right).ranks()).toEqual(listRanks(size, subset | other))
         }
       }
     }
   })
 
   it("behaves like a Set in random runs of add and remove, at every word boundary", () => {
-    const steps = sizeOf.chain((size) =>
+    const steps = arbSize.chain((size) =>
       fc.tuple(fc.constant(size), fc.array(fc.tuple(fc.boolean(), fc.nat(size - 1))))
     )
     fc.assert(
@@ -61,7 +61,7 @@ describe("NodeSet", () => {
   })
 
   it("behaves like a Set in union, difference, complement, clone and before", () => {
-    const pairs = sizeOf.chain((size) =>
+    const pairs = arbSize.chain((size) =>
       fc.tuple(fc.constant(size), ranksBelow(size), ranksBelow(size))
     )
     fc.assert(

@@ -8,7 +8,7 @@ const UNCLEAR = "; it may have taken effect, or may still do so"
 const NONE = "; it had no effect"
 
 /** Calls node 1, plays its part with `play`, and lets the deadline pass. */
-const told = (client: TestClient, play: (client: TestClient) => void) => {
+const getOutcome = (client: TestClient, play: (client: TestClient) => void) => {
   const call = client.call({ targets: [1] })
   play(client)
   client.pass(5_000)
@@ -17,33 +17,34 @@ const told = (client: TestClient, play: (client: TestClient) => void) => {
   return { tookEffect: tookEffect(outcomes), text: describeEffect(outcomes) }
 }
 
-const refusing = (code: ErrorCode) => (client: TestClient) => client.fail(client.asked()[0]!, code)
+const rejectWith = (code: ErrorCode) => (client: TestClient) =>
+  client.fail(client.asked()[0]!, code)
 
 describe("a call that failed", () => {
   it("had no effect if no node got it", () => {
-    expect(told(new TestClient(), () => {})).toEqual({ tookEffect: "no", text: NONE })
+    expect(getOutcome(new TestClient(), () => {})).toEqual({ tookEffect: "no", text: NONE })
   })
 
   it("may have taken effect if a node got it and did not answer", () => {
     const unclear = { tookEffect: "maybe", text: UNCLEAR }
-    expect(told(new TestClient().up(1), () => {})).toEqual(unclear)
-    expect(told(new TestClient().up(1), (client) => client.down(1))).toEqual(unclear)
+    expect(getOutcome(new TestClient().up(1), () => {})).toEqual(unclear)
+    expect(getOutcome(new TestClient().up(1), (client) => client.down(1))).toEqual(unclear)
     // A refusal of the second attempt says nothing about the first one.
     const again = (client: TestClient): void => {
       client.asked()
       client.down(1)
       client.up(1)
-      refusing("unimplemented")(client)
+      rejectWith("unimplemented")(client)
     }
-    expect(told(new TestClient().up(1), again)).toEqual(unclear)
+    expect(getOutcome(new TestClient().up(1), again)).toEqual(unclear)
   })
 
   it("had none for certain after few codes, and after none of a node that may lie", () => {
     const codes = Object.keys(ERROR_CODES) as Array<ErrorCode>
     const certain = codes.filter(
       (code) =>
-        told(new TestClient().up(1), (client) => {
-          refusing(code)(client)
+        getOutcome(new TestClient().up(1), (client) => {
+          rejectWith(code)(client)
           // No further attempt.
           client.down(1)
         }).tookEffect === "no"
@@ -58,12 +59,12 @@ describe("a call that failed", () => {
     ])
     for (const code of certain) {
       const liar = new TestClient({ nodes: 4, model: "byzantine" }).up(1)
-      expect(told(liar, refusing(code)).tookEffect).toBe("maybe")
+      expect(getOutcome(liar, rejectWith(code)).tookEffect).toBe("maybe")
     }
   })
 
   it("leaves it to the answers of the nodes where handlers failed it", () => {
     const answered = { tookEffect: "maybe", text: "" }
-    expect(told(new TestClient().up(1), refusing("invalid_argument"))).toEqual(answered)
+    expect(getOutcome(new TestClient().up(1), rejectWith("invalid_argument"))).toEqual(answered)
   })
 })

@@ -149,7 +149,7 @@ class Run {
     if (this.held.length === 0) return
     const { random } = this
     const [attempt] = this.held.splice(random.below(this.held.length), 1)
-    const reply: Reply = { ...nameOf(attempt!), kind: "reply", body: Uint8Array.of(1) }
+    const reply: Reply = { ...toCallId(attempt!), kind: "reply", body: Uint8Array.of(1) }
     if (!badly) return this.deliver(attempt!, reply)
     const dice = random.below(10)
     if (dice === 0) this.deliver(attempt!, { ...reply, body: new Uint8Array(0) })
@@ -252,7 +252,7 @@ class Run {
   }
 }
 
-const nameOf = ({ request: { session, index } }: Attempt) => ({ session, index })
+const toCallId = ({ request: { session, index } }: Attempt) => ({ session, index })
 
 describe("a call table with broken links, lost, repeated and wrong replies", () => {
   it.each(Array.from({ length: 10 }, (_, i) => i * 10))(

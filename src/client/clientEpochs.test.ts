@@ -14,13 +14,13 @@ import { CallTable } from "./callTable.ts"
 import type { CallResult, CallSpec } from "./callTypes.ts"
 import { ClientEpochs } from "./clientEpochs.ts"
 
-const planOf = (number: number, ...members: ReadonlyArray<NodeId>): EpochPlan => ({
+const makePlan = (number: number, ...members: ReadonlyArray<NodeId>): EpochPlan => ({
   number,
   system: makeQuorumSystem(members, "byzantine"),
   description: Uint8Array.from([number, ...members])
 })
-const ONE = planOf(1, 1, 2, 3, 4)
-const TWO = planOf(2, 3, 4, 5, 6)
+const ONE = makePlan(1, 1, 2, 3, 4)
+const TWO = makePlan(2, 3, 4, 5, 6)
 
 class Client {
   readonly cores = new Map<number, CallTable>()

@@ -25,7 +25,7 @@ import { type ClientSession, IDLE_MS_MAX, SessionPool } from "./clientSession.ts
 const AHEAD = LIMITS.sessionAheadMsMax
 /** So far ahead sessions open while nodes without logs start. */
 const LATE = AHEAD - LIMITS.retryMsMin
-const sessionsOf = (asked: ReadonlyArray<SentRequest>) =>
+const countSessions = (asked: ReadonlyArray<SentRequest>) =>
   new Set(asked.map(({ message }) => message.session)).size
 
 describe("indexes", () => {
@@ -89,12 +89,12 @@ describe("indexes", () => {
     client.take()
     callGroup(client)
     const shared = client.asked()
-    expect(sessionsOf(shared)).toBe(1)
+    expect(countSessions(shared)).toBe(1)
     expect(getIndexes(shared)).toEqual([1, 1, 1])
     expect(shared[0]!.message).toBe(shared[2]!.message)
     client.call()
     const own = client.asked()
-    expect(sessionsOf([...shared, ...own])).toBe(4)
+    expect(countSessions([...shared, ...own])).toBe(4)
     expect(getIndexes(own)).toEqual([1, 2, 1])
   })
 })

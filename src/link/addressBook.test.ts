@@ -15,14 +15,14 @@ import {
   VERIFICATIONS_PER_SECOND
 } from "./addressBook.ts"
 
-const keyOf = (id: number): Uint8Array => toBigEndian(id, 4)
+const makeKey = (id: number): Uint8Array => toBigEndian(id, 4)
 const STRANGER = 99
 
 /** A fake signature is the signer's key followed by the message. */
 const announcement = (id: number, address: string, signer = id, group = "kv"): Announcement => ({
   address,
-  key: keyOf(id),
-  signature: concatBytes(keyOf(signer), announcementPreimage(group, address))
+  key: makeKey(id),
+  signature: concatBytes(makeKey(signer), announcementPreimage(group, address))
 })
 
 /** A book of members 1 and 2. `hosts` says whose key a probe of each address proves. */
@@ -41,15 +41,15 @@ const setup = (hosts: Record<string, number> = {}) => {
     probe: (address, done) =>
       void inFlight.push(() => {
         const id = world.hosts[address]
-        done(id === undefined ? undefined : keyOf(id))
+        done(id === undefined ? undefined : makeKey(id))
       }),
     onAddressChange: (key, address) => void world.moves.push(`${key} ${address}`)
   })
-  for (const id of [1, 2]) book.track(keyOf(id))
+  for (const id of [1, 2]) book.track(makeKey(id))
   const settle = (): void => {
     while (inFlight.length > 0) inFlight.shift()!()
   }
-  return { book, world, settle, addressOf: (id: number) => book.getAddress(keyOf(id)) }
+  return { book, world, settle, addressOf: (id: number) => book.getAddress(makeKey(id)) }
 }
 
 describe.each([
@@ -64,7 +64,7 @@ describe.each([
     for (const address of ["x:1", "nobody:1", "a:1"]) report(book, 1, address)
     expect(addressOf(1)).toBeUndefined()
     settle()
-    expect(world.moves).toEqual([`${toHex(keyOf(1))} a:1`])
+    expect(world.moves).toEqual([`${toHex(makeKey(1))} a:1`])
     expect([1, 2, STRANGER].map(addressOf)).toEqual(["a:1", undefined, undefined])
   })
 
@@ -173,7 +173,7 @@ describe("AddressBook under attack", () => {
     const { book, world, settle } = setup(Object.fromEntries(aliases.map((it) => [it, 1])))
     // A PBFT group of 31 nodes tolerates 10 Byzantine members.
     const byzantine = Array.from({ length: 10 }, (_, i) => i + 2)
-    for (const id of byzantine) book.track(keyOf(id))
+    for (const id of byzantine) book.track(makeKey(id))
     const seconds = 30
     let handshakes = 0
     for (; world.nowMs < 1_000 * seconds; world.nowMs += 1_000) {
@@ -202,8 +202,8 @@ describe("AddressBook under attack", () => {
     const { book, settle, addressOf } = setup({ "a:1": 1, "b:1": 2 })
     for (const address of ["a:1", "b:1"]) book.onListed(address)
     settle()
-    book.track(keyOf(1))
-    for (let id = 3; id <= MEMBERS_MAX + 1; id++) book.track(keyOf(id))
+    book.track(makeKey(1))
+    for (let id = 3; id <= MEMBERS_MAX + 1; id++) book.track(makeKey(id))
     expect([1, 2].map(addressOf)).toEqual(["a:1", undefined])
   })
 })

@@ -384,7 +384,7 @@ describe("a link without use", () => {
     const links = hosts.host("b")
     const [mute, idle] = [new End("x"), new End("y")]
     const events = [mute, idle].map((end) => links.accept(end))
-    events[1]!.onPacket(openingOf())
+    events[1]!.onPacket(makeOpeningPacket())
     hosts.pass(LIMITS.helloTimeoutMs + 50)
     expect(hosts.broke).toEqual([
       "opening: deadline_exceeded: the handshake took too long",
@@ -403,7 +403,7 @@ describe("a link without use", () => {
   })
 })
 
-const openingOf = (): Packet => {
+const makeOpeningPacket = (): Packet => {
   const ends: Array<End> = []
   const links = new LinkPool({
     limits: LIMITS,

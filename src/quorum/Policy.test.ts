@@ -14,7 +14,7 @@ interface Event {
 }
 type History = ReadonlyArray<Event>
 
-const systemOf = (n: number, model: FaultModel): QuorumSystem =>
+const makeSystem = (n: number, model: FaultModel): QuorumSystem =>
   makeQuorumSystem(
     Array.from({ length: n }, (_, rank) => 10 * (rank + 1)),
     model
@@ -27,7 +27,7 @@ interface Case {
   readonly policy: Policy.Policy<string, unknown>
   readonly answered: (replies: History, system: QuorumSystem, targets: NodeSet) => boolean
 }
-const ranksOf = (replies: History): ReadonlyArray<number> => replies.map(({ rank }) => rank)
+const listRanks = (replies: History): ReadonlyArray<number> => replies.map(({ rank }) => rank)
 const atLeast =
   (needed: (system: QuorumSystem, targets: NodeSet) => number): Case["answered"] =>
   (replies, system, targets) =>
@@ -37,7 +37,7 @@ const agreed =
   (replies, system) =>
     replies.some(({ reply }) => {
       const same = replies.filter((other) => other.reply === reply)
-      return enough(system).has(NodeSet.of(system.size, ranksOf(same)))
+      return enough(system).has(NodeSet.of(system.size, listRanks(same)))
     })
 /** A quorum that is no number: rank 0 and another one, or all but rank 0. */
 const lopsided = (system: QuorumSystem): Quorum => ({
@@ -73,7 +73,8 @@ const cases: ReadonlyArray<Case> = [
   }
 ]
 
-const repliesOf = (history: History): History => history.filter(({ reply }) => reply !== undefined)
+const filterReplies = (history: History): History =>
+  history.filter(({ reply }) => reply !== undefined)
 
 /** Tries all possible replies of the pending nodes, and tells whether any answers the call. */
 const possibleByFutures = (
@@ -88,7 +89,7 @@ const possibleByFutures = (
   return ["a", "b", "c", undefined].some((reply) => {
     const next = [...history, { rank, reply }]
     return (
-      (reply !== undefined && answered(repliesOf(next), system, targets)) ||
+      (reply !== undefined && answered(filterReplies(next), system, targets)) ||
       possibleByFutures(answered, next, rest, system, targets)
     )
   })
@@ -104,7 +105,8 @@ const walk = (one: Case, system: QuorumSystem, targets: NodeSet): number => {
     history.forEach(({ rank, reply }, i) => {
       if (reply === undefined) return
       const result = count.add(system.member(rank), reply)
-      const due = answers === 0 && one.answered(repliesOf(history.slice(0, i + 1)), system, targets)
+      const due =
+        answers === 0 && one.answered(filterReplies(history.slice(0, i + 1)), system, targets)
       if ((result !== undefined) !== due) throw new Error(`${one.name}: ${JSON.stringify(history)}`)
       if (due) answers++
     })
@@ -117,7 +119,7 @@ const walk = (one: Case, system: QuorumSystem, targets: NodeSet): number => {
     futures.set(key, possible)
     const seen = count.canSucceed(NodeSet.of(system.size, pending))
     if (seen !== possible) throw new Error(`${one.name} says ${seen}: ${JSON.stringify(history)}`)
-    if (count.received() > repliesOf(history).length) throw new Error("counts more than came")
+    if (count.received() > filterReplies(history).length) throw new Error("counts more than came")
     for (const rank of pending) {
       const rest = pending.filter((other) => other !== rank)
       for (const reply of ["a", "b", undefined]) visit([...history, { rank, reply }], rest)
@@ -132,7 +134,7 @@ describe("every policy", () => {
     for (const one of cases) {
       it(`${one.name} (${model}): ends as early as possible, in every order of n <= 4`, () => {
         for (let n = 1; n <= 4; n++) {
-          const system = systemOf(n, model)
+          const system = makeSystem(n, model)
           for (let size = 1; size <= n; size++) {
             // Take the last members, whose ranks differ from their places in the list.
             const ranks = Array.from({ length: size }, (_, i) => n - size + i)
@@ -155,18 +157,18 @@ describe("every policy", () => {
     )
     fc.assert(
       fc.property(call, ({ n, one, model, order, replies }) => {
-        const system = systemOf(n, model)
+        const system = makeSystem(n, model)
         const targets = everyone(system)
         const count = one.policy.start(system, targets)
         const history = order.map((rank, i) => ({ rank, reply: replies[i] }))
         for (let i = 0; i < history.length; i++) {
           const { rank, reply } = history[i]!
           const soFar = history.slice(0, i + 1)
-          const due = one.answered(repliesOf(soFar), system, targets)
+          const due = one.answered(filterReplies(soFar), system, targets)
           const result = reply === undefined ? undefined : count.add(system.member(rank), reply)
           expect(result !== undefined).toBe(due && reply !== undefined)
           if (due) return
-          const pending = targets.minus(NodeSet.of(n, ranksOf(soFar)))
+          const pending = targets.minus(NodeSet.of(n, listRanks(soFar)))
           expect(count.canSucceed(pending)).toBe(
             possibleByFutures(one.answered, soFar, pending.ranks(), system, targets)
           )
@@ -177,7 +179,7 @@ describe("every policy", () => {
   })
 
   it("counts one reply of each target, and none of others", () => {
-    const system = systemOf(4, "byzantine")
+    const system = makeSystem(4, "byzantine")
     const targets = NodeSet.of(4, [0, 1, 2])
     const never = Policy.fold<string, number>(
       0,
@@ -198,14 +200,14 @@ describe("every policy", () => {
 
   it("answers once, and later replies do not change the answer", () => {
     for (const { name, policy } of cases) {
-      const system = systemOf(4, "crash")
+      const system = makeSystem(4, "crash")
       const count = policy.start(system, everyone(system))
       const answers = [10, 20, 30, 40]
         .map((from) => count.add(from, "a"))
         .filter((a) => a !== undefined)
       expect(answers, name).toHaveLength(1)
     }
-    const system = systemOf(3, "crash")
+    const system = makeSystem(3, "crash")
     const count = Policy.majority<string>().start(system, everyone(system))
     count.add(30, "c")
     const result = count.add(10, "a")?.result
@@ -217,7 +219,7 @@ describe("every policy", () => {
   })
 
   it("starts each call anew, and copies the targets", () => {
-    const system = systemOf(3, "crash")
+    const system = makeSystem(3, "crash")
     const policy = Policy.majority<string>()
     const targets = everyone(system)
     const [one, other] = [policy.start(system, targets), policy.start(system, targets)]
@@ -228,7 +230,7 @@ describe("every policy", () => {
   })
 
   it("is impossible at once if the call goes to too few nodes", () => {
-    const system = systemOf(4, "byzantine")
+    const system = makeSystem(4, "byzantine")
     for (const { policy } of cases) {
       expect(policy.start(system, new NodeSet(4)).canSucceed(new NodeSet(4))).toBe(false)
     }
@@ -239,7 +241,7 @@ describe("every policy", () => {
   })
 
   it("tells how many replies it needs", () => {
-    const system = systemOf(7, "byzantine")
+    const system = makeSystem(7, "byzantine")
     const needed = cases.map(({ policy }) => policy.start(system, NodeSet.of(7, [0, 1, 2])).needed)
     expect(needed).toEqual([1, 2, 5, 3, 2, 3, 5, 2])
   })
@@ -291,7 +293,7 @@ describe("matching", () => {
   })
 
   it("compares keys by value, and answers with a reply of the group", () => {
-    const system = systemOf(4, "byzantine")
+    const system = makeSystem(4, "byzantine")
     const count = Policy.matching((r: Reply) => [r.key, "x"]).start(system, everyone(system))
     expect(count.add(10, reply(10, 1, 2))).toBeUndefined()
     expect(count.add(20, reply(20, 1, 3))).toBeUndefined()
@@ -302,7 +304,7 @@ describe("matching", () => {
 
   it("never answers with the replies of f faulty nodes alone", () => {
     for (const n of [4, 7, 10]) {
-      const system = systemOf(n, "byzantine")
+      const system = makeSystem(n, "byzantine")
       const count = Policy.matching((r: string) => r).start(system, everyone(system))
       for (let i = 0; i < system.faults; i++)
         expect(count.add(system.member(i), "lie")).toBeUndefined()
@@ -314,7 +316,7 @@ describe("matching", () => {
   })
 
   it("fails as soon as no value can get enough replies", () => {
-    const system = systemOf(4, "byzantine")
+    const system = makeSystem(4, "byzantine")
     const quorum = (s: QuorumSystem): Quorum => s.quorum
     const count = Policy.matching((r: string) => r, { quorum }).start(system, everyone(system))
     count.add(10, "a")
@@ -329,7 +331,7 @@ describe("matching", () => {
   })
 
   it("counts a reply whose key throws as equal to no other", () => {
-    const system = systemOf(4, "byzantine")
+    const system = makeSystem(4, "byzantine")
     const key = (r: { text?: string }): string => r.text!.trim()
     const count = Policy.matching(key).start(system, everyone(system))
     expect(count.add(10, {})).toBeUndefined()
@@ -359,7 +361,7 @@ describe("fold", () => {
   )
 
   it("builds the answer from one reply after the other until it is done", () => {
-    const system = systemOf(4, "crash")
+    const system = makeSystem(4, "crash")
     const count = sum.start(system, everyone(system))
     expect([count.add(10, 4), count.add(20, 5)]).toEqual([undefined, undefined])
     expect(count.received()).toBe(2)
@@ -375,7 +377,7 @@ describe("fold", () => {
       (list, reply, from) => [...list, `${from}: ${reply}`],
       (list, count) => seen.push([list.length, count]) === 0 || count === 2
     )
-    const system = systemOf(3, "crash")
+    const system = makeSystem(3, "crash")
     for (let call = 0; call < 2; call++) {
       const count = names.start(system, everyone(system))
       count.add(30, "c")
@@ -390,7 +392,7 @@ describe("fold", () => {
   })
 
   it("ignores a reply for which the step throws, and fails if no answer is left", () => {
-    const system = systemOf(3, "crash")
+    const system = makeSystem(3, "crash")
     const count = sum.start(system, everyone(system))
     count.add(10, 4)
     expect(count.add(20, 0.5)).toBeUndefined()

@@ -10,7 +10,10 @@ type Reply = readonly [from: number, reply: string, kind?: "tentative"]
 const system = makeQuorumSystem([1, 2, 3, 4], "byzantine")
 
 /** Returns the answers as text, with their levels; `!` marks the final one. */
-const answers = <A>(policy: Policy<string, A>, replies: ReadonlyArray<Reply>): Array<string> => {
+const listUpdates = <A>(
+  policy: Policy<string, A>,
+  replies: ReadonlyArray<Reply>
+): Array<string> => {
   const shown: Array<string> = []
   const show = ({ result, level, isFinal }: Correctable<A>): void => {
     const text = Array.isArray(result) ? result.map((v) => v.message).join("") : String(result)
@@ -35,15 +38,15 @@ describe("the answers of a correctable call", () => {
       [1, "a"],
       [2, "b"]
     ]
-    expect(answers(quorum(), replies)).toEqual(["1 c", "2 ac", "3 abc!"])
-    expect(answers(first(), replies)).toEqual(["1 c!"])
-    expect(answers(all(), replies)).toEqual(["1 c", "2 ac", "3 abc"])
+    expect(listUpdates(quorum(), replies)).toEqual(["1 c", "2 ac", "3 abc!"])
+    expect(listUpdates(first(), replies)).toEqual(["1 c!"])
+    expect(listUpdates(all(), replies)).toEqual(["1 c", "2 ac", "3 abc"])
     const longest = fold(
       "",
       (text, reply: string) => text + reply,
       (_, count) => count === 2
     )
-    expect(answers(longest, replies)).toEqual(["1 c", "2 ca!"])
+    expect(listUpdates(longest, replies)).toEqual(["1 c", "2 ca!"])
   })
 
   it("have more nodes behind them each time, and may correct each other", () => {
@@ -53,21 +56,21 @@ describe("the answers of a correctable call", () => {
       [3, "y"],
       [4, "y"]
     ]
-    expect(answers(same, replies)).toEqual(["1 x", "2 y", "3 y!"])
+    expect(listUpdates(same, replies)).toEqual(["1 x", "2 y", "3 y!"])
   })
 
   it("count a node once, however often it replies", () => {
     const chatty = Array.from({ length: 10 }, (): Reply => [1, "x", "tentative"])
-    expect(answers(same, chatty)).toEqual(["1 x"])
-    expect(answers(quorum(), chatty)).toEqual(["1 x"])
+    expect(listUpdates(same, chatty)).toEqual(["1 x"])
+    expect(listUpdates(quorum(), chatty)).toEqual(["1 x"])
   })
 
   it("improve with tentative replies, which end the call only if the policy says so", () => {
     const replies = [1, 2, 3].map((node): Reply => [node, "x", "tentative"])
-    expect(answers(same, replies)).toEqual(["1 x", "2 x", "3 x"])
+    expect(listUpdates(same, replies)).toEqual(["1 x", "2 x", "3 x"])
     const sooner = matching((reply: string) => reply, { tentative: true })
-    expect(answers(sooner, replies)).toEqual(["1 x", "2 x", "3 x!"])
+    expect(listUpdates(sooner, replies)).toEqual(["1 x", "2 x", "3 x!"])
     const corrected: ReadonlyArray<Reply> = [...replies, [1, "y"], [2, "y"], [3, "y"]]
-    expect(answers(same, corrected)).toEqual(["1 x", "2 x", "3 x", "3 y!"])
+    expect(listUpdates(same, corrected)).toEqual(["1 x", "2 x", "3 x", "3 y!"])
   })
 })

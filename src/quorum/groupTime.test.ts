@@ -6,11 +6,11 @@ import { makeQuorumSystem, type QuorumSystem } from "./QuorumSystem.ts"
 
 const YEAR_MS = 365 * 86_400_000
 
-const timeOf = (model: FaultModel, size: number, told: ReadonlyArray<number>) => {
+const computeTime = (model: FaultModel, size: number, told: ReadonlyArray<number>) => {
   const members = Array.from({ length: size }, (_, i) => i + 1)
-  return timeIn(makeQuorumSystem(members, model), told)
+  return makeClusterClock(makeQuorumSystem(members, model), told)
 }
-const timeIn = (system: QuorumSystem, told: ReadonlyArray<number>) => {
+const makeClusterClock = (system: QuorumSystem, told: ReadonlyArray<number>) => {
   const time = new ClusterClock(system, { nowMs: () => 1_000 })
   for (const [rank, nowMs] of told.entries()) time.record(rank, nowMs)
   return time
@@ -18,25 +18,25 @@ const timeIn = (system: QuorumSystem, told: ReadonlyArray<number>) => {
 
 describe("the group's time", () => {
   it("is that of the clock until a quorum has told its time", () => {
-    expect(timeOf("crash", 3, [7_000]).nowMs()).toBe(1_000)
-    expect(timeOf("byzantine", 4, [7_000, 7_000]).nowMs()).toBe(1_000)
+    expect(computeTime("crash", 3, [7_000]).nowMs()).toBe(1_000)
+    expect(computeTime("byzantine", 4, [7_000, 7_000]).nowMs()).toBe(1_000)
   })
 
   it("is the latest one in a crash group", () => {
-    expect(timeOf("crash", 3, [1_000, 301_000]).nowMs()).toBe(301_000)
+    expect(computeTime("crash", 3, [1_000, 301_000]).nowMs()).toBe(301_000)
   })
 
   it("does not follow f members of a Byzantine group that lie", () => {
     for (const lie of [0, YEAR_MS])
-      expect(timeOf("byzantine", 4, [5_000, 5_000, lie]).nowMs()).toBe(5_000)
+      expect(computeTime("byzantine", 4, [5_000, 5_000, lie]).nowMs()).toBe(5_000)
     const two = [5_000, YEAR_MS, 5_000, 2 * YEAR_MS, 5_000]
-    expect(timeOf("byzantine", 7, two).nowMs()).toBe(5_000)
+    expect(computeTime("byzantine", 7, two).nowMs()).toBe(5_000)
   })
 
   it("does not follow nodes that may all be faulty in the eyes of a learner", () => {
-    expect(timeIn(RED, [YEAR_MS, 5_000, 5_000, 5_000, YEAR_MS]).nowMs()).toBe(5_000)
-    expect(timeIn(RED, [7_000, 7_000, 5_000, 5_000, 0]).nowMs()).toBe(7_000)
-    const late = timeIn(RED, [7_000, 7_000])
+    expect(makeClusterClock(RED, [YEAR_MS, 5_000, 5_000, 5_000, YEAR_MS]).nowMs()).toBe(5_000)
+    expect(makeClusterClock(RED, [7_000, 7_000, 5_000, 5_000, 0]).nowMs()).toBe(7_000)
+    const late = makeClusterClock(RED, [7_000, 7_000])
     expect([late.countMissing(), late.nowMs()]).toEqual([1, 1_000])
     late.record(4, 7_000)
     expect([late.countMissing(), late.nowMs()]).toEqual([1, 1_000])
@@ -45,7 +45,7 @@ describe("the group's time", () => {
   })
 
   it("never goes back once it is held", () => {
-    const time = timeOf("crash", 3, [1_000, 9_000])
+    const time = computeTime("crash", 3, [1_000, 9_000])
     time.makeMonotonic()
     time.record(1, 2_000)
     expect(time.nowMs()).toBe(9_000)
@@ -54,8 +54,8 @@ describe("the group's time", () => {
   })
 
   it("at the start does not follow a clock of one's own that is wrong", () => {
-    expect(timeOf("crash", 3, [YEAR_MS, 5_000]).getStartMs(0)).toBe(5_000)
-    expect(timeOf("byzantine", 4, [YEAR_MS, 5_000, 2 * YEAR_MS]).getStartMs(0)).toBe(5_000)
-    expect(timeOf("crash", 1, [YEAR_MS]).getStartMs(0)).toBe(1_000)
+    expect(computeTime("crash", 3, [YEAR_MS, 5_000]).getStartMs(0)).toBe(5_000)
+    expect(computeTime("byzantine", 4, [YEAR_MS, 5_000, 2 * YEAR_MS]).getStartMs(0)).toBe(5_000)
+    expect(computeTime("crash", 1, [YEAR_MS]).getStartMs(0)).toBe(1_000)
   })
 })

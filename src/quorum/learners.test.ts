@@ -55,7 +55,7 @@ const subsets = (size: number): ReadonlyArray<NodeSet> =>
       Array.from({ length: size }, (_, rank) => rank).filter((rank) => bits & (1 << rank))
     )
   )
-const nodesOf = (set: NodeSet) => new Set(set.ranks().map((rank) => rank + 1))
+const toNodeIds = (set: NodeSet) => new Set(set.ranks().map((rank) => rank + 1))
 
 describe.each(Object.entries(GRAPHS))("%s", (_, [size, learners]) => {
   const names = Object.keys(learners.named)
@@ -83,7 +83,7 @@ describe.each(Object.entries(GRAPHS))("%s", (_, [size, learners]) => {
         return all
       }
       const expected = names.map((name) => [...reached(name, new Set())].sort())
-      const classes = getAgreementClasses(learners, nodesOf(faulty))
+      const classes = getAgreementClasses(learners, toNodeIds(faulty))
       const found = names.map((name) => classes.filter((one) => one.includes(name)).flat())
       expect(found.map((one) => one.toSorted())).toEqual(expected)
     }

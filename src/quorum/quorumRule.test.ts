@@ -9,13 +9,13 @@ const some = (needed: number, ...of: QuorumRule["of"]): QuorumRule => ({ needed,
 const every = (...of: QuorumRule["of"]): QuorumRule => some(of.length, ...of)
 
 const NODES = [1, 2, 3, 4, 5, 6, 7, 8, 9]
-const setOf = (nodes: ReadonlyArray<number>) =>
+const toNodeSet = (nodes: ReadonlyArray<number>) =>
   NodeSet.of(
     9,
     nodes.map((node) => node - 1)
   )
 const holds = (rule: QuorumRule, ...nodes: ReadonlyArray<number>): boolean =>
-  new RuleQuorum("", rule, (node) => node - 1).has(setOf(nodes))
+  new RuleQuorum("", rule, (node) => node - 1).has(toNodeSet(nodes))
 
 describe("a rule", () => {
   it("counts members", () => {

@@ -20,7 +20,7 @@ const waits = makeProtocol("p", { ask: ["multiparty", ({ wait }) => wait] })
 /** Ends a call when its client cancels it. */
 const slow = { ...waits, methods: waits.methods.map((it) => ({ ...it, abandon: true })) }
 
-const nodeOf = (nowMs: () => number, more: Partial<EndpointOptions<never>> = {}) =>
+const makeEndpoint = (nowMs: () => number, more: Partial<EndpointOptions<never>> = {}) =>
   new ReplicaEndpoint({
     group: { name: "g", digest, durable: false, keys: new Map() },
     self: 1,
@@ -41,7 +41,7 @@ const nodeOf = (nowMs: () => number, more: Partial<EndpointOptions<never>> = {})
 
 const start = (limits = LIMITS) => {
   let nowMs = NOW_MS
-  const node = nodeOf(() => nowMs, { limits })
+  const node = makeEndpoint(() => nowMs, { limits })
   node.boot()
   node.drain()
   nowMs = OPENED_MS
@@ -57,7 +57,7 @@ it("has room for the links of clients, however many calls come without a link", 
 
 it("is ready once the others can have told it how far they are", () => {
   let nowMs = OPENED_MS
-  const node = nodeOf(() => nowMs, { system: makeQuorumSystem([1, 2, 3], "crash") })
+  const node = makeEndpoint(() => nowMs, { system: makeQuorumSystem([1, 2, 3], "crash") })
   node.boot()
   node.drain()
   const channel = { ours: node.makeHello(), session: undefined, send: () => {} }
@@ -69,7 +69,7 @@ it("is ready once the others can have told it how far they are", () => {
 
 it("raises its watermark if it began without a log or a quorum, and its clock was slow", () => {
   let nowMs = NOW_MS
-  const node = nodeOf(() => nowMs, { system: makeQuorumSystem([1, 2, 3], "crash") })
+  const node = makeEndpoint(() => nowMs, { system: makeQuorumSystem([1, 2, 3], "crash") })
   const connect = (peer: number, aheadMs: number): number => {
     const channel = { ours: node.makeHello(), session: undefined, send: () => {} }
     node.makePort().onOpen(channel as never, { ...makeHello(peer), clockMs: nowMs + aheadMs })
@@ -89,7 +89,7 @@ it("names the next epoch where too few members are left of one that is over", ()
   let nowMs = NOW_MS
   const next = new Uint8Array(8).fill(2)
   const over = encodeRecord({ entries: [{ kind: "epoch", state: "over", next }] })
-  const node = nodeOf(() => nowMs, {
+  const node = makeEndpoint(() => nowMs, {
     group: { name: "g", digest, durable: true, keys: new Map() },
     system: makeQuorumSystem([1, 2, 3], "crash"),
     wal: openWithoutReplay(new SteppedDisk(writeWalFiles([[...over]]))) as Wal

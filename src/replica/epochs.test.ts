@@ -7,16 +7,16 @@ import type { EpochPlan, EpochState, EpochStatus } from "../wire/messages/epochS
 import type { EndpointChannel } from "./endpoint.ts"
 import { type EpochEndpoint, Epochs } from "./epochs.ts"
 
-const planOf = (number: number, ...members: ReadonlyArray<NodeId>): EpochPlan => ({
+const makePlan = (number: number, ...members: ReadonlyArray<NodeId>): EpochPlan => ({
   number,
   system: makeQuorumSystem(members, "byzantine"),
   description: Uint8Array.from([number, ...members])
 })
-const ONE = planOf(1, 1, 2, 3, 4)
-const TWO = planOf(2, 2, 3, 4, 5)
+const ONE = makePlan(1, 1, 2, 3, 4)
+const TWO = makePlan(2, 2, 3, 4, 5)
 /** Has the number of `TWO`, but different members. */
-const RIVAL = planOf(2, 2, 3, 4, 6)
-const PLANS = [ONE, TWO, planOf(3, 1, 2, 3, 4), planOf(4, 1, 3, 4, 5)]
+const RIVAL = makePlan(2, 2, 3, 4, 6)
+const PLANS = [ONE, TWO, makePlan(3, 1, 2, 3, 4), makePlan(4, 1, 3, 4, 5)]
 const STATE = {} as Snapshot
 const LINGER = LIMITS.epochLingerMs
 
@@ -165,7 +165,7 @@ describe("an announced epoch", () => {
 
   it("begins also after the next one, because others still finish calls in it", () => {
     const host = new Host(5)
-    const next = planOf(3, 2, 3, 4, 5)
+    const next = makePlan(3, 2, 3, 4, 5)
     host.epochs.announce(TWO)
     host.epochs.announce(next)
     host.epochs.activate(3)
@@ -179,7 +179,7 @@ describe("an announced epoch", () => {
   it("waits after a restart until it can have heard of the others", () => {
     const host = new Host(5)
     host.epochs.announce(TWO)
-    host.epochs.announce(planOf(3, 2, 3, 4, 5))
+    host.epochs.announce(makePlan(3, 2, 3, 4, 5))
     host.hear(3, "active", undefined, 5)
     expect(host.tick(LINGER - 1)).toEqual(["open 2", "open 3"])
     expect(host.tick(1)).toEqual(["drop 2"])
@@ -196,7 +196,7 @@ describe("an announced epoch", () => {
     const host = new Host(2, 1)
     host.epochs.announce(ONE)
     host.epochs.announce(TWO)
-    host.epochs.announce({ ...planOf(2, 1, 2, 3, 5), system: TWO.system })
+    host.epochs.announce({ ...makePlan(2, 1, 2, 3, 5), system: TWO.system })
     host.epochs.activate(3)
     expect(host.tick()).toEqual([
       "epoch 1 has ended here",
@@ -244,7 +244,7 @@ describe("an announced epoch that is given up", () => {
   it("stays also at one that knows an earlier change, which was given up, too", () => {
     const host = new Host(5)
     host.epochs.announce(TWO)
-    host.epochs.announce(planOf(3, 2, 3, 4, 5))
+    host.epochs.announce(makePlan(3, 2, 3, 4, 5))
     host.epochs.cancel(3)
     expect(host.tick()).toEqual(["open 2", "open 3"])
   })
@@ -465,9 +465,9 @@ describe("an epoch of applications", () => {
     host.hear(1, "over", TWO, 1, 2, 3)
     host.hear(2, "active", undefined, 2, 5)
     expect(host.tick()).toEqual(["begin 2 after 1"])
-    host.epochs.add(planOf(11, 2, 3, 4, 5))
+    host.epochs.add(makePlan(11, 2, 3, 4, 5))
     expect(host.tick(2 * LIMITS.callTimeoutMs)).toEqual(["open 11"])
-    host.epochs.add(planOf(12, 2, 3, 4, 5))
+    host.epochs.add(makePlan(12, 2, 3, 4, 5))
     expect(host.tick()).toEqual(["open 12", "drop 1"])
   })
 
@@ -555,7 +555,7 @@ describe("a member that was away while its epoch ended", () => {
   })
   it("deletes no log because others have gone on, whoever they are", () => {
     for (const left of [1, 3]) {
-      const alone = planOf(2, left)
+      const alone = makePlan(2, left)
       PLANS.push(alone)
       for (const self of [1, 2, 3, 4].filter((id) => id !== left)) {
         const host = new Host(self as NodeId, 0, true)
@@ -676,7 +676,7 @@ describe("two epochs that were announced with the same number", () => {
 })
 
 describe("the limit epochsMax", () => {
-  const later = (number: number): EpochPlan => planOf(number, 2, 3, 4, 5)
+  const later = (number: number): EpochPlan => makePlan(number, 2, 3, 4, 5)
 
   it("rejects an announcement, but leaves room for epochs that the group has chosen", () => {
     const host = new Host(5)

@@ -21,9 +21,9 @@ const limits = {
 
 const node = (options: PenaltyOptions = {}, model: FaultModel = "byzantine", n = 4) => {
   const members = Array.from({ length: n }, (_, i) => i + 1)
-  return nodeIn(makeQuorumSystem(members, model), options)
+  return makeNode(makeQuorumSystem(members, model), options)
 }
-const nodeIn = (system: QuorumSystem, options: PenaltyOptions = {}) => {
+const makeNode = (system: QuorumSystem, options: PenaltyOptions = {}) => {
   const penalised: Array<Penalty> = []
   const reports: Array<string> = []
   const penalties = new Penalties({
@@ -39,7 +39,7 @@ const nodeIn = (system: QuorumSystem, options: PenaltyOptions = {}) => {
   return { penalties, penalised, reports, faults }
 }
 
-const evidenceOf = (author: number, signed: boolean): Evidence => {
+const makeEvidence = (author: number, signed: boolean): Evidence => {
   const [first, second] = ["a", "b"].map((text) =>
     signAs(author, echo(1, { index: 1, body: new TextEncoder().encode(text) }))
   )
@@ -229,7 +229,7 @@ describe("a member that breaks the protocol", () => {
   })
 
   it("is kept out if the node's learner needs no link to it, whoever else is out", () => {
-    const { penalties, faults } = nodeIn(RED)
+    const { penalties, faults } = makeNode(RED)
     for (const member of [2, 3, 5]) faults(member, 1_000)
     expect(penalties.getBanned(1_500)).toEqual([2, 5])
   })
@@ -241,7 +241,7 @@ describe("evidence of an equivocation", () => {
     const onEvidence = ({ signatures }: Evidence) => reports.push(signatures !== undefined)
     const { penalties, penalised } = node({ onEvidence }, "crash")
     for (const signed of [true, false]) {
-      penalties.recordFault(3, "equivocation", 1_000, evidenceOf(3, signed))
+      penalties.recordFault(3, "equivocation", 1_000, makeEvidence(3, signed))
     }
     expect(reports).toEqual([true, false])
     expect(penalised).toEqual([])

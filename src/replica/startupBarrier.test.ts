@@ -4,7 +4,7 @@ import type { FaultModel } from "../quorum/FaultModel.ts"
 import { makeQuorumSystem } from "../quorum/QuorumSystem.ts"
 import { StartupBarrier } from "./startupBarrier.ts"
 
-const gateOf = (model: FaultModel, size: number, durable = true) => {
+const makeBarrier = (model: FaultModel, size: number, durable = true) => {
   const time = { nowMs: 5_000 }
   const members = Array.from({ length: size }, (_, i) => i + 1)
   const clock = { nowMs: () => time.nowMs }
@@ -14,7 +14,7 @@ const gateOf = (model: FaultModel, size: number, durable = true) => {
 
 describe("a restarted node", () => {
   it("begins alone where it is the whole group", () => {
-    expect(gateOf("crash", 1).gate.isOpen).toBe(true)
+    expect(makeBarrier("crash", 1).gate.isOpen).toBe(true)
   })
 
   it.each([
@@ -23,7 +23,7 @@ describe("a restarted node", () => {
     ["byzantine", 4, 2],
     ["byzantine", 7, 4]
   ] as const)("of a %s group of %i waits for all others, and later for %i", (model, size, few) => {
-    const [all, some] = [gateOf(model, size), gateOf(model, size)]
+    const [all, some] = [makeBarrier(model, size), makeBarrier(model, size)]
     for (let rank = 1; rank < size; rank++) {
       expect(all.gate.isOpen).toBe(false)
       all.gate.confirm(rank)
@@ -38,7 +38,7 @@ describe("a restarted node", () => {
   })
 
   it("of a group without disks begins with the first quorum, or alone if nobody comes", () => {
-    const [some, alone] = [gateOf("byzantine", 4, false), gateOf("byzantine", 4, false)]
+    const [some, alone] = [makeBarrier("byzantine", 4, false), makeBarrier("byzantine", 4, false)]
     some.gate.confirm(1)
     expect(some.gate.isOpen).toBe(false)
     some.gate.confirm(2)
@@ -49,13 +49,13 @@ describe("a restarted node", () => {
   })
 
   it("stops once a correct member has received what its log lacks", () => {
-    expect(gateOf("crash", 3).gate.deny(1)).toBe(true)
-    const { gate } = gateOf("byzantine", 4)
+    expect(makeBarrier("crash", 3).gate.deny(1)).toBe(true)
+    const { gate } = makeBarrier("byzantine", 4)
     expect([gate.deny(1), gate.deny(1), gate.deny(2)]).toEqual([false, false, true])
   })
 
   it("does not wait for a Byzantine member that claims to have received more", () => {
-    const { gate } = gateOf("byzantine", 4)
+    const { gate } = makeBarrier("byzantine", 4)
     gate.deny(1)
     gate.confirm(2)
     gate.confirm(3)

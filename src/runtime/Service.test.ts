@@ -26,7 +26,7 @@ const recorder = () => {
   return { specs, kv: makeClient(Kv.descriptor, port) as KvClient, port }
 }
 /** The answers of the nodes, in order. A string is a reply. */
-const answering = (...texts: ReadonlyArray<string | HandlerError>) =>
+const mockReplies = (...texts: ReadonlyArray<string | HandlerError>) =>
   ReliableBroadcast.mock({
     broadcast: (_, node) => {
       const text = texts[node - 1]
@@ -40,13 +40,13 @@ describe("without a policy", () => {
     Effect.gen(function* () {
       const { text } = yield* broadcast
       assert.equal(text, "a")
-    }).pipe(Effect.provide(answering("x", "a", "y", "a")))
+    }).pipe(Effect.provide(mockReplies("x", "a", "y", "a")))
   )
   it.effect("a multiparty call on which all differ has no answer", () =>
     Effect.gen(function* () {
       const { needed, received } = yield* Effect.flip(broadcast)
       assert.deepEqual([needed, received], [2, 1])
-    }).pipe(Effect.provide(answering("a", "b", "c", "d")))
+    }).pipe(Effect.provide(mockReplies("a", "b", "c", "d")))
   )
   it.effect("a quorum call gives the replies of a quorum", () =>
     Effect.gen(function* () {

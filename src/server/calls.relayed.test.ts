@@ -12,7 +12,7 @@ import {
 } from "../../test/support/engines.ts"
 
 const NOTHING = new Uint8Array(0)
-const shown = (index = 1, more: object = {}) => ({
+const makeRelayedRequest = (index = 1, more: object = {}) => ({
   session: encodeLane(makeSession(1)),
   index,
   method: methodId("op/run"),
@@ -35,7 +35,10 @@ const relaying = (relay: (request: any) => any = (it) => it) =>
         ({ message, self, forward, call }) =>
           self === 1
             ? [
-                forward.propose({ slot: call.index, request: relay(shown(call.index)) }),
+                forward.propose({
+                  slot: call.index,
+                  request: relay(makeRelayedRequest(call.index))
+                }),
                 forward.accept(message)
               ]
             : forward.accept(message),

@@ -41,9 +41,14 @@ const graph = (handler: PhaseSpec = tell, rounds: number | "latest" = 8, named =
   return { ...spec, methods: spec.methods.map((m) => ({ ...m, signed: m.name === "tell" })) }
 }
 
-type Told = PhaseMessage & { readonly author: number }
+type AuthoredMessage = PhaseMessage & { readonly author: number }
 /** A message as its author sends it. */
-const by = (author: number, round: number, text: string, ...named: ReadonlyArray<Told>): Told => ({
+const by = (
+  author: number,
+  round: number,
+  text: string,
+  ...named: ReadonlyArray<AuthoredMessage>
+): AuthoredMessage => ({
   kind: "phase",
   sequence: round + 1,
   lane: "slots",
@@ -60,7 +65,11 @@ const fresh = (limits = {}, ...gone: ReadonlyArray<number>) => {
   for (const id of gone) for (const other of nodes.ids) if (other !== id) nodes.cut(id, other)
   return nodes
 }
-const tellAll = (nodes: EngineGroup, to: number, ...messages: ReadonlyArray<Told>) => {
+const receiveAll = (
+  nodes: EngineGroup,
+  to: number,
+  ...messages: ReadonlyArray<AuthoredMessage>
+) => {
   for (const message of messages) receive(nodes, to, message.author, message)
 }
 /** Lets some ticks pass. */
@@ -76,7 +85,7 @@ const texts = (nodes: EngineGroup, id: number) => {
   return [...messages.values()].map(({ body }) => (jsonCodec.decode(body) as { text: string }).text)
 }
 const waiting = (nodes: EngineGroup, id: number) => nodes.engines.get(id)!.size()["orphans"]
-const asked = (nodes: EngineGroup, by: number) =>
+const listDigestRequests = (nodes: EngineGroup, by: number) =>
   nodes.outputs.flatMap(({ from, output }) =>
     from === by && output.kind === "send" && output.message.kind === "retransmitByDigest"
       ? [{ to: output.to, names: output.message.body.length / 32 }]
@@ -88,35 +97,35 @@ describe("a message that names others", () => {
     const nodes = fresh()
     const [a, b] = [by(2, 0, "a"), by(3, 0, "b")]
     const c = by(3, 1, "c", a, b)
-    tellAll(nodes, 1, by(4, 1, "d", c), c, a)
+    receiveAll(nodes, 1, by(4, 1, "d", c), c, a)
     expect([texts(nodes, 1), waiting(nodes, 1)]).toEqual([["a"], 2])
-    tellAll(nodes, 1, b)
+    receiveAll(nodes, 1, b)
     expect([texts(nodes, 1), waiting(nodes, 1)]).toEqual([["a", "b", "c", "d"], 0])
     pass(nodes)
-    expect(asked(nodes, 1)).toEqual([])
+    expect(listDigestRequests(nodes, 1)).toEqual([])
     expect(nodes.engines.get(1)!.state.orphans.expected.size).toBe(0)
   })
 
   it("makes the node ask its author for what is missing, then the other members in turn", () => {
     const nodes = fresh({}, 4)
     const [a, b] = [by(4, 0, "a"), by(4, 1, "b")]
-    tellAll(nodes, 2, a, b)
-    tellAll(nodes, 1, by(3, 0, "c", a, b))
+    receiveAll(nodes, 2, a, b)
+    receiveAll(nodes, 1, by(3, 0, "c", a, b))
     nodes.settle()
-    expect(asked(nodes, 1)).toEqual([])
+    expect(listDigestRequests(nodes, 1)).toEqual([])
     pass(nodes)
-    expect([texts(nodes, 1), asked(nodes, 1)]).toEqual([[], [{ to: 3, names: 2 }]])
+    expect([texts(nodes, 1), listDigestRequests(nodes, 1)]).toEqual([[], [{ to: 3, names: 2 }]])
     pass(nodes, 2)
     expect(texts(nodes, 1)).toEqual(["a", "b", "c"])
-    expect(asked(nodes, 1)).toHaveLength(2)
+    expect(listDigestRequests(nodes, 1)).toHaveLength(2)
   })
 
   it("a long chain comes at once: a member that answers is asked for the next message", () => {
     const nodes = fresh({}, 4)
     const chain = [by(4, 0, "0")]
     for (const round of [1, 2, 3, 4, 5]) chain.push(by(4, round, `${round}`, chain.at(-1)!))
-    tellAll(nodes, 2, ...chain)
-    tellAll(nodes, 1, by(2, 0, "last", chain.at(-1)!))
+    receiveAll(nodes, 2, ...chain)
+    receiveAll(nodes, 1, by(2, 0, "last", chain.at(-1)!))
     pass(nodes)
     expect(texts(nodes, 1)).toEqual(["0", "1", "2", "3", "4", "5", "last"])
   })
@@ -124,7 +133,7 @@ describe("a message that names others", () => {
   it("comes again after a restart, which forgets what waits", () => {
     const nodes = fresh({}, 4)
     const a = by(4, 0, "a")
-    tellAll(nodes, 2, a)
+    receiveAll(nodes, 2, a)
     nodes.call(
       2,
       makeRequest("graph", "say", { slot: 1, round: 0, text: "b", refs: [digestMessage(a)] })
@@ -142,10 +151,10 @@ describe("a message that names others", () => {
   it("P14: if nobody has what it names, others do not wait, and requests get rare", () => {
     const nodes = fresh()
     const lie = by(4, 0, "lie", by(4, 7, "no message"))
-    tellAll(nodes, 1, lie, by(2, 0, "a"), by(3, 0, "b", lie))
+    receiveAll(nodes, 1, lie, by(2, 0, "a"), by(3, 0, "b", lie))
     pass(nodes, 64)
     expect([texts(nodes, 1), waiting(nodes, 1)]).toEqual([["a"], 2])
-    expect(asked(nodes, 1).length).toBeLessThan(12)
+    expect(listDigestRequests(nodes, 1).length).toBeLessThan(12)
   })
 })
 
@@ -154,14 +163,14 @@ describe("two values of an author in one place", () => {
 
   it("the second one is handled if, and only if, others have built on it", () => {
     const nodes = fresh({}, 4)
-    tellAll(nodes, 2, second)
-    tellAll(nodes, 1, first, second, third)
+    receiveAll(nodes, 2, second)
+    receiveAll(nodes, 1, first, second, third)
     expect(texts(nodes, 1)).toEqual(["first"])
-    tellAll(nodes, 1, by(2, 1, "a", second))
+    receiveAll(nodes, 1, by(2, 1, "a", second))
     pass(nodes)
     expect(texts(nodes, 1)).toEqual(["first", "second", "a"])
     // Nobody waits for it any more.
-    tellAll(nodes, 1, second, third)
+    receiveAll(nodes, 1, second, third)
     expect(texts(nodes, 1)).toEqual(["first", "second", "a"])
     expect(nodes.engines.get(1)!.state.equivocations.all).toHaveLength(1)
   })
@@ -169,11 +178,11 @@ describe("two values of an author in one place", () => {
   it("P8: second values that wait have a share. What it drops is fetched again", () => {
     const nodes = fresh({ unresolvedMessagesMax: 2 }, 4)
     const rounds = [0, 1, 2, 3, 4, 5, 6, 7]
-    const chain: Array<Told> = []
+    const chain: Array<AuthoredMessage> = []
     for (const round of rounds) chain.push(by(4, round, `${round}`, ...chain.slice(-1)))
-    tellAll(nodes, 1, ...rounds.map((round) => by(4, round, "other")))
-    tellAll(nodes, 2, ...chain)
-    tellAll(nodes, 1, by(2, 0, "last", chain.at(-1)!))
+    receiveAll(nodes, 1, ...rounds.map((round) => by(4, round, "other")))
+    receiveAll(nodes, 2, ...chain)
+    receiveAll(nodes, 1, by(2, 0, "last", chain.at(-1)!))
     pass(nodes)
     const { counters } = nodes.engines.get(1)!
     expect([waiting(nodes, 1), counters["second_value_dropped"]]).toEqual([1, 5])
@@ -192,7 +201,7 @@ describe("a request for messages by name", () => {
     const nodes = fresh({ peerInFlightBytesMax: 100 })
     nodes.settle()
     const [a, b] = [by(4, 0, "a"), by(4, 1, "b")]
-    tellAll(nodes, 2, a, b)
+    receiveAll(nodes, 2, a, b)
     receive(nodes, 2, 1, wanted(concatBytes(digestMessage(a), digestMessage(b))))
     nodes.input(2, { kind: "turnEnd" })
     const [first, second] = [a, b].map((message) => ({ ...message, sequence: 0 }))
@@ -206,7 +215,7 @@ describe("a request for messages by name", () => {
     const nodes = fresh()
     nodes.settle()
     const a = by(4, 0, "a")
-    tellAll(nodes, 2, a)
+    receiveAll(nodes, 2, a)
     const name = digestMessage(a)
     for (const body of [new Uint8Array(0), name.subarray(1), new Uint8Array(32 * 100)])
       receive(nodes, 2, 1, wanted(body))
@@ -237,7 +246,7 @@ describe("an author's mistake", () => {
       4,
       "byzantine"
     )
-    tellAll(nodes, 1, by(3, 0, "b", by(2, 0, "a")))
+    receiveAll(nodes, 1, by(3, 0, "b", by(2, 0, "a")))
     expect([waiting(nodes, 1), nodes.engines.get(1)!.counters["handler_threw"]]).toEqual([1, 1])
   })
 

@@ -16,7 +16,7 @@ const NEXT = latin1Bytes("two")
 const stand = (nodes: EngineGroup, id: NodeId, state: EpochState): void =>
   nodes.input(id, { kind: "epoch", status: { kind: "epoch", state, next: NEXT } })
 const call = (text: string, index = 1) => makeRequest("rb", "broadcast", { text }, { index })
-const told = (nodes: EngineGroup): ReadonlyArray<string> =>
+const formatReplies = (nodes: EngineGroup): ReadonlyArray<string> =>
   nodes.replies.map(({ from, reply }) => `${from}: ${reply.code} ${decodeLane(reply.body)}`)
 const statuses = (nodes: EngineGroup, at: NodeId): ReadonlyArray<string> =>
   nodes.outputs.flatMap(({ from, output }) =>
@@ -28,7 +28,7 @@ describe("an engine in a closing epoch", () => {
     const nodes = new EngineGroup(bracha, 4, "byzantine")
     for (const id of nodes.ids) stand(nodes, id, "closing")
     for (const id of nodes.ids) nodes.call(id, call("a"))
-    expect(told(nodes)).toEqual([1, 2, 3, 4].map((id) => `${id}: epoch_closing two`))
+    expect(formatReplies(nodes)).toEqual([1, 2, 3, 4].map((id) => `${id}: epoch_closing two`))
     nodes.settle()
     expect(nodes.answers().filter((answer) => answer.includes("{"))).toHaveLength(4)
   })
@@ -54,7 +54,7 @@ describe("an engine in a closing epoch", () => {
     expect(nodes.engines.get(1)!.epoch).toMatchObject({ of: 1, status: { state: "over" } })
     stand(nodes, 1, "active")
     nodes.call(1, call("a"))
-    expect(told(nodes)).toEqual(["1: epoch_ended two"])
+    expect(formatReplies(nodes)).toEqual(["1: epoch_ended two"])
   })
 })
 
@@ -65,7 +65,7 @@ describe("an engine whose epoch is over", () => {
     for (const id of [1, 2, 3]) nodes.call(id, call("b", 2))
     stand(nodes, 4, "over")
     nodes.call(4, call("b", 2))
-    expect(told(nodes)).toEqual(["4: epoch_ended two"])
+    expect(formatReplies(nodes)).toEqual(["4: epoch_ended two"])
     nodes.settle()
     const full = nodes.answers().filter((answer) => answer.includes("{"))
     expect(full.map((answer) => answer[0]).join("")).toBe("1122334")
@@ -85,7 +85,7 @@ describe("an engine whose epoch is over", () => {
     nodes.call(1, call("a"))
     nodes.boot(1)
     nodes.call(1, call("a"))
-    expect(told(nodes)).toEqual(["1: epoch_ended two", "1: epoch_ended two"])
+    expect(formatReplies(nodes)).toEqual(["1: epoch_ended two", "1: epoch_ended two"])
     const finals = nodes.logs.get(1)!.flatMap(({ entries }) => entries)
     expect(finals.filter(({ kind }) => kind === "final")).toHaveLength(1)
   })
@@ -102,7 +102,7 @@ describe("an engine whose epoch is over", () => {
     nodes.settle()
     nodes.call(1, call("a"))
     nodes.call(1, call("b", 2))
-    expect(told(nodes).filter((answer) => answer.startsWith("1"))).toEqual(
+    expect(formatReplies(nodes).filter((answer) => answer.startsWith("1"))).toEqual(
       new Array(3).fill("1: epoch_ended two")
     )
     const entries = nodes.logs.get(1)!.flatMap((it) => it.entries)
@@ -123,7 +123,7 @@ describe("an engine in an announced epoch", () => {
   it("asks clients to wait, and takes its peers' messages", () => {
     const nodes = new EngineGroup(bracha, 4, "byzantine", {}, [4])
     for (const id of nodes.ids) nodes.call(id, call("a"))
-    expect(told(nodes)).toEqual(["4: not_ready "])
+    expect(formatReplies(nodes)).toEqual(["4: not_ready "])
     nodes.settle()
     nodes.input(4, {
       kind: "epoch",

@@ -43,7 +43,7 @@ const stateful: StatefulSpec = {
     forwards: ({ forward, self }) => forward.beat({ n: self })
   }
 }
-const ask = (index: number, timer: string, ms: number, more = {}) =>
+const makeTimerRequest = (index: number, timer: string, ms: number, more = {}) =>
   makeRequest("t", "ask", { timer, ms, ...more }, { index })
 
 const one = (more: StatefulSpec = {}): EngineGroup =>
@@ -56,7 +56,7 @@ const turn = (nodes: EngineGroup, afterMs: number): void => {
 describe("timers", () => {
   it("fire once, at the first turn that ends when they are due", () => {
     const nodes = one()
-    nodes.call(1, ask(1, "a", 100))
+    nodes.call(1, makeTimerRequest(1, "a", 100))
     expect(nodes.engines.get(1)!.dueMs).toBe(2_100)
     turn(nodes, 99)
     expect(seen(nodes)).toEqual([])
@@ -78,8 +78,8 @@ describe("timers", () => {
 
   it("fire once where they are armed again", () => {
     const nodes = one()
-    nodes.call(1, ask(1, "a", 100))
-    nodes.call(1, ask(2, "a", 300))
+    nodes.call(1, makeTimerRequest(1, "a", 100))
+    nodes.call(1, makeTimerRequest(2, "a", 300))
     turn(nodes, 200)
     expect(seen(nodes)).toEqual([])
     turn(nodes, 1_000)
@@ -88,8 +88,8 @@ describe("timers", () => {
 
   it("the earliest fires first, and one that it arms for later waits", () => {
     const nodes = one()
-    nodes.call(1, ask(1, "a", 20))
-    nodes.call(1, ask(2, "b", 10))
+    nodes.call(1, makeTimerRequest(1, "a", 20))
+    nodes.call(1, makeTimerRequest(2, "b", 10))
     expect(nodes.engines.get(1)!.dueMs).toBe(2_010)
     turn(nodes, 30)
     expect(seen(nodes)).toEqual(["1: b"])
@@ -97,14 +97,14 @@ describe("timers", () => {
 
   it("one that arms itself for now fires in the next turn, so a turn ends", () => {
     const nodes = one()
-    nodes.call(1, ask(1, "again", 0))
+    nodes.call(1, makeTimerRequest(1, "again", 0))
     for (let i = 0; i < 3; i++) turn(nodes, 0)
     expect(seen(nodes)).toEqual(["1: again", "1: again", "1: again"])
   })
 
   it("a timer's forward opens instances here and at the others", () => {
     const nodes = new EngineGroup(makeProtocol("t", beat, stateful), 3, "crash")
-    nodes.call(2, ask(1, "forwards", 5))
+    nodes.call(2, makeTimerRequest(1, "forwards", 5))
     nodes.atMs += 5
     nodes.settle()
     expect([...seen(nodes)].sort()).toEqual([1, 2, 3].map((n) => `${n}: beat 2 of 2`))
@@ -112,16 +112,16 @@ describe("timers", () => {
 
   it("are forgotten by a restart", () => {
     const nodes = one()
-    nodes.call(1, ask(1, "a", 100))
+    nodes.call(1, makeTimerRequest(1, "a", 100))
     nodes.boot(1)
     turn(nodes, 1_000)
     expect(seen(nodes)).toEqual([])
   })
 
   it.each([
-    [ask(1, "c", 1), 't/ask arms "c", which is no timer of its protocol'],
-    [ask(1, "a", -1), 't/ask arms "a" for -1 ms; a time is 0 or more'],
-    [ask(1, "a", null as never), 't/ask arms "a" for null ms; a time is 0 or more']
+    [makeTimerRequest(1, "c", 1), 't/ask arms "c", which is no timer of its protocol'],
+    [makeTimerRequest(1, "a", -1), 't/ask arms "a" for -1 ms; a time is 0 or more'],
+    [makeTimerRequest(1, "a", null as never), 't/ask arms "a" for null ms; a time is 0 or more']
   ])("what cannot be armed is its author's mistake", (wrong, message) => {
     const nodes = one()
     nodes.call(1, wrong)
@@ -142,7 +142,7 @@ describe("hooks", () => {
   it("onTurnEnd runs once after a turn in which a handler ran, timers too", () => {
     const nodes = one({ onTurnEnd: ({ persist }) => persist({ saw: "turn" }) })
     turn(nodes, 0)
-    for (const index of [1, 2, 3]) nodes.call(1, ask(index, "a", 5))
+    for (const index of [1, 2, 3]) nodes.call(1, makeTimerRequest(index, "a", 5))
     turn(nodes, 0)
     turn(nodes, 1)
     expect(seen(nodes)).toEqual(["1: turn"])
@@ -171,8 +171,8 @@ describe("hooks", () => {
       throw new Error("oh")
     }
     const nodes = one({ onStart: broken, timers: { ...stateful.timers, b: broken } })
-    nodes.call(1, ask(1, "b", 1))
-    nodes.call(1, ask(2, "a", 1))
+    nodes.call(1, makeTimerRequest(1, "b", 1))
+    nodes.call(1, makeTimerRequest(2, "a", 1))
     turn(nodes, 1)
     expect(reports(nodes)).toEqual([
       "t hook onStart threw: Error: oh",
@@ -191,8 +191,8 @@ describe("hooks", () => {
       evolve,
       timers: { ...stateful.timers, b: fails, calm: ({ persist }: any) => persist({ calm: true }) }
     })
-    nodes.call(1, ask(1, "b", 100))
-    nodes.call(1, ask(2, "calm", 150))
+    nodes.call(1, makeTimerRequest(1, "b", 100))
+    nodes.call(1, makeTimerRequest(2, "calm", 150))
     for (const afterMs of [100, 50, 49]) turn(nodes, afterMs)
     expect(seen(nodes)).toHaveLength(1)
     turn(nodes, 1)

@@ -52,17 +52,17 @@ const start = (): EngineGroup => {
   calls = 0
   return new EngineGroup(slots, 3, "crash")
 }
-const ask = (nodes: EngineGroup, id: number, message: object): void =>
+const sendRequest = (nodes: EngineGroup, id: number, message: object): void =>
   nodes.call(id, makeRequest("s", "do", message, { index: ++calls }))
 const vote = (nodes: EngineGroup, id: number, slot: number, round = 0, value = `v${slot}`): void =>
-  ask(nodes, id, { vote: { slot, round, value } })
+  sendRequest(nodes, id, { vote: { slot, round, value } })
 const raise = (nodes: EngineGroup, id: number, index: number, lane = "slots"): void =>
-  ask(nodes, id, { mark: [lane, index] })
+  sendRequest(nodes, id, { mark: [lane, index] })
 const decide = (nodes: EngineGroup, ...list: ReadonlyArray<number>): void => {
   for (const slot of list) for (const id of [1, 2]) vote(nodes, id, slot)
   nodes.settle()
 }
-const laneOf = (nodes: EngineGroup, id: number) => {
+const getLane = (nodes: EngineGroup, id: number) => {
   const { lowWatermark, applied, open } = (nodes.engines.get(id) as any).state.lanes.get("slots")
   return { lowWatermark, applied, open: open.keys() }
 }
@@ -75,11 +75,11 @@ describe("a low-water mark that the protocol sets", () => {
   it("moves only by the directive: decided and applied instances stay open", () => {
     const nodes = start()
     decide(nodes, 1, 2)
-    expect(laneOf(nodes, 3)).toEqual({ lowWatermark: 1, applied: 2, open: [1, 2] })
+    expect(getLane(nodes, 3)).toEqual({ lowWatermark: 1, applied: 2, open: [1, 2] })
     raise(nodes, 3, 2)
-    expect(laneOf(nodes, 3)).toEqual({ lowWatermark: 2, applied: 2, open: [2] })
+    expect(getLane(nodes, 3)).toEqual({ lowWatermark: 2, applied: 2, open: [2] })
     raise(nodes, 3, 1)
-    expect(laneOf(nodes, 3)).toEqual({ lowWatermark: 2, applied: 2, open: [2] })
+    expect(getLane(nodes, 3)).toEqual({ lowWatermark: 2, applied: 2, open: [2] })
   })
 
   it("a decided slot still votes: a higher round may need this node's vote", () => {
@@ -121,7 +121,7 @@ describe("a low-water mark that the protocol sets", () => {
     raise(nodes, 1, 5)
     vote(nodes, 1, 5)
     expect(refused()).toBe(2)
-    expect(laneOf(nodes, 1).lowWatermark).toBe(5)
+    expect(getLane(nodes, 1).lowWatermark).toBe(5)
   })
 
   it("messages above the window come again once the mark has moved", () => {
@@ -129,10 +129,10 @@ describe("a low-water mark that the protocol sets", () => {
     decide(nodes, 1, 2, 3, 4)
     for (const id of [1, 2]) raise(nodes, id, 5)
     decide(nodes, 5, 6)
-    expect(laneOf(nodes, 3).applied).toBe(4)
+    expect(getLane(nodes, 3).applied).toBe(4)
     raise(nodes, 3, 5)
     nodes.settle()
-    expect(laneOf(nodes, 3)).toEqual({ lowWatermark: 5, applied: 6, open: [5, 6] })
+    expect(getLane(nodes, 3)).toEqual({ lowWatermark: 5, applied: 6, open: [5, 6] })
   })
 
   it("is logged, and kept by a restart", () => {
@@ -144,7 +144,7 @@ describe("a low-water mark that the protocol sets", () => {
       { kind: "lowWatermark", lane: "slots", index: 3 }
     ])
     nodes.boot(1)
-    expect(laneOf(nodes, 1)).toEqual({ lowWatermark: 3, applied: 2, open: [] })
+    expect(getLane(nodes, 1)).toEqual({ lowWatermark: 3, applied: 2, open: [] })
   })
 
   it.each([
@@ -162,7 +162,7 @@ describe("a low-water mark that the protocol sets", () => {
     const nodes = start()
     decide(nodes, 1, 2)
     raise(nodes, 1, 2)
-    ask(nodes, 1, { view: true })
+    sendRequest(nodes, 1, { view: true })
     const sent = nodes.logs
       .get(1)!
       .flatMap(({ entries }) => entries)

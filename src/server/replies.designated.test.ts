@@ -17,7 +17,7 @@ const told = makeProtocol("told", {
   look: ["rpc", ({ message, reply, refuse }) => (message.no ? refuse.invalid() : reply(message))]
 })
 const LIMITS = { digestedBytesMin: 100 }
-const ask = (message: object, designated?: NodeId, more?: Partial<Request>): Request =>
+const makeAskRequest = (message: object, designated?: NodeId, more?: Partial<Request>): Request =>
   makeRequest("told", "ask", message, { designated, ...more })
 /** Who sends the answer whole, as each node tells its client. */
 const elsewhere = (nodes: EngineGroup) => nodes.replies.splice(0).map(({ reply }) => reply.node)
@@ -26,7 +26,7 @@ describe("a node that is not designated", () => {
   it("sends no large answer whole, also if it is tentative", () => {
     for (const last of [true, false]) {
       const nodes = new EngineGroup(told, 2, "crash", LIMITS)
-      for (const id of nodes.ids) nodes.call(id, ask({ length: 100, last }, 1))
+      for (const id of nodes.ids) nodes.call(id, makeAskRequest({ length: 100, last }, 1))
       nodes.settle()
       const byNode = nodes.replies.map(({ from, reply }) => `${from}: ${reply.node}`)
       expect([...new Set(byNode)].sort()).toEqual(["1: undefined", "2: 1"])
@@ -46,18 +46,18 @@ describe("a node that is not designated", () => {
   it("sends the answer whole once an attempt asks for it, whatever comes late", () => {
     const nodes = new EngineGroup(told, 2, "crash", LIMITS)
     const open = { length: 100 }
-    nodes.call(2, ask(open, 1))
+    nodes.call(2, makeAskRequest(open, 1))
     expect(elsewhere(nodes)).toEqual([1])
-    nodes.call(2, ask(open))
+    nodes.call(2, makeAskRequest(open))
     expect(elsewhere(nodes)).toEqual([undefined])
-    nodes.call(2, ask(open, 1))
+    nodes.call(2, makeAskRequest(open, 1))
     expect(elsewhere(nodes)).toEqual([undefined])
   })
 
   it("repeats its final answer as each attempt wants it", () => {
     const nodes = new EngineGroup(told, 2, "crash", LIMITS)
     for (const designated of [1, undefined, 2, 1])
-      nodes.call(2, ask({ length: 100, last: true }, designated))
+      nodes.call(2, makeAskRequest({ length: 100, last: true }, designated))
     expect(elsewhere(nodes)).toEqual([1, undefined, undefined, 1])
   })
 })

@@ -24,9 +24,9 @@ const eager = makeProtocol("eager", {
   ],
   plain: ["rpc", ({ reply }) => reply.tentative({})]
 })
-const ask = (index: number, message: object, to?: NodeId) =>
+const makeAskRequest = (index: number, message: object, to?: NodeId) =>
   makeRequest("eager", "ask", { ...message, to }, { index })
-const told = (nodes: EngineGroup) =>
+const takeReplies = (nodes: EngineGroup) =>
   nodes.replies
     .splice(0)
     .map(
@@ -37,11 +37,11 @@ const told = (nodes: EngineGroup) =>
 describe("a node that replies tentatively", () => {
   it("leaves the call open, repeats the reply, and replaces it by the final one", () => {
     const nodes = new EngineGroup(eager, 2, "crash")
-    for (const id of nodes.ids) nodes.call(id, ask(1, { text: "a" }))
+    for (const id of nodes.ids) nodes.call(id, makeAskRequest(1, { text: "a" }))
     nodes.settle()
-    expect(told(nodes).sort()).toEqual(['1>1 ~{"by":2,"key":1}', '2>1 ~{"by":2,"key":1}'])
-    nodes.call(1, ask(1, { text: "a" }), 9)
-    expect(told(nodes)).toEqual(['1>9 ~{"by":2,"key":1}'])
+    expect(takeReplies(nodes).sort()).toEqual(['1>1 ~{"by":2,"key":1}', '2>1 ~{"by":2,"key":1}'])
+    nodes.call(1, makeAskRequest(1, { text: "a" }), 9)
+    expect(takeReplies(nodes)).toEqual(['1>9 ~{"by":2,"key":1}'])
     expect(nodes.logged(1)).toEqual(["phase"])
   })
 
@@ -49,40 +49,40 @@ describe("a node that replies tentatively", () => {
     const nodes = new EngineGroup(eager, 2, "crash")
     const other = { session: encodeLane(makeSession(2)), index: 5 }
     const tell = makeRequest("eager", "tell", {}, { session: makeSession(2), index: 5 })
-    for (const id of nodes.ids) nodes.call(id, ask(1, { text: "a", ...other }))
+    for (const id of nodes.ids) nodes.call(id, makeAskRequest(1, { text: "a", ...other }))
     nodes.settle()
     // The call had not come yet.
-    expect(told(nodes)).toEqual([])
+    expect(takeReplies(nodes)).toEqual([])
     expect(nodes.engines.get(1)!.counters["tentative_without_call"]).toBe(1)
     nodes.call(1, tell, 7)
-    for (const id of nodes.ids) nodes.call(id, ask(2, { text: "a", ...other }))
+    for (const id of nodes.ids) nodes.call(id, makeAskRequest(2, { text: "a", ...other }))
     nodes.settle()
-    expect(told(nodes)).toEqual(['1>7 ~{"by":2,"key":2}'])
-    for (const id of nodes.ids) nodes.call(id, ask(3, { text: "final", ...other }))
+    expect(takeReplies(nodes)).toEqual(['1>7 ~{"by":2,"key":2}'])
+    for (const id of nodes.ids) nodes.call(id, makeAskRequest(3, { text: "final", ...other }))
     nodes.settle()
-    expect(told(nodes)).toEqual(['1>7 {"ok":true}'])
-    for (const id of nodes.ids) nodes.call(id, ask(4, { text: "a", ...other }))
+    expect(takeReplies(nodes)).toEqual(['1>7 {"ok":true}'])
+    for (const id of nodes.ids) nodes.call(id, makeAskRequest(4, { text: "a", ...other }))
     nodes.settle()
     nodes.call(1, tell, 8)
-    expect(told(nodes)).toEqual(['1>8 {"ok":true}'])
+    expect(takeReplies(nodes)).toEqual(['1>8 {"ok":true}'])
   })
 
   it("answers a client whose request comes after the messages of members", () => {
     const nodes = new EngineGroup(eager, 4, "crash")
-    nodes.call(2, ask(1, { text: "a" }))
+    nodes.call(2, makeAskRequest(1, { text: "a" }))
     nodes.settle()
-    told(nodes)
-    nodes.call(3, ask(1, { text: "a" }))
-    expect(told(nodes)).toEqual(['3>1 ~{"by":2,"key":1}'])
+    takeReplies(nodes)
+    nodes.call(3, makeAskRequest(1, { text: "a" }))
+    expect(takeReplies(nodes)).toEqual(['3>1 ~{"by":2,"key":1}'])
   })
 
   it("does so again after a restart, which forgets it", () => {
     const nodes = new EngineGroup(eager, 2, "crash")
-    nodes.call(2, ask(1, { text: "a" }))
-    expect(told(nodes)).toEqual(['2>1 ~{"by":2,"key":1}'])
+    nodes.call(2, makeAskRequest(1, { text: "a" }))
+    expect(takeReplies(nodes)).toEqual(['2>1 ~{"by":2,"key":1}'])
     nodes.boot(2)
-    nodes.call(2, ask(1, { text: "a" }))
-    expect(told(nodes)).toEqual(['2>1 ~{"by":2,"key":1}'])
+    nodes.call(2, makeAskRequest(1, { text: "a" }))
+    expect(takeReplies(nodes)).toEqual(['2>1 ~{"by":2,"key":1}'])
   })
 
   it("cannot do so for a call without phases", () => {

@@ -13,15 +13,15 @@ const name = (index: number, client = 1, openedMs = 1_000) => ({
   index,
   method: "put"
 })
-const sessionsOf = (ran: ReplyCache): Map<string, { readonly above: Set<number> }> =>
+const getSessions = (ran: ReplyCache): Map<string, { readonly above: Set<number> }> =>
   (ran.data as any).sessions
-const answer = (text: string) => ({ body: jsonCodec.encode({ text }) })
+const makeReply = (text: string) => ({ body: jsonCodec.encode({ text }) })
 
 describe("the calls that have run", () => {
   it("keep their answers, by session and index", () => {
     const ran = new ReplyCache()
-    ran.add(name(1), answer("a"))
-    expect(ran.getReply(name(1))).toEqual(answer("a"))
+    ran.add(name(1), makeReply("a"))
+    expect(ran.getReply(name(1))).toEqual(makeReply("a"))
     expect([ran.getReply(name(2)), ran.getReply(name(1, 2))]).toEqual([undefined, undefined])
   })
 
@@ -37,18 +37,18 @@ describe("the calls that have run", () => {
 
   it("are forgotten beyond the window of a client, and never run again", () => {
     const ran = new ReplyCache()
-    ran.add(name(3), answer("a"))
-    ran.add(name(REPLY_CACHE_LIMITS.callsMax + 2), answer("b"))
+    ran.add(name(3), makeReply("a"))
+    ran.add(name(REPLY_CACHE_LIMITS.callsMax + 2), makeReply("b"))
     expect(ran.getReply(name(2))?.code).toBe("outcome_unknown")
     expect(ran.getReply(name(4))).toBeUndefined()
-    expect([...sessionsOf(ran).values()][0]!.above.size).toBe(1)
+    expect([...getSessions(ran).values()][0]!.above.size).toBe(1)
   })
 
   it("never run again once their session is evicted", () => {
     const ran = new ReplyCache()
     for (let at = 1; at <= REPLY_CACHE_LIMITS.sessionsMax + 1; at++)
       ran.add(name(1, 1, at), undefined)
-    expect(sessionsOf(ran).size).toBe(REPLY_CACHE_LIMITS.sessionsMax)
+    expect(getSessions(ran).size).toBe(REPLY_CACHE_LIMITS.sessionsMax)
     expect(ran.getReply(name(2, 1, 1))?.code).toBe("outcome_unknown")
     expect(ran.getReply(name(2, 1, 2))).toBeUndefined()
     expect(ran.getReply(name(1, 2, 1))?.code).toBe("outcome_unknown")
@@ -87,9 +87,9 @@ describe("the calls that have run", () => {
 
   it("cost a snapshot only the newest answers", () => {
     const ran = new ReplyCache()
-    for (let index = 1; index <= 9_000; index++) ran.add(name(index), answer("a"))
+    for (let index = 1; index <= 9_000; index++) ran.add(name(index), makeReply("a"))
     const before = new Set(encodePieces(ran.data))
-    ran.add(name(9_001), answer("b"))
+    ran.add(name(9_001), makeReply("b"))
     const fresh = encodePieces(ran.data).filter((piece) => !before.has(piece))
     expect(before.size).toBeGreaterThan(40)
     expect(fresh.reduce((sum, { length }) => sum + length, 0)).toBeLessThan(20_000)

@@ -80,7 +80,7 @@ const coded = (record: WalRecord): WalRecord => {
   return { entries: entries.map((entry) => ({ ...entry })) }
 }
 /** Without the progress of peers, which only checkpoints log. */
-const shown = (record: WalRecord): ReadonlyArray<WalEntry> =>
+const filterEntries = (record: WalRecord): ReadonlyArray<WalEntry> =>
   coded(record)
     .entries.filter(({ kind }) => !/^(member|heard.*|checkpoint)$/.test(kind))
     .map((entry) => {
@@ -95,7 +95,7 @@ const CACHES = new Set(["wire", "latest"])
  * Every value in an object, by its path. Unlike another checkpoint, this does not leave out what
  * the first one has forgotten.
  */
-const factsIn = (root: object): ReadonlyMap<string, unknown> => {
+const collectFacts = (root: object): ReadonlyMap<string, unknown> => {
   const facts = new Map<string, unknown>()
   const seen = new Set<unknown>()
   const visit = (value: unknown, path: string): void => {
@@ -163,7 +163,7 @@ describe("a checkpoint", () => {
   ])("of %s is what a boot from the whole log would make", (_, protocol, act) => {
     // The log lacks the acknowledgements of clients and the progress of peers.
     const logged = (record: WalRecord): ReadonlyArray<WalEntry> =>
-      shown(record).filter(({ kind }) => kind !== "phase" && kind !== "session")
+      filterEntries(record).filter(({ kind }) => kind !== "phase" && kind !== "session")
     for (let seed = 1; seed <= 12; seed++) {
       const nodes = run(protocol, seed, act)
       const live = nodes.engines.get(1)!.checkpoint()
@@ -185,7 +185,7 @@ describe("a checkpoint", () => {
       const nodes = run(protocol, seed, act)
       const whole = bootFrom(nodes.logs.get(1)!.map(coded), protocol, 3)
       const fromLog = bootFrom([coded(whole.checkpoint())], protocol, 3)
-      expect(factsIn(fromLog.state), `seed ${seed}`).toEqual(factsIn(whole.state))
+      expect(collectFacts(fromLog.state), `seed ${seed}`).toEqual(collectFacts(whole.state))
       const live = nodes.engines.get(1)!
       const again = bootFrom([coded(live.checkpoint())], protocol, 3)
       expect(unlogged(again), `seed ${seed}`).toEqual(unlogged(live))

@@ -4,35 +4,35 @@ import { StateHasher } from "../../src/server/stateDigests.ts"
 import { Table } from "../../src/state/Table.ts"
 
 const sha256 = (bytes: Uint8Array) => createHash("sha256").update(bytes).digest()
-const digestOf = (state: unknown) => {
+const hashState = (state: unknown) => {
   const digests = new StateHasher(sha256)
   digests.begin(32, state)
   return digests.advance(Number.POSITIVE_INFINITY)!.digest
 }
 const KEYS = Array.from({ length: 2_000 }, (_, i) => `key ${i}`)
-const tableOf = (keys: ReadonlyArray<string>) =>
+const makeTable = (keys: ReadonlyArray<string>) =>
   keys.reduce((table, key) => table.set(key, key.repeat(8)), new Table<string>())
 
 describe("StateHasher", () => {
   it("ignores the order of object keys and the layout of table pages", () => {
-    const one = { a: { x: 1, y: 2 }, table: tableOf(KEYS) }
-    const other = { table: tableOf(KEYS.toReversed()), a: { y: 2, x: 1 } }
-    expect(digestOf(one)).toEqual(digestOf(other))
+    const one = { a: { x: 1, y: 2 }, table: makeTable(KEYS) }
+    const other = { table: makeTable(KEYS.toReversed()), a: { y: 2, x: 1 } }
+    expect(hashState(one)).toEqual(hashState(other))
   })
 
   it.each(["key 0", "key 500", "key 999"])("detects a different value at %s", (key) => {
-    const changed = tableOf(KEYS).set(key, key.repeat(8).toUpperCase())
-    expect(digestOf(changed)).not.toEqual(digestOf(tableOf(KEYS)))
+    const changed = makeTable(KEYS).set(key, key.repeat(8).toUpperCase())
+    expect(hashState(changed)).not.toEqual(hashState(makeTable(KEYS)))
   })
 
   it("hashes a large state in steps, as it was when the digest began", () => {
-    const table = tableOf(KEYS)
+    const table = makeTable(KEYS)
     const digests = new StateHasher(sha256)
     digests.begin(32, table)
     expect(digests.advance(1_000)).toBeUndefined()
     expect(digests.isDue(64)).toBe(false)
     table.delete("key 999")
-    const digest = digestOf(tableOf(KEYS))
+    const digest = hashState(makeTable(KEYS))
     expect(digests.advance(1_000_000)).toEqual({ index: 32, digest })
   })
 

@@ -10,7 +10,7 @@ import { methodId } from "../../src/wire/messages/message.ts"
 import { EngineGroup, latin1Bytes } from "../../test/support/engines.ts"
 import { ask, makeLedger, put, readable } from "../../test/support/ledger.ts"
 
-const heard: Array<unknown> = []
+const hookCalls: Array<unknown> = []
 let fetching = 0
 /** Each value is decided for its slot. Node 3 fetches the state that another node offers. */
 const script = (context: any) => {
@@ -32,18 +32,18 @@ const script = (context: any) => {
 }
 const spec = makeLedger(script, readable, {
   onSnapshotInstalled: ({ lane, index, wait }: any) => {
-    heard.push(["installed", lane, index])
+    hookCalls.push(["installed", lane, index])
     return wait
   },
   onLagging: ({ lane, lowWatermark, wait }: any) => {
-    heard.push(["lagging", lane, lowWatermark])
+    hookCalls.push(["lagging", lane, lowWatermark])
     return wait
   }
 })
 
 /** Nodes 1 and 2 have decided three slots, node 3 none. */
 const group = (limits = {}): EngineGroup => {
-  heard.length = 0
+  hookCalls.length = 0
   const nodes = new EngineGroup(spec, 3, "crash", limits)
   for (const id of [1, 2]) nodes.cut(id, 3)
   for (let slot = 1; slot <= 3; slot++) {
@@ -87,7 +87,7 @@ describe("a state that is fetched", () => {
     expect(fetching).toBe(3)
     expect(nodes.engines.get(3)!.isLagging).toBe(true)
     nodes.input(3, { kind: "fetched", protocol: fetch!.protocol, digest, result: bytes })
-    expect(heard).toEqual([["installed", "slots", 3]])
+    expect(hookCalls).toEqual([["installed", "slots", 3]])
     expect(nodes.engines.get(3)!.isLagging).toBe(false)
     expect(state(nodes)).toBe('3: {"all":"abc"}')
     nodes.boot(3)
@@ -111,7 +111,7 @@ describe("a state that is fetched", () => {
     offers(nodes, 1)
     const [{ protocol, digest } = {} as Of<"fetch">] = outputs(nodes, 3, "fetch")
     nodes.input(3, { kind: "fetched", protocol, digest, result: "no peer is left to ask" })
-    expect(heard).toEqual([["lagging", "slots", 4]])
+    expect(hookCalls).toEqual([["lagging", "slots", 4]])
     expect(outputs(nodes, 3, "report")).toEqual([
       { kind: "report", type: "fetch_failed", detail: "slots/3: no peer is left to ask" }
     ])
@@ -124,7 +124,7 @@ describe("a state that is fetched", () => {
     offers(nodes, 1)
     const [{ protocol, digest } = {} as Of<"fetch">] = outputs(nodes, 3, "fetch")
     nodes.input(3, { kind: "fetched", protocol, digest, result: new Uint8Array(9) })
-    expect(heard).toEqual([["lagging", "slots", 4]])
+    expect(hookCalls).toEqual([["lagging", "slots", 4]])
     expect(state(nodes)).toBe('3: {"all":""}')
   })
 
@@ -140,11 +140,11 @@ describe("a state that is fetched", () => {
     offers(nodes, 2)
     expect(counters(nodes)).toMatchObject({ fetch_busy: 1 })
     let ticks = 0
-    for (; heard.length === 0; ticks++) {
+    for (; hookCalls.length === 0; ticks++) {
       expect(state(nodes)).toBe('3: {"all":""}')
       nodes.input(3, { kind: "tick" })
     }
-    expect(heard).toEqual([["installed", "slots", 3]])
+    expect(hookCalls).toEqual([["installed", "slots", 3]])
     expect(ticks).toBeGreaterThan(5)
     expect(state(nodes)).toBe(`3: {"all":"${"x".repeat(10_000)}"}`)
     nodes.boot(3)
@@ -157,11 +157,11 @@ describe("a state that is fetched", () => {
     const [{ protocol, digest } = {} as Of<"fetch">] = outputs(nodes, 3, "fetch")
     const blob = outputs(nodes, 1, "offer")[0]!.blob
     nodes.call(3, put(7, { slot: 6, bytes: blob.bytes }))
-    heard.length = 0
+    hookCalls.length = 0
     expect(state(nodes)).toBe('3: {"all":"abc"}')
     nodes.input(3, { kind: "fetched", protocol, digest, result: blob.bytes })
     nodes.input(3, { kind: "fetched", protocol, digest, result: blob.bytes })
-    expect(heard).toEqual([])
+    expect(hookCalls).toEqual([])
     offers(nodes, 1, { slot: 5 })
     expect(counters(nodes)).toMatchObject({ install_old: 2 })
   })
@@ -217,7 +217,7 @@ describe("a state that is fetched", () => {
     nodes.boot(3)
     const { bytes } = outputs(nodes, 1, "offer")[0]!.blob
     nodes.input(3, { kind: "fetched", protocol, digest, result: bytes })
-    expect(heard).toEqual([])
+    expect(hookCalls).toEqual([])
   })
 })
 

@@ -15,7 +15,7 @@ import { encodeCalls, simulate } from "../testing/internal.ts"
 const add = (index: number, by = 1) => makeRequest("ctr", "add", { by }, { index })
 
 /** The application takes an Effect for each command. */
-const slowOf = (window: number) => {
+const makeSlowCounter = (window: number) => {
   const counter = makeCounter(window)
   const { apply } = counter.stateful!.stateMachine!
   const slow: typeof apply = (_, command, context) => ({
@@ -27,7 +27,7 @@ const slowOf = (window: number) => {
 
 describe("a slow application", () => {
   it("P14: delays itself, and the vote only when it lags by applyAheadMax", () => {
-    const nodes = new EngineGroup(slowOf(4), 3, "crash", { applyAheadMax: 8 })
+    const nodes = new EngineGroup(makeSlowCounter(4), 3, "crash", { applyAheadMax: 8 })
     for (let index = 1; index <= 40; index++) {
       nodes.call(1, add(index))
       nodes.settle()
@@ -41,7 +41,7 @@ describe("a slow application", () => {
   })
 
   it("that has caught up has run everything once, in order", () => {
-    const nodes = new EngineGroup(slowOf(4), 3, "crash", { applyAheadMax: 8 })
+    const nodes = new EngineGroup(makeSlowCounter(4), 3, "crash", { applyAheadMax: 8 })
     for (let index = 1; index <= 40; index++) {
       nodes.call(1, add(index))
       nodes.settle()
@@ -81,7 +81,7 @@ describe("a slow application", () => {
   })
 
   it("goes on after a restart, where its Effect had not ended", () => {
-    const nodes = new EngineGroup(slowOf(4), 1, "crash")
+    const nodes = new EngineGroup(makeSlowCounter(4), 1, "crash")
     for (const index of [1, 2]) nodes.call(1, add(index))
     expect(nodes.run(1)).toBe(true)
     nodes.outputs.length = 0

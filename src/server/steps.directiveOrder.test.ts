@@ -63,7 +63,7 @@ const IN: { readonly [method: string]: { readonly [name: string]: Make } } = {
 const MEANT = ["reply, apply for a call"]
 
 /** Carries out the directives, and returns all that came of it, in no order. */
-const effectsOf = (method: string, makes: ReadonlyArray<Make>) => {
+const collectEffects = (method: string, makes: ReadonlyArray<Make>) => {
   const at = (lane: string) => ({ lane, index: (m: any) => m.slot })
   const run = (say: any) => makes.map((make) => make(say))
   const spec = makeProtocol(
@@ -132,7 +132,10 @@ describe("two directives do the same in both orders, or the author is told", () 
     )
     it(method, () => {
       const differ = pairs.filter(([, , first, second]) => {
-        const [one, two] = [effectsOf(method, [first, second]), effectsOf(method, [second, first])]
+        const [one, two] = [
+          collectEffects(method, [first, second]),
+          collectEffects(method, [second, first])
+        ]
         return !(one.told && two.told) && String(one.effects) !== String(two.effects)
       })
       const names = differ.map(([a, b]) => `${a}, ${b}`)

@@ -23,7 +23,7 @@ const nodeWith = (step: Step): EngineGroup => {
   nodes.call(1, makeRequest("reg", "put", {}))
   return nodes
 }
-const entriesOf = (nodes: EngineGroup) => nodes.logs.get(1)!.flatMap(({ entries }) => entries)
+const getEntries = (nodes: EngineGroup) => nodes.logs.get(1)!.flatMap(({ entries }) => entries)
 
 describe("a step", () => {
   it("sends its messages before anything else happens", () => {
@@ -35,7 +35,7 @@ describe("a step", () => {
       { kind: "setTimer", timer: "retry", ms: 50 },
       { kind: "reply", message: { ok: true } }
     ])
-    expect(entriesOf(nodes)).toMatchObject([
+    expect(getEntries(nodes)).toMatchObject([
       { kind: "phase", lane: "slots", index: 2, round: 0, to: [2, 3] },
       { kind: "stored", body: jsonCodec.encode({ value: "a" }) },
       { kind: "final", index: 1, body: jsonCodec.encode({ ok: true }) }

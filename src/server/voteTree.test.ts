@@ -7,7 +7,7 @@ const PHASES = 2
 const text = { text: "a" }
 
 /** Runs a broadcast, and returns how many phase messages passed. */
-const messagesOf = (voteFanOut: number, faults: "crash" | "byzantine" = "crash"): number => {
+const countMessages = (voteFanOut: number, faults: "crash" | "byzantine" = "crash"): number => {
   const group = new SteppedGroup(bracha, NODES, faults, { voteFanOut })
   let messages = 0
   group.callAll("broadcast", text)
@@ -22,14 +22,14 @@ const ALL_TO_ALL = PHASES * NODES * (NODES - 1)
 
 describe("votes that go through others", () => {
   it("are n² messages if all tell all, and a few for each node otherwise", () => {
-    expect(messagesOf(0)).toBe(ALL_TO_ALL)
+    expect(countMessages(0)).toBe(ALL_TO_ALL)
     // To the parent, to the children, and late votes at the next tick.
-    expect(messagesOf(NODES)).toBeLessThan(PHASES * 6 * NODES)
-    expect(messagesOf(4)).toBeLessThan(PHASES * 6 * NODES)
+    expect(countMessages(NODES)).toBeLessThan(PHASES * 6 * NODES)
+    expect(countMessages(4)).toBeLessThan(PHASES * 6 * NODES)
   })
 
   it("go straight to all where a Byzantine node could invent them", () => {
-    expect(messagesOf(NODES, "byzantine")).toBe(ALL_TO_ALL)
+    expect(countMessages(NODES, "byzantine")).toBe(ALL_TO_ALL)
   })
 
   it.each([5, 2])("arrive although a node on the way hangs, with a fan-out of %i", (voteFanOut) => {

@@ -5,7 +5,7 @@ import { Simulation } from "../../src/testing/index.ts"
 import { bracha, EngineGroup } from "../../test/support/engines.ts"
 
 const LAST = 3
-const roundOf = ({ text }: { readonly text: string }): number => Number(text.split(" ", 1)[0])
+const parseRound = ({ text }: { readonly text: string }): number => Number(text.split(" ", 1)[0])
 
 /** Each round begins once a quorum has sent its messages of the one before. */
 const InRounds = ReliableBroadcast.protocol({
@@ -15,7 +15,7 @@ const InRounds = ReliableBroadcast.protocol({
     agreed: ({ votes, forward }) => forward.ready({ text: `0 ${votes.value}` })
   },
   ready: {
-    round: roundOf,
+    round: parseRound,
     rounds: LAST + 1,
     agreeOn: (m) => m.text,
     agreed: ({ votes, round, forward, reply }) =>

@@ -42,7 +42,7 @@ const go = (nodes: EngineGroup, id: number, round: number, text = "", sent = tex
   })
 }
 let calls = 0
-const stateOf = (nodes: EngineGroup, id: number): unknown => {
+const getState = (nodes: EngineGroup, id: number): unknown => {
   const [protocol] = nodes.engines.get(id)!.state.handlers.protocols.values()
   return protocol!.state
 }
@@ -50,21 +50,21 @@ const stateOf = (nodes: EngineGroup, id: number): unknown => {
 it("a quorum has reached a round if its members are in it or above", () => {
   const nodes = new EngineGroup(views, 4, "byzantine")
   go(nodes, 1, 5)
-  expect(stateOf(nodes, 4)).toEqual({ oneCorrect: 0, quorum: 0 })
+  expect(getState(nodes, 4)).toEqual({ oneCorrect: 0, quorum: 0 })
   go(nodes, 2, 3)
-  expect(stateOf(nodes, 4)).toEqual({ oneCorrect: 3, quorum: 0 })
+  expect(getState(nodes, 4)).toEqual({ oneCorrect: 3, quorum: 0 })
   go(nodes, 3, 4)
-  expect(stateOf(nodes, 4)).toEqual({ oneCorrect: 4, quorum: 3 })
+  expect(getState(nodes, 4)).toEqual({ oneCorrect: 4, quorum: 3 })
 })
 
 it("an invalid vote does not count, and its author is blamed", () => {
   const nodes = new EngineGroup(views, 4, "byzantine")
   go(nodes, 2, 1, "good", "bad")
   go(nodes, 3, 1, "good", "throw")
-  expect(stateOf(nodes, 4)).toEqual({})
+  expect(getState(nodes, 4)).toEqual({})
   expect(nodes.engines.get(4)!.counters).toMatchObject({ malformed: 2 })
   go(nodes, 1, 1, "bad")
-  expect(stateOf(nodes, 4)).toEqual({ oneCorrect: 0, quorum: 0 })
+  expect(getState(nodes, 4)).toEqual({ oneCorrect: 0, quorum: 0 })
 })
 
 it("a handler cannot send what its own node would refuse", () => {

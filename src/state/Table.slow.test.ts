@@ -14,11 +14,11 @@ import { isMadeOfTables, PACKED_SIZE_MIN, recordChanges, Table } from "./Table.t
 /** UTF-16 and UTF-8 sort some of these differently. Two of them are half a character each. */
 const DIGITS = ["0", "A", "\x7f", "é", "€", "\ud800", "😀", "\udc00", "\ufeff", "\uffff"]
 /** Returns another key for each number: the empty one, and some that begin with others. */
-const nameOf = (n: number): string =>
+const makeKey = (n: number): string =>
   n === 0 ? "" : [...`${n}`].map((digit) => DIGITS[Number(digit)]).join("")
 
 const write = fc.record({
-  key: fc.integer({ min: 0, max: 400 }).map(nameOf),
+  key: fc.integer({ min: 0, max: 400 }).map(makeKey),
   value: fc.option(fc.string({ maxLength: 3 }))
 })
 const apply = (
@@ -32,7 +32,7 @@ describe("a table", () => {
   it("is a sorted map", () => {
     fc.assert(
       fc.property(fc.array(write, { maxLength: 1_000, size: "max" }), fc.nat(), (all, number) => {
-        const from = nameOf(number)
+        const from = makeKey(number)
         const [table, map] = [new Table<string>(), new Map<string, string>()]
         for (const one of all) expect(apply(table, one) === false).toBe(apply(map, one) === false)
         expect([...table.entries()]).toEqual(sorted(map))
@@ -46,7 +46,7 @@ describe("a table", () => {
   })
 
   it("gives the entries of a range in both directions, also while it changes", () => {
-    const end = fc.option(fc.integer({ min: 0, max: 400 }).map(nameOf), { nil: undefined })
+    const end = fc.option(fc.integer({ min: 0, max: 400 }).map(makeKey), { nil: undefined })
     const range = fc.record({
       from: end,
       to: end,
@@ -212,7 +212,7 @@ describe("a large table", () => {
     size: "max"
   })
   const full = new Table<unknown>()
-  for (let n = 0; n < SIZE; n++) full.set(nameOf(n), { text: `value ${n} of many`, n })
+  for (let n = 0; n < SIZE; n++) full.set(makeKey(n), { text: `value ${n} of many`, n })
   const same = (a: Table<unknown>, b: Table<unknown>) =>
     bytesEqual(encodeState(a), encodeState(b)) &&
     isDeepStrictEqual([...a.entries()].map(plain), [...b.entries()].map(plain))
@@ -237,7 +237,7 @@ describe("a large table", () => {
         const awake = new Table<unknown>()
         for (const [key, value] of full.entries()) awake.set(key, value)
         const write = (to: Table<unknown>, { key, value }: (typeof rounds)[0][0][0]) =>
-          value === null ? to.delete(nameOf(key)) : to.set(nameOf(key), value)
+          value === null ? to.delete(makeKey(key)) : to.set(makeKey(key), value)
         for (const [kept, undone, take] of rounds) {
           for (const one of kept)
             expect(write(table, one) === false).toBe(write(awake, one) === false)
@@ -256,7 +256,7 @@ describe("a large table", () => {
       pages.filter(({ packed }) => packed === undefined).length
     const table = new Table<unknown>()
     for (let n = 0; n < 4 * SIZE; n++) {
-      table.set(nameOf((n * 7_919) % (4 * SIZE)), { text: `value ${n} of many`, n })
+      table.set(makeKey((n * 7_919) % (4 * SIZE)), { text: `value ${n} of many`, n })
       packPages([table])
     }
     expect(awakeIn(table)).toBeLessThan(table.pages.length / 4)

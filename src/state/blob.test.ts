@@ -16,7 +16,7 @@ const random = (length: number, seed = 1): Uint8Array => {
   const draw = new Prng(seed)
   return Uint8Array.from({ length }, () => draw.below(256))
 }
-const endsOf = (of: Uint8Array, chunkBytes: number): ReadonlyArray<number> =>
+const getChunkEnds = (of: Uint8Array, chunkBytes: number): ReadonlyArray<number> =>
   parseChunkEnds(makeBlob(of, chunkBytes).manifest, of.length, chunkBytes)!
 
 describe("a blob's digest", () => {
@@ -67,8 +67,8 @@ describe("the chunks of a blob", () => {
 
   it("end where the bytes say", () => {
     for (const chunkBytes of [1, 2, 3, 63, 64, 100, 1_000, 9_001])
-      expect(endsOf(random(20_000), chunkBytes)).toEqual(slowEnds(random(20_000), chunkBytes))
-    expect(endsOf(new Uint8Array(1_000), 100)).toEqual(slowEnds(new Uint8Array(1_000), 100))
+      expect(getChunkEnds(random(20_000), chunkBytes)).toEqual(slowEnds(random(20_000), chunkBytes))
+    expect(getChunkEnds(new Uint8Array(1_000), 100)).toEqual(slowEnds(new Uint8Array(1_000), 100))
   })
 
   it("stay the same behind a change, also where it moves them", () => {
@@ -76,7 +76,7 @@ describe("the chunks of a blob", () => {
     const after = concatAll([before.subarray(0, 5_000), random(7, 2), before.subarray(5_000)])
     const digestsOf = (of: Uint8Array): ReadonlyArray<string> => {
       const { manifest } = makeBlob(of, 16_384)
-      return endsOf(of, 16_384).map((_, chunk) => toHex(getChunkDigest(manifest, chunk)))
+      return getChunkEnds(of, 16_384).map((_, chunk) => toHex(getChunkDigest(manifest, chunk)))
     }
     const had = new Set(digestsOf(before))
     expect(had.size).toBeGreaterThan(80)

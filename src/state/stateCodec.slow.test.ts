@@ -37,7 +37,7 @@ const { plain } = fc.letrec<{ plain: unknown }>((tie) => ({
   )
 }))
 
-const refusal = (value: unknown): string => {
+const getRejection = (value: unknown): string => {
   try {
     encodeState(value)
   } catch (thrown) {
@@ -168,16 +168,16 @@ describe("plain data", () => {
     class Slot {}
     const cycle: Record<string, unknown> = {}
     cycle["self"] = cycle
-    expect(refusal({ slots: [0, 1, { run: () => 0 }] })).toBe("$.slots[2].run is a function")
-    expect(refusal({ a: new Map([["x", new Slot()]]) })).toBe("$.a.get(x) is of class Slot")
-    expect(refusal(new Map([[new Date(0), 1]]))).toBe("$.keys()[0] is of class Date")
-    expect(refusal(new Set([Symbol("s")]))).toBe("$.values()[0] is a symbol")
-    expect(refusal([new Float64Array(1)])).toBe("$[0] is of class Float64Array")
+    expect(getRejection({ slots: [0, 1, { run: () => 0 }] })).toBe("$.slots[2].run is a function")
+    expect(getRejection({ a: new Map([["x", new Slot()]]) })).toBe("$.a.get(x) is of class Slot")
+    expect(getRejection(new Map([[new Date(0), 1]]))).toBe("$.keys()[0] is of class Date")
+    expect(getRejection(new Set([Symbol("s")]))).toBe("$.values()[0] is a symbol")
+    expect(getRejection([new Float64Array(1)])).toBe("$[0] is of class Float64Array")
     // biome-ignore lint/suspicious/noSparseArray: a hole is what is refused
-    expect(refusal({ a: [1, , 2] })).toBe("$.a[1] is a hole in an array")
-    expect(refusal(cycle)).toMatch(/^\$(\.self){128} is more than 128 levels deep$/)
-    expect(refusal(Object.create({ inherited: 1 }))).toBe("$ is of class Object")
-    expect(refusal(Object.create(Object.create(null)))).toBe("$ is of class undefined")
+    expect(getRejection({ a: [1, , 2] })).toBe("$.a[1] is a hole in an array")
+    expect(getRejection(cycle)).toMatch(/^\$(\.self){128} is more than 128 levels deep$/)
+    expect(getRejection(Object.create({ inherited: 1 }))).toBe("$ is of class Object")
+    expect(getRejection(Object.create(Object.create(null)))).toBe("$ is of class undefined")
   })
 })
 

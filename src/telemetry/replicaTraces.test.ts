@@ -11,9 +11,9 @@ import { type CallTrace, ReplicaTracer } from "./replicaTraces.ts"
 const wait = () => ({ kind: "wait" })
 const protocol = makeProtocol("p", { call: ["multiparty", wait], accept: ["phase", wait] })
 const SESSION = makeSessionKey(1_000, new Uint8Array(16).fill(0x0a))
-const contextOf = (span: number): Uint8Array =>
+const makeTraceContext = (span: number): Uint8Array =>
   Uint8Array.from([...new Array(16).fill(9), ...new Array(8).fill(span), 1])
-const FROM_CLIENT = contextOf(200)
+const FROM_CLIENT = makeTraceContext(200)
 
 const request = (index: number, trace: Uint8Array = FROM_CLIENT): Request => ({
   kind: "request",
@@ -57,7 +57,7 @@ const traces = (limits: Partial<Limits> = {}) => {
       nowMs: () => clock.nowMs,
       begin: (parent) => {
         parents.push(parent)
-        const context = contextOf(parents.length)
+        const context = makeTraceContext(parents.length)
         return {
           context: () => context,
           end: (traced) => ended.push(traced),
@@ -97,7 +97,7 @@ describe("a traced call at a node", () => {
     const { asked, traceOf, parents } = traces()
     const own = envelope(SESSION, 1, NOTHING)
     asked(request(1), stored(own))
-    expect(traceOf(own)).toEqual(contextOf(1))
+    expect(traceOf(own)).toEqual(makeTraceContext(1))
     expect(parents).toEqual([FROM_CLIENT])
     expect(traceOf(envelope(SESSION, 2, NOTHING))).toBeUndefined()
     expect(traceOf(envelope("log", 1, NOTHING))).toBeUndefined()
@@ -107,7 +107,7 @@ describe("a traced call at a node", () => {
   it("includes the messages of other lanes that the step of its request sends", () => {
     const { asked, traceOf, turnEnd, close } = traces()
     asked(request(1), stored(envelope("log", 7, NOTHING)))
-    expect(traceOf(envelope("log", 7, NOTHING))).toEqual(contextOf(1))
+    expect(traceOf(envelope("log", 7, NOTHING))).toEqual(makeTraceContext(1))
     turnEnd(stored(envelope("log", 8, NOTHING)))
     expect(traceOf(envelope("log", 8, NOTHING))).toBeUndefined()
     expect(close()).toBe(1)
@@ -115,7 +115,7 @@ describe("a traced call at a node", () => {
 
   it("that another member traces has that member's span as its parent", () => {
     const { step, parents, ended, tickAt } = traces()
-    const message = envelope("log", 5, NOTHING, contextOf(77))
+    const message = envelope("log", 5, NOTHING, makeTraceContext(77))
     step({ kind: "message", atMs: 0, from: 2, message })
     step(
       { kind: "turnEnd", atMs: 0 },
@@ -124,7 +124,7 @@ describe("a traced call at a node", () => {
     tickAt(1_200)
     expect(ended).toEqual([])
     tickAt(1_300)
-    expect(parents).toEqual([contextOf(77)])
+    expect(parents).toEqual([makeTraceContext(77)])
     expect(ended[0]).toMatchObject({ lane: "log", index: 5, method: "p/accept", endMs: 1_000 })
     expect(ended[0]!.events.map(({ kind }) => kind)).toEqual(["received", "decided"])
   })
@@ -135,10 +135,10 @@ describe("a traced call at a node", () => {
       kind: "message",
       atMs: 0,
       from: 2,
-      message: envelope(SESSION, 1, NOTHING, contextOf(77))
+      message: envelope(SESSION, 1, NOTHING, makeTraceContext(77))
     })
     asked(request(1))
-    expect(traceOf(envelope(SESSION, 1, NOTHING))).toEqual(contextOf(1))
+    expect(traceOf(envelope(SESSION, 1, NOTHING))).toEqual(makeTraceContext(1))
     expect(parents).toEqual([FROM_CLIENT])
   })
 
@@ -152,7 +152,7 @@ describe("a traced call at a node", () => {
       kind: "message",
       atMs: 0,
       from: 2,
-      message: envelope(SESSION, 1, NOTHING, contextOf(77))
+      message: envelope(SESSION, 1, NOTHING, makeTraceContext(77))
     })
     tickAt(1_400)
     expect([ended.length, close()]).toEqual([1, 0])
@@ -179,7 +179,7 @@ describe("a traced call at a node", () => {
       { kind: "effectResult", atMs: 0, token: 4, result: { kind: "wait" } },
       stored(envelope("log", 9, NOTHING))
     )
-    expect(traceOf(envelope("log", 9, NOTHING))).toEqual(contextOf(1))
+    expect(traceOf(envelope("log", 9, NOTHING))).toEqual(makeTraceContext(1))
   })
 })
 
@@ -202,7 +202,7 @@ describe("traced calls are bounded:", () => {
   it("so many events of each", () => {
     const { asked, step, ended, it: all } = traces({ traceEventsMax: 4 })
     asked(request(1))
-    const message = envelope(SESSION, 1, NOTHING, contextOf(77))
+    const message = envelope(SESSION, 1, NOTHING, makeTraceContext(77))
     for (let i = 0; i < 10; i++) step({ kind: "message", atMs: 0, from: 2, message })
     all.close()
     expect([ended[0]!.events.length, ended[0]!.missed]).toEqual([4, 7])
@@ -221,7 +221,7 @@ describe("traced calls are bounded:", () => {
     asked(request(2, new Uint8Array(25)))
     const { trace: _, ...untraced } = request(3)
     asked(untraced)
-    const message = { ...envelope(SESSION, 1, NOTHING, contextOf(77)), method: 5 }
+    const message = { ...envelope(SESSION, 1, NOTHING, makeTraceContext(77)), method: 5 }
     step({ kind: "message", atMs: 0, from: 2, message })
     expect(close()).toBe(0)
   })

@@ -20,14 +20,14 @@ import type { Message, PhaseMessage, Reply } from "./messages/message.ts"
 
 const SESSION = "\u0000\u0001abcdefghijklmnopqr\u0080\u00ff"
 const decode = (bytes: Uint8Array): Message | undefined => decodeMessage(bytes, 0, bytes.length)
-const bytesOf = (...parts: ReadonlyArray<number | Iterable<number>>): Uint8Array =>
+const makeBytes = (...parts: ReadonlyArray<number | Iterable<number>>): Uint8Array =>
   Uint8Array.from(parts.flatMap((part) => (typeof part === "number" ? [part] : [...part])))
-const LANE = bytesOf(
+const LANE = makeBytes(
   0x22,
   22,
   Array.from(SESSION, (c) => c.charCodeAt(0))
 )
-const CANCEL = bytesOf(0x08, 7, LANE, 0x28, 1)
+const CANCEL = makeBytes(0x08, 7, LANE, 0x28, 1)
 
 describe("the envelope codec", () => {
   it("writes the bytes that protobuf-es writes", () => {
@@ -44,7 +44,7 @@ describe("the envelope codec", () => {
       fc.property(arbMessage, fc.uint8Array({ maxLength: 30 }), (m, around) => {
         const bytes = encodeMessage(m)
         const { wire, ...plain } = m as PhaseMessage
-        const chunk = bytesOf(around, bytes, around)
+        const chunk = makeBytes(around, bytes, around)
         expect(decodeMessage(chunk, around.length, around.length + bytes.length)).toEqual(plain)
         if (m.kind === "phase" && m.trace === undefined) expect(wire).toBe(bytes)
       }),
@@ -122,7 +122,7 @@ describe("bodies", () => {
 
   it("do not keep a much larger frame in memory", () => {
     const bytes = encodeMessage(body(2000))
-    const chunk = bytesOf(bytes, new Uint8Array(3 * LIMITS.batchBytesTarget))
+    const chunk = makeBytes(bytes, new Uint8Array(3 * LIMITS.batchBytesTarget))
     expect(bodyIn(chunk, bytes.length).buffer).not.toBe(chunk.buffer)
   })
 
@@ -138,37 +138,37 @@ describe("bodies", () => {
 describe("an envelope is refused when", () => {
   const top = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff]
   const refused: ReadonlyArray<readonly [string, Uint8Array]> = [
-    ["it is empty", bytesOf()],
-    ["its kind is 0", bytesOf(0x08, 0, LANE, 0x28, 1)],
-    ["its kind is unknown", bytesOf(0x08, 10, LANE, 0x28, 1)],
-    ["a resume has no sequence", bytesOf(0x08, 9)],
-    ["its kind is far away", bytesOf(0x08, 0x87, 0x02, LANE, 0x28, 1)],
-    ["a lane is missing", bytesOf(0x08, 7, 0x28, 1)],
-    ["an index is missing", bytesOf(0x08, 7, LANE)],
-    ["an index is 0", bytesOf(0x08, 7, LANE, 0x28, 0)],
-    ["a field has another wire type", bytesOf(CANCEL, 0x12, 1, 1)],
-    ["a group begins", bytesOf(CANCEL, 0x83, 0x01)],
-    ["a field number is 0", bytesOf(CANCEL, 0x00, 0x01)],
-    ["a tag is over 32 bits", bytesOf(CANCEL, 0x80, 0x80, 0x80, 0x80, 0x10, 1)],
-    ["a tag has six bytes", bytesOf(CANCEL, 0xc0, 0x80, 0x80, 0x80, 0x80, 0x00, 1)],
-    ["a varint does not end", bytesOf(0x08, 7, LANE, 0x28, 0x81)],
-    ["a varint has nine bytes", bytesOf(0x08, 7, LANE, 0x28, top, 0x8f, 0x00)],
-    ["a counter is 2^53", bytesOf(0x08, 7, LANE, 0x28, new Array(7).fill(0x80), 0x10)],
-    ["a length is beyond the end", bytesOf(CANCEL, 0x5a, 0x02, 0x00)],
-    ["a session is 21 bytes long", bytesOf(0x08, 7, 0x22, 21, LANE.subarray(3), 0x28, 1)],
-    ["a lane is 23 bytes long", bytesOf(0x08, 7, 0x22, 23, LANE.subarray(2), 0, 0x28, 1)],
-    ["a lane is empty", bytesOf(0x08, 3, 0x22, 0, 0x28, 1, 0x30, 2)],
-    ["a lane's name is not one", bytesOf(0x08, 3, 0x22, 1, 0x41, 0x28, 1, 0x30, 2)],
-    ["a call is in a protocol lane", bytesOf(0x08, 7, 0x22, 1, 0x61, 0x28, 1)],
-    ["a range is empty", bytesOf(0x08, 3, 0x22, 1, 0x61, 0x28, 1, 0x30, 1)],
-    ["a round is 2^53", bytesOf(CANCEL, 0x40, new Array(7).fill(0x80), 0x10)],
-    ["a deadline is over uint32", bytesOf(CANCEL, 0x50, 0x80, 0x80, 0x80, 0x80, 0x10)],
-    ["a method is torn", bytesOf(CANCEL, 0x3d, 1, 2, 3)],
-    ["an error code is unknown", bytesOf(0x08, 8, LANE, 0x28, 1, 0x60, 99)],
-    ["a redirect names nobody", bytesOf(0x08, 8, LANE, 0x28, 1, 0x60, 22)],
-    ["a node is no node id", bytesOf(0x08, 8, LANE, 0x28, 1, 0x70, 0x80, 0x80, 0x04)],
-    ["a detail is no UTF-8", bytesOf(0x08, 8, LANE, 0x28, 1, 0x6a, 2, 0xc0, 0x80)],
-    ["a detail is too long", bytesOf(CANCEL, 0x6a, 0x81, 0x04, new Array(513).fill(0x61))]
+    ["it is empty", makeBytes()],
+    ["its kind is 0", makeBytes(0x08, 0, LANE, 0x28, 1)],
+    ["its kind is unknown", makeBytes(0x08, 10, LANE, 0x28, 1)],
+    ["a resume has no sequence", makeBytes(0x08, 9)],
+    ["its kind is far away", makeBytes(0x08, 0x87, 0x02, LANE, 0x28, 1)],
+    ["a lane is missing", makeBytes(0x08, 7, 0x28, 1)],
+    ["an index is missing", makeBytes(0x08, 7, LANE)],
+    ["an index is 0", makeBytes(0x08, 7, LANE, 0x28, 0)],
+    ["a field has another wire type", makeBytes(CANCEL, 0x12, 1, 1)],
+    ["a group begins", makeBytes(CANCEL, 0x83, 0x01)],
+    ["a field number is 0", makeBytes(CANCEL, 0x00, 0x01)],
+    ["a tag is over 32 bits", makeBytes(CANCEL, 0x80, 0x80, 0x80, 0x80, 0x10, 1)],
+    ["a tag has six bytes", makeBytes(CANCEL, 0xc0, 0x80, 0x80, 0x80, 0x80, 0x00, 1)],
+    ["a varint does not end", makeBytes(0x08, 7, LANE, 0x28, 0x81)],
+    ["a varint has nine bytes", makeBytes(0x08, 7, LANE, 0x28, top, 0x8f, 0x00)],
+    ["a counter is 2^53", makeBytes(0x08, 7, LANE, 0x28, new Array(7).fill(0x80), 0x10)],
+    ["a length is beyond the end", makeBytes(CANCEL, 0x5a, 0x02, 0x00)],
+    ["a session is 21 bytes long", makeBytes(0x08, 7, 0x22, 21, LANE.subarray(3), 0x28, 1)],
+    ["a lane is 23 bytes long", makeBytes(0x08, 7, 0x22, 23, LANE.subarray(2), 0, 0x28, 1)],
+    ["a lane is empty", makeBytes(0x08, 3, 0x22, 0, 0x28, 1, 0x30, 2)],
+    ["a lane's name is not one", makeBytes(0x08, 3, 0x22, 1, 0x41, 0x28, 1, 0x30, 2)],
+    ["a call is in a protocol lane", makeBytes(0x08, 7, 0x22, 1, 0x61, 0x28, 1)],
+    ["a range is empty", makeBytes(0x08, 3, 0x22, 1, 0x61, 0x28, 1, 0x30, 1)],
+    ["a round is 2^53", makeBytes(CANCEL, 0x40, new Array(7).fill(0x80), 0x10)],
+    ["a deadline is over uint32", makeBytes(CANCEL, 0x50, 0x80, 0x80, 0x80, 0x80, 0x10)],
+    ["a method is torn", makeBytes(CANCEL, 0x3d, 1, 2, 3)],
+    ["an error code is unknown", makeBytes(0x08, 8, LANE, 0x28, 1, 0x60, 99)],
+    ["a redirect names nobody", makeBytes(0x08, 8, LANE, 0x28, 1, 0x60, 22)],
+    ["a node is no node id", makeBytes(0x08, 8, LANE, 0x28, 1, 0x70, 0x80, 0x80, 0x04)],
+    ["a detail is no UTF-8", makeBytes(0x08, 8, LANE, 0x28, 1, 0x6a, 2, 0xc0, 0x80)],
+    ["a detail is too long", makeBytes(CANCEL, 0x6a, 0x81, 0x04, new Array(513).fill(0x61))]
   ]
   for (const [what, bytes] of refused) {
     it(what, () => {
@@ -177,7 +177,7 @@ describe("an envelope is refused when", () => {
   }
 
   it("its body is over bodyBytesMax", () => {
-    const bytes = bytesOf(0x08, 6, 0x5a, 3, 1, 2, 3)
+    const bytes = makeBytes(0x08, 6, 0x5a, 3, 1, 2, 3)
     const copy = false
     expect(decodeMessage(bytes, 0, bytes.length, { bodyBytesMax: 2, copy })).toBeUndefined()
     expect(decodeMessage(bytes, 0, bytes.length, { bodyBytesMax: 3, copy })).toBeDefined()
@@ -186,7 +186,7 @@ describe("an envelope is refused when", () => {
 
 describe("an envelope is accepted when", () => {
   it("a counter is 2^53 - 1", () => {
-    const bytes = bytesOf(0x08, 7, LANE, 0x28, new Array(7).fill(0xff), 0x0f)
+    const bytes = makeBytes(0x08, 7, LANE, 0x28, new Array(7).fill(0xff), 0x0f)
     expect(decode(bytes)).toEqual({
       kind: "cancel",
       session: SESSION,
@@ -196,11 +196,11 @@ describe("an envelope is accepted when", () => {
 
   it("it has the fields that the refused ones lack", () => {
     expect(decode(CANCEL)).toEqual({ kind: "cancel", session: SESSION, index: 1 })
-    expect(decode(bytesOf(0x08, 8, LANE, 0x28, 1, 0x60, 22, 0x70, 3))).toMatchObject({
+    expect(decode(makeBytes(0x08, 8, LANE, 0x28, 1, 0x60, 22, 0x70, 3))).toMatchObject({
       code: "redirect",
       node: 3
     })
-    expect(decode(bytesOf(0x08, 3, 0x22, 1, 0x61, 0x28, 1, 0x30, 2))).toMatchObject({
+    expect(decode(makeBytes(0x08, 3, 0x22, 1, 0x61, 0x28, 1, 0x30, 2))).toMatchObject({
       lane: "a",
       from: 1,
       to: 2
@@ -212,7 +212,7 @@ describe("an envelope is accepted when", () => {
     const fixed64 = [0x81, 0x02, 1, 2, 3, 4, 5, 6, 7, 8]
     const block = [0x82, 0x02, 3, 1, 2, 3]
     const fixed32 = [0x85, 0x02, 1, 2, 3, 4]
-    expect(decode(bytesOf(varint, fixed64, CANCEL, block, fixed32))).toEqual(decode(CANCEL))
+    expect(decode(makeBytes(varint, fixed64, CANCEL, block, fixed32))).toEqual(decode(CANCEL))
   })
 })
 

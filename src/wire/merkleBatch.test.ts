@@ -12,7 +12,7 @@ import {
 
 const signer = makeSigner()
 const { publicKey: key } = signer
-const messagesOf = (count: number) =>
+const makeMessages = (count: number) =>
   Array.from({ length: count }, (_, i) => encodeAscii(`message ${i}`))
 const signed = (messages: ReadonlyArray<Uint8Array>) => {
   const tree = buildMerkleBatch(messages)
@@ -25,7 +25,7 @@ const isValid = (message: Uint8Array, signature: Uint8Array): boolean => {
 
 describe("a signature tree", () => {
   it.each([1, 2, 3, 5, 8, 100, BATCH_SIZE_MAX])("of %i messages signs each", (count) => {
-    const messages = messagesOf(count)
+    const messages = makeMessages(count)
     const signatures = signed(messages)
     expect(signatures.length).toBe(count)
     expect(signatures.every(isSignature)).toBe(true)
@@ -33,12 +33,12 @@ describe("a signature tree", () => {
   })
 
   it("of one message is its plain signature", () => {
-    const [message] = messagesOf(1)
+    const [message] = makeMessages(1)
     expect(signed([message!])).toEqual([signer.sign(message!)])
   })
 
   it("signs no other message, and none with the digests of another one", () => {
-    const messages = messagesOf(6)
+    const messages = makeMessages(6)
     const [first, second] = signed(messages)
     expect(isValid(messages[1]!, first!)).toBe(false)
     expect(isValid(encodeAscii("message 6"), first!)).toBe(false)

@@ -10,7 +10,7 @@ import { digestMessage } from "./messages/signedMessage.ts"
 import { computeSessionDigest, ownsSession, phasePreimage, requestPreimage } from "./signedBytes.ts"
 
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex")
-const bytesOf = (text: string): Uint8Array => new Uint8Array(Buffer.from(text, "hex"))
+const parseHex = (text: string): Uint8Array => new Uint8Array(Buffer.from(text, "hex"))
 /** PKCS #8 of a raw key. */
 const PREFIX = "302e020100300506032b657004220420"
 const SEED = "9d61b19deffd5a60ba844af492ec2cc44449c5697b326919703bac031cae7f60"
@@ -22,7 +22,7 @@ const key = createPrivateKey({
 })
 const signer = parseSigner(key.export({ type: "pkcs8", format: "pem" }).toString())!
 const scope = { digest: new Uint8Array(32).fill(0xd1), epoch: 0 }
-const body = bytesOf("0a0161")
+const body = parseHex("0a0161")
 const nonce = new Uint8Array(16).fill(0x5e)
 const OPENED_MS = 1_764_000_000_000
 const digest = computeSessionDigest(signer.publicKey, scope.digest, nonce, OPENED_MS)

@@ -14,20 +14,20 @@ import { formatBaselines } from "../../bench/figures/baselines.ts"
 import { ROOT } from "../repository/sources.ts"
 
 const read = (file: string): string => readFileSync(join(ROOT, "docs", file), "utf8")
-const runsOf = (name: string) => readRows(join(ROOT, "docs/figures", `${name}.csv`))
+const readRuns = (name: string) => readRows(join(ROOT, "docs/figures", `${name}.csv`))
 const onPage = (name: string): string | undefined =>
   read("evaluation.md").split(`<!-- ${name} -->\n`)[1]?.split("\n<!-- / -->")[0]
 /** ECharts numbers its names through all pictures of a process. */
 const unnumbered = (svg: string): string => svg.replace(/zr\d+-(cls-|c)\d+/g, "")
 
 it.each(FIGURES)("$name has the table and the picture of its runs", (figure) => {
-  const runs = runsOf(figure.name)
+  const runs = readRuns(figure.name)
   expect(onPage(figure.name)).toBe(formatFigure(figure, runs))
   expect(unnumbered(read(`figures/${figure.name}.svg`))).toBe(unnumbered(drawFigure(figure, runs)))
 })
 
 it.each(FIGURES)("$name has five runs of each point, and no others", (figure) => {
-  const runs = runsOf(figure.name)
+  const runs = readRuns(figure.name)
   const counts = listNetworks(figure).flatMap((network) => {
     const isVirtual = network === VIRTUAL || figure.args?.includes("--virtual")
     return Object.keys(figure.curves).flatMap((curve) =>
@@ -48,10 +48,10 @@ it("the folder has no figure that the page lacks", () => {
 
 it("the errors of virtual time are those of the runs", () => {
   expect(onPage("prediction")).toBe(
-    formatPredictionErrors(FIGURES.map((it) => [it, runsOf(it.name)]))
+    formatPredictionErrors(FIGURES.map((it) => [it, readRuns(it.name)]))
   )
 })
 
 it("so is the table of baselines", () => {
-  expect(onPage("baselines")).toBe(formatBaselines(runsOf("baselines")))
+  expect(onPage("baselines")).toBe(formatBaselines(readRuns("baselines")))
 })

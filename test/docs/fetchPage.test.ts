@@ -11,7 +11,7 @@ import { makeBlob } from "../../src/state/blob.ts"
 import { readSource } from "../repository/sources.ts"
 
 const section = readSource("docs/PROTOCOL.md").text.split("\n## 17. Fetches\n")[1]!
-const shown = (name: string): Uint8Array =>
+const readDocumentedBytes = (name: string): Uint8Array =>
   new Uint8Array(
     Buffer.from(new RegExp(`^\\| ${name} \\| \`([0-9a-f]+)\` \\|$`, "m").exec(section)![1]!, "hex")
   )
@@ -21,12 +21,12 @@ const blob = makeBlob(
 )
 
 it("the protocol page shows a blob's list and digest", () => {
-  expect(toHex(blob.manifest)).toBe(toHex(shown("list")))
-  expect(toHex(blob.digest)).toBe(toHex(shown("digest")))
+  expect(toHex(blob.manifest)).toBe(toHex(readDocumentedBytes("list")))
+  expect(toHex(blob.digest)).toBe(toHex(readDocumentedBytes("digest")))
 })
 
 it("the protocol page shows an ask and its answer", () => {
-  const call = decodeFetchCall(shown("request"))!
+  const call = decodeFetchCall(readDocumentedBytes("request"))!
   expect(call).toEqual({
     groupDigest: new Uint8Array(32).fill(0xd1),
     node: 3,
@@ -36,8 +36,8 @@ it("the protocol page shows an ask and its answer", () => {
     offset: 2,
     length: 8
   })
-  expect(bytesEqual(encodeFetchCall(call), shown("request"))).toBe(true)
-  const answer = decodeFetchReply(shown("reply"))!
+  expect(bytesEqual(encodeFetchCall(call), readDocumentedBytes("request"))).toBe(true)
+  const answer = decodeFetchReply(readDocumentedBytes("reply"))!
   expect(answer).toEqual({ kind: "ok", bytes: Uint8Array.of(2, 3, 4, 5, 6, 7, 8, 9) })
-  expect(bytesEqual(encodeFetchReply(answer), shown("reply"))).toBe(true)
+  expect(bytesEqual(encodeFetchReply(answer), readDocumentedBytes("reply"))).toBe(true)
 })

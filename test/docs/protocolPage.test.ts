@@ -17,7 +17,7 @@ import { linkHello } from "../support/link.ts"
 
 const { text } = readSource("docs/PROTOCOL.md")
 /** The rows of the table in section `title`, cells trimmed. */
-const rowsOf = (title: string): ReadonlyArray<ReadonlyArray<string>> =>
+const parseRows = (title: string): ReadonlyArray<ReadonlyArray<string>> =>
   text
     .split(/^## /m)
     .find((section) => section.startsWith(title))!
@@ -62,7 +62,7 @@ describe("the protocol page", () => {
   })
 
   it("tells the limits in force", () => {
-    const rows = rowsOf("11.")
+    const rows = parseRows("11.")
     for (const [, name, value] of rows) {
       const number = Number.parseInt(value!.replaceAll(",", ""), 10)
       expect(number, name).toBe(LIMITS[name as keyof Limits])
@@ -71,11 +71,11 @@ describe("the protocol page", () => {
   })
 
   it("tells the headers of calls without a link", () => {
-    expect(rowsOf("10.").map(([, header]) => header)).toEqual(Object.values(HEADER))
+    expect(parseRows("10.").map(([, header]) => header)).toEqual(Object.values(HEADER))
   })
 
   it("tells the headers of links by unary calls", () => {
-    const headers = rowsOf("18.").flatMap(([, header]) =>
+    const headers = parseRows("18.").flatMap(([, header]) =>
       header!.startsWith("quorate-") ? [header] : []
     )
     expect(headers).toEqual(Object.values(LINK_HEADER))
@@ -109,13 +109,13 @@ describe("the protocol page", () => {
   })
 
   it("tells every kind of message, with its number", () => {
-    const told = rowsOf("7.").map(([, kind]) => kind)
+    const told = parseRows("7.").map(([, kind]) => kind)
     const kinds = Envelope_KindSchema.values.filter(({ number }) => number > 0)
     expect(told).toEqual(kinds.map(({ name, number }) => `${number} ${name}`))
   })
 
   it("tells every error code, with its number and whether to try again", () => {
-    const told = rowsOf("12.").map(([, code, number, , again]) => [code, Number(number), again])
+    const told = parseRows("12.").map(([, code, number, , again]) => [code, Number(number), again])
     const real = Object.entries(ERROR_CODES).map(([code, { number, retry }]) => [
       code,
       number,

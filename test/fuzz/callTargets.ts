@@ -15,14 +15,14 @@ import type { Target } from "./fuzz.ts"
 const CORPUS = 100
 const METHOD = "kv.v1.Store/Get"
 const LINK = "0123456789abcdef".repeat(2)
-const optionsOf = (sequence: number, method: string) => ({
+const makeOptions = (sequence: number, method: string) => ({
   route: { link: LINK, group: "g", from: 1, to: 2 },
   limits: LIMITS,
   sequence,
   methodName: (id: number) => (id === methodId(method) ? method : undefined)
 })
 
-const phaseMessageOf = (random: Prng): PhaseMessage => ({
+const makePhaseMessage = (random: Prng): PhaseMessage => ({
   kind: "phase",
   sequence: 1 + random.below(1_000_000),
   lane: random.chance(500) ? "slots" : makeSessionKey(random.below(2 ** 31), random.bytes(16)),
@@ -37,7 +37,7 @@ const phaseMessageOf = (random: Prng): PhaseMessage => ({
 })
 
 /** The method and each header on a line, an empty line, then the body. */
-const bytesOf = ({ method, headers, body }: LinkCall): Uint8Array => {
+const encodeCall = ({ method, headers, body }: LinkCall): Uint8Array => {
   const lines = Object.entries(headers).map(([name, value]) => `${name}: ${value}`)
   return new Uint8Array(
     Buffer.concat([Buffer.from([method, ...lines, "", ""].join("\n"), "latin1"), body])
@@ -54,12 +54,12 @@ const readCall = (bytes: Uint8Array): LinkCall => {
 
 const call = (random: Prng): Uint8Array => {
   const sequence = 1 + random.below(1_000)
-  const messages = random.chance(800) ? [phaseMessageOf(random)] : []
+  const messages = random.chance(800) ? [makePhaseMessage(random)] : []
   const content = { kind: "messages", channel: messages.length, messages } as const
   const credit = messages.length * random.below(5)
   const frame = encodeFrame({ sequence, credit, content })
   const tag = random.chance(500) ? { tag: random.bytes(16) } : {}
-  return bytesOf(encodeLinkCall({ frame, ...tag }, optionsOf(sequence, METHOD)))
+  return encodeCall(encodeLinkCall({ frame, ...tag }, makeOptions(sequence, METHOD)))
 }
 
 /** Checks that the packet of an accepted call gives the same call again. */
@@ -70,7 +70,7 @@ const take = (bytes: Uint8Array): boolean => {
   if (found === undefined) return false
   if (decodeFrame(found.packet.frame)?.sequence !== found.sequence) return true
   const again = decodeLinkCall(
-    encodeLinkCall(found.packet, optionsOf(found.sequence, it.method)),
+    encodeLinkCall(found.packet, makeOptions(found.sequence, it.method)),
     LIMITS
   )
   if (again === undefined) throw new Error("an accepted frame cannot be sent as a call")

@@ -25,7 +25,7 @@ const call = fc.record({
   offset: fc.integer({ min: 0, max: 60 }),
   length: fc.integer({ min: 0, max: 60 })
 })
-const answer = fc.oneof(
+const arbReply = fc.oneof(
   fc.record({ kind: fc.constant("ok" as const), bytes: fc.uint8Array({ maxLength: 40 }) }),
   fc.constant({ kind: "not_offered" as const }),
   fc.record({ kind: fc.constant("throttled" as const), waitMs: fc.nat(100_000) })
@@ -48,10 +48,10 @@ const calls: Target = {
   }
 }
 
-const answers: Target = {
+const replyTarget: Target = {
   name: "fetch answer",
   cost: 4,
-  corpus: (seed) => fc.sample(answer, { seed, numRuns: 300 }).map(encodeFetchReply),
+  corpus: (seed) => fc.sample(arbReply, { seed, numRuns: 300 }).map(encodeFetchReply),
   run: (bytes) => roundTrip(bytes, decodeFetchReply, encodeFetchReply)
 }
 
@@ -71,4 +71,4 @@ const lists: Target = {
   }
 }
 
-export const FETCH_TARGETS: ReadonlyArray<Target> = [calls, answers, lists]
+export const FETCH_TARGETS: ReadonlyArray<Target> = [calls, replyTarget, lists]

@@ -18,7 +18,7 @@ const made = (seed: number, one: (random: Prng) => Uint8Array): ReadonlyArray<Ui
   return Array.from({ length: CORPUS }, () => one(random))
 }
 
-const helloOf = (random: Prng): LinkHello => {
+const makeRandomHello = (random: Prng): LinkHello => {
   const security = random.pick(SECURITY_LEVELS)
   const bytes = (): Uint8Array => random.bytes(security === "plaintext" ? 0 : 32)
   return {
@@ -34,7 +34,7 @@ const helloOf = (random: Prng): LinkHello => {
 const hellos: Target = {
   name: "link hello",
   cost: 1,
-  corpus: (seed) => made(seed, (random) => encodeLinkHello(helloOf(random))),
+  corpus: (seed) => made(seed, (random) => encodeLinkHello(makeRandomHello(random))),
   run: (bytes) => roundTrip(bytes, decodeLinkHello, encodeLinkHello)
 }
 

@@ -41,7 +41,7 @@ const conversation = (random: Prng): Uint8Array => {
     for (const packet of us.flushAll()) {
       sent.push(packet.frame)
       them.take([packet])
-      us.take(answered(them))
+      us.take(takeReplies(them))
     }
   }
   pass()
@@ -57,7 +57,7 @@ const conversation = (random: Prng): Uint8Array => {
   return pack(sent)
 }
 
-const answered = (side: TestLink): ReadonlyArray<Packet> => {
+const takeReplies = (side: TestLink): ReadonlyArray<Packet> => {
   side.release()
   return side.flushAll()
 }
@@ -108,7 +108,7 @@ const link: Target = {
     const side = new TestLink({ hello: makeHello(2), limits: SMALL_LIMITS })
     for (const frame of unpack(bytes)) {
       side.take([{ frame }])
-      answered(side)
+      takeReplies(side)
     }
     if ((side.channel?.queuedBytes ?? 0) > SMALL_LIMITS.linkQueueBytesMax)
       throw new Error("the queue is above its limit")

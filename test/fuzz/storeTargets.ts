@@ -12,8 +12,8 @@ import { arbEntry } from "../support/wire.ts"
 import type { Target } from "./fuzz.ts"
 import { roundTrip } from "./roundTrip.ts"
 
-const textOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString("utf8")
-const bytesOf = (text: string): Uint8Array => new Uint8Array(Buffer.from(text))
+const decodeText = (bytes: Uint8Array): string => Buffer.from(bytes).toString("utf8")
+const encodeText = (text: string): Uint8Array => new Uint8Array(Buffer.from(text))
 
 const record: Target = {
   name: "record",
@@ -95,7 +95,7 @@ const { plain } = fc.letrec<{ plain: unknown }>((tie) => ({
   )
 }))
 
-const plainData: Target = {
+const stateTarget: Target = {
   name: "plain",
   cost: 3,
   corpus: (seed) => fc.sample(plain, { seed, numRuns: 300 }).map(encodeState),
@@ -158,7 +158,7 @@ const PROPERTY = { configurable: true, enumerable: true, writable: true }
 const mutateJson = (random: Prng, bytes: Uint8Array): Uint8Array => {
   let root: unknown
   try {
-    root = JSON.parse(textOf(bytes))
+    root = JSON.parse(decodeText(bytes))
   } catch {
     return bytes
   }
@@ -187,18 +187,18 @@ const mutateJson = (random: Prng, bytes: Uint8Array): Uint8Array => {
     ]
     random.pick(changes)()
   }
-  return bytesOf(JSON.stringify(root))
+  return encodeText(JSON.stringify(root))
 }
 
 const groupFile: Target = {
   name: "group",
   cost: 4,
-  corpus: () => GROUPS.map((it) => bytesOf(JSON.stringify(it))),
+  corpus: () => GROUPS.map((it) => encodeText(JSON.stringify(it))),
   mutate: mutateJson,
   run: (bytes) => {
     let value: unknown
     try {
-      value = JSON.parse(textOf(bytes))
+      value = JSON.parse(decodeText(bytes))
     } catch {
       return false
     }
@@ -218,11 +218,11 @@ const groupFile: Target = {
 const key: Target = {
   name: "key",
   cost: 60,
-  corpus: () => [bytesOf(generateKey().privateKey), bytesOf(generateKey().privateKey)],
+  corpus: () => [encodeText(generateKey().privateKey), encodeText(generateKey().privateKey)],
   run: (bytes) => {
-    const signer = parseSigner(textOf(bytes))
+    const signer = parseSigner(decodeText(bytes))
     return signer !== undefined && signer.publicKey.length === 32
   }
 }
 
-export const STORAGE_TARGETS: ReadonlyArray<Target> = [record, store, plainData, groupFile, key]
+export const STORAGE_TARGETS: ReadonlyArray<Target> = [record, store, stateTarget, groupFile, key]

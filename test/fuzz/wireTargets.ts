@@ -153,10 +153,10 @@ const batches: Target = {
 }
 
 const text = (bytes: Uint8Array): string => Buffer.from(bytes).toString("latin1")
-const bytesOf = (it: string): Uint8Array => new Uint8Array(Buffer.from(it, "latin1"))
+const encodeLatin1 = (it: string): Uint8Array => new Uint8Array(Buffer.from(it, "latin1"))
 
 /** Headers as lines of `name: value`. The last one of a name counts, as in Node. */
-const headersOf = (bytes: Uint8Array): { [name: string]: string } =>
+const parseHeaders = (bytes: Uint8Array): { [name: string]: string } =>
   Object.fromEntries(
     text(bytes)
       .split("\n")
@@ -175,7 +175,7 @@ const headerLines = (seed: number): ReadonlyArray<Uint8Array> =>
       lines.push(`connect-timeout-ms: ${it.deadlineMs}`)
       if (it.proof !== undefined) lines.push(`${HEADER.proof}: ${encodeProofHeader(it.proof)}`)
     }
-    return [bytesOf(lines.join("\n"))]
+    return [encodeLatin1(lines.join("\n"))]
   })
 
 const checkCall = ({ ids, deadlineMs }: UnaryCall): void => {
@@ -195,7 +195,7 @@ const headers: Target = {
   cost: 4,
   corpus: headerLines,
   run: (bytes) => {
-    const given = headersOf(bytes)
+    const given = parseHeaders(bytes)
     if (!hasCallIds(given)) return false
     const stream = new FakeStream()
     let calls = 0
@@ -242,7 +242,7 @@ const signed = (author: number, body: string): SignedFields => ({
   method: 9,
   round: 1,
   author,
-  body: bytesOf(body),
+  body: encodeLatin1(body),
   signature: random.bytes(64)
 })
 
@@ -257,7 +257,7 @@ const proofBytes = (): ReadonlyArray<Uint8Array> => {
     session,
     index: 3,
     method: 9,
-    body: bytesOf("a"),
+    body: encodeLatin1("a"),
     clientKey,
     nonce,
     signature: random.bytes(64)
@@ -277,7 +277,7 @@ const proofBytes = (): ReadonlyArray<Uint8Array> => {
   ].map((it) => Uint8Array.from(it))
 }
 
-const proofOf = (bytes: Uint8Array): Proof | undefined => {
+const parseProof = (bytes: Uint8Array): Proof | undefined => {
   const rest = bytes.subarray(1)
   const parse = (): Proof => {
     switch (bytes[0]) {
@@ -297,7 +297,7 @@ const proofs: Target = {
   cost: 5,
   corpus: proofBytes,
   run: (bytes) => {
-    const proof = proofOf(bytes)
+    const proof = parseProof(bytes)
     const jobs = proof && makeProofJobs({ scope, keys }, proof)
     if (jobs === undefined) return false
     for (const { message, key, signature } of jobs) {

@@ -11,7 +11,7 @@ import { ConnectionRecorder, findFreeAddress, makeHostServices } from "../suppor
 /** A method that never answers. */
 const WAITS = "demo.v1.Demo/Wait"
 /** A method that the node refuses. */
-const REFUSED = "demo.v1.Demo/Refused"
+const REJECTED_METHOD = "demo.v1.Demo/Refused"
 
 const listening = async (change: Partial<Limits>, sharedAddress = false) => {
   const at = await findFreeAddress()
@@ -24,7 +24,7 @@ const listening = async (change: Partial<Limits>, sharedAddress = false) => {
   })
   const onProtocolError = (_: string, what: string): void => void reported.push(what)
   const unary: HostServices["unary"] = ({ method }, done) => {
-    if (method === REFUSED) done(makeUnaryError("resource_exhausted", "too many"))
+    if (method === REJECTED_METHOD) done(makeUnaryError("resource_exhausted", "too many"))
     else if (method !== WAITS) done({ body: new Uint8Array(0) })
     return () => {}
   }
@@ -149,10 +149,10 @@ it("lets a client wait for its refusals once it has had too many", async () => {
     await until(stream, "response")
     answered.push(method)
   }
-  await call(REFUSED)
-  void call(REFUSED)
+  await call(REJECTED_METHOD)
+  void call(REJECTED_METHOD)
   await call("demo.v1.Demo/Call")
-  assert.deepStrictEqual(answered, [REFUSED, "demo.v1.Demo/Call"])
+  assert.deepStrictEqual(answered, [REJECTED_METHOD, "demo.v1.Demo/Call"])
   await closed(open())
   assert.match(reported.join(), /gave up too many requests, or had too many refused/)
 })

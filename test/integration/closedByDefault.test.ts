@@ -67,7 +67,7 @@ const write = (group: ReturnType<typeof NodeGroup.layer>): Promise<string> =>
     Effect.runPromise
   )
 
-const failureOf = (call: Promise<unknown>): Promise<string> => call.then(() => "done", String)
+const getFailure = (call: Promise<unknown>): Promise<string> => call.then(() => "done", String)
 
 describe("a group that keygen made with its defaults", () => {
   it("serves a client that has client.pem next to its group file", async () => {
@@ -97,11 +97,11 @@ describe("a group that keygen made with its defaults", () => {
       guessedName: await write(NodeGroup.layer({ ...config, group: "guess" })),
       plaintext: await write(NodeGroup.layer({ ...config, security: "plaintext", clients: "any" })),
       unary: await write(NodeGroup.layer(config, { transport: "unary" })),
-      connect: await failureOf(connect(PaxosService).submit(operation)),
-      grpc: await failureOf(createClient(PaxosService, createGrpcTransport(at)).submit(operation)),
-      phase: await failureOf(connect(PaxosService).prepare({})),
-      membership: await failureOf(connect(Members).change({})),
-      stateTransfer: await failureOf(connect(Peer).fetch(range))
+      connect: await getFailure(connect(PaxosService).submit(operation)),
+      grpc: await getFailure(createClient(PaxosService, createGrpcTransport(at)).submit(operation)),
+      phase: await getFailure(connect(PaxosService).prepare({})),
+      membership: await getFailure(connect(Members).change({})),
+      stateTransfer: await getFailure(connect(Peer).fetch(range))
     }
     for (const [path, rejection] of Object.entries(rejections)) {
       expect(rejection, path).toMatch(/unauthenticated/)
@@ -125,7 +125,7 @@ describe("a group that keygen made with its defaults", () => {
     await run(Replica.layer(pbft(store)).pipe(Layer.provide(member)))
     const transport = createConnectTransport({ baseUrl: `http://${address}`, httpVersion: "2" })
     const parts = createClient(Pbft, transport).download({})[Symbol.asyncIterator]()
-    expect(await failureOf(parts.next())).toMatch(/unauthenticated/)
+    expect(await getFailure(parts.next())).toMatch(/unauthenticated/)
   })
 
   it("stays closed and unnamed on a host that it shares with an open group", async () => {

@@ -35,11 +35,11 @@ const running = (kind: "http2" | "unary alone") =>
     return config.nodes[0]!.address
   })
 
-const plain = (address: string, transport: (baseUrl: string) => Transport) =>
+const makeAnonymousClient = (address: string, transport: (baseUrl: string) => Transport) =>
   createClient(KvDescriptor, transport(`http://${address}`))
 const text = ({ value }: { readonly value: Uint8Array }): string => Buffer.from(value).toString()
 /** The answer that a plain client gets, or its error. */
-const told = (call: Promise<unknown>) =>
+const getOutcome = (call: Promise<unknown>) =>
   Effect.promise(() =>
     call.then(
       () => "an answer",
@@ -53,32 +53,32 @@ const told = (call: Promise<unknown>) =>
 describe.each(["http2", "unary alone"] as const)("a group over %s", (kind) => {
   it.live.each(FORMS)("answers %s, with the same errors", ([, transport]) =>
     Effect.gen(function* () {
-      const client = plain(yield* running(kind), transport)
+      const client = makeAnonymousClient(yield* running(kind), transport)
       assert.strictEqual(text(yield* Effect.promise(() => client.plain({ key: "a" }))), "a")
       assert.strictEqual(text(yield* Effect.promise(() => client.read({ key: "b" }))), "b")
       assert.strictEqual(text(yield* Effect.promise(() => client.get({ key: "c" }))), "c")
       assert.isTrue((yield* Effect.promise(() => client.put({ key: "d" }))).ok)
       yield* Effect.promise(() => client.tell({ key: "e" }))
-      assert.strictEqual(yield* told(client.read({ key: "missing" })), "NotFound not_found")
+      assert.strictEqual(yield* getOutcome(client.read({ key: "missing" })), "NotFound not_found")
       const phase = client.accept({ command: new Uint8Array(1) })
-      assert.strictEqual(yield* told(phase), "Unimplemented unimplemented")
-      const late = yield* told(client.read({ key: "never" }, { timeoutMs: 150 }))
+      assert.strictEqual(yield* getOutcome(phase), "Unimplemented unimplemented")
+      const late = yield* getOutcome(client.read({ key: "never" }, { timeoutMs: 150 }))
       assert.match(late, /^DeadlineExceeded/)
       const stopper = new AbortController()
       const stopped = client.read({ key: "never" }, { signal: stopper.signal })
       setImmediate(() => stopper.abort())
-      assert.match(yield* told(stopped), /^Canceled/)
+      assert.match(yield* getOutcome(stopped), /^Canceled/)
       const large = { key: "x".repeat(1_048_577) }
-      assert.strictEqual(yield* told(client.read(large)), "ResourceExhausted too_large")
+      assert.strictEqual(yield* getOutcome(client.read(large)), "ResourceExhausted too_large")
     }).pipe(Effect.scoped)
   )
 })
 
 /** Makes a request without a client library. */
-const ask = (
+const postRequest = (
   address: string,
   path: string,
-  { method = "POST", headers = {}, body = "" }: Asked
+  { method = "POST", headers = {}, body = "" }: RequestOptions
 ): Promise<{ readonly status: number; readonly text: string }> => {
   const session = connect(`http://${address}`)
   onTestFinished(() => session.destroy())
@@ -97,7 +97,7 @@ const ask = (
     else stream.end(body)
   })
 }
-interface Asked {
+interface RequestOptions {
   readonly method?: string
   readonly headers?: Readonly<Record<string, string>>
   readonly body?: string
@@ -110,7 +110,8 @@ describe("a call without a client library", () => {
     Effect.gen(function* () {
       const address = yield* running("http2")
       const read = "/kv.v1.Kv/Read"
-      const post = (asked: Asked, path = read) => Effect.promise(() => ask(address, path, asked))
+      const post = (asked: RequestOptions, path = read) =>
+        Effect.promise(() => postRequest(address, path, asked))
       const answer = yield* post({ headers: JSON_TYPE, body: '{"key":"a"}' })
       expect({ ...answer, text: JSON.parse(answer.text) }).toEqual({
         status: 200,
@@ -133,7 +134,7 @@ describe("a call without a client library", () => {
       const address = yield* running("http2")
       const query = "?connect=v1&encoding=json&message=%7B%22key%22%3A%22a%22%7D"
       const answer = yield* Effect.promise(() =>
-        ask(address, `/kv.v1.Kv/Read${query}`, { method: "GET" })
+        postRequest(address, `/kv.v1.Kv/Read${query}`, { method: "GET" })
       )
       expect(answer.status).toBe(405)
     }).pipe(Effect.scoped)

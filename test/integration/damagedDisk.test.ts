@@ -16,7 +16,7 @@ const shop = replicated({
   commands: { book: ({ seats }, seat: string) => void seats.push(seat) }
 })
 const SEATS = ["seat-1", "seat-2", "seat-3", "seat-4", "seat-5", "seat-6"]
-const PATIENT = { timeoutMs: 300_000 }
+const LONG_TIMEOUT = { timeoutMs: 300_000 }
 
 const edit = (file: string, change: (bytes: Buffer) => Uint8Array): void =>
   writeFileSync(file, change(readFileSync(file)))
@@ -41,7 +41,8 @@ class Cluster {
     const cluster = await Cluster.create(size)
     const replicas = await cluster.startAll()
     for (const seat of SEATS)
-      for (const replica of replicas) await replica.book(seat, { ...PATIENT, idempotencyKey: seat })
+      for (const replica of replicas)
+        await replica.book(seat, { ...LONG_TIMEOUT, idempotencyKey: seat })
     await Promise.all(replicas.map((replica) => replica.stop()))
     return cluster
   }
@@ -117,7 +118,7 @@ describe("a replica with a damaged disk", () => {
     await third!.read(() => {})
     // Without the first replica, a quorum needs the new member.
     await first!.stop()
-    await damaged!.book("seat-7", PATIENT)
+    await damaged!.book("seat-7", LONG_TIMEOUT)
     assert.deepEqual(damaged!.state.seats, [...SEATS, "seat-7"])
   })
 

@@ -50,7 +50,7 @@ const channelTo = (transport: Transport["Service"], at: string): FetchChannel =>
   onTestFinished(() => channel.close())
   return channel
 }
-const ask = (channel: FetchChannel, call = CALL): Promise<FetchResult> =>
+const requestRange = (channel: FetchChannel, call = CALL): Promise<FetchResult> =>
   new Promise((resolve) => channel.request(call, resolve))
 const stop = (listener: Listener): Promise<void> => Effect.runPromise(listener.close)
 
@@ -81,7 +81,7 @@ describe.each([
       return answers[calls.length - 1]!
     })
     const channel = channelTo(transport, at)
-    for (const answer of answers) assert.deepEqual(await ask(channel), answer)
+    for (const answer of answers) assert.deepEqual(await requestRange(channel), answer)
     assert.deepEqual(calls[0], CALL)
   })
 
@@ -92,7 +92,9 @@ describe.each([
       bytes: new Uint8Array(9).fill(offset)
     }))
     const channel = channelTo(transport, at)
-    const asked = Array.from({ length: 8 }, (_, offset) => ask(channel, { ...CALL, offset }))
+    const asked = Array.from({ length: 8 }, (_, offset) =>
+      requestRange(channel, { ...CALL, offset })
+    )
     for (const [offset, result] of (await Promise.all(asked)).entries()) {
       assert.deepEqual(result, { kind: "ok", bytes: new Uint8Array(9).fill(offset) })
     }
@@ -101,15 +103,15 @@ describe.each([
   it("a refused or failed ask is unreachable, and a later one is answered", async () => {
     const [transport, at] = [make(), await findFreeAddress()]
     const channel = channelTo(transport, at)
-    assert.deepEqual(await ask(channel), { kind: "unreachable" })
+    assert.deepEqual(await requestRange(channel), { kind: "unreachable" })
     const closed = await listen(transport, at, undefined)
-    assert.deepEqual(await ask(channel), { kind: "unreachable" })
+    assert.deepEqual(await requestRange(channel), { kind: "unreachable" })
     await stop(closed)
     const refuses = await listen(transport, at, () => ({ code: "unauthenticated", detail: "who?" }))
-    assert.deepEqual(await ask(channel), { kind: "unreachable" })
+    assert.deepEqual(await requestRange(channel), { kind: "unreachable" })
     await stop(refuses)
     await listen(transport, at, () => ({ kind: "ok", bytes }))
-    assert.deepEqual(await ask(channel), { kind: "ok", bytes })
+    assert.deepEqual(await requestRange(channel), { kind: "ok", bytes })
   })
 })
 
@@ -184,7 +186,7 @@ describe("over http2", () => {
     const channel = transport.openFetchChannel(proxy.address, { ...limits, fetchTimeoutMs: 100 })
     onTestFinished(() => channel.close())
     for (let round = 0; round < 2; round++) {
-      assert.deepEqual(await ask(channel), { kind: "not_offered" })
+      assert.deepEqual(await requestRange(channel), { kind: "not_offered" })
       await eventually(() => proxy.connections === 0)
     }
   })

@@ -10,7 +10,7 @@ import { ReliableBroadcast as descriptor } from "../support/golden/ts/rb/v1/broa
 import { ReliableBroadcast } from "../support/golden/ts/rb/v1/broadcast_quorate.ts"
 
 const bytes = (text: string) => new TextEncoder().encode(text)
-const told: Array<string> = []
+const received: Array<string> = []
 const nodes: Service.Mock<Service.MethodsOf<Kv>> = {
   put: ({ key }, node) => (node === 4 ? undefined : { ok: key !== "" }),
   read: ({ key }, node) => (node === 3 ? undefined : { value: bytes(`${key}${node}`) }),
@@ -19,10 +19,10 @@ const nodes: Service.Mock<Service.MethodsOf<Kv>> = {
       ? { value: bytes("one") }
       : new HandlerError({ code: "unavailable", detail: `node ${node} is shy` }),
   hint: ({ key }, node) => {
-    told.push(`${key} to ${node}`)
+    received.push(`${key} to ${node}`)
   },
   tell: ({ key }, node) => {
-    told.push(`${key} only to ${node}`)
+    received.push(`${key} only to ${node}`)
   }
 }
 
@@ -46,10 +46,10 @@ for (const [target, service] of [
         )
         const { value } = yield* kv.info(1, {})
         assert.deepEqual(value, bytes("one"))
-        told.length = 0
+        received.length = 0
         yield* kv.hint({ key: "h" }, { to: [2, 3] })
         yield* kv.tell(4, { key: "t" })
-        assert.deepEqual(told, ["h to 2", "h to 3", "t only to 4"])
+        assert.deepEqual(received, ["h to 2", "h to 3", "t only to 4"])
       })
     )
     it.effect("asks each node its own, and leaves out those without a request", () =>

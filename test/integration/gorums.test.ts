@@ -17,10 +17,10 @@ import { makeTestGroup, type NetworkKind, type TestGroup } from "../support/test
 const NODES = [1, 2, 3]
 const LEADER = 1
 const bytes = (text: string): Uint8Array => Uint8Array.from(Buffer.from(text))
-const textOf = (reply: { readonly value: Uint8Array }): string =>
+const getText = (reply: { readonly value: Uint8Array }): string =>
   Buffer.from(reply.value).toString()
-const textsOf = (votes: ReadonlyArray<{ readonly message: { readonly value: Uint8Array } }>) =>
-  votes.map(({ message }) => textOf(message))
+const getTexts = (votes: ReadonlyArray<{ readonly message: { readonly value: Uint8Array } }>) =>
+  votes.map(({ message }) => getText(message))
 
 /** Counts the tasks of a node that have started, and those that were canceled. */
 class Ledger extends Context.Service<
@@ -139,7 +139,7 @@ describe.each<NetworkKind>(["memory", "http2"])("over %s", (kind) => {
       yield* startAll(at)
       yield* calls(10, (i) =>
         Effect.map(get(`value ${i}`, Quorum.all()), (replies: ReadonlyArray<any>) =>
-          assert.deepStrictEqual(textsOf(replies), Array(3).fill(`value ${i}`))
+          assert.deepStrictEqual(getTexts(replies), Array(3).fill(`value ${i}`))
         )
       )
     }))
@@ -149,7 +149,7 @@ describe.each<NetworkKind>(["memory", "http2"])("over %s", (kind) => {
       yield* startAll(at)
       yield* calls(10, (i) =>
         Effect.map(get(`to leader ${i}`, Quorum.first()), (reply: any) =>
-          assert.strictEqual(textOf(reply), `node ${LEADER}`)
+          assert.strictEqual(getText(reply), `node ${LEADER}`)
         )
       )
     }))
@@ -159,7 +159,7 @@ describe.each<NetworkKind>(["memory", "http2"])("over %s", (kind) => {
       yield* startAll(at)
       yield* calls(10, (i) =>
         Effect.map(get(`search ${i}`, Quorum.all()), (replies: ReadonlyArray<any>) =>
-          assert.deepStrictEqual(textsOf(replies).sort(), ["0", "0", "1"])
+          assert.deepStrictEqual(getTexts(replies).sort(), ["0", "0", "1"])
         )
       )
     }))
@@ -189,7 +189,7 @@ describe.each<NetworkKind>(["memory", "http2"])("over %s", (kind) => {
         yield* longRunning(100)
         yield* canceled(nodes, round)
         const values = yield* Kv.use((kv) => kv.read({ key: "count" }, Quorum.all(), LONG_TIMEOUT))
-        assert.deepStrictEqual(textsOf(values), Array(3).fill(`${round}`))
+        assert.deepStrictEqual(getTexts(values), Array(3).fill(`${round}`))
       }
     }))
 
@@ -204,7 +204,7 @@ describe.each<NetworkKind>(["memory", "http2"])("over %s", (kind) => {
       const values = yield* Kv.use((kv) =>
         kv.read({ key: "count" }, Quorum.majority(), LONG_TIMEOUT)
       )
-      assert.deepStrictEqual(textsOf(values), ["10", "10"])
+      assert.deepStrictEqual(getTexts(values), ["10", "10"])
     }))
 
   test("B6 BroadcastCancelOneSrvFails: node 3 stops after the call was canceled", (at) =>
@@ -216,7 +216,7 @@ describe.each<NetworkKind>(["memory", "http2"])("over %s", (kind) => {
       const values = yield* Kv.use((kv) =>
         kv.read({ key: "count" }, Quorum.majority(), LONG_TIMEOUT)
       )
-      assert.deepStrictEqual(textsOf(values), ["1", "1"])
+      assert.deepStrictEqual(getTexts(values), ["1", "1"])
     }))
 
   test("B7 BroadcastCancelOneClientFails: a client that closes cancels what it asked for", (at) =>
@@ -230,7 +230,7 @@ describe.each<NetworkKind>(["memory", "http2"])("over %s", (kind) => {
       yield* Scope.close(scope, Exit.void)
       yield* canceled(nodes, 1)
       const values = yield* Kv.use((kv) => kv.read({ key: "count" }, Quorum.all(), LONG_TIMEOUT))
-      assert.deepStrictEqual(textsOf(values), ["1", "1", "1"])
+      assert.deepStrictEqual(getTexts(values), ["1", "1", "1"])
     }))
 
   test("B8 OrderingSendToOneSrv: a late leader, a client of one node: no phase runs early", (at) =>
@@ -238,7 +238,7 @@ describe.each<NetworkKind>(["memory", "http2"])("over %s", (kind) => {
       yield* startAll(at, [2, 3])
       const call = yield* Effect.forkChild(get("ordered", Quorum.first(), [2]))
       yield* start(at, LEADER)
-      assert.strictEqual(textOf(yield* Fiber.join(call)), "ordered")
+      assert.strictEqual(getText(yield* Fiber.join(call)), "ordered")
     }))
 
   test("B9 OrderingSendToAllSrvs: the same with a client of all", (at) =>
@@ -247,7 +247,7 @@ describe.each<NetworkKind>(["memory", "http2"])("over %s", (kind) => {
       const call = yield* Effect.forkChild(get("ordered", Quorum.majority()))
       yield* start(at, LEADER)
       const replies: ReadonlyArray<any> = yield* Fiber.join(call)
-      assert.deepStrictEqual(textsOf(replies), ["ordered", "ordered"])
+      assert.deepStrictEqual(getTexts(replies), ["ordered", "ordered"])
     }))
 
   test("B10 OrderingDoesNotInterfere: methods without phases answer beside it", (at) =>
@@ -259,8 +259,8 @@ describe.each<NetworkKind>(["memory", "http2"])("over %s", (kind) => {
             [Kv.use((kv) => kv.plain(1, { key: `p${i}` })), get(`g${i}`, Quorum.majority())],
             { concurrency: 2 }
           )
-          assert.strictEqual(textOf(plain), `p${i}`)
-          assert.deepStrictEqual(textsOf(got as ReadonlyArray<any>), [`g${i}`, `g${i}`])
+          assert.strictEqual(getText(plain), `p${i}`)
+          assert.deepStrictEqual(getTexts(got as ReadonlyArray<any>), [`g${i}`, `g${i}`])
         })
       )
     }))
@@ -268,7 +268,7 @@ describe.each<NetworkKind>(["memory", "http2"])("over %s", (kind) => {
   const ownValue = (to?: ReadonlyArray<number>) =>
     calls(102, (i) =>
       Effect.map(get(`own ${i}`, Quorum.first(), to), (reply: any) =>
-        assert.strictEqual(textOf(reply), `own ${i}`)
+        assert.strictEqual(getText(reply), `own ${i}`)
       )
     )
 

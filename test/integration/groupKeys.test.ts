@@ -32,7 +32,9 @@ const clientKey = (options?: NodeGroup.FileOptions, file = made.group): Promise<
       Effect.provide(NodeGroup.layerFile(file, options))
     )
   )
-const refused = (layer: Layer.Layer<never, Error> | Layer.Layer<any, Error>): Promise<string> =>
+const getRejection = (
+  layer: Layer.Layer<never, Error> | Layer.Layer<any, Error>
+): Promise<string> =>
   Effect.runPromise(Effect.flip(Effect.scoped(Layer.build(layer)))).then(({ message }) => message)
 
 describe("a client's key", () => {
@@ -44,15 +46,15 @@ describe("a client's key", () => {
 
   it("is asked for where the file has none", async () => {
     const missing = join(folder, "missing.pem")
-    const line = await refused(NodeGroup.layerFile(made.group, { key: missing }))
+    const line = await getRejection(NodeGroup.layerFile(made.group, { key: missing }))
     expect(line).toMatch(/missing\.pem: it cannot be read: .*ENOENT.*; name the file of a private/)
-    const wrong = await refused(NodeGroup.layerFile(made.group, { key: made.group }))
+    const wrong = await getRejection(NodeGroup.layerFile(made.group, { key: made.group }))
     expect(wrong).toMatch(/holds no ed25519 private key in PEM; make one with npx quorate keygen$/)
   })
 
   it("is refused while other users can read its file", async () => {
     chmodSync(client!.file, 0o644)
-    const line = await refused(NodeGroup.layerFile(made.group, { key: client!.file }))
+    const line = await getRejection(NodeGroup.layerFile(made.group, { key: client!.file }))
     expect(line).toMatch(
       /client-1\.pem: other users .* can read this private key \(mode 644\); run chmod 6[04]0 /
     )
@@ -79,7 +81,7 @@ it("files may begin with a byte order mark, and a group file is UTF-8", async ()
   expect(await clientKey(options, marked(made.group))).toBe(client!.publicKey)
   const wide = join(folder, "wide.json")
   writeFileSync(wide, `\uFEFF${readFileSync(made.group, "utf8")}`, "utf16le")
-  const line = await refused(NodeGroup.layerFile(wide))
+  const line = await getRejection(NodeGroup.layerFile(wide))
   expect(line).toBe(`${wide}: it is no UTF-8; save it as UTF-8`)
 })
 
@@ -92,7 +94,7 @@ describe("a node", () => {
       )
     )
     expect(key).toBe(node!.publicKey)
-    const line = await refused(NodeGroup.layerMember(made.group, 1, { key: client!.file }))
+    const line = await getRejection(NodeGroup.layerMember(made.group, 1, { key: client!.file }))
     expect(line).toContain(
       `the group file has key ${node!.publicKey} for node 1; name node 1's own`
     )
@@ -100,12 +102,12 @@ describe("a node", () => {
 
   it("does not listen for other machines where links are plaintext by default only", async () => {
     const listen = "0.0.0.0:7001"
-    const line = await refused(NodeGroup.layerMember(plaintext, 1, { listen }))
+    const line = await getRejection(NodeGroup.layerMember(plaintext, 1, { listen }))
     const told = /0\.0\.0\.0:7001 is reached from other machines, .*; write "security": /
     expect(line).toMatch(told)
     const host = NodeGroup.layerHost({ listen })
     const shared = NodeGroup.layerMember(plaintext, 1).pipe(Layer.provide(host))
-    expect(await refused(shared)).toMatch(told)
+    expect(await getRejection(shared)).toMatch(told)
   })
 })
 
@@ -128,9 +130,9 @@ describe("a group with learners", () => {
   it("refuses an unknown learner with one line", async () => {
     const learner = "green"
     const line = 'group: group "payments" has no learner "green"; name one of red, blue'
-    expect(await refused(NodeGroup.layer(RED_AND_BLUE, { learner }))).toBe(line)
-    expect(await refused(NodeGroup.layerMember(RED_AND_BLUE, 1, { learner }))).toBe(line)
-    expect(await refused(NodeGroup.layerFile(plaintext, { learner }))).toBe(
+    expect(await getRejection(NodeGroup.layer(RED_AND_BLUE, { learner }))).toBe(line)
+    expect(await getRejection(NodeGroup.layerMember(RED_AND_BLUE, 1, { learner }))).toBe(line)
+    expect(await getRejection(NodeGroup.layerFile(plaintext, { learner }))).toBe(
       `${plaintext}: group "demo" has no learner "green"; leave "learner" out`
     )
   })
@@ -142,7 +144,7 @@ it("a node has the limits that its operator sets, unless they contradict each ot
   const set = await Effect.runPromise(Effect.provide(Member.use(Effect.succeed), member))
   expect(set.limits).toEqual(limits)
   const wrong = NodeGroup.layerMember(plaintext, 1, { limits: { clientBytesMax: 1_000 } })
-  expect(await refused(wrong)).toMatch(
+  expect(await getRejection(wrong)).toMatch(
     /with these limits it would no longer hold that a client has room for .*; change all limits/
   )
 })

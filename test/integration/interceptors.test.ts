@@ -7,7 +7,7 @@ import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { Kv, unusedHandlers } from "../support/services.ts"
 import { makeTestGroup, type NetworkKind } from "../support/testGroup.ts"
 
-const told: Array<string> = []
+const received: Array<string> = []
 let tries = 0
 /** `read` answers with what came, and fails at node 3 if the key is "fail". */
 const Echo = Kv.protocol({
@@ -17,7 +17,7 @@ const Echo = Kv.protocol({
       ? fail("aborted", "as asked")
       : reply({ labels: { ...metadata, key: message.key } }, { metadata: { node: `${self}` } }),
   tell: ({ metadata, wait }) => {
-    told.push(metadata["user"] ?? "nobody")
+    received.push(metadata["user"] ?? "nobody")
     return wait
   },
   plain: ({ message, reply, fail }) =>
@@ -100,11 +100,11 @@ describe.each<NetworkKind>(["memory", "http2", "tcp", "unary"])("over %s", (kind
         /unavailable.*closed on Sundays/
       )
 
-      told.length = 0
+      received.length = 0
       yield* Interceptor.around((call, next) => next({ ...call, metadata: { user: "one way" } }))(
         kv.tell(2, { key: "" })
       )
-      yield* Effect.promise(() => eventually(() => assert.deepEqual(told, ["one way"])))
+      yield* Effect.promise(() => eventually(() => assert.deepEqual(received, ["one way"])))
       const much = yield* Effect.flip(read("a", { much: "x".repeat(5_000) }))
       assert.match(much.message, /invalid_argument.*5\d\d\d bytes of metadata: at most 4096 fit/)
     }).pipe(Effect.scoped)

@@ -10,7 +10,7 @@ import { makeTestGroup } from "../support/testGroup.ts"
 
 const { learners, agree } = RED_AND_BLUE
 const bytes = (text: string): Uint8Array => Uint8Array.from(Buffer.from(text))
-const textOf = (reply: { readonly value: Uint8Array }) => Buffer.from(reply.value).toString()
+const getText = (reply: { readonly value: Uint8Array }) => Buffer.from(reply.value).toString()
 
 /** Nodes 1 and 5 lie together, and the others answer only once `told` is done. */
 const read = (shape: Partial<GroupConfig>, told: Deferred.Deferred<void>) =>
@@ -34,10 +34,10 @@ const read = (shape: Partial<GroupConfig>, told: Deferred.Deferred<void>) =>
       yield* Layer.build(node(id, protocol))
     }
     const call = yield* Kv.use((kv) =>
-      kv.read({ key: "k" }, Quorum.matching(textOf), LONG_TIMEOUT)
+      kv.read({ key: "k" }, Quorum.matching(getText), LONG_TIMEOUT)
     ).pipe(Effect.provide(Kv.layer), Effect.provide(client), Effect.forkChild)
     for (const one of asked) yield* Deferred.await(one)
-    return { client, answer: Effect.map(Fiber.join(call), textOf) }
+    return { client, answer: Effect.map(Fiber.join(call), getText) }
   })
 
 describe("two of five nodes lie", () => {
@@ -56,7 +56,7 @@ describe("two of five nodes lie", () => {
       assert.strictEqual(yield* answer, "truth")
       const views = Effect.forEach([4, 5], (id) => Kv.use((kv) => kv.info(id, {}, LONG_TIMEOUT)))
       const seen = yield* views.pipe(Effect.provide(Kv.layer), Effect.provide(client))
-      assert.deepStrictEqual(seen.map(textOf), ["red", "blue"])
+      assert.deepStrictEqual(seen.map(getText), ["red", "blue"])
     })
   )
 })

@@ -57,22 +57,22 @@ const varint = (value: number): ReadonlyArray<number> =>
 const batch = (frame: Uint8Array): Uint8Array =>
   message(Buffer.concat([Buffer.from([0x0a, ...varint(frame.length)]), frame]))
 
-interface Answer {
+interface RawResponse {
   readonly status: number
   /** The frames that the node sent before it ended the stream. */
   readonly frames: ReadonlyArray<Frame>
 }
 
-const frameIn = (data: Buffer, at: number): Frame | undefined => {
+const readFrame = (data: Buffer, at: number): Frame | undefined => {
   const end = at + 5 + data.readUInt32BE(at + 1)
   let start = at + 6
   while (data[start++]! >= 128);
   return data[at] === 0 ? decodeFrame(new Uint8Array(data.subarray(start, end))) : undefined
 }
-const framesIn = (data: Buffer): ReadonlyArray<Frame> => {
+const readFrames = (data: Buffer): ReadonlyArray<Frame> => {
   const frames: Array<Frame> = []
   for (let at = 0; at + 5 <= data.length; at += 5 + data.readUInt32BE(at + 1)) {
-    const frame = frameIn(data, at)
+    const frame = readFrame(data, at)
     if (frame !== undefined) frames.push(frame)
   }
   return frames
@@ -89,7 +89,7 @@ const post = (
   parts: ReadonlyArray<Uint8Array>,
   headers: Record<string, string> = {},
   port = node.port
-): Promise<Answer> =>
+): Promise<RawResponse> =>
   new Promise((resolve) => {
     const session = connect(`http://127.0.0.1:${port}`)
     onTestFinished(() => session.destroy())
@@ -101,11 +101,11 @@ const post = (
     })
     stream.on("data", (chunk) => {
       chunks.push(chunk)
-      if (framesIn(Buffer.concat(chunks)).at(-1)?.content.kind === "goodbye") stream.close()
+      if (readFrames(Buffer.concat(chunks)).at(-1)?.content.kind === "goodbye") stream.close()
     })
     stream.on("error", () => {})
     session.on("error", () => {})
-    stream.on("close", () => resolve({ status, frames: framesIn(Buffer.concat(chunks)) }))
+    stream.on("close", () => resolve({ status, frames: readFrames(Buffer.concat(chunks)) }))
     for (const part of parts) stream.write(part)
   })
 
@@ -115,7 +115,7 @@ const alive = async (): Promise<void> => {
     const session = connect(`http://127.0.0.1:${node.port}`)
     onTestFinished(() => session.destroy())
     const stream = session.request(LINK)
-    stream.on("data", (chunk) => resolve(frameIn(chunk, 0)))
+    stream.on("data", (chunk) => resolve(readFrame(chunk, 0)))
     stream.write(opening()[0])
   })
   assert.strictEqual(frame?.content.kind, "handshake")
@@ -298,16 +298,16 @@ describe("in a stream", () => {
 })
 
 describe("a member that has another store than before", () => {
-  const shows = (to: TestNode, store: number): Promise<Answer> => {
+  const shows = (to: TestNode, store: number): Promise<RawResponse> => {
     const theirs = { node: 1, clientKey: bytes(0, 0), storeId: bytes(16, store) }
     return post(opening({ ...theirs, groupDigest: to.group.digest }), {}, to.port)
   }
-  const goodbye = ({ frames }: Answer) => {
+  const goodbye = ({ frames }: RawResponse) => {
     const last = frames.at(-1)?.content
     return last?.kind === "goodbye" ? last.goodbye : undefined
   }
   /** The end of the first of two links that ends. */
-  const displaced = async (...links: ReadonlyArray<Promise<Answer>>) =>
+  const displaced = async (...links: ReadonlyArray<Promise<RawResponse>>) =>
     goodbye(await Promise.race(links))
 
   it("is refused in a durable group, and both sides learn what to do", async () => {

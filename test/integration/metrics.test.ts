@@ -90,7 +90,10 @@ const check = (families: ReturnType<typeof parseExposition>): void => {
 }
 
 /** Asks as a browser does whose user has opened a page of `host`. */
-const askAs = (host: string, url: string): Promise<readonly [number | undefined, string]> =>
+const requestWithHost = (
+  host: string,
+  url: string
+): Promise<readonly [number | undefined, string]> =>
   new Promise((resolve, reject) => {
     get(url, { headers: { host } }, async (response) => {
       const chunks = await response.toArray()
@@ -106,7 +109,7 @@ describe("the endpoint for Prometheus", () => {
       const node = { name: "node 1", isReady: () => true, config: { nodes } }
       Context.get(context, CurrentMetrics)!.add(() => [], node)
       const ask = (host: string, path = "/metrics") =>
-        Effect.promise(() => askAs(host, new URL(path, url).href))
+        Effect.promise(() => requestWithHost(host, new URL(path, url).href))
       for (const path of ["/metrics", "/debug", "/readyz", "/healthz"]) {
         const [status, text] = yield* ask("evil.example", path)
         assert.strictEqual(status, 421)

@@ -32,11 +32,11 @@ import { Kv, makeKv } from "../support/services.ts"
 import { makeTestGroup } from "../support/testGroup.ts"
 
 const transport = (at: string) => createGrpcTransport({ baseUrl: `http://${at}` })
-const nameOf = (status: HealthCheckResponse_ServingStatus): string =>
+const getStatusName = (status: HealthCheckResponse_ServingStatus): string =>
   StatusSchema.value[status]!.name
 const check = async (at: string, service: string): Promise<string> => {
   try {
-    return nameOf((await createClient(Health, transport(at)).check({ service })).status)
+    return getStatusName((await createClient(Health, transport(at)).check({ service })).status)
   } catch (error) {
     return Code[ConnectError.from(error).code]
   }
@@ -49,7 +49,7 @@ const watch = (at: string, service: string) => {
   const { signal } = stopper
   const stream = createClient(Health, transport(at)).watch({ service }, { signal })
   const ended = (async () => {
-    for await (const { status } of stream) seen.push(nameOf(status))
+    for await (const { status } of stream) seen.push(getStatusName(status))
   })().then(
     () => seen.push("end"),
     (error: unknown) => seen.push(Code[ConnectError.from(error).code])
@@ -187,10 +187,10 @@ describe("streams of probes", () => {
   })
 })
 
-type Asked = ServerReflectionRequest["messageRequest"]
+type ReflectionRequest = ServerReflectionRequest["messageRequest"]
 
 /** Asks by reflection, in one stream. Returns names, numbers or codes. */
-const ask = async (at: string, ...asked: ReadonlyArray<Asked>) => {
+const queryReflection = async (at: string, ...asked: ReadonlyArray<ReflectionRequest>) => {
   const questions = (async function* () {
     for (const messageRequest of asked) yield { messageRequest }
   })()
@@ -207,7 +207,7 @@ const ask = async (at: string, ...asked: ReadonlyArray<Asked>) => {
   }
   return answers
 }
-const symbol = (value: string): Asked => ({ case: "fileContainingSymbol", value })
+const symbol = (value: string): ReflectionRequest => ({ case: "fileContainingSymbol", value })
 const OPTIONS = "google.protobuf.MethodOptions"
 const GRPC = ["grpc.health.v1.Health", "grpc.reflection.v1.ServerReflection"]
 const KV_FILES = ["kv/v1/kv.proto", "google/protobuf/empty.proto", "quorate/v1/options.proto"]
@@ -216,20 +216,21 @@ describe("reflection", () => {
   it("describes services with all that they import", async () => {
     const { descriptor } = Kv
     const at = await serve({ services: [descriptor], reflectedServices: [descriptor] })
-    const [services, file, method, none, nothing, extension, numbers, missing] = await ask(
-      at,
-      { case: "listServices", value: "" },
-      symbol("kv.v1.Kv"),
-      symbol("kv.v1.Kv.Get"),
-      symbol("kv.v1.None"),
-      { case: undefined },
-      {
-        case: "fileContainingExtension",
-        value: { $typeName: EXTENSION, containingType: OPTIONS, extensionNumber: 50_751 }
-      },
-      { case: "allExtensionNumbersOfType", value: OPTIONS },
-      { case: "fileByFilename", value: "quorate/v1/none.proto" }
-    )
+    const [services, file, method, none, nothing, extension, numbers, missing] =
+      await queryReflection(
+        at,
+        { case: "listServices", value: "" },
+        symbol("kv.v1.Kv"),
+        symbol("kv.v1.Kv.Get"),
+        symbol("kv.v1.None"),
+        { case: undefined },
+        {
+          case: "fileContainingExtension",
+          value: { $typeName: EXTENSION, containingType: OPTIONS, extensionNumber: 50_751 }
+        },
+        { case: "allExtensionNumbersOfType", value: OPTIONS },
+        { case: "fileByFilename", value: "quorate/v1/none.proto" }
+      )
     expect(services).toEqual(["kv.v1.Kv", ...GRPC])
     expect(file).toEqual(expect.arrayContaining(KV_FILES))
     expect(method).toEqual(file)
@@ -258,7 +259,7 @@ describe("reflection", () => {
     const scope = Scope.makeUnsafe()
     onTestFinished(() => Effect.runPromise(Scope.close(scope, Exit.void)))
     await Effect.runPromise(Layer.buildWithScope(node, scope))
-    expect(await ask(address!, { case: "listServices", value: "" })).toEqual([services])
+    expect(await queryReflection(address!, { case: "listServices", value: "" })).toEqual([services])
     // A probe has no key.
     expect(await check(address!, "kv.v1.Kv")).toBe("NOT_SERVING")
   })

@@ -20,7 +20,7 @@ import { verifyCertificate } from "../support/thirdParty.ts"
 
 const KINDS: ReadonlyArray<NetworkKind> = ["memory", "http2", "unary"]
 /** A transport that changes the author of all phase messages of its node. */
-const inTheNameOf = (author: number, transport: Transport["Service"]): Transport["Service"] => {
+const impersonate = (author: number, transport: Transport["Service"]): Transport["Service"] => {
   const forged = (packet: Packet): Packet => {
     const frame = decodeFrame(packet.frame)
     if (frame?.content.kind !== "messages") return packet
@@ -122,7 +122,7 @@ describe("P2 over memory", () => {
     Effect.gen(function* () {
       const committed: Array<Committed> = []
       const { client, group } = yield* startSigning("memory", committed, {
-        wrapTransport: (id, it) => (id === 4 ? inTheNameOf(3, it) : it)
+        wrapTransport: (id, it) => (id === 4 ? impersonate(3, it) : it)
       })
       yield* Effect.gen(function* () {
         const proofs = yield* Proofs

@@ -63,7 +63,7 @@ const startAll = async (size: number): Promise<ReadonlyArray<Seats>> => {
   return started
 }
 
-const refusal = (call: Promise<unknown>): Promise<unknown> =>
+const getRejection = (call: Promise<unknown>): Promise<unknown> =>
   call.then(
     () => assert.fail("it was not refused"),
     (error) => error
@@ -98,9 +98,9 @@ it("listens where a proxy finds it, and two services at ports that are free", as
   for (const node of started.slice(0, 2) as ReadonlyArray<Seats>)
     assert.deepEqual(await node.book({ seat: "1A", user: "ann" }), { seat: "1A", number: 1 })
   const taken = seats.start({ nodes: `127.0.0.1:${port}`, dataDir: makeTempDir() })
-  assert.match(`${await refusal(taken)}`, /or name another port, or take any free one/)
+  assert.match(`${await getRejection(taken)}`, /or name another port, or take any free one/)
   const open = seats.start({ listen: "0.0.0.0:0", dataDir: makeTempDir() })
-  assert.match(`${await refusal(open)}`, /no "secret" is set/)
+  assert.match(`${await getRejection(open)}`, /no "secret" is set/)
 })
 
 it("reports a warning before the state is full, and then rejects growth", async () => {
@@ -111,7 +111,7 @@ it("reports a warning before the state is full, and then rejects growth", async 
   await node.fill(900_000)
   await eventually(() => assert.match(lines.join(), /state is nearly full.* of 1048576 bytes/))
   const booking = node.book({ seat: "1A", user: "x".repeat(200_000) })
-  assert.match(String(await refusal(booking)), /^RejectedError: state is full/)
+  assert.match(String(await getRejection(booking)), /^RejectedError: state is full/)
 })
 
 it("does not begin with the folder of another service", async () => {
@@ -119,7 +119,7 @@ it("does not begin with the folder of another service", async () => {
   const options = { nodes: `127.0.0.1:${port}`, dataDir: makeTempDir() }
   await (await seats.start(options)).stop()
   const users = replicated({ name: "users", state: () => ({ count: 1 }), commands: {} })
-  assert.match(String(await refusal(users.start(options))), /has the state of "seats"/)
+  assert.match(String(await getRejection(users.start(options))), /has the state of "seats"/)
 })
 
 it("tells the right time once clocks are set right", async () => {
@@ -140,7 +140,7 @@ describe("three instances", () => {
     const nodes = await startAll(3)
     const [first, second, third] = nodes as [Seats, Seats, Seats]
     assert.deepEqual(await first.book({ seat: "1A", user: "ann" }), { seat: "1A", number: 1 })
-    const refused = await refusal(second.book({ seat: "1A", user: "bob" }))
+    const refused = await getRejection(second.book({ seat: "1A", user: "bob" }))
     assert.instanceOf(refused, RejectedError)
     assert.strictEqual(await third.read(({ owners }) => owners["1A"]), "ann")
 
@@ -168,7 +168,7 @@ describe("three instances", () => {
     assert.strictEqual(await second.read(({ bookings }) => bookings), 1)
     // The name of a request may serve for each command that the request needs.
     assert.match(
-      String(await refusal(second.fail(null, { idempotencyKey: "request 7" }))),
+      String(await getRejection(second.fail(null, { idempotencyKey: "request 7" }))),
       /it broke/
     )
   })
@@ -185,7 +185,7 @@ describe("three instances", () => {
     })
     const node = await Effect.runPromise(Effect.scoped(book))
     await node.stopped
-    const late = await refusal(node.book({ seat: "1B", user: "ann" }))
+    const late = await getRejection(node.book({ seat: "1B", user: "ann" }))
     assert.match(String(late), /RejectedError: this instance has ended, and did not run "book"/)
   })
 
@@ -221,7 +221,7 @@ describe("three instances", () => {
     assert.isFalse(signal.aborted)
     const order = { seat: "1A", user: "the job" }
     assert.match(
-      String(await refusal(nodes[second]!.book(order, { fencingToken }))),
+      String(await getRejection(nodes[second]!.book(order, { fencingToken }))),
       /another instance/
     )
     assert.strictEqual((await nodes[second]!.book(order, { fencingToken: later })).number, 1)
@@ -394,7 +394,7 @@ describe("three instances", () => {
     [{ dataDir: undefined }, /"dataDir" is missing/]
   ])("say what is wrong with an option: %o", async (wrong, what) => {
     const start = seats.start({ dataDir: makeTempDir(), ...wrong } as { readonly dataDir: string })
-    assert.match(String(await refusal(start)), what)
+    assert.match(String(await getRejection(start)), what)
   })
 
   it("are not ready before they have started, although their node is", async () => {
@@ -443,7 +443,7 @@ describe("three instances", () => {
     assert.isAbove(of("quorate_node_leader_id")!, 0)
     assert.strictEqual(of("quorate_node_state_limit_bytes"), 117_440_512)
     await node.stop()
-    assert.instanceOf(await refusal(get("/healthz")), Error)
+    assert.instanceOf(await getRejection(get("/healthz")), Error)
   })
 
   it("answer the calls that they have taken before they stop, and take no others", async () => {
@@ -452,7 +452,7 @@ describe("three instances", () => {
     const calls = Array.from({ length: 50 }, (_, i) => first!.book({ seat: `1${i}`, user: "ann" }))
     await new Promise((resolve) => setImmediate(resolve))
     const stopped = first!.stop()
-    assert.match(String(await refusal(first!.book({ seat: "2A", user: "ann" }))), /has ended/)
+    assert.match(String(await getRejection(first!.book({ seat: "2A", user: "ann" }))), /has ended/)
     assert.lengthOf(await Promise.all(calls), 50)
     await stopped
     assert.strictEqual(await second!.read(({ bookings }) => bookings), 51)
@@ -461,8 +461,8 @@ describe("three instances", () => {
   it("end their open calls when they stop, if no group answers them", async () => {
     const [first, ...others] = await startAll(3)
     await Promise.all(others.map((node) => node.stop()))
-    const call = refusal(first!.book({ seat: "1A", user: "ann" }))
-    const read = refusal(first!.read(({ owners }) => owners))
+    const call = getRejection(first!.book({ seat: "1A", user: "ann" }))
+    const read = getRejection(first!.read(({ owners }) => owners))
     // The input of the call is checked first.
     await new Promise((resolve) => setImmediate(resolve))
     const stopped = first!.stop()
@@ -499,8 +499,11 @@ describe("three instances", () => {
 
   it("keep nothing of a command that throws", async () => {
     const [node] = await startAll(1)
-    assert.match(String(await refusal(node!.fail(null))), /it broke/)
-    assert.match(String(await refusal(node!.fill(1_100_000))), /changes 1100\d+ bytes, and may/)
+    assert.match(String(await getRejection(node!.fail(null))), /it broke/)
+    assert.match(
+      String(await getRejection(node!.fill(1_100_000))),
+      /changes 1100\d+ bytes, and may/
+    )
     assert.strictEqual(await node!.read(({ bookings }) => bookings), 0)
   })
 
@@ -510,11 +513,14 @@ describe("three instances", () => {
     await node.book({ seat: "1B", user: "bob" })
     await node.swap({ seats: ["1A", "1B"] })
     assert.deepEqual({ ...node.state.owners }, { "1A": "bob", "1B": "ann" })
-    const refused = await refusal(node.swap({ seats: ["1A", "B1"] }))
+    const refused = await getRejection(node.swap({ seats: ["1A", "B1"] }))
     assert.instanceOf(refused, RejectedError)
     assert.match(String(refused), /seats\.1: Expected/)
     const date = new Date() as unknown as string
-    assert.match(String(await refusal(node.book({ seat: "1C", user: date }))), /user is .*Date/)
+    assert.match(
+      String(await getRejection(node.book({ seat: "1C", user: date }))),
+      /user is .*Date/
+    )
   })
 
   it("reject malformed log entries before ordering them, and keep running", async () => {
@@ -569,7 +575,7 @@ describe("three instances", () => {
     assert.strictEqual(await old[1]!.read(({ bookings }) => bookings), 2)
     // It would ignore what only the next one knows.
     const paid = first.book({ seat: "1D", user: "dan", price: 9 } as { seat: string; user: string })
-    assert.match(String(await refusal(paid)), /has no "price" in the input of "book"/)
+    assert.match(String(await getRejection(paid)), /has no "price" in the input of "book"/)
 
     const second = await update(1)
     const third = await update(2)
@@ -577,7 +583,7 @@ describe("three instances", () => {
     const prices = await second.read((state) => state.prices)
     assert.deepEqual({ ...prices }, { "1A": 10, "1B": 10, "1C": 12 })
     await first.stop()
-    assert.match(String(await refusal(seats.start(options[0]!))), /start the newer program/)
+    assert.match(String(await getRejection(seats.start(options[0]!))), /start the newer program/)
   })
 
   it("run a command when the state says that it is due, and that time has come", async () => {

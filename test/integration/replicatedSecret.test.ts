@@ -65,9 +65,9 @@ type Request = readonly [what: string, path: string, type: string, body: object]
 
 /** Resolves with false if the other side ends the connection without an answer. */
 const isAnswered = async (at: string, request: Request, tls: DialTls | undefined) =>
-  (await statusOf(at, request, tls)) !== undefined
+  (await getStatus(at, request, tls)) !== undefined
 
-const statusOf = async (
+const getStatus = async (
   at: string,
   [, path, type, body]: Request,
   tls: DialTls | undefined
@@ -143,7 +143,7 @@ it("lets whoever has the key that may only look do that, and nothing else", asyn
   const { stdout, stderr } = await state([at!, "--json"])
   assert.deepEqual(JSON.parse(stdout ?? stderr!), { owners: {} })
   const tls = { shared: parseClientKey(text) }
-  for (const request of REQUESTS) assert.strictEqual(await statusOf(at!, request, tls), 403)
+  for (const request of REQUESTS) assert.strictEqual(await getStatus(at!, request, tls), 403)
   // Whoever resumes a session shows no key again.
   const { host, port } = splitHostPort(at!)
   const options = makeTlsDialOptions(host, port, tls)

@@ -13,7 +13,7 @@ import { findFreePorts, makeTempDir } from "../support/processes.ts"
 
 const authority = makeAuthority()
 const HOST = "127.0.0.1"
-const filesOf = (issuer = authority, host = HOST) => {
+const makeTlsFiles = (issuer = authority, host = HOST) => {
   const { cert, key } = issuer.issue([host])
   return { ca: authority.file, cert, key }
 }
@@ -48,14 +48,14 @@ it("refuses an instance with a wrong certificate, and names it", async () => {
     const response = await fetch(`http://${HOST}:${metrics}${path}`)
     return { status: response.status, text: await response.text() }
   }
-  const tls = filesOf()
+  const tls = makeTlsFiles()
   const options = { tls, bootstrap: false }
   const others = [
     start(1, makeTempDir(), { ...options, metrics }),
     start(2, makeTempDir(), options)
   ]
   const refused = new AbortController()
-  const foreign = { ...options, tls: filesOf(makeAuthority()), signal: refused.signal }
+  const foreign = { ...options, tls: makeTlsFiles(makeAuthority()), signal: refused.signal }
   const wrong = start(3, makeTempDir(), foreign).then(String, String)
   const named = `instance 1: no TLS with ${nodes[2]}: `
   await reports(`${named}no authority that this side knows issued its certificate`)
@@ -80,7 +80,7 @@ it("refuses an instance with a wrong certificate, and names it", async () => {
 
   // It has lost its disk, and got the certificate of another machine.
   await third!.stop()
-  const files = filesOf(authority, "node.example")
+  const files = makeTlsFiles(authority, "node.example")
   const late = start(3, makeTempDir(), { tls: files })
   await reports(`${named}its certificate is for DNS:node.example and not for ${HOST}`)
   assert.strictEqual(await first!.book({ seat: "1A", user: "bob" }), "ann")
@@ -92,7 +92,7 @@ it("refuses an instance with a wrong certificate, and names it", async () => {
 it("goes on with TLS where it began without, and the other way round", async () => {
   const [port] = await findFreePorts(1)
   const options = { nodes: `${HOST}:${port}`, dataDir: makeTempDir() }
-  for (const tls of [undefined, filesOf(), undefined]) {
+  for (const tls of [undefined, makeTlsFiles(), undefined]) {
     const node = await seats.start({ ...options, tls, onWarning: () => {} })
     assert.strictEqual(await node.book({ seat: "1A", user: `${tls?.cert}` }), "undefined")
     await node.stop()
@@ -101,9 +101,9 @@ it("goes on with TLS where it began without, and the other way round", async () 
 
 it.each([
   [{ tls: { ca: "ca.pem", cert: "node.pem", key: "" } }, /"tls" lacks "key", the path of a file/],
-  [{ tls: filesOf(), group: "group.json" }, /write "security": "encrypted" in the group file/],
+  [{ tls: makeTlsFiles(), group: "group.json" }, /write "security": "encrypted" in the group file/],
   [
-    { tls: { ...filesOf(), cert: "none.pem" } },
+    { tls: { ...makeTlsFiles(), cert: "none.pem" } },
     /none\.pem: it cannot be read: .*; name a file in PEM/
   ]
 ])("says what is wrong with its files: %o", async (wrong, what) => {

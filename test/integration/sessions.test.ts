@@ -60,7 +60,7 @@ const link = (over: ClientHttp2Session, headers: Record<string, string> = {}) =>
 }
 
 /** The status, or the code that the stream was reset with. */
-const answer = (stream: ReturnType<typeof link>): Promise<string> =>
+const readResponse = (stream: ReturnType<typeof link>): Promise<string> =>
   new Promise((resolve) => {
     stream.once("response", (headers) => resolve(`status ${headers[":status"]}`))
     stream.once("close", () => resolve(`reset ${stream.rstCode}`))
@@ -73,8 +73,14 @@ it("announces its limits, and enforces that of headers", async () => {
   )
   assert.strictEqual(settings.maxConcurrentStreams, 1024)
   assert.strictEqual(settings.maxHeaderListSize, 16_384)
-  assert.strictEqual(await answer(link(over, { "x-padding": "a".repeat(12_000) })), "status 200")
-  assert.notStrictEqual(await answer(link(over, { "x-padding": "a".repeat(40_000) })), "status 200")
+  assert.strictEqual(
+    await readResponse(link(over, { "x-padding": "a".repeat(12_000) })),
+    "status 200"
+  )
+  assert.notStrictEqual(
+    await readResponse(link(over, { "x-padding": "a".repeat(40_000) })),
+    "status 200"
+  )
 })
 
 it("closes an idle session without a stream", async () => {
@@ -85,7 +91,7 @@ it("closes an idle session without a stream", async () => {
 it("keeps the silent stream of an idle session, which gets a GOAWAY", async () => {
   const over = await session({ connectionIdleMsMax: 50 })
   const stream = link(over)
-  assert.strictEqual(await answer(stream), "status 200")
+  assert.strictEqual(await readResponse(stream), "status 200")
   const code = await new Promise<number>((resolve) => over.once("goaway", resolve))
   assert.strictEqual(code, 0)
   assert.isFalse(stream.closed)

@@ -43,7 +43,7 @@ const groups = (ports: ReadonlyArray<number>, transport = "http2"): Place => {
   return { folder, ports, keys }
 }
 
-const hostOf = ({ folder, ports }: Place, host: number) =>
+const makeHostLayer = ({ folder, ports }: Place, host: number) =>
   NodeGroup.layerHost({
     listen: `127.0.0.1:${ports[host]}`,
     key: join(folder, `host-${host}.pem`)
@@ -68,7 +68,7 @@ const process = (place: Place, host: number) => {
       Layer.provide(NodeGroup.layerMember(join(folder, "kv.json"), 4 - host, member))
     ),
     Layer.effectDiscard(Effect.map(SharedHost, ({ host: it }) => hosts.push(it)))
-  ).pipe(Layer.provide(hostOf(place, host)))
+  ).pipe(Layer.provide(makeHostLayer(place, host)))
 }
 /** Hosts whose disks refuse what is written, or never end a write. */
 const broken = new Set<number>()
@@ -183,10 +183,14 @@ describe("a host with nodes of two groups", () => {
       const place = groups(yield* Effect.promise(() => findFreePorts(4)))
       const options = { listen: "127.0.0.1:1" }
       const wrong = NodeGroup.layerMember(join(place.folder, "rb.json"), 1, options)
-      const failure = yield* Effect.flip(Layer.build(wrong.pipe(Layer.provide(hostOf(place, 0)))))
+      const failure = yield* Effect.flip(
+        Layer.build(wrong.pipe(Layer.provide(makeHostLayer(place, 0))))
+      )
       assert.include(failure.message, '"listen" is the host\'s, which the node shares with others')
       const other = NodeGroup.layerMember(join(place.folder, "rb.json"), 2)
-      const key = yield* Effect.flip(Layer.build(other.pipe(Layer.provide(hostOf(place, 0)))))
+      const key = yield* Effect.flip(
+        Layer.build(other.pipe(Layer.provide(makeHostLayer(place, 0))))
+      )
       assert.include(key.message, "its public key is")
     }).pipe(Effect.scoped)
   )

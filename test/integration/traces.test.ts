@@ -29,7 +29,7 @@ const exporter = () => {
   const ended = () => spans.filter(({ status }) => status._tag === "Ended")
   return { spans, ended, layer: Layer.succeed(Tracer.Tracer, tracer) }
 }
-const parentOf = (span: Tracer.NativeSpan): string | undefined =>
+const getParentId = (span: Tracer.NativeSpan): string | undefined =>
   Option.getOrUndefined(span.parent)?.spanId
 const until = (what: () => boolean) =>
   Effect.suspend(() => (what() ? Effect.void : Effect.fail("not yet"))).pipe(
@@ -96,8 +96,8 @@ describe.each<NetworkKind>(["memory", "http2", "unary"])("a traced call, over %s
         NODES
       )
       for (const span of servers) {
-        assert.strictEqual(parentOf(span), root!.spanId)
-        const phases = spans.filter((it) => parentOf(it) === span.spanId)
+        assert.strictEqual(getParentId(span), root!.spanId)
+        const phases = spans.filter((it) => getParentId(it) === span.spanId)
         assert.deepStrictEqual(phases.map(({ name }) => name).sort(), [
           `${SERVICE}/Echo`,
           `${SERVICE}/Ready`
@@ -149,10 +149,13 @@ describe.each<NetworkKind>(["memory", "http2", "unary"])("a traced call, over %s
       const named = (name: string) => seen().filter((span) => span.name.endsWith(name))
       const [work] = named("work")
       const [read, plain] = seen().filter(({ kind: it }) => it === "client")
-      assert.deepStrictEqual([parentOf(read!), parentOf(plain!)], [work!.spanId, work!.spanId])
+      assert.deepStrictEqual(
+        [getParentId(read!), getParentId(plain!)],
+        [work!.spanId, work!.spanId]
+      )
       const servers = seen().filter(({ kind: it }) => it === "server")
       for (const looked of named("look up")) {
-        assert.isTrue(servers.some(({ spanId }) => spanId === parentOf(looked)))
+        assert.isTrue(servers.some(({ spanId }) => spanId === getParentId(looked)))
       }
       for (const failed of named("/Plain")) {
         assert.isTrue(failed.status._tag === "Ended" && Exit.isFailure(failed.status.exit))
@@ -191,7 +194,9 @@ describe("a traced call of a replicated log", () => {
         // The leader's part is in its span of the call; each other member has one for the slot.
         yield* until(() => servers().length >= 2 && accepts().length >= 3)
         // Below it, or below the member whose message came first.
-        const parents = servers().map((it) => spans.find(({ spanId }) => spanId === parentOf(it)))
+        const parents = servers().map((it) =>
+          spans.find(({ spanId }) => spanId === getParentId(it))
+        )
         for (const parent of parents) assert.match(parent?.name ?? "", /\/(Submit|Accept|Learn)$/)
         assert.isTrue(parents.some((parent) => parent?.name.endsWith("/Submit")))
         assert.strictEqual(new Set(spans.map(({ traceId }) => traceId)).size, 1)

@@ -14,11 +14,11 @@ const limits = { ...LIMITS, handshakesOpenPerAddressMax: 3, handshakesOpenMax: 6
 const hello = encodePacket(makePacket(1, linkHello()))
 
 let accepted: Array<Connection>
-let garbage: Array<string>
+let protocolErrors: Array<string>
 let session: ClientHttp2Session
 beforeEach(async () => {
   accepted = []
-  garbage = []
+  protocolErrors = []
   const at = await findFreeAddress()
   const listener = await Effect.runPromise(
     makeConnectTransport(limits).listen(at, {
@@ -27,7 +27,7 @@ beforeEach(async () => {
         return new ConnectionRecorder().events
       }),
       peer: (ends) => ({ ...ends, address: "127.0.0.1:1", methodName: () => undefined }),
-      onProtocolError: (_, what) => void garbage.push(what)
+      onProtocolError: (_, what) => void protocolErrors.push(what)
     })
   )
   onTestFinished(() => Effect.runPromise(listener.close))
@@ -68,7 +68,7 @@ describe("handshakes by calls", () => {
     const more = [handshake(hello), handshake(hello)]
     await eventually(() => more.every(({ code }) => code === "resource_exhausted"))
     expect(first).toEqual([{}, {}, {}])
-    expect(garbage[0]).toContain("have not done their handshake")
+    expect(protocolErrors[0]).toContain("have not done their handshake")
     accepted[0]!.close()
     accepted[1]!.markAuthenticated()
     await eventually(() => first[0]!.code === "not_ready")

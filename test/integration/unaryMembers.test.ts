@@ -70,7 +70,7 @@ describe.each(["plaintext", "encrypted"])("members with %s links", (security) =>
 })
 
 /** Makes a call without a client library. */
-const ask = (
+const postRequest = (
   address: string,
   path: string,
   headers: Record<string, string>,
@@ -108,15 +108,15 @@ describe("a member by calls", () => {
     const of = (group: string) => ({ ...HANDSHAKE, "quorate-group": group })
     const handshake = "/quorate.v1.Peer/Handshake"
     const [wrong, other, unknown] = await Promise.all([
-      ask(unary, handshake, of("other")),
-      ask(link, handshake, { ...of("calls"), "quorate-to": "3" }),
-      ask(unary, handshake, { ...of("calls"), "quorate-from": "77" })
+      postRequest(unary, handshake, of("other")),
+      postRequest(link, handshake, { ...of("calls"), "quorate-to": "3" }),
+      postRequest(unary, handshake, { ...of("calls"), "quorate-from": "77" })
     ])
     expect([wrong.code, other.code, unknown.code]).toEqual(Array(3).fill("wrong_group"))
     expect(other.text).toContain('write the same \\"transport\\" in every group file')
     const phase = { ...PROTO, ...MEMBER, "quorate-call": "phase", "quorate-frame": "1" }
-    expect(await ask(unary, ECHO, phase)).toMatchObject({ status: 503, code: "not_ready" })
-    const none = await ask(unary, ECHO, { ...phase, "quorate-link": "x" })
+    expect(await postRequest(unary, ECHO, phase)).toMatchObject({ status: 503, code: "not_ready" })
+    const none = await postRequest(unary, ECHO, { ...phase, "quorate-link": "x" })
     expect(none).toMatchObject({ status: 400, code: "malformed" })
   })
 
@@ -146,10 +146,10 @@ describe("a member by calls", () => {
     await start(1)
     const json = { "content-type": "application/json" }
     const [, known, plain, binary] = await Promise.all([
-      ask(addresses[0]!, "/quorate.v1.Peer/Send", { ...json, ...MEMBER }, "{}"),
-      ask(addresses[0]!, ECHO, { ...json, ...MEMBER, "quorate-call": "phase" }, "{}"),
-      ask(addresses[0]!, ECHO, json, "{}"),
-      ask(addresses[0]!, ECHO, PROTO)
+      postRequest(addresses[0]!, "/quorate.v1.Peer/Send", { ...json, ...MEMBER }, "{}"),
+      postRequest(addresses[0]!, ECHO, { ...json, ...MEMBER, "quorate-call": "phase" }, "{}"),
+      postRequest(addresses[0]!, ECHO, json, "{}"),
+      postRequest(addresses[0]!, ECHO, PROTO)
     ])
     expect(known).toMatchObject({ status: 400, code: "malformed" })
     expect(known.text).toContain("members send application/proto, and this is application/json")

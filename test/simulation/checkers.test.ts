@@ -118,7 +118,7 @@ const check = (
 }
 const log = (checkers: Checkers, node: number, ...entries: ReadonlyArray<WalEntry>): void =>
   checkers.onDurable(node, { entries })
-const answered = (checkers: Checkers, call: SimCall, value: number): void =>
+const completeCall = (checkers: Checkers, call: SimCall, value: number): void =>
   checkers.onCallEnded(call, { ok: true, value: bytes(value) })
 
 /** A correct run: both nodes send, both finish, the client accepts the answer. */
@@ -129,7 +129,7 @@ const clean = (checkers: Checkers, call: SimCall): void => {
     log(checkers, node, final(1))
     checkers.onReplied(node, reply(1))
   }
-  answered(checkers, call, 1)
+  completeCall(checkers, call, 1)
 }
 
 describe("the checkers", () => {
@@ -160,15 +160,15 @@ describe("the checkers", () => {
     ["with {value: 2}, node 1 with {value: 1}", (c) => [log(c, 1, final(1)), log(c, 2, final(2))]],
     [
       "totality: node 1 finished call 1 of",
-      (c, call) => [log(c, 1, final(1)), answered(c, call, 1)]
+      (c, call) => [log(c, 1, final(1)), completeCall(c, call, 1)]
     ],
     ["; node 2 is stuck: lane slots is full", (c) => c.stuck.set(2, "lane slots is full")],
     ["no answer to call 1", (c) => [log(c, 1, final(1)), log(c, 2, final(1))]],
     [
       "gave: it has {value: 2}, they gave {value: 1}",
-      (c, call) => [log(c, 1, final(1)), answered(c, call, 2)]
+      (c, call) => [log(c, 1, final(1)), completeCall(c, call, 2)]
     ],
-    ["ended twice", (c, call) => [clean(c, call), answered(c, call, 1)]],
+    ["ended twice", (c, call) => [clean(c, call), completeCall(c, call, 1)]],
     ["under two names", (c, call) => c.onCallSent(call, toCallKey(SESSION, 2))],
     ["two calls were sent as", (c) => c.onCallSent(newCall(2), CALL)],
     ["cannot be decoded", (c) => c.onDurable(1, undefined)],
@@ -186,7 +186,7 @@ describe("the checkers", () => {
   it("accept that a node does not finish a call if its client is a window further", () => {
     const outrun = (index: number) => (checkers: Checkers, call: SimCall) => {
       log(checkers, 1, final(1))
-      answered(checkers, call, 1)
+      completeCall(checkers, call, 1)
       checkers.onCallSent({ ...newCall(2), mustComplete: false }, toCallKey(SESSION, index))
     }
     expect(check(outrun(4))).toContain("totality")
@@ -234,7 +234,7 @@ describe("the checker of decisions", () => {
     const failure = check((checkers, call) => {
       both(checkers, decided(1, 4))
       checkers.onReplied(1, reply(4))
-      answered(checkers, call, 4)
+      completeCall(checkers, call, 4)
     }, SUMMING)
     expect(failure).toBeUndefined()
   })
@@ -248,7 +248,7 @@ describe("the checker of decisions", () => {
         both(c, decided(1, 4))
         log(c, 1, decided(2, 5))
         c.onReplied(1, reply(4))
-        answered(c, call, 4)
+        completeCall(c, call, 4)
       }
     ],
     [
@@ -264,7 +264,7 @@ describe("the checker of decisions", () => {
       (c, call) => {
         both(c, decided(1, 4))
         c.onReplied(1, reply(5))
-        answered(c, call, 5)
+        completeCall(c, call, 5)
       }
     ],
     [
@@ -273,10 +273,10 @@ describe("the checker of decisions", () => {
       (c, call) => {
         both(c, decided(1, 4), decided(2, 4, 1))
         c.onReplied(1, reply(8))
-        answered(c, call, 8)
+        completeCall(c, call, 8)
       }
     ],
-    ["lost: a client has an answer", (c, call) => [both(c, final(4)), answered(c, call, 4)]]
+    ["lost: a client has an answer", (c, call) => [both(c, final(4)), completeCall(c, call, 4)]]
   ]
   it.each(planted)("finds: %s", (what, history) => {
     expect(check(history, SUMMING)).toContain(what)

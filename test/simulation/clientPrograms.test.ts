@@ -12,7 +12,7 @@ const check = (clients: NonNullable<Check[1]["clients"]>, options: Partial<Check
   Simulation.check(RegisterNode, { nodes: 3, runs: 1, ...options, clients }, (run) =>
     run.noPendingCalls()
   )
-const failureOf = (clients: NonNullable<Check[1]["clients"]>) =>
+const getFailure = (clients: NonNullable<Check[1]["clients"]>) =>
   Effect.map(Effect.flip(check(clients, { faults: "none" })), ({ message }) => message)
 
 it.effect("a client sleeps in virtual time, in no real time", () =>
@@ -61,14 +61,14 @@ it.effect("a client interrupts its own calls, and uses services of its own", () 
 
 it.effect("a defect of a client fails the run", () =>
   Effect.gen(function* () {
-    const message = yield* failureOf([Effect.sync(() => expect(1).toBe(2))])
+    const message = yield* getFailure([Effect.sync(() => expect(1).toBe(2))])
     expect(message).toMatch(/client 100000: .*expected 1 to be 2/)
   })
 )
 
 it.effect("a client that waits for something outside the simulation fails the run", () =>
   Effect.gen(function* () {
-    const message = yield* failureOf([Effect.promise(() => new Promise(() => {}))])
+    const message = yield* getFailure([Effect.promise(() => new Promise(() => {}))])
     expect(message).toContain("client 100000 has not ended its program")
   })
 )

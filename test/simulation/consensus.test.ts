@@ -43,20 +43,20 @@ interface Calls<E, R> {
   readonly read: (it: {}) => Effect.Effect<{ readonly sum: number }, E, R>
 }
 
-const answered = { runs: 3, mayLag: true } as const
+const completionOptions = { runs: 3, mayLag: true } as const
 
 it.effect("Paxos, whose nodes may stop", () => {
   const client = adding(makePaxosClient(sum))
-  return Simulation.check(paxos(sum), { ...answered, nodes: 3, clients: [client, client] })
+  return Simulation.check(paxos(sum), { ...completionOptions, nodes: 3, clients: [client, client] })
 })
 it.effect("PBFT, of whose nodes one may lie", () => {
   const client = adding(makePbftClient(sum))
-  const options = { ...answered, nodes: 4, byzantine: 1, clients: [client, client] }
+  const options = { ...completionOptions, nodes: 4, byzantine: 1, clients: [client, client] }
   return Simulation.check(pbft(sum), options)
 })
 it.effect("Heterogeneous Paxos, whose clients trust different nodes", () => {
   const client = adding(makeHetPaxosClient(sum))
-  const options = { ...answered, nodes: 4, byzantine: 1, clients: [client, client] }
+  const options = { ...completionOptions, nodes: 4, byzantine: 1, clients: [client, client] }
   return Simulation.check(hetpaxos(sum), options)
 })
 
@@ -69,5 +69,10 @@ it.effect("PBFT runs the key-value store of apps/paxos, too", () => {
     const { responses } = yield* read(get("k"))
     assert.strictEqual(Buffer.from(responses[0]!.items[0]!.value).toString(), "w")
   })
-  return Simulation.check(pbft(store), { ...answered, nodes: 4, byzantine: 1, clients: [client] })
+  return Simulation.check(pbft(store), {
+    ...completionOptions,
+    nodes: 4,
+    byzantine: 1,
+    clients: [client]
+  })
 })

@@ -12,7 +12,7 @@ import { scaleSeeds } from "../support/seeds.ts"
 import { findFirstFailure, quorumOneShort } from "./mutations.ts"
 
 const { spec } = CounterNode
-const optionsOf = (spec: ProtocolSpec): Omit<SimulateOptions, "seed"> => ({
+const makeOptions = (spec: ProtocolSpec): Omit<SimulateOptions, "seed"> => ({
   spec,
   nodes: 3,
   byzantine: 0,
@@ -29,7 +29,7 @@ it.each([
   [5, 4]
 ])("%i nodes agree, whoever leads", (nodes, seeds) => {
   expect(
-    findFirstFailure({ ...optionsOf(spec), nodes }, scaleSeeds(seeds))?.failure
+    findFirstFailure({ ...makeOptions(spec), nodes }, scaleSeeds(seeds))?.failure
   ).toBeUndefined()
 })
 
@@ -69,7 +69,7 @@ const CONFLICT = /agreement|sequential|two commands were decided|no answer/
 describe("finds a leader", () => {
   it("that a quorum one short has chosen", () => {
     const guarantees = { totality: true, quorums: false }
-    const options = { ...optionsOf(spec), guarantees, decorate: quorumOneShort }
+    const options = { ...makeOptions(spec), guarantees, decorate: quorumOneShort }
     expect(findFirstFailure(options, 100)?.failure).toMatch(CONFLICT)
   })
 
@@ -106,12 +106,12 @@ describe("finds a leader", () => {
       44
     ]
   ])("%s", (_, broken, first) => {
-    const found = findFirstFailure({ ...optionsOf(broken), ...inTurns }, 200, first)
+    const found = findFirstFailure({ ...makeOptions(broken), ...inTurns }, 200, first)
     expect(found?.failure).toMatch(CONFLICT)
   })
 
   it("that changes all the time", () => {
-    const failed = findFirstFailure({ ...optionsOf(spec), ...inTurns }, scaleSeeds(2))
+    const failed = findFirstFailure({ ...makeOptions(spec), ...inTurns }, scaleSeeds(2))
     expect(failed?.failure).toBeUndefined()
   })
 })

@@ -16,12 +16,12 @@ import { newPayments, oldPayments, type Payments } from "../../tools/sim/payment
 import { RUNS, withWindow } from "../../tools/sim/protocols.ts"
 import { scaleSeeds } from "../support/seeds.ts"
 
-type ProtocolOf = (application: Payments) => Protocol<any, never>
+type MakeProtocol = (application: Payments) => Protocol<any, never>
 type Client = Effect.Effect<unknown, unknown, any>
 
 /** Runs one client without faults. Node `i` runs `versions[i - 1]`. */
 const run = (
-  protocolOf: ProtocolOf,
+  protocolOf: MakeProtocol,
   versions: ReadonlyArray<Payments>,
   client: Client,
   more: Partial<SimulateOptions> = {}
@@ -62,7 +62,7 @@ const PROTOCOLS = [
   }
 ] as ReadonlyArray<{
   readonly name: string
-  readonly protocolOf: ProtocolOf
+  readonly protocolOf: MakeProtocol
   readonly calls: Record<
     "submit" | "read",
     (payment: { amount?: number; tip?: number }) => Effect.Effect<{ sum: number }, CallError, any>

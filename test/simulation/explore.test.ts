@@ -11,7 +11,7 @@ import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/b
 
 const textAt = (url: string) => Effect.promise(async () => (await fetch(url)).text())
 /** Returns how many steps of a run the address has. */
-const stepsOf = (url: string): number => Number(/~(\d+)$/.exec(url)![1])
+const countSteps = (url: string): number => Number(/~(\d+)$/.exec(url)![1])
 
 const explore = (port = 0) =>
   ModelChecker.explore(
@@ -78,7 +78,7 @@ it.live("a seed that failed opens where it breaks the property, without needless
     const { seed, message } = yield* Effect.flip(Simulation.check(Hasty, options, agreed))
     const url = yield* ModelChecker.replay(Hasty, { ...options, seed }, agreed)
     expect(message).toContain(`ModelChecker.replay(${Hasty.spec.name}, { …, seed: ${seed} }, …)`)
-    expect(stepsOf(url)).toBeLessThan(10)
+    expect(countSteps(url)).toBeLessThan(10)
     expect(yield* textAt(url)).toContain("agreement: node")
   })
 )
@@ -91,7 +91,7 @@ it.live("a run of Multi-Paxos becomes an election and a put", () =>
         ? { holds: true }
         : { holds: false, reason: "two have answered" }
     )
-    expect(stepsOf(url)).toBeLessThan(20)
+    expect(countSteps(url)).toBeLessThan(20)
     expect(yield* textAt(url)).toContain("two have answered")
   })
 )

@@ -26,9 +26,9 @@ const chosenBy3 = (deliver: (text: string, self: number) => string | undefined) 
   })
 const Chosen = chosenBy3((text) => text)
 
-const textOf = (text: string) => Bracha.spec.methods[0]!.input.encode({ text })
+const encodeText = (text: string) => Bracha.spec.methods[0]!.input.encode({ text })
 /** Node 3 lies: it tells the nodes of red and of blue different texts. */
-const twoFaced: Attack.Attack = { toMember: ({ to }) => textOf(to < 3 ? "red" : "blue") }
+const twoFaced: Attack.Attack = { toMember: ({ to }) => encodeText(to < 3 ? "red" : "blue") }
 
 const calls = { broadcast: [{ text: "a" }] }
 const redAndBlue = {
@@ -40,7 +40,7 @@ const redAndBlue = {
     { learners: ["blue"], while: all(4, 5) }
   ]
 }
-const failureOf = <E extends { readonly reason: string }>(check: Effect.Effect<unknown, E>) =>
+const getFailure = <E extends { readonly reason: string }>(check: Effect.Effect<unknown, E>) =>
   Effect.map(Effect.flip(check), ({ reason }) => reason)
 
 it.effect("learners that may disagree do so in runs that pass", () =>
@@ -59,7 +59,7 @@ it.effect("learners that must agree, and do not, fail a run", () =>
   Effect.gen(function* () {
     const together = { learners: ["red", "blue"], while: all(1, 2, 4, 5) }
     const agree = [...redAndBlue.agree, together]
-    const why = yield* failureOf(Simulation.check(Chosen, { ...redAndBlue, agree }))
+    const why = yield* getFailure(Simulation.check(Chosen, { ...redAndBlue, agree }))
     expect(why).toMatch(/agreement: node \d answered/)
   })
 )
@@ -67,7 +67,7 @@ it.effect("learners that must agree, and do not, fail a run", () =>
 it.effect("a node that breaks the promise to its own learner fails a run", () =>
   Effect.gen(function* () {
     const Odd = chosenBy3((text, self) => (self === 5 ? "odd" : text))
-    const why = yield* failureOf(Simulation.check(Odd, redAndBlue))
+    const why = yield* getFailure(Simulation.check(Odd, redAndBlue))
     expect(why).toMatch(/agreement: node [45] answered/)
   })
 )

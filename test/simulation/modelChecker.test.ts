@@ -227,7 +227,12 @@ it.effect("a timer fires when the clock of its node has reached its time", () =>
   })
 )
 
-const requestOf = (entry: MethodSpec, identities: Identities, client: number, init: object) => {
+const makeClientRequest = (
+  entry: MethodSpec,
+  identities: Identities,
+  client: number,
+  init: object
+) => {
   const at = { session: identities.getSession(client, entry.call), index: 1, ackedBelow: 1 }
   const about = { method: methodId(entry.fullName), body: entry.input.encode(init) }
   const request = identities.signRequest(client, {
@@ -245,7 +250,7 @@ it("a Byzantine node shows no signature of a node that has not signed", () => {
   const identities = new Identities(spec, system.members)
   const entry = spec.methods.find(({ name }) => name === "submit")!
   const [init] = BYZANTINE_PRIMARY.calls.submit
-  const requests = [{ event: requestOf(entry, identities, 1, init!), to: [3, 4] }]
+  const requests = [{ event: makeClientRequest(entry, identities, 1, init!), to: [3, 4] }]
   // The others leave the first view, and node 2 leads the next one.
   const group = { spec, system, identities, requests, programs: [], byzantine: [2], crashes: 0 }
   const space = new StateSpace({ ...group, timers: () => 3, clock: STILL })
@@ -300,7 +305,7 @@ it.each([
   const identities = new Identities(spec, system.members)
   const entry = spec.methods.find(({ call }) => call === "multiparty")!
   const requests = init.calls.map((text, i) => {
-    return { event: requestOf(entry, identities, i + 1, { text }), to: [i + 1, 3] }
+    return { event: makeClientRequest(entry, identities, i + 1, { text }), to: [i + 1, 3] }
   })
   const same = { spec, system, identities, requests, programs: [], clock: STILL, ...init }
   const outcomes = (look: (space: StateSpace, property: Property) => void) => {
@@ -381,7 +386,7 @@ it("nodes with equal facts go on alike, on whatever way they came there", () => 
     const same = { system, spec, events, identities, clock }
     const options = { self: 1, timers: 2, isCorrect: () => true, ...same }
     const known = new ReplicaAutomaton(options)
-    const alphabet = alphabetOf(options)
+    const alphabet = listEvents(options)
     for (let walk = 0; walk < 40; walk++) {
       // It has come to each of its states on this way.
       const other = new ReplicaAutomaton(options)
@@ -389,25 +394,25 @@ it("nodes with equal facts go on alike, on whatever way they came there", () => 
         const event = alphabet[random.below(alphabet.length)]!
         one = known.next(one, event)
         same = other.next(same, event)
-        expect(viewOf(other, same)).toEqual(viewOf(known, one))
+        expect(describeState(other, same)).toEqual(describeState(known, one))
       }
     }
   }
 })
 
-const viewOf = ({ states, observations }: ReplicaAutomaton, state: number) => {
+const describeState = ({ states, observations }: ReplicaAutomaton, state: number) => {
   const { sent, timers, observationId: number } = states[state]!
   return { sent, timers, ...observations[number] }
 }
 
 /** All that nodes say, and ask, while everything arrives once. */
-const alphabetOf = (options: ConstructorParameters<typeof ReplicaAutomaton>[0]) => {
+const listEvents = (options: ConstructorParameters<typeof ReplicaAutomaton>[0]) => {
   const { events, spec, system, identities } = options
   const entry = spec.methods.find(({ call }) => call === "multiparty")!
   const nodes = system.members.map((self) => new ReplicaAutomaton({ ...options, self }))
   const states = nodes.map(() => 0)
   for (const [i, text] of ["a", "b"].entries())
-    events.intern(requestOf(entry, identities, i + 1, { text }))
+    events.intern(makeClientRequest(entry, identities, i + 1, { text }))
   events.intern({ kind: "restart" })
   events.intern({ kind: "clock", stepMs: options.clock.stepMs })
   for (let at = 0; at < events.all.length && at < 200; at++)

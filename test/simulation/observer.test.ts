@@ -6,7 +6,7 @@ import { Scheduler, SimProcess } from "../../apps/replicated/simulation/schedule
 const service = {} as AnyService
 
 /** Returns the violation that the observer finds in scripted replicas. */
-const violationOf = async (
+const findViolation = async (
   script: (
     observer: Observer,
     replica: (answers: ReadonlyArray<string>, state?: string) => Promise<ReplicaProcess>
@@ -32,7 +32,7 @@ const violationOf = async (
 }
 
 describe("the observer of a simulated service", () => {
-  const cases: ReadonlyArray<[string, RegExp, Parameters<typeof violationOf>[0]]> = [
+  const cases: ReadonlyArray<[string, RegExp, Parameters<typeof findViolation>[0]]> = [
     [
       "nothing in a consistent history",
       /^none$/,
@@ -82,6 +82,6 @@ describe("the observer of a simulated service", () => {
   ]
 
   it.each(cases)("reports %s", async (_, expected, script) => {
-    assert.match(await violationOf(script), expected)
+    assert.match(await findViolation(script), expected)
   })
 })

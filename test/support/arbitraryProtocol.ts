@@ -25,7 +25,7 @@ const anything = (c: any): unknown => {
     case "fail":
       return { kind: "fail", code: "invalid_argument", detail: message.junk }
     case "apply":
-      return { kind: "apply", items: itemsOf(message.slot) }
+      return { kind: "apply", items: makeItems(message.slot) }
     case "tentative":
       return { kind: "apply", items: [{ command: {}, call: message.call }], tentative: true }
     case "applyJunk":
@@ -38,9 +38,9 @@ const anything = (c: any): unknown => {
     case "deliver":
       return [{ kind: "deliver", message: {} }, c.forward?.each?.(message) ?? []].flat()
     case "count":
-      return { kind: "countVotes", proof: proofOf(message) }
+      return { kind: "countVotes", proof: makeProof(message) }
     case "admit":
-      return { kind: "admit", request: admittedOf(message) }
+      return { kind: "admit", request: makeAdmittedRequest(message) }
     case "store":
       return [
         { kind: "persist", record: { n: 1 } },
@@ -59,7 +59,7 @@ const anything = (c: any): unknown => {
   }
 }
 /** The commands of an index, which all nodes must decide alike. */
-const itemsOf = (slot: number): ReadonlyArray<object> => [
+const makeItems = (slot: number): ReadonlyArray<object> => [
   { command: { slot } },
   {
     command: {},
@@ -79,14 +79,14 @@ const at = (message: any) => ({
   lane: latin1Bytes(message.lane ?? "slots"),
   index: message.slot
 })
-const proofOf = (message: any): object => {
+const makeProof = (message: any): object => {
   const method = methodId(`w/${message.to ?? "slot"}`)
   const body = jsonCodec.encode({ ...message, text: "a" })
   const signature = new Uint8Array(64)
   const votes = [2, 3, 3, 9].map((author) => ({ author, signature }))
   return { ...at(message), method, round: message.round, body, votes }
 }
-const admittedOf = (message: any): object => ({
+const makeAdmittedRequest = (message: any): object => ({
   session: latin1Bytes(SESSIONS[message.round] ?? ""),
   index: message.slot,
   method: methodId("w/multi"),

@@ -8,18 +8,22 @@ import type { Operation } from "../../src/testing/linearizability/operation.ts"
 export const checkByBruteForce = (history: ReadonlyArray<Operation>, model: Model): boolean => {
   const answered = history.filter(({ outcome }) => outcome.kind === "ok")
   const unknown = history.filter(({ outcome }) => outcome.kind === "unknown")
-  return subsetsOf(unknown).some((some) =>
-    ordersOf([...answered, ...some]).some((order) => isInTime(order) && explains(order, model))
+  return listSubsets(unknown).some((some) =>
+    listPermutations([...answered, ...some]).some(
+      (order) => isInTime(order) && explains(order, model)
+    )
   )
 }
 
-const subsetsOf = <T>([first, ...rest]: ReadonlyArray<T>): ReadonlyArray<ReadonlyArray<T>> =>
-  first === undefined ? [[]] : subsetsOf(rest).flatMap((subset) => [subset, [first, ...subset]])
+const listSubsets = <T>([first, ...rest]: ReadonlyArray<T>): ReadonlyArray<ReadonlyArray<T>> =>
+  first === undefined ? [[]] : listSubsets(rest).flatMap((subset) => [subset, [first, ...subset]])
 
-const ordersOf = <T>(items: ReadonlyArray<T>): ReadonlyArray<ReadonlyArray<T>> =>
+const listPermutations = <T>(items: ReadonlyArray<T>): ReadonlyArray<ReadonlyArray<T>> =>
   items.length === 0
     ? [[]]
-    : items.flatMap((first, at) => ordersOf(items.toSpliced(at, 1)).map((rest) => [first, ...rest]))
+    : items.flatMap((first, at) =>
+        listPermutations(items.toSpliced(at, 1)).map((rest) => [first, ...rest])
+      )
 
 /** No operation had ended before another one began that stands before it. */
 const isInTime = (order: ReadonlyArray<Operation>): boolean =>

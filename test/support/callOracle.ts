@@ -40,7 +40,7 @@ export interface OracleClient {
   readonly links: ReadonlySet<NodeId>
 }
 
-const nameOf = ({ session, index }: Request | Cancel): string => `${session}/${index}`
+const formatCallId = ({ session, index }: Request | Cancel): string => `${session}/${index}`
 
 export class CallOracle {
   readonly calls: Array<TrackedCall> = []
@@ -106,7 +106,7 @@ export class CallOracle {
     this.must(this.mayGo(call) && !this.final(call, to), "what is over is not sent")
     this.must(deadlineMs >= 1 && deadlineMs <= call.dueMs, "it tells how long its caller waits")
     this.must(index >= ackedBelow && index < ackedBelow + this.window, "it is in the window")
-    this.name(call, to, nameOf(request))
+    this.name(call, to, formatCallId(request))
     const attempt = call.attempts.get(to)
     const link = this.link.get(to)!
     if (attempt !== undefined) {
@@ -135,7 +135,7 @@ export class CallOracle {
   }
 
   private cancel(to: NodeId, cancel: Cancel): void {
-    const number = Number(this.owner.get(nameOf(cancel))?.split("@")[0])
+    const number = Number(this.owner.get(formatCallId(cancel))?.split("@")[0])
     const call = this.calls.find((other) => other.number === number)
     if (call === undefined) throw new Error("a cancel names a call that was sent")
     this.must(this.expected(call) !== "open", "what is open is not canceled")

@@ -20,7 +20,7 @@ interface Proposal {
   readonly after: string
 }
 
-const nameOf = (session: Uint8Array, index: number): string =>
+const formatCallId = (session: Uint8Array, index: number): string =>
   `${Buffer.from(session).toString("hex")}/${index}`
 
 const uint32 = (value: unknown): boolean => Number.isInteger(value) && Number(value) >>> 0 === value
@@ -36,7 +36,7 @@ const isAbout = ({ after, request }: Proposal, call: CallId): boolean =>
   typeof after === "string" &&
   after.length <= 128 &&
   isRequest(request) &&
-  nameOf(request.session, request.index) === nameOf(call.session, call.index)
+  formatCallId(request.session, request.index) === formatCallId(call.session, call.index)
 
 const knows = (state: State, name: string): boolean => name === "" || state.finished.has(name)
 
@@ -75,7 +75,7 @@ const methods = makeProtocol(
         agreed: {
           oneCorrect: ({ votes, forward }) => forward.ready(votes.message),
           quorum: ({ votes, call, persist, reply }) => [
-            persist({ name: nameOf(call.session, call.index) }),
+            persist({ name: formatCallId(call.session, call.index) }),
             reply(jsonCodec.decode(votes.message.body))
           ]
         }

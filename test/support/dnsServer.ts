@@ -7,7 +7,7 @@ export type SrvRecords = Record<string, ReadonlyArray<readonly [host: string, po
 /** Serves the current contents of `records` until the test ends. Returns the server's address. */
 export const serveSrv = async (records: SrvRecords): Promise<string> => {
   const server = createSocket("udp4")
-  server.on("message", (query, from) => server.send(answerOf(query, records), from.port))
+  server.on("message", (query, from) => server.send(makeResponse(query, records), from.port))
   await new Promise<void>((bound) => server.bind(0, "127.0.0.1", bound))
   onTestFinished(() => void server.close())
   return `127.0.0.1:${server.address().port}`
@@ -20,7 +20,7 @@ const nameBytes = (name: string): Buffer =>
   ])
 
 /** Answers a question for SRV records. @source RFC 1035, section 4; RFC 2782 */
-const answerOf = (query: Buffer, records: SrvRecords): Buffer => {
+const makeResponse = (query: Buffer, records: SrvRecords): Buffer => {
   const end = query.indexOf(0, 12) + 5
   const question = query.subarray(12, end)
   const found = Object.entries(records).find(([name]) =>

@@ -47,7 +47,7 @@ const parts = fc.oneof(
   })
 )
 
-const plainFrame: fc.Arbitrary<Frame> = fc.record({
+const arbPlaintextFrame: fc.Arbitrary<Frame> = fc.record({
   sequence: arbCounter(1),
   credit: fc.constant(0),
   content: fc.oneof(
@@ -70,7 +70,7 @@ const plainFrame: fc.Arbitrary<Frame> = fc.record({
 
 /** Only channels have credit. */
 export const arbFrame: fc.Arbitrary<Frame> = fc
-  .tuple(plainFrame, arbCounter(0))
+  .tuple(arbPlaintextFrame, arbCounter(0))
   .map(([plain, credit]) => {
     const { content } = plain
     const ofLink = !("channel" in content) || content.channel === 0

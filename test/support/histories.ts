@@ -7,9 +7,9 @@ import type { Operation, Outcome } from "../../src/testing/linearizability/opera
 export interface Subject {
   readonly model: Model
   /** Draws the name and the input of an operation. */
-  readonly ask: (prng: Prng) => Asked
+  readonly ask: (prng: Prng) => Invocation
 }
-type Asked = Pick<Operation, "name" | "input">
+type Invocation = Pick<Operation, "name" | "input">
 
 const drawValue = (prng: Prng): number => prng.below(2)
 
@@ -17,7 +17,7 @@ export const SUBJECTS = {
   register: {
     model: Models.register(),
     ask: (prng) =>
-      prng.pick<Asked>([
+      prng.pick<Invocation>([
         { name: "read", input: null },
         { name: "write", input: drawValue(prng) },
         { name: "compareAndSet", input: { expected: drawValue(prng), value: drawValue(prng) } }
@@ -28,7 +28,7 @@ export const SUBJECTS = {
     ask: (prng) => {
       const key = prng.pick(["a", "b"])
       const value = String(drawValue(prng))
-      return prng.pick<Asked>([
+      return prng.pick<Invocation>([
         { name: "get", input: { key } },
         { name: "put", input: { key, value } },
         { name: "append", input: { key, value } },
@@ -40,7 +40,7 @@ export const SUBJECTS = {
   queue: {
     model: Models.queue,
     ask: (prng) =>
-      prng.pick<Asked>([
+      prng.pick<Invocation>([
         { name: "enqueue", input: drawValue(prng) },
         { name: "dequeue", input: null }
       ])
@@ -53,7 +53,7 @@ export const SUBJECTS = {
 
 /** An operation that a client waits for. */
 interface Open {
-  readonly asked: Asked
+  readonly asked: Invocation
   readonly beganMs: number
   /** The answer, once the operation has taken effect. */
   answer?: { readonly output: unknown }

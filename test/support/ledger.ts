@@ -51,10 +51,10 @@ export const makeLedger = (
 
 export const write = (state: Ledger, value: string) => {
   const last = state.size - 1
-  state.set(placeOf(last + 1), value)
-  return { before: state.get(placeOf(last)) ?? "" }
+  state.set(formatPosition(last + 1), value)
+  return { before: state.get(formatPosition(last)) ?? "" }
 }
-const placeOf = (at: number): string => String(at).padStart(6, "0")
+const formatPosition = (at: number): string => String(at).padStart(6, "0")
 export const formatLedger = (state: Ledger): string =>
   Array.from(state.entries(), ([, value]) => value).join("")
 

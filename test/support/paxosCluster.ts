@@ -92,16 +92,16 @@ export class PaxosCluster {
     onTestFinished(() => runtime.dispose())
     return {
       execute: async (line) => {
-        const call = submit(commandOf(line), { timeoutMs: CALL_MS_MAX })
-        return textOf(await runtime.runPromise(call))
+        const call = submit(parseCommand(line), { timeoutMs: CALL_MS_MAX })
+        return formatResult(await runtime.runPromise(call))
       },
       everywhere: async (line) => {
-        const request = encodeCommand(commandOf(line))
+        const request = encodeCommand(parseCommand(line))
         const call = Paxos.use((paxos) =>
           paxos.submit(request, Quorum.all(), { timeoutMs: CALL_MS_MAX })
         )
         const votes = await runtime.runPromise(call)
-        return votes.map(({ message }) => textOf(StateMachine.decodeResult(store, message)))
+        return votes.map(({ message }) => formatResult(StateMachine.decodeResult(store, message)))
       }
     }
   }
@@ -128,12 +128,12 @@ const COMMANDS: { readonly [verb: string]: (...data: Array<any>) => object } = {
   del,
   cas: compareAndSet
 }
-const commandOf = (line: string): object => {
+const parseCommand = (line: string): object => {
   const [verb, ...data] = line.split(" ")
   return COMMANDS[verb!]!(...data)
 }
 
-const textOf = ({ outcome, responses }: Result): string => {
+const formatResult = ({ outcome, responses }: Result): string => {
   if (outcome !== Result_Outcome.OK) return "conflict"
   const item = responses[0]?.items[0]
   return item === undefined ? "ok" : Buffer.from(item.value).toString()

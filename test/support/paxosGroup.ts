@@ -6,7 +6,7 @@ import { methodId, type Request } from "../../src/wire/messages/message.ts"
 import { EngineGroup, makeRequest, makeSession } from "./engines.ts"
 
 const { spec } = ReplicatedStore
-const LOOK_MS = 100
+const TICK_MS = 100
 /** With these limits a node keeps fewer slots than `RETAINED_SLOTS`. */
 export const RETAINED_SLOTS = 64
 const limits = { bodyBytesMax: 4_096, batchBytesMax: 16_384, batchBytesTarget: 4_096 }
@@ -30,7 +30,7 @@ export class PaxosGroup extends EngineGroup {
 
   constructor(n: number, runs = spec) {
     super(runs, n, "crash", limits)
-    this.later(LOOK_MS)
+    this.later(TICK_MS)
   }
   override input(id: number, input: Parameters<EngineGroup["input"]>[1]): void {
     if (input.kind === "message" && input.message.kind === "phase") {
@@ -53,8 +53,8 @@ export class PaxosGroup extends EngineGroup {
     this.settle()
   }
   later(ms: number): void {
-    for (let left = ms; left > 0; left -= LOOK_MS) {
-      this.atMs += LOOK_MS
+    for (let left = ms; left > 0; left -= TICK_MS) {
+      this.atMs += TICK_MS
       this.settle()
     }
   }

@@ -56,7 +56,7 @@ const KINDS: { readonly [Name in ProxyName]: Kind } = {
   }
 }
 
-const fileIn = (name: ProxyName, folder: string): string =>
+const getConfigPath = (name: ProxyName, folder: string): string =>
   join(folder, `proxy.${KINDS[name].extension}`)
 
 /** PATH with the system programs of Debian, which a user's PATH may not have. */
@@ -134,7 +134,7 @@ export class StockProxy {
       if (changed === config) throw new Error(`${path} has no ${from}`)
       config = changed
     }
-    writeFileSync(fileIn(name, folder), config)
+    writeFileSync(getConfigPath(name, folder), config)
     const proxy = new StockProxy(name, { ports, config, folder })
     await proxy.listens()
     return proxy
@@ -173,7 +173,7 @@ export class StockProxy {
 
   private spawn(): ChildProcess {
     const folder = this.folder
-    const args = KINDS[this.name].args(folder, fileIn(this.name, folder))
+    const args = KINDS[this.name].args(folder, getConfigPath(this.name, folder))
     const child = spawn(this.name, args, {
       cwd: folder,
       env: { ...process.env, PATH },

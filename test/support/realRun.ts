@@ -325,7 +325,7 @@ class Run {
     this.byBody.set(Buffer.from(body).toString("hex"), call)
     return new Promise((over) => {
       const cancel = client.start<Uint8Array, Uint8Array>({
-        ...specOf(method),
+        ...makeSpec(method),
         name: method.fullName,
         body: () => body,
         targets: client.system.members,
@@ -364,7 +364,7 @@ class Run {
   }
 }
 
-const specOf = ({ call, fullName }: MethodSpec) => ({
+const makeSpec = ({ call, fullName }: MethodSpec) => ({
   method: methodId(fullName),
   call,
   decode: (body: Uint8Array) => body,

@@ -173,20 +173,20 @@ export class TestClient {
   }
 
   reply({ to, message }: SentRequest, value: number): void {
-    this.core.onReply(to, { ...answer(message), body: bytes(value) })
+    this.core.onReply(to, { ...makeReply(message), body: bytes(value) })
   }
 
   tentative({ to, message }: SentRequest, value: number): void {
-    this.core.onReply(to, { ...answer(message), body: bytes(value), tentative: true })
+    this.core.onReply(to, { ...makeReply(message), body: bytes(value), tentative: true })
   }
 
   /** A failure, or a refusal for now. */
   fail({ to, message }: SentRequest, code: ErrorCode, more: Partial<Reply> = {}): void {
-    this.core.onReply(to, { ...answer(message), code, ...more })
+    this.core.onReply(to, { ...makeReply(message), code, ...more })
   }
 }
 
-const answer = ({ session, index }: Request): Reply => ({
+const makeReply = ({ session, index }: Request): Reply => ({
   kind: "reply",
   session,
   index,

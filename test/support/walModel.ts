@@ -19,7 +19,7 @@ const numberBytes = (value: number, length: number): Array<number> => {
   view.setBigUint64(0, BigInt(value))
   return [...new Uint8Array(view.buffer)].slice(8 - length)
 }
-const numberOf = (bytes: ReadonlyArray<number>): number =>
+const toNumber = (bytes: ReadonlyArray<number>): number =>
   bytes.reduce((sum, byte) => sum * 256 + byte, 0)
 const same = (a: ReadonlyArray<number>, b: ReadonlyArray<number>): boolean =>
   a.length === b.length && a.every((byte, at) => byte === b[at])
@@ -83,19 +83,19 @@ export const modelBlock = (
 const modelBlockAt = (storeId: ReadonlyArray<number>, file: ReadonlyArray<number>, at: number) => {
   const head = file.slice(at, at + 28)
   if (!same(head.slice(0, 8), MAGIC) || head.length < 28) return undefined
-  if (numberOf(head.slice(24)) !== modelCrc([...storeId, ...head.slice(0, 24)])) return undefined
-  const end = at + 28 + numberOf(head.slice(16, 20))
+  if (toNumber(head.slice(24)) !== modelCrc([...storeId, ...head.slice(0, 24)])) return undefined
+  const end = at + 28 + toNumber(head.slice(16, 20))
   const payload = file.slice(at + 28, end)
   const whole =
-    end <= file.length && numberOf(head.slice(20, 24)) === modelCrc([...storeId, ...payload])
-  return { sequence: numberOf(head.slice(8, 16)), end, whole, payload }
+    end <= file.length && toNumber(head.slice(20, 24)) === modelCrc([...storeId, ...payload])
+  return { sequence: toNumber(head.slice(8, 16)), end, whole, payload }
 }
 
 const modelRecords = (payload: ReadonlyArray<number>): Array<Array<number>> => {
   const records: Array<Array<number>> = []
   let record: Array<number> = []
   for (let at = 0; at < payload.length; ) {
-    const end = at + 5 + numberOf(payload.slice(at + 1, at + 4))
+    const end = at + 5 + toNumber(payload.slice(at + 1, at + 4))
     record.push(...payload.slice(at + 5, end))
     if (payload[at] === 0) {
       records.push(record)
@@ -148,7 +148,7 @@ const headerDiffers = (file: ReadonlyArray<number>): boolean => {
   if (!same(file.slice(0, 8), SEGMENT_MAGIC)) return false
   return (
     file.length >= MODEL_HEADER &&
-    numberOf(file.slice(MODEL_HEADER - 4, MODEL_HEADER)) ===
+    toNumber(file.slice(MODEL_HEADER - 4, MODEL_HEADER)) ===
       modelCrc(file.slice(0, MODEL_HEADER - 4))
   )
 }

@@ -42,7 +42,7 @@ const sum: StateMachine.StateMachine<{ sum: number }, typeof AmountSchema, typeo
 }
 
 /** The cells of one column, by the caller of their row. */
-const cellsOf = (column: string): Readonly<Record<string, string>> => {
+const readColumn = (column: string): Readonly<Record<string, string>> => {
   const lines = readSource("SECURITY.md").text.split("\n")
   const rows = lines
     .filter((line) => line.startsWith("| "))
@@ -154,7 +154,7 @@ const start = async (
 }
 
 /** What somebody can do who has a library of Connect, and no key. */
-const plainWith = (address: string, service: DescService) => {
+const makeAnonymousClient = (address: string, service: DescService) => {
   const transport = createConnectTransport({ baseUrl: `http://${address}`, httpVersion: "2" })
   const calls = createClient(service, transport) as unknown as Readonly<
     Record<"submit" | "read", (it: object) => Promise<unknown>>
@@ -201,11 +201,13 @@ const connected = async (file: string, key: string) => {
 
 it.each(KINDS)("$kind", async (kind) => {
   const { client, service } = kind
-  const cells = cellsOf(kind.kind)
+  const cells = readColumn(kind.kind)
   const closed = await start(kind, { allowAnonymous: false, nodes: kind.size })
   const open = await start(kind, { allowAnonymous: true, nodes: kind.size })
   const found = {
-    "Anyone with network access, without a key": await done(plainWith(closed.address, service)),
+    "Anyone with network access, without a key": await done(
+      makeAnonymousClient(closed.address, service)
+    ),
     "Anyone with network access, with an unlisted key": await done(client(closed.file, undefined)),
     "A listed client": await done(client(closed.file, closed.keyOf("listed"))),
     "An operator": await done(client(closed.file, closed.keyOf("operator"))),
@@ -214,7 +216,7 @@ it.each(KINDS)("$kind", async (kind) => {
       client(open.file, undefined)
     ),
     'A standard gRPC or Connect client, if it also has `"allowAnonymous": true`': await done(
-      plainWith(open.address, service)
+      makeAnonymousClient(open.address, service)
     )
   }
   assert.deepEqual(found, Object.fromEntries(Object.keys(found).map((who) => [who, cells[who]])))

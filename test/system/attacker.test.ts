@@ -67,7 +67,7 @@ const serves = async (): Promise<void> => {
   assert.deepEqual(await call(client, "served"), { ok: true, value: "served" })
 }
 
-const refusals = (): number => {
+const countRejections = (): number => {
   const { linksRejected, linksDropped, protocolErrors } = group.running.get(VICTIM)!.hosted.counters
   return linksRejected + linksDropped + protocolErrors
 }
@@ -110,18 +110,18 @@ describe("a handshake that never ends is closed after a time, and counted", () =
     ["half of a hello", slow, half]
   ])("%s, forty times", async (_, attack, bytes) => {
     await serves()
-    const before = refusals()
+    const before = countRejections()
     const attacks = Array.from({ length: 40 }, () => attack(bytes))
     await serves()
     await Promise.all(attacks)
-    await eventually(() => assert.isAtLeast(refusals() - before, 40))
+    await eventually(() => assert.isAtLeast(countRejections() - before, 40))
     await serves()
   })
 })
 
 it("streams of random bytes are closed, and counted", async () => {
   const random = new Prng(9)
-  const before = refusals()
+  const before = countRejections()
   const garbage = (): Uint8Array => random.bytes(1 + random.below(3_000))
   const attacks = Array.from({ length: 60 }, (_, i) => {
     if (i % 3 === 0) return mute(garbage())
@@ -129,7 +129,7 @@ it("streams of random bytes are closed, and counted", async () => {
     return slow(garbage())
   })
   await Promise.all(attacks)
-  await eventually(() => assert.isAtLeast(refusals() - before, 60))
+  await eventually(() => assert.isAtLeast(countRejections() - before, 60))
   await serves()
 })
 
@@ -152,10 +152,10 @@ it("a recorded handshake with all later bytes is refused when it is repeated", a
   })
   assert.deepEqual(await call(watched, "recorded"), { ok: true, value: "recorded" })
   watched.close()
-  const before = refusals()
+  const before = countRejections()
   // The node ends the stream. The connection may open another one.
   for (let i = 0; i < 2; i++) void mute(Buffer.concat(recorded))
-  await eventually(() => assert.isAtLeast(refusals() - before, 2))
+  await eventually(() => assert.isAtLeast(countRejections() - before, 2))
   await serves()
 })
 
@@ -164,16 +164,16 @@ it.each([
   ["another digest", { digest: new Uint8Array(32) }],
   ["the same group with plaintext links", { security: "plaintext" }]
 ])("a client of %s is refused", async (_, other) => {
-  const before = refusals()
+  const before = countRejections()
   const result = await call(group.client({ group: other }), "foreign", 3_000)
   assert.isFalse(result.ok)
-  await eventually(() => assert.isAbove(refusals(), before))
+  await eventually(() => assert.isAbove(countRejections(), before))
   await serves()
 })
 
 it("ten thousand connections stop no call, need bounded memory, and are closed", async () => {
   await serves()
-  const [before, rss, connections] = [refusals(), process.memoryUsage.rss(), sockets()]
+  const [before, rss, connections] = [countRejections(), process.memoryUsage.rss(), sockets()]
   const script = `ulimit -n $(ulimit -Hn) && exec "${process.execPath}" "${FLOOD}" ${port()} 10000`
   const child = new Program("sh", ["-c", script], { input: "open" })
   let flooded = false
@@ -187,7 +187,7 @@ it("ten thousand connections stop no call, need bounded memory, and are closed",
   // None is kept for longer than a handshake may take. The flood does not know: it also counts
   // connections that the system dropped before the node saw them.
   await eventually(() => assert.isAtMost(sockets(), connections), 200)
-  assert.isAtLeast(refusals() - before, Math.min(opened, 1_000))
+  assert.isAtLeast(countRejections() - before, Math.min(opened, 1_000))
   child.child.stdin!.end()
   await serves()
 })

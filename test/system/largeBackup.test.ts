@@ -33,14 +33,14 @@ const writeBackup = async (file: string, address: string): Promise<void> => {
   await Backup.writeStream(file, { ...about, stateBytesMax: 2 ** 28 }, encodePieces(state))
 }
 
-const digestOf = (file: string): string => {
+const hashContents = (file: string): string => {
   const digest = createHash("sha256")
   for (const piece of Backup.open(file).state) digest.update(piece)
   return digest.digest("hex")
 }
 
 /** Runs a command of `quorate`. Returns the MiB that it needed at most. */
-const memoryOf = async (...args: ReadonlyArray<string>): Promise<number> => {
+const measureMemory = async (...args: ReadonlyArray<string>): Promise<number> => {
   const { code, stderr } = await runMeasured("apps/cli/main.ts", args).ended
   expect(code, stderr).toBe(0)
   return Number(stderr.trim().split("\n").at(-1))
@@ -51,11 +51,11 @@ it("a large state is restored and backed up in little memory, and only as a whol
   const address = `127.0.0.1:${(await findFreePorts(1))[0]}`
   const [file, again, data] = ["first", "again", "data"].map((name) => join(folder, name))
   await writeBackup(file!, address)
-  expect(await memoryOf("restore", file!, "--out", data!)).toBeLessThan(MIB_MAX)
+  expect(await measureMemory("restore", file!, "--out", data!)).toBeLessThan(MIB_MAX)
   const node = await papers.start({ nodes: [address], id: 1, dataDir: data! })
   onTestFinished(() => node.stop())
-  expect(await memoryOf("backup", address, again!)).toBeLessThan(MIB_MAX)
-  expect(digestOf(again!)).toBe(digestOf(file!))
+  expect(await measureMemory("backup", address, again!)).toBeLessThan(MIB_MAX)
+  expect(hashContents(again!)).toBe(hashContents(file!))
 
   const killed = join(folder, "killed")
   const program = runSource("apps/cli/main.ts", ["backup", address, killed])

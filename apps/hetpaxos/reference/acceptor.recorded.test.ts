@@ -20,14 +20,14 @@ const NAMES = ["cluster", "caught", "buried"] as const
 const file = new URL("testdata/referenceRuns.json", import.meta.url)
 const RUNS = JSON.parse(readFileSync(file, "utf8")) as Readonly<Record<(typeof NAMES)[number], Run>>
 
-const configOf = ({ config }: Run): Config => {
+const makeConfig = ({ config }: Run): Config => {
   const { privateKey, addresses } = JSON.parse(makeConfigs([1, 2, 3, 4])[0]!)
   const self = { ...addresses[0], name: "Test" }
   const all = [...config.addresses, self]
   return parseConfig({ ...config, privateKey, addresses: all, allowStalls: true })
 }
 
-const findingOf = ({ addresses }: Config, entry: Entry | undefined): string => {
+const formatFinding = ({ addresses }: Config, entry: Entry | undefined): string => {
   if (entry === undefined) return "refused"
   const { signer, freshFor, votesFor } = entry
   if (signer === undefined) return "1a"
@@ -38,7 +38,7 @@ const findingOf = ({ addresses }: Config, entry: Entry | undefined): string => {
 
 it.each(NAMES)("finds what the reference found: %s", (name) => {
   const run = RUNS[name]
-  const config = configOf(run)
+  const config = makeConfig(run)
   const { learners, addresses } = config
   const keys = addresses.map(({ key }) => key)
   const node = new Acceptor({ learners, findSigner: (message) => findSigner(message, keys) })
@@ -46,7 +46,7 @@ it.each(NAMES)("finds what the reference found: %s", (name) => {
     const count = node.known.length
     const body = fromBinary(ConsensusMessageSchema, Buffer.from(base64, "base64"))
     node.receive(readMessage(body)!, new Connection())
-    expect(findingOf(config, node.known[count]), `message ${i}`).toBe(finding)
+    expect(formatFinding(config, node.known[count]), `message ${i}`).toBe(finding)
   }
   if (name === "cluster") {
     const decisions = node.known.filter(

@@ -13,7 +13,7 @@ import {
 import { ConsensusMessageSchema } from "../../../gen/hetpaxosref/messages_pb.ts"
 
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex")
-const bytesOf = ({ body }: { body: Parameters<typeof readMessage>[0] }): Uint8Array =>
+const encodeMessage = ({ body }: { body: Parameters<typeof readMessage>[0] }): Uint8Array =>
   toBinary(ConsensusMessageSchema, body)
 
 describe("bytes, as the code of the reference made them", () => {
@@ -26,13 +26,13 @@ describe("bytes, as the code of the reference made them", () => {
 
   it("encodes and hashes proposals", () => {
     const first = makeProposal(1_700_000_000n, 0, hashValue("my_proposal_0"))
-    expect(hex(bytesOf(first))).toBe(
+    expect(hex(encodeMessage(first))).toBe(
       "0a2e0a060880e2cfaa0612240989eabdaf67199c7e11bca16dcb8d24bdd3" +
         "19c58a79be5f412d2221b1d7c821b0befa10"
     )
     expect(first.hash).toBe("bcbafc80b7a801496c3b4ea3970c4ee92ae5965fe9ea9997c073f8a87f5b4843")
     const second = makeProposal(1_700_000_000n, 123_456_789, hashValue("v"))
-    expect(hex(bytesOf(second))).toBe(
+    expect(hex(encodeMessage(second))).toBe(
       "0a330a0b0880e2cfaa0610959aef3a1224098b8000d154afb2a0110cb49c" +
         "7b4ca8ec951936694635aac71e8c21dfef9f03b258a843"
     )
@@ -45,7 +45,7 @@ describe("bytes, as the code of the reference made them", () => {
     const { hash } = makeProposal(1_700_000_000n, 0, hashValue("my_proposal_0"))
     const message = signRefs([hash], privateKey)
     const signed = "0a24094901a8b780fcbabc11e94e0c97a34e3b6c199799eae95f96e52a2143485b7fa8f873c0"
-    expect(hex(bytesOf(message))).toContain(signed)
+    expect(hex(encodeMessage(message))).toContain(signed)
     expect(message.refs).toEqual([hash])
     expect(findSigner(message, keys)).toBe(2)
     expect(findSigner(message, keys.slice(0, 2))).toBe(-1)
@@ -59,7 +59,10 @@ describe("bytes, as the code of the reference made them", () => {
 
   it("drops fields that it does not know before it hashes", () => {
     const plain = makeProposal(1n, 0, hashValue("v"))
-    const more = fromBinary(ConsensusMessageSchema, Uint8Array.of(...bytesOf(plain), 0x78, 0x01))
+    const more = fromBinary(
+      ConsensusMessageSchema,
+      Uint8Array.of(...encodeMessage(plain), 0x78, 0x01)
+    )
     expect(readMessage(more)!.hash).toBe(plain.hash)
   })
 

@@ -19,13 +19,13 @@ import { decodeState, encodeState } from "../../../src/state/stateCodec.ts"
 import { formatCanonical } from "../../../src/testing/linearizability/formatValue.ts"
 
 const { DENIED, OK } = Result_Outcome
-const callerOf = (byte: number, isOperator = false) => ({
+const makeCaller = (byte: number, isOperator = false) => ({
   clientKey: new Uint8Array(32).fill(byte),
   isOperator
 })
-const OPERATOR = callerOf(1, true)
-const ANN = callerOf(0xaa)
-const BOB = callerOf(0xbb)
+const OPERATOR = makeCaller(1, true)
+const ANN = makeCaller(0xaa)
+const BOB = makeCaller(0xbb)
 const NOBODY = { clientKey: new Uint8Array(), isOperator: false }
 
 const run = (state: State, by: typeof ANN, command: CommandInit) => {
@@ -33,7 +33,7 @@ const run = (state: State, by: typeof ANN, command: CommandInit) => {
   const about = { ...by, call: `${"0".repeat(44)}/1`, timeMs: 1_000, stateBytesMax }
   return create(ResultSchema, apply(state, create(CommandSchema, command), about))
 }
-const look = (state: State, by: typeof ANN, command: CommandInit) =>
+const query = (state: State, by: typeof ANN, command: CommandInit) =>
   create(ResultSchema, read(state, create(CommandSchema, command), by))
 
 const role = (client: typeof ANN, write: boolean, prefix = "") => ({
@@ -51,8 +51,8 @@ describe("roles", () => {
     const state = initialState()
     expect(run(state, ANN, put("a", "1")).outcome).toBe(OK)
     expect(run(state, OPERATOR, grant(ANN, false, "a")).outcome).toBe(OK)
-    expect(look(state, ANN, get("a")).outcome).toBe(OK)
-    expect(look(state, BOB, get("a")).denied).toBe(
+    expect(query(state, ANN, get("a")).outcome).toBe(OK)
+    expect(query(state, BOB, get("a")).denied).toBe(
       `the client ${"bb".repeat(32)} may not read "a": ` +
         "an operator can allow it with `quorate-kv roles grant`"
     )
@@ -64,14 +64,16 @@ describe("roles", () => {
       OK,
       OK
     ])
-    expect(look(state, NOBODY, get("a")).denied).toMatch(/^a client that has proven no key may not/)
+    expect(query(state, NOBODY, get("a")).denied).toMatch(
+      /^a client that has proven no key may not/
+    )
     // Without any role nobody may do anything, but operators.
     run(state, OPERATOR, revoke(ANN, false, "a"))
     run(state, OPERATOR, revoke(NOBODY, true, "b"))
-    expect(look(state, ANN, get("a")).outcome).toBe(DENIED)
+    expect(query(state, ANN, get("a")).outcome).toBe(DENIED)
     expect(
-      look(state, ANN, makeCommand({ case: "range", value: { end: Uint8Array.of(0) } }))
-    ).toEqual(look(state, ANN, makeCommand({ case: "size", value: {} })))
+      query(state, ANN, makeCommand({ case: "range", value: { end: Uint8Array.of(0) } }))
+    ).toEqual(query(state, ANN, makeCommand({ case: "size", value: {} })))
   })
 
   it("are changed by operators only, and the store remembers by whom", () => {
@@ -87,7 +89,7 @@ describe("roles", () => {
     run(state, OPERATOR, revoke(BOB, true, "a"))
     run(state, OPERATOR, revoke(ANN, true, "a"))
     // A replica that starts again has them from its checkpoint.
-    const [answer] = look(decodeState(encodeState(state)) as State, OPERATOR, roles).responses
+    const [answer] = query(decodeState(encodeState(state)) as State, OPERATOR, roles).responses
     expect(answer!.roles).toEqual([])
     const changes = answer!.roleChanges.map(({ role, revoked, operatorKey, timeMs }) => [
       revoked,
@@ -213,8 +215,8 @@ it("a client learns nothing of keys that it may not read, and changes none witho
         )
       for (const command of commands) {
         const before = new Map(one.items.entries())
-        expect(formatCanonical(look(one, ANN, command))).toBe(
-          formatCanonical(look(other, ANN, command))
+        expect(formatCanonical(query(one, ANN, command))).toBe(
+          formatCanonical(query(other, ANN, command))
         )
         const result = run(one, ANN, command)
         expect(formatCanonical(result)).toBe(formatCanonical(run(other, ANN, command)))

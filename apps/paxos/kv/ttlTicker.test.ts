@@ -15,7 +15,7 @@ import { LIMITS } from "../../../src/base/limits.ts"
 const { apply, read } = Replication.toSpec(store)
 
 /** Three nodes with one store. */
-const nodesOf = (state: State) =>
+const mockNodes = (state: State) =>
   Paxos.mock(
     {
       submit: ({ content }) =>
@@ -31,7 +31,7 @@ const nodesOf = (state: State) =>
 it.effect("runTtlTicker expires a key with a TTL, then stops counting", () =>
   Effect.gen(function* () {
     const state = initialState()
-    const nodes = nodesOf(state)
+    const nodes = mockNodes(state)
     yield* Effect.forkScoped(Effect.provide(runTtlTicker, nodes))
     const write = submit(putWithTtl("a", "", 5)).pipe(Effect.provide(nodes))
     assert.strictEqual((yield* write).outcome, Result_Outcome.OK)

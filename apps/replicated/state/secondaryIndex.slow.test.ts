@@ -14,7 +14,7 @@ type Entries = Iterable<readonly [key: string, job: Job]>
 const byTime = indexBy((job: Job) => (job.waits ? job.dueMs : undefined))
 const ofUser = indexBy((job: Job) => [job.user, -job.dueMs])
 
-const keysOf = (entries: Entries) => Array.from(entries, ([key]) => key)
+const listKeys = (entries: Entries) => Array.from(entries, ([key]) => key)
 
 /** Compares with what sorting all entries finds. */
 const check = (jobs: Table<Job>, prng: Prng): void => {
@@ -22,15 +22,15 @@ const check = (jobs: Table<Job>, prng: Prng): void => {
   const wanted = [...jobs.entries()]
     .filter(([, { waits, dueMs }]) => waits && dueMs >= from! && dueMs <= to!)
     .sort(([, a], [, b]) => a.dueMs - b.dueMs)
-  assert.deepStrictEqual(keysOf(byTime(jobs, { from, to })), keysOf(wanted))
-  const back = keysOf(byTime(jobs, { from, to, reverse: true }))
-  assert.deepStrictEqual(back, keysOf(wanted).reverse())
+  assert.deepStrictEqual(listKeys(byTime(jobs, { from, to })), listKeys(wanted))
+  const back = listKeys(byTime(jobs, { from, to, reverse: true }))
+  assert.deepStrictEqual(back, listKeys(wanted).reverse())
   const [first] = byTime(jobs, { from, to, limit: 1 })
   if (first !== undefined)
-    assert.deepStrictEqual(keysOf(byTime(jobs, { to, after: first })), keysOf(wanted).slice(1))
+    assert.deepStrictEqual(listKeys(byTime(jobs, { to, after: first })), listKeys(wanted).slice(1))
   const own = [...jobs.entries()].filter(([, { user }]) => user === "a")
   const latest = own.sort(([, x], [, y]) => y.dueMs - x.dueMs)
-  assert.deepStrictEqual(keysOf(ofUser(jobs, { only: ["a"] })), keysOf(latest))
+  assert.deepStrictEqual(listKeys(ofUser(jobs, { only: ["a"] })), listKeys(latest))
 }
 
 it("finds what sorting all entries finds, also in commands that fail", () => {
@@ -94,10 +94,10 @@ it("lets a command delete what it goes through", () => {
   const { result } = runOnDraft(state, ({ jobs }) => {
     for (const [key] of byTime(jobs, { to: 250 })) jobs.delete(key)
     for (const [key] of jobs.entries()) jobs.delete(key)
-    return [jobs.size, keysOf(byTime(jobs)).length]
+    return [jobs.size, listKeys(byTime(jobs)).length]
   })
   assert.deepStrictEqual(result, [0, 0])
-  assert.strictEqual(keysOf(byTime(state.jobs)).length, 300)
+  assert.strictEqual(listKeys(byTime(state.jobs)).length, 300)
 })
 
 describe("indexBy", () => {
@@ -107,23 +107,23 @@ describe("indexBy", () => {
 
   it("never leaves the range, wherever the cursor is", () => {
     for (const reverse of [false, true]) {
-      const all = keysOf(ofUser(jobs, { reverse }))
+      const all = listKeys(ofUser(jobs, { reverse }))
       for (const after of jobs.entries()) {
         const expected = all.slice(all.indexOf(after[0]) + 1).filter((key) => key[0] === "b")
         for (const range of [{ only: ["b"] }, { from: ["b"], to: ["b"] }])
-          assert.deepStrictEqual(keysOf(ofUser(jobs, { ...range, after, reverse })), expected)
+          assert.deepStrictEqual(listKeys(ofUser(jobs, { ...range, after, reverse })), expected)
       }
     }
   })
 
   it("intersects `only` with `from` and `to`", () => {
     const only = ["b"]
-    assert.deepStrictEqual(keysOf(ofUser(jobs, { only, from: ["a"], to: ["c"] })), ["b2", "b1"])
-    assert.deepStrictEqual(keysOf(ofUser(jobs, { only, from: ["b", -1] })), ["b1"])
+    assert.deepStrictEqual(listKeys(ofUser(jobs, { only, from: ["a"], to: ["c"] })), ["b2", "b1"])
+    assert.deepStrictEqual(listKeys(ofUser(jobs, { only, from: ["b", -1] })), ["b1"])
   })
 
   it("rejects a cursor that has no sort key instead of starting over", () => {
     const after = ["a1", { user: "a", dueMs: 1, waits: false }] as const
-    assert.throws(() => keysOf(byTime(jobs, { after })), RangeError, 'invalid cursor: entry "a1"')
+    assert.throws(() => listKeys(byTime(jobs, { after })), RangeError, 'invalid cursor: entry "a1"')
   })
 })

@@ -4,9 +4,10 @@ import { expect, it } from "vitest"
 import { computeCurves } from "./curves.ts"
 import { drawChart } from "./drawChart.ts"
 
-const textsOf = (svg: string) => Array.from(svg.matchAll(/>([^<>]+)<\/text>/g), ([, text]) => text)
+const listTexts = (svg: string) =>
+  Array.from(svg.matchAll(/>([^<>]+)<\/text>/g), ([, text]) => text)
 /** How far right a text stands. */
-const placeOf = (svg: string, text: string): number =>
+const getLabelX = (svg: string, text: string): number =>
   Number(new RegExp(`translate\\(([\\d.]+) [^>]*>${text}</text>`).exec(svg)![1])
 
 it("runs with the same x make one point, with their median and its interval", () => {
@@ -30,11 +31,11 @@ it("numbers stand true to scale, and an axis says if it is logarithmic", () => {
   const draw = (...nodes: ReadonlyArray<number>) =>
     drawChart([{ runs: nodes.map((it) => ({ nodes: it, p50Us: 500 })), x: "nodes", y: "p50Us" }])
   const steps = (svg: string, ...[a, b, c]: readonly [string, string, string]) =>
-    (placeOf(svg, c) - placeOf(svg, b)) / (placeOf(svg, b) - placeOf(svg, a))
+    (getLabelX(svg, c) - getLabelX(svg, b)) / (getLabelX(svg, b) - getLabelX(svg, a))
   const [linear, wide] = [draw(4, 7, 16), draw(4, 40, 400)]
-  expect(textsOf(linear)).toEqual(expect.arrayContaining(["nodes", "median latency (ms)"]))
+  expect(listTexts(linear)).toEqual(expect.arrayContaining(["nodes", "median latency (ms)"]))
   expect(steps(linear, "4", "7", "16")).toBeCloseTo(3)
-  expect(textsOf(wide)).toContain("nodes, log scale")
+  expect(listTexts(wide)).toContain("nodes, log scale")
   expect(steps(wide, "4", "40", "400")).toBeCloseTo(1)
 })
 

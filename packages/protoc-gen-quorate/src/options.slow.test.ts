@@ -192,7 +192,7 @@ const set = compileProtos(
   Object.fromEntries(all.map(({ methods, after }, i) => [path(i), text(i, methods, after)]))
 )
 
-const refusal = (request: CodeGeneratorRequest): string => {
+const getRejection = (request: CodeGeneratorRequest): string => {
   try {
     runQuoratePlugin(request)
     return "not refused"
@@ -206,17 +206,17 @@ describe("refused", () => {
   for (const [i, { why, expected }] of CASES.entries()) {
     it(why, () => {
       const lines = expected.map((line) => `${path(i)}:${line}`)
-      assert.equal(refusal(request(path(i))), lines.join("\n"))
+      assert.equal(getRejection(request(path(i))), lines.join("\n"))
     })
   }
   it("mistakes of several files are told together", () => {
     const lines = [0, 3].map((i) => `${path(i)}:${CASES[i]!.expected[0]}`)
-    assert.equal(refusal(request(path(0), path(3))), lines.join("\n"))
+    assert.equal(getRejection(request(path(0), path(3))), lines.join("\n"))
   })
   it("the CommonJS style, which quorate has not", () => {
     const asked = makeRequest(set, [path(0)], "target=js,js_import_style=legacy_commonjs")
     const line = "quorate supports ES modules only; remove the option js_import_style"
-    assert.equal(refusal(asked), line)
+    assert.equal(getRejection(asked), line)
   })
   it("by the program: it answers with the lines, and does not crash", () => {
     const { error, file } = runGenerator("protoc-gen-quorate", request(path(0)))

@@ -7,7 +7,7 @@ import { all } from "../../quorum/Policy.ts"
 import { watchNodes } from "./nodeChanges.ts"
 
 /** The nodes reply to a call in this order, a few milliseconds apart. */
-const answerIn = (client: TestClient, order: ReadonlyArray<number>): void => {
+const replyAfter = (client: TestClient, order: ReadonlyArray<number>): void => {
   client.call({ policy: all() })
   const asked = client.asked()
   for (const node of order) {
@@ -28,7 +28,7 @@ describe("the nodes of a client", () => {
       { node: 4, isUp: false, detail: "connection refused" }
     ])
     client.up(4)
-    answerIn(client, [3, 4, 1, 2])
+    replyAfter(client, [3, 4, 1, 2])
     client.down(3, "reset")
     assert.deepEqual(client.port.nodes(), [
       { node: 4, isUp: true, latencyMs: 10 },
@@ -40,7 +40,7 @@ describe("the nodes of a client", () => {
 
   it("change their order when others reply sooner, and not for one slow reply", () => {
     const client = new TestClient().up(1, 2, 3)
-    answerIn(client, [1, 2, 3])
+    replyAfter(client, [1, 2, 3])
     const order = () => client.port.nodes().map(({ node }) => node)
     client.call({ policy: all() })
     const [one, two, three] = client.asked()
@@ -50,7 +50,7 @@ describe("the nodes of a client", () => {
     client.pass(3_600_000)
     client.reply(one!, 1)
     assert.deepEqual(order(), [1, 2, 3])
-    for (let i = 0; i < 10; i++) answerIn(client, [3, 2, 1])
+    for (let i = 0; i < 10; i++) replyAfter(client, [3, 2, 1])
     assert.deepEqual(order(), [3, 2, 1])
   })
 
@@ -82,9 +82,9 @@ describe("the nodes of a client", () => {
         Effect.forkChild({ startImmediately: true })
       )
       yield* TestClock.adjust(LIMITS.tickMs)
-      answerIn(client, [2, 1, 3])
+      replyAfter(client, [2, 1, 3])
       yield* TestClock.adjust(LIMITS.tickMs)
-      for (let i = 0; i < 20; i++) answerIn(client, [3, 2, 1])
+      for (let i = 0; i < 20; i++) replyAfter(client, [3, 2, 1])
       yield* Deferred.succeed(busy, undefined)
       yield* TestClock.adjust(10 * LIMITS.tickMs)
       assert.deepEqual(seen, ["123", "321"])

@@ -25,7 +25,7 @@ import { type QuorumCallSpec, quorumCall, streamReplies } from "./quorumCall.ts"
 const NAME = "test.v1.Test/Call"
 type RepliesSpec<R> = Parameters<typeof streamReplies<R>>[1]
 
-const specOf = (client: TestClient): RepliesSpec<number> => ({
+const makeSpec = (client: TestClient): RepliesSpec<number> => ({
   name: NAME,
   method: 7,
   call: "quorum",
@@ -35,11 +35,11 @@ const specOf = (client: TestClient): RepliesSpec<number> => ({
   deadlineMs: 1_000
 })
 
-const callOf = <A>(
+const makeCall = <A>(
   client: TestClient,
   policy: Policy<number, A>,
   more: Partial<QuorumCallSpec<number, A>> = {}
-) => quorumCall<number, A>(client.port, { ...specOf(client), policy, ...more })
+) => quorumCall<number, A>(client.port, { ...makeSpec(client), policy, ...more })
 
 /** A node's answer to each request: a value, a failure, or none. */
 type Behaviour = (node: number) => number | ErrorCode | undefined
@@ -57,7 +57,7 @@ const serve = (client: TestClient, behaviour: Behaviour): void => {
 /** Runs a call until its deadline, with nodes that behave as given. */
 const run = <A>(call: (client: TestClient) => Effect.Effect<A, CallError>, behaviour: Behaviour) =>
   Effect.gen(function* () {
-    const client = upOf({ nodes: 3 })
+    const client = makeConnectedClient({ nodes: 3 })
     const fiber = yield* Effect.forkChild(call(client), { startImmediately: true })
     serve(client, behaviour)
     client.take()
@@ -67,7 +67,7 @@ const run = <A>(call: (client: TestClient) => Effect.Effect<A, CallError>, behav
     return yield* exit
   })
 
-const upOf = (options: TestClientOptions): TestClient => {
+const makeConnectedClient = (options: TestClientOptions): TestClient => {
   const client = new TestClient(options)
   return client.up(...client.system.members)
 }
@@ -78,7 +78,7 @@ describe("a quorum call", () => {
   it.effect("succeeds with the policy's answer", () =>
     Effect.gen(function* () {
       const votes = yield* run(
-        (client) => callOf(client, majority()),
+        (client) => makeCall(client, majority()),
         (node) => node * 10
       )
       expect(messages(votes)).toEqual([10, 20])
@@ -87,8 +87,8 @@ describe("a quorum call", () => {
 
   it.effect("starts each time that it is run", () =>
     Effect.gen(function* () {
-      const client = upOf({ nodes: 3 })
-      const call = callOf(client, first())
+      const client = makeConnectedClient({ nodes: 3 })
+      const call = makeCall(client, first())
       expect(client.take()).toEqual([])
       for (const index of [1, 2]) {
         const fiber = yield* Effect.forkChild(call, { startImmediately: true })
@@ -102,8 +102,8 @@ describe("a quorum call", () => {
 
   it.effect("P10: is canceled at its nodes when it is interrupted, and leaves nothing behind", () =>
     Effect.gen(function* () {
-      const client = upOf({ nodes: 3 })
-      const fiber = yield* Effect.forkChild(callOf(client, all()), { startImmediately: true })
+      const client = makeConnectedClient({ nodes: 3 })
+      const fiber = yield* Effect.forkChild(makeCall(client, all()), { startImmediately: true })
       const [one] = client.asked()
       client.reply(one!, 1)
       yield* Fiber.interrupt(fiber)
@@ -114,8 +114,8 @@ describe("a quorum call", () => {
 
   it.effect("sends no cancel when it is interrupted after its end", () =>
     Effect.gen(function* () {
-      const client = upOf({ nodes: 3 })
-      const fiber = yield* Effect.forkChild(callOf(client, first()), { startImmediately: true })
+      const client = makeConnectedClient({ nodes: 3 })
+      const fiber = yield* Effect.forkChild(makeCall(client, first()), { startImmediately: true })
       client.reply(client.asked()[0]!, 1)
       yield* Fiber.interrupt(fiber)
       expect(client.take()).toEqual([])
@@ -125,18 +125,18 @@ describe("a quorum call", () => {
   it.effect("fails if it is refused at once", () =>
     Effect.gen(function* () {
       const client = new TestClient({ limits: { callsOpenMax: 0 } })
-      const failed = yield* Effect.flip(callOf(client, majority()))
+      const failed = yield* Effect.flip(makeCall(client, majority()))
       expect(failed.code).toBe("resource_exhausted")
       client.core.close()
-      expect((yield* Effect.flip(callOf(client, majority()))).code).toBe("canceled")
+      expect((yield* Effect.flip(makeCall(client, majority()))).code).toBe("canceled")
     })
   )
 
   it.effect("fails with CallError, whose message is one line with the code first", () =>
     Effect.gen(function* () {
-      const client = upOf({ nodes: 5 })
+      const client = makeConnectedClient({ nodes: 5 })
       client.down(5, "connection\nrefused")
-      const call = callOf(client, majority())
+      const call = makeCall(client, majority())
       const fiber = yield* Effect.forkChild(Effect.flip(call), { startImmediately: true })
       const [one, two, three] = client.asked()
       client.reply(one!, 1)
@@ -183,9 +183,9 @@ describe("a quorum call", () => {
 describe("the replies of a call", () => {
   it.effect("arrive one by one, and end when every node has replied or failed", () =>
     Effect.gen(function* () {
-      const client = upOf({ nodes: 4 })
+      const client = makeConnectedClient({ nodes: 4 })
       const seen: Array<Vote<number>> = []
-      const stream = Stream.runForEach(streamReplies(client.port, specOf(client)), (vote) =>
+      const stream = Stream.runForEach(streamReplies(client.port, makeSpec(client)), (vote) =>
         Effect.sync(() => seen.push(vote))
       )
       const fiber = yield* Effect.forkChild(stream, { startImmediately: true })
@@ -203,10 +203,11 @@ describe("the replies of a call", () => {
 
   it.effect("fail at the deadline, after those that arrived", () =>
     Effect.gen(function* () {
-      const client = upOf({ nodes: 3 })
+      const client = makeConnectedClient({ nodes: 3 })
       const seen: Array<number> = []
-      const stream = Stream.runForEach(streamReplies(client.port, specOf(client)), ({ message }) =>
-        Effect.sync(() => seen.push(message))
+      const stream = Stream.runForEach(
+        streamReplies(client.port, makeSpec(client)),
+        ({ message }) => Effect.sync(() => seen.push(message))
       )
       const fiber = yield* Effect.forkChild(Effect.flip(stream), { startImmediately: true })
       client.reply(client.asked()[1]!, 5)
@@ -219,8 +220,8 @@ describe("the replies of a call", () => {
 
   it.effect("cancel the call if only some are taken", () =>
     Effect.gen(function* () {
-      const client = upOf({ nodes: 3 })
-      const stream = Stream.take(streamReplies(client.port, specOf(client)), 1)
+      const client = makeConnectedClient({ nodes: 3 })
+      const stream = Stream.take(streamReplies(client.port, makeSpec(client)), 1)
       const fiber = yield* Effect.forkChild(Stream.runCollect(stream), { startImmediately: true })
       client.reply(client.asked()[2]!, 5)
       expect(yield* Fiber.join(fiber)).toEqual([{ from: 3, message: 5 }])
@@ -230,8 +231,8 @@ describe("the replies of a call", () => {
 
   it.effect("cancel the call if they are interrupted", () =>
     Effect.gen(function* () {
-      const client = upOf({ nodes: 3 })
-      const stream = Stream.runDrain(streamReplies(client.port, specOf(client)))
+      const client = makeConnectedClient({ nodes: 3 })
+      const stream = Stream.runDrain(streamReplies(client.port, makeSpec(client)))
       const fiber = yield* Effect.forkChild(stream, { startImmediately: true })
       client.asked()
       yield* Fiber.interrupt(fiber)
@@ -242,8 +243,8 @@ describe("the replies of a call", () => {
 
   it.effect("end at once if the call goes to no node", () =>
     Effect.gen(function* () {
-      const client = upOf({ nodes: 3 })
-      const spec = { ...specOf(client), body: () => undefined }
+      const client = makeConnectedClient({ nodes: 3 })
+      const spec = { ...makeSpec(client), body: () => undefined }
       expect(yield* Stream.runCollect(streamReplies(client.port, spec))).toEqual([])
     })
   )
@@ -253,7 +254,7 @@ describe("the replies of a call", () => {
 describe("as in Gorums", () => {
   const ok = (count: number) => (node: number) => (node <= count ? node * 10 : "internal")
   const values = Stream.map(({ message }: Vote<number>) => message)
-  const stream = (client: TestClient) => values(streamReplies(client.port, specOf(client)))
+  const stream = (client: TestClient) => values(streamReplies(client.port, makeSpec(client)))
   const sum = (count: number): Policy<number, number> =>
     fold(
       0,
@@ -270,7 +271,7 @@ describe("as in Gorums", () => {
     ["Fail-fast filter keeps going after an error", sum(2), 2, 30]
   ])("%s", ([_, policy, count, answer]) =>
     Effect.gen(function* () {
-      const received = yield* run((client) => callOf(client, policy), ok(count))
+      const received = yield* run((client) => makeCall(client, policy), ok(count))
       expect(Array.isArray(received) ? messages(received) : received).toEqual(answer)
     })
   )
@@ -283,15 +284,15 @@ describe("as in Gorums", () => {
     ["Threshold(4) of 3 fails at once", threshold(4), 3]
   ])("%s", ([_, policy, count]) =>
     Effect.gen(function* () {
-      const failed = yield* Effect.flip(run((client) => callOf(client, policy), ok(count)))
+      const failed = yield* Effect.flip(run((client) => makeCall(client, policy), ok(count)))
       expect(["internal", "unavailable"]).toContain(failed.code)
     })
   )
 
   it.effect("Majority of 4 needs 3", () =>
     Effect.gen(function* () {
-      const client = upOf({ nodes: 4 })
-      const call = callOf(client, majority())
+      const client = makeConnectedClient({ nodes: 4 })
+      const call = makeCall(client, majority())
       const fiber = yield* Effect.forkChild(Effect.flip(call), { startImmediately: true })
       serve(client, (node) => (node <= 2 ? node : "internal"))
       expect(yield* Fiber.join(fiber)).toMatchObject({ needed: 3, received: 2 })
@@ -303,7 +304,10 @@ describe("as in Gorums", () => {
       const down = (count: number) => (node: number) => (node <= count ? undefined : node)
       for (const k of [0, 1, 2, 3]) {
         const of = (policy: Policy<number, unknown>) =>
-          Effect.map(Effect.exit(run((client) => callOf(client, policy), down(k))), Exit.isSuccess)
+          Effect.map(
+            Effect.exit(run((client) => makeCall(client, policy), down(k))),
+            Exit.isSuccess
+          )
         expect([yield* of(first()), yield* of(majority()), yield* of(all())]).toEqual([
           k <= 2,
           k <= 1,
@@ -350,9 +354,9 @@ describe("as in Gorums", () => {
   it.effect("MapRequest: nil skips a node, which is no success", () =>
     Effect.gen(function* () {
       const body = (node: number) => (node === 1 ? undefined : bytes(node))
-      const votes = yield* run((client) => callOf(client, all(), { body }), ok(3))
+      const votes = yield* run((client) => makeCall(client, all(), { body }), ok(3))
       expect(messages(votes)).toEqual([20, 30])
-      const none = run((client) => callOf(client, first(), { body: () => undefined }), ok(3))
+      const none = run((client) => makeCall(client, first(), { body: () => undefined }), ok(3))
       expect((yield* Effect.flip(none)).received).toBe(0)
     })
   )
@@ -361,7 +365,7 @@ describe("as in Gorums", () => {
     Effect.gen(function* () {
       const policy = matching((value: number) => value, { quorum: ({ quorum }) => quorum })
       const received = yield* run(
-        (client) => callOf(client, policy),
+        (client) => makeCall(client, policy),
         (node) => (node === 2 ? 1 : 7)
       )
       expect(received).toBe(7)
@@ -370,8 +374,8 @@ describe("as in Gorums", () => {
 
   it.effect("unresponsive: handler never returns; 100 calls with 10 ms all end", () =>
     Effect.gen(function* () {
-      const client = upOf({ nodes: 1 })
-      const call = Effect.flip(callOf(client, first(), { deadlineMs: 10 }))
+      const client = makeConnectedClient({ nodes: 1 })
+      const call = Effect.flip(makeCall(client, first(), { deadlineMs: 10 }))
       for (let i = 0; i < 100; i++) {
         const fiber = yield* Effect.forkChild(call, { startImmediately: true })
         client.pass(10)
@@ -383,8 +387,8 @@ describe("as in Gorums", () => {
 
   it.effect("1000 fire-and-forget multicasts leave 0 pending entries", () =>
     Effect.gen(function* () {
-      const client = upOf({ nodes: 3 })
-      const call = callOf<unknown>(client, first(), { call: "multicast" })
+      const client = makeConnectedClient({ nodes: 3 })
+      const call = makeCall<unknown>(client, first(), { call: "multicast" })
       for (let i = 0; i < 1_000; i++) yield* call
       expect(client.take()).toHaveLength(3_000)
       expect(client.core.size()).toEqual(EMPTY_SIZE)

@@ -26,7 +26,7 @@ import {
 import type { Handshake, HandshakeStep } from "./handshake.ts"
 import { deriveLinkKeys, hashTranscript, type LinkRole, proofPreimage } from "./linkKeys.ts"
 
-const bytesOf = (hex: string): Uint8Array => new Uint8Array(Buffer.from(hex, "hex"))
+const parseHex = (hex: string): Uint8Array => new Uint8Array(Buffer.from(hex, "hex"))
 
 /** The hello with other fields. */
 const rewritten = (hello: Uint8Array | undefined, change: Partial<LinkHello>): Uint8Array =>
@@ -35,7 +35,7 @@ const rewritten = (hello: Uint8Array | undefined, change: Partial<LinkHello>): U
 const rewriting = (place: number, change: Partial<LinkHello>): Tamper =>
   tamperAt(place, (parts) => ({ ...parts, hello: rewritten(parts.hello, change) }))
 
-const codeOf = (step: HandshakeStep): string | undefined =>
+const getRejectionCode = (step: HandshakeStep): string | undefined =>
   "rejected" in step ? step.rejected.code : undefined
 
 const NOBODY = { dialer: undefined, acceptor: undefined, rejected: ["unauthenticated"] }
@@ -45,14 +45,14 @@ describe("a recorded handshake", () => {
 
   it("fails at the proof when it is replayed to the acceptor", () => {
     const acceptor = makeAcceptor()
-    expect(codeOf(acceptor.receive(parts[0]!))).toBeUndefined()
-    expect(codeOf(acceptor.receive(parts[2]!))).toBe("unauthenticated")
+    expect(getRejectionCode(acceptor.receive(parts[0]!))).toBeUndefined()
+    expect(getRejectionCode(acceptor.receive(parts[2]!))).toBe("unauthenticated")
   })
 
   it("is no answer when it is replayed to the dialer", () => {
     const dialer = makeDialer()
     dialer.start()
-    expect(codeOf(dialer.receive(parts[1]!))).toBe("unauthenticated")
+    expect(getRejectionCode(dialer.receive(parts[1]!))).toBe("unauthenticated")
   })
 
   it("has proofs that are valid on no other link", () => {
@@ -144,7 +144,7 @@ describe("an attacker without the key of the host that it claims to be", () => {
       const proof = forged({ role: "dialer", hellos, claimed, exchange, signer })
       const end = acceptor.receive({ proof })
       // The same code opens a link with Eve's own key, so the forgery is well made.
-      expect(codeOf(end)).toBe(claimed === eve.publicKey ? undefined : "unauthenticated")
+      expect(getRejectionCode(end)).toBe(claimed === eve.publicKey ? undefined : "unauthenticated")
     }
   })
 
@@ -157,13 +157,13 @@ describe("an attacker without the key of the host that it claims to be", () => {
     const hellos = { dialer: hello!, acceptor: theirs }
     const claimed = bob.publicKey
     const proof = forged({ role: "acceptor", hellos, claimed, exchange, signer: eve })
-    expect(codeOf(dialer.receive({ hello: theirs, proof }))).toBe("unauthenticated")
+    expect(getRejectionCode(dialer.receive({ hello: theirs, proof }))).toBe("unauthenticated")
     const own = decodeLinkProof(proof)!
     const bobs = decodeLinkProof(answered.send.proof!)!
     const mixed = encodeLinkProof({ signature: bobs.signature, mac: own.mac })
     const again = makeDialer()
     again.start()
-    expect(codeOf(again.receive({ hello: theirs, proof: mixed }))).toBe("unauthenticated")
+    expect(getRejectionCode(again.receive({ hello: theirs, proof: mixed }))).toBe("unauthenticated")
   })
 })
 
@@ -181,8 +181,8 @@ describe("identity misbinding", () => {
       exchange: nodeCrypto.makeKeyExchange(),
       signer: eve
     })
-    expect(codeOf(acceptor.receive({ proof }))).toBe("unauthenticated")
-    expect(codeOf(dialer.receive(step.send))).toBe("unauthenticated")
+    expect(getRejectionCode(acceptor.receive({ proof }))).toBe("unauthenticated")
+    expect(getRejectionCode(dialer.receive(step.send))).toBe("unauthenticated")
   })
 
   it("cannot do so towards a dialer that accepts any host", () => {
@@ -197,7 +197,7 @@ describe("identity misbinding", () => {
       exchange: nodeCrypto.makeKeyExchange(),
       signer: eve
     })
-    expect(codeOf(dialer.receive({ hello: renamed, proof }))).toBe("unauthenticated")
+    expect(getRejectionCode(dialer.receive({ hello: renamed, proof }))).toBe("unauthenticated")
   })
 })
 
@@ -207,7 +207,7 @@ describe("a host's own messages, sent back", () => {
     const own = dialer.start()!
     const [, answer] = recordHandshake(makeDialer(), makeAcceptor())
     const echo = { hello: own.hello!, proof: answer!.proof! }
-    expect(codeOf(dialer.receive(echo))).toBe("unauthenticated")
+    expect(getRejectionCode(dialer.receive(echo))).toBe("unauthenticated")
   })
 
   it("are no proof of a dialer when they are an acceptor's", () => {
@@ -223,17 +223,17 @@ describe("a host's own messages, sent back", () => {
   it("are no proof in the other role on the same link", () => {
     const acceptor = makeAcceptor()
     const step = acceptor.receive(makeDialer().start()!) as { readonly send: HandshakeParts }
-    expect(codeOf(acceptor.receive({ proof: step.send.proof! }))).toBe("unauthenticated")
+    expect(getRejectionCode(acceptor.receive({ proof: step.send.proof! }))).toBe("unauthenticated")
   })
 
   it("open no link between two dialers, or two acceptors", () => {
     const dialer = makeDialer()
     const other: Handshake = makeDialer({ signer: bob, expectedKey: alice.publicKey })
     dialer.start()
-    expect(codeOf(dialer.receive(other.start()!))).toBe("malformed")
+    expect(getRejectionCode(dialer.receive(other.start()!))).toBe("malformed")
     const acceptor = makeAcceptor()
     const { send } = acceptor.receive(other.start()!) as { readonly send: HandshakeParts }
-    expect(codeOf(makeAcceptor().receive(send))).toBe("malformed")
+    expect(getRejectionCode(makeAcceptor().receive(send))).toBe("malformed")
   })
 })
 
@@ -252,7 +252,7 @@ const SMALL_KEYS = ["00".repeat(32), `01${"00".repeat(31)}`, `ec${"ff".repeat(30
 
 describe("invalid keys", () => {
   it.each(SMALL_EXCHANGES)("%s gives no secret", (hex) => {
-    const ephemeralKey = bytesOf(hex)
+    const ephemeralKey = parseHex(hex)
     expect(nodeCrypto.makeKeyExchange().deriveSecret(ephemeralKey)).toBeUndefined()
     for (const place of [0, 1]) {
       expect(
@@ -277,7 +277,7 @@ describe("invalid keys", () => {
     const step = acceptor.receive({ hello })
     if ("rejected" in step) return step.rejected.code
     const hellos = { dialer: hello, acceptor: step.send!.hello! }
-    return codeOf(
+    return getRejectionCode(
       acceptor.receive({
         proof: forged({ role: "dialer", hellos, claimed, exchange, signer: eve })
       })
@@ -305,13 +305,13 @@ describe("invalid keys", () => {
   it("a host key of small order proves nothing, even if a library accepts the signature", () => {
     const lax = { ...nodeCrypto, verifySync: () => true }
     expect(asEve(nodeCrypto.makeKeyExchange(), lax)).toBeUndefined()
-    for (const claimed of SMALL_KEYS.map(bytesOf)) {
+    for (const claimed of SMALL_KEYS.map(parseHex)) {
       expect(asEve(nodeCrypto.makeKeyExchange(), lax, claimed)).toBe("unauthenticated")
     }
   })
 
   it.each(SMALL_KEYS)("a signature for host key %s is refused", (hex) => {
-    const hostKey = bytesOf(hex)
+    const hostKey = parseHex(hex)
     const anyone = makeDialer({ expectedKey: undefined! })
     expect(runHandshake(makeDialer(), makeAcceptor(), rewriting(0, { hostKey }))).toEqual(NOBODY)
     expect(runHandshake(anyone, makeAcceptor(), rewriting(1, { hostKey }))).toEqual(NOBODY)

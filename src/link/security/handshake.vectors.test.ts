@@ -19,15 +19,15 @@ import type { HandshakeStep } from "./handshake.ts"
 import { deriveLinkKeys, hashTranscript, hkdf, proofPreimage } from "./linkKeys.ts"
 
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex")
-const bytesOf = (text: string): Uint8Array => new Uint8Array(Buffer.from(text, "hex"))
+const parseHex = (text: string): Uint8Array => new Uint8Array(Buffer.from(text, "hex"))
 
 /** PKCS #8 of raw keys. */
 const ED25519 = "302e020100300506032b657004220420"
 const X25519 = "302e020100300506032b656e04220420"
-const keyOf = (prefix: string, raw: string): KeyObject =>
+const makeKeyObject = (prefix: string, raw: string): KeyObject =>
   createPrivateKey({ key: Buffer.from(prefix + raw, "hex"), format: "der", type: "pkcs8" })
-const signerOf = (raw: string) =>
-  parseSigner(keyOf(ED25519, raw).export({ type: "pkcs8", format: "pem" }).toString())!
+const makeVectorSigner = (raw: string) =>
+  parseSigner(makeKeyObject(ED25519, raw).export({ type: "pkcs8", format: "pem" }).toString())!
 
 const RAW = {
   dialer: {
@@ -44,7 +44,7 @@ const RAW = {
 
 /** The crypto port with fixed keys and nonces. */
 const fixed = ({ ephemeral, nonce }: { readonly ephemeral: string; readonly nonce: number }) => {
-  const privateKey = keyOf(X25519, ephemeral)
+  const privateKey = makeKeyObject(X25519, ephemeral)
   const exchange: KeyExchange = {
     publicKey: exportRawKey(createPublicKey(privateKey)),
     deriveSecret: (theirs) => {
@@ -63,7 +63,7 @@ const fixed = ({ ephemeral, nonce }: { readonly ephemeral: string; readonly nonc
 
 const VERSIONS = { versions: [LINK_VERSION] }
 const [d, a] = [fixed(RAW.dialer), fixed(RAW.acceptor)]
-const [alice, bob] = [signerOf(RAW.dialer.host), signerOf(RAW.acceptor.host)]
+const [alice, bob] = [makeVectorSigner(RAW.dialer.host), makeVectorSigner(RAW.acceptor.host)]
 const dialer = makeDialer({
   ...VERSIONS,
   crypto: d.crypto,
@@ -84,7 +84,7 @@ const session = hashTranscript({
 })
 const secret = d.exchange.deriveSecret(a.exchange.publicKey)!
 const keys = deriveLinkKeys(nodeCrypto, session, secret)
-const FRAME = bytesOf("0803")
+const FRAME = parseHex("0803")
 const RANGE = { digest: new Uint8Array(32).fill(0xd4), manifest: false, offset: 8, length: 4 }
 const fetching = makeSealedCredential(
   { ...nodeCrypto, random: (length) => new Uint8Array(length).fill(0xc3) },
@@ -117,7 +117,7 @@ describe("the vectors of the protocol page", () => {
       "the same, encrypted": hex(sealed.frame),
       "its tag": hex(sealed.tag),
       "token of the fetch": hex(fetching.token),
-      "bytes of the answer": hex(fetching.seal(RANGE, bytesOf("0809")))
+      "bytes of the answer": hex(fetching.seal(RANGE, parseHex("0809")))
     })
   })
 

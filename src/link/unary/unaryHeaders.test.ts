@@ -26,7 +26,7 @@ const messageWith = (more: Partial<PhaseMessage> = {}): PhaseMessage => ({
   body: Uint8Array.of(0x0a, 1, 0x61),
   ...more
 })
-const frameOf = (message: PhaseMessage, credit = 0): Uint8Array => {
+const makeFrame = (message: PhaseMessage, credit = 0): Uint8Array => {
   const content = { kind: "messages", channel: 1, messages: [message] } as const
   return encodeFrame({ sequence: 3, credit, content })
 }
@@ -35,7 +35,7 @@ const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex")
 describe("a phase message as a call", () => {
   it("is the example of the protocol page", () => {
     const vectors = readTestVectors("18.")
-    const frame = frameOf(messageWith())
+    const frame = makeFrame(messageWith())
     expect(hex(frame)).toBe(vectors["frame of the phase message"])
     const packet = { frame }
     const call = encodeLinkCall(packet, options)
@@ -64,7 +64,7 @@ describe("a phase message as a call", () => {
       signature: new Uint8Array(64).fill(7),
       trace: new Uint8Array(25).fill(3)
     })
-    const frame = frameOf(full, 5_000_000)
+    const frame = makeFrame(full, 5_000_000)
     const call = encodeLinkCall({ frame }, options)
     expect(Object.keys(call.headers).length).toBe(Object.keys(LINK_HEADER).length - 1)
     expect(decodeLinkCall(call, LIMITS)!.packet.frame).toEqual(frame)
@@ -72,9 +72,9 @@ describe("a phase message as a call", () => {
   })
 
   it("is sent as a whole frame if its method is unknown, or its packet is encrypted", () => {
-    const frame = frameOf(messageWith({ method: 7 }))
+    const frame = makeFrame(messageWith({ method: 7 }))
     expect(encodeLinkCall({ frame }, options)).toMatchObject({ method: "quorate.v1.Peer/Send" })
-    const packet = { frame: frameOf(messageWith()), tag: new Uint8Array(16) }
+    const packet = { frame: makeFrame(messageWith()), tag: new Uint8Array(16) }
     const call = encodeLinkCall(packet, options)
     expect(call.method).toBe("quorate.v1.Peer/Send")
     expect(decodeLinkCall(call, LIMITS)).toEqual({ sequence: 3, packet })
@@ -82,7 +82,7 @@ describe("a phase message as a call", () => {
 })
 
 describe("a malformed call", () => {
-  const call = encodeLinkCall({ frame: frameOf(messageWith()) }, options)
+  const call = encodeLinkCall({ frame: makeFrame(messageWith()) }, options)
   it.each([
     ["sequence", "0"],
     ["sequence", "1.5"],

@@ -13,7 +13,7 @@ import type { Channel } from "../link.ts"
 import type { LinkCall } from "./unaryHeaders.ts"
 
 const method = methodId(PHASE)
-const wordOf = (sequence: number, length = 10): Message =>
+const makeMessage = (sequence: number, length = 10): Message =>
   ({ ...phaseMessage(sequence, length), method }) as Message
 const upTo = (n: number): ReadonlyArray<number> => Array.from({ length: n }, (_, i) => i + 1)
 
@@ -38,7 +38,7 @@ describe.each(["plaintext", "encrypted"] as const)("a %s link", (security) => {
   it("sends a phase message as a call of its method, which gets an empty answer", () => {
     const net = open(proven(security))
     net.made.splice(0)
-    net.dialer.channel!.send(wordOf(1, 2000))
+    net.dialer.channel!.send(makeMessage(1, 2000))
     net.pass(500)
     expect(receivedSequences(net.acceptor)).toEqual([1])
     expect(net.made.length, "the answer acknowledges").toBe(1)
@@ -79,7 +79,7 @@ const runSchedule = (seed: number, security: SecurityLevel): void => {
       for (let i = prng.below(9); i > 0 && channel.queuedBytes < 20_000; i--) {
         const next = (latest.get(channel) ?? 0) + 1
         latest.set(channel, next)
-        channel.send(wordOf(next, prng.pick([0, 10, 700, 3000])))
+        channel.send(makeMessage(next, prng.pick([0, 10, 700, 3000])))
       }
     }
     net.turn()
@@ -123,7 +123,7 @@ const checkOrder = (net: UnaryNet): void => {
 const checkHealed = (net: UnaryNet): void => {
   for (const { unary } of net.hosts) for (const link of unary.values()) link.fail("truncated")
   net.pass(3_000)
-  for (const { channel } of net.hosts) for (const i of upTo(100)) channel!.send(wordOf(i))
+  for (const { channel } of net.hosts) for (const i of upTo(100)) channel!.send(makeMessage(i))
   net.pass(1_000)
   for (const { channel, heard } of net.hosts) {
     expect(heard.get(channel!)).toEqual(upTo(100))
@@ -135,7 +135,7 @@ describe("a link of calls", () => {
   it("has at most unaryInFlight calls in flight", () => {
     const net = open()
     net.made.splice(0)
-    for (const i of upTo(200)) net.dialer.channel!.send(wordOf(i))
+    for (const i of upTo(200)) net.dialer.channel!.send(makeMessage(i))
     net.turn()
     expect(net.made.length).toBe(LIMITS.unaryInFlight)
     net.settle()
@@ -144,7 +144,7 @@ describe("a link of calls", () => {
 
   it("answers a call only when all earlier frames have arrived", () => {
     const net = open()
-    for (const i of upTo(3)) net.dialer.channel!.send(wordOf(i))
+    for (const i of upTo(3)) net.dialer.channel!.send(makeMessage(i))
     net.turn()
     net.move(2)
     net.move(1)
@@ -155,7 +155,7 @@ describe("a link of calls", () => {
 
   it("keeps at most linkQueueBytesMax of calls that wait for an earlier one", () => {
     const net = open({ limits: { linkQueueBytesMax: 6_000_000 } })
-    for (const i of upTo(60)) net.dialer.channel!.send(wordOf(i, 30_000))
+    for (const i of upTo(60)) net.dialer.channel!.send(makeMessage(i, 30_000))
     net.turn()
     const link = [...net.acceptor.unary.values()][0]!
     const codes = new Set<string | undefined>()
@@ -168,7 +168,7 @@ describe("a link of calls", () => {
 
   it("ignores a repeated call, unless the first one still waits", () => {
     const net = open()
-    for (const i of upTo(2)) net.dialer.channel!.send(wordOf(i))
+    for (const i of upTo(2)) net.dialer.channel!.send(makeMessage(i))
     net.turn()
     const [first, second] = net.moving.map(({ call }) => call)
     const link = [...net.acceptor.unary.values()][0]!
@@ -204,7 +204,7 @@ describe("a link of calls", () => {
 
   it("sends all messages before its goodbye", () => {
     const net = open()
-    net.dialer.channel!.send(wordOf(1))
+    net.dialer.channel!.send(makeMessage(1))
     net.dialer.links.close({ code: "not_ready", detail: "the node stops" })
     net.settle()
     expect(receivedSequences(net.acceptor)).toEqual([1])
@@ -230,7 +230,7 @@ describe("a link of calls", () => {
     const net = open()
     const link = [...net.acceptor.unary.values()][0]!
     const replies: Array<string | undefined> = []
-    net.dialer.channel!.send(wordOf(1))
+    net.dialer.channel!.send(makeMessage(1))
     net.turn()
     const { call } = net.moving[0]!
     const take = (headers: Record<string, string>): void =>
@@ -248,7 +248,7 @@ describe("a link of calls", () => {
 
   it("closes when an encrypted call is modified in transit", () => {
     const net = open(proven("encrypted"))
-    net.dialer.channel!.send(wordOf(1))
+    net.dialer.channel!.send(makeMessage(1))
     net.turn()
     const { call } = net.moving.shift()!
     const link = [...net.acceptor.unary.values()][0]!

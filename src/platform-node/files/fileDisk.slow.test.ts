@@ -40,7 +40,7 @@ const diskAt = (directory: string, init = true, inMemory = false): FileDisk => {
   disks.push(disk)
   return disk
 }
-const refusedAt = (directory: string, init = true): StorageProblem => {
+const expectOpenFailure = (directory: string, init = true): StorageProblem => {
   const disk = openFileDisk({ directory, init })
   if (disk instanceof FileDisk) throw new Error("opened")
   for (const line of [disk.location, disk.reason, disk.hint]) expect(line).toMatch(/^[^\n]+$/)
@@ -192,22 +192,24 @@ describe("a folder belongs to one process", () => {
     const file = freshFolder()
     writeFileSync(file, "")
     for (const folder of [file, join(file, "below")]) {
-      expect(refusedAt(folder)).toEqual({
+      expect(expectOpenFailure(folder)).toEqual({
         location: folder,
         reason: "a file stands where the data folder should be",
         hint: "name a folder, or move the file away"
       })
     }
-    const missing = refusedAt(freshFolder(), false)
+    const missing = expectOpenFailure(freshFolder(), false)
     expect(missing.reason).toBe("the folder is empty or missing")
     expect(existsSync(missing.location)).toBe(false)
-    expect(refusedAt(join(root, "n".repeat(300))).reason).toBe("name too long (ENAMETOOLONG)")
+    expect(expectOpenFailure(join(root, "n".repeat(300))).reason).toBe(
+      "name too long (ENAMETOOLONG)"
+    )
   })
   it("names a lock that something else has written", () => {
     const folder = freshFolder()
     diskAt(folder).close()
     writeFileSync(join(folder, "lock"), "x".repeat(1_000))
-    expect(refusedAt(folder)).toMatchObject({
+    expect(expectOpenFailure(folder)).toMatchObject({
       location: join(folder, "lock"),
       reason: "this file should be empty"
     })
@@ -220,14 +222,14 @@ describe("a folder belongs to one process", () => {
       throw full
     })
     syncBuiltinESMExports()
-    const { reason, hint } = refusedAt(freshFolder())
+    const { reason, hint } = expectOpenFailure(freshFolder())
     expect(reason).toBe("no space left on device (ENOSPC)")
     expect(hint).toBe("make room on that disk, but delete nothing in a data folder")
   })
   it("creates missing parent directories and syncs each new entry, but only with init", () => {
     const top = freshFolder()
     const folder = join(top, "a", "data")
-    refusedAt(folder, false)
+    expectOpenFailure(folder, false)
     expect(existsSync(top)).toBe(false)
     const synced: Array<number> = []
     patch("fsyncSync", (fd) => synced.push(fs.fstatSync(fd).ino))
@@ -235,8 +237,8 @@ describe("a folder belongs to one process", () => {
     expect(synced).toEqual([root, top, join(top, "a")].map((path) => fs.statSync(path).ino))
   })
   it.runIf(existsSync("/proc/self/stat"))("refuses to be where no folder can be made", () => {
-    expect(refusedAt("/proc/foo").reason).toBe("no such file or directory (ENOENT)")
-    expect(refusedAt("/proc/foo/bar").reason).toBe("no such file or directory (ENOENT)")
+    expect(expectOpenFailure("/proc/foo").reason).toBe("no such file or directory (ENOENT)")
+    expect(expectOpenFailure("/proc/foo/bar").reason).toBe("no such file or directory (ENOENT)")
   })
   it("with init takes a folder that a crash left empty", () => {
     const folder = freshFolder()
@@ -249,7 +251,7 @@ describe("a folder belongs to one process", () => {
   it("refuses a second opening in this process until the first is closed", () => {
     const folder = freshFolder()
     const disk = diskAt(folder)
-    expect(refusedAt(folder).reason).toBe("this process has it open")
+    expect(expectOpenFailure(folder).reason).toBe("this process has it open")
     disk.close()
     disk.close()
     diskAt(folder)
@@ -259,7 +261,7 @@ describe("a folder belongs to one process", () => {
     const disk = diskAt(folder)
     const write = append(disk, LOG, "abc")
     disk.close()
-    expect(refusedAt(folder).reason).toBe("this process has it open")
+    expect(expectOpenFailure(folder).reason).toBe("this process has it open")
     expect(await write).toBe(undefined)
     expect(text(diskAt(folder), LOG)).toBe("abc")
     expect(await append(disk, LOG, "late")).toBe(`${folder} is closed`)
@@ -267,11 +269,11 @@ describe("a folder belongs to one process", () => {
   it("changes nothing in a folder in which no store is, and none may be made", () => {
     const empty = freshFolder()
     mkdirSync(empty)
-    expect(refusedAt(empty, false).reason).toBe("the folder is empty or missing")
+    expect(expectOpenFailure(empty, false).reason).toBe("the folder is empty or missing")
     expect(readdirSync(empty)).toEqual([])
     writeFileSync(join(empty, "notes.txt"), "")
-    expect(refusedAt(empty, false).reason).toBe("the folder is empty or missing")
-    expect(refusedAt(empty).reason).toBe("it holds no store, but another file: notes.txt")
+    expect(expectOpenFailure(empty, false).reason).toBe("the folder is empty or missing")
+    expect(expectOpenFailure(empty).reason).toBe("it holds no store, but another file: notes.txt")
     expect(readdirSync(empty)).toEqual(["notes.txt"])
   })
 })
@@ -313,7 +315,7 @@ describe("a process that is killed", () => {
     const link = freshFolder()
     symlinkSync(folder, link)
     for (const path of [folder, link])
-      expect(refusedAt(path).reason).toBe("this process has it open")
+      expect(expectOpenFailure(path).reason).toBe("this process has it open")
     let output = ""
     for await (const chunk of start(link).stderr) output += chunk
     expect(output).toContain(`: process ${process.pid} has it open; `)
@@ -322,7 +324,7 @@ describe("a process that is killed", () => {
     const folder = freshFolder()
     const child = start(folder)
     await once(child.stdout, "data")
-    const refused = refusedAt(folder)
+    const refused = expectOpenFailure(folder)
     expect(refused.reason).toBe(`process ${child.pid} has it open`)
     const second = start(folder)
     let output = ""

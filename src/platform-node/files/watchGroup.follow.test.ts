@@ -13,15 +13,15 @@ import { makeTempDir } from "../../../test/support/processes.ts"
 beforeEach(() => void vi.spyOn(performance, "now").mockReturnValue(1e9))
 afterEach(() => void vi.restoreAllMocks())
 
-const groupOf = (epoch: number, ...members: ReadonlyArray<number>) => {
+const makeGroup = (epoch: number, ...members: ReadonlyArray<number>) => {
   const nodes = members.map((id) => ({ id, address: `127.0.0.1:${id}` }))
   return { group: "a", epoch, faults: "byzantine", durable: true, nodes } as const
 }
-const [ONE, TWO] = [groupOf(1, 1, 2, 3, 4), groupOf(2, 1, 2, 3, 5)]
+const [ONE, TWO] = [makeGroup(1, 1, 2, 3, 4), makeGroup(2, 1, 2, 3, 5)]
 
 /** Lets node 1 look at its file some times. Returns true if it begins with the next members. */
 const begins = async (
-  file: ReturnType<typeof groupOf>,
+  file: ReturnType<typeof makeGroup>,
   connected: ReadonlyArray<number>
 ): Promise<boolean> => {
   const path = join(makeTempDir(), "group.json")

@@ -27,7 +27,7 @@ import {
   withAllSigned
 } from "../../../test/support/proofs.ts"
 
-const heard: Array<string> = []
+const received: Array<string> = []
 const listening = makeProtocol(
   "rb",
   {
@@ -39,7 +39,7 @@ const listening = makeProtocol(
         lane: "slots",
         index: () => 1,
         each: (it) => {
-          heard.push(`${it.author} ${it.message.text}`)
+          received.push(`${it.author} ${it.message.text}`)
           return it.wait
         }
       }
@@ -50,7 +50,7 @@ const listening = makeProtocol(
         lane: "slots",
         index: () => 1,
         each: (it) => {
-          heard.push(`${it.author} shows ${it.message.proofs.length}`)
+          received.push(`${it.author} shows ${it.message.proofs.length}`)
           return it.wait
         }
       }
@@ -61,7 +61,7 @@ const listening = makeProtocol(
         lane: "slots",
         index: () => 1,
         each: (it) => {
-          heard.push(`${it.author} open`)
+          received.push(`${it.author} open`)
           return it.wait
         }
       }
@@ -86,7 +86,7 @@ const slot = (sequence: number, method: string, message: object): PhaseMessage =
 const OPENED_MS = 63_000
 const call = makeRequest("rb", "broadcast", { text: "a" }, { session: makeSession(1, OPENED_MS) })
 const proving = () => {
-  heard.length = 0
+  received.length = 0
   return makeSigningHost(spec)
 }
 
@@ -122,11 +122,11 @@ describe("verifying", () => {
     host.receive(2, slot(2, "open", {}))
     host.receive(3, slot(1, "open", {}))
     host.drain()
-    expect(heard).toEqual(["3 open"])
+    expect(received).toEqual(["3 open"])
     expect(later.length).toBe(1)
     work()
     host.drain()
-    expect(heard).toEqual(["3 open", "2 a", "2 open"])
+    expect(received).toEqual(["3 open", "2 a", "2 open"])
   })
 
   it("verifies the messages of each sender as one batch per turn", () => {
@@ -138,10 +138,10 @@ describe("verifying", () => {
     expect(later.length).toBe(3)
     later.splice(1, 1)[0]!()
     host.drain()
-    expect(heard).toEqual(["3 a"])
+    expect(received).toEqual(["3 a"])
     work()
     host.drain()
-    expect(heard).toEqual(["3 a", "2 a", "2 open", "4 a"])
+    expect(received).toEqual(["3 a", "2 a", "2 open", "4 a"])
   })
 
   it("P8: a large body with many signatures is not copied for each of them", () => {
@@ -164,7 +164,7 @@ describe("verifying", () => {
     host.peerDown(2)
     work()
     host.drain()
-    expect(heard).toEqual([])
+    expect(received).toEqual([])
   })
 
   it("drops and reports forged messages", () => {
@@ -188,7 +188,7 @@ describe("verifying", () => {
       host.drain()
       work()
       host.drain()
-      expect(heard).toEqual([])
+      expect(received).toEqual([])
       expect(take()).toContainEqual(expect.stringMatching(/^bad_signature: node 2/))
     }
   })
@@ -211,7 +211,7 @@ describe("verifying", () => {
       host.drain()
       work()
       host.drain()
-      return heard.join()
+      return received.join()
     }
     expect(shown(good)).toBe("2 shows 2")
     for (const one of bad) expect(shown([...good, one])).toBe("")
@@ -226,7 +226,7 @@ describe("verifying", () => {
     }))
     host.receive(2, slot(1, "show", { proofs }))
     host.drain()
-    expect([heard, later.length]).toEqual([[], 0])
+    expect([received, later.length]).toEqual([[], 0])
     expect(host.engine.counters["bad_signature"]).toBe(1)
   })
 })

@@ -14,11 +14,11 @@ const KIB = 1024
 const limits = { ...LIMITS, peerInFlightBytesMax: 16 * KIB, unverifiedBytesMax: 16 * KIB }
 
 const spec = makeProtocol("v", { ask: ["multiparty", ({ wait }) => wait] })
-const shown = toSignedMessage({ ...signAs(2, echo(1)), author: 2 })
+const forwarded = toSignedMessage({ ...signAs(2, echo(1)), author: 2 })
 const methods = new Map(
   spec.methods.map((method) => [
     methodId(method.fullName),
-    { ...method, proofs: () => [{ kind: "message" as const, ...shown }] }
+    { ...method, proofs: () => [{ kind: "message" as const, ...forwarded }] }
   ])
 )
 

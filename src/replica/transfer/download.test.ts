@@ -21,7 +21,7 @@ const fetched = (habits: ReadonlyArray<PeerBehavior>, ms = 5_000): FetchHarness 
   return test
 }
 const done = [["a", blob.bytes]]
-const reasonOf = ({ ended }: FetchHarness): unknown => ended[0]?.[1]
+const getEndReason = ({ ended }: FetchHarness): unknown => ended[0]?.[1]
 
 describe("a fetch", () => {
   it("asks all peers that offer the blob, and returns it", () => {
@@ -119,7 +119,7 @@ describe("a peer that sends wrong bytes", () => {
   })
 
   it("makes the fetch fail with that reason if there is no other", () => {
-    expect(reasonOf(fetched([wrong]))).toBe(
+    expect(getEndReason(fetched([wrong]))).toBe(
       "no peer is left to ask: node 1 sent other bytes than the digest names"
     )
   })
@@ -152,7 +152,7 @@ describe("a peer that is slow", () => {
     const test = fetched([silent, silent])
     expect(test.core.counters).toMatchObject({ slow: 1 })
     const why = "no good answer for too long: node 1 did not answer in time, node 2 was asked"
-    expect(reasonOf(test)).toBe(why)
+    expect(getEndReason(test)).toBe(why)
     // The last one may only have been busy.
     const late: PeerBehavior = (_ask, given, nowMs) => (nowMs < 1_000 ? undefined : given)
     expect(fetched([late]).ended).toEqual(done)
@@ -183,10 +183,10 @@ describe("a peer that disconnects", () => {
   })
 
   it("or is busy, or has no blob, is asked until the fetch stalls", () => {
-    expect(reasonOf(fetched([away]))).toBe("no good answer for too long: node 1 was asked")
-    expect(reasonOf(fetched([busy]))).toBe("no good answer for too long: node 1 was asked")
+    expect(getEndReason(fetched([away]))).toBe("no good answer for too long: node 1 was asked")
+    expect(getEndReason(fetched([busy]))).toBe("no good answer for too long: node 1 was asked")
     const none = fetched([empty, empty], 100)
-    expect(reasonOf(none)).toBe(
+    expect(getEndReason(none)).toBe(
       "no peer is left to ask: node 1 no longer offers it, node 2 no longer offers it"
     )
   })

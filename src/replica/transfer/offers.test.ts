@@ -15,7 +15,7 @@ const limits = {
   fetchBytesPerSecond: 1_000
 }
 const blob = (fill: number): Blob => makeBlob(new Uint8Array(250).fill(fill), 100)
-const ask = (store: Offers, { digest }: Blob, nowMs: number, peer = 2) =>
+const requestRange = (store: Offers, { digest }: Blob, nowMs: number, peer = 2) =>
   store.serve(peer, { digest, manifest: false, offset: 200, length: 100 }, nowMs)
 const has = (store: Offers, of: Blob): boolean =>
   store.serve(9, { digest: of.digest, manifest: false, offset: 0, length: 0 }, 0).kind === "ok"
@@ -24,9 +24,9 @@ describe("offers", () => {
   it("give ranges of a blob and of its list", () => {
     const store = new Offers(limits)
     const offered = blob(1)
-    expect(ask(store, offered, 0)).toEqual({ kind: "not_offered" })
+    expect(requestRange(store, offered, 0)).toEqual({ kind: "not_offered" })
     store.offer(1, offered, 0)
-    const given = ask(store, offered, 0)
+    const given = requestRange(store, offered, 0)
     expect(given).toEqual({ kind: "ok", bytes: new Uint8Array(50).fill(1) })
     expect(given.kind === "ok" && given.bytes.buffer).toBe(offered.bytes.buffer)
     const { digest, manifest } = offered
@@ -52,14 +52,14 @@ describe("offers", () => {
     const store = new Offers(limits)
     store.offer(1, blob(1), 0)
     store.offer(1, blob(2), 0)
-    ask(store, blob(1), 900)
+    requestRange(store, blob(1), 900)
     store.expire(1_800)
     expect(store.size).toEqual({ offers: 2, bytes: 500 })
     store.expire(1_900)
     expect(store.size).toEqual({ offers: 1, bytes: 250 })
     // A member that was away for days still gets it.
     store.expire(1_000_000)
-    expect(ask(store, blob(2), 1_000_000)).toMatchObject({ kind: "ok" })
+    expect(requestRange(store, blob(2), 1_000_000)).toMatchObject({ kind: "ok" })
   })
 
   it("keep the newest of each protocol", () => {
@@ -78,11 +78,11 @@ describe("offers", () => {
   it("P8: are few; a new one replaces one that nobody fetches, else the oldest", () => {
     const store = new Offers({ ...limits, fetchSmallBytes: 0 })
     for (const fill of [1, 2]) store.offer(1, blob(fill), fill)
-    ask(store, blob(1), 10)
+    requestRange(store, blob(1), 10)
     store.offer(1, blob(3), 20)
     expect(offered(store)).toEqual([1, 3])
-    ask(store, blob(3), 30)
-    ask(store, blob(1), 31)
+    requestRange(store, blob(3), 30)
+    requestRange(store, blob(1), 31)
     store.offer(1, blob(4), 40)
     expect(offered(store)).toEqual([3, 4])
   })

@@ -13,7 +13,7 @@ import { arbEntry, arbEnvelope, mutate } from "../../../test/support/wire.ts"
 
 const record = fc.record({ entries: fc.array(arbEntry, { maxLength: 5 }) })
 const { trace: _, ...message }: PhaseMessage = fc.sample(arbEnvelope, { seed: 5, numRuns: 1 })[0]!
-const bodyOf = (e: WalEntry): Uint8Array =>
+const getBody = (e: WalEntry): Uint8Array =>
   e.kind === "decided"
     ? (e.items[0]?.command ?? NO_BYTES)
     : e.kind === "epoch"
@@ -69,7 +69,7 @@ describe("the record codec", () => {
         bytes.fill(0xff)
         expect(read).toEqual(withoutWire(r))
         for (const e of read.entries) {
-          if (bodyOf(e).length > 0) expect(bodyOf(e).buffer).not.toBe(bytes.buffer)
+          if (getBody(e).length > 0) expect(getBody(e).buffer).not.toBe(bytes.buffer)
         }
       }),
       { numRuns: 50 }

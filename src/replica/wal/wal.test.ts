@@ -25,7 +25,7 @@ import {
 } from "../../../test/support/walModel.ts"
 
 const MAGIC = [...Buffer.from("\xf7QUORBLK", "latin1")]
-const recordOf = (...bytes: Array<number>): Uint8Array => Uint8Array.from(bytes)
+const makeRecord = (...bytes: Array<number>): Uint8Array => Uint8Array.from(bytes)
 const invalid = (log: Wal | StorageProblem): StorageProblem => {
   if (log instanceof Wal) throw new Error("opened")
   for (const line of [log.location, log.reason, log.hint]) expect(line).toMatch(/^[^\n]+$/)
@@ -138,8 +138,8 @@ describe("group commit", () => {
     const log = openWal(disk, { init: true })
     const told: Array<number> = []
     log.listen({ onDurable: () => told.push(log.durable), onFailure: () => told.push(-1) })
-    expect(log.append(recordOf(0))).toBe(1)
-    for (let at = 1; at <= 100; at++) expect(log.append(recordOf(at))).toBe(at + 1)
+    expect(log.append(makeRecord(0))).toBe(1)
+    for (let at = 1; at <= 100; at++) expect(log.append(makeRecord(at))).toBe(at + 1)
     expect([disk.appends, log.appended, log.durable]).toEqual([1, 101, 0])
     disk.finish()
     expect([disk.appends, log.durable, told]).toEqual([2, 1, [1]])
@@ -151,7 +151,7 @@ describe("group commit", () => {
     const disk = new SteppedDisk()
     const log = openWal(disk, { init: true })
     const queue = (byte: number, canWait: boolean): void => {
-      log.queue(recordOf(byte), canWait)
+      log.queue(makeRecord(byte), canWait)
       log.flush()
     }
     queue(1, true)
@@ -172,8 +172,8 @@ describe("group commit", () => {
     const log = openWal(disk, { init: true })
     const atDurable: Array<number> = []
     log.listen({ onDurable: () => atDurable.push(disk.appends), onFailure: () => {} })
-    log.append(recordOf(1))
-    log.append(recordOf(2))
+    log.append(makeRecord(1))
+    log.append(makeRecord(2))
     disk.settle()
     expect(atDurable).toEqual([2, 2])
   })
@@ -181,10 +181,10 @@ describe("group commit", () => {
     const disk = new SteppedDisk()
     const log = openWal(disk, { init: true })
     log.listen({
-      onDurable: () => log.appended < 5 && log.append(recordOf(9)),
+      onDurable: () => log.appended < 5 && log.append(makeRecord(9)),
       onFailure: () => {}
     })
-    log.append(recordOf(1))
+    log.append(makeRecord(1))
     disk.settle()
     expect([log.appended, log.durable, disk.appends]).toEqual([5, 5, 5])
     expect(getReplayed(openWal(disk)).length).toBe(5)
@@ -207,14 +207,14 @@ describe("group commit", () => {
       onDurable: () => told.push("durable"),
       onFailure: (failure) => told.push(failure)
     })
-    log.append(recordOf(1))
+    log.append(makeRecord(1))
     disk.settle()
     disk.failure = "no space left on device"
-    for (let at = 0; at < 3; at++) log.append(recordOf(2))
+    for (let at = 0; at < 3; at++) log.append(makeRecord(2))
     disk.failure = undefined
     disk.settle()
     const { bytes } = log
-    expect([log.append(recordOf(3)), log.bytes]).toEqual([5, bytes])
+    expect([log.append(makeRecord(3)), log.bytes]).toEqual([5, bytes])
     disk.settle()
     expect(told).toEqual(["durable", "no space left on device"])
     expect([log.durable, disk.appends, log.failure]).toEqual([1, 2, "no space left on device"])
@@ -252,7 +252,7 @@ describe("opening", () => {
   it("ignores files that are not its own", () => {
     const files = writeWalFiles([[1]])
     for (const name of ["lost+found", "notes.txt", "wal-0000000002.tmp", "wal-3"]) {
-      files.set(name, recordOf(1))
+      files.set(name, makeRecord(1))
     }
     expect(getReplayed(openWal(new SteppedDisk(files)))).toEqual([[1]])
   })
@@ -278,8 +278,8 @@ describe("opening", () => {
     for (const name of ["notes.txt", "wal-3", "lock-1"]) {
       const disk = new SteppedDisk(
         new Map([
-          ["zebra", recordOf(1)],
-          [name, recordOf(1)]
+          ["zebra", makeRecord(1)],
+          [name, makeRecord(1)]
         ])
       )
       expect(invalid(tryOpenWal(disk, { init: true }))).toEqual({
@@ -289,7 +289,7 @@ describe("opening", () => {
       })
       expect(disk.list()).toEqual([name, "zebra"])
     }
-    const own = ["wal-0000000001.tmp", "lost+found"].map((name) => [name, recordOf(1)] as const)
+    const own = ["wal-0000000001.tmp", "lost+found"].map((name) => [name, makeRecord(1)] as const)
     expect(openWal(new SteppedDisk(new Map(own)), { init: true }).wasCreated).toBe(true)
   })
   it("with init creates a store again after a crash interrupted that", () => {
@@ -307,7 +307,7 @@ describe("opening", () => {
           true,
           1
         ])
-        log!.append(recordOf(5))
+        log!.append(makeRecord(5))
         disk.settle()
         expect(getReplayed(openWal(disk))).toEqual([[5]])
       }
@@ -334,9 +334,9 @@ describe("opening", () => {
     const log = openWal(disk)
     expect(log.ensureCheckpoint()).toBe(true)
     expect(getReplayed(log)).toEqual([[100], [1], [2]])
-    log.append(recordOf(3))
-    log.checkpoint([recordOf(101), recordOf(102)])
-    log.append(recordOf(4))
+    log.append(makeRecord(3))
+    log.checkpoint([makeRecord(101), makeRecord(102)])
+    log.append(makeRecord(4))
     for (let turn = 0; turn < 3; turn++) {
       log.flush()
       disk.settle()
@@ -403,7 +403,7 @@ describe("opening", () => {
       const timing = { syncMsMax: 1, slowPerMille: 0, slowMsMax: 0 }
       const disk = new SimDisk(new VirtualTime(), new Prng(seed), timing)
       disk.stall(1_000)
-      openWal(disk.mount(), { init: true }).append(recordOf(7))
+      openWal(disk.mount(), { init: true }).append(makeRecord(7))
       expect(disk.unsyncedBytes).toBeGreaterThan(0)
       // The next process finds the record in the page cache, and loses power during the replay.
       const exposed: Array<Array<number>> = []

@@ -31,7 +31,7 @@ const parsed = (value: unknown) => {
   assert.notInstanceOf(group, GroupConfigError)
   return group as Group["Service"]
 }
-const refusal = (value: unknown): string => {
+const getRejection = (value: unknown): string => {
   const group = parseGroup(value, "g.json")
   assert.instanceOf(group, GroupConfigError)
   return (group as GroupConfigError).message
@@ -93,13 +93,16 @@ it("an epoch has a digest of its own, and without one a file is of the first", (
     of('["quorate-group/1","demo",7,"crash",1,false,[1,2,3],[],{},null,117440512]')
   )
   for (const epoch of [0, -1, 1.5, "2", 2 ** 32, null]) {
-    assert.match(refusal({ ...config, epoch }), /^g\.json: "epoch": .* is no epoch; write a whole/)
+    assert.match(
+      getRejection({ ...config, epoch }),
+      /^g\.json: "epoch": .* is no epoch; write a whole/
+    )
   }
 })
 
 const nodes = (...entries: ReadonlyArray<unknown>) => ({ ...config, nodes: entries })
 const named = (rule: unknown) => ({ ...config, quorums: { read: rule } })
-const wrong: ReadonlyArray<readonly [string, unknown, RegExp]> = [
+const invalidGroups: ReadonlyArray<readonly [string, unknown, RegExp]> = [
   [
     "tls that is no boolean",
     nodes({ id: 1, address: "127.0.0.1:7001", tls: "yes" }),
@@ -210,8 +213,8 @@ const wrong: ReadonlyArray<readonly [string, unknown, RegExp]> = [
   ],
   ["a URL", nodes({ id: 1, address: "http://localhost:7000" }), /is no address; /]
 ]
-it.each(wrong)("refuses %s with one line", (_name, value, message) => {
-  const text = refusal(value)
+it.each(invalidGroups)("refuses %s with one line", (_name, value, message) => {
+  const text = getRejection(value)
   assert.match(text, message)
   assert.notInclude(text, "\n")
 })
@@ -243,19 +246,28 @@ it("takes keys of all nodes, which the digest covers, or of none", () => {
   )
   assert.equal(new Set(digests).size, 3)
   assert.deepEqual(parsed(keyed("A", "B", "C")).digest, group.digest)
-  assert.match(refusal(keyed("a", "b")), /^g\.json: node 2 has no key, and others have; /)
-  assert.match(refusal(keyed("a", "a", "b")), /^g\.json: nodes\[1\]: key a{64} is used twice; /)
-  assert.match(refusal(keyed("xyz", "b", "c")), /"xyz" is no key; write 64 hexadecimal digits$/)
+  assert.match(getRejection(keyed("a", "b")), /^g\.json: node 2 has no key, and others have; /)
+  assert.match(
+    getRejection(keyed("a", "a", "b")),
+    /^g\.json: nodes\[1\]: key a{64} is used twice; /
+  )
+  assert.match(
+    getRejection(keyed("xyz", "b", "c")),
+    /"xyz" is no key; write 64 hexadecimal digits$/
+  )
   const loop: { self?: unknown } = {}
   loop.self = loop
   for (const it of [1n, loop, null, 7, "a".repeat(63), `${key("a")}\n`, "\u0660".repeat(64)]) {
     const [first, ...others] = keyed("a", "b", "c").nodes
     const odd = { ...config, nodes: [{ ...first, key: it }, ...others] }
-    assert.match(refusal(odd), /^g\.json: nodes\[0\]: .* is no key; write 64 hexadecimal digits$/)
+    assert.match(
+      getRejection(odd),
+      /^g\.json: nodes\[0\]: .* is no key; write 64 hexadecimal digits$/
+    )
   }
   const hint =
     /^g\.json: nodes\[0\]: anybody can sign for the key "0+…; make one with npx quorate keygen$/
-  assert.match(refusal(keyed("0", "b", "c")), hint)
+  assert.match(getRejection(keyed("0", "b", "c")), hint)
 })
 
 const near = ["127.0.0.1:1", "127.9.9.9:2", "localhost:3"]
@@ -288,7 +300,7 @@ it("defaults to plaintext links only without keys and on one machine", () => {
   ]
   for (const address of elsewhere) {
     assert.equal(security([address, ...near], true), "encrypted", address)
-    const told = refusal(linked([...near, address], false))
+    const told = getRejection(linked([...near, address], false))
     const reason =
       "is not on this machine, and nodes have no keys; make keys with npx quorate keygen"
     assert.include(told, `g.json: node 4's address ${address} ${reason}`)
@@ -315,10 +327,10 @@ it("lets a node listen for other machines only with keys or explicit plaintext l
 it("refuses unknown strengths, and strengths that need keys where there are none", () => {
   for (const security of ["mac", "", 1, null, ["plaintext"]]) {
     const names = /^g\.json: "security": .* is no security level; write "plaintext" or "encrypted"$/
-    assert.match(refusal(linked(near, true, { security })), names)
+    assert.match(getRejection(linked(near, true, { security })), names)
   }
   const keyless = /^g\.json: "security": encrypted links need a key of each node; make keys with/
-  assert.match(refusal(linked(near, false, { security: "encrypted" })), keyless)
+  assert.match(getRejection(linked(near, false, { security: "encrypted" })), keyless)
 })
 
 it("admits only members and listed clients unless the file opens the group", () => {
@@ -335,12 +347,18 @@ it("admits only members and listed clients unless the file opens the group", () 
   assert.deepEqual(rights(none), [false, false, true])
   for (const addresses of [near, far])
     assert.deepEqual(rights(parsed(linked(addresses, true))), [false, false, true])
-  assert.match(refusal(linked(near, false, { clients: [key] })), /"clients": on plaintext links no/)
   assert.match(
-    refusal(linked(far, true, { clients: key })),
+    getRejection(linked(near, false, { clients: [key] })),
+    /"clients": on plaintext links no/
+  )
+  assert.match(
+    getRejection(linked(far, true, { clients: key })),
     /"clients": "aa.* is no list; write up/
   )
-  assert.match(refusal(linked(far, true, { clients: ["x"] })), /clients\[0\]: "x" is no key; write/)
+  assert.match(
+    getRejection(linked(far, true, { clients: ["x"] })),
+    /clients\[0\]: "x" is no key; write/
+  )
 })
 
 it("takes a list of operators, which may link, and gives no rights to plain clients", () => {
@@ -365,7 +383,7 @@ it("takes a list of operators, which may link, and gives no rights to plain clie
   const plaintext = parsed(linked(near, false))
   assert.deepEqual(getCaller(plaintext, key), { key: new Uint8Array(), isOperator: true })
   const why = /"operators": on plaintext links no client proves its key; write "security": "enc/
-  assert.match(refusal(linked(near, false, { operators: [key] })), why)
+  assert.match(getRejection(linked(near, false, { operators: [key] })), why)
 })
 
 it("serves plain clients only if its file says so, or on one machine with plaintext links", () => {
@@ -376,7 +394,7 @@ it("serves plain clients only if its file says so, or on one machine with plaint
   assert.isFalse(serves(far, true, { clients: "any" }))
   assert.isFalse(serves(far, true, { security: "plaintext" }))
   assert.isTrue(serves(far, true, { clients: "any", allowAnonymous: true }))
-  const told = refusal(linked(far, true, { allowAnonymous: true }))
+  const told = getRejection(linked(far, true, { allowAnonymous: true }))
   assert.match(told, /"allowAnonymous" admits callers without a key, but the group is closed/)
 })
 

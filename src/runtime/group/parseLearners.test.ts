@@ -72,7 +72,7 @@ it("later epochs are in the same view, as long as they have its learner", () => 
   assert.isUndefined(next(NONE).system.learner)
 })
 
-const wrong: ReadonlyArray<readonly [string, object, RegExp]> = [
+const invalidGroups: ReadonlyArray<readonly [string, object, RegExp]> = [
   ["a crash group", { faults: "crash" }, /^g\.json: "learners": .*; write "faults": "byzantine"$/],
   [
     "a number of faults",
@@ -147,7 +147,7 @@ const wrong: ReadonlyArray<readonly [string, object, RegExp]> = [
     /^g\.json: "quorums": "red" is also a learner, .*; rename one$/
   ]
 ]
-it.each(wrong)("refuses %s with one line", (_, change, message) => {
+it.each(invalidGroups)("refuses %s with one line", (_, change, message) => {
   const group = parseGroup({ ...config, ...change }, "g.json")
   assert.instanceOf(group, GroupConfigError)
   assert.match((group as GroupConfigError).message, message)

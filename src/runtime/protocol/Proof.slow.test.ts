@@ -27,7 +27,7 @@ import { DIGEST, getSigner, makeSigningHost, signAs } from "../../../test/suppor
 import { type Committed, makeProofProtocol, PREPARE } from "../../../test/support/signedProtocol.ts"
 
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex")
-const bytesOf = (text: string): Uint8Array => new Uint8Array(Buffer.from(text))
+const encodeText = (text: string): Uint8Array => new Uint8Array(Buffer.from(text))
 const method = methodId(PREPARE)
 
 describe("a certificate for a third party", () => {
@@ -48,7 +48,7 @@ describe("a certificate for a third party", () => {
   const scope = { digest: group.digest, epoch: 0 }
   const signed = new Set<string>()
   const envelope = (author: number, index: number, text: string): SignedFields => {
-    const fields = { lane: "slots", index, method, round: 0, author, body: bytesOf(text) }
+    const fields = { lane: "slots", index, method, round: 0, author, body: encodeText(text) }
     const message = phasePreimage(scope, fields)
     signed.add(hex(message))
     return { ...fields, signature: parseSigner(pairs[author - 1]!.privateKey)!.sign(message) }
@@ -122,7 +122,7 @@ describe("a certificate with different votes", () => {
     method,
     round: 0,
     author,
-    body: bytesOf(text),
+    body: encodeText(text),
     signature: new Uint8Array(64)
   })
   const certificate = makeCertificate([vote(3, "a 3"), vote(1, "b 1"), vote(2, "b 2")])

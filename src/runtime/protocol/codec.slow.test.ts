@@ -57,7 +57,7 @@ const scalar = (type: ScalarType, random: Prng): unknown => {
   }
 }
 
-const drawnOf = (field: DescField, random: Prng): unknown => {
+const generateFieldValue = (field: DescField, random: Prng): unknown => {
   if (field.message !== undefined) return drawn(field.message, random)
   if (field.enum !== undefined) return random.pick(field.enum.values).number
   if (isCounter(field)) return random.pick([...NUMBERS, 2 ** 32, Number.MAX_SAFE_INTEGER])
@@ -71,11 +71,13 @@ const drawn = (schema: DescMessage, random: Prng): { [name: string]: unknown } =
     if (random.chance(200)) continue
     if (member.kind === "oneof") {
       const field = random.pick(member.fields)
-      fields[member.localName] = { case: field.localName, value: drawnOf(field, random) }
+      fields[member.localName] = { case: field.localName, value: generateFieldValue(field, random) }
     } else if (member.fieldKind === "list") {
-      const items = Array.from({ length: random.below(4) }, () => drawnOf(member, random))
+      const items = Array.from({ length: random.below(4) }, () =>
+        generateFieldValue(member, random)
+      )
       fields[member.localName] = items
-    } else fields[member.localName] = drawnOf(member, random)
+    } else fields[member.localName] = generateFieldValue(member, random)
   }
   return fields
 }

@@ -43,7 +43,7 @@ const all = (service: DescService, others: AnyHandlers = {}): AnyHandlers => ({
   ...Object.fromEntries(service.methods.map((method) => [method.localName, wait])),
   ...others
 })
-const refused = (body: () => unknown): string => {
+const getRejection = (body: () => unknown): string => {
   try {
     body()
     return "not refused"
@@ -81,7 +81,10 @@ describe("records that are cases of a oneof", () => {
   it("must change something: else the node does not start", () => {
     const start = () => new Registry({ ...node, protocols: [changes({})] }, running)
     const hint = 'write evolve.chosen, or give the state a field "chosen"'
-    assert.equal(refused(start), `record "chosen" of decree.v1.Decree changes nothing; ${hint}`)
+    assert.equal(
+      getRejection(start),
+      `record "chosen" of decree.v1.Decree changes nothing; ${hint}`
+    )
   })
 })
 
@@ -115,13 +118,13 @@ service S { ${methods} }`
       createFileRegistry(compileProtos({ "p/p.proto": text(methods) })).getService("p.S")!
     const streams = "rpc A(stream M) returns (M) { option (quorate.v1.call) = PHASE; }"
     assert.equal(
-      refused(() => getMethods(service(streams))),
+      getRejection(() => getMethods(service(streams))),
       "p.S.A streams; only replies of RPC and QUORUM methods may"
     )
     const forward = `rpc A(M) returns (M) {
       option (quorate.v1.call) = PHASE; option (quorate.v1.forwards) = "B"; }`
     assert.equal(
-      refused(() => getMethods(service(forward))),
+      getRejection(() => getMethods(service(forward))),
       "p.S.A forwards to B, which is no PHASE method"
     )
   })
@@ -152,30 +155,30 @@ describe("compile", () => {
   it("refuses a method without a handler, and a handler without a method", () => {
     const { ready: _, ...rest } = all(rb)
     assert.equal(
-      refused(() => compileProtocol(rb, rest, undefined)),
+      getRejection(() => compileProtocol(rb, rest, undefined)),
       "rb.v1.ReliableBroadcast/Ready has no handler; " +
         'write "ready: …" among the handlers of its protocol'
     )
     assert.equal(
-      refused(() => compileProtocol(rb, all(rb, { redy: wait }), undefined)),
+      getRejection(() => compileProtocol(rb, all(rb, { redy: wait }), undefined)),
       '"redy" is not a method of rb.v1.ReliableBroadcast; its methods: broadcast, echo, ready'
     )
   })
   it("refuses votes where calls come", () => {
     assert.equal(
-      refused(() => compileProtocol(rb, all(rb, { broadcast: { agreed: wait } }), undefined)),
+      getRejection(() => compileProtocol(rb, all(rb, { broadcast: { agreed: wait } }), undefined)),
       "rb.v1.ReliableBroadcast/Broadcast is no PHASE method; write a function as its handler"
     )
   })
   it("refuses a phase without a lane where there are lanes, and an application without", () => {
     const lanes = { slots: { window: 4 }, views: { window: 1 } }
     assert.equal(
-      refused(() => compileProtocol(slots, all(slots, { accept: lane }), { lanes })),
+      getRejection(() => compileProtocol(slots, all(slots, { accept: lane }), { lanes })),
       "slots.v1.Slots/Learn names no lane; lanes: slots, views"
     )
     const stateMachine = { command: CommandSchema, initial: () => 0, apply: () => undefined }
     assert.equal(
-      refused(() => compileProtocol(slots, all(slots), { stateMachine })),
+      getRejection(() => compileProtocol(slots, all(slots), { stateMachine })),
       "slots.v1.Slots has an application but no lane to run it in; declare one"
     )
   })

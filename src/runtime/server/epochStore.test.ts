@@ -17,13 +17,13 @@ const config = (epoch: number, ...ids: ReadonlyArray<number>): GroupConfig => ({
   durable: true,
   nodes: ids.map((id) => ({ id, address: `127.0.0.1:${7000 + id}` }))
 })
-const groupOf = (value: unknown): Group["Service"] => {
+const makeGroup = (value: unknown): Group["Service"] => {
   const group = parseGroup(value, "test")
   if (!("system" in group)) throw group
   return group
 }
-const ONE = toEpochPlan(groupOf(config(1, 1, 2, 3)))
-const TWO = toEpochPlan(groupOf(config(2, 2, 3, 4)))
+const ONE = toEpochPlan(makeGroup(config(1, 1, 2, 3)))
+const TWO = toEpochPlan(makeGroup(config(2, 2, 3, 4)))
 const text = (bytes: Uint8Array) => new TextDecoder().decode(bytes)
 const bytes = (it: string) => new TextEncoder().encode(it)
 
@@ -41,7 +41,7 @@ const storeAt = (disk: FileDisk): EpochStore => {
 describe("the description of an epoch", () => {
   it("is the same for equal group files", () => {
     const other = { ...config(1, 3, 1, 2), transport: "http2", f: 1 }
-    assert.equal(text(toEpochPlan(groupOf(other)).description), text(ONE.description))
+    assert.equal(text(toEpochPlan(makeGroup(other)).description), text(ONE.description))
   })
 
   it("reads back as the same group: addresses, TLS, keys, links and clients", () => {
@@ -53,14 +53,14 @@ describe("the description of an epoch", () => {
       key: key(String(id))
     }))
     const full = { ...config(7), security: "encrypted", clients: [key("b"), key("a")], nodes }
-    const group = groupOf(full)
+    const group = makeGroup(full)
     const read = decodePlan(toEpochPlan(group).description, "demo")!.group
     assert.equal(toHex(read.digest), toHex(group.digest))
     assert.deepEqual([...read.addresses], [...group.addresses])
     assert.deepEqual(read.clients, group.clients)
     assert.equal(read.security, "encrypted")
     for (const clients of ["any", undefined] as const) {
-      const { description } = toEpochPlan(groupOf({ ...full, clients }))
+      const { description } = toEpochPlan(makeGroup({ ...full, clients }))
       assert.deepEqual(decodePlan(description, "demo")!.group.clients, clients ?? new Set())
     }
     assert.equal(read.epoch, 7)
@@ -171,7 +171,7 @@ describe("a data folder", () => {
     store.discardConflicting(TWO, () => {})
     assert.deepEqual(store.getDisk(2).list(), ["wal-1"])
 
-    const rival = toEpochPlan(groupOf(config(2, 2, 3, 5)))
+    const rival = toEpochPlan(makeGroup(config(2, 2, 3, 5)))
     const deleted = new Promise((done) => store.discardConflicting(rival, done))
     assert.deepEqual(store.getDisk(2).list(), [])
     assert.isUndefined(await deleted)

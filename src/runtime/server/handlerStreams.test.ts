@@ -6,7 +6,7 @@ import { OpenStreams } from "../../../src/runtime/server/handlerStreams.ts"
 beforeEach(() => void vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] }))
 afterEach(() => void vi.useRealTimers())
 
-const nameOf = (number: number): Uint8Array => new Uint8Array(16).fill(number)
+const makeStreamId = (number: number): Uint8Array => new Uint8Array(16).fill(number)
 const encode = () => new Uint8Array(1)
 const quiet = () => Stream.never
 
@@ -14,7 +14,7 @@ it("ends the stream of a client that has gone, and of no other", async () => {
   const streams = new OpenStreams()
   const read = (number: number) =>
     Effect.runPromise(
-      streams.read({ stream: nameOf(number), client: "a", received: 0, start: quiet, encode })
+      streams.read({ stream: makeStreamId(number), client: "a", received: 0, start: quiet, encode })
     )
   const answers = [read(1), read(2)]
   expect(streams.count).toBe(2)
@@ -22,14 +22,14 @@ it("ends the stream of a client that has gone, and of no other", async () => {
   expect(await Promise.all(answers)).toEqual(Array(2).fill({ items: [], ended: false }))
   // A busy client tells that it is still there.
   vi.advanceTimersByTime(LIMITS.streamIdleMsMax / 2)
-  streams.keepAlive(nameOf(2))
+  streams.keepAlive(makeStreamId(2))
   vi.advanceTimersByTime(LIMITS.streamIdleMsMax / 2)
   expect(streams.count).toBe(1)
   vi.advanceTimersByTime(LIMITS.streamIdleMsMax)
   expect(streams.count).toBe(0)
   // It made no item, and yet its handler does not run again.
   const late = streams.read({
-    stream: nameOf(1),
+    stream: makeStreamId(1),
     client: "a",
     received: 0,
     encode,

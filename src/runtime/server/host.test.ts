@@ -7,7 +7,7 @@ import { Host, type HostedReplica } from "../../../src/runtime/server/host.ts"
 import { makeMemoryNetwork } from "../../../src/runtime/transport/memoryTransport.ts"
 import { eventually } from "../../../test/support/eventually.ts"
 
-const hostOf = (): Host => {
+const makeHost = (): Host => {
   const { transport } = makeMemoryNetwork()
   const print = (): void => {}
   return new Host({ limits: LIMITS, transport, name: "host", print })
@@ -32,7 +32,7 @@ const hosted = (host: Host, log: Array<string>, name: string, turns: number): Ho
 
 describe("a host", () => {
   it("gives each node that has work its part of every turn", async () => {
-    const host = hostOf()
+    const host = makeHost()
     const log: Array<string> = []
     const busy = hosted(host, log, "busy", 5)
     const other = hosted(host, log, "other", 2)
@@ -50,7 +50,7 @@ describe("a host", () => {
   it("ticks once a second while all of it rests, and as before after a turn", async () => {
     vi.useFakeTimers({ toFake: ["setInterval", "clearInterval"] })
     onTestFinished(() => void vi.useRealTimers())
-    const host = hostOf()
+    const host = makeHost()
     const log: Array<string> = []
     const node = Object.assign(hosted(host, log, "node", 1), { isIdle: true })
     const other = { tick: vi.fn(), isIdle: false }

@@ -16,7 +16,7 @@ type Row = readonly [
 const LOST = { kind: "unknown", error: "timeout" } as const
 
 /** Operations of clients 1, 2, 3 … */
-const historyOf = (...rows: ReadonlyArray<Row>): ReadonlyArray<Operation> =>
+const makeHistory = (...rows: ReadonlyArray<Row>): ReadonlyArray<Operation> =>
   rows.map(([beganMs, endedMs, name, input, output], at) => {
     const outcome = { kind: "ok", output } as const
     return { client: at + 1, name, input, beganMs, endedMs, outcome }
@@ -44,7 +44,7 @@ const read = (beganMs: number, endedMs: number, output: unknown): Row => [
 describe("a history that is not linearizable", () => {
   it("is explained by the first answer that fits no order", () => {
     const rows = [write(0, 10, 1), write(11, 20, 2), read(15, 30, 1), read(31, 40, 2)]
-    const history = historyOf(...rows, read(41, 50, 1), read(51, 60, 7))
+    const history = makeHistory(...rows, read(41, 50, 1), read(51, 60, 7))
     expect(explain(history, Models.register())).toBe(`client 5, 41 to 50 ms: read → 1
 No order of the operations explains this answer.
 An order that explains all earlier answers ends with
@@ -59,8 +59,8 @@ Before it the state is 2, so the answer must be 2.`)
     const text = "x".repeat(1_000)
     const cut = `"${"x".repeat(29)}…${"x".repeat(29)}"`
     const rows = Array.from({ length: 20 }, (_, at) => write(2 * at, 2 * at + 1, at))
-    const lost = { ...historyOf(write(40, 50, text))[0]!, outcome: LOST }
-    const history = [...historyOf(...rows, read(60, 70, text), read(80, 90, 3)), lost]
+    const lost = { ...makeHistory(write(40, 50, text))[0]!, outcome: LOST }
+    const history = [...makeHistory(...rows, read(60, 70, text), read(80, 90, 3)), lost]
     expect(explain(history, Models.register())).toBe(`client 22, 80 to 90 ms: read → 3
 No order of the operations explains this answer.
 An order that explains all earlier answers ends with
@@ -75,15 +75,15 @@ Before it the state is ${cut}, so the answer must be ${cut}.`)
 
   it("is not one whose operations overlap in a single moment", () => {
     const rows = [write(0, 10, 1), read(10, 20, null)]
-    expect(explain(historyOf(...rows), Models.register())).toBe("linearizable")
-    expect(explain(historyOf(...rows, read(11, 21, null)), Models.register())).toContain(
+    expect(explain(makeHistory(...rows), Models.register())).toBe("linearizable")
+    expect(explain(makeHistory(...rows, read(11, 21, null)), Models.register())).toContain(
       "client 3,"
     )
   })
 
   it("may contradict the first state", () => {
     expect(
-      explain(historyOf(read(0, 1, 5)), Models.register(4))
+      explain(makeHistory(read(0, 1, 5)), Models.register(4))
     ).toBe(`client 1, 0 to 1 ms: read → 5
 No order of the operations explains this answer.
 Before it the state is 4, so the answer must be 4.`)
@@ -111,7 +111,7 @@ describe("a mistake in a history or a model", () => {
       { initial: [], operations: { add } }
     ]
   ])("is told: %s", (what, row, model) => {
-    expect(() => checkLinearizability(historyOf(row), model)).toThrow(new TypeError(what))
+    expect(() => checkLinearizability(makeHistory(row), model)).toThrow(new TypeError(what))
   })
 })
 
@@ -121,7 +121,7 @@ describe("a search", () => {
     { length: 10 },
     (_, value): Row => [value, 99, "put", { key: "a", value }]
   )
-  const history = historyOf(...puts, [50, 100, "get", { key: "a" }, "?"])
+  const history = makeHistory(...puts, [50, 100, "get", { key: "a" }, "?"])
   const kindOf = (limits: SearchLimits): string =>
     checkLinearizability(history, Models.map(), limits).kind
 
@@ -134,7 +134,7 @@ describe("a search", () => {
   })
 
   it("finds a contradiction at one key even if it reaches a limit at another", () => {
-    const other = historyOf([0, 1, "get", { key: "b" }, "?"])
+    const other = makeHistory([0, 1, "get", { key: "b" }, "?"])
     const { kind } = checkLinearizability([...history, ...other], Models.map(), { stepsMax: 5_000 })
     expect(kind).toBe("not-linearizable")
   })

@@ -13,13 +13,13 @@ const isLinearizable = (history: ReadonlyArray<Operation>, model: Model): boolea
   checkLinearizability(history, model).kind === "linearizable"
 
 /** All ways in which operations can overlap that begin and end at `times`. */
-const overlapsOf = (
+const listOverlaps = (
   times: ReadonlyArray<number>
 ): ReadonlyArray<ReadonlyArray<Pick<Operation, "beganMs" | "endedMs">>> => {
   const [beganMs, ...later] = times
   if (beganMs === undefined) return [[]]
   return later.flatMap((endedMs) =>
-    overlapsOf(later.filter((time) => time !== endedMs)).map((rest) => [
+    listOverlaps(later.filter((time) => time !== endedMs)).map((rest) => [
       { beganMs, endedMs },
       ...rest
     ])
@@ -38,7 +38,7 @@ describe("linearizability", () => {
   it("of all histories of three operations is what trying all orders gives", () => {
     const model = Models.register()
     const counts = { yes: 0, no: 0 }
-    for (const overlap of overlapsOf([1, 2, 3, 4, 5, 6])) {
+    for (const overlap of listOverlaps([1, 2, 3, 4, 5, 6])) {
       for (let i = 0; i < CHOICES.length ** 3; i++) {
         const history = overlap.map((times, client) => {
           const choice = CHOICES[Math.floor(i / CHOICES.length ** client) % CHOICES.length]!

@@ -15,12 +15,12 @@ import type {
 import { RUNS, withWindow } from "../../../tools/sim/protocols.ts"
 import { agree, threshold } from "../../support/hetpaxos/graphs.ts"
 
-const learnersIn = (path: string) => {
+const readLearners = (path: string) => {
   const { learners, agree, allowStalls }: GroupConfig = JSON.parse(readFileSync(path, "utf8"))
   return { nodes: 5, learners, agree, allowStalls }
 }
-const PAYMENTS = learnersIn("apps/hetpaxos/payments.json")
-const STALLING = learnersIn("test/support/stallingPayments.json")
+const PAYMENTS = readLearners("apps/hetpaxos/payments.json")
+const STALLING = readLearners("test/support/stallingPayments.json")
 
 const both = (one: QuorumRule, other: QuorumRule) => ({ needed: 2, of: [one, other] })
 /** The quorums of the paper's example: two organizations and three third-party acceptors. */

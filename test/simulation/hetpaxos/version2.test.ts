@@ -43,7 +43,7 @@ interface Ballot extends Pick<Votes, "value" | "learner"> {
 }
 
 /** The call is the proposal (1a), `echo` is the promise (1b), and a reply is a vote (2a). */
-const protocolOf = ({ past, value, learner, buries = version2 }: Ballot) => {
+const makeProtocol = ({ past, value, learner, buries = version2 }: Ballot) => {
   const isFresh = (acceptor: number): boolean =>
     past
       .filter((vote) => vote.voters.includes(acceptor) && vote.value !== value)
@@ -60,13 +60,13 @@ const protocolOf = ({ past, value, learner, buries = version2 }: Ballot) => {
 }
 
 /** Returns every set of acceptors that can have voted for the learner, in any order of messages. */
-const votersIn = (ballot: Ballot) =>
+const findVoters = (ballot: Ballot) =>
   Effect.gen(function* () {
     const reached = new Map<string, ReadonlyArray<number>>()
     const calls = { broadcast: [{ text: ballot.value }] }
     const recipients = () => ballot.reaches ?? ACCEPTORS
     const options = { nodes: 5, learners, agree, calls, recipients, cpuSecondsMax: 60 }
-    const { isComplete } = yield* ModelChecker.check(protocolOf(ballot), options, (group) => {
+    const { isComplete } = yield* ModelChecker.check(makeProtocol(ballot), options, (group) => {
       const voters = group.replies("broadcast").map(({ from }) => from)
       if (voters.length > 0) reached.set(voters.join(), voters)
       return { holds: true }
@@ -82,11 +82,11 @@ describe("the rules of Heterogeneous Paxos 2.0", () => {
   it.effect("reach a state in which only the customer has decided", () =>
     Effect.gen(function* () {
       const first = { past: [], value: "v", reaches: [1, 2, 3] }
-      expect(yield* votersIn({ ...first, learner: "bank" })).toContainEqual(FIRST.voters)
-      expect(yield* votersIn({ ...first, learner: "customer" })).toEqual([])
+      expect(yield* findVoters({ ...first, learner: "bank" })).toContainEqual(FIRST.voters)
+      expect(yield* findVoters({ ...first, learner: "customer" })).toEqual([])
       const second = { past: [FIRST], value: "w", reaches: [3, 4, 5] }
-      expect(yield* votersIn({ ...second, learner: "customer" })).toContainEqual(SECOND.voters)
-      expect(yield* votersIn({ ...second, learner: "bank" })).toEqual([])
+      expect(yield* findVoters({ ...second, learner: "customer" })).toContainEqual(SECOND.voters)
+      expect(yield* findVoters({ ...second, learner: "bank" })).toEqual([])
     })
   )
 
@@ -99,9 +99,9 @@ describe("the rules of Heterogeneous Paxos 2.0", () => {
         [FIRST, SECOND],
         [FIRST, SECOND, repeated]
       ]) {
-        expect(yield* votersIn({ past, value: "w", learner: "bank" })).toEqual([])
-        expect(yield* votersIn({ past, value: "v", learner: "bank" })).toEqual([])
-        expect(yield* votersIn({ past, value: "v", learner: "customer" })).toEqual([])
+        expect(yield* findVoters({ past, value: "w", learner: "bank" })).toEqual([])
+        expect(yield* findVoters({ past, value: "v", learner: "bank" })).toEqual([])
+        expect(yield* findVoters({ past, value: "v", learner: "customer" })).toEqual([])
       }
     })
   )
@@ -109,7 +109,7 @@ describe("the rules of Heterogeneous Paxos 2.0", () => {
   it.effect("would let the bank decide if votes for any learner buried a vote", () =>
     Effect.gen(function* () {
       const ballot = { past: [FIRST, SECOND], value: "w", learner: "bank", reaches: [1, 2, 3] }
-      expect(yield* votersIn({ ...ballot, buries: anyLearner })).toContainEqual([1, 2, 3])
+      expect(yield* findVoters({ ...ballot, buries: anyLearner })).toContainEqual([1, 2, 3])
     })
   )
 })

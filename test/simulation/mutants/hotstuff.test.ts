@@ -17,7 +17,7 @@ const forgetful = seeing("onTurnEnd", ({ view, high }) =>
 )
 
 /** Node 1 leads. At some moment nobody hears it any more, so only node 1 knows what it decides. */
-const failureOf = (protocol: typeof spec, seed: number) =>
+const getFailure = (protocol: typeof spec, seed: number) =>
   simulate({
     spec: protocol,
     seed,
@@ -41,8 +41,8 @@ const failureOf = (protocol: typeof spec, seed: number) =>
 
 it("nodes that forget their locks decide a height twice", () => {
   for (let seed = 1; seed <= 20; seed++) {
-    expect(failureOf(spec, seed)).toBeUndefined()
-    const failure = failureOf(withoutLocks, seed)
+    expect(getFailure(spec, seed)).toBeUndefined()
+    const failure = getFailure(withoutLocks, seed)
     if (failure === undefined) continue
     return expect(failure).toMatch(/agreement: node \d decided blocks\/\d+ as/)
   }

@@ -7,7 +7,7 @@ import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
 import { methodId, type PeerMessage } from "../../../src/wire/messages/message.ts"
 import { ELECTION_TIMEOUT_MS, PaxosGroup, RETAINED_SLOTS } from "../../support/paxosGroup.ts"
 
-const leaderOf = (group: PaxosGroup, id: number): number =>
+const getLeader = (group: PaxosGroup, id: number): number =>
   group.ids[group.promised(id) % group.ids.length]!
 
 const prepare = methodId(
@@ -27,12 +27,12 @@ it("another node leads less than a second after the leader has died", () => {
   const group = new PaxosGroup(5)
   for (const dead of [1, 2]) {
     group.put(1)
-    expect(leaderOf(group, 3)).toBe(dead)
+    expect(getLeader(group, 3)).toBe(dead)
     group.away(dead)
     group.later(900)
     const before = group.applied(3)
     group.put(1)
-    expect(leaderOf(group, 3)).not.toBe(dead)
+    expect(getLeader(group, 3)).not.toBe(dead)
     expect(group.applied(3)).toBeGreaterThan(before)
     group.back(dead)
     group.later(ELECTION_TIMEOUT_MS)
@@ -53,7 +53,7 @@ describe("the first candidate replaces a failed leader within a second", () => {
     group.put(1, [1, 3])
     const { length } = group.replies
     group.later(900)
-    expect(leaderOf(group, 3)).toBe(1)
+    expect(getLeader(group, 3)).toBe(1)
     expect(group.replies.length, "the call is answered").toBeGreaterThan(length)
   }
 
@@ -112,7 +112,7 @@ it("a group without calls decides fewer empty slots, and a call wakes it", () =>
   const { length } = group.replies
   group.put(1, [2, 3])
   group.later(1_000)
-  expect(leaderOf(group, 2)).not.toBe(1)
+  expect(getLeader(group, 2)).not.toBe(1)
   expect(group.replies.length, "the call is answered").toBeGreaterThan(length)
 })
 
@@ -142,12 +142,12 @@ it("a node without a link to the leader follows through another one", () => {
 it("the only node that reaches a quorum leads", () => {
   const group = new PaxosGroup(5)
   group.put(1)
-  expect(leaderOf(group, 3)).toBe(1)
+  expect(getLeader(group, 3)).toBe(1)
   only(group, [1, 3], [2, 3], [3, 4], [3, 5])
   group.later(6 * ELECTION_TIMEOUT_MS)
   const before = group.applied(3)
   group.put(1)
-  expect(leaderOf(group, 3)).toBe(3)
+  expect(getLeader(group, 3)).toBe(3)
   expect(group.applied(3)).toBeGreaterThan(before)
 })
 
@@ -155,7 +155,7 @@ it("a node leads at once when it is told to", () => {
   const group = new PaxosGroup(3)
   group.put(1)
   group.transferLeadership(2)
-  for (const id of group.ids) expect(leaderOf(group, id)).toBe(2)
+  for (const id of group.ids) expect(getLeader(group, id)).toBe(2)
   const before = group.applied(1)
   group.put(1)
   for (const id of group.ids) expect(group.applied(id)).toBeGreaterThan(before)
@@ -235,7 +235,7 @@ it.each([
   }
   group.later(2 * ELECTION_TIMEOUT_MS)
   for (const id of group.ids) {
-    expect(leaderOf(group, id)).toBe(1)
+    expect(getLeader(group, id)).toBe(1)
     expect(group.promised(id)).toBeGreaterThan(promised)
   }
   // The node follows, so it needs no question for the next slot.
@@ -253,7 +253,7 @@ it("a leader that needs a node which cannot follow goes on as soon as that node 
   group.put(1)
   group.later(1_000)
   expect(group.applied(1)).toBeGreaterThan(before)
-  expect(leaderOf(group, 2)).toBe(1)
+  expect(getLeader(group, 2)).toBe(1)
 })
 
 it("a node leads only with all that a quorum has accepted", () => {

@@ -27,7 +27,7 @@ const counting = <A, E, R>(client: Effect.Effect<A, E, R>) => Effect.raceFirst(c
 const pause = (mostMs: number) =>
   Effect.flatMap(Random.nextIntBetween(0, mostMs), (ms) => Effect.delay(Effect.void, ms))
 
-const numberIn = (value: Uint8Array | undefined) => Number(Buffer.from(value ?? []).toString())
+const parseNumber = (value: Uint8Array | undefined) => Number(Buffer.from(value ?? []).toString())
 
 type Fence = (lockKey: OwnedKey) => Partial<ReturnType<typeof ifOwned>>
 
@@ -38,7 +38,7 @@ const addOne = (fence: Fence) => (lockKey: OwnedKey) =>
     // As if this owner had stood still for so long that others have its lock.
     if (yield* Random.nextBoolean) yield* submit(del(lockKey.key))
     yield* pause(3_000)
-    const next = numberIn(responses[0]?.items[0]?.value) + 1
+    const next = parseNumber(responses[0]?.items[0]?.value) + 1
     yield* submit({ ...fence(lockKey), ...put("count", `${next}`) })
     // Like a command that goes on although it was told to end.
   }).pipe(Effect.uninterruptible)
@@ -52,7 +52,7 @@ const adder = (fence: Fence) =>
       yield* Effect.ignore(operation("add", null, withLock(lock, addOne(fence))))
     const range = { prefix: Buffer.from("count") }
     const { responses } = yield* read(makeCommand({ case: "changes", value: { range } }))
-    const counts = responses[0]!.items.map(({ value }) => numberIn(value))
+    const counts = responses[0]!.items.map(({ value }) => parseNumber(value))
     assert.deepEqual(
       counts,
       counts.map((_, i) => i + 1)

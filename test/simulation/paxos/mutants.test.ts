@@ -30,7 +30,7 @@ const { spec, model, nodes, guarantees, calls } = PROTOCOLS["paxos"]!
 type Change = (context: any) => object
 
 /** With one vote, a node thinks that it has a quorum. */
-const alone: Change = ({ system }) => ({
+const singleNodeQuorum: Change = ({ system }) => ({
   system: { ...system, named: () => ({ ...system.quorum, has: () => true }) }
 })
 /** The proposals that others have accepted seem to be empty. */
@@ -52,7 +52,7 @@ interface Bug {
 }
 const bugs: { readonly [name: string]: Bug } = {
   "a slot that counts as decided with one vote": {
-    changes: { learn: alone },
+    changes: { learn: singleNodeQuorum },
     sign: /^at \d+ ms: quorum/,
     first: 1
   },
@@ -68,17 +68,17 @@ const bugs: { readonly [name: string]: Bug } = {
   }
 }
 
-const plantedBy = (changes: Bug["changes"], into = spec) => {
+const applyMutation = (changes: Bug["changes"], into = spec) => {
   const planted = wrapHandlers(into, (run, of) => {
     const change = changes[of.kind === "method" ? of.method.name : of.name]
     return change === undefined ? run : (context) => run({ ...context, ...change(context) })
   })
-  const few = Object.keys(changes).filter((name) => changes[name] === alone)
+  const few = Object.keys(changes).filter((name) => changes[name] === singleNodeQuorum)
   return withQuorum(planted, few, "oneCorrect")
 }
 
 it.each(Object.entries(bugs))("finds %s", (_, { changes, sign, first }) => {
-  const planted = plantedBy(changes)
+  const planted = applyMutation(changes)
   const choices = encodeCalls(spec, calls)
   const options = { spec: planted, model, nodes, guarantees, choices, byzantine: 0, crash: true }
   expect(findFirstFailure({ ...options, faults: "all" }, 300, first)?.failure).toMatch(sign)
@@ -102,7 +102,11 @@ it("finds a node that applies a decision before its own vote is durable", () => 
 it("the clients of the store notice nodes that answer every read as they are", () => {
   const { calls, property, ...store } = RUNS["paxos"]!
   const hasty: Change = ({ message }) => ({ message: { ...message, leased: false, latest: false } })
-  const options = { ...store, spec: plantedBy({ read: hasty }), choices: encodeCalls(spec, calls) }
+  const options = {
+    ...store,
+    spec: applyMutation({ read: hasty }),
+    choices: encodeCalls(spec, calls)
+  }
   const faulty = { ...options, byzantine: 0, crash: true, faults: "all" } as const
   // The search begins with seed 10, so that it ends soon.
   const why = firstBroken(50, (seed) => checkRun({ ...faulty, seed: seed + 9 }, property).reason)
@@ -118,7 +122,7 @@ const applied: Change = ({ message, lanes: { slots } }) => ({
 })
 /** The others go on while the leader is cut off, restart and lack messages. */
 const others: { readonly [name: string]: readonly [changes: Bug["changes"], sign: RegExp] } = {
-  "a leader without a quorum of promises": [{ promise: alone }, /two commands/],
+  "a leader without a quorum of promises": [{ promise: singleNodeQuorum }, /two commands/],
   "a leader that proposes nothing of what others have accepted": [
     { promise: emptied },
     /two commands/
@@ -134,7 +138,7 @@ const others: { readonly [name: string]: readonly [changes: Bug["changes"], sign
   "promises without the slots that the node has run": [{ prepare: applied }, /two commands/]
 }
 it.each(Object.entries(others))("finds %s", (_, [changes, sign]) => {
-  const planted = plantedBy(changes)
+  const planted = applyMutation(changes)
   expect(firstBroken(50, (seed) => findViolation(seed, planted))).toMatch(sign)
 })
 
@@ -171,7 +175,7 @@ it.effect.each(searched)("finds in every order: %s", ([name, steps]) =>
       timers: [1, 1, 0],
       cpuSecondsMax: 300
     }
-    const planted = { ...ReplicatedStore, spec: plantedBy(changes, eager) }
+    const planted = { ...ReplicatedStore, spec: applyMutation(changes, eager) }
     const found = yield* Effect.flip(ModelChecker.check(planted, group, () => ({ holds: true })))
     expect(found.reason).toMatch(/different commands|two commands/)
     expect(found.trace, found.message).toHaveLength(steps)

@@ -13,7 +13,10 @@ const { calls, ...paxos } = PROTOCOLS["paxos"]!
 const START_MS_MAX = 2_000
 
 /** Starts the nodes one by one. Returns the ballots that had a leader, within a minute. */
-const leadersOf = (seed: number, roundTripMs: typeof world.roundTripMs): ReadonlySet<number> => {
+const collectLeaders = (
+  seed: number,
+  roundTripMs: typeof world.roundTripMs
+): ReadonlySet<number> => {
   const random = new Prng(seed)
   const ballots = new Set<number>()
   const script = ({ world: { time }, nodes }: ScriptContext): void => {
@@ -50,11 +53,11 @@ const leadersOf = (seed: number, roundTripMs: typeof world.roundTripMs): Readonl
 
 it("the first leader stays the leader, however far the others are", () => {
   for (let seed = 1; seed <= scaleSeeds(8); seed++)
-    expect(leadersOf(seed, world.roundTripMs).size).toBe(1)
+    expect(collectLeaders(seed, world.roundTripMs).size).toBe(1)
 })
 
 it("nodes that hear each other after a third of a second have a leader soon", () => {
   const slow = world.roundTripMs.map((row) => row.map((ms) => 3 * ms))
   for (let seed = 1; seed <= scaleSeeds(4); seed++)
-    expect(leadersOf(seed, slow).size).toBeLessThanOrEqual(2)
+    expect(collectLeaders(seed, slow).size).toBeLessThanOrEqual(2)
 })

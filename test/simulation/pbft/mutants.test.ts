@@ -43,7 +43,7 @@ import {
   withContext
 } from "./mutate.ts"
 
-const WRONG = /^not linearizable/
+const NOT_LINEARIZABLE = /^not linearizable/
 
 const reversed = withContext(({ self, apply }) => ({
   apply: (commands: ReadonlyArray<unknown>, how: object) =>
@@ -59,7 +59,7 @@ const fillingSlots: Handler = ({ state: { view, next }, forward }, correct) =>
       )
 
 /** Only node 3 learns that a quorum has prepared the first batches. */
-const toldNode3 = dropMessages(
+const onlyToNode3 = dropMessages(
   (phase, to) =>
     phase === "commit" || (phase === "prePrepare" && to === 4) || (phase === "prepare" && to !== 3)
 )
@@ -95,7 +95,7 @@ testMutants({
     handlers: {
       prepare: withContext(({ apply }) => ({ apply: (commands: unknown) => apply(commands) }))
     },
-    attack: toldNode3
+    attack: onlyToNode3
   },
   "calls that run as often as they are ordered": {
     sign: /state: node \d holds at/,
@@ -146,14 +146,14 @@ testMutants({
   "nodes that do not take back what they ran tentatively": {
     sign: DISAGREEMENT,
     planted: { engine: nothingTakenBack },
-    attack: toldNode3,
+    attack: onlyToNode3,
     protocol: withSmallWindow(pbft(ledger)),
     clients: ["ann", "bob"].map((value) =>
       makeClient(ledger).submit({ operation: { case: "open", value } })
     )
   },
   "reads that do not wait for what was answered tentatively": {
-    sign: WRONG,
+    sign: NOT_LINEARIZABLE,
     handlers: {
       read: ({ message, lanes, read }) => read(message, { index: lanes.slots.applied })
     },
@@ -210,7 +210,7 @@ testMutants({
     limits: { sessionsMax: 128 }
   },
   "requests whose signatures nobody checks": {
-    sign: WRONG,
+    sign: NOT_LINEARIZABLE,
     planted: {
       spec: (spec) => ({ ...spec, methods: spec.methods.map(({ proofs: _, ...rest }) => rest) })
     },
@@ -221,7 +221,7 @@ testMutants({
     clients: [readsZ]
   },
   "nodes that prepare calls of clients that the primary invented": {
-    sign: WRONG,
+    sign: NOT_LINEARIZABLE,
     handlers: { prePrepare: withContext(() => ({ calls: { hasSeen: () => true } })) },
     faultyProtocol: proposeFirst(...invented),
     clients: [readsZ],

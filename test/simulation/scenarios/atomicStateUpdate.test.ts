@@ -141,7 +141,7 @@ describe("throw between two assignments: a handler leaves the state as it was", 
   })
 })
 
-const keptIn = ({ entries }: WalRecord, kind: "state" | "installed"): any =>
+const decodeEntries = ({ entries }: WalRecord, kind: "state" | "installed"): any =>
   entries.flatMap((e) => (e.kind === kind ? [decodeState(e.body)] : []))[0]
 
 describe("throw between two assignments: an evolve stops its node", () => {
@@ -180,7 +180,7 @@ describe("throw between two assignments: an evolve stops its node", () => {
     return nodes
   }
   const stateOf = (nodes: ReplicaCoreGroup, kind: "state" | "installed"): any =>
-    keptIn(nodes.core(1).engine.checkpoint(), kind)
+    decodeEntries(nodes.core(1).engine.checkpoint(), kind)
 
   it("with a reason, and the node answers nobody any more", () => {
     const nodes = new ReplicaCoreGroup(pairs(), 1)

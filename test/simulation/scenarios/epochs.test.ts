@@ -16,11 +16,11 @@ import { wrapStep } from "../mutations.ts"
 
 const SEVEN = [1, 2, 3, 4, 5, 6, 7]
 /** Longer than any fault lasts: every call is answered. */
-const PATIENT = { epochLingerMs: 12_000 }
+const LONG_LINGER = { epochLingerMs: 12_000 }
 /** Epochs end before clients hear of it: a call may come to nothing. */
 const HASTY = { epochLingerMs: 500, retryMsMin: 20, retryMsMax: 200 }
 
-const optionsOf = (seed: number, limits: Partial<Limits>): SimulateOptions => ({
+const makeOptions = (seed: number, limits: Partial<Limits>): SimulateOptions => ({
   spec: Bracha.spec,
   model: "byzantine",
   nodes: 4,
@@ -38,16 +38,16 @@ const optionsOf = (seed: number, limits: Partial<Limits>): SimulateOptions => ({
 
 const sum = (runs: ReadonlyArray<SimulationRun>, of: (run: SimulationRun) => number): number =>
   runs.reduce((total, run) => total + of(run), 0)
-const answered = (run: SimulationRun, epoch: number): number =>
+const countCompleted = (run: SimulationRun, epoch: number): number =>
   run.epochs[epoch - 1]!.checkers.completedCalls
-const callsOf = (run: SimulationRun) => run.epochs.flatMap(({ checkers }) => checkers.calls)
+const listCalls = (run: SimulationRun) => run.epochs.flatMap(({ checkers }) => checkers.calls)
 /** Calls whose outcome their client does not know. */
 const unknown = (run: SimulationRun): number =>
-  callsOf(run).filter(({ result }) => result?.ok === false && result.code === "outcome_unknown")
+  listCalls(run).filter(({ result }) => result?.ok === false && result.code === "outcome_unknown")
     .length
 /** Calls that were made again in a later epoch, because the first one refused them for good. */
 const moved = (run: SimulationRun): number => {
-  const calls = callsOf(run)
+  const calls = listCalls(run)
   return calls.length - new Set(calls.map(({ number }) => number)).size
 }
 
@@ -63,7 +63,7 @@ const runSeeds = (
   const runs: Array<SimulationRun> = []
   for (let seed = 1; runs.length < SEEDS || !enough(runs); seed++) {
     expect(runs.length, "it is too rare").toBeLessThan(Math.max(SEEDS, SEEDS_MAX))
-    const run = simulate({ ...optionsOf(seed, limits), ...more })
+    const run = simulate({ ...makeOptions(seed, limits), ...more })
     expect(run.failure, `seed ${seed}`).toBeUndefined()
     runs.push(run)
   }
@@ -73,13 +73,13 @@ const runSeeds = (
 describe("reliable broadcast in a group of 4, then 7, then 4 members", () => {
   it("answers every call once, in one epoch, and ends the epochs before", () => {
     const runs = runSeeds(
-      PATIENT,
+      LONG_LINGER,
       (some) =>
-        [1, 2, 3].every((number) => sum(some, (run) => answered(run, number)) > 20) &&
+        [1, 2, 3].every((number) => sum(some, (run) => countCompleted(run, number)) > 20) &&
         sum(some, (run) => run.crashes) > 10 &&
         sum(some, (run) => run.breaks) > 60
     )
-    const demanded = (run: SimulationRun) => callsOf(run).filter((call) => call.mustComplete)
+    const demanded = (run: SimulationRun) => listCalls(run).filter((call) => call.mustComplete)
     for (const run of runs) for (const { result } of demanded(run)) expect(result?.ok).toBe(true)
   })
 
@@ -96,9 +96,9 @@ describe("reliable broadcast in a group of 4, then 7, then 4 members", () => {
   })
 
   it("is one run for one seed, to the byte", () => {
-    const run = simulate(optionsOf(7, PATIENT))
-    expect(simulate(optionsOf(7, PATIENT)).hash).toBe(run.hash)
-    expect(simulate(optionsOf(8, PATIENT)).hash).not.toBe(run.hash)
+    const run = simulate(makeOptions(7, LONG_LINGER))
+    expect(simulate(makeOptions(7, LONG_LINGER)).hash).toBe(run.hash)
+    expect(simulate(makeOptions(8, LONG_LINGER)).hash).not.toBe(run.hash)
   })
 })
 
@@ -151,7 +151,7 @@ const found = (
   what: RegExp
 ): string | undefined => {
   for (let seed = 1; seed <= 15; seed++) {
-    const { failure } = simulate({ ...optionsOf(seed, limits), decorate: decorate()! })
+    const { failure } = simulate({ ...makeOptions(seed, limits), decorate: decorate()! })
     if (failure !== undefined && what.test(failure)) return failure
   }
   return undefined
@@ -164,6 +164,6 @@ describe("a planted bug in epochs is found", () => {
   })
 
   it("a phase message that counts in two epochs", () => {
-    expect(found(PATIENT, oneLinkForAll, /two epochs|P11|P4/)).toBeDefined()
+    expect(found(LONG_LINGER, oneLinkForAll, /two epochs|P11|P4/)).toBeDefined()
   })
 })

@@ -5,7 +5,7 @@ import { SteppedGroup } from "../../support/steppedGroup.ts"
 
 const NOW = 1_000_000
 const text = { text: "a" }
-const groupOf = (sessionsMax: number): SteppedGroup => {
+const makeGroup = (sessionsMax: number): SteppedGroup => {
   const group = new SteppedGroup(bracha, 4, "byzantine", { sessionsMax })
   group.atMs = NOW
   return group
@@ -13,7 +13,7 @@ const groupOf = (sessionsMax: number): SteppedGroup => {
 
 describe("a client that opens sessions to evict those of others", () => {
   it("sessions opened in the future evict no new session, and expire none", () => {
-    const group = groupOf(4)
+    const group = makeGroup(4)
     const others = [1, 2].map((client) => ({ client, openedMs: NOW - 5_000 }))
     for (const other of others) group.call(1, "broadcast", text, other)
     for (let client = 3; client < 40; client++)
@@ -28,7 +28,7 @@ describe("a client that opens sessions to evict those of others", () => {
   })
 
   it("sessions in the future leave room for others, also those of a client without a link", () => {
-    const group = groupOf(128)
+    const group = makeGroup(128)
     for (let client = 1; client <= 200; client++) {
       const openedMs = NOW + 55_000
       group.call(1, "broadcast", text, { client, openedMs, name: "at 10.0.0.1" })
@@ -41,7 +41,7 @@ describe("a client that opens sessions to evict those of others", () => {
   })
 
   it("old sessions expire only those that are as old as sessionEvictAgeMs", () => {
-    const group = groupOf(4)
+    const group = makeGroup(4)
     for (let client = 1; client < 200; client++)
       group.call(1, "broadcast", text, { client, openedMs: NOW - 10_100 + client })
     const told = group.told.map(({ expiryWatermarkMs = 0 }) => expiryWatermarkMs)

@@ -15,9 +15,10 @@ const counter = replicated({
 const { PORT, ID, NODES, DATA_DIR = "" } = process.env
 const node = await counter.start({ nodes: NODES, id: ID, dataDir: DATA_DIR })
 /** Endless commands take a core from the others, so these may need long to find a new leader. */
-const PATIENT = { timeoutMs: 300_000 }
+const LONG_TIMEOUT = { timeoutMs: 300_000 }
 createServer((request, response) => {
-  const call = request.url === "/spin" ? node.spin(null, PATIENT) : node.add(null, PATIENT)
+  const call =
+    request.url === "/spin" ? node.spin(null, LONG_TIMEOUT) : node.add(null, LONG_TIMEOUT)
   call.then(
     (count) => response.end(`${count}`),
     (error) => response.writeHead(500).end(`${error}`)

@@ -64,10 +64,10 @@ export const GRAPHS = {
   smallQuorums: graph({ red: threshold(2, "123") }, agree("red", all("23")))
 }
 
-const nodesIn = ({ of }: QuorumRule): ReadonlyArray<number> =>
-  of.flatMap((part) => (typeof part === "number" ? part : nodesIn(part)))
+const listNodes = ({ of }: QuorumRule): ReadonlyArray<number> =>
+  of.flatMap((part) => (typeof part === "number" ? part : listNodes(part)))
 
 export const toLearnerGraph = (learners: Learners): LearnerGraph => {
-  const nodes = Object.values(learners.named).flatMap(({ quorum }) => nodesIn(quorum))
+  const nodes = Object.values(learners.named).flatMap(({ quorum }) => listNodes(quorum))
   return graphOfGroup(makeQuorumSystem([...new Set(nodes)], "byzantine", 0, {}, learners))
 }

@@ -35,7 +35,7 @@ export const printAndExit = (shown: object): never => {
 
 /** Runs calls, and returns what they gave, or why they failed. */
 export type Run<S> = <A>(calls: Effect.Effect<A, Error, S>) => Promise<A | string>
-type Carrying = (transport: Transport["Service"]) => Transport["Service"]
+type TransportWrapper = (transport: Transport["Service"]) => Transport["Service"]
 
 export class AttackedGroup {
   readonly config: GroupConfig
@@ -91,7 +91,7 @@ export class AttackedGroup {
   client<S>(
     service: Layer.Layer<S, never, any>,
     key?: Key,
-    carrying: Carrying = (transport) => transport
+    carrying: TransportWrapper = (transport) => transport
   ): Run<S> {
     const group = NodeGroup.layer(this.config, { key: key?.file })
     const carried = Layer.effect(Transport, Effect.map(Transport, carrying))

@@ -16,25 +16,26 @@ export const thief = makeKey("thief")
 let seen: { readonly name: LaneKey; readonly nonce: Uint8Array }
 let signed: Request
 const { createSession, attachProof } = ClientKey.prototype
-const isOf = ({ publicKey }: ClientKey, key: Key): boolean => toHex(publicKey) === key.publicKey
+const hasPublicKey = ({ publicKey }: ClientKey, key: Key): boolean =>
+  toHex(publicKey) === key.publicKey
 
 ClientKey.prototype.createSession = function (openedMs) {
   const nonces: Map<LaneKey, Uint8Array> = this["nonces"]
-  if (isOf(this, thief)) {
+  if (hasPublicKey(this, thief)) {
     nonces.set(seen.name, seen.nonce)
     return seen.name
   }
   const name = createSession.call(this, openedMs)
-  if (isOf(this, victim)) {
+  if (hasPublicKey(this, victim)) {
     seen = { name, nonce: nonces.get(name)! }
     opened()
   }
   return name
 }
 ClientKey.prototype.attachProof = function (request) {
-  if (isOf(this, thief)) return signed
+  if (hasPublicKey(this, thief)) return signed
   const proven = attachProof.call(this, request)
-  if (isOf(this, victim)) signed = proven
+  if (hasPublicKey(this, victim)) signed = proven
   return proven
 }
 

@@ -20,7 +20,7 @@ const transfer = (from: string, to: string, tokens: number): Operation => {
 }
 const balance = (value: string): Operation => ({ case: "balance", value })
 
-const textOf = (result: LedgerResult | string): string => {
+const formatResult = (result: LedgerResult | string): string => {
   if (typeof result === "string") return result
   return result.outcome === LedgerResult_Outcome.OK ? `${result.tokens} tokens` : "refused"
 }
@@ -29,16 +29,16 @@ const group = await AttackedGroup.make(pbft(ledger), "byzantine")
 await group.startAll()
 
 /** An operation of a client without a key, such as curl. */
-const asked = (operation: Operation): Promise<string> =>
+const submitAsStranger = (operation: Operation): Promise<string> =>
   group
     .stranger(PbftService, 2)
     .submit(StateMachine.encodeOperation(ledger, { operation }), LONG_TIMEOUT)
-    .then((result) => textOf(StateMachine.decodeResult(ledger, result)))
+    .then((result) => formatResult(StateMachine.decodeResult(ledger, result)))
     .catch(({ message }: Error) => message)
 const strangers = {
-  ann: await asked(open("ann")),
-  bob: await asked(open("bob")),
-  "ann pays bob": await asked(transfer("ann", "bob", 90))
+  ann: await submitAsStranger(open("ann")),
+  bob: await submitAsStranger(open("bob")),
+  "ann pays bob": await submitAsStranger(transfer("ann", "bob", 90))
 }
 
 const pays = (): Operation => transfer("victim", "shop", 30)
@@ -53,11 +53,11 @@ const { called, release } = holdMessages()
 const first = calls(bank.submit({ operation: pays() }))
 await called
 const steals = group.client(Pbft.layer, thief)
-const repeated = { thief: textOf(await steals(bank.submit({ operation: pays() }))) }
+const repeated = { thief: formatResult(await steals(bank.submit({ operation: pays() }))) }
 release()
 Object.assign(repeated, {
-  victim: textOf(await first),
-  balance: textOf(await opens(bank.submit({ operation: balance("victim") })))
+  victim: formatResult(await first),
+  balance: formatResult(await opens(bank.submit({ operation: balance("victim") })))
 })
 
 printAndExit({ strangers, repeated })

@@ -35,6 +35,6 @@ await called
 const taken = await group.client(Pbft.layer, thief)(opens)
 const answer = await first
 
-const textOf = (result: typeof taken) =>
+const formatResult = (result: typeof taken) =>
   typeof result === "string" ? result : `${result.tokens} tokens`
-printAndExit({ member: textOf(taken), victim: textOf(answer) })
+printAndExit({ member: formatResult(taken), victim: formatResult(answer) })

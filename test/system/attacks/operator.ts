@@ -23,14 +23,14 @@ await run(Effect.as(transferLeadershipTo(1, LONG_TIMEOUT.timeoutMs), "node 1 lea
 // From now on nobody else may do anything.
 await run(submit(grant(Buffer.alloc(32, 1), "app/"), LONG_TIMEOUT))
 
-const shown = {
+const results = {
   write: await submitAnonymously(group, 2, put("app/x", "evil")),
   read: await submitAnonymously(group, 2, get("app/x")),
   grant: await submitAnonymously(group, 2, grant(Buffer.alloc(32, 2), ""))
 }
 const roles = await run(submit(makeCommand({ case: "roles", value: {} }), LONG_TIMEOUT))
 printAndExit({
-  ...shown,
+  ...results,
   stored: formatResult(await run(submit(get("app/x"), LONG_TIMEOUT))),
   roles: typeof roles === "string" ? roles : roles.responses[0]!.roles.length
 })

@@ -28,17 +28,17 @@ const openRun = async (failure?: string): Promise<Page> => {
 }
 
 /** Returns the file of a download, with the name that it has for people. */
-const svgOf = async (saved: Download): Promise<string> => {
+const saveSvg = async (saved: Download): Promise<string> => {
   const file = join(makeTempDir(), saved.suggestedFilename())
   await saved.saveAs(file)
   return file
 }
 
-const textOf = (page: Page, id: string): Promise<string | null> =>
+const getText = (page: Page, id: string): Promise<string | null> =>
   page.locator(`#${id}`).textContent()
 
 /** Returns where an event stands in the window before anybody scrolls or zooms. */
-const placeOf = async (page: Page, at: EventIndex) => {
+const getPosition = async (page: Page, at: EventIndex) => {
   const width = await page.locator("#scroll").evaluate(({ clientWidth }) => clientWidth)
   const box = (await page.locator("#canvas").boundingBox())!
   const columns = new Columns(layout.places, width)
@@ -49,22 +49,22 @@ describe("the page of a run with 10,000 messages", () => {
   it("steps through events, and points at nodes", async () => {
     expect(run.messages.length).toBeGreaterThan(10_000)
     const page = await openRun()
-    expect(await textOf(page, "title")).toBe("many <b>calls</b>")
-    expect(await textOf(page, "panel")).toContain(
+    expect(await getText(page, "title")).toBe("many <b>calls</b>")
+    expect(await getText(page, "panel")).toContain(
       `${CALLS} calls, ${13 * CALLS} messages, ${CALLS} lost`
     )
 
     await page.keyboard.press("ArrowDown")
-    expect(await textOf(page, "panel")).toContain("client 1 makes call 1, Broadcast")
+    expect(await getText(page, "panel")).toContain("client 1 makes call 1, Broadcast")
     await page.getByRole("button", { name: "Forward" }).click()
-    expect(await textOf(page, "panel")).toContain("Broadcast from client 1 to node 1")
+    expect(await getText(page, "panel")).toContain("Broadcast from client 1 to node 1")
     await page.getByRole("button", { name: "Go to the answer" }).click()
-    expect(await textOf(page, "panel")).toContain("reply from node 1 to client 1")
+    expect(await getText(page, "panel")).toContain("reply from node 1 to client 1")
 
     const decided = run.events.findIndex(({ kind, at }) => kind === "final" && at === 2)
-    const { x, y } = await placeOf(page, decided)
+    const { x, y } = await getPosition(page, decided)
     await page.mouse.move(x + 25, y + 2)
-    expect(await textOf(page, "panel")).toMatch(/^node 2 at 22 ms.*Echo"a"2133$/)
+    expect(await getText(page, "panel")).toMatch(/^node 2 at 22 ms.*Echo"a"2133$/)
   })
 
   it("saves the visible part as a picture", async () => {
@@ -73,7 +73,7 @@ describe("the page of a run with 10,000 messages", () => {
       page.waitForEvent("download"),
       page.getByRole("button", { name: "Save picture" }).click()
     ])
-    const picture = await openFile(await svgOf(saved))
+    const picture = await openFile(await saveSvg(saved))
     expect((await picture.locator("text").allTextContents()).join()).toMatch(/node 1.*node 3/)
     const { width } = (await picture.locator("path").first().boundingBox())!
     expect(width).toBeGreaterThan(500)
@@ -81,12 +81,15 @@ describe("the page of a run with 10,000 messages", () => {
 
   it("begins at a failure, shows one call alone, hides a phase, and zooms", async () => {
     const page = await openRun("node 2 sang")
-    expect(await textOf(page, "failure")).toBe("node 2 sang")
+    expect(await getText(page, "failure")).toBe("node 2 sang")
     const scroll = page.locator("#scroll")
     expect(await scroll.evaluate(({ scrollTop }) => scrollTop)).toBeGreaterThan(10_000)
     await scroll.evaluate((element) => element.scrollTo({ top: 0 }))
     const echo = run.messages.find(({ from, to }) => from === 1 && to === 2)!
-    const [from, until] = [await placeOf(page, echo.sent), await placeOf(page, echo.arrived!)]
+    const [from, until] = [
+      await getPosition(page, echo.sent),
+      await getPosition(page, echo.arrived!)
+    ]
     const colour = () => colourAt(page, (from.x + until.x) / 2, (from.y + until.y) / 2)
     const shown = await colour()
     await page.getByRole("button", { name: "Echo" }).click()

@@ -7,7 +7,7 @@ import { makeTempDir } from "../../support/processes.ts"
 import { CLIENT, KV, makeGroupDir, SERVER, startProgram } from "../../support/spawn.ts"
 
 /** Returns the error of a program, which must be one line. */
-const refusal = async (
+const getRejection = async (
   program: string,
   args: ReadonlyArray<string>,
   cwd: string
@@ -32,7 +32,7 @@ const paxosArgs = (data: string, ...more: ReadonlyArray<string>) => [
 
 it("a group file that is not there", async () => {
   const folder = makeTempDir()
-  const line = await refusal(SERVER, ["1"], folder)
+  const line = await getRejection(SERVER, ["1"], folder)
   assert.include(
     line,
     `${join(realpathSync(folder), "group.json")}: it cannot be read: no such file`
@@ -43,26 +43,29 @@ it("a group file that is not there", async () => {
 it("a group file that is no JSON, for a client", async () => {
   const folder = makeTempDir()
   writeFileSync(join(folder, "group.json"), '{\n  "group": "demo",\n}')
-  assert.match(await refusal(CLIENT, [], folder), /^group\.json: it is no JSON: .*; correct it$/)
+  assert.match(
+    await getRejection(CLIENT, [], folder),
+    /^group\.json: it is no JSON: .*; correct it$/
+  )
 })
 
 it("a duplicate node id", async () => {
   const { folder } = await makeGroupDir({
     nodes: [1, 2, 2, 3].map((id, i) => ({ id, address: `127.0.0.1:${7001 + i}` }))
   })
-  const line = await refusal(SERVER, ["1"], folder)
+  const line = await getRejection(SERVER, ["1"], folder)
   assert.strictEqual(line, "group.json: nodes[2]: node id 2 is used twice; give each node its own")
 })
 
 it("a node that is not in the group file", async () => {
   const { folder } = await makeGroupDir()
-  const line = await refusal(SERVER, ["9"], folder)
+  const line = await getRejection(SERVER, ["9"], folder)
   assert.strictEqual(line, 'group.json: group "demo" has no node 9; its nodes are 1, 2, 3, 4')
 })
 
 it.each([[[]], [["abc"]], [["1.5"]]])("a node id that is none: %j", async (args) => {
   const { folder } = await makeGroupDir()
-  const line = await refusal(SERVER, args, folder)
+  const line = await getRejection(SERVER, args, folder)
   assert.match(
     line,
     /^group\.json: the node id given to this process is missing or no whole number \((NaN|1\.5)\); /
@@ -75,25 +78,25 @@ it("a port in use", async () => {
   const other = createServer()
   await new Promise<void>((resolve) => other.listen(ports[0], "127.0.0.1", resolve))
   onTestFinished(() => void other.close())
-  const line = await refusal(SERVER, ["1"], folder)
+  const line = await getRejection(SERVER, ["1"], folder)
   assert.match(line, /^node 1, address 127\.0\.0\.1:[0-9]+: the address is in use; stop what uses/)
 })
 
 it("a durable group without a data folder", async () => {
   const { folder } = await makeGroupDir({ durable: true })
-  const line = await refusal(SERVER, ["1"], folder)
+  const line = await getRejection(SERVER, ["1"], folder)
   assert.match(line, /^group\.json: group "demo" is durable, and node 1 was given no data folder; /)
 })
 
 it("a group that is not durable, under a protocol that must remember", async () => {
   const { folder } = await makeGroupDir({ size: 3, faults: "crash" })
-  const line = await refusal(KV, paxosArgs("data", "--init"), folder)
+  const line = await getRejection(KV, paxosArgs("data", "--init"), folder)
   assert.match(line, /^node 1 of group "demo": paxos\.v1\.\w+ has lanes, .*; write "durable": true/)
 })
 
 it("a data folder that was never made", async () => {
   const { folder } = await makeGroupDir({ size: 3, faults: "crash", durable: true })
-  const line = await refusal(KV, paxosArgs("data"), folder)
+  const line = await getRejection(KV, paxosArgs("data"), folder)
   assert.include(line, join(folder, "data"))
   assert.include(line, "init")
 })
@@ -101,13 +104,13 @@ it("a data folder that was never made", async () => {
 it("a data folder that is a file", async () => {
   const { folder } = await makeGroupDir({ size: 3, faults: "crash", durable: true })
   writeFileSync(join(folder, "data"), "")
-  const line = await refusal(KV, paxosArgs("data", "--init"), folder)
+  const line = await getRejection(KV, paxosArgs("data", "--init"), folder)
   assert.match(line, /data: a file stands where the data folder should be; /)
 })
 
 it("a data folder that holds other things", async () => {
   const { folder } = await makeGroupDir({ size: 3, faults: "crash", durable: true })
-  const line = await refusal(KV, paxosArgs(".", "--init"), folder)
+  const line = await getRejection(KV, paxosArgs(".", "--init"), folder)
   assert.include(line, `${folder}: it holds no store, but another file: group.json; name a folder`)
   assert.deepEqual(readdirSync(folder), ["group.json"])
 })
@@ -126,7 +129,7 @@ it("a data folder with a corrupt log", async () => {
     bytes.fill(0x5a, 0, 16)
     writeFileSync(join(data, file), bytes)
   }
-  const line = await refusal(KV, paxosArgs("data"), folder)
+  const line = await getRejection(KV, paxosArgs("data"), folder)
   assert.include(line, data)
 })
 
@@ -137,7 +140,7 @@ it("a client of another group learns of both digests", async () => {
   const other = await makeGroupDir({ f: 0 })
   const config = JSON.parse(readFileSync(join(folder, "group.json"), "utf8"))
   writeFileSync(join(other.folder, "group.json"), JSON.stringify({ ...config, f: 0 }))
-  const line = await refusal(CLIENT, [], other.folder)
+  const line = await getRejection(CLIENT, [], other.folder)
   assert.match(
     line,
     /wrong_group: group "demo" has digest \w+ at (node 1|a client), \w+ at (node|a client)/

@@ -21,7 +21,7 @@ import { KV } from "../../support/spawn.ts"
 
 const authority = makeAuthority()
 
-const flagsOf = ({ cert, key }: Certificate) => [
+const makeTlsFlags = ({ cert, key }: Certificate) => [
   ...["--ca", authority.file],
   ...["--cert", cert, "--cert-key", key]
 ]
@@ -31,14 +31,14 @@ const secureCluster = async () => {
   const cluster = await PaxosCluster.make()
   const nodes = enableTls(cluster.groupFile)
   const start = (id: number, certificate: Certificate, ...more: ReadonlyArray<string>) => {
-    const flags = ["--client-ca", authority.file, ...flagsOf(certificate)]
+    const flags = ["--client-ca", authority.file, ...makeTlsFlags(certificate)]
     return cluster.start(id, "--init", ...flags, ...more)
   }
   return { cluster, start, ports: nodes.map(({ address }) => Number(address.split(":")[1])) }
 }
 
 /** The certificate that a new connection gets. */
-const shownAt = (port: number, mine: Certificate): Promise<string> =>
+const getPeerCertificate = (port: number, mine: Certificate): Promise<string> =>
   new Promise((resolve, reject) => {
     const socket = connect({ port, host: "127.0.0.1", ca: authority.pem, ...mine.pem })
     socket.once("error", reject)
@@ -77,11 +77,11 @@ it("certificates are renewed while clients call, and no call fails", async () =>
     const node = cluster.program(id)
     node.child.kill("SIGHUP")
     await node.prints(/new connections use the renewed certificate files/)
-    const shown = await shownAt(ports[id - 1]!, mine)
+    const shown = await getPeerCertificate(ports[id - 1]!, mine)
     assert.strictEqual(shown, new X509Certificate(cert).fingerprint256)
     await goOn()
   }
-  const other = runSource(KV, ["get", "k0", "--group", cluster.groupFile, ...flagsOf(mine)])
+  const other = runSource(KV, ["get", "k0", "--group", cluster.groupFile, ...makeTlsFlags(mine)])
   assert.strictEqual((await other.ended).code, 0)
   stopping = true
   await Promise.all(lanes)
@@ -130,7 +130,7 @@ it("the ledger of apps/pbft takes the same flags", async () => {
   const addresses = (await findFreePorts(4)).map((port) => `127.0.0.1:${port}`)
   const group = writeGroup(folder, addresses)
   enableTls(group)
-  const flags = ["--group", group, ...flagsOf(authority.issue())]
+  const flags = ["--group", group, ...makeTlsFlags(authority.issue())]
   const pbft = (args: ReadonlyArray<string>, input?: string) =>
     runSource("apps/pbft/cli/main.ts", [...args, ...flags], input === undefined ? {} : { input })
   const nodes = [1, 2, 3, 4].map((id) => {

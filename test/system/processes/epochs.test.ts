@@ -40,16 +40,16 @@ const place = Effect.promise(async (): Promise<Place> => {
     const shape = { group: "rb", epoch: i + 1, faults: "byzantine", durable: true } as const
     return { ...shape, clients: "any", nodes }
   })
-  for (const file of files) writeFileSync(fileOf(folder, file.epoch!), JSON.stringify(file))
+  for (const file of files) writeFileSync(getEpochFile(folder, file.epoch!), JSON.stringify(file))
   for (const [i, { privateKey }] of keys.entries()) {
     writeFileSync(join(folder, `${i + 1}.pem`), privateKey, { mode: 0o600 })
   }
   return { folder, files }
 })
-const fileOf = (folder: string, epoch: number): string => join(folder, `epoch-${epoch}.json`)
+const getEpochFile = (folder: string, epoch: number): string => join(folder, `epoch-${epoch}.json`)
 
 /** All texts that each node has answered. */
-const answered = new Map<number, Array<string>>()
+const replied = new Map<number, Array<string>>()
 const bracha = (id: number) =>
   ReliableBroadcast.protocol({
     broadcast: ({ message, forward }) => forward.echo(message),
@@ -60,7 +60,7 @@ const bracha = (id: number) =>
     ready: {
       agreeOn: (m) => m.text,
       agreed: ({ votes, reply }) => {
-        answered.set(id, [...(answered.get(id) ?? []), votes.value])
+        replied.set(id, [...(replied.get(id) ?? []), votes.value])
         return reply({ text: votes.value })
       }
     }
@@ -82,7 +82,7 @@ const node = (
       key: join(folder, `${id}.pem`),
       onStart: (it: Reconfigurator) => (reconfigurator = it)
     }
-    const member = NodeGroup.layerMember(fileOf(folder, epoch), id, options)
+    const member = NodeGroup.layerMember(getEpochFile(folder, epoch), id, options)
     const hasty = Layer.effect(
       Member,
       Effect.map(Member, (it) => ({ ...it, limits: { epochLingerMs: LINGER_MS } }))
@@ -96,7 +96,7 @@ type Running = Effect.Success<ReturnType<typeof node>>
 
 const until = (holds: () => boolean) =>
   Effect.promise(() => eventually(() => assert.isTrue(holds())))
-const stateOf = ({ reconfigurator }: Running, epoch: number) =>
+const getEpochState = ({ reconfigurator }: Running, epoch: number) =>
   reconfigurator.epochs().find((it) => it.epoch === epoch)
 const broadcast = (text: string) =>
   ReliableBroadcast.use((rb) => rb.broadcast({ text }, undefined, { timeoutMs: 300_000 }))
@@ -107,12 +107,12 @@ const announce = (nodes: ReadonlyArray<Running>, file: GroupConfig) =>
 describe("a group whose members change", () => {
   it.live("goes from four to seven to four while a client calls: each call is answered once", () =>
     Effect.gen(function* () {
-      answered.clear()
+      replied.clear()
       const at = yield* place
       const nodes = new Map<number, Running>()
       for (const id of EPOCHS[0]!) nodes.set(id, yield* node(at, id, 1))
       const client = ReliableBroadcast.layer.pipe(
-        Layer.provide(NodeGroup.layerFile(fileOf(at.folder, 1)))
+        Layer.provide(NodeGroup.layerFile(getEpochFile(at.folder, 1)))
       )
       yield* Effect.gen(function* () {
         let [calls, over] = [0, false]
@@ -132,24 +132,24 @@ describe("a group whose members change", () => {
           const inIt = members.map((id) => nodes.get(id)!)
           // Its channels are open before anybody activates it, and each member knows so.
           yield* until(() =>
-            inIt.every((it) => stateOf(it, epoch)?.connected.length === members.length - 1)
+            inIt.every((it) => getEpochState(it, epoch)?.connected.length === members.length - 1)
           )
           assert.deepEqual(
-            inIt.map((it) => stateOf(it, epoch)?.state),
+            inIt.map((it) => getEpochState(it, epoch)?.state),
             inIt.map((): EpochState => "announced")
           )
           const before = calls
           yield* until(() => calls > before + 3)
           const deciding = EPOCHS[epoch - 2]!.slice(-3).map((id) => nodes.get(id)!)
           yield* Effect.all(deciding.map(({ reconfigurator }) => reconfigurator.activate(epoch)))
-          yield* until(() => inIt.every((it) => stateOf(it, epoch)?.state === "active"))
-          yield* until(() => all.every((it) => stateOf(it, epoch - 1) === undefined))
+          yield* until(() => inIt.every((it) => getEpochState(it, epoch)?.state === "active"))
+          yield* until(() => all.every((it) => getEpochState(it, epoch - 1) === undefined))
           const since = calls
           yield* until(() => calls > since + 3)
         }
         over = true
         yield* Fiber.join(calling)
-        for (const [id, texts] of answered) {
+        for (const [id, texts] of replied) {
           assert.strictEqual(new Set(texts).size, texts.length, `node ${id}`)
         }
         assert.isAtLeast(calls, 10)
@@ -165,7 +165,7 @@ describe("a group whose members change", () => {
         const nodes = yield* Effect.all(EPOCHS[0]!.map((id) => node(at, id, 1)))
         // The second epoch of this group is the third of the other: node 4 alone is in both.
         const next = { ...at.files[2]!, epoch: 2 }
-        writeFileSync(fileOf(at.folder, 2), JSON.stringify(next))
+        writeFileSync(getEpochFile(at.folder, 2), JSON.stringify(next))
         const others = yield* Effect.all([5, 6, 7].map((id) => node(at, id, 2)))
         yield* announce(nodes, next)
         // In both epochs for a while: a life that ends there goes on with both.
@@ -180,8 +180,10 @@ describe("a group whose members change", () => {
         )
         for (const { reconfigurator } of [...nodes.slice(0, 3), both, others[0]!])
           yield* reconfigurator.activate(2)
-        yield* until(() => [both, ...others].every((it) => stateOf(it, 2)?.state === "active"))
-        yield* until(() => [both, nodes[0]!].every((it) => stateOf(it, 1) === undefined))
+        yield* until(() =>
+          [both, ...others].every((it) => getEpochState(it, 2)?.state === "active")
+        )
+        yield* until(() => [both, nodes[0]!].every((it) => getEpochState(it, 1) === undefined))
 
         yield* nodes[0]!.stop
         const left = yield* Effect.flip(node(at, 1, 1))
@@ -192,9 +194,9 @@ describe("a group whose members change", () => {
           again.reconfigurator.epochs().map(({ epoch, state }) => [epoch, state]),
           [[2, "active"]]
         )
-        yield* until(() => stateOf(again, 2)?.connected.length === 3)
+        yield* until(() => getEpochState(again, 2)?.connected.length === 3)
         const client = ReliableBroadcast.layer.pipe(
-          Layer.provide(NodeGroup.layerFile(fileOf(at.folder, 2)))
+          Layer.provide(NodeGroup.layerFile(getEpochFile(at.folder, 2)))
         )
         const { text } = yield* broadcast("a").pipe(Effect.provide(client))
         assert.strictEqual(text, "a")
@@ -232,7 +234,7 @@ describe("a group whose members change", () => {
     (change) =>
       Effect.gen(function* () {
         const at = yield* place
-        writeFileSync(fileOf(at.folder, 2), JSON.stringify({ ...at.files[1]!, ...change }))
+        writeFileSync(getEpochFile(at.folder, 2), JSON.stringify({ ...at.files[1]!, ...change }))
         const failure = yield* Effect.flip(node(at, 5, 2))
         assert.include(String(failure), "it is epoch 2, and its members cannot change; leave")
       }).pipe(Effect.scoped)
@@ -253,7 +255,7 @@ it.live("the example goes from epoch to epoch as its operator signals", () =>
     const folder = makeTempDir()
     const nodes = [{ id: 1, address: `127.0.0.1:${(await findFreePorts(1))[0]}` }]
     const shape = { group: "rb", faults: "byzantine", f: 0, durable: true, nodes }
-    writeFileSync(fileOf(folder, 1), JSON.stringify(shape))
+    writeFileSync(getEpochFile(folder, 1), JSON.stringify(shape))
     writeFileSync(join(folder, "next.json"), JSON.stringify({ ...shape, epoch: 2 }))
     const args = ["epoch-1.json", "1", "data", "next.json"]
     const program = runSource("examples/reliable-broadcast/reconfigurable.ts", args, {

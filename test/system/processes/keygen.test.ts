@@ -28,13 +28,13 @@ beforeEach(() => {
 
 const GROUP = ["--group", "demo", "--nodes", "4"]
 const make = (...more: ReadonlyArray<string>) => runKeygen([...GROUP, "--out", out, ...more])
-const groupIn = (folder: string): Group["Service"] => {
+const readGroup = (folder: string): Group["Service"] => {
   const file = join(folder, "group.json")
   const group = parseGroup(JSON.parse(readFileSync(file, "utf8")), file)
   expect(group).not.toBeInstanceOf(GroupConfigError)
   return group as Group["Service"]
 }
-const publicKeyIn = (file: string): string =>
+const readPublicKey = (file: string): string =>
   toHex(parseSigner(readFileSync(file, "utf8"))!.publicKey)
 const mode = (path: string): number => statSync(path).mode & 0o777
 
@@ -42,16 +42,16 @@ describe("keys of a group", () => {
   it("are one file each, which their owner alone reads, and in the group file", () => {
     const { code, stdout, stderr } = make()
     expect([code, stderr]).toEqual([0, undefined])
-    const group = groupIn(out)
+    const group = readGroup(out)
     expect(group).toMatchObject({ name: "demo", faults: "byzantine", durable: false })
     expect(group.security).toBe("encrypted")
-    expect(group.clients).toEqual(new Set([publicKeyIn(join(out, "client.pem"))]))
+    expect(group.clients).toEqual(new Set([readPublicKey(join(out, "client.pem"))]))
     expect(mode(join(out, "client.pem"))).toBe(0o600)
     expect(group.system.members).toEqual([1, 2, 3, 4])
     expect([...group.addresses.values()]).toEqual([1, 2, 3, 4].map((id) => `127.0.0.1:700${id}`))
     for (const [id, key] of group.keys) {
       const file = join(out, `node-${id}.pem`)
-      expect(publicKeyIn(file)).toBe(toHex(key))
+      expect(readPublicKey(file)).toBe(toHex(key))
       expect(mode(file)).toBe(0o600)
       expect(stdout).toContain(`${file}: private key of node ${id}\n`)
     }
@@ -66,11 +66,11 @@ describe("keys of a group", () => {
     const at = addresses.flatMap((address) => ["--address", address])
     const more = ["--f", "0", "--security", "encrypted", "--clients", "2"]
     expect(runKeygen([...args, ...at, ...more]).code).toBe(0)
-    const group = groupIn(out)
+    const group = readGroup(out)
     expect(group).toMatchObject({ faults: "crash", durable: true, security: "encrypted" })
     expect(group.system.faults).toBe(0)
     expect([...group.addresses.values()]).toEqual(addresses)
-    const clients = [1, 2].map((i) => publicKeyIn(join(out, `client-${i}.pem`)))
+    const clients = [1, 2].map((i) => readPublicKey(join(out, `client-${i}.pem`)))
     expect([...group.clients]).toEqual(clients)
   })
 
@@ -79,7 +79,7 @@ describe("keys of a group", () => {
     ["--security", "plaintext"]
   ])("come without a client key for a group that is open by %s %s", (...args) => {
     expect(make(...args).stdout).toContain("open to any client")
-    expect(groupIn(out).clients).toBe("any")
+    expect(readGroup(out).clients).toBe("any")
     expect(readdirSync(out)).toHaveLength(5)
   })
 
@@ -89,7 +89,7 @@ describe("keys of a group", () => {
     expect(told.keys[1]).toEqual({
       owner: "node 2",
       file: join(out, "node-2.pem"),
-      publicKey: toHex(groupIn(out).keys.get(2)!)
+      publicKey: toHex(readGroup(out).keys.get(2)!)
     })
   })
 
@@ -151,10 +151,10 @@ describe("keys for the nodes of a group file", () => {
     expect([code, stdout]).toEqual([0, expect.stringContaining(" 4 nodes for the learners red, ")])
     const made = JSON.parse(readFileSync(join(out, "group.json"), "utf8"))
     const nodes = config.nodes.map((node) => {
-      return { ...node, key: publicKeyIn(join(out, `node-${node.id}.pem`)) }
+      return { ...node, key: readPublicKey(join(out, `node-${node.id}.pem`)) }
     })
-    expect(made).toEqual({ ...config, clients: [publicKeyIn(join(out, "client.pem"))], nodes })
-    expect(groupIn(out).keys.size).toBe(4)
+    expect(made).toEqual({ ...config, clients: [readPublicKey(join(out, "client.pem"))], nodes })
+    expect(readGroup(out).keys.size).toBe(4)
     expect(readdirSync(out)).toHaveLength(6)
   })
 
@@ -165,11 +165,11 @@ describe("keys for the nodes of a group file", () => {
     expect(replace("4")).toMatchObject({ code: 1, stderr: expect.stringContaining("no node 4") })
     expect(replace("2")).toMatchObject({ code: 0, stdout: expect.stringContaining("of node 2") })
     const made = JSON.parse(readFileSync(join(next, "group.json"), "utf8"))
-    const key = publicKeyIn(join(next, "node-8.pem"))
+    const key = readPublicKey(join(next, "node-8.pem"))
     expect(made.epoch).toBe(3)
     expect(made.nodes.at(-1)).toEqual({ id: 8, address: "10.0.0.2:7001", tls: false, key })
     expect(JSON.stringify(made.learners)).toBe(JSON.stringify(config.learners).replaceAll("2", "8"))
-    expect(groupIn(next).system.members).toEqual([1, 3, 7, 8])
+    expect(readGroup(next).system.members).toEqual([1, 3, 7, 8])
   })
 
   it.each([
@@ -200,13 +200,13 @@ describe("one key", () => {
     mkdirSync(out)
     const file = join(out, "client.pem")
     const { code, stdout } = runKeygen(["--key", file])
-    expect([code, stdout]).toEqual([0, `${publicKeyIn(file)}\n`])
+    expect([code, stdout]).toEqual([0, `${readPublicKey(file)}\n`])
     expect(mode(file)).toBe(0o600)
     const again = runKeygen(["--key", file, "--json"])
     expect(again).toMatchObject({ code: 1, stderr: expect.stringContaining("nothing is overw") })
     const other = join(out, "other.pem")
     const told = JSON.parse(runKeygen(["--key", other, "--json"]).stdout!)
-    expect(told).toEqual({ file: other, publicKey: publicKeyIn(other) })
+    expect(told).toEqual({ file: other, publicKey: readPublicKey(other) })
   })
 })
 
@@ -235,7 +235,7 @@ describe("the command", () => {
   it("runs", async () => {
     const told = await execute(process.execPath, [MAIN, "keygen", ...GROUP, "--out", out])
     expect(told).toContain("private key of node 4")
-    expect(groupIn(out).keys.size).toBe(4)
+    expect(readGroup(out).keys.size).toBe(4)
     expect(await execute(process.execPath, [MAIN, "--help"])).toContain("quorate keygen")
     const { stdout } = runKeygen(["--help"])
     expect(await execute(process.execPath, [MAIN, "keygen", "--help"])).toBe(stdout)

@@ -26,7 +26,7 @@ const npmStart = (input: string): { program: Program; folder: string } => {
 }
 
 /** The files that the program left. npm has a cache in the same folder. */
-const leftIn = (folder: string): ReadonlyArray<string> =>
+const listLeftovers = (folder: string): ReadonlyArray<string> =>
   readdirSync(folder).filter((name) => name.startsWith("quorate-"))
 
 /** Runs the program without npm, so that its process can be killed. */
@@ -38,7 +38,7 @@ const start = (): { program: Program; folder: string } => {
 }
 
 /** Waits until the nodes are ready, and returns their process ids. */
-const replicasOf = async (program: Program): Promise<ReadonlyArray<number>> => {
+const listReplicas = async (program: Program): Promise<ReadonlyArray<number>> => {
   const [line] = await program.prints(/^3 nodes ready after .*$/m)
   return Array.from(line.matchAll(/is process (\d+)/g), ([, pid]) => Number(pid))
 }
@@ -59,7 +59,7 @@ it("executes the lines of standard input and prints one line for each", async ()
       ["cas", "1"]
     ]
   )
-  assert.deepEqual(leftIn(folder), [])
+  assert.deepEqual(listLeftovers(folder), [])
 })
 
 /** A value above the limit of the store, and one above that of messages. */
@@ -109,7 +109,7 @@ it.each([
 
 it("stops all within 2 s on SIGTERM and removes its folder", async () => {
   const { program, folder } = start()
-  const nodes = await replicasOf(program)
+  const nodes = await listReplicas(program)
   program.child.stdin!.write("put a 1\n")
   await program.prints(/^ok$/m)
   const startMs = performance.now()
@@ -117,7 +117,7 @@ it("stops all within 2 s on SIGTERM and removes its folder", async () => {
   assert.isBelow(performance.now() - startMs, STOP_MS_MAX)
   assert.strictEqual(ended.code, 0, ended.stderr)
   assert.deepEqual(nodes.filter(isAlive), [])
-  assert.deepEqual(leftIn(folder), [])
+  assert.deepEqual(listLeftovers(folder), [])
 })
 
 /** Makes a terminal for a program; util-linux has it. */
@@ -129,7 +129,7 @@ it.runIf(existsSync(SCRIPT))("is a prompt on a terminal, where Ctrl-C stops all"
   const env = { TMPDIR: folder, TERM: "dumb" }
   const program = new Program(SCRIPT, ["-qec", command, "/dev/null"], { input: "open", env })
   const type = (text: string): void => void program.child.stdin!.write(text)
-  const nodes = await replicasOf(program)
+  const nodes = await listReplicas(program)
   await program.prints(/> /)
   type("put a 1\r")
   await program.prints(/^ok\r$/m)
@@ -140,20 +140,20 @@ it.runIf(existsSync(SCRIPT))("is a prompt on a terminal, where Ctrl-C stops all"
   assert.strictEqual(code, 130)
   assert.match(stdout, /> \r?\n/)
   assert.deepEqual(nodes.filter(isAlive), [])
-  assert.deepEqual(leftIn(folder), [])
+  assert.deepEqual(listLeftovers(folder), [])
 })
 
 it("stops while its nodes still start", async () => {
   const { program, folder } = start()
-  await eventually(() => assert.lengthOf(leftIn(folder), 1))
+  await eventually(() => assert.lengthOf(listLeftovers(folder), 1))
   await program.stop("SIGINT")
   assert.strictEqual(program.stdout, "")
-  assert.deepEqual(leftIn(folder), [])
+  assert.deepEqual(listLeftovers(folder), [])
 })
 
 it("its nodes end too when it is killed", async () => {
   const { program } = start()
-  const nodes = await replicasOf(program)
+  const nodes = await listReplicas(program)
   assert.lengthOf(nodes.filter(isAlive), 3)
   await program.stop("SIGKILL")
   await eventually(() => assert.deepEqual(nodes.filter(isAlive), []))
@@ -161,7 +161,7 @@ it("its nodes end too when it is killed", async () => {
 
 it("goes on with one node killed, and reports in one line that two are", async () => {
   const { program } = start()
-  const nodes = await replicasOf(program)
+  const nodes = await listReplicas(program)
   process.kill(nodes[2]!, "SIGKILL")
   await program.prints(/^node 3 \(process \d+\) ended: SIGKILL$/m)
   program.child.stdin!.write("put a 1\nget a\n")
@@ -179,10 +179,10 @@ it("goes on with one node killed, and reports in one line that two are", async (
 
 it("ends without an error when its output is closed", async () => {
   const { program, folder } = start()
-  await replicasOf(program)
+  await listReplicas(program)
   program.child.stdout!.destroy()
   for (let i = 0; i < 100; i++) program.child.stdin!.write("get a\n")
   const { stderr } = await program.ended
   assert.notMatch(stderr, /error|EPIPE/i)
-  assert.deepEqual(leftIn(folder), [])
+  assert.deepEqual(listLeftovers(folder), [])
 })

@@ -19,7 +19,7 @@ import { makeTempDir, type Program, runSource } from "../../support/processes.ts
 import { KV } from "../../support/spawn.ts"
 
 /** Returns the error of a program, which must be one line. */
-const refusal = async (program: Program): Promise<string> => {
+const getRejection = async (program: Program): Promise<string> => {
   const { code, stdout, stderr } = await program.ended
   assert.strictEqual(stdout, "")
   assert.match(stderr, /^[^\n]+\n$/)
@@ -67,13 +67,13 @@ it.each([
   writeFileSync(join(folder, "group.json"), JSON.stringify(group))
   const args = ["serve", "--group", "group.json", "--id", "1", "--data-dir", "data", "--init"]
   const program = runSource(KV, args, { cwd: folder })
-  assert.strictEqual(await refusal(program), `group.json: ${line}`)
+  assert.strictEqual(await getRejection(program), `group.json: ${line}`)
   assert.deepEqual(readdirSync(folder), ["group.json"])
 })
 
 it("refuses an unknown node id before it makes any file", async () => {
   const cluster = await PaxosCluster.make()
-  const line = await refusal(cluster.run(4, "--init"))
+  const line = await getRejection(cluster.run(4, "--init"))
   assert.strictEqual(
     line,
     `${cluster.groupFile}: group "paxos-kv" has no node 4; its nodes are 1, 2, 3`
@@ -93,16 +93,16 @@ it("refuses a missing or empty data folder without --init", async () => {
   const empty =
     `${data}: the folder is empty or missing; check that the disk is mounted and the path is ` +
     "right; start with init only if this member has never run"
-  assert.strictEqual(await refusal(cluster.run(1)), empty)
+  assert.strictEqual(await getRejection(cluster.run(1)), empty)
   assert.deepEqual(readdirSync(cluster.folder), ["group.json"])
   mkdirSync(data)
-  assert.strictEqual(await refusal(cluster.run(1)), empty)
+  assert.strictEqual(await getRejection(cluster.run(1)), empty)
   assert.deepEqual(readdirSync(data), [])
   assert.match(await cluster.start(1, "--init"), /\(made\)$/)
-  const twice = await refusal(cluster.run(1))
+  const twice = await getRejection(cluster.run(1))
   assert.match(twice, /: process \d+ has it open; stop that process first, or give every node /)
   const args = ["serve", "--group", cluster.groupFile, "--id", "1", "--data-dir", data]
-  const apart = await refusal(runSource(KV, args, { within: runs(APART) ? APART : [] }))
+  const apart = await getRejection(runSource(KV, args, { within: runs(APART) ? APART : [] }))
   assert.match(apart, /: (another )?process .*has it open/)
   await cluster.kill(1)
   assert.match(await cluster.start(1), /node 1: group /)
@@ -139,7 +139,7 @@ it("refuses a port in use", async () => {
     "--data-dir",
     join(cluster.folder, "more")
   ]
-  const line = await refusal(runSource(KV, [...args, "--init"]))
+  const line = await getRejection(runSource(KV, [...args, "--init"]))
   assert.match(
     line,
     /^node 1, address 127\.0\.0\.1:\d+: the address is in use; stop what uses the address, or /
@@ -154,8 +154,8 @@ it("refuses the data folder of another node, by name", async () => {
   const wrong =
     `${cluster.dataDir(2)}: this is the store of node 3 of group "paxos-kv", not of node 2 of ` +
     'group "paxos-kv"; name the data folder of node 2 of group "paxos-kv"'
-  assert.strictEqual(await refusal(cluster.run(2)), wrong)
-  assert.strictEqual(await refusal(cluster.run(2, "--init")), wrong)
+  assert.strictEqual(await getRejection(cluster.run(2)), wrong)
+  assert.strictEqual(await getRejection(cluster.run(2, "--init")), wrong)
   assert.match(await cluster.start(3), /node 3: group paxos-kv, /)
 })
 
@@ -222,7 +222,7 @@ it("stops with open streams, repairs a torn write, and refuses a damaged log", a
   const damaged = Buffer.from(whole)
   damaged[middle] = damaged[middle]! ^ 1
   writeFileSync(segment, damaged)
-  const line = await refusal(cluster.run(3))
+  const line = await getRejection(cluster.run(3))
   assert.isTrue(line.startsWith(`${segment} at byte `), line)
   assert.match(line, /: the log is damaged: block \d+ does not read, and more was written at byte /)
   assert.match(

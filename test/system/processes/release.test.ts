@@ -83,13 +83,13 @@ it("its programs run, also where it is installed for all users", async () => {
   expect(printed).toContain(`quorate-kv v${VERSION}\nok\n1\n`)
 })
 
-const megabytesIn = (cwd: string): number =>
+const measureMegabytes = (cwd: string): number =>
   globSync("**/*", { cwd }).reduce((sum, path) => sum + statSync(join(cwd, path)).size, 0) / 1e6
 
 // docs/reference/limits.md has these limits.
 it("it takes less than 14 MB, and 110 MB with all that it needs", () => {
   const all = join(newcomer.shell.cwd, "all/lib/node_modules")
-  const sizes = [join(project, "node_modules/quorate"), all].map(megabytesIn)
+  const sizes = [join(project, "node_modules/quorate"), all].map(measureMegabytes)
   expect(sizes[0]).toBeLessThan(14)
   expect(sizes[1]).toBeLessThan(110)
 })

@@ -113,7 +113,7 @@ it("the example ends TLS, as a program", async () => {
 })
 
 /** What the layer of a member, or of a client, fails with. */
-const refusal = async (
+const getRejection = async (
   options: NodeGroup.MemberOptions & NodeGroup.FileOptions,
   { secure = true, client = false } = {}
 ): Promise<string> => {
@@ -153,24 +153,33 @@ describe("is refused when it starts, with what to do:", () => {
     ["no authority", { cert, key, clientCa: key }, /c1\.key: it holds no certificate in PEM/]
   ]
   it.each(files)("%s", async (_, listenTls, expected) => {
-    assert.match(await refusal({ listenTls }), expected)
+    assert.match(await getRejection({ listenTls }), expected)
   })
 
   it("half of a client's certificate", async () => {
     assert.match(
-      await refusal({ tls: { cert } }, { client: true }),
+      await getRejection({ tls: { cert } }, { client: true }),
       /^tls: it has "cert" and no "key"; give both, or none$/
     )
   })
 
   it("options that the group file contradicts", async () => {
     const plain = { secure: false }
-    assert.match(await refusal({ tls }, { ...plain, client: true }), /has no node .* with TLS; wr/)
-    assert.match(await refusal({}), /node 1 is dialled with TLS, and listens there itself without/)
     assert.match(
-      await refusal({ listenTls }, plain),
+      await getRejection({ tls }, { ...plain, client: true }),
+      /has no node .* with TLS; wr/
+    )
+    assert.match(
+      await getRejection({}),
+      /node 1 is dialled with TLS, and listens there itself without/
+    )
+    assert.match(
+      await getRejection({ listenTls }, plain),
       /node 1 has listenTls, and is dialled without/
     )
-    assert.match(await refusal({ listen: "7001" }, plain), /node 1 cannot listen at "7001"; write/)
+    assert.match(
+      await getRejection({ listen: "7001" }, plain),
+      /node 1 cannot listen at "7001"; write/
+    )
   })
 })

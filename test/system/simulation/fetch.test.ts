@@ -47,11 +47,11 @@ const count = (run: SimulationRun): void => {
   }
 }
 
-const awayIn = (seed: number): number => 2 + (seed % 2)
+const pickAbsentNode = (seed: number): number => 2 + (seed % 2)
 /** A run in which one member is cut off from all others for most of the time. */
 const wild = (seed: number, decorate: ReplicaDecorator = {}): SimulationRun => {
   const { behavior: _, ...group } = LARGE
-  const away = awayIn(seed)
+  const away = pickAbsentNode(seed)
   const script = (parts: ScriptContext): void => {
     parts.world.time.after(500, () => isolate(parts, away, 2_500))
   }
@@ -93,7 +93,7 @@ const each = (
 ): void => {
   for (let seed = 1; seed <= SEEDS || (seed <= SEEDS_MAX && !hasAsked()); seed++) {
     const fetch: ReplicaDecorator["fetch"] = (answer, node) =>
-      node === 5 - awayIn(seed) ? bad(answer) : answer
+      node === 5 - pickAbsentNode(seed) ? bad(answer) : answer
     expect(wild(seed, { fetch }).failure, `seed ${seed}`).toBeUndefined()
   }
 }

@@ -28,18 +28,18 @@ import { PROTOCOLS } from "../../../tools/sim/protocols.ts"
 import { findFirstFailure } from "../../simulation/mutations.ts"
 import { scaleSeeds } from "../../support/seeds.ts"
 
-const runsOf = (name: string): Omit<SimulateOptions, "seed"> => {
+const makeOptions = (name: string): Omit<SimulateOptions, "seed"> => {
   const { spec, model, nodes, calls, guarantees } = PROTOCOLS[name]!
   const byzantine = model === "byzantine" ? Math.floor((nodes - 1) / 3) : 0
   const faults = { byzantine, faults: "all", crash: true, network: "links" } as const
   return { spec, model, nodes, choices: encodeCalls(spec, calls), guarantees, ...faults }
 }
-const RB = runsOf("reliable-broadcast")
+const RB = makeOptions("reliable-broadcast")
 const CALM = { ...RB, byzantine: 0, faults: "none", crash: false } as const
 
 describe("over links", () => {
   it.each(["reliable-broadcast", "counter", "paxos"])("%s keeps its promises", (name) => {
-    const failed = findFirstFailure(runsOf(name), scaleSeeds(2))
+    const failed = findFirstFailure(makeOptions(name), scaleSeeds(2))
     expect(failed?.failure, `seed ${failed?.seed}`).toBeUndefined()
   })
 

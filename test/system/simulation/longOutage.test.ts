@@ -28,7 +28,7 @@ const LOAD = {
 const CALL_BYTES = 300
 
 /** A member is away. When it is back another one leaves, so the group needs the first. */
-const away = (group: Group, plant?: (engine: Engine) => void): WatchedRun => {
+const runWithOutage = (group: Group, plant?: (engine: Engine) => void): WatchedRun => {
   const script = (parts: ScriptContext): void => {
     const { time } = parts.world
     time.after(LEFT_MS, () => isolate(parts, group.nodes, BACK_MS - LEFT_MS))
@@ -59,11 +59,11 @@ const check = ({ run, saw, sentBytes }: WatchedRun): void => {
 
 describe("one member away until its peers have deleted what it missed", () => {
   it("the others go on at full speed in bounded memory, and it takes part again", () => {
-    check(away(BRACHA))
+    check(runWithOutage(BRACHA))
   })
 
   it("in Paxos it is told that it lags, and fetches the state", () => {
-    const result = away(PAXOS)
+    const result = runWithOutage(PAXOS)
     check(result)
     const { installed, lagging } = result.saw.get(3)!
     expect(installed).toBeGreaterThan(0)
@@ -73,7 +73,7 @@ describe("one member away until its peers have deleted what it missed", () => {
   })
 
   it("it lags until it has caught up, and then no member does", () => {
-    const { run, saw } = away(PAXOS)
+    const { run, saw } = runWithOutage(PAXOS)
     expect(saw.get(3)!.wasLagging).toBe(true)
     expect(run.nodes.map(({ core }) => core!.engine.isLagging)).toEqual([false, false, false])
   })
@@ -82,7 +82,7 @@ describe("one member away until its peers have deleted what it missed", () => {
     ["a sent log that is never truncated", BRACHA, neverTruncate],
     ["a truncation that no peer is told of", PAXOS, truncateSilently]
   ])("finds %s", (_, group, plant) => {
-    const result = away(group, plant)
+    const result = runWithOutage(group, plant)
     expect(() => check(result)).toThrow("expected")
   })
 })

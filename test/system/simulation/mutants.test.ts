@@ -29,7 +29,7 @@ import {
 const SEEDS = 300
 
 type Options = Omit<SimulateOptions, "seed">
-const runsOf = (name: string): Options => {
+const makeOptions = (name: string): Options => {
   const { spec, model, nodes, calls } = PROTOCOLS[name]!
   const { totality } = PROTOCOLS[name]!.guarantees
   const byzantine = model === "byzantine" ? 1 : 0
@@ -39,7 +39,7 @@ const runsOf = (name: string): Options => {
   const guarantees = { totality, quorums: false }
   return { spec, model, nodes, choices, guarantees, ...faults }
 }
-const RB = runsOf("reliable-broadcast")
+const RB = makeOptions("reliable-broadcast")
 const CROWDED: Options = {
   ...RB,
   guarantees: { totality: false, quorums: false },
@@ -48,7 +48,7 @@ const CROWDED: Options = {
 }
 /** Without faults every call reaches all nodes, so all must answer it. */
 const CALM_MEET: Options = {
-  ...runsOf("waiting"),
+  ...makeOptions("waiting"),
   faults: "none",
   guarantees: { totality: true, quorums: true }
 }
@@ -233,7 +233,7 @@ const BUGS: ReadonlyArray<Bug> = [
   },
   {
     bug: "a checkpoint with a lane's first unfinished index one too high",
-    options: { ...runsOf("sum"), callsPerClient: 30 },
+    options: { ...makeOptions("sum"), callsPerClient: 30 },
     planted: checkpoints((e) => [
       e.kind === "lane" ? { ...e, lowWatermark: e.lowWatermark + 1 } : e
     ]),
@@ -283,7 +283,7 @@ const BUGS: ReadonlyArray<Bug> = [
   },
   {
     bug: "a restarted member gets no ballots",
-    options: runsOf("counter"),
+    options: makeOptions("counter"),
     planted: { engine: standingSentOnce },
     first: 3,
     breaks: /P5/
@@ -337,25 +337,25 @@ const BUGS: ReadonlyArray<Bug> = [
   },
   {
     bug: "a decision is forgotten",
-    options: runsOf("sum"),
+    options: makeOptions("sum"),
     planted: skipOnReplay("decided"),
     breaks: /at most once/
   },
   {
     bug: "a decision is applied twice",
-    options: runsOf("sum"),
+    options: makeOptions("sum"),
     planted: { spec: appliedTwice },
     breaks: /agreement|sequential/
   },
   {
     bug: "a call that is decided twice runs twice",
-    options: runsOf("counter"),
+    options: makeOptions("counter"),
     planted: { engine: reexecutesCalls },
     breaks: /sequential|state: node/
   },
   {
     bug: "an older copy of a disk goes unnoticed",
-    options: runsOf("counter"),
+    options: makeOptions("counter"),
     planted: { engine: nothingHeard },
     first: 15,
     breaks: /P4|P11/

@@ -45,7 +45,7 @@ const disconnected = (run: SimulationRun): ReadonlyArray<string> =>
 const slowedMs = (run: SimulationRun): number =>
   Math.max(0, ...run.nodes.flatMap(({ penalties }) => [...penalties.slowedMs.values()]))
 
-const optionsOf = (name: string): Omit<SimulateOptions, "seed"> => {
+const makeOptions = (name: string): Omit<SimulateOptions, "seed"> => {
   const { spec, model, guarantees, nodes, calls } = PROTOCOLS[name]!
   return {
     spec,
@@ -64,7 +64,7 @@ describe("with every fault on, and penalties at their strictest", () => {
   it.each(Object.keys(PROTOCOLS))("no correct member of %s is disconnected", (name) => {
     let cut = 0
     for (let seed = 1; seed <= scaleSeeds(2); seed++) {
-      const run = simulate({ ...optionsOf(name), seed, limits: NO_FAULT })
+      const run = simulate({ ...makeOptions(name), seed, limits: NO_FAULT })
       expect(run.failure, `seed ${seed}`).toBeUndefined()
       cut += disconnected(run).length
     }
@@ -76,7 +76,7 @@ describe("with every fault on, and penalties at their strictest", () => {
     (name) => {
       let most = 0
       for (let seed = 1; seed <= scaleSeeds(2); seed++) {
-        const run = simulate({ ...optionsOf(name), seed, limits: SLOWLY })
+        const run = simulate({ ...makeOptions(name), seed, limits: SLOWLY })
         expect(run.failure, `seed ${seed}`).toBeUndefined()
         most = Math.max(most, slowedMs(run) / run.virtualMs)
       }
@@ -110,7 +110,7 @@ const spam =
     time.after(100, more)
   }
 
-const [{ body: text } = { body: new Uint8Array() }] = optionsOf("reliable-broadcast").choices
+const [{ body: text } = { body: new Uint8Array() }] = makeOptions("reliable-broadcast").choices
 const place = (n: number) => ({
   session: makeSessionKey(START_MS, new Uint8Array(16).fill(n % 251)),
   index: 1 + (n % 64)
@@ -132,7 +132,7 @@ const calls = (n: number): ClientMessage => ({
 
 describe("spam", () => {
   const rates = { ...SLOWLY, clientMessagesPerSecond: 1_000 }
-  const options = { ...optionsOf("reliable-broadcast"), crash: false, limits: rates }
+  const options = { ...makeOptions("reliable-broadcast"), crash: false, limits: rates }
   const byzantineOf = (seed: number): number | undefined => {
     const { correct, nodes } = simulate({ ...options, seed })
     return nodes.find(({ node }) => !correct.includes(node))?.node

@@ -12,12 +12,12 @@ const epoch = (number: number, state: string, group = "old", connected = [1]) =>
 })
 const here = (...epochs: Array<ReturnType<typeof epoch>>) =>
   create(ChangeResponseSchema, { epochs })
-const told = (known: ReturnType<typeof mergeEpochs>) =>
+const summarize = (known: ReturnType<typeof mergeEpochs>) =>
   known.map(({ number, state, group, connected }) => [number, state, group.group, connected])
 
 it("joins the answers, as members reach a state one after the other", () => {
   const answers = [here(epoch(2, "announced"), epoch(1, "active")), here(epoch(1, "closing"))]
-  assert.deepStrictEqual(told(mergeEpochs(answers)), [
+  assert.deepStrictEqual(summarize(mergeEpochs(answers)), [
     [1, "closing", "old", [1]],
     [2, "announced", "old", [1]]
   ])
@@ -37,5 +37,5 @@ it("believes no single member where one may lie, however often that says it", ()
   const lie = epoch(9, "active", "mine", [4])
   const liar = here(lie, lie, epoch(1, "over", "mine", [4, 4]))
   const answers = [liar, here(epoch(1, "active")), here(epoch(1, "active"))]
-  assert.deepStrictEqual(told(mergeEpochs(answers, 2)), [[1, "active", "old", [1]]])
+  assert.deepStrictEqual(summarize(mergeEpochs(answers, 2)), [[1, "active", "old", [1]]])
 })
