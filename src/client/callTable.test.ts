@@ -208,7 +208,9 @@ describe("a call", () => {
     (deadlineMs) => {
       const client = new TestClient().up(1, 2, 3)
       const call = client.call({ deadlineMs })
-      expect(formatResult(call.result)).toContain("invalid (a deadline is more than 0 and at most")
+      expect(formatResult(call.result)).toContain(
+        "invalid_argument (a deadline is more than 0 and at most"
+      )
       expect(client.core.size()).toEqual(EMPTY_SIZE)
     }
   )

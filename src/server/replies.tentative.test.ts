@@ -102,11 +102,11 @@ describe("matching with tentative replies", () => {
   it("takes a quorum of tentative replies, or f + 1 final ones", () => {
     const count = sooner()
     expect([1, 2].map((node) => count.addTentative!(node, "a"))).toEqual([undefined, undefined])
-    expect(count.addTentative!(3, "a")).toEqual({ answer: "a" })
+    expect(count.addTentative!(3, "a")).toEqual({ result: "a" })
     const finals = sooner()
     for (const node of [1, 2]) expect(finals.addTentative!(node, "b")).toBeUndefined()
     expect(finals.add(3, "a")).toBeUndefined()
-    expect(finals.add(4, "a")).toEqual({ answer: "a" })
+    expect(finals.add(4, "a")).toEqual({ result: "a" })
   })
 
   it("counts a node once: its final reply, or its latest tentative one", () => {
@@ -118,14 +118,14 @@ describe("matching with tentative replies", () => {
     expect(count.addTentative!(1, "b")).toBeUndefined()
     expect(count.addTentative!(3, "a")).toBeUndefined()
     // Nodes 1 and 4 reply b tentatively, node 2 finally.
-    expect(count.addTentative!(4, "b")).toEqual({ answer: "b" })
+    expect(count.addTentative!(4, "b")).toEqual({ result: "b" })
     expect(count.addTentative!(3, "b")).toBeUndefined()
   })
 
   it("a final reply counts with the tentative ones of others", () => {
     const count = sooner()
     for (const node of [1, 2]) expect(count.addTentative!(node, "a")).toBeUndefined()
-    expect(count.add(3, "a")).toEqual({ answer: "a" })
+    expect(count.add(3, "a")).toEqual({ result: "a" })
   })
 
   it("f faulty nodes and one tentative reply of a correct node make no quorum", () => {
@@ -135,7 +135,7 @@ describe("matching with tentative replies", () => {
     expect(count.canSucceed(NodeSet.of(4, [0, 1, 2, 3]))).toBe(true)
     expect(count.addTentative!(2, "truth")).toBeUndefined()
     expect(count.addTentative!(3, "truth")).toBeUndefined()
-    expect(count.addTentative!(4, "truth")).toEqual({ answer: "truth" })
+    expect(count.addTentative!(4, "truth")).toEqual({ result: "truth" })
   })
 
   it("a reply whose key throws does not count, nor does the node's earlier one", () => {
@@ -147,7 +147,7 @@ describe("matching with tentative replies", () => {
     for (const node of [1, 2]) count.addTentative!(node, "a")
     expect(count.addTentative!(2, "bad")).toBeUndefined()
     expect(count.addTentative!(3, "a")).toBeUndefined()
-    expect(count.addTentative!(4, "a")).toEqual({ answer: "a" })
+    expect(count.addTentative!(4, "a")).toEqual({ result: "a" })
   })
 
   it("other policies never see them", () => {
