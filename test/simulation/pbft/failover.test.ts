@@ -4,6 +4,8 @@ import { describe, expect, it } from "vitest"
 import { makeClient } from "../../../apps/pbft/client.ts"
 import { store } from "../../../apps/pbft/store.ts"
 import { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
+import type { SimNetwork } from "../../../src/testing/simulator/network/simNetwork.ts"
+import { TIMELY_MS } from "../../../src/testing/simulator/run/recovery.ts"
 import type { ScriptContext } from "../../../src/testing/simulator/run/simulateOptions.ts"
 import {
   CHECKPOINT_EVERY,
@@ -32,7 +34,13 @@ const afterViewChanges = (
 ): string | undefined => {
   let parts: ScriptContext
   const client = Effect.andThen(firstCall, () => scenario(parts))
-  const script = (given: ScriptContext): void => void (parts = given)
+  const script = (given: ScriptContext): void => {
+    parts = given
+    // The failover bound assumes a timely network and timely disks.
+    const { timing } = parts.world.network as SimNetwork
+    Object.assign(timing, { delayMsMax: TIMELY_MS, slowPerMille: 0 })
+    for (const node of parts.nodes) node.limitDiskLatency(TIMELY_MS)
+  }
   return runScenario({ protocol: slowStart, clients: [client], script, scriptMs: 30_000 }, handlers)
     .reason
 }
