@@ -93,7 +93,7 @@ describe("checkpoints", () => {
     ["answers", BRACHA, forgetful("final"), 19],
     ["sessions", BRACHA, forgetful("session"), 23],
     ["phase messages", BRACHA, forgetful("phase"), 19],
-    // src/server/restart.checkpoint.test.ts has the state of the protocol.
+    // src/server/restart.checkpoint.slow.test.ts has the state of the protocol.
     ["the application's state", COUNTER, forgetful("installed"), 1]
   ])("that forget %s are found", (_, options, decorate, first) => {
     expect(findFirstFailure({ ...options, decorate }, 400, first)?.failure).toBeDefined()
