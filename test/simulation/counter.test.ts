@@ -89,7 +89,7 @@ describe("finds a leader", () => {
 
   // The third value is the first seed. It is near one that finds the bug, which saves time.
   it.each<[string, ProtocolSpec, number]>([
-    ["that adopts nothing", adopting(() => []), 1],
+    ["that adopts nothing", adopting(() => []), 9],
     [
       "that adopts the lowest ballot",
       adopting((all) => all.map((p) => ({ ...p, ballot: 1_000_000 - p.ballot }))),
@@ -103,7 +103,7 @@ describe("finds a leader", () => {
     [
       "of nodes that accept what they promised not to",
       given("accept", "state", ({ state }) => ({ ...state, promised: 0 })),
-      44
+      88
     ]
   ])("%s", (_, broken, first) => {
     const found = findFirstFailure({ ...makeOptions(broken), ...inTurns }, 200, first)

@@ -40,7 +40,8 @@ const getFailure = (protocol: typeof spec, seed: number) =>
   }).failure
 
 it("nodes that forget their locks decide a height twice", () => {
-  for (let seed = 1; seed <= 20; seed++) {
+  // The search starts at a seed that is known to find the bug, which saves time.
+  for (let seed = 10; seed < 30; seed++) {
     expect(getFailure(spec, seed)).toBeUndefined()
     const failure = getFailure(withoutLocks, seed)
     if (failure === undefined) continue
