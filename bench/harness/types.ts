@@ -1,6 +1,7 @@
 /** The types of benchmarks. Each benchmark has a file of its own; registry.ts lists them. */
-import type { Benchmark } from "quorate/platform-node"
+
 import type { Sites } from "quorate/testing"
+import type { LoadMeasurement, Operation } from "#internal/platform-node"
 
 /**
  * `tcp`: links without HTTP/2.
@@ -64,7 +65,7 @@ export interface ClusterSettings extends Settings {
 }
 
 export interface Client {
-  readonly operation: Benchmark.Operation
+  readonly operation: Operation
   readonly close: () => Promise<void>
 }
 
@@ -111,7 +112,7 @@ export interface LocalBench extends BenchBase {
 export type Bench = ClusterBench | LocalBench
 
 /** The result of a run. */
-export interface Measurement extends Benchmark.Measurement {
+export interface Measurement extends LoadMeasurement {
   /** CPU time during the measurement: of the client, and of all nodes. */
   readonly cpuUs: { readonly client: number; readonly nodes: number }
   /** Memory of a node at the end, or of the process that has all of them. */

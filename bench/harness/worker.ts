@@ -8,7 +8,7 @@ import { Session } from "node:inspector/promises"
 import { join } from "node:path"
 import { createInterface } from "node:readline"
 import { setTimeout as sleep } from "node:timers/promises"
-import { Benchmark } from "quorate/platform-node"
+import { LoadGenerator, type LoadMeasurement } from "#internal/platform-node"
 import { loadBench } from "./registry.ts"
 import type { Client, ClusterBench, ClusterSettings, Measurement } from "./types.ts"
 import { type ResourceUsage, readOwnUsage, readProcessUsage } from "./usage.ts"
@@ -33,7 +33,7 @@ export type FromWorker =
   | { readonly kind: "ready" }
   | ({ readonly kind: "usage" } & ResourceUsage)
   | { readonly kind: "profiled" }
-  | ({ readonly kind: "measured" } & Benchmark.Measurement & Pick<Measurement, "warm">)
+  | ({ readonly kind: "measured" } & LoadMeasurement & Pick<Measurement, "warm">)
   | { readonly kind: "failed"; readonly reason: string }
 
 const STOP_MS_MAX = 1_000
@@ -54,7 +54,7 @@ const fail = (thrown: unknown): void => {
   })
 }
 
-let load: Benchmark.LoadGenerator | undefined
+let load: LoadGenerator | undefined
 let warm = false
 let settings: ClusterSettings | undefined
 /** The node, if it runs in a process of its own. */
@@ -77,7 +77,7 @@ const startLoad = async (bench: ClusterBench, given: ClusterSettings): Promise<v
     await client?.close()
     client = await bench.client(given)
   }
-  load = new Benchmark.LoadGenerator(given, client.operation)
+  load = new LoadGenerator(given, client.operation)
   if (settings === undefined) warm = await load.warmUp()
   await load.settle()
 }

@@ -5,7 +5,7 @@
  */
 import { setFlagsFromString } from "node:v8"
 import { runInNewContext } from "node:vm"
-import { Benchmark } from "quorate/platform-node"
+import { LatencyHistogram } from "#internal/platform-node"
 import { LIMITS } from "../../src/base/limits.ts"
 import { makeQuorumSystem, type QuorumSystem } from "../../src/quorum/QuorumSystem.ts"
 import { Engine } from "../../src/server/engine.ts"
@@ -191,7 +191,7 @@ const run = (settings: Settings): Measurement => {
 class StepLoop {
   private readonly group: Group
   private readonly inflight: number
-  private durations = new Benchmark.LatencyHistogram()
+  private durations = new LatencyHistogram()
   private messages = 0
   private instances = 0
   private sent = 0
@@ -211,7 +211,7 @@ class StepLoop {
   }
 
   forget(): void {
-    this.durations = new Benchmark.LatencyHistogram()
+    this.durations = new LatencyHistogram()
     this.messages = this.instances = this.elapsedNs = this.cpuUs = 0
   }
 

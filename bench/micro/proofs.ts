@@ -4,7 +4,7 @@
  * machine. An operation is one message, signed and verified by one receiver. Then it measures
  * reliable broadcasts among four processes, with signatures and without.
  */
-import { Benchmark } from "quorate/platform-node"
+import { LatencyHistogram } from "#internal/platform-node"
 import { makeSigner, nodeVerifier, verify } from "../../src/platform-node/keys/nodeKeys.ts"
 import { isSameJob } from "../../src/replica/signing/verifiedCache.ts"
 import { buildMerkleBatch, toRootJob } from "../../src/wire/merkleBatch.ts"
@@ -129,7 +129,7 @@ class SignatureBench {
   private readonly check = new Stopwatch()
   private readonly signHere = new Stopwatch()
   private readonly checkHere = new Stopwatch()
-  private readonly durations = new Benchmark.LatencyHistogram()
+  private readonly durations = new LatencyHistogram()
   private index = 0
   private messages = 0
   private beforeUs = 0

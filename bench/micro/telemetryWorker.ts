@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from "node:timers/promises"
 import { Effect, Layer, Tracer } from "effect"
 import { Quorum, Telemetry } from "quorate"
-import { Benchmark } from "quorate/platform-node"
+import { LoadGenerator } from "#internal/platform-node"
 import { Bench as Service } from "../../gen/bench/v1/bench_quorate.ts"
 import { connect, serve, writeGroup } from "../harness/quorate.ts"
 import type { Client, ClusterSettings, Measurement } from "../harness/types.ts"
@@ -80,7 +80,7 @@ const startGroup = async (
 
 const runRound = async (place: number, ms: number): Promise<Round> => {
   const { client, settings } = groups[place]!
-  const load = new Benchmark.LoadGenerator({ ...settings, warmupSeconds: 0 }, client.operation)
+  const load = new LoadGenerator({ ...settings, warmupSeconds: 0 }, client.operation)
   const before = readOwnUsage()
   const spansBefore = spans
   void load.warmUp()

@@ -5,7 +5,7 @@
 import { once } from "node:events"
 import { createInterface } from "node:readline"
 import { text } from "node:stream/consumers"
-import { Benchmark } from "quorate/platform-node"
+import { LatencyHistogram } from "#internal/platform-node"
 import { type Host, type Hosts, shellQuote, spawnOnHost, withHosts } from "../harness/hosts.ts"
 import type { LocalBench, Measurement, Settings } from "../harness/types.ts"
 
@@ -129,7 +129,7 @@ const checkLeader = (log: string, wanted: string): void => {
 }
 
 const parseSwiftPaxosLog = (log: string): Measurement => {
-  const durations = new Benchmark.LatencyHistogram()
+  const durations = new LatencyHistogram()
   for (const [, ms] of log.matchAll(/ latency ([\d.]+)/g)) durations.add(Number(ms) * 1e6)
   if (durations.count < PUTS)
     throw new Error(`a client of swiftpaxos has ended: ${log.slice(-300)}`)
@@ -193,5 +193,5 @@ const parseHotstuffOutput = (output: string, warmupSeconds: number): Measurement
   const operations = measured.reduce((sum, { count }) => sum + count, 0)
   if (operations === 0) throw new Error("hotstuff has answered no call: set --seconds higher")
   const elapsedUs = 1000 * (measured.at(-1)!.endMs - warmup!.endMs)
-  return { ...NO_USAGE, ...new Benchmark.LatencyHistogram().latencies(), operations, elapsedUs }
+  return { ...NO_USAGE, ...new LatencyHistogram().latencies(), operations, elapsedUs }
 }

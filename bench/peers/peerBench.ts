@@ -10,7 +10,7 @@ import { mkdtemp } from "node:fs/promises"
 import { join } from "node:path"
 import { createInterface } from "node:readline"
 import { fileURLToPath } from "node:url"
-import { Benchmark } from "quorate/platform-node"
+import { LatencyHistogram, warmUp } from "#internal/platform-node"
 import { findFreeAddresses } from "../../tools/lib/freePorts.ts"
 import { DATA_ROOTS, SIGNALS } from "../harness/cluster.ts"
 import type { LocalBench, Measurement, Settings } from "../harness/types.ts"
@@ -133,13 +133,13 @@ const measure = async (
   const lines = createInterface(client.stdout!)[Symbol.asyncIterator]()
   // A client that has ended says why on its standard error.
   client.stdin!.on("error", () => {})
-  const warm = await Benchmark.warmUp(settings, async (inflight) => {
+  const warm = await warmUp(settings, async (inflight) => {
     client.stdin!.write(`${inflight}\n`)
     const { value, done } = await lines.next()
     if (done) throw new Error("the client ended before it measured")
     return Number(value)
   })
-  const durations = new Benchmark.LatencyHistogram()
+  const durations = new LatencyHistogram()
   const before = usages()
   let after: ReadonlyArray<ResourceUsage> | undefined
   client.stdin!.write("measure\n")

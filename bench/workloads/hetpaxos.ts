@@ -1,6 +1,7 @@
 /** Measures Heterogeneous Paxos: the log of four nodes, and its rules alone. */
-import { Benchmark } from "quorate/platform-node"
+
 import { Attack } from "quorate/testing"
+import { LatencyHistogram } from "#internal/platform-node"
 import { makeClient } from "../../apps/hetpaxos/client.ts"
 import type { LearnerGraph } from "../../apps/hetpaxos/learnerGraph.ts"
 import { log } from "../../apps/hetpaxos/log.ts"
@@ -61,7 +62,7 @@ const GRAPH: LearnerGraph = {
 /** Four acceptors promise and vote in one ballot after the other. The first one is measured. */
 const runRules = (): Measurement => {
   const slots = Array.from({ length: NODES }, (_, self) => makeSlot(GRAPH, self))
-  const durations = new Benchmark.LatencyHistogram()
+  const durations = new LatencyHistogram()
   const partsNs: Array<number> = []
   let messages = 0
   const send = (draft: Draft | undefined): void => {

@@ -2,4 +2,11 @@
 export * as Backup from "./Backup.ts"
 export * as CommandLine from "./CommandLine.ts"
 export { makeConnectTransport } from "./http2/connectTransport.ts"
+export {
+  LatencyHistogram,
+  LoadGenerator,
+  type Measurement as LoadMeasurement,
+  type Operation,
+  warmUp
+} from "./loadGenerator.ts"
 export { readDebug } from "./readDebug.ts"

@@ -1,14 +1,12 @@
 /** Load: what is measured, and when. */
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
+import { LatencyHistogram, LoadGenerator, warmUp } from "#internal/platform-node"
 import { Benchmark } from "../../src/platform-node/index.ts"
 
 it("counts the calls that were due, and waits for them", async () => {
   const ends: Array<(failed: boolean) => void> = []
-  const loop = new Benchmark.LoadGenerator(
-    { inflight: 2, warmupSeconds: 1 },
-    (done) => void ends.push(done)
-  )
+  const loop = new LoadGenerator({ inflight: 2, warmupSeconds: 1 }, (done) => void ends.push(done))
   void loop.warmUp()
   assert.lengthOf(ends, 64)
   loop.startMeasuring()
@@ -27,10 +25,7 @@ it("counts the calls that were due, and waits for them", async () => {
 
 it("settles once earlier calls have ended, and takes its time from those that count", async () => {
   const ends: Array<(failed: boolean) => void> = []
-  const loop = new Benchmark.LoadGenerator(
-    { inflight: 2, warmupSeconds: 1 },
-    (done) => void ends.push(done)
-  )
+  const loop = new LoadGenerator({ inflight: 2, warmupSeconds: 1 }, (done) => void ends.push(done))
   let isSettled = false
   const settled = loop.settle().then(() => (isSettled = true))
   assert.lengthOf(ends, 2)
@@ -54,20 +49,20 @@ it("warms up with many calls, then with those asked for, until as many end as be
     asked.push(inflight)
     return performance.now()
   }
-  assert.isTrue(await Benchmark.warmUp(options, even))
+  assert.isTrue(await warmUp(options, even))
   assert.deepStrictEqual([...new Set(asked)], [64, 1])
-  assert.isFalse(await Benchmark.warmUp(options, () => 0))
+  assert.isFalse(await warmUp(options, () => 0))
 })
 
 it("refuses a load without calls", () => {
   const make = (options: object) => () =>
-    new Benchmark.LoadGenerator({ inflight: 1, warmupSeconds: 1, ...options }, () => {})
+    new LoadGenerator({ inflight: 1, warmupSeconds: 1, ...options }, () => {})
   assert.throws(make({ inflight: 0 }), /1 or more/)
   assert.throws(make({ ratePerSec: 0 }), /above 0/)
 })
 
 it("durations are exact to a thousandth", () => {
-  const durations = new Benchmark.LatencyHistogram()
+  const durations = new LatencyHistogram()
   for (let us = 1; us <= 10_000; us++) durations.add(us * 1000)
   const { meanUs, p50Us, p99Us, p999Us, maxUs } = durations.latencies()
   for (const [found, expected] of [

@@ -1,0 +1,246 @@
+/** Generates closed-loop or open-loop load, and records the latency of each call. */
+import { createHistogram, performance } from "node:perf_hooks"
+import { setTimeout as sleep } from "node:timers/promises"
+
+/** Calls that an open loop has under way at most. Further ones fail. */
+const IN_FLIGHT_MAX = 50_000
+const NS_PER_MS = 1e6
+
+export interface Latencies {
+  readonly meanUs: number
+  readonly p50Us: number
+  readonly p99Us: number
+  readonly p999Us: number
+  readonly maxUs: number
+}
+
+/** Records durations. Percentiles have three significant digits; the mean and maximum are exact. */
+export class LatencyHistogram {
+  private readonly histogram = createHistogram({ figures: 3 })
+  private maxNs = 0
+  private sumNs = 0
+
+  get count(): number {
+    return this.histogram.count
+  }
+
+  add(ns: number): void {
+    // The histogram accepts only positive integers.
+    this.histogram.record(Math.max(1, Math.round(ns)))
+    this.maxNs = Math.max(this.maxNs, ns)
+    this.sumNs += ns
+  }
+
+  latencies(): Latencies {
+    const us = (percentile: number) =>
+      Math.min(this.maxNs, this.histogram.percentile(percentile)) / 1000
+    const [meanUs, maxUs] = [this.sumNs / Math.max(1, this.count) / 1000, this.maxNs / 1000]
+    return { meanUs, p50Us: us(50), p99Us: us(99), p999Us: us(99.9), maxUs }
+  }
+}
+
+/** Starts a call. Calls `done` once, and not within this call unless it failed. */
+export type Operation = (done: (failed: boolean) => void) => void
+
+export interface LoopOptions {
+  /** A closed loop: so many calls are under way, and each that ends starts the next. */
+  readonly inflight: number
+  /** An open loop instead: so many calls begin in a second, whether earlier ones have ended. */
+  readonly ratePerSec?: number | undefined
+  /** The warm-up lasts so long at least, and six times as long at most. */
+  readonly warmupSeconds: number
+}
+
+/** Calls that the warm-up has under way at first, so that V8 soon compiles what runs often. */
+const WARMUP_INFLIGHT = 64
+const WARMUP_FACTOR_MAX = 6
+/** The last part of the warm-up has no more calls under way than asked for. */
+const SETTLE_FRACTION = 0.25
+const STEADY_TOLERANCE = 0.05
+
+/** How many calls have ever ended, and when that was. */
+type Sample = readonly [ended: number, ms: number]
+
+/**
+ * Whether the last quarter of the time had as many calls as the one before, to 5 %. Two seconds
+ * would say little: a program in Java becomes faster for a minute, but by less than 5 % in each.
+ */
+const isSteady = (samples: ReadonlyArray<Sample>): boolean => {
+  const quarter = samples.length >> 2
+  const rate = (to: number): number => {
+    const [[ended, ms], [endedBefore, msBefore]] = [samples.at(to)!, samples.at(to - quarter)!]
+    return (ended - endedBefore) / (ms - msBefore)
+  }
+  return quarter > 0 && Math.abs(rate(-1) - rate(-1 - quarter)) < STEADY_TOLERANCE * rate(-1)
+}
+
+/**
+ * Warms up a program, with at least 64 calls under way until their number is steady, and then with
+ * `inflight`. `load` gets the number of calls that are to be under way, and returns how many have
+ * ended so far. Returns whether the load became steady.
+ */
+export const warmUp = async (
+  { inflight, warmupSeconds }: LoopOptions,
+  load: (inflight: number) => number | Promise<number>
+): Promise<boolean> => {
+  const sample = async (): Promise<Sample> => [
+    await load(Math.max(inflight, WARMUP_INFLIGHT)),
+    performance.now()
+  ]
+  const samples = [await sample()]
+  for (;;) {
+    await sleep(1000 * Math.min(1, warmupSeconds / 8))
+    samples.push(await sample())
+    const seconds = (samples.at(-1)![1] - samples[0]![1]) / 1000
+    const steady = isSteady(samples)
+    const times = steady ? 1 : WARMUP_FACTOR_MAX
+    if (seconds < (times - SETTLE_FRACTION) * warmupSeconds) continue
+    await load(inflight)
+    await sleep(1000 * SETTLE_FRACTION * warmupSeconds)
+    return steady
+  }
+}
+
+/** Starts calls in a closed or an open loop. `run` is easier to use. */
+export class LoadGenerator {
+  private readonly operation: Operation
+  private readonly options: LoopOptions
+  private durations = new LatencyHistogram()
+  /** Calls count that are due between these times. */
+  private fromMs = Number.POSITIVE_INFINITY
+  private toMs = Number.POSITIVE_INFINITY
+  private pendingMeasured = 0
+  private stopped = false
+  private pending = 0
+  private inflight = 0
+  private completed = 0
+  /** Failed calls, including those of the warm-up: after a failure the figures mean little. */
+  private errors = 0
+  private waiters: Array<() => void> = []
+
+  constructor(options: LoopOptions, operation: Operation) {
+    const { inflight, ratePerSec = 1 } = options
+    if (!(inflight >= 1 && ratePerSec > 0))
+      throw new RangeError("a load needs an `inflight` of 1 or more, and a `ratePerSec` above 0")
+    this.options = options
+    this.operation = operation
+  }
+
+  /** Starts calls that do not count yet. Returns whether their number became steady. */
+  warmUp(): Promise<boolean> {
+    return warmUp(this.options, (inflight) => {
+      this.setConcurrency(inflight)
+      return this.completed
+    })
+  }
+
+  /**
+   * Starts calls without a warm-up, or goes on after one. Resolves once the calls so far have
+   * ended, and `inflight` more. Among continents, the last 64 calls of a warm-up take a second.
+   */
+  settle(): Promise<void> {
+    const { inflight } = this.options
+    const enough = this.completed + this.pending + inflight
+    this.setConcurrency(inflight)
+    return this.waitUntil(() => this.completed >= enough)
+  }
+
+  /** Counts calls that are due from now on. */
+  startMeasuring(): void {
+    this.durations = new LatencyHistogram()
+    this.fromMs = performance.now()
+    this.toMs = Number.POSITIVE_INFINITY
+  }
+
+  /** Resolves once a call has ended that counts: without one there are no figures. */
+  waitForSample(): Promise<void> {
+    return this.waitUntil(() => this.durations.count + this.errors > 0)
+  }
+
+  /**
+   * Waits for the calls that count: the slowest ones end last. Further calls go on until `stop`, so
+   * that no process is idle meanwhile.
+   */
+  async finishMeasuring(): Promise<Measurement> {
+    this.toMs = performance.now()
+    await this.waitUntil(() => this.pendingMeasured === 0)
+    const { errors, durations, options } = this
+    const [operations, latencies] = [durations.count, durations.latencies()]
+    const isClosed = options.ratePerSec === undefined && operations > 0
+    const elapsedUs = isClosed
+      ? (operations * latencies.meanUs) / options.inflight
+      : (this.toMs - this.fromMs) * 1000
+    return { operations, errors, elapsedUs, ...latencies }
+  }
+
+  /** Starts no more calls, and waits for the running ones. */
+  stop(): Promise<void> {
+    this.stopped = true
+    return this.waitUntil(() => this.pending === 0)
+  }
+
+  private async waitUntil(holds: () => boolean): Promise<void> {
+    while (!holds()) await new Promise<void>((resolve) => this.waiters.push(resolve))
+  }
+
+  private setConcurrency(inflight: number): void {
+    const { ratePerSec } = this.options
+    const hasBegun = this.inflight > 0
+    this.inflight = inflight
+    if (ratePerSec === undefined) for (let i = this.pending; i < inflight; i++) this.next()
+    else if (!hasBegun) this.openLoop(ratePerSec)
+  }
+
+  private next(): void {
+    if (this.stopped || this.pending >= this.inflight) return
+    this.run(performance.now(), () => this.next())
+  }
+
+  /** Calls are due at fixed times, from which their latency counts. */
+  private openLoop(ratePerSec: number): void {
+    const beganMs = performance.now()
+    let begun = 0
+    const turn = () => {
+      if (this.stopped) return
+      const due = Math.floor(((performance.now() - beganMs) * ratePerSec) / 1000)
+      for (; begun < due; begun++) {
+        if (this.pending < IN_FLIGHT_MAX)
+          this.run(beganMs + ((begun + 1) * 1000) / ratePerSec, undefined)
+        else this.errors++
+      }
+      setTimeout(turn, 1)
+    }
+    turn()
+  }
+
+  private run(dueMs: number, then: (() => void) | undefined): void {
+    const counts = dueMs >= this.fromMs && dueMs < this.toMs
+    let within = true
+    this.pending++
+    if (counts) this.pendingMeasured++
+    this.operation((failed) => {
+      this.pending--
+      this.completed++
+      if (counts) this.pendingMeasured--
+      if (failed) this.errors++
+      else if (counts) this.durations.add((performance.now() - dueMs) * NS_PER_MS)
+      if (this.waiters.length > 0) for (const resolve of this.waiters.splice(0)) resolve()
+      // A call that fails at once must neither recurse nor block the event loop.
+      if (then !== undefined) within || failed ? setImmediate(then) : then()
+    })
+    within = false
+  }
+}
+
+export interface Measurement extends Latencies {
+  /** Calls that were due in the measured time, and have ended well. */
+  readonly operations: number
+  /** Failed calls, including those of the warm-up. */
+  readonly errors: number
+  /**
+   * The time of these calls. In a closed loop that is the sum of their latencies, divided by
+   * `inflight`. Calls that end together each 0.8 s begin three or four times in 3 s, so these 3 s
+   * would make the throughput wrong by up to a fifth.
+   */
+  readonly elapsedUs: number
+}
