@@ -45,7 +45,7 @@ const status: On<"status"> = ({ state, self, system, lanes: { slots }, reply }) 
     version: VERSION
   })
 
-/** The parts of the protocol, also for variants: see bench/workloads/variants.ts. */
+/** Returns the parts of the protocol, from which benchmarks also build variants. */
 export const makePaxosParts = <State, Op extends DescMessage, Res extends DescMessage>(
   application: StateMachine.StateMachine<State, Op, Res>
 ) => ({

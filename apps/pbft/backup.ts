@@ -56,7 +56,7 @@ const download = Effect.fnUntraced(function* (node: NodeId, wanted: Snapshot) {
     Stream.runCollect,
     Effect.timeout(`${TIMEOUT_SECONDS_MIN + Math.ceil(length / BYTES_PER_SECOND_MIN)} seconds`)
   )
-  const state = new Uint8Array(Buffer.concat(parts))
+  const state: Uint8Array = new Uint8Array(Buffer.concat(parts))
   if (Buffer.compare(Backup.computeStateDigest(state), digest) !== 0)
     return yield* new DigestMismatchError({ message: `node ${node} gave bytes of another state` })
   return { service: Pbft.descriptor.typeName, lane: "slots", index, state }

@@ -1,6 +1,6 @@
 /**
  * All error codes. `proto/quorate/v1/error.proto` has the same numbers. With `retry` the client
- * tries the call again until its deadline (src/client/retries.ts). Without it the code is the
+ * tries the call again until its deadline. Without it the code is the
  * node's final answer.
  */
 export const ERROR_CODES = {

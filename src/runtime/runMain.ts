@@ -26,7 +26,7 @@ const EXIT_INTERRUPTED = 130
 /**
  * Runs a program. SIGTERM or SIGINT interrupts it: its scopes close, and nodes stop gracefully. A
  * second signal ends the process at once. A program whose output nobody reads goes on. Variables of
- * the process turn on logs in JSON, and traces: see docs/do/observe.md.
+ * the process turn on logs in JSON, and traces.
  *
  * Exit codes: 0, or the program's own `process.exitCode`, when it ends and after SIGTERM; 130 after
  * SIGINT; 1 after a failure. Standard error gets the failure: as one line if it is

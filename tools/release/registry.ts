@@ -1,9 +1,19 @@
 /** A registry on this machine. It has Quorate's packages, and gets all others from that of npm. */
 import { spawn } from "node:child_process"
-import { mkdirSync, readdirSync, writeFileSync } from "node:fs"
-import { join } from "node:path"
+import {
+  globSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  writeFileSync
+} from "node:fs"
+import { tmpdir } from "node:os"
+import { dirname, join } from "node:path"
 import { setTimeout as sleep } from "node:timers/promises"
 import { findFreePorts } from "../lib/freePorts.ts"
+import { rewriteLinks } from "./links.ts"
 import { ROOT, sh } from "./shell.ts"
 
 const repoShell = { cwd: ROOT, env: process.env }
@@ -15,7 +25,26 @@ export const pack = async (folder: string): Promise<ReadonlyArray<string>> => {
     `npm pack --workspaces --include-workspace-root --pack-destination '${folder}'`,
     repoShell
   )
-  return readdirSync(folder).map((name) => join(folder, name))
+  const archives = readdirSync(folder).map((name) => join(folder, name))
+  for (const archive of archives) await rewritePages(archive)
+  return archives
+}
+
+/** Repacks an archive with links that work outside the repository. */
+const rewritePages = async (archive: string): Promise<void> => {
+  const cwd = mkdtempSync(join(tmpdir(), "quorate-pack-"))
+  const shell = { ...repoShell, cwd }
+  await sh(`tar -xzf '${archive}' --strip-components 1`, shell)
+  const { name, version, repository } = JSON.parse(readFileSync(join(cwd, "package.json"), "utf8"))
+  const origin = {
+    repository: repository?.url.replace(/^git\+|\.git$/g, ""),
+    tag: `v${version}`,
+    directory: name === "quorate" ? "." : `packages/${name}`
+  }
+  for (const page of globSync("*.md", { cwd }).map((file) => join(cwd, file)))
+    writeFileSync(page, rewriteLinks(readFileSync(page, "utf8"), origin))
+  await sh(`npm pack --ignore-scripts --pack-destination '${dirname(archive)}'`, shell)
+  rmSync(cwd, { recursive: true })
 }
 
 export interface Registry {

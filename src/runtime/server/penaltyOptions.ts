@@ -5,7 +5,7 @@ import type { Evidence as Kept } from "../../wire/messages/signedMessage.ts"
 import { toSignedMessage } from "../../wire/messages/signedMessage.ts"
 import type { Evidence } from "../protocol/Proof.ts"
 
-/** docs/reference/options.md explains the values. */
+/** Configures rate limiting and peer banning. The options reference lists the defaults. */
 export interface PenaltyConfig extends Partial<PenaltyPolicy> {
   /** Called for each member that sent two values where it may send one. It must not throw. */
   readonly onEvidence?: (evidence: Evidence) => void

@@ -1,6 +1,6 @@
 /**
  * Event log, metrics and traces of nodes and clients: all off until a layer of this module, of
- * `quorate/platform-node` or of an exporter turns them on. docs/do/observe.md has examples.
+ * `quorate/platform-node` or of an exporter turns them on.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"

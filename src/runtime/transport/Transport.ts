@@ -39,13 +39,13 @@ export interface UnaryCall {
   readonly body: Uint8Array
   /** Milliseconds that the caller waits; 0: unknown. */
   readonly deadlineMs: number
-  /** The caller's address for quotas, as src/link/admission.ts names it. Absent: unknown. */
+  /** The caller's address for quotas. Absent: unknown. */
   readonly address?: string | undefined
   /** `oneWay`: the call gets no reply, so it needs no ids. `undefined`: a plain client calls. */
   readonly ids: UnaryIds | "oneWay" | undefined
   /** The trace context of the caller, if it traces this call. */
   readonly trace?: Uint8Array | undefined
-  /** Encoded (src/base/metadata.ts). Absent: none. */
+  /** The encoded metadata of the call, if any. */
   readonly metadata?: Uint8Array | undefined
 }
 export interface UnaryReply {

@@ -26,13 +26,12 @@ export type Rules<Run = HandlerFunction> = Run | ReadonlyArray<Run>
 /** By the name of a quorum: those of `system`, and those that `system.named` takes. */
 export type RulesByQuorum<Run = HandlerFunction> =
   | Rules<Run>
-  | {
+  | ({
       readonly quorum?: Rules<Run>
       readonly oneCorrect?: Rules<Run>
       readonly blocking?: Rules<Run>
       readonly all?: Rules<Run>
-      readonly [named: string]: Rules<Run>
-    }
+    } & { readonly [named: string]: Rules<Run> })
 /** What a phase does, and upon what. `Part`: the result of `agreeOn`. */
 export interface PhaseSpec<
   Message = any,

@@ -22,7 +22,7 @@ import { FreshInstall } from "../../../tools/release/quickstart.ts"
 import { pack, publish } from "../../../tools/release/registry.ts"
 import { sh } from "../../../tools/release/shell.ts"
 import { checkLinks } from "../../repository/checkTidy.ts"
-import { readSource } from "../../repository/sources.ts"
+import { ENTRY_POINTS, readSource } from "../../repository/sources.ts"
 import { execute } from "../../support/processes.ts"
 
 const folder = mkdtempSync(join(tmpdir(), "quorate-release-"))
@@ -40,6 +40,7 @@ const newcomer = new FreshInstall({
   home: join(folder, "home")
 })
 const project = join(newcomer.shell.cwd, "my-protocol")
+const installed = join(project, "node_modules/quorate")
 const inProject = (commands: string) => sh(commands, { ...newcomer.shell, cwd: project })
 
 it("a newcomer has a green test of a service, and books a seat", () => newcomer.service())
@@ -61,15 +62,54 @@ it("the packages have nothing that publint or the types object to", async () => 
   await execute("npx", ["attw", archives.at(-1)!, "--profile", "esm-only"])
 })
 
+it("the package contains only the build, Quorate's protos and its top-level pages", () => {
+  const files = globSync("**/*", { cwd: installed }).filter((path) =>
+    statSync(join(installed, path)).isFile()
+  )
+  const others = files.filter((path) => !/^(dist|proto\/quorate\/v1)\//.test(path))
+  expect(others.toSorted()).toEqual(["CHANGELOG.md", "LICENSE", "README.md", "package.json"])
+  const built = files.filter((path) => path.startsWith("dist/"))
+  expect(built.filter((path) => /\.test\./.test(path) || !/\.(c?js|d\.ts)$/.test(path))).toEqual([])
+})
+
+it("#internal imports resolve inside the package, but not from a user's project", async () => {
+  const load = (specifier: string) => `node --input-type=module -e 'import "${specifier}"'`
+  const internal = ["runtime", "platform-node", "testing"].map((name) => load(`#internal/${name}`))
+  await sh(internal.join("\n"), { ...newcomer.shell, cwd: installed })
+  await expect(inProject(internal[0]!)).rejects.toThrow("ERR_PACKAGE_IMPORT_NOT_DEFINED")
+})
+
+/** Returns the errors in the declarations of all entry points, without `skipLibCheck`. */
+const checkDeclarations = async (tsc: string): Promise<ReadonlyArray<string>> => {
+  const imports = [...ENTRY_POINTS.keys()].map((entry, i) => `export * as m${i} from "${entry}"`)
+  writeFileSync(join(project, "entryPoints.ts"), imports.join("\n"))
+  const compilerOptions = { module: "nodenext", target: "esnext", strict: true, types: ["node"] }
+  const config = { compilerOptions, files: ["entryPoints.ts"] }
+  writeFileSync(join(project, "declarations.json"), JSON.stringify(config))
+  const output = await inProject(`${tsc} -p declarations.json --noEmit --pretty false || true`)
+  return output.split("\n").filter((line) => line !== "")
+}
+
+it("the declarations compile without skipLibCheck on the current TypeScript", async () => {
+  expect(await checkDeclarations("npx tsc")).toEqual([])
+})
+
+it("the declarations compile on TypeScript 5.6, except for those of the peers", async () => {
+  await inProject("npm install --prefix ../typescript-5.6 typescript@5.6.3")
+  const errors = await checkDeclarations("../typescript-5.6/node_modules/.bin/tsc")
+  // Both peers give Uint8Array a type argument, which requires TypeScript 5.7.
+  const peerError = /^node_modules\/(effect|@bufbuild\/protobuf)\/.* 'Uint8Array' is not generic/
+  expect(errors.filter((line) => !peerError.test(line))).toEqual([])
+})
+
 it("whoever reads the pages in the package can follow their links", () => {
-  const installed = join(project, "node_modules/quorate")
   const read = (path: string): string | undefined => {
     const at = join(installed, path)
     if (!existsSync(at)) return undefined
     return statSync(at).isFile() ? readFileSync(at, "utf8") : ""
   }
   const pages = globSync("**/*.md", { cwd: installed })
-  expect(pages.length).toBeGreaterThan(50)
+  expect(pages.toSorted()).toEqual(["CHANGELOG.md", "README.md"])
   expect(pages.flatMap((path) => checkLinks({ path, text: read(path)! }, read))).toEqual([])
 })
 
@@ -87,10 +127,10 @@ const measureMegabytes = (cwd: string): number =>
   globSync("**/*", { cwd }).reduce((sum, path) => sum + statSync(join(cwd, path)).size, 0) / 1e6
 
 // docs/reference/limits.md has these limits.
-it("it takes less than 14 MB, and 110 MB with all that it needs", () => {
+it("it takes less than 5 MB, and 110 MB with all that it needs", () => {
   const all = join(newcomer.shell.cwd, "all/lib/node_modules")
-  const sizes = [join(project, "node_modules/quorate"), all].map(measureMegabytes)
-  expect(sizes[0]).toBeLessThan(14)
+  const sizes = [installed, all].map(measureMegabytes)
+  expect(sizes[0]).toBeLessThan(5)
   expect(sizes[1]).toBeLessThan(110)
 })
 

@@ -1,6 +1,6 @@
 /** Sites with a network between them, for simulated groups and for real processes. */
 
-/** A file such as bench/world.json. Node 1 is at the first site, node 2 at the second one … */
+/** A wide-area topology. Node 1 is at the first site, node 2 at the second one … */
 export interface Sites {
   readonly names: ReadonlyArray<string>
   /** By two sites: the time to the other one and back. With 0 they share one fast network. */

@@ -25,7 +25,7 @@ import type { PlannedFault } from "./faults.ts"
 import type { Recovery, RecoveryBound } from "./recovery.ts"
 
 /**
- * "none": only short message delays. "all": the faults of src/testing/simulator/run/faults.ts. An
+ * "none": only short message delays. "all": every kind of fault that the simulator has. An
  * object leaves out the kinds that are false in it. One run in three has long link delays, or every
  * run with `delay: true`.
  */

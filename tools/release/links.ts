@@ -1,0 +1,30 @@
+/** The pages in a package link to files that only the repository has. */
+import { posix } from "node:path"
+
+/** Where a page comes from. */
+export interface Origin {
+  /** The repository's web address on GitHub, if package.json names one. */
+  readonly repository: string | undefined
+  /** The Git tag of the release. */
+  readonly tag: string
+  /** The page's directory, relative to the root of the repository. */
+  readonly directory: string
+}
+
+const CODE_OR_LINK = /^```.*?^```|\[([^\]\n]*)\]\(([^)\s]+)\)|<img src="([^"]+)"[^>]*>/gms
+const RELATIVE = /^(?![a-z]+:|#)/
+
+/**
+ * Points the relative links and images of a Markdown page at the release's tag in the repository.
+ * Without a repository, it keeps only the text of these links and removes the images.
+ */
+export const rewriteLinks = (page: string, { repository, tag, directory }: Origin): string =>
+  page.replace(CODE_OR_LINK, (match, text?: string, link?: string, image?: string) => {
+    const target = link ?? image
+    if (target === undefined || !RELATIVE.test(target)) return match
+    if (repository === undefined) return text ?? ""
+    const path = `${tag}/${posix.join(directory, target)}`
+    return image === undefined
+      ? `[${text}](${repository}/blob/${path})`
+      : match.replace(image, `${repository}/raw/${path}`)
+  })
