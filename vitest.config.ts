@@ -4,8 +4,8 @@ import { defineConfig } from "vitest/config"
 import { BaseSequencer, type TestSpecification } from "vitest/node"
 
 // CONTRIBUTING.md describes the suites.
-const QUICK = ["{apps,bench,packages,src}/**/*.test.ts", "test/smoke/**/*.test.ts"]
-const SLOW = "{apps,bench,packages,src}/**/*.slow.test.ts"
+const QUICK = ["{apps,bench,packages,src,tools}/**/*.test.ts", "test/smoke/**/*.test.ts"]
+const SLOW = "{apps,bench,packages,src,tools}/**/*.slow.test.ts"
 const INTEGRATION = ["{examples,test}/**/*.test.ts", SLOW]
 const SYSTEM = "test/system/**/*.test.ts"
 const NOT_SOURCES = ["**/node_modules/**", "packages/*/dist/**"]
