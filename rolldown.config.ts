@@ -1,12 +1,18 @@
 /**
- * Puts the program `quorate-kv` into one file when npm packs the package. So it starts in a quarter
- * of the time, because Node loads one file and not 550.
+ * Bundles `quorate` and `quorate-kv` for the npm package. They start in a quarter of the time,
+ * because Node.js loads a few files instead of 550.
  */
 import { readFileSync } from "node:fs"
 import { defineConfig } from "rolldown"
 import { BUNDLE_OPTIONS } from "./tools/lib/bundle.ts"
 
-const MDNS_PACKAGES = ["multicast-dns", "dns-packet", "thunky", "@leichtgewicht/ip-codec"]
+const MIT_PACKAGES = [
+  "@noble/hashes",
+  "multicast-dns",
+  "dns-packet",
+  "thunky",
+  "@leichtgewicht/ip-codec"
+]
 const licenseOf = (name: string): string =>
   `It also contains ${name}:\n\n${readFileSync(`node_modules/${name}/LICENSE`, "utf8")}`
 
@@ -16,7 +22,7 @@ This file contains @bufbuild/protobuf, @connectrpc/connect and @connectrpc/conne
 Apache License 2.0 (https://www.apache.org/licenses/LICENSE-2.0), and effect, under this license:
 
 ${readFileSync("node_modules/effect/LICENSE", "utf8")}
-${MDNS_PACKAGES.map(licenseOf).join("\n")}*/`
+${MIT_PACKAGES.map(licenseOf).join("\n")}*/`
 
 /** An older Node ends with a stack trace. */
 const CHECK = `{ const [major, minor] = process.versions.node.split(".").map(Number)
@@ -27,7 +33,7 @@ if (major < 22 || (major === 22 && minor < 19)) {
 
 export default defineConfig({
   ...BUNDLE_OPTIONS,
-  input: { "quorate-kv": "apps/paxos/kv/cli/main.ts" },
+  input: { quorate: "apps/cli/main.ts", "quorate-kv": "apps/paxos/kv/cli/main.ts" },
   // Effect asks whether a browser's bundler has set variables.
   checks: { emptyImportMeta: false },
   output: {
@@ -37,9 +43,6 @@ export default defineConfig({
     entryFileNames: "[name].cjs",
     chunkFileNames: "[name].cjs",
     minify: true,
-    // NODE_OPTIONS=--enable-source-maps makes a stack readable.
-    sourcemap: true,
-    sourcemapExcludeSources: true,
     intro: CHECK,
     postFooter: LICENSES
   }

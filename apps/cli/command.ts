@@ -1,47 +1,40 @@
-/** What the commands of `quorate` have in common. */
-import { getErrorMessage } from "../../src/base/errorMessage.ts"
+/** Adapts the commands of `quorate`, which are plain functions, to Effect. */
+import * as Console from "effect/Console"
+import * as Effect from "effect/Effect"
+import { CommandError, UsageError } from "../lib/errors.ts"
 
-/** The output and exit code of a command. */
-export interface CommandResult {
-  readonly code: 0 | 1 | 2
+/** The text that a successful command prints. Each stream's text ends with a newline. */
+export interface Output {
   readonly stdout?: string
   readonly stderr?: string
 }
 
-/** Ends a command that did nothing: 1 it could not, 2 its options are wrong. */
-export class CliError {
-  readonly code: 1 | 2
-  readonly message: string
-  constructor(code: 1 | 2, line: string) {
-    this.code = code
-    this.message = line
-  }
-}
+/** 128 plus the number of SIGTERM, as shells expect. */
+const EXIT_TERMINATED = 143
 
-/** Runs a command, and turns a thrown {@link CliError} into its output. */
-export const runCommand = <A extends CommandResult | Promise<CommandResult>>(
-  name: string,
-  run: () => A
-): A | CommandResult => {
-  const stopped = (stop: unknown): CommandResult => {
-    if (!(stop instanceof CliError)) throw stop
-    const help = stop.code === 2 ? `; see quorate ${name} --help` : ""
-    return { code: stop.code, stderr: `quorate ${name}: ${stop.message}${help}\n` }
-  }
-  try {
-    const ended = run()
-    return ended instanceof Promise ? (ended.catch(stopped) as A) : ended
-  } catch (stop) {
-    return stopped(stop)
-  }
-}
+/**
+ * Turns a function into a command handler that prints the function's output. The function reports
+ * failure by throwing a `CommandError` or a `UsageError`; any other exception is a defect.
+ */
+export const toHandler =
+  <Input>(run: (input: Input) => Output | Promise<Output>) =>
+  (input: Input): Effect.Effect<void, CommandError | UsageError> =>
+    Effect.suspend(() => {
+      const output = run(input)
+      return output instanceof Promise ? Effect.promise(() => output) : Effect.succeed(output)
+    }).pipe(
+      Effect.catchDefect((error) =>
+        error instanceof CommandError || error instanceof UsageError
+          ? Effect.fail(error)
+          : Effect.die(error)
+      ),
+      Effect.flatMap(print),
+      // A server exits with 0 after SIGTERM, but an unfinished backup must not report success.
+      Effect.onInterrupt(() => Effect.sync(() => void (process.exitCode = EXIT_TERMINATED)))
+    )
 
-/** Returns what `parse` reads, or stops with the first line of its error. */
-export const readOptions = <T>(parse: () => T): T => {
-  try {
-    return parse()
-  } catch (error) {
-    const [first] = getErrorMessage(error).split("\n")
-    throw new CliError(2, first!.replace(/\.$/, ""))
-  }
-}
+const print = Effect.fnUntraced(function* ({ stdout, stderr }: Output) {
+  // `Console` appends the final newline.
+  if (stdout) yield* Console.log(stdout.slice(0, -1))
+  if (stderr) yield* Console.error(stderr.slice(0, -1))
+})

@@ -1,30 +1,28 @@
 /** How the commands of `quorate` prove to an instance of a service that they may ask it. */
-
+import type * as Command from "effect/cli/Command"
 import { readTls } from "../../src/platform-node/files/tlsFiles.ts"
 import type { DialTls } from "../../src/platform-node/http2/tls.ts"
 import { parseClientKey, readSecretFromEnv } from "../../src/platform-node/keys/sharedSecret.ts"
 import { GroupConfigError } from "../../src/runtime/group/errors.ts"
-import { CliError } from "./command.ts"
+import { CommandError, UsageError } from "../lib/errors.ts"
+import { tlsFlag } from "../lib/flags.ts"
 
-const FILE = { type: "string" } as const
-export const TLS_OPTIONS = { ca: FILE, cert: FILE, "cert-key": FILE }
-export const TLS_HELP = `      --ca, --cert, --cert-key
-                             the files of any instance, where they have certificates
-      QUORATE_SECRET         this variable has the secret of the instances, where they have one
-`
+export const TLS_FLAGS = { ca: tlsFlag("ca"), cert: tlsFlag("cert"), certKey: tlsFlag("cert-key") }
+export type TlsFlags = Command.Command.Config.Infer<typeof TLS_FLAGS>
 
-/** @throws Stop unless `address` is a valid `host:port` */
+export const AUTHENTICATION_HELP = `If the replicas share a secret, set QUORATE_SECRET.
+If they use certificates, pass any replica's files with --ca, --cert and --cert-key.`
+
+export const ENDPOINT_HELP = "The HOST:PORT of any replica, as it appears in the list of nodes"
+
+/** @throws UsageError unless `address` is a valid `host:port` */
 export const checkAddress = (address: string): void => {
   if (!/^[^\s/]+:\d+$/.test(address) || !URL.canParse(`http://${address}`))
-    throw new CliError(2, `invalid address "${address}": expected the HOST:PORT of a replica`)
+    throw new UsageError(`invalid address "${address}": expected the HOST:PORT of a replica`)
 }
 
-/** @throws Stop */
-export const resolveDialTls = ({
-  ca,
-  cert,
-  "cert-key": key
-}: { readonly [Name in keyof typeof TLS_OPTIONS]?: string | undefined }): DialTls | undefined =>
+/** @throws CommandError */
+export const resolveDialTls = ({ ca, cert, certKey: key }: TlsFlags): DialTls | undefined =>
   (ca ?? cert ?? key) === undefined ? loadSecretTls() : loadCertificateTls({ ca, cert, key })
 
 const loadSecretTls = (): DialTls | undefined => {
@@ -32,7 +30,7 @@ const loadSecretTls = (): DialTls | undefined => {
   try {
     return secret === undefined ? undefined : { shared: parseClientKey(secret) }
   } catch (error) {
-    throw new CliError(1, `QUORATE_SECRET: ${(error as Error).message}`)
+    throw new CommandError(`QUORATE_SECRET: ${(error as Error).message}`)
   }
 }
 
@@ -40,6 +38,6 @@ const loadCertificateTls = (files: Parameters<typeof readTls>[0]["dial"]): DialT
   try {
     return readTls({ dial: files }, Date.now()).dial
   } catch (error) {
-    throw error instanceof GroupConfigError ? new CliError(1, error.message) : error
+    throw error instanceof GroupConfigError ? new CommandError(error.message) : error
   }
 }

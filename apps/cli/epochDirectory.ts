@@ -21,7 +21,7 @@ import { EpochStore } from "../../src/runtime/server/epochStore.ts"
 import { randomBytes } from "../../src/runtime/transport/clocks.ts"
 import type { WalRecord } from "../../src/server/types/logRecord.ts"
 import { STORE_ID_BYTES } from "../../src/wire/channelHello.ts"
-import { CliError } from "./command.ts"
+import { CommandError } from "../lib/errors.ts"
 
 /** Holds the files of {@link createDataDirectory} until they are complete. */
 const STAGING = ".quorate-staging"
@@ -30,15 +30,14 @@ const STAGING = ".quorate-staging"
  * Creates a data directory with the files that `fill` writes. The directory may already exist if it
  * is empty, like a freshly mounted volume. A mount point cannot be replaced by a rename, so the
  * files are staged inside it. If `fill` throws, the directory is left as it was.
- * @throws Stop if the directory is not empty
+ * @throws CommandError if the directory is not empty
  */
 export const createDataDirectory = <A>(path: string, fill: (staging: string) => A): A => {
   const existed = existsSync(path)
   const names = existed ? readdirSync(path) : []
   const other = names.find((name) => name !== STAGING && name !== "lost+found")
   if (other !== undefined)
-    throw new CliError(
-      1,
+    throw new CommandError(
       `${path} is not empty (it contains ${other}): use a new or empty directory`
     )
   const staging = join(path, STAGING)

@@ -1,7 +1,8 @@
 /** The command `quorate keygen`: makes a group file with the keys of its nodes, or one key. */
 import { mkdirSync, rmSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
-import { parseArgs } from "node:util"
+import * as Command from "effect/cli/Command"
+import * as Flag from "effect/cli/Flag"
 import { LIMITS } from "../../src/base/limits.ts"
 import { readJson } from "../../src/platform-node/files/readText.ts"
 import {
@@ -13,80 +14,85 @@ import { CLIENT_KEY_FILE, generateKey } from "../../src/platform-node/keys/nodeK
 import { GroupConfigError } from "../../src/runtime/group/errors.ts"
 import { isObject } from "../../src/runtime/group/fields.ts"
 import { type GroupConfig, parseGroup } from "../../src/runtime/group/Group.ts"
-import { CliError, type CommandResult, readOptions, runCommand } from "./command.ts"
+import { CommandError, UsageError } from "../lib/errors.ts"
+import { booleanFlag, integerFlag, optional, stringFlag } from "../lib/flags.ts"
+import { withHelp } from "../lib/help.ts"
+import { type Output, toHandler } from "./command.ts"
 
-export const KEYGEN_HELP = `quorate keygen: makes keys of nodes with their group file, or one key
+const countFlag = (name: string, min: number, description: string) =>
+  optional(integerFlag(name, min, LIMITS.membersMax, description))
 
-  quorate keygen --group NAME --nodes N --out DIR [options]
-      DIR/group.json         for every node and client
-      DIR/node-1.pem …       private keys, mode 600: each for its node's machine alone
-      DIR/client.pem         the key of the only listed client; clients use it by default
-  quorate keygen --from FILE --out DIR
-      the same for the nodes of a group file that has no keys; a file that
-      already has "clients" gets no client key
-  quorate keygen --from FILE --replace N --out DIR
-      the next group file, in which a new node takes the place of node N, which has
-      lost its disk or its key; and the key of the new one
-  quorate keygen --key FILE
-      FILE                   a private key, mode 600, e.g. of a client; prints the public one
+const FLAGS = {
+  group: optional(stringFlag("group", "NAME", "The name of the new group")),
+  nodes: countFlag("nodes", 1, "The number of nodes"),
+  out: optional(stringFlag("out", "DIR", "The output directory")),
+  faults: optional(stringFlag("faults", "MODEL", "byzantine or crash (default: byzantine)")),
+  f: countFlag("f", 0, "The number of faults to tolerate (default: as many as possible)"),
+  durable: booleanFlag("durable", "Persist messages, so that nodes survive restarts"),
+  security: optional(
+    stringFlag("security", "LEVEL", "encrypted or plaintext (default: encrypted)")
+  ),
+  address: stringFlag(
+    "address",
+    "HOST:PORT",
+    "A node's address; repeat for each node (default: 127.0.0.1:7001, ...)"
+  ).pipe(
+    Flag.atLeast(0),
+    Flag.map((addresses) => (addresses.length === 0 ? undefined : addresses))
+  ),
+  clients: stringFlag("clients", "N|any", "Generate N client keys, or allow any client").pipe(
+    Flag.filter(
+      (text) => text === "any" || (/^\d+$/.test(text) && Number(text) <= LIMITS.membersMax),
+      () => `"any" or an integer from 0 to ${LIMITS.membersMax}`
+    ),
+    optional
+  ),
+  from: optional(stringFlag("from", "FILE", "Start from an existing group file")),
+  replace: countFlag("replace", 1, "With --from, replace this node with a new node and key"),
+  key: optional(stringFlag("key", "FILE", "Generate one private key and print its public key")),
+  json: booleanFlag("json", "Print the result as JSON")
+}
+type Options = Command.Command.Config.Infer<typeof FLAGS>
 
-options of a new group
-  --faults byzantine|crash   what a faulty node does (default byzantine)
-  --f F                      how many may be faulty (default: the most that N nodes allow)
-  --durable                  nodes log their messages to disk, and survive restarts
-  --security LEVEL           encrypted (default) or plaintext
-  --address HOST:PORT        of node 1, again for node 2 … (default 127.0.0.1:7001 …)
-  --clients N                create and list DIR/client-1.pem … instead of client.pem
-  --clients any              open the group to everyone who can reach it
-options of all
-  --json                     prints what was made as JSON
-  --help                     prints this
+export const KEYGEN = Command.make(
+  "keygen",
+  FLAGS,
+  toHandler((options) =>
+    options.key === undefined ? createGroup(options) : createKey(options, options.key)
+  )
+).pipe(
+  withHelp({
+    summary: "Generate a group file with private keys, or a single key.",
+    details: `Writes these files to the output directory, and never overwrites a file:
+  group.json   the group file, which every node and client needs
+  node-N.pem   node N's private key (mode 600); copy it only to that node's machine
+  client.pem   the default client's key, or client-N.pem with --clients N
 
-Nothing is overwritten. Exit codes: 0 made, 1 not made, 2 not understood.
-`
-
-export const runKeygen = (args: ReadonlyArray<string>): CommandResult =>
-  runCommand("keygen", () => {
-    const options = parseOptions(args)
-    if (options.help === true) return { code: 0, stdout: KEYGEN_HELP }
-    return options.key === undefined ? createGroup(options) : createKey(options, options.key)
+--from adds keys to a group file that has none. If that file already sets "clients", no client
+key is generated. With --replace, the command instead writes the next epoch's group file, in which
+a new node replaces a node that has lost its disk or its key.`,
+    examples: [
+      "quorate keygen --group bank --nodes 4 --durable --out keys",
+      "quorate keygen --from group.json --out keys",
+      "quorate keygen --from keys/group.json --replace 2 --out next",
+      "quorate keygen --key ann.pem"
+    ]
   })
+)
 
-const parseOptions = (args: ReadonlyArray<string>) =>
-  readOptions(() =>
-    parseArgs({
-      args: [...args],
-      options: {
-        group: { type: "string" },
-        nodes: { type: "string" },
-        out: { type: "string" },
-        from: { type: "string" },
-        replace: { type: "string" },
-        faults: { type: "string" },
-        f: { type: "string" },
-        durable: { type: "boolean" },
-        security: { type: "string" },
-        address: { type: "string", multiple: true },
-        clients: { type: "string" },
-        key: { type: "string" },
-        json: { type: "boolean" },
-        help: { type: "boolean" }
-      }
-    })
-  ).values
-type Options = ReturnType<typeof parseOptions>
-
-/** Stops if other options were given than these. */
-const allowOnly = (options: Options, what: string, ...allowed: ReadonlyArray<string>): void => {
-  const other = Object.keys(options).find((name) => !allowed.includes(name))
-  if (other !== undefined) throw new CliError(2, `${what}, without --${other}`)
+/** @throws UsageError if a flag other than `mode` and the `allowed` flags is set */
+const allowOnly = (options: Options, mode: string, ...allowed: ReadonlyArray<string>): void => {
+  for (const [name, value] of Object.entries(options)) {
+    if (value !== undefined && value !== false && name !== mode && !allowed.includes(name))
+      throw new UsageError(`--${mode} cannot be combined with --${name}`)
+  }
 }
 
-const createKey = (options: Options, file: string): CommandResult => {
-  allowOnly(options, "--key makes one key", "key", "json")
+const createKey = (options: Options, file: string): Output => {
+  allowOnly(options, "key", "json")
   const { privateKey, publicKey } = generateKey()
   writeFiles([{ file, text: privateKey, mode: PRIVATE_MODE }])
-  return { code: 0, stdout: options.json ? formatJson({ file, publicKey }) : `${publicKey}\n` }
+  return { stdout: options.json ? formatJson({ file, publicKey }) : `${publicKey}\n` }
 }
 
 interface KeyFile {
@@ -95,9 +101,9 @@ interface KeyFile {
   readonly publicKey: string
 }
 
-const createGroup = (options: Options): CommandResult => {
+const createGroup = (options: Options): Output => {
   const { out, from } = options
-  if (out === undefined) throw new CliError(2, USAGE)
+  if (out === undefined) throw new UsageError(USAGE)
   const file = join(out, "group.json")
   if (options.replace !== undefined) return replaceMember(options, file)
   const { nodes, ...rest } =
@@ -119,13 +125,13 @@ const createGroup = (options: Options): CommandResult => {
     nodes: nodes.map((node, i) => ({ ...node, key: keys[i]!.publicKey }))
   }
   const group = parseGroup(config, from ?? file)
-  if (group instanceof GroupConfigError) throw new CliError(1, group.message)
+  if (group instanceof GroupConfigError) throw new CommandError(group.message)
   createOutputDir(out)
   writeFiles([
     { file, text: formatJson(config), mode: PUBLIC_MODE },
     ...keys.map((key, i) => ({ file: key.file, text: pairs[i]!.privateKey, mode: PRIVATE_MODE }))
   ])
-  if (options.json) return { code: 0, stdout: formatJson({ group: file, keys }) }
+  if (options.json) return { stdout: formatJson({ group: file, keys }) }
   const lines = keys.map(({ owner, file: own }) => `${own}: private key of ${owner}\n`)
   const { faults, learners } = group.system
   const trust = learners
@@ -133,7 +139,7 @@ const createGroup = (options: Options): CommandResult => {
     : `of which ${faults} may be faulty`
   const what = `group ${group.name}, ${nodes.length} nodes ${trust}, ${group.security} links`
   const access = group.clients === "any" ? "open to any client" : "closed to unlisted clients"
-  return { code: 0, stdout: `${file}: ${what}, ${access}\n${lines.join("")}` }
+  return { stdout: `${file}: ${what}, ${access}\n${lines.join("")}` }
 }
 
 const DEFAULT_CLIENT = "the default client"
@@ -145,27 +151,24 @@ const listClients = (
 ): ReadonlyArray<string> | undefined => {
   if (clients === "any") return undefined
   if (clients !== undefined)
-    return Array.from(
-      { length: parseIntegerFlag("clients", clients, 0) },
-      (_, i) => `client ${i + 1}`
-    )
+    return Array.from({ length: Number(clients) }, (_, i) => `client ${i + 1}`)
   return group.security === "plaintext" || group.clients !== undefined
     ? undefined
     : [DEFAULT_CLIENT]
 }
 
-const USAGE = "give --group, --nodes and --out, or --from and --out, or --key"
+const USAGE = "expected --group, --nodes and --out; or --from and --out; or --key"
 
 /** The group of the next epoch. A new node has the address of the one that it replaces. */
-const replaceMember = (options: Options, file: string): CommandResult => {
-  const { from, out, replace = "" } = options
-  allowOnly(options, "--replace changes the group of a file", "replace", "from", "out", "json")
-  if (from === undefined) throw new CliError(2, "--replace needs --from")
+const replaceMember = (options: Options, file: string): Output => {
+  const { from, out, replace } = options
+  allowOnly(options, "replace", "from", "out", "json")
+  if (from === undefined) throw new UsageError("--replace requires --from")
   const group = parseGroup(readGroupFile(from), from)
-  if (group instanceof GroupConfigError) throw new CliError(1, group.message)
+  if (group instanceof GroupConfigError) throw new CommandError(group.message)
   const { nodes, ...rest } = readGroupFile(from) as GroupConfig
-  const lost = nodes.find(({ id }) => id === parseIntegerFlag("replace", replace, 1))
-  if (lost === undefined) throw new CliError(1, `${from}: there is no node ${replace}`)
+  const lost = nodes.find(({ id }) => id === replace)
+  if (lost === undefined) throw new CommandError(`${from}: there is no node ${replace}`)
   const id = Math.max(...nodes.map((node) => node.id)) + 1
   const { privateKey, publicKey } = generateKey()
   // Quorums and learners name nodes in lists of this name.
@@ -184,10 +187,9 @@ const replaceMember = (options: Options, file: string): CommandResult => {
     { file, text: formatJson(config), mode: PUBLIC_MODE },
     { file: key, text: privateKey, mode: PRIVATE_MODE }
   ])
-  if (options.json)
-    return { code: 0, stdout: formatJson({ group: file, keys: [{ id, file: key }] }) }
+  if (options.json) return { stdout: formatJson({ group: file, keys: [{ id, file: key }] }) }
   const what = `node ${id} takes the place of node ${lost.id}`
-  return { code: 0, stdout: `${file}: ${what}\n${key}: private key of node ${id}\n` }
+  return { stdout: `${file}: ${what}\n${key}: private key of node ${id}\n` }
 }
 
 /** A group file whose nodes have no keys. */
@@ -198,22 +200,19 @@ interface KeylessGroup {
 }
 
 const makeKeylessGroup = (options: Options): KeylessGroup => {
-  const { group, faults = "byzantine", f, durable = false, security = "encrypted" } = options
-  if (group === undefined || options.nodes === undefined) throw new CliError(2, USAGE)
-  const count = parseIntegerFlag("nodes", options.nodes, 1)
+  const { group, faults = "byzantine", f, durable, security = "encrypted" } = options
+  if (group === undefined || options.nodes === undefined) throw new UsageError(USAGE)
+  const count = options.nodes
   const addresses =
     options.address ?? Array.from({ length: count }, (_, i) => getDefaultAddress(i + 1))
   if (addresses.length !== count) {
-    throw new CliError(
-      2,
-      `${addresses.length} addresses for ${count} nodes: give one each, or none`
-    )
+    throw new UsageError(`expected ${count} --address flags or none, got ${addresses.length}`)
   }
   const nodes = addresses.map((address, i) => ({ id: i + 1, address }))
   const given = {
     group,
     faults,
-    ...(f !== undefined && { f: parseIntegerFlag("f", f, 0) }),
+    ...(f !== undefined && { f }),
     durable,
     security
   }
@@ -221,15 +220,15 @@ const makeKeylessGroup = (options: Options): KeylessGroup => {
 }
 
 const readKeylessGroup = (options: Options, file: string): KeylessGroup => {
-  allowOnly(options, "--from keeps what stands in the file", "from", "out", "json")
+  allowOnly(options, "from", "out", "json")
   const config = readGroupFile(file)
   const nodes = isObject(config) ? config["nodes"] : undefined
   if (!Array.isArray(nodes) || !nodes.every(isObject)) {
     // Every group is an object with such a list.
-    throw new CliError(1, (parseGroup(config, file) as GroupConfigError).message)
+    throw new CommandError((parseGroup(config, file) as GroupConfigError).message)
   }
   if (nodes.some((node) => node["key"] !== undefined)) {
-    throw new CliError(1, `${file}: its nodes have keys; remove each "key" to get new ones`)
+    throw new CommandError(`${file}: its nodes have keys; remove each "key" to get new ones`)
   }
   return { ...(config as object), nodes }
 }
@@ -238,17 +237,8 @@ const readGroupFile = (path: string): unknown => {
   try {
     return readJson(path)
   } catch (error) {
-    throw error instanceof GroupConfigError ? new CliError(1, error.message) : error
+    throw error instanceof GroupConfigError ? new CommandError(error.message) : error
   }
-}
-
-const parseIntegerFlag = (name: string, text: string, min: number): number => {
-  const value = Number(text)
-  if (/^[0-9]{1,6}$/.test(text) && value >= min && value <= LIMITS.membersMax) return value
-  throw new CliError(
-    2,
-    `--${name} is a whole number from ${min} to ${LIMITS.membersMax}, not ${text}`
-  )
 }
 
 const getDefaultAddress = (id: number): string => `127.0.0.1:${7000 + id}`
@@ -268,7 +258,7 @@ const createOutputDir = (folder: string): void => {
     mkdirSync(folder, { recursive: true, mode: 0o700 })
   } catch (error) {
     const why = `${formatSystemError(error)}; ${getSystemErrorHint(error)}`
-    throw new CliError(1, `${folder}: it cannot be made: ${why}`)
+    throw new CommandError(`${folder}: it cannot be made: ${why}`)
   }
 }
 
@@ -282,7 +272,7 @@ const writeFiles = (files: ReadonlyArray<OutputFile>): void => {
       const exists = getSystemErrorCode(error) === "EEXIST"
       const why = exists ? "it exists, and nothing is overwritten" : formatSystemError(error)
       const hint = exists ? "" : `; ${getSystemErrorHint(error)}`
-      throw new CliError(1, `${file}: ${why}; nothing was made${hint}`)
+      throw new CommandError(`${file}: ${why}; nothing was made${hint}`)
     }
   }
 }

@@ -5,7 +5,8 @@
  */
 import * as fs from "node:fs"
 import { basename, dirname, join, resolve } from "node:path"
-import { parseArgs } from "node:util"
+import * as Command from "effect/cli/Command"
+import * as Flag from "effect/cli/Flag"
 import { concatBytes, toHex } from "../../src/base/bytes.ts"
 import type { Disk } from "../../src/base/ports.ts"
 import { computeStateDigest, read } from "../../src/platform-node/Backup.ts"
@@ -25,7 +26,10 @@ import {
 import { EpochStore, QUARANTINED_EPOCHS_DIR } from "../../src/runtime/server/epochStore.ts"
 import { randomBytes } from "../../src/runtime/transport/clocks.ts"
 import { parseLastEndedEpoch } from "../../src/server/stateMachine.ts"
-import { CliError, type CommandResult, readOptions, runCommand } from "./command.ts"
+import { CommandError, UsageError } from "../lib/errors.ts"
+import { optional, stringFlag } from "../lib/flags.ts"
+import { withHelp } from "../lib/help.ts"
+import { toHandler } from "./command.ts"
 import {
   createDataDirectory,
   openDiskOrThrow,
@@ -34,65 +38,64 @@ import {
 } from "./epochDirectory.ts"
 import { SurvivorWals } from "./survivorLogs.ts"
 
-export const RECOVER_HELP = `quorate recover: lets a group go on after most members are lost
-
-  quorate recover --data-dir FOLDER --out NEW [--group FILE --id N] [--address HOST:PORT]
-      --data-dir FOLDER          the data folder of the member that is left; it stays as it is
-      --out NEW              the data folder with which this member goes on, alone
-      --group FILE --id N    the group file, and which member it is. Not for quorate/replicated,
-                             whose folder knows both
-      --address HOST:PORT    where this member goes on; default: its old address. Old members look
-                             for it there, and end. At a new one they do not find it
-
-  quorate recover --backup BACKUP --out NEW --group FILE --id N
-      --backup BACKUP        the state of a group, which a new group gets
-      --out NEW              the data folder of one of its members. Make one for each of them
-
-Can a majority start with its data folders? Then start it instead, and nothing is lost.
-If several members are left, take the one that wrote last.
-A corrupt log is salvaged up to the corruption, and the output states what is missing.
-
-A member that was left behind, and comes back, sets its data aside. To read them, give the folder
-"quarantined-epochs" as --data-dir, and a free address.
-
-Exit codes: 0 made, 1 not made, 2 not understood.
-`
-
-export const runRecover = (args: ReadonlyArray<string>): CommandResult =>
-  runCommand("recover", () => {
-    const text = { type: "string" } as const
-    const options = {
-      "data-dir": text,
-      backup: text,
-      out: text,
-      group: text,
-      id: text,
-      address: text
-    }
-    const help = { type: "boolean" } as const
-    const { values } = readOptions(() =>
-      parseArgs({ args: [...args], options: { ...options, help } })
-    )
-    if (values.help === true) return { code: 0, stdout: RECOVER_HELP }
-    const { "data-dir": data, backup, group, id, address } = values
+export const RECOVER = Command.make(
+  "recover",
+  {
+    dataDir: optional(stringFlag("data-dir", "DIR", "The surviving member's data directory")),
+    backup: optional(stringFlag("backup", "FILE", "A backup from which to start a new group")),
     // The new group file is named after the directory, so a trailing slash must go.
-    const out = values.out?.replace(/(?<=.)\/+$/, "")
-    if (out === undefined || (data === undefined) === (backup === undefined))
-      throw new CliError(2, "give --out, and --data-dir or --backup")
+    out: stringFlag("out", "DIR", "The data directory to create").pipe(
+      Flag.map((path) => path.replace(/(?<=.)\/+$/, ""))
+    ),
+    group: optional(stringFlag("group", "FILE", "The group file")),
+    id: Flag.Int("id").pipe(
+      Flag.withMetavar("N"),
+      Flag.withDescription("The member's ID"),
+      optional
+    ),
+    address: optional(
+      stringFlag("address", "HOST:PORT", "The survivor's new address (default: its old address)")
+    )
+  },
+  toHandler(({ dataDir, backup, out, group, id, address }) => {
+    if ((dataDir === undefined) === (backup === undefined))
+      throw new UsageError("expected either --data-dir or --backup")
     try {
       const stdout = createDataDirectory(out, (staging) =>
-        data === undefined
+        dataDir === undefined
           ? restoreBackup(backup!, readMember(group, id), staging, out)
-          : recoverSurvivor({ ...readSurvivor(data, group, id), address }, staging, out)
+          : recoverSurvivor({ ...readSurvivor(dataDir, group, id), address }, staging, out)
       )
-      return { code: 0, stdout }
+      return { stdout }
     } catch (error) {
-      if (error instanceof CliError) throw error
+      if (error instanceof CommandError || error instanceof UsageError) throw error
       if (error instanceof GroupConfigError || error instanceof StorageError)
-        throw new CliError(1, error.message)
-      throw new CliError(1, `${formatSystemError(error)}; ${getSystemErrorHint(error)}`)
+        throw new CommandError(error.message)
+      throw new CommandError(`${formatSystemError(error)}; ${getSystemErrorHint(error)}`)
     }
   })
+).pipe(
+  withHelp({
+    summary: "Recover a group after permanent quorum loss.",
+    details: `If a majority of the members can still start from their data directories, start them
+instead, and no data is lost.
+
+With --data-dir, creates a data directory from which the surviving member continues alone. The
+original directory is not modified. If several members survive, choose the member that wrote last.
+A corrupt log is salvaged up to the corruption, and the output states what is missing. Replicas of
+quorate/replicated do not need --group and --id.
+
+An old member that restarts contacts the survivor at its old address, quarantines its own data and
+exits. Old members cannot find the survivor at a new address. To read quarantined data, pass the
+"${QUARANTINED_EPOCHS_DIR}" directory to --data-dir, together with an unused --address.
+
+With --backup, creates the data directory of one member of a new group. Run it for each member.`,
+    examples: [
+      "quorate recover --data-dir data/2 --group group.json --id 2 --out data/new",
+      "quorate recover --backup ledger.backup --group group.json --id 1 --out data/1"
+    ]
+  })
+)
 
 interface Member {
   readonly id: number
@@ -115,7 +118,7 @@ interface Survivor extends Member {
  */
 const IDENTITY_FILE = "identity.json"
 
-const readSurvivor = (folder: string, file?: string, id?: string): Survivor => {
+const readSurvivor = (folder: string, file?: string, id?: number): Survivor => {
   // What an instance has set aside lies in its log's folder, whose name is its id.
   const member = dirname(resolve(folder))
   const isAside =
@@ -128,16 +131,16 @@ const readSurvivor = (folder: string, file?: string, id?: string): Survivor => {
   )
   if ("reason" in read) {
     const hint = read.dataLoss === true ? "use another member's data directory" : read.hint
-    throw new CliError(1, `${formatCause(read)}; ${hint}`)
+    throw new CommandError(`${formatCause(read)}; ${hint}`)
   }
   const kept = read.value!
   if (isAside) return { id: Number(basename(member)), group: kept.group, folder, isInstance: true }
   return { ...kept, folder: join(folder, `${kept.id}`), isInstance: true }
 }
 
-const readMember = (file?: string, id?: string): Member => {
-  if (file === undefined || id === undefined) throw new CliError(2, "give --group and --id")
-  return { id: Number(id), group: readJson(file) as GroupConfig }
+const readMember = (file?: string, id?: number): Member => {
+  if (file === undefined || id === undefined) throw new UsageError("missing --group or --id")
+  return { id, group: readJson(file) as GroupConfig }
 }
 
 /** Makes the files of the next epoch in `making`. Returns what the operator must know. */
@@ -149,8 +152,7 @@ const recoverSurvivor = (survivor: Survivor, making: string, out: string): strin
     const { name } = given.group
     const store = unwrapStorage(EpochStore.open(withoutRepairs(disk), name))
     if (store.live.length === 0 && disk.list().includes(QUARANTINED_EPOCHS_DIR))
-      throw new CliError(
-        1,
+      throw new CommandError(
         `${folder} has set its data aside; give --data-dir ${join(folder, QUARANTINED_EPOCHS_DIR)}`
       )
     const plans = store.live.length > 0 ? store.live : [given]
@@ -166,10 +168,10 @@ const recoverSurvivor = (survivor: Survivor, making: string, out: string): strin
     const [corruption] = source.corruptions
     if (corruption !== undefined && (applied ?? []).length === 0) {
       const hint = "use another member's data directory, or restore a backup"
-      throw new CliError(1, `${corruption}; no complete state precedes the corruption: ${hint}`)
+      throw new CommandError(`${corruption}; no complete state precedes the corruption: ${hint}`)
     }
     if (applied === undefined)
-      throw new CliError(1, `${folder} has no state yet; take the folder of another member`)
+      throw new CommandError(`${folder} has no state yet; take the folder of another member`)
     const place = { id, group: toGroupConfig(plan), hasJoined: true }
     if (isInstance) openDirectory(making).create(IDENTITY_FILE, encodeMetadataFile(place))
     else writeJson(`${out}.json`, toGroupConfig(plan))
@@ -210,12 +212,11 @@ const restoreBackup = (
 ): string => {
   const backup = read(file)
   if (backup.service === undefined)
-    throw new CliError(1, `${file} is of quorate/replicated: see quorate restore --help`)
+    throw new CommandError(`${file} is of quorate/replicated: see quorate restore --help`)
   const before = toEpochPlan(parseGroupOrThrow(group))
   const { name, digest } = before.group
   if (before.system.rank(id) < 0)
-    throw new CliError(
-      1,
+    throw new CommandError(
       `group "${name}" has no node ${id}; its nodes are ${before.system.members}`
     )
   // The new epoch needs a higher number than those that had ended.
@@ -258,7 +259,7 @@ const planSoloEpoch = (
   const { quorums: _, ...config } = toGroupConfig(plans[0]!)
   const { name, faults, system, transport, durable } = plans[0]!.group
   const fail = (why: string): never => {
-    throw new CliError(1, `group "${name}" ${why}`)
+    throw new CommandError(`group "${name}" ${why}`)
   }
   if (faults === "byzantine" || system.learners !== undefined)
     return fail("trusts no single member: begin a new group with a backup")

@@ -1,4 +1,5 @@
 import { readFileSync } from "node:fs"
+import * as Effect from "effect/Effect"
 import type { Learners, QuorumRule } from "quorate"
 import { describe, expect, it } from "vitest"
 import { Prng } from "../../src/base/prng.ts"
@@ -26,7 +27,7 @@ import { readGraph } from "./run.ts"
 const read = (name: string): string => readFileSync(`apps/hetpaxos/${name}`, "utf8")
 
 describe("the example of the README", () => {
-  const graph = readGraph("apps/hetpaxos/payments.json")
+  const graph = Effect.runPromise(readGraph("apps/hetpaxos/payments.json"))
 
   it("is described as the README shows it", async () => {
     const { text, accepted } = describeGraph(await graph)

@@ -1,65 +1,115 @@
-/** The command `hetpaxos`: checks the learners of a group, and runs a log for them. */
-import { parseArgs } from "node:util"
+/** The `hetpaxos` command, which checks learner graphs and runs a replicated log. */
+import * as Argument from "effect/cli/Argument"
+import * as Command from "effect/cli/Command"
+import * as Flag from "effect/cli/Flag"
+import * as Effect from "effect/Effect"
+import {
+  INIT,
+  integerFlag,
+  NODE_FLAGS,
+  optional,
+  stringArgument,
+  stringFlag
+} from "../lib/flags.ts"
+import { withHelp } from "../lib/help.ts"
+import { EXIT_CODES_HELP, runCli } from "../lib/run.ts"
+import { append, check, follow, serve } from "./run.ts"
 
-const USAGE = `hetpaxos: learners that trust different nodes
+const GROUP = stringArgument("group", "The group file")
 
-  npm run --silent hetpaxos -- COMMAND
-
-  check GROUP [--svg FILE]
-      describe the learner graph of the group file GROUP; --svg also draws it. Exits with 1 if
-      nodes reject the graph: it is invalid, or it can stall and does not set "allowStalls"
-  serve GROUP --id N --key FILE --data-dir FOLDER [--init] [--metrics PORT]
-      runs node N of a log until it is told to stop; --init makes the folder, at the first start;
-      --metrics serves /metrics, /healthz and /readyz on a local port, or on HOST:PORT
-  append GROUP TEXT [--learner NAME] [--key FILE]
-      appends a text to the log, and prints its position there
-  follow GROUP [--from PLACE] [--learner NAME] [--key FILE]
-      prints the texts of the log from this position on, by default from 1, and those to come
-  reference acceptor|learner|proposer CONFIG
-      takes part in a cluster of the Rust reference: see apps/hetpaxos/reference/README.md`
-
-const text = { type: "string" } as const
-const flag = { type: "boolean", default: false } as const
-const OPTIONS = {
-  svg: text,
-  id: text,
-  key: text,
-  "data-dir": text,
-  metrics: text,
-  init: flag,
-  help: flag,
-  learner: text,
-  from: { ...text, default: "1" }
+const CLIENT_OPTIONS = {
+  group: GROUP,
+  learner: optional(stringFlag("learner", "NAME", "The learner whose quorums this client trusts")),
+  key: optional(
+    stringFlag("key", "FILE", "Private key (default: client.pem next to the group file)")
+  )
 }
 
-const main = async (): Promise<void> => {
-  const { values, positionals } = parseArgs({ options: OPTIONS, allowPositionals: true })
-  const { svg, id, key, "data-dir": data, init, help, learner, from } = values
-  const [command, group, what, ...more] = positionals
-  if (help) return console.log(USAGE)
-  const { CommandLine } = await import("#internal/platform-node")
-  const altered = process.argv.find(CommandLine.hasInvalidUtf8)
-  if (altered !== undefined) throw new Error(`${altered} is no UTF-8`)
-  if (command === "reference")
-    return (await import("./reference/main.ts")).runReference(group, what)
-  if (group !== undefined && more.length === 0) {
-    const { append, check, follow, serve } = await import("./run.ts")
-    if (command === "append" && what !== undefined) return append(what, { group, learner, key })
-    if (what === undefined) {
-      if (command === "check") return check(group, svg)
-      if (command === "follow" && /^[1-9]\d{0,8}$/.test(from))
-        return follow(Number(from), { group, learner, key })
-      if (command === "serve" && id !== undefined && key !== undefined && data !== undefined)
-        return serve({ group, id, key, data, init, metrics: values.metrics })
-    }
-  }
-  console.error(USAGE)
-  process.exitCode = 2
-}
+const CHECK = Command.make(
+  "check",
+  { group: GROUP, svg: optional(stringFlag("svg", "FILE", "Also draw the graph to this file")) },
+  ({ group, svg }) => check(group, svg)
+).pipe(
+  withHelp({
+    summary: "Describe and validate a group's learner graph.",
+    details: `Exits with code 1 if nodes would reject the graph, either because it is invalid or
+because it can stall and the group file does not set "allowStalls".`,
+    examples: ["hetpaxos check apps/hetpaxos/payments.json --svg payments.svg"]
+  })
+)
 
-try {
-  await main()
-} catch (cause) {
-  console.error(`hetpaxos: ${(cause as Error).message}`)
-  process.exitCode = 2
-}
+const SERVE = Command.make(
+  "serve",
+  {
+    group: GROUP,
+    ...NODE_FLAGS,
+    key: stringFlag("key", "FILE", "This node's private key"),
+    init: INIT
+  },
+  serve
+).pipe(
+  withHelp({
+    summary: "Run one node of the log.",
+    examples: ["hetpaxos serve group.json --id 1 --key node-1.pem --data-dir data/1 --init"]
+  })
+)
+
+const APPEND = Command.make(
+  "append",
+  { ...CLIENT_OPTIONS, text: stringArgument("text", "The entry to append") },
+  ({ text, ...client }) => append(text, client)
+).pipe(
+  withHelp({
+    summary: "Append an entry to the log and print its position.",
+    examples: ["hetpaxos append group.json 'a payment' --learner customer"]
+  })
+)
+
+const POSITION_MAX = 999_999_999
+
+const FOLLOW = Command.make(
+  "follow",
+  {
+    ...CLIENT_OPTIONS,
+    from: integerFlag("from", 1, POSITION_MAX, "The first position to print (default: 1)").pipe(
+      Flag.withDefault(1)
+    )
+  },
+  ({ from, ...client }) => follow(from, client)
+).pipe(
+  withHelp({
+    summary: "Print the log's entries and wait for new ones.",
+    examples: ["hetpaxos follow group.json --learner bank"]
+  })
+)
+
+const REFERENCE = Command.make(
+  "reference",
+  {
+    task: Argument.Literals("task", ["acceptor", "learner", "proposer", "keygen"]).pipe(
+      Argument.withDescription("The role to run, or keygen to write configuration files")
+    ),
+    config: stringArgument("config", "The configuration file, or a file name prefix for keygen")
+  },
+  ({ task, config }) =>
+    Effect.flatMap(
+      Effect.promise(() => import("./reference/main.ts")),
+      ({ runReference }) => runReference(task, config)
+    )
+).pipe(
+  withHelp({
+    summary: "Join a cluster of the Rust reference implementation.",
+    details: "See apps/hetpaxos/reference/README.md.",
+    examples: ["hetpaxos reference keygen demo", "hetpaxos reference acceptor demo_0_config.json"]
+  })
+)
+
+Command.make("hetpaxos").pipe(
+  withHelp({
+    summary: "Run Heterogeneous Paxos, in which learners trust different nodes.",
+    details: EXIT_CODES_HELP,
+    examples: ["npm run --silent hetpaxos -- check apps/hetpaxos/payments.json"]
+  }),
+  Command.withSubcommands([CHECK, SERVE, APPEND, FOLLOW, REFERENCE]),
+  runCli
+)

@@ -5,7 +5,7 @@ COPY . .
 RUN npm ci && npm run prepack
 
 FROM node:24-slim
-# The program is one file, and needs no packages.
+# The program is bundled with its dependencies.
 COPY --from=build /quorate/dist/bin /opt/quorate-kv
 # Kubernetes only knows that a number is not root. 1000 is the user `node`.
 USER 1000

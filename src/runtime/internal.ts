@@ -5,3 +5,4 @@
 export { toBlockingRule } from "../quorum/quorumRule.ts"
 export * as Batches from "./protocol/Batches.ts"
 export * as Replication from "./protocol/Replication.ts"
+export { formatFatalError } from "./telemetry/environment.ts"

@@ -3,14 +3,11 @@ import { existsSync } from "node:fs"
 import { join } from "node:path"
 import { assert, it, onTestFinished, vi } from "vitest"
 import { CommandLine } from "#internal/platform-node"
-import { backup, restore } from "../../apps/cli/replicated/backup.ts"
-import { state } from "../../apps/cli/replicated/state.ts"
 import { queue } from "../../examples/queue/queue.ts"
 import { readSource } from "../repository/sources.ts"
+import { runQuorate } from "../support/cli.ts"
 import { findFreePorts, makeTempDir } from "../support/processes.ts"
 import { parseCodeBlocks } from "./pages.ts"
-
-const COMMANDS = { state, backup, restore }
 
 it("the commands of the guide look into a queue, and back it up", async () => {
   const page = readSource("docs/do/look-inside.md").text
@@ -26,9 +23,9 @@ it("the commands of the guide look into a queue, and back it up", async () => {
     const here = line
       .replace("10.0.0.1:7100", address)
       .replace(/\S+\.backup|data-1/g, `${folder}/$&`)
-    const [npx, program, name, ...args] = CommandLine.split(here)!
+    const [npx, program, ...args] = CommandLine.split(here)!
     assert.deepEqual([npx, program], ["npx", "quorate"])
-    const { code, stdout = "", stderr } = await COMMANDS[name as keyof typeof COMMANDS](args)
+    const { code, stdout, stderr } = await runQuorate(args)
     assert.strictEqual(code, 0, stderr)
     return stdout.replaceAll(address, "10.0.0.1:7100")
   }

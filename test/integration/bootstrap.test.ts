@@ -1,7 +1,7 @@
 import { expect, it } from "vitest"
-import { bootstrap } from "../../apps/cli/replicated/bootstrap.ts"
 import { Bootstrapper } from "../../apps/replicated/crash/bootstrap.ts"
 import { makeHttpControlPlane } from "../../apps/replicated/crash/controlPlane.ts"
+import { runQuorate } from "../support/cli.ts"
 import { findFreePorts } from "../support/processes.ts"
 
 it("wakes the first instance when one comes, and that one when the group begins", async () => {
@@ -30,7 +30,7 @@ it("wakes the first instance when one comes, and that one when the group begins"
 it.each(["localhost", "127.0.0.1:99999", "[::1:7100", "http://127.0.0.1:7100"])(
   "quorate bootstrap rejects the invalid address %s with a usage error",
   async (address) => {
-    const { code, stderr } = await bootstrap([address])
+    const { code, stderr } = await runQuorate(["bootstrap", address])
     expect(stderr).toContain(`invalid address "${address}"`)
     expect(code).toBe(2)
   }

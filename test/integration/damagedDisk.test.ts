@@ -2,11 +2,11 @@
 import { appendFileSync, existsSync, readFileSync, rmSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { assert, describe, it, onTestFinished } from "vitest"
-import { runRecover } from "../../apps/cli/recover.ts"
 import { broadcastStep, type ReplicaIdentity } from "../../apps/replicated/crash/identity.ts"
 import { replicated } from "../../apps/replicated/index.ts"
 import { makeNodePlatform } from "../../apps/replicated/platform.ts"
 import type { ChangeRequest } from "../../gen/paxos/v1/members_pb.ts"
+import { runRecover } from "../support/cli.ts"
 import { eventually } from "../support/eventually.ts"
 import { findFreePorts, makeTempDir } from "../support/processes.ts"
 
@@ -134,7 +134,7 @@ describe("a replica with a damaged disk", () => {
     stop.abort()
     assert.match(await stale, /abort/i)
     const { stdout } = runRecover(["--data-dir", cluster.path(2), "--out", cluster.path("out")])
-    assert.match(stdout!, /was quarantined: .* has received message/)
+    assert.match(stdout, /was quarantined: .* has received message/)
     // With its log deleted, only the marker can make the replica report the same cause again.
     rmSync(cluster.log(2))
     const [damaged] = await Promise.all([cluster.start(2), cluster.start(3), first])
@@ -159,7 +159,7 @@ describe("a replica with a damaged disk", () => {
     const cluster = await Cluster.stopped(1)
     appendFileSync(cluster.log(1), "torn")
     const { stdout } = runRecover(["--data-dir", cluster.path(1), "--out", cluster.path("out")])
-    assert.match(stdout!, /Warning: log tail truncated: .* cut 4 bytes/)
+    assert.match(stdout, /Warning: log tail truncated: .* cut 4 bytes/)
     const replica = await cluster.start(1)
     await cluster.warns(/^log tail truncated: .*wal-0000000001: cut 4 bytes/)
     assert.deepEqual([cluster.place(1).id, replica.state.seats], [1, SEATS])
@@ -177,7 +177,7 @@ describe("a replica with a damaged disk", () => {
       cluster.path("out")
     ])
     assert.strictEqual(code, 1)
-    assert.match(stderr!, /no complete state precedes the corruption.*restore a backup/)
+    assert.match(stderr, /no complete state precedes the corruption.*restore a backup/)
   })
 })
 
@@ -194,8 +194,8 @@ describe("a service whose disks are all damaged", () => {
 
     const out = cluster.path("recovered", "3")
     const { stdout, stderr } = runRecover(["--data-dir", cluster.path(3), "--out", out])
-    assert.match(stdout ?? stderr!, /Warning: .*wal-0000000001 at byte \d+: the log is damaged/)
-    const [, from, to] = /Missing: slots (\d+) to at least (\d+)\./.exec(stdout!)!
+    assert.match(stdout || stderr, /Warning: .*wal-0000000001 at byte \d+: the log is damaged/)
+    const [, from, to] = /Missing: slots (\d+) to at least (\d+)\./.exec(stdout)!
     assert.isAtLeast(Number(to) - Number(from), 1)
     const replicas = [await cluster.start(3, out), ...(await others)]
     const states = await Promise.all(replicas.map((replica) => replica.read(({ seats }) => seats)))

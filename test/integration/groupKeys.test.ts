@@ -4,19 +4,19 @@ import { tmpdir } from "node:os"
 import { join } from "node:path"
 import { Effect, Layer } from "effect"
 import { afterAll, describe, expect, it } from "vitest"
-import { runKeygen } from "../../apps/cli/keygen.ts"
 import { toHex } from "../../src/base/bytes.ts"
 import { isTooPermissive } from "../../src/platform-node/files/readText.ts"
 import * as NodeGroup from "../../src/platform-node/NodeGroup.ts"
 import { Group } from "../../src/runtime/group/Group.ts"
 import { Member } from "../../src/runtime/server/Member.ts"
 import { Transport } from "../../src/runtime/transport/Transport.ts"
+import { runKeygen } from "../support/cli.ts"
 import { RED_AND_BLUE } from "../support/learners.ts"
 
 const folder = mkdtempSync(join(tmpdir(), "quorate-keys-"))
 afterAll(() => rmSync(folder, { recursive: true, force: true }))
 const args = ["--group", "demo", "--nodes", "1", "--f", "0", "--clients", "1", "--out", folder]
-const made = JSON.parse(runKeygen([...args, "--json"]).stdout!)
+const made = JSON.parse(runKeygen([...args, "--json"]).stdout)
 const [node, client] = made.keys as ReadonlyArray<{ file: string; publicKey: string }>
 
 const plaintext = join(folder, "plaintext.json")

@@ -2,10 +2,10 @@
 import { join } from "node:path"
 import { Effect, Exit, Layer, Scope } from "effect"
 import { expect, it, onTestFinished } from "vitest"
-import { runKeygen } from "../../apps/cli/keygen.ts"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { NodeGroup } from "../../src/platform-node/index.ts"
 import * as Replica from "../../src/runtime/server/Replica.ts"
+import { runKeygen } from "../support/cli.ts"
 import { findFreePorts, makeTempDir } from "../support/processes.ts"
 import { floodHandshakes } from "../system/attacks/handshakeFlood.ts"
 

@@ -5,14 +5,12 @@ import { createClient } from "@connectrpc/connect"
 import { Table } from "quorate"
 import { replicated } from "quorate/replicated"
 import { assert, describe, it, onTestFinished, vi } from "vitest"
-import { runRecover } from "../../apps/cli/recover.ts"
-import { backup, restore } from "../../apps/cli/replicated/backup.ts"
-import { state } from "../../apps/cli/replicated/state.ts"
 import { SUBSCRIBERS_MAX } from "../../apps/replicated/inspection.ts"
 import { EXPORTS_MAX } from "../../apps/replicated/inspectionLimits.ts"
 import { seats } from "../../examples/booking/seats.ts"
 import { Inspection } from "../../gen/replicated/v1/inspection_pb.ts"
 import { makeRpcTransport } from "../../src/platform-node/http2/controlTransport.ts"
+import { runQuorate, runRecover } from "../support/cli.ts"
 import { eventually } from "../support/eventually.ts"
 import { awaitStatus } from "../support/memoryGroup.ts"
 import { findFreePorts, makeTempDir, runSource } from "../support/processes.ts"
@@ -45,7 +43,8 @@ it("shows the state of a service that runs", async () => {
   const { address, program, book } = await startProgram()
   await book("A1", "ann")
   await book("A2", "\u001b[2Jbob")
-  const seen = async (...args: ReadonlyArray<string>) => (await state([address, ...args])).stdout
+  const seen = async (...args: ReadonlyArray<string>) =>
+    (await runQuorate(["state", address, ...args])).stdout
   assert.strictEqual(
     await seen(),
     `part      entries  value
@@ -79,22 +78,28 @@ it("lets a service begin anew with a backup", async () => {
   const { address } = await startHere({ A1: "ann" })
   const folder = makeTempDir()
   const [file, out] = [join(folder, "seats.backup"), join(folder, "data-1")]
-  assert.match((await backup([address, file])).stdout!, /the state of seats after command 2, 20/)
+  assert.match(
+    (await runQuorate(["backup", address, file])).stdout,
+    /the state of seats after command 2, 20/
+  )
   assert.strictEqual(statSync(file).mode & 0o077, 0, "no other user can read it")
   const nodes = (await findFreePorts(3)).map((port) => `127.0.0.1:${port}`)
   const recovered = ["--backup", file, "--out", out, "--group", "package.json", "--id", "1"]
   assert.match(
-    runRecover(recovered).stderr!,
+    runRecover(recovered).stderr,
     /is of quorate\/replicated: see quorate restore --help/
   )
   const nested = join(folder, "missing", "parents")
-  assert.include(await restore([file, "--out", `${nested}/`]), { code: 0 })
-  assert.match((await restore([file, "--out", nested])).stderr!, /parents is not empty/)
+  assert.include(await runQuorate(["restore", file, "--out", `${nested}/`]), { code: 0 })
+  assert.match(
+    (await runQuorate(["restore", file, "--out", nested])).stderr,
+    /parents is not empty/
+  )
   // The directory is a freshly mounted volume.
   mkdirSync(join(out, "lost+found"), { recursive: true })
   const limit = ["--state-bytes-max", `${2 ** 20}`]
-  const made = await restore([file, "--out", out, "--address", nodes[0]!, ...limit])
-  assert.match(made.stdout!, /Start the instance at .* with it, and the others with empty folders/)
+  const made = await runQuorate(["restore", file, "--out", out, "--address", nodes[0]!, ...limit])
+  assert.match(made.stdout, /Start the instance at .* with it, and the others with empty folders/)
   const folders = [out, join(folder, "data-2"), join(folder, "data-3")]
   const lines: Array<string> = []
   const options = {
@@ -124,27 +129,28 @@ it("shows the state of a partitioned replica with a warning, but does not back i
   const folder = makeTempDir()
   const file = join(folder, "seats.backup")
   // On a busy machine, the quorum may respond too late for the first attempt.
-  await eventually(async () => (await backup([nodes[1]!, file])).code === 0)
+  await eventually(async () => (await runQuorate(["backup", nodes[1]!, file])).code === 0)
   const saved = readFileSync(file)
   await Promise.all(others.map((node) => node.stop()))
   const said = vi.spyOn(process.stderr, "write").mockReturnValue(true)
   onTestFinished(() => said.mockRestore())
   const [{ stdout }, overview, failed] = await Promise.all([
-    state([nodes[0]!, "owners", "--csv"]),
-    state([nodes[0]!]),
-    backup([nodes[0]!, file])
+    runQuorate(["state", nodes[0]!, "owners", "--csv"]),
+    runQuorate(["state", nodes[0]!]),
+    runQuorate(["backup", nodes[0]!, file])
   ])
   assert.strictEqual(failed.code, 1)
-  assert.match(failed.stderr!, /cannot reach a quorum, so its state may be stale/)
+  assert.match(failed.stderr, /cannot reach a quorum, so its state may be stale/)
   assert.deepEqual([readFileSync(file), readdirSync(folder)], [saved, ["seats.backup"]])
-  assert.match(overview.stdout!, /does not answer +unknown\n/)
+  assert.match(overview.stdout, /does not answer +unknown\n/)
   assert.strictEqual(stdout, "key,value\r\nA1,ann\r\n")
   assert.match(String(said.mock.calls), /is cut off from the others: .* Ask another instance/)
 })
 
 it("tells what there is if somebody has mistyped it", async () => {
   const { address } = await startHere({ A1: "ann" })
-  const told = async (...args: ReadonlyArray<string>) => (await state([address, ...args])).stderr!
+  const told = async (...args: ReadonlyArray<string>) =>
+    (await runQuorate(["state", address, ...args])).stderr
   assert.match(await told("owner"), /there is no part owner; there are: owners, bookings/)
   assert.match(await told("owners", "A2"), /owners has no A2 now; to see what there is: quorate/)
 })
@@ -176,7 +182,7 @@ describe("inspection of a large state", () => {
         written().then(done)
         return true
       })
-      const { code } = await state([address, part, "--jsonl"])
+      const { code } = await runQuorate(["state", address, part, "--jsonl"])
       write.mockRestore()
       assert.strictEqual(code, 0)
       return output.trimEnd().split("\n")
@@ -189,7 +195,10 @@ describe("inspection of a large state", () => {
     )
     assert.deepEqual(await linesOf("list"), ['{"key":0,"value":"a"}', '{"key":1,"value":"b"}'])
     assert.deepEqual(await linesOf("owners"), ['{"key":"A1","value":"ann"}'])
-    assert.match((await state([address, "count", "--jsonl"])).stderr!, /count is not a collection/)
+    assert.match(
+      (await runQuorate(["state", address, "count", "--jsonl"])).stderr,
+      /count is not a collection/
+    )
 
     const closed = async () => Object.assign(new Error("broken pipe"), { code: "EPIPE" })
     assert.isBelow(
@@ -219,6 +228,6 @@ describe("inspection of a large state", () => {
     )
     assert.match(await Promise.race(followers), /too many clients are following/)
     assert.isTrue(await node.deleteLast(undefined))
-    assert.match((await state([address])).stdout!, /^rows +3999$/m)
+    assert.match((await runQuorate(["state", address])).stdout, /^rows +3999$/m)
   })
 })

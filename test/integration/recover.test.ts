@@ -11,11 +11,11 @@ import {
 } from "node:fs"
 import { dirname, join } from "node:path"
 import { assert, it } from "vitest"
-import { runRecover } from "../../apps/cli/recover.ts"
 import * as Backup from "../../src/platform-node/Backup.ts"
 import { encodeMetadataFile } from "../../src/replica/wal/metadataFile.ts"
 import { ReplyCache } from "../../src/server/replyCache.ts"
 import { encodeState } from "../../src/state/stateCodec.ts"
+import { runRecover } from "../support/cli.ts"
 import { makeTempDir } from "../support/processes.ts"
 
 const folder = () => {

@@ -5,9 +5,9 @@
 import { mkdirSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { assert, describe, it, onTestFinished } from "vitest"
-import { runRecover } from "../../apps/cli/recover.ts"
 import { replicated } from "../../apps/replicated/index.ts"
 import { encodeMetadataFile } from "../../src/replica/wal/metadataFile.ts"
+import { runRecover } from "../support/cli.ts"
 import { eventually } from "../support/eventually.ts"
 import { findFreePorts, makeTempDir } from "../support/processes.ts"
 

@@ -3,8 +3,6 @@ import { join } from "node:path"
 import { Effect, Layer, Option, Schema } from "effect"
 import { NodeGroup } from "quorate/platform-node"
 import { assert, describe, it, onTestFinished, vi } from "vitest"
-import { bootstrap } from "../../apps/cli/replicated/bootstrap.ts"
-import { remove } from "../../apps/cli/replicated/remove.ts"
 import { makeClient } from "../../apps/paxos/client.ts"
 import { mergeEpochs } from "../../apps/paxos/members.ts"
 import { Paxos } from "../../apps/paxos/protocol.ts"
@@ -20,6 +18,7 @@ import {
 } from "../../apps/replicated/index.ts"
 import { ServiceReplica } from "../../apps/replicated/replica.ts"
 import { encodeState } from "../../src/state/stateCodec.ts"
+import { runQuorate } from "../support/cli.ts"
 import { eventually } from "../support/eventually.ts"
 import { parseExposition } from "../support/exposition.ts"
 import { findExposedPaths } from "../support/openPaths.ts"
@@ -306,14 +305,14 @@ describe("three instances", () => {
       addresses.map((_, i) => seats.start({ nodes: addresses, id: i + 1, dataDir: makeTempDir() }))
     )
     onTestFinished(() => Promise.all([first!.stop(), second!.stop()]).then(() => {}))
-    const removeThird = () => remove([addresses[2]!, "--endpoint", addresses[0]!])
-    assert.match((await removeThird()).stderr!, /runs, and would join the group again: stop it/)
+    const removeThird = () => runQuorate(["remove", addresses[2]!, "--endpoint", addresses[0]!])
+    assert.match((await removeThird()).stderr, /runs, and would join the group again: stop it/)
     await third!.stop()
     assert.strictEqual(
       (await removeThird()).stdout,
       `the group has ${addresses.slice(0, 2).join(", ")}\n`
     )
-    assert.match((await removeThird()).stderr!, /is not in the group, which has/)
+    assert.match((await removeThird()).stderr, /is not in the group, which has/)
     assert.strictEqual((await second!.book({ seat: "1A", user: "ann" })).number, 1)
   })
 
@@ -370,15 +369,15 @@ describe("three instances", () => {
     await eventually(() => reported.length === 1)
     const command = `with the secret in QUORATE_SECRET, run: npx quorate bootstrap ${addresses[0]}`
     assert.include(reported[0], command)
-    const early = await bootstrap([addresses[0]!])
-    assert.match(early.stderr!, /does not wait for a first start: start all instances/)
+    const early = await runQuorate(["bootstrap", addresses[0]!])
+    assert.match(early.stderr, /does not wait for a first start: start all instances/)
 
     const others = [start(1), start(2)]
-    await eventually(async () => (await bootstrap([addresses[1]!])).code === 0)
+    await eventually(async () => (await runQuorate(["bootstrap", addresses[1]!])).code === 0)
     const started = await Promise.all([first, ...others])
     onTestFinished(() => Promise.all(started.map((node) => node.stop())).then(() => {}))
     assert.strictEqual((await started[0]!.book({ seat: "1A", user: "ann" })).number, 1)
-    assert.match((await bootstrap([addresses[0]!])).stderr!, /so the group has begun/)
+    assert.match((await runQuorate(["bootstrap", addresses[0]!])).stderr, /so the group has begun/)
   })
 
   it("stop waiting for the others when their program is interrupted", async () => {

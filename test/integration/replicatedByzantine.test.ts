@@ -5,9 +5,6 @@ import { join } from "node:path"
 import { Schema } from "effect"
 import { type GroupConfig, Table } from "quorate"
 import { assert, it, onTestFinished, vi } from "vitest"
-import { runKeygen } from "../../apps/cli/keygen.ts"
-import { backup } from "../../apps/cli/replicated/backup.ts"
-import { state } from "../../apps/cli/replicated/state.ts"
 import {
   command,
   OutcomeUnknownError,
@@ -15,6 +12,7 @@ import {
   replicated,
   type StartOptions
 } from "../../apps/replicated/index.ts"
+import { runKeygen, runQuorate } from "../support/cli.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { awaitStatus } from "../support/memoryGroup.ts"
 import { findFreePorts, makeTempDir } from "../support/processes.ts"
@@ -150,14 +148,21 @@ it("goes on with a new instance in the place of one that has lost its disk", asy
   await ann!.book({ seat: "1A", user: "ann" })
   const { nodes }: GroupConfig = JSON.parse(readFileSync(file, "utf8"))
   const look = (key: string, ...path: ReadonlyArray<string>) =>
-    state([nodes[0]!.address, ...path, "--group", file, "--key", join(keys, key)])
+    runQuorate(["state", nodes[0]!.address, ...path, "--group", file, "--key", join(keys, key)])
   const own = await look("node-1.pem", "owners")
   assert.include(own, { code: 0, stdout: "key  value\n1A   ann\n" })
-  assert.match((await look("node-1.pem")).stdout!, / runs all commands .*\n.* is not yours/)
-  assert.match((await look("node-2.pem")).stderr!, /only the owner of this instance may look/)
+  assert.match((await look("node-1.pem")).stdout, / runs all commands .*\n.* is not yours/)
+  assert.match((await look("node-2.pem")).stderr, /only the owner of this instance may look/)
   const saved = join(folder, "seats.backup")
-  const made = await backup([saved, "--group", file, "--key", join(keys, "node-1.pem")])
-  assert.match(made.stdout!, /the state after slot \d+/)
+  const made = await runQuorate([
+    "backup",
+    saved,
+    "--group",
+    file,
+    "--key",
+    join(keys, "node-1.pem")
+  ])
+  assert.match(made.stdout, /the state after slot \d+/)
   await bob!.stop()
   const next = join(folder, "next")
   assert.deepInclude(runKeygen(["--from", file, "--replace", "2", "--out", next]), { code: 0 })
@@ -182,15 +187,22 @@ it("rejects commands, inspection and backups from a client whose key is not list
   const flags = ["--group", file, "--key", key]
   const rejections = await Promise.all([
     stranger.run.book({ seat: "1B", user: "eve" }).catch(String),
-    (await state([address, "owners", ...flags])).stderr,
-    (await state([address, "--follow", ...flags])).stderr,
-    (await backup([join(folder, "seats.backup"), ...flags])).stderr
+    (await runQuorate(["state", address, "owners", ...flags])).stderr,
+    (await runQuorate(["state", address, "--follow", ...flags])).stderr,
+    (await runQuorate(["backup", join(folder, "seats.backup"), ...flags])).stderr
   ])
   for (const rejection of rejections) assert.match(rejection!, /the key \w+ is not listed/)
   assert.deepEqual(await node.read(({ owners }) => ({ ...owners })), { "1A": "ann" })
   // A listed client may run commands, but may not inspect a replica.
-  const listed = await state([address, "--group", file, "--key", join(keys, "client.pem")])
-  assert.match(listed.stderr!, /only the owner of this instance may look/)
+  const listed = await runQuorate([
+    "state",
+    address,
+    "--group",
+    file,
+    "--key",
+    join(keys, "client.pem")
+  ])
+  assert.match(listed.stderr, /only the owner of this instance may look/)
 })
 
 it("fails a read without a quorum when it times out, or when the replica stops", async () => {

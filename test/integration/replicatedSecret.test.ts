@@ -3,8 +3,6 @@ import { once } from "node:events"
 import { connect as connectHttp2 } from "node:http2"
 import { connect, getCACertificates, setDefaultCACertificates } from "node:tls"
 import { assert, it, onTestFinished, vi } from "vitest"
-import { bootstrap } from "../../apps/cli/replicated/bootstrap.ts"
-import { state } from "../../apps/cli/replicated/state.ts"
 import {
   type CrashStartOptions,
   replicated,
@@ -20,6 +18,7 @@ import { type DialTls, makeTlsDialOptions } from "../../src/platform-node/http2/
 import { deriveKeys, parseClientKey } from "../../src/platform-node/keys/sharedSecret.ts"
 import { encodeState } from "../../src/state/stateCodec.ts"
 import { getTestCertificate } from "../support/certificates.ts"
+import { runQuorate } from "../support/cli.ts"
 import { ConnectionRecorder, findFreeAddress, listen } from "../support/connections.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { findFreePorts, makeTempDir } from "../support/processes.ts"
@@ -94,13 +93,13 @@ it("keeps out whoever does not know the secret", async () => {
   onTestFinished(() => void vi.unstubAllEnvs())
   const beginWith = (secret: string) => {
     vi.stubEnv("QUORATE_SECRET", secret)
-    return bootstrap([nodes[0]!])
+    return runQuorate(["bootstrap", nodes[0]!])
   }
   await eventually(async () =>
-    assert.match((await beginWith("")).stderr!, /no instance waits .*; if it has a secret, set/)
+    assert.match((await beginWith("")).stderr, /no instance waits .*; if it has a secret, set/)
   )
-  assert.match((await beginWith(OTHER)).stderr!, /no instance waits .*: it has another secret/)
-  assert.match((await beginWith("short")).stderr!, /QUORATE_SECRET: .* at least 16 characters/)
+  assert.match((await beginWith(OTHER)).stderr, /no instance waits .*: it has another secret/)
+  assert.match((await beginWith("short")).stderr, /QUORATE_SECRET: .* at least 16 characters/)
   await eventually(async () => (await beginWith(SECRET)).code === 0)
   const [first, , third] = await Promise.all(starting)
 
@@ -134,14 +133,16 @@ it("lets whoever has the key that may only look do that, and nothing else", asyn
   const { nodes, start } = await makeGroup("127.0.0.1")
   onTestFinished(() => void vi.unstubAllEnvs())
   vi.stubEnv("QUORATE_SECRET", SECRET)
-  const text = (await state(["--read-only-key"])).stdout!.trim()
+  const text = (await runQuorate(["state", "--read-only-key"])).stdout.trim()
   vi.stubEnv("QUORATE_SECRET", text)
   const [at] = nodes
   const first = start(1, makeTempDir(), { secret: SECRET })
-  await eventually(async () => assert.match((await bootstrap([at!])).stderr!, /read-only access/))
+  await eventually(async () =>
+    assert.match((await runQuorate(["bootstrap", at!])).stderr, /read-only access/)
+  )
   await Promise.all([first, ...[2, 3].map((i) => start(i, makeTempDir(), { secret: SECRET }))])
-  const { stdout, stderr } = await state([at!, "--json"])
-  assert.deepEqual(JSON.parse(stdout ?? stderr!), { owners: {} })
+  const { stdout, stderr } = await runQuorate(["state", at!, "--json"])
+  assert.deepEqual(JSON.parse(stdout || stderr), { owners: {} })
   const tls = { shared: parseClientKey(text) }
   for (const request of REQUESTS) assert.strictEqual(await getStatus(at!, request, tls), 403)
   // Whoever resumes a session shows no key again.

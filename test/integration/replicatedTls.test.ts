@@ -1,13 +1,12 @@
 /** TLS between the instances of a service, over real sockets. */
 import { assert, it, onTestFinished } from "vitest"
-import { bootstrap } from "../../apps/cli/replicated/bootstrap.ts"
-import { state } from "../../apps/cli/replicated/state.ts"
 import {
   type CrashStartOptions,
   replicated,
   type StartOptions
 } from "../../apps/replicated/index.ts"
 import { makeAuthority } from "../support/certificates.ts"
+import { runQuorate } from "../support/cli.ts"
 import { eventually } from "../support/eventually.ts"
 import { findFreePorts, makeTempDir } from "../support/processes.ts"
 
@@ -60,20 +59,26 @@ it("refuses an instance with a wrong certificate, and names it", async () => {
   const named = `instance 1: no TLS with ${nodes[2]}: `
   await reports(`${named}no authority that this side knows issued its certificate`)
   const flags = ["--ca", tls.ca, "--cert", tls.cert, "--cert-key", tls.key]
-  const early = await bootstrap([nodes[0]!, ...flags])
+  const early = await runQuorate(["bootstrap", nodes[0]!, ...flags])
   assert.include(early.stderr, `${nodes[2]} does not wait for a first start`)
-  assert.match((await bootstrap([nodes[0]!])).stderr!, /no instance waits .*give --ca, --cert/)
+  assert.match(
+    (await runQuorate(["bootstrap", nodes[0]!])).stderr,
+    /no instance waits .*give --ca, --cert/
+  )
   assert.strictEqual((await get("/readyz")).status, 503)
   refused.abort()
   assert.match(await wrong, /AbortError/)
 
   const all = [...others, start(3, makeTempDir(), options)]
-  await eventually(async () => (await bootstrap([nodes[1]!, ...flags])).code === 0)
+  await eventually(async () => (await runQuorate(["bootstrap", nodes[1]!, ...flags])).code === 0)
   const [first, , third] = await Promise.all(all)
   assert.strictEqual(await third!.book({ seat: "1A", user: "ann" }), "ann")
-  const seen = await state([nodes[1]!, "owners", "--csv", ...flags])
+  const seen = await runQuorate(["state", nodes[1]!, "owners", "--csv", ...flags])
   assert.strictEqual(seen.stdout, "key,value\r\n1A,ann\r\n")
-  assert.match((await state([nodes[1]!])).stderr!, /if certificates, give --ca, --cert/)
+  assert.match(
+    (await runQuorate(["state", nodes[1]!])).stderr,
+    /if certificates, give --ca, --cert/
+  )
   await eventually(async () => (await get("/readyz")).status === 200)
   const expiry = `quorate_certificate_expiry_timestamp_seconds{file="${tls.cert}"} `
   assert.include((await get("/metrics")).text, expiry)

@@ -5,8 +5,8 @@ import { Table } from "quorate"
 import { replicated } from "quorate/replicated"
 import { expect, it, onTestFinished } from "vitest"
 import { Backup } from "#internal/platform-node"
-import { restore } from "../../apps/cli/replicated/backup.ts"
 import { encodePieces } from "../../src/state/stateCodec.ts"
+import { runQuorate } from "../support/cli.ts"
 import { eventually } from "../support/eventually.ts"
 import { findFreePorts, makeTempDir, runMeasured, runSource } from "../support/processes.ts"
 
@@ -67,9 +67,10 @@ it("a large state is restored and backed up in little memory, and only as a whol
   for (const part of [join(folder, partial()!), again!]) {
     const out = join(folder, "refused")
     const why = `${part}: it is damaged, or no backup; take another one`
-    expect(await restore([part, "--out", out])).toEqual({
+    expect(await runQuorate(["restore", part, "--out", out])).toEqual({
       code: 1,
-      stderr: `quorate restore: ${why}\n`
+      stdout: "",
+      stderr: `${why}\n`
     })
     expect(existsSync(out)).toBe(false)
   }

@@ -1,6 +1,7 @@
 /** The commands `quorate backup` and `quorate restore`. */
 import { join } from "node:path"
-import { parseArgs } from "node:util"
+import * as Argument from "effect/cli/Argument"
+import * as Command from "effect/cli/Command"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import { Paxos } from "../../../gen/paxos/v1/paxos_pb.ts"
@@ -27,13 +28,17 @@ import { isLoopback } from "../../../src/runtime/group/linkPolicy.ts"
 import { randomBytes } from "../../../src/runtime/transport/clocks.ts"
 import { ReplyCache } from "../../../src/server/replyCache.ts"
 import { EncodedValue, encodePieces } from "../../../src/state/stateCodec.ts"
+import { CommandError, UsageError } from "../../lib/errors.ts"
+import { integerFlag, optional, stringArgument, stringFlag } from "../../lib/flags.ts"
+import { withHelp } from "../../lib/help.ts"
 import { backup as pbftBackup } from "../../pbft/backup.ts"
 import { Pbft } from "../../pbft/protocol.ts"
 import { saveIdentity } from "../../replicated/crash/identity.ts"
 import { makeMachine } from "../../replicated/stateMachine.ts"
-import { CliError, type CommandResult, readOptions, runCommand } from "../command.ts"
+import { type Output, toHandler } from "../command.ts"
+import { AUTHENTICATION_HELP } from "../dialReplica.ts"
 import { createDataDirectory, writeEpoch } from "../epochDirectory.ts"
-import { Inspector, SOURCE_HELP, SOURCE_OPTIONS } from "./source.ts"
+import { Inspector, SOURCE_FLAGS } from "./source.ts"
 
 /** The header of a backup file. */
 interface BackupHeader extends Pick<StateInfo, "name" | "version" | "timeMs" | "addresses"> {
@@ -41,39 +46,20 @@ interface BackupHeader extends Pick<StateInfo, "name" | "version" | "timeMs" | "
   readonly stateBytesMax: number
 }
 
-const BACKUP_HELP = `quorate backup: writes the state of a service to a file, as it is at one moment
-
-  quorate backup HOST:PORT FILE
-  quorate backup FILE --group FILE --key FILE
-      HOST:PORT              the address of any instance, as in its list of nodes
-      FILE                   an older backup stays until the new one is on disk. Links are followed;
-                             "-" is the standard output
-${SOURCE_HELP}
-The service remains available. The backup contains every command that was acknowledged before it
-began; if the replica cannot reach a quorum, the backup fails and FILE is unchanged.
-Where instances may lie, more than two thirds of them agree on the state. Then begin anew with
-quorate recover --backup. Groups with learners have no backup.
-
-Exit codes: 0 written, 1 not written, 2 not understood.
-`
-
-const TEXT = { type: "string" } as const
-const HELP = { help: { type: "boolean" } } as const
-
-export const backup = (args: ReadonlyArray<string>): CommandResult | Promise<CommandResult> =>
-  runCommand("backup", async (): Promise<CommandResult> => {
-    const { values, positionals } = readOptions(() =>
-      parseArgs({
-        args: [...args],
-        options: { ...SOURCE_OPTIONS, ...HELP },
-        allowPositionals: true
-      })
-    )
-    if (values.help === true) return { code: 0, stdout: BACKUP_HELP }
-    const { group, key } = values
-    const file = positionals.at(-1)
-    if (file === undefined || positionals.length !== (group === undefined ? 2 : 1))
-      throw new CliError(2, "give HOST:PORT and FILE, or --group, --key and FILE")
+export const BACKUP = Command.make(
+  "backup",
+  {
+    args: stringArgument(
+      "args",
+      'HOST:PORT FILE, or only FILE with --group. A FILE of "-" is standard output'
+    ).pipe(Argument.between(1, 2)),
+    ...SOURCE_FLAGS
+  },
+  toHandler(async ({ args, ...flags }): Promise<Output> => {
+    const { group, key } = flags
+    if (args.length !== (group === undefined ? 2 : 1))
+      throw new UsageError("expected an endpoint and a file, or a file with --group and --key")
+    const file = args.at(-1)!
     let bytes = 0
     const counted = async function* (state: AsyncIterable<Uint8Array> | Iterable<Uint8Array>) {
       for await (const piece of state) {
@@ -83,13 +69,13 @@ export const backup = (args: ReadonlyArray<string>): CommandResult | Promise<Com
     }
     const write = (about: object, state: Parameters<typeof counted>[0]): Promise<boolean> =>
       writeStream(file, about, counted(state)).catch((error) => {
-        if (error instanceof CliError) throw error
-        throw new CliError(1, `${file}: ${formatSystemError(error)}; ${getSystemErrorHint(error)}`)
+        if (error instanceof CommandError) throw error
+        throw new CommandError(`${file}: ${formatSystemError(error)}; ${getSystemErrorHint(error)}`)
       })
     let [isFile, what] = [false, ""]
     if (group === undefined) {
       // A stale state must never replace a newer backup.
-      const source = new Inspector(positionals[0]!, values)
+      const source = new Inspector(args[0]!, flags)
       isFile = await source.stream({ linearizable: true }, ({ about, state }) => {
         const described = toHeader(about)
         what = describeBackup(described)
@@ -101,8 +87,25 @@ export const backup = (args: ReadonlyArray<string>): CommandResult | Promise<Com
       isFile = await write(about, [state])
     }
     const told = `${bytes} bytes: ${what}\n`
-    return isFile ? { code: 0, stdout: told } : { code: 0, stderr: told }
+    return isFile ? { stdout: told } : { stderr: told }
   })
+).pipe(
+  withHelp({
+    summary: "Write a consistent snapshot of a replicated service to a file.",
+    details: `The service remains available. The backup contains every command that was acknowledged
+before it began; if the replica cannot reach a quorum, the backup fails. An existing file is
+replaced only after the new backup is on disk. Symbolic links are followed.
+
+In Byzantine mode, more than two thirds of the replicas must agree on the state, and you restore
+the backup with quorate recover --backup. Groups with learners do not support backups.
+
+${AUTHENTICATION_HELP}`,
+    examples: [
+      "quorate backup 10.0.0.1:7100 seats.backup",
+      "quorate backup seats.backup --group group.json --key node-1.pem"
+    ]
+  })
+)
 
 const toHeader = ({
   name,
@@ -126,66 +129,64 @@ const toHeader = ({
 const fetchAgreedState = (group: string, key: string | undefined): Promise<SavedState> => {
   const client = Pbft.layer.pipe(Layer.provideMerge(NodeGroup.layerFile(group, { key })))
   return Effect.runPromise(Effect.provide(pbftBackup, client)).catch((error) => {
-    throw new CliError(1, `${group}: ${getErrorMessage(error)}`)
+    throw new CommandError(`${group}: ${getErrorMessage(error)}`)
   })
 }
 
 const describeBackup = ({ name, index, timeMs }: BackupHeader): string =>
   `the state of ${formatValue(name)} after command ${index}, ${new Date(timeMs).toISOString()}`
 
-const RESTORE_HELP = `quorate restore: makes the data folder with which a service begins anew
-
-  quorate restore FILE --out FOLDER [--address HOST:PORT] [--state-bytes-max N]
-      FILE                   what quorate backup has written
-      --out FOLDER           the first replica's data directory, which must be new or empty
-      --address HOST:PORT    its address, as in its list of nodes; default: that in the backup
-      --state-bytes-max N    the new group's limit on the state, in bytes; default: the old limit
-
-Start this instance with the folder, and the others with empty ones: they get the state from it.
-First stop all old instances, and never start them with their old folders again.
-
-quorate-kv restore writes the items of its store into one that runs, and changes nothing else. A
-service has its own commands, so this command needs none of them, and the whole state takes the
-place of the old one.
-
-Exit codes: 0 made, 1 not made, 2 not understood.
-`
-
-export const restore = (args: ReadonlyArray<string>): CommandResult | Promise<CommandResult> =>
-  runCommand("restore", (): CommandResult => {
-    const options = { out: TEXT, address: TEXT, "state-bytes-max": TEXT, ...HELP }
-    const { values, positionals } = readOptions(() =>
-      parseArgs({ args: [...args], options, allowPositionals: true })
+export const RESTORE = Command.make(
+  "restore",
+  {
+    file: stringArgument("file", "A file written by quorate backup"),
+    out: stringFlag("out", "DIR", "The first replica's data directory, which must be new or empty"),
+    address: optional(
+      stringFlag("address", "HOST:PORT", "The first replica's address (default: from the backup)")
+    ),
+    limit: optional(
+      integerFlag(
+        "state-bytes-max",
+        1,
+        Number.MAX_SAFE_INTEGER,
+        "The state size limit in bytes (default: from the backup)"
+      )
     )
-    if (values.help === true) return { code: 0, stdout: RESTORE_HELP }
-    const [file, another] = positionals
-    const { out } = values
-    if (file === undefined || another !== undefined || out === undefined)
-      throw new CliError(2, "give FILE and --out")
+  },
+  toHandler(({ file, out, limit, ...flags }) => {
     const { header, state } = tryFile(file, () => open<BackupHeader & { state: Uint8Array }>(file))
     if ("service" in header)
-      throw new CliError(
-        1,
+      throw new CommandError(
         `${file} is of a group whose members may lie: see quorate recover --help`
       )
     if (!("addresses" in header))
-      throw new CliError(1, `${file} is of no service: see quorate-kv restore --help`)
-    const { address = header.addresses[0]!, "state-bytes-max": limit } = values
-    if (limit !== undefined && !/^[1-9]\d*$/.test(limit))
-      throw new CliError(2, `invalid --state-bytes-max "${limit}": expected a number of bytes`)
-    const restored = { ...header, stateBytesMax: Number(limit ?? header.stateBytesMax) }
+      throw new CommandError(`${file} is of no service: see quorate-kv restore --help`)
+    const address = flags.address ?? header.addresses[0]!
+    const restored = { ...header, stateBytesMax: limit ?? header.stateBytesMax }
     try {
       createDataDirectory(out, (staging) =>
         tryFile(file, () => initDataDir(staging, restored, state, address))
       )
     } catch (error) {
-      if (error instanceof CliError) throw error
-      if (error instanceof GroupConfigError) throw new CliError(1, error.message)
-      throw new CliError(1, `${formatSystemError(error)}; ${getSystemErrorHint(error)}`)
+      if (error instanceof CommandError) throw error
+      if (error instanceof GroupConfigError) throw new CommandError(error.message)
+      throw new CommandError(`${formatSystemError(error)}; ${getSystemErrorHint(error)}`)
     }
     const next = `Start the instance at ${address} with it, and the others with empty folders.`
-    return { code: 0, stdout: `${out} has ${describeBackup(header)}.\n${next}\n` }
+    return { stdout: `${out} has ${describeBackup(header)}.\n${next}\n` }
   })
+).pipe(
+  withHelp({
+    summary: "Create a replica's data directory from a backup.",
+    details: `First stop all old replicas, and never restart them with their old data directories.
+Then start one replica with the new directory, and the other replicas with empty directories. They
+receive the state from the first replica.
+
+This command replaces the whole state, unlike quorate-kv restore, which writes items into a
+running store.`,
+    examples: ["quorate restore seats.backup --out data-1"]
+  })
+)
 
 /** The group goes on with this instance alone. The others take their places, as after a loss. */
 const initDataDir = (
@@ -231,11 +232,11 @@ const toPlan = (config: GroupConfig): GroupPlan => {
   return toEpochPlan(group)
 }
 
-/** @throws Stop with the file's name if `read` throws */
+/** @throws CommandError with the file's name if `read` throws */
 const tryFile = <A>(file: string, read: () => A): A => {
   try {
     return read()
   } catch (error) {
-    throw new CliError(1, `${file}: ${formatSystemError(error)}`)
+    throw new CommandError(`${file}: ${formatSystemError(error)}`)
   }
 }

@@ -1,43 +1,41 @@
 /** The command `quorate remove`. */
-import { parseArgs } from "node:util"
+import * as Argument from "effect/cli/Argument"
+import * as Command from "effect/cli/Command"
 import { getErrorMessage } from "../../../src/base/errorMessage.ts"
+import { CommandError } from "../../lib/errors.ts"
+import { stringArgument, stringFlag } from "../../lib/flags.ts"
+import { withHelp } from "../../lib/help.ts"
 import { makeHttpControlPlane } from "../../replicated/crash/controlPlane.ts"
 import { removeReplicas } from "../../replicated/crash/removeReplicas.ts"
-import { CliError, type CommandResult, readOptions, runCommand } from "../command.ts"
-import { resolveDialTls, TLS_HELP, TLS_OPTIONS } from "../dialReplica.ts"
+import { toHandler } from "../command.ts"
+import { AUTHENTICATION_HELP, resolveDialTls, TLS_FLAGS } from "../dialReplica.ts"
 import { Inspector } from "./source.ts"
 
-const HELP = `quorate remove: takes instances that you have stopped out of their group
-
-  quorate remove HOST:PORT [HOST:PORT ...] --endpoint HOST:PORT
-      HOST:PORT              the addresses of those that go, as in the list of nodes
-      --endpoint HOST:PORT       the address of any instance that stays
-${TLS_HELP}
-Until then the group counts them among those of which more than half must run. One that starts
-again joins the group again.
-
-Exit codes: 0 removed, 1 not removed, 2 not understood.
-`
-
-export const remove = (args: ReadonlyArray<string>): CommandResult | Promise<CommandResult> =>
-  runCommand("remove", async (): Promise<CommandResult> => {
-    const text = { type: "string" } as const
-    const options = { ...TLS_OPTIONS, endpoint: text, help: { type: "boolean" } } as const
-    const { values, positionals: leaving } = readOptions(() =>
-      parseArgs({ args: [...args], options, allowPositionals: true })
-    )
-    if (values.help === true) return { code: 0, stdout: HELP }
-    const { endpoint } = values
-    if (endpoint === undefined || leaving.length === 0)
-      throw new CliError(
-        2,
-        "give each HOST:PORT that goes, and one that stays: --endpoint HOST:PORT"
-      )
-    const { addresses } = (await new Inspector(endpoint, values).show([], 0)).about
-    const dial = resolveDialTls(values)
+export const REMOVE = Command.make(
+  "remove",
+  {
+    leaving: stringArgument("address", "The HOST:PORT of each replica to remove").pipe(
+      Argument.atLeast(1)
+    ),
+    endpoint: stringFlag("endpoint", "HOST:PORT", "The address of any remaining replica"),
+    ...TLS_FLAGS
+  },
+  toHandler(async ({ leaving, endpoint, ...tls }) => {
+    const { addresses } = (await new Inspector(endpoint, tls).show([], 0)).about
+    const dial = resolveDialTls(tls)
     const control = makeHttpControlPlane(dial && { dial })
     const staying = await removeReplicas(addresses, leaving, control).catch((error) => {
-      throw new CliError(1, getErrorMessage(error))
+      throw new CommandError(getErrorMessage(error))
     })
-    return { code: 0, stdout: `the group has ${staying.join(", ")}\n` }
+    return { stdout: `the group has ${staying.join(", ")}\n` }
   })
+).pipe(
+  withHelp({
+    summary: "Remove stopped replicas from a replicated service.",
+    details: `A stopped replica counts toward the size of the quorum until you remove it. If you
+restart a removed replica, it rejoins the group.
+
+${AUTHENTICATION_HELP}`,
+    examples: ["quorate remove 10.0.0.4:7100 10.0.0.5:7100 --endpoint 10.0.0.1:7100"]
+  })
+)

@@ -25,19 +25,19 @@ import { formatNetworkError } from "../../../src/platform-node/http2/http2Sessio
 import type { DialTls } from "../../../src/platform-node/http2/tls.ts"
 import * as NodeGroup from "../../../src/platform-node/NodeGroup.ts"
 import type { GroupConfig, GroupConfigError } from "../../../src/runtime/group/Group.ts"
-import { CliError } from "../command.ts"
-import { checkAddress, resolveDialTls, TLS_HELP, TLS_OPTIONS } from "../dialReplica.ts"
+import { CommandError } from "../../lib/errors.ts"
+import { optional, stringFlag } from "../../lib/flags.ts"
+import { checkAddress, resolveDialTls, TLS_FLAGS, type TlsFlags } from "../dialReplica.ts"
 
-export const SOURCE_OPTIONS = {
-  ...TLS_OPTIONS,
-  group: { type: "string" },
-  key: { type: "string" }
-} as const
-export const SOURCE_HELP = `${TLS_HELP}      --group FILE --key FILE
-                             where instances may lie: the group file, and the key of the instance
-                             or of an operator
-`
-type Values = { readonly [Name in keyof typeof SOURCE_OPTIONS]?: string | undefined }
+export const SOURCE_FLAGS = {
+  ...TLS_FLAGS,
+  group: optional(stringFlag("group", "FILE", "The group file, in Byzantine mode")),
+  key: optional(stringFlag("key", "FILE", "A replica's or operator's key, in Byzantine mode"))
+}
+export type SourceFlags = TlsFlags & {
+  readonly group?: string | undefined
+  readonly key?: string | undefined
+}
 
 export interface StateSnapshot<State = Uint8Array> {
   readonly about: StateInfo
@@ -74,12 +74,12 @@ export class Inspector {
   private readonly tls: DialTls | undefined
   private readonly connect: (address: string) => ReplicaConnection
 
-  /** @throws Stop */
-  constructor(address: string, values: Values) {
+  /** @throws CommandError */
+  constructor(address: string, flags: SourceFlags) {
     checkAddress(address)
-    const { group, key } = values
+    const { group, key } = flags
     this.address = address
-    this.tls = group === undefined ? resolveDialTls(values) : undefined
+    this.tls = group === undefined ? resolveDialTls(flags) : undefined
     this.connect =
       group === undefined
         ? (at) => createClient(Described, makeRpcTransport(at, this.tls))
@@ -89,7 +89,7 @@ export class Inspector {
   /**
    * Gets the state as it is at one moment, or the part at the path.
    * @param entriesMax only so many entries of it; absent: all
-   * @throws Stop
+   * @throws CommandError
    */
   async show(
     path: ReadonlyArray<string> = [],
@@ -106,7 +106,7 @@ export class Inspector {
   /**
    * Passes a consistent snapshot to `use` piece by piece, with backpressure. The request is
    * canceled when `use` settles.
-   * @throws Stop
+   * @throws CommandError
    */
   async stream<A>(
     { path = [], entriesMax, at = this.address, linearizable = false }: Selection,
@@ -120,13 +120,12 @@ export class Inspector {
     try {
       const { value: first } = await pieces.next().finally(() => clearTimeout(timer))
       const about = first?.info
-      if (about === undefined) throw new CliError(1, `${at} ended before it had shown its state`)
+      if (about === undefined) throw new CommandError(`${at} ended before it had shown its state`)
       if (about.role === Role.PARTITIONED && linearizable)
-        throw new CliError(
-          1,
+        throw new CommandError(
           `${at} cannot reach a quorum, so its state may be stale: use another replica`
         )
-      if (!about.found) throw new CliError(1, await this.describeMissing(path, at))
+      if (!about.found) throw new CommandError(await this.describeMissing(path, at))
       if (about.role === Role.PARTITIONED && at === this.address) this.warn(about)
       return await use({ about, state: streamBytes(pieces) })
     } finally {
@@ -158,7 +157,7 @@ export class Inspector {
     return `there is no part ${name}; there are: ${parts.map((part) => part.name).join(", ")}`
   }
 
-  /** Emits each command that runs from now on. Throws {@link CliError} in the end. */
+  /** Emits each command that runs from now on. Throws {@link CommandError} in the end. */
   async *follow(): AsyncGenerator<ExecutedCommand, void> {
     const request = new AbortController()
     try {
@@ -175,7 +174,9 @@ export class Inspector {
     try {
       yield* items(this.connect(at))
     } catch (error) {
-      throw error instanceof CliError ? error : new CliError(1, `${at}: ${describeError(error)}`)
+      throw error instanceof CommandError
+        ? error
+        : new CommandError(`${at}: ${describeError(error)}`)
     }
   }
 }
@@ -209,7 +210,7 @@ const connectOverLink = (
 ): ReplicaConnection => {
   const { nodes } = readJson(file) as GroupConfig
   const node = nodes.find((one) => one.address === address)?.id
-  if (node === undefined) throw new CliError(1, `${file} has no instance at ${address}`)
+  if (node === undefined) throw new CommandError(`${file} has no instance at ${address}`)
   const client = Inspection.layer.pipe(Layer.provide(NodeGroup.layerFile(file, { key })))
   const read = <A>(
     items: (client: InspectionClient) => Stream.Stream<A, CallError>

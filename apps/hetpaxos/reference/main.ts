@@ -3,7 +3,9 @@ import { randomInt } from "node:crypto"
 import { writeFileSync } from "node:fs"
 import { setTimeout } from "node:timers/promises"
 import type { JsonValue } from "@bufbuild/protobuf"
+import * as Effect from "effect/Effect"
 import { CommandLine } from "#internal/platform-node"
+import { CommandError } from "../../lib/errors.ts"
 import { Acceptor, type Entry, MESSAGES_MAX } from "./acceptor.ts"
 import { type Config, parseConfig } from "./config.ts"
 import { makeConfigs } from "./keygen.ts"
@@ -109,12 +111,14 @@ const keygen = (prefix: string): void => {
   }
 }
 
-export const runReference = async (task = "", subject = ""): Promise<void> => {
-  if (subject !== "" && task === "keygen") return keygen(subject)
-  if (subject === "" || !Object.hasOwn(ROLES, task))
-    throw new Error("give reference acceptor|learner|proposer CONFIG, or reference keygen PREFIX")
-  const config = parseConfig(CommandLine.readJson(subject) as JsonValue)
-  const stop = new AbortController()
-  for (const signal of ["SIGINT", "SIGTERM"]) process.once(signal, () => stop.abort())
-  await runRole(task as Role, config, stop)
-}
+/** @param path the configuration file, or for `keygen` the prefix of the files to write */
+export const runReference = (task: Role | "keygen", path: string) =>
+  Effect.tryPromise({
+    try: async (interrupted) => {
+      if (task === "keygen") return keygen(path)
+      const stop = new AbortController()
+      interrupted.addEventListener("abort", () => stop.abort())
+      await runRole(task, parseConfig(CommandLine.readJson(path) as JsonValue), stop)
+    },
+    catch: (error) => new CommandError((error as Error).message)
+  })

@@ -1,87 +1,61 @@
-/** The command `pbft`: runs nodes and clients, and attacks them. */
-import { writeFileSync } from "node:fs"
+/** The `pbft` command, which runs nodes, clients and Byzantine attackers. */
+import * as Console from "effect/Console"
+import * as Command from "effect/cli/Command"
+import * as Flag from "effect/cli/Flag"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
-import { Group, Telemetry } from "quorate"
-import { Metrics, NodeGroup, runMain, writeBackup } from "quorate/platform-node"
-import { Replica } from "quorate/server"
-import { CommandLine } from "#internal/platform-node"
-import { makeMembership } from "../../paxos/members.ts"
+import { Group } from "quorate"
+import { writeBackup } from "quorate/platform-node"
+import { tryCommand } from "../../lib/errors.ts"
+import { integerFlag, stringFlag } from "../../lib/flags.ts"
+import { withHelp } from "../../lib/help.ts"
+import { EXIT_CODES_HELP, runCli } from "../../lib/run.ts"
+import { ACCESS_FLAGS, GroupLayer } from "../../paxos/kv/cli/connect.ts"
+import { MembersClient, makeMembersCommand, ServeCommand } from "../../paxos/kv/cli/members.ts"
 import { backup } from "../backup.ts"
-import { ledger } from "../ledger.ts"
-import { Pbft, pbft } from "../protocol.ts"
+import { Pbft } from "../protocol.ts"
 import { MEMBERS_MAX } from "../state.ts"
-import { store } from "../store.ts"
 import { writeGroup } from "./groupFiles.ts"
-import { type Command, fail, lookup, runCommand, writeOrExit } from "./options.ts"
+import { APP, ATTACK, SERVE } from "./serve.ts"
 import { runLines, SHELLS } from "./shell.ts"
 
-type Values = Parameters<Command["run"]>[0]
+const PbftClient = Pbft.layer.pipe(Layer.provideMerge(GroupLayer))
 
-const getShell = ({ app = "ledger" }: Values) =>
-  lookup(SHELLS, app) ?? fail(`there is no application ${app}: give ledger or store`)
+const MEMBERS_MIN = 4
 
-const getTlsOptions = ({ ca, cert, "cert-key": certKey, "client-ca": clientCa }: Values) =>
-  CommandLine.toTlsOptions({ ca, cert, certKey, clientCa })
-
-const layerMember = (values: Values) => {
-  const { group, id, "data-dir": data, init = false, key } = values
-  const options = { dataDir: data!, init, key, watch: true, onStart, ...getTlsOptions(values) }
-  return NodeGroup.layerMember(group!, Number(id), options)
-}
-
-const { changes, onStart } = makeMembership()
-
-const serve = (values: Values, member = layerMember(values)): void => {
-  getShell(values)
-  const protocol = values.app === "store" ? pbft(store) : pbft(ledger)
-  const eventLog = values.events === undefined ? undefined : new Telemetry.EventLog()
-  // With a parent that started it over a channel, a node does not outlive the parent.
-  process.on("disconnect", () => process.kill(process.pid, "SIGTERM"))
-  const save = (): void => {
-    if (eventLog === undefined) return
-    const run = Telemetry.serializeRun({ title: `node ${values.id}`, events: eventLog.events() })
-    writeOrExit(
-      () => writeFileSync(values.events!, run, { mode: 0o600 }),
-      "give --events another file"
+const KEYGEN = Command.make(
+  "keygen",
+  {
+    out: stringFlag("out", "DIR", "The output directory"),
+    nodes: integerFlag("nodes", MEMBERS_MIN, MEMBERS_MAX, "The number of nodes (default: 4)").pipe(
+      Flag.withDefault(MEMBERS_MIN)
     )
+  },
+  ({ out, nodes }) => {
+    const addresses = Array.from({ length: nodes }, (_, i) => `127.0.0.1:${7001 + i}`)
+    const write = tryCommand(() => writeGroup(out, addresses), "pass a new directory to --out")
+    return Effect.flatMap(write, Console.log)
   }
-  save()
-  const listen = values.metrics
-  Replica.layer(protocol, changes).pipe(
-    Layer.provide(member),
-    Layer.provide(eventLog === undefined ? Layer.empty : Telemetry.layerEventLog(eventLog)),
-    Layer.provide(listen === undefined ? Layer.empty : Metrics.layerPrometheus({ listen })),
-    Layer.launch,
-    Effect.onExit(() => Effect.sync(save)),
-    runMain
-  )
-}
-
-const attack = async (values: Values): Promise<void> => {
-  const { ATTACKS } = await import("./attacks.ts")
-  const { Attack } = await import("quorate/testing")
-  const chosen = lookup(ATTACKS, values.strategy!)
-  if (chosen === undefined)
-    return fail(
-      `there is no attack ${values.strategy}: give one of ${Object.keys(ATTACKS).join(", ")}`
-    )
-  serve(values, Layer.provideMerge(Attack.layer(chosen), layerMember(values)))
-  console.error(`node ${values.id} is Byzantine: it ${chosen.about}`)
-}
-
-const client = (values: Values): void => {
-  const { group, key } = values
-  const { tls } = getTlsOptions(values)
-  const links = Pbft.layer.pipe(Layer.provide(NodeGroup.layerFile(group!, { key, tls })))
-  runLines(getShell(values), process.stdin).pipe(Effect.provide(links), runMain)
-}
-
-const status = (values: Values): void => {
-  const links = NodeGroup.layerFile(values.group!, {
-    key: values.key,
-    tls: getTlsOptions(values).tls
+).pipe(
+  withHelp({
+    summary: "Generate a group file for this machine, with keys for the nodes and one client.",
+    examples: ["pbft keygen --out tmp/pbft"]
   })
+)
+
+const CLIENT = Command.make("client", { app: APP }, ({ app }) =>
+  runLines(SHELLS[app]!, process.stdin)
+).pipe(
+  withHelp({
+    summary: "Execute one operation per line of standard input and print the results.",
+    details: Object.entries(SHELLS)
+      .map(([app, { usage }]) => `Operations of the ${app}: ${usage}`)
+      .join("\n"),
+    examples: ["echo 'open ann' | pbft client --group tmp/pbft/group.json"]
+  })
+)
+
+const STATUS = Command.make("status", {}, () =>
   Effect.gen(function* () {
     const { members } = (yield* Group).system
     const pbft = yield* Pbft
@@ -97,77 +71,51 @@ const status = (values: Values): void => {
         ),
       { concurrency: "unbounded" }
     )
-    console.log(lines.join("\n"))
-  }).pipe(Effect.provide(Pbft.layer), Effect.provide(links), runMain)
-}
+    yield* Console.log(lines.join("\n"))
+  })
+).pipe(
+  withHelp({
+    summary: "Print each node's view, primary, applied slot and stable checkpoint.",
+    examples: ["pbft status --group tmp/pbft/group.json"]
+  })
+)
 
-const saveBackup = ({ group, key, file, ...files }: Values): void => {
-  const links = NodeGroup.layerFile(group!, { key, tls: getTlsOptions(files).tls })
-  backup.pipe(
-    Effect.tap((made) =>
-      Effect.sync(() => {
-        const isFile = writeOrExit(() => writeBackup(file!, made), "give --file another path")
-        const tell = isFile ? console.log : console.error
-        tell(`${made.state.length} bytes, the state after slot ${made.index}`)
-      })
-    ),
-    Effect.provide(Pbft.layer),
-    Effect.provide(links),
-    runMain
-  )
-}
+const BACKUP = Command.make(
+  "backup",
+  { file: stringFlag("file", "FILE", 'The backup file, or "-" for standard output') },
+  Effect.fnUntraced(function* ({ file }) {
+    const saved = yield* backup
+    const isFile = yield* tryCommand(() => writeBackup(file, saved), "pass another path to --file")
+    const report = isFile ? Console.log : Console.error
+    yield* report(`${saved.state.length} bytes, the state after slot ${saved.index}`)
+  })
+).pipe(
+  withHelp({
+    summary: "Write the group's state to a file.",
+    details: "To start a new group from the file, run quorate recover --backup.",
+    examples: ["pbft backup --group tmp/pbft/group.json --file ledger.backup"]
+  })
+)
 
-const keygen = ({ out, nodes = "4" }: Values): void => {
-  const count = Number(nodes)
-  if (!Number.isInteger(count) || count < 4 || count > MEMBERS_MAX)
-    fail(`invalid --nodes ${nodes}: expected a number from 4 to ${MEMBERS_MAX}`)
-  const addresses = Array.from({ length: count }, (_, i) => `127.0.0.1:${7001 + i}`)
-  console.log(writeOrExit(() => writeGroup(out!, addresses), "give --out a new folder"))
-}
+const MEMBERS = makeMembersCommand("pbft").pipe(
+  Command.provideSync(ServeCommand, "npm run --silent pbft -- serve --key FILE")
+)
 
-const MEMBER_FLAGS = ["group", "id", "data-dir", "key"] as const
-const TLS_FLAGS = ["ca", "cert", "cert-key"] as const
-await runCommand("pbft: a group that survives Byzantine nodes (3f + 1 nodes, of which f may lie)", {
-  keygen: {
-    about: "writes a group file for this machine, and private keys for the nodes and a client",
-    needs: ["out"],
-    takes: ["nodes"],
-    run: keygen
-  },
-  serve: {
-    about: "runs one node until it is told to stop",
-    needs: MEMBER_FLAGS,
-    takes: ["init", "app", "events", "metrics", ...TLS_FLAGS, "client-ca"],
-    run: serve
-  },
-  client: {
-    about: "runs the lines of standard input, and prints their results",
-    needs: ["group"],
-    takes: ["key", "app", ...TLS_FLAGS],
-    run: client
-  },
-  status: {
-    about: "prints how far each node is",
-    needs: ["group"],
-    takes: ["key", ...TLS_FLAGS],
-    run: status
-  },
-  backup: {
-    about: "writes the state of the group to a file, from which quorate recover makes a new group",
-    needs: ["group", "file"],
-    takes: ["key", ...TLS_FLAGS],
-    run: saveBackup
-  },
-  members: {
-    about: "shows and changes the members while clients go on; see members --help",
-    needs: [],
-    takes: [],
-    runArgs: async (args) => (await import("./members.ts")).runMembers(args).pipe(runMain)
-  },
-  attack: {
-    about: "runs a node that attacks its group: apps/pbft/README.md has the attacks",
-    needs: [...MEMBER_FLAGS, "strategy"],
-    takes: ["init", "app", "events", "metrics", ...TLS_FLAGS, "client-ca"],
-    run: attack
-  }
-})
+Command.make("pbft").pipe(
+  withHelp({
+    summary: "Run PBFT, in which 3f + 1 nodes tolerate f Byzantine nodes.",
+    details: EXIT_CODES_HELP,
+    examples: ["npm run --silent pbft -- keygen --out tmp/pbft"]
+  }),
+  Command.withSubcommands([
+    KEYGEN,
+    SERVE,
+    Command.provide(CLIENT, PbftClient),
+    Command.provide(STATUS, PbftClient),
+    Command.provide(BACKUP, PbftClient),
+    Command.provide(MEMBERS, MembersClient),
+    ATTACK
+  ]),
+  Command.withGlobalFlags(ACCESS_FLAGS),
+  runCli
+)

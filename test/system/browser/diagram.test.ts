@@ -3,12 +3,12 @@ import { writeFileSync } from "node:fs"
 import { join } from "node:path"
 import type { Download, Page } from "playwright-core"
 import { describe, expect, it } from "vitest"
-import { runDiagram } from "../../../apps/cli/diagram.ts"
 import { Columns, HEADER_HEIGHT } from "../../../packages/viewer/columns.ts"
 import { layOut } from "../../../packages/viewer/layout.ts"
 import { type EventIndex, readRun } from "../../../packages/viewer/run.ts"
 import { serializeRun } from "../../../src/telemetry/recordedRun.ts"
 import { openFile } from "../../support/browser.ts"
+import { runDiagram } from "../../support/cli.ts"
 import { makeTempDir } from "../../support/processes.ts"
 import { makeBroadcastEvents } from "../../support/recordedRuns.ts"
 
@@ -143,8 +143,8 @@ describe("quorate diagram", () => {
       return runDiagram([file]).stderr
     }
     expect(runDiagram([file]).stderr).toMatch(/no such file .*; check the path\n$/)
-    expect(failed("{")).toBe(`quorate diagram: ${file}: it is no JSON\n`)
-    expect(failed("[]")).toBe(`quorate diagram: ${file}: it is no recorded run\n`)
+    expect(failed("{")).toBe(`${file}: it is no JSON\n`)
+    expect(failed("[]")).toBe(`${file}: it is no recorded run\n`)
     expect(failed('{"quorateRun":2,"events":[]}')).toContain("its version is 2")
     expect(runDiagram([])).toMatchObject({ code: 2 })
   })

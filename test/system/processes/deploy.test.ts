@@ -21,7 +21,6 @@ import * as Result from "effect/Result"
 import { type OutputOptions, type RolldownOptions, rolldown } from "rolldown"
 import { afterAll, assert, beforeAll, describe, it } from "vitest"
 import quorateKv from "../../../rolldown.config.ts"
-import { bundle } from "../../../tools/lib/bundle.ts"
 import { compileText } from "../../repository/compile.ts"
 import { readSource } from "../../repository/sources.ts"
 import { execute, makeTempDir, Program } from "../../support/processes.ts"
@@ -102,14 +101,13 @@ class Machine {
 }
 const PATH = "/mnt:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
-/** What npm installs on a machine, and the image has: each program in one file. */
+/** What npm installs on a machine, and the image has: the bundled programs. */
 const PROGRAMS = mkdtempSync(join(tmpdir(), "quorate-deploy-"))
 afterAll(() => rmSync(PROGRAMS, { recursive: true }))
 beforeAll(async () => {
   const { output, ...input } = quorateKv as RolldownOptions
   await (await rolldown(input)).write({ ...output, dir: PROGRAMS } as OutputOptions)
-  await bundle("apps/cli/main.ts", join(PROGRAMS, "quorate"))
-  for (const file of ["quorate", "quorate-kv.cjs"]) chmodSync(join(PROGRAMS, file), 0o755)
+  for (const file of ["quorate.cjs", "quorate-kv.cjs"]) chmodSync(join(PROGRAMS, file), 0o755)
 })
 
 const machines = async (names: ReadonlyArray<string>) => {
@@ -123,7 +121,7 @@ const machines = async (names: ReadonlyArray<string>) => {
   const all = names.map((_, i) => new Machine(network.pid, i + 1))
   for (const machine of all) {
     cpSync(PROGRAMS, machine.path("/opt/quorate-kv"), { recursive: true })
-    for (const file of ["quorate", "quorate-kv.cjs"])
+    for (const file of ["quorate.cjs", "quorate-kv.cjs"])
       symlinkSync(`/opt/quorate-kv/${file}`, machine.path(`/usr/local/bin/${parsePath(file).name}`))
   }
   /** Waits until all answer a probe. Fails if a replica ends before. */
@@ -180,7 +178,7 @@ describe.runIf(isAllowed)("as given, at addresses that other machines reach", ()
     const { all, answer } = await machines(ids.map((id) => `${name}-${id}.${spec.serviceName}`))
     const keys = join(makeTempDir(), "keys")
     const made = ["keygen", "--from", "examples/deploy/kubernetes/group.json", "--out", keys]
-    await execute(join(PROGRAMS, "quorate"), made)
+    await execute(join(PROGRAMS, "quorate.cjs"), made)
 
     const { fsGroup } = pod.securityContext
     const [, user] = /^USER (.*)$/m.exec(read("Dockerfile"))!

@@ -12,11 +12,11 @@ import {
 import { tmpdir } from "node:os"
 import { join } from "node:path"
 import { afterAll, beforeEach, describe, expect, it } from "vitest"
-import { runKeygen } from "../../../apps/cli/keygen.ts"
 import { toHex } from "../../../src/base/bytes.ts"
 import { parseSigner } from "../../../src/platform-node/keys/nodeKeys.ts"
 import { type Group, GroupConfigError, parseGroup } from "../../../src/runtime/group/Group.ts"
-import { execute, Program } from "../../support/processes.ts"
+import { runKeygen } from "../../support/cli.ts"
+import { execute, getProgramArgs, Program } from "../../support/processes.ts"
 
 const root = mkdtempSync(join(tmpdir(), "quorate-keygen-"))
 afterAll(() => rmSync(root, { recursive: true, force: true }))
@@ -84,7 +84,7 @@ describe("keys of a group", () => {
   })
 
   it("as JSON", () => {
-    const told = JSON.parse(make("--json").stdout!)
+    const told = JSON.parse(make("--json").stdout)
     expect(told.group).toBe(join(out, "group.json"))
     expect(told.keys[1]).toEqual({
       owner: "node 2",
@@ -100,7 +100,7 @@ describe("keys of a group", () => {
     const { code, stderr } = make()
     expect(code).toBe(1)
     const what = "it exists, and nothing is overwritten; nothing was made"
-    expect(stderr).toBe(`quorate keygen: ${taken}: ${what}\n`)
+    expect(stderr).toBe(`${taken}: ${what}\n`)
     expect(readFileSync(taken, "utf8")).toBe("precious")
     expect(readdirSync(out)).toEqual(["node-3.pem"])
   })
@@ -109,23 +109,27 @@ describe("keys of a group", () => {
     writeFileSync(out, "a file")
     expect(make()).toMatchObject({
       code: 1,
-      stderr: expect.stringMatching(/^quorate keygen: .*\n$/)
+      stderr: expect.stringMatching(/^.+\n$/)
     })
     rmSync(out)
     expect(existsSync(out)).toBe(false)
   })
 
   it.each([
-    ["a name that is none", ["--group", "a b"], /"group": "a b" is no group name/],
-    ["an address that is none", ["--nodes", "1", "--f", "0", "--address", "x"], /is no address/],
-    ["too few nodes", ["--nodes", "3"], /3 nodes are too few/],
-    ["an unknown fault model", ["--faults", "lazy"], /no fault model/],
-    ["an unknown strength", ["--security", "mac"], /"mac" is no strength/]
+    ["a name that is none", ["--group", "a b", "--nodes", "4"], /"group": "a b" is no group name/],
+    [
+      "an address that is none",
+      ["--group", "demo", "--nodes", "1", "--f", "0", "--address", "x"],
+      /is no address/
+    ],
+    ["too few nodes", ["--group", "demo", "--nodes", "3"], /3 nodes are too few/],
+    ["an unknown fault model", [...GROUP, "--faults", "lazy"], /no fault model/],
+    ["an unknown security level", [...GROUP, "--security", "mac"], /"mac" is no security level/]
   ])("are not made for %s: code 1, and no folder", (_what, args, line) => {
-    const { code, stderr } = make(...args)
+    const { code, stderr } = runKeygen([...args, "--out", out])
     expect([code, existsSync(out)]).toEqual([1, false])
     expect(stderr).toMatch(line)
-    expect(stderr!.trimEnd()).not.toContain("\n")
+    expect(stderr.trimEnd()).not.toContain("\n")
   })
 })
 
@@ -188,7 +192,7 @@ describe("keys for the nodes of a group file", () => {
     expect(stderr).toMatch(line)
     expect(from(config, "--durable")).toMatchObject({
       code: 2,
-      stderr: expect.stringContaining("--from keeps what stands in the file, without --durable; ")
+      stderr: expect.stringContaining("--from cannot be combined with --durable; ")
     })
     const missing = runKeygen(["--from", join(root, "missing.json"), "--out", out])
     expect(missing).toMatchObject({ code: 1, stderr: expect.stringContaining("cannot be read") })
@@ -205,7 +209,7 @@ describe("one key", () => {
     const again = runKeygen(["--key", file, "--json"])
     expect(again).toMatchObject({ code: 1, stderr: expect.stringContaining("nothing is overw") })
     const other = join(out, "other.pem")
-    const told = JSON.parse(runKeygen(["--key", other, "--json"]).stdout!)
+    const told = JSON.parse(runKeygen(["--key", other, "--json"]).stdout)
     expect(told).toEqual({ file: other, publicKey: readPublicKey(other) })
   })
 })
@@ -225,25 +229,25 @@ describe("a command line that is not understood", () => {
   ])("%j: code 2, and where to read on", (args) => {
     const { code, stderr } = runKeygen(args)
     expect(code).toBe(2)
-    expect(stderr).toMatch(/^quorate keygen: [^\n]*; see quorate keygen --help\n$/)
+    expect(stderr).toMatch(/^.+; try --help\n$/)
     expect(existsSync("x") || existsSync("x.pem")).toBe(false)
   })
 })
 
 describe("the command", () => {
-  const MAIN = "apps/cli/main.ts"
+  const MAIN = getProgramArgs("apps/cli/main.ts")
   it("runs", async () => {
-    const told = await execute(process.execPath, [MAIN, "keygen", ...GROUP, "--out", out])
+    const told = await execute(process.execPath, [...MAIN, "keygen", ...GROUP, "--out", out])
     expect(told).toContain("private key of node 4")
     expect(readGroup(out).keys.size).toBe(4)
-    expect(await execute(process.execPath, [MAIN, "--help"])).toContain("quorate keygen")
+    expect(await execute(process.execPath, [...MAIN, "--help"])).toContain("quorate keygen")
     const { stdout } = runKeygen(["--help"])
-    expect(await execute(process.execPath, [MAIN, "keygen", "--help"])).toBe(stdout)
-    const again = await new Program(process.execPath, [MAIN, "keygen", ...GROUP, "--out", out])
+    expect(await execute(process.execPath, [...MAIN, "keygen", "--help"])).toBe(stdout)
+    const again = await new Program(process.execPath, [...MAIN, "keygen", ...GROUP, "--out", out])
       .ended
     expect(again).toMatchObject({ code: 1, stdout: "" })
-    const unknown = await new Program(process.execPath, [MAIN, "sing"]).ended
-    const stderr = "quorate: there is no command sing; see quorate --help\n"
+    const unknown = await new Program(process.execPath, [...MAIN, "sing"]).ended
+    const stderr = 'Unknown subcommand "sing" for "quorate"; try --help\n'
     expect(unknown).toMatchObject({ code: 2, stdout: "", stderr })
   })
 })

@@ -92,7 +92,7 @@ it("reports lines that it cannot execute, goes on, and exits with 1", async () =
 })
 
 it.each([
-  [["--help"], 0, /^DESCRIPTION\n {2}Starts three nodes on this machine, and a shell\.\n/, /^$/],
+  [["--help"], 0, /^DESCRIPTION\n {2}Start three local nodes and open a shell\.\n/, /^$/],
   [
     ["--nodes", "3"],
     2,

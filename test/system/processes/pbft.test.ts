@@ -60,12 +60,15 @@ it("pbft keygen writes a group of the largest supported size", async () => {
 const SERVE = "serve --group group.json --data-dir data --init --id"
 
 it.each([
-  ["frob", /^pbft: there is no command frob; see npm run --silent pbft -- --help$/],
-  ["keygen --out .", /^pbft: EEXIST: .*node-1\.pem'; give --out a new folder$/],
-  ["keygen --out new --nodes 32", /^pbft: invalid --nodes 32: expected a number from 4 to 31$/],
+  ["frob", /^Unknown subcommand "frob" for "pbft"; try --help$/],
+  ["keygen --out .", /^EEXIST: .*node-1\.pem'; pass a new directory to --out$/],
+  ["keygen --out new --nodes 32", /--nodes: "32"\. Expected: an integer from 4 to 31; /],
   [`${SERVE} 5 --key node-1.pem`, /group\.json: group "pbft" has no node 5; its nodes are 1, 2, /],
   [`${SERVE} 1 --key node-2.pem`, /node-2\.pem: its public key is \w+, .*; name node 1's own /],
-  [`${SERVE} 1 --key node-1.pem --app toString`, /^pbft: there is no application toString: give /],
+  [
+    `${SERVE} 1 --key node-1.pem --app toString`,
+    /--app: "toString"\. Expected: "ledger" \| "store"/
+  ],
   ["client --group group.json --key group.json", /group\.json: it holds no .*; make one with /],
   ["status --group none.json", /none\.json: .*; name the group's file$/]
 ])("refuses in one line: pbft %s", async (args, line) => {

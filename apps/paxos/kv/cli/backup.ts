@@ -5,7 +5,6 @@ import { join } from "node:path"
 import { create, fromJsonString, toJsonString } from "@bufbuild/protobuf"
 import * as Clock from "effect/Clock"
 import * as Console from "effect/Console"
-import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
@@ -17,6 +16,8 @@ import {
   ItemSchema,
   Result_Outcome
 } from "../../../../gen/paxos/v1/store_pb.ts"
+import { stringArgument } from "../../../lib/flags.ts"
+import { withHelp } from "../../../lib/help.ts"
 import { formatRevision, readInOrder, readPages, submit } from "../client.ts"
 import {
   COMMAND_BYTES_MAX,
@@ -33,7 +34,7 @@ import { checkAvailable, readWithRetry, retryTransient } from "./retry.ts"
 
 export class BackupError extends Data.TaggedError("BackupError")<{ readonly message: string }> {}
 
-const FILE = Argument.String("file")
+const FILE = stringArgument("file", "The backup file")
 
 /** Distinguishes a key-value backup from the backup of a service. */
 const HEADER = { contents: "items" }
@@ -157,9 +158,10 @@ export const BACKUP = Command.make(
     )
   })
 ).pipe(
-  Command.withDescription(
-    'Writes all items, as they are at one revision, to a file or to "-", the standard output.'
-  )
+  withHelp({
+    summary: "Write a consistent snapshot of all keys to a file.",
+    examples: ["quorate-kv backup store.backup", "quorate-kv backup - | gzip > store.backup.gz"]
+  })
 )
 
 /** What must be known of a backup before anything is written. */
@@ -232,7 +234,12 @@ export const RESTORE = Command.make(
     )
     yield* Console.log(`${survey.count} items`)
   })
-).pipe(Command.withDescription("Writes a backup into an empty store, or what it still lacks."))
+).pipe(
+  withHelp({
+    summary: "Restore a backup into an empty store, or resume an interrupted restore.",
+    examples: ["quorate-kv restore store.backup"]
+  })
+)
 
 /** Writes what the store lacks of some items. */
 const writeMissing = Effect.fnUntraced(function* (items: ReadonlyArray<Item>) {

@@ -1,5 +1,4 @@
 /** The client that commands use, and the flags that say how it reaches the group. */
-import * as Config from "effect/Config"
 import * as Flag from "effect/cli/Flag"
 import * as GlobalFlag from "effect/cli/GlobalFlag"
 import * as Effect from "effect/Effect"
@@ -8,43 +7,32 @@ import * as Option from "effect/Option"
 import { NodeGroup } from "quorate/platform-node"
 import { CommandLine } from "#internal/platform-node"
 import { Paxos } from "../../../../gen/paxos/v1/paxos_quorate.ts"
+import { booleanFlag, optional, stringFlag, tlsFlag } from "../../../lib/flags.ts"
 
 export const GroupFile = GlobalFlag.Setting("group")({
-  flag: Flag.String("group").pipe(
-    Flag.withDefault("group.json"),
-    Flag.withDescription("the group file; default: group.json")
+  flag: stringFlag("group", "FILE", "The group file (default: group.json)").pipe(
+    Flag.withDefault("group.json")
   )
 })
 const KeyFile = GlobalFlag.Setting("key")({
-  flag: Flag.String("key").pipe(
-    Flag.optional,
-    Flag.withDescription("the private key; default for a client: client.pem next to the group file")
+  flag: optional(
+    stringFlag(
+      "key",
+      "FILE",
+      "Private key (default for clients: client.pem next to the group file)"
+    )
   )
 })
 
-/** A PEM file. A variable saves typing it for each command. */
-const makePemFlag = (flag: string, variable: string, about: string) =>
-  Flag.String(flag).pipe(
-    Flag.withFallbackConfig(Config.String(variable)),
-    Flag.optional,
-    Flag.withDescription(`${about}; default: $${variable}`)
-  )
-const CaFile = GlobalFlag.Setting("ca")({
-  flag: makePemFlag("ca", "QUORATE_CA", "TLS: the authorities that this side trusts")
-})
-const CertFile = GlobalFlag.Setting("cert")({
-  flag: makePemFlag("cert", "QUORATE_CERT", "TLS: the certificate of this side")
-})
+const CaFile = GlobalFlag.Setting("ca")({ flag: tlsFlag("ca", "QUORATE_CA") })
+const CertFile = GlobalFlag.Setting("cert")({ flag: tlsFlag("cert", "QUORATE_CERT") })
 const CertKeyFile = GlobalFlag.Setting("cert-key")({
-  flag: makePemFlag("cert-key", "QUORATE_CERT_KEY", "TLS: the private key of that certificate")
+  flag: tlsFlag("cert-key", "QUORATE_CERT_KEY")
 })
 export const ACCESS_FLAGS = [GroupFile, KeyFile, CaFile, CertFile, CertKeyFile] as const
 
 export const Discover = GlobalFlag.Setting("discover")({
-  flag: Flag.Boolean("discover").pipe(
-    Flag.withDefault(false),
-    Flag.withDescription("find the nodes on the local network (mDNS); a node also announces itself")
-  )
+  flag: booleanFlag("discover", "Discover nodes on the local network with mDNS")
 })
 
 /** The source of addresses. Other programs share these commands, and have no `--discover`. */
@@ -55,10 +43,10 @@ export const discovery = Effect.map(Effect.serviceOption(Discover), (flag) =>
 /** The private key of this host, and its TLS. */
 export const credentials = Effect.gen(function* () {
   return {
-    key: Option.getOrUndefined(yield* KeyFile),
-    ca: Option.getOrUndefined(yield* CaFile),
-    cert: Option.getOrUndefined(yield* CertFile),
-    certKey: Option.getOrUndefined(yield* CertKeyFile)
+    key: yield* KeyFile,
+    ca: yield* CaFile,
+    cert: yield* CertFile,
+    certKey: yield* CertKeyFile
   }
 })
 

@@ -4,6 +4,7 @@ import { tmpdir } from "node:os"
 import { join } from "node:path"
 import * as Command from "effect/cli/Command"
 import * as Effect from "effect/Effect"
+import { withHelp } from "../../../lib/help.ts"
 import { exitOnBrokenPipe, layerClient } from "./connect.ts"
 import { type LocalCluster, startNodes } from "./nodes.ts"
 import { stdioShell } from "./shell.ts"
@@ -24,7 +25,12 @@ export const DEMO = Command.make("demo", {}, () =>
     yield* exitOnBrokenPipe
     yield* stdioShell.pipe(Effect.provide(layerClient(nodes.groupFile)))
   }).pipe(Effect.scoped)
-).pipe(Command.withDescription("Starts three nodes on this machine, and a shell."))
+).pipe(
+  withHelp({
+    summary: "Start three local nodes and open a shell.",
+    examples: ["quorate-kv demo"]
+  })
+)
 
 /** Names the process of each node, so that a reader can kill one. */
 const describeCluster = ({ groupFile, processes }: LocalCluster, ms: number): string => {

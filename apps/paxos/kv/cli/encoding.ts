@@ -1,28 +1,23 @@
 /** Keys and values as a user types and reads them: UTF-8, or base64 for any bytes. */
 import * as CliError from "effect/cli/CliError"
-import * as Flag from "effect/cli/Flag"
 import * as GlobalFlag from "effect/cli/GlobalFlag"
 import * as Effect from "effect/Effect"
 import { CommandLine } from "#internal/platform-node"
+import { booleanFlag } from "../../../lib/flags.ts"
 import { ZERO_REVISION } from "../client.ts"
 import { toBytes } from "../commands.ts"
 
 const Base64 = GlobalFlag.Setting("base64")({
-  flag: Flag.Boolean("base64").pipe(
-    Flag.withDefault(false),
-    Flag.withDescription("keys and values are in base64, here and in the output")
-  )
+  flag: booleanFlag("base64", "Read and print keys and values in base64")
 })
 export const Json = GlobalFlag.Setting("json")({
-  flag: Flag.Boolean("json").pipe(
-    Flag.withDefault(false),
-    Flag.withDescription("prints each result as a line of JSON, with keys and values in base64")
-  )
+  flag: booleanFlag("json", "Print each result as a line of JSON, with base64 keys and values")
 })
 export const OUTPUT_FLAGS = [Base64, Json] as const
 
-/** A mistake of the user, with its remedy. */
-export const usageError = (message: string) => new CliError.ValidationError({ message })
+/** Creates a one-line error for invalid input. The program exits with code 2. */
+export const usageError = (message: string) =>
+  new CliError.ValidationError({ message: message.replaceAll(/\s*\n\s*/g, " ") })
 
 export const parseBytes = Effect.fnUntraced(function* (text: string) {
   if (yield* Base64) {
@@ -33,7 +28,7 @@ export const parseBytes = Effect.fnUntraced(function* (text: string) {
 })
 
 /** Fails if one of the words is no UTF-8. */
-export const validateArgs = Effect.fnUntraced(function* (words: ReadonlyArray<string>) {
+const validateArgs = Effect.fnUntraced(function* (words: ReadonlyArray<string>) {
   const altered = words.find(CommandLine.hasInvalidUtf8)
   if (altered !== undefined) return yield* usageError(`${altered} is no UTF-8; use --base64`)
   return words

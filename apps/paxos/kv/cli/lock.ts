@@ -8,23 +8,27 @@ import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import * as Effect from "effect/Effect"
 import * as Schedule from "effect/Schedule"
+import { ReportedError } from "../../../lib/errors.ts"
+import { stringArgument, stringFlag } from "../../../lib/flags.ts"
+import { withHelp } from "../../../lib/help.ts"
 import { formatRevision, isTransient } from "../client.ts"
 import { acquireKey, type KeyLostError, type KeyWriteError, withLock } from "../lock.ts"
 import { formatEscaped, parseBytes, parseSeconds } from "./encoding.ts"
-import { formatOutcome, printResult, ReportedError } from "./results.ts"
+import { formatOutcome, printResult } from "./results.ts"
 
 const COMMAND = Argument.String("command").pipe(
-  Argument.withDescription("the command and its arguments, after --"),
+  Argument.withDescription("The command to run and its arguments, after --"),
   Argument.atLeast(1)
 )
-const TTL = Flag.String("ttl").pipe(
-  Flag.withDefault("10s"),
-  Flag.withDescription("if this program dies, its key goes after this time; default: 10s")
-)
+const TTL = stringFlag(
+  "ttl",
+  "DURATION",
+  "How long the key outlives a crash of this process (default: 10s)"
+).pipe(Flag.withDefault("10s"))
 
 export const LOCK = Command.make(
   "lock",
-  { name: Argument.String("name"), command: COMMAND, ttl: TTL },
+  { name: stringArgument("name", "The name of the lock"), command: COMMAND, ttl: TTL },
   Effect.fnUntraced(function* ({ name, command, ttl }) {
     const ttlSeconds = yield* parseSeconds(ttl)
     const lock = {
@@ -47,13 +51,25 @@ export const LOCK = Command.make(
       })
     )
   })
-).pipe(Command.withDescription("Runs a command at one place at a time, and waits in line for it."))
+).pipe(
+  withHelp({
+    summary: "Acquire a distributed lock and run a command while holding it.",
+    details: `The command receives a fencing token in QUORATE_FENCING_TOKEN. QUORATE_LOCK contains
+the lock's key and revision, for use with txn --if-revision.`,
+    examples: ["quorate-kv lock migration -- ./migrate.sh"]
+  })
+)
 
 const RETRY_MS = 1_000
 
 export const HOLD = Command.make(
   "hold",
-  { key: Argument.String("key"), value: Argument.String("value"), command: COMMAND, ttl: TTL },
+  {
+    key: stringArgument("key", "The key to hold"),
+    value: stringArgument("value", "Its value"),
+    command: COMMAND,
+    ttl: TTL
+  },
   Effect.fnUntraced(function* ({ key, value, command, ttl }) {
     const owning = acquireKey(
       yield* parseBytes(key),
@@ -70,7 +86,12 @@ export const HOLD = Command.make(
     )
     yield* Effect.raceFirst(held, runChild(command))
   })
-).pipe(Command.withDescription("Writes a key that goes with a command, or with its machine."))
+).pipe(
+  withHelp({
+    summary: "Run a command and keep a key in the store until the command exits.",
+    examples: ["quorate-kv hold web/1 10.0.0.1:80 -- ./server"]
+  })
+)
 
 const reportWriteError = ({ result }: KeyWriteError) =>
   printResult(result, formatOutcome).pipe(Effect.andThen(new ReportedError()))

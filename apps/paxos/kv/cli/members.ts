@@ -13,25 +13,27 @@ import * as Stream from "effect/Stream"
 import { Group, type GroupConfig } from "quorate"
 import type { ChangeResponse, Epoch } from "../../../../gen/paxos/v1/members_pb.ts"
 import { Members } from "../../../../gen/paxos/v1/members_quorate.ts"
+import { ReportedError } from "../../../lib/errors.ts"
+import { stringArgument, stringFlag } from "../../../lib/flags.ts"
+import { withHelp } from "../../../lib/help.ts"
 import { type EpochView, mergeEpochs, withNodes } from "../../members.ts"
 import { GroupFile, GroupLayer } from "./connect.ts"
 import { parseSeconds, usageError } from "./encoding.ts"
-import { ReportedError } from "./results.ts"
 
 type MemberConfig = GroupConfig["nodes"][number]
 
-const NODE = Argument.String("NODE").pipe(
-  Argument.withDescription("the new member, for example 4=10.0.0.4:7101")
-)
-const ID = Argument.Int("ID").pipe(Argument.withDescription("the member that leaves"))
-const PUBLIC_KEY = Flag.String("public-key").pipe(
-  Flag.optional,
-  Flag.withDescription("the public key of the new member, for groups that list keys")
-)
-export const WAIT = Flag.String("timeout").pipe(
-  Flag.withDefault("1h"),
-  Flag.withDescription("gives the change up if the member does not come in time; default: 1h")
-)
+const NODE = stringArgument("NODE", "The member as ID=HOST:PORT")
+const ID = Argument.Int("ID").pipe(Argument.withDescription("The ID of the member to remove"))
+const PUBLIC_KEY = stringFlag(
+  "public-key",
+  "KEY",
+  "The new member's public key, if the group lists keys"
+).pipe(Flag.optional)
+export const TIMEOUT = stringFlag(
+  "timeout",
+  "DURATION",
+  "Cancel the change if the member does not join in time (default: 1h)"
+).pipe(Flag.withDefault("1h"))
 
 const parseMember = (text: string, key: Option.Option<string>) => {
   const [, id, address] = /^(\d+)=(.+)$/.exec(text) ?? []
@@ -47,23 +49,21 @@ const parseMember = (text: string, key: Option.Option<string>) => {
 
 const ADD = Command.make(
   "add",
-  { node: NODE, key: PUBLIC_KEY, wait: WAIT },
+  { node: NODE, key: PUBLIC_KEY, wait: TIMEOUT },
   ({ node, key, wait }) =>
     Effect.flatMap(parseMember(node, key), (added) => changeMembers(undefined, added, wait))
-).pipe(Command.withDescription("Adds a member."))
-
-const REMOVE = Command.make("remove", { id: ID }, ({ id }) => changeMembers(id)).pipe(
-  Command.withDescription("Removes a member.")
 )
+
+const REMOVE = Command.make("remove", { id: ID }, ({ id }) => changeMembers(id))
 
 const REPLACE = Command.make(
   "replace",
-  { id: ID, node: NODE, key: PUBLIC_KEY, wait: WAIT },
+  { id: ID, node: NODE, key: PUBLIC_KEY, wait: TIMEOUT },
   ({ id, node, key, wait }) =>
     Effect.flatMap(parseMember(node, key), (added) => changeMembers(id, added, wait))
-).pipe(Command.withDescription("Puts a new member in the place of another one."))
+)
 
-const UPDATE = Command.make("update", { node: NODE, wait: WAIT }, ({ node, wait }) =>
+const UPDATE = Command.make("update", { node: NODE, wait: TIMEOUT }, ({ node, wait }) =>
   Effect.gen(function* () {
     const { id, address } = yield* parseMember(node, Option.none())
     const { known, newest } = yield* currentMembers
@@ -75,7 +75,7 @@ const UPDATE = Command.make("update", { node: NODE, wait: WAIT }, ({ node, wait 
     yield* reconfigure(known, { ...newest.group, nodes }, { id, start, wait })
     yield* Console.log(`node ${id} is at ${address}`)
   })
-).pipe(Command.withDescription("Gives a member another address."))
+)
 
 const LIST = Command.make("list", {}, () =>
   Effect.gen(function* () {
@@ -83,7 +83,7 @@ const LIST = Command.make("list", {}, () =>
     for (const epoch of known)
       if (epoch.state !== "canceled") yield* Console.log(formatEpoch(epoch))
   })
-).pipe(Command.withDescription("Prints the members, and changes that are not complete."))
+)
 
 const CANCEL = Command.make("cancel", {}, () =>
   Effect.gen(function* () {
@@ -97,12 +97,24 @@ const CANCEL = Command.make("cancel", {}, () =>
       yield* Console.log(`canceled: ${formatMembers(group)}`)
     }
   })
-).pipe(Command.withDescription("Cancels a change that does not take effect yet."))
-
-export const MEMBERS = Command.make("members").pipe(
-  Command.withDescription("Shows and changes the members while clients use the store."),
-  Command.withSubcommands([LIST, ADD, REMOVE, REPLACE, UPDATE, CANCEL])
 )
+
+/** @param program the program's name, for the examples in the help */
+export const makeMembersCommand = (program: string) => {
+  const help = (summary: string, example: string) =>
+    withHelp({ summary, examples: [`${program} members ${example}`] })
+  return Command.make("members").pipe(
+    help("List and change the group's members while the group remains available.", "list"),
+    Command.withSubcommands([
+      LIST.pipe(help("List the members and any pending changes.", "list")),
+      ADD.pipe(help("Add a member.", "add 4=10.0.0.4:7101")),
+      REMOVE.pipe(help("Remove a member.", "remove 3")),
+      REPLACE.pipe(help("Replace a member with a new member.", "replace 3 4=10.0.0.4:7101")),
+      UPDATE.pipe(help("Change a member's address.", "update 3=10.0.0.9:7101")),
+      CANCEL.pipe(help("Cancel a membership change that has not taken effect.", "cancel"))
+    ])
+  )
+}
 
 const changeMembers = Effect.fnUntraced(function* (left?: number, added?: MemberConfig, wait = "") {
   const { known, newest } = yield* currentMembers
@@ -229,7 +241,7 @@ const requestStart = Effect.fnUntraced(function* (
   }
   const file = `${(yield* GroupFile).replace(/\.json$/, "")}.epoch-${group.epoch}.json`
   writeFileSync(file, formatGroupFile(group))
-  const serve = `${yield* ServeCommand} --group ${file} --id ${id} --data-dir FOLDER`
+  const serve = `${yield* ServeCommand} --group ${file} --id ${id} --data-dir DIR`
   return `waiting for node ${id}; ${start(serve)}`
 })
 

@@ -8,6 +8,9 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"
 import { ItemSchema } from "../../../../gen/paxos/v1/store_pb.ts"
+import { ReportedError } from "../../../lib/errors.ts"
+import { booleanFlag, stringArgument, stringFlag } from "../../../lib/flags.ts"
+import { withHelp } from "../../../lib/help.ts"
 import {
   formatRevision,
   REVISION_QUERY,
@@ -20,23 +23,17 @@ import {
 } from "../client.ts"
 import { get } from "../commands.ts"
 import { formatEscaped, formatRaw, Json, parseBytes, parseRevision } from "./encoding.ts"
-import { formatItem, formatItems, printResult, ReportedError } from "./results.ts"
+import { formatItem, formatItems, printResult } from "./results.ts"
 import { checkAvailable, readWithRetry } from "./retry.ts"
 
-const STALE = Flag.Boolean("stale").pipe(
-  Flag.withDefault(false),
-  Flag.withDescription("asks one node only, which may lack the last changes")
-)
+const STALE = booleanFlag("stale", "Read from one node, whose data may be stale")
 
-const LEADER = Flag.Boolean("leader").pipe(
-  Flag.withDefault(false),
-  Flag.withDescription("asks the leader alone while it has a lease: see apps/paxos/lease.ts")
-)
+const LEADER = booleanFlag("leader", "Read from the leader alone while it holds a lease")
 
 const makeGetCommand = (show: typeof formatRaw | typeof formatEscaped) =>
   Command.make(
     "get",
-    { key: Argument.String("key"), stale: STALE, leader: LEADER },
+    { key: stringArgument("key", "The key to read"), stale: STALE, leader: LEADER },
     Effect.fnUntraced(function* ({ key, stale, leader }) {
       const by = stale ? readStale : leader ? readLeased : read
       const result = yield* by(get(yield* parseBytes(key)))
@@ -46,22 +43,32 @@ const makeGetCommand = (show: typeof formatRaw | typeof formatEscaped) =>
       )
       if (item === undefined) yield* new ReportedError()
     })
-  ).pipe(Command.withDescription("Prints the value of a key, or (nil)."))
+  ).pipe(
+    withHelp({
+      summary: "Print the value of a key, or (nil) if the key does not exist.",
+      examples: ["quorate-kv get greeting"]
+    })
+  )
 
 export const GET = makeGetCommand(formatRaw)
 /** In the shell other results follow, so each is a line. */
 export const GET_LINE = makeGetCommand(formatEscaped)
 
-const makeStringFlag = (name: string, description: string) =>
-  Flag.String(name).pipe(Flag.withDefault(""), Flag.withDescription(description))
+const keyFlag = (name: string, description: string) =>
+  stringFlag(name, "KEY", description).pipe(Flag.withDefault(""))
 
 export const RANGE = Command.make(
   "range",
   {
-    prefix: Argument.String("prefix").pipe(Argument.withDefault("")),
-    from: makeStringFlag("start", "the first key"),
-    until: makeStringFlag("end", "the first key that is left out"),
-    limit: Flag.Int("limit").pipe(Flag.withDefault(0), Flag.withDescription("most items; 0: all")),
+    prefix: stringArgument("prefix", "List only keys with this prefix").pipe(
+      Argument.withDefault("")
+    ),
+    from: keyFlag("start", "The start of the range, inclusive"),
+    until: keyFlag("end", "The end of the range, exclusive"),
+    limit: Flag.Int("limit").pipe(
+      Flag.withDefault(0),
+      Flag.withDescription("The maximum number of keys (default: no limit)")
+    ),
     stale: STALE
   },
   Effect.fnUntraced(function* ({ from, until, limit, stale, ...texts }) {
@@ -72,20 +79,25 @@ export const RANGE = Command.make(
       printResult(page, formatItems)
     )
   })
-).pipe(Command.withDescription("Prints keys and values, in the order of the keys."))
+).pipe(
+  withHelp({
+    summary: "List keys and values in key order.",
+    examples: ["quorate-kv range users/ --limit 10"]
+  })
+)
 
 export const WATCH = Command.make(
   "watch",
   {
-    key: Argument.String("key").pipe(Argument.withDefault("")),
-    prefix: Flag.Boolean("prefix").pipe(
-      Flag.withDefault(false),
-      Flag.withDescription("all keys that begin with this one")
+    key: stringArgument("key", "The key to watch (default: all keys)").pipe(
+      Argument.withDefault("")
     ),
-    after: Flag.String("after").pipe(
-      Flag.optional,
-      Flag.withDescription("also the changes after this revision; 0: all; default: from now on")
-    )
+    prefix: booleanFlag("prefix", "Treat the key as a prefix"),
+    after: stringFlag(
+      "after",
+      "REVISION",
+      "Start after this revision; 0 replays all changes (default: now)"
+    ).pipe(Flag.optional)
   },
   Effect.fnUntraced(function* ({ key, prefix, after }) {
     const start = yield* parseBytes(key)
@@ -96,7 +108,12 @@ export const WATCH = Command.make(
       : yield* read(REVISION_QUERY)
     yield* Stream.runForEach(watch(range, from), printChange)
   })
-).pipe(Command.withDescription("Prints the changes of a key, or of all, until it is told to stop."))
+).pipe(
+  withHelp({
+    summary: "Watch a key or prefix and print each change.",
+    examples: ["quorate-kv watch users/ --prefix"]
+  })
+)
 
 /** Prints all changes of a revision at once, so that no reader goes on after a part of them. */
 const printChange = Effect.fnUntraced(function* (change: WatchEvent) {

@@ -1,7 +1,6 @@
 /** Prints what the store has answered. */
 import { toJsonString } from "@bufbuild/protobuf"
 import * as Console from "effect/Console"
-import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
 import {
   type Item,
@@ -9,10 +8,8 @@ import {
   Result_Outcome,
   ResultSchema
 } from "../../../../gen/paxos/v1/store_pb.ts"
+import { ReportedError } from "../../../lib/errors.ts"
 import { formatEscaped, Json } from "./encoding.ts"
-
-/** The store did not do what was asked. The user has read why. */
-export class ReportedError extends Data.TaggedError("ReportedError") {}
 
 /** Prints a result: as JSON, or as the lines that `text` makes of it. */
 export const printResult = Effect.fnUntraced(function* <E, R>(

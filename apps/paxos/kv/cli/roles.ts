@@ -5,21 +5,21 @@ import * as Command from "effect/cli/Command"
 import * as Effect from "effect/Effect"
 import { Group } from "quorate"
 import type { Role } from "../../../../gen/paxos/v1/store_pb.ts"
+import { ReportedError } from "../../../lib/errors.ts"
+import { stringArgument } from "../../../lib/flags.ts"
+import { withHelp } from "../../../lib/help.ts"
 import { submit } from "../client.ts"
 import { makeCommand, type OperationInit } from "../commands.ts"
 import { formatEscaped, parseBytes, usageError } from "./encoding.ts"
 import { currentMembers, reconfigure } from "./members.ts"
-import { ReportedError } from "./results.ts"
 
-const CLIENT = Argument.String("CLIENT").pipe(
-  Argument.withDescription('the public key of a client, or "everyone"')
-)
-const PERMISSION = Argument.Literals("RIGHT", ["read", "write", "operator"]).pipe(
-  Argument.withDescription("write includes read, and an operator may do everything")
+const CLIENT = stringArgument("CLIENT", 'A client public key, or "everyone"')
+const PERMISSION = Argument.Literals("PERMISSION", ["read", "write", "operator"]).pipe(
+  Argument.withDescription("write includes read; operator grants full access")
 )
 const PREFIX = Argument.String("PREFIX").pipe(
   Argument.withDefault(""),
-  Argument.withDescription("only keys that begin with it; default: all keys")
+  Argument.withDescription("Limit the role to keys with this prefix (default: all keys)")
 )
 const ROLE = { client: CLIENT, right: PERMISSION, prefix: PREFIX }
 
@@ -90,7 +90,12 @@ const GRANT = Command.make(
     if (before.roleChanges.length > 0) return
     yield* Console.error("from now on a client may do only what its roles allow")
   })
-).pipe(Command.withDescription("Gives a client a role."))
+).pipe(
+  withHelp({
+    summary: "Grant a role to a client.",
+    examples: ["quorate-kv roles grant everyone read public/ --key operator.pem"]
+  })
+)
 
 const REVOKE = Command.make(
   "revoke",
@@ -100,7 +105,12 @@ const REVOKE = Command.make(
     yield* Console.error("there is no such role; `roles list` shows all")
     yield* new ReportedError()
   })
-).pipe(Command.withDescription("Takes back a role."))
+).pipe(
+  withHelp({
+    summary: "Revoke a role from a client.",
+    examples: ["quorate-kv roles revoke everyone read public/ --key operator.pem"]
+  })
+)
 
 const revoke = Effect.fnUntraced(function* (typed: RoleArgs) {
   const value = yield* parseRole(typed)
@@ -116,7 +126,12 @@ const LIST = Command.make("list", {}, () =>
     for (const key of operators) yield* Console.log(`${key} operator`)
     for (const role of roles) yield* Console.log(yield* formatRole(role))
   })
-).pipe(Command.withDescription("Prints all roles."))
+).pipe(
+  withHelp({
+    summary: "List all roles.",
+    examples: ["quorate-kv roles list --key operator.pem"]
+  })
+)
 
 const LOG = Command.make("log", {}, () =>
   Effect.gen(function* () {
@@ -126,9 +141,17 @@ const LOG = Command.make("log", {}, () =>
       yield* Console.log(`${new Date(timeMs).toISOString()} ${toHex(operatorKey)} ${what}`)
     }
   })
-).pipe(Command.withDescription("Prints who has granted and revoked roles to read and write."))
+).pipe(
+  withHelp({
+    summary: "Print the audit log of read and write roles.",
+    examples: ["quorate-kv roles log --key operator.pem"]
+  })
+)
 
 export const ROLES = Command.make("roles").pipe(
-  Command.withDescription("Shows and changes what clients may do. Needs the key of an operator."),
+  withHelp({
+    summary: "Manage client permissions. Requires an operator's key.",
+    examples: ["quorate-kv roles list --key operator.pem"]
+  }),
   Command.withSubcommands([LIST, GRANT, REVOKE, LOG])
 )

@@ -1,54 +1,45 @@
 /** `quorate-kv serve` and `quorate-kv rejoin`, which run one node as a process. */
 import * as Console from "effect/Console"
 import * as Command from "effect/cli/Command"
-import * as Flag from "effect/cli/Flag"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
-import * as Option from "effect/Option"
 import type { GroupConfig } from "quorate"
-import { Metrics, NodeGroup } from "quorate/platform-node"
+import { NodeGroup } from "quorate/platform-node"
 import { Replica, ReplicaError } from "quorate/server"
 import { CommandLine } from "#internal/platform-node"
+import { CLIENT_CA, INIT, NODE_FLAGS, optional, stringFlag } from "../../../lib/flags.ts"
+import { withHelp } from "../../../lib/help.ts"
+import { exitWithParent, layerMetrics } from "../../../lib/node.ts"
 import { makeMembership } from "../../members.ts"
 import { ReplicatedStore } from "../replicatedStore.ts"
 import { runTtlTicker } from "../ttlTicker.ts"
 import { credentials, discovery, GroupFile, StoreClient } from "./connect.ts"
-import { currentMembers, MembersClient, notMemberError, reconfigure, WAIT } from "./members.ts"
+import { currentMembers, MembersClient, notMemberError, reconfigure, TIMEOUT } from "./members.ts"
 import { stepDown } from "./transferLeadership.ts"
 
 const SERVER_FLAGS = {
-  id: Flag.Int("id").pipe(Flag.withDescription("which member of the group this process is")),
-  data: Flag.String("data-dir").pipe(Flag.withDescription("folder of this member's log")),
-  listen: Flag.String("listen").pipe(
-    Flag.optional,
-    Flag.withDescription("HOST:PORT, if others reach this process at another address")
+  ...NODE_FLAGS,
+  listen: optional(
+    stringFlag("listen", "HOST:PORT", "The address to bind (default: from the group file)")
   ),
-  clientCa: Flag.String("client-ca").pipe(
-    Flag.optional,
-    Flag.withDescription("TLS: clients and members must show a certificate of these authorities")
-  ),
-  metrics: Flag.String("metrics").pipe(
-    Flag.optional,
-    Flag.withDescription("port of this machine, or HOST:PORT, with /metrics, /healthz and /readyz")
-  )
+  clientCa: CLIENT_CA
 }
 
 /** Runs a node until the process is told to stop. */
 const serve = Effect.fnUntraced(function* (
   group: string | GroupConfig,
   init: boolean,
-  { id, data, metrics, clientCa, listen }: Command.Command.Config.Infer<typeof SERVER_FLAGS>
+  { id, dataDir, metrics, clientCa, listen }: Command.Command.Config.Infer<typeof SERVER_FLAGS>
 ) {
   const { key, ...files } = yield* credentials
-  const tls = CommandLine.toTlsOptions({ ...files, clientCa: Option.getOrUndefined(clientCa) })
-  // With a parent that started it over a channel, a node does not outlive the parent.
-  process.on("disconnect", () => process.kill(process.pid, "SIGTERM"))
-  const network = { listen: Option.getOrUndefined(listen), discovery: yield* discovery, ...tls }
+  const tls = CommandLine.toTlsOptions({ ...files, clientCa })
+  yield* exitWithParent
+  const network = { listen, discovery: yield* discovery, ...tls }
   const { changes, onStart } = makeMembership()
   const options = { init, key, onStart, ...network }
   const server = Replica.layer(ReplicatedStore, changes).pipe(
-    Layer.provide(NodeGroup.layerMember(group, id, { dataDir: data, ...options }))
+    Layer.provide(NodeGroup.layerMember(group, id, { dataDir, ...options }))
   )
   // The node hands over before it stops. The nodes of one parent all stop at once.
   const stopping = process.connected
@@ -56,10 +47,6 @@ const serve = Effect.fnUntraced(function* (
     : stepDown(id).pipe(
         Effect.catch(({ message }) => Effect.logWarning(`stopped without a successor: ${message}`))
       )
-  const scraped = Option.match(metrics, {
-    onNone: () => Layer.empty,
-    onSome: (at) => Metrics.layerPrometheus({ listen: at })
-  })
   const beside = Effect.gen(function* () {
     // The client has its connections already, so this takes a moment.
     yield* Effect.addFinalizer(() => stopping)
@@ -68,7 +55,7 @@ const serve = Effect.fnUntraced(function* (
   yield* Layer.effectDiscard(beside).pipe(
     Layer.provide(StoreClient),
     Layer.provide(server),
-    Layer.provide(scraped),
+    Layer.provide(layerMetrics(metrics)),
     Layer.launch
   )
 })
@@ -81,23 +68,16 @@ const withRejoinHint = (failure: ReplicaError): ReplicaError => {
   return new ReplicaError({ location, reason, hint: `${hint}; ${rejoin}`, dataLoss })
 }
 
-export const SERVE = Command.make(
-  "serve",
-  {
-    ...SERVER_FLAGS,
-    init: Flag.Boolean("init").pipe(
-      Flag.withDefault(false),
-      Flag.withDescription("makes the folder, for a member that has never run")
-    )
-  },
-  ({ init, ...flags }) =>
-    Effect.flatMap(GroupFile, (group) => serve(group, init, flags)).pipe(
-      Effect.catchTag("ReplicaError", (failure) => Effect.fail(withRejoinHint(failure)))
-    )
-).pipe(
-  Command.withDescription(
-    "Runs one node until it is told to stop. With QUORATE_LOG=json it prints JSON."
+export const SERVE = Command.make("serve", { ...SERVER_FLAGS, init: INIT }, ({ init, ...flags }) =>
+  Effect.flatMap(GroupFile, (group) => serve(group, init, flags)).pipe(
+    Effect.catchTag("ReplicaError", (failure) => Effect.fail(withRejoinHint(failure)))
   )
+).pipe(
+  withHelp({
+    summary: "Run one node.",
+    details: `Set QUORATE_LOG=json for structured logs.`,
+    examples: ["quorate-kv serve --group group.json --id 1 --data-dir data/1 --init"]
+  })
 )
 
 /**
@@ -106,16 +86,16 @@ export const SERVE = Command.make(
  */
 export const REJOIN = Command.make(
   "rejoin",
-  { ...SERVER_FLAGS, wait: WAIT },
+  { ...SERVER_FLAGS, wait: TIMEOUT },
   Effect.fnUntraced(function* ({ wait, ...flags }) {
-    const { id, data } = flags
+    const { id, dataDir } = flags
     const start = yield* Deferred.make<GroupConfig>()
     const replace = Effect.gen(function* () {
       // Without a majority this fails first, and leaves the data in place for `quorate recover`.
       const { known, newest } = yield* currentMembers
       if (!newest.group.nodes.some((node) => node.id === id))
         return yield* notMemberError(id, newest)
-      const moved = yield* NodeGroup.quarantine(data)
+      const moved = yield* NodeGroup.quarantine(dataDir)
       if (moved !== undefined) yield* Console.error(`node data quarantined: ${moved}`)
       yield* reconfigure(known, newest.group, { id, start, wait })
       yield* Console.log(`node ${id} has rejoined; from now on, start it with "serve"`)
@@ -124,7 +104,8 @@ export const REJOIN = Command.make(
     yield* Effect.all([Effect.provide(replace, MembersClient), run], { concurrency: 2 })
   })
 ).pipe(
-  Command.withDescription(
-    "Quarantines a node's corrupt or stale data, rejoins the group, and keeps serving."
-  )
+  withHelp({
+    summary: "Quarantine a node's corrupt or stale data, rejoin the group, and keep serving.",
+    examples: ["quorate-kv rejoin --group group.json --id 2 --data-dir data/2"]
+  })
 )

@@ -148,7 +148,7 @@ describe("on a terminal", () => {
     })
     const all = lines.join("\n")
     assert.match(all, /^a replicated store; "help" lists the commands, "quit" ends\n> ok\n/)
-    assert.match(all, /\n {2}put +Writes a value\.\n/)
+    assert.match(all, /\n {2}put +Set the value of a key\.\n/)
     assert.match(all, /\n> error: Unknown subcommand "frob" for "store"; try --help\n> 1\n> $/)
     assert.isTrue(failed)
   })

@@ -1,14 +1,14 @@
 /** Runs lines one after another against the store. On a terminal it is a prompt. */
-
 import { createInterface, type Interface } from "node:readline"
 import * as Console from "effect/Console"
 import * as Command from "effect/cli/Command"
 import * as Effect from "effect/Effect"
 import { CommandLine } from "#internal/platform-node"
+import { ReportedError } from "../../../lib/errors.ts"
+import { withHelp } from "../../../lib/help.ts"
+import { runArgs } from "../../../lib/run.ts"
 import { OUTPUT_FLAGS, splitArgs } from "./encoding.ts"
 import { GET_LINE, RANGE } from "./readCommands.ts"
-import { ReportedError } from "./results.ts"
-import { runArgs } from "./run.ts"
 import { STATUS } from "./status.ts"
 import { CAS, DEL, PUT, TXN } from "./writeCommands.ts"
 
@@ -75,7 +75,10 @@ export const stdioShell = Effect.suspend(() =>
 )
 
 export const SHELL = Command.make("shell", {}, () => stdioShell).pipe(
-  Command.withDescription("Executes the lines of standard input. On a terminal it is a prompt.")
+  withHelp({
+    summary: "Execute commands from standard input, interactively on a terminal.",
+    examples: ["quorate-kv shell", "quorate-kv shell < commands.txt"]
+  })
 )
 
 const makePrompt = (input: NodeJS.ReadableStream, output: NodeJS.WritableStream): Interface => {

@@ -6,10 +6,11 @@ import * as Stream from "effect/Stream"
 import { StateMachine } from "quorate"
 import { type NodeStatus, Paxos } from "../../../../gen/paxos/v1/paxos_quorate.ts"
 import { type Result, Result_Outcome } from "../../../../gen/paxos/v1/store_pb.ts"
+import { ReportedError } from "../../../lib/errors.ts"
+import { withHelp } from "../../../lib/help.ts"
 import { SIZE_QUERY } from "../client.ts"
 import { store } from "../store.ts"
 import { Json } from "./encoding.ts"
-import { ReportedError } from "./results.ts"
 
 /** Nodes that are down or stuck do not answer. */
 const REPLY_TIMEOUT_MS = 2_000
@@ -41,7 +42,12 @@ export const STATUS = Command.make("status", {}, () =>
       })
     )
   })
-).pipe(Command.withDescription("Prints how far each node is, and what its store has."))
+).pipe(
+  withHelp({
+    summary: "Print each node's progress and store size.",
+    examples: ["quorate-kv status --json"]
+  })
+)
 
 /**
  * Formats a node's status as text or JSON.

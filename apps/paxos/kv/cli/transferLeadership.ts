@@ -4,6 +4,7 @@ import * as Command from "effect/cli/Command"
 import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
 import { Paxos } from "../../../../gen/paxos/v1/paxos_quorate.ts"
+import { withHelp } from "../../../lib/help.ts"
 import { isTransient } from "../client.ts"
 
 /** The node did not become the leader in time. */
@@ -17,10 +18,15 @@ export const TRANSFER_TIMEOUT_MS = 10_000
 export const MOVE_LEADER = Command.make(
   "move-leader",
   {
-    node: Argument.Int("NODE").pipe(Argument.withDescription("the member that leads from now on"))
+    node: Argument.Int("NODE").pipe(Argument.withDescription("The ID of the new leader"))
   },
   ({ node }) => transferLeadershipTo(node, TRANSFER_TIMEOUT_MS)
-).pipe(Command.withDescription("Makes a node the leader, in place of the one that leads now."))
+).pipe(
+  withHelp({
+    summary: "Transfer leadership to another node.",
+    examples: ["quorate-kv move-leader 2"]
+  })
+)
 
 const RETRY_MS = 100
 const STATUS_TIMEOUT_MS = 500

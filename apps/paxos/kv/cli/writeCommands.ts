@@ -1,9 +1,10 @@
 /** The commands that write: they go through a slot. */
-import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
+import { stringArgument, stringFlag } from "../../../lib/flags.ts"
+import { withHelp } from "../../../lib/help.ts"
 import { submit } from "../client.ts"
 import { type CommandInit, compareAndSet, del, get, put, putWithTtl } from "../commands.ts"
 import { parseBytes, parseRevision, parseSeconds, splitArgs, usageError } from "./encoding.ts"
@@ -12,17 +13,18 @@ import { formatItems, formatOutcome, printResult } from "./results.ts"
 const submitAndPrint = (command: CommandInit) =>
   Effect.flatMap(submit(command), (result) => printResult(result, formatOutcome))
 
-const KEY = Argument.String("key")
+const KEY = stringArgument("key", "The key")
 
 export const PUT = Command.make(
   "put",
   {
     key: KEY,
-    value: Argument.String("value"),
-    ttl: Flag.String("ttl").pipe(
-      Flag.optional,
-      Flag.withDescription("the key goes after this time, such as 30s, 5m or 2h; default: it stays")
-    )
+    value: stringArgument("value", "The value to write"),
+    ttl: stringFlag(
+      "ttl",
+      "DURATION",
+      "Expire the key after 30s, 5m, 2h, etc. (default: never)"
+    ).pipe(Flag.optional)
   },
   Effect.fnUntraced(function* ({ key, value, ttl }) {
     const data = [yield* parseBytes(key), yield* parseBytes(value)] as const
@@ -30,7 +32,12 @@ export const PUT = Command.make(
       Option.isSome(ttl) ? putWithTtl(...data, yield* parseSeconds(ttl.value)) : put(...data)
     )
   })
-).pipe(Command.withDescription("Writes a value."))
+).pipe(
+  withHelp({
+    summary: "Set the value of a key.",
+    examples: ["quorate-kv put greeting hello", "quorate-kv put session/7 ann --ttl 30s"]
+  })
+)
 
 export const DEL = Command.make(
   "del",
@@ -38,17 +45,31 @@ export const DEL = Command.make(
   Effect.fnUntraced(function* ({ key }) {
     yield* submitAndPrint(del(yield* parseBytes(key)))
   })
-).pipe(Command.withDescription("Deletes a key."))
+).pipe(
+  withHelp({
+    summary: "Delete a key.",
+    examples: ["quorate-kv del greeting"]
+  })
+)
 
 export const CAS = Command.make(
   "cas",
-  { key: KEY, old: Argument.String("old"), value: Argument.String("new") },
+  {
+    key: KEY,
+    old: stringArgument("old", "The expected value"),
+    value: stringArgument("new", "The value to write")
+  },
   Effect.fnUntraced(function* ({ key, old, value }) {
     yield* submitAndPrint(
       compareAndSet(yield* parseBytes(key), yield* parseBytes(old), yield* parseBytes(value))
     )
   })
-).pipe(Command.withDescription("Writes a new value if the key has the old one."))
+).pipe(
+  withHelp({
+    summary: "Compare and set: write a value only if the key has the expected value.",
+    examples: ["quorate-kv cas greeting hello goodbye"]
+  })
+)
 
 /** Makes the operations that a line of a transaction names. */
 const OPERATIONS: { readonly [verb: string]: typeof put | typeof get } = { put, get, del }
@@ -67,19 +88,20 @@ const parseOperations = Effect.fnUntraced(function* (lines: ReadonlyArray<string
   return operations
 })
 
-const makeRepeatedFlag = (name: string, description: string) =>
-  Flag.String(name).pipe(Flag.atLeast(0), Flag.withDescription(description))
+const repeatedFlag = (name: string, metavar: string, description: string) =>
+  stringFlag(name, metavar, description).pipe(Flag.atLeast(0))
 
 export const TXN = Command.make(
   "txn",
   {
-    values: makeRepeatedFlag("if", "'KEY VALUE': the key has this value"),
-    revisions: makeRepeatedFlag(
+    values: repeatedFlag("if", "'KEY VALUE'", "Require the key to have this value"),
+    revisions: repeatedFlag(
       "if-revision",
-      "'KEY REVISION': this revision wrote the key; 0: there is no such key"
+      "'KEY REVISION'",
+      "Require the key to be at this revision, or absent if 0"
     ),
-    operations: makeRepeatedFlag("then", "'put KEY VALUE', 'get KEY' or 'del KEY'"),
-    otherwise: makeRepeatedFlag("else", "the same, for when a comparison does not hold")
+    operations: repeatedFlag("then", "OPERATION", "Run this operation if all comparisons succeed"),
+    otherwise: repeatedFlag("else", "OPERATION", "Run this operation if a comparison fails")
   },
   Effect.fnUntraced(function* ({ values, revisions, operations, otherwise }) {
     const compare = []
@@ -109,4 +131,10 @@ export const TXN = Command.make(
       ])
     )
   })
-).pipe(Command.withDescription("Compares keys, then runs operations on several keys at once."))
+).pipe(
+  withHelp({
+    summary: "Run an atomic transaction on several keys.",
+    details: `An operation is 'put KEY VALUE', 'get KEY' or 'del KEY'. Each flag can be repeated.`,
+    examples: ["quorate-kv txn --if 'a 1' --then 'put a 2' --then 'put b 2' --else 'get a'"]
+  })
+)

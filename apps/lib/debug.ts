@@ -1,0 +1,26 @@
+/** The `debug` command of `quorate` and `quorate-kv`. */
+import * as Console from "effect/Console"
+import * as Command from "effect/cli/Command"
+import * as Effect from "effect/Effect"
+import { readDebug } from "#internal/platform-node"
+import { CommandError } from "./errors.ts"
+import { stringArgument } from "./flags.ts"
+import { withHelp } from "./help.ts"
+
+export const makeDebugCommand = (program: string) =>
+  Command.make(
+    "debug",
+    { address: stringArgument("address", "The node's metrics address: HOST:PORT or a local port") },
+    ({ address }) =>
+      Effect.tryPromise({
+        try: () => readDebug(address),
+        catch: (error) => new CommandError((error as Error).message)
+      }).pipe(Effect.flatMap((report) => Console.log(report.trimEnd())))
+  ).pipe(
+    withHelp({
+      summary: "Print a node's diagnostics for a bug report.",
+      details: `Run this command on the node's machine. The output contains versions, the group
+configuration, recent log lines and metrics. It excludes keys, passwords and application data.`,
+      examples: [`${program} debug 9464 > debug.txt`]
+    })
+  )

@@ -1,0 +1,27 @@
+/** The errors that end a command. `runCli` maps them to exit codes. */
+import * as Data from "effect/Data"
+import * as Effect from "effect/Effect"
+
+/** The command line is invalid. The program exits with code 2. */
+export class UsageError extends Data.TaggedError("UsageError")<{ readonly message: string }> {
+  constructor(problem: string) {
+    super({ message: `${problem}; try --help` })
+  }
+}
+
+/** The command failed. The program prints the message and exits with code 1. */
+export class CommandError extends Data.TaggedError("CommandError")<{ readonly message: string }> {
+  constructor(message: string) {
+    super({ message })
+  }
+}
+
+/** The command failed and has already printed why. The program exits with code 1. */
+export class ReportedError extends Data.TaggedError("ReportedError") {}
+
+/** Runs a function that may throw, and fails with the exception's message followed by `hint`. */
+export const tryCommand = <A>(run: () => A, hint: string): Effect.Effect<A, CommandError> =>
+  Effect.try({
+    try: run,
+    catch: (error) => new CommandError(`${(error as Error).message}; ${hint}`)
+  })
