@@ -91,7 +91,7 @@ describe("checkpoints", () => {
   // The last value is the first seed. It is near one that finds the bug, which saves time.
   it.each<[string, Omit<SimulateOptions, "seed">, ReplicaDecorator, number]>([
     ["answers", BRACHA, forgetful("final"), 19],
-    ["sessions", BRACHA, forgetful("session"), 23],
+    ["sessions", BRACHA, forgetful("session"), 53],
     ["phase messages", BRACHA, forgetful("phase"), 19],
     // src/server/restart.checkpoint.slow.test.ts has the state of the protocol.
     ["the application's state", COUNTER, forgetful("installed"), 1]

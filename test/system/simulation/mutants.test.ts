@@ -237,7 +237,7 @@ const BUGS: ReadonlyArray<Bug> = [
     planted: checkpoints((e) => [
       e.kind === "lane" ? { ...e, lowWatermark: e.lowWatermark + 1 } : e
     ]),
-    first: 93,
+    first: 248,
     breaks: /totality|hole|no answer|at most once|P5/
   },
   {
@@ -278,7 +278,7 @@ const BUGS: ReadonlyArray<Bug> = [
   {
     bug: "a member's progress is kept past its restart",
     planted: { engine: ackKeptPastRestart },
-    first: 19,
+    first: 53,
     breaks: /totality|P5|P6|no answer/
   },
   {
@@ -307,7 +307,7 @@ const BUGS: ReadonlyArray<Bug> = [
     bug: "messages that were dropped above a window are not requested again",
     options: { ...RB, crash: false, callsPerClient: 16, limits: { windowCalls: 2 } },
     planted: { engine: sending((m) => (m.kind === "retransmitLane" ? undefined : m)) },
-    first: 141,
+    first: 158,
     breaks: /totality|P5|no answer/
   },
   {

@@ -55,7 +55,7 @@ describe("tiny sent logs and long partitions, with all other faults", () => {
 
   it.each([
     ["truncates messages too early", truncateEarly, BRACHA, 12],
-    ["truncates without a message to its peers", truncateSilently, PAXOS, 4]
+    ["truncates without a message to its peers", truncateSilently, PAXOS, 42]
   ])("finds a node that %s", (_, plant, group, first) => {
     // The first seed is near one that finds it, which saves time.
     const seeds = Array.from({ length: 160 }, (_, i) => first + i)
