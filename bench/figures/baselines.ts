@@ -10,7 +10,7 @@ import { formatSource, type Row } from "./csv.ts"
 
 export const BASELINE_ARGS = ["baselines", "--pairs=10", "--seconds=2"]
 
-const TEXT_COLUMNS = ["machine", "commit", "bench", "links", "logs"]
+const TEXT_COLUMNS = ["machine", "commit", "bench", "security", "logs"]
 const KEY_COLUMNS = ["row", "round", "inflight", "clients", "payloadBytes"]
 const METRIC_COLUMNS = [
   "opsPerSec",

@@ -62,7 +62,7 @@ const FOUR_NODES = ["--nodes=4", "--transport=tcp"]
 const STORE = ["paxos", "--transport=tcp"]
 const NO_DISK = "… nor a disk"
 const ABLATIONS = {
-  "Paxos with all parts": ["paxos", "--logs=disk", "--links=encrypted"],
+  "Paxos with all parts": ["paxos", "--logs=disk", "--security=encrypted"],
   "… without encryption": ["paxos", "--logs=disk"],
   "… nor HTTP/2": [...STORE, "--logs=disk"],
   [NO_DISK]: STORE,

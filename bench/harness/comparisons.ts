@@ -76,8 +76,8 @@ export const COMPARISONS: { readonly [name: string]: Comparison } = {
     runs: [
       { bench: "link", ...SATURATION },
       { bench: "raw", ...SATURATION },
-      { bench: "link", ...SATURATION, links: "encrypted" },
-      { bench: "link", ...SATURATION, links: "encrypted" }
+      { bench: "link", ...SATURATION, security: "encrypted" },
+      { bench: "link", ...SATURATION, security: "encrypted" }
     ]
   }
 }

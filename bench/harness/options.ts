@@ -43,7 +43,7 @@ const OPTIONS = {
   stopped: { type: "string" },
   rate: { type: "string" },
   transport: { type: "string" },
-  links: { type: "string" },
+  security: { type: "string" },
   fault: { type: "string" },
   "fan-out": { type: "string" },
   hedge: { type: "string" },
@@ -93,9 +93,11 @@ export const readCommand = async (args: ReadonlyArray<string>): Promise<Command 
   const compare = comparison !== undefined
   if (!compare && !BENCH_NAMES.includes(name) && !(isFile(name) && existsSync(name)))
     throw new UsageError(`no benchmark "${name}"; ${known}`)
-  if (compare && (values.transport ?? values.links) !== undefined) {
-    const option = values.transport === undefined ? "--links" : "--transport"
-    throw new UsageError(`${name} sets the links of each benchmark: leave ${option} out`)
+  if (compare && (values.transport ?? values.security) !== undefined) {
+    const option = values.transport === undefined ? "--security" : "--transport"
+    throw new UsageError(
+      `${name} sets the transport and security of each benchmark: leave ${option} out`
+    )
   }
   if (!compare && values.pairs !== undefined)
     throw new UsageError(`${name} is no comparison: leave --pairs out`)
@@ -158,7 +160,7 @@ const parseSettings = (name: string, bench: Bench, values: Values): Settings => 
   return {
     bench: name,
     transport: parseTransport(name, bench, values.transport),
-    links: parseSecurity(name, bench, values.links),
+    security: parseSecurity(name, bench, values.security),
     nodes,
     inflight: parseInteger("inflight", values.inflight, 1, INFLIGHT_MAX) ?? bench.inflight,
     ratePerSec: parseInteger("rate", values.rate, 1, 10_000_000),
@@ -221,10 +223,10 @@ const parseFanOut = (given: string | undefined, nodes: number): number => {
 }
 
 const parseSecurity = (name: string, bench: Bench, given: string | undefined): SecurityLevel => {
-  const known = bench.links ?? ["plaintext"]
-  const links = known.find((each) => each === (given ?? known[0]))
-  if (links !== undefined) return links
-  throw new UsageError(`${name} runs on --links ${known.join(" or ")}, not "${given}"`)
+  const known = bench.security ?? ["plaintext"]
+  const security = known.find((each) => each === (given ?? known[0]))
+  if (security !== undefined) return security
+  throw new UsageError(`${name} runs on --security ${known.join(" or ")}, not "${given}"`)
 }
 
 const parseInteger = (
@@ -287,7 +289,7 @@ Options
   --logs WHERE      where nodes have their data folders: memory (${DATA_ROOTS.memory}), or
                     disk (${DATA_ROOTS.disk}), which is the default without ${DATA_ROOTS.memory}
   --transport T     one of those that the benchmark has
-  --links L         plaintext or encrypted; default: the first that the benchmark has
+  --security S      plaintext or encrypted; default: the first that the benchmark has
   --fault F         crash, pause or byzantine: what happens to node 1 after a third of the time
   --fan-out N       "voteFanOut" of the group file, or "one" (one node gathers all votes) or "tree"
   --hedge MS        paxos: asks the leader alone, and the others after so long

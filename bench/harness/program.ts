@@ -38,7 +38,7 @@ export const makeBench = <Self>(about: string, program: Program<Self>): ClusterB
     kind: "cluster",
     about,
     transports: ["http2", "tcp"],
-    links: isByzantine ? ["encrypted"] : ["plaintext", "encrypted"],
+    security: isByzantine ? ["encrypted"] : ["plaintext", "encrypted"],
     faults: attack === undefined ? ["crash", "pause"] : ["crash", "pause", "byzantine"],
     nodes: isByzantine ? 4 : 3,
     inflight: 64,

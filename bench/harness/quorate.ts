@@ -26,8 +26,8 @@ export const writeGroup = async (
   settings: ClusterSettings,
   { faults, durable }: { readonly faults: FaultModel; readonly durable: boolean }
 ): Promise<void> => {
-  const { links } = settings
-  const proven = links !== "plaintext"
+  const { security } = settings
+  const proven = security !== "plaintext"
   const keys = settings.addresses.map((_, i) => {
     const { privateKey, publicKey } = NodeGroup.generateKey()
     if (proven) writeFileSync(getKeyPath(settings, i + 1), privateKey, { mode: 0o600 })
@@ -42,7 +42,7 @@ export const writeGroup = async (
     group: "bench",
     faults,
     durable,
-    security: links,
+    security,
     clients: "any",
     transport,
     voteFanOut
@@ -66,7 +66,7 @@ export const serve = async <Self>(
   { observed = Layer.empty, attack }: ServeOptions = {}
 ): Promise<void> => {
   const dataDir = join(settings.folder, `node-${id}`)
-  const key = settings.links === "plaintext" ? {} : { key: getKeyPath(settings, id) }
+  const key = settings.security === "plaintext" ? {} : { key: getKeyPath(settings, id) }
   const options = { dataDir, init: true, ...key }
   const member = NodeGroup.layerMember(writeGroupFile(settings, id), id, options)
   const itself = attack === undefined ? member : Layer.provideMerge(Attack.layer(attack), member)

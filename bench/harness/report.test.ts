@@ -29,7 +29,7 @@ it("fewer than six values have only a range", () => {
 const makeResults = (bench: string, rates: ReadonlyArray<number>) =>
   rates.map((opsPerSec, i) => {
     const own = { bench, opsPerSec, errors: 1, notWarm: i % 2 }
-    return { links: "plaintext", cpuUsPerOp: 2, p99Us: opsPerSec, ...own } as unknown as Result
+    return { security: "plaintext", cpuUsPerOp: 2, p99Us: opsPerSec, ...own } as unknown as Result
   })
 
 it("a ratio is that of each round, and an interval that has 1 shows no difference", () => {

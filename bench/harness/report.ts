@@ -9,7 +9,7 @@ import type { Measurement, Settings } from "./types.ts"
 export interface Result {
   readonly bench: string
   readonly transport: string
-  readonly links: string
+  readonly security: string
   readonly nodes: number
   readonly inflight: number
   readonly clients: number
@@ -48,7 +48,7 @@ export const toResult = (settings: Settings, measured: Measurement): Result => {
   return {
     bench: settings.bench,
     transport: settings.transport,
-    links: settings.links,
+    security: settings.security,
     nodes: settings.nodes,
     inflight: settings.inflight,
     clients: settings.clients,
@@ -97,8 +97,8 @@ export interface Ratio {
   readonly p99Us: Interval
 }
 
-const formatName = ({ bench, links }: Result): string =>
-  links === "plaintext" ? bench : `${bench} ${links}`
+const formatName = ({ bench, security }: Result): string =>
+  security === "plaintext" ? bench : `${bench} ${security}`
 
 export const computeRatio = (one: ReadonlyArray<Result>, other: ReadonlyArray<Result>): Ratio => {
   const of = (field: "opsPerSec" | "cpuUsPerOp" | "p99Us"): Interval =>
@@ -137,7 +137,7 @@ const COLUMNS: ReadonlyArray<
 > = [
   ["bench", "bench", 0],
   ["transport", "transport", 0],
-  ["links", "links", 0],
+  ["security", "security", 0],
   ["nodes", "nodes", 0],
   ["in flight", "inflight", 0],
   ["payload B", "payloadBytes", 0],

@@ -15,7 +15,7 @@ export type SecurityLevel = "plaintext" | "encrypted"
 export interface Settings {
   readonly bench: string
   readonly transport: TransportKind
-  readonly links: SecurityLevel
+  readonly security: SecurityLevel
   readonly nodes: number
   /** Operations that run at once. An open loop (`ratePerSec`) ignores it. */
   readonly inflight: number
@@ -74,7 +74,7 @@ interface BenchBase {
   readonly about: string
   readonly transports: ReadonlyArray<TransportKind>
   /** Default: plaintext only. */
-  readonly links?: ReadonlyArray<SecurityLevel>
+  readonly security?: ReadonlyArray<SecurityLevel>
   readonly nodes: number
   readonly inflight: number
   readonly payloadBytes: number

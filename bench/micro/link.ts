@@ -21,7 +21,7 @@ export const link: ClusterBench = {
   kind: "cluster",
   about: "an envelope echoed through a link to each node, waiting for a majority: no engine",
   transports: ["http2"],
-  links: ["plaintext", "encrypted"],
+  security: ["plaintext", "encrypted"],
   nodes: 1,
   inflight: 1024,
   payloadBytes: 16,
@@ -82,9 +82,9 @@ const makePort = (
   onClose: (channel) => void channels.delete(channel)
 })
 
-const serve = async ({ addresses, links: strength }: ClusterSettings, id: number) => {
+const serve = async ({ addresses, security }: ClusterSettings, id: number) => {
   const makeAcceptHandshake = () =>
-    makeAcceptorHandshake({ ...credentials, securityLevels: [strength], allow: () => undefined })
+    makeAcceptorHandshake({ ...credentials, securityLevels: [security], allow: () => undefined })
   const links = makeLinkPool({ makeAcceptHandshake })
   const echo = makePort(id, (channel, message) => {
     if (message.kind !== "request") return
@@ -108,7 +108,7 @@ interface Call {
 }
 
 const connect = async (settings: ClusterSettings): Promise<Client> => {
-  const { addresses, payloadBytes, links: security } = settings
+  const { addresses, payloadBytes, security } = settings
   const needed = Math.floor(addresses.length / 2) + 1
   const body = makeBytes(payloadBytes)
   const calls = new Map<number, Call>()

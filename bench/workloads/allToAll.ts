@@ -17,7 +17,7 @@ const makeBroadcastBench = (faults: FaultModel, about: string): ClusterBench => 
     }
   }),
   transports: ["http2", "tcp", "unary", "unary-alone"],
-  links: ["plaintext", "encrypted"],
+  security: ["plaintext", "encrypted"],
   nodes: 4
 })
 

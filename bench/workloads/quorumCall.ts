@@ -22,7 +22,7 @@ export const quorumCall: ClusterBench = {
   kind: "cluster",
   about: "a QUORUM call to every node through quorate, waiting for a majority",
   transports: ["http2", "tcp", "unary"],
-  links: ["plaintext", "encrypted"],
+  security: ["plaintext", "encrypted"],
   nodes: 3,
   inflight: 64,
   payloadBytes: 16,

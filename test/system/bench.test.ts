@@ -159,7 +159,7 @@ describe("npm run bench", () => {
     const { code, lines, errors } = await bench("raw", ...MOMENT)
     expect(code).toBe(0)
     expect(lines).toHaveLength(2)
-    expect(lines[0]).toMatch(/^bench +transport +links +nodes .* not warm$/)
+    expect(lines[0]).toMatch(/^bench +transport +security +nodes .* not warm$/)
     expect(errors).toMatch(/ x .* with Node [\d.]+, commit \w+/)
   })
 
@@ -188,12 +188,12 @@ describe("npm run bench", () => {
     [["raw", "--nodes", "0"], "--nodes is a whole number"],
     [["raw", "--seconds", "soon"], "--seconds is a number of seconds"],
     [["raw", "--transport", "unary"], "raw runs on --transport http2"],
-    [["raw", "--links", "encrypted"], "raw runs on --links plaintext"],
+    [["raw", "--security", "encrypted"], "raw runs on --security plaintext"],
     [["raw", "--sites", "bench/none.json"], "no such file"],
     [["raw", "--sites", "bench/world.json", "--site", "Mars"], 'no site "Mars"; it has Ireland'],
     [["paxos", "--site", "Tokyo"], "--site names one of --sites FILE"],
     [["etcd", "--sites", "bench/world.json"], "etcd runs in one place"],
-    [["compare-link", "--links", "encrypted"], "leave --links out"],
+    [["compare-link", "--security", "encrypted"], "leave --security out"],
     [["raw", "--logs", "tape"], "--logs is memory or disk"],
     [["raw", "--pairs", "2"], "raw is no comparison"],
     [["compare-etcd", "--inflight", "1,64"], "take one point, and no list"],
