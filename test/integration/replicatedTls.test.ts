@@ -59,8 +59,11 @@ it("refuses an instance with a wrong certificate, and names it", async () => {
   const named = `instance 1: no TLS with ${nodes[2]}: `
   await reports(`${named}no authority that this side knows issued its certificate`)
   const flags = ["--ca", tls.ca, "--cert", tls.cert, "--cert-key", tls.key]
-  const early = await runQuorate(["bootstrap", nodes[0]!, ...flags])
-  assert.include(early.stderr, `${nodes[2]} does not wait for a first start`)
+  // Until the second replica responds, the error names that replica instead of the third.
+  await eventually(async () => {
+    const early = await runQuorate(["bootstrap", nodes[0]!, ...flags])
+    assert.include(early.stderr, `${nodes[2]} does not wait for a first start`)
+  })
   assert.match(
     (await runQuorate(["bootstrap", nodes[0]!])).stderr,
     /no instance waits .*give --ca, --cert/

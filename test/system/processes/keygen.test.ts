@@ -41,7 +41,7 @@ const mode = (path: string): number => statSync(path).mode & 0o777
 describe("keys of a group", () => {
   it("are one file each, which their owner alone reads, and in the group file", () => {
     const { code, stdout, stderr } = make()
-    expect([code, stderr]).toEqual([0, undefined])
+    expect([code, stderr]).toEqual([0, ""])
     const group = readGroup(out)
     expect(group).toMatchObject({ name: "demo", faults: "byzantine", durable: false })
     expect(group.security).toBe("encrypted")
