@@ -534,8 +534,8 @@ export class StateMachineRunner {
   }
 
   /** Takes a part of a state out of the log. */
-  addPart({ place, body }: SnapshotPartEntry): void {
-    if (place === 0) this.collected = []
+  addPart({ partNumber, body }: SnapshotPartEntry): void {
+    if (partNumber === 0) this.collected = []
     this.collected.push(body)
   }
 
