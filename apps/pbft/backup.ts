@@ -20,11 +20,15 @@ const quorum = (system: QuorumSystem) => system.quorum
 const EXECUTED = Quorum.matching(({ content }: Result) => content, { quorum })
 const OFFERED = Quorum.matching(({ slot, digest }: Snapshot) => [slot, digest], { quorum })
 
-/** In a busy group the nodes go on to other states, and not all at once. */
+/**
+ * Restarts the download from the snapshot that the nodes offer now. A busy node replaces its
+ * snapshot and then fails `download` for the old one, so this policy deliberately includes handler
+ * errors. Both calls are read-only.
+ */
 const RETRY_POLICY = {
   times: 100,
   schedule: Schedule.spaced("100 millis"),
-  // This client never gets it.
+  // This client is not authorized to download the state.
   while: (error: object) => !("code" in error && error.code === "invalid_argument")
 }
 

@@ -1,6 +1,6 @@
 import { expect, it } from "vitest"
 import { encodeState } from "../../src/state/stateCodec.ts"
-import { OutcomeUnknownError } from "./errors.ts"
+import { OutcomeUnknownError, RejectedError } from "./errors.ts"
 import { type GroupPort, ServiceReplica } from "./replica.ts"
 import { applyEntry, makeMachine } from "./stateMachine.ts"
 
@@ -83,3 +83,21 @@ it("fails a call with OutcomeUnknownError if its result has left the history", a
     OutcomeUnknownError
   )
 })
+
+it.each([429, 503])(
+  "retries a lost request, but not a rejection with status %i",
+  async (status) => {
+    const error = new RejectedError("busy", status)
+    let attempts = 0
+    const replica = instanceOf({
+      leader: () => 2,
+      pause: async () => {},
+      forward: async () => {
+        if (++attempts === 1) throw new Error("connection lost")
+        return attempts === 2 ? { kind: "failed", error } : { kind: "expired" }
+      }
+    })
+    await expect(replica.call("book", encodeState(null), {}, "1")).rejects.toBe(error)
+    expect(attempts).toBe(2)
+  }
+)

@@ -50,7 +50,10 @@ export const ERROR_CODES = {
 
 export type ErrorCode = keyof typeof ERROR_CODES
 
-/** Codes with which a handler may fail a call. */
+/**
+ * The codes with which a handler may fail a call. A failure is final: no client retries it
+ * automatically. A handler that wants a retry returns `refuse.overloaded()` or `refuse.redirect()`.
+ */
 export type FailCode = "invalid_argument" | "not_found" | "aborted" | "unavailable" | "internal"
 const FAIL_CODES: ReadonlySet<ErrorCode> = new Set<FailCode>([
   "invalid_argument",
@@ -89,4 +92,5 @@ const byNumber = new Map<number, ErrorCode>(
 export const toErrorNumber = (code: ErrorCode): number => ERROR_CODES[code].number
 /** Returns `undefined` for a number that this version does not know. */
 export const fromErrorNumber = (number: number): ErrorCode | undefined => byNumber.get(number)
+/** Returns whether a client automatically repeats an attempt that a node rejected with `code`. */
 export const isRetryable = (code: ErrorCode): boolean => ERROR_CODES[code].retry

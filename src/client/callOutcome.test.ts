@@ -1,8 +1,8 @@
 /** What a failed call says about its effect. */
 import { describe, expect, it } from "vitest"
 import { TestClient } from "../../test/support/testClient.ts"
-import { ERROR_CODES, type ErrorCode } from "../base/errorCode.ts"
-import { describeEffect, tookEffect } from "./callOutcome.ts"
+import { ERROR_CODES, type ErrorCode, isFailCode } from "../base/errorCode.ts"
+import { describeEffect, isRetryableFailure, tookEffect } from "./callOutcome.ts"
 
 const UNCLEAR = "; it may have taken effect, or may still do so"
 const NONE = "; it had no effect"
@@ -66,5 +66,60 @@ describe("a call that failed", () => {
   it("leaves it to the answers of the nodes where handlers failed it", () => {
     const answered = { tookEffect: "maybe", text: "" }
     expect(getOutcome(new TestClient().up(1), rejectWith("invalid_argument"))).toEqual(answered)
+  })
+})
+
+describe("the retryability of a failed call", () => {
+  /** Calls the targets, runs `play`, and lets the deadline pass. */
+  const classify = (client: TestClient, play = (_: TestClient) => {}, targets = [1]) => {
+    const call = client.call({ targets })
+    play(client)
+    client.pass(5_000)
+    if (call.result?.ok !== false) throw new Error("expected the call to fail")
+    const { code, outcomes } = call.result
+    return { code, isRetryable: isRetryableFailure(code, outcomes), effect: tookEffect(outcomes) }
+  }
+  const connect = () => new TestClient({ nodes: 3 }).up(1, 2, 3)
+  const failAll = (code: ErrorCode) => (client: TestClient) => {
+    for (const attempt of client.asked()) client.fail(attempt, code)
+  }
+
+  it("is independent of whether the call took effect", () => {
+    expect([
+      classify(new TestClient({ nodes: 3 })),
+      classify(connect()),
+      classify(connect(), failAll("unimplemented")),
+      classify(connect(), failAll("aborted"))
+    ]).toEqual([
+      { code: "deadline_exceeded", isRetryable: true, effect: "no" },
+      { code: "deadline_exceeded", isRetryable: true, effect: "maybe" },
+      { code: "unimplemented", isRetryable: false, effect: "no" },
+      { code: "aborted", isRetryable: false, effect: "maybe" }
+    ])
+  })
+
+  it.each((Object.keys(ERROR_CODES) as Array<ErrorCode>).filter(isFailCode))(
+    "is false, and no attempt follows, after handlers fail with %s",
+    (code) => {
+      const client = connect()
+      expect(classify(client, failAll(code))).toMatchObject({ code, isRetryable: false })
+      expect(client.asked()).toEqual([])
+    }
+  )
+
+  it("depends on the outcome at each node when the code is unavailable", () => {
+    const failWith = (codes: ReadonlyArray<ErrorCode>) =>
+      classify(
+        connect(),
+        (client) => client.asked().forEach((attempt, i) => client.fail(attempt, codes[i]!)),
+        [1, 2, 3]
+      )
+    expect([
+      failWith(["malformed", "canceled", "canceled"]),
+      failWith(["handler_threw", "canceled", "canceled"])
+    ]).toMatchObject([
+      { code: "unavailable", isRetryable: true },
+      { code: "unavailable", isRetryable: false }
+    ])
   })
 })

@@ -1,5 +1,5 @@
 /** Explains a call without an answer: its error code, and the outcome at every target. */
-import type { ErrorCode } from "../base/errorCode.ts"
+import { type ErrorCode, isFailCode, isRetryable } from "../base/errorCode.ts"
 import { NodeSet } from "../base/nodeSet.ts"
 import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { CallSpec, NodeOutcome } from "./callTypes.ts"
@@ -47,7 +47,27 @@ const describePending = (
 export const tookEffect = (outcomes: ReadonlyArray<NodeOutcome>): "maybe" | "no" =>
   outcomes.every(({ ran }) => ran === "no") ? "no" : "maybe"
 
-/** The same for people; empty if the answers of the nodes say it. */
+/** Codes that report the state of the group, although the call table does not retry them. */
+const TRANSIENT_CODES: ReadonlyArray<ErrorCode> = [
+  "deadline_exceeded",
+  "outcome_unknown",
+  "unavailable"
+]
+
+/**
+ * Returns whether a new call may succeed where this call failed. The code alone cannot tell,
+ * because both a handler and the client can report `unavailable`.
+ */
+export const isRetryableFailure = (
+  code: ErrorCode,
+  outcomes: ReadonlyArray<NodeOutcome>
+): boolean =>
+  (isRetryable(code) || TRANSIENT_CODES.includes(code)) && !outcomes.some(isHandlerFailure)
+
+const isHandlerFailure = ({ code }: NodeOutcome): boolean =>
+  code !== undefined && (isFailCode(code) || code === "handler_threw")
+
+/** Describes {@link tookEffect} in words; empty if the answers of the nodes say it. */
 export const describeEffect = (outcomes: ReadonlyArray<NodeOutcome>): string => {
   if (outcomes.some(({ ran }) => ran === "maybe"))
     return "; it may have taken effect, or may still do so"

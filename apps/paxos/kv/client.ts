@@ -51,15 +51,9 @@ export const read = (command: CommandInit, options?: CallOptions) =>
 
 export const SIZE_QUERY = makeCommand({ case: "size", value: {} })
 
-const TRANSIENT_CODES: ReadonlyArray<string> = [
-  "deadline_exceeded",
-  "outcome_unknown",
-  "resource_exhausted",
-  "unavailable"
-]
-/** True if the same call may get an answer later. */
+/** Returns whether the same call may succeed later. */
 export const isTransient = (error: { readonly _tag: string }): error is CallError =>
-  error._tag === "CallError" && TRANSIENT_CODES.includes((error as CallError).code)
+  error._tag === "CallError" && (error as CallError).isRetryable
 
 /** A leader that was cut off may have a lease, and wait for others. */
 const LEASE_READ_TIMEOUT_MS = 500

@@ -1,6 +1,6 @@
 import * as Data from "effect/Data"
 import type { ErrorCode } from "../../base/errorCode.ts"
-import { describeEffect, tookEffect } from "../callOutcome.ts"
+import { describeEffect, isRetryableFailure, tookEffect } from "../callOutcome.ts"
 import type { NodeOutcome } from "../callTypes.ts"
 
 /** Most nodes that {@link CallError.message} shows. `outcomes` has all of them. */
@@ -30,6 +30,15 @@ export class CallError extends Data.TaggedError("CallError")<{
    */
   get tookEffect(): "maybe" | "no" {
     return tookEffect(this.outcomes)
+  }
+
+  /**
+   * Whether the failure is transient, so that a new call may succeed. It is `false` if a handler
+   * failed the call at any node, whatever the code. It does not say whether a retry is safe: unless
+   * the method is idempotent, also check {@link tookEffect}.
+   */
+  get isRetryable(): boolean {
+    return isRetryableFailure(this.code, this.outcomes)
   }
 
   override get message(): string {

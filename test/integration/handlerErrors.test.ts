@@ -1,0 +1,75 @@
+/** No client retries an error with which a handler fails a call. */
+import { ConnectError, createClient } from "@connectrpc/connect"
+import { createConnectTransport } from "@connectrpc/connect-node"
+import { describe, expect, it } from "@effect/vitest"
+import { Context, Effect, Layer } from "effect"
+import { type FailCode, HandlerError } from "../../src/index.ts"
+import { LONG_TIMEOUT } from "../support/eventually.ts"
+import { Kv as KvDescriptor } from "../support/golden/ts/kv/v1/kv_pb.ts"
+import { Kv, unusedHandlers } from "../support/services.ts"
+import { makeTestGroup, type NetworkKind } from "../support/testGroup.ts"
+
+/** Starts a node that fails with the code in the request's key, and records each execution. */
+const start = Effect.fnUntraced(function* (kind: NetworkKind) {
+  const executions: Array<string> = []
+  const protocol = Kv.protocol({
+    ...unusedHandlers,
+    plain: ({ message: { key }, refuse, reply }) =>
+      Effect.suspend(() => {
+        executions.push(key)
+        if (key !== "overloaded") return new HandlerError({ code: key as FailCode, detail: key })
+        return Effect.succeed(executions.length === 1 ? refuse.overloaded() : reply({}))
+      })
+  })
+  const group = yield* makeTestGroup(kind, { size: 1, f: 0 })
+  yield* Layer.build(group.node(1, protocol))
+  const kv = Context.get(yield* Layer.build(Layer.provide(Kv.layer, group.client)), Kv)
+  const baseUrl = `http://${group.config.nodes[0]!.address}`
+  const connect = createClient(KvDescriptor, createConnectTransport({ baseUrl, httpVersion: "2" }))
+  return { executions, kv, connect }
+})
+
+/** The code that a handler fails with, and the code that the client receives. */
+const CODES = [
+  ["unavailable", "unavailable"],
+  ["aborted", "aborted"],
+  // The types forbid these codes, because clients retry them.
+  ["resource_exhausted", "handler_threw"],
+  ["not_ready", "handler_threw"]
+] as const
+const KEYS = CODES.map(([key]) => key)
+
+describe.each<NetworkKind>(["http2", "unary"])("a Quorate client over %s", (kind) => {
+  it.live("does not retry a handler's error, whatever its code", () =>
+    Effect.gen(function* () {
+      const { executions, kv } = yield* start(kind)
+      for (const [key, code] of CODES) {
+        const error = yield* Effect.flip(kv.plain(1, { key }, LONG_TIMEOUT))
+        expect([error.code, error.isRetryable, error.tookEffect]).toEqual([code, false, "maybe"])
+      }
+      expect(executions).toEqual(KEYS)
+    }).pipe(Effect.scoped)
+  )
+
+  it.live("retries an attempt that the handler refuses", () =>
+    Effect.gen(function* () {
+      const { executions, kv } = yield* start(kind)
+      yield* kv.plain(1, { key: "overloaded" }, LONG_TIMEOUT)
+      expect(executions).toEqual(["overloaded", "overloaded"])
+    }).pipe(Effect.scoped)
+  )
+})
+
+it.live("a node does not retry a handler's error on behalf of a Connect client", () =>
+  Effect.gen(function* () {
+    const { executions, connect } = yield* start("http2")
+    for (const [key, code] of CODES) {
+      const call = Effect.tryPromise({
+        try: () => connect.plain({ key }),
+        catch: ConnectError.from
+      })
+      expect((yield* Effect.flip(call)).metadata.get("quorate-code")).toBe(code)
+    }
+    expect(executions).toEqual(KEYS)
+  }).pipe(Effect.scoped)
+)
