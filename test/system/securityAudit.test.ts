@@ -30,7 +30,7 @@ const OPEN = { allowAnonymous: true }
 const says = (text: string) => expect.stringContaining(text)
 
 const NO_KEY = "a client that has proven no key may not"
-const STOLEN = says("conflict: the session belongs to another client")
+const STOLEN = says("aborted: the session belongs to another client")
 const UNSIGNED = says("Submit takes only what its client has signed, and this one has no key")
 
 describe("a group under attack", () => {
