@@ -24,7 +24,8 @@ it("the key-value store is linearizable while its nodes fail", async () => {
 })
 
 it("a replicated service executes each operation once while its replicas fail", async () => {
-  const report = await pass("service --seconds 8 --clients 4")
+  // This seed begins with a partition and a crash. Other faults take much longer.
+  const report = await pass("service --seconds 8 --clients 4 --seed 39")
   expect(report).toMatch(/^[1-9]\d* operations, .*\n[\w-]+: injected [1-9]/)
   expect(report).toContain("ok: no operation was lost or repeated\n")
 })
