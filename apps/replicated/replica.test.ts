@@ -89,7 +89,7 @@ it.each([429, 503])(
   async (status) => {
     const error = new RejectedError("busy", status)
     let attempts = 0
-    const replica = instanceOf({
+    const replica = makeReplica({
       leader: () => 2,
       pause: async () => {},
       forward: async () => {
