@@ -11,17 +11,17 @@ const LEARNER_QUORUM = Quorum.matching(({ content }: Result) => content, {
 })
 
 export const makeClient = <State, Op extends DescMessage, Res extends DescMessage>(
-  application: StateMachine.StateMachine<State, Op, Res>,
+  stateMachine: StateMachine.StateMachine<State, Op, Res>,
   options?: { readonly timeoutMs: number }
 ) => {
   const call = (method: "submit" | "read") => (operation: MessageInitShape<Op>) =>
     HetPaxos.use((hetpaxos) =>
       hetpaxos[method](
-        StateMachine.encodeOperation(application, operation),
+        StateMachine.encodeOperation(stateMachine, operation),
         LEARNER_QUORUM,
         options
       )
-    ).pipe(Effect.map((result) => StateMachine.decodeResult(application, result)))
+    ).pipe(Effect.map((result) => StateMachine.decodeResult(stateMachine, result)))
   return {
     /** Runs an operation once, in its place of the one order. */
     submit: call("submit"),

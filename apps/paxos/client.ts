@@ -16,19 +16,19 @@ export interface CallOptions {
 }
 
 export const makeClient = <State, Op extends DescMessage, Res extends DescMessage>(
-  application: StateMachine.StateMachine<State, Op, Res>
+  stateMachine: StateMachine.StateMachine<State, Op, Res>
 ) => {
   /** Runs an operation once, in its place of the one order. */
   const submit = (operation: MessageInitShape<Op>, options?: CallOptions) =>
     Paxos.use((paxos) =>
-      paxos.submit(StateMachine.encodeOperation(application, operation), undefined, options)
-    ).pipe(Effect.map((result) => StateMachine.decodeResult(application, result)))
+      paxos.submit(StateMachine.encodeOperation(stateMachine, operation), undefined, options)
+    ).pipe(Effect.map((result) => StateMachine.decodeResult(stateMachine, result)))
   /** Asks an "elect" quorum. One of these nodes has everything that anybody was told before. */
   const readEach = (operation: MessageInitShape<Op>, options?: CallOptions) => {
-    const query = { ...StateMachine.encodeOperation(application, operation), latest: true }
+    const query = { ...StateMachine.encodeOperation(stateMachine, operation), latest: true }
     return Paxos.use((paxos) => paxos.read(query, Quorum.named("elect"), options)).pipe(
       Effect.map((votes) =>
-        votes.map(({ message }) => StateMachine.decodeResult(application, message))
+        votes.map(({ message }) => StateMachine.decodeResult(stateMachine, message))
       )
     )
   }
@@ -38,7 +38,7 @@ export const makeClient = <State, Op extends DescMessage, Res extends DescMessag
    */
   const read = (operation: MessageInitShape<Op>, options?: CallOptions) =>
     Effect.flatMap(readEach(operation, options), ([first, ...others]) =>
-      others.every((other) => equals(application.result, other, first!))
+      others.every((other) => equals(stateMachine.result, other, first!))
         ? Effect.succeed(first!)
         : submit(operation, options)
     )
@@ -48,9 +48,9 @@ export const makeClient = <State, Op extends DescMessage, Res extends DescMessag
     options?: CallOptions,
     how?: Partial<Pick<Query, "latest" | "leased">>
   ) => {
-    const query = { ...StateMachine.encodeOperation(application, operation), ...how }
+    const query = { ...StateMachine.encodeOperation(stateMachine, operation), ...how }
     return Paxos.use((paxos) => paxos.read(query, Quorum.first(), options)).pipe(
-      Effect.map((result) => StateMachine.decodeResult(application, result))
+      Effect.map((result) => StateMachine.decodeResult(stateMachine, result))
     )
   }
   return { submit, read, readEach, readFirst }

@@ -12,23 +12,23 @@ const PROPOSAL_OVERHEAD_BYTES = 64
 
 /** All nodes keep the call open, so whoever leads next proposes it. */
 export const submit =
-  <Op extends DescMessage>(application: Replication.OperationValidator<Op>): On<"submit"> =>
+  <Op extends DescMessage>(stateMachine: Replication.OperationValidator<Op>): On<"submit"> =>
   ({ message, bodyBytesMax, fail, wait }) => {
     if (!Replication.fitsBatch(message, bodyBytesMax - PROPOSAL_OVERHEAD_BYTES)) {
       const { length } = message.content
       return fail("invalid_argument", `the operation has ${length} bytes; it must fit a message`)
     }
-    const wrong = Replication.validateOperation(application, message)
+    const wrong = Replication.validateOperation(stateMachine, message)
     return wrong === undefined ? wait : fail("invalid_argument", wrong)
   }
 
 export const onTurnEnd =
-  <Op extends DescMessage>(application: Replication.OperationValidator<Op>): When =>
+  <Op extends DescMessage>(stateMachine: Replication.OperationValidator<Op>): When =>
   (context) => {
     const steps = [
       compactSlots(context),
       completeTransfer(context),
-      propose(application, context),
+      propose(stateMachine, context),
       wakeIfPending(context)
     ]
     // Most turns need nothing.
@@ -39,7 +39,7 @@ const wakeIfPending: When = (context) =>
   context.calls.count > 0 ? recordActivity(context) : context.wait
 
 const propose = <Op extends DescMessage>(
-  application: Replication.OperationValidator<Op>,
+  stateMachine: Replication.OperationValidator<Op>,
   context: Parameters<When>[0]
 ) => {
   const { state, lanes, calls, clock, bodyBytesMax, update, forward, wait } = context
@@ -51,7 +51,7 @@ const propose = <Op extends DescMessage>(
   const room = { bytes: bodyBytesMax - PROPOSAL_OVERHEAD_BYTES, countMax: BATCH_MAX }
   const waiting = calls.after(proposed.lastCall)
   const { batch, last: lastCall } = Replication.takeBatch(waiting, room, atMs, (operation) =>
-    Replication.checkPeerSupport(application, operation, state.unknownFields)
+    Replication.checkPeerSupport(stateMachine, operation, state.unknownFields)
   )
   if (lastCall === 0) return wait
   return [

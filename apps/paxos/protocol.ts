@@ -47,7 +47,7 @@ const status: On<"status"> = ({ state, self, system, lanes: { slots }, reply }) 
 
 /** Returns the parts of the protocol, from which benchmarks also build variants. */
 export const makePaxosParts = <State, Op extends DescMessage, Res extends DescMessage>(
-  application: StateMachine.StateMachine<State, Op, Res>
+  stateMachine: StateMachine.StateMachine<State, Op, Res>
 ) => ({
   declarations: {
     state: initialState,
@@ -63,22 +63,22 @@ export const makePaxosParts = <State, Op extends DescMessage, Res extends DescMe
       replicas: { rounds: "latest" }
     },
     // A slot is chosen once a quorum has accepted it, durably.
-    stateMachine: { ...Replication.toSpec(application), sendBeforeSync: true },
+    stateMachine: { ...Replication.toSpec(stateMachine), sendBeforeSync: true },
     timers: { tick, requestTransfer, raiseBallot, dispute },
     intersecting: [["elect", "accept"]],
     // A leader without a quorum goes on for a while, and gets nothing decided.
     leader: (node: LeaderContext) =>
       hasLeaderTimedOut(node.state, node.system) ? 0 : getLeader(node),
     onStart: (context: Parameters<When>[0]) =>
-      [announceFields(context, Replication.getFieldIds(application)), onStart(context)].flat(),
+      [announceFields(context, Replication.getFieldIds(stateMachine)), onStart(context)].flat(),
     onLagging,
     onSnapshotInstalled,
     onStateDigest: onDigest,
-    onTurnEnd: onTurnEnd(application)
+    onTurnEnd: onTurnEnd(stateMachine)
   } as const,
   handlers: {
-    submit: submit(application),
-    read: read(application),
+    submit: submit(stateMachine),
+    read: read(stateMachine),
     status,
     transferLeadership,
     prepare,
@@ -94,10 +94,10 @@ export const makePaxosParts = <State, Op extends DescMessage, Res extends DescMe
   }
 })
 
-/** @param application what the group replicates */
+/** @param stateMachine what the group replicates */
 export const paxos = <State, Op extends DescMessage, Res extends DescMessage>(
-  application: StateMachine.StateMachine<State, Op, Res>
+  stateMachine: StateMachine.StateMachine<State, Op, Res>
 ) => {
-  const { declarations, handlers } = makePaxosParts(application)
+  const { declarations, handlers } = makePaxosParts(stateMachine)
   return Paxos.protocol(declarations, handlers)
 }

@@ -15,14 +15,14 @@ const READ_OPTIONS = { timeoutMs: 1_000 }
 
 /** @param options of operations that get a place in the order */
 export const makeClient = <State, Op extends DescMessage, Res extends DescMessage>(
-  application: StateMachine.StateMachine<State, Op, Res>,
+  stateMachine: StateMachine.StateMachine<State, Op, Res>,
   options?: { readonly timeoutMs: number }
 ) => {
-  const decoded = Effect.map((result: Result) => StateMachine.decodeResult(application, result))
+  const decoded = Effect.map((result: Result) => StateMachine.decodeResult(stateMachine, result))
   /** Runs an operation once, in its place of the one order. */
   const submit = (operation: MessageInitShape<Op>) =>
     Pbft.use((pbft) =>
-      pbft.submit(StateMachine.encodeOperation(application, operation), ORDERED, options)
+      pbft.submit(StateMachine.encodeOperation(stateMachine, operation), ORDERED, options)
     ).pipe(decoded)
   /**
    * Reads. That takes one round trip, if a quorum gives the same result (5.1). If none does within
@@ -30,7 +30,11 @@ export const makeClient = <State, Op extends DescMessage, Res extends DescMessag
    */
   const read = (operation: MessageInitShape<Op>) =>
     Pbft.use((pbft) =>
-      pbft.read(StateMachine.encodeOperation(application, operation), MATCHING_QUORUM, READ_OPTIONS)
+      pbft.read(
+        StateMachine.encodeOperation(stateMachine, operation),
+        MATCHING_QUORUM,
+        READ_OPTIONS
+      )
     ).pipe(
       decoded,
       Effect.catchTag("CallError", () => submit(operation))

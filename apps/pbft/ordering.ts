@@ -64,18 +64,18 @@ const decode = (batch: Batch) => {
 const isStopSign = ({ signature }: Proof.SignedRequest): boolean => signature.length === 0
 
 export const submit =
-  <Op extends DescMessage>(application: Replication.OperationValidator<Op>): On<"submit"> =>
+  <Op extends DescMessage>(stateMachine: Replication.OperationValidator<Op>): On<"submit"> =>
   ({ message, proof, bodyBytesMax, fail, wait }) => {
     const room = bodyBytesMax - Batches.REQUEST_OVERHEAD_BYTES
-    const wrong = Batches.validateRequest(application, { message, proof }, room)
+    const wrong = Batches.validateRequest(stateMachine, { message, proof }, room)
     return wrong === undefined ? wait : fail("invalid_argument", wrong)
   }
 
 /** Reads after all that the node may have answered tentatively, so no client reads the past. */
 export const read =
-  <Op extends DescMessage>(application: Replication.OperationValidator<Op>): On<"read"> =>
+  <Op extends DescMessage>(stateMachine: Replication.OperationValidator<Op>): On<"read"> =>
   ({ message, call, state, lanes: { slots }, read, fail }) => {
-    const wrong = Replication.validateOperation(application, message, true)
+    const wrong = Replication.validateOperation(stateMachine, message, true)
     if (wrong !== undefined) return fail("invalid_argument", wrong)
     let index = slots.applied
     while (state.prepared.has(index + 1)) index++
@@ -84,7 +84,7 @@ export const read =
 
 /** The primary gives slots to what its view begins with, then to what clients wait for. */
 export const propose =
-  (application: Replication.VersionSchedule): When =>
+  (stateMachine: Replication.VersionSchedule): When =>
   (context) => {
     const { state, system, self, lanes, calls, clock, bodyBytesMax, update, forward, wait } =
       context
@@ -114,7 +114,7 @@ export const propose =
     if (requests.length === 0) return steps
     const proposed = { view, lastCall, atMs: clock.nowMs }
     const timeMs = Batches.estimateTime(state.time, clock.nowMs)
-    const version = Replication.getVersionAt(application, timeMs)
+    const version = Replication.getVersionAt(stateMachine, timeMs)
     return [
       ...steps,
       update.proposed(proposed),
@@ -158,7 +158,7 @@ const getNewViewDigest = ({ viewStart }: ReadOnly<State>, slot: number): Uint8Ar
   viewStart.digests[slot - viewStart.stableSlot - 1]
 
 export const prePrepare = <Op extends DescMessage>(
-  application: Replication.OperationValidator<Op> & Replication.VersionSchedule
+  stateMachine: Replication.OperationValidator<Op> & Replication.VersionSchedule
 ): On<"prePrepare"> => ({
   ...slots,
   // A node cannot apply a batch of any length.
@@ -178,7 +178,7 @@ export const prePrepare = <Op extends DescMessage>(
       // A faulty primary may have invented clients. This node takes their calls as if they came
       // from them, and does not prepare what it would refuse them.
       const isTaken =
-        getNewViewDigest(state, slot) === undefined && isCurrentBatch(application, batch, context)
+        getNewViewDigest(state, slot) === undefined && isCurrentBatch(stateMachine, batch, context)
       return [accepted, ...(isTaken ? getUnknownRequests(batch, context).map(admit) : [])]
     },
     (context) => {
@@ -189,10 +189,10 @@ export const prePrepare = <Op extends DescMessage>(
       const vote = { view, slot, digest: digestBatch(batch).digest }
       const prepares = forward.prepare(vote)
       if (getNewViewDigest(state, slot) !== undefined) return prepares
-      if (!isCurrentBatch(application, batch, context)) return []
+      if (!isCurrentBatch(stateMachine, batch, context)) return []
       if (getUnknownRequests(batch, context).length > 0) return wait
       const positions = decodeCached(batch).commands.flatMap((command, position) =>
-        Batches.isValid(application, [command]) ? [] : [position]
+        Batches.isValid(stateMachine, [command]) ? [] : [position]
       )
       return positions.length === 0 ? prepares : forward.decline({ ...vote, positions })
     }
@@ -219,12 +219,12 @@ const DECLINED = "other replicas rejected the operation; upgrade every replica b
 
 type ValidationContext = Pick<Parameters<When>[0], "state" | "system" | "clock" | "calls">
 const isCurrentBatch = (
-  application: Replication.VersionSchedule,
+  stateMachine: Replication.VersionSchedule,
   batch: Batch,
   { state, system, clock }: ValidationContext
 ): boolean =>
   hasValidTimestamp(state, system, batch, clock.nowMs) &&
-  Batches.hasCurrentVersion(application, batch)
+  Batches.hasCurrentVersion(stateMachine, batch)
 
 const getUnknownRequests = ({ requests }: Batch, { calls }: ValidationContext) =>
   requests.filter((request) => !calls.hasSeen(request))
@@ -234,7 +234,7 @@ const getUnknownRequests = ({ requests }: Batch, { calls }: ValidationContext) =
  * prepared. The client accepts a tentative result only from a quorum (section 5.1).
  */
 export const prepare = <Op extends DescMessage>(
-  application: Replication.OperationValidator<Op> &
+  stateMachine: Replication.OperationValidator<Op> &
     Replication.VersionSchedule & { readonly tentative?: boolean }
 ): On<"prepare"> => ({
   ...slots,
@@ -247,8 +247,8 @@ export const prepare = <Op extends DescMessage>(
         if (batch === undefined || slot >= state.next) return wait
         // That node may run a newer version, whose operations would halt this one.
         const isKnown =
-          Batches.hasCurrentVersion(application, batch) &&
-          Batches.isValid(application, decodeCached(batch).commands)
+          Batches.hasCurrentVersion(stateMachine, batch) &&
+          Batches.isValid(stateMachine, decodeCached(batch).commands)
         return isKnown ? forward.prepare(votes.value) : []
       },
       // A correct replica prepares only what the primary has proposed to some replica. A different
@@ -271,7 +271,7 @@ export const prepare = <Op extends DescMessage>(
       return [
         persist.prepared(votes.certificate),
         forward.commit(votes.value),
-        application.tentative ? apply(decodeCached(batch).commands, { tentative: true }) : wait
+        stateMachine.tentative ? apply(decodeCached(batch).commands, { tentative: true }) : wait
       ]
     }
   }

@@ -44,9 +44,9 @@ export interface PbftOptions {
   readonly tickMs?: number
 }
 
-/** @param application what the group replicates */
+/** @param stateMachine what the group replicates */
 export const pbft = <State, Op extends DescMessage, Res extends DescMessage>(
-  application: StateMachine.StateMachine<State, Op, Res>,
+  stateMachine: StateMachine.StateMachine<State, Op, Res>,
   { tickMs = 250 }: PbftOptions = {}
 ) =>
   Pbft.protocol(
@@ -63,17 +63,17 @@ export const pbft = <State, Op extends DescMessage, Res extends DescMessage>(
         views: { rounds: "latest" },
         relays: { rounds: "latest" }
       },
-      stateMachine: Replication.toSpec(application),
+      stateMachine: Replication.toSpec(stateMachine),
       timers: { tick: tick(tickMs) },
       leader: ({ state, system }) => (state.active ? getPrimary(state.view, system) : 0),
       onStart: onStart(tickMs),
-      onTurnEnd: propose(application),
+      onTurnEnd: propose(stateMachine),
       onSnapshotTaken,
       onSnapshotInstalled
     },
     {
-      submit: submit(application),
-      read: read(application),
+      submit: submit(stateMachine),
+      read: read(stateMachine),
       status: ({ state, system, lanes, reply }) =>
         reply({
           view: state.view,
@@ -84,8 +84,8 @@ export const pbft = <State, Op extends DescMessage, Res extends DescMessage>(
         }),
       getSnapshot,
       download,
-      prePrepare: prePrepare(application),
-      prepare: prepare(application),
+      prePrepare: prePrepare(stateMachine),
+      prepare: prepare(stateMachine),
       decline,
       commit,
       fetchBatch,

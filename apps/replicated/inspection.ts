@@ -45,7 +45,7 @@ export const SUBSCRIBERS_MAX = 16
 const PARTS_MAX = 100
 
 export const makeInspection = <State>(
-  instance: ServiceReplica<State>,
+  replica: ServiceReplica<State>,
   about: InspectionOptions
 ): Protocol<Inspection, never> => {
   const { ownerKey } = about
@@ -56,7 +56,7 @@ export const makeInspection = <State>(
     ownerKey === undefined || isOperator === true || bytesEqual(clientKey, ownerKey)
       ? items
       : Stream.fail(new HandlerError({ code: "invalid_argument", detail: NOT_OWNER }))
-  const [show, follow] = [makeShow(instance, about), makeFollow(instance)]
+  const [show, follow] = [makeShow(replica, about), makeFollow(replica)]
   const protocol = Inspection.protocol({
     getState: ({ call, message }) => answer(call, show(message)),
     watch: ({ call }) => answer(call, Stream.fromAsyncIterable(follow(), toHandlerError))
@@ -73,7 +73,7 @@ const attempt = <A>(run: () => A): Effect.Effect<A, HandlerError> =>
 
 type StateChunk = MessageInitShape<typeof StateChunkSchema>
 
-const makeShow = <State>(instance: ServiceReplica<State>, surroundings: InspectionOptions) => {
+const makeShow = <State>(replica: ServiceReplica<State>, surroundings: InspectionOptions) => {
   const throttle = makeThrottle()
   const exports = new Exports()
   const piecesOf = (data: Export): Stream.Stream<StateChunk, HandlerError> =>
@@ -84,9 +84,9 @@ const makeShow = <State>(instance: ServiceReplica<State>, surroundings: Inspecti
     )
   return (question: GetStateRequest): Stream.Stream<StateChunk, HandlerError> =>
     Effect.gen(function* () {
-      const isNewest = yield* Effect.promise(() => instance.catchUpWithin(STALENESS_MS_MAX))
+      const isNewest = yield* Effect.promise(() => replica.catchUpWithin(STALENESS_MS_MAX))
       const { info, data } = yield* throttle(
-        attempt(() => takeSnapshot(instance, surroundings, question, isNewest))
+        attempt(() => takeSnapshot(replica, surroundings, question, isNewest))
       )
       const header = Stream.succeed<StateChunk>({ info })
       if (question.entriesMax === 0) return header
@@ -100,12 +100,12 @@ const makeShow = <State>(instance: ServiceReplica<State>, surroundings: Inspecti
 
 /** Describes the requested part of the current state. Its `data` is encoded lazily. */
 const takeSnapshot = <State>(
-  instance: ServiceReplica<State>,
+  replica: ServiceReplica<State>,
   { name, version, address, group }: InspectionOptions,
   { path, entriesMax }: GetStateRequest,
   isNewest: boolean
 ) => {
-  const { state, index } = instance
+  const { state, index } = replica
   const part = resolvePath(state, path)
   const { nodes, stateBytesMax = 0 } = group()
   const info: MessageInitShape<typeof StateInfoSchema> = {
@@ -113,10 +113,10 @@ const takeSnapshot = <State>(
     version,
     index: BigInt(index),
     // One that is cut off cannot know what has happened since its last command.
-    timeMs: isNewest ? instance.now : instance.lastEntryMs,
+    timeMs: isNewest ? replica.now : replica.lastEntryMs,
     address,
     addresses: nodes.map((node) => node.address),
-    role: getRole(instance, isNewest),
+    role: getRole(replica, isNewest),
     stateBytesMax: BigInt(stateBytesMax),
     found: part !== undefined,
     parts:
@@ -144,10 +144,10 @@ function* rechunk(pieces: Iterable<Uint8Array>): Generator<Uint8Array, void> {
   yield concatAll(waiting)
 }
 
-const getRole = (instance: ServiceReplica<any>, isNewest: boolean): Role => {
+const getRole = (replica: ServiceReplica<any>, isNewest: boolean): Role => {
   if (!isNewest) return Role.PARTITIONED
-  if (instance.isByzantine) return Role.BYZANTINE_MODE
-  return instance.isExecutor ? Role.LEADER : Role.FOLLOWER
+  if (replica.isByzantine) return Role.BYZANTINE_MODE
+  return replica.isExecutor ? Role.LEADER : Role.FOLLOWER
 }
 
 const resolvePath = (state: unknown, path: ReadonlyArray<string>): unknown => {
@@ -183,14 +183,14 @@ const takeEntries = (part: Record<string, unknown>, count: number) =>
     .slice(0, count)
     .map((key) => [key, part[key]] as const)
 
-const makeFollow = <State>(instance: ServiceReplica<State>) => {
+const makeFollow = <State>(replica: ServiceReplica<State>) => {
   let followers = 0
   return async function* (): AsyncGenerator<MessageInitShape<typeof ExecutedCommandSchema>, void> {
     if (followers === SUBSCRIBERS_MAX)
       throw new Error(`too many clients are following (limit: ${SUBSCRIBERS_MAX}): retry later`)
     followers++
     try {
-      for await (const change of instance.changes(instance.position))
+      for await (const change of replica.changes(replica.position))
         yield "reset" in change
           ? { index: BigInt(change.index) }
           : {

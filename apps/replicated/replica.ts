@@ -85,11 +85,11 @@ export interface GroupPort {
   /** Finds the number of the last entry that the group has decided. */
   readonly readIndex: () => Promise<number>
   /** Asks another instance. */
-  readonly forward: (instance: number, order: CommandRequest) => Promise<Outcome>
+  readonly forward: (replica: number, order: CommandRequest) => Promise<Outcome>
   /** Finds the versions of the programs of the other instances, of those that answer. */
   readonly fetchVersions: () => Promise<ReadonlyMap<number, number>>
   /** Orders another instance to lead. */
-  readonly transferLeadership: (instance: number) => Promise<void>
+  readonly transferLeadership: (replica: number) => Promise<void>
   /** Runs a command, and throws if it takes too long. See `limited` in cpuLimit.ts. */
   readonly runWithCpuLimit: <A>(name: string, run: () => A, mayBeEndless: boolean) => A
   /** The time of the group, as far as this instance knows. */
@@ -587,10 +587,10 @@ export class ServiceReplica<State> {
 
   private startTerm(): Term<State> {
     const { group } = this
-    const instance = this
+    const replica = this
     const term: Term<State> = new Term({
       get machine() {
-        return instance.machine
+        return replica.machine
       },
       program: this.program,
       partBytes: ENTRY_BYTES_MAX / 2,

@@ -256,10 +256,10 @@ export const replicated = <State, C extends Commands<State>>(
     context: Context.Context<never>
   ): Promise<RunningReplica<State>> => {
     const { onWarning } = options
-    const hosted = { ...program, guard: platform.guard }
+    const guarded = { ...program, guard: platform.guard }
     if (options.group !== undefined) {
       const given = { ...toByzantineOptions(name, options), context, platform, report: onWarning }
-      return joinByzantineGroup(hosted, given)
+      return joinByzantineGroup(guarded, given)
     }
     const { group, self } = makeCrashGroup(name, options)
     const isLocal = group.nodes.every(({ address }) => isLoopback(address))
@@ -285,7 +285,7 @@ export const replicated = <State, C extends Commands<State>>(
       })
       checkStateLimit(options, place.group)
       try {
-        return await joinCrashGroup(hosted, place, { ...here, context })
+        return await joinCrashGroup(guarded, place, { ...here, context })
       } catch (error) {
         if (!canRejoinAfter(error)) throw error
         const removal = error instanceof RemovedError ? error : undefined
@@ -381,14 +381,14 @@ const resolveSecret = (
   { environment }: Platform
 ): string | undefined => {
   const given = secret || (tls || group ? undefined : readSecretFromEnv(environment))
-  const ways = [
+  const conflicting = [
     given && (secret ? '"secret"' : "QUORATE_SECRET"),
     tls && '"tls"',
     group && '"group"',
     security && '"security"'
   ].filter(Boolean)
-  if (ways.length < 2) return given
-  throw new TypeError(`${ways.join(" and ")} exclude each other: leave one out`)
+  if (conflicting.length < 2) return given
+  throw new TypeError(`${conflicting.join(" and ")} exclude each other: leave one out`)
 }
 
 /** A program without a log still hears that a certificate expires or is refused. */

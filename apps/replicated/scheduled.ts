@@ -58,7 +58,7 @@ const RETRY_MS = 1_000
  * other one waiting.
  */
 export const runScheduler = async <State>(
-  instance: ServiceReplica<State>,
+  replica: ServiceReplica<State>,
   timed: Schedules<State>,
   over: AbortSignal,
   warn: (line: string) => void
@@ -68,11 +68,11 @@ export const runScheduler = async <State>(
   while (!over.aborted) {
     let dues: ReadonlyArray<DueCommand> = []
     try {
-      if (instance.isExecutor) dues = getDueCommands(timed, instance.state)
+      if (replica.isExecutor) dues = getDueCommands(timed, replica.state)
     } catch (error) {
       warn(`"scheduled" ${formatThrown(error)}`)
     }
-    const nowMs = instance.now
+    const nowMs = replica.now
     const due = dues
       // All instances of a Byzantine group call it, and by this name it runs once.
       .map(({ name, atMs }) => {
@@ -81,11 +81,11 @@ export const runScheduler = async <State>(
       .find(({ name, atMs, id }) => atMs <= nowMs && last.get(name) !== id)
     if (due === undefined) {
       const waits = dues.map(({ atMs }) => Math.abs(atMs - nowMs))
-      await instance.waitForApplyWithin(Math.min(RETRY_MS, ...waits))
+      await replica.waitForApplyWithin(Math.min(RETRY_MS, ...waits))
       continue
     }
     last.set(due.name, due.id)
-    await instance.call(due.name, NO_INPUT, {}, due.id).catch((error) => {
+    await replica.call(due.name, NO_INPUT, {}, due.id).catch((error) => {
       if (!over.aborted) warn(`"${due.name}" was due, and failed: ${formatThrown(error)}`)
     })
   }

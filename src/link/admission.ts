@@ -105,10 +105,10 @@ export class Admission {
    * @param address see {@link getAddressKey}
    */
   recordReset(address: string, atMs: number): number {
-    const wasted = this.addresses.get(address)?.resets
-    if (wasted === undefined) return 0
-    const waitMs = wasted.waitMs(atMs)
-    return waitMs < this.limits.resetPenaltyMsMax ? wasted.take(0, atMs) : waitMs
+    const resets = this.addresses.get(address)?.resets
+    if (resets === undefined) return 0
+    const waitMs = resets.waitMs(atMs)
+    return waitMs < this.limits.resetPenaltyMsMax ? resets.take(0, atMs) : waitMs
   }
 
   /** Returns the name of an address; empty where all clients have that of a proxy. */

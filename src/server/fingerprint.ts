@@ -14,7 +14,7 @@ export const computeFingerprint = (state: EngineState): ReadonlyArray<unknown> =
     calls.endedCount
   ]),
   [...state.lanes.values(), ...state.sessions.all()].map((lane) => lane.fingerprint),
-  [...state.machines.values()].map((application) => application.fingerprint),
+  [...state.machines.values()].map((machine) => machine.fingerprint),
   state.earlyVotes.all().map(({ name, index, rank, message: { method, round, body } }) => {
     return [name, index, rank, method, round, body]
   }),

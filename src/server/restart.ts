@@ -48,7 +48,7 @@ export const buildCheckpoint = (state: EngineState): WalRecord => {
   for (const [protocol, { durable }] of handlers.protocols) {
     if (durable !== undefined) entries.push({ kind: "state", protocol, body: encodeState(durable) })
   }
-  const applied = [...state.machines.values()].flatMap((application) => application.toEntries())
+  const applied = [...state.machines.values()].flatMap((machine) => machine.toEntries())
   const isDecided = ({ kind }: WalEntry): boolean => kind === "decided"
   // The earlier entries decide which of the messages still count. The messages open instances
   // again, and a decision ends its instance, also above one that is not decided.
@@ -100,7 +100,7 @@ const replayEntry = (state: EngineState, entry: WalEntry): void => {
     }
     case "epoch":
       state.epoch.advance(entry)
-      for (const application of state.machines.values()) execute(state, application)
+      for (const machine of state.machines.values()) execute(state, machine)
       return
     case "decided":
       return queueDecided(state, entry)
@@ -115,15 +115,15 @@ const replayEntry = (state: EngineState, entry: WalEntry): void => {
     case "snapshotDue":
       return void state.machines.get(entry.protocol)?.snapshotsAt.add(entry.index)
     case "offered": {
-      const application = state.machines.get(entry.protocol)
-      if (application === undefined) return
-      application.offeredIndex = entry.index
-      application.dropSnapshots(entry.index)
+      const machine = state.machines.get(entry.protocol)
+      if (machine === undefined) return
+      machine.offeredIndex = entry.index
+      machine.dropSnapshots(entry.index)
       // What waited behind the state that was offered before.
-      return execute(state, application)
+      return execute(state, machine)
     }
     case "recovered":
-      for (const application of state.machines.values()) application.recover(entry.name)
+      for (const machine of state.machines.values()) machine.recover(entry.name)
       return
     case "delivered":
       return deliver(state, entry)

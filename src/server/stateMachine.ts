@@ -647,19 +647,19 @@ export interface Decision {
 
 export const applyCommands = (
   state: EngineState,
-  application: StateMachineRunner,
+  machine: StateMachineRunner,
   { index, items, tentative, snapshot }: Decision
 ): void => {
-  const { lane, protocol } = application
-  const before = application.at(index)
+  const { lane, protocol } = machine
+  const before = machine.at(index)
   if (before !== undefined && !batchesEqual(before, items) && !tentative)
     return state.halt(`two commands were decided at ${lane.key}/${index}`)
-  if (application.isDecided(index)) return
+  if (machine.isDecided(index)) return
   if (tentative) {
-    application.guard(() => application.propose(index, items))
-    return execute(state, application)
+    machine.guard(() => machine.propose(index, items))
+    return execute(state, machine)
   }
-  if (snapshot) application.snapshotsAt.add(index)
+  if (snapshot) machine.snapshotsAt.add(index)
   const entry: DecidedEntry = {
     kind: "decided",
     protocol: protocol.id,
@@ -670,20 +670,20 @@ export const applyCommands = (
   state.log(entry)
   // The decision may rest on this node's own vote, which is counted before it is persisted. The
   // state machine is user code and can publish what it sees, so it must not see the decision yet.
-  if (state.hasWal) application.guard(() => application.hold(index, items, state.barrier()))
+  if (state.hasWal) machine.guard(() => machine.hold(index, items, state.barrier()))
   queueDecided(state, entry)
   // A restart must not forget it: the group may need this node's vote for the snapshot.
-  if (application.snapshotsAt.has(index))
+  if (machine.snapshotsAt.has(index))
     state.log({ kind: "snapshotDue", protocol: protocol.id, index })
 }
 
 /** Applies the decisions that were waiting for this barrier or an earlier one. */
 export const applyDurable = (state: EngineState, token: number): void => {
-  for (const application of state.machines.values()) {
-    if (!application.release(token)) continue
-    execute(state, application)
+  for (const machine of state.machines.values()) {
+    if (!machine.release(token)) continue
+    execute(state, machine)
     // A leader proposes the next batch when the applied index advances.
-    const { protocol } = application
+    const { protocol } = machine
     if (protocol.hooks.has("onTurnEnd")) state.activeProtocols.add(protocol)
   }
 }
@@ -693,22 +693,22 @@ export const queueDecided = (
   state: EngineState,
   { protocol, lane, index, items }: DecidedEntry
 ): void => {
-  const application = state.machines.get(protocol)
-  if (application?.lane.key !== lane) return
-  if (index <= application.lane.applied) return application.restoreApplied(index, items)
-  if (application.isDecided(index)) return
-  application.decide(index, items)
-  const instance = application.lane.open.get(index)
+  const machine = state.machines.get(protocol)
+  if (machine?.lane.key !== lane) return
+  if (index <= machine.lane.applied) return machine.restoreApplied(index, items)
+  if (machine.isDecided(index)) return
+  machine.decide(index, items)
+  const instance = machine.lane.open.get(index)
   if (instance !== undefined) endIfDecided(state, instance)
-  execute(state, application)
+  execute(state, machine)
 }
 
 /** Ends an instance that is decided, where the decision finishes it. */
 export const endIfDecided = ({ machines }: EngineState, instance: Instance): void => {
   const { lane, index } = instance
-  for (const application of machines.values())
-    if (application.lane === lane && application.isDecided(index))
-      instance.ended = !application.lane.hasManualWatermark
+  for (const machine of machines.values())
+    if (machine.lane === lane && machine.isDecided(index))
+      instance.ended = !machine.lane.hasManualWatermark
 }
 
 /** Finishes the indexes below the mark. Also runs when the log is replayed. */
@@ -717,19 +717,19 @@ export const raiseLowWatermark = (state: EngineState, entry: WatermarkEntry): vo
   if (lane === undefined || entry.index <= lane.lowWatermark) return
   state.log(entry)
   lane.raiseWatermark(entry.index)
-  for (const application of state.machines.values()) application.compact()
+  for (const machine of state.machines.values()) machine.compact()
   requestDroppedIn(state, lane)
 }
 
 /** Starts the Effects of decided commands after the log is replayed. */
 export const startStateMachines = (state: EngineState): void => {
-  for (const application of state.machines.values()) {
-    const { applied } = application.lane
+  for (const machine of state.machines.values()) {
+    const { applied } = machine.lane
     // Members that lag may have been told of this state before the restart.
-    if (applied > 0 && application.offeredIndex === applied)
-      offerState(state, application, application.snapshot())
-    takeSnapshot(state, application)
-    execute(state, application)
+    if (applied > 0 && machine.offeredIndex === applied)
+      offerState(state, machine, machine.snapshot())
+    takeSnapshot(state, machine)
+    execute(state, machine)
   }
 }
 
@@ -739,16 +739,16 @@ export const startStateMachines = (state: EngineState): void => {
  */
 export const submitRead = (
   state: EngineState,
-  application: StateMachineRunner,
+  machine: StateMachineRunner,
   read: PendingRead
 ): boolean => {
-  const { reads, lane, isStopped } = application
+  const { reads, lane, isStopped } = machine
   const call = state.sessions.call(read.call.session, read.call.index)
   // A read that was refused comes again and again.
-  if (call?.hasTriedRead === true && !canQueueRead(state, application, read)) return false
+  if (call?.hasTriedRead === true && !canQueueRead(state, machine, read)) return false
   const looks = read.index <= lane.applied && !isStopped
-  if (looks && tryRead(state, application, read)) return true
-  if (!canQueueRead(state, application, read)) {
+  if (looks && tryRead(state, machine, read)) return true
+  if (!canQueueRead(state, machine, read)) {
     if (call !== undefined) call.hasTriedRead = true
     return false
   }
@@ -783,45 +783,44 @@ const isAwaited = (
  */
 export const installState = (
   state: EngineState,
-  application: StateMachineRunner,
+  machine: StateMachineRunner,
   index: number,
   parts: unknown
 ): boolean => {
-  if (index <= application.lane.applied) {
+  if (index <= machine.lane.applied) {
     state.count("install_old")
     return false
   }
-  if (!application.install(index, parts)) {
+  if (!machine.install(index, parts)) {
     state.report("ignored", "a snapshot nobody can read")
     return false
   }
-  state.log(application.toInstalledEntry(application.snapshot()))
+  state.log(machine.toInstalledEntry(machine.snapshot()))
   return true
 }
 
 /** Takes the application's state out of the log. */
 export const replayInstalled = (state: EngineState, entry: InstalledEntry): void => {
-  const application = state.machines.get(entry.protocol)
-  if (application?.lane.key !== entry.lane || entry.index < application.lane.applied) return
-  if (application.install(entry.index, application.decode(entry.body)))
-    resumeStateMachine(state, application)
+  const machine = state.machines.get(entry.protocol)
+  if (machine?.lane.key !== entry.lane || entry.index < machine.lane.applied) return
+  if (machine.install(entry.index, machine.decode(entry.body))) resumeStateMachine(state, machine)
 }
 
 /** The application has another state. */
-export const resumeStateMachine = (state: EngineState, application: StateMachineRunner): void => {
-  const { token } = application
+export const resumeStateMachine = (state: EngineState, machine: StateMachineRunner): void => {
+  const { token } = machine
   if (token !== 0) {
-    application.token = 0
+    machine.token = 0
     state.emit({ kind: "interrupt", token })
   }
-  requestDroppedIn(state, application.lane)
-  serveReads(state, application)
-  execute(state, application)
+  requestDroppedIn(state, machine.lane)
+  serveReads(state, machine)
+  execute(state, machine)
 }
 
 export const offerState = (
   state: EngineState,
-  application: StateMachineRunner,
+  machine: StateMachineRunner,
   blob: Snapshot
 ): void => {
   const { fetchBytesMax } = state.limits
@@ -830,11 +829,11 @@ export const offerState = (
     const what = `a state of ${length} bytes is not offered`
     return state.report("fetch_failed", `${what}: at most ${fetchBytesMax} are fetched`)
   }
-  state.emit({ kind: "offer", protocol: application.protocol.id, blob })
-  application.offer = blob
-  if (index === application.offeredIndex) return
-  application.offeredIndex = index
-  state.log({ kind: "offered", protocol: application.protocol.id, index })
+  state.emit({ kind: "offer", protocol: machine.protocol.id, blob })
+  machine.offer = blob
+  if (index === machine.offeredIndex) return
+  machine.offeredIndex = index
+  state.log({ kind: "offered", protocol: machine.protocol.id, index })
 }
 
 /** Fetches a state, unless the fetch of another one still runs. */
@@ -858,9 +857,9 @@ export const fetchState = (
 }
 
 export const prepareSnapshots = (state: EngineState): void => {
-  for (const application of state.machines.values()) {
-    application.prepare(state.atMs)
-    application.guard(() => application.advanceDigest())
+  for (const machine of state.machines.values()) {
+    machine.prepare(state.atMs)
+    machine.guard(() => machine.advanceDigest())
   }
 }
 
@@ -872,11 +871,11 @@ const WARN_AGAIN_RATIO = 0.7
 /** Applications refuse what needs more room than they have. So somebody should make some before. */
 export const warnIfNearlyFull = (state: EngineState): void => {
   const { stateBytesMax } = state.limits
-  for (const application of state.machines.values()) {
-    const { bytes = 0, isNearlyFull, protocol } = application
-    application.isNearlyFull =
+  for (const machine of state.machines.values()) {
+    const { bytes = 0, isNearlyFull, protocol } = machine
+    machine.isNearlyFull =
       bytes >= (isNearlyFull ? WARN_AGAIN_RATIO : NEARLY_FULL_RATIO) * stateBytesMax
-    if (isNearlyFull || !application.isNearlyFull) continue
+    if (isNearlyFull || !machine.isNearlyFull) continue
     const { name } = protocol.spec
     const reason = `state is nearly full: ${bytes} of ${stateBytesMax} bytes (${name})`
     const hint = "delete data or raise stateBytesMax before writes are rejected"
@@ -889,81 +888,81 @@ export const handleApplyResult = (
   state: EngineState,
   { token, result }: Extract<Input, { kind: "effectResult" }>
 ): boolean => {
-  const application = [...state.machines.values()].find((one) => one.token === token)
-  if (application === undefined) return false
-  application.guard(() => {
+  const machine = [...state.machines.values()].find((one) => one.token === token)
+  if (machine === undefined) return false
+  machine.guard(() => {
     if (typeof result !== "function") throw new Error(getFailure(result) ?? INVALID_EFFECT_RESULT)
-    replyToApplied(state, application.finishEffect(result as EffectFinisher))
+    replyToApplied(state, machine.finishEffect(result as EffectFinisher))
   })
-  execute(state, application)
+  execute(state, machine)
   return true
 }
 const INVALID_EFFECT_RESULT = "its Effect ended with what is no function of the state"
 
 /** Runs the decided indexes up to the first hole, or until an Effect runs. */
-export const execute = (state: EngineState, application: StateMachineRunner): void => {
-  application.guard(() => {
-    executeDecided(state, application)
-    for (const { call, answer } of application.executeTentative())
+export const execute = (state: EngineState, machine: StateMachineRunner): void => {
+  machine.guard(() => {
+    executeDecided(state, machine)
+    for (const { call, answer } of machine.executeTentative())
       if (answer.code === undefined) replyTentatively(state, call, answer.body)
   })
-  const { lane } = application
+  const { lane } = machine
   if (lane.hasManualWatermark) return
   // A slow application delays its lane only when it lags by `applyAheadMax`.
   const ahead = lane.applied + state.limits.applyAheadMax
-  while (lane.lowWatermark <= ahead && application.isDecided(lane.lowWatermark))
+  while (lane.lowWatermark <= ahead && machine.isDecided(lane.lowWatermark))
     lane.finish(lane.lowWatermark)
   requestDroppedIn(state, lane)
 }
 
-const executeDecided = (state: EngineState, application: StateMachineRunner): void => {
+const executeDecided = (state: EngineState, machine: StateMachineRunner): void => {
   for (;;) {
-    const { next } = application
-    if (next === undefined || application.token !== 0 || state.halted) return
-    if (application.waitsForBoot) return
-    const confirmed = application.confirmTentative(next.batch)
-    for (const run of confirmed) replyToApplied(state, application.finish(run, run.result))
+    const { next } = machine
+    if (next === undefined || machine.token !== 0 || state.halted) return
+    if (machine.waitsForBoot) return
+    const confirmed = machine.confirmTentative(next.batch)
+    for (const run of confirmed) replyToApplied(state, machine.finish(run, run.result))
     if (next.item === undefined || confirmed.length > 0) {
-      application.advance()
-      takeSnapshot(state, application)
-      application.beginDigest()
-      serveReads(state, application)
+      machine.advance()
+      takeSnapshot(state, machine)
+      machine.beginDigest()
+      serveReads(state, machine)
       continue
     }
-    const run = application.execute(next.item)
+    const run = machine.execute(next.item)
     if (state.isEffect(run.result)) {
-      if (state.booted) application.awaitEffect(state.runEffect(run.result), run)
+      if (state.booted) machine.awaitEffect(state.runEffect(run.result), run)
       return
     }
-    replyToApplied(state, application.finish(run, run.result))
+    replyToApplied(state, machine.finish(run, run.result))
   }
 }
 
 /** Offers the state after an index, if the protocol wants it. */
-const takeSnapshot = (state: EngineState, application: StateMachineRunner): void => {
-  const { lane, protocol, snapshotsAt } = application
+const takeSnapshot = (state: EngineState, machine: StateMachineRunner): void => {
+  const { lane, protocol, snapshotsAt } = machine
   if (!state.booted || !snapshotsAt.delete(lane.applied)) return
-  const snapshot = application.snapshot()
-  offerState(state, application, snapshot)
+  const snapshot = machine.snapshot()
+  offerState(state, machine, snapshot)
   state.snapshots.push({ protocol, snapshot })
 }
 
 /** Answers the reads whose index is applied. */
-const serveReads = (state: EngineState, application: StateMachineRunner): void => {
+const serveReads = (state: EngineState, machine: StateMachineRunner): void => {
   // After the last call a newer state may exist in the next epoch.
-  if (application.isStopped) return
-  const { reads, lane } = application
+  if (machine.isStopped) return
+  const { reads, lane } = machine
   for (let next = reads.take(lane.applied); next !== undefined; next = reads.take(lane.applied))
-    serveOrRequeue(state, application, next)
+    serveOrRequeue(state, machine, next)
 }
 
 /** One read of each application that has found nothing looks at the newer state. */
 export const retryReads = (state: EngineState): void => {
-  for (const application of state.machines.values()) {
-    if (!application.readsDue) continue
-    const next = application.reads.takeRetry(application.lane.applied)
-    if (next !== undefined && !isReadFinished(state, application, next))
-      serveOrRequeue(state, application, next)
+  for (const machine of state.machines.values()) {
+    if (!machine.readsDue) continue
+    const next = machine.reads.takeRetry(machine.lane.applied)
+    if (next !== undefined && !isReadFinished(state, machine, next))
+      serveOrRequeue(state, machine, next)
   }
 }
 
@@ -981,23 +980,19 @@ const isReadFinished = (
 
 const serveOrRequeue = (
   state: EngineState,
-  application: StateMachineRunner,
+  machine: StateMachineRunner,
   read: PendingRead
 ): void => {
-  if (tryRead(state, application, read)) return
-  application.reads.addRetry({ ...read, index: application.lane.applied + 1 })
+  if (tryRead(state, machine, read)) return
+  machine.reads.addRetry({ ...read, index: machine.lane.applied + 1 })
 }
 
 /** @returns false if the read finds nothing yet */
-const tryRead = (
-  state: EngineState,
-  application: StateMachineRunner,
-  read: PendingRead
-): boolean => {
-  const { protocol } = application
+const tryRead = (state: EngineState, machine: StateMachineRunner, read: PendingRead): boolean => {
+  const { protocol } = machine
   let answer: FinalReply
   try {
-    const body = application.read(read)
+    const body = machine.read(read)
     if (body === undefined) return false
     answer = { body }
   } catch (thrown) {

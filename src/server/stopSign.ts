@@ -32,11 +32,11 @@ export const completeAfterEpoch = (
   method: Method,
   call: CallRef
 ): FinalReply => {
-  const application = state.machines.get(method.protocol.id)
-  const answer = application?.replyCache.getReply(call) ?? EPOCH_ENDED
+  const machine = state.machines.get(method.protocol.id)
+  const answer = machine?.replyCache.getReply(call) ?? EPOCH_ENDED
   const kept = getDurability(method)
   // After a restart the application gives the same answer.
-  completeCall(state, call, answer, application && kept === "logged" ? "decided" : kept)
+  completeCall(state, call, answer, machine && kept === "logged" ? "decided" : kept)
   return answer
 }
 const EPOCH_ENDED: FinalReply = { code: "epoch_ended", body: NO_BYTES }
@@ -73,10 +73,10 @@ export const getHandoffSnapshots = (
 ): ReadonlyMap<MethodId, Snapshot> | undefined => {
   const found = new Map<MethodId, Snapshot>()
   const all = getReconfigurable(state)
-  for (const application of all)
-    application.guard(() => {
-      const snapshot = application.recentSnapshot(0, state.atMs)
-      if (snapshot !== undefined) found.set(application.protocol.id, snapshot)
+  for (const machine of all)
+    machine.guard(() => {
+      const snapshot = machine.recentSnapshot(0, state.atMs)
+      if (snapshot !== undefined) found.set(machine.protocol.id, snapshot)
     })
   return found.size === all.length ? found : undefined
 }
@@ -166,13 +166,13 @@ export const inheritStates = (
   ended: ReadonlyArray<StateMachineRunner>
 ): void => {
   for (const before of ended) {
-    const application = state.machines.get(before.protocol.id)
-    if (application === undefined) continue
-    application.inherit(before)
+    const machine = state.machines.get(before.protocol.id)
+    if (machine === undefined) continue
+    machine.inherit(before)
     // The members of this epoch cannot vote on earlier indexes again.
-    application.lane.raiseWatermark(before.lane.applied + 1)
+    machine.lane.raiseWatermark(before.lane.applied + 1)
     // After a restart this runs what the log has decided, perhaps the last call of this epoch too.
-    execute(state, application)
+    execute(state, machine)
   }
   dropReplayedOutputs(state)
 }

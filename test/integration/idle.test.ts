@@ -21,13 +21,13 @@ it("nodes rest although their leader shows that it is alive, until one is away",
     halted: (_, reason) => assert.fail(reason)
   })
   onTestFinished(() => group.close())
-  const resting = () => [...group.running.values()].map(({ hosted }) => hosted.isIdle)
+  const resting = () => [...group.running.values()].map(({ binding }) => binding.isIdle)
   for (const id of group.ids) await group.start(id)
   await eventually(() => assert.deepEqual(resting(), [true, true, true]))
   await group.kill(3)
   // Ticks dial it again.
   await eventually(() => assert.deepEqual(resting(), [false, false]))
   // The broken link alone would wake them only for a moment.
-  for (const { hosted } of group.running.values())
-    await eventually(() => assert.isFalse(hosted.node.core.engine.isIdle))
+  for (const { binding } of group.running.values())
+    await eventually(() => assert.isFalse(binding.node.core.engine.isIdle))
 })

@@ -140,22 +140,22 @@ describe("at the socket", () => {
       Buffer.from(`PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n${"x".repeat(99)}`)
     ]
   ])("%s", async (_, data) => {
-    const before = node.hosted.counters.protocolErrors
+    const before = node.binding.counters.protocolErrors
     await raw(data)
-    assert.isAbove(node.hosted.counters.protocolErrors, before)
+    assert.isAbove(node.binding.counters.protocolErrors, before)
     await alive()
   })
 })
 
 it("a connection that ends without a byte is no fault, as of a health check", async () => {
-  const before = node.hosted.counters.protocolErrors
+  const before = node.binding.counters.protocolErrors
   await new Promise<void>((resolve) => {
     const socket = connectSocket(node.port, "127.0.0.1", () => socket.end())
     socket.resume()
     socket.on("close", () => resolve())
   })
   await alive()
-  assert.strictEqual(node.hosted.counters.protocolErrors, before)
+  assert.strictEqual(node.binding.counters.protocolErrors, before)
 })
 
 it("a link that its dialer drops at once does no harm", async () => {
@@ -222,7 +222,7 @@ it("a connection that stays without a byte is cut, and is counted", async () => 
   const socket = connectSocket(hasty.port, "127.0.0.1")
   socket.resume()
   await new Promise<void>((resolve) => socket.on("close", () => resolve()))
-  assert.strictEqual(hasty.hosted.counters.protocolErrors, 1)
+  assert.strictEqual(hasty.binding.counters.protocolErrors, 1)
 })
 
 describe("in a stream", () => {
@@ -233,9 +233,9 @@ describe("in a stream", () => {
     ["a length beyond every limit", [message(bytes(10, 0), 0, 0xffff_ffff)]],
     ["a first message that is no mere hello", [message(bytes(10, 0), 0, 4121)]]
   ])("%s cuts it, and is counted", async (_, parts) => {
-    const before = node.hosted.counters.protocolErrors
+    const before = node.binding.counters.protocolErrors
     await post(parts)
-    assert.strictEqual(node.hosted.counters.protocolErrors, before + 1)
+    assert.strictEqual(node.binding.counters.protocolErrors, before + 1)
     await alive()
   })
 
@@ -264,23 +264,23 @@ describe("in a stream", () => {
     ["a node that is no member", "wrong_group", () => opening(member(9))],
     ["this node itself", "wrong_group", () => opening(member(2))]
   ])("%s is told why before the stream ends: %s", async (_, code, parts) => {
-    const before = node.hosted.counters.linksRejected + node.hosted.counters.linksDropped
+    const before = node.binding.counters.linksRejected + node.binding.counters.linksDropped
     const { status, frames } = await post(parts())
     assert.strictEqual(status, 200)
     const last = frames.at(-1)?.content
     assert.strictEqual(last?.kind === "goodbye" ? last.goodbye.code : last?.kind, code)
     assert.strictEqual(
-      node.hosted.counters.linksRejected + node.hosted.counters.linksDropped,
+      node.binding.counters.linksRejected + node.binding.counters.linksDropped,
       before + 1
     )
     await alive()
   })
   it("a member that asks the one that dials it is told to wait, and is no fault", async () => {
-    const { linksRejected, linksDropped } = node.hosted.counters
+    const { linksRejected, linksDropped } = node.binding.counters
     const { frames } = await post(opening(member(3)))
     const last = frames.at(-1)?.content
     assert.strictEqual(last?.kind === "goodbye" && last.goodbye.code, "not_ready")
-    assert.include(node.hosted.counters, { linksRejected, linksDropped })
+    assert.include(node.binding.counters, { linksRejected, linksDropped })
   })
   const member = (id: number): Partial<Hello> => ({
     node: id,
@@ -360,7 +360,7 @@ describe("beyond a limit", () => {
 
   it("one client too many is told so, and the one before stays", async () => {
     const first = post(opening(), {}, small.port)
-    while (small.hosted.node.clientCount < 1) await new Promise(setImmediate)
+    while (small.binding.node.clientCount < 1) await new Promise(setImmediate)
     const { frames } = await post(opening(), {}, small.port)
     assert.strictEqual(lastCode(frames), "resource_exhausted")
     const late = new Promise<string>((resolve) => setImmediate(resolve, "stays"))

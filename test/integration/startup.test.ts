@@ -20,10 +20,10 @@ it("a node answers no hello of a unary client before it has met a quorum", async
   })
   onTestFinished(() => group.close())
   await group.start(1)
-  const { gateway, hosted } = group.running.get(1)!
+  const { gateway, binding } = group.running.get(1)!
   const none = new Uint8Array(0)
   const client = {
-    ...hosted.node.makeHello(),
+    ...binding.node.makeHello(),
     node: 0,
     storeId: none,
     clientKey: new Uint8Array(32)

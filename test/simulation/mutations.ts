@@ -71,8 +71,8 @@ export const ignoresRetransmits: ReplicaDecorator = {
 
 /** A node whose application runs a call again when it is decided again. */
 export const reexecutesCalls: NonNullable<ReplicaDecorator["engine"]> = (engine) => {
-  for (const application of engine.state.machines.values())
-    Object.assign(application, { isDuplicate: () => false })
+  for (const machine of engine.state.machines.values())
+    Object.assign(machine, { isDuplicate: () => false })
   return engine
 }
 

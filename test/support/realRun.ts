@@ -206,19 +206,19 @@ class Run {
 
   /** Adds the counters of a running node to those of the run. */
   private count(id: NodeId): void {
-    const hosted = this.real.running.get(id)?.hosted
-    if (hosted === undefined) return
-    for (const [reason, count] of Object.entries(hosted.node.core.engine.counters)) {
+    const binding = this.real.running.get(id)?.binding
+    if (binding === undefined) return
+    for (const [reason, count] of Object.entries(binding.node.core.engine.counters)) {
       this.dropped[reason] = (this.dropped[reason] ?? 0) + count
     }
-    const { linksRejected, linksDropped, protocolErrors } = hosted.counters
+    const { linksRejected, linksDropped, protocolErrors } = binding.counters
     this.tally.refused += linksRejected + linksDropped + protocolErrors
   }
 
   private checkSizes(): void {
-    for (const [id, { hosted }] of this.real.running) {
+    for (const [id, { binding }] of this.real.running) {
       this.tally.sizeChecks++
-      this.checkers.checkSizes(id, hosted.node.core.engine.size(), this.real.limits)
+      this.checkers.checkSizes(id, binding.node.core.engine.size(), this.real.limits)
     }
   }
 

@@ -11,7 +11,7 @@ import { findFreePorts } from "./processes.ts"
 import { Kv, makeKv } from "./services.ts"
 
 export interface TestNode {
-  readonly hosted: HostBinding
+  readonly binding: HostBinding
   readonly group: Group["Service"]
   readonly port: number
   readonly printed: ReadonlyArray<string>
@@ -32,7 +32,7 @@ export const startNode = async (
   const printed: Array<string> = []
   const print = (_level: string, line: string) => void printed.push(line)
   const process = new Host({ limits, transport, name: "node 2", print })
-  const hosted = new HostBinding({
+  const binding = new HostBinding({
     host: process,
     group,
     self: 2,
@@ -42,9 +42,9 @@ export const startNode = async (
     wal: undefined,
     ports: { run: () => {}, interrupt: () => {}, halt: () => {} }
   })
-  hosted.node.boot()
+  binding.node.boot()
   // Nobody drives this node, so it would wait for the others for good.
-  if (!durable) hosted.node.core.begin()
+  if (!durable) binding.node.core.begin()
   const listener: Listener = await Effect.runPromise(
     transport.listen(nodes[1]!.address, {
       accept: (connection) => process.accept(connection),
@@ -53,18 +53,18 @@ export const startNode = async (
         done({ body: new Uint8Array(0), code: "not_ready" })
         return () => {}
       },
-      exchangeHello: () => hosted.node.makeHello(),
+      exchangeHello: () => binding.node.makeHello(),
       onProtocolError: (remote, what) => process.onProtocolError(remote, what)
     })
   )
-  hosted.start()
+  binding.start()
   return {
-    hosted,
+    binding,
     group,
     port: ports[1]!,
     printed,
     stop: () => {
-      hosted.stop()
+      binding.stop()
       process.close(STOPPING)
       return Effect.runPromise(listener.close)
     }

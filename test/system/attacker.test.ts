@@ -68,7 +68,8 @@ const serves = async (): Promise<void> => {
 }
 
 const countRejections = (): number => {
-  const { linksRejected, linksDropped, protocolErrors } = group.running.get(VICTIM)!.hosted.counters
+  const { linksRejected, linksDropped, protocolErrors } =
+    group.running.get(VICTIM)!.binding.counters
   return linksRejected + linksDropped + protocolErrors
 }
 /** Connections of this process, which runs the nodes. */

@@ -88,7 +88,7 @@ export const joinByzantineGroup = async <State>(
       `others have another state after ${commands.join(", ")}: a command must do the same on ` +
         'every machine, and checkReplicated with faults: "byzantine" finds what does not'
     )
-  const application = executeByzantine(
+  const stateMachine = executeByzantine(
     program,
     (machine) => {
       latest = machine
@@ -101,7 +101,7 @@ export const joinByzantineGroup = async <State>(
   )
   const { protocol, calls, addresses } = makeConsensus(
     program,
-    application,
+    stateMachine,
     group,
     { key, self },
     platform
@@ -182,7 +182,7 @@ const PREFLIGHT_OPTIONS = { timeoutMs: 1_000 }
 /** Returns what a group runs, and how its clients call it. */
 const makeConsensus = (
   program: Program<any>,
-  application: ByzantineMachine<any>,
+  stateMachine: ByzantineMachine<any>,
   group: string,
   client: ClientOptions,
   ports: HostPorts
@@ -202,7 +202,7 @@ const makeConsensus = (
     readAtQuorum: (operation: { readonly content: Uint8Array }) => Effect.Effect<unknown, Error, R>
   ): ConsensusClient => {
     const objection = makePreflight((order) =>
-      runtime.runPromise(readAtQuorum(encodeOperation(application, order)))
+      runtime.runPromise(readAtQuorum(encodeOperation(stateMachine, order)))
     )
     const run = async (asked: RequestFields): Promise<ExecutionResult> => {
       const { name, input } = asked
@@ -213,15 +213,15 @@ const makeConsensus = (
       return create(ExecutionResultSchema, { rejection: { message, statusCode: 503 } })
     }
     const refreshState = (): void =>
-      void runtime.runPromise(readAtQuorum(encodeOperation(application, {}))).catch(() => {})
+      void runtime.runPromise(readAtQuorum(encodeOperation(stateMachine, {}))).catch(() => {})
     return { run, refreshState, close: () => runtime.dispose() }
   }
   if (learners === undefined) {
     const runtime = ManagedRuntime.make(Pbft.layer.pipe(Layer.provide(links)))
     return {
       addresses,
-      protocol: pbft(application),
-      calls: callsOf(runtime, makePbftClient(application).submit, (operation) =>
+      protocol: pbft(stateMachine),
+      calls: callsOf(runtime, makePbftClient(stateMachine).submit, (operation) =>
         Pbft.use((it) => it.read(operation, quorum(), PREFLIGHT_OPTIONS))
       )
     }
@@ -229,8 +229,8 @@ const makeConsensus = (
   const runtime = ManagedRuntime.make(HetPaxos.layer.pipe(Layer.provide(links)))
   return {
     addresses,
-    protocol: hetpaxos(application),
-    calls: callsOf(runtime, makeHetPaxosClient(application).submit, (operation) =>
+    protocol: hetpaxos(stateMachine),
+    calls: callsOf(runtime, makeHetPaxosClient(stateMachine).submit, (operation) =>
       HetPaxos.use((it) => it.read(operation, quorum(), PREFLIGHT_OPTIONS))
     )
   }
@@ -250,12 +250,12 @@ export const makeConsensusClient = <State>(
   group: string,
   client: ClientOptions
 ): ConsensusClient => {
-  const application = executeByzantine(
+  const stateMachine = executeByzantine(
     program,
     () => {},
     () => {}
   )
-  return makeConsensus(program, application, group, client, nodeHostPorts).calls
+  return makeConsensus(program, stateMachine, group, client, nodeHostPorts).calls
 }
 
 export class ByzantineGroupPort implements GroupPort {

@@ -11,8 +11,8 @@ export class StalenessTracker {
   /** The instance has all that the group had decided at this time. */
   private syncedAtMs = performance.now()
 
-  constructor(instance: Pick<ServiceReplica<unknown>, "catchUp">, over: AbortSignal) {
-    void this.probe(instance, over)
+  constructor(replica: Pick<ServiceReplica<unknown>, "catchUp">, over: AbortSignal) {
+    void this.probe(replica, over)
   }
 
   get stalenessMs(): number {
@@ -21,12 +21,12 @@ export class StalenessTracker {
   readonly isStale = (): boolean => this.stalenessMs > STALENESS_MS_MAX
 
   private async probe(
-    instance: Pick<ServiceReplica<unknown>, "catchUp">,
+    replica: Pick<ServiceReplica<unknown>, "catchUp">,
     over: AbortSignal
   ): Promise<void> {
     while (!over.aborted) {
       const askedMs = performance.now()
-      await instance.catchUp().then(
+      await replica.catchUp().then(
         () => (this.syncedAtMs = askedMs),
         () => {}
       )

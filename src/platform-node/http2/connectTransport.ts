@@ -249,11 +249,11 @@ class NodeServer implements Listener {
     // A socket that has closed already has no address.
     if (socket.remoteAddress === undefined) return void socket.destroy()
     const remote = formatRemote(socket)
-    const makeRoom = (): void => {
+    const evict = (): void => {
       this.host.onProtocolError(remote, "it had no link, and others needed the room")
       socket.destroy()
     }
-    const refused = this.admission.admitConnection(remote, makeRoom, performance.now())
+    const refused = this.admission.admitConnection(remote, evict, performance.now())
     if (refused !== undefined) {
       socket.destroy()
       return this.host.onProtocolError(remote, refused)

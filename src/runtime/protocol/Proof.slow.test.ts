@@ -195,14 +195,14 @@ describe("a node", () => {
 
   const tried = (committed: Array<Committed>, act: (host: Hosted) => void) => {
     committed.length = 0
-    const hosted = makeSigningHost(makeProofProtocol(committed).spec)
-    act(hosted)
+    const binding = makeSigningHost(makeProofProtocol(committed).spec)
+    act(binding)
     for (let i = 0; i < 3; i++) {
-      hosted.host.drain()
-      hosted.work()
+      binding.host.drain()
+      binding.work()
     }
-    hosted.host.drain()
-    return hosted
+    binding.host.drain()
+    return binding
   }
   type Hosted = ReturnType<typeof makeSigningHost>
   /** Gives a message of node 2 or a client to the node. Malformed bytes close the link. */
@@ -219,9 +219,9 @@ describe("a node", () => {
     for (let i = 0; i < 400; i++) {
       const wires = [asked, proposal, committing].map((it) => encodeMessage(it))
       const which = random.below(3)
-      const { host, take } = tried(committed, (hosted) => {
+      const { host, take } = tried(committed, (binding) => {
         for (const [j, wire] of wires.entries()) {
-          receive(hosted, j === which ? garble(random, wire) : wire)
+          receive(binding, j === which ? garble(random, wire) : wire)
         }
       })
       for (const { certificate } of committed) {

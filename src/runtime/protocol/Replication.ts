@@ -71,11 +71,11 @@ class CommandContext implements OperationContext {
  * defined without `size`
  */
 export const toSpec = <State, Op extends DescMessage, Res extends DescMessage>(
-  application: StateMachine<State, Op, Res>
+  stateMachine: StateMachine<State, Op, Res>
 ) => {
   const { operation, result, initial, apply, read, gauges, size, onRecovered, comparable } =
-    application
-  const { tentative = false, growth } = application
+    stateMachine
+  const { tentative = false, growth } = stateMachine
   if (growth !== undefined && size === undefined)
     throw new TypeError('"growth" requires "size", which returns the size of the state in bytes')
   if (tentative && !isMadeOfTables(initial()))

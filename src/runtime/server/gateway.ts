@@ -169,7 +169,7 @@ export class Gateway {
     const { group, client, limits, observers } = this.options
     const { tracer, sampleRate } = observers
     const span = traceIncoming(tracer, sampleRate, method.fullName, call.trace)
-    const everywhere = method.call === "multiparty" || method.call === "multicast"
+    const isBroadcast = method.call === "multiparty" || method.call === "multicast"
     const caller = nameClientsAt(call.address)
     const own = this.anonymousCalls.get(caller) ?? 0
     this.anonymousCalls.set(caller, own + 1)
@@ -186,15 +186,15 @@ export class Gateway {
       method: methodId(method.fullName),
       call: method.call,
       // Plain clients share sessions, whose windows close while many calls wait for news.
-      isLongPoll: method.isLongPoll === true || (!everywhere && own >= SHARED_SESSION_CALLS_MAX),
+      isLongPoll: method.isLongPoll === true || (!isBroadcast && own >= SHARED_SESSION_CALLS_MAX),
       signed: method.signed === true,
       body: () => call.body,
       trace: span?.context,
       metadata: call.metadata,
       caller: caller || undefined,
-      targets: everywhere ? group.system.members : this.selfTargets,
+      targets: isBroadcast ? group.system.members : this.selfTargets,
       decode: (body) => body,
-      policy: everywhere ? matchingBodies : firstReply,
+      policy: isBroadcast ? matchingBodies : firstReply,
       deadlineMs: Math.min(call.deadlineMs || limits.callTimeoutMs, limits.callTimeoutMsMax),
       done: (result) => {
         ended()

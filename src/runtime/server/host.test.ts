@@ -14,7 +14,7 @@ const makeHost = (): Host => {
 }
 
 /** A node that takes `turns` turns for its work. */
-const hosted = (host: Host, log: Array<string>, name: string, turns: number): HostedReplica => {
+const binding = (host: Host, log: Array<string>, name: string, turns: number): HostedReplica => {
   let left = turns
   const node: HostedReplica = {
     group: { name } as Group["Service"],
@@ -34,9 +34,9 @@ describe("a host", () => {
   it("gives each node that has work its part of every turn", async () => {
     const host = makeHost()
     const log: Array<string> = []
-    const busy = hosted(host, log, "busy", 5)
-    const other = hosted(host, log, "other", 2)
-    const idle = hosted(host, log, "idle", 1)
+    const busy = binding(host, log, "busy", 5)
+    const other = binding(host, log, "other", 2)
+    const idle = binding(host, log, "idle", 1)
     host.wake(busy)
     host.wake(other)
     await eventually(() => assert.isAtLeast(log.length, 7))
@@ -52,7 +52,7 @@ describe("a host", () => {
     onTestFinished(() => void vi.useRealTimers())
     const host = makeHost()
     const log: Array<string> = []
-    const node = Object.assign(hosted(host, log, "node", 1), { isIdle: true })
+    const node = Object.assign(binding(host, log, "node", 1), { isIdle: true })
     const other = { tick: vi.fn(), isIdle: false }
     host.addTickable(other)
     const ticksIn = (ms: number): number => {

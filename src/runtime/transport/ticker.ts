@@ -12,10 +12,10 @@ export class Ticker {
   private isSlowed = false
 
   /** @param rests nothing waits for the next tick */
-  constructor(limits: Limits, tick: () => void, rests: () => boolean) {
+  constructor(limits: Limits, tick: () => void, isOwnerIdle: () => boolean) {
     this.limits = limits
     this.tick = tick
-    this.isOwnerIdle = rests
+    this.isOwnerIdle = isOwnerIdle
   }
 
   start(): void {

@@ -257,9 +257,9 @@ export class DecisionChecker {
 
   /** Runs the decided commands one after the other, and compares with the nodes' answers. */
   replay(answer: (call: CallKey) => Uint8Array | undefined): void {
-    const application = this.spec.stateful?.stateMachine
-    if (application === undefined) return
-    this.reference = this.previous?.reference ?? { state: application.initial(), ran: new Map() }
+    const stateMachine = this.spec.stateful?.stateMachine
+    if (stateMachine === undefined) return
+    this.reference = this.previous?.reference ?? { state: stateMachine.initial(), ran: new Map() }
     const { state, ran } = this.reference
     for (const lane of [...this.lanes.keys()].sort()) {
       const indexes = this.lanes.get(lane)!
@@ -276,13 +276,13 @@ export class DecisionChecker {
           if (isStopSign(item)) break
           const call = item.call && toCallView(item.call)
           if (call !== undefined && !markExecuted(ran, call)) continue
-          const command = tryDecode(application.command, item.command)
+          const command = tryDecode(stateMachine.command, item.command)
           // Nodes refuse such a command alike, and it changes nothing.
           if (command === undefined) continue
           const { stateBytesMax } = LIMITS
           const context = { lane, index, call, stateBytesMax, tentative: false }
           const ended = this.resolveEffect(
-            catchRejection(() => application.apply(state, command, context))
+            catchRejection(() => stateMachine.apply(state, command, context))
           )
           const result = typeof ended === "function" ? ended(state) : ended
           if (call !== undefined) this.compareResult(call, result, answer)

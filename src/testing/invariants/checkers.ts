@@ -177,16 +177,16 @@ export class Checkers {
 
   /** Checks that the state machine sees only durable decisions, because it may publish them. */
   private checkApply(spec: ProtocolSpec, node: NodeId): ProtocolSpec {
-    const application = spec.stateful?.stateMachine
-    if (application === undefined) return spec
-    const apply: typeof application.apply = (state, command, context) => {
+    const stateMachine = spec.stateful?.stateMachine
+    if (stateMachine === undefined) return spec
+    const apply: typeof stateMachine.apply = (state, command, context) => {
       if (!context.tentative && this.isCorrect(node)) {
         this.getAgreement(node).decisions.onApplied(node, command, context)
         this.checkQuorum(node, context.lane, context.index)
       }
-      return application.apply(state, command, context)
+      return stateMachine.apply(state, command, context)
     }
-    return { ...spec, stateful: { ...spec.stateful, stateMachine: { ...application, apply } } }
+    return { ...spec, stateful: { ...spec.stateful, stateMachine: { ...stateMachine, apply } } }
   }
 
   /** A message reached a node's engine. */

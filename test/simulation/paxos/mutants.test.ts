@@ -69,18 +69,18 @@ const bugs: { readonly [name: string]: Bug } = {
 }
 
 const applyMutation = (changes: Bug["changes"], into = spec) => {
-  const planted = wrapHandlers(into, (run, of) => {
+  const mutant = wrapHandlers(into, (run, of) => {
     const change = changes[of.kind === "method" ? of.method.name : of.name]
     return change === undefined ? run : (context) => run({ ...context, ...change(context) })
   })
   const few = Object.keys(changes).filter((name) => changes[name] === singleNodeQuorum)
-  return withQuorum(planted, few, "oneCorrect")
+  return withQuorum(mutant, few, "oneCorrect")
 }
 
 it.each(Object.entries(bugs))("finds %s", (_, { changes, sign, first }) => {
-  const planted = applyMutation(changes)
+  const mutant = applyMutation(changes)
   const choices = encodeCalls(spec, calls)
-  const options = { spec: planted, model, nodes, guarantees, choices, byzantine: 0, crash: true }
+  const options = { spec: mutant, model, nodes, guarantees, choices, byzantine: 0, crash: true }
   expect(findFirstFailure({ ...options, faults: "all" }, 300, first)?.failure).toMatch(sign)
 })
 
@@ -138,8 +138,8 @@ const others: { readonly [name: string]: readonly [changes: Bug["changes"], sign
   "promises without the slots that the node has run": [{ prepare: applied }, /two commands/]
 }
 it.each(Object.entries(others))("finds %s", (_, [changes, sign]) => {
-  const planted = applyMutation(changes)
-  expect(firstBroken(50, (seed) => findViolation(seed, planted))).toMatch(sign)
+  const mutant = applyMutation(changes)
+  expect(firstBroken(50, (seed) => findViolation(seed, mutant))).toMatch(sign)
 })
 
 /**
@@ -175,8 +175,8 @@ it.effect.each(searched)("finds in every order: %s", ([name, steps]) =>
       timers: [1, 1, 0],
       cpuSecondsMax: 300
     }
-    const planted = { ...ReplicatedStore, spec: applyMutation(changes, eager) }
-    const found = yield* Effect.flip(ModelChecker.check(planted, group, () => ({ holds: true })))
+    const mutant = { ...ReplicatedStore, spec: applyMutation(changes, eager) }
+    const found = yield* Effect.flip(ModelChecker.check(mutant, group, () => ({ holds: true })))
     expect(found.reason).toMatch(/different commands|two commands/)
     expect(found.trace, found.message).toHaveLength(steps)
   })

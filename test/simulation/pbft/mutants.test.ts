@@ -71,9 +71,9 @@ const invented = Array.from({ length: 70 }, (_, at) =>
 const readsZ = Effect.andThen(startAfter(200, put("x", "a")), get("z"))
 
 const nothingTakenBack: ReplicaDecorator["engine"] = (engine) => {
-  for (const application of engine.state.machines.values()) {
-    const { rollback } = application
-    Object.assign(application, {
+  for (const machine of engine.state.machines.values()) {
+    const { rollback } = machine
+    Object.assign(machine, {
       rollback(this: any, index: number) {
         for (const { undos } of this.tentative) undos.length = 0
         rollback.call(this, index)
@@ -99,7 +99,7 @@ testMutants({
   },
   "calls that run as often as they are ordered": {
     sign: /state: node \d holds at/,
-    planted: { engine: reexecutesCalls },
+    mutant: { engine: reexecutesCalls },
     faultyProtocol: mutateProposals((batch, { batches }) => {
       const old = [...batches.values()].flatMap((one) => one.batch.requests)
       return { ...batch, requests: [...(batch.requests ?? []), ...old] }
@@ -117,7 +117,7 @@ testMutants({
   },
   "nodes that never send a large result whole": {
     sign: STALLED,
-    planted: {
+    mutant: {
       engine: wrapStep((step) => (input) => {
         if (input.kind !== "request") return step(input)
         return step({ ...input, request: { ...input.request, designated: 1 } })
@@ -145,7 +145,7 @@ testMutants({
   },
   "nodes that do not take back what they ran tentatively": {
     sign: DISAGREEMENT,
-    planted: { engine: nothingTakenBack },
+    mutant: { engine: nothingTakenBack },
     attack: onlyToNode3,
     protocol: withSmallWindow(pbft(ledger)),
     clients: ["ann", "bob"].map((value) =>
@@ -186,7 +186,7 @@ testMutants({
   },
   "messages that are not repeated after a break": {
     sign: /P5|no answer/,
-    planted: ignoresRetransmits,
+    mutant: ignoresRetransmits,
     faults: "all"
   },
   "nodes that do not follow others that prepare a call": {
@@ -211,7 +211,7 @@ testMutants({
   },
   "requests whose signatures nobody checks": {
     sign: NOT_LINEARIZABLE,
-    planted: {
+    mutant: {
       spec: (spec) => ({ ...spec, methods: spec.methods.map(({ proofs: _, ...rest }) => rest) })
     },
     faultyProtocol: proposeFirst({
@@ -229,7 +229,7 @@ testMutants({
   },
   "messages that leave before they are in the log": {
     sign: /P11/,
-    planted: replyBeforeDurable
+    mutant: replyBeforeDurable
   }
 })
 

@@ -34,7 +34,7 @@ export interface Mutant extends ScenarioOptions {
   /** How the failure begins. */
   readonly sign: RegExp
   readonly handlers?: Handlers
-  readonly planted?: ReplicaDecorator
+  readonly mutant?: ReplicaDecorator
   /** Every order of messages is tried in this group, which finds the bug too. */
   readonly small?: SmallGroup
 }
@@ -47,9 +47,9 @@ export const SEEDS = Array.from({ length: 50 }, (_, at) => at + 1)
 
 /** Tests that some run fails because of the bug, and passes without it. */
 export const testMutants = (bugs: { readonly [name: string]: Mutant }): void => {
-  it.each(Object.entries(bugs))("finds %s", (_, { sign, handlers, planted, small, ...tried }) => {
+  it.each(Object.entries(bugs))("finds %s", (_, { sign, handlers, mutant, small, ...tried }) => {
     const found = SEEDS.find((seed) => {
-      const { reason = "" } = runScenario({ ...tried, seed }, handlers, planted)
+      const { reason = "" } = runScenario({ ...tried, seed }, handlers, mutant)
       return sign.test(reason) && runScenario({ ...tried, seed }).reason === undefined
     })
     expect(found).toBeDefined()
@@ -60,16 +60,14 @@ export const testMutants = (bugs: { readonly [name: string]: Mutant }): void => 
   it.effect.each(searched)("finds in every order: $name", ({ handlers, steps, slots, ...group }) =>
     Effect.gen(function* () {
       const { spec } = overrideHandlers(handlers ?? {}, overrideHandlers(impatient, pbft(store)))
-      const planted = { ...pbft(store), spec: slots === undefined ? spec : withWindow(spec, slots) }
+      const mutant = { ...pbft(store), spec: slots === undefined ? spec : withWindow(spec, slots) }
       const options = {
         byzantine: [],
         calls: BYZANTINE_PRIMARY.calls,
         cpuSecondsMax: 300,
         ...group
       }
-      const found = yield* Effect.flip(
-        ModelChecker.check(planted, options, () => ({ holds: true }))
-      )
+      const found = yield* Effect.flip(ModelChecker.check(mutant, options, () => ({ holds: true })))
       expect(found.trace, found.message).toHaveLength(steps)
     })
   )

@@ -113,7 +113,7 @@ describe("bugs planted in links", () => {
   })
 
   /** Replaces a method until the test ends. */
-  const plant = <T extends object>(of: T, name: string, make: (old: any) => unknown): void => {
+  const mutate = <T extends object>(of: T, name: string, make: (old: any) => unknown): void => {
     const whole = of as any
     const old = whole[name]
     whole[name] = make(old)
@@ -124,13 +124,13 @@ describe("bugs planted in links", () => {
     findFirstFailure({ ...RB, ...options }, seeds, first)?.failure ?? "nothing was found"
 
   it("a sender that ignores credit", () => {
-    plant(SendQueue.prototype, "hasCredit", () => () => true)
+    mutate(SendQueue.prototype, "hasCredit", () => () => true)
     const links = { security: "plaintext", noise: true } as const
     expect(found(60, { links })).toMatch(/credit: \d+ bytes on channel/)
   })
 
   it("a receiver that grants more than its window", () => {
-    plant(
+    mutate(
       Channel.prototype,
       "takeCredit",
       (old) =>
@@ -144,14 +144,14 @@ describe("bugs planted in links", () => {
   })
 
   it("a receiver that never grants more credit", () => {
-    plant(Channel.prototype, "release", () => () => {})
+    mutate(Channel.prototype, "release", () => () => {})
     const sizes = { bodyBytesMax: 100, fragmentBytes: 64, batchBytesTarget: 200 }
     const limits = { ...sizes, creditBytes: 1600 }
     expect(found(60, { limits })).toMatch(/no answer|FIFO|have no|P5/)
   })
 
   it("a link that accepts gaps and repeated frames", () => {
-    plant(
+    mutate(
       LinkCore.prototype,
       "receive",
       (old) =>
@@ -166,7 +166,7 @@ describe("bugs planted in links", () => {
   })
 
   it("a dropped fragment", () => {
-    plant(
+    mutate(
       Reassembler.prototype,
       "take",
       (old) =>
@@ -180,12 +180,12 @@ describe("bugs planted in links", () => {
   })
 
   it("a dead link that nobody notices", () => {
-    plant(KeepAlive.prototype, "tick", () => () => "alive")
+    mutate(KeepAlive.prototype, "tick", () => () => "alive")
     expect(found(100)).toMatch(/no link for|no answer|has had no channel/)
   })
 
   it("a suspended process that looks only at its clock", () => {
-    plant(
+    mutate(
       KeepAlive.prototype,
       "tick",
       (old) =>
@@ -203,7 +203,7 @@ describe("bugs planted in links", () => {
       // The simulated cipher masks with XOR, so encrypting again restores the frame.
       decrypt: (nonce, { frame }) => cipher.encrypt(nonce, frame).frame
     })
-    plant(
+    mutate(
       SimCrypto.prototype,
       "cipher",
       (old) =>
@@ -223,7 +223,7 @@ describe("bugs planted in links", () => {
   })
 
   it("old links that stay open beside the new one", () => {
-    plant(
+    mutate(
       Channel.prototype,
       "close",
       (old) =>
@@ -235,12 +235,12 @@ describe("bugs planted in links", () => {
   })
 
   it("unused links that stay open", () => {
-    plant(LinkDriver.prototype, "close", () => () => {})
+    mutate(LinkDriver.prototype, "close", () => () => {})
     expect(found(100, { limits: { linkRenewMs: 500 } })).toMatch(/has had no channel/)
   })
 
   it("a sender that never learns of new credit", () => {
-    plant(Channel.prototype, "onCredit", () => () => undefined)
+    mutate(Channel.prototype, "onCredit", () => () => undefined)
     const sizes = { bodyBytesMax: 100, fragmentBytes: 64, batchBytesTarget: 200 }
     expect(found(60, { limits: { ...sizes, creditBytes: 1600 } })).toMatch(
       /no answer|FIFO|have no|P5/
@@ -248,7 +248,7 @@ describe("bugs planted in links", () => {
   })
 
   it("is shrunk to the faults that it takes", () => {
-    plant(KeepAlive.prototype, "tick", () => () => "alive")
+    mutate(KeepAlive.prototype, "tick", () => () => "alive")
     const seed = findFirstFailure(RB, 100)!.seed
     const { run, drop } = shrink({ ...RB, seed })!
     expect(run.failure).toBeDefined()

@@ -103,8 +103,14 @@ const makeNode = (
 ): SimReplica => {
   const { byzantineSpec, services = Context.empty(), durable = true } = options
   const isByzantine = byzantine.has(node)
-  const { kills, allowHandlerThrows = false, policy, epochs = 1, decorate: planted = {} } = options
-  const decorate = typeof planted === "function" ? planted(plan.number) : planted
+  const {
+    kills,
+    allowHandlerThrows = false,
+    policy,
+    epochs = 1,
+    decorate: decorators = {}
+  } = options
+  const decorate = typeof decorators === "function" ? decorators(plan.number) : decorators
   const { random } = own
   const spec: typeof decorate.spec = (current, ...of) => {
     const plain = upgrade?.selectVersion(current) ?? current
@@ -119,8 +125,8 @@ const makeNode = (
       ports.halt(reason)
       host.halt(reason)
     }
-    const hosted = epochs > 1 ? { ...ports, epoch: host.epoch, halt } : ports
-    return upgrade?.wrapPorts(hosted) ?? hosted
+    const epochPorts = epochs > 1 ? { ...ports, epoch: host.epoch, halt } : ports
+    return upgrade?.wrapPorts(epochPorts) ?? epochPorts
   }
   const engine: typeof decorate.engine = (made) => {
     skipAhead(made, skipped)

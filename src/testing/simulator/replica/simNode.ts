@@ -251,11 +251,11 @@ export class SimReplica {
   /** Wraps the engine for planted bugs, and for kills between two steps. */
   private wrapEngine(): ((engine: Engine) => ReplicaEngine) | undefined {
     const { decorate, kills } = this.options
-    const planted = (engine: Engine): ReplicaEngine =>
+    const decorateEngine = (engine: Engine): ReplicaEngine =>
       decorate.engine?.(engine, this.node) ?? engine
-    if (kills === undefined) return decorate.engine && planted
+    if (kills === undefined) return decorate.engine && decorateEngine
     return (engine) => {
-      const inner = planted(engine)
+      const inner = decorateEngine(engine)
       const step: ReplicaEngine["step"] = (input) => {
         const outputs = inner.step(input)
         if (this.maybeKill("step", ++this.steps)) throw new ProcessKilledError()
