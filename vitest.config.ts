@@ -4,7 +4,12 @@ import { defineConfig } from "vitest/config"
 import { BaseSequencer, type TestSpecification } from "vitest/node"
 
 // CONTRIBUTING.md describes the suites.
-const QUICK = ["{apps,bench,packages,src,tools}/**/*.test.ts", "test/smoke/**/*.test.ts"]
+const API_REPORT = "test/repository/apiReport.test.ts"
+const QUICK = [
+  "{apps,bench,packages,src,tools}/**/*.test.ts",
+  "test/smoke/**/*.test.ts",
+  API_REPORT
+]
 const SLOW = "{apps,bench,packages,src,tools}/**/*.slow.test.ts"
 const INTEGRATION = ["{examples,test}/**/*.test.ts", SLOW]
 const SYSTEM = "test/system/**/*.test.ts"
@@ -46,7 +51,7 @@ export default defineConfig({
         test: {
           name: "integration",
           include: INTEGRATION,
-          exclude: ["test/smoke/**", SYSTEM, ...NOT_SOURCES],
+          exclude: ["test/smoke/**", API_REPORT, SYSTEM, ...NOT_SOURCES],
           isolate: false
         }
       },
