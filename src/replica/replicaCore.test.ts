@@ -130,6 +130,40 @@ describe("the durability gate", () => {
     }
   )
 
+  it("holds back messages that may precede the sync while a replacement is not durable", () => {
+    const slots = { lane: "slots", index: ({ slot }: { slot: number }) => slot }
+    const rounds = { lane: "rounds", index: () => 1, round: ({ slot }: { slot: number }) => slot }
+    const protocol = makeProtocol(
+      "replacing",
+      {
+        submit: [
+          "multiparty",
+          ({ call: { index: slot }, forward }) => [forward.vote({ slot }), forward.status({ slot })]
+        ],
+        vote: ["phase", { ...slots, sendBeforeSync: true, each: () => [] }],
+        status: ["phase", { ...rounds, each: () => [] }]
+      },
+      { lanes: { slots: { window: 4 }, rounds: { rounds: "latest" } } }
+    )
+    const disk = new SlowDisk()
+    const { node, take } = nodeOn(openLog(disk), { protocols: [protocol] })
+    node.boot()
+    up(node, 2)
+    node.drain()
+    take()
+    const countsAroundSync = (index: number) => {
+      node.handleClientMessage(7, makeRequest("replacing", "submit", {}, { index }))
+      node.drain()
+      const before = take().length
+      while (disk.writes.length > 0) disk.writes.shift()!()
+      node.drain()
+      return [before, take().length]
+    }
+    expect(countsAroundSync(1)).toEqual([1, 1])
+    // The second status replaces the first.
+    expect(countsAroundSync(2)).toEqual([0, 2])
+  })
+
   it("writes all records of a turn at once", () => {
     const disk = new SlowDisk()
     const { node } = nodeOn(openLog(disk))

@@ -87,6 +87,8 @@ export class ReplicaCore {
   private readonly sentBeforeSync: ReadonlySet<MethodId>
   /** Number of the last record that the node must not forget. */
   private lastMustSync = 0
+  /** The number of the last record that replaced a sent message with one of a higher round. */
+  private lastReplacing = 0
   /** Absent without a keyring, like `verifying`. */
   private readonly signer: BatchSigner | undefined
   private readonly verifier: BatchVerifier | undefined
@@ -421,12 +423,14 @@ export class ReplicaCore {
 
   private step(input: Input): void {
     this.observers?.beforeStep(input)
+    const { replacements } = this.engine
     const outputs = this.engine.step(input)
     this.observers?.afterStep(outputs, this.engine.counters)
     for (const output of outputs) {
       if (output.kind === "halt") this.halting = true
       if (output.kind === "store") {
         this.persist(output.record)
+        if (this.engine.replacements > replacements) this.lastReplacing = this.wal?.appended ?? 0
       } else if (output.kind === "barrier") {
         this.barriers.push({ needs: this.lastMustSync, token: output.token })
       } else {
@@ -457,7 +461,9 @@ export class ReplicaCore {
       output.kind === "send" &&
       output.message.kind === "phase" &&
       this.sentBeforeSync.has(output.message.method)
-    if (isForgettable) return 0
+    // The peer's stream skips replaced messages. If a crash undid the replacement after the peer
+    // had received a later message, the peer would never ask for the skipped one.
+    if (isForgettable) return this.lastReplacing > (this.wal?.durable ?? 0) ? this.lastReplacing : 0
     // `store` came first, so this covers the record of the same step, and all earlier ones.
     return this.wal?.appended ?? 0
   }

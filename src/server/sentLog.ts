@@ -16,6 +16,8 @@ export const getMessageBytes = (message: PhaseMessage): number =>
  * are deleted.
  */
 export class SentLog {
+  /** The number of messages that a higher round has replaced since the node started. */
+  replacements = 0
   /** Sequence number of the newest message; 0 before the first. */
   last = 0
   /** No message is missing from here on. Before it are only messages that `truncate` kept. */
@@ -94,6 +96,7 @@ export class SentLog {
 
   /** Deletes a message that no other member needs, because a higher round replaces it. */
   supersede(message: PhaseMessage, self: NodeId): void {
+    this.replacements++
     const slot = this.findPosition(message.sequence)
     if (this.list[slot]?.sequence === message.sequence) this.list[slot] = { ...message, to: [self] }
   }
