@@ -8,7 +8,11 @@ export * as Configuration from "./client/effect/Configuration.ts"
 export * as Ballot from "./quorum/Ballot.ts"
 export type { Correctable } from "./quorum/correctable.ts"
 export type { FaultModel } from "./quorum/FaultModel.ts"
-export { findDisjointQuorums, makeSearchBudget, type SearchBudget } from "./quorum/intersection.ts"
+export {
+  findDisjointQuorums,
+  type IntersectionBudget,
+  makeIntersectionBudget
+} from "./quorum/intersection.ts"
 export type { Agreement, Learner, Learners } from "./quorum/learners.ts"
 export * as Quorum from "./quorum/Policy.ts"
 export type { QuorumRules, QuorumSystem } from "./quorum/QuorumSystem.ts"
@@ -16,7 +20,7 @@ export type { QuorumRule } from "./quorum/quorumRule.ts"
 export type { VoteValue } from "./quorum/tally.ts"
 export type { Vote } from "./quorum/Vote.ts"
 export { Group, type GroupConfig, GroupConfigError } from "./runtime/group/Group.ts"
-export type { CallIdentity, ClientCall } from "./runtime/protocol/context.ts"
+export type { CallIdentity, IncomingCall } from "./runtime/protocol/context.ts"
 export { HandlerError } from "./runtime/protocol/HandlerError.ts"
 export * as Interceptor from "./runtime/protocol/Interceptor.ts"
 export * as Proof from "./runtime/protocol/Proof.ts"

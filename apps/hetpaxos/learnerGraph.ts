@@ -3,7 +3,7 @@
  * to decide. Two learners agree as long as the acceptors that both trust are correct.
  * @source Sheff, Wang, van Renesse, Myers, Heterogeneous Paxos, OPODIS 2020: the learner graph
  */
-import { findDisjointQuorums, type GroupProblem, makeSearchBudget } from "quorate"
+import { findDisjointQuorums, type GroupProblem, makeIntersectionBudget } from "quorate"
 import { toBlockingRule } from "#internal/runtime"
 import {
   allOf,
@@ -67,7 +67,7 @@ export const makeTooComplexError = (): LearnerGraphError =>
  * The function throws LearnerGraphError when the budget runs out.
  */
 const makeSearch = () => {
-  const budget = makeSearchBudget()
+  const budget = makeIntersectionBudget()
   const results = new Map<string, ReadonlyArray<Bits> | undefined>()
   return (
     families: ReadonlyArray<SetFamily>,

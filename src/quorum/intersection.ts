@@ -12,12 +12,12 @@ import type { NodeId } from "../base/NodeId.ts"
 import { type QuorumRule, toBlockingRule } from "./quorumRule.ts"
 
 /** A limit on the total work of one or more searches, counted in visited parts of rules. */
-export interface SearchBudget {
+export interface IntersectionBudget {
   left: number
 }
 
 /** Returns a budget of about one second of CPU time. */
-export const makeSearchBudget = (): SearchBudget => ({ left: 12_000_000 })
+export const makeIntersectionBudget = (): IntersectionBudget => ({ left: 12_000_000 })
 
 /** The fixed cost of visiting a rule or a combination of residuals. */
 const STEP_COST = 16
@@ -26,7 +26,7 @@ const SATISFIED: QuorumRule = { needed: 0, of: [] }
 const UNSATISFIABLE: QuorumRule = { needed: 1, of: [] }
 
 /** Returns what `rule` still requires once `node` is known to be inside or outside the set. */
-const assign = (rule: QuorumRule, node: NodeId, isIn: boolean, budget: SearchBudget) => {
+const assign = (rule: QuorumRule, node: NodeId, isIn: boolean, budget: IntersectionBudget) => {
   budget.left -= STEP_COST + rule.of.length
   let { needed } = rule
   const of: Array<NodeId | QuorumRule> = []
@@ -57,7 +57,7 @@ interface Residual {
 const findExclusions = (
   order: ReadonlyArray<NodeId>,
   rules: ReadonlyArray<QuorumRule>,
-  budget: SearchBudget
+  budget: IntersectionBudget
 ): ReadonlyArray<number> | undefined => {
   const residuals = new Map<string, Residual>()
   const residualOf = (at: number, rule: QuorumRule): Residual => {
@@ -110,7 +110,7 @@ export const findDisjointQuorums = <Rules extends ReadonlyArray<QuorumRule>>(
   members: ReadonlyArray<NodeId>,
   rules: readonly [...Rules],
   common: QuorumRule,
-  budget: SearchBudget = makeSearchBudget()
+  budget: IntersectionBudget = makeIntersectionBudget()
 ): { readonly [Rule in keyof Rules]: ReadonlyArray<NodeId> } | undefined | "unknown" => {
   // Assigning the members of one nested rule together keeps the number of residuals small.
   const order = members

@@ -5,7 +5,13 @@
  */
 import { create } from "@bufbuild/protobuf"
 import { Effect } from "effect"
-import { type ClientCall, HandlerError, type QuorumSystem, type Service, type Vote } from "quorate"
+import {
+  HandlerError,
+  type IncomingCall,
+  type QuorumSystem,
+  type Service,
+  type Vote
+} from "quorate"
 import { Kv } from "../support/golden/ts/kv/v1/kv_quorate.ts"
 import { type Slot, TwinSchema } from "../support/golden/ts/kv/v1/types_pb.ts"
 import {
@@ -23,7 +29,7 @@ const rest = { echo: idle, ready: idle }
 protocol({
   broadcast: ({ message, call, self, system, bodyBytesMax, forward }) => {
     is<typeof message, Message>(true)
-    is<typeof call, ClientCall>(true)
+    is<typeof call, IncomingCall>(true)
     is<typeof self, number>(true)
     is<typeof system, QuorumSystem>(true)
     is<typeof bodyBytesMax, number>(true)

@@ -19,7 +19,7 @@ import { exceedsStateLimit, formatStateFull } from "../../state/stateLimit.ts"
 import { isMadeOfTables } from "../../state/Table.ts"
 import { takePrefix } from "./batchPrefix.ts"
 import { getCodec } from "./codec.ts"
-import type { ClientCall } from "./context.ts"
+import type { IncomingCall } from "./context.ts"
 import { findUnknown, listFieldIds } from "./knownFields.ts"
 import type { Caller, OperationContext, StateMachine } from "./StateMachine.ts"
 import type { ReadOnly } from "./stateful.ts"
@@ -134,7 +134,7 @@ export const toQuery = ({ content }: Pick<Operation, "content">, call: CallerFie
   ...toCaller(call)
 })
 
-type CallerFields = Pick<ClientCall, "clientKey" | "isOperator">
+type CallerFields = Pick<IncomingCall, "clientKey" | "isOperator">
 /** Where links prove no key, an operator is nobody in particular. */
 const toCaller = ({ clientKey, isOperator }: CallerFields): Caller => ({
   clientKey,

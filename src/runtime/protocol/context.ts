@@ -156,7 +156,7 @@ export interface BaseContext
   readonly bodyBytesMax: number
 }
 /** A call at a node that its client called directly. */
-export interface ClientCall extends CallIdentity {
+export interface IncomingCall extends CallIdentity {
   /** The client has its answers to all calls of this session with a lower index. */
   readonly acknowledgedBelow: number
   /**
@@ -196,14 +196,14 @@ export interface PendingCalls<M> {
 export interface PendingCall<M> {
   /** 1, 2, 3 … in the order of arrival. A restart begins anew: `update` it, never `persist` it. */
   readonly number: number
-  readonly call: ClientCall
+  readonly call: IncomingCall
   readonly message: Input<M, KeyOf<M, "multiparty">>
   /** The request with its client's signature. Signed methods only. */
   readonly proof: SignedRequest
 }
 
 interface EntryContext extends BaseContext, Pick<Directives, "refuse" | "fail"> {
-  readonly call: ClientCall
+  readonly call: IncomingCall
   /** Texts that the client has sent with the call. */
   readonly metadata: Metadata
 }
@@ -297,7 +297,7 @@ export interface LanePhaseContext<M, K extends keyof M, Command>
   ) => Directive
 }
 /** Additions to the context of a phase in a protocol with `deliver`. */
-export interface HasDelivery<Message> {
+export interface HasDeliverDirective<Message> {
   /**
    * Delivers `message` to this node's application, in no particular order, and ends the instance:
    * the node sends nothing more in it, and a call without a reply gets an empty one. A lane either

@@ -7,7 +7,7 @@ import type { PhaseSpec } from "../../server/types/protocol.ts"
 import type {
   CallContext,
   CallPhaseContext,
-  HasDelivery,
+  HasDeliverDirective,
   LanePhaseContext,
   MessageContext,
   OneWayContext,
@@ -54,7 +54,7 @@ type DeliversOf<E> =
   E extends StateMachineInputs<any, infer D>
     ? [D] extends [never]
       ? unknown
-      : HasDelivery<D>
+      : HasDeliverDirective<D>
     : unknown
 
 type MessageRule<M, K extends keyof M, S, L extends string, E, A, P> = (
