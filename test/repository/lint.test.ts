@@ -58,6 +58,7 @@ describe("Biome", () => {
   it("reports imports that break the layering, and accepts imports of lower layers", () => {
     const allowed: ReadonlyArray<Sample> = [
       importFolder("src/replica", "src/server"),
+      importFolder("apps/paxos", "gen/paxos/v1"),
       ["src/base/*.ts", 'import "@noble/hashes/sha2.js"'],
       ["examples/bus/*.ts", 'import "quorate/server"']
     ]
@@ -69,11 +70,15 @@ describe("Biome", () => {
       ),
       ...inPureFolders('import "effect/Effect"', 'import("node:fs")', 'export * from "quorate"'),
       importFolder("apps/paxos", "src/server"),
+      importFolder("apps/paxos", "apps/pbft"),
+      importFolder("apps/pbft", "apps/hetpaxos"),
+      importFolder("apps/hetpaxos", "apps/paxos"),
       importFolder("tools/lib", "bench"),
       importFolder("tools/sim", "test/support"),
       importFolder("bench/harness", "test/support"),
       importFolder("examples/bus", "src/runtime"),
       importFolder("examples/bus", "apps/paxos"),
+      importFolder("examples/bus", "examples/raft"),
       ["examples/bus/*.ts", 'import "#internal/runtime"'],
       ["src/runtime/*.ts", 'import "node:http2"'],
       ["src/server/*.test.ts", 'import "../../apps/index.ts"'],
