@@ -23,7 +23,7 @@ export interface Durable {
   lastAccepted: number
   /** The number of the node's last pre-vote. */
   lastPreVote: number
-  /** How many times the node has restarted. See knownFields.ts. */
+  /** How many times the node has restarted. It announces its known fields after each restart. */
   restarts: number
 }
 
@@ -41,16 +41,18 @@ export interface Volatile {
   next: number
   /** The last call that this leader has proposed, and when. */
   proposed: { readonly lastCall: number; readonly atMs: number }
-  /** See lease.ts. */
+  /** The uptime at which this node last granted the leader a lease by accepting a proposal. */
   followedMs: number
   sent: Array<{ readonly slot: number; readonly uptimeMs: number }>
   /** The ballot that the last leader has promised to make room for this node; 0: it has not. */
   transferBallot: number
-  /** See idle.ts. */
+  /**
+   * The uptime at which this node last noted a call. An idle node checks for progress less often.
+   */
   lastActivityMs: number
   /**
-   * See election.ts. `isPreVoteRejected`: since that check, a node has refused this node's
-   * pre-vote.
+   * The result of the last progress check, which decides when the node starts an election.
+   * `isPreVoteRejected` is true if a peer has rejected this node's pre-vote since that check.
    */
   progress: {
     readonly applied: number
@@ -61,7 +63,7 @@ export interface Volatile {
   own: { readonly fields: ReadonlyArray<number> }
   /** The fields that other nodes lack. It has an entry only for nodes that lack some. */
   unknownFields: Map<NodeId, ReadonlySet<number>>
-  /** The slot of the last digest that the node has computed since it started. See divergence.ts. */
+  /** The slot of the last digest that the node has computed since it started. */
   digestSlot: number
   /** Whether another node's digest has differed, and no quorum has confirmed this node's since. */
   disputed: boolean

@@ -90,7 +90,7 @@ export interface GroupPort {
   readonly fetchVersions: () => Promise<ReadonlyMap<number, number>>
   /** Orders another instance to lead. */
   readonly transferLeadership: (replica: number) => Promise<void>
-  /** Runs a command, and throws if it takes too long. See `limited` in cpuLimit.ts. */
+  /** Runs a command, and throws `CpuLimitError` if it exceeds the CPU time limit. */
   readonly runWithCpuLimit: <A>(name: string, run: () => A, mayBeEndless: boolean) => A
   /** The time of the group, as far as this instance knows. */
   readonly now: () => number

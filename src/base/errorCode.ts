@@ -1,7 +1,6 @@
 /**
- * All error codes. `proto/quorate/v1/error.proto` has the same numbers. With `retry` the client
- * tries the call again until its deadline. Without it the code is the
- * node's final answer.
+ * All error codes, with the same numbers as the enum `quorate.v1.ErrorCode`. If `retry` is true,
+ * the client retries the call until its deadline. Otherwise the code is the node's final response.
  */
 export const ERROR_CODES = {
   /** The handler refused the request's content. */

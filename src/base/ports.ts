@@ -1,6 +1,6 @@
 /**
- * The ports of the pure code: clock, disk, cryptography and connections. src/runtime implements
- * them with Node, and src/testing simulates them.
+ * The ports through which pure code reaches the clock, the disk, cryptography and connections. The
+ * runtime and the Node.js adapters implement them, and the simulator replaces them.
  */
 import type { NodeId } from "./NodeId.ts"
 

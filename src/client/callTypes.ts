@@ -1,4 +1,4 @@
-/** Types of the client's call table (callTable.ts). */
+/** The types of the client's `CallTable`. */
 
 import type { ErrorCode, ExecutionStatus } from "../base/errorCode.ts"
 import type { NodeId } from "../base/NodeId.ts"

@@ -1,5 +1,5 @@
 /**
- * The sockets, files and thread pool that the layers of NodeGroup.ts use.
+ * The sockets, files and thread pool that the `NodeGroup` layers use.
  *
  * The simulator of `quorate/replicated` replaces these ports, so that it runs the same layers as a
  * real process. Any I/O that those layers perform for a replica must therefore go through a port.

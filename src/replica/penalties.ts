@@ -165,8 +165,8 @@ export class Penalties {
   }
 
   /**
-   * Counts a message that src/replica/duplicateFilter.ts has flagged. Beyond `duplicatesMax` the
-   * member is throttled. Each further duplicate is also a fault, because throttling alone cannot
+   * Counts a message that the `DuplicateFilter` has flagged. Beyond `duplicatesMax`, the member
+   * is throttled. Each further duplicate is also a fault, because throttling alone cannot
    * stop a member that reconnects for new credit, or that repeats messages which need no credit.
    *
    * @returns false if the node must drop the message

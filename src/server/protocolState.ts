@@ -11,7 +11,7 @@
  * - A volatile field changes only through `update`, and has its initial value after a restart.
  * - No field belongs to both parts, so handlers read both through one object.
  *
- * See docs/decisions/0053-volatile-state.md.
+ * See decision record 53, on volatile state.
  */
 import { type Fields, isFields, type WaitingRules } from "./waits.ts"
 

@@ -148,7 +148,7 @@ export class StateMachineRunner {
     return this.spec.size?.(this.state)
   }
 
-  /** The last call of the epoch has run, and nothing runs after it: src/server/stopSign.ts. */
+  /** Whether the stop sign, the epoch's last call, has been applied. Nothing runs after it. */
   get isStopped(): boolean {
     return this.stopSign !== undefined
   }
@@ -200,7 +200,7 @@ export class StateMachineRunner {
     }
   }
 
-  /** See src/server/fingerprint.ts. */
+  /** This object's part of the engine's fingerprint. See `computeFingerprint`. */
   get fingerprint(): ReadonlyArray<unknown> {
     const { lane, itemsDone, token, state, replyCache, decided, retained, proposed, reads } = this
     const ahead = this.tentative.map(({ index, batch }) => [index, batch])
@@ -489,7 +489,10 @@ export class StateMachineRunner {
     return this.latest
   }
 
-  /** See `stateful.ts`. It returns the same until the next tick, so a handler may ask twice. */
+  /**
+   * Implements `recentSnapshot` of the handler context. The result does not change until the next
+   * tick, so a handler may call it twice.
+   */
   recentSnapshot(least: number, atMs: number): Snapshot | undefined {
     if (this.preparing === undefined || this.preparing.snapshot.index < least) {
       const snapshot = this.snapshot()

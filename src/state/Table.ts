@@ -357,7 +357,7 @@ class Branch<Value> {
  */
 export class Page<Value> {
   readonly owner: object
-  /** Its entries as src/state/stateCodec.ts encodes them, in pieces; `undefined` after a change. */
+  /** The page's entries in their canonical encoding, in pieces; `undefined` after a change. */
   bytes: ReadonlyArray<Uint8Array> | undefined
   packed: PackedEntries | undefined
   /** The first key. */

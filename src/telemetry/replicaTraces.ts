@@ -1,6 +1,6 @@
 /**
- * The events of traced calls at one node, until each call ends here. src/runtime/telemetry/spans.ts
- * makes spans of them. An untraced message costs one comparison and one look into a small table.
+ * Records the events of each traced call at one node until the call ends there. The runtime then
+ * converts them to spans. An untraced message costs one comparison and one lookup in a small table.
  *
  * A request brings its trace context in a field of its own. The node's context goes on in the phase
  * messages of the call's instance, and in those of other lanes that the step of the request sends.

@@ -1,6 +1,6 @@
 /**
- * The bytes that signatures cover, and the signatures that a proof needs. docs/PROTOCOL.md 15 has
- * test vectors.
+ * The bytes that signatures cover, and the signatures that a proof needs. Section 15 of the wire
+ * format specification contains test vectors.
  */
 
 import { bytesEqual, concatBytes, encodeAscii, toBigEndian } from "../base/bytes.ts"

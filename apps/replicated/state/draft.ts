@@ -52,8 +52,8 @@ class Drafts extends Map<object, Draft> {
 const DRAFT = Symbol("draft")
 
 /**
- * A state in an object of its own. So a state with many entries is the part of an object, too: see
- * largeObject.ts.
+ * Wraps the state in an object, so that the state itself can be stored like any nested large
+ * object: as an earlier version plus the changes since then.
  */
 export interface Box<State> {
   readonly state: State

@@ -13,7 +13,7 @@ export const file_quorate_v1_error: GenFile = /*@__PURE__*/
   fileDesc("ChZxdW9yYXRlL3YxL2Vycm9yLnByb3RvEgpxdW9yYXRlLnYxKrQECglFcnJvckNvZGUSBgoCT0sQABIUChBJTlZBTElEX0FSR1VNRU5UEAESDQoJTk9UX0ZPVU5EEAISCwoHQUJPUlRFRBADEg8KC1VOQVZBSUxBQkxFEAQSDAoISU5URVJOQUwQBRIRCg1IQU5ETEVSX1RIUkVXEAYSGAoUQUxSRUFEWV9BQ0tOT1dMRURHRUQQBxITCg9TRVNTSU9OX0VYUElSRUQQCBIRCg1VTklNUExFTUVOVEVEEAkSDQoJTUFMRk9STUVEEAoSDQoJVE9PX0xBUkdFEAsSFQoRREVBRExJTkVfRVhDRUVERUQQDBIMCghDQU5DRUxFRBANEhMKD09VVENPTUVfVU5LTk9XThAOEhYKElJFU09VUkNFX0VYSEFVU1RFRBAUEg0KCVRPT19FQVJMWRAVEgwKCFJFRElSRUNUEBYSDwoLV0lORE9XX0ZVTEwQFxINCglOT1RfUkVBRFkQGBIPCgtXUk9OR19HUk9VUBAeEhcKE1VOU1VQUE9SVEVEX1ZFUlNJT04QHxITCg9VTkFVVEhFTlRJQ0FURUQQIBIQCgxMSU5LX09WRVJSVU4QIRIMCghSRVBMQUNFRBAiEg8KC1dST05HX1NUT1JFECMSFQoRSU5URUdSSVRZX0ZBSUxVUkUQJRIRCg1FUE9DSF9DTE9TSU5HEC0SDwoLRVBPQ0hfRU5ERUQQLhIOCgpFUE9DSF9HT05FEC8SEQoNQkFEX1NJR05BVFVSRRAyYgZwcm90bzM");
 
 /**
- * All error codes. docs/reference/errors.md has the reason and the remedy of each.
+ * All error codes. The error reference describes the cause of each code and how to fix it.
  *
  * @generated from enum quorate.v1.ErrorCode
  */
@@ -189,7 +189,7 @@ export const ErrorCode = {
 } as const;
 
 /**
- * All error codes. docs/reference/errors.md has the reason and the remedy of each.
+ * All error codes. The error reference describes the cause of each code and how to fix it.
  *
  * @generated from enum quorate.v1.ErrorCode
  */

@@ -43,7 +43,7 @@ export const PacketSchema: GenMessage<Packet> = /*@__PURE__*/
 /**
  * The unit in which a link sends. It holds messages of the handshake (hello, proof), or one of
  * open, goodbye and fragment, or envelopes, or nothing. Integers are at most 2^53 - 1.
- * docs/PROTOCOL.md has the rules.
+ * The wire format specification defines the rules.
  *
  * @generated from message quorate.v1.Frame
  */

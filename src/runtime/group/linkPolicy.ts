@@ -31,10 +31,10 @@ export const isMember = (keys: AccessConfig["keys"], hostKey: Uint8Array): boole
   [...keys.values()].some((key) => bytesEqual(key, hostKey))
 
 /**
- * Returns what a node knows of the client with this name: see src/server/sessions.ts. Members that
- * only crash may do all that operators may, for themselves: plain clients have no key, whoever
- * brings their calls.
- * @param own the key of the node itself
+ * Returns the key and operator status of the named client. In a crash group, members count as
+ * operators for their own calls, but not for the calls that they relay for anonymous clients, which
+ * have no key.
+ * @param own this node's key
  */
 export const getCaller = (
   { security, operators, keys, faults }: AccessConfig,

@@ -1,4 +1,4 @@
-/** Shorter ways to write the nodes of a group. parseGroup.ts checks the result. */
+/** Shorthand notations for a group's nodes. `parseGroup` validates the result. */
 import type { NodeId } from "../../base/NodeId.ts"
 
 /**

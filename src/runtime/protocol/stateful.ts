@@ -99,7 +99,7 @@ export interface StateMachine<M, L extends string, Cmd extends DescMessage, App,
   /**
    * Runs one command and returns the reply to its call. May change `state` in place. Must be
    * deterministic. A call runs once, also if it is decided at two indexes: the second time its
-   * client gets the same reply. A throw halts the node, unless it is an
+   * client gets the same reply. A throw halts the node, unless it is a
    * `StateMachine.OperationRejectedError`.
    *
    * May return an Effect instead. Effects run one at a time, each once its decision is durable;

@@ -7,8 +7,8 @@ import type {
 } from "../types/protocol.ts"
 
 /**
- * One function of a phase, and upon what it acts. While it returns `wait`, it runs again whenever
- * something that it has read has changed: see src/server/waits.ts.
+ * One function of a phase, and its trigger. If the function returns `wait`, `WaitingRules` runs it
+ * again whenever something that it read has changed.
  */
 export interface Rule {
   readonly upon: "each" | "agreed" | "heard"

@@ -9,8 +9,8 @@ import type {
 import type { Snapshot, SnapshotMetadata } from "./snapshot.ts"
 
 /**
- * Names a client's call across nodes. A message that carries a call to another node (a proposal)
- * holds one: see `quorate.v1.CallId` in proto/quorate/v1/call.proto.
+ * Identifies a client's call across nodes. A message that carries a call to another node, such as a
+ * proposal, includes it as a `quorate.v1.CallId`.
  */
 export interface CallId {
   /** The session's 22 bytes. */

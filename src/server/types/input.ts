@@ -17,7 +17,7 @@ export type Input =
       readonly kind: "started"
       readonly atMs: number
       readonly expiryWatermarkMs: number
-      /** The time by which sessions are opened (src/quorum/groupTime.ts). Default: `atMs`. */
+      /** The cluster time (`ClusterClock`), which dates new sessions. Defaults to `atMs`. */
       readonly groupMs?: number
     }
   | {

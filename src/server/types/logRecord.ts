@@ -1,4 +1,4 @@
-/** The log record of one step: all or nothing. src/replica/wal/recordCodec.ts makes bytes of it. */
+/** The WAL record of one engine step, which is written atomically. */
 import type { ErrorCode } from "../../base/errorCode.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { EpochStatus } from "../../wire/messages/epochState.ts"

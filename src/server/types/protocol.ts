@@ -1,6 +1,7 @@
 /**
- * A protocol as the engine takes it. `Service.protocol(...)` in src/runtime makes it of a
- * descriptor and an author's handlers. The engine knows no protobuf: the codecs are arguments.
+ * A protocol in the form that the engine runs. `Service.protocol(...)` builds it from a service
+ * descriptor and the author's handlers. The engine receives its codecs as arguments, so it does not
+ * depend on protobuf.
  */
 
 import type { NodeId } from "../../base/NodeId.ts"
@@ -355,7 +356,7 @@ export interface StateMachineOptions<
 export interface StateMachineSpec extends StateMachineOptions {
   /** The call that a command names in its field of type `quorate.v1.CallId`. */
   readonly getCall?: (command: any) => CallId | undefined
-  /** See src/runtime/protocol/stateful.ts. */
+  /** Executes one command. See `apply` of `Service.StateMachine`. */
   readonly apply: (state: any, command: any, context: ApplyContext) => unknown
 }
 export interface ApplyContext<Call = CallView> {

@@ -17,7 +17,7 @@ export class Snapshot implements Blob {
   /** Where each piece ends. */
   private readonly ends: Array<number> = []
 
-  /** @param parts see `captureState` in src/state/stateCodec.ts */
+  /** @param parts the result of `captureState` */
   constructor(index: number, parts: ReadonlyArray<CapturedPart>, lists: ManifestBuilder) {
     this.index = index
     this.parts = parts

@@ -5,7 +5,7 @@ import type { Checkers } from "./checkers.ts"
 import { findRealTimeViolation } from "./checkRealTime.ts"
 import { type CallKey, ReplyChecker } from "./checkResults.ts"
 
-/** Compares the nodes and clients of one class of src/testing/invariants/trust.ts. */
+/** Compares the nodes and clients of one `LearnerClass`. */
 export class AgreementChecker {
   readonly replies: ReplyChecker
   readonly decisions: DecisionChecker

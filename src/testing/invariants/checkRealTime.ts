@@ -1,6 +1,6 @@
 /**
  * Checks real time: a call that begins after another was answered must come after it in the lane.
- * With the sequential run of checkDecisions.ts this proves that the application is linearizable.
+ * With the sequential run of `DecisionChecker`, this proves that the application is linearizable.
  * Reads by the directive `read` have no place in a lane, and are not checked.
  */
 import type { LaneKey } from "../../wire/messages/laneKey.ts"

@@ -9,7 +9,7 @@ import type { MethodId } from "./message.ts"
  * - `announced`: the links of its members come up; clients are told to wait.
  * - `active`: it takes calls.
  * - `closing`: there is a next epoch. Clients are told so, and calls that they make here still run.
- *   With an application it ends by itself: see src/server/stopSign.ts.
+ *   With a state machine, the epoch ends when its last call (the stop sign) has been applied.
  * - `over`: calls that this node does not know are refused for good.
  */
 export const EPOCH_STATES = ["announced", "active", "closing", "over"] as const
@@ -45,7 +45,7 @@ export class EpochProgress {
   /** 1, 2, 3 … */
   readonly number: number
   state: EpochState
-  /** Protocols whose last call is open or has run: see src/server/stopSign.ts. */
+  /** The protocols whose stop sign, the epoch's last call, is pending or has been applied. */
   readonly stopSigns = new Set<MethodId>()
   /** The next page of the states that is encoded ahead of the end. */
   nextPage = 0

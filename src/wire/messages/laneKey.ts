@@ -65,9 +65,9 @@ export const decodeSession = (b: Uint8Array, at: number): LaneKey => {
 }
 
 /**
- * The session of the last call of an epoch: see src/server/stopSign.ts. It names the epoch that
- * follows. No client has such a session, and it never expires.
- * @param next the description of that epoch
+ * Returns the session of the stop sign, which is the last call of an epoch. The session identifies
+ * the next epoch, belongs to no client and never expires.
+ * @param next the description of the next epoch
  */
 export const makeStopSignSession = (next: Uint8Array): LaneKey =>
   makeSessionKey(EXPIRY_MS_MAX + 1, sha256(next).subarray(0, SESSION_BYTES - OPENED_BYTES))

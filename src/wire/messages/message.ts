@@ -1,6 +1,6 @@
 /**
- * The messages between nodes and clients, decoded. src/wire/envelope.ts makes bytes of them; their
- * numbers on the wire are in proto/quorate/v1/link.proto.
+ * The decoded messages that nodes and clients exchange. `encodeMessage` serializes each message as
+ * a `quorate.v1.Envelope`.
  */
 import type { ErrorCode } from "../../base/errorCode.ts"
 import type { NodeId } from "../../base/NodeId.ts"
@@ -150,7 +150,7 @@ export interface Request {
   readonly forged?: true
   /** In a traced call: see {@link PhaseMessage.trace}. */
   readonly trace?: Uint8Array | undefined
-  /** Encoded (src/base/metadata.ts). Absent: none. Neither signed nor logged. */
+  /** The output of `encodeMetadata`, if there is any metadata. It is neither signed nor logged. */
   readonly metadata?: Uint8Array | undefined
   /** Name for quotas of the plain client for which this node calls itself. No link carries it. */
   readonly caller?: string | undefined

@@ -3,7 +3,7 @@
  * what the seed decides about it, how it is told, and what it does to the run. A run plans its
  * faults before it begins, as plain data, so that a failing run can be repeated with fewer of them.
  *
- * Byzantine nodes are in src/testing/simulator/replica/byzantine.ts.
+ * The behaviors of Byzantine nodes are listed separately, in `ATTACKS`.
  */
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"

@@ -15,7 +15,7 @@
  * - The check does not change the events that precede it, and has its own random numbers.
  * - During the measurement, the crashed node and the faulty nodes stay within the fault budget.
  *
- * See docs/decisions/0054-bounded-recovery.md.
+ * See decision record 54, on bounded recovery.
  */
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
