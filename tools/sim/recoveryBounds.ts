@@ -13,8 +13,9 @@ export const RECOVERY_BOUNDS = {
   // One check notices the last progress. The first running node then waits for 6 checks, and for 2
   // more per node before it. The stable period lets a lagging node ask twice for what it lacks.
   paxos: { timeoutMs: 100, multiple: ({ faulty }) => 1 + 6 + 2 * faulty + 1, stableMs: 2_500 },
-  // One check notices the call, and a backup leaves the view 2 checks later. Each new primary gets
-  // twice as long. The backoff is reviewed every 8 checks, and is gone after two reviews.
+  // One check notices the call, and the backups suspect the primary 2 checks later. Each new
+  // primary gets twice as long. The backoff is reviewed every 8 checks, and is gone after two
+  // reviews.
   pbft: {
     timeoutMs: 250,
     multiple: ({ faulty }) => sum(faulty, (view) => 1 + 2 * 2 ** view) + 1,
