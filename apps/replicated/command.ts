@@ -47,7 +47,7 @@ export const hasSchema = (command: object): command is WithSchema => "schema" in
  * Returns the schema's output, or a promise of it if the schema is asynchronous.
  *
  * @throws InvalidInputError if the schema reports issues
- * @throws Refused if the schema ignores a field of the input
+ * @throws RejectedError if the schema ignores a field of the input
  */
 export const validate = ({ schema }: WithSchema, given: unknown): unknown => {
   const { input, unread } = trackReads(given)
@@ -82,7 +82,7 @@ const INPUT_BYTES_MAX = 1_000_000
 /**
  * Validates a caller's input, and returns it encoded but otherwise unchanged.
  *
- * @throws Refused if the input is invalid or too large
+ * @throws RejectedError if the input is invalid or too large
  * @throws NotSerializableError if the input is not plain data
  */
 export const checkInput = async (

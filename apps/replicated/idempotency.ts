@@ -79,7 +79,7 @@ const KEYED_PREFIX = "key:"
  * Returns the name that a call with an idempotency key has in the log. Retries have the same name,
  * and calls that reuse the key with a different input differ only in the digest.
  *
- * @throws Refused with status 400 if the key is invalid
+ * @throws RejectedError with status 400 if the key is invalid
  */
 export const makeKeyedCallId = (name: string, key: unknown, input: Uint8Array): string => {
   if (typeof key === "string" && key !== "" && key.length <= KEY_LENGTH_MAX && key.isWellFormed())
@@ -107,8 +107,8 @@ export interface PendingKey {
 /**
  * Checks that a keyed call, which has not been executed, may be executed now.
  *
- * @throws Refused with status 422 if its key belongs to a different input, or with status 503 if
- * the store is full
+ * @throws RejectedError with status 422 if its key belongs to a different input, or with status
+ * 503 if the store is full
  */
 export const checkKey = (
   store: KeyStore,

@@ -178,7 +178,7 @@ export class ServiceReplica<State> {
     return formatPosition(this.machine.lineage, this.machine.index)
   }
 
-  /** @throws Refused if the group has a newer state than this program knows */
+  /** @throws RejectedError if the group has a newer state than this program knows */
   get state(): State {
     const state = getState(this.machine)
     // Not each time: what looks like news would wake all who follow the state.

@@ -56,7 +56,7 @@ describe("the check of a replicated service", () => {
     assert.match(found, /Repeat it with \{ seed: \d+, runs: 1 \}$/)
   })
 
-  it("reports a command that throws an error other than Refused, in both modes", async () => {
+  it("reports a command that throws an error other than RejectedError, in both modes", async () => {
     const broken = replicated({
       name: "broken",
       state: () => ({ lists: {} as Record<string, Array<number>> }),

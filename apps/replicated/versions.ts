@@ -46,7 +46,7 @@ const unsupportedError = (problem: string): RejectedError =>
 export const findCommand = <State>({ commands }: Program<State>, name: string) =>
   Object.hasOwn(commands, name) ? commands[name] : undefined
 
-/** @throws Refused if this version has no such command, and the caller's has */
+/** @throws RejectedError if this version has no such command, and the caller's has */
 export const bindCommand = <State>(
   program: Program<State>,
   { name, input }: { readonly name: string; readonly input: unknown }
@@ -105,7 +105,7 @@ export const watchInput = (given: unknown, name: string) => {
   const { input, unread } = trackReads(given)
   return {
     input,
-    /** @throws Refused if the command has ignored a field */
+    /** @throws RejectedError if the command has ignored a field */
     check: () => {
       const field = unread()
       if (field !== undefined) throw unsupportedError(`has no "${field}" in the input of "${name}"`)
@@ -118,7 +118,7 @@ export interface TypedProgram<State, Commands> extends Omit<Program<State>, "com
   readonly commands: Commands
 }
 
-/** @throws Refused if the program is too old for the state */
+/** @throws RejectedError if the program is too old for the state */
 export const checkVersion = (
   { version }: { readonly version: number },
   machine: Machine<unknown>
@@ -130,7 +130,7 @@ export const checkVersion = (
 
 /**
  * Returns the state of the group as the program expects it. Nobody can write into it.
- * @throws Refused if the program is too old for it
+ * @throws RejectedError if the program is too old for it
  */
 export const getMigratedState = <State>(
   program: Program<State>,

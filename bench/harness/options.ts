@@ -70,7 +70,7 @@ const parse = (args: ReadonlyArray<string>) => {
 
 const BASELINES_COMMAND = "baselines"
 
-/** Returns a command for each row of a table, or only one. None: `--help`. @throws Usage */
+/** Returns a command for each row of a table, or only one. None: `--help`. @throws UsageError */
 export const readCommands = async (
   args: ReadonlyArray<string>
 ): Promise<ReadonlyArray<Command>> => {
@@ -80,7 +80,7 @@ export const readCommands = async (
   return commands.filter((command) => command !== undefined)
 }
 
-/** Returns `undefined` for `--help`. @throws Usage */
+/** Returns `undefined` for `--help`. @throws UsageError */
 export const readCommand = async (args: ReadonlyArray<string>): Promise<Command | undefined> => {
   const { values, positionals } = parse(args)
   if (values.help) return undefined
@@ -133,7 +133,7 @@ const expandLists = (values: Values): ReadonlyArray<Values> =>
     [values]
   )
 
-/** @throws Usage if the benchmark cannot run in the network that the options name */
+/** @throws UsageError if the benchmark cannot run in the network that the options name */
 const checkNetwork = (name: string, bench: Bench, values: Values, nodes: number): void => {
   const { virtual, hosts, sites, fault, profile } = values
   const refuse = (why: string): never => {

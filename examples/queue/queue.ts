@@ -32,7 +32,7 @@ const fail = ({ jobs }: State, id: string, error: string) => {
   return { status }
 }
 
-/** @throws Refused if the job has another worker by now, or is done */
+/** @throws RejectedError if the job has another worker by now, or is done */
 const checkLease = ({ jobs }: State, id: string, lease: number) => {
   const job = jobs.get(id)
   if (job?.status !== "leased" || job.lease !== lease)

@@ -146,8 +146,8 @@ const getProgram = <State>(program: Program<State>, version: number): Program<St
 /**
  * Executes a command. A command that throws also gets an entry, so that its retries fail alike.
  *
- * @throws Refused if the idempotency key is not admitted, if the state would be too large, or if
- * the command ignores a field from a caller with a newer version
+ * @throws RejectedError if the idempotency key is not admitted, if the state would be too large,
+ * or if the command ignores a field from a caller with a newer version
  */
 const executeCommand = <State>(
   program: Program<State>,

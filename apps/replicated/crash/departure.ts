@@ -117,7 +117,7 @@ export const canRejoinAfter = (error: unknown): boolean =>
  * Polls the peers of a restarting replica until the signal aborts. A peer that has already ended
  * the replica's epoch rejects its links, so the node itself detects that case.
  * @param current returns the newest configuration that the node knows to have taken effect
- * @throws Removed
+ * @throws RemovedError
  */
 export const watchForRemoval = async (
   member: Member,

@@ -50,7 +50,7 @@ export interface SizedState {
 /**
  * Returns the size of the state that `changes` produce.
  *
- * @throws Refused with status 507 if the changes grow the state beyond `stateBytesMax`
+ * @throws RejectedError with status 507 if the changes grow the state beyond `stateBytesMax`
  */
 export const checkNewSize = (
   before: SizedState,

@@ -144,7 +144,7 @@ const makeCorruptionError = (disk: Disk, name: string, offset: number, reason: s
     corruptAt: { segment: parseSegmentName(name)!, offset }
   })
 
-/** @throws Refused if the disk cannot read the file */
+/** @throws ScanError if the disk cannot read the file */
 const guardRead = <A>(disk: Disk, name: string, offset: number, read: () => A): A => {
   try {
     return read()

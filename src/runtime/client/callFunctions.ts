@@ -295,7 +295,7 @@ const findLoneSurrogate = (value: unknown, name = "the request"): string | undef
   return undefined
 }
 
-/** @throws Invalid */
+/** @throws InvalidCallError */
 const encodeCallMetadata = ({ metadata }: CallOptions = {}): Uint8Array | undefined => {
   if (metadata === undefined) return undefined
   const bytes = encodeMetadata(metadata)
@@ -313,7 +313,7 @@ const toOutcomeHooks = (
   onNodeFailure: (node, code, detail) => observe({ node, code, detail })
 })
 
-/** @throws Invalid */
+/** @throws InvalidCallError */
 const parseHedgeMs = ({ hedgeMs }: HedgedCallOptions = {}): number | undefined => {
   if (hedgeMs === undefined || hedgeMs >= 0) return hedgeMs
   throw new InvalidCallError(`hedgeMs is ${hedgeMs}: write milliseconds, 0 or more`)
@@ -346,7 +346,7 @@ class TargetResolver {
     return single
   }
 
-  /** @throws Invalid */
+  /** @throws InvalidCallError */
   resolve(to: CallOptions["to"]): ReadonlyArray<NodeId> {
     const system = this.current()
     // Another array with the same nodes means these nodes, also in the next epoch.
