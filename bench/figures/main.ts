@@ -14,10 +14,10 @@ import { basename, join, resolve } from "node:path"
 import { fileURLToPath } from "node:url"
 import { parseArgs, promisify } from "node:util"
 import { getMachineInfo } from "../harness/report.ts"
+import { BASELINE_ARGS, formatBaselines, toBaselinesCsv } from "./baselines.ts"
 import { readRows } from "./csv.ts"
 import { drawFigure, formatFigure, formatPredictionErrors, selectRuns } from "./figure.ts"
 import { FIGURES, type Figure, listNetworks, listXValues, PROTOCOLS, type XValue } from "./list.ts"
-import { BASELINE_ARGS, formatBaselines, toBaselinesCsv } from "./baselines.ts"
 import { formatLibraryTable, formatSizeTable } from "./size.ts"
 
 const PARTS = ["baselines", ...FIGURES.map(({ name }) => name), "size"]

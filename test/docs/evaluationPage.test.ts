@@ -2,6 +2,7 @@
 import { readdirSync, readFileSync } from "node:fs"
 import { join } from "node:path"
 import { expect, it } from "vitest"
+import { formatBaselines } from "../../bench/figures/baselines.ts"
 import { readRows } from "../../bench/figures/csv.ts"
 import {
   drawFigure,
@@ -10,7 +11,6 @@ import {
   selectRuns
 } from "../../bench/figures/figure.ts"
 import { FIGURES, listNetworks, listXValues, VIRTUAL } from "../../bench/figures/list.ts"
-import { formatBaselines } from "../../bench/figures/baselines.ts"
 import { ROOT } from "../repository/sources.ts"
 
 const read = (file: string): string => readFileSync(join(ROOT, "docs", file), "utf8")
