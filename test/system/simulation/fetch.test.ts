@@ -49,8 +49,8 @@ const count = (run: SimulationRun): void => {
 
 const pickAbsentNode = (seed: number): number => 2 + (seed % 2)
 /** A run in which one member is cut off from all others for most of the time. */
-const wild = (seed: number, decorate: ReplicaDecorator = {}): SimulationRun => {
-  const { behavior: _, ...group } = LARGE
+const wild = (seed: number, decorate: ReplicaDecorator = {}, base = LARGE): SimulationRun => {
+  const { behavior: _, ...group } = base
   const away = pickAbsentNode(seed)
   const script = (parts: ScriptContext): void => {
     parts.world.time.after(500, () => isolate(parts, away, 2_500))
@@ -137,9 +137,11 @@ describe("a state of several messages", () => {
       answer.kind === "ok" && String.fromCharCode(...answer.bytes.subarray(0, 7)) === "quorate"
     const fetch = (answer: RangeReply): RangeReply => (isList(answer) ? answer : changed(answer))
     const WRONG = /state: node \d installed/
-    // In some runs nobody fetches from that member, and in others another promise breaks first.
+    // Most runs fail for a different reason, such as a digest mismatch. A short run is more likely
+    // to reach the check of the installed state.
+    const short: Group = { ...LARGE, faults: "none", callsPerClient: 20 }
     for (let seed = 1; !WRONG.test(found) && seed <= 100; seed++) {
-      found = wild(seed, { fetch }).failure ?? ""
+      found = wild(seed, { fetch }, short).failure ?? ""
     }
     expect(found).toMatch(WRONG)
   })
