@@ -134,7 +134,7 @@ it.runIf(existsSync(SCRIPT))("is a prompt on a terminal, where Ctrl-C stops all"
   type("put a 1\r")
   await program.prints(/^ok\r$/m)
   type("help\r")
-  await program.prints(/^ +get +Prints/m)
+  await program.prints(/^ +get +Print the value/m)
   type("\u0003")
   const { code, stdout } = await program.ended
   assert.strictEqual(code, 130)
