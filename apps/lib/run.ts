@@ -43,7 +43,9 @@ export const runCli = <Name extends string, Input, Context, E>(
   }).pipe(
     toExitCode,
     // A successful command may have set its own exit code.
-    Effect.map((code) => void (process.exitCode ||= code)),
+    Effect.map((code) => {
+      if (code !== 0) process.exitCode = code
+    }),
     runMain
   )
 
