@@ -16,8 +16,8 @@ export const readText: typeof Files.readText = (path) => {
   throw new Error(`cannot read ${path} in the playground: pass the contents of the file instead`)
 }
 
-export const keptSeeds: typeof Files.loadSeeds = () => []
-export const keepSeed: typeof Files.saveSeed = () => {}
+export const loadSeeds: typeof Files.loadSeeds = () => []
+export const saveSeed: typeof Files.saveSeed = () => {}
 
 export const writePage: typeof Files.writePage = (_folder, name, page) => {
   captured.page = page
@@ -33,5 +33,5 @@ export const serve: typeof Server.serve = <R>(
     return ""
   })
 
-/** A browser tells no CPU time. */
-export const cpuMs = (): number => performance.now()
+/** A browser does not report CPU time. */
+export const getCpuMs = (): number => performance.now()
