@@ -82,7 +82,8 @@ export const indexBy = <Value>(
     if (before.size === 0) return sortAll(after)
     const next = keys.copy()
     for (const change of diffStates(before, after)) {
-      const [key] = ("gone" in change ? change.gone : "at" in change ? change.at : []) as [string]
+      const path = "delete" in change ? change.delete : "set" in change ? change.set : change.splice
+      const key = path[0] as string
       const [was, is] = [placeIn(before, key), placeIn(after, key)]
       if (was === is) continue
       if (was !== undefined) next.delete(was)
