@@ -18,7 +18,7 @@ const findViolation = async (
     const node = {
       index: answers.length,
       state,
-      changes: () => answers.map((answer, i) => ({ index: i + 1, command: "book", answer })),
+      changes: () => answers.map((result, i) => ({ index: i + 1, command: "book", result })),
       states: () => [state],
       whileLeader: async () => {}
     }
