@@ -14,7 +14,7 @@ import { isLeader, type On, type State, type When, WINDOW } from "./state.ts"
 
 /** How often a node looks for progress. */
 const TICK_MS = 100
-/** A node with this many idle ticks supports others who ask, unless an election has failed. */
+/** The number of ticks without progress after which a node grants pre-votes, before any backoff. */
 const LEADER_TIMEOUT_TICKS = 5
 /**
  * After this many a node asks the others, and again after as many. It is more than

@@ -1,4 +1,4 @@
-/** Lets clients change the members of the running store, one call a step: see kv/cli/members.ts. */
+/** Membership changes for a running store. A client makes one call for each step of a change. */
 import * as Effect from "effect/Effect"
 import type { GroupConfig } from "quorate"
 import type { Reconfigurator } from "quorate/server"

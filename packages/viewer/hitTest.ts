@@ -8,7 +8,7 @@ import type { EventIndex } from "./run.ts"
 export type Hit =
   /** A message or a sign. */
   | { readonly event: EventIndex }
-  /** The line of a node, and the last event there before the pointer. */
+  /** The pointer is on a node's timeline; `after` is that node's last event before the pointer. */
   | { readonly place: ParticipantId; readonly after: EventIndex }
 
 /** Longest distance, in pixels. */

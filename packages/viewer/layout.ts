@@ -7,7 +7,7 @@ import type { Call, EventIndex, Message, Run } from "./run.ts"
 export interface Filter {
   /** One call alone. */
   readonly call?: Call | undefined
-  /** Groups of messages that are left out: see {@link getMessageGroup}. */
+  /** The message groups that the diagram hides; see {@link getMessageGroup}. */
   readonly hidden: ReadonlySet<string>
 }
 

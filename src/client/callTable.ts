@@ -144,7 +144,7 @@ export class CallTable {
 
   /**
    * Starts a call and returns its id, or 0 after it has failed within `start`. Asserts that the
-   * targets are members and that the call is no phase.
+   * targets are members and that the method is not a phase.
    */
   start<R, A>(typed: CallSpec<R, A>): number {
     // The table never looks into replies and answers.

@@ -457,13 +457,14 @@ export class ReplicaCore {
   /** Returns the number of the last record that the output depends on. */
   private getRequiredRecord(output: Output): number {
     if (output.kind === "reply") return this.lastMustSync
-    const isForgettable =
+    const mayPrecedeSync =
       output.kind === "send" &&
       output.message.kind === "phase" &&
       this.sentBeforeSync.has(output.message.method)
     // The peer's stream skips replaced messages. If a crash undid the replacement after the peer
     // had received a later message, the skipped one would arrive out of order.
-    if (isForgettable) return this.lastReplacing > (this.wal?.durable ?? 0) ? this.lastReplacing : 0
+    if (mayPrecedeSync)
+      return this.lastReplacing > (this.wal?.durable ?? 0) ? this.lastReplacing : 0
     // `store` came first, so this covers the record of the same step, and all earlier ones.
     return this.wal?.appended ?? 0
   }

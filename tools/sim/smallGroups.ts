@@ -1,4 +1,4 @@
-/** Groups of which `npm run sim -- --model-check` tries every order of messages. */
+/** The small groups that `npm run sim -- --model-check` explores exhaustively. */
 import type * as Effect from "effect/Effect"
 import { StateMachine } from "quorate"
 import { linearizable, ModelChecker, Models, operation, type Verdict } from "quorate/testing"

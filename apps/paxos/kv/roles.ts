@@ -144,7 +144,7 @@ const covers = (role: ReadOnly<Role>, { write, from, to }: KeySpan): boolean => 
 
 // ---------------------------------------------------------------- changes
 
-/** Returns the rules after the operations of an operator. */
+/** Applies an operator's role changes and returns the resulting access rules. */
 export const applyRoleChanges = (
   rules: AccessRules | undefined,
   operations: ReadonlyArray<Operation>,

@@ -1,6 +1,6 @@
 /**
- * The commands of a group some of whose instances may lie. Nobody can believe what one of them says
- * a command has changed, so each runs all commands itself, in the order on which they agree.
+ * Command execution in Byzantine mode. A replica cannot trust the changes that another replica
+ * reports, so each replica executes every command itself, in the agreed order.
  */
 import {
   CommandRequestSchema,

@@ -56,7 +56,7 @@ interface EpochsFile {
   readonly recovered?: { readonly index: number; readonly digests: ReadonlyArray<string> }
 }
 
-/** The group has lost members, and went on without them: see src/replica/recovery.ts. */
+/** The point at which disaster recovery restarted the group without its lost members. */
 export interface RecoveryPoint {
   /** The last index that the group had run, as far as it knew. */
   readonly index: number
@@ -147,7 +147,10 @@ export class EpochStore {
     this.disk.removeDirectory!(discarded, done)
   }
 
-  /** Lists an epoch as running, before its node sends anything. @throws Error, as `getDisk` */
+  /**
+   * Records an epoch as running. Call this method before the node sends messages in that epoch.
+   * @throws Error under the same conditions as `getDisk`
+   */
   add(plan: GroupPlan): void {
     const { live, canceled } = this.without(plan)
     this.write({

@@ -34,7 +34,7 @@ export class WalChecker {
   private durableRecords: Array<WrittenRecord> = []
   /** Records since the last restart that are not known to be durable. */
   private pending: Array<WrittenRecord> = []
-  /** The checkpoint under way, and the number of records in `kept` and `pending` that it covers. */
+  /** The checkpoint in progress, and how many records of `kept` and `pending` it covers. */
   private pendingCheckpoint:
     | { readonly written: WrittenRecord; readonly covers: number }
     | undefined

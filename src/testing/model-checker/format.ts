@@ -14,7 +14,7 @@ import type { Identities } from "./identities.ts"
 import type { Choice } from "./search.ts"
 import { formatProcess } from "./stateSpace.ts"
 
-/** Of longer values, such as digests, a text has the first bytes. */
+/** Longer values, such as digests, are truncated to this many bytes when they are printed. */
 const BYTES_MAX = 16
 const BYTES_SHOWN = 4
 

@@ -49,7 +49,7 @@ const submitRoleChanges = (...operations: ReadonlyArray<OperationInit>) =>
   )
 
 /**
- * The group file lists the operators. So the group goes on with another file, and the same members.
+ * The group file lists the operators, so a change starts a new epoch with the same members.
  * @returns false if the client is an operator already, or is none
  */
 const changeOperators = Effect.fnUntraced(function* ({ client, prefix }: RoleArgs, adds: boolean) {

@@ -160,7 +160,7 @@ export class SimReplica {
     this.crash()
     this.storage?.wipe()
   }
-  /** Orders a new log on the empty disk. */
+  /** Makes the next start create a new WAL on the empty disk. */
   initDisk(): void {
     this.storage?.init()
   }

@@ -61,7 +61,7 @@ export class SimStorage {
     }
   }
 
-  /** Orders a new log on the empty disk, although the node has sent messages. */
+  /** Makes the next start create a new WAL, even if the node has already sent messages. */
   init(): void {
     this.isNew = true
   }
