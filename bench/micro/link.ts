@@ -4,7 +4,7 @@
  */
 import { Effect } from "effect"
 import { LIMITS } from "../../src/base/limits.ts"
-import type { Channel, ChannelPort } from "../../src/link/link.ts"
+import type { Channel, ChannelPort } from "../../src/link/channel.ts"
 import { LinkPool, type LinkPoolOptions } from "../../src/link/linkPool.ts"
 import { makeAcceptorHandshake, makeDialerHandshake } from "../../src/link/security/handshake.ts"
 import { makeConnectTransport } from "../../src/platform-node/http2/connectTransport.ts"

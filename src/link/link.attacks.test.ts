@@ -15,7 +15,7 @@ import type { Packet } from "../base/ports.ts"
 import { Prng } from "../base/prng.ts"
 import { encodeFrame } from "../wire/frame.ts"
 import type { SecurityLevel } from "../wire/linkHello.ts"
-import { isPeerViolation } from "./link.ts"
+import { isPeerViolation } from "./channel.ts"
 
 /** Returns two members on an open, authenticated link. The first member is the dialer. */
 const authenticatedPair = (security: SecurityLevel): [TestLink, TestLink] =>

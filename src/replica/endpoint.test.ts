@@ -51,7 +51,7 @@ const start = (limits = LIMITS) => {
 it("ReplicaEndpoint does not count routes without a link toward clientLinksMax", () => {
   const node = start({ ...LIMITS, clientLinksMax: 2 })
   for (let call = 0; call < 5; call++) node.openRoute({ send: () => {} })
-  const channel = { ours: node.makeHello(), session: undefined }
+  const channel = { localHello: node.makeHello(), session: undefined }
   expect(node.makePort().check(makeHello(0), channel as never)).toBeUndefined()
 })
 
@@ -60,7 +60,7 @@ it("ReplicaEndpoint becomes ready only after peers have had time to report their
   const node = makeEndpoint(() => nowMs, { system: makeQuorumSystem([1, 2, 3], "crash") })
   node.boot()
   node.drain()
-  const channel = { ours: node.makeHello(), session: undefined, send: () => {} }
+  const channel = { localHello: node.makeHello(), session: undefined, send: () => {} }
   node.makePort().onOpen(channel as never, makeHello(2))
   expect(node.isReady).toBe(false)
   nowMs += 1_500
@@ -71,7 +71,7 @@ it("ReplicaEndpoint raises its expiry watermark if it started alone with a slow 
   let nowMs = NOW_MS
   const node = makeEndpoint(() => nowMs, { system: makeQuorumSystem([1, 2, 3], "crash") })
   const connect = (peer: number, aheadMs: number): number => {
-    const channel = { ours: node.makeHello(), session: undefined, send: () => {} }
+    const channel = { localHello: node.makeHello(), session: undefined, send: () => {} }
     node.makePort().onOpen(channel as never, { ...makeHello(peer), clockMs: nowMs + aheadMs })
     node.drain()
     return node.makeHello().expiryWatermarkMs - NOW_MS - LIMITS.sessionAheadMsMax
@@ -96,7 +96,7 @@ it("ReplicaEndpoint redirects clients to the next epoch if an ended epoch has no
   })
   node.boot()
   const checkClientHello = () => {
-    const channel = { ours: node.makeHello(), session: undefined }
+    const channel = { localHello: node.makeHello(), session: undefined }
     return node.makePort().check(makeHello(0), channel as never)
   }
   // The other members may still connect, in which case the node can answer old calls.
@@ -113,14 +113,14 @@ describe("session ownership", () => {
     const scope = { digest, epoch: 0 }
     const key = new ClientKey({ scope, publicKey, signer: undefined, random, members: 1 })
     const replies: Array<Reply> = []
-    const theirs = { ...makeHello(0), clientKey: publicKey }
+    const peerHello = { ...makeHello(0), clientKey: publicKey }
     const channel = {
-      theirs,
-      session: { version: theirs.version, security: "encrypted", auth: { peerKey: publicKey } },
+      peerHello,
+      session: { version: peerHello.version, security: "encrypted", auth: { peerKey: publicKey } },
       send: (reply: Reply) => replies.push(reply),
       release: () => {}
     } as never
-    node.makePort().onOpen(channel, theirs)
+    node.makePort().onOpen(channel, peerHello)
     const send = (message: Request | Cancel): string | undefined => {
       node.makePort().receive(channel, message)
       node.drain()

@@ -19,8 +19,8 @@ import type { NodeId } from "../base/NodeId.ts"
 import { RankSet } from "../base/rankSet.ts"
 import { runToEnd } from "../base/runToEnd.ts"
 import { sha256 } from "../base/sha256.ts"
+import { type Channel, type ChannelPort, isPeerViolation, type LinkEnd } from "../link/channel.ts"
 import { checkHello, checkNodeId, checkRollback, checkStoreId } from "../link/checkHello.ts"
-import { type Channel, type ChannelPort, isPeerViolation, type LinkEnd } from "../link/link.ts"
 import type { LinkSession } from "../link/security/handshake.ts"
 import { ClusterClock } from "../quorum/clusterClock.ts"
 import type { Engine } from "../server/engine.ts"
@@ -64,7 +64,7 @@ const STARTING: Goodbye = {
 /** The part of a {@link Channel} that a node uses. */
 export type EndpointChannel = Pick<
   Channel,
-  "id" | "client" | "ours" | "theirs" | "remote" | "session" | "send" | "release" | "close"
+  "id" | "client" | "localHello" | "peerHello" | "remote" | "session" | "send" | "release" | "close"
 >
 
 export interface EndpointPorts
@@ -89,7 +89,7 @@ export interface EndpointOptions<C extends EndpointChannel>
    * Returns a goodbye unless the link authenticates the identity that the hello claims. If this is
    * absent, links are treated as unauthenticated.
    */
-  readonly checkLink?: (theirs: Hello, channel: C) => Goodbye | undefined
+  readonly checkLink?: (peerHello: Hello, channel: C) => Goodbye | undefined
   readonly ports: EndpointPorts
   /** Lets the simulator intercept the core's ports. */
   readonly makeCore?: ((options: ReplicaCoreOptions) => ReplicaCore) | undefined
@@ -341,14 +341,14 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
         fetchToken: ports.randomBytes(FETCH_TOKEN_BYTES)
       }),
       check: (peerHello, channel) =>
-        checkHello(channel.ours, peerHello) ??
+        checkHello(channel.localHello, peerHello) ??
         checkLink?.(peerHello, channel) ??
         this.check(peerHello, dialed),
       onOpen: (channel, peerHello) => this.handleOpened(channel, peerHello),
       receive: (channel, message) => this.receive(channel, message),
       onClose: (channel, end) => {
         this.handleClosed(channel, end)
-        const member = dialed?.node ?? channel.theirs?.node
+        const member = dialed?.node ?? channel.peerHello?.node
         const { goodbye } = end
         if (end.by === "peer" && goodbye?.code === "epoch_gone" && member)
           this.handleEpochEnded(member, goodbye)
@@ -483,13 +483,13 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
    * Checks that a session belongs to the client's key. Otherwise, an attacker who learned a session
    * ID could use the session first, and a restarted node would take the attacker for its owner.
    */
-  private ownsSession({ session: link, theirs }: C, message: Request | Cancel): boolean {
+  private ownsSession({ session: link, peerHello }: C, message: Request | Cancel): boolean {
     if (!this.isAuthenticated(link)) return true
     const nonce = (message.kind === "request" && message.proof?.nonce) || message.nonce
     return this.sessions.ownsSession(
       this.scope,
       message.session,
-      theirs!.clientKey,
+      peerHello!.clientKey,
       nonce ?? NO_BYTES
     )
   }

@@ -105,7 +105,7 @@ export const makeRecordingPort = (node: NodeId, events: Array<string>): PortFact
       events.push(String((message as { readonly sequence: number }).sequence))
     },
     onClose: (channel) => {
-      const peer = channel.theirs?.node ?? 0
+      const peer = channel.peerHello?.node ?? 0
       if (open.get(peer) !== channel) return
       open.delete(peer)
       events.push(`close ${peer}`)

@@ -5,7 +5,7 @@
 import { LIMITS, type Limits } from "../../src/base/limits.ts"
 import type { Connection, ConnectionEvents, UnaryEndpoints } from "../../src/base/ports.ts"
 import type { Prng } from "../../src/base/prng.ts"
-import type { Channel } from "../../src/link/link.ts"
+import type { Channel } from "../../src/link/channel.ts"
 import { LinkPool, type PersistentChannel, REPLACED } from "../../src/link/linkPool.ts"
 import type { Handshake } from "../../src/link/security/handshake.ts"
 import type { LinkCall } from "../../src/link/unary/unaryHeaders.ts"

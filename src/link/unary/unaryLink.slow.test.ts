@@ -9,7 +9,7 @@ import { LIMITS } from "../../base/limits.ts"
 import { Prng } from "../../base/prng.ts"
 import type { SecurityLevel } from "../../wire/linkHello.ts"
 import { getMethodId, type Message } from "../../wire/messages/message.ts"
-import type { Channel } from "../link.ts"
+import type { Channel } from "../channel.ts"
 import type { LinkCall } from "./unaryHeaders.ts"
 
 const method = getMethodId(PHASE)

@@ -1,5 +1,5 @@
 /** Implements `ClientChannel`, a client's channel to one node, on top of a link. */
-import type { Channel } from "../../link/link.ts"
+import type { Channel } from "../../link/channel.ts"
 import type { PersistentChannelPort } from "../../link/linkPool.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import type { ClientMessage, Message, Reply } from "../../wire/messages/message.ts"

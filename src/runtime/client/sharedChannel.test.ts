@@ -1,8 +1,8 @@
 import { expect, it } from "vitest"
 import { LIMITS } from "../../../src/base/limits.ts"
-import type { Channel } from "../../../src/link/link.ts"
 import type { PersistentChannelPort } from "../../../src/link/linkPool.ts"
 import { makeSiblingOpener } from "../../../src/runtime/client/sharedChannel.ts"
+import type { Channel } from "../../link/channel.ts"
 
 it("makeSiblingOpener reopens a previously open channel without backoff", () => {
   let nowMs = 0

@@ -1,6 +1,6 @@
 /** Lets a node call its peers as a client over the links that it already has with them. */
 import type { Clock } from "../../base/ports.ts"
-import type { Channel } from "../../link/link.ts"
+import type { Channel } from "../../link/channel.ts"
 import type { PersistentChannelPort } from "../../link/linkPool.ts"
 import { Backoff, type BackoffOptions } from "../../link/linkPool.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"

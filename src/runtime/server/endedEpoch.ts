@@ -1,8 +1,8 @@
 /** Rejects channels for an ended epoch with `epoch_gone`, and redirects them to its successor. */
 import { bytesEqual, NO_BYTES } from "../../base/bytes.ts"
 import type { NodeId } from "../../base/NodeId.ts"
+import type { ChannelPort } from "../../link/channel.ts"
 import { checkHello } from "../../link/checkHello.ts"
-import type { ChannelPort } from "../../link/link.ts"
 import {
   type Hello,
   INCARNATION_BYTES,

@@ -9,7 +9,7 @@
 import { assert } from "../../base/assert.ts"
 import type { Limits } from "../../base/limits.ts"
 import type { Connection, ConnectionEvents, Signer, UnaryEndpoints } from "../../base/ports.ts"
-import type { LinkEnd } from "../../link/link.ts"
+import type { LinkEnd } from "../../link/channel.ts"
 import { isGraceful, LinkPool } from "../../link/linkPool.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import type { Group } from "../group/Group.ts"

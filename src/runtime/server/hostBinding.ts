@@ -4,7 +4,7 @@
  */
 import * as Effect from "effect/Effect"
 import type { NodeId } from "../../base/NodeId.ts"
-import type { Channel } from "../../link/link.ts"
+import type { Channel } from "../../link/channel.ts"
 import type { PersistentChannelPort } from "../../link/linkPool.ts"
 import { type DialTarget, shouldDial } from "../../replica/dialOrder.ts"
 import {

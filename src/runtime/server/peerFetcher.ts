@@ -8,7 +8,7 @@
  */
 import { timingSafeEqual } from "../../base/bytes.ts"
 import type { NodeId } from "../../base/NodeId.ts"
-import type { Channel } from "../../link/link.ts"
+import type { Channel } from "../../link/channel.ts"
 import type { ReplicaEndpoint } from "../../replica/endpoint.ts"
 import type { FetchResult, PeerFetch } from "../../replica/transfer/download.ts"
 import {
@@ -39,7 +39,7 @@ export class PeerFetcher {
     const { group, self } = this.options
     const onResult = (id: number, result: FetchResult): void =>
       this.getNode().core.transfer.handleResult(id, result)
-    const credential = this.getCredential(peer, "theirs")
+    const credential = this.getCredential(peer, "peerHello")
     // The core is not reentrant, so report the failure asynchronously.
     if (credential === undefined) return void setImmediate(onResult, id, UNREACHABLE)
     const call = { groupDigest: group.digest, node: self, token: credential.token, ...range }
@@ -52,7 +52,7 @@ export class PeerFetcher {
   }
 
   readonly serve = ({ node, token, ...range }: FetchCall): RangeReply | Goodbye => {
-    const credential = this.getCredential(node, "ours")
+    const credential = this.getCredential(node, "localHello")
     if (credential === undefined || !timingSafeEqual(credential.token, token))
       return { code: "unauthenticated", detail: `invalid state transfer token for node ${node}` }
     const reply = this.getNode().core.transfer.serve(node, range)
@@ -65,11 +65,14 @@ export class PeerFetcher {
     for (const channel of this.channels.values()) channel.close()
   }
 
-  /** @param host the side that serves the request, whose hello contains the token */
-  private getCredential(member: NodeId, host: "ours" | "theirs"): FetchCredential | undefined {
+  /** @param hello the hello of the side that serves the request, which contains the token */
+  private getCredential(
+    member: NodeId,
+    hello: "localHello" | "peerHello"
+  ): FetchCredential | undefined {
     const { transport } = this.options
     const link = this.getNode().channelTo(member)
-    const token = link?.[host]?.fetchToken
+    const token = link?.[hello]?.fetchToken
     if (token === undefined) return undefined
     const auth = link!.session?.auth
     return auth

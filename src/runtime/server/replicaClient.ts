@@ -4,7 +4,7 @@
  */
 import type { NodeId } from "../../base/NodeId.ts"
 import type { CallPort, CallSpec } from "../../client/callTypes.ts"
-import type { Channel } from "../../link/link.ts"
+import type { Channel } from "../../link/channel.ts"
 import type { ReplicaEndpoint } from "../../replica/endpoint.ts"
 import type { ANONYMOUS_CLIENTS, LOCAL_CLIENT } from "../../server/sessions.ts"
 import type { ClientMessage } from "../../wire/messages/message.ts"

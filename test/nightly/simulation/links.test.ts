@@ -13,14 +13,11 @@ import {
 import { recordMarks } from "../../../src/base/coverageMark.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
 import type { Cipher } from "../../../src/base/ports.ts"
-import {
-  Channel,
-  KeepAlive,
-  LinkCore,
-  LinkDriver,
-  Reassembler,
-  SendQueue
-} from "../../../src/link/link.ts"
+import { Channel } from "../../../src/link/channel.ts"
+import { KeepAlive } from "../../../src/link/keepAlive.ts"
+import { LinkCore, LinkDriver } from "../../../src/link/link.ts"
+import { Reassembler } from "../../../src/link/reassembler.ts"
+import { SendQueue } from "../../../src/link/sendQueue.ts"
 import { SimCrypto } from "../../../src/testing/simulator/network/simCrypto.ts"
 import type { SimLinks } from "../../../src/testing/simulator/network/simLinks.ts"
 import { decodeFrame } from "../../../src/wire/frame.ts"

@@ -5,7 +5,7 @@
 import type { Limits } from "../../../base/limits.ts"
 import type { Connection, ConnectionEvents, Signer } from "../../../base/ports.ts"
 import type { Prng } from "../../../base/prng.ts"
-import type { Channel, ChannelPort } from "../../../link/link.ts"
+import type { Channel, ChannelPort } from "../../../link/channel.ts"
 import { LinkPool } from "../../../link/linkPool.ts"
 import {
   type Handshake,

@@ -4,7 +4,7 @@
  * test (guarantee P14).
  */
 import type { Prng } from "../../../base/prng.ts"
-import type { Channel, ChannelPort } from "../../../link/link.ts"
+import type { Channel, ChannelPort } from "../../../link/channel.ts"
 import type { Message } from "../../../wire/messages/message.ts"
 import { makeHello } from "./endpoints.ts"
 import type { LinkHost, LinkWorld } from "./linkHost.ts"

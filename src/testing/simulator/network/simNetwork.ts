@@ -10,7 +10,7 @@
 import { assert } from "../../../base/assert.ts"
 import { Fifo } from "../../../base/fifo.ts"
 import type { Prng } from "../../../base/prng.ts"
-import { type ChannelPort, formatGoodbye, type LinkEnd } from "../../../link/link.ts"
+import { type ChannelPort, formatGoodbye, type LinkEnd } from "../../../link/channel.ts"
 import type { EndpointChannel } from "../../../replica/endpoint.ts"
 import type { Hello } from "../../../wire/channelHello.ts"
 import { decodeMessage, encodeMessage } from "../../../wire/envelope.ts"
@@ -121,7 +121,7 @@ interface Pair {
 class SimChannel implements EndpointChannel {
   id = 0
   client = ""
-  theirs: Hello | undefined
+  peerHello: Hello | undefined
   readonly session = undefined
   readonly pair: Pair
   readonly side: 0 | 1
@@ -137,7 +137,7 @@ class SimChannel implements EndpointChannel {
   readonly waiting = new Fifo<Uint8Array>()
   readonly path: WanPath | undefined
   private readonly network: SimNetwork
-  private localHello: Hello | undefined
+  private cachedHello: Hello | undefined
 
   constructor(network: SimNetwork, pair: Pair, side: 0 | 1, port: SimPort) {
     this.network = network
@@ -146,8 +146,8 @@ class SimChannel implements EndpointChannel {
     this.side = side
     this.port = port
   }
-  get ours(): Hello {
-    return (this.localHello ??= this.port.hello(this.theirs))
+  get localHello(): Hello {
+    return (this.cachedHello ??= this.port.hello(this.peerHello))
   }
   get remote(): string {
     return String(this.pair.ends[1 - this.side])
@@ -339,7 +339,7 @@ export class SimNetwork implements Network {
   }
 
   private arrive(end: SimChannel, bytes: Uint8Array): void {
-    if (end.closed || end.theirs === undefined) this.lost++
+    if (end.closed || end.peerHello === undefined) this.lost++
     else if (end.unreleased >= CREDIT_BYTES || end.waiting.length > 0) end.waiting.push(bytes)
     else this.deliver(end, bytes)
   }
@@ -381,10 +381,10 @@ export class SimNetwork implements Network {
     dialerEnd.other = acceptorEnd
     acceptorEnd.other = dialerEnd
     pair.current = dialerEnd
-    const hello = dialerEnd.ours
+    const hello = dialerEnd.localHello
     this.transmit(dialerEnd, () => {
       if (!this.acceptHello(acceptorEnd, hello)) return
-      const answer = acceptorEnd.ours
+      const answer = acceptorEnd.localHello
       this.transmit(acceptorEnd, () => {
         if (this.acceptHello(dialerEnd, answer)) this.open(dialerEnd, answer)
       })
@@ -394,7 +394,7 @@ export class SimNetwork implements Network {
 
   private acceptHello(end: SimChannel, peerHello: Hello): boolean {
     if (end.closed || end.pair.current !== getDialerEnd(end)) return false
-    end.theirs = peerHello
+    end.peerHello = peerHello
     const refusal = end.port.check(peerHello, end)
     if (refusal !== undefined) this.close(end, refusal)
     return refusal === undefined

@@ -11,7 +11,7 @@
 import * as Context from "effect/Context"
 import { idleTickMs } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
-import type { ChannelPort, LinkEnd } from "../../../link/link.ts"
+import type { ChannelPort, LinkEnd } from "../../../link/channel.ts"
 import { isGraceful } from "../../../link/linkPool.ts"
 import {
   type EndpointChannel,
@@ -417,7 +417,7 @@ export class SimReplica {
         this.reportWatermark()
       },
       receive: (channel, message) => {
-        const { node } = channel.theirs!
+        const { node } = channel.peerHello!
         if (adversary !== undefined && message.kind === "phase" && message.sequence > 0) {
           adversary.observe(message)
           signs?.observe(this.node, node, message)
@@ -440,11 +440,12 @@ export class SimReplica {
   }
 
   /** Checks that a correct node never rejects or disconnects a correct member. */
-  private checkEnd({ theirs }: EndpointChannel, { scope, by, goodbye, text }: LinkEnd): void {
+  private checkEnd({ peerHello }: EndpointChannel, { scope, by, goodbye, text }: LinkEnd): void {
     const { world, checkers } = this.options
-    if (scope === "link" || by === "peer" || goodbye === undefined || theirs === undefined) return
+    if (scope === "link" || by === "peer" || goodbye === undefined || peerHello === undefined)
+      return
     if (isGraceful(goodbye) || goodbye.code === "link_overrun") return
-    const peer = getEndpoint(theirs)
+    const peer = getEndpoint(peerHello)
     world.record(`refused: ${goodbye.code}`, this.node, peer)
     if (!checkers.isCorrect(this.node) || !checkers.isCorrect(peer)) return
     if (this.restoreNewestDisk !== undefined) return

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest"
 import { Prng } from "../base/prng.ts"
-import { Reassembler } from "./link.ts"
+import { Reassembler } from "./reassembler.ts"
 
 describe("Reassembler", () => {
   it("reassembles an envelope from fragments of any size", () => {

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest"
 import { LIMITS } from "../base/limits.ts"
-import { KeepAlive } from "./link.ts"
+import { KeepAlive } from "./keepAlive.ts"
 
 const { keepAliveMs, silenceMsMax, tickMs } = LIMITS
 
