@@ -14,7 +14,7 @@ const SLOW = "{apps,bench,packages,src,tools}/**/*.slow.test.ts"
 const INTEGRATION = ["{examples,test}/**/*.test.ts", SLOW]
 const SYSTEM = "test/system/**/*.test.ts"
 const NIGHTLY = "test/nightly/**/*.test.ts"
-const BUNDLE_PROGRAMS = "test/support/programs.setup.ts"
+const BUNDLE_PROGRAMS = "test/support/processes/bundlePrograms.setup.ts"
 const NOT_SOURCES = ["**/node_modules/**", "packages/*/dist/**"]
 
 /** The suites from the slowest files to the fastest. */

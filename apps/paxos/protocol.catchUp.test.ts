@@ -1,6 +1,10 @@
 /** A lagging node catches up by receiving the missing slots or by state transfer. */
 import { describe, expect, it } from "vitest"
-import { ELECTION_TIMEOUT_MS, PaxosGroup, RETAINED_SLOTS } from "../../test/support/paxosGroup.ts"
+import {
+  ELECTION_TIMEOUT_MS,
+  PaxosGroup,
+  RETAINED_SLOTS
+} from "../../test/support/stepped/paxosGroup.ts"
 
 describe("a lagging Paxos node", () => {
   it("receives the missing slots from its peers without a state transfer", () => {

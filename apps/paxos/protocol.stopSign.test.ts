@@ -1,7 +1,7 @@
 /** The members of a closing epoch end it by deciding a stop sign. */
 import { expect, it } from "vitest"
 import { StateMachineRunner } from "../../src/server/stateMachine.ts"
-import { PaxosGroup } from "../../test/support/paxosGroup.ts"
+import { PaxosGroup } from "../../test/support/stepped/paxosGroup.ts"
 
 const NEXT = Uint8Array.of(2)
 const close = (group: PaxosGroup, id: number): void =>

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest"
-import { awaitStatus, MemoryGroup, MODES } from "../../test/support/memoryGroup.ts"
+import { awaitStatus, MemoryGroup, MODES } from "../../test/support/harnesses/fakeConsensus.ts"
 import { RejectedError, replicated } from "./index.ts"
 
 const TTL_MS = 60_000

@@ -6,7 +6,7 @@ import { CommandRequestSchema, EntriesSchema } from "../../gen/replicated/v1/rep
 import { NO_BYTES } from "../../src/base/bytes.ts"
 import { CallError } from "../../src/client/effect/CallError.ts"
 import { encodeState } from "../../src/state/stateCodec.ts"
-import { awaitStatus, MemoryGroup, MODES } from "../../test/support/memoryGroup.ts"
+import { awaitStatus, MemoryGroup, MODES } from "../../test/support/harnesses/fakeConsensus.ts"
 import { describeCaller, makePreflight } from "./byzantine/admission.ts"
 import { executeByzantine } from "./byzantine/execute.ts"
 import { checkInput } from "./command.ts"

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest"
-import { MemoryGroup, MODES } from "../../test/support/memoryGroup.ts"
+import { MemoryGroup, MODES } from "../../test/support/harnesses/fakeConsensus.ts"
 import { replicated } from "./index.ts"
 import { FIRST_POSITION } from "./position.ts"
 

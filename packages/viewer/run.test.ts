@@ -1,7 +1,7 @@
 /** Tests how the trace viewer derives messages, calls and node state from recorded events. */
 import { describe, expect, it } from "vitest"
 import type { LoggedEvent } from "../../src/telemetry/eventLog.ts"
-import { at, CLIENT, ECHO, makeBroadcastEvents } from "../../test/support/recordedRuns.ts"
+import { at, CLIENT, ECHO, makeBroadcastEvents } from "../../test/support/telemetry/recordedRuns.ts"
 import { describe as describeEvent } from "./describe.ts"
 import { formatMessageValue, placeLabels } from "./labels.ts"
 import { type Filter, layOut } from "./layout.ts"

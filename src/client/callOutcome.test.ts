@@ -1,6 +1,6 @@
 /** Tests what a failed call reports about whether it took effect and whether it can be retried. */
 import { describe, expect, it } from "vitest"
-import { TestClient } from "../../test/support/testClient.ts"
+import { TestClient } from "../../test/support/harnesses/callTable.ts"
 import { ERROR_CODES, type ErrorCode, isFailCode } from "../base/errorCode.ts"
 import { describeEffect, isRetryableFailure, tookEffect } from "./callOutcome.ts"
 

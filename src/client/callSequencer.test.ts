@@ -10,7 +10,7 @@ import {
   getIndexes,
   type SentRequest,
   TestClient
-} from "../../test/support/testClient.ts"
+} from "../../test/support/harnesses/callTable.ts"
 import { LIMITS } from "../base/limits.ts"
 import { all, first } from "../quorum/Policy.ts"
 import type { CallKind } from "../wire/messages/message.ts"

@@ -1,7 +1,7 @@
 /** Checks the call table against an oracle under random schedules. */
 import { describe, expect, it } from "vitest"
-import { CallOracle, type TrackedCall } from "../../test/support/callOracle.ts"
-import { EMPTY_SIZE, TestClient } from "../../test/support/testClient.ts"
+import { EMPTY_SIZE, TestClient } from "../../test/support/harnesses/callTable.ts"
+import { CallOracle, type TrackedCall } from "../../test/support/models/callTableModel.ts"
 import type { ErrorCode } from "../base/errorCode.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import { Prng } from "../base/prng.ts"

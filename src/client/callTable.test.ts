@@ -6,7 +6,7 @@ import {
   getRecipients,
   TestClient,
   unwrapResult
-} from "../../test/support/testClient.ts"
+} from "../../test/support/harnesses/callTable.ts"
 import { all, first, matching, type Policy } from "../quorum/Policy.ts"
 
 const idle = (client: TestClient) => ({ ...client.core.size(), sessions: 0 })

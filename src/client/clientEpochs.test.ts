@@ -1,7 +1,7 @@
 /** Tests how a client follows its group into the next epoch. */
 
 import { describe, expect, it } from "vitest"
-import { bytes, decode } from "../../test/support/testClient.ts"
+import { bytes, decode } from "../../test/support/harnesses/callTable.ts"
 import type { ErrorCode } from "../base/errorCode.ts"
 import { LIMITS } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"

@@ -14,7 +14,7 @@ import {
   START_MS,
   TestClient,
   unwrapResult
-} from "../../test/support/testClient.ts"
+} from "../../test/support/harnesses/callTable.ts"
 import { recordMarks } from "../base/coverageMark.ts"
 import { LIMITS } from "../base/limits.ts"
 import { all, first } from "../quorum/Policy.ts"

@@ -7,7 +7,7 @@ import {
   type SentRequest,
   TestClient,
   unwrapResult
-} from "../../test/support/testClient.ts"
+} from "../../test/support/harnesses/callTable.ts"
 import { all, first, fold, matching } from "../quorum/Policy.ts"
 import { makeThresholdQuorum } from "../quorum/QuorumSystem.ts"
 import type { Vote } from "../quorum/Vote.ts"

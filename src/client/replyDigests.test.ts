@@ -7,7 +7,7 @@ import {
   type SentRequest,
   TestClient,
   type TestClientOptions
-} from "../../test/support/testClient.ts"
+} from "../../test/support/harnesses/callTable.ts"
 import { sha256 } from "../base/sha256.ts"
 import { matching, quorum } from "../quorum/Policy.ts"
 import type { Reply } from "../wire/messages/message.ts"

@@ -6,7 +6,7 @@ import {
   getRecipients,
   TestClient,
   unwrapResult
-} from "../../test/support/testClient.ts"
+} from "../../test/support/harnesses/callTable.ts"
 import { recordMarks } from "../base/coverageMark.ts"
 import { all, first, majority } from "../quorum/Policy.ts"
 import type { CallKind } from "../wire/messages/message.ts"

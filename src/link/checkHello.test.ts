@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest"
-import { makeHello } from "../../test/support/link.ts"
+import { makeHello } from "../../test/support/harnesses/link.ts"
 import type { Hello } from "../wire/channelHello.ts"
 import { checkHello, checkRollback } from "./checkHello.ts"
 

@@ -1,6 +1,6 @@
 /** Tests that an on-path attacker cannot inject, modify or reorder messages on a secure link. */
 import { describe, expect, it } from "vitest"
-import { makeAcceptor, makeDialer } from "../../test/support/handshakes.ts"
+import { makeAcceptor, makeDialer } from "../../test/support/harnesses/handshake.ts"
 import {
   makeHello,
   makeLinkPair,
@@ -9,7 +9,7 @@ import {
   retransmit,
   SMALL_LIMITS,
   TestLink
-} from "../../test/support/link.ts"
+} from "../../test/support/harnesses/link.ts"
 import { scaleSeeds } from "../../test/support/seeds.ts"
 import type { Packet } from "../base/ports.ts"
 import { Prng } from "../base/prng.ts"

@@ -2,7 +2,6 @@
 
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
-import { arbFrame, encodeFrameProtobuf } from "../../test/support/frames.ts"
 import {
   deliverAll,
   linkHello,
@@ -15,9 +14,10 @@ import {
   plaintextDialer,
   retransmit,
   TestLink
-} from "../../test/support/link.ts"
+} from "../../test/support/harnesses/link.ts"
+import { arbFrame, encodeFrameProtobuf } from "../../test/support/models/frames.ts"
+import { mutate } from "../../test/support/models/messages.ts"
 import { scaleSeeds } from "../../test/support/seeds.ts"
-import { mutate } from "../../test/support/wire.ts"
 import { recordMarks } from "../base/coverageMark.ts"
 import { LIMITS } from "../base/limits.ts"
 import type { Packet } from "../base/ports.ts"

@@ -13,7 +13,7 @@ import {
   retransmit,
   SMALL_LIMITS,
   TestLink
-} from "../../test/support/link.ts"
+} from "../../test/support/harnesses/link.ts"
 import { recordMarks } from "../base/coverageMark.ts"
 import { LIMITS } from "../base/limits.ts"
 import type { Packet } from "../base/ports.ts"

@@ -6,7 +6,7 @@ import {
   plaintextAcceptor,
   plaintextDialer,
   receivedSequences
-} from "../../test/support/link.ts"
+} from "../../test/support/harnesses/link.ts"
 import { recordMarks } from "../base/coverageMark.ts"
 import type { ErrorCode } from "../base/errorCode.ts"
 import { LIMITS, type Limits } from "../base/limits.ts"

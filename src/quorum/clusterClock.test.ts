@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest"
-import { RED } from "../../test/support/learners.ts"
+import { RED } from "../../test/support/hetpaxos/learners.ts"
 import { ClusterClock } from "./clusterClock.ts"
 import type { FaultModel } from "./FaultModel.ts"
 import { makeQuorumSystem, type QuorumSystem } from "./QuorumSystem.ts"

@@ -1,6 +1,11 @@
 import { describe, expect, it } from "vitest"
-import { bracha, jsonCodec, makeProtocol, makeRequest } from "../../test/support/engines.ts"
-import { MemoryDisk } from "../../test/support/memoryDisk.ts"
+import {
+  bracha,
+  jsonCodec,
+  makeProtocol,
+  makeRequest
+} from "../../test/support/stepped/jsonProtocol.ts"
+import { MemoryDisk } from "../../test/support/storage/memoryDisk.ts"
 import { LIMITS } from "../base/limits.ts"
 import type { Disk, DiskFailure } from "../base/ports.ts"
 import { makeQuorumSystem } from "../quorum/QuorumSystem.ts"

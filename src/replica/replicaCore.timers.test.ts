@@ -1,5 +1,5 @@
 import { expect, it } from "vitest"
-import { makeProtocol, makeRequest } from "../../test/support/engines.ts"
+import { makeProtocol, makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
 import { LIMITS } from "../base/limits.ts"
 import { makeQuorumSystem } from "../quorum/QuorumSystem.ts"
 import { ReplicaCore } from "./replicaCore.ts"

@@ -3,7 +3,12 @@ import { expect, it } from "vitest"
 import { LIMITS } from "../../src/base/limits.ts"
 import { makeQuorumSystem } from "../../src/quorum/QuorumSystem.ts"
 import { Engine } from "../../src/server/engine.ts"
-import { jsonCodec, makeProtocol, makeRequest, makeSession } from "../../test/support/engines.ts"
+import {
+  jsonCodec,
+  makeProtocol,
+  makeRequest,
+  makeSession
+} from "../../test/support/stepped/jsonProtocol.ts"
 
 const NOW_MS = 100_000
 const who = makeProtocol("who", {

@@ -1,7 +1,7 @@
 /** Clients choose their own call indexes, but every index must fit in a `CallId` message. */
 import { expect, it } from "vitest"
-import { makeSingleEngine } from "../../test/support/engineHelpers.ts"
-import { makeProtocol } from "../../test/support/engines.ts"
+import { makeSingleEngine } from "../../test/support/stepped/engineHelpers.ts"
+import { makeProtocol } from "../../test/support/stepped/jsonProtocol.ts"
 
 it("P15: the engine rejects a call index that overflows CallId before running the handler", () => {
   const ran: Array<number> = []

@@ -2,7 +2,7 @@
 import { expect, it } from "vitest"
 import { LIMITS } from "../../src/base/limits.ts"
 import { Sessions } from "../../src/server/sessions.ts"
-import { makeSession } from "../../test/support/engines.ts"
+import { makeSession } from "../../test/support/stepped/jsonProtocol.ts"
 
 it("P5: a session requests votes dropped above its window once the client acknowledges", () => {
   const late = new Sessions({ ...LIMITS, windowCalls: 4 }, 4).add(makeSession(1))

@@ -1,6 +1,11 @@
 /** Tests `calls`, the list of open calls that the handlers of a protocol with lanes can read. */
 import { expect, it } from "vitest"
-import { EngineGroup, jsonCodec, makeProtocol, makeRequest } from "../../test/support/engines.ts"
+import {
+  EngineGroup,
+  jsonCodec,
+  makeProtocol,
+  makeRequest
+} from "../../test/support/stepped/jsonProtocol.ts"
 
 /** `ask` accepts or rejects a call. `list` returns the open calls after a given call number. */
 const queue = makeProtocol(

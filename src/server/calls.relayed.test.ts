@@ -9,7 +9,7 @@ import {
   makeProtocol,
   makeRequest,
   makeSession
-} from "../../test/support/engines.ts"
+} from "../../test/support/stepped/jsonProtocol.ts"
 
 const NOTHING = new Uint8Array(0)
 const makeRelayedRequest = (index = 1, overrides: object = {}) => ({

@@ -6,7 +6,7 @@ import {
   jsonCodec,
   makeProtocol,
   makeRequest
-} from "../../test/support/engines.ts"
+} from "../../test/support/stepped/jsonProtocol.ts"
 
 const methods = Object.fromEntries(
   bracha.methods.map(({ name, call, handler }) => [name, [call, handler]] as const)

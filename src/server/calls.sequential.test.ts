@@ -4,8 +4,8 @@ import { ANONYMOUS_CLIENTS, LOCAL_CLIENT } from "../../src/server/sessions.ts"
 import type { Output } from "../../src/server/types/output.ts"
 import { PER_CLIENT, RELEASED } from "../../src/server/types/protocol.ts"
 import { getMethodId } from "../../src/wire/messages/message.ts"
-import { makeSingleEngine } from "../../test/support/engineHelpers.ts"
-import { latin1Bytes, makeProtocol, makeSession } from "../../test/support/engines.ts"
+import { makeSingleEngine } from "../../test/support/stepped/engineHelpers.ts"
+import { latin1Bytes, makeProtocol, makeSession } from "../../test/support/stepped/jsonProtocol.ts"
 
 const queued = { effect: true, [PER_CLIENT]: true }
 const protocol = makeProtocol("q", {

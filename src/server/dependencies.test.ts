@@ -9,8 +9,13 @@ import type { PhaseSpec } from "../../src/server/types/protocol.ts"
 import { decodeLane } from "../../src/wire/messages/laneKey.ts"
 import { getMethodId, type PhaseMessage } from "../../src/wire/messages/message.ts"
 import { digestMessage, type SignedMessage } from "../../src/wire/messages/signedMessage.ts"
-import { receive } from "../../test/support/engineHelpers.ts"
-import { EngineGroup, jsonCodec, makeProtocol, makeRequest } from "../../test/support/engines.ts"
+import { receive } from "../../test/support/stepped/engineHelpers.ts"
+import {
+  EngineGroup,
+  jsonCodec,
+  makeProtocol,
+  makeRequest
+} from "../../test/support/stepped/jsonProtocol.ts"
 
 const tell: PhaseSpec = {
   lane: "slots",

@@ -1,13 +1,13 @@
 /** Tests the engine against hostile peers and clients, broken links and buggy handlers. */
 import { describe, expect, it } from "vitest"
 import type { HandlerFunction } from "../../src/server/types/protocol.ts"
-import { makeCounter } from "../../test/support/counter.ts"
+import { makeCounter } from "../../test/support/protocols/counter.ts"
 import {
   broadcastRequest,
   echo,
   makeSingleEngine,
   receive
-} from "../../test/support/engineHelpers.ts"
+} from "../../test/support/stepped/engineHelpers.ts"
 import {
   bracha,
   EngineGroup,
@@ -16,7 +16,7 @@ import {
   makeProtocol,
   makeRequest,
   makeSession
-} from "../../test/support/engines.ts"
+} from "../../test/support/stepped/jsonProtocol.ts"
 
 describe("P8: per-peer resource limits", () => {
   it("bound early votes by size as well as by count", () => {

@@ -10,7 +10,7 @@ import {
   latin1Bytes,
   makeRequest,
   makeSession
-} from "../../test/support/engines.ts"
+} from "../../test/support/stepped/jsonProtocol.ts"
 
 const NEXT = latin1Bytes("two")
 const setEpochState = (nodes: EngineGroup, id: NodeId, state: EpochState): void =>

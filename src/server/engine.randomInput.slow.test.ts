@@ -25,8 +25,8 @@ import {
   PROTOCOLS,
   SESSIONS,
   TEXTS
-} from "../../test/support/arbitraryProtocol.ts"
-import { jsonCodec, latin1Bytes } from "../../test/support/engines.ts"
+} from "../../test/support/protocols/arbitraryProtocol.ts"
+import { jsonCodec, latin1Bytes } from "../../test/support/stepped/jsonProtocol.ts"
 
 const LIMITS_TINY: Limits = {
   ...LIMITS,

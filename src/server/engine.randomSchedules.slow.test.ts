@@ -7,9 +7,9 @@ import type { Limits } from "../../src/base/limits.ts"
 import { Prng } from "../../src/base/prng.ts"
 import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
 import type { PeerMessage } from "../../src/wire/messages/message.ts"
-import { makeCounter } from "../../test/support/counter.ts"
-import { bracha, EngineGroup, makeRequest } from "../../test/support/engines.ts"
+import { makeCounter } from "../../test/support/protocols/counter.ts"
 import { scaleSeeds } from "../../test/support/seeds.ts"
+import { bracha, EngineGroup, makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
 
 interface Setup {
   readonly protocol: ProtocolSpec

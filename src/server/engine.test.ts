@@ -10,7 +10,7 @@ import {
   makeProtocol,
   makeRequest,
   makeSession
-} from "../../test/support/engines.ts"
+} from "../../test/support/stepped/jsonProtocol.ts"
 
 const envelope = (method: string, message: object, sequence: number): PhaseMessage => ({
   kind: "phase",

@@ -7,7 +7,7 @@ import {
   type Methods,
   makeProtocol,
   makeRequest
-} from "../../test/support/engines.ts"
+} from "../../test/support/stepped/jsonProtocol.ts"
 
 const seen = (nodes: EngineGroup): ReadonlyArray<string> =>
   nodes.outputs.flatMap(({ from, output }) =>

@@ -3,7 +3,12 @@ import { describe, expect, it } from "vitest"
 import { ProtocolLane } from "../../src/server/lanes.ts"
 import { SentLog } from "../../src/server/sentLog.ts"
 import { isSession } from "../../src/wire/messages/laneKey.ts"
-import { EngineGroup, jsonCodec, makeProtocol, makeRequest } from "../../test/support/engines.ts"
+import {
+  EngineGroup,
+  jsonCodec,
+  makeProtocol,
+  makeRequest
+} from "../../test/support/stepped/jsonProtocol.ts"
 
 /** `vote` sends a value in a view. Each node sends `two` when two votes agree on a value. */
 const views = makeProtocol(

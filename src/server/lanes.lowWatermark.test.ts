@@ -4,7 +4,12 @@
  */
 import { describe, expect, it } from "vitest"
 import { decodeRecord, encodeRecord } from "../../src/replica/wal/recordCodec.ts"
-import { EngineGroup, jsonCodec, makeProtocol, makeRequest } from "../../test/support/engines.ts"
+import {
+  EngineGroup,
+  jsonCodec,
+  makeProtocol,
+  makeRequest
+} from "../../test/support/stepped/jsonProtocol.ts"
 
 /** `do` votes or sets the low watermark. Two matching votes in a round decide a slot. */
 const slots = makeProtocol(

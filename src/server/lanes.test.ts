@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest"
 import type { Codec } from "../../src/server/types/protocol.ts"
-import { makeCounter } from "../../test/support/counter.ts"
-import { EngineGroup, jsonCodec, makeRequest } from "../../test/support/engines.ts"
+import { makeCounter } from "../../test/support/protocols/counter.ts"
+import { EngineGroup, jsonCodec, makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
 
 const counter = makeCounter(4)
 const add = (index: number, by = 1) => makeRequest("ctr", "add", { by }, { index })

@@ -3,7 +3,7 @@
  * restored from an older copy.
  */
 import { expect, it } from "vitest"
-import { bracha, EngineGroup, makeRequest } from "../../test/support/engines.ts"
+import { bracha, EngineGroup, makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
 
 it("a checkpoint taken while disconnected does not make a current WAL appear rolled back", () => {
   const nodes = new EngineGroup(bracha, 4, "byzantine")

@@ -8,7 +8,7 @@ import {
   makeProtocol,
   makeRequest,
   makeSession
-} from "../../test/support/engines.ts"
+} from "../../test/support/stepped/jsonProtocol.ts"
 
 /**
  * Builds a protocol whose slots finish once the votes agree, and which records `onLagging` calls.

@@ -1,7 +1,12 @@
 /** Tests how the engine requests messages from peers and reports its progress (P5 and P6). */
 import { expect, it } from "vitest"
-import { broadcastRequest, echo, receive } from "../../test/support/engineHelpers.ts"
-import { bracha, EngineGroup, jsonCodec, makeProtocol } from "../../test/support/engines.ts"
+import { broadcastRequest, echo, receive } from "../../test/support/stepped/engineHelpers.ts"
+import {
+  bracha,
+  EngineGroup,
+  jsonCodec,
+  makeProtocol
+} from "../../test/support/stepped/jsonProtocol.ts"
 
 it("a node requests dropped votes again once the client acknowledges the earlier calls", () => {
   const nodes = new EngineGroup(bracha, 4, "byzantine", { windowCalls: 4, earlyVotesMax: 4 })

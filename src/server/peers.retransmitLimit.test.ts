@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest"
-import { broadcastRequest } from "../../test/support/engineHelpers.ts"
-import { bracha, EngineGroup } from "../../test/support/engines.ts"
+import { broadcastRequest } from "../../test/support/stepped/engineHelpers.ts"
+import { bracha, EngineGroup } from "../../test/support/stepped/jsonProtocol.ts"
 
 const LIMITS = { retransmitBytesPerSecond: 1_000, retransmitBurstMs: 1_000 }
 const FROM_START = { kind: "retransmit", sequence: 1 } as const

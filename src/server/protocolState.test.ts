@@ -1,8 +1,8 @@
 /** Replay must never build a state that did not exist. See src/server/protocolState.ts. */
 import { describe, expect, it } from "vitest"
 import type { StatefulSpec } from "../../src/server/types/protocol.ts"
-import { jsonCodec, makeProtocol } from "../../test/support/engines.ts"
-import { SteppedGroup } from "../../test/support/steppedGroup.ts"
+import { jsonCodec, makeProtocol } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
 const STATEFUL: StatefulSpec = {
   state: () => ({ view: 0 }),

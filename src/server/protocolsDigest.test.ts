@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
-import { bracha } from "../../test/support/engines.ts"
+import { bracha } from "../../test/support/stepped/jsonProtocol.ts"
 import { toHex } from "../base/bytes.ts"
 import { sha256 } from "../base/sha256.ts"
 import { digestProtocols } from "./protocolsDigest.ts"

@@ -2,7 +2,7 @@
 import { describe, expect, it } from "vitest"
 import type { NodeId } from "../../src/base/NodeId.ts"
 import type { Request } from "../../src/wire/messages/message.ts"
-import { EngineGroup, makeProtocol, makeRequest } from "../../test/support/engines.ts"
+import { EngineGroup, makeProtocol, makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
 
 const protocol = makeProtocol("told", {
   ask: ["multiparty", ({ message, forward }) => forward.vote(message)],

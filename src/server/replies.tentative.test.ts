@@ -5,8 +5,13 @@ import { RankSet } from "../../src/base/rankSet.ts"
 import { matching, type Policy } from "../../src/quorum/Policy.ts"
 import { makeQuorumSystem } from "../../src/quorum/QuorumSystem.ts"
 import { decodeLane, encodeLane } from "../../src/wire/messages/laneKey.ts"
-import { EngineGroup, makeProtocol, makeRequest, makeSession } from "../../test/support/engines.ts"
-import { EMPTY_SIZE, TestClient } from "../../test/support/testClient.ts"
+import { EMPTY_SIZE, TestClient } from "../../test/support/harnesses/callTable.ts"
+import {
+  EngineGroup,
+  makeProtocol,
+  makeRequest,
+  makeSession
+} from "../../test/support/stepped/jsonProtocol.ts"
 
 /** Node 2's vote triggers a tentative reply, and a vote for "final" triggers the final reply. */
 const eager = makeProtocol("eager", {

@@ -5,8 +5,8 @@ import { REPLY_CACHE_LIMITS } from "../../src/base/limits.ts"
 import { ReplyCache } from "../../src/server/replyCache.ts"
 import { decodeState, encodePieces, encodeState } from "../../src/state/stateCodec.ts"
 import { encodeLane } from "../../src/wire/messages/laneKey.ts"
-import { EngineGroup, jsonCodec, makeSession } from "../../test/support/engines.ts"
-import { formatLedger, makeLedger, put, readable } from "../../test/support/ledger.ts"
+import { formatLedger, makeLedger, put, readable } from "../../test/support/protocols/ledger.ts"
+import { EngineGroup, jsonCodec, makeSession } from "../../test/support/stepped/jsonProtocol.ts"
 
 const callId = (index: number, client = 1, openedMs = 1_000) => ({
   session: makeSession(client, openedMs),

@@ -2,7 +2,7 @@
 import { describe, expect, it } from "vitest"
 import { RaftNode } from "../../examples/raft/raft.ts"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
-import { SteppedGroup } from "../../test/support/steppedGroup.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
 const CALLS = 400
 

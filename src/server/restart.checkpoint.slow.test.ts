@@ -10,7 +10,7 @@ import { ProtocolDefinitionError } from "../../src/server/handlers/registry.ts"
 import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
 import type { WalEntry, WalRecord } from "../../src/server/types/walRecord.ts"
 import { getMethodId } from "../../src/wire/messages/message.ts"
-import { makeCounter } from "../../test/support/counter.ts"
+import { makeCounter } from "../../test/support/protocols/counter.ts"
 import {
   bracha,
   EngineGroup,
@@ -18,7 +18,7 @@ import {
   makeProtocol,
   makeRequest,
   makeSession
-} from "../../test/support/engines.ts"
+} from "../../test/support/stepped/jsonProtocol.ts"
 
 /**
  * A quorum decides each slot. Every decision persists a record, and every call updates volatile

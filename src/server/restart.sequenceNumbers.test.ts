@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest"
-import { EngineGroup, makeProtocol, makeRequest } from "../../test/support/engines.ts"
+import { EngineGroup, makeProtocol, makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
 
 describe("a sequence number that is reused after a crash", () => {
   it("delivers its new message to a peer that had received the lost message", () => {

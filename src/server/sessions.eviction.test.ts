@@ -1,7 +1,12 @@
 /** Tests what the engine logs and emits when it evicts a session (P7). */
 import { beforeEach, describe, expect, it } from "vitest"
-import { broadcastRequest, makeSingleEngine } from "../../test/support/engineHelpers.ts"
-import { bracha, EngineGroup, makeProtocol, makeSession } from "../../test/support/engines.ts"
+import { broadcastRequest, makeSingleEngine } from "../../test/support/stepped/engineHelpers.ts"
+import {
+  bracha,
+  EngineGroup,
+  makeProtocol,
+  makeSession
+} from "../../test/support/stepped/jsonProtocol.ts"
 
 const TIGHT = { sessionsMax: 2 }
 const opened = (n: number): string => makeSession(n, n * 1_000)

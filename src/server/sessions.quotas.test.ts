@@ -5,7 +5,7 @@ import { makeQuorumSystem } from "../../src/quorum/QuorumSystem.ts"
 import { Engine } from "../../src/server/engine.ts"
 import type { Output } from "../../src/server/types/output.ts"
 import type { Request } from "../../src/wire/messages/message.ts"
-import { broadcastRequest, echo, receive } from "../../test/support/engineHelpers.ts"
+import { broadcastRequest, echo, receive } from "../../test/support/stepped/engineHelpers.ts"
 import {
   bracha,
   EngineGroup,
@@ -13,7 +13,7 @@ import {
   makeProtocol,
   makeRequest,
   makeSession
-} from "../../test/support/engines.ts"
+} from "../../test/support/stepped/jsonProtocol.ts"
 
 const NOW = 100_000
 /** Replies with a string of `bytes` bytes, or never replies if `bytes` is undefined. */

@@ -1,7 +1,7 @@
 /** Tests snapshots that all nodes take at the same index, so that they can agree on a digest. */
 import { expect, it } from "vitest"
-import { EngineGroup } from "../../test/support/engines.ts"
-import { makeLedger, put } from "../../test/support/ledger.ts"
+import { makeLedger, put } from "../../test/support/protocols/ledger.ts"
+import { EngineGroup } from "../../test/support/stepped/jsonProtocol.ts"
 
 it("every node takes the snapshot that a decision requests once that index is applied", () => {
   const taken: Array<{ index: number; digest: Uint8Array }> = []

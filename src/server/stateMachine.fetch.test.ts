@@ -7,8 +7,8 @@ import { decodeState, encodeState } from "../../src/state/stateCodec.ts"
 import { Table } from "../../src/state/Table.ts"
 import { makeStopSignSession } from "../../src/wire/messages/laneKey.ts"
 import { getMethodId } from "../../src/wire/messages/message.ts"
-import { EngineGroup, latin1Bytes } from "../../test/support/engines.ts"
-import { ask, makeLedger, put, readable } from "../../test/support/ledger.ts"
+import { ask, makeLedger, put, readable } from "../../test/support/protocols/ledger.ts"
+import { EngineGroup, latin1Bytes } from "../../test/support/stepped/jsonProtocol.ts"
 
 const hookCalls: Array<unknown> = []
 let fetching = 0

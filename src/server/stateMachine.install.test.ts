@@ -3,7 +3,6 @@ import { describe, expect, it } from "vitest"
 import { LIMITS } from "../../src/base/limits.ts"
 import { makeBlob } from "../../src/state/blob.ts"
 import { encodeState } from "../../src/state/stateCodec.ts"
-import { EngineGroup, makeSession } from "../../test/support/engines.ts"
 import {
   ask,
   formatLedger,
@@ -11,7 +10,8 @@ import {
   makeLedger,
   put,
   readable
-} from "../../test/support/ledger.ts"
+} from "../../test/support/protocols/ledger.ts"
+import { EngineGroup, makeSession } from "../../test/support/stepped/jsonProtocol.ts"
 
 /** Decides each value in its slot. A `fetch` message sends a snapshot for node 3 to install. */
 const script = ({ message, apply, install, read, snapshot, forward, wait, self }: any) => {

@@ -1,7 +1,7 @@
 /** A node warns its operator when the state machine's state approaches its size limit. */
 import { expect, it } from "vitest"
-import { makeCounter } from "../../test/support/counter.ts"
-import { EngineGroup, makeRequest } from "../../test/support/engines.ts"
+import { makeCounter } from "../../test/support/protocols/counter.ts"
+import { EngineGroup, makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
 
 it("a node reports a nearly full state once, and again only after it shrinks and regrows", () => {
   const counter = makeCounter(4)

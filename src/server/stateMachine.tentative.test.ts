@@ -1,7 +1,6 @@
 /** Tests tentative execution, whose effects must never appear in the WAL, reads or snapshots. */
 import { describe, expect, it } from "vitest"
 import { Table } from "../../src/state/Table.ts"
-import { EngineGroup } from "../../test/support/engines.ts"
 import {
   ask,
   formatLedger,
@@ -12,7 +11,8 @@ import {
   put,
   readable,
   write
-} from "../../test/support/ledger.ts"
+} from "../../test/support/protocols/ledger.ts"
+import { EngineGroup } from "../../test/support/stepped/jsonProtocol.ts"
 
 const commands = ({ values, session, answers }: any) =>
   values.map((value: string) =>

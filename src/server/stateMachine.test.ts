@@ -1,7 +1,6 @@
 import { Effect } from "effect"
 import { describe, expect, it } from "vitest"
-import { makeCounter } from "../../test/support/counter.ts"
-import { EngineGroup, makeRequest } from "../../test/support/engines.ts"
+import { makeCounter } from "../../test/support/protocols/counter.ts"
 import {
   getDecisions,
   type Ledger,
@@ -9,7 +8,8 @@ import {
   type Put,
   put,
   write
-} from "../../test/support/ledger.ts"
+} from "../../test/support/protocols/ledger.ts"
+import { EngineGroup, makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
 import { encodeCalls, simulate } from "../testing/internal.ts"
 
 const add = (index: number, by = 1) => makeRequest("ctr", "add", { by }, { index })

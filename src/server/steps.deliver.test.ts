@@ -1,5 +1,6 @@
 import { describe, expect, it } from "vitest"
 import type { Delivery, ProtocolSpec } from "../../src/server/types/protocol.ts"
+import { scaleSeeds } from "../../test/support/seeds.ts"
 import {
   bracha,
   EngineGroup,
@@ -7,8 +8,7 @@ import {
   makeProtocol,
   makeRequest,
   makeSession
-} from "../../test/support/engines.ts"
-import { scaleSeeds } from "../../test/support/seeds.ts"
+} from "../../test/support/stepped/jsonProtocol.ts"
 import { simulate } from "../testing/internal.ts"
 
 type To = (message: { readonly text: string }, delivery: Delivery) => void

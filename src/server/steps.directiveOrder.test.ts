@@ -11,7 +11,7 @@ import {
   makeProtocol,
   makeRequest,
   makeSession
-} from "../../test/support/engines.ts"
+} from "../../test/support/stepped/jsonProtocol.ts"
 
 const call = { session: encodeLane(makeSession(1)), index: 1, method: "ask" }
 const other = { ...call, index: 2 }

@@ -1,6 +1,11 @@
 /** Tests the phase context's per-value vote counts, random numbers and next free index. */
 import { expect, it } from "vitest"
-import { EngineGroup, jsonCodec, makeProtocol, makeRequest } from "../../test/support/engines.ts"
+import {
+  EngineGroup,
+  jsonCodec,
+  makeProtocol,
+  makeRequest
+} from "../../test/support/stepped/jsonProtocol.ts"
 
 const noted = (nodes: EngineGroup, id: number): any =>
   [...nodes.engines.get(id)!.state.handlers.protocols.values()][0]!.state

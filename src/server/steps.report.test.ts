@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest"
-import { EngineGroup, makeProtocol, makeRequest } from "../../test/support/engines.ts"
+import { EngineGroup, makeProtocol, makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
 
 const reportsAbout = (peer: number) => {
   const protocol = makeProtocol("p", {

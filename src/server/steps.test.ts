@@ -1,7 +1,12 @@
 /** The engine validates all of a step's directives before it executes any of them. */
 import { describe, expect, it } from "vitest"
 import type { Step } from "../../src/server/types/directive.ts"
-import { EngineGroup, jsonCodec, makeProtocol, makeRequest } from "../../test/support/engines.ts"
+import {
+  EngineGroup,
+  jsonCodec,
+  makeProtocol,
+  makeRequest
+} from "../../test/support/stepped/jsonProtocol.ts"
 
 /** Builds a group, and calls a handler on node 1 that returns `step`. */
 const nodeWith = (step: Step): EngineGroup => {

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest"
-import { bracha, makeProtocol } from "../../test/support/engines.ts"
-import { SteppedGroup } from "../../test/support/steppedGroup.ts"
+import { bracha, makeProtocol } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
 const NODES = 16
 const PHASES = 2

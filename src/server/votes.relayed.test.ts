@@ -3,8 +3,13 @@ import { describe, expect, it } from "vitest"
 import { LIMITS } from "../../src/base/limits.ts"
 import { getMethodId, type PhaseMessage } from "../../src/wire/messages/message.ts"
 import { makeCertificate } from "../../src/wire/messages/signedMessage.ts"
-import { echo, receive } from "../../test/support/engineHelpers.ts"
-import { EngineGroup, jsonCodec, makeProtocol, makeRequest } from "../../test/support/engines.ts"
+import { echo, receive } from "../../test/support/stepped/engineHelpers.ts"
+import {
+  EngineGroup,
+  jsonCodec,
+  makeProtocol,
+  makeRequest
+} from "../../test/support/stepped/jsonProtocol.ts"
 
 const votes: Array<ReadonlyArray<number>> = []
 const listening = (signed: boolean) => {

@@ -2,7 +2,7 @@
 import { expect, it } from "@effect/vitest"
 import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { Simulation } from "../../src/testing/index.ts"
-import { bracha, EngineGroup } from "../../test/support/engines.ts"
+import { bracha, EngineGroup } from "../../test/support/stepped/jsonProtocol.ts"
 
 const LAST = 3
 const parseRound = ({ text }: { readonly text: string }): number => Number(text.split(" ", 1)[0])

@@ -1,6 +1,11 @@
 /** Tests how quorum functions observe votes in other rounds, and how invalid votes are handled. */
 import { expect, it } from "vitest"
-import { EngineGroup, jsonCodec, makeProtocol, makeRequest } from "../../test/support/engines.ts"
+import {
+  EngineGroup,
+  jsonCodec,
+  makeProtocol,
+  makeRequest
+} from "../../test/support/stepped/jsonProtocol.ts"
 
 const views = makeProtocol(
   "v",

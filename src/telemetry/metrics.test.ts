@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest"
-import { parseExposition } from "../../test/support/exposition.ts"
+import { parseExposition } from "../../test/support/telemetry/prometheusParser.ts"
 import { Histogram, type Metric, Metrics, mergeMetrics } from "./metrics.ts"
 import { formatPrometheus } from "./prometheusText.ts"
 

@@ -1,6 +1,6 @@
 /** Tests which messages carry a traced call's context, and the limits on tracing. */
 import { describe, expect, it } from "vitest"
-import { makeProtocol } from "../../test/support/engines.ts"
+import { makeProtocol } from "../../test/support/stepped/jsonProtocol.ts"
 import { LIMITS, type Limits } from "../base/limits.ts"
 import type { Output } from "../server/types/output.ts"
 import type { WalEntry } from "../server/types/walRecord.ts"

@@ -3,14 +3,14 @@ import fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { ErrorCode, ErrorCodeSchema } from "../../gen/quorate/v1/error_pb.ts"
 import { EnvelopeSchema } from "../../gen/quorate/v1/link_pb.ts"
-import { scaleSeeds } from "../../test/support/seeds.ts"
 import {
   arbEnvelope,
   arbMessage,
   encodeProtobuf,
   mutate,
   toProtobuf
-} from "../../test/support/wire.ts"
+} from "../../test/support/models/messages.ts"
+import { scaleSeeds } from "../../test/support/seeds.ts"
 import { ERROR_CODES } from "../base/errorCode.ts"
 import { LIMITS } from "../base/limits.ts"
 import { Prng } from "../base/prng.ts"

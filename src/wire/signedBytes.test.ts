@@ -4,7 +4,7 @@
  */
 import { createPrivateKey } from "node:crypto"
 import { describe, expect, it } from "vitest"
-import { readTestVectors } from "../../test/support/vectors.ts"
+import { readTestVectors } from "../../test/support/models/wireVectors.ts"
 import { parseSigner, verify } from "../platform-node/keys/nodeKeys.ts"
 import { buildMerkleBatch } from "./merkleBatch.ts"
 import { encodeLane, makeSessionKey } from "./messages/laneKey.ts"

@@ -5,8 +5,8 @@ import { HandlerError, Quorum, Sequential } from "quorate"
 import { Member, Replica } from "quorate/server"
 import { Simulation } from "quorate/testing"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
-import { Kv, unusedHandlers } from "../support/services.ts"
-import { makeTestGroup } from "../support/testGroup.ts"
+import { Kv, unusedHandlers } from "../support/protocols/services.ts"
+import { makeTestGroup } from "../support/sockets/socketGroup.ts"
 
 class Journal extends Context.Service<
   Journal,

@@ -6,7 +6,7 @@ import { CommandLine } from "#internal/platform-node"
 import { queue } from "../../examples/queue/queue.ts"
 import { readSource } from "../repository/sources.ts"
 import { runQuorate } from "../support/cli.ts"
-import { findFreePorts, makeTempDir } from "../support/processes.ts"
+import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
 import { parseCodeBlocks } from "./pages.ts"
 
 it("the inspection guide's commands inspect, back up and restore a queue service", async () => {

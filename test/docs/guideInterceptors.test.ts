@@ -6,8 +6,8 @@ import { Effect, Layer } from "effect"
 import { HandlerError, Interceptor } from "quorate"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { Kv as KvDescriptor } from "../support/golden/ts/kv/v1/kv_pb.ts"
-import { Kv, unusedHandlers } from "../support/services.ts"
-import { makeTestGroup } from "../support/testGroup.ts"
+import { Kv, unusedHandlers } from "../support/protocols/services.ts"
+import { makeTestGroup } from "../support/sockets/socketGroup.ts"
 
 const Echo = Kv.protocol({
   ...unusedHandlers,

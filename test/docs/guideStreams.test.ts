@@ -6,7 +6,7 @@ import { Member, Replica } from "quorate/server"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { Feed } from "../support/golden/ts/feed/v1/feed_quorate.ts"
 import { Kv } from "../support/golden/ts/kv/v1/kv_quorate.ts"
-import { makeTestGroup } from "../support/testGroup.ts"
+import { makeTestGroup } from "../support/sockets/socketGroup.ts"
 
 class News extends Context.Service<News, PubSub.PubSub<{ readonly text: string }>>()("News") {}
 

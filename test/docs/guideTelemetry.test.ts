@@ -10,8 +10,8 @@ import { Metrics, NodeGroup } from "quorate/platform-node"
 import { Replica } from "quorate/server"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
-import { otlpCollector } from "../support/collector.ts"
-import { findFreePorts, makeTempDir } from "../support/processes.ts"
+import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
+import { otlpCollector } from "../support/telemetry/otlpCollector.ts"
 
 const scrapedNode = (groupFile: string, id: number, port: number) =>
   Replica.layer(Bracha).pipe(

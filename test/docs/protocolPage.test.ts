@@ -12,8 +12,8 @@ import { decodeFrame, encodeFrame } from "../../src/wire/frame.ts"
 import { makeSessionKey } from "../../src/wire/messages/laneKey.ts"
 import { getMethodId } from "../../src/wire/messages/message.ts"
 import { readSource } from "../repository/sources.ts"
-import { RED_AND_BLUE } from "../support/learners.ts"
-import { linkHello } from "../support/link.ts"
+import { linkHello } from "../support/harnesses/link.ts"
+import { RED_AND_BLUE } from "../support/hetpaxos/learners.ts"
 
 const { text } = readSource("docs/reference/wire-protocol.md")
 /** The rows of the table in section `title`, with cells trimmed and backticks removed. */

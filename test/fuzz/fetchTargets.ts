@@ -9,7 +9,7 @@ import {
 } from "../../src/platform-node/http2/fetchMessage.ts"
 import { Offers } from "../../src/replica/transfer/offers.ts"
 import { getChunkDigest, makeBlob, parseChunkEnds } from "../../src/state/blob.ts"
-import { arbBytes } from "../support/wire.ts"
+import { arbBytes } from "../support/models/messages.ts"
 import type { Target } from "./fuzz.ts"
 import { roundTrip } from "./roundTrip.ts"
 

@@ -2,7 +2,7 @@
 import type { Packet } from "../../src/base/ports.ts"
 import { Prng } from "../../src/base/prng.ts"
 import { decodeFrame, encodeFrame, type Frame } from "../../src/wire/frame.ts"
-import { makeAcceptor, makeDialer } from "../support/handshakes.ts"
+import { makeAcceptor, makeDialer } from "../support/harnesses/handshake.ts"
 import {
   makeHello,
   phaseMessage,
@@ -10,7 +10,7 @@ import {
   retransmit,
   SMALL_LIMITS,
   TestLink
-} from "../support/link.ts"
+} from "../support/harnesses/link.ts"
 import type { Target } from "./fuzz.ts"
 
 const CORPUS = 60

@@ -7,8 +7,8 @@ import { decodeRecord, encodeRecord } from "../../src/replica/wal/recordCodec.ts
 import { Wal } from "../../src/replica/wal/wal.ts"
 import { GroupConfigError, parseGroup } from "../../src/runtime/group/Group.ts"
 import { decodeState, encodeState, NotSerializableError } from "../../src/state/stateCodec.ts"
-import { type Files, getReplayed, SteppedDisk, tryOpenWal } from "../support/wal.ts"
-import { arbEntry } from "../support/wire.ts"
+import { arbEntry } from "../support/models/messages.ts"
+import { type Files, getReplayed, SteppedDisk, tryOpenWal } from "../support/storage/wal.ts"
 import type { Target } from "./fuzz.ts"
 import { roundTrip } from "./roundTrip.ts"
 

@@ -32,8 +32,8 @@ import {
   encodeRequestPreimage,
   makeProofJobs
 } from "../../src/wire/signedBytes.ts"
-import { arbFrame, encodeFrameProtobuf } from "../support/frames.ts"
-import { arbHello, arbMessage, encodeProtobuf } from "../support/wire.ts"
+import { arbFrame, encodeFrameProtobuf } from "../support/models/frames.ts"
+import { arbHello, arbMessage, encodeProtobuf } from "../support/models/messages.ts"
 import type { Target } from "./fuzz.ts"
 import { roundTrip } from "./roundTrip.ts"
 

@@ -6,7 +6,11 @@ import { LIMITS, type Limits } from "../../src/base/limits.ts"
 import type { Connection } from "../../src/base/ports.ts"
 import { makeConnectTransport } from "../../src/platform-node/http2/connectTransport.ts"
 import { type HostServices, makeUnaryError } from "../../src/runtime/transport/Transport.ts"
-import { ConnectionRecorder, findFreeAddress, makeHostServices } from "../support/connections.ts"
+import {
+  ConnectionRecorder,
+  findFreeAddress,
+  makeHostServices
+} from "../support/network/connections.ts"
 
 /** A method that never responds. */
 const WAITS = "demo.v1.Demo/Wait"

@@ -15,9 +15,9 @@ import {
   GetRequestSchema,
   Kv as KvDescriptor
 } from "../support/golden/ts/kv/v1/kv_pb.ts"
-import { makeTempDir } from "../support/processes.ts"
-import { Kv, makeKv, type Received } from "../support/services.ts"
-import { makeTestGroup } from "../support/testGroup.ts"
+import { makeTempDir } from "../support/processes/program.ts"
+import { Kv, makeKv, type Received } from "../support/protocols/services.ts"
+import { makeTestGroup } from "../support/sockets/socketGroup.ts"
 
 /** Starts three nodes. Returns the messages that they receive, and the first node's address. */
 const running = Effect.gen(function* () {

@@ -2,7 +2,7 @@ import { expect, it } from "vitest"
 import { Bootstrapper } from "../../apps/replicated/crash/bootstrap.ts"
 import { makeHttpControlPlane } from "../../apps/replicated/crash/controlPlane.ts"
 import { runQuorate } from "../support/cli.ts"
-import { findFreePorts } from "../support/processes.ts"
+import { findFreePorts } from "../support/processes/program.ts"
 
 it("Bootstrapper wakes the first replica on contact, and the other on bootstrap", async () => {
   const nodes = (await findFreePorts(2)).map((port, i) => ({

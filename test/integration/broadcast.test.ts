@@ -19,8 +19,8 @@ import { ClientLinks } from "../../src/runtime/client/clientLinks.ts"
 import { Group, type ParsedGroup, parseGroup } from "../../src/runtime/group/Group.ts"
 import { getMethodId } from "../../src/wire/messages/message.ts"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
-import { Bracha, ReliableBroadcast } from "../support/services.ts"
-import { makeTestGroup, type NetworkKind } from "../support/testGroup.ts"
+import { Bracha, ReliableBroadcast } from "../support/protocols/services.ts"
+import { makeTestGroup, type NetworkKind } from "../support/sockets/socketGroup.ts"
 
 const KINDS: ReadonlyArray<NetworkKind> = ["memory", "http2", "tcp", "unary", "unary alone"]
 const NODES = [1, 2, 3, 4]

@@ -24,7 +24,7 @@ import { Peer } from "../../gen/quorate/v1/link_pb.ts"
 import { parseGroup } from "../../src/runtime/group/Group.ts"
 import { runKeygen, runRecover } from "../support/cli.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
-import { findFreePorts, makeTempDir } from "../support/processes.ts"
+import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
 
 const WRITE = put("salary", "0")
 

@@ -10,8 +10,8 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect, Layer } from "effect"
 import { expect, onTestFinished } from "vitest"
 import { Kv as KvDescriptor } from "../support/golden/ts/kv/v1/kv_pb.ts"
-import { makeKv } from "../support/services.ts"
-import { makeTestGroup } from "../support/testGroup.ts"
+import { makeKv } from "../support/protocols/services.ts"
+import { makeTestGroup } from "../support/sockets/socketGroup.ts"
 
 const FORMS: ReadonlyArray<readonly [string, (baseUrl: string) => Transport]> = [
   ["Connect", (baseUrl) => createConnectTransport({ baseUrl, httpVersion: "2" })],

@@ -8,7 +8,7 @@ import { makeNodePlatform } from "../../apps/replicated/platform.ts"
 import type { ChangeRequest } from "../../gen/paxos/v1/members_pb.ts"
 import { runRecover } from "../support/cli.ts"
 import { eventually } from "../support/eventually.ts"
-import { findFreePorts, makeTempDir } from "../support/processes.ts"
+import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
 
 const shop = replicated({
   name: "shop",

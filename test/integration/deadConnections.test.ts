@@ -7,8 +7,8 @@ import type { Connection } from "../../src/base/ports.ts"
 import { makeConnectTransport } from "../../src/platform-node/http2/connectTransport.ts"
 import { openUnaryChannel } from "../../src/platform-node/http2/unaryClient.ts"
 import { FaultProxy } from "../../tools/lib/faultProxy.ts"
-import { ConnectionRecorder, findFreeAddress, listen } from "../support/connections.ts"
-import { makeHello } from "../support/link.ts"
+import { makeHello } from "../support/harnesses/link.ts"
+import { ConnectionRecorder, findFreeAddress, listen } from "../support/network/connections.ts"
 
 const LARGE = new Uint8Array(1_000_000)
 

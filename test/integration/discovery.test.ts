@@ -23,9 +23,9 @@ import {
 import { HostPorts, nodeHostPorts } from "../../src/platform-node/hostPorts.ts"
 import { type FetchCall, Transport } from "../../src/runtime/transport/Transport.ts"
 import { runKeygen } from "../support/cli.ts"
-import { type SrvRecords, serveSrv } from "../support/dnsServer.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
-import { findFreePorts, makeTempDir } from "../support/processes.ts"
+import { type SrvRecords, serveSrv } from "../support/network/dnsServer.ts"
+import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
 
 /** A source of addresses, and a way to tell it at which ports the nodes are running. */
 interface Source {

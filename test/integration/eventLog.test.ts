@@ -5,8 +5,8 @@ import { readRun } from "../../packages/viewer/run.ts"
 import * as Quorum from "../../src/quorum/Policy.ts"
 import * as Telemetry from "../../src/runtime/telemetry/Telemetry.ts"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
-import { Bracha, ReliableBroadcast } from "../support/services.ts"
-import { makeTestGroup, type NetworkKind } from "../support/testGroup.ts"
+import { Bracha, ReliableBroadcast } from "../support/protocols/services.ts"
+import { makeTestGroup, type NetworkKind } from "../support/sockets/socketGroup.ts"
 
 type Sent = Extract<Telemetry.LoggedEvent, { readonly kind: "sent" }>
 

@@ -16,9 +16,9 @@ import type {
 } from "../../src/runtime/transport/Transport.ts"
 import type { Goodbye } from "../../src/wire/goodbye.ts"
 import { FaultProxy } from "../../tools/lib/faultProxy.ts"
-import { makeTransportTls } from "../support/certificates.ts"
-import { findFreeAddress, makeHostServices } from "../support/connections.ts"
 import { eventually } from "../support/eventually.ts"
+import { makeTransportTls } from "../support/network/certificates.ts"
+import { findFreeAddress, makeHostServices } from "../support/network/connections.ts"
 
 const limits = { ...LIMITS, fetchTimeoutMs: 500 }
 const bytes = Uint8Array.from({ length: 262_144 }, (_, i) => (i * 7) % 251)

@@ -9,10 +9,10 @@ import * as Quorum from "../../src/quorum/Policy.ts"
 import { Member } from "../../src/runtime/server/Member.ts"
 import * as Replica from "../../src/runtime/server/Replica.ts"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
-import { Kv } from "../support/services.ts"
-import { startSigning } from "../support/signedGroup.ts"
-import { Proofs } from "../support/signedProtocol.ts"
-import { makeTestGroup, type NetworkKind, type TestGroup } from "../support/testGroup.ts"
+import { Kv } from "../support/protocols/services.ts"
+import { Proofs } from "../support/protocols/signedProtocol.ts"
+import { startSigning } from "../support/sockets/signedGroup.ts"
+import { makeTestGroup, type NetworkKind, type TestGroup } from "../support/sockets/socketGroup.ts"
 
 const NODES = [1, 2, 3]
 const LEADER = 1

@@ -11,7 +11,7 @@ import { Group } from "../../src/runtime/group/Group.ts"
 import { Member } from "../../src/runtime/server/Member.ts"
 import { Transport } from "../../src/runtime/transport/Transport.ts"
 import { runKeygen } from "../support/cli.ts"
-import { RED_AND_BLUE } from "../support/learners.ts"
+import { RED_AND_BLUE } from "../support/hetpaxos/learners.ts"
 
 const folder = mkdtempSync(join(tmpdir(), "quorate-keys-"))
 afterAll(() => rmSync(folder, { recursive: true, force: true }))

@@ -6,8 +6,8 @@ import { Context, Effect, Layer } from "effect"
 import { type FailCode, HandlerError } from "../../src/index.ts"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { Kv as KvDescriptor } from "../support/golden/ts/kv/v1/kv_pb.ts"
-import { Kv, unusedHandlers } from "../support/services.ts"
-import { makeTestGroup, type NetworkKind } from "../support/testGroup.ts"
+import { Kv, unusedHandlers } from "../support/protocols/services.ts"
+import { makeTestGroup, type NetworkKind } from "../support/sockets/socketGroup.ts"
 
 /** Starts a node that fails with the code in the request's key, and records each execution. */
 const start = Effect.fnUntraced(function* (kind: NetworkKind) {

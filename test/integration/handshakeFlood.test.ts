@@ -6,7 +6,7 @@ import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { NodeGroup } from "../../src/platform-node/index.ts"
 import * as Replica from "../../src/runtime/server/Replica.ts"
 import { runKeygen } from "../support/cli.ts"
-import { findFreePorts, makeTempDir } from "../support/processes.ts"
+import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
 import { floodHandshakes } from "../system/attacks/handshakeFlood.ts"
 
 /** Starts node 1 of a group with encrypted links, and returns its port. */

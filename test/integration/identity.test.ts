@@ -16,8 +16,8 @@ import { FaultProxy } from "../../tools/lib/faultProxy.ts"
 import { runKeygen } from "../support/cli.ts"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { Kv } from "../support/golden/ts/kv/v1/kv_quorate.ts"
-import { Nested } from "../support/nestedCalls.ts"
-import { findFreePorts, makeTempDir } from "../support/processes.ts"
+import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
+import { Nested } from "../support/protocols/nestedCalls.ts"
 
 const NODES = [1, 2, 3, 4]
 const TEXT = "a text that nobody expects by chance"

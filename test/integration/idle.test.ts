@@ -4,7 +4,7 @@ import { ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
 import { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { ReplicaObservers } from "../../src/replica/observers.ts"
 import { eventually } from "../support/eventually.ts"
-import { RealGroup } from "../support/realGroup.ts"
+import { RealGroup } from "../support/sockets/proxiedGroup.ts"
 
 it("nodes become idle despite leader heartbeats, and wake when a peer fails", async () => {
   const group = await RealGroup.open({

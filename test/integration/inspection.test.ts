@@ -12,8 +12,8 @@ import { Inspection } from "../../gen/replicated/v1/inspection_pb.ts"
 import { makeRpcTransport } from "../../src/platform-node/http2/controlTransport.ts"
 import { runQuorate, runRecover } from "../support/cli.ts"
 import { eventually } from "../support/eventually.ts"
-import { awaitStatus } from "../support/memoryGroup.ts"
-import { findFreePorts, makeTempDir, runSource } from "../support/processes.ts"
+import { awaitStatus } from "../support/harnesses/fakeConsensus.ts"
+import { findFreePorts, makeTempDir, runSource } from "../support/processes/program.ts"
 
 /** Starts a replica of examples/booking as a child process. */
 const startProgram = async () => {

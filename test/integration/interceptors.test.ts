@@ -4,8 +4,8 @@ import { Context, Effect, Layer } from "effect"
 import { HandlerError, Interceptor, Quorum, Sequential } from "../../src/index.ts"
 import { type HandlerFunction, PER_CLIENT } from "../../src/server/types/protocol.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
-import { Kv, unusedHandlers } from "../support/services.ts"
-import { makeTestGroup, type NetworkKind } from "../support/testGroup.ts"
+import { Kv, unusedHandlers } from "../support/protocols/services.ts"
+import { makeTestGroup, type NetworkKind } from "../support/sockets/socketGroup.ts"
 
 const received: Array<string> = []
 let tries = 0

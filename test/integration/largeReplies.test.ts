@@ -3,8 +3,8 @@ import { assert, it } from "@effect/vitest"
 import { Effect, Layer } from "effect"
 import * as Quorum from "../../src/quorum/Policy.ts"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
-import { Kv, unusedHandlers } from "../support/services.ts"
-import { makeTestGroup } from "../support/testGroup.ts"
+import { Kv, unusedHandlers } from "../support/protocols/services.ts"
+import { makeTestGroup } from "../support/sockets/socketGroup.ts"
 
 const [COUNT, BYTES] = [30, 900_000]
 

@@ -13,7 +13,7 @@ import { put } from "../../apps/paxos/kv/commands.ts"
 import { store } from "../../apps/paxos/kv/store.ts"
 import { Paxos } from "../../gen/paxos/v1/paxos_pb.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
-import { findFreePorts, makeTempDir } from "../support/processes.ts"
+import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
 
 /** Starts a single-node group. */
 const start = async (first: object, options?: (port: number) => NodeGroup.MemberOptions) => {

@@ -4,9 +4,9 @@ import { Deferred, Effect, Fiber, Layer } from "effect"
 import * as Quorum from "../../src/quorum/Policy.ts"
 import type { GroupConfig } from "../../src/runtime/group/Group.ts"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
-import { RED_AND_BLUE } from "../support/learners.ts"
-import { Kv, unusedHandlers } from "../support/services.ts"
-import { makeTestGroup } from "../support/testGroup.ts"
+import { RED_AND_BLUE } from "../support/hetpaxos/learners.ts"
+import { Kv, unusedHandlers } from "../support/protocols/services.ts"
+import { makeTestGroup } from "../support/sockets/socketGroup.ts"
 
 const { learners, agree } = RED_AND_BLUE
 const bytes = (text: string): Uint8Array => Uint8Array.from(Buffer.from(text))

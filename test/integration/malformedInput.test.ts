@@ -14,8 +14,8 @@ import { type Hello, LINK_VERSION } from "../../src/wire/channelHello.ts"
 import { decodeFrame, encodeFrame, type Frame } from "../../src/wire/frame.ts"
 import type { Message } from "../../src/wire/messages/message.ts"
 import { eventually } from "../support/eventually.ts"
-import { linkHello } from "../support/link.ts"
-import { startNode, type TestNode } from "../support/singleNode.ts"
+import { linkHello } from "../support/harnesses/link.ts"
+import { startNode, type TestNode } from "../support/sockets/singleNode.ts"
 
 let node: TestNode
 beforeAll(async () => {

@@ -10,9 +10,9 @@ import * as Quorum from "../../src/quorum/Policy.ts"
 import { MetricsError } from "../../src/runtime/group/errors.ts"
 import { CurrentMetrics } from "../../src/runtime/telemetry/Telemetry.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
-import { parseExposition } from "../support/exposition.ts"
-import { Bracha, Kv, ReliableBroadcast } from "../support/services.ts"
-import { makeTestGroup, type NetworkKind } from "../support/testGroup.ts"
+import { Bracha, Kv, ReliableBroadcast } from "../support/protocols/services.ts"
+import { makeTestGroup, type NetworkKind } from "../support/sockets/socketGroup.ts"
+import { parseExposition } from "../support/telemetry/prometheusParser.ts"
 
 const NODES = [1, 2, 3, 4]
 const METHOD = "rb.v1.ReliableBroadcast/Broadcast"

@@ -9,9 +9,9 @@ import { Transport } from "../../src/runtime/transport/Transport.ts"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { Kv as KvDescriptor } from "../support/golden/ts/kv/v1/kv_pb.ts"
 import { Kv } from "../support/golden/ts/kv/v1/kv_quorate.ts"
-import { Nested } from "../support/nestedCalls.ts"
-import { unusedHandlers } from "../support/services.ts"
-import { makeTestGroup, type NetworkKind } from "../support/testGroup.ts"
+import { Nested } from "../support/protocols/nestedCalls.ts"
+import { unusedHandlers } from "../support/protocols/services.ts"
+import { makeTestGroup, type NetworkKind } from "../support/sockets/socketGroup.ts"
 
 describe.each<NetworkKind>(["memory", "http2", "tcp", "unary alone"])("over %s", (kind) => {
   it.live("a handler can make quorum calls whose handlers make further calls", () =>

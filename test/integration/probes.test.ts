@@ -25,11 +25,11 @@ import { makeConnectTransport } from "../../src/platform-node/http2/connectTrans
 import * as NodeGroup from "../../src/platform-node/NodeGroup.ts"
 import * as Replica from "../../src/runtime/server/Replica.ts"
 import type { HostServices } from "../../src/runtime/transport/Transport.ts"
-import { findFreeAddress, makeHostServices } from "../support/connections.ts"
 import { eventually } from "../support/eventually.ts"
-import { findFreePorts, makeTempDir } from "../support/processes.ts"
-import { Kv, makeKv } from "../support/services.ts"
-import { makeTestGroup } from "../support/testGroup.ts"
+import { findFreeAddress, makeHostServices } from "../support/network/connections.ts"
+import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
+import { Kv, makeKv } from "../support/protocols/services.ts"
+import { makeTestGroup } from "../support/sockets/socketGroup.ts"
 
 const transport = (at: string) => createGrpcTransport({ baseUrl: `http://${at}` })
 const getStatusName = (status: HealthCheckResponse_ServingStatus): string =>

@@ -13,10 +13,10 @@ import * as Proof from "../../src/runtime/protocol/Proof.ts"
 import type { Transport } from "../../src/runtime/transport/Transport.ts"
 import { decodeFrame, encodeFrame } from "../../src/wire/frame.ts"
 import { CommandSchema, PreparedSchema } from "../support/golden/ts/proofs/v1/proofs_quorate.ts"
-import { startSigning } from "../support/signedGroup.ts"
-import { type Committed, PREPARE, Proofs } from "../support/signedProtocol.ts"
-import type { NetworkKind } from "../support/testGroup.ts"
-import { verifyCertificate } from "../support/thirdParty.ts"
+import { type Committed, PREPARE, Proofs } from "../support/protocols/signedProtocol.ts"
+import { verifyCertificate } from "../support/protocols/verifyCertificate.ts"
+import { startSigning } from "../support/sockets/signedGroup.ts"
+import type { NetworkKind } from "../support/sockets/socketGroup.ts"
 
 const KINDS: ReadonlyArray<NetworkKind> = ["memory", "http2", "unary"]
 /** Wraps a transport so that it forges the author of every outgoing phase message. */

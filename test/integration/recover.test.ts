@@ -19,7 +19,7 @@ import { encodeMetadataFile } from "../../src/replica/wal/metadataFile.ts"
 import { ReplyCache } from "../../src/server/replyCache.ts"
 import { encodeState } from "../../src/state/stateCodec.ts"
 import { runRecover } from "../support/cli.ts"
-import { makeTempDir } from "../support/processes.ts"
+import { makeTempDir } from "../support/processes/program.ts"
 
 const folder = () => {
   const path = makeTempDir()

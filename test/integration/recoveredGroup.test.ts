@@ -9,7 +9,7 @@ import { replicated } from "../../apps/replicated/index.ts"
 import { encodeMetadataFile } from "../../src/replica/wal/metadataFile.ts"
 import { runRecover } from "../support/cli.ts"
 import { eventually } from "../support/eventually.ts"
-import { findFreePorts, makeTempDir } from "../support/processes.ts"
+import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
 
 const shop = replicated({
   name: "shop",

@@ -12,9 +12,9 @@ import * as Replica from "../../src/runtime/server/Replica.ts"
 import { CurrentMetrics } from "../../src/runtime/telemetry/Telemetry.ts"
 import { Metrics } from "../../src/telemetry/metrics.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
-import { MemoryDisk } from "../support/memoryDisk.ts"
-import { Bracha, Kv, ReliableBroadcast } from "../support/services.ts"
-import { makeTestGroup, type NetworkKind, type TestGroup } from "../support/testGroup.ts"
+import { Bracha, Kv, ReliableBroadcast } from "../support/protocols/services.ts"
+import { makeTestGroup, type NetworkKind, type TestGroup } from "../support/sockets/socketGroup.ts"
+import { MemoryDisk } from "../support/storage/memoryDisk.ts"
 
 /** Lets a test observe when a handler starts and when it is interrupted. */
 class Ledger extends Context.Service<

@@ -20,9 +20,9 @@ import { ServiceReplica } from "../../apps/replicated/replica.ts"
 import { encodeState } from "../../src/state/stateCodec.ts"
 import { runQuorate } from "../support/cli.ts"
 import { eventually } from "../support/eventually.ts"
-import { parseExposition } from "../support/exposition.ts"
-import { findExposedPaths } from "../support/openPaths.ts"
-import { findFreePorts, makeTempDir } from "../support/processes.ts"
+import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
+import { findExposedPaths } from "../support/storage/filePermissions.ts"
+import { parseExposition } from "../support/telemetry/prometheusParser.ts"
 
 const Seat = Schema.String.check(Schema.isPattern(/^\d+[A-F]$/))
 const seats = replicated({

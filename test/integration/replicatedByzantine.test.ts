@@ -14,8 +14,8 @@ import {
 } from "../../apps/replicated/index.ts"
 import { runKeygen, runQuorate } from "../support/cli.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
-import { awaitStatus } from "../support/memoryGroup.ts"
-import { findFreePorts, makeTempDir } from "../support/processes.ts"
+import { awaitStatus } from "../support/harnesses/fakeConsensus.ts"
+import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
 
 const Note = Schema.toStandardSchemaV1(
   Schema.Struct({ text: Schema.String.check(Schema.isMaxLength(5)) })

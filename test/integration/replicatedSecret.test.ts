@@ -17,11 +17,11 @@ import { splitHostPort } from "../../src/platform-node/http2/http2Sessions.ts"
 import { type DialTls, makeTlsDialOptions } from "../../src/platform-node/http2/tls.ts"
 import { deriveKeys, parseClientKey } from "../../src/platform-node/keys/sharedSecret.ts"
 import { encodeState } from "../../src/state/stateCodec.ts"
-import { getTestCertificate } from "../support/certificates.ts"
 import { runQuorate } from "../support/cli.ts"
-import { ConnectionRecorder, findFreeAddress, listen } from "../support/connections.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
-import { findFreePorts, makeTempDir } from "../support/processes.ts"
+import { getTestCertificate } from "../support/network/certificates.ts"
+import { ConnectionRecorder, findFreeAddress, listen } from "../support/network/connections.ts"
+import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
 
 const [SECRET, OTHER] = ["a text that nobody guesses", "a text that somebody guessed"]
 const proving = (secret: string): DialTls => ({ shared: deriveKeys(secret)[0] })

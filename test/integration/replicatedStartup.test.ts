@@ -8,7 +8,7 @@ import { acquire, replicated, type StartOptions } from "../../apps/replicated/in
 import { makeNodePlatform } from "../../apps/replicated/platform.ts"
 import { runKeygen } from "../support/cli.ts"
 import { eventually } from "../support/eventually.ts"
-import { findFreePorts, makeTempDir } from "../support/processes.ts"
+import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
 
 const serviceNamed = (name: string) =>
   replicated({ name, state: () => ({ count: 0 }), commands: { add: (state) => ++state.count } })

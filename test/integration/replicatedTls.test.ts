@@ -5,10 +5,10 @@ import {
   replicated,
   type StartOptions
 } from "../../apps/replicated/index.ts"
-import { makeAuthority } from "../support/certificates.ts"
 import { runQuorate } from "../support/cli.ts"
 import { eventually } from "../support/eventually.ts"
-import { findFreePorts, makeTempDir } from "../support/processes.ts"
+import { makeAuthority } from "../support/network/certificates.ts"
+import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
 
 const authority = makeAuthority()
 const HOST = "127.0.0.1"

@@ -3,8 +3,8 @@ import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Effect, Layer } from "effect"
 import * as Sequential from "../../src/runtime/protocol/Sequential.ts"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
-import { Kv, unusedHandlers } from "../support/services.ts"
-import { makeTestGroup, type NetworkKind } from "../support/testGroup.ts"
+import { Kv, unusedHandlers } from "../support/protocols/services.ts"
+import { makeTestGroup, type NetworkKind } from "../support/sockets/socketGroup.ts"
 
 const CALLS = 20
 const count = (text: string) => Number(text.slice(1))

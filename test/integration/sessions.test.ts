@@ -6,8 +6,12 @@ import { Effect } from "effect"
 import { assert, it, onTestFinished } from "vitest"
 import { LIMITS, type Limits } from "../../src/base/limits.ts"
 import { makeConnectTransport } from "../../src/platform-node/http2/connectTransport.ts"
-import { makeTransportTls } from "../support/certificates.ts"
-import { ConnectionRecorder, findFreeAddress, makeHostServices } from "../support/connections.ts"
+import { makeTransportTls } from "../support/network/certificates.ts"
+import {
+  ConnectionRecorder,
+  findFreeAddress,
+  makeHostServices
+} from "../support/network/connections.ts"
 
 it.each([
   ["without TLS", {}],

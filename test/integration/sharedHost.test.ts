@@ -10,8 +10,8 @@ import { Member } from "../../src/runtime/server/Member.ts"
 import * as Replica from "../../src/runtime/server/Replica.ts"
 import { SharedHost } from "../../src/runtime/server/SharedHost.ts"
 import { eventually } from "../support/eventually.ts"
-import { findFreePorts, makeTempDir, runSource } from "../support/processes.ts"
-import { Bracha, Kv, makeKv, ReliableBroadcast } from "../support/services.ts"
+import { findFreePorts, makeTempDir, runSource } from "../support/processes/program.ts"
+import { Bracha, Kv, makeKv, ReliableBroadcast } from "../support/protocols/services.ts"
 
 const IDS = [1, 2, 3, 4]
 

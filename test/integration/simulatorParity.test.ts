@@ -6,7 +6,7 @@ import { Simulation } from "quorate/testing"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { PutRequestSchema } from "../support/golden/ts/kv/v1/kv_pb.ts"
 import { Kv } from "../support/golden/ts/kv/v1/kv_quorate.ts"
-import { makeTestGroup } from "../support/testGroup.ts"
+import { makeTestGroup } from "../support/sockets/socketGroup.ts"
 
 const KvNode = Kv.protocol(
   {

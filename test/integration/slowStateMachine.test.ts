@@ -6,8 +6,8 @@ import { Member } from "../../src/runtime/server/Member.ts"
 import * as Replica from "../../src/runtime/server/Replica.ts"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { CommandSchema, NoteSchema, Slots } from "../support/golden/ts/slots/v1/slots_quorate.ts"
-import { MemoryDisk } from "../support/memoryDisk.ts"
-import { makeTestGroup } from "../support/testGroup.ts"
+import { makeTestGroup } from "../support/sockets/socketGroup.ts"
+import { MemoryDisk } from "../support/storage/memoryDisk.ts"
 
 /** A gate that every command waits for before it is applied. */
 class Store extends Context.Service<Store, Deferred.Deferred<void>>()("test/Store") {}

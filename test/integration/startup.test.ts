@@ -2,7 +2,7 @@ import { assert, it, onTestFinished } from "vitest"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { ReplicaObservers } from "../../src/replica/observers.ts"
 import { eventually } from "../support/eventually.ts"
-import { RealGroup } from "../support/realGroup.ts"
+import { RealGroup } from "../support/sockets/proxiedGroup.ts"
 
 it("a node rejects a unary client's hello until it has reached a quorum", async () => {
   const group = await RealGroup.open({

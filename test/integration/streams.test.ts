@@ -10,8 +10,8 @@ import { makeMemoryNetwork } from "../../src/runtime/transport/memoryTransport.t
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { Feed as FeedDescriptor } from "../support/golden/ts/feed/v1/feed_pb.ts"
 import { Feed } from "../support/golden/ts/feed/v1/feed_quorate.ts"
-import { ReliableBroadcast } from "../support/services.ts"
-import { makeTestGroup, type NetworkKind } from "../support/testGroup.ts"
+import { ReliableBroadcast } from "../support/protocols/services.ts"
+import { makeTestGroup, type NetworkKind } from "../support/sockets/socketGroup.ts"
 
 const NODES = [1, 2, 3]
 const until = (check: () => boolean) => Effect.promise(() => eventually(check))

@@ -1,8 +1,8 @@
 /** Timers on the real clock. */
 import { assert, it } from "@effect/vitest"
 import { Deferred, Effect, Layer } from "effect"
-import { ReliableBroadcast } from "../support/services.ts"
-import { makeTestGroup } from "../support/testGroup.ts"
+import { ReliableBroadcast } from "../support/protocols/services.ts"
+import { makeTestGroup } from "../support/sockets/socketGroup.ts"
 import { idle } from "../types/assertions.ts"
 
 it.live("a protocol timer can re-arm itself at intervals shorter than the host's tick", () =>

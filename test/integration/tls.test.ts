@@ -16,9 +16,17 @@ import {
 } from "../../src/platform-node/http2/connectTransport.ts"
 import type { DialTls, ListenTls } from "../../src/platform-node/http2/tls.ts"
 import { openUnaryChannel } from "../../src/platform-node/http2/unaryClient.ts"
-import { getTestCertificate, makeAuthority, makeTransportTls } from "../support/certificates.ts"
-import { ConnectionRecorder, findFreeAddress, makeHostServices } from "../support/connections.ts"
-import { makeHello } from "../support/link.ts"
+import { makeHello } from "../support/harnesses/link.ts"
+import {
+  getTestCertificate,
+  makeAuthority,
+  makeTransportTls
+} from "../support/network/certificates.ts"
+import {
+  ConnectionRecorder,
+  findFreeAddress,
+  makeHostServices
+} from "../support/network/connections.ts"
 
 const other = makeAuthority()
 const { authority, certificate } = getTestCertificate()

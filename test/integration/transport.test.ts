@@ -10,15 +10,15 @@ import { makeConnectTransport } from "../../src/platform-node/http2/connectTrans
 import { forceHttp2 } from "../../src/platform-node/http2/tcpLinks.ts"
 import { makeMemoryNetwork } from "../../src/runtime/transport/memoryTransport.ts"
 import type { Transport } from "../../src/runtime/transport/Transport.ts"
-import { makeTransportTls } from "../support/certificates.ts"
+import { makeTransportTls } from "../support/network/certificates.ts"
 import {
   ConnectionRecorder,
   connectPair,
   findFreeAddress,
   listen,
   makeHostServices
-} from "../support/connections.ts"
-import { findFreePorts } from "../support/processes.ts"
+} from "../support/network/connections.ts"
+import { findFreePorts } from "../support/processes/program.ts"
 
 /** The length is not a power of two, so that the blocks of a frame differ from each other. */
 const PATTERN = Uint8Array.from({ length: 251 }, (_, i) => i)

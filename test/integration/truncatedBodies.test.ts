@@ -7,8 +7,12 @@ import { HEADER } from "../../src/platform-node/http2/connectCode.ts"
 import { makeConnectTransport } from "../../src/platform-node/http2/connectTransport.ts"
 import type { UnaryCall } from "../../src/runtime/transport/Transport.ts"
 import { FaultProxy } from "../../tools/lib/faultProxy.ts"
-import { ConnectionRecorder, findFreeAddress, makeHostServices } from "../support/connections.ts"
 import { eventually } from "../support/eventually.ts"
+import {
+  ConnectionRecorder,
+  findFreeAddress,
+  makeHostServices
+} from "../support/network/connections.ts"
 
 const IDS = {
   [HEADER.call]: "request",

@@ -6,9 +6,13 @@ import { LIMITS } from "../../src/base/limits.ts"
 import type { Connection } from "../../src/base/ports.ts"
 import { makeConnectTransport } from "../../src/platform-node/http2/connectTransport.ts"
 import { encodePacket } from "../../src/wire/frame.ts"
-import { ConnectionRecorder, findFreeAddress, makeHostServices } from "../support/connections.ts"
 import { eventually } from "../support/eventually.ts"
-import { linkHello, makePacket } from "../support/link.ts"
+import { linkHello, makePacket } from "../support/harnesses/link.ts"
+import {
+  ConnectionRecorder,
+  findFreeAddress,
+  makeHostServices
+} from "../support/network/connections.ts"
 
 const limits = { ...LIMITS, handshakesOpenPerAddressMax: 3, handshakesOpenMax: 6 }
 const hello = encodePacket(makePacket(1, linkHello()))

@@ -11,7 +11,7 @@ import { NodeGroup } from "../../src/platform-node/index.ts"
 import * as Replica from "../../src/runtime/server/Replica.ts"
 import { runKeygen } from "../support/cli.ts"
 import { eventually } from "../support/eventually.ts"
-import { findFreePorts, makeTempDir } from "../support/processes.ts"
+import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
 
 const NODES = [1, 2, 3, 4]
 

@@ -15,10 +15,10 @@ import { ReplicaObservers } from "../../src/replica/observers.ts"
 import type { GroupClient } from "../../src/runtime/client/groupClient.ts"
 import { getMethodId } from "../../src/wire/messages/message.ts"
 import { eventually } from "../support/eventually.ts"
-import { Program } from "../support/processes.ts"
-import { RealGroup } from "../support/realGroup.ts"
+import { Program } from "../support/processes/program.ts"
+import { RealGroup } from "../support/sockets/proxiedGroup.ts"
 
-const FLOOD = fileURLToPath(new URL("../support/flood.ts", import.meta.url))
+const FLOOD = fileURLToPath(new URL("../support/programs/connectionFlood.ts", import.meta.url))
 const VICTIM = 1
 const NAME = "rb.v1.ReliableBroadcast/Broadcast"
 const PREFACE = Buffer.from("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")

@@ -11,7 +11,7 @@ import {
   type ScenarioName,
   TRANSPORTS
 } from "../simulation/guarantees/conformance.ts"
-import { runRealGroup } from "../support/realRun.ts"
+import { runRealGroup } from "../support/sockets/checkedRun.ts"
 
 /** Injects a bug that replaces the text of every reply. */
 const corruptReplies = (spec: ProtocolSpec): ProtocolSpec => ({

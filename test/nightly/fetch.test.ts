@@ -10,7 +10,7 @@ import { makeBlob, parseChunkEnds } from "../../src/state/blob.ts"
 import type { SecurityLevel } from "../../src/wire/linkHello.ts"
 import { getMethodId } from "../../src/wire/messages/message.ts"
 import { eventually } from "../support/eventually.ts"
-import { RealGroup } from "../support/realGroup.ts"
+import { RealGroup } from "../support/sockets/proxiedGroup.ts"
 
 const CALL_MS = 300_000
 const submit = ReplicatedStore.spec.methods.find(({ name }) => name === "submit")!

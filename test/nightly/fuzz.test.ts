@@ -3,7 +3,7 @@ import { fileURLToPath } from "node:url"
 import { describe, expect, it } from "vitest"
 import { fuzz, type Outcome, readFindings, type Target } from "../fuzz/fuzz.ts"
 import { TARGETS } from "../fuzz/targets.ts"
-import { execute, makeTempDir } from "../support/processes.ts"
+import { execute, makeTempDir } from "../support/processes/program.ts"
 import { scaleSeeds } from "../support/seeds.ts"
 
 const MAIN = fileURLToPath(new URL("../fuzz/main.ts", import.meta.url))

@@ -8,7 +8,7 @@ import { Backup } from "#internal/platform-node"
 import { encodePieces } from "../../src/state/stateCodec.ts"
 import { runQuorate } from "../support/cli.ts"
 import { eventually } from "../support/eventually.ts"
-import { findFreePorts, makeTempDir, runMeasured, runSource } from "../support/processes.ts"
+import { findFreePorts, makeTempDir, runMeasured, runSource } from "../support/processes/program.ts"
 
 const ENTRIES = 1_000
 const ENTRY_BYTES = 100_000

@@ -1,6 +1,6 @@
 /** A scaled-down version of the 1 GB run in `npm run test:long`. */
 import { expect, it } from "vitest"
-import { runSource } from "../support/processes.ts"
+import { runSource } from "../support/processes/program.ts"
 
 const KEYS = 25_000
 const VALUE_BYTES = 2_000

@@ -4,7 +4,7 @@ import { describe, expect, it } from "vitest"
 import { findLogAnomaly } from "../../tools/nemesis/byzantine/logHistory.ts"
 import { findWatchAnomaly } from "../../tools/nemesis/kv/workload.ts"
 import { findAnomalies } from "../../tools/nemesis/service/bank.ts"
-import { runSource } from "../support/processes.ts"
+import { runSource } from "../support/processes/program.ts"
 
 const nemesis = (line: string) => runSource("tools/nemesis/main.ts", line.split(" ")).ended
 

@@ -6,7 +6,7 @@ import { join } from "node:path"
 import { promisify } from "node:util"
 import { describe, expect, it } from "vitest"
 import { ROOT } from "../repository/sources.ts"
-import { getProgramArgs } from "../support/processes.ts"
+import { getProgramArgs } from "../support/processes/program.ts"
 
 const runTool = async (program: string, args: ReadonlyArray<string>) => {
   // Worker threads load a separate file that the bundle omits, so those runs use the source.

@@ -2,7 +2,7 @@
 import { cpSync, existsSync, mkdirSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { expect, it } from "vitest"
-import { makeTempDir, Program } from "../support/processes.ts"
+import { makeTempDir, Program } from "../support/processes/program.ts"
 import { ROOT } from "./sources.ts"
 
 it("install.js installs missing or outdated packages without consuming stdin", async () => {

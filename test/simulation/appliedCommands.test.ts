@@ -1,8 +1,8 @@
 import { describe, expect, it } from "vitest"
 import type { DecidedEntry } from "../../src/server/types/walRecord.ts"
 import { DecisionChecker } from "../../src/testing/invariants/checkDecisions.ts"
-import { jsonCodec } from "../support/engines.ts"
-import { makeLedger } from "../support/ledger.ts"
+import { makeLedger } from "../support/protocols/ledger.ts"
+import { jsonCodec } from "../support/stepped/jsonProtocol.ts"
 
 const AT = { lane: "slots", index: 1 }
 const CONTEXT = { ...AT, call: undefined, stateBytesMax: 0, tentative: false }

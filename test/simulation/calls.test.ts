@@ -1,6 +1,6 @@
 import { expect, it } from "vitest"
 import { encodeCalls, simulate } from "#internal/testing"
-import { makeProtocol } from "../support/engines.ts"
+import { makeProtocol } from "../support/stepped/jsonProtocol.ts"
 
 const echo = makeProtocol("echo", {
   ask: ["quorum", ({ message, reply }) => reply(message)],

@@ -7,7 +7,7 @@ import { CounterNode } from "../../examples/counter/counter.ts"
 import { wrapHandlers } from "../../src/server/handlers/wrapHandlers.ts"
 import type { MethodSpec, ProtocolSpec } from "../../src/server/types/protocol.ts"
 import { Simulation } from "../../src/testing/index.ts"
-import { withAmnesia } from "../support/amnesia.ts"
+import { withAmnesia } from "../support/protocols/amnesia.ts"
 import { scaleSeeds } from "../support/seeds.ts"
 import { findFirstFailure, quorumOneShort } from "./mutations.ts"
 

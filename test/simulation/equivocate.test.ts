@@ -5,7 +5,7 @@ import { Effect } from "effect"
 import { Attack, Simulation } from "quorate/testing"
 import { NormalCase } from "../../apps/pbft/normalCase.ts"
 import { Normal, OrderedSchema } from "../../gen/pbft/v1/normal_quorate.ts"
-import { withQuorum } from "../support/withQuorum.ts"
+import { withQuorum } from "../support/protocols/withQuorum.ts"
 
 const attack = Attack.equivocate(Normal, {
   prePrepare: (m) => (m.amount === 7 ? { amount: 100 } : undefined),

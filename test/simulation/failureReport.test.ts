@@ -15,8 +15,12 @@ import { formatFaults } from "../../src/testing/report/formatFaults.ts"
 import { formatReproduction } from "../../src/testing/report/reproduction.ts"
 import { RUNS } from "../../tools/sim/protocols.ts"
 import { runSeeds } from "../../tools/sim/seeds.ts"
-import { makeTempDir } from "../support/processes.ts"
-import { BROADCAST_OPTIONS, HastyBroadcast, WeakBroadcast } from "../support/weakBroadcast.ts"
+import { makeTempDir } from "../support/processes/program.ts"
+import {
+  BROADCAST_OPTIONS,
+  HastyBroadcast,
+  WeakBroadcast
+} from "../support/protocols/buggyBroadcast.ts"
 
 const failureOf = <A, E>(check: Effect.Effect<A, E>) => Effect.runPromise(Effect.flip(check))
 

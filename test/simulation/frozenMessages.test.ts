@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest"
 import { withMutationCheck } from "../../src/server/handlers/wrapHandlers.ts"
-import { bracha, latin1Bytes, makeProtocol } from "../support/engines.ts"
+import { bracha, latin1Bytes, makeProtocol } from "../support/stepped/jsonProtocol.ts"
 
 it("withMutationCheck throws if a handler mutates a message at any depth", () => {
   const { decode } = withMutationCheck(bracha).methods[0]!.input

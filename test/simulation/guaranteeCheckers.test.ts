@@ -24,8 +24,8 @@ import { OrderChecker } from "../../src/testing/invariants/checkOrder.ts"
 import { makeSessionKey } from "../../src/wire/messages/laneKey.ts"
 import type { PhaseMessage } from "../../src/wire/messages/message.ts"
 import { makeFaultFreeRun, PROTOCOLS } from "../../tools/sim/protocols.ts"
-import { makeProtocol } from "../support/engines.ts"
 import { scaleSeeds } from "../support/seeds.ts"
+import { makeProtocol } from "../support/stepped/jsonProtocol.ts"
 
 describe("the duplicate checker (P1)", () => {
   const show = (contexts: ReadonlyArray<object>, step: unknown = []): ReadonlyArray<string> => {

@@ -6,7 +6,7 @@ import { makePaxosParts, Paxos } from "../../apps/paxos/protocol.ts"
 import type { Codec } from "../../src/server/types/protocol.ts"
 import { drawSkipped } from "../../src/testing/simulator/run/highIndexes.ts"
 import { RUNS } from "../../tools/sim/protocols.ts"
-import { PaxosGroup } from "../support/paxosGroup.ts"
+import { PaxosGroup } from "../support/stepped/paxosGroup.ts"
 import { findFirstFailure } from "./mutations.ts"
 
 /** Returns the options of the first seed that starts just below the boundary. */

@@ -30,7 +30,7 @@ import {
   TWO_LEARNERS,
   TWO_PROPOSERS
 } from "../../tools/sim/smallGroups.ts"
-import { mutateContext } from "../support/mutateHandlers.ts"
+import { mutateContext } from "../support/protocols/mutateHandlers.ts"
 
 const calls = { broadcast: [{ text: "a" }, { text: "b" }] }
 /** A clock that never advances. */

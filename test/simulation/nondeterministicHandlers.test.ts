@@ -1,7 +1,13 @@
 import { describe, expect, it } from "vitest"
 import { simulate } from "#internal/testing"
 import { withDeterminismCheck } from "../../src/server/handlers/wrapHandlers.ts"
-import { bracha, EngineGroup, jsonCodec, makeProtocol, makeRequest } from "../support/engines.ts"
+import {
+  bracha,
+  EngineGroup,
+  jsonCodec,
+  makeProtocol,
+  makeRequest
+} from "../support/stepped/jsonProtocol.ts"
 
 let drawn = 0
 const draw = () => ++drawn

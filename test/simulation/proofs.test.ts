@@ -8,7 +8,7 @@ import type { Engine } from "../../src/server/engine.ts"
 import { wrapRules } from "../../src/server/handlers/rules.ts"
 import type { HandlerFunction, MethodSpec } from "../../src/server/types/protocol.ts"
 import { encodeLane } from "../../src/wire/messages/laneKey.ts"
-import { causal } from "../support/causalBroadcast.ts"
+import { causal } from "../support/protocols/causalBroadcast.ts"
 import { scaleSeeds } from "../support/seeds.ts"
 import { wrapStep } from "./mutations.ts"
 

@@ -8,8 +8,8 @@ import { TendermintNode } from "../../examples/tendermint/tendermint.ts"
 import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
 import { RUNS } from "../../tools/sim/protocols.ts"
 import { RECOVERY_BOUNDS } from "../../tools/sim/recoveryBounds.ts"
-import { mutateHandlers } from "../support/mutateHandlers.ts"
-import { SteppedGroup } from "../support/steppedGroup.ts"
+import { mutateHandlers } from "../support/protocols/mutateHandlers.ts"
+import { SteppedGroup } from "../support/stepped/steppedGroup.ts"
 
 /** Returns the options of a run in which one client makes one call, and nothing fails. */
 const quiet = (protocol: string): SimulateOptions => {

@@ -20,7 +20,7 @@ import { Replica } from "quorate/server"
 import { AmountSchema, SumSchema } from "../../gen/pbft/v1/normal_pb.ts"
 import type { Protocol } from "../../src/runtime/Service.ts"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
-import { findFreePorts, makeTempDir } from "../support/processes.ts"
+import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
 
 const counter: StateMachine.StateMachine<{ sum: number }, typeof AmountSchema, typeof SumSchema> = {
   operation: AmountSchema,

@@ -1,7 +1,7 @@
 /** Opens pages in the locally installed Chromium. */
 import { type BrowserContextOptions, chromium, type Page } from "playwright-core"
 import { onTestFinished } from "vitest"
-import { execute } from "./processes.ts"
+import { execute } from "./processes/program.ts"
 
 /** Opens a local file. The test fails if the page makes a network request. */
 export const openFile = (path: string): Promise<Page> => open(`file://${path}`, "file:")

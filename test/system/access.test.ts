@@ -31,7 +31,7 @@ import { Pbft } from "../../gen/pbft/v1/pbft_quorate.ts"
 import type { Protocol } from "../../src/runtime/Service.ts"
 import { readSource } from "../repository/sources.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
-import { findFreePorts, makeTempDir } from "../support/processes.ts"
+import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
 
 const sum: StateMachine.StateMachine<{ sum: number }, typeof AmountSchema, typeof SumSchema> = {
   operation: AmountSchema,

@@ -5,7 +5,7 @@ import { tmpdir } from "node:os"
 import { join } from "node:path"
 import { describe, expect, it } from "vitest"
 import { ROOT } from "../repository/sources.ts"
-import { getProgramArgs } from "../support/processes.ts"
+import { getProgramArgs } from "../support/processes/program.ts"
 
 const FOLDER = join(ROOT, "src/testing/linearizability/testdata")
 

@@ -3,10 +3,10 @@ import { copyFileSync, readFileSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { assert, it } from "vitest"
 import { ROOT } from "../repository/sources.ts"
-import { enableTls, makeAuthority } from "../support/certificates.ts"
 import { eventually } from "../support/eventually.ts"
-import { PaxosCluster } from "../support/paxosCluster.ts"
-import { execute, findFreePorts, Program } from "../support/processes.ts"
+import { enableTls, makeAuthority } from "../support/network/certificates.ts"
+import { PaxosCluster } from "../support/processes/paxosCluster.ts"
+import { execute, findFreePorts, Program } from "../support/processes/program.ts"
 
 const authority = makeAuthority()
 const FOLDER = join(ROOT, "examples/monitoring")

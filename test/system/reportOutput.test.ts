@@ -4,7 +4,7 @@ import { writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { expect, it } from "vitest"
 import { ROOT } from "../repository/sources.ts"
-import { makeTempDir } from "../support/processes.ts"
+import { makeTempDir } from "../support/processes/program.ts"
 
 const CONFIG = `
 import template from "${ROOT}/packages/create-quorate/files/common/vitest.config.js"
@@ -20,7 +20,7 @@ import { it } from "${import.meta.resolve("@effect/vitest")}"
 import { checkReplicated } from "${ROOT}/apps/replicated/testing.ts"
 import { seats } from "${ROOT}/examples/booking/seats.ts"
 import { ModelChecker, Simulation } from "${ROOT}/src/testing/index.ts"
-import { WeakBroadcast } from "${ROOT}/test/support/weakBroadcast.ts"
+import { WeakBroadcast } from "${ROOT}/test/support/protocols/buggyBroadcast.ts"
 
 const options = { nodes: 4, byzantine: [4], calls: { broadcast: [{ text: "a" }] } }
 const fails = (name) => (run) => ({

@@ -6,7 +6,7 @@ import { relative } from "node:path"
 import { fileURLToPath } from "node:url"
 import { describe, expect, it } from "vitest"
 import { ROOT } from "../repository/sources.ts"
-import { execute, getSourceArgs, makeTempDir } from "../support/processes.ts"
+import { execute, getSourceArgs, makeTempDir } from "../support/processes/program.ts"
 
 const OPERATOR = new URL("./attacks/operator.ts", import.meta.url)
 const SESSION = new URL("./attacks/session.ts", import.meta.url)

@@ -6,7 +6,7 @@ import { diffStates } from "../../../apps/replicated/state/patches.ts"
 import { checkNewSize, measure } from "../../../apps/replicated/state/stateSize.ts"
 import { decodeState, encodeState } from "../../../src/state/stateCodec.ts"
 import { Table } from "../../../src/state/Table.ts"
-import { awaitStatus, MemoryGroup, MODES } from "../../../test/support/memoryGroup.ts"
+import { awaitStatus, MemoryGroup, MODES } from "../../../test/support/harnesses/fakeConsensus.ts"
 
 describe("checkNewSize", () => {
   const initial = () => ({

@@ -6,7 +6,7 @@ import {
   makeRequest,
   runGenerator,
   runQuoratePlugin
-} from "../../../test/support/generate.ts"
+} from "../../../test/support/generateCode.ts"
 
 const HEAD = `syntax = "proto3";
 package PACKAGE;

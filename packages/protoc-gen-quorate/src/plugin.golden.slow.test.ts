@@ -11,7 +11,7 @@ import {
   makeRequest,
   runEsPlugin,
   runQuoratePlugin
-} from "../../../test/support/generate.ts"
+} from "../../../test/support/generateCode.ts"
 
 const golden = new URL("../../../test/support/golden", import.meta.url).pathname
 const protos = join(golden, "proto")

@@ -1,7 +1,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Effect, Fiber, Stream } from "effect"
 import { TestClock } from "effect/testing"
-import { TestClient } from "../../../test/support/testClient.ts"
+import { TestClient } from "../../../test/support/harnesses/callTable.ts"
 import { LIMITS } from "../../base/limits.ts"
 import { all } from "../../quorum/Policy.ts"
 import { watchNodes } from "./nodeChanges.ts"

@@ -7,7 +7,7 @@ import {
   getRecipients,
   TestClient,
   type TestClientOptions
-} from "../../../test/support/testClient.ts"
+} from "../../../test/support/harnesses/callTable.ts"
 import type { ErrorCode } from "../../base/errorCode.ts"
 import {
   all,

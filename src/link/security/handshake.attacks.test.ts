@@ -10,7 +10,7 @@ import {
   runHandshake,
   type Tamper,
   tamperAt
-} from "../../../test/support/handshakes.ts"
+} from "../../../test/support/harnesses/handshake.ts"
 import { NO_BYTES } from "../../base/bytes.ts"
 import type { Crypto, KeyExchange, Signer } from "../../base/ports.ts"
 import { nodeCrypto } from "../../platform-node/keys/nodeCrypto.ts"

@@ -6,7 +6,7 @@ import {
   recordHandshake,
   runHandshake,
   tamperAt
-} from "../../../test/support/handshakes.ts"
+} from "../../../test/support/harnesses/handshake.ts"
 import { scaleSeeds } from "../../../test/support/seeds.ts"
 import { Prng } from "../../base/prng.ts"
 import { decodeLinkHello, decodeLinkProof, type HandshakeParts } from "../../wire/linkHello.ts"

@@ -8,7 +8,7 @@ import {
   makeDialer,
   recordHandshake,
   runHandshake
-} from "../../../test/support/handshakes.ts"
+} from "../../../test/support/harnesses/handshake.ts"
 import { nodeCrypto } from "../../platform-node/keys/nodeCrypto.ts"
 import { LINK_VERSION } from "../../wire/channelHello.ts"
 import type { SecurityLevel } from "../../wire/linkHello.ts"

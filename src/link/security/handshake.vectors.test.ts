@@ -8,8 +8,8 @@ import {
   type KeyObject
 } from "node:crypto"
 import { describe, expect, it } from "vitest"
-import { makeAcceptor, makeDialer } from "../../../test/support/handshakes.ts"
-import { readTestVectors } from "../../../test/support/vectors.ts"
+import { makeAcceptor, makeDialer } from "../../../test/support/harnesses/handshake.ts"
+import { readTestVectors } from "../../../test/support/models/wireVectors.ts"
 import type { Crypto, KeyExchange } from "../../base/ports.ts"
 import { nodeCrypto } from "../../platform-node/keys/nodeCrypto.ts"
 import { exportRawKey, parseSigner } from "../../platform-node/keys/nodeKeys.ts"

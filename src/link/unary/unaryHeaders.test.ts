@@ -1,6 +1,6 @@
 /** Tests the mapping of frames to unary calls (section 18 of docs/reference/wire-protocol.md). */
 import { describe, expect, it } from "vitest"
-import { readTestVectors } from "../../../test/support/vectors.ts"
+import { readTestVectors } from "../../../test/support/models/wireVectors.ts"
 import { LIMITS } from "../../base/limits.ts"
 import { decodeFrame, encodeFrame } from "../../wire/frame.ts"
 import { makeSessionKey } from "../../wire/messages/laneKey.ts"

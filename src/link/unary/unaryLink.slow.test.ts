@@ -1,9 +1,13 @@
 /** Tests that links over unary calls preserve message order and reconnect after a failure. */
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
-import { makeAcceptor, makeDialer } from "../../../test/support/handshakes.ts"
-import { phaseMessage, receivedSequences, retransmit } from "../../../test/support/link.ts"
-import { PHASE, UnaryNet, type UnaryNetOptions } from "../../../test/support/unaryNet.ts"
+import { makeAcceptor, makeDialer } from "../../../test/support/harnesses/handshake.ts"
+import {
+  phaseMessage,
+  receivedSequences,
+  retransmit
+} from "../../../test/support/harnesses/link.ts"
+import { PHASE, UnaryNet, type UnaryNetOptions } from "../../../test/support/harnesses/unaryLink.ts"
 import { recordMarks } from "../../base/coverageMark.ts"
 import { LIMITS } from "../../base/limits.ts"
 import { Prng } from "../../base/prng.ts"

@@ -19,8 +19,8 @@ import { fileURLToPath } from "node:url"
 import { afterAll, afterEach, describe, expect, it, vi } from "vitest"
 import { FileDisk, openFileDisk } from "../../../src/platform-node/files/fileDisk.ts"
 import { type StorageProblem, Wal } from "../../../src/replica/wal/wal.ts"
-import { findExposedPaths } from "../../../test/support/openPaths.ts"
-import { getReplayed, openWal } from "../../../test/support/wal.ts"
+import { findExposedPaths } from "../../../test/support/storage/filePermissions.ts"
+import { getReplayed, openWal } from "../../../test/support/storage/wal.ts"
 
 const LOG = "wal-0000000001"
 const root = mkdtempSync(join(tmpdir(), "quorate-disk-"))
@@ -281,7 +281,9 @@ describe("openFileDisk", () => {
 })
 
 describe("FileDisk with several processes", () => {
-  const program = fileURLToPath(new URL("../../../test/support/appender.ts", import.meta.url))
+  const program = fileURLToPath(
+    new URL("../../../test/support/programs/walAppender.ts", import.meta.url)
+  )
   const start = (folder: string) =>
     spawn(process.execPath, [program, folder], { stdio: ["ignore", "pipe", "pipe"] })
 

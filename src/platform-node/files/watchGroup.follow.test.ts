@@ -7,7 +7,7 @@ import { readJson } from "../../../src/platform-node/files/readText.ts"
 import { followGroup } from "../../../src/platform-node/files/watchGroup.ts"
 import type { EpochInfo, Reconfigurator } from "../../../src/runtime/server/Reconfigurator.ts"
 import { eventually } from "../../../test/support/eventually.ts"
-import { makeTempDir } from "../../../test/support/processes.ts"
+import { makeTempDir } from "../../../test/support/processes/program.ts"
 
 /** Moves the clock past the period during which a node waits for missing members. */
 beforeEach(() => void vi.spyOn(performance, "now").mockReturnValue(1e9))

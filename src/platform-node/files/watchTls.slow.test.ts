@@ -6,7 +6,7 @@ import { TestClock } from "effect/testing"
 import { openTls, TLS_RELOAD_MS } from "../../../src/platform-node/files/watchTls.ts"
 import { CurrentMetrics } from "../../../src/runtime/telemetry/Telemetry.ts"
 import { Metrics } from "../../../src/telemetry/metrics.ts"
-import { type Certificate, makeAuthority } from "../../../test/support/certificates.ts"
+import { type Certificate, makeAuthority } from "../../../test/support/network/certificates.ts"
 
 const authority = makeAuthority()
 const DAY_MS = 86_400_000

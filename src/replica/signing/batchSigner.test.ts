@@ -15,8 +15,6 @@ import {
   encodeRequestPreimage,
   makeProofJobs
 } from "../../../src/wire/signedBytes.ts"
-import { echo } from "../../../test/support/engineHelpers.ts"
-import { jsonCodec, makeProtocol, makeRequest, makeSession } from "../../../test/support/engines.ts"
 import {
   DIGEST,
   getSigner,
@@ -25,7 +23,14 @@ import {
   makeSigningHost,
   signAs,
   withAllSigned
-} from "../../../test/support/proofs.ts"
+} from "../../../test/support/harnesses/signingNode.ts"
+import { echo } from "../../../test/support/stepped/engineHelpers.ts"
+import {
+  jsonCodec,
+  makeProtocol,
+  makeRequest,
+  makeSession
+} from "../../../test/support/stepped/jsonProtocol.ts"
 
 const received: Array<string> = []
 const listening = makeProtocol(

@@ -6,9 +6,14 @@ import { BatchVerifier } from "../../../src/replica/signing/batchVerifier.ts"
 import type { Input } from "../../../src/server/types/input.ts"
 import { getMethodId, type Request } from "../../../src/wire/messages/message.ts"
 import { toSignedMessage } from "../../../src/wire/messages/signedMessage.ts"
-import { echo } from "../../../test/support/engineHelpers.ts"
-import { jsonCodec, makeProtocol, makeRequest, makeSession } from "../../../test/support/engines.ts"
-import { MEMBERS, makeKeyring, signAs } from "../../../test/support/proofs.ts"
+import { MEMBERS, makeKeyring, signAs } from "../../../test/support/harnesses/signingNode.ts"
+import { echo } from "../../../test/support/stepped/engineHelpers.ts"
+import {
+  jsonCodec,
+  makeProtocol,
+  makeRequest,
+  makeSession
+} from "../../../test/support/stepped/jsonProtocol.ts"
 
 const KIB = 1024
 const limits = { ...LIMITS, peerInFlightBytesMax: 16 * KIB, unverifiedBytesMax: 16 * KIB }

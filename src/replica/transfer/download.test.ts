@@ -9,7 +9,7 @@ import {
   type PeerBehavior,
   randomBlob,
   TINY_LIMITS
-} from "../../../test/support/fetchHarness.ts"
+} from "../../../test/support/harnesses/downloader.ts"
 
 const { correct, wrong, short, silent, busy, empty, away } = PEER_BEHAVIORS
 const blob = randomBlob(5_050)

@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest"
 import { crc32c } from "../../../src/base/crc32c.ts"
 import { encodeMetadataFile, readMetadataFile } from "../../../src/replica/wal/metadataFile.ts"
-import { SteppedDisk } from "../../../test/support/wal.ts"
+import { SteppedDisk } from "../../../test/support/storage/wal.ts"
 
 const VALUE = { id: 2, name: "sièges" }
 const FILE = encodeMetadataFile(VALUE)

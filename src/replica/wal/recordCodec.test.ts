@@ -8,8 +8,8 @@ import type { WalEntry, WalRecord } from "../../../src/server/types/walRecord.ts
 import { encodeMessage } from "../../../src/wire/envelope.ts"
 import { decodeLane, SESSION_BYTES } from "../../../src/wire/messages/laneKey.ts"
 import type { PhaseMessage } from "../../../src/wire/messages/message.ts"
+import { arbEntry, arbEnvelope, mutate } from "../../../test/support/models/messages.ts"
 import { scaleSeeds } from "../../../test/support/seeds.ts"
-import { arbEntry, arbEnvelope, mutate } from "../../../test/support/wire.ts"
 
 const record = fc.record({ entries: fc.array(arbEntry, { maxLength: 5 }) })
 const { trace: _, ...message }: PhaseMessage = fc.sample(arbEnvelope, { seed: 5, numRuns: 1 })[0]!

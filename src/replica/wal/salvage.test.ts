@@ -1,5 +1,6 @@
 import { describe, expect, it } from "vitest"
 import { salvageWal } from "../../../src/replica/wal/salvage.ts"
+import { MODEL_HEADER as HEADER } from "../../../test/support/models/walModel.ts"
 import {
   changeFile,
   type Files,
@@ -9,8 +10,7 @@ import {
   openWithoutReplay,
   SteppedDisk,
   writeWalFiles
-} from "../../../test/support/wal.ts"
-import { MODEL_HEADER as HEADER } from "../../../test/support/walModel.ts"
+} from "../../../test/support/storage/wal.ts"
 
 /** The size of a block with a one-byte record. */
 const BLOCK = 34

@@ -1,14 +1,14 @@
 import { describe, expect, it } from "vitest"
 import type { Disk } from "../../../src/base/ports.ts"
 import { SCRUB_READ_BYTES, WalScrubber } from "../../../src/replica/wal/scrubber.ts"
+import { MODEL_HEADER as HEADER } from "../../../test/support/models/walModel.ts"
 import {
   type Files,
   getReplayed,
   openWal,
   SteppedDisk,
   writeWalFiles
-} from "../../../test/support/wal.ts"
-import { MODEL_HEADER as HEADER } from "../../../test/support/walModel.ts"
+} from "../../../test/support/storage/wal.ts"
 
 const PAUSE_MS = 60_000
 const TWO_SEGMENTS = writeWalFiles([[1], [2, 2], [3], [4, 4]], HEADER + 80)

@@ -3,6 +3,7 @@ import { describe, expect, it } from "vitest"
 import { recordMarks } from "../../../src/base/coverageMark.ts"
 import type { Disk, DiskFailure } from "../../../src/base/ports.ts"
 import { Wal } from "../../../src/replica/wal/wal.ts"
+import { MODEL_HEADER as HEADER } from "../../../test/support/models/walModel.ts"
 import { sampleCases } from "../../../test/support/seeds.ts"
 import {
   changeFile,
@@ -11,8 +12,7 @@ import {
   openWal,
   SteppedDisk,
   tryOpenWal
-} from "../../../test/support/wal.ts"
-import { MODEL_HEADER as HEADER } from "../../../test/support/walModel.ts"
+} from "../../../test/support/storage/wal.ts"
 
 const SEGMENT = HEADER + 116
 const ROW = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]

@@ -4,6 +4,11 @@ import { recordMarks } from "../../../src/base/coverageMark.ts"
 import { Prng } from "../../../src/base/prng.ts"
 import { Wal } from "../../../src/replica/wal/wal.ts"
 import {
+  MODEL_HEADER as HEADER,
+  modelBlock,
+  modelRecover
+} from "../../../test/support/models/walModel.ts"
+import {
   changeFile,
   type Files,
   getReplayed,
@@ -13,8 +18,7 @@ import {
   SteppedDisk,
   tryOpenWal,
   writeWalFiles
-} from "../../../test/support/wal.ts"
-import { MODEL_HEADER as HEADER, modelBlock, modelRecover } from "../../../test/support/walModel.ts"
+} from "../../../test/support/storage/wal.ts"
 
 const RECORDS = [
   [1, 1],

@@ -7,6 +7,12 @@ import { type StorageProblem, Wal } from "../../../src/replica/wal/wal.ts"
 import { SimDisk } from "../../../src/testing/simulator/replica/simDisk.ts"
 import { VirtualTime } from "../../../src/testing/simulator/time/virtualTime.ts"
 import {
+  MODEL_HEADER as HEADER,
+  modelBlock,
+  modelCrc,
+  modelHeader
+} from "../../../test/support/models/walModel.ts"
+import {
   changeFile,
   getReplayed,
   OWNER,
@@ -16,13 +22,7 @@ import {
   SteppedDisk,
   tryOpenWal,
   writeWalFiles
-} from "../../../test/support/wal.ts"
-import {
-  MODEL_HEADER as HEADER,
-  modelBlock,
-  modelCrc,
-  modelHeader
-} from "../../../test/support/walModel.ts"
+} from "../../../test/support/storage/wal.ts"
 
 const MAGIC = [...Buffer.from("\xf7QUORBLK", "latin1")]
 const makeRecord = (...bytes: Array<number>): Uint8Array => Uint8Array.from(bytes)

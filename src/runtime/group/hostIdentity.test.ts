@@ -14,7 +14,13 @@ import type { AccessConfig } from "../../../src/runtime/group/linkPolicy.ts"
 import { type Hello, LINK_VERSION } from "../../../src/wire/channelHello.ts"
 import type { SecurityLevel } from "../../../src/wire/linkHello.ts"
 import { deriveAnonymousKey } from "../../../src/wire/signedBytes.ts"
-import { alice, bob, eve, makeDialer, runHandshake } from "../../../test/support/handshakes.ts"
+import {
+  alice,
+  bob,
+  eve,
+  makeDialer,
+  runHandshake
+} from "../../../test/support/harnesses/handshake.ts"
 
 /** Alice is node 1, Bob is node 2, and Eve is not a member. */
 const group = (security: SecurityLevel, clients?: ReadonlyArray<Uint8Array>): AccessConfig => ({

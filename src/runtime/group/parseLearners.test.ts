@@ -3,7 +3,7 @@ import { GroupConfigError } from "../../../src/runtime/group/errors.ts"
 import { type Group, parseGroup } from "../../../src/runtime/group/Group.ts"
 import { decodePlan, toEpochPlan } from "../../../src/runtime/group/groupPlan.ts"
 import { withLearnerView, withMemberView } from "../../../src/runtime/group/learnerViews.ts"
-import { RED_AND_BLUE } from "../../../test/support/learners.ts"
+import { RED_AND_BLUE } from "../../../test/support/hetpaxos/learners.ts"
 
 const config = RED_AND_BLUE
 const { red, blue } = config.learners

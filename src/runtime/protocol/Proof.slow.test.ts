@@ -23,8 +23,17 @@ import {
   encodePhasePreimage,
   encodeRequestPreimage
 } from "../../../src/wire/signedBytes.ts"
-import { DIGEST, getSigner, makeSigningHost, signAs } from "../../../test/support/proofs.ts"
-import { type Committed, makeProofProtocol, PREPARE } from "../../../test/support/signedProtocol.ts"
+import {
+  DIGEST,
+  getSigner,
+  makeSigningHost,
+  signAs
+} from "../../../test/support/harnesses/signingNode.ts"
+import {
+  type Committed,
+  makeProofProtocol,
+  PREPARE
+} from "../../../test/support/protocols/signedProtocol.ts"
 
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex")
 const encodeText = (text: string): Uint8Array => new Uint8Array(Buffer.from(text))

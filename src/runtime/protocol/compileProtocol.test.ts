@@ -23,7 +23,7 @@ import {
   Registry
 } from "../../../src/server/handlers/registry.ts"
 import { getMethodId } from "../../../src/wire/messages/message.ts"
-import { compileProtos } from "../../../test/support/generate.ts"
+import { compileProtos } from "../../../test/support/generateCode.ts"
 import { Kv as kv, PutReplySchema } from "../../../test/support/golden/ts/kv/v1/kv_pb.ts"
 import {
   CommandSchema,

@@ -4,7 +4,7 @@ import { describe, expect, it } from "vitest"
 import { compileCodec, getCodec } from "../../../src/runtime/protocol/codec.ts"
 import { compileProtocol } from "../../../src/runtime/protocol/compileProtocol.ts"
 import type { LaneSpec } from "../../../src/server/types/protocol.ts"
-import { compileProtos } from "../../../test/support/generate.ts"
+import { compileProtos } from "../../../test/support/generateCode.ts"
 
 const PROTO = `
   syntax = "proto3";

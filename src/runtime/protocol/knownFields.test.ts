@@ -3,7 +3,7 @@ import fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { getCodec } from "../../../src/runtime/protocol/codec.ts"
 import { findUnknown, listFieldIds } from "../../../src/runtime/protocol/knownFields.ts"
-import { makeNodeSchema } from "../../../test/support/schemas.ts"
+import { makeNodeSchema } from "../../../test/support/models/schemas.ts"
 
 const current = makeNodeSchema()
 const old = makeNodeSchema("text", "right", "BLUE")

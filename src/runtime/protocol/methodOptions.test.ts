@@ -3,8 +3,13 @@ import { createFileRegistry } from "@bufbuild/protobuf"
 import { describe, expect, it } from "vitest"
 import { getMethods } from "../../../src/runtime/protocol/methodOptions.ts"
 import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
-import { bracha, EngineGroup, makeRequest, makeSession } from "../../../test/support/engines.ts"
-import { compileProtos } from "../../../test/support/generate.ts"
+import { compileProtos } from "../../../test/support/generateCode.ts"
+import {
+  bracha,
+  EngineGroup,
+  makeRequest,
+  makeSession
+} from "../../../test/support/stepped/jsonProtocol.ts"
 
 const abandoning: ProtocolSpec = {
   ...bracha,

@@ -1,7 +1,7 @@
 import { create, equals, type Message } from "@bufbuild/protobuf"
 import { describe, expect, it } from "vitest"
 import { getCodec } from "../../../src/runtime/protocol/codec.ts"
-import { makeNodeSchema } from "../../../test/support/schemas.ts"
+import { makeNodeSchema } from "../../../test/support/models/schemas.ts"
 
 const schema = makeNodeSchema()
 const { encode, decode } = getCodec(schema)

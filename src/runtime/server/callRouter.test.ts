@@ -4,7 +4,7 @@ import { assert, describe, it } from "vitest"
 import { CallRouter, type ReplicaServices } from "../../../src/runtime/server/callRouter.ts"
 import type { Host } from "../../../src/runtime/server/host.ts"
 import type { FetchCall, UnaryCall } from "../../../src/runtime/transport/Transport.ts"
-import { Kv, ReliableBroadcast } from "../../../test/support/services.ts"
+import { Kv, ReliableBroadcast } from "../../../test/support/protocols/services.ts"
 
 const METHOD = "rb.v1.ReliableBroadcast/Broadcast"
 const IDS = { session: "", index: 1, ackedBelow: 1 }

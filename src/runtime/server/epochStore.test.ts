@@ -8,7 +8,7 @@ import { type Group, type GroupConfig, parseGroup } from "../../../src/runtime/g
 import { decodePlan, toEpochPlan } from "../../../src/runtime/group/groupPlan.ts"
 import { EpochStore } from "../../../src/runtime/server/epochStore.ts"
 import { eventually } from "../../../test/support/eventually.ts"
-import { makeTempDir } from "../../../test/support/processes.ts"
+import { makeTempDir } from "../../../test/support/processes/program.ts"
 
 const config = (epoch: number, ...ids: ReadonlyArray<number>): GroupConfig => ({
   group: "demo",

@@ -4,8 +4,8 @@ import { expect, it } from "vitest"
 import { NO_BYTES } from "../../../src/base/bytes.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
 import { Gateway, type GatewayOptions } from "../../../src/runtime/server/gateway.ts"
-import { bracha, makeProtocol, makeSession } from "../../../test/support/engines.ts"
-import { makeHello } from "../../../test/support/link.ts"
+import { makeHello } from "../../../test/support/harnesses/link.ts"
+import { bracha, makeProtocol, makeSession } from "../../../test/support/stepped/jsonProtocol.ts"
 
 it("Gateway moves an address's excess pending calls to separate sessions until they end", () => {
   const apart: Array<boolean> = []

@@ -1,13 +1,13 @@
 /** Any way of destructuring a handler context that type-checks must also work at run time. */
 import { describe, expect, it } from "vitest"
-import { getLogEntries } from "../../../test/support/engineHelpers.ts"
+import { getLogEntries } from "../../../test/support/stepped/engineHelpers.ts"
 import {
   EngineGroup,
   jsonCodec,
   type Methods,
   makeProtocol,
   makeRequest
-} from "../../../test/support/engines.ts"
+} from "../../../test/support/stepped/jsonProtocol.ts"
 
 const methods: Methods = {
   ask: ["multiparty", ({ message, ...rest }) => rest.forward.each(message)],

@@ -2,7 +2,7 @@ import { describe, expect, it } from "vitest"
 import type { Learners } from "../../../src/quorum/learners.ts"
 import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
 import { computeTrust, type LivenessOptions } from "../../../src/testing/invariants/trust.ts"
-import { RED } from "../../../test/support/learners.ts"
+import { RED } from "../../../test/support/hetpaxos/learners.ts"
 
 const SEPARATE = RED.learners!
 const MERGED = { ...SEPARATE, agree: SEPARATE.agree.slice(-1) }

@@ -1,8 +1,8 @@
 /** Compares the linearizability checker with a brute-force implementation and with Porcupine. */
 import { readFileSync } from "node:fs"
 import { describe, expect, it } from "vitest"
-import { checkByBruteForce } from "../../../test/support/bruteForceLinearizability.ts"
-import { generateHistory, SUBJECTS } from "../../../test/support/histories.ts"
+import { checkByBruteForce } from "../../../test/support/models/bruteForceLinearizability.ts"
+import { generateHistory, SUBJECTS } from "../../../test/support/models/histories.ts"
 import { scaleSeeds } from "../../../test/support/seeds.ts"
 import { checkLinearizability } from "./linearizability.ts"
 import * as Models from "./Models.ts"

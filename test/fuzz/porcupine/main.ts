@@ -10,7 +10,7 @@ import { spawnSync } from "node:child_process"
 import { writeFileSync } from "node:fs"
 import { fileURLToPath } from "node:url"
 import { checkLinearizability } from "../../../src/testing/linearizability/linearizability.ts"
-import { generateHistory, SUBJECTS } from "../../support/histories.ts"
+import { generateHistory, SUBJECTS } from "../../support/models/histories.ts"
 
 const cwd = fileURLToPath(new URL("../../../tools/linearizability/porcupine", import.meta.url))
 const count = Number(process.argv[2] ?? 1_000)

@@ -1,8 +1,8 @@
 /** Tests the web page of examples/booking in a real browser while its replica is killed. */
 import { expect, it } from "vitest"
-import { BookingCluster } from "../../support/bookingCluster.ts"
 import { openUrl } from "../../support/browser.ts"
 import { eventually } from "../../support/eventually.ts"
+import { BookingCluster } from "../../support/processes/bookingCluster.ts"
 
 it("the booking page shows live updates from other replicas, even after a restart", async () => {
   const cluster = await BookingCluster.open()

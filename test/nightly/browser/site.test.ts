@@ -7,7 +7,7 @@ import { FROM_PAPERS, PROTOCOLS } from "../../../docs/site/playground/examples.t
 import { sh } from "../../../tools/release/shell.ts"
 import { ENTRY_POINTS, ROOT, readSource } from "../../repository/sources.ts"
 import { openUrl } from "../../support/browser.ts"
-import { serveStatic } from "../../support/staticHost.ts"
+import { serveStatic } from "../../support/network/staticFileServer.ts"
 import { SEARCH_QUERIES } from "./searchQueries.ts"
 
 const DIST = join(ROOT, "docs/site/dist")

@@ -4,8 +4,8 @@ import { join } from "node:path"
 import { expect, it } from "vitest"
 import { parseCodeBlocks } from "../../docs/pages.ts"
 import { ROOT, readSource } from "../../repository/sources.ts"
-import { Program } from "../../support/processes.ts"
-import { makeGroupDir, waitUntilListening } from "../../support/spawn.ts"
+import { makeGroupDir, waitUntilListening } from "../../support/processes/processGroup.ts"
+import { Program } from "../../support/processes/program.ts"
 
 const EXAMPLE = "examples/allreduce"
 const [setup, server, client] = parseCodeBlocks(readSource(`${EXAMPLE}/README.md`).text)

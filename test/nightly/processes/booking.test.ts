@@ -2,15 +2,15 @@
 import { assert, it } from "vitest"
 import { parseCodeBlocks } from "../../docs/pages.ts"
 import { readSource } from "../../repository/sources.ts"
-import { BookingCluster, SIZE } from "../../support/bookingCluster.ts"
 import { eventually } from "../../support/eventually.ts"
+import { BookingCluster, SIZE } from "../../support/processes/bookingCluster.ts"
 import {
   execute,
   findFreePorts,
   getProgramArgs,
   makeTempDir,
   Program
-} from "../../support/processes.ts"
+} from "../../support/processes/program.ts"
 
 const CLIENTS = 8
 const KILLS = 4

@@ -7,17 +7,17 @@ import { connect } from "node:tls"
 import { assert, it } from "vitest"
 import { getKeyPath, writeGroup } from "../../../apps/pbft/cli/groupFiles.ts"
 import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
-import { type Certificate, enableTls, makeAuthority } from "../../support/certificates.ts"
 import { eventually } from "../../support/eventually.ts"
-import { PaxosCluster } from "../../support/paxosCluster.ts"
+import { type Certificate, enableTls, makeAuthority } from "../../support/network/certificates.ts"
+import { PaxosCluster } from "../../support/processes/paxosCluster.ts"
+import { KV } from "../../support/processes/processGroup.ts"
 import {
   findFreePorts,
   getProgramArgs,
   makeTempDir,
   Program,
   runSource
-} from "../../support/processes.ts"
-import { KV } from "../../support/spawn.ts"
+} from "../../support/processes/program.ts"
 
 const authority = makeAuthority()
 

@@ -3,9 +3,9 @@ import { readFileSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { assert, it } from "vitest"
 import { Backup } from "#internal/platform-node"
-import { PaxosCluster } from "../../support/paxosCluster.ts"
-import { isAlive, type Program, runSource } from "../../support/processes.ts"
-import { KV } from "../../support/spawn.ts"
+import { PaxosCluster } from "../../support/processes/paxosCluster.ts"
+import { KV } from "../../support/processes/processGroup.ts"
+import { isAlive, type Program, runSource } from "../../support/processes/program.ts"
 
 const startCluster = async () => {
   const cluster = await PaxosCluster.make()

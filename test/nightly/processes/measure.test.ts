@@ -2,7 +2,11 @@
 import { readFileSync } from "node:fs"
 import { join } from "node:path"
 import { expect, it } from "vitest"
-import { makeGroupDir, startProgram, waitUntilListening } from "../../support/spawn.ts"
+import {
+  makeGroupDir,
+  startProgram,
+  waitUntilListening
+} from "../../support/processes/processGroup.ts"
 
 it("the Ben-Or measurement example prints call latencies and saves them as JSON", async () => {
   const { folder } = await makeGroupDir({ size: 5, faults: "crash" })

@@ -3,9 +3,9 @@ import { copyFileSync, readFileSync, rmSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { assert, it } from "vitest"
 import { eventually } from "../../support/eventually.ts"
-import { PaxosCluster } from "../../support/paxosCluster.ts"
-import { findFreePorts, runSource } from "../../support/processes.ts"
-import { KV } from "../../support/spawn.ts"
+import { PaxosCluster } from "../../support/processes/paxosCluster.ts"
+import { KV } from "../../support/processes/processGroup.ts"
+import { findFreePorts, runSource } from "../../support/processes/program.ts"
 
 /** Increments its own key with compare-and-set, so a lost or duplicated command fails the test. */
 class Counter {

@@ -7,8 +7,8 @@ import { readdirSync, statSync } from "node:fs"
 import { join } from "node:path"
 import { assert, it } from "vitest"
 import { eventually } from "../../support/eventually.ts"
-import { countFetchedChunks, PaxosCluster } from "../../support/paxosCluster.ts"
-import { findFreePorts } from "../../support/processes.ts"
+import { countFetchedChunks, PaxosCluster } from "../../support/processes/paxosCluster.ts"
+import { findFreePorts } from "../../support/processes/program.ts"
 
 const VALUES = 130
 const CHARS = 262_000

@@ -15,9 +15,9 @@ import {
 } from "node:fs"
 import { join } from "node:path"
 import { assert, it } from "vitest"
-import { PaxosCluster } from "../../support/paxosCluster.ts"
-import { makeTempDir, type Program, runSource } from "../../support/processes.ts"
-import { KV } from "../../support/spawn.ts"
+import { PaxosCluster } from "../../support/processes/paxosCluster.ts"
+import { KV } from "../../support/processes/processGroup.ts"
+import { makeTempDir, type Program, runSource } from "../../support/processes/program.ts"
 
 /** Asserts that a program fails with a one-line error, and returns that line. */
 const getRejection = async (program: Program): Promise<string> => {

@@ -8,10 +8,10 @@ import { assert, it } from "vitest"
 import { WINDOW } from "../../../apps/pbft/checkpoints.ts"
 import { writeGroup } from "../../../apps/pbft/cli/groupFiles.ts"
 import { eventually } from "../../support/eventually.ts"
-import { readInstalledSnapshots } from "../../support/installedStates.ts"
-import { Payers } from "../../support/payers.ts"
-import { PbftCluster } from "../../support/pbftCluster.ts"
-import { makeTempDir, runSource } from "../../support/processes.ts"
+import { PbftCluster } from "../../support/processes/pbftCluster.ts"
+import { Payers } from "../../support/processes/pbftPayers.ts"
+import { makeTempDir, runSource } from "../../support/processes/program.ts"
+import { readInstalledSnapshots } from "../../support/storage/installedSnapshots.ts"
 
 it("PBFT executes payments exactly once despite an equivocating primary and crashes", async () => {
   const cluster = await PbftCluster.make()

@@ -4,9 +4,9 @@ import { join } from "node:path"
 import { NodeGroup } from "quorate/platform-node"
 import { assert, it } from "vitest"
 import { getKeyPath } from "../../../apps/pbft/cli/groupFiles.ts"
-import { Payers } from "../../support/payers.ts"
-import { PbftCluster } from "../../support/pbftCluster.ts"
-import { findFreePorts, runSource } from "../../support/processes.ts"
+import { PbftCluster } from "../../support/processes/pbftCluster.ts"
+import { Payers } from "../../support/processes/pbftPayers.ts"
+import { findFreePorts, runSource } from "../../support/processes/program.ts"
 
 it("pbft members replaces a replica only when an operator requests it", async () => {
   const cluster = await PbftCluster.make()

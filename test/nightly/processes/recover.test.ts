@@ -3,14 +3,14 @@ import { readdirSync, readFileSync, renameSync, rmSync, statSync, writeFileSync 
 import { join } from "node:path"
 import { NodeGroup } from "quorate/platform-node"
 import { assert, it } from "vitest"
-import { BookingCluster, SIZE } from "../../support/bookingCluster.ts"
 import { eventually } from "../../support/eventually.ts"
-import { findExposedPaths } from "../../support/openPaths.ts"
-import { PaxosCluster } from "../../support/paxosCluster.ts"
-import { Payers } from "../../support/payers.ts"
-import { PbftCluster } from "../../support/pbftCluster.ts"
-import { type ExitResult, findFreePorts, runSource } from "../../support/processes.ts"
-import { KV } from "../../support/spawn.ts"
+import { BookingCluster, SIZE } from "../../support/processes/bookingCluster.ts"
+import { PaxosCluster } from "../../support/processes/paxosCluster.ts"
+import { PbftCluster } from "../../support/processes/pbftCluster.ts"
+import { Payers } from "../../support/processes/pbftPayers.ts"
+import { KV } from "../../support/processes/processGroup.ts"
+import { type ExitResult, findFreePorts, runSource } from "../../support/processes/program.ts"
+import { findExposedPaths } from "../../support/storage/filePermissions.ts"
 
 const recover = (...args: ReadonlyArray<string>): Promise<ExitResult> =>
   runSource("apps/cli/main.ts", ["recover", ...args]).ended

@@ -23,7 +23,7 @@ import { pack, publish } from "../../../tools/release/registry.ts"
 import { sh } from "../../../tools/release/shell.ts"
 import { checkLinks } from "../../repository/checkTidy.ts"
 import { ENTRY_POINTS, readSource } from "../../repository/sources.ts"
-import { execute } from "../../support/processes.ts"
+import { execute } from "../../support/processes/program.ts"
 
 const folder = mkdtempSync(join(tmpdir(), "quorate-release-"))
 const archives = await pack(join(folder, "archives"))

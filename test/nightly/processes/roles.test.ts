@@ -2,8 +2,8 @@
 import { readFileSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { assert, it } from "vitest"
-import { findFreePorts, makeTempDir, runSource } from "../../support/processes.ts"
-import { KV } from "../../support/spawn.ts"
+import { KV } from "../../support/processes/processGroup.ts"
+import { findFreePorts, makeTempDir, runSource } from "../../support/processes/program.ts"
 
 const QUORATE = "apps/cli/main.ts"
 

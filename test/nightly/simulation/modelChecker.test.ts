@@ -8,9 +8,9 @@ import { checkAgreement } from "../../../examples/mistakes/singleValue.ts"
 import { DecreeNode } from "../../../examples/single-decree/decree.ts"
 import { checkLeaseExclusive, LEASE_GROUP, LeasedLeader } from "../../../tools/sim/leasedLeader.ts"
 import { BYZANTINE_PRIMARY, TWO_PROPOSERS } from "../../../tools/sim/smallGroups.ts"
-import { withAmnesia } from "../../support/amnesia.ts"
-import { mutateContext } from "../../support/mutateHandlers.ts"
-import { withQuorum } from "../../support/withQuorum.ts"
+import { withAmnesia } from "../../support/protocols/amnesia.ts"
+import { mutateContext } from "../../support/protocols/mutateHandlers.ts"
+import { withQuorum } from "../../support/protocols/withQuorum.ts"
 
 /** A clock that never advances. */
 const STILL = { stepMs: 0, steps: 0 }

@@ -4,7 +4,7 @@ import { Effect, Layer, Stream } from "effect"
 import { run } from "../../../examples/storage/commands.ts"
 import { Storage } from "../../../examples/storage/gen/storage/v1/storage_quorate.ts"
 import { StorageNode } from "../../../examples/storage/node.ts"
-import { makeTestGroup } from "../../support/testGroup.ts"
+import { makeTestGroup } from "../../support/sockets/socketGroup.ts"
 
 const TIME = /, written at 20\S+/g
 

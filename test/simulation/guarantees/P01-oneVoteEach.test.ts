@@ -7,11 +7,11 @@ import { describe, expect, it } from "vitest"
 import { encodeCalls, type ReplicaDecorator, simulate } from "#internal/testing"
 import { wrapHandlers } from "../../../src/server/handlers/wrapHandlers.ts"
 import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
-import { bracha, makeProtocol } from "../../support/engines.ts"
-import { withAllSigned } from "../../support/proofs.ts"
+import { withAllSigned } from "../../support/harnesses/signingNode.ts"
+import { makeProofProtocol } from "../../support/protocols/signedProtocol.ts"
 import { scaleSeeds } from "../../support/seeds.ts"
-import { makeProofProtocol } from "../../support/signedProtocol.ts"
-import { SteppedGroup } from "../../support/steppedGroup.ts"
+import { bracha, makeProtocol } from "../../support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../support/stepped/steppedGroup.ts"
 
 describe("P1: one vote per author", () => {
   it("drops and counts a duplicate", () => {

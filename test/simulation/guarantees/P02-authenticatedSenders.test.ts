@@ -12,10 +12,10 @@ import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
 import type { WalEntry } from "../../../src/server/types/walRecord.ts"
 import { encodeLane } from "../../../src/wire/messages/laneKey.ts"
 import { getMethodId } from "../../../src/wire/messages/message.ts"
-import { echo, getLogEntries, receive } from "../../support/engineHelpers.ts"
-import { bracha, EngineGroup, makeRequest } from "../../support/engines.ts"
+import { makeProofProtocol } from "../../support/protocols/signedProtocol.ts"
 import { scaleSeeds } from "../../support/seeds.ts"
-import { makeProofProtocol } from "../../support/signedProtocol.ts"
+import { echo, getLogEntries, receive } from "../../support/stepped/engineHelpers.ts"
+import { bracha, EngineGroup, makeRequest } from "../../support/stepped/jsonProtocol.ts"
 import { wrapStep } from "../mutations.ts"
 
 const SEEDS = scaleSeeds(5)

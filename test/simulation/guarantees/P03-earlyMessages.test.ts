@@ -3,8 +3,8 @@
  * votes up to the sender's quota, and requests retransmission of the rest.
  */
 import { describe, expect, it } from "vitest"
-import { bracha } from "../../support/engines.ts"
-import { SteppedGroup } from "../../support/steppedGroup.ts"
+import { bracha } from "../../support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../support/stepped/steppedGroup.ts"
 
 const text = { text: "a" }
 const upTo = (last: number) => Array.from({ length: last }, (_, i) => i + 1)

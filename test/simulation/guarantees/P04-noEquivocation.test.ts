@@ -3,9 +3,9 @@
  * that lost its state sends nothing in instances in which it may already have voted.
  */
 import { describe, expect, it } from "vitest"
-import { makeCounter } from "../../support/counter.ts"
-import { bracha, makeProtocol } from "../../support/engines.ts"
-import { SteppedGroup } from "../../support/steppedGroup.ts"
+import { makeCounter } from "../../support/protocols/counter.ts"
+import { bracha, makeProtocol } from "../../support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../support/stepped/steppedGroup.ts"
 
 /** Asserts that a node never equivocated, and returns its number of distinct messages. */
 const checkValues = (group: SteppedGroup, id: number): number => {

@@ -4,9 +4,9 @@
  * which case it notifies the lagging peer.
  */
 import { describe, expect, it } from "vitest"
-import { makeCounter } from "../../support/counter.ts"
-import { bracha } from "../../support/engines.ts"
-import { type InFlightMessage, SteppedGroup } from "../../support/steppedGroup.ts"
+import { makeCounter } from "../../support/protocols/counter.ts"
+import { bracha } from "../../support/stepped/jsonProtocol.ts"
+import { type InFlightMessage, SteppedGroup } from "../../support/stepped/steppedGroup.ts"
 
 const text = { text: "a" }
 /** Identifies call `index` from a client that has acknowledged all earlier replies. */

@@ -4,8 +4,8 @@
  */
 import { describe, expect, it } from "vitest"
 import { Prng } from "../../../src/base/prng.ts"
-import { bracha } from "../../support/engines.ts"
-import { type InFlightMessage, SteppedGroup } from "../../support/steppedGroup.ts"
+import { bracha } from "../../support/stepped/jsonProtocol.ts"
+import { type InFlightMessage, SteppedGroup } from "../../support/stepped/steppedGroup.ts"
 
 /** Asserts that each link delivers phase messages in the order in which they were sent. */
 class Order {

@@ -1,8 +1,8 @@
 /** P7: A call takes effect at most once, despite duplicates, retries, restarts and evictions. */
 import { describe, expect, it } from "vitest"
-import { makeCounter } from "../../support/counter.ts"
-import { bracha, makeProtocol } from "../../support/engines.ts"
-import { type CallRef, SteppedGroup } from "../../support/steppedGroup.ts"
+import { makeCounter } from "../../support/protocols/counter.ts"
+import { bracha, makeProtocol } from "../../support/stepped/jsonProtocol.ts"
+import { type CallRef, SteppedGroup } from "../../support/stepped/steppedGroup.ts"
 
 const text = { text: "a" }
 /** Identifies the first call of client `n`, whose session opened at `n` seconds. */

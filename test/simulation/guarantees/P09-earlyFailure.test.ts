@@ -8,9 +8,9 @@ import { expect } from "vitest"
 import type { CallError } from "../../../src/client/effect/CallError.ts"
 import * as Quorum from "../../../src/quorum/Policy.ts"
 import { Group } from "../../../src/runtime/group/Group.ts"
-import { Bracha, Kv } from "../../support/services.ts"
-import { EMPTY_SIZE, formatResult, TestClient } from "../../support/testClient.ts"
-import { makeTestGroup, type NetworkKind } from "../../support/testGroup.ts"
+import { EMPTY_SIZE, formatResult, TestClient } from "../../support/harnesses/callTable.ts"
+import { Bracha, Kv } from "../../support/protocols/services.ts"
+import { makeTestGroup, type NetworkKind } from "../../support/sockets/socketGroup.ts"
 
 describe("P9: the call table", () => {
   it("keeps a call pending only while it can succeed, for any mix of replies and failures", () => {

@@ -4,12 +4,12 @@ import { Deferred, Effect, Exit, Fiber, Layer, Scope } from "effect"
 import { expect } from "vitest"
 import { Prng } from "../../../src/base/prng.ts"
 import * as Quorum from "../../../src/quorum/Policy.ts"
-import { bracha, makeProtocol } from "../../support/engines.ts"
 import { eventually } from "../../support/eventually.ts"
-import { Kv, unusedHandlers } from "../../support/services.ts"
-import { SteppedGroup } from "../../support/steppedGroup.ts"
-import { EMPTY_SIZE, TestClient } from "../../support/testClient.ts"
-import { makeTestGroup, type NetworkKind } from "../../support/testGroup.ts"
+import { EMPTY_SIZE, TestClient } from "../../support/harnesses/callTable.ts"
+import { Kv, unusedHandlers } from "../../support/protocols/services.ts"
+import { makeTestGroup, type NetworkKind } from "../../support/sockets/socketGroup.ts"
+import { bracha, makeProtocol } from "../../support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../support/stepped/steppedGroup.ts"
 
 describe("P10: a node", () => {
   /** A protocol whose handler Effects run until the test ends them. */

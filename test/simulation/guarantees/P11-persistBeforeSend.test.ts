@@ -9,9 +9,9 @@ import { decodeRecord } from "../../../src/replica/wal/recordCodec.ts"
 import { Wal } from "../../../src/replica/wal/wal.ts"
 import type { WalEntry } from "../../../src/server/types/walRecord.ts"
 import { getMethodId, type PeerMessage, type Reply } from "../../../src/wire/messages/message.ts"
-import { broadcastRequest, echo } from "../../support/engineHelpers.ts"
-import { bracha, jsonCodec } from "../../support/engines.ts"
-import { MemoryDisk } from "../../support/memoryDisk.ts"
+import { broadcastRequest, echo } from "../../support/stepped/engineHelpers.ts"
+import { bracha, jsonCodec } from "../../support/stepped/jsonProtocol.ts"
+import { MemoryDisk } from "../../support/storage/memoryDisk.ts"
 
 /** A node whose disk writes complete only when the test runs the callbacks in `writes`. */
 class ManualDiskNode {

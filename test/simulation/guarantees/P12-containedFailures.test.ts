@@ -3,8 +3,8 @@
  * faulty member cannot poison an instance, and a lane whose instances never finish keeps working.
  */
 import { describe, expect, it } from "vitest"
-import { bracha, jsonCodec, makeProtocol } from "../../support/engines.ts"
-import { SteppedGroup } from "../../support/steppedGroup.ts"
+import { bracha, jsonCodec, makeProtocol } from "../../support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../support/stepped/steppedGroup.ts"
 
 /** A message that no codec can encode. */
 const circular: { self?: object } = {}

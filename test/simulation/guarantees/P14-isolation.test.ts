@@ -1,8 +1,8 @@
 /** P14: A slow or stuck peer, group or disk does not delay the rest of the system. */
 import { describe, expect, it } from "vitest"
-import { makeCounter } from "../../support/counter.ts"
-import { bracha, makeProtocol } from "../../support/engines.ts"
-import { SteppedGroup } from "../../support/steppedGroup.ts"
+import { makeCounter } from "../../support/protocols/counter.ts"
+import { bracha, makeProtocol } from "../../support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../support/stepped/steppedGroup.ts"
 
 /** Completes `calls` calls on nodes 1 to 3, and returns the number of delivery attempts. */
 const messages = (group: SteppedGroup, calls: number, stuck: number | undefined): number => {

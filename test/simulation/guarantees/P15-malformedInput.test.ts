@@ -12,7 +12,7 @@ import {
   echo,
   getFinalIndexes,
   makeSingleEngine
-} from "../../support/engineHelpers.ts"
+} from "../../support/stepped/engineHelpers.ts"
 import {
   bracha,
   EngineGroup,
@@ -20,7 +20,7 @@ import {
   latin1Bytes,
   makeProtocol,
   makeRequest
-} from "../../support/engines.ts"
+} from "../../support/stepped/jsonProtocol.ts"
 
 const PEER: ReadonlyArray<string> = [
   "phase",

@@ -11,14 +11,14 @@ import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
 import type { Prng } from "../../../src/base/prng.ts"
 import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
 import type { ConnectionFaults, StreamFaults } from "../../../tools/lib/faultProxy.ts"
-import type { RealTransport } from "../../support/realGroup.ts"
+import { scaleSeeds } from "../../support/seeds.ts"
 import {
   type Coverage,
   type RealRun,
   type RealRunOptions,
   runRealGroup
-} from "../../support/realRun.ts"
-import { scaleSeeds } from "../../support/seeds.ts"
+} from "../../support/sockets/checkedRun.ts"
+import type { RealTransport } from "../../support/sockets/proxiedGroup.ts"
 import { runSimulated } from "./simulatedRun.ts"
 
 export type ScenarioName = "cuts" | "lanes" | "stuck" | "throws" | "bits"

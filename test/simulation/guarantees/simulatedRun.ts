@@ -4,7 +4,7 @@ import { type ReplicaDecorator, type ScriptContext, simulate } from "#internal/t
 import type { Engine } from "../../../src/server/engine.ts"
 import { toCallKey } from "../../../src/testing/invariants/checkReplies.ts"
 import { isSession } from "../../../src/wire/messages/laneKey.ts"
-import type { Coverage, RealRun } from "../../support/realRun.ts"
+import type { Coverage, RealRun } from "../../support/sockets/checkedRun.ts"
 import { wrapStep } from "../mutations.ts"
 import type { Scenario } from "./conformance.ts"
 

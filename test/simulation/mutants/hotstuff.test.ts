@@ -2,7 +2,7 @@
 import { expect, it } from "@effect/vitest"
 import { encodeCalls, simulate } from "#internal/testing"
 import { HotStuffNode } from "../../../examples/hotstuff/hotstuff.ts"
-import { mutateHandlers } from "../../support/mutateHandlers.ts"
+import { mutateHandlers } from "../../support/protocols/mutateHandlers.ts"
 
 const { spec } = HotStuffNode
 /** Overrides fields of the state that the named handler sees. */

@@ -5,8 +5,8 @@ import { Simulation } from "quorate/testing"
 import { equivocating } from "../../../examples/tendermint/faulty.ts"
 import { TendermintNode } from "../../../examples/tendermint/tendermint.ts"
 import { TWO_ROUNDS } from "../../../tools/sim/smallGroups.ts"
-import { mutateHandlers } from "../../support/mutateHandlers.ts"
-import { withQuorum } from "../../support/withQuorum.ts"
+import { mutateHandlers } from "../../support/protocols/mutateHandlers.ts"
+import { withQuorum } from "../../support/protocols/withQuorum.ts"
 import { modelCheckBoth } from "./compareVariants.ts"
 
 const changed = (

@@ -5,7 +5,11 @@ import { ReplicatedStore } from "../../../apps/paxos/kv/replicatedStore.ts"
 import { initialState } from "../../../apps/paxos/state.ts"
 import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
 import { getMethodId, type PeerMessage } from "../../../src/wire/messages/message.ts"
-import { ELECTION_TIMEOUT_MS, PaxosGroup, RETAINED_SLOTS } from "../../support/paxosGroup.ts"
+import {
+  ELECTION_TIMEOUT_MS,
+  PaxosGroup,
+  RETAINED_SLOTS
+} from "../../support/stepped/paxosGroup.ts"
 
 const getLeader = (group: PaxosGroup, id: number): number =>
   group.ids[group.promised(id) % group.ids.length]!

@@ -7,9 +7,9 @@ import { encodeCommand, ReplicatedStore } from "../../../apps/paxos/kv/replicate
 import { wrapHandlers } from "../../../src/server/handlers/wrapHandlers.ts"
 import { ModelChecker } from "../../../src/testing/index.ts"
 import { PROTOCOLS, RUNS } from "../../../tools/sim/protocols.ts"
-import { findViolation } from "../../support/paxosRun.ts"
+import { withQuorum } from "../../support/protocols/withQuorum.ts"
 import { scaleSeeds } from "../../support/seeds.ts"
-import { withQuorum } from "../../support/withQuorum.ts"
+import { findViolation } from "../../support/stepped/paxosFailover.ts"
 import { applyBeforeDurable, findFirstFailure } from "../mutations.ts"
 
 /** Returns the first failure among seeds 1 to `seeds`. */

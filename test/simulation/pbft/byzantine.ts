@@ -31,7 +31,7 @@ import { encodeLane, type LaneKey } from "../../../src/wire/messages/laneKey.ts"
 import { getMethodId } from "../../../src/wire/messages/message.ts"
 import type { SignedRequest } from "../../../src/wire/messages/signedMessage.ts"
 import { withWindow } from "../../../tools/sim/protocols.ts"
-import { withQuorum } from "../../support/withQuorum.ts"
+import { withQuorum } from "../../support/protocols/withQuorum.ts"
 
 /** The checkpoint interval, in slots. */
 export const CHECKPOINT_EVERY = 4

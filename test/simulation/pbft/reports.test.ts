@@ -1,7 +1,7 @@
 /** Checks that PBFT reports the built-in attacks and accuses only the attacker. */
 import { describe, expect, it } from "vitest"
 import { ATTACKS } from "../../../apps/pbft/cli/attacks.ts"
-import { recordEvents } from "../../support/recordEvents.ts"
+import { recordEvents } from "../../support/telemetry/recordEvents.ts"
 import { runScenario, writer } from "./byzantine.ts"
 
 const underAttack = (name: string, node: number) => {

@@ -10,8 +10,8 @@ import { matching } from "../../../src/quorum/Policy.ts"
 import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
 import { decodeLane, makeSessionKey } from "../../../src/wire/messages/laneKey.ts"
 import { getMethodId } from "../../../src/wire/messages/message.ts"
-import { bracha, jsonCodec } from "../../support/engines.ts"
-import { SteppedGroup } from "../../support/steppedGroup.ts"
+import { bracha, jsonCodec } from "../../support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../support/stepped/steppedGroup.ts"
 
 /** Four nodes and a real client call table. Initially, the client can reach only node 1. */
 class Scene {

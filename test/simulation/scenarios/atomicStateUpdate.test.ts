@@ -8,9 +8,14 @@ import { withMutationCheck } from "../../../src/server/handlers/wrapHandlers.ts"
 import type { ProtocolSpec, StatefulSpec } from "../../../src/server/types/protocol.ts"
 import type { WalRecord } from "../../../src/server/types/walRecord.ts"
 import { decodeState } from "../../../src/state/stateCodec.ts"
-import { jsonCodec, makeProtocol, makeRequest, makeSession } from "../../support/engines.ts"
-import { ReplicaCoreGroup } from "../../support/replicaCores.ts"
-import { SteppedGroup } from "../../support/steppedGroup.ts"
+import {
+  jsonCodec,
+  makeProtocol,
+  makeRequest,
+  makeSession
+} from "../../support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../support/stepped/steppedGroup.ts"
+import { ReplicaCoreGroup } from "../../support/stepped/walGroup.ts"
 
 interface Pair {
   left: number

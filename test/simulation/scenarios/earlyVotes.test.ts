@@ -4,8 +4,8 @@
  * deliver. Other nodes may need that ready.
  */
 import { describe, expect, it } from "vitest"
-import { bracha } from "../../support/engines.ts"
-import { type InFlightMessage, SteppedGroup } from "../../support/steppedGroup.ts"
+import { bracha } from "../../support/stepped/jsonProtocol.ts"
+import { type InFlightMessage, SteppedGroup } from "../../support/stepped/steppedGroup.ts"
 
 const NODE = 4
 const text = { text: "a" }

@@ -1,6 +1,6 @@
 import { expect, it } from "vitest"
-import { bracha } from "../../support/engines.ts"
-import { SteppedGroup } from "../../support/steppedGroup.ts"
+import { bracha } from "../../support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../support/stepped/steppedGroup.ts"
 
 const text = { text: "a" }
 const of = (n: number) => ({ client: n, openedMs: 1_000 * n })

@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest"
 import { LIMITS } from "../../../src/base/limits.ts"
-import { bracha } from "../../support/engines.ts"
-import { SteppedGroup } from "../../support/steppedGroup.ts"
+import { bracha } from "../../support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../support/stepped/steppedGroup.ts"
 
 const NOW = 1_000_000
 const text = { text: "a" }

@@ -2,8 +2,8 @@
 import { expect, it } from "vitest"
 import { CounterNode } from "../../../examples/counter/counter.ts"
 import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
-import { withAmnesia } from "../../support/amnesia.ts"
-import { SteppedGroup } from "../../support/steppedGroup.ts"
+import { withAmnesia } from "../../support/protocols/amnesia.ts"
+import { SteppedGroup } from "../../support/stepped/steppedGroup.ts"
 
 const { spec } = CounterNode
 

@@ -3,8 +3,8 @@
  * Totality must still hold for the node that learns about call 1 last.
  */
 import { describe, expect, it } from "vitest"
-import { bracha } from "../../support/engines.ts"
-import { SteppedGroup } from "../../support/steppedGroup.ts"
+import { bracha } from "../../support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../support/stepped/steppedGroup.ts"
 
 const LATE = 4
 const text = { text: "a" }

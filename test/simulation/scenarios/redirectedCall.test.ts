@@ -8,8 +8,8 @@ import { matching } from "../../../src/quorum/Policy.ts"
 import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
 import { decodeLane, makeSessionKey } from "../../../src/wire/messages/laneKey.ts"
 import { getMethodId, type Reply, type Request } from "../../../src/wire/messages/message.ts"
-import { jsonCodec, makeProtocol } from "../../support/engines.ts"
-import { SteppedGroup } from "../../support/steppedGroup.ts"
+import { jsonCodec, makeProtocol } from "../../support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../support/stepped/steppedGroup.ts"
 
 /** A replicated log whose leader assigns slots. The test sets each node's leader directly. */
 const led = makeProtocol(

@@ -12,7 +12,7 @@
 import { describe, expect, it } from "vitest"
 import { type ReplicaDecorator, type ScriptContext, simulate } from "#internal/testing"
 import { getMethodId } from "../../../src/wire/messages/message.ts"
-import { jsonCodec, makeProtocol } from "../../support/engines.ts"
+import { jsonCodec, makeProtocol } from "../../support/stepped/jsonProtocol.ts"
 import { wrapStep } from "../mutations.ts"
 
 const BACKLOG = 16

@@ -5,9 +5,9 @@
  */
 import { describe, expect, it } from "vitest"
 import { getMethodId, type PeerMessage } from "../../../src/wire/messages/message.ts"
-import { bracha, jsonCodec, makeRequest, makeSession } from "../../support/engines.ts"
-import { ReplicaCoreGroup } from "../../support/replicaCores.ts"
-import { SteppedDisk } from "../../support/wal.ts"
+import { bracha, jsonCodec, makeRequest, makeSession } from "../../support/stepped/jsonProtocol.ts"
+import { ReplicaCoreGroup } from "../../support/stepped/walGroup.ts"
+import { SteppedDisk } from "../../support/storage/wal.ts"
 
 const FAULTY = 4
 const OPENED_MS = 99_000

@@ -1,9 +1,9 @@
 /** A slot is proposed again in a higher round, where earlier votes do not count. */
 import { describe, expect, it } from "vitest"
 import type { LaneSpec } from "../../../src/server/types/protocol.ts"
-import { ballots } from "../../support/ballots.ts"
-import { jsonCodec, makeProtocol } from "../../support/engines.ts"
-import { SteppedGroup } from "../../support/steppedGroup.ts"
+import { ballots } from "../../support/protocols/ballots.ts"
+import { jsonCodec, makeProtocol } from "../../support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../support/stepped/steppedGroup.ts"
 
 /** Returns a protocol in which nodes vote in rounds of slot 1, and record each quorum. */
 const slots = (lane: LaneSpec) =>

@@ -8,8 +8,8 @@ import {
   type PeerMessage,
   type PhaseMessage
 } from "../../../src/wire/messages/message.ts"
-import { type Accepted, ballots } from "../../support/ballots.ts"
-import { EngineGroup, makeRequest } from "../../support/engines.ts"
+import { type Accepted, ballots } from "../../support/protocols/ballots.ts"
+import { EngineGroup, makeRequest } from "../../support/stepped/jsonProtocol.ts"
 
 const is = (message: PeerMessage, phase: string): message is PhaseMessage =>
   message.kind === "phase" && message.method === getMethodId(`bal/${phase}`)

@@ -5,8 +5,8 @@
  */
 import { describe, expect, it } from "vitest"
 import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
-import { ballots } from "../../support/ballots.ts"
-import { SteppedGroup } from "../../support/steppedGroup.ts"
+import { ballots } from "../../support/protocols/ballots.ts"
+import { SteppedGroup } from "../../support/stepped/steppedGroup.ts"
 
 const CLIMBS = 20_000
 const HEARD = 3_000

@@ -11,9 +11,9 @@ import { type EventIndex, readRun } from "../../../packages/viewer/run.ts"
 import { serializeRun } from "../../../src/telemetry/recordedRun.ts"
 import { openFile } from "../../support/browser.ts"
 import { runDiagram } from "../../support/cli.ts"
-import { makeTempDir } from "../../support/processes.ts"
-import { makeBroadcastEvents } from "../../support/recordedRuns.ts"
-import { BROADCAST_OPTIONS, HastyBroadcast } from "../../support/weakBroadcast.ts"
+import { makeTempDir } from "../../support/processes/program.ts"
+import { BROADCAST_OPTIONS, HastyBroadcast } from "../../support/protocols/buggyBroadcast.ts"
+import { makeBroadcastEvents } from "../../support/telemetry/recordedRuns.ts"
 
 const CALLS = 800
 const events = Array.from({ length: CALLS }, (_, i) =>

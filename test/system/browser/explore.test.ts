@@ -4,7 +4,7 @@ import { Effect } from "effect"
 import { ModelChecker } from "quorate/testing"
 import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
 import { openUrl } from "../../support/browser.ts"
-import { runSource } from "../../support/processes.ts"
+import { runSource } from "../../support/processes/program.ts"
 
 it("the explorer delivers messages one at a time, and can step back", async () => {
   const program = runSource("examples/reliable-broadcast/explore.ts", [])

@@ -3,8 +3,14 @@ import { mkdirSync, readdirSync, readFileSync, realpathSync, writeFileSync } fro
 import { createServer } from "node:net"
 import { join } from "node:path"
 import { assert, it, onTestFinished } from "vitest"
-import { makeTempDir } from "../../support/processes.ts"
-import { CLIENT, KV, makeGroupDir, SERVER, startProgram } from "../../support/spawn.ts"
+import {
+  CLIENT,
+  KV,
+  makeGroupDir,
+  SERVER,
+  startProgram
+} from "../../support/processes/processGroup.ts"
+import { makeTempDir } from "../../support/processes/program.ts"
 
 /** Runs a program that must fail with a one-line error, and returns that line. */
 const getRejection = async (

@@ -1,8 +1,14 @@
 /** Calls succeed even if the machines' clocks differ by minutes or years. */
 import { assert, it } from "vitest"
 import { eventually } from "../../support/eventually.ts"
-import { type Program, type ProgramOptions, runSource } from "../../support/processes.ts"
-import { CLIENT, KV, makeGroupDir, SERVER, waitUntilListening } from "../../support/spawn.ts"
+import {
+  CLIENT,
+  KV,
+  makeGroupDir,
+  SERVER,
+  waitUntilListening
+} from "../../support/processes/processGroup.ts"
+import { type Program, type ProgramOptions, runSource } from "../../support/processes/program.ts"
 
 const MINUTE_MS = 60_000
 const YEAR_MS = 365 * 24 * 60 * MINUTE_MS

@@ -23,7 +23,7 @@ import { afterAll, assert, beforeAll, describe, it } from "vitest"
 import quorateKv from "../../../rolldown.config.ts"
 import { compileText } from "../../repository/compile.ts"
 import { readSource } from "../../repository/sources.ts"
-import { execute, makeTempDir, Program } from "../../support/processes.ts"
+import { execute, makeTempDir, Program } from "../../support/processes/program.ts"
 
 const read = (file: string): string => readSource(`examples/deploy/${file}`).text
 const parse = (file: string): ReadonlyArray<any> => Result.getOrThrow(Yaml.parseAll(read(file)))

@@ -9,7 +9,7 @@ import { describe, expect, it } from "vitest"
 import quorateKv from "../../../rolldown.config.ts"
 import { readSource } from "../../repository/sources.ts"
 import { eventually } from "../../support/eventually.ts"
-import { execute, getProgramArgs, makeTempDir, Program } from "../../support/processes.ts"
+import { execute, getProgramArgs, makeTempDir, Program } from "../../support/processes/program.ts"
 
 /** Connects machines 1 to 5, at 10.0.0.1 to 10.0.0.5, to a switch that floods multicast. */
 const NETWORK = `set -e

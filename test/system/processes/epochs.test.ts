@@ -12,8 +12,8 @@ import type { Reconfigurator } from "../../../src/runtime/server/Reconfigurator.
 import * as Replica from "../../../src/runtime/server/Replica.ts"
 import type { EpochState } from "../../../src/wire/messages/epochState.ts"
 import { eventually } from "../../support/eventually.ts"
-import { findFreePorts, makeTempDir, runSource } from "../../support/processes.ts"
-import { ReliableBroadcast } from "../../support/services.ts"
+import { findFreePorts, makeTempDir, runSource } from "../../support/processes/program.ts"
+import { ReliableBroadcast } from "../../support/protocols/services.ts"
 
 const EPOCHS = [
   [1, 2, 3, 4],

@@ -1,7 +1,7 @@
 /** A command that never terminates blocks one replica, but not the whole group. */
 import { join } from "node:path"
 import { assert, it } from "vitest"
-import { findFreePorts, makeTempDir, runSource } from "../../support/processes.ts"
+import { findFreePorts, makeTempDir, runSource } from "../../support/processes/program.ts"
 
 it("two replicas remain available and reject a command that hangs the leader", async () => {
   const ports = await findFreePorts(6)
@@ -10,7 +10,7 @@ it("two replicas remain available and reject a command that hangs the leader", a
   const running = ports.slice(0, 3).map((port, i) => {
     const data = join(folder, `${i}`)
     const env = { PORT: `${port}`, ID: `${i + 1}`, NODES: nodes.join(","), DATA_DIR: data }
-    return runSource("test/support/counting/main.ts", [], { env, input: "open" })
+    return runSource("test/support/programs/spinningCounter.ts", [], { env, input: "open" })
   })
   await Promise.all(running.map(({ started }) => started))
   const ask = async (i: number, path: string): Promise<string> =>

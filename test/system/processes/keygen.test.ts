@@ -16,7 +16,7 @@ import { toHex } from "../../../src/base/bytes.ts"
 import { generateKey, parseSigner } from "../../../src/platform-node/keys/nodeKeys.ts"
 import { type Group, GroupConfigError, parseGroup } from "../../../src/runtime/group/Group.ts"
 import { runKeygen } from "../../support/cli.ts"
-import { execute, getProgramArgs, Program } from "../../support/processes.ts"
+import { execute, getProgramArgs, Program } from "../../support/processes/program.ts"
 
 const root = mkdtempSync(join(tmpdir(), "quorate-keygen-"))
 afterAll(() => rmSync(root, { recursive: true, force: true }))

@@ -1,8 +1,8 @@
 /** Runs three processes with keys from `quorate keygen`, and clients with and without a key. */
 import { join } from "node:path"
 import { assert, it } from "vitest"
-import { findFreePorts, makeTempDir, runSource } from "../../support/processes.ts"
-import { KV } from "../../support/spawn.ts"
+import { KV } from "../../support/processes/processGroup.ts"
+import { findFreePorts, makeTempDir, runSource } from "../../support/processes/program.ts"
 
 it("a group created by quorate keygen serves only its listed clients", async () => {
   const out = join(makeTempDir(), "store")

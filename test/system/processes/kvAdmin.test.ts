@@ -3,8 +3,8 @@ import { readdirSync, readFileSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { expect, it } from "vitest"
 import { runKeygen } from "../../support/cli.ts"
-import { findFreePorts, makeTempDir, runSource } from "../../support/processes.ts"
-import { KV } from "../../support/spawn.ts"
+import { KV } from "../../support/processes/processGroup.ts"
+import { findFreePorts, makeTempDir, runSource } from "../../support/processes/program.ts"
 
 const IDS = [1, 2, 3]
 

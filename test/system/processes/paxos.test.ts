@@ -1,8 +1,8 @@
 /** Kills the key-value store's processes. Acknowledged writes must survive and execute once. */
 import { assert, it } from "vitest"
 import { Prng } from "../../../src/base/prng.ts"
-import { PaxosCluster } from "../../support/paxosCluster.ts"
-import { Writers } from "../../support/paxosWriter.ts"
+import { PaxosCluster } from "../../support/processes/paxosCluster.ts"
+import { Writers } from "../../support/processes/paxosWriters.ts"
 
 /** Checks that every replica has the values that the writers expect. */
 const assertHeld = async (cluster: PaxosCluster, writers: Writers): Promise<void> => {

@@ -2,6 +2,7 @@
 import { existsSync, readdirSync } from "node:fs"
 import { assert, it } from "vitest"
 import { eventually } from "../../support/eventually.ts"
+import { KV } from "../../support/processes/processGroup.ts"
 import {
   getProgramArgs,
   getSystemPath,
@@ -9,8 +10,7 @@ import {
   makeTempDir,
   Program,
   runSource
-} from "../../support/processes.ts"
-import { KV } from "../../support/spawn.ts"
+} from "../../support/processes/program.ts"
 
 /** The maximum shutdown time, on a machine that is also running other tests. */
 const STOP_MS_MAX = 2_000

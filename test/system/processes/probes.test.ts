@@ -4,8 +4,8 @@ import { assert, it } from "vitest"
 import { parseCodeBlocks } from "../../docs/pages.ts"
 import { ROOT, readSource } from "../../repository/sources.ts"
 import { eventually } from "../../support/eventually.ts"
-import { execute } from "../../support/processes.ts"
-import { makeGroupDir, SERVER, startProgram } from "../../support/spawn.ts"
+import { makeGroupDir, SERVER, startProgram } from "../../support/processes/processGroup.ts"
+import { execute } from "../../support/processes/program.ts"
 
 const PLACE = "127.0.0.1:7001"
 const PAGE = readSource("docs/operations/deployment.md").text

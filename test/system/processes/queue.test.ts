@@ -1,6 +1,6 @@
 /** Tests examples/queue over HTTP, as its README describes. */
 import { expect, it } from "vitest"
-import { findFreePorts, makeTempDir, runSource } from "../../support/processes.ts"
+import { findFreePorts, makeTempDir, runSource } from "../../support/processes/program.ts"
 
 const makeServer = async () => {
   const folder = makeTempDir()

@@ -6,7 +6,7 @@ import {
   SERVER,
   startProgram,
   waitUntilListening
-} from "../../support/spawn.ts"
+} from "../../support/processes/processGroup.ts"
 
 it("the example delivers a broadcast while one of four nodes is down", async () => {
   const { folder } = await makeGroupDir()

@@ -3,8 +3,14 @@ import { connect } from "node:http2"
 import { connect as connectSocket } from "node:net"
 import { join } from "node:path"
 import { assert, it, onTestFinished } from "vitest"
-import type { Program } from "../../support/processes.ts"
-import { COMES_AND_GOES, KV, makeGroupDir, SERVER, startProgram } from "../../support/spawn.ts"
+import {
+  COMES_AND_GOES,
+  KV,
+  makeGroupDir,
+  SERVER,
+  startProgram
+} from "../../support/processes/processGroup.ts"
+import type { Program } from "../../support/processes/program.ts"
 
 /** Shutdown takes two seconds on an idle machine. */
 const STOP_MS_MAX = 20_000

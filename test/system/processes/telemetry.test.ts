@@ -1,10 +1,16 @@
 /** The telemetry that an operator can enable and read without changing the application. */
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { otlpCollector } from "../../support/collector.ts"
-import { PaxosCluster } from "../../support/paxosCluster.ts"
-import { findFreePorts, runSource } from "../../support/processes.ts"
-import { CLIENT, KV, makeGroupDir, SERVER, waitUntilListening } from "../../support/spawn.ts"
+import { PaxosCluster } from "../../support/processes/paxosCluster.ts"
+import {
+  CLIENT,
+  KV,
+  makeGroupDir,
+  SERVER,
+  waitUntilListening
+} from "../../support/processes/processGroup.ts"
+import { findFreePorts, runSource } from "../../support/processes/program.ts"
+import { otlpCollector } from "../../support/telemetry/otlpCollector.ts"
 
 const QUORATE = "apps/cli/main.ts"
 

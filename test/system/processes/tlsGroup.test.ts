@@ -15,14 +15,14 @@ import {
   ReliableBroadcast
 } from "../../../examples/reliable-broadcast/gen/rb/v1/broadcast_pb.ts"
 import { NodeGroup } from "../../../src/platform-node/index.ts"
+import { eventually } from "../../support/eventually.ts"
+import { getTestCertificate, makeAuthority } from "../../support/network/certificates.ts"
+import { findFreePorts, makeTempDir, runSource } from "../../support/processes/program.ts"
 import {
   BroadcastClient,
   BroadcastCluster,
   type ClusterOptions
-} from "../../support/broadcastCluster.ts"
-import { getTestCertificate, makeAuthority } from "../../support/certificates.ts"
-import { eventually } from "../../support/eventually.ts"
-import { findFreePorts, makeTempDir, runSource } from "../../support/processes.ts"
+} from "../../support/sockets/broadcastGroup.ts"
 
 const { authority, certificate } = getTestCertificate()
 const listenTls = { cert: certificate.cert, key: certificate.key, clientCa: authority.file }

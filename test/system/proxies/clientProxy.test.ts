@@ -9,9 +9,9 @@ import {
   MessageSchema,
   ReliableBroadcast
 } from "../../../examples/reliable-broadcast/gen/rb/v1/broadcast_pb.ts"
-import { BroadcastCluster } from "../../support/broadcastCluster.ts"
-import { makeAuthority } from "../../support/certificates.ts"
-import { PROXIES, type ProxyName, StockProxy } from "../../support/proxies.ts"
+import { makeAuthority } from "../../support/network/certificates.ts"
+import { PROXIES, type ProxyName, StockProxy } from "../../support/network/reverseProxies.ts"
+import { BroadcastCluster } from "../../support/sockets/broadcastGroup.ts"
 
 const authority = makeAuthority()
 const HOSTS = ["127.0.0.1", "127.0.0.2", "127.0.0.3", "127.0.0.4"]

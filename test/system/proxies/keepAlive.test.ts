@@ -4,10 +4,10 @@ import { LIMITS, type Limits } from "../../../src/base/limits.ts"
 import { LinkDriver } from "../../../src/link/link.ts"
 import type { Handshake } from "../../../src/link/security/handshake.ts"
 import { makeConnectTransport } from "../../../src/platform-node/http2/connectTransport.ts"
-import { ConnectionRecorder, listen } from "../../support/connections.ts"
 import { eventually } from "../../support/eventually.ts"
-import { plaintextAcceptor, plaintextDialer } from "../../support/link.ts"
-import { IDLE_1S, PROXIES, StockProxy } from "../../support/proxies.ts"
+import { plaintextAcceptor, plaintextDialer } from "../../support/harnesses/link.ts"
+import { ConnectionRecorder, listen } from "../../support/network/connections.ts"
+import { IDLE_1S, PROXIES, StockProxy } from "../../support/network/reverseProxies.ts"
 
 /** Scaled for a one-second idle timeout, as the defaults are for a one-minute idle timeout. */
 const limits: Limits = { ...LIMITS, keepAliveMs: 250, silenceMsMax: 750, helloTimeoutMs: 30_000 }

@@ -1,11 +1,10 @@
 /** Every node is behind its own proxy listener, through which both peers and clients connect. */
 import { assert, describe, it } from "vitest"
 import { makeConnectTransport } from "../../../src/platform-node/http2/connectTransport.ts"
-import { BroadcastCluster } from "../../support/broadcastCluster.ts"
-import { makeAuthority } from "../../support/certificates.ts"
-import { ConnectionRecorder, listen } from "../../support/connections.ts"
 import { eventually } from "../../support/eventually.ts"
-import { watchLinks } from "../../support/linkWatch.ts"
+import { makeAuthority } from "../../support/network/certificates.ts"
+import { ConnectionRecorder, listen } from "../../support/network/connections.ts"
+import { watchLinks } from "../../support/network/countLinks.ts"
 import {
   type ConfigEdits,
   IDLE_1S,
@@ -13,7 +12,8 @@ import {
   type ProxyName,
   RELOADABLE,
   StockProxy
-} from "../../support/proxies.ts"
+} from "../../support/network/reverseProxies.ts"
+import { BroadcastCluster } from "../../support/sockets/broadcastGroup.ts"
 
 /** The options for a node that is reachable only through a proxy. */
 const BEHIND = { sharedAddress: true }

@@ -1,0 +1,148 @@
+/**
+ * Three replicas of a service that share an in-memory log. The replicas and their state machines
+ * are real, and consensus is replaced by applying each operation at all replicas in turn.
+ */
+import { create, type Message } from "@bufbuild/protobuf"
+import { executeByzantine } from "../../../apps/replicated/byzantine/execute.ts"
+import { ByzantineGroupPort } from "../../../apps/replicated/byzantine/join.ts"
+import { makeLogMachine } from "../../../apps/replicated/crash/protocol.ts"
+import {
+  type CallOptions,
+  type CommandRequest,
+  type GroupPort,
+  type Outcome,
+  ServiceReplica
+} from "../../../apps/replicated/replica.ts"
+import type { Machine } from "../../../apps/replicated/stateMachine.ts"
+import type { Program } from "../../../apps/replicated/versions.ts"
+import {
+  CommandRequestSchema,
+  EntriesSchema,
+  type ExecutionResult,
+  ExecutionResultSchema
+} from "../../../gen/replicated/v1/replicated_pb.ts"
+import { NO_BYTES } from "../../../src/base/bytes.ts"
+import type { StateMachine } from "../../../src/runtime/protocol/StateMachine.ts"
+import { decodeState, encodeState } from "../../../src/state/stateCodec.ts"
+
+export const MODES = ["crash", "byzantine"] as const
+type Mode = (typeof MODES)[number]
+
+interface Service<State> {
+  readonly program: Program<State>
+}
+interface Replica<State> {
+  readonly program: Program<State>
+  readonly application: StateMachine<Machine<State>, any, any>
+  readonly machine: Machine<State>
+  readonly instance: ServiceReplica<State>
+  readonly port: GroupPort
+}
+
+export class MemoryGroup<State> {
+  timeMs = Date.UTC(2030, 0)
+  /** The leader in crash mode. */
+  leader = 1
+  /** The last command request that a replica forwarded. */
+  lastOrder: CommandRequest | undefined
+  private readonly mode: Mode
+  private readonly stateBytesMax: number
+  private readonly replicas: Array<Replica<State>>
+
+  constructor(mode: Mode, service: Service<State>, stateBytesMax = 2 ** 20) {
+    this.mode = mode
+    this.stateBytesMax = stateBytesMax
+    this.replicas = [1, 2, 3].map((id) => this.start(id, service.program))
+  }
+
+  replica(id: number): Replica<State> {
+    return this.replicas[id - 1]!
+  }
+
+  call(id: number, name: string, input: unknown, options?: CallOptions): Promise<unknown> {
+    return this.replica(id).instance.call(name, encodeState(input), options)
+  }
+
+  /** Delivers a duplicate of a command request, as the network might. */
+  resend(order: CommandRequest): Promise<Outcome> {
+    return this.replica(1).port.forward(this.leader, order)
+  }
+
+  snapshot(id = 1): Uint8Array {
+    return encodeState(this.replica(id).machine)
+  }
+
+  /** Restarts a replica from its snapshot, optionally with another version of the service. */
+  restart(id: number, { program }: Service<State> = this.replica(id)): void {
+    this.replicas[id - 1] = this.start(id, program, this.snapshot(id))
+  }
+
+  /** Restarts all replicas from a snapshot, as `quorate recover` does. */
+  recover(snapshot: Uint8Array, name: string): void {
+    for (const [at, { program }] of this.replicas.entries())
+      this.replicas[at] = this.start(at + 1, program, snapshot, name)
+  }
+
+  private start(
+    id: number,
+    program: Program<State>,
+    snapshot?: Uint8Array,
+    recovery?: string
+  ): Replica<State> {
+    const base = this.mode === "crash" ? this.crashPort(id) : this.byzantinePort(id)
+    const forward: GroupPort["forward"] = (to, order) => base.forward(to, (this.lastOrder = order))
+    const port = { ...base, forward }
+    const instance = new ServiceReplica(program, port)
+    const follow = (machine: Machine<State>) => instance.onApplied(machine)
+    const application =
+      this.mode === "crash" ? makeLogMachine(follow) : executeByzantine(program, follow, () => {})
+    const machine = snapshot ? (decodeState(snapshot) as Machine<State>) : application.initial()
+    if (recovery !== undefined) application.onRecovered?.(machine, recovery)
+    follow(machine)
+    return { program, application, machine, instance, port }
+  }
+
+  private async commit(operation: Message): Promise<ExecutionResult> {
+    // A replica never applies an operation within the call that submits it.
+    await Promise.resolve()
+    const { timeMs, stateBytesMax } = this
+    const about = { call: "", clientKey: NO_BYTES, isOperator: false, timeMs, stateBytesMax }
+    const [result] = this.replicas.map(({ application, machine }) => {
+      const version = application.version?.(timeMs) ?? 0
+      return application.apply(machine, operation, { ...about, version })
+    })
+    return create(ExecutionResultSchema, result as ExecutionResult)
+  }
+
+  private crashPort(self: number): GroupPort {
+    return {
+      ...this.byzantinePort(self),
+      stateBytesMax: this.stateBytesMax,
+      leader: () => this.leader,
+      submit: async (entry) => {
+        const { index } = await this.commit(
+          create(EntriesSchema, { entries: [encodeState(entry)] })
+        )
+        return Number(index)
+      },
+      readIndex: async () => this.replica(1).machine.index,
+      forward: (to, order) => this.replica(to).instance.executeAsLeader(order),
+      now: () => this.timeMs
+    }
+  }
+
+  private byzantinePort(self: number): GroupPort {
+    return new ByzantineGroupPort(self, new AbortController().signal, {
+      run: (order) => this.commit(create(CommandRequestSchema, order)),
+      refreshState: () => {},
+      close: async () => {}
+    })
+  }
+}
+
+/** Resolves with the status code that a call is rejected with, or with "ok" if it succeeds. */
+export const awaitStatus = (call: Promise<unknown>): Promise<unknown> =>
+  call.then(
+    () => "ok",
+    (error) => error.statusCode ?? error
+  )

@@ -1,0 +1,122 @@
+/** Generators of random frames, and a reference encoder that uses protobuf-es. */
+import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
+import fc from "fast-check"
+import {
+  FrameSchema,
+  GoodbyeSchema,
+  HelloSchema,
+  LinkHelloSchema,
+  LinkProofSchema
+} from "../../../gen/quorate/v1/link_pb.ts"
+import type { Frame } from "../../../src/wire/frame.ts"
+import {
+  encodeLinkHello,
+  encodeLinkProof,
+  type HandshakeParts
+} from "../../../src/wire/linkHello.ts"
+import {
+  arbBytes,
+  arbCounter,
+  arbEmpty,
+  arbGoodbye,
+  arbHello,
+  arbMessage,
+  arbSignature,
+  arbUint32,
+  toProtobuf,
+  toWireCode
+} from "./messages.ts"
+
+const channel = arbCounter(1)
+const anyChannel = fc.oneof(channel, fc.constant(0))
+const linkHello = fc.constantFrom("plaintext" as const, "encrypted" as const).chain((security) => {
+  const keyed = security === "plaintext" ? arbEmpty : arbBytes(32)
+  return fc.record({
+    version: fc.integer({ min: 1, max: 9 }),
+    security: fc.constant(security),
+    hostKey: keyed,
+    nonce: keyed,
+    ephemeralKey: keyed,
+    versions: fc.array(fc.integer({ min: 1, max: 300 }), { maxLength: 3 })
+  })
+})
+const parts = fc.oneof(
+  fc.record({ hello: linkHello.map(encodeLinkHello) }),
+  fc.record({
+    proof: fc.record({ signature: arbSignature, mac: arbBytes(32) }).map(encodeLinkProof)
+  }),
+  fc.record({
+    hello: linkHello.map(encodeLinkHello),
+    proof: fc.record({ signature: arbSignature, mac: arbBytes(32) }).map(encodeLinkProof)
+  })
+)
+
+const arbPlaintextFrame: fc.Arbitrary<Frame> = fc.record({
+  sequence: arbCounter(1),
+  credit: fc.constant(0),
+  content: fc.oneof(
+    fc.record({ kind: fc.constant("handshake" as const), parts }),
+    fc.record({ kind: fc.constant("open" as const), channel, hello: arbHello }),
+    fc.record({ kind: fc.constant("goodbye" as const), channel: anyChannel, goodbye: arbGoodbye }),
+    fc.record({
+      kind: fc.constant("fragment" as const),
+      channel,
+      bytes: fc.uint8Array({ minLength: 1, maxLength: 300 }),
+      left: arbUint32
+    }),
+    fc.record({
+      kind: fc.constant("messages" as const),
+      channel,
+      messages: fc.array(arbMessage, { maxLength: 8 })
+    })
+  )
+})
+
+/** A random frame. Only frames that belong to a channel carry credit. */
+export const arbFrame: fc.Arbitrary<Frame> = fc
+  .tuple(arbPlaintextFrame, arbCounter(0))
+  .map(([plain, credit]) => {
+    const { content } = plain
+    const ofLink = !("channel" in content) || content.channel === 0
+    return { ...plain, credit: ofLink ? 0 : credit }
+  })
+
+const handshakeProtobuf = ({ hello, proof }: HandshakeParts) => ({
+  ...(hello && { hello: fromBinary(LinkHelloSchema, hello) }),
+  ...(proof && { proof: fromBinary(LinkProofSchema, proof) })
+})
+
+export const encodeFrameProtobuf = ({ sequence, credit, content }: Frame): Uint8Array =>
+  toBinary(
+    FrameSchema,
+    create(FrameSchema, {
+      sequence: BigInt(sequence),
+      credit: BigInt(credit),
+      channel: BigInt("channel" in content ? content.channel : 0),
+      ...(content.kind === "fragment"
+        ? { fragment: content.bytes, fragmentLeft: content.left }
+        : {}),
+      ...(content.kind === "messages" ? { envelopes: content.messages.map(toProtobuf) } : {}),
+      ...(content.kind === "goodbye"
+        ? {
+            goodbye: create(GoodbyeSchema, {
+              code: toWireCode(content.goodbye.code),
+              detail: content.goodbye.detail,
+              recovered: content.goodbye.recovered === true
+            })
+          }
+        : {}),
+      ...(content.kind === "handshake" ? handshakeProtobuf(content.parts) : {}),
+      ...(content.kind === "open"
+        ? {
+            open: create(HelloSchema, {
+              ...content.hello,
+              expiryWatermarkMs: BigInt(content.hello.expiryWatermarkMs),
+              receivedSequence: BigInt(content.hello.receivedSequence),
+              clockMs: BigInt(content.hello.clockMs),
+              applied: BigInt(content.hello.applied ?? 0)
+            })
+          }
+        : {})
+    })
+  )

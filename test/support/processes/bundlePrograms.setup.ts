@@ -1,0 +1,44 @@
+/**
+ * Bundles the programs that tests start hundreds of times. A program then starts in a quarter of
+ * the time, because it loads one file and not 600.
+ */
+import { mkdtempSync, rmSync } from "node:fs"
+import { tmpdir } from "node:os"
+import { join } from "node:path"
+import type { TestProject } from "vitest/node"
+import { bundle } from "../../../tools/lib/bundle.ts"
+import { ROOT } from "../../repository/sources.ts"
+
+const PROGRAMS = [
+  "apps/paxos/kv/cli/main.ts",
+  "apps/pbft/cli/main.ts",
+  "examples/queue/server.ts",
+  "examples/reliable-broadcast/client.ts",
+  "examples/reliable-broadcast/server.ts",
+  "apps/cli/main.ts",
+  "tools/sim/crashes.ts",
+  "tools/linearizability/main.ts",
+  "tools/sim/main.ts"
+]
+/** This module is not bundled, so that tests can override the limits that a program uses. */
+const LIMITS = join(ROOT, "src/base/limits.ts")
+
+declare module "vitest" {
+  interface ProvidedContext {
+    /** The path of each bundle, keyed by the program's source file. */
+    readonly bundles: { readonly [file: string]: string }
+  }
+}
+
+export default async (project: TestProject): Promise<() => void> => {
+  const folder = mkdtempSync(join(tmpdir(), "quorate-bundles-"))
+  const bundles = await Promise.all(
+    PROGRAMS.map(async (file): Promise<readonly [string, string]> => {
+      const path = join(folder, file.replaceAll("/", "-").replace(/ts$/, "mjs"))
+      await bundle(join(ROOT, file), path, { external: [LIMITS] })
+      return [file, path]
+    })
+  )
+  project.provide("bundles", Object.fromEntries(bundles))
+  return () => rmSync(folder, { recursive: true })
+}

@@ -1,0 +1,44 @@
+/**
+ * Implements the code generator's golden `Proofs` service. A signed request is proposed, prepared
+ * and committed. Commit messages contain the certificate from the prepare phase.
+ */
+import { fromBinary } from "@bufbuild/protobuf"
+import { Proof } from "quorate"
+import { CommandSchema, Proofs } from "../golden/ts/proofs/v1/proofs_quorate.ts"
+
+export { Proofs }
+export const PREPARE = "proofs.v1.Proofs/Prepare"
+
+/** A committed request, with the certificate that a node received. */
+export interface Committed {
+  readonly node: number
+  readonly certificate: Proof.Certificate
+}
+
+export const makeProofProtocol = (committed: Array<Committed> = []) =>
+  Proofs.protocol({
+    submit: ({ proof, forward }) => forward.propose({ request: proof }),
+    // The client's signature proves that the proposed request is authentic.
+    propose: ({ message, forward, ignore }) =>
+      message.request === undefined
+        ? ignore("no request")
+        : forward.prepare({ digest: message.request.body }),
+    prepare: {
+      agreeOn: (m) => m.digest,
+      agreed: ({ votes, forward }) =>
+        forward.commit({ digest: votes.value, prepared: votes.certificate })
+    },
+    commit: {
+      agreeOn: (m) => m.digest,
+      each: ({ votes, system, self, reply, ignore, countVotes }) => {
+        const { prepared } = votes.message
+        const proven = prepared && Proof.agreed(Proofs, "prepare", prepared, system, system.quorum)
+        if (proven === undefined) return ignore("no certificate")
+        committed.push({ node: self, certificate: prepared! })
+        const counted = countVotes(prepared!)
+        if (!votes.agreed(system.quorum)) return counted
+        const { text } = fromBinary(CommandSchema, votes.value)
+        return [counted, reply({ text })]
+      }
+    }
+  })
