@@ -18,7 +18,8 @@ import { getMethodId, type PeerMessage } from "../../src/wire/messages/message.t
 import { digestMessage } from "../../src/wire/messages/signedMessage.ts"
 import { agree, graph, threshold } from "../../test/support/hetpaxos/graphs.ts"
 import { receive } from "../../test/support/stepped/engineHelpers.ts"
-import { EngineGroup, makeRequest, makeSession } from "../../test/support/stepped/jsonProtocol.ts"
+import { makeRequest, makeSession } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 import { BALLOTS_MAX, getTimeoutMs } from "./ballots.ts"
 import { ENTRY_LENGTH_MAX, log } from "./log.ts"
 import { hetpaxos } from "./protocol.ts"
@@ -48,18 +49,18 @@ const makeProposal = (requests: ReadonlyArray<ReturnType<typeof signed>>) => {
   return toBinary(ProposalSchema, create(ProposalSchema, { slot: 1, value }))
 }
 
-class Group extends EngineGroup {
+class Group extends SteppedGroup {
   /** Selects the messages to deliver. By default, only correct nodes' messages are delivered. */
   passes: (from: number, message: PeerMessage, to: number) => boolean = (from) => from !== FAULTY
-  private sent = 0
+  private forged = 0
 
   constructor() {
     super(SPEC, 4, "byzantine", { applyItemsMax: 256 })
   }
 
   /** Broadcasts a message for slot 1 from the Byzantine node. */
-  send(phase: "Propose" | "PromiseOrVote", round: number, body: Uint8Array): void {
-    const message = { ...makeMessage(phase, round, body), sequence: ++this.sent, ackedBelow: 0 }
+  forge(phase: "Propose" | "PromiseOrVote", round: number, body: Uint8Array): void {
+    const message = { ...makeMessage(phase, round, body), sequence: ++this.forged, ackedBelow: 0 }
     for (const to of this.ids) if (to !== FAULTY) receive(this, to, FAULTY, message)
   }
 
@@ -73,7 +74,7 @@ class Group extends EngineGroup {
     })
   }
 
-  pass(ms: number): void {
+  advance(ms: number): void {
     for (const endMs = this.atMs + ms; this.atMs < endMs; this.atMs += LIMITS.tickMs) this.deliver()
   }
 
@@ -83,7 +84,7 @@ class Group extends EngineGroup {
     const body = encodeText(`${index}`)
     const call = makeRequest(PROTOCOL, "Submit", {}, { index, ackedBelow: index, body, proof })
     for (const id of this.ids) this.call(id, call)
-    this.pass(ms)
+    this.advance(ms)
     return this.replies
       .flatMap(({ from, reply }) => (reply.code === undefined ? [from] : []))
       .sort()
@@ -113,14 +114,14 @@ it("a client cannot stall the log with a request that is too large to propose", 
 
 it("a leader cannot stall the log with a batch that exceeds applyItemsMax", () => {
   const group = new Group()
-  group.send("Propose", 0, makeProposal(Array.from({ length: 257 }, () => signed(1))))
+  group.forge("Propose", 0, makeProposal(Array.from({ length: 257 }, () => signed(1))))
   expect(group.append(1)).toEqual([1, 3, 4])
 })
 
 /** Proposes `request`, appends a second entry, and returns that entry's position at each node. */
 const appendAfter = (request: ReturnType<typeof signed>) => {
   const group = new Group()
-  group.send("Propose", 0, makeProposal([request]))
+  group.forge("Propose", 0, makeProposal([request]))
   expect(group.append(1)).toEqual([1, 3, 4])
   return group.replies.map(({ reply }) => {
     const result = fromBinary(ResultSchema, reply.body)
@@ -149,8 +150,8 @@ it("a leader cannot crowd out other proposals by equivocating 64 times in one ba
   for (const [position, { body, name }] of proposals.entries()) {
     // A node accepts a second proposal for a ballot if another message references it.
     const message = create(AcceptorMessageSchema, { slot: 1, position, proposal: name })
-    group.send("PromiseOrVote", position, toBinary(AcceptorMessageSchema, message))
-    group.send("Propose", 0, body)
+    group.forge("PromiseOrVote", position, toBinary(AcceptorMessageSchema, message))
+    group.forge("Propose", 0, body)
     // The attack finishes before any message from a correct node is delivered.
     group.settle(() => false)
   }
@@ -163,7 +164,7 @@ it("correct nodes report an oversized acceptor message as a fault", () => {
     AcceptorMessageSchema,
     create(AcceptorMessageSchema, { slot: 1, position: 1 })
   )
-  group.send("PromiseOrVote", 1, padded(message))
+  group.forge("PromiseOrVote", 1, padded(message))
   const refused = group.outputs.filter(({ output }) => output.kind === "fault")
   expect(refused.map(({ from }) => from)).toEqual([1, 3, 4])
 })
@@ -225,7 +226,7 @@ it("repeated restarts consume at most half of a slot's ballots", () => {
       group.boot(id)
       for (const peer of peers) group.link(id, peer)
     }
-    group.pass(200)
+    group.advance(200)
   }
   expect(requested).toBe(Math.ceil(BALLOTS_MAX / 2))
 })

@@ -51,7 +51,7 @@ it("a restarted member remembers that the epoch is over and which calls were exe
 
 it("a member that fetched the final snapshot does not reject a retry of an executed call", () => {
   const group = new PaxosGroup(3)
-  group.away(3)
+  group.isolate(3)
   group.put(3)
   for (const id of group.ids) close(group, id)
   group.settle()

@@ -1,11 +1,7 @@
 /** Tests `calls`, the list of open calls that the handlers of a protocol with lanes can read. */
 import { expect, it } from "vitest"
-import {
-  EngineGroup,
-  jsonCodec,
-  makeProtocol,
-  makeRequest
-} from "../../test/support/stepped/jsonProtocol.ts"
+import { jsonCodec, makeProtocol, makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
 /** `ask` accepts or rejects a call. `list` returns the open calls after a given call number. */
 const queue = makeProtocol(
@@ -32,7 +28,7 @@ const queue = makeProtocol(
 )
 
 it("calls lists open calls in arrival order and omits answered and rejected calls", () => {
-  const nodes = new EngineGroup(queue, 1, "crash")
+  const nodes = new SteppedGroup(queue, 1, "crash")
   const ask = (index: number, message: object) =>
     nodes.call(1, makeRequest("q", "ask", message, { index }))
   const list = (index: number, after = 0) => {

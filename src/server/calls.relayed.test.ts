@@ -3,13 +3,13 @@ import { describe, expect, it } from "vitest"
 import { encodeLane } from "../../src/wire/messages/laneKey.ts"
 import { getMethodId, type PeerMessage } from "../../src/wire/messages/message.ts"
 import {
-  EngineGroup,
   jsonCodec,
   latin1Bytes,
   makeProtocol,
   makeRequest,
   makeSession
 } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
 const NOTHING = new Uint8Array(0)
 const makeRelayedRequest = (index = 1, overrides: object = {}) => ({
@@ -67,12 +67,12 @@ const run = (index = 1) => makeRequest("op", "run", { text: `m${index}` }, { ind
 /** A delivery filter that passes phase messages only to node 2. */
 const toNode2 = (_: number, to: number, message: PeerMessage): boolean =>
   to === 2 || message.kind !== "phase"
-const entries = (nodes: EngineGroup, id: number, kind: string) =>
+const entries = (nodes: SteppedGroup, id: number, kind: string) =>
   nodes.logs.get(id)!.flatMap((r) => r.entries.filter((entry) => entry.kind === kind)).length
 
 describe("a relayed request", () => {
   it("runs once on a node that the client has not contacted, which caches the reply", () => {
-    const nodes = new EngineGroup(relaying(), 3, "crash")
+    const nodes = new SteppedGroup(relaying(), 3, "crash")
     nodes.call(1, run())
     nodes.settle()
     expect(nodes.answers()).toEqual(['1: {"text":"m1"}'])
@@ -84,7 +84,7 @@ describe("a relayed request", () => {
   })
 
   it("has no effect on a node that already received the call from the client", () => {
-    const nodes = new EngineGroup(relaying(), 3, "crash")
+    const nodes = new SteppedGroup(relaying(), 3, "crash")
     nodes.call(2, run(), 5)
     nodes.call(1, run())
     nodes.settle()
@@ -95,7 +95,7 @@ describe("a relayed request", () => {
   })
 
   it("aborts the client's own request if their bodies differ", () => {
-    const nodes = new EngineGroup(
+    const nodes = new SteppedGroup(
       relaying((it) => ({ ...it, body: jsonCodec.encode({ text: "wrong" }) })),
       3,
       "crash"
@@ -107,7 +107,7 @@ describe("a relayed request", () => {
   })
 
   it("neither evicts a session nor runs in an expired session", () => {
-    const nodes = new EngineGroup(relaying(), 3, "crash", { sessionsMax: 1 })
+    const nodes = new SteppedGroup(relaying(), 3, "crash", { sessionsMax: 1 })
     nodes.atMs = 100_000
     const other = makeRequest("op", "run", { text: "o" }, { session: makeSession(2, 50_000) })
     nodes.call(2, other)
@@ -126,7 +126,7 @@ describe("a relayed request", () => {
     ["the client has stopped waiting for it", 1, 2],
     ["the client's acknowledgments have not arrived", 6, 1]
   ])("is admitted even if %s", (_, index, ackedBelow) => {
-    const nodes = new EngineGroup(relaying(), 3, "crash", { windowCalls: 4 })
+    const nodes = new SteppedGroup(relaying(), 3, "crash", { windowCalls: 4 })
     const other = makeRequest("op", "run", { text: "m2" }, { index: 2, ackedBelow })
     nodes.call(2, other)
     const acked = Math.max(1, index - 3)
@@ -146,7 +146,7 @@ describe("a relayed request", () => {
       { body: "text" },
       { body: undefined }
     ]) {
-      const nodes = new EngineGroup(
+      const nodes = new SteppedGroup(
         relaying((it) => ({ ...it, ...junk })),
         3,
         "crash"
@@ -159,7 +159,7 @@ describe("a relayed request", () => {
   })
 
   it("requires a signed method in Byzantine mode, where a member could forge it", () => {
-    const plain = new EngineGroup(relaying(), 4, "byzantine")
+    const plain = new SteppedGroup(relaying(), 4, "byzantine")
     plain.call(1, run())
     plain.settle(toNode2)
     expect(plain.engines.get(2)!.counters).toMatchObject({ handler_threw: 1 })
@@ -168,7 +168,7 @@ describe("a relayed request", () => {
       ...rest,
       methods: methods.map((m) => (m.name === "run" ? { ...m, signed: true } : m))
     }
-    const nodes = new EngineGroup(signed, 4, "byzantine")
+    const nodes = new SteppedGroup(signed, 4, "byzantine")
     nodes.call(1, run())
     nodes.settle()
     expect(nodes.answers()).toEqual(['1: {"text":"m1"}'])

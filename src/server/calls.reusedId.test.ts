@@ -2,11 +2,11 @@
 import { expect, it } from "vitest"
 import {
   bracha,
-  EngineGroup,
   jsonCodec,
   makeProtocol,
   makeRequest
 } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
 const methods = Object.fromEntries(
   bracha.methods.map(({ name, call, handler }) => [name, [call, handler]] as const)
@@ -14,7 +14,7 @@ const methods = Object.fromEntries(
 const spec = makeProtocol("rb", { ...methods, info: ["rpc", ({ reply }) => reply({ up: true })] })
 
 it("P6: a node delivers a multiparty call whose ID the client also used for an RPC", () => {
-  const nodes = new EngineGroup(spec, 4, "byzantine")
+  const nodes = new SteppedGroup(spec, 4, "byzantine")
   nodes.settle()
   nodes.call(1, makeRequest("rb", "info", {}))
   for (const id of [2, 3, 4]) nodes.call(id, makeRequest("rb", "broadcast", { text: "a" }))

@@ -10,12 +10,8 @@ import { decodeLane } from "../../src/wire/messages/laneKey.ts"
 import { getMethodId, type PhaseMessage } from "../../src/wire/messages/message.ts"
 import { digestMessage, type SignedMessage } from "../../src/wire/messages/signedMessage.ts"
 import { receive } from "../../test/support/stepped/engineHelpers.ts"
-import {
-  EngineGroup,
-  jsonCodec,
-  makeProtocol,
-  makeRequest
-} from "../../test/support/stepped/jsonProtocol.ts"
+import { jsonCodec, makeProtocol, makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
 const tell: PhaseSpec = {
   lane: "slots",
@@ -69,32 +65,32 @@ const signedBy = (
   body: jsonCodec.encode({ slot: 1, round, text, refs: named.map(digestMessage) })
 })
 const makeGroup = (limits = {}, ...partitioned: ReadonlyArray<number>) => {
-  const nodes = new EngineGroup(graph(), 4, "byzantine", limits)
+  const nodes = new SteppedGroup(graph(), 4, "byzantine", limits)
   for (const id of partitioned)
     for (const other of nodes.ids) if (other !== id) nodes.cut(id, other)
   return nodes
 }
 const receiveAll = (
-  nodes: EngineGroup,
+  nodes: SteppedGroup,
   to: number,
   ...messages: ReadonlyArray<AuthoredMessage>
 ) => {
   for (const message of messages) receive(nodes, to, message.author, message)
 }
 /** Advances time by `ticks` ticks, and delivers all messages after each tick. */
-const advanceTicks = (nodes: EngineGroup, ticks = 1) => {
+const advanceTicks = (nodes: SteppedGroup, ticks = 1) => {
   for (let i = 0; i < ticks; i++) {
     nodes.atMs += LIMITS.tickMs
     nodes.settle()
   }
 }
-const texts = (nodes: EngineGroup, id: number) => {
+const texts = (nodes: SteppedGroup, id: number) => {
   const [protocol] = nodes.engines.get(id)!.state.handlers.protocols.values()
   const { messages } = protocol!.state as { messages: Messages }
   return [...messages.values()].map(({ body }) => (jsonCodec.decode(body) as { text: string }).text)
 }
-const waiting = (nodes: EngineGroup, id: number) => nodes.engines.get(id)!.size()["orphans"]
-const listDigestRequests = (nodes: EngineGroup, by: number) =>
+const waiting = (nodes: SteppedGroup, id: number) => nodes.engines.get(id)!.size()["orphans"]
+const listDigestRequests = (nodes: SteppedGroup, by: number) =>
   nodes.outputs.flatMap(({ from, output }) =>
     from === by && output.kind === "send" && output.message.kind === "retransmitByDigest"
       ? [{ to: output.to, names: output.message.body.length / 32 }]
@@ -207,7 +203,7 @@ describe("an equivocation among parents", () => {
 describe("a request for messages by digest", () => {
   const wanted = (body: Uint8Array, index = 1, lane = "slots") =>
     ({ kind: "retransmitByDigest", lane, index, body }) as const
-  const answers = (nodes: EngineGroup) =>
+  const answers = (nodes: SteppedGroup) =>
     nodes.queues.get("2>1")!.flatMap((it) => (it.kind === "phase" ? [it] : []))
 
   it("returns the original signed messages within the peer's in-flight limit", () => {
@@ -246,7 +242,7 @@ describe("invalid use of parents", () => {
     ['requires an "each" handler', graph({ ...tell, each: [], agreed: ({ wait }) => wait })],
     ['requires a "lookup" function in the protocol', graph(tell, 8, false)]
   ])("%s", (why, spec) => {
-    expect(() => new EngineGroup(spec, 1, "crash")).toThrow(
+    expect(() => new SteppedGroup(spec, 1, "crash")).toThrow(
       `graph/tell sets "parents", which ${why}`
     )
   })
@@ -256,7 +252,7 @@ describe("invalid use of parents", () => {
     const lookup = () => {
       throw new Error("no state")
     }
-    const nodes = new EngineGroup(
+    const nodes = new SteppedGroup(
       { ...spec, stateful: { ...spec.stateful, lookup } },
       4,
       "byzantine"

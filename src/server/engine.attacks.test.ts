@@ -10,31 +10,31 @@ import {
 } from "../../test/support/stepped/engineHelpers.ts"
 import {
   bracha,
-  EngineGroup,
   jsonCodec,
   latin1Bytes,
   makeProtocol,
   makeRequest,
   makeSession
 } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
 describe("P8: per-peer resource limits", () => {
   it("bound early votes by size as well as by count", () => {
-    const nodes = new EngineGroup(bracha, 4, "byzantine", { peerInFlightBytesMax: 10_000 })
+    const nodes = new SteppedGroup(bracha, 4, "byzantine", { peerInFlightBytesMax: 10_000 })
     const body = jsonCodec.encode({ text: "x".repeat(1_000) })
     for (let i = 1; i <= 100; i++) receive(nodes, 1, 2, echo(i, { index: i, body }))
     expect(nodes.engines.get(1)!.size()["earlyVotes"]).toBeLessThan(11)
   })
 
   it("ignore an unsolicited rewind", () => {
-    const nodes = new EngineGroup(bracha, 4, "byzantine")
+    const nodes = new SteppedGroup(bracha, 4, "byzantine")
     nodes.settle()
     receive(nodes, 1, 2, { kind: "rewind", sequence: 2 ** 40 })
     expect(nodes.engines.get(1)!.counters["rewind_unasked"]).toBe(1)
   })
 
   it("coalesce repeated requests for a huge lane range into one pass over the sent log", () => {
-    const nodes = new EngineGroup(bracha, 4, "byzantine")
+    const nodes = new SteppedGroup(bracha, 4, "byzantine")
     nodes.settle()
     for (let i = 1; i <= 50; i++) nodes.call(1, broadcastRequest(i))
     nodes.input(1, { kind: "turnEnd" })
@@ -47,7 +47,7 @@ describe("P8: per-peer resource limits", () => {
   })
 
   it("process at most one truncation notice from a peer per tick", () => {
-    const nodes = new EngineGroup(bracha, 4, "byzantine")
+    const nodes = new SteppedGroup(bracha, 4, "byzantine")
     nodes.settle()
     for (let i = 0; i < 100; i++) receive(nodes, 1, 2, { kind: "truncated", sequence: 1 + i })
     expect(nodes.engines.get(1)!.counters).toMatchObject({ truncated: 1, truncated_again: 99 })
@@ -79,7 +79,7 @@ describe("P8: per-client resource limits", () => {
   })
 
   it("cache at most a window of replies on a node with no client, even after a restart", () => {
-    const nodes = new EngineGroup(makeCounter(4), 3, "crash", { windowCalls: 4 })
+    const nodes = new SteppedGroup(makeCounter(4), 3, "crash", { windowCalls: 4 })
     for (let i = 1; i <= 40; i++) {
       nodes.call(1, makeRequest("ctr", "add", { by: 1 }, { index: i, ackedBelow: i }))
       nodes.settle()
@@ -119,7 +119,7 @@ describe("P7: at-most-once execution", () => {
   })
 
   it("keeps the cached replies above a gap in the call indexes across a restart", () => {
-    const nodes = new EngineGroup(makeCounter(4), 3, "crash", { windowCalls: 4 })
+    const nodes = new SteppedGroup(makeCounter(4), 3, "crash", { windowCalls: 4 })
     for (const i of [1, 3, 4, 5, 6, 7, 8]) {
       nodes.call(
         1,
@@ -141,7 +141,7 @@ describe("P7: at-most-once execution", () => {
       ask: ["multiparty", () => []],
       tell: ["rpc", ({ reply }) => reply({ text: "late" }, { call })]
     })
-    const nodes = new EngineGroup(tells, 3, "crash")
+    const nodes = new SteppedGroup(tells, 3, "crash")
     nodes.call(1, makeRequest("w", "ask", {}))
     nodes.call(1, makeRequest("w", "tell", {}, { index: 2 }))
     nodes.boot(1)

@@ -6,26 +6,26 @@ import type { EpochState } from "../../src/wire/messages/epochState.ts"
 import { decodeLane } from "../../src/wire/messages/laneKey.ts"
 import {
   bracha,
-  EngineGroup,
   latin1Bytes,
   makeRequest,
   makeSession
 } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
 const NEXT = latin1Bytes("two")
-const setEpochState = (nodes: EngineGroup, id: NodeId, state: EpochState): void =>
+const setEpochState = (nodes: SteppedGroup, id: NodeId, state: EpochState): void =>
   nodes.input(id, { kind: "epoch", status: { kind: "epoch", state, next: NEXT } })
 const call = (text: string, index = 1) => makeRequest("rb", "broadcast", { text }, { index })
-const formatReplies = (nodes: EngineGroup): ReadonlyArray<string> =>
+const formatReplies = (nodes: SteppedGroup): ReadonlyArray<string> =>
   nodes.replies.map(({ from, reply }) => `${from}: ${reply.code} ${decodeLane(reply.body)}`)
-const statuses = (nodes: EngineGroup, at: NodeId): ReadonlyArray<string> =>
+const statuses = (nodes: SteppedGroup, at: NodeId): ReadonlyArray<string> =>
   nodes.outputs.flatMap(({ from, output }) =>
     from === at && output.kind === "epoch" ? [`${output.of} ${output.status.state}`] : []
   )
 
 describe("an engine in a closing epoch", () => {
   it("runs incoming calls and notifies clients of the next epoch", () => {
-    const nodes = new EngineGroup(bracha, 4, "byzantine")
+    const nodes = new SteppedGroup(bracha, 4, "byzantine")
     for (const id of nodes.ids) setEpochState(nodes, id, "closing")
     for (const id of nodes.ids) nodes.call(id, call("a"))
     expect(formatReplies(nodes)).toEqual([1, 2, 3, 4].map((id) => `${id}: epoch_closing two`))
@@ -34,7 +34,7 @@ describe("an engine in a closing epoch", () => {
   })
 
   it("sends its epoch state to peers immediately and on each new link", () => {
-    const nodes = new EngineGroup(bracha, 4, "byzantine")
+    const nodes = new SteppedGroup(bracha, 4, "byzantine")
     setEpochState(nodes, 1, "closing")
     nodes.settle()
     expect(statuses(nodes, 2)).toEqual(["1 closing"])
@@ -46,7 +46,7 @@ describe("an engine in a closing epoch", () => {
   })
 
   it("never returns to an earlier epoch state, even after a restart", () => {
-    const nodes = new EngineGroup(bracha, 4, "byzantine")
+    const nodes = new SteppedGroup(bracha, 4, "byzantine")
     setEpochState(nodes, 1, "over")
     setEpochState(nodes, 1, "closing")
     expect(statuses(nodes, 1)).toEqual(["1 over"])
@@ -60,7 +60,7 @@ describe("an engine in a closing epoch", () => {
 
 describe("an engine whose epoch is over", () => {
   it("finishes its open calls and never votes on a call that it rejected", () => {
-    const nodes = new EngineGroup(bracha, 4, "byzantine")
+    const nodes = new SteppedGroup(bracha, 4, "byzantine")
     for (const id of nodes.ids) nodes.call(id, call("a"))
     for (const id of [1, 2, 3]) nodes.call(id, call("b", 2))
     setEpochState(nodes, 4, "over")
@@ -80,7 +80,7 @@ describe("an engine whose epoch is over", () => {
   })
 
   it("rejects a retried call with the same reply after a restart", () => {
-    const nodes = new EngineGroup(bracha, 4, "byzantine")
+    const nodes = new SteppedGroup(bracha, 4, "byzantine")
     setEpochState(nodes, 1, "over")
     nodes.call(1, call("a"))
     nodes.boot(1)
@@ -91,7 +91,7 @@ describe("an engine whose epoch is over", () => {
   })
 
   it("keeps its epoch state and its rejections after a restart from a checkpoint", () => {
-    const nodes = new EngineGroup(bracha, 4, "byzantine")
+    const nodes = new SteppedGroup(bracha, 4, "byzantine")
     setEpochState(nodes, 1, "over")
     nodes.call(1, call("a"))
     const record = decodeRecord(encodeRecord(nodes.engines.get(1)!.checkpoint()))!
@@ -110,7 +110,7 @@ describe("an engine whose epoch is over", () => {
   })
 
   it("answers a call that its peers opened before the epoch ended", () => {
-    const nodes = new EngineGroup(bracha, 4, "byzantine")
+    const nodes = new SteppedGroup(bracha, 4, "byzantine")
     for (const id of [1, 2, 3]) nodes.call(id, call("a"))
     nodes.settle()
     setEpochState(nodes, 4, "over")
@@ -121,7 +121,7 @@ describe("an engine whose epoch is over", () => {
 
 describe("an engine in an announced epoch", () => {
   it("replies not_ready to clients but accepts messages from peers", () => {
-    const nodes = new EngineGroup(bracha, 4, "byzantine", {}, [4])
+    const nodes = new SteppedGroup(bracha, 4, "byzantine", {}, { announced: [4] })
     for (const id of nodes.ids) nodes.call(id, call("a"))
     expect(formatReplies(nodes)).toEqual(["4: not_ready "])
     nodes.settle()

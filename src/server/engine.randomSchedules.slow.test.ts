@@ -9,7 +9,8 @@ import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
 import type { PeerMessage } from "../../src/wire/messages/message.ts"
 import { makeCounter } from "../../test/support/protocols/counter.ts"
 import { scaleSeeds } from "../../test/support/seeds.ts"
-import { bracha, EngineGroup, makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
+import { bracha, makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
 interface Setup {
   readonly protocol: ProtocolSpec
@@ -25,7 +26,7 @@ interface Setup {
 
 class Schedule {
   readonly random: Prng
-  readonly nodes: EngineGroup
+  readonly nodes: SteppedGroup
   readonly up = new Set<string>()
   private next = 1
   private readonly setup: Setup
@@ -35,7 +36,7 @@ class Schedule {
   constructor(setup: Setup, seed: number) {
     this.setup = setup
     this.random = new Prng(seed)
-    this.nodes = new EngineGroup(setup.protocol, setup.nodes, setup.model, setup.limits)
+    this.nodes = new SteppedGroup(setup.protocol, setup.nodes, setup.model, setup.limits)
     for (const [a, b] of this.pairs()) this.up.add(`${a} ${b}`)
   }
 

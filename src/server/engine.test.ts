@@ -4,13 +4,13 @@ import { CALL_INDEX_MAX, decodeLane } from "../../src/wire/messages/laneKey.ts"
 import { getMethodId, type PhaseMessage } from "../../src/wire/messages/message.ts"
 import {
   bracha,
-  EngineGroup,
   jsonCodec,
   latin1Bytes,
   makeProtocol,
   makeRequest,
   makeSession
 } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
 const envelope = (method: string, message: object, sequence: number): PhaseMessage => ({
   kind: "phase",
@@ -25,7 +25,7 @@ const envelope = (method: string, message: object, sequence: number): PhaseMessa
 
 describe("engine", () => {
   it("delivers a broadcast on all correct nodes", () => {
-    const nodes = new EngineGroup(bracha, 4, "byzantine")
+    const nodes = new SteppedGroup(bracha, 4, "byzantine")
     for (const id of nodes.ids) nodes.call(id, makeRequest("rb", "broadcast", { text: "a" }))
     nodes.settle()
     expect(nodes.answers()).toEqual([1, 2, 3, 4].map((n) => `${n}: {"text":"a"}`))
@@ -41,7 +41,7 @@ describe("engine", () => {
       }
     }
     const methods = bracha.methods.map((method) => ({ ...method, input: noted }))
-    const nodes = new EngineGroup({ ...bracha, methods }, 4, "byzantine")
+    const nodes = new SteppedGroup({ ...bracha, methods }, 4, "byzantine")
     const echo = (from: number, text: string) =>
       nodes.input(1, { kind: "message", from, message: envelope("echo", { text }, 1) })
     nodes.call(1, rb("a"))
@@ -59,7 +59,7 @@ const delivered = (ids: ReadonlyArray<number>, text: string) =>
 
 describe("sessions", () => {
   it("answer a retry with the cached final reply without rerunning the call", () => {
-    const nodes = new EngineGroup(bracha, 4, "byzantine")
+    const nodes = new SteppedGroup(bracha, 4, "byzantine")
     for (const id of nodes.ids) nodes.call(id, rb("a"))
     nodes.settle()
     nodes.replies.length = 0
@@ -69,7 +69,7 @@ describe("sessions", () => {
   })
 
   it("reply on the newest link, even if an attempt on an older link arrives later", () => {
-    const nodes = new EngineGroup(bracha, 4, "byzantine")
+    const nodes = new SteppedGroup(bracha, 4, "byzantine")
     nodes.call(1, rb("a"), 8)
     nodes.call(1, rb("a"), 7)
     for (const id of [2, 3, 4]) nodes.call(id, rb("a"))
@@ -78,7 +78,7 @@ describe("sessions", () => {
   })
 
   it("hold a reply that is ready before the client's request arrives", () => {
-    const nodes = new EngineGroup(bracha, 4, "byzantine")
+    const nodes = new SteppedGroup(bracha, 4, "byzantine")
     for (const id of [1, 2, 3]) nodes.call(id, rb("a"))
     nodes.settle()
     expect(nodes.answers()).toEqual(delivered([1, 2, 3], "a"))
@@ -90,7 +90,7 @@ describe("sessions", () => {
   })
 
   it("accept call indexes up to CALL_INDEX_MAX and reject higher indexes", () => {
-    const nodes = new EngineGroup(bracha, 4, "byzantine")
+    const nodes = new SteppedGroup(bracha, 4, "byzantine")
     const last = { index: CALL_INDEX_MAX, ackedBelow: CALL_INDEX_MAX }
     for (const id of nodes.ids) nodes.call(id, rb("a", last))
     nodes.settle()
@@ -99,14 +99,14 @@ describe("sessions", () => {
   })
 
   it("abort a request that reuses an open call's ID with a different body", () => {
-    const nodes = new EngineGroup(bracha, 4, "byzantine")
+    const nodes = new SteppedGroup(bracha, 4, "byzantine")
     nodes.call(1, rb("a"))
     nodes.call(1, rb("b"))
     expect(nodes.answers()).toEqual(["1: aborted"])
   })
 
   it("reject an acknowledged call and free its reply", () => {
-    const nodes = new EngineGroup(bracha, 4, "byzantine")
+    const nodes = new SteppedGroup(bracha, 4, "byzantine")
     for (const id of nodes.ids) nodes.call(id, rb("a"))
     nodes.settle()
     nodes.replies.length = 0
@@ -118,7 +118,7 @@ describe("sessions", () => {
   })
 
   it("reject a session that was opened at or below the expiry watermark", () => {
-    const nodes = new EngineGroup(bracha, 4, "byzantine")
+    const nodes = new SteppedGroup(bracha, 4, "byzantine")
     nodes.boot(1, 1_000)
     nodes.call(1, rb("a"))
     expect(nodes.replies[0]!.reply).toMatchObject({
@@ -128,14 +128,14 @@ describe("sessions", () => {
   })
 
   it("reject future-dated sessions as too early beyond a quarter of sessionsMax", () => {
-    const nodes = new EngineGroup(bracha, 4, "byzantine", { sessionsMax: 8 })
+    const nodes = new SteppedGroup(bracha, 4, "byzantine", { sessionsMax: 8 })
     nodes.atMs = 1_000 - 60_001
     for (const n of [1, 2, 3]) nodes.call(1, rb("a", { session: makeSession(n) }))
     expect(nodes.answers()).toEqual(["1: too_early"])
   })
 
   it("reject a new session when the table is full, without affecting existing sessions", () => {
-    const nodes = new EngineGroup(bracha, 4, "byzantine", { sessionsMax: 1 })
+    const nodes = new SteppedGroup(bracha, 4, "byzantine", { sessionsMax: 1 })
     for (const id of nodes.ids) nodes.call(id, rb("a"))
     nodes.call(1, rb("a", { session: makeSession(2) }))
     nodes.settle()
@@ -147,7 +147,7 @@ describe("sessions", () => {
 
 describe("sent messages", () => {
   it("are retransmitted when a broken link reconnects", () => {
-    const nodes = new EngineGroup(bracha, 4, "byzantine")
+    const nodes = new SteppedGroup(bracha, 4, "byzantine")
     for (const id of nodes.ids) nodes.call(id, rb("a"))
     for (const id of [1, 2, 3]) nodes.cut(id, 4)
     nodes.settle()
@@ -157,7 +157,7 @@ describe("sent messages", () => {
   })
 
   it("are retransmitted to a restarted node that had not finished them", () => {
-    const nodes = new EngineGroup(bracha, 4, "byzantine")
+    const nodes = new SteppedGroup(bracha, 4, "byzantine")
     for (const id of nodes.ids) nodes.call(id, rb("a"))
     nodes.settle((_, to) => to !== 4)
     for (const id of [1, 2, 3]) nodes.cut(id, 4)
@@ -169,7 +169,7 @@ describe("sent messages", () => {
   })
 
   it("leave the sent log once every member has finished them", () => {
-    const nodes = new EngineGroup(bracha, 4, "byzantine")
+    const nodes = new SteppedGroup(bracha, 4, "byzantine")
     for (const id of nodes.ids) nodes.call(id, rb("a"))
     nodes.settle()
     nodes.settle()
@@ -181,7 +181,7 @@ describe("sent messages", () => {
       call: ["multiparty", ({ self, message, forward }) => forward.note(message, { to: self })],
       note: ["phase", ({ message, reply }) => reply(message)]
     })
-    const nodes = new EngineGroup(alone, 4, "byzantine")
+    const nodes = new SteppedGroup(alone, 4, "byzantine")
     for (const id of nodes.ids) nodes.call(id, makeRequest("a", "call", { text: "a" }))
     nodes.settle()
     for (const id of nodes.ids)
@@ -196,7 +196,7 @@ describe("sent messages", () => {
       call: ["multiparty", ({ message, forward }) => forward.note(message, { to: message.to })],
       note: ["phase", ({ message, reply, wait }) => (message.open ? wait : reply(message))]
     })
-    const nodes = new EngineGroup(targeted, 3, "crash", { peerInFlightBytesMax: 400 })
+    const nodes = new SteppedGroup(targeted, 3, "crash", { peerInFlightBytesMax: 400 })
     const call = (index: number, to: number | string, open = false): void =>
       nodes.call(1, makeRequest("t", "call", { to, open }, { index }))
     // Node 3 never finishes this message, so it cannot report later messages as finished either.
@@ -219,7 +219,7 @@ describe("sent messages", () => {
   })
 
   it("are still delivered to a peer that acknowledged them before they were sent", () => {
-    const nodes = new EngineGroup(bracha, 4, "byzantine")
+    const nodes = new SteppedGroup(bracha, 4, "byzantine")
     nodes.settle()
     nodes.call(1, rb("a"))
     for (const from of [2, 3, 4]) {
@@ -235,7 +235,7 @@ describe("sent messages", () => {
   })
 
   it("cause new calls to be rejected while the sent log is full, but open calls finish", () => {
-    const nodes = new EngineGroup(bracha, 4, "byzantine", { sentLogBytesMax: 100 })
+    const nodes = new SteppedGroup(bracha, 4, "byzantine", { sentLogBytesMax: 100 })
     for (const id of nodes.ids) nodes.call(id, rb("a"))
     for (const id of [2, 3, 4]) nodes.cut(1, id)
     nodes.call(1, rb("b", { index: 2 }))
@@ -249,7 +249,7 @@ describe("sent messages", () => {
 
 describe("votes", () => {
   it("record an author's second value as equivocation evidence without counting it", () => {
-    const nodes = new EngineGroup(bracha, 4, "byzantine")
+    const nodes = new SteppedGroup(bracha, 4, "byzantine")
     nodes.call(1, rb("a"))
     const echo = (text: string, sequence: number) =>
       nodes.input(1, { kind: "message", from: 2, message: envelope("echo", { text }, sequence) })
@@ -262,7 +262,7 @@ describe("votes", () => {
   })
 
   it("are dropped and counted if they cannot be decoded", () => {
-    const nodes = new EngineGroup(bracha, 4, "byzantine")
+    const nodes = new SteppedGroup(bracha, 4, "byzantine")
     nodes.call(1, rb("a"))
     nodes.input(1, {
       kind: "message",
@@ -279,7 +279,7 @@ describe("votes", () => {
   })
 
   it("from a single member do not open an instance in Byzantine mode", () => {
-    const nodes = new EngineGroup(bracha, 4, "byzantine", { earlyVotesMax: 2048 })
+    const nodes = new SteppedGroup(bracha, 4, "byzantine", { earlyVotesMax: 2048 })
     for (let i = 1; i <= 5_000; i++) {
       nodes.input(1, {
         kind: "message",
@@ -295,7 +295,7 @@ describe("votes", () => {
   })
 
   it("that were dropped from the early-vote buffer are requested again", () => {
-    const nodes = new EngineGroup(bracha, 4, "byzantine", { windowCalls: 64, earlyVotesMax: 64 })
+    const nodes = new SteppedGroup(bracha, 4, "byzantine", { windowCalls: 64, earlyVotesMax: 64 })
     for (let index = 1; index <= 64; index++) {
       for (const id of [1, 2, 3]) nodes.call(id, rb(`m${index}`, { index }))
     }
@@ -322,7 +322,7 @@ describe("handlers", () => {
         }
       ]
     })
-    const nodes = new EngineGroup(boom, 1, "crash")
+    const nodes = new SteppedGroup(boom, 1, "crash")
     nodes.call(1, rb("boom"))
     nodes.call(1, rb("fine", { index: 2 }))
     expect(nodes.answers()).toEqual(["1: handler_threw"])
@@ -340,7 +340,7 @@ describe("handlers", () => {
       ],
       echo: ["phase", ({ wait }) => wait]
     })
-    const nodes = new EngineGroup(wrong, 3, "crash")
+    const nodes = new SteppedGroup(wrong, 3, "crash")
     nodes.call(1, rb("a"))
     expect(nodes.answers()).toEqual(["1: handler_threw"])
     expect(
@@ -355,7 +355,7 @@ describe("handlers", () => {
     const echo = makeProtocol("rb", {
       broadcast: ["quorum", ({ message, reply }) => reply(message)]
     })
-    const nodes = new EngineGroup(echo, 3, "crash")
+    const nodes = new SteppedGroup(echo, 3, "crash")
     nodes.call(1, rb("a"))
     expect(nodes.answers()).toEqual(delivered([1], "a"))
     expect(nodes.logs.get(1)).toEqual([])

@@ -2,14 +2,14 @@ import { describe, expect, it } from "vitest"
 import { runLaneHook } from "../../src/server/steps.ts"
 import type { StatefulSpec } from "../../src/server/types/protocol.ts"
 import {
-  EngineGroup,
   jsonCodec,
   type Methods,
   makeProtocol,
   makeRequest
 } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
-const seen = (nodes: EngineGroup): ReadonlyArray<string> =>
+const seen = (nodes: SteppedGroup): ReadonlyArray<string> =>
   nodes.outputs.flatMap(({ from, output }) =>
     output.kind === "store"
       ? output.record.entries.flatMap((e) =>
@@ -17,7 +17,7 @@ const seen = (nodes: EngineGroup): ReadonlyArray<string> =>
         )
       : []
   )
-const reports = (nodes: EngineGroup): ReadonlyArray<string> =>
+const reports = (nodes: SteppedGroup): ReadonlyArray<string> =>
   nodes.outputs.flatMap(({ output }) => (output.kind === "report" ? [output.detail] : []))
 
 const beat: Methods = {
@@ -46,9 +46,9 @@ const stateful: StatefulSpec = {
 const makeTimerRequest = (index: number, timer: string, ms: number, more = {}) =>
   makeRequest("t", "ask", { timer, ms, ...more }, { index })
 
-const makeSingleNode = (overrides: StatefulSpec = {}): EngineGroup =>
-  new EngineGroup(makeProtocol("t", beat, { ...stateful, ...overrides }), 1, "crash")
-const turn = (nodes: EngineGroup, afterMs: number): void => {
+const makeSingleNode = (overrides: StatefulSpec = {}): SteppedGroup =>
+  new SteppedGroup(makeProtocol("t", beat, { ...stateful, ...overrides }), 1, "crash")
+const turn = (nodes: SteppedGroup, afterMs: number): void => {
   nodes.atMs += afterMs
   nodes.input(1, { kind: "turnEnd" })
 }
@@ -103,7 +103,7 @@ describe("timers", () => {
   })
 
   it("can forward a message that opens an instance on every node", () => {
-    const nodes = new EngineGroup(makeProtocol("t", beat, stateful), 3, "crash")
+    const nodes = new SteppedGroup(makeProtocol("t", beat, stateful), 3, "crash")
     nodes.call(2, makeTimerRequest(1, "forwards", 5))
     nodes.atMs += 5
     nodes.settle()
@@ -208,7 +208,7 @@ describe("hooks", () => {
   })
 
   it("report an error when they forward to a phase that has no lane", () => {
-    const nodes = new EngineGroup(
+    const nodes = new SteppedGroup(
       makeProtocol(
         "t",
         { go: ["multiparty", () => []], ping: ["phase", () => []] },

@@ -3,12 +3,8 @@ import { describe, expect, it } from "vitest"
 import { ProtocolLane } from "../../src/server/lanes.ts"
 import { SentLog } from "../../src/server/sentLog.ts"
 import { isSession } from "../../src/wire/messages/laneKey.ts"
-import {
-  EngineGroup,
-  jsonCodec,
-  makeProtocol,
-  makeRequest
-} from "../../test/support/stepped/jsonProtocol.ts"
+import { jsonCodec, makeProtocol, makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
 /** `vote` sends a value in a view. Each node sends `two` when two votes agree on a value. */
 const views = makeProtocol(
@@ -47,21 +43,21 @@ const views = makeProtocol(
   }
 )
 let calls = 0
-const vote = (nodes: EngineGroup, id: number, ...list: ReadonlyArray<object>): void =>
+const vote = (nodes: SteppedGroup, id: number, ...list: ReadonlyArray<object>): void =>
   nodes.call(id, makeRequest("v", "vote", { list }, { index: ++calls }))
 const view = (round: number, value = "a", to?: number) => ({ round, value, to })
 /** Returns the round and value of each agreement that the node observed. */
-const agreed = (nodes: EngineGroup, id: number): ReadonlyArray<string> =>
+const agreed = (nodes: SteppedGroup, id: number): ReadonlyArray<string> =>
   nodes.logs
     .get(id)!
     .flatMap(({ entries }) => entries)
     .flatMap((e) => (e.kind === "phase" && e.lane === "log" ? [jsonCodec.decode(e.body)] : []))
     .map((m: any) => `${m.round}${m.value}`)
-const counted = (nodes: EngineGroup, id: number, reason: string) =>
+const counted = (nodes: SteppedGroup, id: number, reason: string) =>
   nodes.engines.get(id)!.counters[reason] ?? 0
-const started = (n = 3): EngineGroup => {
+const started = (n = 3): SteppedGroup => {
   calls = 0
-  return new EngineGroup(views, n, "crash")
+  return new SteppedGroup(views, n, "crash")
 }
 
 describe("a lane that keeps only the latest round", () => {
@@ -205,6 +201,6 @@ describe("a lane that keeps only the latest round", () => {
     [{ views: { window: 4, rounds: "last" } }, 'expected 1 to 128 or "latest", got last']
   ])("rejects an invalid lane definition at startup: %j", (lanes, message) => {
     const stateful = { ...views.stateful!, lanes: { ...lanes, log: { window: 1 } } as never }
-    expect(() => new EngineGroup({ ...views, stateful: stateful }, 3, "crash")).toThrow(message)
+    expect(() => new SteppedGroup({ ...views, stateful: stateful }, 3, "crash")).toThrow(message)
   })
 })

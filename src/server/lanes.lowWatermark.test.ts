@@ -4,12 +4,8 @@
  */
 import { describe, expect, it } from "vitest"
 import { decodeRecord, encodeRecord } from "../../src/replica/wal/recordCodec.ts"
-import {
-  EngineGroup,
-  jsonCodec,
-  makeProtocol,
-  makeRequest
-} from "../../test/support/stepped/jsonProtocol.ts"
+import { jsonCodec, makeProtocol, makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
 /** `do` votes or sets the low watermark. Two matching votes in a round decide a slot. */
 const slots = makeProtocol(
@@ -56,25 +52,25 @@ const slots = makeProtocol(
   }
 )
 let calls = 0
-const start = (): EngineGroup => {
+const start = (): SteppedGroup => {
   calls = 0
-  return new EngineGroup(slots, 3, "crash")
+  return new SteppedGroup(slots, 3, "crash")
 }
-const sendRequest = (nodes: EngineGroup, id: number, message: object): void =>
+const sendRequest = (nodes: SteppedGroup, id: number, message: object): void =>
   nodes.call(id, makeRequest("s", "do", message, { index: ++calls }))
-const vote = (nodes: EngineGroup, id: number, slot: number, round = 0, value = `v${slot}`): void =>
+const vote = (nodes: SteppedGroup, id: number, slot: number, round = 0, value = `v${slot}`): void =>
   sendRequest(nodes, id, { vote: { slot, round, value } })
-const raise = (nodes: EngineGroup, id: number, index: number, lane = "slots"): void =>
+const raise = (nodes: SteppedGroup, id: number, index: number, lane = "slots"): void =>
   sendRequest(nodes, id, { mark: [lane, index] })
-const decide = (nodes: EngineGroup, ...list: ReadonlyArray<number>): void => {
+const decide = (nodes: SteppedGroup, ...list: ReadonlyArray<number>): void => {
   for (const slot of list) for (const id of [1, 2]) vote(nodes, id, slot)
   nodes.settle()
 }
-const getLane = (nodes: EngineGroup, id: number) => {
+const getLane = (nodes: SteppedGroup, id: number) => {
   const { lowWatermark, applied, open } = (nodes.engines.get(id) as any).state.lanes.get("slots")
   return { lowWatermark, applied, open: open.keys() }
 }
-const reports = (nodes: EngineGroup): ReadonlyArray<string> =>
+const reports = (nodes: SteppedGroup): ReadonlyArray<string> =>
   nodes.outputs.flatMap(({ output }) =>
     output.kind === "report" ? [output.detail] : output.kind === "halt" ? [output.reason] : []
   )

@@ -1,14 +1,15 @@
 import { describe, expect, it } from "vitest"
 import type { Codec } from "../../src/server/types/protocol.ts"
 import { makeCounter } from "../../test/support/protocols/counter.ts"
-import { EngineGroup, jsonCodec, makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
+import { jsonCodec, makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
 const counter = makeCounter(4)
 const add = (index: number, by = 1) => makeRequest("ctr", "add", { by }, { index })
 
 describe("protocol lanes", () => {
   it("apply decided commands in order on every node and reply with their results", () => {
-    const nodes = new EngineGroup(counter, 3, "crash")
+    const nodes = new SteppedGroup(counter, 3, "crash")
     for (const index of [1, 2, 3]) for (const id of nodes.ids) nodes.call(id, add(index, index))
     nodes.settle()
     const totals = [1, 3, 6].flatMap((total) => nodes.ids.map((n) => `${n}: {"total":${total}}`))
@@ -17,7 +18,7 @@ describe("protocol lanes", () => {
   })
 
   it("reject calls while the window is full and advance it as slots are applied", () => {
-    const nodes = new EngineGroup(counter, 3, "crash")
+    const nodes = new SteppedGroup(counter, 3, "crash")
     for (let index = 1; index <= 6; index++) nodes.call(1, add(index))
     expect(nodes.answers()).toEqual(["1: resource_exhausted", "1: resource_exhausted"])
     nodes.settle()
@@ -27,7 +28,7 @@ describe("protocol lanes", () => {
   })
 
   it("report a persistently full window once", () => {
-    const nodes = new EngineGroup(counter, 3, "crash")
+    const nodes = new SteppedGroup(counter, 3, "crash")
     const reports = () =>
       nodes.outputs.flatMap(({ output }) => (output.kind === "report" ? [output.detail] : []))
     for (const id of [2, 3]) nodes.cut(1, id)
@@ -42,7 +43,7 @@ describe("protocol lanes", () => {
   })
 
   it("let a partitioned node catch up on every decision in order", () => {
-    const nodes = new EngineGroup(counter, 3, "crash")
+    const nodes = new SteppedGroup(counter, 3, "crash")
     for (const id of [1, 2]) nodes.cut(id, 3)
     for (let index = 1; index <= 40; index++) {
       nodes.call(1, add(index))
@@ -60,7 +61,7 @@ describe("protocol lanes", () => {
   })
 
   it("rebuild the state machine after a restart and answer a retry with the same reply", () => {
-    const nodes = new EngineGroup(counter, 3, "crash")
+    const nodes = new SteppedGroup(counter, 3, "crash")
     for (const index of [1, 2]) nodes.call(1, add(index))
     nodes.settle()
     nodes.boot(1)
@@ -82,7 +83,7 @@ describe("protocol lanes", () => {
       }
     }
     const methods = counter.methods.map((method) => ({ ...method, output }))
-    const nodes = new EngineGroup({ ...counter, methods }, 3, "crash", { bodyBytesMax: 500 })
+    const nodes = new SteppedGroup({ ...counter, methods }, 3, "crash", { bodyBytesMax: 500 })
     for (const index of [1, 2, 3]) nodes.call(1, add(index))
     nodes.settle()
     expect(nodes.answers()).toEqual(["1: handler_threw", "1: handler_threw", '1: {"total":3}'])
@@ -102,7 +103,7 @@ describe("protocol lanes", () => {
         }
       }
     }
-    const nodes = new EngineGroup(broken, 1, "crash")
+    const nodes = new SteppedGroup(broken, 1, "crash")
     nodes.call(1, add(1))
     expect(nodes.outputs.filter(({ output }) => output.kind === "halt")).toMatchObject([
       { output: { reason: "state machine threw at slots/1: Error: no" } }
@@ -124,6 +125,6 @@ describe("protocol lanes", () => {
     ]
   ])("reject an invalid lane definition at startup: %s %j", (name, lane, message) => {
     const stateful = { ...counter.stateful!, lanes: { [name]: lane } }
-    expect(() => new EngineGroup({ ...counter, stateful: stateful }, 3, "crash")).toThrow(message)
+    expect(() => new SteppedGroup({ ...counter, stateful: stateful }, 3, "crash")).toThrow(message)
   })
 })

@@ -3,10 +3,11 @@
  * restored from an older copy.
  */
 import { expect, it } from "vitest"
-import { bracha, EngineGroup, makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
+import { bracha, makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
 it("a checkpoint taken while disconnected does not make a current WAL appear rolled back", () => {
-  const nodes = new EngineGroup(bracha, 4, "byzantine")
+  const nodes = new SteppedGroup(bracha, 4, "byzantine")
   const say = (index: number) => {
     nodes.call(1, makeRequest("rb", "broadcast", { text: "a" }, { index }))
     nodes.settle()

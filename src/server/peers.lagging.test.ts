@@ -3,12 +3,12 @@ import { describe, expect, it } from "vitest"
 import type { PeerMessage } from "../../src/wire/messages/message.ts"
 import {
   bracha,
-  EngineGroup,
   jsonCodec,
   makeProtocol,
   makeRequest,
   makeSession
 } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
 /**
  * Builds a protocol whose slots finish once the votes agree, and which records `onLagging` calls.
@@ -53,7 +53,7 @@ describe("a node that receives lagging notices", () => {
     claims: ReadonlyArray<readonly [number, number]>
   ) => {
     const heard: Array<number> = []
-    const nodes = new EngineGroup(slots(heard), 4, model)
+    const nodes = new SteppedGroup(slots(heard), 4, model)
     nodes.settle()
     for (const [from, lowWatermark] of claims) {
       nodes.input(1, { kind: "message", from, message: lagging(lowWatermark) })
@@ -80,8 +80,8 @@ describe("a node that receives lagging notices", () => {
 
 describe("a full sent log", () => {
   /** Builds a group in which node 4 is partitioned while the other nodes finish calls. */
-  const group = (): EngineGroup => {
-    const nodes = new EngineGroup(bracha, 4, "byzantine", { sentLogBytesMax: 2_000 })
+  const group = (): SteppedGroup => {
+    const nodes = new SteppedGroup(bracha, 4, "byzantine", { sentLogBytesMax: 2_000 })
     for (const other of [1, 2, 3]) nodes.cut(other, 4)
     for (let index = 1; index <= 60; index++) {
       const more = { index, ackedBelow: index }
@@ -120,7 +120,7 @@ describe("a full sent log", () => {
   })
 
   it("keeps the messages of instances that are still open locally", () => {
-    const nodes = new EngineGroup(bracha, 4, "byzantine", { sentLogBytesMax: 2_000 })
+    const nodes = new SteppedGroup(bracha, 4, "byzantine", { sentLogBytesMax: 2_000 })
     // The other nodes receive these messages but never the client's request.
     nodes.call(1, makeRequest("rb", "broadcast", { text: "alone" }, { session: makeSession(3) }))
     nodes.settle()
@@ -149,9 +149,9 @@ describe("a member that reconnects after truncation", () => {
    * Builds a group in which node 4 returns from a long partition, and then joins a call whose
    * messages it has not received when its links break again.
    */
-  const group = (): EngineGroup => {
+  const group = (): SteppedGroup => {
     const limits = { sentLogBytesMax: 8_000, peerInFlightBytesMax: 600, bodyBytesMax: 300 }
-    const nodes = new EngineGroup(bracha, 4, "byzantine", limits)
+    const nodes = new SteppedGroup(bracha, 4, "byzantine", limits)
     const calls = (from: number, to: number, settle: () => void): void => {
       for (let index = from; index <= to; index++) {
         const more = { index, ackedBelow: Math.max(1, index - 5) }
@@ -174,7 +174,7 @@ describe("a member that reconnects after truncation", () => {
     for (const id of [1, 2, 3]) nodes.cut(id, 4)
     return nodes
   }
-  const answered = (nodes: EngineGroup): ReadonlyArray<string> => {
+  const answered = (nodes: SteppedGroup): ReadonlyArray<string> => {
     for (const id of [1, 2, 3]) nodes.link(id, 4)
     nodes.settle()
     const last = nodes.replies.filter(({ route }) => route === 9)

@@ -1,15 +1,11 @@
 /** Tests how the engine requests messages from peers and reports its progress (P5 and P6). */
 import { expect, it } from "vitest"
 import { broadcastRequest, echo, receive } from "../../test/support/stepped/engineHelpers.ts"
-import {
-  bracha,
-  EngineGroup,
-  jsonCodec,
-  makeProtocol
-} from "../../test/support/stepped/jsonProtocol.ts"
+import { bracha, jsonCodec, makeProtocol } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
 it("a node requests dropped votes again once the client acknowledges the earlier calls", () => {
-  const nodes = new EngineGroup(bracha, 4, "byzantine", { windowCalls: 4, earlyVotesMax: 4 })
+  const nodes = new SteppedGroup(bracha, 4, "byzantine", { windowCalls: 4, earlyVotesMax: 4 })
   nodes.call(4, broadcastRequest(1))
   for (const from of [1, 2]) receive(nodes, 4, from, echo(1, { index: 9 }))
   nodes.outputs.length = 0
@@ -25,7 +21,7 @@ it("a node does not report a dropped message as finished", () => {
     broadcast: ["multiparty", ({ message, forward }) => forward.echo(message)],
     echo: ["phase", ({ message, reply }) => (message.text === "wait" ? [] : reply(message))]
   })
-  const nodes = new EngineGroup(some, 3, "crash", { peerUnfinishedMax: 3 })
+  const nodes = new SteppedGroup(some, 3, "crash", { peerUnfinishedMax: 3 })
   nodes.settle()
   for (let i = 1; i <= 4; i++) {
     const body = jsonCodec.encode({ text: i === 4 ? "wait" : "a" })
@@ -40,7 +36,7 @@ it("a node does not report a dropped message as finished", () => {
 })
 
 it("a node sends no phase message until the peer requests a starting sequence number", () => {
-  const nodes = new EngineGroup(bracha, 4, "byzantine")
+  const nodes = new SteppedGroup(bracha, 4, "byzantine")
   for (const id of nodes.ids) nodes.call(id, broadcastRequest(1))
   for (const id of nodes.ids) nodes.input(id, { kind: "turnEnd" })
   const sent = nodes.outputs.flatMap(({ output }) =>

@@ -1,13 +1,14 @@
 import { describe, expect, it } from "vitest"
 import { broadcastRequest } from "../../test/support/stepped/engineHelpers.ts"
-import { bracha, EngineGroup } from "../../test/support/stepped/jsonProtocol.ts"
+import { bracha } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
 const LIMITS = { retransmitBytesPerSecond: 1_000, retransmitBurstMs: 1_000 }
 const FROM_START = { kind: "retransmit", sequence: 1 } as const
 
 /** Builds a group in which node 2 never acknowledges node 1's messages. */
 const open = () => {
-  const nodes = new EngineGroup(bracha, 4, "byzantine", LIMITS)
+  const nodes = new SteppedGroup(bracha, 4, "byzantine", LIMITS)
   nodes.settle()
   nodes.call(1, broadcastRequest(1))
   nodes.input(1, { kind: "turnEnd" })

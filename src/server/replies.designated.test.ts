@@ -2,7 +2,8 @@
 import { describe, expect, it } from "vitest"
 import type { NodeId } from "../../src/base/NodeId.ts"
 import type { Request } from "../../src/wire/messages/message.ts"
-import { EngineGroup, makeProtocol, makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
+import { makeProtocol, makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
 const protocol = makeProtocol("told", {
   ask: ["multiparty", ({ message, forward }) => forward.vote(message)],
@@ -22,13 +23,13 @@ const makeAskRequest = (message: object, designated?: NodeId, more?: Partial<Req
 /**
  * Takes the replies and returns the designated node that each names, or undefined if it is full.
  */
-const takeDesignatedNodes = (nodes: EngineGroup) =>
+const takeDesignatedNodes = (nodes: SteppedGroup) =>
   nodes.replies.splice(0).map(({ reply }) => reply.node)
 
 describe("a node that is not designated", () => {
   it("sends a digest instead of a large reply, whether final or tentative", () => {
     for (const last of [true, false]) {
-      const nodes = new EngineGroup(protocol, 2, "crash", LIMITS)
+      const nodes = new SteppedGroup(protocol, 2, "crash", LIMITS)
       for (const id of nodes.ids) nodes.call(id, makeAskRequest({ length: 100, last }, 1))
       nodes.settle()
       const byNode = nodes.replies.map(({ from, reply }) => `${from}: ${reply.node}`)
@@ -37,7 +38,7 @@ describe("a node that is not designated", () => {
   })
 
   it("sends small replies and failures in full", () => {
-    const nodes = new EngineGroup(protocol, 1, "crash", LIMITS)
+    const nodes = new SteppedGroup(protocol, 1, "crash", LIMITS)
     const look = (index: number, message: object) =>
       nodes.call(1, makeRequest("told", "look", message, { index, designated: 2 }))
     look(1, { a: "x" })
@@ -47,7 +48,7 @@ describe("a node that is not designated", () => {
   })
 
   it("keeps sending the full reply once an attempt requests it, despite late attempts", () => {
-    const nodes = new EngineGroup(protocol, 2, "crash", LIMITS)
+    const nodes = new SteppedGroup(protocol, 2, "crash", LIMITS)
     const open = { length: 100 }
     nodes.call(2, makeAskRequest(open, 1))
     expect(takeDesignatedNodes(nodes)).toEqual([1])
@@ -58,7 +59,7 @@ describe("a node that is not designated", () => {
   })
 
   it("resends its final reply in full or as a digest, as each attempt requests", () => {
-    const nodes = new EngineGroup(protocol, 2, "crash", LIMITS)
+    const nodes = new SteppedGroup(protocol, 2, "crash", LIMITS)
     for (const designated of [1, undefined, 2, 1])
       nodes.call(2, makeAskRequest({ length: 100, last: true }, designated))
     expect(takeDesignatedNodes(nodes)).toEqual([1, undefined, undefined, 1])

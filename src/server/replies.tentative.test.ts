@@ -6,12 +6,8 @@ import { matching, type Policy } from "../../src/quorum/Policy.ts"
 import { makeQuorumSystem } from "../../src/quorum/QuorumSystem.ts"
 import { decodeLane, encodeLane } from "../../src/wire/messages/laneKey.ts"
 import { EMPTY_SIZE, TestClient } from "../../test/support/harnesses/callTable.ts"
-import {
-  EngineGroup,
-  makeProtocol,
-  makeRequest,
-  makeSession
-} from "../../test/support/stepped/jsonProtocol.ts"
+import { makeProtocol, makeRequest, makeSession } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
 /** Node 2's vote triggers a tentative reply, and a vote for "final" triggers the final reply. */
 const eager = makeProtocol("eager", {
@@ -31,7 +27,7 @@ const eager = makeProtocol("eager", {
 })
 const makeAskRequest = (index: number, message: object, to?: NodeId) =>
   makeRequest("eager", "ask", { ...message, to }, { index })
-const takeReplies = (nodes: EngineGroup) =>
+const takeReplies = (nodes: SteppedGroup) =>
   nodes.replies
     .splice(0)
     .map(
@@ -41,7 +37,7 @@ const takeReplies = (nodes: EngineGroup) =>
 
 describe("a node that replies tentatively", () => {
   it("keeps the call open, resends the reply on a retry and logs no final reply", () => {
-    const nodes = new EngineGroup(eager, 2, "crash")
+    const nodes = new SteppedGroup(eager, 2, "crash")
     for (const id of nodes.ids) nodes.call(id, makeAskRequest(1, { text: "a" }))
     nodes.settle()
     expect(takeReplies(nodes).sort()).toEqual(['1>1 ~{"by":2,"key":1}', '2>1 ~{"by":2,"key":1}'])
@@ -51,7 +47,7 @@ describe("a node that replies tentatively", () => {
   })
 
   it("can answer another instance's call, which stays open until its final reply", () => {
-    const nodes = new EngineGroup(eager, 2, "crash")
+    const nodes = new SteppedGroup(eager, 2, "crash")
     const other = { session: encodeLane(makeSession(2)), index: 5 }
     const tell = makeRequest("eager", "tell", {}, { session: makeSession(2), index: 5 })
     for (const id of nodes.ids) nodes.call(id, makeAskRequest(1, { text: "a", ...other }))
@@ -73,7 +69,7 @@ describe("a node that replies tentatively", () => {
   })
 
   it("answers a client whose request arrives after the members' votes", () => {
-    const nodes = new EngineGroup(eager, 4, "crash")
+    const nodes = new SteppedGroup(eager, 4, "crash")
     nodes.call(2, makeAskRequest(1, { text: "a" }))
     nodes.settle()
     takeReplies(nodes)
@@ -82,7 +78,7 @@ describe("a node that replies tentatively", () => {
   })
 
   it("produces the tentative reply again after a restart", () => {
-    const nodes = new EngineGroup(eager, 2, "crash")
+    const nodes = new SteppedGroup(eager, 2, "crash")
     nodes.call(2, makeAskRequest(1, { text: "a" }))
     expect(takeReplies(nodes)).toEqual(['2>1 ~{"by":2,"key":1}'])
     nodes.boot(2)
@@ -91,7 +87,7 @@ describe("a node that replies tentatively", () => {
   })
 
   it("fails a call without phases", () => {
-    const nodes = new EngineGroup(eager, 1, "crash")
+    const nodes = new SteppedGroup(eager, 1, "crash")
     nodes.call(1, makeRequest("eager", "plain", {}))
     expect(nodes.replies[0]!.reply.code).toBe("handler_threw")
     expect(nodes.replies[0]!.reply.detail).toBe("eager/plain replied tentatively outside a phase")

@@ -6,7 +6,8 @@ import { ReplyCache } from "../../src/server/replyCache.ts"
 import { decodeState, encodePieces, encodeState } from "../../src/state/stateCodec.ts"
 import { encodeLane } from "../../src/wire/messages/laneKey.ts"
 import { formatLedger, makeLedger, put, readable } from "../../test/support/protocols/ledger.ts"
-import { EngineGroup, jsonCodec, makeSession } from "../../test/support/stepped/jsonProtocol.ts"
+import { jsonCodec, makeSession } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
 const callId = (index: number, client = 1, openedMs = 1_000) => ({
   session: makeSession(client, openedMs),
@@ -116,13 +117,13 @@ describe("state machine deduplication", () => {
       { tentative: message.tentative }
     )
   const spec = makeLedger(decide, readable)
-  const allOf = (nodes: EngineGroup): string => {
+  const allOf = (nodes: SteppedGroup): string => {
     const [application] = nodes.engines.get(1)!.state.machines.values()
     return formatLedger((application as any).state)
   }
 
   it("executes a call once and returns its first result if it is decided at two indexes", () => {
-    const nodes = new EngineGroup(spec, 1, "crash")
+    const nodes = new SteppedGroup(spec, 1, "crash")
     nodes.call(1, put(1, { slot: 1, answers: 1, values: ["a"] }))
     nodes.call(1, put(2, { slot: 2, answers: 1, values: ["b"] }))
     expect(allOf(nodes)).toBe("a")
@@ -132,7 +133,7 @@ describe("state machine deduplication", () => {
   })
 
   it("executes a duplicated call once, even across tentative execution and rollback", () => {
-    const nodes = new EngineGroup(spec, 1, "crash")
+    const nodes = new SteppedGroup(spec, 1, "crash")
     nodes.call(1, put(1, { slot: 1, answers: 1, values: ["a"], tentative: true }))
     nodes.call(1, put(2, { slot: 2, answers: 1, values: ["b"], tentative: true }))
     expect(allOf(nodes)).toBe("a")
@@ -156,7 +157,10 @@ describe("state machine deduplication", () => {
       [full, { values: ["a", "b"], answers: [1, 2], sessions: [most + 1, 1] }]
     ]
     for (const [first, batch] of cases) {
-      const [ahead, after] = [new EngineGroup(spec, 1, "crash"), new EngineGroup(spec, 1, "crash")]
+      const [ahead, after] = [
+        new SteppedGroup(spec, 1, "crash"),
+        new SteppedGroup(spec, 1, "crash")
+      ]
       for (const nodes of [ahead, after]) nodes.call(1, put(1, { slot: 1, ...first }))
       ahead.call(1, put(2, { slot: 2, ...batch, tentative: true }))
       for (const nodes of [ahead, after]) nodes.call(1, put(3, { slot: 2, round: 1, ...batch }))
@@ -165,7 +169,7 @@ describe("state machine deduplication", () => {
   })
 
   it("remembers executed calls after a restart from a checkpoint", () => {
-    const nodes = new EngineGroup(spec, 1, "crash")
+    const nodes = new SteppedGroup(spec, 1, "crash")
     nodes.call(1, put(1, { slot: 1, answers: 1, values: ["a"] }))
     nodes.logs.set(1, [nodes.engines.get(1)!.checkpoint()])
     nodes.boot(1)

@@ -25,7 +25,7 @@ describe.each([
     for (let index = 1; index <= CALLS; index++) call(index)
 
     for (const node of group.ids) group.restart(node)
-    for (const node of group.ids) group.back(node)
+    for (const node of group.ids) group.reconnect(node)
     let retransmitted = 0
     group.pass(({ from, to, phase }) => {
       if (from === 1 && to === 2 && phase !== undefined) retransmitted++
@@ -36,6 +36,6 @@ describe.each([
     group.later(2_000)
     group.forgetAnswers()
     call(CALLS + 1)
-    expect(group.told.map(({ code }) => code)).toContain(undefined)
+    expect(group.clientReplies.map(({ code }) => code)).toContain(undefined)
   })
 })

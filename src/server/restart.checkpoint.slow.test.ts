@@ -13,12 +13,12 @@ import { getMethodId } from "../../src/wire/messages/message.ts"
 import { makeCounter } from "../../test/support/protocols/counter.ts"
 import {
   bracha,
-  EngineGroup,
   jsonCodec,
   makeProtocol,
   makeRequest,
   makeSession
 } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
 /**
  * A quorum decides each slot. Every decision persists a record, and every call updates volatile
@@ -125,9 +125,9 @@ const unlogged = ({ state: { sessions, peers } }: Engine) => ({
 const run = (
   protocol: ProtocolSpec,
   seed: number,
-  act: (nodes: EngineGroup, random: Prng) => void
+  act: (nodes: SteppedGroup, random: Prng) => void
 ) => {
-  const nodes = new EngineGroup(protocol, 3, "crash", { sessionsMax: 3, sessionEvictAgeMs: 0 })
+  const nodes = new SteppedGroup(protocol, 3, "crash", { sessionsMax: 3, sessionEvictAgeMs: 0 })
   const random = new Prng(seed)
   for (let i = 0; i < 40; i++) {
     act(nodes, random)
@@ -137,23 +137,23 @@ const run = (
   if (seed % 2 === 0) nodes.input(1, { kind: "epoch", status })
   return nodes
 }
-const broadcasts = (nodes: EngineGroup, random: Prng): void => {
+const broadcasts = (nodes: SteppedGroup, random: Prng): void => {
   const index = 1 + random.below(12)
   const more = { session: makeSession(1 + random.below(2)), index }
   nodes.call(1 + random.below(3), makeRequest("rb", "broadcast", { text: `t${index}` }, more))
 }
-const acknowledged = (nodes: EngineGroup, random: Prng): void => {
+const acknowledged = (nodes: SteppedGroup, random: Prng): void => {
   const index = 1 + random.below(12)
   const ackedBelow = 1 + random.below(index)
   const n = 1 + random.below(5)
   const more = { session: makeSession(n, 1_000 + n), index, ackedBelow }
   nodes.call(1 + random.below(3), makeRequest("rb", "broadcast", { text: `t${index}` }, more))
 }
-const sums = (nodes: EngineGroup, random: Prng): void => {
+const sums = (nodes: SteppedGroup, random: Prng): void => {
   const index = 1 + random.below(30)
   nodes.call(1, makeRequest("ctr", "add", { by: index }, { index }))
 }
-const additions = (nodes: EngineGroup, random: Prng): void => {
+const additions = (nodes: SteppedGroup, random: Prng): void => {
   const slot = 1 + random.below(20)
   const more = { session: makeSession(1), index: slot }
   nodes.call(1 + random.below(3), makeRequest("count", "add", { slot }, more))
@@ -210,7 +210,7 @@ describe("a checkpoint", () => {
   })
 
   it("contains an unfinished instance's messages, even if all peers have finished it", () => {
-    const nodes = new EngineGroup(bracha, 3, "crash")
+    const nodes = new SteppedGroup(bracha, 3, "crash")
     nodes.settle()
     for (const id of nodes.ids) nodes.call(id, makeRequest("rb", "broadcast", { text: "a" }))
     // No phase message reaches node 1. The other two nodes finish and report their progress.

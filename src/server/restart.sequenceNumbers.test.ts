@@ -1,5 +1,6 @@
 import { describe, expect, it } from "vitest"
-import { EngineGroup, makeProtocol, makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
+import { makeProtocol, makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
 describe("a sequence number that is reused after a crash", () => {
   it("delivers its new message to a peer that had received the lost message", () => {
@@ -22,7 +23,7 @@ describe("a sequence number that is reused after a crash", () => {
       },
       { lanes: { slots: { window: 8 } } }
     )
-    const nodes = new EngineGroup(protocol, 2, "crash")
+    const nodes = new SteppedGroup(protocol, 2, "crash")
     const send = (phase: string, slot: number) =>
       nodes.call(1, makeRequest("p", "send", { phase, slot }, { index: slot }))
     send("vote", 1)

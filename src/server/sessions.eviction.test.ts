@@ -1,12 +1,8 @@
 /** Tests what the engine logs and emits when it evicts a session (P7). */
 import { beforeEach, describe, expect, it } from "vitest"
 import { broadcastRequest, makeSingleEngine } from "../../test/support/stepped/engineHelpers.ts"
-import {
-  bracha,
-  EngineGroup,
-  makeProtocol,
-  makeSession
-} from "../../test/support/stepped/jsonProtocol.ts"
+import { bracha, makeProtocol, makeSession } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
 const TIGHT = { sessionsMax: 2 }
 const opened = (n: number): string => makeSession(n, n * 1_000)
@@ -22,9 +18,9 @@ it("evicting a session interrupts its Effects and ignores their directives", () 
 })
 
 describe("the expiry watermark", () => {
-  let nodes: EngineGroup
+  let nodes: SteppedGroup
   beforeEach(() => {
-    nodes = new EngineGroup(bracha, 4, "byzantine", TIGHT)
+    nodes = new SteppedGroup(bracha, 4, "byzantine", TIGHT)
     nodes.atMs = 20_000
     for (const n of [1, 2, 3]) {
       for (const id of nodes.ids) nodes.call(id, broadcastRequest(1, { session: opened(n) }))

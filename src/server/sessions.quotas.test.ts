@@ -8,12 +8,12 @@ import type { Request } from "../../src/wire/messages/message.ts"
 import { broadcastRequest, echo, receive } from "../../test/support/stepped/engineHelpers.ts"
 import {
   bracha,
-  EngineGroup,
   jsonCodec,
   makeProtocol,
   makeRequest,
   makeSession
 } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
 const NOW = 100_000
 /** Replies with a string of `bytes` bytes, or never replies if `bytes` is undefined. */
@@ -119,7 +119,7 @@ describe("the per-client open call quota", () => {
 describe("the node-wide open call limit", () => {
   it("defers calls that members vote on until the node has capacity", () => {
     const limits = { windowCalls: 1, callsPerClientMax: 2, callsMax: 2 }
-    const nodes = new EngineGroup(bracha, 4, "byzantine", limits)
+    const nodes = new SteppedGroup(bracha, 4, "byzantine", limits)
     const opened = () => nodes.engines.get(1)!.size()["instances"]
     const stuck = [8, 9].map((n) => broadcastRequest(1, { session: makeSession(n) }))
     for (const request of stuck) nodes.input(1, { kind: "request", route: 7, request, client: "a" })

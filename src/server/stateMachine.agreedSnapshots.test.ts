@@ -1,7 +1,7 @@
 /** Tests snapshots that all nodes take at the same index, so that they can agree on a digest. */
 import { expect, it } from "vitest"
 import { makeLedger, put } from "../../test/support/protocols/ledger.ts"
-import { EngineGroup } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
 it("every node takes the snapshot that a decision requests once that index is applied", () => {
   const taken: Array<{ index: number; digest: Uint8Array }> = []
@@ -16,7 +16,7 @@ it("every node takes the snapshot that a decision requests once that index is ap
       }
     }
   )
-  const nodes = new EngineGroup(spec, 2, "crash")
+  const nodes = new SteppedGroup(spec, 2, "crash")
   nodes.call(1, put(1, { slot: 2, value: "b", snapshot: true }))
   nodes.call(1, put(2, { slot: 3, value: "c" }))
   nodes.settle()
@@ -44,7 +44,7 @@ it("a node takes a requested snapshot even if it restarts before applying that i
   // The second restart replays a checkpoint instead of the original WAL.
   for (const restarts of [1, 2]) {
     taken.length = 0
-    const nodes = new EngineGroup(spec, 1, "crash")
+    const nodes = new SteppedGroup(spec, 1, "crash")
     nodes.call(1, put(1, { slot: 2, value: "b", snapshot: true }))
     nodes.call(1, put(2, { slot: 3, value: "c" }))
     for (let i = 0; i < restarts; i++) {

@@ -8,7 +8,8 @@ import { Table } from "../../src/state/Table.ts"
 import { makeStopSignSession } from "../../src/wire/messages/laneKey.ts"
 import { getMethodId } from "../../src/wire/messages/message.ts"
 import { ask, makeLedger, put, readable } from "../../test/support/protocols/ledger.ts"
-import { EngineGroup, latin1Bytes } from "../../test/support/stepped/jsonProtocol.ts"
+import { latin1Bytes } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
 const hookCalls: Array<unknown> = []
 let fetching = 0
@@ -42,9 +43,9 @@ const spec = makeLedger(script, readable, {
 })
 
 /** Builds a group in which nodes 1 and 2 have decided three slots and node 3 has decided none. */
-const group = (limits = {}): EngineGroup => {
+const group = (limits = {}): SteppedGroup => {
   hookCalls.length = 0
-  const nodes = new EngineGroup(spec, 3, "crash", limits)
+  const nodes = new SteppedGroup(spec, 3, "crash", limits)
   for (const id of [1, 2]) nodes.cut(id, 3)
   for (let slot = 1; slot <= 3; slot++) {
     nodes.call(1, put(slot, { slot, value: String.fromCharCode(96 + slot) }))
@@ -54,7 +55,7 @@ const group = (limits = {}): EngineGroup => {
   return nodes
 }
 /** Makes node `by` offer its snapshot, and delivers the announcement to node 3. */
-const offers = (nodes: EngineGroup, by: number, message: object = {}): void => {
+const offers = (nodes: SteppedGroup, by: number, message: object = {}): void => {
   const index = 10 + (nodes.atMs++ % 1000)
   nodes.call(by, put(index, { slot: 4, offers: by, round: 0, ...message }))
   const entries = nodes.logs.get(by)!.flatMap(({ entries }) => entries)
@@ -63,16 +64,16 @@ const offers = (nodes: EngineGroup, by: number, message: object = {}): void => {
   nodes.input(3, { kind: "message", from: by, message: { ...envelope, sequence: 1 } as any })
 }
 type Of<K> = Extract<Output, { kind: K }>
-const outputs = <K extends Output["kind"]>(nodes: EngineGroup, id: number, kind: K) =>
+const outputs = <K extends Output["kind"]>(nodes: SteppedGroup, id: number, kind: K) =>
   nodes.outputs.flatMap(({ from, output }) =>
     from === id && output.kind === kind ? [output as Of<K>] : []
   )
-const state = (nodes: EngineGroup): string | undefined => {
+const state = (nodes: SteppedGroup): string | undefined => {
   nodes.replies.length = 0
   nodes.call(3, ask(nodes.atMs++ % 1000, { prefix: "" }))
   return nodes.answers().at(-1)
 }
-const counters = (nodes: EngineGroup) => nodes.engines.get(3)!.counters
+const counters = (nodes: SteppedGroup) => nodes.engines.get(3)!.counters
 
 describe("state transfer", () => {
   it("fetches an offered snapshot and installs it durably", () => {
@@ -252,7 +253,7 @@ it("a node reports a snapshot that exceeds fetchBytesMax instead of offering it"
 })
 
 describe("state transfer directives", () => {
-  const poisoned = (nodes: EngineGroup, id: number): string | undefined =>
+  const poisoned = (nodes: SteppedGroup, id: number): string | undefined =>
     outputs(nodes, id, "report").find(({ type }) => type === "handler_threw")?.detail
 
   it("report a fetch from a non-member as a handler error", () => {
@@ -262,7 +263,7 @@ describe("state transfer directives", () => {
   })
   it("report an offer of a value that is not a snapshot as a handler error", () => {
     const wrong = makeLedger(({ offer }) => offer({ index: 1, bytes: new Uint8Array(1) }), readable)
-    const nodes = new EngineGroup(wrong, 1, "crash")
+    const nodes = new SteppedGroup(wrong, 1, "crash")
     nodes.call(1, put(1, { slot: 1 }))
     expect(poisoned(nodes, 1)).toMatch("returned offer with a value that is not a snapshot")
   })

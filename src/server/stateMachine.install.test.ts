@@ -11,7 +11,8 @@ import {
   put,
   readable
 } from "../../test/support/protocols/ledger.ts"
-import { EngineGroup, makeSession } from "../../test/support/stepped/jsonProtocol.ts"
+import { makeSession } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
 /** Decides each value in its slot. A `fetch` message sends a snapshot for node 3 to install. */
 const script = ({ message, apply, install, read, snapshot, forward, wait, self }: any) => {
@@ -32,13 +33,13 @@ const spec = makeLedger(script, readable, {
     return wait
   }
 })
-const decide = (nodes: EngineGroup, from: number, to: number): void => {
+const decide = (nodes: SteppedGroup, from: number, to: number): void => {
   for (let slot = from; slot <= to; slot++) {
     nodes.call(1, put(slot, { slot, value: String.fromCharCode(96 + slot) }))
     nodes.settle()
   }
 }
-const readLedger = (nodes: EngineGroup, id: number): string | undefined => {
+const readLedger = (nodes: SteppedGroup, id: number): string | undefined => {
   nodes.replies.length = 0
   nodes.call(id, ask(nodes.atMs++ % 1000, { prefix: "" }))
   return nodes.answers().at(-1)
@@ -46,7 +47,7 @@ const readLedger = (nodes: EngineGroup, id: number): string | undefined => {
 
 describe("a state machine read", () => {
   it("is answered immediately, or once its requested index is applied", () => {
-    const nodes = new EngineGroup(spec, 1, "crash")
+    const nodes = new SteppedGroup(spec, 1, "crash")
     nodes.call(1, ask(3, { prefix: "3:", at: 3 }))
     nodes.call(1, ask(2, { prefix: "2:", at: 2 }))
     nodes.call(1, ask(0, { prefix: "0:" }))
@@ -59,7 +60,7 @@ describe("a state machine read", () => {
   it("is reevaluated after each applied index until it returns a result", () => {
     const read = (state: Ledger, { prefix }: { readonly prefix: string }) =>
       formatLedger(state).endsWith(prefix) ? { all: formatLedger(state) } : undefined
-    const nodes = new EngineGroup(makeLedger(script, { ...readable, read }), 1, "crash")
+    const nodes = new SteppedGroup(makeLedger(script, { ...readable, read }), 1, "crash")
     nodes.call(1, ask(1, { prefix: "c" }))
     nodes.call(1, ask(2, { prefix: "b" }))
     decide(nodes, 1, 1)
@@ -72,7 +73,7 @@ describe("a state machine read", () => {
     const read = () => {
       throw new Error("no")
     }
-    const nodes = new EngineGroup(makeLedger(script, { ...readable, read }), 1, "crash")
+    const nodes = new SteppedGroup(makeLedger(script, { ...readable, read }), 1, "crash")
     nodes.call(1, ask(1, { prefix: "" }))
     expect(nodes.replies[0]!.reply).toMatchObject({
       code: "handler_threw",
@@ -87,7 +88,7 @@ describe("a state machine read", () => {
       looked.push(prefix)
       return formatLedger(state).includes(prefix[0]!) ? { all: formatLedger(state) } : undefined
     }
-    const nodes = new EngineGroup(makeLedger(script, { ...readable, read }), 1, "crash", limits)
+    const nodes = new SteppedGroup(makeLedger(script, { ...readable, read }), 1, "crash", limits)
     const call = (client: string, index: number, message: object, deadlineMs = 0): void => {
       const of = { session: makeSession(client.charCodeAt(0)), deadlineMs }
       const request = { ...ask(index, message), ...of }
@@ -138,8 +139,8 @@ describe("a state machine read", () => {
 })
 
 describe("a snapshot", () => {
-  const lagging = (): EngineGroup => {
-    const nodes = new EngineGroup(spec, 3, "crash")
+  const lagging = (): SteppedGroup => {
+    const nodes = new SteppedGroup(spec, 3, "crash")
     for (const id of [1, 2]) nodes.cut(id, 3)
     decide(nodes, 1, 3)
     return nodes
@@ -147,8 +148,8 @@ describe("a snapshot", () => {
   /**
    * Builds a group in which nodes 1 and 2 applied slots 1 to 3, and node 3 has node 1's snapshot.
    */
-  const makeInstalledGroup = (): EngineGroup => sendSnapshot(lagging())
-  const sendSnapshot = (nodes: EngineGroup, slot = 4): EngineGroup => {
+  const makeInstalledGroup = (): SteppedGroup => sendSnapshot(lagging())
+  const sendSnapshot = (nodes: SteppedGroup, slot = 4): SteppedGroup => {
     const { queues } = nodes
     nodes.call(1, put(9, { slot, fetch: 1 }))
     const entries = nodes.logs.get(1)!.flatMap(({ entries }) => entries)
@@ -197,7 +198,7 @@ describe("a snapshot", () => {
       }
       return script(context)
     }, readable)
-    const nodes = new EngineGroup(looking, 3, "crash")
+    const nodes = new SteppedGroup(looking, 3, "crash")
     decide(nodes, 1, 3)
     expect(digests.length).toBeGreaterThanOrEqual(3)
     expect(new Set(digests.map(String)).size).toBe(1)
@@ -208,7 +209,7 @@ describe("a snapshot", () => {
       if (context.self === 3 && context.index === 2) throw new Error("no")
       return script(context)
     }, readable)
-    const nodes = new EngineGroup(throwing, 3, "crash")
+    const nodes = new SteppedGroup(throwing, 3, "crash")
     decide(nodes, 1, 3)
     expect(readLedger(nodes, 3)).toBe('3: {"all":"a"}')
     nodes.call(1, put(9, { slot: 4, fetch: 1 }))
@@ -217,7 +218,7 @@ describe("a snapshot", () => {
   })
 
   it("is ignored if it is older than the current state or cannot be decoded", () => {
-    const nodes = new EngineGroup(spec, 3, "crash")
+    const nodes = new SteppedGroup(spec, 3, "crash")
     decide(nodes, 1, 2)
     // A snapshot from a different version, which encoded the reply cache differently.
     const foreign = encodeState([0, { answers: new Map() }, ["x"]])
@@ -235,9 +236,9 @@ describe("a snapshot", () => {
 
   it("interrupts the Effect of a command that it covers", () => {
     const apply = () => ({ effect: () => () => undefined })
-    const nodes = new EngineGroup(makeLedger(script, { ...readable, apply }), 3, "crash")
+    const nodes = new SteppedGroup(makeLedger(script, { ...readable, apply }), 3, "crash")
     decide(nodes, 1, 1)
-    const from = new EngineGroup(spec, 3, "crash")
+    const from = new SteppedGroup(spec, 3, "crash")
     decide(from, 1, 2)
     from.call(1, put(9, { slot: 3, fetch: 1 }))
     const envelope = from.logs

@@ -1,14 +1,15 @@
 /** A node warns its operator when the state machine's state approaches its size limit. */
 import { expect, it } from "vitest"
 import { makeCounter } from "../../test/support/protocols/counter.ts"
-import { EngineGroup, makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
+import { makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
 it("a node reports a nearly full state once, and again only after it shrinks and regrows", () => {
   const counter = makeCounter(4)
   const size = ({ total }: { readonly total: number }): number => total
   const stateMachine = { ...counter.stateful!.stateMachine!, size }
   const spec = { ...counter, stateful: { ...counter.stateful!, stateMachine } }
-  const nodes = new EngineGroup(spec, 3, "crash", { stateBytesMax: 100 })
+  const nodes = new SteppedGroup(spec, 3, "crash", { stateBytesMax: 100 })
   const engine = nodes.engines.get(1)!
   let index = 0
   const reportsAfter = (by: number): number => {

@@ -12,7 +12,7 @@ import {
   readable,
   write
 } from "../../test/support/protocols/ledger.ts"
-import { EngineGroup } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
 const commands = ({ values, session, answers }: any) =>
   values.map((value: string) =>
@@ -29,7 +29,7 @@ const script = ({ message, apply, read, wait }: any) => {
 class Host {
   states: Array<Ledger> = []
   ran: Array<string> = []
-  nodes: EngineGroup
+  nodes: SteppedGroup
   private calls = 0
   private readonly rounds = new Map<number, number>()
 
@@ -45,7 +45,7 @@ class Host {
         return write(state, value)
       }
     }
-    this.nodes = new EngineGroup(makeLedger(script, application), 1, "crash")
+    this.nodes = new SteppedGroup(makeLedger(script, application), 1, "crash")
   }
   get all(): string {
     return formatLedger(this.states.at(-1)!)
@@ -78,7 +78,7 @@ describe("a tentative apply", () => {
   })
 
   it("sends a tentative reply, then a final reply once the slot is decided", () => {
-    const nodes = new EngineGroup(makeLedger(script, readable), 1, "crash")
+    const nodes = new SteppedGroup(makeLedger(script, readable), 1, "crash")
     nodes.call(1, put(1, { slot: 1, values: ["a"], tentative: true, answers: 1 }))
     nodes.call(1, put(2, { slot: 1, values: ["a"], round: 1, answers: 1 }))
     const replies = nodes.replies.map(({ reply }) => [reply.index, reply.tentative === true])
@@ -121,18 +121,18 @@ describe("a tentative apply", () => {
 
   it("waits for the decision if the command returns an Effect", () => {
     const apply = () => ({ effect: () => (state: Ledger) => void write(state, "a") })
-    const nodes = new EngineGroup(makeLedger(script, { ...readable, apply }), 1, "crash")
+    const nodes = new SteppedGroup(makeLedger(script, { ...readable, apply }), 1, "crash")
     nodes.call(1, put(1, { slot: 1, values: ["a"], tentative: true }))
-    expect(nodes.run(1)).toBe(false)
+    expect(nodes.endEffect(1)).toBe(false)
     nodes.call(1, put(2, { slot: 1, values: ["a"], round: 1 }))
-    expect(nodes.run(1)).toBe(true)
+    expect(nodes.endEffect(1)).toBe(true)
   })
 
   it.each([
     ["the application has not opted in", { tentative: false }],
     ["the state is not made of tables", { initial: () => ({ text: "" }) }]
   ])("is rejected if %s", (_, application) => {
-    const nodes = new EngineGroup(makeLedger(script, application), 1, "crash")
+    const nodes = new SteppedGroup(makeLedger(script, application), 1, "crash")
     nodes.call(1, put(1, { slot: 1, values: ["a"], tentative: true }))
     expect(nodes.outputs.at(-1)).toMatchObject({
       output: {

@@ -9,7 +9,8 @@ import {
   put,
   write
 } from "../../test/support/protocols/ledger.ts"
-import { EngineGroup, makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
+import { makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 import { encodeCalls, simulate } from "../testing/internal.ts"
 
 const add = (index: number, by = 1) => makeRequest("ctr", "add", { by }, { index })
@@ -27,11 +28,11 @@ const makeSlowCounter = (window: number) => {
 
 describe("an asynchronous state machine", () => {
   it("P14: delays voting only once it lags by applyAheadMax", () => {
-    const nodes = new EngineGroup(makeSlowCounter(4), 3, "crash", { applyAheadMax: 8 })
+    const nodes = new SteppedGroup(makeSlowCounter(4), 3, "crash", { applyAheadMax: 8 })
     for (let index = 1; index <= 40; index++) {
       nodes.call(1, add(index))
       nodes.settle()
-      while (nodes.run(1)) nodes.settle()
+      while (nodes.endEffect(1)) nodes.settle()
     }
     // Node 1 needs a second vote. Its peers vote on `applyAheadMax` slots plus one window.
     const last = 8 + 4
@@ -41,14 +42,14 @@ describe("an asynchronous state machine", () => {
   })
 
   it("applies every command once and in order when it catches up", () => {
-    const nodes = new EngineGroup(makeSlowCounter(4), 3, "crash", { applyAheadMax: 8 })
+    const nodes = new SteppedGroup(makeSlowCounter(4), 3, "crash", { applyAheadMax: 8 })
     for (let index = 1; index <= 40; index++) {
       nodes.call(1, add(index))
       nodes.settle()
-      for (const id of [1, 2]) while (nodes.run(id)) nodes.settle()
+      for (const id of [1, 2]) while (nodes.endEffect(id)) nodes.settle()
     }
     expect(getDecisions(nodes, 3)).toHaveLength(12)
-    while (nodes.run(3)) nodes.settle()
+    while (nodes.endEffect(3)) nodes.settle()
     expect(getDecisions(nodes, 3)).toHaveLength(40)
     const totals = (id: number) =>
       nodes.replies.flatMap(({ from, reply }) =>
@@ -81,13 +82,13 @@ describe("an asynchronous state machine", () => {
   })
 
   it("reruns an unfinished Effect after a restart", () => {
-    const nodes = new EngineGroup(makeSlowCounter(4), 1, "crash")
+    const nodes = new SteppedGroup(makeSlowCounter(4), 1, "crash")
     for (const index of [1, 2]) nodes.call(1, add(index))
-    expect(nodes.run(1)).toBe(true)
+    expect(nodes.endEffect(1)).toBe(true)
     nodes.outputs.length = 0
     nodes.boot(1)
     nodes.call(1, add(2))
-    while (nodes.run(1));
+    while (nodes.endEffect(1));
     expect(nodes.answers()).toEqual(['1: {"total":1}', '1: {"total":2}'])
   })
 
@@ -99,9 +100,9 @@ describe("an asynchronous state machine", () => {
       "Error: a command's Effect must succeed with a function"
     ]
   ])("halts the node on an Effect %s", (_, effect, what) => {
-    const nodes = new EngineGroup(makeLedger(applyHere, { apply: () => ({ effect }) }), 1, "crash")
+    const nodes = new SteppedGroup(makeLedger(applyHere, { apply: () => ({ effect }) }), 1, "crash")
     nodes.call(1, put(1, { slot: 1, values: ["a"] }))
-    nodes.run(1)
+    nodes.endEffect(1)
     expect(halts(nodes)).toMatchObject([expect.stringContaining(`threw at slots/1: ${what}`)])
   })
 })
@@ -114,12 +115,12 @@ const applyHere = ({ message, apply }: any) =>
       call: { session: message.session, index: message.call + at, method: "put" }
     }))
   )
-const halts = (nodes: EngineGroup) =>
+const halts = (nodes: SteppedGroup) =>
   nodes.outputs.flatMap(({ output }) => (output.kind === "halt" ? [output.reason] : []))
 
 describe("a batch of commands", () => {
   it("is logged as one decision, and each result answers its own call", () => {
-    const nodes = new EngineGroup(makeLedger(applyHere), 1, "crash")
+    const nodes = new SteppedGroup(makeLedger(applyHere), 1, "crash")
     nodes.call(1, put(3, { slot: 2, values: ["d"] }))
     nodes.call(1, put(1, { slot: 1, values: ["a", "b"] }))
     expect(nodes.answers()).toEqual(['1: {"before":""}', '1: {"before":"b"}'])
@@ -132,7 +133,7 @@ describe("a batch of commands", () => {
   })
 
   it("fills a gap as a no-op if it is empty", () => {
-    const nodes = new EngineGroup(makeLedger(applyHere), 1, "crash")
+    const nodes = new SteppedGroup(makeLedger(applyHere), 1, "crash")
     nodes.call(1, put(1, { slot: 2, values: ["a"] }))
     expect(nodes.answers()).toEqual([])
     nodes.call(1, put(2, { slot: 1, values: [] }))
@@ -147,9 +148,9 @@ describe("a batch of commands", () => {
         return (state: Ledger) => write(state, value)
       }
     })
-    const nodes = new EngineGroup(makeLedger(applyHere, { apply }), 1, "crash")
+    const nodes = new SteppedGroup(makeLedger(applyHere, { apply }), 1, "crash")
     nodes.call(1, put(1, { slot: 1, values: ["a", "b"] }))
-    while (nodes.run(1));
+    while (nodes.endEffect(1));
     expect(ran).toEqual(["a", "b"])
     nodes.call(1, put(2, { slot: 2, values: [] }))
     expect(nodes.answers()).toEqual(['1: {"before":""}', '1: {"before":"a"}'])
@@ -164,7 +165,7 @@ describe("a batch of commands", () => {
         { command: command('{"value":"a"}'), call: { ...call, index: 2 } }
       ])
     }
-    const nodes = new EngineGroup(makeLedger(encoded), 1, "crash")
+    const nodes = new SteppedGroup(makeLedger(encoded), 1, "crash")
     nodes.call(1, put(2, { slot: 1 }))
     nodes.call(1, put(1, { slot: 2 }))
     expect(nodes.answers()).toEqual(["1: malformed", '1: {"before":""}'])
@@ -173,14 +174,14 @@ describe("a batch of commands", () => {
 
   it("halts the node if a different batch was already decided at its index", () => {
     const lanes = { slots: { window: 8, rounds: 4, manualWatermark: true } } as const
-    const nodes = new EngineGroup(makeLedger(applyHere, {}, { lanes }), 1, "crash")
+    const nodes = new SteppedGroup(makeLedger(applyHere, {}, { lanes }), 1, "crash")
     nodes.call(1, put(1, { slot: 2, values: ["a"] }))
     nodes.call(1, put(2, { slot: 2, values: ["b"], round: 1 }))
     expect(halts(nodes)).toEqual(["safety violation: conflicting commands were decided at slots/2"])
   })
 
   it("is reported as a handler error if it exceeds applyItemsMax", () => {
-    const nodes = new EngineGroup(makeLedger(applyHere), 1, "crash", { applyItemsMax: 2 })
+    const nodes = new SteppedGroup(makeLedger(applyHere), 1, "crash", { applyItemsMax: 2 })
     nodes.call(1, put(1, { slot: 1, values: ["a", "b", "c"] }))
     const reports = nodes.outputs.flatMap(({ output }) =>
       output.kind === "report" ? [output.detail] : []

@@ -3,12 +3,12 @@ import type { Delivery, ProtocolSpec } from "../../src/server/types/protocol.ts"
 import { scaleSeeds } from "../../test/support/seeds.ts"
 import {
   bracha,
-  EngineGroup,
   jsonCodec,
   makeProtocol,
   makeRequest,
   makeSession
 } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 import { simulate } from "../testing/internal.ts"
 
 type To = (message: { readonly text: string }, delivery: Delivery) => void
@@ -62,18 +62,18 @@ const notices = (to: To = () => {}, more: ProtocolSpec["stateful"] = {}): Protoc
   )
 const post = (note: number, text = `n${note}`) =>
   makeRequest("ntc", "post", { note, text }, { index: note })
-const delivered = (nodes: EngineGroup, id: number) =>
+const delivered = (nodes: SteppedGroup, id: number) =>
   nodes.outputs.flatMap(({ from, output }) =>
     from === id && output.kind === "deliver"
       ? [`${output.delivered.index} ${(jsonCodec.decode(output.delivered.body) as any).text}`]
       : []
   )
-const poisoned = (nodes: EngineGroup) =>
+const poisoned = (nodes: SteppedGroup) =>
   nodes.outputs.flatMap(({ output }) => (output.kind === "report" ? [output.detail] : []))
 
 describe("deliver in a session", () => {
   it("is logged once, after the other directives, and ends the call with an empty reply", () => {
-    const nodes = new EngineGroup(broadcast(), 4, "byzantine")
+    const nodes = new SteppedGroup(broadcast(), 4, "byzantine")
     for (const id of nodes.ids) nodes.call(id, makeRequest("rb", "broadcast", { text: "a" }))
     nodes.settle()
     expect(nodes.answers()).toEqual(nodes.ids.map((id) => `${id}: `))
@@ -93,14 +93,14 @@ describe("deliver in a session", () => {
       },
       { deliver: { message: jsonCodec, to: () => {} } }
     )
-    const nodes = new EngineGroup(spec, 1, "crash")
+    const nodes = new SteppedGroup(spec, 1, "crash")
     nodes.call(1, makeRequest("both", "ask", { text: "a" }))
     expect(nodes.answers()).toEqual(['1: {"ok":1}'])
     expect(delivered(nodes, 1)).toEqual(["1 a"])
   })
 
   it("identifies its call and is redelivered identically after a restart", () => {
-    const nodes = new EngineGroup(broadcast(), 4, "byzantine")
+    const nodes = new SteppedGroup(broadcast(), 4, "byzantine")
     for (const id of nodes.ids) nodes.call(id, makeRequest("rb", "broadcast", { text: "a" }))
     nodes.settle()
     const before = nodes.outputs.filter(
@@ -118,7 +118,7 @@ describe("deliver in a session", () => {
 
 describe("deliver in a lane", () => {
   it("finishes indexes in any order and advances the low watermark up to the first gap", () => {
-    const nodes = new EngineGroup(notices(), 1, "crash", { windowCalls: 16 })
+    const nodes = new SteppedGroup(notices(), 1, "crash", { windowCalls: 16 })
     for (const note of [3, 2, 4]) nodes.call(1, post(note))
     expect(delivered(nodes, 1)).toEqual(["3 n3", "2 n2", "4 n4"])
     nodes.call(1, post(5))
@@ -130,7 +130,7 @@ describe("deliver in a lane", () => {
   })
 
   it("preserves finished indexes and the gaps between them across a restart", () => {
-    const nodes = new EngineGroup(notices(), 1, "crash", { windowCalls: 16 })
+    const nodes = new SteppedGroup(notices(), 1, "crash", { windowCalls: 16 })
     for (const note of [3, 1]) nodes.call(1, post(note))
     nodes.outputs.length = 0
     nodes.boot(1)
@@ -144,7 +144,7 @@ describe("deliver in a lane", () => {
   })
 
   it("lets a partitioned node catch up on indexes that finished out of order", () => {
-    const nodes = new EngineGroup(notices(), 3, "crash", { windowCalls: 64 })
+    const nodes = new SteppedGroup(notices(), 3, "crash", { windowCalls: 64 })
     for (const id of [1, 2]) nodes.cut(id, 3)
     for (let note = 1; note <= 40; note += 2) {
       for (const id of [1, 2]) nodes.call(id, post(note + 1))
@@ -168,7 +168,7 @@ describe("deliver in a lane", () => {
       apply: () => undefined
     }
     const lanes = { notes: { window: 4 }, slots: { window: 4 } }
-    const nodes = new EngineGroup(
+    const nodes = new SteppedGroup(
       notices(() => {}, { stateMachine, lanes }),
       1,
       "crash",
@@ -188,7 +188,7 @@ describe("deliver in a lane", () => {
     nodes.boot(1)
     for (const note of [7, 8, 9, 10, 11]) nodes.call(1, post(note))
     expect(delivered(nodes, 1).slice(-5)).toEqual(["7 n7", "8 n8", "9 n9", "10 n10", "11 n11"])
-    const none = new EngineGroup(
+    const none = new SteppedGroup(
       notices(() => {}, { deliver: undefined! }),
       1,
       "crash"

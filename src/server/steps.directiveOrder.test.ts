@@ -6,12 +6,12 @@ import { describe, expect, it } from "vitest"
 import { encodeLane } from "../../src/wire/messages/laneKey.ts"
 import { getMethodId } from "../../src/wire/messages/message.ts"
 import {
-  EngineGroup,
   jsonCodec,
   makeProtocol,
   makeRequest,
   makeSession
 } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
 const call = { session: encodeLane(makeSession(1)), index: 1, method: "ask" }
 const other = { ...call, index: 2 }
@@ -109,7 +109,7 @@ const collectEffects = (method: string, makes: ReadonlyArray<Make>) => {
     }
   )
   const methods = spec.methods.map((one) => ({ ...one, signed: one.name === "vote" }))
-  const nodes = new EngineGroup({ ...spec, methods }, 2, "crash")
+  const nodes = new SteppedGroup({ ...spec, methods }, 2, "crash")
   nodes.call(1, makeRequest("all", "ask", {}, { index: 2 }))
   nodes.outputs.length = 0
   nodes.call(1, makeRequest("all", "ask", { first: true }))

@@ -1,11 +1,12 @@
 import { describe, expect, it } from "vitest"
-import { EngineGroup, makeProtocol, makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
+import { makeProtocol, makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
 const countersAfter = (reasons: ReadonlyArray<string>) => {
   const protocol = makeProtocol("p", {
     ask: ["multiparty", ({ message, ignore }) => ignore(message.reason)]
   })
-  const nodes = new EngineGroup(protocol, 1, "crash")
+  const nodes = new SteppedGroup(protocol, 1, "crash")
   for (const [at, reason] of reasons.entries())
     nodes.call(1, makeRequest("p", "ask", { reason }, { index: at + 1 }))
   return nodes.engines.get(1)!.counters

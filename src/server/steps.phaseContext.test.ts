@@ -1,13 +1,9 @@
 /** Tests the phase context's per-value vote counts, random numbers and next free index. */
 import { expect, it } from "vitest"
-import {
-  EngineGroup,
-  jsonCodec,
-  makeProtocol,
-  makeRequest
-} from "../../test/support/stepped/jsonProtocol.ts"
+import { jsonCodec, makeProtocol, makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
-const noted = (nodes: EngineGroup, id: number): any =>
+const noted = (nodes: SteppedGroup, id: number): any =>
   [...nodes.engines.get(id)!.state.handlers.protocols.values()][0]!.state
 const notes = {
   state: () => ({}),
@@ -40,7 +36,7 @@ it("votes.for reports the count, agreed and canAgree of each value separately", 
     },
     notes
   )
-  const nodes = new EngineGroup(poll, 4, "byzantine")
+  const nodes = new SteppedGroup(poll, 4, "byzantine")
   for (const id of [1, 2]) nodes.call(id, makeRequest("p", "ask", {}))
   nodes.settle()
   expect(noted(nodes, 1)).toEqual({
@@ -83,7 +79,7 @@ it("random is stable for a label within a call and differs between labels and ca
     },
     notes
   )
-  const nodes = new EngineGroup(toss, 1, "crash")
+  const nodes = new SteppedGroup(toss, 1, "crash")
   for (const index of [1, 2]) nodes.call(1, makeRequest("t", "toss", {}, { index }))
   const { 1: first, 2: second, same } = noted(nodes, 1)
   expect(same).toBe(true)
@@ -107,7 +103,7 @@ it("a lane's next index exceeds every index that the node has used, even after a
     },
     { lanes: { slots: { window: 4 } }, deliver: { message: jsonCodec, to: () => {} } }
   )
-  const nodes = new EngineGroup(slots, 3, "crash")
+  const nodes = new SteppedGroup(slots, 3, "crash")
   const next = () => nodes.engines.get(1)!.state.lanes.get("slots")!.lastUsed + 1
   const add = (index: number) => nodes.call(1, makeRequest("s", "add", {}, { index }))
   for (const index of [1, 2]) add(index)

@@ -1,11 +1,12 @@
 import { describe, expect, it } from "vitest"
-import { EngineGroup, makeProtocol, makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
+import { makeProtocol, makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
 const reportsAbout = (peer: number) => {
   const protocol = makeProtocol("p", {
     ask: ["multiparty", ({ report }) => report("slot blocked", "no quorum", { peer })]
   })
-  const nodes = new EngineGroup(protocol, 1, "crash")
+  const nodes = new SteppedGroup(protocol, 1, "crash")
   nodes.call(1, makeRequest("p", "ask", {}))
   return nodes.outputs.flatMap(({ output }) => (output.kind === "report" ? [output] : []))
 }

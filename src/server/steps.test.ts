@@ -1,15 +1,11 @@
 /** The engine validates all of a step's directives before it executes any of them. */
 import { describe, expect, it } from "vitest"
 import type { Step } from "../../src/server/types/directive.ts"
-import {
-  EngineGroup,
-  jsonCodec,
-  makeProtocol,
-  makeRequest
-} from "../../test/support/stepped/jsonProtocol.ts"
+import { jsonCodec, makeProtocol, makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
 /** Builds a group, and calls a handler on node 1 that returns `step`. */
-const nodeWith = (step: Step): EngineGroup => {
+const nodeWith = (step: Step): SteppedGroup => {
   const register = makeProtocol(
     "reg",
     {
@@ -24,11 +20,11 @@ const nodeWith = (step: Step): EngineGroup => {
       timers: { retry: ({ wait }) => wait }
     }
   )
-  const nodes = new EngineGroup(register, 3, "crash")
+  const nodes = new SteppedGroup(register, 3, "crash")
   nodes.call(1, makeRequest("reg", "put", {}))
   return nodes
 }
-const getEntries = (nodes: EngineGroup) => nodes.logs.get(1)!.flatMap(({ entries }) => entries)
+const getEntries = (nodes: SteppedGroup) => nodes.logs.get(1)!.flatMap(({ entries }) => entries)
 
 describe("a step", () => {
   it("executes its forwards before its other directives", () => {

@@ -60,13 +60,13 @@ describe("the vote tree", () => {
 
   it("lets authors retransmit their votes to a node that was unreachable", () => {
     const group = new SteppedGroup(bracha, 5, "crash", { voteFanOut: 5 })
-    group.away(5)
+    group.isolate(5)
     for (let index = 1; index <= 20; index++) {
       for (const id of [1, 2, 3, 4]) group.call(id, "broadcast", text, { index, ackedBelow: index })
       group.later(100)
     }
     for (const id of [1, 2, 3, 4]) expect(group.sizes(id)["sent"]).toBeGreaterThan(0)
-    group.back(5)
+    group.reconnect(5)
     group.later(1_000)
     expect(group.ended(5)).toEqual(group.ended(1))
     for (const id of group.ids) expect(group.sizes(id)["sent"]).toBe(0)

@@ -4,12 +4,8 @@ import { LIMITS } from "../../src/base/limits.ts"
 import { getMethodId, type PhaseMessage } from "../../src/wire/messages/message.ts"
 import { makeCertificate } from "../../src/wire/messages/signedMessage.ts"
 import { echo, receive } from "../../test/support/stepped/engineHelpers.ts"
-import {
-  EngineGroup,
-  jsonCodec,
-  makeProtocol,
-  makeRequest
-} from "../../test/support/stepped/jsonProtocol.ts"
+import { jsonCodec, makeProtocol, makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
 const votes: Array<ReadonlyArray<number>> = []
 const listening = (signed: boolean) => {
@@ -38,7 +34,7 @@ const signature = new Uint8Array(64).fill(1)
 const inSlot = (sequence: number, more = {}) => echo(sequence, { lane: "slots", ...more })
 const setUp = (signed: boolean) => {
   votes.length = 0
-  const nodes = new EngineGroup(listening(signed), 4, "byzantine", LIMITS)
+  const nodes = new SteppedGroup(listening(signed), 4, "byzantine", LIMITS)
   const counted = () => nodes.engines.get(1)!.counters
   return { nodes, counted }
 }
@@ -117,7 +113,7 @@ describe("proofs in handlers", () => {
     ["any value", (votes) => votes.for("a").certificate]
   ])("collect all votes for %s into a signed certificate", (_, certificate) => {
     const agreed = ({ votes, forward }: any) => forward.show({ proof: certificate(votes) })
-    const nodes = new EngineGroup(
+    const nodes = new SteppedGroup(
       signedEcho({ agreeOn: (m: any) => m.text, agreed }),
       4,
       "byzantine"
@@ -144,7 +140,7 @@ describe("proofs in handlers", () => {
       counted.push(it.votes.author)
       return it.wait
     }
-    const nodes = new EngineGroup(signedEcho({ each: watch }), 4, "byzantine")
+    const nodes = new SteppedGroup(signedEcho({ each: watch }), 4, "byzantine")
     nodes.call(1, makeRequest("rb", "broadcast", { text: "a" }))
     const envelope = { ...echo(1), author: 3, signature }
     const proof = makeCertificate([
@@ -162,7 +158,7 @@ describe("proofs in handlers", () => {
   })
 
   it("do not count if they belong to another call or an unsigned method", () => {
-    const nodes = new EngineGroup(signedEcho({ each: ({ wait }: any) => wait }), 4, "byzantine")
+    const nodes = new SteppedGroup(signedEcho({ each: ({ wait }: any) => wait }), 4, "byzantine")
     nodes.call(1, makeRequest("rb", "broadcast", { text: "a" }))
     const phaseMessage = { ...echo(1), author: 3, signature }
     const shown = [
@@ -183,7 +179,7 @@ describe("proofs in handlers", () => {
       broadcast: ["multiparty", ({ message, forward }) => forward.echo(message)],
       echo: ["phase", (it) => it.forward.echo({ proof: it.proof })]
     })
-    const nodes = new EngineGroup(spec, 4, "byzantine")
+    const nodes = new SteppedGroup(spec, 4, "byzantine")
     nodes.call(1, makeRequest("rb", "broadcast", { text: "a" }))
     expect(nodes.outputs.find(({ output }) => output.kind === "report")?.output).toMatchObject({
       type: "handler_threw",

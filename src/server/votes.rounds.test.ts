@@ -2,7 +2,8 @@
 import { expect, it } from "@effect/vitest"
 import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { Simulation } from "../../src/testing/index.ts"
-import { bracha, EngineGroup } from "../../test/support/stepped/jsonProtocol.ts"
+import { bracha } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
 const LAST = 3
 const parseRound = ({ text }: { readonly text: string }): number => Number(text.split(" ", 1)[0])
@@ -44,5 +45,5 @@ it.each([
     method.name === "ready" ? { ...method, handler: { each: () => [], ...more } } : method
   )
   const stateful = { lanes: { slots: { window: 4 } } }
-  expect(() => new EngineGroup({ ...bracha, methods, stateful }, 3, "crash")).toThrow(message)
+  expect(() => new SteppedGroup({ ...bracha, methods, stateful }, 3, "crash")).toThrow(message)
 })

@@ -1,11 +1,7 @@
 /** Tests how quorum functions observe votes in other rounds, and how invalid votes are handled. */
 import { expect, it } from "vitest"
-import {
-  EngineGroup,
-  jsonCodec,
-  makeProtocol,
-  makeRequest
-} from "../../test/support/stepped/jsonProtocol.ts"
+import { jsonCodec, makeProtocol, makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
 const views = makeProtocol(
   "v",
@@ -38,7 +34,7 @@ const views = makeProtocol(
   }
 )
 /** Votes in a round. To simulate a Byzantine node, `sent` replaces `text` on the wire. */
-const go = (nodes: EngineGroup, id: number, round: number, text = "", sent = text) => {
+const go = (nodes: SteppedGroup, id: number, round: number, text = "", sent = text) => {
   nodes.call(id, makeRequest("v", "go", { round, text }, { index: ++calls }))
   nodes.settle((from, _, message) => {
     if (from === id && message.kind === "phase")
@@ -47,13 +43,13 @@ const go = (nodes: EngineGroup, id: number, round: number, text = "", sent = tex
   })
 }
 let calls = 0
-const getState = (nodes: EngineGroup, id: number): unknown => {
+const getState = (nodes: SteppedGroup, id: number): unknown => {
   const [protocol] = nodes.engines.get(id)!.state.handlers.protocols.values()
   return protocol!.state
 }
 
 it("votes.highestRound returns the highest round that a quorum has reached or passed", () => {
-  const nodes = new EngineGroup(views, 4, "byzantine")
+  const nodes = new SteppedGroup(views, 4, "byzantine")
   go(nodes, 1, 5)
   expect(getState(nodes, 4)).toEqual({ oneCorrect: 0, quorum: 0 })
   go(nodes, 2, 3)
@@ -63,7 +59,7 @@ it("votes.highestRound returns the highest round that a quorum has reached or pa
 })
 
 it("a vote for which isValid fails or throws is counted as malformed, not as a vote", () => {
-  const nodes = new EngineGroup(views, 4, "byzantine")
+  const nodes = new SteppedGroup(views, 4, "byzantine")
   go(nodes, 2, 1, "good", "bad")
   go(nodes, 3, 1, "good", "throw")
   expect(getState(nodes, 4)).toEqual({})
@@ -73,7 +69,7 @@ it("a vote for which isValid fails or throws is counted as malformed, not as a v
 })
 
 it("a handler cannot forward a message that fails the phase's isValid check", () => {
-  const nodes = new EngineGroup(views, 4, "byzantine")
+  const nodes = new SteppedGroup(views, 4, "byzantine")
   go(nodes, 2, 1, "bad")
   const detail = `v/go forwarded a message to view that fails the phase's "isValid" check`
   expect(nodes.outputs).toContainEqual({ from: 2, output: expect.objectContaining({ detail }) })

@@ -3,12 +3,12 @@ import { describe, expect, it } from "vitest"
 import type { PhaseSpec, StatefulSpec } from "../../src/server/types/protocol.ts"
 import { encodeLane } from "../../src/wire/messages/laneKey.ts"
 import {
-  EngineGroup,
   jsonCodec,
   makeProtocol,
   makeRequest,
   makeSession
 } from "../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 
 let runs = 0
 let calls = 0
@@ -42,17 +42,17 @@ const inView: PhaseSpec["each"] = ({ votes, state, deliver, wait }) => {
 }
 const makeGroup = (vote: PhaseSpec, members = 3, stateful?: StatefulSpec) => {
   runs = calls = 0
-  return new EngineGroup(views(vote, stateful), members, "crash")
+  return new SteppedGroup(views(vote, stateful), members, "crash")
 }
 const call = (method: string, message: object) =>
   makeRequest("views", method, message, { index: ++calls })
 const propose = (slot: number, view: number) => call("propose", { slot, view })
-const delivered = (nodes: EngineGroup, id = 1) =>
+const delivered = (nodes: SteppedGroup, id = 1) =>
   nodes.outputs.flatMap(({ from, output }) =>
     from === id && output.kind === "deliver" ? [output.delivered.index] : []
   )
-const waiting = (nodes: EngineGroup, id = 1) => nodes.engines.get(id)!.size()["waits"]
-const change = (nodes: EngineGroup, record: object) => {
+const waiting = (nodes: SteppedGroup, id = 1) => nodes.engines.get(id)!.size()["waits"]
+const change = (nodes: SteppedGroup, record: object) => {
   nodes.call(1, call("change", record))
   nodes.settle()
 }
@@ -169,7 +169,7 @@ it("an agreed rule that threw on one vote runs again on the next vote", () => {
   }
   const spec = views({ agreeOn: (m) => m.view, agreed: { oneCorrect: agreed } })
   calls = 0
-  const nodes = new EngineGroup(spec, 4, "byzantine")
+  const nodes = new SteppedGroup(spec, 4, "byzantine")
   // Two votes trigger the rule. The second vote comes from a Byzantine node.
   nodes.call(2, call("propose", { slot: 1, view: 0 }))
   nodes.settle()
@@ -198,7 +198,7 @@ it("P15: a handler that forwards to itself endlessly poisons only its own instan
     },
     { lanes: { views: { rounds: "latest" } } }
   )
-  const nodes = new EngineGroup(spec, 1, "crash")
+  const nodes = new SteppedGroup(spec, 1, "crash")
   nodes.call(1, makeRequest("climb", "ask", { round: 1 }))
   expect(nodes.engines.get(1)!.counters["handler_threw"]).toBe(1)
   expect(nodes.answers()).toEqual(["1: {}"])

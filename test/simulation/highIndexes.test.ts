@@ -72,9 +72,9 @@ describe("Paxos", () => {
     expect(answered()).toBe(8)
     expect(group.applied(1)).toBeGreaterThan(2 ** 32)
 
-    for (const id of group.ids) group.away(id)
+    for (const id of group.ids) group.isolate(id)
     for (const id of group.ids) group.boot(id)
-    for (const id of group.ids) group.back(id)
+    for (const id of group.ids) group.reconnect(id)
     group.later(3_000)
     group.put(1)
     expect(answered()).toBe(9)

@@ -1,13 +1,8 @@
 import { describe, expect, it } from "vitest"
 import { simulate } from "#internal/testing"
 import { withDeterminismCheck } from "../../src/server/handlers/wrapHandlers.ts"
-import {
-  bracha,
-  EngineGroup,
-  jsonCodec,
-  makeProtocol,
-  makeRequest
-} from "../support/stepped/jsonProtocol.ts"
+import { bracha, jsonCodec, makeProtocol, makeRequest } from "../support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../support/stepped/steppedGroup.ts"
 
 let drawn = 0
 const draw = () => ++drawn
@@ -21,7 +16,7 @@ const spec = (handler: (context: any) => unknown, stateful = {}) =>
     stateful
   )
 const poisoned = (handler: (context: any) => unknown, stateful = {}) => {
-  const nodes = new EngineGroup(withDeterminismCheck(spec(handler, stateful)), 1, "crash")
+  const nodes = new SteppedGroup(withDeterminismCheck(spec(handler, stateful)), 1, "crash")
   nodes.call(1, makeRequest("odd", "ask", { text: "a" }))
   return nodes.outputs.flatMap(({ output }) => (output.kind === "report" ? [output.detail] : []))
 }
@@ -47,7 +42,7 @@ describe("withDeterminismCheck on a nondeterministic handler", () => {
       ask: ["multiparty", ({ message, forward }) => forward.vote(message)],
       vote: ["phase", { agreed: ({ reply }) => reply({ n: draw() }) }]
     })
-    const nodes = new EngineGroup(withDeterminismCheck(phase), 1, "crash")
+    const nodes = new SteppedGroup(withDeterminismCheck(phase), 1, "crash")
     nodes.call(1, makeRequest("odd", "ask", {}))
     expect(nodes.replies[0]!.reply.detail).toBe(REPORT[0])
     const impure = ({ persist }: any) => persist({ n: draw() })
@@ -68,7 +63,7 @@ describe("withDeterminismCheck", () => {
 
   it("runs entry handlers only once, because they may have side effects", () => {
     drawn = 0
-    const nodes = new EngineGroup(
+    const nodes = new SteppedGroup(
       withDeterminismCheck(
         makeProtocol("odd", { count: ["rpc", ({ reply }) => reply({ n: draw() })] })
       ),

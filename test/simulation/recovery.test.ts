@@ -113,7 +113,7 @@ describe("Raft failover", () => {
   it("commits a pending call without a retry by the client", () => {
     const group = new SteppedGroup(RaftNode.spec, 3, "crash")
     group.later(600)
-    group.away(1)
+    group.isolate(1)
     group.callAll("add", { amount: 1 })
     group.later(2000)
     const commands = group.decided(2).flatMap((entry) => entry.commands)

@@ -4,12 +4,8 @@ import { describe, expect, it } from "vitest"
 import { getMethods } from "../../../src/runtime/protocol/methodOptions.ts"
 import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
 import { compileProtos } from "../../../test/support/generateCode.ts"
-import {
-  bracha,
-  EngineGroup,
-  makeRequest,
-  makeSession
-} from "../../../test/support/stepped/jsonProtocol.ts"
+import { bracha, makeRequest, makeSession } from "../../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../../test/support/stepped/steppedGroup.ts"
 
 const abandoning: ProtocolSpec = {
   ...bracha,
@@ -18,12 +14,12 @@ const abandoning: ProtocolSpec = {
   )
 }
 const broadcast = (more = {}) => makeRequest("rb", "broadcast", { text: "a" }, more)
-const open = (nodes: EngineGroup, id: number) => nodes.engines.get(id)!.size()["instances"]
+const open = (nodes: SteppedGroup, id: number) => nodes.engines.get(id)!.size()["instances"]
 const cancel = { kind: "cancel", route: 1, session: makeSession(1), index: 1 } as const
 
 describe("on_cancel", () => {
   it("CONTINUE: nodes finish a canceled call", () => {
-    const nodes = new EngineGroup(bracha, 4, "byzantine")
+    const nodes = new SteppedGroup(bracha, 4, "byzantine")
     for (const id of nodes.ids) nodes.call(id, broadcast())
     for (const id of nodes.ids) nodes.input(id, cancel)
     nodes.settle()
@@ -33,7 +29,7 @@ describe("on_cancel", () => {
   })
 
   it("ABANDON: nodes that receive the cancellation end the call and stop voting on it", () => {
-    const nodes = new EngineGroup(abandoning, 4, "byzantine")
+    const nodes = new SteppedGroup(abandoning, 4, "byzantine")
     for (const id of nodes.ids) nodes.call(id, broadcast())
     for (const id of [1, 2]) nodes.input(id, cancel)
     expect(nodes.logged(1)).toEqual(["phase", "final"])
@@ -51,7 +47,7 @@ describe("on_cancel", () => {
   })
 
   it("ABANDON: nodes end a call at its deadline, which a retry can extend", () => {
-    const nodes = new EngineGroup(abandoning, 4, "byzantine")
+    const nodes = new SteppedGroup(abandoning, 4, "byzantine")
     for (const id of [1, 2]) nodes.call(id, broadcast({ deadlineMs: 100 }))
     nodes.call(3, broadcast())
     nodes.atMs += 60
@@ -64,7 +60,7 @@ describe("on_cancel", () => {
   })
 
   it("ABANDON: a completed call keeps its reply after a cancellation or its deadline", () => {
-    const nodes = new EngineGroup(abandoning, 1, "byzantine")
+    const nodes = new SteppedGroup(abandoning, 1, "byzantine")
     nodes.call(1, broadcast({ deadlineMs: 10 }))
     nodes.input(1, cancel)
     nodes.atMs += 60

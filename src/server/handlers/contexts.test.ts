@@ -2,12 +2,12 @@
 import { describe, expect, it } from "vitest"
 import { getLogEntries } from "../../../test/support/stepped/engineHelpers.ts"
 import {
-  EngineGroup,
   jsonCodec,
   type Methods,
   makeProtocol,
   makeRequest
 } from "../../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../../test/support/stepped/steppedGroup.ts"
 
 const methods: Methods = {
   ask: ["multiparty", ({ message, ...rest }) => rest.forward.each(message)],
@@ -35,7 +35,7 @@ const methods: Methods = {
 
 describe("rest destructuring of a handler context", () => {
   it("preserves the properties of call, phase and hook contexts", () => {
-    const nodes = new EngineGroup(
+    const nodes = new SteppedGroup(
       makeProtocol("parts", methods, {
         state: () => ({ count: 0 }),
         record: jsonCodec,
@@ -82,11 +82,11 @@ describe("forwarding one message to members individually", () => {
     evolve: () => {},
     lanes: { slots: { window: 4 } }
   })
-  const seen = (nodes: EngineGroup, id: number) =>
+  const seen = (nodes: SteppedGroup, id: number) =>
     getLogEntries(nodes, id, "stored").map(({ body }) => jsonCodec.decode(body))
 
   it("delivers the message to each member once", () => {
-    const nodes = new EngineGroup(spec, 3, "crash")
+    const nodes = new SteppedGroup(spec, 3, "crash")
     nodes.call(1, makeRequest("each", "ask", { text: "a" }))
     nodes.settle()
     for (const id of nodes.ids) expect(seen(nodes, id)).toEqual([{ author: 1, text: "a" }])
@@ -97,7 +97,7 @@ describe("forwarding one message to members individually", () => {
       ask: ["multiparty", ({ forward }) => ["a", "b"].map((text) => forward.echo({ text }))],
       echo: ["phase", ({ message, reply }) => reply(message)]
     })
-    const nodes = new EngineGroup(two, 1, "crash")
+    const nodes = new SteppedGroup(two, 1, "crash")
     nodes.call(1, makeRequest("two", "ask", {}))
     expect(nodes.replies[0]!.reply.detail).toBe(
       "two/ask forwarded two different values to echo in the same round"
@@ -105,7 +105,7 @@ describe("forwarding one message to members individually", () => {
   })
 
   it("adds recipients after a restart but never sends a different value", () => {
-    const nodes = new EngineGroup(spec, 3, "crash")
+    const nodes = new SteppedGroup(spec, 3, "crash")
     for (const [i, message] of [{ to: [2] }, { to: [2, 3] }, { text: "b" }].entries()) {
       nodes.call(1, makeRequest("each", "ask", { text: "a", ...message }, { index: i + 1 }))
       nodes.boot(1)

@@ -15,7 +15,8 @@ import { getMethodId } from "../../../src/wire/messages/message.ts"
 import { makeProofProtocol } from "../../support/protocols/signedProtocol.ts"
 import { scaleSeeds } from "../../support/seeds.ts"
 import { echo, getLogEntries, receive } from "../../support/stepped/engineHelpers.ts"
-import { bracha, EngineGroup, makeRequest } from "../../support/stepped/jsonProtocol.ts"
+import { bracha, makeRequest } from "../../support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../support/stepped/steppedGroup.ts"
 import { wrapStep } from "../mutations.ts"
 
 const SEEDS = scaleSeeds(5)
@@ -111,7 +112,7 @@ describe("P2: authenticated senders", () => {
   })
 
   it("drops a message that claims another author, in an unsigned phase", () => {
-    const nodes = new EngineGroup(bracha, 4, "byzantine")
+    const nodes = new SteppedGroup(bracha, 4, "byzantine")
     nodes.call(1, makeRequest("rb", "broadcast", { text: "a" }))
     // Node 1 would send a ready after three echoes, so the forged echoes must not count.
     for (const author of [2, 3, 4]) receive(nodes, 1, 2, echo(author, { author, round: 0 }))

@@ -56,7 +56,7 @@ describe("P4: no equivocation", () => {
       for (let writes = 0; writes <= disk.length; writes++) {
         const group = new SteppedGroup(makeCounter(4), 3, "crash")
         group.restart(id, disk.slice(0, writes))
-        group.back(id)
+        group.reconnect(id)
         group.call(id, "add", { by: 9 }, { client: 2 })
         group.pass()
         checkValues(group, id)
@@ -71,7 +71,7 @@ describe("P4: no equivocation", () => {
     group.pass(({ to }) => to !== 4)
     const before = group.sent(1)
     group.restart(1)
-    group.back(1)
+    group.reconnect(1)
     const again: Array<unknown> = []
     group.pass(({ from, to, ...sent }) => {
       if (from === 1 && to === 4 && sent.phase !== undefined) again.push(sent)

@@ -77,13 +77,13 @@ describe("P5: a dropped message is retransmitted", () => {
 
   it("when every quota is full of votes for calls that reached only their author", () => {
     const group = new SteppedGroup(bracha, 4, "byzantine", tight)
-    group.away(4)
+    group.isolate(4)
     for (const id of [1, 2, 3]) group.call(id, "broadcast", text)
     group.pass()
     // Each of these calls reaches one node and never finishes. Node 4 keeps their newest votes.
     for (const id of [1, 2, 3])
       for (let i = 0; i < 8; i++) group.call(id, "broadcast", text, { client: 10 * id + i })
-    group.back(4)
+    group.reconnect(4)
     group.pass()
     expect(group.counts(4)["early_dropped"]).toBeGreaterThan(0)
     expect(group.ended(4)).toEqual([1])
@@ -91,13 +91,13 @@ describe("P5: a dropped message is retransmitted", () => {
 
   it("when the receiver has missed more calls than peerUnfinishedMax", () => {
     const group = new SteppedGroup(bracha, 4, "byzantine", { peerUnfinishedMax: 3 })
-    group.away(4)
+    group.isolate(4)
     for (let index = 1; index <= 9; index++) {
       for (const id of [1, 2, 3]) group.call(id, "broadcast", text, { index })
       group.pass()
     }
     // Node 4 can track only three unfinished messages per peer.
-    group.back(4)
+    group.reconnect(4)
     for (let times = 0; times < 9; times++) group.pass()
     expect(group.ended(4)).toEqual([1, 2, 3, 4, 5, 6, 7, 8, 9])
     for (const id of [1, 2, 3]) expect(group.sizes(id)["sent"]).toBe(0)
@@ -108,9 +108,9 @@ describe("P5: reconnection", () => {
   it("retransmits lost messages over the next link", () => {
     const group = new SteppedGroup(bracha, 4, "byzantine")
     group.callAll("broadcast", text)
-    group.away(4)
+    group.isolate(4)
     group.pass()
-    group.back(4)
+    group.reconnect(4)
     group.pass()
     expect(group.ended(4)).toEqual([1])
   })
@@ -125,9 +125,9 @@ describe("P5: reconnection", () => {
       let passed = 0
       group.pass(({ from, to }) => (from !== 1 && to !== 1) || passed++ < at)
       if (restarts) group.restart(1)
-      else group.away(1)
+      else group.isolate(1)
       group.pass()
-      group.back(1)
+      group.reconnect(1)
       group.pass()
       expect(group.ids.map((id) => group.ended(id))).toEqual([[1], [1], [1], [1]])
     }

@@ -56,8 +56,8 @@ describe("P6: FIFO order", () => {
         const node = 1 + random.below(4)
         order.cut(node)
         if (random.chance(300)) group.restart(node)
-        else group.away(node)
-        group.back(node)
+        else group.isolate(node)
+        group.reconnect(node)
       }
       pass(1000)
       pass(1000)

@@ -25,7 +25,7 @@ const everywhere = (group: SteppedGroup, ...clients: ReadonlyArray<number>): voi
 const retry = (group: SteppedGroup, ...clients: ReadonlyArray<number>): ReadonlyArray<string> => {
   group.forgetAnswers()
   for (const n of clients) group.call(1, "broadcast", text, firstCallOf(n))
-  return group.told.map(({ code }) => code ?? "answer")
+  return group.clientReplies.map(({ code }) => code ?? "answer")
 }
 
 describe("P7: session eviction", () => {
@@ -33,9 +33,9 @@ describe("P7: session eviction", () => {
     const group = tight()
     everywhere(group, 2, 1, 3)
     expect(retry(group, 1)).toEqual(["session_expired"])
-    expect(group.told[0]).toMatchObject({ expiryWatermarkMs: 1_000 })
+    expect(group.clientReplies[0]).toMatchObject({ expiryWatermarkMs: 1_000 })
     group.call(1, "broadcast", text, { ...firstCallOf(1), index: 2 })
-    expect(group.told.at(-1)).toMatchObject({ code: "session_expired" })
+    expect(group.clientReplies.at(-1)).toMatchObject({ code: "session_expired" })
     expect(retry(group, 2)).toEqual(["answer"])
     expect(group.sizes(1)["sessions"]).toBe(2)
   })
@@ -63,7 +63,7 @@ describe("P7: session eviction", () => {
     const group = tight()
     everywhere(group, 11, 12)
     expect(retry(group, 13)).toEqual(["resource_exhausted"])
-    expect(group.told[0]!.detail).toBe(
+    expect(group.clientReplies[0]!.detail).toBe(
       "too many sessions (limit: 2), and none is old enough to evict"
     )
     group.atMs = 21_000
@@ -74,7 +74,7 @@ describe("P7: session eviction", () => {
     const group = tight()
     for (const n of [1, 2, 3]) group.call(1, "broadcast", text, firstCallOf(n))
     const failed = { from: 1, index: 1, code: "session_expired", expiryWatermarkMs: 1_000 }
-    expect(group.told).toEqual([failed])
+    expect(group.clientReplies).toEqual([failed])
     expect(group.counts(1)).toMatchObject({ instance_evicted: 1 })
   })
 
@@ -83,10 +83,10 @@ describe("P7: session eviction", () => {
     const group = tight({}, asks)
     for (const n of [1, 2, 3]) group.call(1, "ask", {}, firstCallOf(n))
     // After `session_expired`, the client would retry the call in a new session.
-    expect(group.told).toMatchObject([{ code: "outcome_unknown" }])
+    expect(group.clientReplies).toMatchObject([{ code: "outcome_unknown" }])
     expect(group.sizes(1)).toMatchObject({ effects: 2 })
     group.call(1, "ask", {}, firstCallOf(1))
-    expect(group.told.at(-1)).toMatchObject({ code: "session_expired" })
+    expect(group.clientReplies.at(-1)).toMatchObject({ code: "session_expired" })
   })
 
   it("treats evicted calls as finished, so that authors delete their messages", () => {
@@ -120,7 +120,7 @@ describe("P7: duplicates, retries and restarts", () => {
     const group = new SteppedGroup(bracha, 4, "byzantine")
     everywhere(group, 1)
     for (const id of group.ids) group.restart(id)
-    for (const id of group.ids) group.back(id)
+    for (const id of group.ids) group.reconnect(id)
     everywhere(group, 1, 1)
     expect(new Set(group.answers().map((answer) => answer.slice(3)))).toEqual(
       new Set(['{"text":"a"}'])

@@ -30,7 +30,11 @@ describe("P10: a node", () => {
       group.call(1, "ask", {}, { index })
     }
     expect(group.sizes(1)).toMatchObject({ effects: 0, running: 0 })
-    expect(group.told.map(({ code }) => code)).toEqual(["canceled", "canceled", "canceled"])
+    expect(group.clientReplies.map(({ code }) => code)).toEqual([
+      "canceled",
+      "canceled",
+      "canceled"
+    ])
   })
 
   it("interrupts the Effect of a call at its deadline", () => {
@@ -48,7 +52,7 @@ describe("P10: a node", () => {
     group.callAll("broadcast", { text: "a" })
     for (const id of group.ids) group.cancel(id)
     group.pass()
-    expect(group.told).toEqual([])
+    expect(group.clientReplies).toEqual([])
     for (const id of group.ids) {
       expect(group.ended(id)).toEqual([1])
       expect(group.sizes(id)).toMatchObject({ instances: 0, replies: 1, sent: 0 })

@@ -61,9 +61,9 @@ describe("P12: contained failures", () => {
       group.callAll("broadcast", bad)
       group.callAll("broadcast", good, { index: 2 })
       group.pass()
-      const codes = group.told.map(({ index, code = "answer" }) => `${index} ${code}`)
+      const codes = group.clientReplies.map(({ index, code = "answer" }) => `${index} ${code}`)
       expect([...new Set(codes)].sort()).toEqual(["1 handler_threw", "2 answer"])
-      const { detail } = group.told.find(({ code }) => code === "handler_threw")!
+      const { detail } = group.clientReplies.find(({ code }) => code === "handler_threw")!
       expect(detail).toMatch(/^rb\/(broadcast|echo|ready) /)
       expect(group.hasHalted).toBe(false)
     }
@@ -73,7 +73,7 @@ describe("P12: contained failures", () => {
     const group = new SteppedGroup(throwing("quorum", Object.create(null)), 3, "crash")
     group.callAll("broadcast", bad)
     group.pass()
-    expect(new Set(group.told.map(({ code }) => code))).toEqual(new Set(["handler_threw"]))
+    expect(new Set(group.clientReplies.map(({ code }) => code))).toEqual(new Set(["handler_threw"]))
   })
 
   it("discards only the affected vote if agreeOn throws", () => {
@@ -91,7 +91,7 @@ describe("P12: contained failures", () => {
     group.pass()
     const [sent, written] = [group.sent(1), group.disk(1).length]
     group.restart(1)
-    group.back(1)
+    group.reconnect(1)
     group.forgetAnswers()
     group.call(1, "broadcast", bad)
     group.pass()
@@ -123,7 +123,7 @@ describe("P12: contained failures", () => {
     const group = new SteppedGroup(throwing("each"), 4, "byzantine")
     group.callAll("broadcast", bad)
     group.pass()
-    expect(new Set(group.told.map(({ code }) => code))).toEqual(new Set(["handler_threw"]))
+    expect(new Set(group.clientReplies.map(({ code }) => code))).toEqual(new Set(["handler_threw"]))
   })
 
   it.each(["crash", "byzantine"] as const)(

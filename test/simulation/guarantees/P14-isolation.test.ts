@@ -26,7 +26,7 @@ describe("P14: isolation", () => {
     const free = messages(new SteppedGroup(bracha, 4, "byzantine", tight), 300, undefined)
     const group = new SteppedGroup(bracha, 4, "byzantine", tight)
     expect(messages(group, 300, 4)).toBeLessThanOrEqual(2 * free)
-    for (const id of [1, 2, 3]) expect(group.bytesOnWay(id, 4)).toBeLessThanOrEqual(4_096)
+    for (const id of [1, 2, 3]) expect(group.bytesInFlight(id, 4)).toBeLessThanOrEqual(4_096)
   })
 
   it("lets a stuck peer catch up within the in-flight limit once it recovers", () => {
@@ -46,7 +46,7 @@ describe("P14: isolation", () => {
       group.call(1, "add", { by: 1 }, { index, ackedBelow: index })
       group.pass(({ to }) => to !== 3)
     }
-    expect(group.told.filter(({ from }) => from === 1)).toHaveLength(50)
+    expect(group.clientReplies.filter(({ from }) => from === 1)).toHaveLength(50)
     for (let times = 0; times < 60; times++) group.pass()
     expect(group.sizes(3)["sent"]).toBe(0)
   })
@@ -59,6 +59,6 @@ describe("P14: isolation", () => {
     const group = new SteppedGroup(works, 3, "crash")
     group.call(1, "slow", {})
     for (let index = 2; index <= 50; index++) group.call(1, "fast", {}, { index })
-    expect(group.told.filter(({ code }) => code === undefined)).toHaveLength(49)
+    expect(group.clientReplies.filter(({ code }) => code === undefined)).toHaveLength(49)
   })
 })

@@ -7,20 +7,15 @@ import { Engine } from "../../../src/server/engine.ts"
 import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
 import { decodeMessage, encodeMessage } from "../../../src/wire/envelope.ts"
 import { getMethodId, type PeerMessage } from "../../../src/wire/messages/message.ts"
-import {
-  broadcastRequest,
-  echo,
-  getFinalIndexes,
-  makeSingleEngine
-} from "../../support/stepped/engineHelpers.ts"
+import { broadcastRequest, echo, makeSingleEngine } from "../../support/stepped/engineHelpers.ts"
 import {
   bracha,
-  EngineGroup,
   jsonCodec,
   latin1Bytes,
   makeProtocol,
   makeRequest
 } from "../../support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../support/stepped/steppedGroup.ts"
 
 const PEER: ReadonlyArray<string> = [
   "phase",
@@ -35,7 +30,7 @@ const PEER: ReadonlyArray<string> = [
 describe("P15: malformed input", () => {
   it("keeps the group working while a peer sends randomly mutated messages", () => {
     const random = new Prng(15)
-    const nodes = new EngineGroup(bracha, 4, "byzantine")
+    const nodes = new SteppedGroup(bracha, 4, "byzantine")
     nodes.settle()
     let received = 0
     for (let i = 0; i < 20_000; i++) {
@@ -53,12 +48,12 @@ describe("P15: malformed input", () => {
     expect(received).toBeGreaterThan(1_000)
     for (const id of [1, 3, 4]) nodes.call(id, broadcastRequest(3))
     for (let i = 0; i < 3; i++) nodes.settle()
-    expect(getFinalIndexes(nodes, 3)).toEqual([3])
-    expect(getFinalIndexes(nodes, 4)).toEqual([3])
+    expect(nodes.ended(3)).toEqual([3])
+    expect(nodes.ended(4)).toEqual([3])
   })
 
   it("drops only the message if a codec or agreeOn throws, or its index does not match", () => {
-    const nodes = new EngineGroup(
+    const nodes = new SteppedGroup(
       makeProtocol(
         "rb",
         {
@@ -105,7 +100,7 @@ describe("P15: malformed input", () => {
         throw new Error("no")
       }
     }
-    const nodes = new EngineGroup(bracha, 4, "byzantine")
+    const nodes = new SteppedGroup(bracha, 4, "byzantine")
     nodes.call(1, broadcastRequest(1))
     const record = nodes.logs.get(1)![0]!
     const torn = {

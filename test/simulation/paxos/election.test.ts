@@ -35,13 +35,13 @@ it("Paxos fails over less than a second after the leader crashes", () => {
   for (const dead of [1, 2]) {
     group.put(1)
     expect(getLeader(group, 3)).toBe(dead)
-    group.away(dead)
+    group.isolate(dead)
     group.later(900)
     const before = group.applied(3)
     group.put(1)
     expect(getLeader(group, 3)).not.toBe(dead)
     expect(group.applied(3)).toBeGreaterThan(before)
-    group.back(dead)
+    group.reconnect(dead)
     group.later(ELECTION_TIMEOUT_MS)
   }
 })
@@ -56,7 +56,7 @@ describe("the first candidate replaces a failed leader within a second", () => {
     return group
   }
   const expectFailover = (group: PaxosGroup): void => {
-    group.away(2)
+    group.isolate(2)
     group.put(1, [1, 3])
     const { length } = group.replies
     group.later(900)
@@ -87,7 +87,7 @@ describe("the first candidate replaces a failed leader within a second", () => {
     group.put(1, [1, 2])
     group.later(3_000 + ms)
     group.put(1, [1, 2])
-    group.away(2)
+    group.isolate(2)
     group.later(300)
     expectFailover(group)
   })
@@ -112,7 +112,7 @@ it("an idle Paxos group decides fewer no-ops, and wakes up for a call", () => {
   }
 
   group.later(20_000)
-  group.away(1)
+  group.isolate(1)
   const { length } = group.replies
   group.put(1, [2, 3])
   group.later(1_000)
@@ -124,9 +124,9 @@ it("a Paxos node that rejoins after a long partition does not disrupt the leader
   const group = new PaxosGroup(3)
   group.put(1)
   const ballot = group.promised(1)
-  group.away(3)
+  group.isolate(3)
   group.later(60_000)
-  group.back(3)
+  group.reconnect(3)
   group.later(2 * ELECTION_TIMEOUT_MS)
   for (const id of group.ids) expect(group.promised(id)).toBe(ballot)
   expect(group.applied(3)).toBe(group.applied(1))
@@ -169,7 +169,7 @@ it("only the Paxos leader serves local reads, and only while its lease is valid"
   const group = new PaxosGroup(3)
   group.put(1)
   expect(group.ids.map((id) => group.answersAlone(id))).toEqual([true, false, false])
-  group.away(1)
+  group.isolate(1)
   expect(group.answersAlone(1)).toBe(true)
   group.later(300)
   expect(group.answersAlone(1)).toBe(false)
@@ -178,7 +178,7 @@ it("only the Paxos leader serves local reads, and only while its lease is valid"
 it("a Paxos leadership transfer cannot depose an unreachable leader during its lease", () => {
   const group = new PaxosGroup(3)
   group.put(1)
-  group.away(1)
+  group.isolate(1)
   const before = group.applied(2)
   for (const id of [2, 3, 1, 2]) {
     group.transferLeadership(id)
@@ -193,10 +193,10 @@ it("a Paxos leadership transfer cannot depose an unreachable leader during its l
 it("a restarted Paxos node supports no candidate while the leader may hold a lease", () => {
   const group = new PaxosGroup(3)
   group.put(1)
-  group.away(3)
+  group.isolate(3)
   group.later(1_000)
   group.put(1)
-  group.away(1)
+  group.isolate(1)
   group.boot(2)
   group.link(2, 3)
   group.settle()
@@ -211,7 +211,7 @@ it("a restarted Paxos node supports no candidate while the leader may hold a lea
 /** Isolates node 1 until node 2 starts an election, and drops node 2's `prepare` messages. */
 const failElection = (group: PaxosGroup): void => {
   const ballot = group.promised(1)
-  group.away(1)
+  group.isolate(1)
   while (group.promised(2) === ballot) {
     group.atMs += 100
     group.settle((from, _, message) => from !== 2 || !isPrepare(message))
@@ -231,7 +231,7 @@ it.each([
   group.link(1, 3)
   group.lost.set(2, group.applied(1) + lacks)
   group.put(lacks)
-  group.back(2)
+  group.reconnect(2)
   expect(group.promised(1)).toBe(ballot)
   for (let fetches = 0; fetches < group.fetches.length || fetches === 0; fetches++) {
     group.later(2 * ELECTION_TIMEOUT_MS)
@@ -264,13 +264,13 @@ it("a Paxos candidate leads only once it has every proposal that a quorum accept
   const group = new PaxosGroup(3)
   group.lost.set(2, 5)
   group.put(5)
-  group.away(1)
+  group.isolate(1)
   // Node 2 receives the promises but not the proposals, as if they were above its window.
   group.transferLeadership(2)
   group.later(3 * ELECTION_TIMEOUT_MS)
   group.put(1)
-  expect(group.decided(2).size).toBeGreaterThan(5)
-  expect(group.decided(2)).toEqual(group.decided(3))
+  expect(group.decidedSlots(2).size).toBeGreaterThan(5)
+  expect(group.decidedSlots(2)).toEqual(group.decidedSlots(3))
 })
 
 it("a Paxos leader does not step down for a node that lacks compacted slots", () => {

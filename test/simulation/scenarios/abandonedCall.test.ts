@@ -116,7 +116,12 @@ describe("an abandoned call that reached only one node", () => {
     }
     group.callAll("broadcast", made(0), { client: 2 })
     group.pass()
-    expect(group.told.map(({ code }) => code)).toEqual([undefined, undefined, undefined, undefined])
+    expect(group.clientReplies.map(({ code }) => code)).toEqual([
+      undefined,
+      undefined,
+      undefined,
+      undefined
+    ])
     // The node retains its message for each abandoned call.
     group.compact(1)
     expect(group.sent(1).length).toBeGreaterThanOrEqual(400)

@@ -15,7 +15,7 @@ import {
   makeSession
 } from "../../support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../support/stepped/steppedGroup.ts"
-import { ReplicaCoreGroup } from "../../support/stepped/walGroup.ts"
+import { WalGroup } from "../../support/stepped/walGroup.ts"
 
 interface Pair {
   left: number
@@ -163,32 +163,32 @@ describe("an exception between two writes to the state", () => {
     evolve: (state: Pair, record) => void Object.assign(state, record),
     stateMachine: application(false)
   })
-  const ask = (nodes: ReplicaCoreGroup, index: number, method: string, message: object): void => {
+  const ask = (nodes: WalGroup, index: number, method: string, message: object): void => {
     nodes.call(1, makeRequest("p", method, message, { index, session: makeSession(1, 99_000) }))
     nodes.settle()
   }
   /** Returns a node with `before` padded records in its WAL, so that a checkpoint is due soon. */
-  const filled = (spec: ProtocolSpec, before: number): ReplicaCoreGroup => {
-    const nodes = new ReplicaCoreGroup(spec, 1, { limits: SMALL })
+  const filled = (spec: ProtocolSpec, before: number): WalGroup => {
+    const nodes = new WalGroup(spec, 1, { limits: SMALL })
     nodes.atMs = 100_000
     ask(nodes, 1, "entry", { to: 1 })
     for (let n = 0; n < before; n++) ask(nodes, 2 + n, "raw", { record: { pad } })
     return nodes
   }
   /** Restarts the halted node with a fixed protocol that no longer throws. */
-  const mend = (nodes: ReplicaCoreGroup): ReplicaCoreGroup => {
+  const mend = (nodes: WalGroup): WalGroup => {
     expect(nodes.halted).toHaveLength(1)
     nodes.crash(1)
     nodes.protocol = mended
-    expect(nodes.boot(1)).toBeUndefined()
+    expect(nodes.open(1)).toBeUndefined()
     expect(nodes.halted).toHaveLength(1)
     return nodes
   }
-  const stateOf = (nodes: ReplicaCoreGroup, kind: "state" | "installed"): any =>
-    decodeEntries(nodes.core(1).engine.checkpoint(), kind)
+  const stateOf = (nodes: WalGroup, kind: "state" | "installed"): any =>
+    decodeEntries(nodes.cores.get(1)!.engine.checkpoint(), kind)
 
   it("halts the node with a reason, and stops all replies, if evolve throws", () => {
-    const nodes = new ReplicaCoreGroup(pairs(), 1)
+    const nodes = new WalGroup(pairs(), 1)
     nodes.atMs = 100_000
     ask(nodes, 1, "entry", { to: 1 })
     ask(nodes, 2, "raw", { record: { left: 2, right: 2, bad: true } })
@@ -197,7 +197,7 @@ describe("an exception between two writes to the state", () => {
     expect(nodes.answers()).toEqual([])
     // The record is durable, so a restart throws again.
     nodes.crash(1)
-    nodes.boot(1)
+    nodes.open(1)
     expect(nodes.halted).toHaveLength(2)
   })
 

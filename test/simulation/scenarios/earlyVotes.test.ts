@@ -49,7 +49,7 @@ describe("early ready votes", () => {
     expect(group.sizes(NODE)).toMatchObject({ earlyVotes: 0 })
     // A restart counts the votes again, but does not produce a second ready.
     group.restart(NODE)
-    group.back(NODE)
+    group.reconnect(NODE)
     group.pass()
     expect(did(group, NODE)).toEqual(all)
   })

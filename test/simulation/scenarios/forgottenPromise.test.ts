@@ -12,7 +12,7 @@ const secondSlot = (spec: ProtocolSpec): ReadonlyArray<string> => {
   const group = new SteppedGroup(spec, 3, "crash")
   group.later(500)
   // Node 1 leads, with a no-op in slot 1. It is partitioned, and proposes a call for slot 2.
-  group.away(1)
+  group.isolate(1)
   group.call(1, "add", { amount: 1 })
   group.pass()
   // Node 3 promises node 2's ballot and restarts. Node 2 proposes a no-op for slot 2.

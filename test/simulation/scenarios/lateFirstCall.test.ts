@@ -39,7 +39,7 @@ describe("a node that learns of an acknowledged call late", () => {
   it("delivers it after a restart", () => {
     const group = late(1)
     group.restart(LATE)
-    group.back(LATE)
+    group.reconnect(LATE)
     group.pass()
     expect(group.ended(LATE)).toEqual([1, 2])
   })
@@ -50,7 +50,7 @@ describe("a node that learns of an acknowledged call late", () => {
     group.pass(({ from, to }) => to !== LATE || from === 1)
     group.compact(LATE)
     group.restart(LATE)
-    group.back(LATE)
+    group.reconnect(LATE)
     group.pass()
     expect(group.ended(LATE)).toEqual([1, 2])
   })

@@ -26,7 +26,7 @@ const secondEntry = (spec: ProtocolSpec): ReadonlyArray<string> => {
     return one.from === 1 && (term < 3 || (one.to === 3 && entry.index < 3))
   })
   // Node 2 leads term 4. Node 3 votes for it, because node 2's last entry has a later term.
-  group.away(1)
+  group.isolate(1)
   group.later(500)
   return group.ids.flatMap((id) =>
     group

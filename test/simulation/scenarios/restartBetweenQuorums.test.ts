@@ -4,9 +4,10 @@
  * vote for "b". No node may deliver "b".
  */
 import { describe, expect, it } from "vitest"
+import { decodeLane } from "../../../src/wire/messages/laneKey.ts"
 import { getMethodId, type PeerMessage } from "../../../src/wire/messages/message.ts"
 import { bracha, jsonCodec, makeRequest, makeSession } from "../../support/stepped/jsonProtocol.ts"
-import { ReplicaCoreGroup } from "../../support/stepped/walGroup.ts"
+import { WalGroup } from "../../support/stepped/walGroup.ts"
 import { SteppedDisk } from "../../support/storage/wal.ts"
 
 const FAULTY = 4
@@ -14,9 +15,7 @@ const OPENED_MS = 99_000
 const broadcast = (text: string) =>
   makeRequest("rb", "broadcast", { text }, { session: makeSession(1, OPENED_MS) })
 
-class Attack extends ReplicaCoreGroup {
-  private sentCount = 0
-
+class Attack extends WalGroup {
   constructor(durable: boolean) {
     super(bracha, 4, { faulty: [FAULTY], durable })
     for (const id of [1, 2, 3]) this.cut(id, FAULTY)
@@ -27,16 +26,7 @@ class Attack extends ReplicaCoreGroup {
   vote(phase: "echo" | "ready", text: string, ...to: ReadonlyArray<number>): void {
     for (const id of to) {
       this.link(id, FAULTY)
-      this.sendAs(FAULTY, id, {
-        kind: "phase",
-        sequence: ++this.sentCount,
-        lane: makeSession(1, OPENED_MS),
-        index: 1,
-        method: getMethodId(`rb/${phase}`),
-        round: 0,
-        ackedBelow: 1,
-        body: jsonCodec.encode({ text })
-      })
+      this.send(FAULTY, id, phase, { text }, { openedMs: OPENED_MS })
     }
   }
 
@@ -50,12 +40,12 @@ class Attack extends ReplicaCoreGroup {
     // Node 1 will crash before it receives node 2's ready.
     this.settle((from, to, m) => from !== 3 && to !== 3 && !(to === 1 && ready(m)))
     expect(this.answers()).toEqual(['2: {"text":"a"}'])
-    expect(this.sent(1)).toEqual(["echo a", "ready a"])
+    expect(this.votes(1)).toEqual(["echo a", "ready a"])
   }
 
   /** Returns the phase messages in a node's WAL. */
-  sent(id: number): ReadonlyArray<string> {
-    const { entries } = this.core(id).engine.checkpoint()
+  votes(id: number): ReadonlyArray<string> {
+    const { entries } = this.cores.get(id)!.engine.checkpoint()
     return entries.flatMap((e) => {
       if (e.kind !== "phase") return []
       const phase = ["echo", "ready"].find((name) => e.method === getMethodId(`rb/${name}`))
@@ -65,23 +55,26 @@ class Attack extends ReplicaCoreGroup {
 
   /** Node 3, the client and the Byzantine node try to form a quorum for "b". */
   second(): void {
-    if (this.alive(1)) {
+    if (this.cores.has(1)) {
       this.link(1, 3)
       this.call(1, broadcast("b"))
     }
     for (const phase of ["echo", "ready"] as const) {
-      this.vote(phase, "b", ...[1, 3].filter((id) => this.alive(id)))
+      this.vote(phase, "b", ...[1, 3].filter((id) => this.cores.has(id)))
       this.settle((from, to) => from !== 2 && to !== 2)
     }
     // Finally, deliver every message to every node.
     this.cut(2, 3)
     this.link(2, 3)
-    if (this.alive(1)) this.link(1, 2)
+    if (this.cores.has(1)) this.link(1, 2)
     this.settle()
   }
 
+  /** The successful replies, in the order in which they were sent. */
   get delivered(): ReadonlyArray<string> {
-    return this.answers().filter((answer) => answer.endsWith("}"))
+    return this.replies.flatMap(({ from, reply }) =>
+      reply.code === undefined ? [`${from}: ${decodeLane(reply.body)}`] : []
+    )
   }
 }
 
@@ -90,10 +83,10 @@ describe("a node that restarts between two conflicting quorums", () => {
     const group = new Attack(true)
     group.first()
     group.crash(1)
-    expect(group.boot(1)).toBeUndefined()
+    expect(group.open(1)).toBeUndefined()
     group.second()
     expect(group.delivered).toEqual([2, 3, 1].map((id) => `${id}: {"text":"a"}`))
-    expect(group.sent(1)).toEqual(["echo a", "ready a"])
+    expect(group.votes(1)).toEqual(["echo a", "ready a"])
   })
 
   it("does not start if its disk is empty", () => {
@@ -101,7 +94,7 @@ describe("a node that restarts between two conflicting quorums", () => {
     group.first()
     group.crash(1)
     group.disks.set(1, new SteppedDisk())
-    expect(group.boot(1)?.reason).toBe("data directory is empty or missing")
+    expect(group.open(1)?.reason).toBe("data directory is empty or missing")
     group.second()
     expect(group.delivered).toEqual(['2: {"text":"a"}'])
   })
@@ -111,7 +104,7 @@ describe("a node that restarts between two conflicting quorums", () => {
     group.first()
     group.crash(1)
     group.disks.set(1, new SteppedDisk())
-    expect(group.boot(1, true)).toBeUndefined()
+    expect(group.open(1, true)).toBeUndefined()
     group.second()
     expect(group.delivered).toEqual(['2: {"text":"a"}'])
     expect(new Set(group.refused)).toEqual(
@@ -123,10 +116,10 @@ describe("a node that restarts between two conflicting quorums", () => {
     const group = new Attack(false)
     group.first()
     group.crash(1)
-    group.boot(1)
+    group.open(1)
     group.second()
     expect(group.delivered).toEqual(['2: {"text":"a"}'])
-    expect(group.sent(1)).toEqual([])
+    expect(group.votes(1)).toEqual([])
     expect(group.answers()).toContain("1: session_expired")
   })
 })

@@ -9,12 +9,13 @@ import {
   type PhaseMessage
 } from "../../../src/wire/messages/message.ts"
 import { type Accepted, ballots } from "../../support/protocols/ballots.ts"
-import { EngineGroup, makeRequest } from "../../support/stepped/jsonProtocol.ts"
+import { makeRequest } from "../../support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../support/stepped/steppedGroup.ts"
 
 const is = (message: PeerMessage, phase: string): message is PhaseMessage =>
   message.kind === "phase" && message.method === getMethodId(`bal/${phase}`)
 
-class Group extends EngineGroup {
+class Group extends SteppedGroup {
   /** Selects the messages to drop. */
   lost = (_to: number, _message: PeerMessage): boolean => false
   private calls = 0
@@ -22,7 +23,7 @@ class Group extends EngineGroup {
   constructor() {
     super(ballots, 3, "crash")
   }
-  override input(id: number, input: Parameters<EngineGroup["input"]>[1]): void {
+  override input(id: number, input: Parameters<SteppedGroup["input"]>[1]): void {
     if (input.kind === "message" && this.lost(id, input.message)) return
     super.input(id, input)
   }
@@ -32,16 +33,9 @@ class Group extends EngineGroup {
   put(id: number, ballot: number, slot: number, value: string): void {
     this.call(id, makeRequest("bal", "put", { ballot, slot, value }, { index: ++this.calls }))
   }
-  told(id: number): void {
+  reportLagging(id: number): void {
     runLaneHook(this.engines.get(id)!.state, "onLagging", "slots", { own: 1 })
     this.input(id, { kind: "turnEnd" })
-  }
-  /** Disconnects a node from all other nodes. `join` reconnects it. */
-  part(id: number): void {
-    for (const other of this.ids) if (other !== id) this.cut(id, other)
-  }
-  join(id: number): void {
-    for (const other of this.ids) if (other !== id) this.link(id, other)
   }
   /** Returns the applied log and the accepted slots from a new checkpoint of the node. */
   kept(id: number): { readonly log: ReadonlyArray<string>; readonly slots: ReadonlyArray<number> } {
@@ -53,7 +47,7 @@ class Group extends EngineGroup {
   }
   /** A crash loses everything that is not durable, and all messages in flight. */
   crash(id: number, recordsLost = 0): void {
-    this.part(id)
+    this.isolate(id)
     const log = this.logs.get(id)!
     this.logs.set(id, log.slice(0, log.length - recordsLost))
     this.boot(id)
@@ -73,7 +67,7 @@ const laggard = (): Group => {
   group.put(1, 1, 1, "a")
   group.put(1, 1, 2, "b")
   group.settle()
-  group.part(3)
+  group.isolate(3)
   group.put(1, 1, 3, "c")
   group.put(1, 1, 4, "d")
   group.settle()
@@ -83,10 +77,10 @@ const laggard = (): Group => {
 describe("a lagging node with accepted values", () => {
   it("keeps those values until the fetched snapshot is durable", () => {
     const group = laggard()
-    group.told(3)
+    group.reportLagging(3)
     expect(group.kept(3).slots).toEqual([1, 2])
     // Before a snapshot arrives, node 1 leaves and node 2, which accepted neither value, leads.
-    group.part(1)
+    group.isolate(1)
     group.crash(2)
     expect(group.kept(2)).toEqual({ log: ["a", "b", "c", "d"], slots: [3, 4] })
     group.lost = (to, message) => to === 3 && is(message, "state")
@@ -99,8 +93,8 @@ describe("a lagging node with accepted values", () => {
 
   it("recovers its old state if it crashes before the snapshot is durable", () => {
     const group = laggard()
-    group.join(3)
-    group.told(3)
+    group.reconnect(3)
+    group.reportLagging(3)
     const before = group.logs.get(3)!.length
     group.settle()
     const installing = group.logs
@@ -114,7 +108,7 @@ describe("a lagging node with accepted values", () => {
 
     group.crash(3, group.logs.get(3)!.length - installing)
     expect(group.kept(3)).toEqual({ log: [], slots: [1, 2, 3, 4] })
-    group.join(3)
+    group.reconnect(3)
     group.settle()
     expect(group.kept(3)).toMatchObject({ log: ["a", "b", "c", "d"], slots: [] })
   })
@@ -123,7 +117,7 @@ describe("a lagging node with accepted values", () => {
 describe("an executed operation", () => {
   it("survives a view change after the nodes that executed it restarted", () => {
     const group = new Group()
-    group.part(3)
+    group.isolate(3)
     group.lead(1, 1)
     group.settle()
     group.put(1, 1, 1, "a")
@@ -133,7 +127,7 @@ describe("an executed operation", () => {
     for (const id of [1, 2]) expect(group.kept(id).log).toEqual(["a"])
 
     // Node 1 stays partitioned. Node 3, which has no state, takes over and proposes a value.
-    group.part(1)
+    group.isolate(1)
     group.link(2, 3)
     group.lead(3, 7)
     group.settle()
@@ -141,7 +135,7 @@ describe("an executed operation", () => {
     group.put(3, 7, 2, "b")
     group.settle()
     for (const id of [2, 3]) expect(group.kept(id).log).toEqual(["a", "b"])
-    group.join(1)
+    group.reconnect(1)
     group.settle()
     expect(group.kept(1).log).toEqual(["a", "b"])
   })

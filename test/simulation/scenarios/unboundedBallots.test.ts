@@ -61,7 +61,7 @@ const parted = (climbs: number): Group => {
   const group = new Group()
   group.ask(1, "lead", { ballot: 1 })
   group.pass()
-  group.away(LONE)
+  group.isolate(LONE)
   group.ask(LONE, "lead", { climb: true })
   group.turns(LONE, climbs)
   for (const [i, value] of ["a", "b"].entries())
@@ -86,7 +86,7 @@ describe("a partitioned node that keeps raising its ballot", () => {
 
   it("leads after the partition heals, and preserves the values chosen without it", () => {
     const group = parted(HEARD)
-    group.back(LONE)
+    group.reconnect(LONE)
     group.pass()
     for (const id of group.ids) expect(group.promised(id)).toBe(HEARD + 1)
     for (const id of group.ids) expect(group.application(id)).toEqual(["a", "b"])
@@ -103,7 +103,7 @@ describe("a partitioned node that keeps raising its ballot", () => {
     const climbed = group.prepares(LONE)
     expect(climbed).toEqual([...climbed].sort((a, b) => a - b))
     expect(new Set(climbed).size).toBe(203)
-    group.back(LONE)
+    group.reconnect(LONE)
     group.pass()
     for (const id of group.ids) expect(group.promised(id)).toBe(204)
   })
@@ -115,7 +115,7 @@ describe("a partitioned node that keeps raising its ballot", () => {
     group.turns(LONE, 50)
     group.compact(LONE)
     group.restart(LONE)
-    group.back(LONE)
+    group.reconnect(LONE)
     group.pass()
     for (const id of [1, 2]) expect(group.reports(id)).toEqual([])
     for (const id of group.ids) expect(group.promised(id)).toBe(50)
@@ -123,7 +123,7 @@ describe("a partitioned node that keeps raising its ballot", () => {
 
   it("can be replaced by a node with a higher ballot", () => {
     const group = parted(200)
-    group.back(LONE)
+    group.reconnect(LONE)
     group.pass()
     group.ask(2, "lead", { ballot: 500 })
     group.pass()

@@ -4,7 +4,8 @@ import type {
   StateMachineSpec
 } from "../../../src/server/types/protocol.ts"
 import { Table } from "../../../src/state/Table.ts"
-import { type EngineGroup, jsonCodec, makeProtocol, makeRequest } from "../stepped/jsonProtocol.ts"
+import { jsonCodec, makeProtocol, makeRequest } from "../stepped/jsonProtocol.ts"
+import type { SteppedGroup } from "../stepped/steppedGroup.ts"
 
 /** A command that appends `value` and returns the previous value. */
 export interface Put {
@@ -65,7 +66,7 @@ export const ask = (index: number, message: object) =>
   makeRequest("ledger", "ask", message, { index: 100 + index })
 
 /** Returns the `decided` entries in a node's log. */
-export const getDecisions = (nodes: EngineGroup, id: number) =>
+export const getDecisions = (nodes: SteppedGroup, id: number) =>
   nodes.logs
     .get(id)!
     .flatMap(({ entries }) => entries)

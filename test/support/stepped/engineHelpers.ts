@@ -1,7 +1,5 @@
-/** Helpers for unit tests of the engine. */
-import { LIMITS } from "../../../src/base/limits.ts"
-import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
-import { Engine } from "../../../src/server/engine.ts"
+/** Shorthands for the engine's unit tests, which run on a `SteppedGroup`. */
+import type { Limits } from "../../../src/base/limits.ts"
 import type { Input } from "../../../src/server/types/input.ts"
 import type { Output } from "../../../src/server/types/output.ts"
 import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
@@ -12,7 +10,8 @@ import {
   type PhaseMessage,
   type Request
 } from "../../../src/wire/messages/message.ts"
-import { type EngineGroup, jsonCodec, makeRequest, makeSession } from "./jsonProtocol.ts"
+import { jsonCodec, makeRequest, makeSession } from "./jsonProtocol.ts"
+import { SteppedGroup } from "./steppedGroup.ts"
 
 /** Returns a request to broadcast `m<index>`. */
 export const broadcastRequest = (index: number, more: Partial<Request> = {}): Request =>
@@ -31,36 +30,28 @@ export const echo = (sequence: number, more: Partial<PhaseMessage> = {}): PhaseM
   ...more
 })
 
-export const receive = (nodes: EngineGroup, to: number, from: number, message: PeerMessage): void =>
-  nodes.input(to, { kind: "message", from, message })
+export const receive = (
+  nodes: SteppedGroup,
+  to: number,
+  from: number,
+  message: PeerMessage
+): void => nodes.input(to, { kind: "message", from, message })
 
 /** Returns a node's WAL entries of one kind, oldest first. */
 export const getLogEntries = <K extends WalEntry["kind"]>(
-  nodes: EngineGroup,
+  nodes: SteppedGroup,
   id: number,
   kind: K
 ): ReadonlyArray<Extract<WalEntry, { kind: K }>> =>
-  nodes.logs
-    .get(id)!
-    .flatMap((record) => record.entries)
+  nodes
+    .logEntries(id)
     .filter((entry): entry is Extract<WalEntry, { kind: K }> => entry.kind === kind)
 
-/** Returns the sorted indexes of the calls for which node `id` has logged a final reply. */
-export const getFinalIndexes = (nodes: EngineGroup, id: number): ReadonlyArray<number> =>
-  getLogEntries(nodes, id, "final")
-    .map(({ index }) => index)
-    .sort((a, b) => a - b)
-
-/** Creates a single engine that treats a handler result of the form `{ effect }` as an Effect. */
-export const makeSingleEngine = (protocol: ProtocolSpec, limits: Partial<typeof LIMITS> = {}) => {
-  const engine = new Engine({
-    self: 1,
-    system: makeQuorumSystem([1, 2, 3], "crash"),
-    protocols: [protocol],
-    limits: { ...LIMITS, ...limits },
-    isEffect: (value: any) => value?.effect !== undefined
-  })
-  engine.step({ kind: "started", atMs: 2_000, expiryWatermarkMs: 0 })
+/** Boots only node 1 of three, and returns functions that step its engine directly. */
+export const makeSingleEngine = (protocol: ProtocolSpec, limits: Partial<Limits> = {}) => {
+  const group = new SteppedGroup(protocol, 3, "crash", limits, { start: false })
+  group.boot(1)
+  const engine = group.engines.get(1)!
   const step = (input: any): ReadonlyArray<Output> =>
     engine.step({ atMs: 2_000, ...input } as Input)
   const codes = (input: any) =>

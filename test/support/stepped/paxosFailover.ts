@@ -21,11 +21,11 @@ export const findViolation = (seed: number, spec?: ProtocolSpec): string | undef
     const [late, follower] = others as [number, number]
     // Make one node miss commands, through either a long outage or lost messages.
     if (random.chance(500)) {
-      group.away(late)
+      group.isolate(late)
       group.later(1_000)
     } else group.lost.set(late, group.applied(late) + random.below(4))
     group.put(1 + random.below(3))
-    if (random.chance(700)) group.away(leader)
+    if (random.chance(700)) group.isolate(leader)
     group.link(late, follower)
     group.lost.clear()
     for (let left = ACTIONS; left > 0; left--) {
@@ -33,7 +33,7 @@ export const findViolation = (seed: number, spec?: ProtocolSpec): string | undef
       const dice = random.below(4)
       if (dice === 0) group.transferLeadership(id)
       else if (dice === 1) group.put(1, others)
-      else if (dice === 2) group.pass(random.below(30))
+      else if (dice === 2) group.advance(random.below(30))
       else {
         group.cut(late, follower)
         group.boot(id)
@@ -43,7 +43,7 @@ export const findViolation = (seed: number, spec?: ProtocolSpec): string | undef
       const isStale = others.some((other) => group.applied(other) > group.applied(leader))
       if (isStale && group.answersAlone(leader)) return "a leader answers a stale read"
     }
-    for (const id of group.ids) group.back(id)
+    for (const id of group.ids) group.reconnect(id)
     group.later(random.below(2) * 1_500)
     group.outputs.length = 0
   }
@@ -53,7 +53,7 @@ export const findViolation = (seed: number, spec?: ProtocolSpec): string | undef
 const findConflict = (group: PaxosGroup): string | undefined => {
   const slots = new Map<number, string>()
   for (const id of group.ids) {
-    for (const [slot, items] of group.decided(id)) {
+    for (const [slot, items] of group.decidedSlots(id)) {
       const text = JSON.stringify(items)
       if ((slots.get(slot) ?? text) !== text)
         return `conflicting commands were decided in slot ${slot}`

@@ -1,9 +1,10 @@
-/** Runs the key-value store's Multi-Paxos engines with time and links under test control. */
+/** A `SteppedGroup` that runs the key-value store's Multi-Paxos protocol. */
 import { get, put as putOf } from "../../../apps/paxos/kv/commands.ts"
 import { encodeCommand, ReplicatedStore } from "../../../apps/paxos/kv/replicatedStore.ts"
 import { bytesEqual } from "../../../src/base/bytes.ts"
 import { getMethodId, type Request } from "../../../src/wire/messages/message.ts"
-import { EngineGroup, makeRequest, makeSession } from "./jsonProtocol.ts"
+import { makeRequest, makeSession } from "./jsonProtocol.ts"
+import { SteppedGroup, type SteppedInput } from "./steppedGroup.ts"
 
 const { spec } = ReplicatedStore
 const TICK_MS = 100
@@ -23,16 +24,16 @@ const put = (index: number): Request => ({
   body: submitted.input.encode(encodeCommand(putOf("k", `${index}`)))
 })
 
-export class PaxosGroup extends EngineGroup {
+export class PaxosGroup extends SteppedGroup {
   /** For each node, the slot up to which its accept, learn and report messages are dropped. */
   readonly lost = new Map<number, number>()
   private calls = 0
 
-  constructor(n: number, runs = spec) {
-    super(runs, n, "crash", limits)
+  constructor(size: number, protocol = spec) {
+    super(protocol, size, "crash", limits)
     this.later(TICK_MS)
   }
-  override input(id: number, input: Parameters<EngineGroup["input"]>[1]): void {
+  override input(id: number, input: SteppedInput): void {
     if (input.kind === "message" && input.message.kind === "phase") {
       const { method, index } = input.message
       if (LOST.includes(method) && index <= (this.lost?.get(id) ?? 0)) return
@@ -52,22 +53,13 @@ export class PaxosGroup extends EngineGroup {
     this.call(id, { ...put(index), ...more })
     this.settle()
   }
-  later(ms: number): void {
-    for (let left = ms; left > 0; left -= TICK_MS) {
-      this.atMs += TICK_MS
-      this.settle()
-    }
-  }
-  /** Advances time in a single step. Use it for intervals shorter than `TICK_MS`. */
-  pass(ms: number): void {
+  /** Advances time in a single step, and delivers all messages. */
+  advance(ms: number): void {
     this.atMs += ms
     this.settle()
   }
-  away(id: number): void {
-    for (const other of this.ids) if (other !== id) this.cut(other, id)
-  }
-  back(id: number): void {
-    for (const other of this.ids) if (other !== id) this.link(other, id)
+  override reconnect(id: number): void {
+    super.reconnect(id)
     this.settle()
   }
   get fetches() {
@@ -116,24 +108,24 @@ export class PaxosGroup extends EngineGroup {
     return found !== undefined && found.reply.code === undefined
   }
   /** Returns what the node has decided, by slot. */
-  decided(id: number): ReadonlyMap<number, unknown> {
-    const entries = this.logs.get(id)!.flatMap((record) => record.entries)
+  decidedSlots(id: number): ReadonlyMap<number, unknown> {
+    const entries = this.logEntries(id)
     return new Map(
       entries.flatMap((entry) => (entry.kind === "decided" ? [[entry.index, entry.items]] : []))
     )
   }
   applied(id: number): number {
-    return this.protocol(id).lanes.slots.applied
+    return this.protocolOf(id).lanes.slots.applied
   }
   /** Returns the slots for which the node retains an accepted proposal. */
   accepted(id: number): ReadonlyArray<number> {
-    return [...this.protocol(id).state.accepted.keys()]
+    return [...this.protocolOf(id).state.accepted.keys()]
   }
   /** The ballot that the node has promised. */
   promised(id: number): number {
-    return this.protocol(id).state.promised
+    return this.protocolOf(id).state.promised
   }
-  private protocol(id: number) {
+  private protocolOf(id: number) {
     return [...(this.engines.get(id) as any).state.handlers.protocols.values()][0]
   }
 }

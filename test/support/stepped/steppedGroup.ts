@@ -1,20 +1,45 @@
 /**
- * A group whose messages are delivered only when the test allows it. Tests of guarantees use this
- * facade to work with calls, phases and replies without depending on the engine's internals.
+ * The first of three ways to start a test group: engines that the test advances step by step.
+ *
+ * Use it to test the engine or a protocol under one exact schedule. There is no I/O and no real
+ * clock. Each message waits in a queue per pair of nodes until the test delivers it, and each
+ * node's log is an array. See "Start a group in a test" in docs/project/testing.md.
+ *
+ * @example
+ * const group = new SteppedGroup(bracha, 4, "byzantine")
+ * group.callAll("broadcast", { text: "a" })
+ * group.settle()
+ * expect(group.answers()).toHaveLength(4)
  */
 import { LIMITS, type Limits } from "../../../src/base/limits.ts"
 import type { NodeId } from "../../../src/base/NodeId.ts"
+import { makeQuorumSystem, type QuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
+import { Engine } from "../../../src/server/engine.ts"
+import type { Input } from "../../../src/server/types/input.ts"
+import type { Output } from "../../../src/server/types/output.ts"
 import { type ProtocolSpec, tryDecode } from "../../../src/server/types/protocol.ts"
-import type { WalRecord } from "../../../src/server/types/walRecord.ts"
+import type { WalEntry, WalRecord } from "../../../src/server/types/walRecord.ts"
 import { decodeState } from "../../../src/state/stateCodec.ts"
-import { isSession } from "../../../src/wire/messages/laneKey.ts"
+import { decodeLane, isSession } from "../../../src/wire/messages/laneKey.ts"
 import {
   type ClientMessage,
   getMethodId,
   type PeerMessage,
-  type Reply
+  type Reply,
+  type Request
 } from "../../../src/wire/messages/message.ts"
-import { EngineGroup, makeSession } from "./jsonProtocol.ts"
+import { makeSession } from "./jsonProtocol.ts"
+
+export interface SteppedGroupOptions {
+  /** The nodes whose epoch is announced but not yet active. */
+  readonly announced?: ReadonlyArray<NodeId>
+  /** Whether the constructor boots and links all nodes. Defaults to true. */
+  readonly start?: boolean
+}
+
+type Unstamped<T> = T extends { readonly atMs: number } ? Omit<T, "atMs"> : T
+/** An engine input without its timestamp, which the group adds. */
+export type SteppedInput = Unstamped<Input>
 
 /** Identifies a call and its client. */
 export interface CallRef {
@@ -69,48 +94,99 @@ export interface ClientReply {
 export type Disk = ReadonlyArray<unknown>
 
 export class SteppedGroup {
-  private readonly nodes: EngineGroup
-  private readonly protocol: ProtocolSpec
-  private readonly numbers = new Map<string, number>()
+  readonly ids: ReadonlyArray<NodeId>
+  readonly engines = new Map<NodeId, Engine>()
+  readonly logs = new Map<NodeId, Array<WalRecord>>()
+  readonly replies: Array<{
+    readonly from: NodeId
+    readonly route: number
+    readonly reply: Reply
+  }> = []
+  readonly outputs: Array<{ readonly from: NodeId; readonly output: Output }> = []
+  /** The messages in flight on each link, keyed by "FROM>TO". */
+  readonly queues = new Map<string, Array<PeerMessage>>()
+  atMs = 2_000
+  /** The protocol of the nodes that boot from now on. */
+  protocol: ProtocolSpec
+  protected readonly system: QuorumSystem
+  protected readonly limits: Limits
+  private readonly announced: ReadonlyArray<NodeId>
+  /** The last sequence number that `send` used on each link. */
+  private readonly sequences = new Map<string, number>()
 
   constructor(
     protocol: ProtocolSpec,
     size: number,
     faults: "crash" | "byzantine",
-    limits: Partial<Limits> = {}
+    limits: Partial<Limits> = {},
+    { announced = [], start = true }: SteppedGroupOptions = {}
   ) {
     this.protocol = protocol
-    this.nodes = new EngineGroup(protocol, size, faults, limits)
+    this.ids = Array.from({ length: size }, (_, i) => i + 1)
+    this.system = makeQuorumSystem(this.ids, faults)
+    this.limits = { ...LIMITS, ...limits }
+    this.announced = announced
+    if (!start) return
+    for (const id of this.ids) this.boot(id)
+    this.linkAll()
   }
 
-  get ids(): ReadonlyArray<NodeId> {
-    return this.nodes.ids
-  }
-  get atMs(): number {
-    return this.nodes.atMs
-  }
-  set atMs(atMs: number) {
-    this.nodes.atMs = atMs
+  /** Starts a new engine from the node's log. */
+  boot(node: NodeId, expiryWatermarkMs = 0): void {
+    this.replay(node)
+    this.input(node, { kind: "started", expiryWatermarkMs })
   }
 
-  /**
-   * Delivers one attempt of a call to one node.
-   * @param message The request, or raw bytes that are sent without encoding.
-   */
-  call(node: NodeId, method: string, message: object | Uint8Array, which: CallRef = {}): void {
-    this.nodes.input(node, {
+  /** Creates an engine and replays the node's log, without sending it the `started` input. */
+  replay(node: NodeId): Engine {
+    const engine = new Engine({
+      self: node,
+      system: this.system,
+      protocols: [this.protocol],
+      limits: this.limits,
+      isEffect: (value: any) => value?.effect !== undefined,
+      epoch: this.announced.includes(node) ? 2 : 1,
+      sign: (message) => new Uint8Array(64).fill(message.index)
+    })
+    const log = this.logs.get(node) ?? []
+    this.logs.set(node, log)
+    this.engines.set(node, engine)
+    for (const record of log) {
+      for (const output of engine.step({ kind: "replay", record })) this.output(node, output)
+    }
+    return engine
+  }
+
+  /** Runs one step of a node at the current time. */
+  input(node: NodeId, input: SteppedInput): void {
+    for (const output of this.engines.get(node)!.step({ ...input, atMs: this.atMs } as Input))
+      this.output(node, output)
+  }
+
+  protected output(from: NodeId, output: Output): void {
+    this.outputs.push({ from, output })
+    if (output.kind === "store") this.logs.get(from)!.push(output.record)
+    else if (output.kind === "send") this.queues.get(`${from}>${output.to}`)?.push(output.message)
+    else if (output.kind === "reply")
+      this.replies.push({ from, route: output.route, reply: output.reply })
+  }
+
+  /** Delivers a request to one node, over the client link that `route` identifies. */
+  call(node: NodeId, request: Request, route?: number): void
+  /** Builds a request from a message, or from raw bytes, and delivers it to one node. */
+  call(node: NodeId, method: string, message: object | Uint8Array, which?: CallRef): void
+  call(
+    node: NodeId,
+    target: Request | string,
+    detail?: number | object,
+    which: CallRef = {}
+  ): void {
+    const isBuilt = typeof target !== "string"
+    this.input(node, {
       kind: "request",
-      route: 1,
+      route: typeof detail === "number" ? detail : 1,
       ...(which.name && { client: which.name }),
-      request: {
-        kind: "request",
-        method: this.method(method),
-        body: message instanceof Uint8Array ? message : this.codec(method).encode(message),
-        session: this.sessionOf(which),
-        index: which.index ?? 1,
-        ackedBelow: which.ackedBelow ?? 1,
-        deadlineMs: which.deadlineMs ?? 0
-      }
+      request: isBuilt ? target : this.makeRequest(target, detail as object, which)
     })
   }
   /** Delivers a call to all nodes. */
@@ -120,17 +196,17 @@ export class SteppedGroup {
 
   /** Delivers a real client's message to a node, over the link that `route` identifies. */
   take(node: NodeId, message: ClientMessage, route: number): void {
-    if (message.kind === "request") this.nodes.call(node, message, route)
-    else if (message.kind === "cancel") this.nodes.input(node, { ...message, route })
+    if (message.kind === "request") this.call(node, message, route)
+    else if (message.kind === "cancel") this.input(node, { ...message, route })
   }
   /** Removes and returns the queued replies, so that a test can pass them to real clients. */
   takeReplies(): ReadonlyArray<{ from: NodeId; route: number; reply: Reply }> {
-    return this.nodes.replies.splice(0)
+    return this.replies.splice(0)
   }
   /** Cancels a call at one node. */
   cancel(node: NodeId, which: CallRef = {}): void {
     const session = this.sessionOf(which)
-    this.nodes.input(node, { kind: "cancel", route: 1, session, index: which.index ?? 1 })
+    this.input(node, { kind: "cancel", route: 1, session, index: which.index ?? 1 })
   }
   /**
    * Completes a node's oldest running Effect. Handlers represent an Effect as `{ effect }`, where
@@ -138,12 +214,37 @@ export class SteppedGroup {
    * @returns False if no Effect is running.
    */
   endEffect(node: NodeId): boolean {
-    return this.nodes.run(node)
+    const started = this.outputs.find(({ from, output }) => from === node && output.kind === "run")
+    if (started?.output.kind !== "run") return false
+    this.outputs.splice(this.outputs.indexOf(started), 1)
+    const { token, effect } = started.output as { token: number; effect: any }
+    this.input(node, { kind: "effectResult", token, result: effect.effect() })
+    return true
   }
 
-  /** Delivers messages and progress reports until each link is empty or `only` blocks it. */
-  pass(only: (message: InFlightMessage) => boolean = () => true): void {
-    this.nodes.settle((from, to, message) => only({ from, to, ...this.sentIn(message) }))
+  /** Delivers messages until each link is empty or `only` blocks the link's next message. */
+  settle(only: (from: NodeId, to: NodeId, message: PeerMessage) => boolean = () => true): void {
+    for (let moved = true; moved; ) {
+      moved = false
+      this.tickAll()
+      for (const [pair, queue] of this.queues) {
+        const [from, to] = pair.split(">").map(Number) as [NodeId, NodeId]
+        while (queue[0] !== undefined && only(from, to, queue[0])) {
+          this.input(to, { kind: "message", from, message: queue.shift()! })
+          moved = true
+        }
+      }
+    }
+  }
+  /** Like `settle`, but passes decoded messages to `only`. */
+  pass(only?: (message: InFlightMessage) => boolean): void {
+    this.settle(only && ((from, to, message) => only({ from, to, ...this.sentIn(message) })))
+  }
+  /** Ticks every node, so that the nodes report their progress and retry their reads. */
+  protected tickAll(): void {
+    for (const id of this.ids) this.input(id, { kind: "tick" })
+    for (const [id, engine] of this.engines)
+      while (engine.readsDue) this.input(id, { kind: "retryReads" })
   }
 
   /** Injects a handcrafted phase message from a Byzantine member. */
@@ -162,9 +263,9 @@ export class SteppedGroup {
   ): void {
     const { lane, index = 1, round = 0, ackedBelow = 1, author, signature } = more
     const link = `${from}>${to}`
-    const sequence = (this.numbers.get(link) ?? 0) + 1
-    this.numbers.set(link, sequence)
-    this.nodes.input(to, {
+    const sequence = (this.sequences.get(link) ?? 0) + 1
+    this.sequences.set(link, sequence)
+    this.input(to, {
       kind: "message",
       from,
       message: {
@@ -182,57 +283,71 @@ export class SteppedGroup {
     })
   }
 
-  cut(one: NodeId, other: NodeId): void {
-    this.nodes.cut(one, other)
-  }
   link(one: NodeId, other: NodeId): void {
-    this.nodes.link(one, other)
+    this.queues.set(`${one}>${other}`, [])
+    this.queues.set(`${other}>${one}`, [])
+    this.input(one, { kind: "peerUp", peer: other, storeId: this.getStoreId(other) })
+    this.input(other, { kind: "peerUp", peer: one, storeId: this.getStoreId(one) })
   }
-  /** Cuts all of a node's links. `back` restores them. */
-  away(node: NodeId): void {
+  protected linkAll(): void {
+    for (const a of this.ids) for (const b of this.ids) if (a < b) this.link(a, b)
+  }
+  protected getStoreId(node: NodeId): string {
+    return `s${node}`
+  }
+  /** Breaks a link, which loses all messages in flight between the two nodes. */
+  cut(one: NodeId, other: NodeId): void {
+    this.queues.delete(`${one}>${other}`)
+    this.queues.delete(`${other}>${one}`)
+    this.input(one, { kind: "peerDown", peer: other })
+    this.input(other, { kind: "peerDown", peer: one })
+  }
+  /** Cuts all of a node's links. */
+  isolate(node: NodeId): void {
     for (const other of this.ids) if (other !== node) this.cut(node, other)
   }
-  back(node: NodeId): void {
+  /** Restores all of a node's links. */
+  reconnect(node: NodeId): void {
     for (const other of this.ids) if (other !== node) this.link(node, other)
   }
 
   disk(node: NodeId): Disk {
-    return [...this.nodes.logs.get(node)!]
+    return [...this.logs.get(node)!]
   }
-  /** Restarts a node from its own disk or the given one. Call `back` to reconnect it. */
+  /** Restarts a node from its own disk or the given one. Call `reconnect` afterward. */
   restart(node: NodeId, disk = this.disk(node)): void {
-    this.away(node)
-    this.nodes.logs.set(node, [...(disk as ReadonlyArray<WalRecord>)])
-    this.nodes.boot(node)
+    this.isolate(node)
+    this.logs.set(node, [...(disk as ReadonlyArray<WalRecord>)])
+    this.boot(node)
   }
   /** Restarts a node with no state, as in a group that is not durable. */
   forget(node: NodeId): void {
-    this.away(node)
-    this.nodes.logs.set(node, [])
-    this.nodes.boot(node, this.atMs + LIMITS.sessionAheadMsMax)
+    this.isolate(node)
+    this.logs.set(node, [])
+    this.boot(node, this.atMs + LIMITS.sessionAheadMsMax)
   }
   /** Replaces the contents of a node's disk with a checkpoint. */
   compact(node: NodeId): void {
-    this.nodes.logs.set(node, [this.nodes.engines.get(node)!.checkpoint()])
+    this.logs.set(node, [this.engines.get(node)!.checkpoint()])
   }
 
   /** Returns the total body size of the phase messages in flight from one node to another. */
-  bytesOnWay(from: NodeId, to: NodeId): number {
-    const queue = this.nodes.queues.get(`${from}>${to}`) ?? []
+  bytesInFlight(from: NodeId, to: NodeId): number {
+    const queue = this.queues.get(`${from}>${to}`) ?? []
     return queue.reduce((sum, it) => sum + (it.kind === "phase" ? it.body.length : 0), 0)
   }
   /** Drops the matching messages in flight. */
   lose(which: (message: InFlightMessage) => boolean): void {
-    for (const [link, queue] of this.nodes.queues) {
+    for (const [link, queue] of this.queues) {
       const [from, to] = link.split(">").map(Number) as [NodeId, NodeId]
       const left = queue.filter((message) => !which({ from, to, ...this.sentIn(message) }))
-      this.nodes.queues.set(link, left)
+      this.queues.set(link, left)
     }
   }
   /** Advances time and ends a turn at one node, without delivering any messages. */
   wait(node: NodeId, ms: number): void {
     this.atMs += ms
-    this.nodes.input(node, { kind: "turnEnd" })
+    this.input(node, { kind: "turnEnd" })
   }
   /** Advances time in small steps, and delivers messages after each step. */
   later(ms: number, only?: (message: InFlightMessage) => boolean): void {
@@ -242,11 +357,20 @@ export class SteppedGroup {
     }
   }
 
+  /** Returns a node's log entries, oldest first. */
+  logEntries(node: NodeId): ReadonlyArray<WalEntry> {
+    return this.logs.get(node)!.flatMap((record) => record.entries)
+  }
+  /** Returns the kinds of a node's log entries in order, omitting bookkeeping about its peers. */
+  logged(node: NodeId): ReadonlyArray<string> {
+    return this.logEntries(node)
+      .map(({ kind }) => kind)
+      .filter((kind) => !/^(member|heard.*)$/.test(kind))
+  }
   /** Returns a node's decisions in the order in which it logged them. */
   decided(node: NodeId): ReadonlyArray<Decision> {
     const { decode } = this.protocol.stateful!.stateMachine!.command
-    const entries = this.nodes.logs.get(node)!.flatMap((record) => record.entries)
-    return entries.flatMap((entry) => {
+    return this.logEntries(node).flatMap((entry) => {
       if (entry.kind !== "decided") return []
       return [{ index: entry.index, commands: entry.items.map(({ command }) => decode(command)) }]
     })
@@ -254,11 +378,13 @@ export class SteppedGroup {
 
   /** Returns all replies, sorted and formatted as "NODE: body" or "NODE: code". */
   answers(): ReadonlyArray<string> {
-    return this.nodes.answers()
+    return this.replies
+      .map(({ from, reply }) => `${from}: ${reply.code ?? decodeLane(reply.body)}`)
+      .sort()
   }
   /** All replies, in the order in which they were sent. */
-  get told(): ReadonlyArray<ClientReply> {
-    return this.nodes.replies.map(({ from, reply }) => {
+  get clientReplies(): ReadonlyArray<ClientReply> {
+    return this.replies.map(({ from, reply }) => {
       const { index, code, detail, expiryWatermarkMs } = reply
       return {
         from,
@@ -271,51 +397,49 @@ export class SteppedGroup {
   }
   /** Clears the recorded replies. */
   forgetAnswers(): void {
-    this.nodes.replies.length = 0
+    this.replies.length = 0
   }
   /** Returns the phase messages that a node has sent, in order. */
   sent(node: NodeId): ReadonlyArray<SentMessage> {
-    const entries = this.nodes.logs.get(node)!.flatMap((record) => record.entries)
-    return entries.flatMap((entry) =>
+    return this.logEntries(node).flatMap((entry) =>
       entry.kind === "phase" ? [this.sentIn(entry) as SentMessage] : []
     )
   }
   /** Returns the sorted indexes of the calls for which a node has logged a final reply. */
   ended(node: NodeId): ReadonlyArray<number> {
-    const entries = this.nodes.logs.get(node)!.flatMap((record) => record.entries)
-    return entries
+    return this.logEntries(node)
       .flatMap((entry) => (entry.kind === "final" ? [entry.index] : []))
       .sort((one, other) => one - other)
   }
   /** Returns a node's protocol state. */
   state<State>(node: NodeId): State {
-    const { entries } = this.nodes.engines.get(node)!.checkpoint()
+    const { entries } = this.engines.get(node)!.checkpoint()
     const kept = entries.flatMap((entry) => (entry.kind === "state" ? [entry.body] : []))
     return decodeState(kept[0]!) as State
   }
   /** Returns a node's application state. */
   application<State>(node: NodeId): State {
-    const { entries } = this.nodes.engines.get(node)!.checkpoint()
+    const { entries } = this.engines.get(node)!.checkpoint()
     const kept = entries.flatMap((entry) => (entry.kind === "installed" ? [entry.body] : []))
     return (decodeState(kept[0]!) as ReadonlyArray<unknown>)[2] as State
   }
   /** Returns the events that a node has reported to its operator. */
   reports(node: NodeId): ReadonlyArray<string> {
-    return this.nodes.outputs.flatMap(({ from, output }) =>
+    return this.outputs.flatMap(({ from, output }) =>
       from === node && output.kind === "report" ? [`${output.type} ${output.detail}`] : []
     )
   }
   /** Returns a node's counters of dropped and rejected inputs, by reason. */
   counts(node: NodeId): { readonly [reason: string]: number } {
-    return this.nodes.engines.get(node)!.counters
+    return this.engines.get(node)!.counters
   }
   /** Returns the number of entries in each of a node's tables. */
   sizes(node: NodeId): { readonly [table: string]: number } {
-    return this.nodes.engines.get(node)!.size()
+    return this.engines.get(node)!.size()
   }
   /** Returns the equivocations that a node has detected: each author and its two messages. */
   evidence(node: NodeId): ReadonlyArray<readonly [author: NodeId, one: unknown, other: unknown]> {
-    const { all } = this.nodes.engines.get(node)!.state.equivocations
+    const { all } = this.engines.get(node)!.state.equivocations
     return all.map(({ author, method, first, second }) => {
       const { decode } = this.codec(this.nameOf(method)!)
       return [author, decode(first), decode(second)]
@@ -323,9 +447,20 @@ export class SteppedGroup {
   }
   /** Whether any node has halted itself. */
   get hasHalted(): boolean {
-    return this.nodes.outputs.some(({ output }) => output.kind === "halt")
+    return this.outputs.some(({ output }) => output.kind === "halt")
   }
 
+  private makeRequest(method: string, message: object, which: CallRef): Request {
+    return {
+      kind: "request",
+      method: this.method(method),
+      body: message instanceof Uint8Array ? message : this.codec(method).encode(message),
+      session: this.sessionOf(which),
+      index: which.index ?? 1,
+      ackedBelow: which.ackedBelow ?? 1,
+      deadlineMs: which.deadlineMs ?? 0
+    }
+  }
   private sessionOf({ client = 1, openedMs }: CallRef): string {
     return makeSession(client, openedMs)
   }

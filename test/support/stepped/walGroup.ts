@@ -1,19 +1,17 @@
 /**
- * Runs a group of replica cores with real WALs and one message queue per pair of nodes. Disk writes
- * complete during `settle`. In a group that is not durable, nodes have no disks.
+ * A `SteppedGroup` whose engines run inside replica cores with real WALs, for tests in which the
+ * order of disk writes matters. Disk writes complete during `settle`.
  */
 import { toHex } from "../../../src/base/bytes.ts"
-import { LIMITS, type Limits } from "../../../src/base/limits.ts"
+import type { Limits } from "../../../src/base/limits.ts"
 import type { NodeId } from "../../../src/base/NodeId.ts"
 import { checkStoreId } from "../../../src/link/checkHello.ts"
-import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
 import { ReplicaCore } from "../../../src/replica/replicaCore.ts"
 import { type StorageProblem, Wal } from "../../../src/replica/wal/wal.ts"
 import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
 import type { Hello } from "../../../src/wire/channelHello.ts"
-import { decodeLane } from "../../../src/wire/messages/laneKey.ts"
-import type { PeerMessage, Reply, Request } from "../../../src/wire/messages/message.ts"
 import { SteppedDisk } from "../storage/wal.ts"
+import { SteppedGroup, type SteppedInput } from "./steppedGroup.ts"
 
 const NONE = new Uint8Array(0)
 const HELLO: Hello = {
@@ -29,161 +27,120 @@ const HELLO: Hello = {
   clockMs: 0
 }
 
-/** One run of a node's process. */
-interface Incarnation {
-  readonly core: ReplicaCore
-  readonly storeId: Uint8Array
+export interface WalGroupOptions {
+  /** Byzantine nodes. They run no code, and the test sends messages for them. */
+  readonly faulty?: ReadonlyArray<NodeId>
+  /** Whether the nodes have disks. Defaults to true. */
+  readonly durable?: boolean
+  readonly limits?: Partial<Limits>
 }
 
-export class ReplicaCoreGroup {
-  readonly ids: ReadonlyArray<NodeId>
+export class WalGroup extends SteppedGroup {
   readonly disks = new Map<NodeId, SteppedDisk>()
-  readonly replies: Array<{ readonly from: NodeId; readonly reply: Reply }> = []
+  /** The cores of the nodes that are running. */
+  readonly cores = new Map<NodeId, ReplicaCore>()
   /** The links that one side rejected, each with the reason. */
   readonly refused: Array<string> = []
   readonly halted: Array<string> = []
-  atMs = 10_000
-  private readonly running = new Map<NodeId, Incarnation>()
-  private readonly queues = new Map<string, Array<PeerMessage>>()
-  /** The protocol of nodes that boot from now on. */
-  protocol: ProtocolSpec
-  private readonly options: { readonly durable: boolean; readonly limits: Limits }
-  /** Byzantine nodes. They run no code, and the test sends messages for them. */
-  private readonly faulty: ReadonlyArray<NodeId>
+  override atMs = 10_000
+  private readonly storeIds = new Map<NodeId, Uint8Array>()
   private boots = 0
 
-  constructor(
-    protocol: ProtocolSpec,
-    n: number,
-    more: { faulty?: ReadonlyArray<NodeId>; durable?: boolean; limits?: Partial<Limits> } = {}
-  ) {
-    const { faulty = [], durable = true, limits } = more
-    this.protocol = protocol
-    this.options = { durable, limits: { ...LIMITS, ...limits } }
-    this.faulty = faulty
-    this.ids = Array.from({ length: n }, (_, i) => i + 1)
+  constructor(protocol: ProtocolSpec, size: number, options: WalGroupOptions = {}) {
+    const { faulty = [], durable = true, limits } = options
+    super(protocol, size, faulty.length > 0 ? "byzantine" : "crash", limits, { start: false })
     for (const id of this.ids) {
+      this.storeIds.set(id, new Uint8Array(16).fill(200 + id))
       if (faulty.includes(id)) continue
       if (durable) this.disks.set(id, new SteppedDisk())
-      this.boot(id, true)
+      this.open(id, true)
     }
-    for (const a of this.ids) for (const b of this.ids) if (a < b) this.link(a, b)
+    this.linkAll()
     this.settle()
   }
 
-  alive(id: NodeId): boolean {
-    return this.running.has(id)
-  }
-
-  core(id: NodeId): ReplicaCore {
-    return this.running.get(id)!.core
-  }
-
-  /** Starts a new incarnation on the node's disk. Set `init` for the node's first start. */
-  boot(id: NodeId, init = false): StorageProblem | undefined {
-    const { durable, limits } = this.options
+  /** Opens the node's WAL and boots a core from it. Set `init` for the node's first start. */
+  open(id: NodeId, init = false): StorageProblem | undefined {
+    const { limits, system } = this
     // Generate a store ID on every start. A node with a disk keeps its original ID instead.
-    const drawn = new Uint8Array(16).fill(++this.boots)
+    const storeId = new Uint8Array(16).fill(++this.boots)
     const disk = this.disks.get(id)
-    const log = disk && Wal.open({ disk, limits, init, storeId: drawn, owner: `node ${id}` })
-    if (durable && !(log instanceof Wal)) return log
-    const storeId = log instanceof Wal ? log.storeId : drawn
-    let live = true
+    const wal = disk && Wal.open({ disk, limits, init, storeId, owner: `node ${id}` })
+    if (wal !== undefined && !(wal instanceof Wal)) return wal
+    let isLive = true
     const core = new ReplicaCore({
       self: id,
-      system: makeQuorumSystem(this.ids, this.faulty.length > 0 ? "byzantine" : "crash"),
+      system,
       protocols: [this.protocol],
       limits,
-      wal: log instanceof Wal ? log : undefined,
+      wal,
       isEffect: () => false,
       ports: {
         clock: { nowMs: () => this.atMs },
         sendToPeer: (peer, message) => {
-          if (live) this.queues.get(`${id}>${peer}`)?.push(message)
+          if (isLive) this.queues.get(`${id}>${peer}`)?.push(message)
         },
-        sendToClient: (_, reply) => void this.replies.push({ from: id, reply }),
+        sendToClient: (route, reply) => void this.replies.push({ from: id, route, reply }),
         run: () => {},
         interrupt: () => {},
         report: () => {},
         halt: (reason) => {
-          live = false
+          isLive = false
           this.halted.push(`${id}: ${reason}`)
         },
         wake: () => {},
         wakeAt: () => {}
       }
     })
-    this.running.set(id, { core, storeId })
+    this.storeIds.set(id, wal?.storeId ?? storeId)
+    this.cores.set(id, core)
     return core.boot()
   }
 
   /** Crashes a node. Messages in flight are lost, but pending disk writes complete. */
   crash(id: NodeId): void {
-    for (const other of this.ids) if (other !== id) this.cut(id, other)
+    this.isolate(id)
     this.disks.get(id)?.settle()
-    this.running.delete(id)
+    this.cores.delete(id)
   }
 
-  /** Links two nodes. Returns false if either rejects the other because its store ID changed. */
-  link(a: NodeId, b: NodeId): boolean {
-    if (this.refuses(a, b) || this.refuses(b, a)) return false
-    this.queues.set(`${a}>${b}`, [])
-    this.queues.set(`${b}>${a}`, [])
-    this.running.get(a)?.core.peerUp(b, toHex(this.storeId(b)))
-    this.running.get(b)?.core.peerUp(a, toHex(this.storeId(a)))
-    return true
+  /** Passes an input to the node's core, if the node is running. */
+  override input(id: NodeId, input: SteppedInput): void {
+    const core = this.cores.get(id)
+    if (input.kind === "message") core?.receive(input.from, input.message)
+    else if (input.kind === "request") core?.handleClientMessage(input.route, input.request)
+    else if (input.kind === "peerUp") core?.peerUp(input.peer, input.storeId)
+    else if (input.kind === "peerDown") core?.peerDown(input.peer)
+    else throw new Error(`a replica core does not accept the input "${input.kind}"`)
   }
 
-  private refuses(a: NodeId, b: NodeId): boolean {
-    const first = this.options.durable && this.running.get(a)?.core.engine.storeIds.get(b)
-    if (typeof first !== "string") return false
-    const goodbye = checkStoreId(first, { ...HELLO, node: b, storeId: this.storeId(b) })
-    if (goodbye !== undefined) this.refused.push(`${a} refuses ${b}: ${goodbye.code}`)
-    return goodbye !== undefined
+  /** Links two nodes, unless either rejects the other because its store ID changed. */
+  override link(one: NodeId, other: NodeId): void {
+    if (!this.refuses(one, other) && !this.refuses(other, one)) super.link(one, other)
   }
 
-  private storeId(id: NodeId): Uint8Array {
-    return this.running.get(id)?.storeId ?? new Uint8Array(16).fill(200 + id)
+  override cut(one: NodeId, other: NodeId): void {
+    if (this.queues.has(`${one}>${other}`)) super.cut(one, other)
   }
 
-  cut(a: NodeId, b: NodeId): void {
-    if (!this.queues.delete(`${a}>${b}`)) return
-    this.queues.delete(`${b}>${a}`)
-    this.running.get(a)?.core.peerDown(b)
-    this.running.get(b)?.core.peerDown(a)
+  protected override getStoreId(id: NodeId): string {
+    return toHex(this.storeIds.get(id)!)
   }
 
-  call(id: NodeId, request: Request): void {
-    this.running.get(id)?.core.handleClientMessage(1, request)
-  }
-
-  /** Sends a message on behalf of a Byzantine node. */
-  sendAs(from: NodeId, to: NodeId, message: PeerMessage): void {
-    this.running.get(to)!.core.receive(from, message)
-  }
-
-  /** Runs all nodes until no message is left, except those that `only` holds back. */
-  settle(only: (from: NodeId, to: NodeId, message: PeerMessage) => boolean = () => true): void {
-    for (let moved = true; moved; ) {
-      for (const [id, { core }] of this.running) {
-        core.tick()
-        while (core.drain());
-        this.disks.get(id)?.settle()
-        core.drain()
-      }
-      moved = false
-      for (const [pair, queue] of this.queues) {
-        const [from, to] = pair.split(">").map(Number) as [NodeId, NodeId]
-        while (queue[0] !== undefined && only(from, to, queue[0])) {
-          this.running.get(to)?.core.receive(from, queue.shift()!)
-          if (!this.running.has(to)) queue.length = 0
-          moved = true
-        }
-      }
+  protected override tickAll(): void {
+    for (const [id, core] of this.cores) {
+      core.tick()
+      while (core.drain());
+      this.disks.get(id)?.settle()
+      core.drain()
     }
   }
 
-  answers(): ReadonlyArray<string> {
-    return this.replies.map(({ from, reply }) => `${from}: ${reply.code ?? decodeLane(reply.body)}`)
+  private refuses(id: NodeId, peer: NodeId): boolean {
+    const known = this.disks.has(id) && this.cores.get(id)?.engine.storeIds.get(peer)
+    if (typeof known !== "string") return false
+    const goodbye = checkStoreId(known, { ...HELLO, node: peer, storeId: this.storeIds.get(peer)! })
+    if (goodbye !== undefined) this.refused.push(`${id} refuses ${peer}: ${goodbye.code}`)
+    return goodbye !== undefined
   }
 }
