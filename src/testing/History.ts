@@ -83,7 +83,10 @@ export class History {
     }
   }
 
-  /** Returns strictly increasing times, so that events at one clock reading keep their order. */
+  /**
+   * Returns strictly increasing times. If a response and the next invocation had the same time, the
+   * checker would treat the two operations as concurrent and could miss a violation.
+   */
   private nextMs(): number {
     const now = this.nowMs()
     this.lastMs = now > this.lastMs ? now : this.lastMs + 1e-6

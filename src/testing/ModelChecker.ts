@@ -46,8 +46,8 @@ export interface Options<Self, R = never, M = MethodsOf<Self>> extends LearnerOp
   /** Named quorum rules, in the same form as `quorums` in a group file. */
   readonly quorums?: QuorumRules
   /**
-   * Effects that call the group, each as a separate client. They must not sleep, because the model
-   * has no time for clients. Their operations appear in `operations` of the {@link GroupState}.
+   * Effects that call the group, each as a separate client. They must not sleep, because a client's
+   * clock never advances. Their operations appear in `operations` of the {@link GroupState}.
    */
   readonly clients?: ReadonlyArray<Effect.Effect<unknown, unknown, R>>
   /**
@@ -83,8 +83,9 @@ export interface Options<Self, R = never, M = MethodsOf<Self>> extends LearnerOp
    */
   readonly crashes?: number
   /**
-   * The maximum number of times that each node's timers may fire at an arbitrary moment. An array
-   * sets the bound per node, starting with node 1.
+   * The maximum number of timeouts per node. These timeouts ignore their deadlines, so the search
+   * tries each of them at every point of an execution. An array sets the bound per node, starting
+   * with node 1.
    * @defaultValue 1, or 0 if `clock` is set
    */
   readonly timers?: number | ReadonlyArray<number>

@@ -120,7 +120,8 @@ export interface Options<Self, R = never, M = MethodsOf<Self>>
   /** Named quorum rules, in the same form as `quorums` in a group file. */
   readonly quorums?: QuorumRules
   /**
-   * The number of epochs in each run. The membership changes between consecutive epochs.
+   * The number of epochs in each run. An epoch is a period with a fixed membership, so a run with
+   * n epochs has n - 1 membership changes.
    * @defaultValue 1
    */
   readonly epochs?: number
@@ -144,11 +145,13 @@ export interface Options<Self, R = never, M = MethodsOf<Self>>
    */
   readonly mayLag?: boolean
   /**
-   * Checks bounded recovery at the end of each run: after more faults and a stable period, the
-   * group must replace an unresponsive leader within this bound, for example
-   * `{ timeoutMs: 500, multiple: 3 }`. The protocol's `leader` hook identifies the leader; without
-   * it, a random node fails and a client makes one call per member. The client repeats the first
-   * multiparty request of `calls`.
+   * Checks bounded recovery at the end of each run. The simulator injects more faults, leaves the
+   * group stable for a while, and then makes the leader fail. A call must then complete within this
+   * bound, for example `{ timeoutMs: 500, multiple: 3 }`. The call is the first multiparty request
+   * of `calls`.
+   *
+   * The protocol's `leader` hook identifies the leader. If the protocol has no such hook, a random
+   * node fails instead, and the call is repeated as many times as the group has members.
    * @defaultValue no check
    */
   readonly recovery?: RecoveryBound
@@ -176,7 +179,7 @@ export interface ByzantineOptions<Self> {
 
 /**
  * The error with which {@link check} fails when a run violates a property, or when the runs were
- * vacuous.
+ * vacuous, which means that they passed without testing anything.
  */
 export class SimulationError extends Data.TaggedError("SimulationError")<{
   /** The seed of the failed run. To reproduce the failure, pass `{ seed, runs: 1 }`. */

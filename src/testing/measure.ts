@@ -1,6 +1,7 @@
 /**
  * Measures a protocol's throughput and latency in virtual time. Nodes run the production code, but
- * only the configured costs take time, so one machine can measure groups that it could not run.
+ * the clock advances only by the configured costs. The result does not depend on the machine, which
+ * can therefore measure groups that are far too large for it to run in real time.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -265,8 +266,9 @@ class MeasuredGroup {
       }
     })
     for (const { id, core } of this.nodes) {
-      // A node without a WAL normally waits for the sessions of its previous incarnation to expire.
-      // These nodes are new, so the start time is backdated to skip that wait.
+      // A node without a WAL may have voted before it restarted, so it normally abstains from all
+      // client sessions that could have been opened by then. These nodes have never run, so their
+      // start time is backdated to let them serve new sessions immediately.
       core.begin(nowMs(), nowMs() - limits.sessionAheadMsMax - 1)
       for (const peer of ids) if (peer !== id) core.peerUp(peer, `${peer}`)
       this.calls.linkUp(id, { clockMs: nowMs(), expiryWatermarkMs: core.expiryWatermarkMs })
@@ -375,7 +377,7 @@ class MeasuredReplica {
   private readonly group: MeasuredGroup
   /** The outgoing frames of the current turn, by recipient. */
   private readonly frames = new Map<NodeId, Frame>()
-  /** The cost of received frames and of signatures, which is charged in the next turn. */
+  /** The cost of received frames and of signatures, which the next call of `turn` charges. */
   private pendingCostMs = 0
   /** The time at which the node's last turn ends. */
   busyUntilMs = 0
@@ -483,7 +485,10 @@ class MeasuredReplica {
     else frame.push(message)
   }
 
-  /** Processes the inbox, then sends the resulting frames one at a time, each at its own cost. */
+  /**
+   * Runs one turn, in which the node processes all queued messages as a batch. The resulting frames
+   * leave one after another, each once the CPU time for sending it has elapsed.
+   */
   private turn(): void {
     const { time, work } = this.group
     if (time.nowMs < this.busyUntilMs) return time.at(this.busyUntilMs, () => this.turn())

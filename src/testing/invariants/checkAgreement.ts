@@ -5,7 +5,13 @@ import type { Checkers } from "./checkers.ts"
 import { findRealTimeViolation } from "./checkRealTime.ts"
 import { type CallKey, ReplyChecker } from "./checkReplies.ts"
 
-/** Checks agreement among the nodes and clients of one `LearnerClass`. */
+/**
+ * Checks that a set of nodes and clients agree on replies and decisions.
+ *
+ * Usually the set is the whole group. In a group with learners (parties that each have their own
+ * trust assumptions), faulty nodes can make two learners disagree legitimately. trust.ts therefore
+ * sorts the learners into classes that must still agree, and each class has its own checker.
+ */
 export class AgreementChecker {
   readonly replies: ReplyChecker
   readonly decisions: DecisionChecker
@@ -34,12 +40,12 @@ export class AgreementChecker {
     return this.run.live.filter(this.isInClass)
   }
 
-  /** The nodes of the class that must eventually finish every instance. */
+  /** The nodes of the class that must eventually finish every call and consensus instance. */
   get mustProgress(): ReadonlyArray<NodeId> {
     return this.run.mustProgress.filter(this.isInClass)
   }
 
-  /** Finds a totality violation: a `wanted` call, or an index, that only some nodes finished. */
+  /** Finds a totality violation: a `wanted` call or a log index that only some nodes finished. */
   findUnfinished(wanted: (key: CallKey) => boolean): string | undefined {
     return (
       this.replies.checkLiveness(this.mustProgress, wanted) ??

@@ -1,4 +1,7 @@
-/** Checks bounded memory (P8) by comparing an engine's table sizes with their worst cases. */
+/**
+ * Checks that memory is bounded (guarantee P8). A node's engine reports the size of each of its
+ * tables, and this file compares those sizes with the worst cases that worstCase.ts computes.
+ */
 import type { Limits } from "../../base/limits.ts"
 import { getRules } from "../../server/handlers/rules.ts"
 import type { ProtocolSpec } from "../../server/types/protocol.ts"
@@ -29,8 +32,9 @@ export const computeBounds = (
     ({ table, count }): ReadonlyArray<[string, number]> => (table ? [[table, count]] : [])
   )
   const bounds: { [table: string]: number } = Object.fromEntries(tables)
-  // A node rejects new calls once its sent log exceeds `sentLogBytesMax`, but each open instance
-  // can still send one message per phase and round, possibly to each member separately.
+  // The sent log holds a node's outgoing messages for retransmission. Its limit is soft: beyond
+  // `sentLogBytesMax` the node rejects new calls, but each instance that is already open can still
+  // send one message per phase and round, possibly to each member separately.
   const messages = bounds["instances"]! * group.rows * group.members
   bounds["sentBytes"] = limits.sentLogBytesMax + messages * (limits.bodyBytesMax + OVERHEAD_BYTES)
   return bounds

@@ -31,11 +31,15 @@ interface Execution {
 /**
  * Checks the safety and liveness of state machine replication.
  *
- * The checker collects decisions from the WALs of correct nodes. All of these nodes must decide the
+ * A lane is a numbered sequence of consensus instances, such as the slots of a replicated log. The
+ * checker collects decisions from the WALs of correct nodes. All of these nodes must decide the
  * same commands at each index of a lane, and each node must decide every index exactly once. At the
  * end of the run, the checker executes the decided commands sequentially on a reference state
- * machine, which must reproduce the nodes' replies and states. An epoch continues from the index
- * and state at which the previous epoch's stop sign took effect.
+ * machine, which must reproduce the nodes' replies and states.
+ *
+ * Each epoch (a period with a fixed membership) has its own checker. An epoch ends when it decides
+ * a special command, the stop sign. The next epoch continues at the following index, with the state
+ * that the commands before the stop sign produced.
  */
 export class DecisionChecker {
   private readonly fail: (reason: string) => void
@@ -47,15 +51,18 @@ export class DecisionChecker {
   private readonly deciders = new Map<DecidedEntry, NodeId>()
   /** The indexes that each node has decided or skipped by state transfer, keyed by "node lane". */
   private readonly indexesByNode = new Map<string, Set<number>>()
-  /** Low watermarks, keyed by "node lane". */
+  /** The low watermarks, keyed by "node lane". The node has finished all lower indexes. */
   private readonly lowWatermarks = new Map<string, number>()
   /** The calls that each node has decided. */
   private readonly calls = new Map<NodeId, Set<CallKey>>()
-  /** Calls that were acknowledged before any WAL held their decision, which must follow. */
+  /**
+   * The calls whose result a client accepted before any WAL contained their decision, as
+   * `sendBeforeSync` permits. Each of these calls must be decided by the end of the run.
+   */
   private readonly undecided = new Set<CallKey>()
   /** The lane and index of the first logged decision that contains each call. */
   private readonly firstDecisions = new Map<CallKey, Pick<DecidedEntry, "lane" | "index">>()
-  /** Executions at indexes whose decision no log has persisted yet, by lane and index. */
+  /** Executions that await comparison with their index's decision, which is not in any WAL yet. */
   private readonly unconfirmed = new Map<string, Array<Execution>>()
   /** The snapshots that nodes installed during the run, and the nodes' final states. */
   private readonly states: Array<{
@@ -74,7 +81,7 @@ export class DecisionChecker {
   /**
    * @param resolveEffect runs an Effect that `apply` returned, and returns other values unchanged
    * @param earlier the checkers of the preceding epochs, in order
-   * @param skipped the index after which the first epoch begins
+   * @param skipped the number of indexes that the run skips at its start, to test for overflows
    */
   constructor(
     fail: (reason: string) => void,
@@ -140,7 +147,8 @@ export class DecisionChecker {
     const codec = this.spec.stateful!.stateMachine!.command
     const isDecided = decided.items.some(({ call, command }) => {
       if ((call && toCallKey(call.session, call.index)) !== execution.call) return false
-      // A faulty client may have used a different encoding of the same message.
+      // Compare the command after re-encoding it. A message has many valid encodings, and a faulty
+      // client may have sent different bytes than this codec produces.
       const message = tryDecode(codec, command)
       return message !== undefined && bytesEqual(codec.encode(message), execution.command)
     })
@@ -171,7 +179,8 @@ export class DecisionChecker {
 
   /** Records the state of a node's state machine at the end of the run. */
   onFinalState(node: NodeId, state: InstalledEntry): void {
-    // The reference execution is compared only at batch boundaries.
+    // The first element of a snapshot is the node's position within a batch of commands. `replay`
+    // compares states only after whole batches, so it has no counterpart for any other position.
     const isAtBatchBoundary = (decodeState(state.body) as ReadonlyArray<unknown>)[0] === 0
     if (isAtBatchBoundary) this.states.push({ node, what: "holds", state })
   }
@@ -307,7 +316,10 @@ export class DecisionChecker {
     }
   }
 
-  /** Checks that no call ordered after an undecided index has a reply, since none may execute. */
+  /**
+   * Checks that no call ordered after the undecided index `hole` has a reply. Commands execute in
+   * index order, so a reply would mean that a node has skipped the hole.
+   */
   private checkAfterHole(
     lane: LaneKey,
     hole: number,
@@ -352,12 +364,13 @@ export class DecisionChecker {
   }
 }
 
-/** The indexes of the executed calls, by session. */
+/** The indexes of the executed calls, by session (one client's numbered sequence of calls). */
 type ExecutedCalls = Map<LaneKey, Set<number>>
 
 /**
- * Models deduplication. Returns false if the call must be skipped, either because it has already
- * executed or because it has fallen out of its session's reply cache.
+ * Models how nodes deduplicate calls. Returns false if the call must be skipped, for one of two
+ * reasons: it has already executed, or it is older than every call in its session's reply cache, so
+ * that a node can no longer tell whether it has executed.
  */
 const markExecuted = (executed: ExecutedCalls, { session, index }: CallView): boolean => {
   const key = decodeLane(session)
@@ -368,7 +381,7 @@ const markExecuted = (executed: ExecutedCalls, { session, index }: CallView): bo
   return true
 }
 
-/** A rejected command changes nothing and has no reply. */
+/** Returns `undefined` if `apply` rejects the command, which then has no result to compare. */
 const catchRejection = (apply: () => unknown): unknown => {
   try {
     return apply()

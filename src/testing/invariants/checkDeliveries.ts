@@ -3,7 +3,12 @@ import type { ProtocolSpec } from "../../server/types/protocol.ts"
 import type { DeliveredEntry } from "../../server/types/walRecord.ts"
 import { formatLane, isSession } from "../../wire/messages/laneKey.ts"
 
-/** Checks that a correct node delivers each index at most once, and persists the delivery first. */
+/**
+ * Checks deliveries, in which a node passes the outcome of a protocol instance to the protocol's
+ * `deliver` callback. An instance is identified by its lane (a numbered sequence of instances) and
+ * its index. A correct node must deliver each instance at most once, and must log the delivery
+ * before it invokes the callback.
+ */
 export class DeliveryChecker {
   private readonly fail: (reason: string) => void
   private readonly durable: boolean
@@ -22,12 +27,15 @@ export class DeliveryChecker {
     this.loggedAt.add(key)
   }
 
-  /** A delivery finishes a protocol lane's instance, whereas a call finishes with its reply. */
+  /**
+   * Returns true if a delivery has finished the instance. This never holds in a client's session,
+   * because the instances of a session are calls, which finish only with their reply.
+   */
   hasFinished(node: NodeId, lane: string, index: number): boolean {
     return !isSession(lane) && this.loggedAt.has(toDeliveryKey(node, lane, index))
   }
 
-  /** Wraps the protocol's `deliver` callback to check that each delivery is durable (P11). */
+  /** Wraps `deliver` to check that each delivery is already durable (guarantee P11). */
   wrap(spec: ProtocolSpec): ProtocolSpec {
     const deliver = spec.stateful?.deliver
     if (deliver === undefined) return spec

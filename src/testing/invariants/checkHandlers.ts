@@ -14,11 +14,13 @@ interface MessageContext {
 }
 
 /**
- * Wraps the phase handlers of one incarnation of a node to check that each handler receives at most
- * one message per lane, index, phase, round and author (P1).
+ * Wraps a node's phase handlers to check that each handler receives at most one message per
+ * protocol instance, phase, round and author (guarantee P1). The wrapper lasts until the node
+ * restarts, because a restarted node receives its messages again.
  *
- * There are two exceptions. A handler that returned `wait` receives the same message again. In a
- * DAG protocol, a handler may also receive a conflicting value that another message references.
+ * There are two exceptions. A handler that returned `wait` is rerun with the same message. In a
+ * protocol whose messages reference each other, as in a DAG, a handler may also receive a second
+ * value from an equivocating author, because another message references that value.
  */
 export const withDuplicateCheck = (
   fail: (reason: string) => void,

@@ -4,8 +4,9 @@ import type { PeerMessage, PhaseMessage } from "../../wire/messages/message.ts"
 import { OVERHEAD_BYTES } from "./checkBounds.ts"
 import type { PhaseMessageChecker } from "./checkPhaseMessages.ts"
 
-/** The highest sequence number received over a link; `undefined` before the first rewind. */
+/** The current connection from an author to a receiving node. */
 interface Link {
+  /** The highest sequence number since the last rewind, or `undefined` before the first rewind. */
   last: number | undefined
 }
 
@@ -19,13 +20,20 @@ export interface OrderCheckerRun {
 }
 
 /**
- * Checks that phase messages arrive in FIFO order (P6). After a rewind, the sender may skip only
- * messages that the receiver has finished with, that were truncated, or that a higher round has
- * superseded. Duplicates are allowed, because messages are retransmitted.
+ * Checks that each author's phase messages arrive in FIFO order (guarantee P6).
+ *
+ * An author numbers its messages consecutively, and keeps them in its sent log for retransmission.
+ * On each new connection it first sends a `rewind`, which announces the sequence number at which it
+ * resumes. Messages may therefore arrive twice, but the author may skip a message only if:
+ * - The message is addressed to other nodes.
+ * - The receiver has reported that it has finished with the message.
+ * - The author has announced that it has truncated the message from its sent log.
+ * - The author's message for a higher round has superseded the message.
+ * - `PhaseMessageChecker.canOmit` allows the omission.
  */
 export class OrderChecker {
   private readonly run: OrderCheckerRun
-  // Every map is keyed by `toPairKey(node, author)`.
+  // Every map is keyed by `toPairKey(node, author)`, where `node` receives the author's messages.
   private readonly links = new Map<number, Link>()
   /** The sequence number up to which the node has finished with the author's messages. */
   private readonly finished = new Map<number, number>()
@@ -65,7 +73,7 @@ export class OrderChecker {
     if (message.kind === "phase") this.checkPhaseMessage(node, from, link, message)
   }
 
-  /** A node may truncate messages that another node needs only when its sent log is full. */
+  /** Checks that `from` truncates a message that `node` needs only if its sent log is full. */
   private checkTruncation(node: NodeId, from: NodeId, sequence: number): void {
     const sent = this.run.messages.getSent(from) ?? []
     const needed = sent
@@ -106,7 +114,8 @@ export class OrderChecker {
 
   private checkPhaseMessage(node: NodeId, from: NodeId, link: Link, message: PhaseMessage): void {
     const { last } = link
-    // With `sendBeforeSync`, a message can arrive before its author has any durable message.
+    // This update must precede the early return below. With `sendBeforeSync`, a message can arrive
+    // while its author has no durable messages, and would otherwise count as skipped later.
     if (last !== undefined) link.last = Math.max(last, message.sequence)
     const sent = this.run.messages.getSent(from)
     if (sent === undefined) return

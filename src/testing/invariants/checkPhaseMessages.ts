@@ -7,7 +7,9 @@ import type { Checkers } from "./checkers.ts"
 import { formatDiff } from "./diff.ts"
 
 /**
- * Checks three guarantees about the phase messages of correct nodes:
+ * Checks three guarantees about the phase messages of correct nodes. Each message belongs to a
+ * protocol instance, which is identified by a lane (a numbered sequence of instances) and an index.
+ * The labels refer to docs/concepts/guarantees.md.
  *
  * - Non-equivocation (P4): a node sends one value per lane, index, phase and round, even across
  *   restarts.
@@ -38,7 +40,7 @@ export class PhaseMessageChecker {
   >()
   /** The keys of the messages that each node has received since it last started, by author. */
   private readonly receivedBy = new Map<NodeId, Map<NodeId, Set<string>>>()
-  /** Messages that were already checked. The same object is sent to several peers. */
+  /** Messages that have passed `onSent`, which sees the same object once for each recipient. */
   private readonly approved = new WeakSet<PhaseMessage>()
 
   constructor(run: Checkers) {
@@ -85,17 +87,21 @@ export class PhaseMessageChecker {
     )
   }
 
-  /** Returns true if the node has since logged a message of a higher round that replaces it. */
+  /** Returns true if the author, `node`, has since replaced `message` in a higher round. */
   isSuperseded(node: NodeId, message: PhaseMessage): boolean {
     if (!this.latestOnly.has(message.lane)) return false
     const latest = this.latest.get(`${node} ${message.method}/${message.index}/${message.lane}`)
     return latest !== undefined && latest.round > message.round
   }
 
-  /** With a vote tree, senders may omit messages for instances that the receiver has finished. */
+  /**
+   * Returns true if the message does not have to reach `node`. When votes are relayed along a tree
+   * instead of being broadcast, senders may omit votes for instances that `node` has finished.
+   */
   canOmit(node: NodeId, { lane, index }: PhaseMessage): boolean {
     if (this.run.options.voteTree !== true) return false
-    // Without a WAL, the checkers cannot observe which instances a node has finished.
+    // Without a WAL, the checkers cannot observe which instances a node has finished, so they allow
+    // every omission.
     return !this.durable || this.run.hasFinished(node, lane, index)
   }
 
@@ -118,7 +124,10 @@ export class PhaseMessageChecker {
     else keys.add(toMessageKey(message))
   }
 
-  /** Returns true if a correct peer's current incarnation has a message at or above `sequence`. */
+  /**
+   * Returns true if some correct peer has, since it last started, received one of the author's
+   * messages with a sequence number of at least `sequence`.
+   */
   hasArrived(author: NodeId, sequence: number): boolean {
     const messages = this.getSent(author)?.slice(sequence - 1) ?? []
     return this.run.live.some(
@@ -132,7 +141,10 @@ export class PhaseMessageChecker {
     return this.run.live.filter((sender) => sent.some(({ node }) => node === sender)).length
   }
 
-  /** Returns true if messages of the instance were truncated, so a node may never finish it. */
+  /**
+   * Returns true if an author has discarded a message of the instance, and has told a correct node
+   * that it can no longer retransmit the message. That node may never finish the instance.
+   */
   isTruncated(instanceKey: string): boolean {
     const { live, order } = this.run
     return (this.byInstance.get(instanceKey) ?? []).some(
@@ -147,7 +159,8 @@ export class PhaseMessageChecker {
 
   /**
    * Finds a message that has not reached a node that may still need it. A protocol with timers may
-   * never stop sending, so its messages count only if they were logged before the last call ended.
+   * never stop sending, so some of its messages are in flight whenever the check runs. For such a
+   * protocol, only the messages that were logged before the last call ended must have arrived.
    */
   checkLiveness(): string | undefined {
     const { mustProgress, order, hasTimers, callsEndedMs, leftMs } = this.run
@@ -176,7 +189,8 @@ export class PhaseMessageChecker {
   onSent(node: NodeId, message: PhaseMessage): boolean {
     if (this.approved.has(message)) return false
     const key = this.recordValue(this.sentMessages, node, message, "sent")
-    // Without a WAL, a restart resets the node's messages, so a message may be recorded again.
+    // Without a WAL, `onLogged` never runs, so the message is recorded here instead. Comparing the
+    // sequence number filters out retransmissions and the copies for other recipients.
     if (!this.durable) {
       if (message.sequence > (this.messages.get(node)?.length ?? 0)) this.add(node, message)
       return false
@@ -221,6 +235,9 @@ export class PhaseMessageChecker {
   }
 }
 
-/** A sequence number alone is ambiguous, because a crash can free it for another message. */
+/**
+ * Identifies a message among those of its author. The sequence number alone is ambiguous: if a
+ * crash loses a message that was sent before it was durable, the author reuses its number.
+ */
 const toMessageKey = ({ sequence, method, index, round }: PhaseMessage): string =>
   `${sequence} ${method} ${index} ${round}`

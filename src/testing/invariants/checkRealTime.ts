@@ -1,7 +1,8 @@
 /**
- * Checks real-time order: a call that is invoked after another call has completed must follow it in
- * the lane. Together with the sequential execution in `DecisionChecker`, this shows that the run is
- * linearizable. Reads that use the `read` directive have no position in a lane and are not checked.
+ * Checks real-time order: if call B is invoked after call A has completed, B must follow A in the
+ * lane (the replicated log). Together with the sequential execution in `DecisionChecker`, this
+ * shows that the run is linearizable. Reads that use the `read` directive are not checked, because
+ * they bypass the log and have no position in it.
  */
 import type { LaneKey } from "../../wire/messages/laneKey.ts"
 import type { CallKey } from "./checkReplies.ts"
@@ -24,8 +25,9 @@ export interface TimedCall {
 }
 
 /**
- * Finds a call that is ordered before another call that had completed when it was invoked.
- * @param positionOf returns a call's first position, which is where the state machine executes it
+ * Finds a call B that is ordered before a call A, although A had completed when B was invoked.
+ * @param positionOf returns the position at which a call executes. If a retry caused the call to be
+ * decided several times, this is its first position.
  */
 export const findRealTimeViolation = (
   calls: ReadonlyArray<TimedCall>,
@@ -42,7 +44,7 @@ export const findRealTimeViolation = (
   const latest = new Map<LaneKey, (typeof ordered)[number]>()
   let next = 0
   for (const call of ordered.toSorted((a, b) => a.calledMs - b.calledMs)) {
-    // The order of two events in the same millisecond is unknown.
+    // The comparison is strict, because the order of two events in one millisecond is unknown.
     for (; byCompletion[next] && byCompletion[next]!.completedMs < call.calledMs; next++) {
       const completed = byCompletion[next]!
       const last = latest.get(completed.place.lane)

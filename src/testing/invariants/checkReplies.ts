@@ -8,15 +8,19 @@ import type { DecisionChecker } from "./checkDecisions.ts"
 import type { Checkers } from "./checkers.ts"
 import { formatDiff } from "./diff.ts"
 
-/** Identifies a call by its session and index. */
+/** Identifies a call by its session (one client's numbered sequence of calls) and its index. */
 export type CallKey = string
 export const toCallKey = (session: LaneKey, index: number): CallKey => `${session}/${index}`
 
 /**
- * Checks the replies to multiparty calls. A correct node must produce at most one final reply per
- * call, even across restarts (P7), and persist it before sending it (P11). All correct nodes must
- * return the same reply (agreement). If the protocol guarantees totality, every correct node must
- * eventually finish a call that one of them has finished.
+ * Checks the replies to multiparty calls. The labels refer to docs/concepts/guarantees.md.
+ *
+ * - A correct node produces at most one final reply per call, even across restarts (P7).
+ * - The node persists the reply before sending it (P11). For a state machine's command, persisting
+ *   the decision is enough, because the node can recompute the reply from it.
+ * - All correct nodes return the same reply (agreement).
+ * - If the protocol guarantees totality, a call that one correct node finishes is eventually
+ *   finished by every correct node.
  */
 export class ReplyChecker {
   private readonly run: Checkers
@@ -54,7 +58,7 @@ export class ReplyChecker {
     if (reply.code !== undefined || reply.tentative || !this.run.isMultiparty(key)) return false
     this.recordReply(node, key, reply.body)
     if (!this.run.options.durable || this.decisions.hasDecided(node, key)) return false
-    // The node may have installed a snapshot that includes the call.
+    // A node that installed a snapshot can reply to a call whose decision it never logged.
     if (this.decisions.hasExecuted(node, key)) return false
     const final = this.finals.get(key)?.get(node)
     if (final === undefined && this.decisions.sendBeforeSync) return true
@@ -143,7 +147,7 @@ export class ReplyChecker {
 
 const NONE: ReadonlyMap<NodeId, Uint8Array> = new Map()
 
-/** Returns the identifier of a call, which the report, the diagram and the stepper share. */
+/** Returns the name, such as "call 3", that all failure reports and diagrams use for a call. */
 export type CallFormatter = (key: CallKey) => string
 
 /** Identifies a call that has no number, because a Byzantine node or client invented it. */

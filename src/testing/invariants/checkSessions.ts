@@ -2,7 +2,14 @@ import type { NodeId } from "../../base/NodeId.ts"
 import { getOpenedMs, isSession, type LaneKey } from "../../wire/messages/laneKey.ts"
 import { type CallFormatter, type CallKey, toCallKey } from "./checkReplies.ts"
 
-/** Checks that a node never processes a call in a session that it has evicted (P7). */
+/**
+ * Checks that a node never processes a call in a session that it has evicted (guarantee P7).
+ *
+ * A session is one client's numbered sequence of calls, which nodes track in order to deduplicate
+ * retries. A node frees memory by raising its expiry watermark, which evicts all sessions that were
+ * opened up to that time. The node then no longer knows which of their calls it has processed, so
+ * processing a retry could execute a call twice.
+ */
 export class SessionChecker {
   /** The number of times that a correct node has raised its expiry watermark. */
   evictions = 0
@@ -28,7 +35,10 @@ export class SessionChecker {
     this.newest.set(session, Math.max(index, this.newest.get(session) ?? 0))
   }
 
-  /** Returns true if the client is a full window ahead, so a slow node may abandon the call. */
+  /**
+   * Returns true if the client has since used an index that is at least `windowCalls` higher. Nodes
+   * track only that many calls per session, so a slow node may abandon this call.
+   */
   isBehindWindow(key: CallKey): boolean {
     const separator = key.lastIndexOf("/")
     const newest = this.newest.get(key.slice(0, separator)) ?? 0
@@ -61,7 +71,7 @@ export class SessionChecker {
     this.fail(`P7: node ${node} processed ${call} after evicting its session`)
   }
 
-  /** Returns true if a correct node has evicted the call's session, so it may never finish. */
+  /** Returns true if a correct node has evicted the call's session, so the call may never end. */
   isEvicted(key: CallKey): boolean {
     return getOpenedMs(key) <= Math.max(this.highestMs, ...this.startWatermarksMs.values())
   }

@@ -1,7 +1,10 @@
 /**
- * Checks the link protocol on each stream of the simulated network: frame order, flow control, FIFO
- * delivery on each channel, and the reasons for closing. The checker keeps its own accounts instead
- * of trusting the state of either side.
+ * Checks the link protocol on one stream (a simulated TCP connection).
+ *
+ * The protocol multiplexes numbered channels over the stream, and limits each channel by credit:
+ * the total number of bytes that the receiver allows the sender to send. The checker verifies frame
+ * order, flow control, FIFO delivery on each channel, and the reasons for closing. It does its own
+ * bookkeeping instead of trusting the state of either side.
  */
 import { bytesEqual } from "../../base/bytes.ts"
 import { Fifo } from "../../base/fifo.ts"
@@ -27,7 +30,10 @@ export interface StreamCheckerOptions {
 /** Messages that one side has sent on a channel, and the other side has not received. */
 interface InFlight {
   readonly messages: Fifo<Uint8Array>
-  /** Control messages by {@link toControlKey}. Only the newest message per key has to arrive. */
+  /**
+   * Control messages, such as progress reports, by {@link toControlKey}. A control message replaces
+   * earlier ones with the same key, so only the newest has to arrive.
+   */
   readonly control: Map<string, Array<Uint8Array>>
 }
 
@@ -46,7 +52,10 @@ const makeDirection = (): Direction => ({
   granted: new Map()
 })
 
-/** Goodbye codes that blame the peer, and so must never appear on a stream without tampering. */
+/**
+ * The close reasons that accuse the peer of violating the protocol. Both sides run correct code, so
+ * these reasons indicate a bug unless the simulator has tampered with the stream.
+ */
 const FAULT_CODES: ReadonlySet<string> = new Set([
   "malformed",
   "too_large",
@@ -96,7 +105,10 @@ export class StreamChecker {
       )
   }
 
-  /** A receiver bounds its memory by granting at most one window beyond what its peer has sent. */
+  /**
+   * Checks that a receiver grants at most `creditBytes` beyond what its peer has already sent. A
+   * larger grant would let the peer exceed the bound on the receiver's memory.
+   */
   private checkCredit(from: Side, channel: number, credit: number): void {
     const received = this.directions[from === 0 ? 1 : 0].sent.get(channel) ?? 0
     const limit = received + this.options.limits.creditBytes

@@ -15,7 +15,7 @@ export interface WalObserver {
   readonly onViolation: (reason: string) => void
 }
 
-/** A record, or a checkpoint. */
+/** A record or a checkpoint. Either may be written in several parts, if it is large. */
 interface WrittenRecord {
   readonly parts: Array<Uint8Array>
   /** Whether the WAL has consumed all of the parts. */
@@ -36,7 +36,10 @@ export class WalChecker {
   private durableRecords: Array<WrittenRecord> = []
   /** Records since the last restart that are not known to be durable. */
   private pending: Array<WrittenRecord> = []
-  /** The checkpoint in progress, and how many of `durableRecords` and `pending` it covers. */
+  /**
+   * The checkpoint that is being written. It replaces the first `covers` records, counted through
+   * `durableRecords` and then through `pending`.
+   */
   private pendingCheckpoint:
     | { readonly written: WrittenRecord; readonly covers: number }
     | undefined
@@ -118,8 +121,9 @@ export class WalChecker {
   private checkReplay(found: ReadonlyArray<Uint8Array>): void {
     // The pending checkpoint may have become durable without being reported before the crash.
     const { parts = [], isComplete = false } = this.pendingCheckpoint?.written ?? {}
-    // If the covered records changed nothing, the new checkpoint is identical to the old one, and
-    // only the records that follow it show which of the two was recovered.
+    // A matching prefix does not prove that the pending checkpoint was recovered. If the records
+    // that it covers changed nothing, it is identical to the old checkpoint, so also test whether
+    // the recovered records are those that follow the old checkpoint.
     const before = this.getExpected()
     const matchesOldCheckpoint =
       startsWith(found, before.kept) && startsWith(before.expected, found)
@@ -166,7 +170,7 @@ function* recordParts(parts: Iterable<Uint8Array>, written: WrittenRecord): Gene
 
 /**
  * Reassembles a record from the parts that `encodeParts` produced.
- * @param dedup the deduplication state after the preceding records
+ * @param dedup the decoder's state after the preceding records, to which this record may refer
  */
 export const decodeParts = (
   parts: ReadonlyArray<Uint8Array>,

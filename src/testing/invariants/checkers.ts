@@ -6,6 +6,15 @@
  * maintain their own state instead of reusing the engine's logic, so that an engine bug cannot hide
  * itself. Labels such as P4 refer to docs/concepts/guarantees.md.
  *
+ * The checkers share these terms:
+ * - An instance is one run of a protocol. It is identified by a lane, which is a numbered sequence
+ *   of instances, and by its index in that lane.
+ * - A session is the lane of one client's calls. Nodes track sessions to deduplicate retries, and
+ *   evict all sessions that were opened up to a time called the expiry watermark.
+ * - An epoch is a period with a fixed membership. Each epoch has its own `Checkers`.
+ * - A learner class is a set of nodes and clients that must agree. See trust.ts.
+ * - A node truncates its messages when it stops keeping them for retransmission.
+ *
  * To add a checker, create a file in this directory and call it from the events that it needs.
  */
 import { bytesEqual } from "../../base/bytes.ts"
@@ -35,7 +44,7 @@ import { makeUniformTrust, type Trust } from "./trust.ts"
 export interface Guarantees {
   /**
    * If one correct node replies to a call or decides an index, all correct nodes eventually do.
-   * The value `"decisions"` limits this guarantee to indexes.
+   * With the value `"decisions"`, this is guaranteed only for decisions, and not for replies.
    */
   readonly totality: boolean | "decisions"
   /**
@@ -51,14 +60,14 @@ export interface CheckersOptions {
   readonly correct: ReadonlyArray<NodeId>
   /** By default, all nodes and clients have the same trust assumptions. */
   readonly trust?: Trust
-  /** The number of members outside the smallest quorum. Defaults to the tolerated faults. */
+  /** The number of members that the smallest quorum omits. Defaults to the tolerated faults. */
   readonly unreachableMax?: number
   readonly durable: boolean
   readonly members: number
   readonly model: FaultModel
   readonly guarantees: Guarantees
   readonly windowCalls: number
-  /** The index after which the state machine's lane begins. Defaults to 0. */
+  /** The number of indexes that the state machine's lane skips at the start. Defaults to 0. */
   readonly skipped?: number
   /** Defaults to the value in `LIMITS`. */
   readonly sentLogBytesMax?: number
@@ -87,7 +96,7 @@ export class Checkers {
   readonly sessions: SessionChecker
   /** Nodes whose messages and logs are checked. */
   private readonly correct: Set<NodeId>
-  /** The correct nodes that have never lost their state. Every call eventually reaches them. */
+  /** The correct nodes that have never lost their state. Only they are checked for liveness. */
   private readonly liveNodes: Array<NodeId>
   private readonly trust: Trust
   private readonly byKey = new Map<CallKey, SimCall>()
@@ -149,7 +158,10 @@ export class Checkers {
     return this.correct.has(node)
   }
 
-  /** Records a start without a WAL. The node abstains from sessions opened up to the watermark. */
+  /**
+   * Records that a node started without a WAL. It cannot know how it voted before, so it abstains
+   * from all sessions that were opened up to `expiryWatermarkMs`.
+   */
   onStartWithoutWal(node: NodeId, expiryWatermarkMs: number): void {
     if (this.liveNodes.includes(node)) this.sessions.onStart(node, expiryWatermarkMs)
   }
@@ -185,14 +197,17 @@ export class Checkers {
     if (this.options.durable) this.correct.delete(node)
   }
 
-  /** Instruments the handlers, deliveries and state machine of one incarnation of a node. */
+  /** Instruments a node's handlers, deliveries and state machine. Call this at each start. */
   wrap(spec: ProtocolSpec, node: NodeId): ProtocolSpec {
     if (!this.isCorrect(node)) return spec
     const checked = withDuplicateCheck((reason) => this.fail(reason), spec, node)
     return this.deliveries.wrap(this.checkApply(checked, node))
   }
 
-  /** Checks that the state machine sees only durable decisions, because it may publish them. */
+  /**
+   * Checks that the state machine applies only commands that the group durably decides. `apply` may
+   * publish its effects, which could not be taken back if a crash later lost the decision.
+   */
   private checkApply(spec: ProtocolSpec, node: NodeId): ProtocolSpec {
     const stateMachine = spec.stateful?.stateMachine
     if (stateMachine === undefined) return spec
@@ -233,7 +248,7 @@ export class Checkers {
 
   /** Checks that a call has a unique session and index, which do not change when it is retried. */
   onCallSent(call: SimCall, key: CallKey): void {
-    // A call without phases has a different key on each node.
+    // A call without phases is numbered separately for each node, so its keys may differ.
     if (call.method.call !== "multiparty") {
       call.key ??= key
       return
@@ -289,13 +304,16 @@ export class Checkers {
     }
   }
 
-  /** True if the call may fail with this code. */
+  /** Returns true if this error code is acceptable for a call that must otherwise succeed. */
   private canFail(call: SimCall, code: string): boolean {
     if (this.options.epoch?.mayEndEarly) return code === "epoch_ended" || code === "outcome_unknown"
     return code === "outcome_unknown" && this.isCallLost(call)
   }
 
-  /** Returns true if the call may never finish, as after an eviction or a truncation. */
+  /**
+   * Returns true if the call may legitimately never finish, for example because a node has evicted
+   * its session or has truncated messages that other nodes need.
+   */
   private isCallLost(call: SimCall): boolean {
     // In an epoch that has ended, a call can wait until its deadline for a node that has lost its
     // disk or was never started.
@@ -309,8 +327,9 @@ export class Checkers {
   }
 
   /**
-   * Checks that a node finishes an instance only after enough members have voted for any two such
-   * sets to intersect in a correct member. Faulty nodes, including nodes that have lost their disk,
+   * Checks that a node finishes an instance only after a quorum has voted in it. The voters must be
+   * numerous enough that any two sets of that size share a correct member. The checkers do not
+   * track the votes of Byzantine nodes or of nodes that have lost their disk, so all of those nodes
    * are assumed to have voted.
    */
   private checkQuorum(node: NodeId, lane: LaneKey, index: number): void {
@@ -333,7 +352,7 @@ export class Checkers {
     return message.kind === "phase" && this.messages.onSent(node, message)
   }
 
-  /** A node truncates messages only after a quorum has received them. */
+  /** Checks that a quorum has received the messages that `node` is truncating. */
   private checkReceived(node: NodeId, sequence: number): void {
     const { members, model, unreachableMax } = this.options
     const faults = unreachableMax ?? Math.floor((members - 1) / (model === "crash" ? 2 : 3))
@@ -369,7 +388,8 @@ export class Checkers {
       return
     }
     if (call.method.call !== "multiparty" || !call.consistent) return
-    // A client program's policy derives its result from decoded replies, which cannot be compared.
+    // Random workloads return the encoded reply. A test's client program may instead compute any
+    // value from the replies, so its result cannot be compared with what the nodes sent.
     if (!(result.value instanceof Uint8Array)) return
     if (call.key === undefined)
       return this.fail(`call ${call.number} completed although it was never sent`)
@@ -463,6 +483,9 @@ export class Checkers {
   }
 }
 
-/** Returns true for a message that the receiver requested by reference. It may have any author. */
+/**
+ * Returns true for a message that the receiver looked up because another message references it.
+ * The sender only relays such a message, so it is not part of the sender's own sequence.
+ */
 const isLookupReply = (message: PeerMessage): boolean =>
   message.kind === "phase" && message.sequence === 0

@@ -13,7 +13,7 @@ export interface SimCall {
   readonly consistent: boolean
   /** Absent until the call is sent. */
   key: CallKey | undefined
-  /** Whether the client is waiting for the call, which liveness then requires to complete. */
+  /** Whether the run fails if the call never succeeds. False if the client may give up on it. */
   mustComplete: boolean
   result: CallResult<unknown> | undefined
   readonly calledMs: number

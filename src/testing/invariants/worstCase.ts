@@ -1,15 +1,23 @@
-/** Computes a node's worst-case memory use, table by table, from the limits and the group. */
+/**
+ * Computes a node's worst-case memory use, table by table, from the limits and the group's size.
+ * The simulator checks real table sizes against these bounds (checkBounds.ts).
+ *
+ * A lane is a numbered sequence of protocol instances, and its window is the number of instances
+ * that may be open at once. A session is one client's numbered sequence of calls. For the meaning
+ * of each limit, see src/base/limits.ts.
+ */
 import type { Limits } from "../../base/limits.ts"
 import { getRangeBytesMax } from "../../replica/transfer/offers.ts"
 
 export interface GroupShape {
   readonly members: number
-  /** The number of retained rounds, summed over all phases of the group's protocols. */
+  /** The number of votes that one instance holds per member: one per phase and retained round. */
   readonly rows: number
   /** The sum of the window sizes of the lanes that the protocols declare. */
   readonly laneInstances: number
+  /** The number of state machines. */
   readonly applications: number
-  /** The maximum number of rules in one phase. Defaults to 1. */
+  /** The maximum number of handlers in one phase. Defaults to 1. */
   readonly rules?: number
 }
 
@@ -25,12 +33,15 @@ export interface MemoryBound {
 
 /** The size of an object with a few fields, its table slot and the header of a message body. */
 const ENTRY_BYTES = 256
-/** The size of a call's entries in its session's ring buffers and in the set of late calls. */
+/** The bookkeeping that a session needs for each call in its window. */
 const RING_BYTES = 96
 /** The size of one member's vote in a vote set. */
 const VOTE_BYTES = 96
 const TRACKED_BYTES = 60
-/** The memory per unverified byte: the byte itself, and one entry per 64-byte signature. */
+/**
+ * The memory needed per byte that awaits signature verification: the byte itself, and a share of
+ * the table entry for a signature. At worst, the input consists only of 64-byte signatures.
+ */
 const VERIFY_OVERHEAD = 1 + ENTRY_BYTES / 64
 
 /** The description, the entry count, the bytes per entry, and the table's name in `size()`. */
@@ -43,8 +54,8 @@ export const computeMemoryBounds = (l: Limits, group: GroupShape): ReadonlyArray
   const cachedReplies = l.sessionsMax * l.windowCalls
   const instances = l.callsMax + group.laneInstances
   const votes = instances * group.rows * group.members
-  // A state machine may lag by `applyAheadMax` decisions, and a full window may be waiting for a
-  // missing index. The same number of decisions again may have been applied tentatively.
+  // A state machine may lag by `applyAheadMax` decisions, and a full window of later decisions may
+  // be waiting for a missing index. Tentative execution can hold as many again, hence the factor 2.
   const unapplied = 2 * (group.applications * l.applyAheadMax + group.laneInstances)
   const applies = Math.min(1, group.applications)
   const waiting = 2 * l.peerInFlightBytesMax
@@ -86,7 +97,7 @@ export const computeMemoryBounds = (l: Limits, group: GroupShape): ReadonlyArray
     ["bytes of the sent log", l.sentLogBytesMax, 1],
     ["bytes of blobs offered to peers", offered, 1],
     ["fetch responses in flight", 2 * applies * peers * l.fetchRequestsMax, getRangeBytesMax(l)],
-    // A new fetch reuses the chunks of the last one.
+    // The factor is 2 because a new fetch keeps the previous fetch's blob to reuse its chunks.
     ["blobs being fetched", 2 * group.applications, l.fetchBytesMax],
     ["running handler Effects", l.handlerRunsMax, 4 * ENTRY_BYTES, "effects"],
     ["buffered stream items", l.streamsMax, l.streamBytesMax + l.bodyBytesMax],

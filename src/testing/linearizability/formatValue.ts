@@ -1,7 +1,7 @@
 /**
- * Formats plain data as canonical one-line text, such as `{key: "a", value: 1}`. The checkers
- * compare values by this text, so it defines equality: `null`, `undefined` and an absent property
- * are equal, and the order of an object's properties is ignored.
+ * Formats plain data as canonical one-line text, such as `{key: "a", value: 1}`. The checkers treat
+ * two values as equal if they format identically. As a result, `null`, `undefined` and an absent
+ * property are all equal, and the order of an object's properties is ignored.
  */
 import { toHex } from "../../base/bytes.ts"
 import { Table } from "../../state/Table.ts"

@@ -1,7 +1,7 @@
 /**
  * Checks that a history is linearizable: each operation appears to take effect atomically, between
- * its invocation and its response. Linearizability is a local property, so the history is
- * partitioned by key and each partition is searched independently.
+ * its invocation and its response. A history is linearizable exactly if its restriction to each
+ * independent object is, so the history is partitioned by key and each part is searched separately.
  *
  * @source M. Herlihy and J. Wing, Linearizability, TOPLAS 1990
  */

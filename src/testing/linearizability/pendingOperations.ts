@@ -7,7 +7,10 @@ const BITS = 16
  * removing an operation and restoring it during backtracking both take constant time.
  */
 export class RemainingOperations {
-  /** The number of remaining completed operations. The others do not have to be linearized. */
+  /**
+   * The number of remaining operations that succeeded. The search ends when this reaches 0, because
+   * an operation with an unknown outcome may never have taken effect.
+   */
   completed: number
   /** All operations, sorted by invocation time. */
   private readonly operations: ReadonlyArray<Operation>
@@ -35,7 +38,7 @@ export class RemainingOperations {
     if (this.operations[index]!.outcome.kind === "ok") this.completed--
   }
 
-  /** Undoes the last {@link take} that was not undone. */
+  /** Undoes a {@link take}. Operations must be put back in the reverse order of their removal. */
   putBack(index: number): void {
     const node = index + 1
     this.next[this.previous[node]!] = node
@@ -45,7 +48,7 @@ export class RemainingOperations {
   }
 
   /**
-   * Returns the minimal operations: those that no remaining operation precedes in real time.
+   * Returns the operations that may come next, because no remaining operation precedes them.
    * Completed operations come first, because most operations with an unknown outcome had no effect.
    */
   candidates(): ReadonlyArray<number> {

@@ -3,9 +3,10 @@
  * produces the recorded outputs.
  *
  * The search is depth-first. It extends a prefix with an operation that no remaining operation
- * precedes, and backtracks when the model produces a different output. Dead ends are memoized by
- * model state and set of linearized operations. If no linearization exists, the search reports the
- * dead end that reached furthest into the history.
+ * precedes, and backtracks when the model produces a different output. Two prefixes with the same
+ * set of operations and the same model state have the same continuations, so dead ends are memoized
+ * by that pair. If no linearization exists, the search reports the dead end that reached furthest
+ * into the history.
  *
  * @source J. Wing and C. Gong, Testing and verifying concurrent objects, JPDC 1993 (the search);
  * G. Lowe, Testing for linearizability, CCPE 2017 (no configuration is visited twice)
@@ -18,7 +19,7 @@ import { RemainingOperations } from "./pendingOperations.ts"
 
 /** Evidence that a history is not linearizable. `formatViolation` converts it to text. */
 export interface Violation {
-  /** The operation whose output no linearization can produce together with all earlier outputs. */
+  /** The first operation whose output cannot be explained, given the outputs of earlier ones. */
   readonly operation: Operation
   /** A linearization that produces the earlier outputs. */
   readonly order: ReadonlyArray<Operation>
@@ -84,8 +85,10 @@ export const findLinearization = (
       path.pop()
       deadEnds.add(getStateText(current), remaining.getTakenKey())
       if (current.last >= 0) remaining.putBack(current.last)
-      // A read that matches here can be moved here in any linearization that extends the prefix.
-      // Since none continues after the read, the prefix's other candidates cannot succeed either.
+      // The search has just failed after appending a read whose output matched. A read changes no
+      // state, so if the shorter prefix had any valid continuation, moving the read to the front of
+      // that continuation would keep it valid, and the search would have found it. The remaining
+      // candidates for the shorter prefix can therefore be skipped.
       if (current.last >= 0 && model.isRead?.(operations[current.last]!) === true)
         path.at(-1)!.tried = Number.POSITIVE_INFINITY
       continue

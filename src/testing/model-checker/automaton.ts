@@ -22,7 +22,7 @@ export type Event =
       readonly request: Request
       /** The recipient. If it is absent, the state space options list the recipients. */
       readonly to?: NodeId
-      /** The `client` field of the engine's request input. */
+      /** The sender's identity, which is passed on to the engine with the request. */
       readonly client?: string
     }
   | { readonly kind: "reply"; readonly from: NodeId; readonly to: ProcessId; readonly reply: Reply }
@@ -98,7 +98,7 @@ export interface HistoryEvent {
 }
 
 export interface LocalState {
-  /** The state and the event through which this state was first reached, or -1 for state 0. */
+  /** The state from which this state was first reached, and the event. Both are -1 for state 0. */
   readonly parent: number
   readonly event: number
   /** The event IDs of all messages that the process has sent. */
@@ -107,9 +107,9 @@ export interface LocalState {
   readonly clock: number
   /** An ID that is shared by all states with the same `sent` and `clock`. */
   readonly outboxId: number
-  /** The events that are enabled in this state without a message. */
+  /** The IDs of the events that can occur in this state without a message, such as timeouts. */
   readonly timers: ReadonlyArray<number>
-  /** Whether a timer is armed but cannot fire because the `timers` bound has been reached. */
+  /** Whether a timer is armed but cannot fire, because the node has used up its `timers` bound. */
   readonly hasIdleTimer: boolean
   /** An index into {@link Automaton.observations}. */
   readonly observationId: number
@@ -155,7 +155,7 @@ export abstract class Automaton {
 
   /**
    * Returns the ID of a state, adding the state if it is new.
-   * @param key must be equal only for states that behave identically from now on
+   * @param key identifies the state. Two states may share a key only if they behave identically.
    * @param make builds the state, and is called only if the key is new
    */
   protected internState(key: string, make: () => Omit<LocalState, "next" | "outboxId">): number {

@@ -9,7 +9,10 @@ import type { StateSpaceOptions } from "./stateSpace.ts"
 
 export interface ByzantineMessage {
   readonly event: number
-  /** The correct nodes' messages whose signatures it contains, and which must be sent first. */
+  /**
+   * The event IDs of the correct nodes' messages whose signatures this message contains. The
+   * adversary cannot forge signatures, so it may send this message only after all of them.
+   */
   readonly dependencies: ReadonlyArray<number>
 }
 
@@ -25,7 +28,7 @@ export class ByzantineMessages {
   private readonly options: StateSpaceOptions
   private readonly events: EventTable
   private readonly bodies = new Map<string, Map<string, Uint8Array>>()
-  /** The instances of known calls, in which phases without a lane run. */
+  /** The protocol instances of the known calls. A phase that declares no lane runs in these. */
   private readonly instances = new Map<string, Pick<PhaseMessage, "lane" | "index">>()
   /** The event IDs of the correct nodes' signed messages, by signature. */
   private readonly signed = new Map<string, number>()

@@ -114,8 +114,10 @@ class RunningClient {
   }
 
   /**
-   * The outputs that have been published. An invocation is withheld until a separate `resume`
-   * event, because a later invocation is preceded by more operations in real time.
+   * The outputs that the rest of the group can see. The program runs ahead, but its next invocation
+   * is withheld until a separate `resume` event, so that the search can delay the invocation. This
+   * matters for linearizability: an operation that starts later must follow more operations, so
+   * some violations appear only if a client pauses between its operations.
    */
   get visible(): ReadonlyArray<ClientOutput> {
     return this.outputs.slice(0, this.visibleCount)

@@ -4,6 +4,9 @@
  * The *address* of a global state is the schedule that leads to it: a dot-separated list with a
  * short hash of each step. An address therefore keeps its meaning after the server restarts or the
  * handlers change. The prefix `~12` stands for the first 12 steps of a replayed simulation run.
+ *
+ * As in stateSpace.ts, a `row` is a global state, and a `part` is the index of a process in a row.
+ * The page displays one column for each process.
  */
 import { bytesEqual, encodeAscii, toHex } from "../../base/bytes.ts"
 import type { NodeId } from "../../base/NodeId.ts"
@@ -24,7 +27,7 @@ export interface StateView {
   /** The client that makes the `calls`, then the clients with programs, then the nodes. */
   readonly columns: ReadonlyArray<ColumnView>
   readonly violation: string | undefined
-  /** Whether the address continues with a step that is not enabled. */
+  /** Whether the requested address could not be followed to its end, because a step is disabled. */
   readonly isTruncated: boolean
 }
 
@@ -78,10 +81,10 @@ interface Step extends Choice {
   readonly row: Int32Array | undefined
 }
 
-/** The number of replayed steps after which shrinking stops. That many take a few seconds. */
+/** The budget for shrinking, in replayed steps over all attempts. It takes a few seconds. */
 const STEPS_MAX = 100_000
 
-/** A step of a simulation run, with all inputs that the engine received until its next step. */
+/** A step of a simulation run, with the inputs that the node received before its next step. */
 export interface RecordedStep extends Choice {
   readonly inputs: ReadonlyArray<Input>
 }
@@ -195,7 +198,8 @@ export class Explorer {
 
   /** Returns the address of the state at the end of a trace that the search has found. */
   toAddress(trace: ReadonlyArray<Choice>): string {
-    // Intern the trace's events, so that the adversary can generate messages from their bodies.
+    // The search ran in a different state space. This space's adversary builds messages only from
+    // events that it knows, so without these events it could not repeat the trace's attacks.
     for (const { event } of trace) this.space.events.intern(event)
     return trace.reduce(appendStep, "")
   }
@@ -293,7 +297,7 @@ export class Explorer {
   }
 }
 
-/** Matches an event with a recorded one. It ignores recipients, which engine inputs omit. */
+/** Returns true if the events match. A recorded event lacks its recipients, so they may differ. */
 const isSameEvent = (event: Event, recorded: Event): boolean => {
   if (event.kind === "timer" && recorded.kind === "timer") return event.name === recorded.name
   if (event.kind === "request" && recorded.kind === "request") {

@@ -65,7 +65,7 @@ export const renderExplorerPage = (
 `
 }
 
-/** Further choices are collapsed, because a run's dozens of calls would hide a node's votes. */
+/** The number of steps listed before the rest collapse, so that they do not hide a node's votes. */
 const CHOICES_SHOWN = 6
 
 const isExpected = ({ isFault, address }: StepView): boolean => !isFault && address !== undefined

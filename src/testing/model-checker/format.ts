@@ -15,7 +15,7 @@ import type { Identities } from "./identities.ts"
 import type { Choice } from "./search.ts"
 import { formatProcess } from "./stateSpace.ts"
 
-/** Longer values, such as digests, are truncated to this many bytes when they are printed. */
+/** A byte array longer than this, such as a digest, is shortened to `BYTES_SHOWN` bytes. */
 const BYTES_MAX = 16
 const BYTES_SHOWN = 4
 
@@ -113,7 +113,7 @@ export class TraceFormatter {
       : `${method!.name} ${this.formatValue(message)}`
   }
 
-  /** Names an instance: a call, or the index of a lane. */
+  /** Names a protocol instance: a client's call, or a slot of a lane such as a replicated log. */
   formatInstance(lane: LaneKey, index: number): string {
     if (!isSession(lane)) return `${formatLane(lane)}/${index}`
     const name = this.identities.getCallName(lane, index)

@@ -47,7 +47,8 @@ const toGroupState = (
 ): Omit<GroupState<any>, "operations"> => {
   const replies = (name: string): ReadonlyArray<SimulatedReply<any>> => {
     const called = calls.filter(({ method }) => method.name === name)
-    // A Byzantine client sends several different requests for one call.
+    // A Byzantine client sends several requests with the same call number. Keep one request per
+    // call, so that each reply is listed once.
     const byNumber = new Map(called.map((call) => [call.number, call]))
     return [...byNumber.values()].flatMap(({ number, method, request: { session, index } }) =>
       observations.flatMap(({ process: node, finals }) => {

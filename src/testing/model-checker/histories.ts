@@ -6,7 +6,8 @@ import type { HistoryEvent } from "./automaton.ts"
  * Interns client histories as IDs, so that a history occupies one integer of a global state.
  *
  * Swapping two adjacent invocations, or two adjacent responses, does not change which operations
- * precede which. Such runs of events are sorted by client, so equivalent histories share an ID.
+ * precede which. Each sequence of adjacent invocations or responses is therefore sorted by client,
+ * so that equivalent histories share an ID.
  */
 export class HistoryTable {
   private readonly all: Array<ReadonlyArray<HistoryEvent>> = [[]]

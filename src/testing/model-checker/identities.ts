@@ -1,6 +1,8 @@
 /**
- * Creates the nodes' keys and the clients' keys and sessions deterministically, so that every
- * search sees the same bytes. A replayed simulation run registers its own sessions instead.
+ * Creates keys and client sessions deterministically, so that every search sees the same bytes.
+ *
+ * A session is one client's numbered sequence of calls, so a session and an index identify a call.
+ * When a simulation run is replayed, its calls already have sessions, which are only registered.
  */
 
 import type { NodeId } from "../../base/NodeId.ts"
@@ -58,7 +60,10 @@ export class Identities {
     return this.calls.get(`${session}/${index}`)?.name
   }
 
-  /** Returns a client program's negative ID, or the positive number of any other call. */
+  /**
+   * Identifies the origin of a call. Returns a negative client ID if a client program made the
+   * call, and otherwise the call's positive number. The result is `undefined` for an unknown call.
+   */
   getOwner(session: LaneKey, index: number): ProcessId {
     return this.owners.get(session) ?? (this.calls.get(`${session}/${index}`)?.number as number)
   }

@@ -68,7 +68,7 @@ export class MementoStore {
 
 interface ContainerOps {
   readonly contents: (it: any) => Contents
-  /** Returns true if the object is unchanged. It avoids copying, as it runs for every object. */
+  /** Returns true if the object is unchanged. This runs for every object, so it must not copy. */
   readonly matches: (it: any, contents: Contents) => boolean
   readonly restore: (it: any, contents: Contents) => void
 }
@@ -161,7 +161,7 @@ const FIELDS: ContainerOps = {
       else delete it[key]
     for (let i = 0; i < contents.length; i += 2)
       if (i >= same || it[contents[i]] !== contents[i + 1])
-        // Unlike an assignment, this leaves a property alone that has only a getter.
+        // An assignment would throw for a property that has only a getter. `Reflect.set` skips it.
         Reflect.set(it, contents[i], contents[i + 1])
   }
 }

@@ -40,8 +40,9 @@ import { StateSpace } from "./stateSpace.ts"
  * event; from then on, clocks stop and clients make only the calls of the original run. The server
  * stops when the scope closes.
  *
- * Only the first epoch is shown. The page shows the whole run if the property reads client
- * operations, or if it fails only at the end of the run, for example because a reply never arrives.
+ * If the run changes the membership, only the steps of the initial membership are shown. No steps
+ * are omitted if the property reads client operations, or if it fails only at the end of the run,
+ * for example because a reply never arrives.
  *
  * @param protocol the implementation that failed
  * @param options the options of `Simulation.check` with the failing `seed`, and the `port` to
@@ -69,7 +70,7 @@ export const replay = <Self, RC = never>(
       recorded,
       toStateProperty(run, property)
     )
-    // Skip incarnations that crashed before they finished starting.
+    // Skip a restart if the node crashed again before it had finished starting.
     const isReplayable = ({ event, inputs }: RecordedStep): boolean =>
       event.kind !== "restart" || inputs.some(({ kind }) => kind === "started")
     const last = exploration.follow(recorded.filter(isReplayable))
@@ -83,7 +84,10 @@ export const replay = <Self, RC = never>(
     return `${url}${last}`
   })
 
-/** Adapts a run property to a single state, in which liveness is not yet required to hold. */
+/**
+ * Converts a property of a finished run into a property of any intermediate state. The liveness
+ * checks always pass, because the replies that they require may still be to come.
+ */
 const toStateProperty =
   <M>(
     { seed, byzantine, faultsEndMs }: SimulationRun,
@@ -100,7 +104,7 @@ const toStateProperty =
     return verdicts.find((verdict) => !verdict.holds && verdict.mayHoldLater !== true) ?? HOLDS
   }
 
-/** Instruments the engines of the first epoch, so that they append their inputs to `recorded`. */
+/** Makes the engines of the initial membership append their inputs to `recorded`. */
 const recordSteps =
   (recorded: Array<RecordedStep>, spec: ProtocolSpec): NonNullable<SimulateOptions["decorate"]> =>
   (epoch) => {
@@ -207,8 +211,9 @@ const makeExplorer = <M>(
 }
 
 /**
- * Returns the calls that the properties see. As in the simulator, they do not see invented calls.
- * After a disagreement they see only the failing call, so that the stepper ends with that call.
+ * Returns the calls that the properties see. As in the simulator, these exclude the calls that a
+ * Byzantine client invented. If the run violated agreement, only the failing call is returned, so
+ * that the stepper does not stop at a disagreement about some other call.
  */
 const selectCheckedCalls = (checked: CheckedRun, calls: ReadonlyArray<Call>) => {
   const { property, call: failing } = findViolation(checked)

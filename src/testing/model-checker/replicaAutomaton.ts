@@ -1,10 +1,13 @@
 /**
  * Models a node as an automaton whose transitions are computed by the production engine.
  *
- * Each automaton has a single running replica. To compute a transition, it restores the replica to
- * the source state, runs one turn for the event, and interns the result by the engine's
- * fingerprint. A state is restored from its memento or, if it has none, by replaying events from
- * the nearest ancestor that does. WAL records count as durable as soon as the engine emits them.
+ * Each automaton has a single running engine. To compute a transition, the automaton:
+ * 1. Restores the engine to the source state from a memento (a saved copy of its objects). A state
+ *    without a memento is rebuilt by replaying events from the nearest ancestor that has one.
+ * 2. Runs one turn, in which the engine handles the event and then does its end-of-batch work.
+ * 3. Identifies the resulting state by the engine's fingerprint, a canonical encoding of its state.
+ *
+ * The disk is not modeled: WAL records count as durable as soon as the engine emits them.
  */
 import { bytesEqual, toHex } from "../../base/bytes.ts"
 import { LIMITS, type Limits } from "../../base/limits.ts"
@@ -61,7 +64,7 @@ export interface ReplicaAutomatonOptions {
 /** Converts bytes to a compact map key. Different bytes produce different strings. */
 const latin1 = new TextDecoder("latin1")
 const CLOCK_START_MS = 2_000
-/** Every engine has a buffer for one chunk, and model-checked states do not need a large one. */
+/** Every engine allocates a buffer for one snapshot chunk, so small chunks save memory. */
 const SMALL_LIMITS = { ...LIMITS, fetchChunkBytes: 1_024 }
 /** The maximum number of mementos per node. Each takes roughly 10 KB. */
 const MEMENTOS_MAX = 16_384
@@ -110,8 +113,9 @@ export class ReplicaAutomaton extends Automaton {
 
   /**
    * Returns true if the engine would drop a message, because it already holds the message or has
-   * finished its instance. An earlier delivery does not imply this, since the node may have had no
-   * capacity for the message or may have restarted since.
+   * finished the protocol instance to which the message belongs. Checking whether the message was
+   * delivered before would not be enough: the node may have dropped it for lack of capacity, or may
+   * have lost it in a restart.
    */
   isIgnored(eventId: number): boolean {
     const { events, identities, isCorrect } = this.options
@@ -198,7 +202,8 @@ export class ReplicaAutomaton extends Automaton {
       const { methods, hooks, timers, waits, state, durable } = protocol
       for (const method of [methods, hooks, timers].flatMap((all) => [...all.values()]))
         this.fixed.add(method)
-      // These proxies hold no data, and reading through them would disturb wait tracking.
+      // These proxies record which state fields a handler reads. They hold no data, and a memento
+      // that traversed them would record reads that no handler has made.
       for (const view of [waits.view, waits.writable])
         if (view !== state && view !== durable) this.fixed.add(view as object)
     }
@@ -248,7 +253,8 @@ export class ReplicaAutomaton extends Automaton {
       else running.repeatedMs = input.atMs
       const { dueMs = Number.POSITIVE_INFINITY } = running.engine
       const firesTimers = input.kind === "turnEnd" || input.kind === "tick"
-      // If shrinking removed a timer's step, the timer must not fire as part of a different step.
+      // The engine fires every timer that is due at the input's time. Shrinking may have removed
+      // the step in which a timer fired, so backdate the input to keep that timer from firing here.
       const isEarly = firesTimers && !(i === 0 && event.kind === "timer") && dueMs <= input.atMs
       this.recordOutputs(
         running,
@@ -274,7 +280,8 @@ export class ReplicaAutomaton extends Automaton {
 
   private recordFinals({ engine, finals }: RunningReplica): void {
     const { identities } = this.options
-    // Read the reply cache, because the WAL omits state machine replies, which replay recomputes.
+    // Read the replies from the reply cache. The WAL omits a state machine's replies, because a
+    // restarted node recomputes them from the decisions.
     for (const { key: session, replies } of engine.state.sessions.table.values())
       for (const index of replies.keys())
         if (identities.getOwner(session, index) > 0)
@@ -311,7 +318,7 @@ export class ReplicaAutomaton extends Automaton {
   /** Returns the event ID under which peers receive a phase message from this node. */
   private internPhase(entry: PhaseMessage): number {
     const { events, self, spec } = this.options
-    // Links are not modeled, so normalize the sequence number.
+    // Sequence numbers serve only retransmission, which is not modeled, so a constant suffices.
     const message = { ...entry, sequence: 1 }
     const { length } = events.all
     const eventId = events.intern({ kind: "phase", from: self, message })

@@ -3,14 +3,15 @@
  *
  * Most deliveries are *invisible*: the node counts a vote, but sends nothing and changes nothing
  * that a property can observe. Invisible events on different nodes commute, so the search does not
- * interleave them. Instead, a *step* consists of one visible event at a process, preceded by only
- * those invisible events that cannot be postponed until after it.
+ * interleave them. Instead, it moves in *steps*. A step consists of one visible event at a process,
+ * preceded by the invisible events at that process on which it depends. For example, a step may
+ * deliver two votes that are only counted, and then a third vote that completes a quorum.
  *
  * The search is breadth-first in the number of events, so it finds a shortest counterexample.
- * Steps are generated lazily, in order of length. A global state is queued again at each depth for
- * as long as it may have longer steps.
+ * Steps differ in length, so the search expands a global state repeatedly: first with its steps of
+ * one event, at the next depth with its steps of two events, and so on until no longer steps exist.
  *
- * See stateSpace.ts for the meaning of `row` and `part`.
+ * As in stateSpace.ts, a `row` is a global state, and a `part` is the index of a process in a row.
  *
  * @source Godefroid, Partial-order methods for the verification of concurrent systems, 1996
  */
@@ -44,7 +45,10 @@ interface Step {
   readonly events: ReadonlyArray<number>
   readonly to: number
 }
-/** The incremental search for a process's steps, from one local state with fixed enabled events. */
+/**
+ * The progress of enumerating one process's steps in order of length. All global states in which
+ * the process has the same local state and the same enabled events share one frontier.
+ */
 interface StepFrontier {
   readonly part: number
   readonly from: number
@@ -60,8 +64,9 @@ interface StepFrontier {
   /** The target states of the steps found so far. */
   readonly targets: Set<number>
   /**
-   * The invisible path to a state that no expected event changes, or false if there is no such
-   * path. It is computed on demand.
+   * The invisible events that make the process quiescent, so that no event in `expected` and no
+   * timer changes its state. It is false if invisible events cannot achieve that, and is computed
+   * on demand.
    */
   quiescence?: Step | false
 }
@@ -82,7 +87,10 @@ export class Search {
   private queues: Array<Set<number>> = []
   private readonly steps: Array<Step> = []
   private readonly frontiers = new Map<string, StepFrontier>()
-  /** Frontiers by network ID, process and local state, which avoids listing the enabled events. */
+  /**
+   * A faster index of `frontiers`, by `StateSpace.getNetworkId`, then process, then local state. A
+   * lookup in `frontiers` itself has to list the enabled events first.
+   */
   private readonly frontiersByNetwork = new Map<number, ReadonlyArray<Map<number, StepFrontier>>>()
 
   constructor(space: StateSpace, options: SearchOptions) {
@@ -114,7 +122,8 @@ export class Search {
     do {
       adversary.generate()
       yield* this.searchAll()
-      // Repeat the search if it has discovered new bodies that the adversary can reuse.
+      // Byzantine nodes build their messages from bodies that the search has seen. If this pass has
+      // found new bodies, new attacks are possible in every state, so the search starts over.
     } while (this.isComplete && this.counterexample === undefined && adversary.generate())
   }
 
@@ -199,11 +208,11 @@ export class Search {
 
   /** Returns each process's frontier, which depends only on its state and its enabled events. */
   private getFrontiers(row: Int32Array): ReadonlyArray<StepFrontier> {
-    const { frontiersByNetwork: knownBySent, space } = this
+    const { frontiersByNetwork: byNetwork, space } = this
     const networkId = space.getNetworkId(row)
     const known =
-      knownBySent.get(networkId) ?? space.automata.map(() => new Map<number, StepFrontier>())
-    knownBySent.set(networkId, known)
+      byNetwork.get(networkId) ?? space.automata.map(() => new Map<number, StepFrontier>())
+    byNetwork.set(networkId, known)
     return known.map((byState, part) => {
       const steps = byState.get(row[part]!) ?? this.getFrontier(row, part)
       byState.set(row[part]!, steps)
@@ -253,7 +262,10 @@ export class Search {
     return found[invisibleCount] ?? []
   }
 
-  /** Returns true if an invisible event of the path could follow the step with the same result. */
+  /**
+   * Returns true if one of the path's invisible events could occur after its visible event instead,
+   * with the same result. The path is then redundant, because a shorter step covers it.
+   */
   private canPostpone(
     part: number,
     from: number,

@@ -73,7 +73,7 @@ export class StateSpace {
   /** The event IDs of the requests that can reach each process. */
   private readonly requests: ReadonlyArray<ReadonlyArray<number>>
   private readonly histories = new HistoryTable()
-  /** The IDs of sent messages, by sender, then by the sender's local state, then by recipient. */
+  /** The IDs of sent messages, indexed as `[sender][sender's local state][recipient]`. */
   private readonly outboxes: ReadonlyArray<Array<ReadonlyArray<ReadonlyArray<number>> | undefined>>
   private readonly lists = new ListInterner()
   /** Memoized verdicts, by property name and then by the ID of the observations and history. */
@@ -107,11 +107,11 @@ export class StateSpace {
     this.outboxes = this.automata.map(() => [])
     this.adversary = new ByzantineMessages(options, events)
     if (byzantine.length === 0 || options.byzantineEvents !== undefined) return
-    // Run the group with every node correct, so that the adversary learns at least the messages
-    // that the Byzantine nodes would send if they followed the protocol.
+    // The adversary only reuses message bodies that it has seen. Run the group with every node
+    // correct, so that it also sees what the Byzantine nodes would send under the protocol.
     const processIds = [...system.members, ...clientIds]
     const requestsByProcess = processIds.map(getRequests)
-    // Try both request orders, because a primary's proposal depends on which call arrives first.
+    // Try the requests in both orders, because a leader's proposal depends on which arrives first.
     for (const order of [requestsByProcess, requestsByProcess.map((calls) => calls.toReversed())])
       this.runOnce([...system.members.map(make), ...clients], processIds, order)
   }

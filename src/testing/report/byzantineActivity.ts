@@ -13,7 +13,7 @@ import type { SimulationRun } from "../simulator/run/simulateOptions.ts"
 /** All copies of one request or phase message. They differ only if the sender equivocated. */
 export interface Multicast {
   readonly from: ParticipantId
-  /** `lane/index`, as in the event log. */
+  /** The protocol instance, as `lane/index`, which is the form that the event log uses. */
   readonly instance: string
   readonly isRequest: boolean
   /** The receivers of each value. A key is the method and the value: `echo {text: "a"}`. */
@@ -76,7 +76,7 @@ export const listByzantineActivity = (
   const isEquivocation = ({ receivers, isRequest, instance }: Multicast): boolean =>
     receivers.size > 1 &&
     // Differing copies are legitimate in two cases: a quorum call may send each node a different
-    // request, and a vote tree relays other members' votes.
+    // request, and a node that relays votes along a tree forwards those of several members.
     (isRequest ? calls.get(instance)?.method.call === "multiparty" : run.limits.voteFanOut === 0)
   const format = (multicast: Multicast): string => {
     const where = identify(multicast.instance)

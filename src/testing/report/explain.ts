@@ -18,8 +18,9 @@ const NONDETERMINISM_HINT =
   "keep no state between runs."
 
 /**
- * Returns the shrunk run's failure reason, and the full report as `message`. The run is replayed
- * first, and is reported as nondeterministic if the replay has a different event hash.
+ * Returns the shrunk run's failure reason, and the full report as `message`. Shrinking works only
+ * if the run is reproducible, so the run is first repeated. If the repetition has a different hash
+ * of its events, the original failure is reported with a hint about nondeterminism.
  *
  * @param userOptions the options that the user passed to `Simulation.check`
  */

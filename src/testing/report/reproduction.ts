@@ -1,6 +1,6 @@
 /** Formats a check's options as source code, which the user can paste to reproduce a failure. */
 
-/** A longer value would bury the seed, so the code refers to it by name. */
+/** A longer option value is printed as a variable name, so that the seed stays easy to find. */
 const VALUE_CHARS_MAX = 240
 
 /** Returns the last lines of a simulation report, with the options that run only the given seed. */

@@ -1,8 +1,9 @@
 /**
  * Parses a failure reason to find the property, the call and the nodes that it refers to.
  *
- * A reason is a string, because users write their own. Built-in checks follow a convention: the
- * reason starts with a key of `PROPERTIES` and a colon, and refers to a call as `call N`.
+ * A reason is a plain string rather than structured data, because users write the reasons for their
+ * own properties. Built-in checks follow a convention: the reason starts with a key of `PROPERTIES`
+ * and a colon, and refers to a call as `call N`.
  */
 import type { NodeId } from "../../base/NodeId.ts"
 import type { SimCall } from "../invariants/simCall.ts"
@@ -79,6 +80,7 @@ const findCall = (calls: ReadonlyArray<SimCall>, reason: string): SimCall | unde
       call.calledMs >= Math.floor(Number(beganMs)) &&
       call.calledMs < Number(endedMs)
   )
-  // An operation without a result has no end time, so later calls may belong to other operations.
+  // An operation without a result has no end time, so `during` may include the calls of the same
+  // client's later operations. Only the first call certainly belongs to this operation.
   return endedMs === "Infinity" ? during[0] : during.at(-1)
 }

@@ -1,7 +1,11 @@
 /**
- * A Byzantine client that attacks the nodes' session handling. It opens many sessions with false
- * timestamps, uses call indexes far beyond its window, acknowledges calls that it never made, sends
- * different requests under one index, and calls methods that are not meant for clients.
+ * A Byzantine client that attacks the nodes' handling of sessions. A session is one client's
+ * numbered sequence of calls. Its ID contains the time at which it was opened, and nodes track only
+ * a limited window of its call indexes.
+ *
+ * This client opens many sessions with false times, uses indexes far beyond the window,
+ * acknowledges calls that it never made, sends different requests under one index, and calls
+ * methods that are not meant for clients.
  *
  * Correct clients must be unaffected, which the run's ordinary checks verify.
  */
@@ -27,7 +31,7 @@ export interface ByzantineClientOptions {
   readonly checkers: Checkers
   readonly spec: ProtocolSpec
   readonly choices: ReadonlyArray<CallChoice>
-  /** Whether nodes may get different requests for one index, as only Byzantine groups tolerate. */
+  /** Whether to send different requests under one index. Only Byzantine groups tolerate that. */
   readonly equivocates: boolean
 }
 

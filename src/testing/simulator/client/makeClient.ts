@@ -12,6 +12,7 @@ import { ClientProgram, type Program } from "./clientProgram.ts"
 import { RandomWorkload } from "./randomCalls.ts"
 import { SimClient, type Workload } from "./simClient.ts"
 
+/** The parts of a run that a client needs. Most are described in `SimClientOptions`. */
 interface ClientContext {
   readonly options: SimulateOptions
   readonly time: VirtualTime

@@ -1,6 +1,7 @@
 /**
- * The client with which the bounded-recovery check measures latency. The run's other clients are
- * unsuitable, because they may be dead, equivocate, or have a full window of pending calls.
+ * The client with which the bounded-recovery check (run/recovery.ts) measures latency. The run's
+ * other clients are unsuitable, because they may have been killed, may equivocate, or may already
+ * have as many pending calls as they are allowed.
  */
 import { type CallChoice, makeCallSpec } from "./randomCalls.ts"
 import { SimClient, type SimClientOptions } from "./simClient.ts"
@@ -11,7 +12,7 @@ type ProbeContext = Pick<
 >
 
 /**
- * Connects a new, correct client to the last epoch.
+ * Connects a new, correct client to the members that the group has at the end of the run.
  *
  * @returns a function that makes the call and retries it until it succeeds
  */

@@ -53,8 +53,9 @@ export class RandomWorkload implements Workload {
   }
 
   /**
-   * True once all calls have started, because the checkers track those that must complete. An
-   * equivocating client is always done, since none of its calls must complete.
+   * True once all calls have started. The workload need not wait for their results, because the
+   * checkers keep the run going until every call that must complete has done so. An equivocating
+   * client is always done, since none of its calls must complete.
    */
   get done(): boolean {
     return this.options.behavior.equivocates || this.remaining === 0

@@ -1,7 +1,10 @@
 /**
- * A simulated client process. It runs the production call tables, one per epoch, over the simulated
- * network, and reports every call to the checkers and the history. A {@link Workload} decides which
- * calls to make.
+ * A simulated client process. It runs the production client code over the simulated network, and
+ * reports every call to the checkers and the history. A {@link Workload} decides which calls to
+ * make.
+ *
+ * The client has one `CallTable`, which sends and retries calls, for each epoch that it is
+ * connected to. An epoch is a period in which the group has a fixed membership.
  */
 import type { Limits } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
@@ -47,10 +50,10 @@ export interface SimClientOptions {
   readonly firstEpoch?: EpochPlan
   readonly limits: Limits
   readonly random: Prng
-  /** `undefined` if no method is signed. */
+  /** The run's signing keys, or `undefined` if no method is signed. */
   readonly signs: SimProofs | undefined
   readonly skewMs: number
-  /** Whether the client's learner trusts Byzantine nodes, which voids all of its guarantees. */
+  /** Whether the client trusts too many faulty nodes to have any guarantees. See trust.ts. */
   readonly trustsFaulty: boolean
   /** Whether liveness is guaranteed for the client's calls. */
   readonly mustProgress: boolean
@@ -83,7 +86,7 @@ export class SimClient {
   private readonly events: ClientEventRecorder | undefined
   private readonly work: Workload
   private isDead = false
-  /** The number of the call that a call table is about to start. */
+  /** Passes the next call's number to `observeCalls`, because the call table does not know it. */
   private starting = 0
 
   constructor(options: SimClientOptions) {
@@ -163,7 +166,7 @@ export class SimClient {
     }
   }
 
-  /** Handles a node's rejection of the link for an epoch that has ended. */
+  /** Handles a node's refusal to connect in an epoch that has ended. `next` is the newest epoch. */
   onEpochRejected(epoch: number, node: NodeId, next?: Uint8Array): void {
     this.clientEpochs.handleEpochEnded(epoch, node, next)
   }
@@ -212,7 +215,8 @@ export class SimClient {
           // A killed client must not observe any results.
           if (this.isDead) return
           this.recordEnd(epoch, epochCall, result)
-          // A client that trusts Byzantine nodes may receive a result that cannot be decoded.
+          // An inconsistent call is left out of the history. Its result may have come from
+          // Byzantine nodes, in which case `toOutcome` might fail to decode it.
           if (expectations.consistent) end(toOutcome(expectations.method, result))
           moved.done(result)
         }

@@ -1,4 +1,9 @@
-/** The identities and hello messages of simulated endpoints, and the client side of a channel. */
+/**
+ * The identities of simulated endpoints (nodes and clients), and the client side of a channel.
+ *
+ * A channel carries one group's messages between two endpoints. It opens with an exchange of hello
+ * messages, in which each endpoint identifies itself.
+ */
 import { NO_BYTES } from "../../../base/bytes.ts"
 import { NODE_ID_MAX, type NodeId } from "../../../base/NodeId.ts"
 import { sha256 } from "../../../base/sha256.ts"
@@ -23,7 +28,7 @@ export const formatEndpoint = (end: Endpoint): string =>
 export const formatPair = ([a, b]: readonly [Endpoint, Endpoint]): string =>
   `${formatEndpoint(a)} and ${formatEndpoint(b)}`
 
-/** Creates the hello for an endpoint that has no `ReplicaEndpoint`, such as a client. */
+/** Creates the hello for a client or a test peer. Real nodes build theirs in `ReplicaEndpoint`. */
 export const makeHello = (endpoint: Endpoint, group = GROUP.name): Hello => {
   const clientKey = new Uint8Array(KEY_BYTES)
   new DataView(clientKey.buffer).setUint32(0, endpoint)

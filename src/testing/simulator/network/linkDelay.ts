@@ -1,7 +1,7 @@
 /**
- * A long delay on one direction of a link, as caused by congestion or a full proxy buffer. Unlike a
- * partition, a delay loses no message and closes no connection, so nodes see the same messages at
- * very different times and time out on peers that are healthy.
+ * A long delay in one direction between two endpoints, as caused by congestion or a full proxy
+ * buffer. Unlike a partition, a delay loses no message and closes no connection. Nodes therefore
+ * see the same messages at very different times, and time out on peers that are healthy.
  *
  * Invariant: no message is held beyond `untilMs`. The networks preserve the order of messages.
  */

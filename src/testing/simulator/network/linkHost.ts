@@ -1,6 +1,10 @@
 /**
  * One process on the `links` network. It runs the production `LinkPool` over simulated streams, and
  * reports every channel event to the stream's checker.
+ *
+ * A stream stands in for a TCP connection. A link is the connection protocol that runs on a stream,
+ * and its session is the result of its handshake. A link carries one channel for each group that
+ * the two processes share, and reports that channel's events to a set of callbacks called a port.
  */
 import type { Limits } from "../../../base/limits.ts"
 import type { Connection, ConnectionEvents, Signer } from "../../../base/ports.ts"
@@ -59,7 +63,7 @@ export class LinkHost {
   private readonly streams = new WeakMap<LinkSession, StreamEnd>()
   /** The stream that is being dialed or accepted, for which the pool is creating a handshake. */
   private connecting: { stream: StreamEnd | undefined } = { stream: undefined }
-  /** The peer of each open channel, or `undefined` if the channel belongs to the noisy group. */
+  /** The peer of each open channel, or `undefined` for a channel of noisyNeighbor.ts. */
   private readonly open = new Map<Channel, Endpoint | undefined>()
   /** The process is suspended until this time. */
   pausedUntilMs = 0

@@ -1,7 +1,8 @@
 /**
  * An on-path attacker that tampers with packets in transit. On an encrypted link, no attack may
  * achieve more than breaking the connection. On a plaintext link, the attacker only drops and
- * duplicates packets, because such a link cannot detect other changes.
+ * duplicates packets. Such a link cannot detect any other change, so the run would fail although
+ * the link layer has no bug.
  */
 import type { Packet } from "../../../base/ports.ts"
 import type { Prng } from "../../../base/prng.ts"

@@ -1,7 +1,8 @@
 /**
- * A second group that shares the links between all nodes. It sends more than the links can carry,
- * including large messages, and intermittently stops reading. This must not delay the group under
- * test (guarantee P14).
+ * A second group that shares the connections between all nodes with the group under test. It sends
+ * more than the connections can carry, including large messages, and intermittently stops reading.
+ * Each group has its own channel on a connection, with separate flow control, so this load must not
+ * stall the group under test (guarantee P14).
  */
 import type { Prng } from "../../../base/prng.ts"
 import type { Channel, ChannelPort } from "../../../link/channel.ts"

@@ -8,19 +8,19 @@ import type { Network } from "./simNetwork.ts"
 /** Returns the response to a fetch, or `undefined` to leave the fetch unanswered. */
 export type ServeFetch = (peer: NodeId, range: FetchRange) => RangeReply | undefined
 
-/** The maximum delay of an ordinary request or response. Slow ones may exceed the timeout. */
+/** The maximum delay of an ordinary request or response. A slow one may cause a timeout. */
 const DELAY_MS_MAX = 20
 const SLOW_PER_MILLE = 50
 const SLOW_MS_MAX = 3_000
 
 /**
- * Simulates the fetch requests of state transfer. They do not travel on channels, but they fail if
- * the link between the two nodes is down.
+ * Simulates the requests with which a lagging node downloads a snapshot from a peer. These requests
+ * bypass the simulated network, but they fail while the two nodes are disconnected.
  */
 export class SimFetches {
   private readonly time: VirtualTime
   private readonly network: Pick<Network, "isUp">
-  /** The servers of each node. A node that runs as twins has two. */
+  /** The servers of each node. A Byzantine node that runs as two copies (twins.ts) has two. */
   private readonly servers = new Map<NodeId, Map<object, ServeFetch>>()
   private delayLimitMs: number | undefined
 

@@ -1,9 +1,10 @@
 /**
- * The `links` network, in which nodes and clients communicate through the production link layer.
+ * The `links` network, in which nodes and clients communicate through the production link layer. A
+ * link is an authenticated connection between two hosts, which carries one channel per group.
  *
  * The underlying streams (simStream.ts) can be throttled, reset at any byte, silently lost, drained
  * by a proxy, or tampered with. Besides delivering messages, this network checks that endpoints
- * reconnect after the faults end and that superseded links are closed.
+ * reconnect after the faults end, and that an old link closes once a newer link has replaced it.
  */
 import { assert } from "../../../base/assert.ts"
 import { toHex } from "../../../base/bytes.ts"
@@ -38,7 +39,7 @@ export interface SimLinksOptions {
   readonly timing: NetworkTiming
   readonly limits: Limits
   readonly plan: LinkPlan
-  /** The time at which the noisy group stops sending and all paused processes have resumed. */
+  /** The time at which noisyNeighbor.ts stops sending and all paused processes have resumed. */
   readonly faultsUntilMs: number
   readonly fail: (what: string) => void
 }
@@ -52,7 +53,7 @@ interface Pair {
   readonly delays: [LinkDelay, LinkDelay]
   slow: { readonly untilMs: number; readonly bytesPerMs: number }
   tamperedUntilMs: number
-  /** The time since which at least one endpoint has had no channel to the other. */
+  /** The time since which the two endpoints have been disconnected, in one direction or both. */
   downSinceMs: number | undefined
   readonly traffic: readonly [TrafficCounter, TrafficCounter]
 }
@@ -225,8 +226,9 @@ export class SimLinks implements Network {
   }
 
   /**
-   * Describes a pair of running endpoints that have no link, if there is one. Also fails the run if
-   * they have had enough time since the faults ended to detect the failure and redial.
+   * Describes a pair of running endpoints that have no link, if there is one. A short disconnection
+   * is only described. If the pair has been disconnected for longer than detecting a failure and
+   * redialing can take, counted from the end of the faults, this method also fails the run.
    *
    * @param isChecked returns true for the endpoints that must be connected
    */
@@ -263,7 +265,10 @@ export class SimLinks implements Network {
     time.after(CHECK_MS, () => this.check())
   }
 
-  /** Checks that a link closes soon after a newer link has replaced it. */
+  /**
+   * Checks that a link closes soon after a newer link has replaced it. The run fails if a pair has
+   * three or more open links that are all older than `boundMs`.
+   */
   private checkOldLinks({ ends, streams }: Pair): void {
     const cutoffMs = this.options.time.nowMs - this.boundMs
     const live = [...streams].filter(({ stream }) => stream.createdMs < cutoffMs && stream.isLive)

@@ -1,9 +1,13 @@
 /**
  * The `Network` interface, and its default implementation: the `envelopes` network.
  *
- * Running the link layer makes a simulation about ten times slower. This network therefore delivers
- * whole messages, and models only what a node can observe of a link: hellos, delays, flow control
- * and broken connections. simLinks.ts runs the real link layer.
+ * Running the production link layer, which implements the connections between hosts, makes a
+ * simulation about ten times slower. This network therefore delivers whole messages, and models
+ * only what a node can observe of a connection: the opening exchange of hello messages, delays,
+ * flow control and breaks. simLinks.ts runs the real link layer instead.
+ *
+ * A channel is one endpoint's end of a connection, and a port is the set of callbacks through which
+ * the endpoint receives the channel's events.
  *
  * Invariant: each direction of a connection delivers a prefix of its messages, in order.
  */
@@ -29,7 +33,7 @@ export interface SimPort extends ChannelPort<EndpointChannel> {
   /** Called when a dial fails. */
   readonly failed?: () => void
 }
-/** Returns the port for a channel that is dialed to a peer or, without an argument, accepted. */
+/** Returns the port for a new channel. `dialled` is the peer, if this endpoint is the dialer. */
 export type PortFactory = (dialled?: Endpoint) => SimPort
 
 /** Delays in integer milliseconds. */
@@ -132,7 +136,7 @@ class SimChannel implements EndpointChannel {
   lastMs = 0
   /** True once a message has been lost. As in a TCP stream, all later messages are lost too. */
   dead = false
-  /** The bytes delivered to the port but not yet released. At `CREDIT_BYTES`, delivery pauses. */
+  /** The bytes delivered since the port last called `release`. Delivery stops at `CREDIT_BYTES`. */
   unreleased = 0
   readonly waiting = new Fifo<Uint8Array>()
   readonly path: WanPath | undefined
@@ -295,7 +299,7 @@ export class SimNetwork implements Network {
     ])
   }
 
-  /** Grants the sender another `CREDIT_BYTES`. */
+  /** Records that the receiver has consumed its messages, which lets delivery resume. */
   release(end: SimChannel): void {
     end.unreleased = 0
     if (end.waiting.length === 0) return
@@ -306,7 +310,7 @@ export class SimNetwork implements Network {
     })
   }
 
-  /** Closes the channel from one end. The goodbye arrives after the messages of this end. */
+  /** Closes the channel from one end. The peer learns of it after that end's earlier messages. */
   close(end: SimChannel, goodbye: Goodbye): void {
     if (end.closed) return
     const text = formatGoodbye(goodbye)
@@ -370,7 +374,7 @@ export class SimNetwork implements Network {
     this.time.after(delayMs, () => this.dial(pair))
   }
 
-  /** Exchanges hellos, starting with the dialer's. Each end opens when it accepts the other's. */
+  /** Exchanges hellos, the dialer's first. Each end opens once it accepts its peer's hello. */
   private dial(pair: Pair): void {
     const [dialer, acceptor] = pair.ends
     const [dialing, accepting] = [this.ports.get(dialer), this.ports.get(acceptor)]

@@ -108,7 +108,7 @@ class Direction {
 
 export class SimStream {
   readonly ends: readonly [SimConnection, SimConnection]
-  /** True if packets were modified or forged, in which case neither side is blamed for errors. */
+  /** True if packets were modified or forged. The checker then accepts protocol errors. */
   tampered = false
   readonly createdMs: number
   private readonly options: StreamOptions
@@ -275,7 +275,7 @@ export class SimStream {
     })
   }
 
-  /** Draws a burst's arrival time, which follows all earlier bursts and any one-way partition. */
+  /** Draws a burst's arrival time, which is after all earlier bursts and any one-way partition. */
   private scheduleArrival(from: Side, bytes = 0): number {
     const { time, random, timing, mutedUntilMs, delay, paths } = this.options
     const direction = this.directions[from]

@@ -7,14 +7,14 @@ import type { Endpoint, Network } from "./simNetwork.ts"
 /** The Unix time at virtual time 0, in milliseconds: midnight UTC on January 1, 2026. */
 export const START_MS = 1_767_225_600_000
 
-/** The environment that all nodes and clients of one epoch share. */
+/** The environment that all nodes and clients of one epoch (one fixed membership) share. */
 export interface World {
   readonly time: VirtualTime
   readonly network: Network
   readonly fetches: SimFetches
   /** The event log of the run, if it has one. */
   readonly events: EventLog | undefined
-  /** Adds an event to the run's event hash and trace. */
+  /** Adds an event to the run's trace, and to the hash that detects nondeterminism. */
   readonly record: (what: string, who: Endpoint, value: number) => void
 }
 

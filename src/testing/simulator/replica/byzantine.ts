@@ -1,9 +1,12 @@
 /**
  * The built-in adversary, which makes a node Byzantine without any knowledge of the protocol.
  *
- * Random bytes rarely get past a decoder, so they test little. Instead, a Byzantine node runs a
- * correct core, and the adversary rewrites the core's outgoing messages, mostly by reusing valid
- * bodies that it has observed. See also twins.ts, and simProofs.ts for forged signatures.
+ * Random bytes rarely get past a decoder, so they test little. Instead, a Byzantine node runs the
+ * unmodified `ReplicaCore` (the core), and the adversary rewrites the core's outgoing messages,
+ * mostly by reusing valid bodies that it has observed. The adversary prefers bodies from the same
+ * instance, which is one run of the protocol, such as a call or a slot of the log.
+ *
+ * See twins.ts for a different kind of Byzantine node, and simProofs.ts for forged signatures.
  */
 import { bytesEqual, NO_BYTES } from "../../../base/bytes.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
@@ -144,7 +147,7 @@ export class Adversary {
     return garble(this.random, bytes)
   }
 
-  /** Returns a hello whose watermark, sequence number and clock may be false. */
+  /** Falsifies some of the fields in the hello, with which this node opens a connection. */
   mutateHello(correct: Hello): Hello {
     const random = this.random
     const expiryWatermarkMs = random.chance(300)
@@ -171,7 +174,8 @@ export class Adversary {
       return { ...final, code, body: NO_BYTES, expiryWatermarkMs: HUGE_NUMBER, node: 1 }
     }
     if (this.random.chance(300)) {
-      // Pass off a full reply as a digest, or a digest as a full reply.
+      // A reply in which `node` is set contains only the digest of its body. Toggle the field, to
+      // pass off a full reply as a digest or a digest as a full reply.
       const { node, ...whole } = reply
       return node === undefined ? { ...reply, node: 1 } : whole
     }
@@ -180,8 +184,9 @@ export class Adversary {
   }
 
   /**
-   * Sends camp 0 the first value observed in this instance, and camp 1 the second. If there is no
-   * second value, camp 1 receives a value from another instance.
+   * Assigns the receiver to one of two camps. Camp 0 receives the first value that was observed in
+   * this instance, and camp 1 the second. If no second value has been observed, camp 1 receives a
+   * value from another instance.
    */
   private equivocate(to: NodeId, message: PhaseMessage): PhaseMessage {
     const { sequence, lane, index, method } = message

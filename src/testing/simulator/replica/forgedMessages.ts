@@ -1,6 +1,6 @@
 /**
- * Forges the extra messages that a Byzantine node sends: votes in instances that do not exist, old
- * messages at new positions, floods of control messages, and malformed bytes.
+ * Forges the extra messages that a Byzantine node sends: votes in calls or log slots that do not
+ * exist, old messages under new numbers, floods of control messages, and malformed bytes.
  */
 import type { Prng } from "../../../base/prng.ts"
 import { isSession, makeSessionKey } from "../../../wire/messages/laneKey.ts"
@@ -27,7 +27,7 @@ export class MessageForger {
     this.history.push(message)
   }
 
-  /** Returns an old message unchanged, with a new sequence number, or in another instance. */
+  /** Returns an old message: unchanged, with a new sequence number, or at `current`'s position. */
   replay(current: PhaseMessage): PhaseMessage {
     const old = this.pickOld(current)
     switch (this.random.below(3)) {
@@ -40,7 +40,7 @@ export class MessageForger {
     }
   }
 
-  /** Returns an old message moved to a later index, another round or a fabricated session. */
+  /** Returns an old message moved to a later index, another round or a nonexistent client. */
   forge(current: PhaseMessage): PhaseMessage {
     const old = this.pickOld(current)
     const random = this.random

@@ -1,4 +1,7 @@
-/** Assembles each node's host from the run's options: its disk, clock, adversary and decorators. */
+/**
+ * Assembles each node's host (its simulated machine) from the run's options: its disk, its clock,
+ * the adversary that makes it Byzantine, and the decorators with which a test injects bugs.
+ */
 import * as Context from "effect/Context"
 import type { Limits } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
@@ -23,24 +26,24 @@ interface HostContext {
   readonly time: VirtualTime
   readonly random: Prng
   readonly limits: Limits
-  /** The run's epochs, with the quorums of this node's learner. */
+  /** The run's successive memberships, with the quorums that this node uses in each. */
   readonly epochs: ReadonlyArray<SimEpoch>
   readonly signs: SimProofs | undefined
   readonly byzantine: ReadonlySet<NodeId>
   /** Receives a description of the strategy of each Byzantine node. */
   readonly strategies: Map<NodeId, string>
-  /** See {@link skipAhead}. */
+  /** The number of indexes that the run skips at its start. See {@link skipAhead}. */
   readonly skipped: number
 }
 
 /**
  * One run in this many, including seed 1, checks that handlers are deterministic and mutate neither
- * messages nor state. The check is slow because it runs each handler twice, and it makes no
- * difference to correct handlers.
+ * messages nor state. The check runs each handler twice, so it is too slow for every run. It does
+ * not change the outcome of a run whose handlers are correct.
  */
 const STRICT_EVERY = 16
 
-/** Creates a node's host, or two hosts for the one Byzantine node in eight that runs as twins. */
+/** Creates a node's host. One Byzantine node in eight gets two hosts instead (see twins.ts). */
 export const makeHosts = (node: NodeId, parts: HostContext): ReadonlyArray<SimHost> => {
   const { options, epochs, byzantine, strategies } = parts
   const random = parts.random.fork()
@@ -72,8 +75,9 @@ const makeHost = (
 ): SimHost => {
   const { options, limits, epochs, byzantine } = parts
   const random = parts.random.fork()
-  // Without disks, Byzantine members that report false times can stall a group whose correct clocks
-  // disagree, so such runs keep the skew small.
+  // A node without a disk starts by estimating the time from its peers' clocks. If the correct
+  // clocks are far apart, Byzantine peers that report false times can then stall the group, so
+  // runs that have Byzantine nodes but no disks keep the skew small.
   const needsSyncedClocks = options.durable === false && byzantine.size > 0
   const skewMs = needsSyncedClocks ? random.below(200) : drawSkewMs(random)
   const previous = byzantine.has(node) ? undefined : options.previous

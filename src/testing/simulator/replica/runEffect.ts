@@ -9,16 +9,16 @@ import type { HandlerResult } from "../../../server/types/protocol.ts"
 /** Runs the Effect of a handler or an application synchronously. */
 type RunEffect = (effect: unknown) => HandlerResult | { readonly failure: string } | "async"
 
-/** The error of an entry handler's Effect. It mirrors `HandlerError` in src/runtime. */
+/** The error of a request handler's Effect. It mirrors `HandlerError` in src/runtime. */
 interface Failure {
   readonly code: FailCode
   readonly detail: string
 }
 
 /**
- * Returns a function that runs entry handlers' Effects synchronously, with the services in
- * `context`. It returns "async" for an Effect that waits for real time or I/O, which a seed could
- * not reproduce.
+ * Returns a function that runs request handlers' Effects synchronously, with the services in
+ * `context`. That function returns "async" for an Effect that waits for real time or I/O, because a
+ * seed could not reproduce the outcome of such an Effect.
  */
 export const makeEffectRunner = (context: Context.Context<never>): RunEffect => {
   const run = Effect.runSyncExitWith(context)

@@ -36,7 +36,7 @@ export class SimDisk {
   private readonly random: Prng
   private timing: DiskTiming
   private readonly files = new Map<string, SimFile>()
-  /** The number of operations so far. Starting and finishing an asynchronous one each count. */
+  /** The number of operations so far. An asynchronous one counts at its start and at its end. */
   operations = 0
   /** Called after each operation and before its callback. Returning true kills the process. */
   shouldKill: (operation: number) => boolean = () => false

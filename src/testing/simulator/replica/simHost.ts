@@ -9,7 +9,7 @@ import type { Checkers } from "../../invariants/checkers.ts"
 import { START_MS, type World } from "../network/world.ts"
 import type { SimReplica } from "./simReplica.ts"
 
-/** One epoch of a simulated group. It has its own network and checkers. */
+/** One epoch (a period with a fixed membership). Each epoch has its own network and checkers. */
 export interface SimEpoch {
   /** True if the operator abandons the membership change that leads to this epoch. */
   readonly abandoned: boolean
@@ -18,7 +18,7 @@ export interface SimEpoch {
   readonly checkers: Checkers
 }
 
-/** Finds an epoch by the description that members and clients exchange. */
+/** Finds an epoch by its description, the bytes with which nodes announce it to each other. */
 export const findPlan = (
   epochs: ReadonlyArray<SimEpoch>,
   description: Uint8Array
@@ -31,7 +31,7 @@ export type SimHostPorts = Required<Pick<ReplicaPorts, "epoch">> & Pick<ReplicaP
 export interface SimHostOptions {
   readonly node: NodeId
   readonly limits: Limits
-  /** See {@link EpochPorts.inheritsState}. */
+  /** Whether each epoch starts from the final state of its predecessor. */
   readonly inherits: boolean
   readonly random: Prng
   /** All epochs of the run, in order. */
@@ -58,7 +58,7 @@ export class SimHost {
   crashes = 0
   private readonly options: SimHostOptions
   private readonly ended = new Set<number>()
-  /** The nodes of canceled membership changes. They are stopped, but keep their disks. */
+  /** The nodes of canceled epochs. They are stopped, but keep their disks in case they resume. */
   private readonly suspended = new Map<number, SimReplica | undefined>()
   private epochs: Epochs | undefined
   /** Counts starts and crashes, so that timers of an earlier process do nothing. */
@@ -73,7 +73,7 @@ export class SimHost {
     if (first.plan.system.rank(this.node) >= 0) this.makeNode(first)
   }
 
-  /** Returns true if the host is running and rejects links for this epoch because it has ended. */
+  /** Returns true if the host is running and the epoch has ended on it. */
   hasEnded(epoch: number): boolean {
     return this.epochs !== undefined && this.ended.has(epoch)
   }
@@ -85,7 +85,7 @@ export class SimHost {
     return this.epochs?.getState(epoch)
   }
 
-  /** The epochs that count toward `epochsMax` here, including those without this host. */
+  /** The epochs that this host is tracking, including any of which it is not a member. */
   get liveEpochs(): ReadonlyArray<number> {
     return this.epochs?.plans.map(({ number }) => number) ?? [...this.nodes.keys()]
   }
@@ -178,8 +178,9 @@ export class SimHost {
     const { time } = this.options.epochs[0]!.world
     const older = new Map([...this.nodes.values()].map((node) => [node, node.copyDisk()]))
     time.after(ageMs, () => {
-      // A backup covers one data directory with all epochs. Restoring it cannot roll back one
-      // epoch's WAL while keeping the newest WAL of a successor epoch.
+      // If an epoch began after the backup, a temporary rollback would pair the old epoch's stale
+      // WAL with the new epoch's current WAL. A real backup covers the whole data directory and
+      // cannot produce that combination, so skip the fault.
       const hasAll = [...this.nodes.values()].every((node) => older.has(node))
       if (backMs > 0 && !hasAll) return
       this.restart(downMs)
@@ -209,7 +210,7 @@ export class SimHost {
     if (step === "cancel" && isKnown) this.epochs.cancel(number)
   }
 
-  /** Handles a member's rejection of the link for an epoch that has ended. */
+  /** Handles a member's refusal to connect in an epoch that has ended. `next` is the newest one. */
   onEpochRejected(epoch: number, member: NodeId, next?: Uint8Array): void {
     this.nodes.get(epoch)?.onEpochEnded(member)
     this.epochs?.handleEnded(epoch, member, next)

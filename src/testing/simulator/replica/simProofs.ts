@@ -1,4 +1,9 @@
-/** The signing keys of a simulated group, and the forgeries that its Byzantine nodes attempt. */
+/**
+ * The signing keys of a simulated group, and the forgeries that its Byzantine nodes attempt.
+ *
+ * A proof is a signed request, a signed message or a quorum certificate that is embedded in the
+ * body of another message.
+ */
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
 import { sha256 } from "../../../base/sha256.ts"
@@ -23,7 +28,7 @@ import { type Defer, SimKeys } from "../network/simKeys.ts"
 /** The number of signed messages that a Byzantine node remembers. */
 const SEEN_MAX = 16
 
-/** As in production, the group digest depends on the epoch, so signatures are bound to an epoch. */
+/** Binds signatures to one epoch (one membership), by varying the digest as production does. */
 const makeScope = (epoch = 1): SigningScope => ({ digest: sha256(Uint8Array.of(epoch)), epoch: 0 })
 
 export class SimProofs {
@@ -144,7 +149,10 @@ export class SimProofs {
     return { ...rest, body: method.input.encode(message) }
   }
 
-  /** Tampers with a proof in place. The proof shares its buffers with the decoded message. */
+  /**
+   * Tampers with a proof in place. This also changes the decoded message that contains the proof,
+   * because the two share their buffers.
+   */
   private forge(node: NodeId, proof: Proof, random: Prng, scope: SigningScope): void {
     if (proof.kind === "certificate") {
       const signatures = proof.votes.map(({ signature }) => signature)

@@ -1,12 +1,13 @@
 /**
- * One simulated node in one epoch: the production `ReplicaEndpoint` and `ReplicaCore`, with their
- * ports connected to virtual time, the simulated network and a simulated disk.
+ * One simulated node in one epoch (a period with a fixed membership). It runs the production
+ * `ReplicaEndpoint` and `ReplicaCore`, which perform all I/O through callbacks called ports. This
+ * file connects those ports to virtual time, the simulated network and a simulated disk.
  *
  * The simulator also uses the ports to observe and interfere. Every message is reported to the
- * checkers, and a Byzantine node's messages first pass through its adversary.
+ * checkers, and a Byzantine node's messages are first rewritten by its adversary (byzantine.ts).
  *
  * Invariant: only the disk carries a node's state across a crash. Each boot builds a new core, and
- * the timers and callbacks of earlier incarnations never run.
+ * the timers and callbacks of earlier incarnations (earlier processes of this node) never run.
  */
 import * as Context from "effect/Context"
 import { idleTickMs } from "../../../base/limits.ts"
@@ -47,7 +48,7 @@ export class SimReplica {
   private readonly storage: SimStorage | undefined
   /** The members that this node has disconnected, and the total time that it throttled each. */
   readonly penalties = { disconnected: [] as NodeId[], slowedMs: new Map<NodeId, number>() }
-  /** `undefined` while the process is down. */
+  /** The running node, or `undefined` while the process is down. */
   group: ReplicaEndpoint | undefined
   private isAlive = false
   private skewMs: number
@@ -175,7 +176,8 @@ export class SimReplica {
 
   /**
    * Copies the disk, and returns a function that crashes the node and rolls its disk back to the
-   * copy. If `isPermanent` is true, the newest disk never returns, so the node counts as faulty.
+   * copy. The rollback is normally undone later by {@link restoreDisk}. If `isPermanent` is true,
+   * it is never undone, so the node counts as faulty.
    */
   copyDisk(): (isPermanent: boolean) => void {
     const { disk, checkers } = this.options
@@ -186,8 +188,8 @@ export class SimReplica {
       this.crash()
       if (copy === undefined || this.restoreNewestDisk !== undefined) return
       if (isPermanent) checkers.onStateLost(this.node)
-      // The copy is as good as the newest disk if the epoch was already over, or if no peer has
-      // received a message that the copy lacks.
+      // Skip a rollback that no peer could detect: either the epoch was already over when the copy
+      // was taken, or no peer has received any of the messages that the copy lacks.
       else if (wasOver || !checkers.messages.hasArrived(this.node, sent + 1)) return
       this.restoreNewestDisk = this.storage?.rollBack(copy)
     }
@@ -332,7 +334,10 @@ export class SimReplica {
     }
   }
 
-  /** Reports the expiry watermark of a node without a WAL, which can rise after startup. */
+  /**
+   * Tells the checkers from which client sessions a node without a WAL abstains: those opened up to
+   * its expiry watermark. The watermark can rise after startup, so it is reported repeatedly.
+   */
   private reportWatermark(): void {
     const { core } = this
     if (this.storage !== undefined || core?.begun !== true) return
@@ -403,8 +408,9 @@ export class SimReplica {
         const hello = port.hello(peerHello)
         return adversary === undefined ? hello : adversary.mutateHello(hello)
       },
-      // Because of forged messages, a peer may have received more than this node's core has sent.
-      // The core would conclude that its own WAL is stale, so it is not shown the real number.
+      // The adversary sends extra messages, so a peer may report having received more than this
+      // node's core has sent. The core would conclude that its own WAL is stale and shut down,
+      // which would end the attack. Hide the peer's number from the core to prevent that.
       check: (peerHello, channel) =>
         port.check(
           adversary === undefined ? peerHello : { ...peerHello, receivedSequence: 0 },
@@ -412,7 +418,8 @@ export class SimReplica {
         ),
       onOpen: (channel, peerHello) => {
         if (peerHello.node !== 0) checkers.order.onLinkUp(this.node, peerHello.node)
-        // This link may lift the startup barrier, after which the node can reach a crash point.
+        // This connection may be the last that the node was waiting for in order to start. The node
+        // then begins to process inputs, and the `kills` option may kill it during this call.
         runUntilKilled(() => port.onOpen(channel, peerHello))
         this.reportWatermark()
       },

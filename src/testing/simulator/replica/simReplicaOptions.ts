@@ -25,7 +25,7 @@ export interface ReplicaDecorator {
   readonly log?: (log: Wal, node: NodeId) => Wal
   readonly ports?: (ports: ReplicaPorts, node: NodeId) => ReplicaPorts
   readonly engine?: (engine: Engine, node: NodeId) => ReplicaEngine
-  /** Rewrites the response to a fetch. Returning `undefined` drops the response. */
+  /** Rewrites the response to a snapshot download. Returning `undefined` drops the response. */
   readonly fetch?: (answer: RangeReply, node: NodeId) => RangeReply | undefined
 }
 
@@ -37,7 +37,7 @@ export type KillPoint = "step" | "disk" | "message"
 
 export interface SimReplicaOptions extends Pick<ReplicaCoreOptions, "epoch" | "limits" | "system"> {
   readonly world: World
-  /** The world's network, or one twin's view of it. */
+  /** The world's network, or a view of it if the node runs as two copies (twins.ts). */
   readonly network: ReplicaNetwork
   readonly node: NodeId
   readonly spec: ProtocolSpec
@@ -46,7 +46,7 @@ export interface SimReplicaOptions extends Pick<ReplicaCoreOptions, "epoch" | "l
   readonly disk: SimDisk | undefined
   readonly checkers: Checkers
   readonly isByzantine: boolean
-  /** `undefined` for correct nodes and for twins. */
+  /** The built-in adversary. It is `undefined` unless the node is Byzantine and uses it. */
   readonly adversary: Adversary | undefined
   /** A test's own attack, which rewrites the node's outgoing messages. */
   readonly attack?: Attack | undefined
@@ -59,8 +59,8 @@ export interface SimReplicaOptions extends Pick<ReplicaCoreOptions, "epoch" | "l
   readonly kills?: (node: NodeId, what: KillPoint, count: number) => boolean
   /** If true, an exception in a correct node's handler does not fail the run. */
   readonly allowHandlerThrows: boolean
-  /** `undefined` if no method is signed. */
+  /** The run's signing keys, or `undefined` if no method is signed. */
   readonly signs?: SimProofs | undefined
-  /** The penalty policy. Defaults to the fault model's policy. */
+  /** How the node penalizes misbehaving peers. Defaults to the fault model's policy. */
   readonly policy?: PenaltyPolicy | undefined
 }

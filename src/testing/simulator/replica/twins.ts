@@ -13,7 +13,7 @@ import type { Hello } from "../../../wire/channelHello.ts"
 import { getEndpoint } from "../network/endpoints.ts"
 import type { Endpoint, PortFactory, ReplicaNetwork, SimPort } from "../network/simNetwork.ts"
 
-/** The probability that a peer's new channel is pinned to the same copy as its previous one. */
+/** The probability that a peer that reconnects reaches the same copy as before. */
 const SAME_COPY_PER_MILLE = 900
 
 export class Twins {
@@ -67,11 +67,12 @@ export class Twins {
       return copy === undefined ? undefined : this.copies[copy]?.(dialled)
     }
     return {
-      // Both copies present the same store ID, as if the disk had been cloned.
+      // Peers always see the first running copy's hello, so they cannot tell the two disks apart.
       hello: (peerHello) => (this.copies[0] ?? this.copies[1])!(dialled).hello(peerHello),
       check: (peerHello, channel) => {
         this.channels.set(channel, this.choose(peerHello))
         // The peer may have received more messages from the other copy than this copy has sent.
+        // Hide that number, or this copy would conclude that its WAL is stale and shut down.
         return portOf(channel)!.check({ ...peerHello, receivedSequence: 0 }, channel)
       },
       onOpen: (channel, peerHello) => portOf(channel)?.onOpen(channel, peerHello),

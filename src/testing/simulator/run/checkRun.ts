@@ -29,7 +29,7 @@ export const checkRun = (options: SimulateOptions, property: Property | undefine
       const verdicts = run.trust.classes.flatMap(({ mustProgress }, classIndex) =>
         [property(toRunView(run, options.spec, classIndex, onInspected))]
           .flat()
-          // Learners without a liveness guarantee are exempt from verdicts that may hold later.
+          // Ignore a failed liveness verdict if these nodes are not guaranteed to make progress.
           .filter((verdict) => verdict.holds || mustProgress || verdict.mayHoldLater !== true)
       )
       violation = pickFailure(verdicts)

@@ -1,6 +1,7 @@
 /**
- * Detects vacuous checks. A run also passes if no call completes, no result is inspected or no
- * fault occurs, so `Simulation.check` fails unless its passing runs have tested something.
+ * Detects checks that pass without testing anything. No property can fail in a run in which no call
+ * completes or no result is inspected, and a run without faults says nothing about fault tolerance.
+ * `Simulation.check` therefore tallies its passing runs here, and fails if they were all vacuous.
  */
 
 import { formatCount } from "../../../base/formatCount.ts"

@@ -35,7 +35,8 @@ export const listCrashPoints = (options: SimulateOptions): ReadonlyArray<CrashPo
 /**
  * Repeats the run with a crash and a restart at the given point.
  *
- * @param again if nonzero, the process crashes a second time after this many more such events
+ * @param again if nonzero, the process crashes a second time after this many further events of the
+ * kind `point.what`
  */
 export const crashAt = (options: SimulateOptions, point: CrashPoint, again = 0): SimulationRun =>
   simulate({

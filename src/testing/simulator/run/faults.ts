@@ -27,8 +27,9 @@ export interface FaultOptions {
   /** Nodes that lose their disk, once each. */
   readonly losingDisk: ReadonlyArray<NodeId>
   /**
-   * Whether a node may continue permanently with an empty or stale disk. Only a Byzantine group
-   * tolerates that, because some members may not detect it.
+   * Whether a node may continue permanently with an empty or stale disk. Such a node has forgotten
+   * its votes and may contradict them, and some peers may not notice. Only a Byzantine group
+   * tolerates that.
    */
   readonly amnesia: boolean
   /** Nodes that restart from a stale disk after the faults end, once all members are connected. */
@@ -52,7 +53,7 @@ export interface FaultOptions {
 export interface FaultTargets {
   readonly world: Pick<World, "time" | "record" | "events">
   readonly random: Prng
-  /** One for each epoch of the group. */
+  /** One network for each membership that the group has during the run. */
   readonly networks: ReadonlyArray<
     Pick<Network, "cut" | "mute" | "delay" | "heal"> & Partial<SimLinks>
   >
@@ -71,7 +72,7 @@ interface FaultKind<Drawn> {
 const defineFault = <Drawn extends object>(fault: FaultKind<Drawn>): FaultKind<Drawn> => fault
 
 const FAULTS = {
-  /** Any set of pairs loses its connections and cannot reconnect for a while. */
+  /** Some pairs of endpoints lose their connections and cannot reconnect for a while. */
   partition: defineFault({
     weight: () => 61,
     draw: (random, run) => ({ apartMs: drawPartitionMs(random), pairs: drawPairs(random, run) }),
@@ -229,7 +230,10 @@ const FAULTS = {
 
 /** The time after the faults end by which all members are running and connected. */
 const HEALED_MS = 500
-/** How long a node runs on a stale disk. It must exceed the `startWaitMs` limit. */
+/**
+ * How long a node runs on a stale disk. This must exceed `startWaitMs`, the longest time that a
+ * starting node waits for its peers, so that a node that misses the rollback has time to start.
+ */
 const ROLLBACK_MS = 2500
 /** At this maximum, about half of the links among five nodes are delayed at once. */
 const DELAYS_PER_NODE_MAX = 16
@@ -278,7 +282,7 @@ export const planFaults = (random: Prng, run: FaultOptions): ReadonlyArray<Plann
     const { ageMs } = fault.drawn as { readonly ageMs: number }
     planned.push({ ...fault, atMs: untilMs + HEALED_MS - ageMs })
   }
-  // Delays are drawn last, so that a run without them keeps the rest of its plan.
+  // Delays are drawn last, so that enabling or disabling them does not change the other faults.
   const isDelayed = random.chance(333) || run.delays === true
   const delays = isDelayed ? (1 + random.below(DELAYS_PER_NODE_MAX)) * run.nodes.length : 0
   const starts = Array.from({ length: delays }, () => fromMs + random.below(untilMs - fromMs))
@@ -322,7 +326,7 @@ export const startFaults = (
   })
 }
 
-/** Returns a node's host. If the node runs as twins, returns one or both of their hosts. */
+/** Returns a node's host. If the node runs as two copies (twins.ts), returns one or both hosts. */
 const pickHosts = ({ hosts, random }: FaultTargets, node: NodeId): ReadonlyArray<SimHost> => {
   const all = hosts.filter((host) => host.node === node)
   return all.length > 1 && random.chance(700) ? [random.pick(all)] : all

@@ -33,7 +33,7 @@ export const loadGroupOptions = (file: string | GroupConfig): GroupOptions => {
   return { group, nodes: system.size, model, f, durable, links: { security } }
 }
 
-/** Adds placeholder keys to a file that is meant as input for `quorate keygen`. */
+/** Adds placeholder keys if the file has none, as before `quorate keygen` has been run on it. */
 const withKeys = (config: GroupConfig): GroupConfig => {
   if (!Array.isArray(config?.nodes) || config.nodes.some((node) => node?.key !== undefined))
     return config

@@ -1,15 +1,16 @@
 /**
- * Starts some runs just below 2^31 or 2^32, where 32-bit arithmetic and 32-bit fields overflow.
+ * Starts some runs with log indexes and call numbers just below 2^31 or 2^32, where 32-bit
+ * arithmetic and 32-bit fields overflow.
  *
  * A real group takes weeks to get there, so the simulator skips ahead. Every node begins as if it
- * had already applied that many empty indexes, as it does after a membership change, and as if its
- * process had already received that many calls.
+ * had already applied that many log indexes and received that many calls. Nodes support starting
+ * in the middle of a log, because they also do so after a membership change.
  */
 import { Prng } from "../../../base/prng.ts"
 import type { Engine } from "../../../server/engine.ts"
 import type { SimulateOptions } from "./simulateOptions.ts"
 
-/** The maximum number of indexes left below the boundary. Nearly every run uses more. */
+/** The maximum distance to the boundary, which is small enough that nearly every run crosses it. */
 const REMAINING_MAX = 6
 
 /** Returns the number of indexes and calls that a run skips, which is 0 in two runs of three. */
@@ -26,7 +27,7 @@ export const drawSkipped = ({
 /** Advances the counters of a new engine. Call it before the engine replays its log. */
 export const skipAhead = ({ state }: Engine, skipped: number): void => {
   for (const { calls } of state.handlers.protocols.values()) calls.skip(skipped)
-  // A later epoch continues from the last index of the previous epoch.
+  // After a membership change, the log continues from where the previous members left it.
   if (state.epoch.number > 1) return
   for (const { lane } of state.machines.values()) {
     lane.applied = skipped

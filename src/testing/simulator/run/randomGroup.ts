@@ -1,7 +1,8 @@
 /**
  * Validates a run's options, and derives its configuration from the seed: the members of each
- * epoch, the faulty nodes, the clients' behavior and the resource limits. Varying the configuration
- * lets short runs reach states, such as full windows, that production defaults make rare.
+ * epoch (a period with a fixed membership), the faulty nodes, the clients' behavior and the
+ * resource limits. Varying the configuration lets short runs reach states, such as full buffers,
+ * that production defaults make rare.
  */
 import { assert } from "../../../base/assert.ts"
 import { checkLimits } from "../../../base/checkLimits.ts"
@@ -113,8 +114,8 @@ export const buildInitialSystem = (
 
 /**
  * Draws the members of each epoch. The first epoch has the members 1 to `nodes`, and later epochs
- * alternate between a larger group and a random subset of the original size. For a protocol with
- * transferable state, half of the runs change one member at a time instead.
+ * alternate between a larger group and a random subset of the original size. If the protocol
+ * carries its state from one epoch to the next, half of the runs change one member at a time.
  */
 export const drawMembers = (
   random: Prng,
@@ -181,7 +182,10 @@ const changeOneByOne = (
   return all
 }
 
-/** Draws the Byzantine nodes and the nodes that may lose their disk, within one fault budget. */
+/**
+ * Draws the Byzantine nodes and the nodes that may lose their disk. Both kinds count toward the
+ * fault budget, which is the number of faulty nodes that the group tolerates.
+ */
 export const drawFaulty = (
   random: Prng,
   { byzantine, model, f, durable = true, leader, faults, recovery, seed }: SimulateOptions,
@@ -192,7 +196,8 @@ export const drawFaulty = (
   const order =
     faults !== "none" ? random.shuffled(first.filter((node) => !named.includes(node))) : []
   const { faults: faultBudget } = makeQuorumSystem(first, model, f)
-  // The recovery check can crash a correct leader only if the faulty nodes leave room for it.
+  // The recovery check can crash a correct leader only if the budget is not used up, so one run in
+  // three reserves a fault for it.
   const reserved = recovery !== undefined && faultBudget > 0 && seed % 3 === 0 ? 1 : 0
   const wanted = typeof byzantine === "number" ? byzantine : 0
   const drawn = wanted === faultBudget ? wanted - reserved : wanted
@@ -201,7 +206,8 @@ export const drawFaulty = (
   const byzantineNodes = new Set([...named, ...order.splice(0, drawn - spared)])
   const remainingBudget = faultBudget - reserved - byzantineNodes.size
   const forgetfulMax = durable && !random.chance(200) ? spared : remainingBudget
-  // Checks skip faulty nodes, so no node counts as faulty for a fault that the run excludes.
+  // The checkers ignore a node that may lose its disk. If the run has no disk loss or rollback,
+  // choosing such nodes would only exempt correct nodes from being checked.
   const keepsDisks =
     durable &&
     typeof faults === "object" &&
@@ -239,7 +245,10 @@ export const drawBehavior = (random: Prng, options: SimulateOptions): ClientBeha
   }
 }
 
-/** In one run in three, shrinks the lanes' windows so that they fill up quickly. */
+/**
+ * In one run in three, shrinks the lanes' windows so that they fill up quickly. A lane is a
+ * numbered sequence of protocol instances, and its window limits how many may be open at once.
+ */
 export const drawWindows = (options: SimulateOptions): SimulateOptions => {
   const { seed, spec, byzantineSpec, windows = {} } = options
   // A separate generator keeps the protocol's lanes from affecting the run's other choices.
@@ -249,7 +258,8 @@ export const drawWindows = (options: SimulateOptions): SimulateOptions => {
   const narrow = (protocol: ProtocolSpec): ProtocolSpec => {
     const lanes = Object.entries(protocol.stateful?.lanes ?? {}).map(([name, lane]) => {
       const { window = 1, manualWatermark: setLowWatermark } = lane
-      // A protocol that advances its own low watermark may need the whole window for one step.
+      // Normally the window slides as instances finish. A protocol that moves the window itself,
+      // for example at checkpoints, could deadlock with a smaller window than it declared.
       const windowMin = windows[name] ?? (setLowWatermark === true ? window : 1)
       return [
         name,
@@ -272,7 +282,7 @@ const TIGHT_LIMITS: Partial<Limits> = {
   windowCalls: 4,
   earlyVotesMax: 4,
   drainInputsMax: 2,
-  // Exercise reply digests, regardless of the reply's size.
+  // Make nodes send digests instead of full replies, which they normally do only for large ones.
   digestedBytesMin: 0
 }
 /** The maximum body size under tight limits, and the smallest size to which byte limits scale. */
@@ -291,9 +301,9 @@ const scaleByteLimits = (bodyBytesMax: number): Partial<Limits> => ({
   logPartBytes: bodyBytesMax / 8,
   logBytesMax: 32 * bodyBytesMax
 })
-/** An old epoch outlasts every fault, so all of its calls complete. */
+/** Keeps an old epoch running until after all faults have ended, so all of its calls complete. */
 const LONG_LINGER: Partial<Limits> = { epochLingerMs: 12_000 }
-/** An old epoch may end before its clients learn of the change, so calls may fail. */
+/** Lets an old epoch end before its clients learn of the membership change, so calls may fail. */
 const drawShortLinger = (random: Prng): Partial<Limits> => ({
   epochLingerMs: 400 + random.below(600),
   retryMsMin: 20,
@@ -310,9 +320,11 @@ export const drawLimits = (
     ...LIMITS,
     ...(tight && TIGHT_LIMITS),
     ...(bodyBytesMax !== undefined && scaleByteLimits(Math.max(bodyBytesMax, TIGHT_BYTES))),
-    // Otherwise the built-in adversary would soon be banned for duplicates, and stop being a test.
+    // The built-in adversary sends many duplicates. Under the production limit, its peers would
+    // soon disconnect it, and the rest of the run would not test Byzantine behavior.
     ...(attack === undefined && policy === undefined && { duplicatesMax: 2 ** 30 }),
-    // Most faults end before the production value of `startWaitMs` would elapse.
+    // A restarting node waits up to `startWaitMs` for unreachable peers. Most faults heal sooner
+    // than the production value, so only a short wait tests starting without some of the peers.
     ...(random.chance(700) && { startWaitMs: random.below(200) }),
     ...(epochs > 1 && (random.chance(500) ? LONG_LINGER : drawShortLinger(random)))
   }

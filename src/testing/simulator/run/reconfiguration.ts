@@ -1,8 +1,10 @@
 /**
  * A simulated operator who changes the group's membership while faults occur.
  *
- * Each change is announced and then activated. Hosts can be down or partitioned at any step, so the
- * operator repeats both commands until the new epoch is active and all older epochs have ended.
+ * Each membership is called an epoch. The operator first announces a new epoch, so that the hosts
+ * prepare for it, and then activates it. The old epoch lingers for a while to finish its calls, and
+ * then ends. Hosts can be down or partitioned at any step, so the operator repeats both commands
+ * until the new epoch is active and all older epochs have ended.
  */
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
@@ -11,7 +13,7 @@ import type { SimEpoch, SimHost } from "../replica/simHost.ts"
 
 /** The interval at which the operator repeats its commands. */
 const OPERATE_MS = 250
-/** The nth membership change starts between n and n + 1 times this long after the run does. */
+/** The nth membership change starts between `n * STAGE_MS` and `(n + 1) * STAGE_MS`. */
 const STAGE_MS = 1300
 /** The longest downtime of a host that the operator restarts. */
 const RESTART_MS_MAX = 500
@@ -26,7 +28,7 @@ export interface SimOperatorOptions {
   readonly decommissions: boolean
   /** Nodes that are Byzantine or may lose their disk. */
   readonly faulty: ReadonlySet<NodeId>
-  /** The limit `epochLingerMs`. */
+  /** How long an old epoch lingers, which is the limit `epochLingerMs`. */
   readonly lingerMs: number
 }
 
@@ -47,9 +49,9 @@ export class SimOperator {
 
   /**
    * Announces an epoch to its own members and to those of the previous epoch, until all older
-   * epochs have ended. While faults last, the epoch is activated on only a few correct members.
-   * Afterward it is activated on all members, because some may have been down until the previous
-   * epoch had ended.
+   * epochs have ended. While faults last, the operator activates the epoch on only a few correct
+   * members, from which the activation has to spread. Afterward it activates the epoch on all
+   * members, because a member that was down until the previous epoch ended has missed that.
    */
   private reconfigure(number: number, fromMs: number): void {
     const { random, epochs, faultsEndMs } = this.options
@@ -131,8 +133,8 @@ export class SimOperator {
   }
 
   /**
-   * Checks the liveness property "every old epoch ends". Returns the reason why the last epoch is
-   * not yet the only one at all correct hosts, or `undefined` if it is.
+   * Checks the liveness property "every old epoch ends". Returns `undefined` if the last epoch is
+   * active on all correct hosts and no older epoch remains, and otherwise describes what is left.
    */
   checkLiveness(): string | undefined {
     if (this.pending > 0)
@@ -164,7 +166,8 @@ export class SimOperator {
     const { hosts, epochs } = this.options
     for (const host of hosts) {
       for (const old of host.liveEpochs) {
-        // An epoch without this host matters only if it takes up room at a current member.
+        // A host also tracks epochs of which it is not a member. Such an epoch counts toward the
+        // host's `epochsMax`, which matters only if the host is a correct member of the new epoch.
         const { live } = epochs[(host.nodes.has(old) ? old : number) - 1]!.checkers
         if (old >= number || !live.includes(host.node)) continue
         const state = host.getEpochState(old) ?? "announced"

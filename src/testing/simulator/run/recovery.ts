@@ -6,8 +6,8 @@
  * timeout that has grown and never shrinks. This check begins when they have passed, in four steps:
  * 1. It builds the history that such bugs need and that a few seconds of random faults rarely
  *    produce: repeated leader failures, a long period of slow links, and a restart of all nodes.
- * 2. It waits for one call to complete, all links to connect and all state transfers to finish. It
- *    then leaves the group fault-free for a while, either idle or under load.
+ * 2. It waits for one call to complete, all nodes to reconnect and all state transfers to finish.
+ *    It then leaves the group fault-free for a while, either idle or under load.
  * 3. It crashes the leader, or silences it without closing its connections.
  * 4. It measures how long a client waits, and then restarts the crashed node.
  *
@@ -55,7 +55,7 @@ export interface GroupAtFailure {
 export interface Recovery {
   /** The node that crashed. */
   readonly node: NodeId
-  /** False if faulty nodes had used up the fault budget, so that a faulty follower crashed. */
+  /** False if crashing the leader would have exceeded the fault budget, so a follower crashed. */
   readonly wasLeader: boolean
   /** The longest time that a call took after the crash. */
   readonly latencyMs: number
@@ -65,7 +65,7 @@ export interface Recovery {
 export interface RecoveryCheckOptions {
   readonly bound: RecoveryBound
   readonly random: Prng
-  /** The last epoch of the run, and the hosts of its members. */
+  /** The run's final membership, and the hosts of its members. */
   readonly epoch: SimEpoch
   readonly hosts: ReadonlyArray<SimHost>
   /** Members that are Byzantine or have lost their disk. */
@@ -94,7 +94,7 @@ const STABLE_CALLS = 4
 /** Some stable periods end with up to this much idle time, in which timers may slow down. */
 const LONG_IDLE_MS = 20_000
 
-/** A step of the check. It yields functions that receive the callback with which it resumes. */
+/** A coroutine in virtual time. To wait, it yields a function that arranges a call of `resume`. */
 type Steps<Result = void> = Generator<(resume: () => void) => void, Result>
 
 export class RecoveryCheck {
@@ -131,10 +131,11 @@ export class RecoveryCheck {
     if (allows.crash && random.chance(500)) yield* this.restartAll()
     if (!(yield* this.request(STALLED_MS)))
       return this.fail(`no call completed within ${STALLED_MS} ms of the last fault`)
-    // Links redial with a backoff of their own, which the simulator bounds separately.
+    // Reconnecting has its own backoff, which must not count toward the protocol's failover time.
     if (!(yield* this.waitUntil(() => this.isConnected())))
       return this.fail("the correct nodes did not reconnect")
-    // A transfer whose source has crashed waits for `fetchTimeoutMs` before it retries.
+    // A state transfer whose source has crashed waits for `fetchTimeoutMs` before it retries. That
+    // wait must not count toward the failover time either.
     if (!(yield* this.waitUntil(() => !this.awaitsTransfer())))
       return this.fail("a state transfer did not finish")
     yield* this.stayStable()
@@ -204,9 +205,11 @@ export class RecoveryCheck {
     if (candidates.length === 0) return
     const node = candidates.find((it) => it === leader) ?? random.pick(candidates)
     const boundMs = this.computeBoundMs(new Set([...faulty, node]).size, faulty.length)
-    // Without a stable leader, the crashed node's turn comes within one call per member.
+    // A protocol that reports no leader may rotate the role. With one call per member, the crashed
+    // node is then due to lead at least one of the calls.
     const calls = leader === undefined ? members.length : 1
-    // A closed connection lets a protocol skip its timeout, which would hide a backoff.
+    // When a connection closes, a protocol can replace the leader without waiting for a timeout,
+    // which would hide a timeout that has grown. Half of the failures are therefore silent.
     const isSilent = !faulty.includes(node) && random.chance(500)
     if (isSilent) this.silence(node, calls * boundMs + 1)
     else this.crash(node, calls * (boundMs + STALLED_MS))

@@ -26,8 +26,9 @@ export interface SimulatedReply<A> {
 /**
  * The outcome of one simulation run, which a property inspects.
  *
- * In a group with learners, the property is evaluated once for each set of learners that must agree
- * despite the nodes in `byzantine`, and sees only the nodes and clients of that set.
+ * A group may define learners, which are parties with their own trust assumptions. The property is
+ * then evaluated once for each set of learners that must agree despite the nodes in `byzantine`,
+ * and sees only the nodes and clients of that set.
  */
 export interface Run<M> {
   /** The seed that reproduces this run. */
@@ -62,12 +63,13 @@ export interface Run<M> {
   readonly totality: (method: KeyOf<M, "multiparty">) => Verdict
   /**
    * Checks termination: at least `needed` correct nodes replied to each call that a client waited
-   * for. Calls that have fallen out of their client's session window are exempt, because a slow
-   * node may never finish them.
+   * for. A call is exempt once its client is `windowCalls` calls ahead of it, because a slow node
+   * may then abandon the call.
    *
-   * A client stops retransmitting once it has a result, so a node that votes only when it receives
-   * the request may never vote. In such a protocol, more than one reply is guaranteed only if no
-   * node fails permanently.
+   * A client stops retransmitting its request once it has a result, so some nodes may never receive
+   * the request. If your nodes vote only when they receive the request, the remaining nodes may
+   * then lack a quorum after a permanent failure. For such a protocol, `needed` can exceed 1 only
+   * if no node fails permanently.
    */
   readonly replied: (method: KeyOf<M, "multiparty">, needed: number) => Verdict
   /** Checks that no correct node still has a pending call at the end of the run. */
@@ -164,14 +166,14 @@ const checkReplyCount = (calls: ReadonlyArray<VisibleCall>, needed: number): Ver
     const isAwaited = call.mustComplete || call.result?.ok === true
     if (!isAwaited || answers.size >= needed) continue
     const { key = "" } = call
-    // A call whose session has expired may end with an unknown outcome, for example because nodes
-    // without a log restarted.
+    // Nodes track a client's calls in a session. If they have evicted the session, for example
+    // because nodes without a WAL restarted, its calls may end with an unknown outcome.
     if (call.result?.ok === false && key !== "" && checkers.sessions.isEvicted(key)) continue
     // A client stops retrying once it has a result, so also count the nodes that executed the call
     // but sent no reply.
     const silent = agreement.live.filter((node) => !answers.has(node))
     const got = answers.size + silent.filter((n) => agreement.decisions.hasExecuted(n, key)).length
-    // A node that was down may have abandoned a call that has left the session's window.
+    // A node that was down may have abandoned the call, if its client has moved far enough ahead.
     if (got >= needed || checkers.sessions.isBehindWindow(key)) continue
     const reason = `replied: call ${call.number} received ${got} of the ${needed} required replies`
     return { holds: false, reason, mayHoldLater: true }

@@ -14,6 +14,9 @@
  *    and fails if that takes too long. An optional check then measures failover (recovery.ts).
  * 4. The checkers compare the nodes' final states.
  *
+ * A run may change the group's membership. Each membership is called an epoch, and has its own
+ * network and checkers.
+ *
  * The public entry points are directly in src/testing. Simulation.ts runs this simulator once per
  * seed, ModelChecker.ts explores interleavings exhaustively, measure.ts estimates performance in
  * virtual time, and History.ts records client operations. They are built from these directories:
@@ -111,7 +114,7 @@ class Simulator {
   private readonly time = new VirtualTime()
   private readonly hash = new EventHash()
   private readonly limits: Limits
-  /** The number of indexes that the state machine's lane skips at the start. See highIndexes.ts. */
+  /** The number of log indexes that the run skips at its start. See highIndexes.ts. */
   private readonly skipped: number
   private readonly epochs: ReadonlyArray<SimEpoch>
   private readonly proofs: SimProofs | undefined
@@ -225,7 +228,10 @@ class Simulator {
     })
   }
 
-  /** Returns the epochs as a node or client sees them, with its own learner's quorums. */
+  /**
+   * Returns the epochs as a node or client sees them. If the group has learners (parties with their
+   * own trust assumptions), the quorums depend on the learner as which the endpoint acts.
+   */
   private getEpochViews(end: Endpoint): ReadonlyArray<SimEpoch> {
     const learner = this.trust.getLearner(end)
     if (learner === undefined) return this.epochs
@@ -266,7 +272,7 @@ class Simulator {
       ),
       nowMs: () => this.time.nowMs,
       resolveEffect: (result) => (isEffect(result) ? runEffect(result) : result),
-      // The quorum check counts senders, so it applies only to the fault model's own quorums.
+      // The quorum check only counts voters, so it is valid only for the default threshold quorums.
       ...(hasCustomQuorums && { guarantees: { ...guarantees, quorums: false } }),
       unreachableMax: Math.max(...views.map(({ quorum }) => system.size - quorum.needed)),
       ...(epochs > 1 && { epoch })
@@ -297,8 +303,9 @@ class Simulator {
     const { crash, durable = true, model, network, faults, script } = this.options
     const random = this.random.fork()
     const restores = crash && durable && model === "crash" && random.chance(700)
-    // A node detects a stale disk reliably only if it reaches all members before it starts. That
-    // requires the full `startWaitMs`, and no script or operator that could disrupt the members.
+    // A node detects that its disk is stale only if it hears from a peer that has received the lost
+    // messages, so it must reach all members before it starts. That requires the full
+    // `startWaitMs`, and no script or operator that could take members down in the meantime.
     const isUndisturbed = script === undefined && !this.decommissions
     const reachesAllMembers = isUndisturbed && this.limits.startWaitMs === LIMITS.startWaitMs
     const restored = restores && reachesAllMembers ? [random.pick(nodes)] : []
@@ -423,7 +430,8 @@ class Simulator {
   private isDone(client: SimClient): boolean {
     const untilMs = Math.max(this.faultsEndMs, CLIENTS_UNTIL_MS) + WAIT_MS_MAX
     const allowBlocking = !this.trust.mustProgress(client.endpoint)
-    // A call in an epoch that has ended on other hosts may be stuck on a host that lost its disk.
+    // After a membership change, a pending call may be waiting for a host that is permanently
+    // lost, while the other hosts have already left the call's epoch.
     const lacksHost = this.epochs.length > 1 && this.losingDisk.length > 0
     const isStranded =
       client.hasPendingCalls && (lacksHost || this.hosts.some(({ isGone }) => isGone))
@@ -435,10 +443,13 @@ class Simulator {
     )
   }
 
-  /** Polls the run, and finishes it once it is quiescent and live, or once its deadline passes. */
+  /**
+   * Polls the run. It finishes once it is quiescent and all liveness properties hold, or once its
+   * deadline passes.
+   */
   private watch(): void {
     const untilMs = Math.max(this.faultsEndMs, this.options.scriptMs ?? 0, this.time.nowMs)
-    // Each old epoch lingers for twice `epochLingerMs`, which may also delay its successor.
+    // An old epoch may take twice `epochLingerMs` to end, and the epochs may end one after another.
     const lingerMs = 2 * (this.epochs.length - 1) * this.limits.epochLingerMs
     let [quiet, records] = [0, 0]
     const check = (): void => {
@@ -472,7 +483,10 @@ class Simulator {
     }
   }
 
-  /** Simulates the rejection of links by hosts on which the link's epoch has ended. */
+  /**
+   * In production, a host refuses connections for an epoch that has ended, which tells the peer
+   * about the newest epoch. The simulated networks do not model that, so notify the peers directly.
+   */
   private rejectEndedEpochs(): void {
     const ended = this.hosts.flatMap((host) =>
       this.epochs.flatMap(({ plan: { number } }) =>
@@ -518,7 +532,7 @@ class Simulator {
     const hosts = this.hosts.filter(({ node }) => system.rank(node) >= 0)
     const faulty = system.members.filter((node) => this.faulty.has(node))
     const random = this.random.fork()
-    // The endpoint determines the client's learner, which must be one with a liveness guarantee.
+    // A client's endpoint number determines its learner. Pick a learner whose calls must complete.
     const endpoint = Object.keys(system.learners?.named ?? { all: true })
       .map((_, i) => PROBES_FROM + i)
       .find((end) => this.trust.mustProgress(end))

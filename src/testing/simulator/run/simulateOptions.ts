@@ -54,7 +54,10 @@ export type NetworkKind = "envelopes" | "links"
 
 /** The `learners`, `agree` and `allowStalls` settings, in the same form as in a group file. */
 export interface LearnerOptions {
-  /** The learners and their quorums, as in a group file. Selects the Byzantine fault model. */
+  /**
+   * The learners, which are parties that each have their own quorums and trust assumptions, as in a
+   * group file. Setting this option selects the Byzantine fault model.
+   */
   readonly learners?: GroupConfig["learners"] | undefined
   /** The conditions under which learners must agree, as in a group file. */
   readonly agree?: GroupConfig["agree"] | undefined
@@ -72,11 +75,11 @@ export interface SimulateOptions extends LearnerOptions {
   readonly group?: ParsedGroup | undefined
   /** The number of Byzantine nodes, or their IDs. A number is ignored if `faults` is "none". */
   readonly byzantine: number | ReadonlyArray<NodeId>
-  /** The protocol that Byzantine nodes run. By default, they run `spec` behind an adversary. */
+  /** The protocol that Byzantine nodes run. By default, an adversary rewrites `spec`'s messages. */
   readonly byzantineSpec?: ProtocolSpec
   /**
-   * Simulates a rolling upgrade from this version to `spec`. Some correct nodes start with it and
-   * are upgraded at a random time, or as soon as they halt on an operation that they do not know.
+   * Simulates a rolling upgrade from `previous` to `spec`. Some correct nodes start with the old
+   * version. They are upgraded at a random time, or as soon as they halt on an unknown operation.
    */
   readonly previous?: ProtocolSpec | undefined
   /** Rewrites the messages that Byzantine nodes send. */
@@ -93,11 +96,11 @@ export interface SimulateOptions extends LearnerOptions {
    */
   readonly allowBlocking?: boolean | undefined
   readonly seed: number
-  /** The number of epochs, each with a different membership than the last. Defaults to 1. */
+  /** The number of epochs, which are periods with a fixed membership. Defaults to 1. */
   readonly epochs?: number
   /**
-   * Makes the operator also start membership changes and abandon them at an arbitrary step. Such a
-   * change may list a member that does not exist. It adds an epoch to the run.
+   * Makes the simulated operator also start membership changes that it abandons at an arbitrary
+   * step. Each abandoned change adds an epoch to the run, and may list a nonexistent member.
    */
   readonly abandonsChanges?: boolean | undefined
   /**
@@ -150,7 +153,8 @@ export interface SimulateOptions extends LearnerOptions {
   /** The penalties for misbehavior. Defaults to the fault model's policy. */
   readonly policy?: PenaltyPolicy
   /**
-   * The smallest window that the simulator may choose for each lane, by lane name.
+   * The smallest window that the simulator may choose for each lane, by lane name. A lane's window
+   * is the number of its instances that may be open at once, and some runs shrink it.
    * @defaultValue 1, or the declared window if the protocol advances the lane's low watermark
    * itself
    */
@@ -170,13 +174,13 @@ export interface SimulateOptions extends LearnerOptions {
    */
   readonly findPending?: (run: SimulationRun) => string | undefined
   /**
-   * Checks bounded recovery at the end of the run: after a stable period, the group must survive a
-   * crash of its leader within this bound. The protocol's `leader` hook identifies the leader.
-   * Without that hook, a random node crashes and a client makes one call per member. The client
-   * repeats the first multiparty request of `choices`.
+   * Checks bounded recovery at the end of the run: after a stable period, the leader fails, and a
+   * call must complete within this bound. The call is the first multiparty request of `choices`.
+   * The protocol's `leader` hook identifies the leader. Without that hook, a random node fails, and
+   * the call is repeated as many times as the group has members.
    *
-   * One run in three then has one faulty node fewer than the group tolerates, so that a correct
-   * leader may crash. Default: no check.
+   * With this option, one run in three has one faulty node fewer than the group tolerates, so that
+   * a correct leader may crash. By default, recovery is not checked.
    */
   readonly recovery?: RecoveryBound | undefined
   readonly trace?: Trace

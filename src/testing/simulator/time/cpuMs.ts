@@ -2,8 +2,9 @@
 import { threadCpuUsage } from "node:process"
 
 /**
- * Returns this thread's CPU time, for enforcing time budgets. A test clock does not advance, and
- * wall-clock time would end a search too early on a busy machine.
+ * Returns this thread's CPU time, for enforcing time budgets. Effect's `Clock` is unsuitable,
+ * because a test clock does not advance. Wall-clock time would end a search too early on a busy
+ * machine.
  */
 export const getCpuMs = (): number => {
   const { user, system } = threadCpuUsage()
