@@ -1,6 +1,6 @@
 /**
- * A reader and a writer for the subset of the protobuf wire format that Quorate's frames and WAL
- * records use.
+ * A reader and a writer for the subset of the protobuf wire format that Quorate's network frames
+ * and write-ahead log records use.
  *
  * Unlike `@bufbuild/protobuf/wire`, they represent 64-bit integers as numbers, which limits them to
  * 2^53 - 1, and the reader does not throw on malformed input. Both classes run for every message,
@@ -17,11 +17,14 @@ const VARINT_LAST_MAX = 15
 const TAG_BYTES_MAX = 5
 /** The longest varint that protobuf allows. It is accepted only in fields that are skipped. */
 const VARINT_BYTES_SKIPPED_MAX = 10
-/** The largest buffer that a writer keeps between messages. It is small, as each link has one. */
+/**
+ * The largest buffer that a writer keeps between messages by default. The limit is small because a
+ * node has a writer for each of its connections.
+ */
 const RETAINED_BYTES_MAX = 65_536
 /**
- * The largest buffer to keep in a writer that the whole process shares. Keeping it pays off because
- * the first write to fresh memory takes ten times as long as later writes.
+ * The largest buffer to keep in a writer that the whole process shares. Keeping a large buffer pays
+ * off because the first write to fresh memory takes ten times as long as later writes.
  */
 export const SHARED_BYTES_MAX = 4 * 2 ** 20
 /**
@@ -32,7 +35,10 @@ export const SHARED_BYTES_MAX = 4 * 2 ** 20
 const HEAP_BYTES_MAX = 64
 const SLAB_BYTES = 8192
 const SLAB_SHARE_MAX = 1024
-/** A string of up to this length has less than 2^28 bytes of UTF-8, and so a four-byte prefix. */
+/**
+ * A UTF-16 code unit takes at most three bytes in UTF-8. A string of up to this length therefore
+ * takes less than 2^28 bytes, a length that fits in a four-byte varint.
+ */
 const LONG_STRING_LENGTH = 2 ** 26
 /** Up to this size, a loop copies faster than `TypedArray.prototype.set`. */
 const COPY_LOOP_BYTES = 32
@@ -164,7 +170,8 @@ export class Writer {
    * Starts a length-prefixed block whose length is not known yet. The caller must reserve 4 bytes
    * in addition to the contents.
    *
-   * @param guess the expected length. If its prefix has the wrong size, `endBlock` moves the bytes.
+   * @param guess the expected length, which determines how many bytes are left for the length
+   * prefix. If the actual prefix has a different size, `endBlock` moves the contents to fit.
    * @returns the `start` offset to pass to `endBlock`
    */
   beginBlock(guess: number): number {
@@ -201,7 +208,10 @@ export class Writer {
     bytes.set(this.bytes.subarray(0, this.at), at)
   }
 
-  /** Removes and returns the bytes before `end`. The rest moves to follow a gap of `head` bytes. */
+  /**
+   * Removes and returns the bytes before offset `end`. The remaining bytes move to offset `head`,
+   * which leaves a gap at the start of the buffer for the caller to fill in later.
+   */
   split(end: number, head: number): Uint8Array {
     assert(this.at <= this.bytes.length && head <= end, "write exceeded the reserved capacity")
     const taken = this.bytes.slice(0, end)
@@ -246,7 +256,8 @@ export class Reader {
   ok = true
 
   set(bytes: Uint8Array, start: number, end: number): void {
-    // `Buffer.slice` returns a view, whereas `copy` relies on `slice` returning a copy.
+    // `copy` relies on `slice` returning a copy, but the `slice` of a Node.js `Buffer` returns a
+    // view. Wrap any subclass in a plain `Uint8Array` to get the standard behavior.
     const plain = bytes.constructor === Uint8Array
     this.bytes = plain ? bytes : new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.length)
     this.ok = start >= 0 && start <= end && end <= bytes.length
@@ -328,7 +339,8 @@ export class Reader {
 
   /** Returns the next `length` bytes, possibly without copying. The caller must check bounds. */
   view(length: number): Uint8Array {
-    // Creating a view would force V8 to move a small array off its heap.
+    // V8 stores a small array on its heap, and would have to move the array to a separate
+    // allocation before it could create a view. Copying is cheaper than that move.
     if (this.bytes.length <= HEAP_BYTES_MAX) return this.copy(length)
     const at = this.at
     this.at = at + length

@@ -23,7 +23,7 @@ export const fromHex = (hex: string): Uint8Array | undefined => {
   return bytes
 }
 
-/** An invalid digit yields a number so negative that the whole byte becomes negative. */
+/** Returns -1000 for an invalid digit, so that the byte is negative whatever its other digit is. */
 const parseHexDigit = (hex: string, at: number): number => {
   const code = hex.charCodeAt(at)
   if (code >= 0x30 && code <= 0x39) return code - 0x30
@@ -45,7 +45,7 @@ export const bytesEqual = (a: Uint8Array, b: Uint8Array): boolean => {
   for (; at < a.length; at++) if (a[at] !== b[at]) return false
   return true
 }
-/** The length from which reading 32-bit words saves more time than creating the view costs. */
+/** The minimum length at which reading an array as 32-bit words repays the cost of the view. */
 export const WORDS_BYTES_MIN = 256
 
 /** Compares in constant time, so that an attacker cannot guess a secret one byte at a time. */

@@ -1,4 +1,8 @@
-/** Checks that a set of limits is consistent, so that no override can defeat another limit. */
+/**
+ * Checks that a set of limits is consistent. Users can override each limit separately, but many
+ * limits depend on each other. For example, if `batchBytesMax` were below `bodyBytesMax`, a message
+ * of a valid size might not fit in any frame.
+ */
 import { assert } from "./assert.ts"
 import { getPortConnectionsMax, LIMITS, type Limits, REPLY_CACHE_LIMITS } from "./limits.ts"
 

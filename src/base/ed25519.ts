@@ -1,4 +1,7 @@
-/** Detects the eight small-order Ed25519 points. Anyone can forge signatures for such a key. */
+/**
+ * Detects the eight small-order points of the Ed25519 curve. If a public key is one of these
+ * points, anyone can forge signatures for that key.
+ */
 import { bytesEqual, fromHex } from "./bytes.ts"
 
 const encodePoint = (first: number, middle: number, last: number): Uint8Array => {
@@ -10,7 +13,10 @@ const encodePoint = (first: number, middle: number, last: number): Uint8Array =>
 const ORDER_8 = "26e8958fc2b227b045c3f489f2ef98f0d5dfac05d3c63339b13802886d53fc05"
 const MINUS_ORDER_8 = "c7176a703d4dd84fba3c0b760d10670f2a2053fa2c39ccc64ec7fd7792ac037a"
 
-/** Every encoding of their y coordinates. The top bit holds the sign of x, and is masked out. */
+/**
+ * Every encoding of the y coordinate of a small-order point. An encoded point also stores the sign
+ * of x in its top bit, which {@link isSmallOrder} clears before it compares.
+ */
 const SMALL_ORDER_Y: ReadonlyArray<Uint8Array> = [
   encodePoint(0, 0, 0),
   encodePoint(1, 0, 0),

@@ -1,6 +1,9 @@
 /**
  * All error codes, with the same numbers as the enum `quorate.v1.ErrorCode`. If `retry` is true,
  * the client retries the call until its deadline. Otherwise the code is the node's final response.
+ *
+ * Some codes concern a *session*, a numbered sequence of one client's calls, or an *epoch*, the
+ * period during which a group has one particular membership.
  */
 export const ERROR_CODES = {
   /** The handler rejected the request's contents. */
@@ -10,7 +13,7 @@ export const ERROR_CODES = {
   aborted: { number: 3, retry: false },
   unavailable: { number: 4, retry: false },
   internal: { number: 5, retry: false },
-  /** A handler threw, so the instance has ended on that node. */
+  /** A handler threw, so the node has stopped its part in the protocol run that serves the call. */
   handler_threw: { number: 6, retry: false },
   already_acknowledged: { number: 7, retry: false },
   session_expired: { number: 8, retry: false },
@@ -24,16 +27,16 @@ export const ERROR_CODES = {
   too_early: { number: 21, retry: true },
   /** A different node handles this call. The reply identifies that node. */
   redirect: { number: 22, retry: true },
-  /** The index is beyond the session's window. The client must acknowledge older calls first. */
+  /** The session has too many unacknowledged calls. The client must acknowledge older calls. */
   window_full: { number: 23, retry: true },
-  /** The node is starting or shutting down, or its link is down. */
+  /** The node is starting or shutting down, or the connection to the node is down. */
   not_ready: { number: 24, retry: true },
   wrong_group: { number: 30, retry: false },
   unsupported_version: { number: 31, retry: false },
   unauthenticated: { number: 32, retry: false },
   link_overrun: { number: 33, retry: true },
   replaced: { number: 34, retry: true },
-  /** A member reconnected with a different store ID, which means that it has lost its log. */
+  /** A member reconnected with a different data directory, so it has lost its write-ahead log. */
   wrong_store: { number: 35, retry: false },
   /** A frame was modified or injected in transit. The peer is not at fault. */
   integrity_failure: { number: 37, retry: true },
@@ -85,7 +88,10 @@ const NOT_RUN: ReadonlyArray<ErrorCode> = [
  */
 export type ExecutionStatus = "yes" | "maybe" | "no"
 
-/** Returns whether a node executed a call, given that it ended its only attempt with `code`. */
+/**
+ * Returns whether a node executed a request to which it responded with `code`. The result covers
+ * only that request. If the client sent the same call before, an earlier request may have executed.
+ */
 export const getExecutionStatus = (code: ErrorCode): ExecutionStatus => {
   if (isFailCode(code)) return "yes"
   return NOT_RUN.includes(code) ? "no" : "maybe"

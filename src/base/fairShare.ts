@@ -1,6 +1,7 @@
 /**
- * Returns true if a consumer may take one more unit of a shared resource. A consumer must hold
- * fewer units than remain free, so a single consumer cannot starve the others.
+ * Returns true if a consumer may take one more unit of a shared resource. The consumer must hold
+ * fewer units than remain free. A single consumer can therefore take only about half of the
+ * capacity, and cannot starve the other consumers.
  *
  * @param used the number of units that all consumers hold together
  * @param countHeld returns the number of units that this consumer holds. It is called only when at

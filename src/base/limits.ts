@@ -1,6 +1,15 @@
 /**
  * The default resource limits of nodes and clients. Each comment states what is limited and what
  * happens at the limit. Names that contain `Ms` are in milliseconds.
+ *
+ * The comments use these terms:
+ * - An *epoch* is the period during which a group has one particular membership.
+ * - An *instance* is one run of a protocol. A *lane* is a numbered sequence of instances, such as
+ *   the slots of a log, and its *window* is the range of instances that may be open at once.
+ * - A *phase message*, or vote, is a message that one member sends to others within an instance.
+ * - A *session* is a numbered sequence of one client's calls, by which nodes deduplicate retries.
+ * - A *host* is a process that runs the nodes of one or more groups. A *link* is the connection
+ *   between two hosts, and it carries one *channel* for each group that they share.
  */
 export const LIMITS = {
   // ---------------------------------------------------------------- Groups
@@ -9,15 +18,16 @@ export const LIMITS = {
   /** The maximum number of clients that a group file may list. Each takes about 150 bytes. */
   clientsListedMax: 65_536,
   /**
-   * The maximum number of a group's epochs that a node runs concurrently, each with its own tables.
-   * Announcing another epoch fails. A lagging node runs up to twice as many to catch up.
+   * The maximum number of a group's epochs that a node runs concurrently, each with its own memory
+   * limits. At the limit, announcing another epoch fails. A lagging node runs up to twice as many
+   * epochs to catch up.
    */
   epochsMax: 4,
   /**
    * How long an epoch continues to accept calls once it has a successor, for clients that have not
-   * learned of the change. Nodes then retransmit its messages and replies for the same time again.
-   * That second period shrinks to `callTimeoutMs` if the protocol has a state machine and
-   * `epochsMax` epochs are running.
+   * learned of the change. After that, nodes keep the epoch for a second period of the same length,
+   * in which they only retransmit its messages and replies. The second period shrinks to
+   * `callTimeoutMs` if the protocol has a state machine and `epochsMax` epochs are running.
    */
   epochLingerMs: 60_000,
   /** The largest window that a lane may declare. A node refuses to start with a larger window. */
@@ -50,8 +60,9 @@ export const LIMITS = {
   /** The maximum backoff before a client retries an attempt that a node rejected. */
   retryMsMax: 1_500,
   /**
-   * The reply size from which all nodes but one send only a digest, if the client expects identical
-   * replies. Hashing costs each node about 4 microseconds per KiB.
+   * The minimum size of a reply that is sent as a digest. If a client expects identical replies,
+   * one node sends the reply in full and the other nodes send only its digest. Hashing costs each
+   * node about 4 microseconds per KiB.
    */
   digestedBytesMin: 1_024,
   /**
@@ -62,8 +73,8 @@ export const LIMITS = {
   callsPerClientMax: 32_768,
   /**
    * The maximum number of pending calls of all clients at a node, including calls that the node
-   * knows only from its peers. Further calls receive `resource_exhausted`, and phase messages for
-   * them are buffered as early votes.
+   * knows only from its peers. Further calls receive `resource_exhausted`, and the node buffers its
+   * peers' phase messages for those calls (see `earlyVotesMax`).
    */
   callsMax: 262_144,
   /**
@@ -79,14 +90,15 @@ export const LIMITS = {
    */
   clientsBytesMax: 268_435_456,
   /**
-   * The maximum number of handler Effects that a node runs concurrently. A single client may use no
-   * more than the remaining free capacity. Further calls receive `resource_exhausted`.
+   * The maximum number of handler Effects that a node runs concurrently. So that no client can take
+   * all of them, a client may start a handler only while it has fewer running than remain free.
+   * Further calls receive `resource_exhausted`.
    */
   handlerRunsMax: 2048,
   /**
    * The maximum number of streams that a node serves concurrently, each of which buffers up to
-   * `streamBytesMax` plus one item. A single client may use no more than the remaining free
-   * capacity. Further streaming calls receive `resource_exhausted`.
+   * `streamBytesMax` plus one item. A client may open a stream only while it holds fewer streams
+   * than remain free. Further streaming calls receive `resource_exhausted`.
    */
   streamsMax: 512,
   /** The maximum size of a stream's unacknowledged items. At the limit, the handler is paused. */
@@ -98,14 +110,14 @@ export const LIMITS = {
   /** The time after which a node ends a stream that its client has stopped reading. */
   streamIdleMsMax: 30_000,
   /**
-   * The maximum number of a state machine's reads that wait for an index or a change. A single
-   * client may use no more than the remaining free capacity. Further reads receive
-   * `resource_exhausted`.
+   * The maximum number of reads that are waiting for a state machine to reach an index or to
+   * change. A client may start a read only while it has fewer waiting than remain free. Further
+   * reads receive `resource_exhausted`.
    */
   readsMax: 2048,
   /**
-   * The maximum size of the client messages that are waiting for signature verification. A single
-   * client may use no more than the remaining free capacity. Further requests receive
+   * The maximum size of the client messages that are waiting for signature verification. A client
+   * may add a message only while it uses fewer bytes than remain free. Further requests receive
    * `resource_exhausted`, and one-way messages are dropped.
    */
   unverifiedBytesMax: 67_108_864,
@@ -135,7 +147,8 @@ export const LIMITS = {
    */
   sessionsPerClientMax: 64,
   /**
-   * How far a session's start may be ahead of cluster time before its calls receive `too_early`.
+   * How far a session's opening time may be ahead of *cluster time*, the shared time that nodes
+   * derive from their clocks. The calls of a session that is further ahead receive `too_early`.
    */
   sessionAheadMsMax: 60_000,
   /**
@@ -154,25 +167,27 @@ export const LIMITS = {
   voteFanOut: 0,
   /**
    * The maximum size of the phase messages in flight to one member. Further messages wait in the
-   * sent log.
+   * sent log (see `sentLogBytesMax`).
    */
   peerInFlightBytesMax: 4_194_304,
   /**
-   * The maximum size of the sent log, which keeps phase messages for members that have not finished
-   * them. At the limit, the node discards the oldest messages that enough members have received. If
-   * that is not enough, calls receive `resource_exhausted`.
+   * The maximum size of the *sent log*, in which a node keeps each of its phase messages until the
+   * other members have finished the message's instance. At the limit, the node discards the oldest
+   * messages that enough members have received. If the log is still full, calls receive
+   * `resource_exhausted`.
    */
   sentLogBytesMax: 67_108_864,
   /**
-   * The maximum number of one member's messages that a node tracks until their instances finish, at
-   * 60 bytes each. A further message still counts as a vote, but the node requests it again later
-   * so that it can report the message as finished.
+   * The maximum number of one member's messages that a node tracks, at 60 bytes each. The node
+   * tracks a message so that it can tell the sender when the message's instance has finished. A
+   * further message still counts as a vote, but the node requests it again once it can track it.
    */
   peerUnfinishedMax: 65_536,
   /**
-   * The maximum number of one member's messages that a node buffers for instances that it has not
-   * opened, up to `peerInFlightBytesMax` in total. At the limit, the node drops the oldest message
-   * and requests it again when its instance opens.
+   * The maximum number of *early votes* that a node buffers from one member, up to
+   * `peerInFlightBytesMax` in total. An early vote is a message for an instance that the node has
+   * not opened yet. At the limit, the node drops the oldest message, and requests that message
+   * again when its instance opens.
    */
   earlyVotesMax: 4096,
   /**
@@ -188,8 +203,8 @@ export const LIMITS = {
   signaturesPerMessageMax: 8192,
   /**
    * The maximum number of equivocations that a node keeps as evidence, each with two message
-   * bodies. New evidence replaces an entry of the author with the most entries, unsigned entries
-   * first.
+   * bodies. At the limit, new evidence replaces an entry about the member that has the most
+   * entries. Entries without signatures are replaced first.
    */
   evidenceMax: 64,
   /**
@@ -198,15 +213,15 @@ export const LIMITS = {
    */
   applyAheadMax: 1024,
   /**
-   * The maximum number of commands in one `apply` directive, which must also fit in `bodyBytesMax`
-   * together. A larger batch makes the handler's step invalid.
+   * The maximum number of commands in one `apply` directive. The commands must also fit in
+   * `bodyBytesMax` together. The node rejects the result of a handler that returns a larger batch.
    */
   applyItemsMax: 4096,
 
   // ---------------------------------------------------------------- Links
   /** The maximum size of a frame. A receiver closes the link if a larger frame arrives. */
   batchBytesMax: 2_097_152,
-  /** The size at which a sender flushes a batch of messages, even in the middle of a turn. */
+  /** The size at which a sender flushes a batch of messages instead of waiting for more. */
   batchBytesTarget: 16_384,
   /** The number of messages at which a sender flushes a batch. */
   batchEnvelopesTarget: 64,
@@ -216,13 +231,14 @@ export const LIMITS = {
    */
   fragmentBytes: 65_536,
   /**
-   * The maximum size of a channel's messages that are waiting for flow-control credit, and of a
-   * unary link's out-of-order frames. At the limit, the channel or link is closed and reopened.
+   * The maximum size of a channel's messages that are waiting for flow-control credit. It also
+   * limits the out-of-order frames on a *unary link*, which sends each frame as a separate RPC. At
+   * the limit, the channel or link is closed and reopened.
    */
   linkQueueBytesMax: 16_777_216,
   /**
-   * A channel's flow-control window: the bytes that may be sent but not yet processed before the
-   * sender pauses. Hosts have no shared window, so a slow group does not delay other groups.
+   * A channel's flow-control window. The sender pauses when it has sent this many bytes that the
+   * receiver has not processed. Channels share no window, so a slow group does not delay others.
    */
   creditBytes: 2_097_152,
   /** The maximum number of groups that share a link. Further channels are rejected. */
@@ -250,9 +266,10 @@ export const LIMITS = {
   /** The maximum backoff before a host reconnects to another host. */
   redialMsMax: 1_000,
   /**
-   * How long a restarted node in a durable group waits for all members to confirm its log, after
-   * which a quorum is sufficient. It should exceed `redialMsMax`, because some members have to
-   * reconnect to the node. A node without a log waits this long for a quorum.
+   * How long a restarted node in a durable group waits for all members to confirm that its
+   * write-ahead log is current. After this time, confirmations from a quorum are sufficient. The
+   * value should exceed `redialMsMax`, because some members have to reconnect to the node. A node
+   * without a log waits this long for a quorum to connect, and then starts anyway.
    */
   startWaitMs: 2_000,
   /**
@@ -280,21 +297,21 @@ export const LIMITS = {
    */
   handshakesBurst: 512,
   /**
-   * The sustained rate of rejected or canceled requests from one address, which cost a node as much
-   * as other requests. Above this rate, rejections are delayed, and a client that keeps canceling
-   * is disconnected.
+   * The sustained rate of rejected or canceled requests from one address. These requests are
+   * limited because they cost a node as much as requests that it serves. Above this rate,
+   * rejections are delayed, and a client that keeps canceling is disconnected.
    */
   resetsPerSecond: 128,
   /** The maximum delay that an address incurs for exceeding `resetsPerSecond`. */
   resetPenaltyMsMax: 10_000,
   /**
-   * The maximum number of partially received requests outside links, each with up to one message
-   * body. A further request resets the oldest request.
+   * The maximum number of partially received requests from clients that do not use a link. Each
+   * request buffers up to one message body. A further request resets the oldest request.
    */
   requestsArrivingMax: 2048,
   /**
-   * The maximum total size of partially received requests. Unauthenticated clients can send such
-   * requests, even to a closed group.
+   * The maximum total size of partially received requests. Even an unauthenticated client can make
+   * a node buffer a partial request, including in a group that admits only listed clients.
    */
   requestsArrivingBytesMax: 268_435_456,
   /** The maximum number of pending handshakes from one address. Further links are rejected. */
@@ -320,17 +337,17 @@ export const LIMITS = {
 
   // ---------------------------------------------------------------- A node's work
   /**
-   * The maximum number of inputs that are waiting for the engine. Further requests receive
-   * `resource_exhausted`. Messages from members are still accepted, because flow control bounds
-   * them.
+   * The maximum number of inputs that are waiting for the protocol engine. Further requests receive
+   * `resource_exhausted`. Messages from members are still accepted, because flow control already
+   * bounds their number.
    */
   inboxMax: 65_536,
   /**
-   * The maximum number of inputs that a node processes in one turn, while the other nodes on its
-   * host wait.
+   * The maximum number of inputs that a node processes in one *turn* (one batch of the event loop).
+   * The other nodes on the same host wait during that time.
    */
   drainInputsMax: 1024,
-  /** The maximum duration of a turn (one batch of the event loop). */
+  /** The maximum duration of a turn. */
   turnMs: 5,
   /**
    * The interval at which a host sends progress reports and checks its links and deadlines. An idle
@@ -360,8 +377,8 @@ export const LIMITS = {
   // ---------------------------------------------------------------- States of applications
   /**
    * The maximum size of a state machine's state, if the state machine reports its size. Operations
-   * that would exceed it are rejected. The group file sets it, because all members must agree on
-   * it.
+   * that would exceed the limit are rejected. All members must reject the same operations, so the
+   * limit is set in the group file.
    */
   stateBytesMax: 117_440_512,
 
@@ -380,13 +397,14 @@ export const LIMITS = {
   /** The number of bytes that one state transfer request asks for. */
   fetchRangeBytes: 262_144,
   /**
-   * The maximum number of snapshots that a node offers, unless they fit in `fetchSmallBytes`. A new
-   * offer replaces an offer that no member is fetching, or otherwise the oldest offer.
+   * The maximum number of snapshots that a node offers for download, unless they fit in
+   * `fetchSmallBytes`. At the limit, a new snapshot replaces one that no member is downloading or,
+   * if all are being downloaded, the oldest snapshot.
    */
   fetchOffersMax: 2,
   /**
-   * The total size up to which a node offers more than `fetchOffersMax` snapshots. Each snapshot
-   * counts as at least `fetchRangeBytes`.
+   * The total size up to which a node may offer more than `fetchOffersMax` snapshots. Each snapshot
+   * counts as at least `fetchRangeBytes` toward this total.
    */
   fetchSmallBytes: 33_554_432,
   /** The time without requests after which a node stops offering a snapshot. */
@@ -434,8 +452,9 @@ export const LIMITS = {
    */
   duplicatesMax: 64,
   /**
-   * The bytes per second that a node retransmits to one member, after a burst. Each byte that the
-   * node sends for the first time allows four more. Beyond the limit, retransmissions are delayed.
+   * The bytes per second that a node retransmits to one member, after a burst. In addition, the
+   * node may retransmit four bytes for each byte that it sends for the first time. Beyond the
+   * limit, retransmissions are delayed.
    */
   retransmitBytesPerSecond: 1_048_576,
   /**
@@ -471,11 +490,17 @@ export type Limits = Readonly<typeof LIMITS>
  * configurable, because the cache is replicated state and must be identical on all nodes.
  */
 export const REPLY_CACHE_LIMITS = {
-  /** The number of sessions. A new one evicts the oldest, whose calls get `outcome_unknown`. */
+  /**
+   * The number of sessions. A new session evicts the oldest session, whose calls then receive
+   * `outcome_unknown`.
+   */
   sessionsMax: 4096,
-  /** The calls tracked per session, up to the newest executed call. Older calls never execute. */
+  /**
+   * The number of calls that are tracked per session, counting back from the newest executed call.
+   * An older call is never executed, because the cache cannot tell whether it is a duplicate.
+   */
   callsMax: 1024,
-  /** The size of all replies. The oldest are evicted, so their retries get `outcome_unknown`. */
+  /** The total size of replies. The oldest are evicted, and their retries get `outcome_unknown`. */
   replyBytesMax: 1_048_576
 } as const
 
@@ -483,6 +508,9 @@ export const REPLY_CACHE_LIMITS = {
 export const idleTickMs = ({ tickMs, keepAliveMs }: Limits): number =>
   Math.max(tickMs, Math.min(20 * tickMs, keepAliveMs / 15))
 
-/** Returns a node's connection limit: one per possible link, plus as many again without a link. */
+/**
+ * Returns the maximum number of connections to a node. It allows one connection for each possible
+ * link, and the same number again for connections that do not carry a link.
+ */
 export const getPortConnectionsMax = ({ clientLinksMax, membersMax }: Limits): number =>
   2 * (clientLinksMax + membersMax)

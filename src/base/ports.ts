@@ -1,7 +1,8 @@
 /**
- * The ports through which the pure core reaches the clock, the disk, cryptography and connections.
- * The runtime and the Node.js adapters implement them in production. The simulator substitutes
- * deterministic implementations, which is why a seed can reproduce a run.
+ * The *ports*: interfaces through which Quorate's protocol logic, which performs no I/O itself,
+ * reaches the clock, the disk, cryptography and connections. The runtime and the Node.js adapters
+ * implement them in production. The simulator substitutes deterministic implementations, which is
+ * why a seed can reproduce a run.
  *
  * Start reading src/base here. The directory depends on no other part of Quorate, and contains:
  * - Shared definitions: NodeId.ts, errorCode.ts, version.ts, and limits.ts, which bounds every
@@ -47,8 +48,8 @@ export interface Disk {
    */
   readonly readInto: (name: string, from: number, into: Uint8Array) => number
   /**
-   * Reads as `readInto` does, without blocking. Later calls `done` with the number of bytes read,
-   * which may be fewer than the file contains, or with the Error that `readInto` would throw.
+   * Like `readInto`, but does not block. It calls `done` asynchronously, either with the number of
+   * bytes read or with the error that `readInto` would throw. It may stop before the file ends.
    */
   readonly readAsync: (
     name: string,
@@ -92,7 +93,10 @@ export interface Disk {
   readonly close: () => void
 }
 
-/** The cryptographic primitives for encrypted links. All functions are synchronous. */
+/**
+ * The cryptographic primitives for encrypted *links*, the long-lived connections between hosts. All
+ * functions are synchronous.
+ */
 export interface Crypto {
   /** Returns `length` cryptographically secure random bytes. */
   readonly random: (length: number) => Uint8Array
@@ -194,7 +198,10 @@ export interface ConnectionEvents {
   readonly onClose: (reason: string) => void
 }
 
-/** The endpoints of a link that is tunneled through unary calls, which serves a single group. */
+/**
+ * The endpoints of a link that is tunneled through unary RPCs. Unlike a streaming link, which can
+ * serve several groups, a tunneled link connects two members of a single group.
+ */
 export interface UnaryEndpoints {
   /** The group's name. */
   readonly group: string

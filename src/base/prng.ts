@@ -42,7 +42,8 @@ export class Prng {
       Number.isInteger(n) && n >= 1 && n <= UINT32_RANGE,
       "bound must be an integer in [1, 2^32]"
     )
-    // Rejection sampling: words from the largest multiple of n upward would cause modulo bias.
+    // `word % n` would favor small results unless n divides 2^32. To avoid that bias, discard the
+    // words at or above the largest multiple of n (rejection sampling).
     const unbiasedLimit = UINT32_RANGE - (UINT32_RANGE % n)
     let word = this.next()
     while (word >= unbiasedLimit) word = this.next()

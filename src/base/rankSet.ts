@@ -10,8 +10,8 @@ const WORD_BITS = 32
 export class RankSet {
   /** The number of members in the group. For the number of ranks in the set, use `count`. */
   readonly size: number
-  // Ranks 0 to 31 are in `low`, so small groups need no array. The words are signed because V8
-  // stores signed 32-bit integers without boxing.
+  // `low` holds the bits of ranks 0 to 31, and `high` holds the remaining bits, so a small group
+  // needs no array. The words are signed because V8 stores signed 32-bit integers without boxing.
   private low = 0
   private readonly high: Array<number> | undefined
   /** Invariant: equals the number of bits that are set in `low` and `high`. */

@@ -3,12 +3,15 @@ const RING_MIN = 16
 
 /**
  * A map with integer keys, for entries that are added and removed roughly in key order, such as
- * calls, instances and replies.
+ * pending calls and cached replies.
  *
- * Entries are stored in a ring buffer, at their key modulo its size. A collision doubles the ring
- * until it reaches `ringMax`, after which the lower key moves to an overflow `Map`. A plain `Map`
- * would cost a third of a busy node's CPU time: when V8 rehashes a `Map`, the old table points to
- * the new table, which keeps dead entries alive in the young generation.
+ * Each entry is stored in a ring buffer, at the position given by its key modulo the ring's size.
+ * When two keys collide, the ring doubles in size. Once the ring has reached `ringMax`, the lower
+ * of the two keys moves to an overflow `Map` instead.
+ *
+ * A plain `Map` would cost a third of a busy node's CPU time. Constant insertions and deletions
+ * make V8 rehash a `Map` often, and each discarded hash table points to its replacement. These
+ * pointers keep deleted entries reachable, so minor garbage collections cannot free them.
  */
 export class RingMap<T> {
   private readonly ringMax: number

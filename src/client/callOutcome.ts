@@ -4,6 +4,14 @@
  *
  * Callers retry non-idempotent calls based on this diagnosis, so it must be conservative. A call
  * is reported to have had no effect only if no node has executed it and no node ever will.
+ *
+ * Three terms recur below:
+ * - A call's *targets* are the nodes that it is sent to, and a *slot* is an index into that list.
+ * - In a *multiparty* call, the nodes run a protocol among themselves before they reply. A node can
+ *   thus execute the call without ever receiving the request from the client.
+ * - An *epoch* is the period during which the group has one particular membership. A node responds
+ *   with `epoch_ended` if the epoch ended before the node executed the call. It responds with
+ *   `epoch_gone` if it has deleted the epoch's state and cannot tell whether it executed the call.
  */
 import { type ErrorCode, isFailCode, isRetryable } from "../base/errorCode.ts"
 import { RankSet } from "../base/rankSet.ts"
@@ -61,7 +69,7 @@ const describePending = (
 export const tookEffect = (outcomes: ReadonlyArray<MemberOutcome>): "maybe" | "no" =>
   outcomes.every(({ ran }) => ran === "no") ? "no" : "maybe"
 
-/** Codes that report the state of the group, although the call table does not retry them. */
+/** The codes that the client never retries automatically, although a new call may succeed. */
 const TRANSIENT_CODES: ReadonlyArray<ErrorCode> = [
   "deadline_exceeded",
   "outcome_unknown",
@@ -69,8 +77,9 @@ const TRANSIENT_CODES: ReadonlyArray<ErrorCode> = [
 ]
 
 /**
- * Returns whether a new call may succeed where this call failed. The code alone cannot tell,
- * because both a handler and the client can report `unavailable`.
+ * Returns whether a new call may succeed where this call failed. The code alone is not enough. For
+ * example, `unavailable` is transient if the client reports it because too many nodes failed, but
+ * final if a handler returned it.
  */
 export const isRetryableFailure = (
   code: ErrorCode,
@@ -81,7 +90,10 @@ export const isRetryableFailure = (
 const isHandlerFailure = ({ code }: MemberOutcome): boolean =>
   code !== undefined && (isFailCode(code) || code === "handler_threw")
 
-/** Returns an error message suffix for {@link tookEffect}, unless the replies make it obvious. */
+/**
+ * Returns an error message suffix that states whether the call took effect. The suffix is empty if
+ * some node executed the call and no node is in doubt, because the outcomes already show that.
+ */
 export const describeEffect = (outcomes: ReadonlyArray<MemberOutcome>): string => {
   if (outcomes.some(({ ran }) => ran === "maybe"))
     return "; the call may have taken effect or may still do so"
@@ -121,8 +133,10 @@ const canSucceedWith = (call: PendingCall, pending: RankSet): boolean => {
 }
 
 /**
- * Returns the error code of a call that cannot succeed. Ended epochs and evicted sessions take
- * precedence. Otherwise it is the code that all failed targets share, or `unavailable`.
+ * Returns the error code of a call that cannot succeed. The first of these cases applies:
+ * 1. `epoch_ended`, if the call is safe to retry in the next epoch.
+ * 2. `outcome_unknown`, if nodes have discarded the state that would show the call's result.
+ * 3. The code that all failed targets reported, or `unavailable` if their codes differ.
  */
 export const getErrorCode = (call: PendingCall, system: QuorumSystem): ErrorCode => {
   if (hasEpochEnded(call, system)) return "epoch_ended"
@@ -142,18 +156,19 @@ export const getErrorCode = (call: PendingCall, system: QuorumSystem): ErrorCode
 
 /** Returns true if the call's epoch has ended and the call is safe to retry in the next epoch. */
 export const hasEpochEnded = (call: PendingCall, system: QuorumSystem): boolean => {
-  // Any two quorums share a correct member, so a call that a quorum has rejected cannot execute
-  // anywhere. `epoch_gone` alone is not such a rejection: a member that has deleted the epoch
-  // rejects the whole channel, and does not know whether it received the call earlier.
+  // A multiparty call needs the votes of a quorum, and any two quorums share a correct member. Once
+  // a quorum has rejected the call, no other quorum can therefore execute it.
   if (call.multiparty) return system.quorum.has(findRejecting(call, system))
   if (call.spec.readOnly !== true) return false
   return system.oneCorrect.has(findFailedWith(call, system, ["epoch_ended", "epoch_gone"]))
 }
 
 /**
- * Returns true if a call that cannot succeed should still wait, because further rejections could
- * prove that it is safe to retry in the next epoch. Members end an epoch at different times. If a
- * member whose rejection is needed is down, the call waits until its deadline.
+ * Returns true if a call that cannot succeed in this epoch should nevertheless keep waiting.
+ * Members end an epoch at different times, so their rejections arrive one by one. Failing the call
+ * now would leave its outcome in doubt, whereas a quorum of rejections would prove that it is safe
+ * to retry in the next epoch. If that quorum needs a member that is down, the call waits until its
+ * deadline.
  *
  * @param viable the members that have not responded yet, including those that are unreachable
  */
@@ -169,7 +184,11 @@ export const mayEpochHaveEnded = (
   return system.quorum.has(rejecting)
 }
 
-/** Returns the members that have ended the epoch without executing the call. */
+/**
+ * Returns the members that have ended the epoch without executing the call. A member that responds
+ * with `epoch_gone` no longer knows whether it executed the call, so that member counts only if the
+ * client's own records show that it did not.
+ */
 const findRejecting = (call: PendingCall, system: QuorumSystem): RankSet => {
   const rejecting = findFailedWith(call, system, ["epoch_ended"])
   for (const rank of findFailedWith(call, system, ["epoch_gone"]).ranks())
@@ -180,9 +199,10 @@ const findRejecting = (call: PendingCall, system: QuorumSystem): RankSet => {
 const EVICTED_CODES: ReadonlyArray<ErrorCode> = ["session_expired", "epoch_gone"]
 
 /**
- * Returns the nodes that evicted the call's session or epoch, and cannot tell whether the call took
- * effect. Returns `undefined` if there are none, or if all of them may be faulty in a multiparty
- * call.
+ * Returns the nodes that have discarded the call's session (the record by which they deduplicate
+ * calls) or its epoch, and therefore cannot tell whether the call took effect. Returns `undefined`
+ * if there are no such nodes. For a multiparty call, it also returns `undefined` if there are so
+ * few that they could all be Byzantine.
  */
 export const findEvicted = (call: PendingCall, system: QuorumSystem): RankSet | undefined => {
   const expired = findFailedWith(call, system, EVICTED_CODES)
@@ -219,7 +239,7 @@ export const getProgress = (
   }
 }
 
-/** Fails a call before it enters the table. Returns 0, which is never a valid call ID. */
+/** Fails a call before it enters the call table. Returns 0, which is never a valid call ID. */
 export const rejectCall = (
   spec: CallSpec<unknown, unknown>,
   targets: Targets,

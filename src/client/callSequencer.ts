@@ -2,13 +2,21 @@
  * Assigns each call the session and index by which nodes deduplicate it, and queues calls while no
  * session has capacity.
  *
+ * A *session* is a numbered sequence of calls, of which only a window may be pending at once. A
+ * node bounds its memory by evicting old sessions. It then rejects every session that was opened at
+ * or before a certain time, its *expiry watermark*. Each node reports its watermark and its clock
+ * in the *hello* that it sends when the client connects.
+ *
  * There are three kinds of session:
- * - Nodes exchange messages about a multiparty call, so it needs the same index on every node. It
- *   uses a group session, which can open once a quorum has reported its expiry watermarks.
- * - Any other call uses a separate session with each target, so that a node that is stuck or has
- *   evicted its sessions does not delay calls to other nodes (P14).
- * - Long polls use their own per-node sessions, because a pending call stops its session's window
- *   from advancing and would block later calls.
+ * - A *group session* carries multiparty calls. The nodes exchange messages about such a call, so
+ *   it needs the same session and index on every node. The client opens a group session only after
+ *   a quorum has reported watermarks, so that it can choose an opening time above all of them.
+ * - Other calls use a separate session with each target, so that a node that is stuck or has
+ *   evicted its sessions does not delay calls to other nodes (P14 in docs/concepts/guarantees.md).
+ * - Long polls use their own per-node sessions. A long poll stays pending, which stops its
+ *   session's window from advancing and would block ordinary calls in the same session.
+ *
+ * A *rank* is a node's index among the members, and a *slot* is its index among a call's targets.
  */
 
 import { mark } from "../base/coverageMark.ts"
@@ -35,7 +43,7 @@ export class CallSequencer {
   private readonly nodeQueues: ReadonlyArray<CallQueue>
   /** The queues for long polls, by rank. */
   private readonly longPollQueues: ReadonlyArray<CallQueue>
-  /** The last time that each node's watermark retired a group session, by rank. */
+  /** The last time that each node's watermark made the client retire a group session, by rank. */
   private readonly lastRetiredMs: Array<number>
   private closed = false
 
@@ -82,13 +90,17 @@ export class CallSequencer {
   handleHello(rank: number, times: PeerTimes): void {
     this.sessionClock.handleHello(rank, times)
     this.handleWatermark(rank, times.expiryWatermarkMs)
-    // If the nodes restarted with their clocks set back, existing sessions are too far ahead.
+    // If the nodes restarted with their clocks set back, existing sessions now appear to have been
+    // opened in the future. The nodes would reject their calls as `too_early`, so retire them.
     for (const queues of [this.nodeQueues, this.longPollQueues])
       queues[rank]!.endAbove(this.sessionClock.getNodeOpenMs(rank))
     this.groupQueue.endAbove(this.sessionClock.getGroupOpenMs())
   }
 
-  /** Retires the sessions that were opened at or below a node's expiry watermark. */
+  /**
+   * Retires the sessions that were opened at or below a node's expiry watermark. A retired session
+   * accepts no new calls, so later calls use a new session.
+   */
   handleWatermark(rank: number, watermarkMs: number): void {
     this.sessionClock.recordWatermark(rank, watermarkMs)
     this.nodeQueues[rank]!.endBelow(watermarkMs)
@@ -101,11 +113,15 @@ export class CallSequencer {
     if (this.groupQueue.endBelow(watermarkMs)) this.lastRetiredMs[rank] = nowMs
   }
 
-  /** Sends or queues a call for its new, connected targets. `linkUp` handles the other targets. */
+  /**
+   * Sends or queues a call for the connected targets that have not been given the call yet.
+   * {@link linkUp} handles each remaining target when it connects.
+   */
   dispatch(call: PendingCall, nowMs: number): void {
     if (call.multiparty) {
       const index = call.indexes[0]!
-      // A hedged call is dispatched twice. The second time, it may have an index or be queued.
+      // A hedged call is dispatched twice: first to a few targets, and later to the rest. By the
+      // second time, the call may already have an index or be queued for one.
       if (index > 0) this.sender.sendAll(call, nowMs)
       else if (index === 0 && this.sender.isReachable(call)) this.dispatchToGroup(call, nowMs)
       return
@@ -131,9 +147,10 @@ export class CallSequencer {
   }
 
   /**
-   * Moves a call to a new session after a node rejected its only attempt with `session_expired`,
-   * which proves that the node did not execute it. Returns false if that is unsafe: an earlier
-   * attempt may have executed, and a multiparty call may have reached the node through its peers.
+   * Moves a call to a new session after a node has rejected it with `session_expired`, and returns
+   * true. The node cannot deduplicate across sessions, so this is safe only if the rejected request
+   * was the node's only chance to execute the call. Returns false for a call that was sent before,
+   * and for a multiparty call, which may have reached the node through its peers.
    */
   renumber(call: PendingCall, slot: number, nowMs: number): boolean {
     if (call.multiparty || call.wasRetried || !call.sessions[slot]!.stale) return false
@@ -145,7 +162,7 @@ export class CallSequencer {
     return true
   }
 
-  /** Sends as many calls from the group's queue and this node's queues as the sessions allow. */
+  /** Sends the queued calls that now fit in a group session or in a session with node `rank`. */
   flush(rank: number): void {
     this.flushQueue(this.groupQueue)
     this.flushQueue(this.nodeQueues[rank]!)
@@ -287,7 +304,7 @@ class CallQueue extends SessionPool<PendingCall> {
     this.dropWaiting()
   }
 
-  /** Counts one waiting call less, and compacts the array in amortized O(1) time. */
+  /** Decrements `waiting`, and compacts the array in amortized O(1) time. */
   private dropWaiting(): void {
     this.waiting--
     if (this.waiting > 0 && this.calls.length < 2 * this.waiting + 64) return

@@ -1,29 +1,35 @@
 /**
- * The client's call table, which sends each call to its targets, passes the replies to the call's
- * policy and reports the result. It is a synchronous state machine: src/runtime/client feeds it
- * link events, replies and ticks, and performs its I/O through `CallPorts` (callTypes.ts).
+ * The client's call table, which holds the pending calls. It sends each call to its *targets* (the
+ * nodes being called), and passes their replies to the call's *policy*, which decides when there
+ * are enough replies and combines them into a result.
+ *
+ * The table is a synchronous state machine. src/runtime/client feeds it replies, timer ticks and
+ * changes to its *links* (the connections to nodes), and performs its I/O through `CallPorts`.
  *
  * Start reading src/client here. A call passes through these modules:
- * 1. pendingCall.ts holds the call's state on each target, and timerHeap.ts orders its timers.
+ * 1. pendingCall.ts holds the call's state on each target, in arrays that are indexed by *slot*:
+ *    the target's position among the call's targets. timerHeap.ts orders the calls' timers.
  * 2. hedging.ts may defer some targets, based on the estimates in latencies.ts.
- * 3. callSequencer.ts assigns the call an index in a session (clientSession.ts). sessionClock.ts
- *    chooses the opening times of sessions, and clientKey.ts derives their keys and signs requests.
+ * 3. callSequencer.ts assigns the call an index in a *session* (clientSession.ts), which is a
+ *    numbered sequence of calls by which nodes detect retries. sessionClock.ts chooses the opening
+ *    times of sessions, and clientKey.ts derives their keys and signs requests.
  * 4. retries.ts sends the request. It resends after a reconnection, because the old link may have
  *    lost the request or reply, and after a backoff if the node returned a retryable error.
  * 5. replyDigests.ts resolves replies that contain only a digest, before the policy counts them.
  * 6. callOutcome.ts diagnoses the call if it fails.
  *
- * A table serves one epoch. clientEpochs.ts moves calls between tables when the membership changes,
- * and effect/ exposes calls as Effects and Streams.
+ * A table serves one *epoch*, the period during which the group has one particular membership.
+ * clientEpochs.ts moves calls between tables when the membership changes, and effect/ exposes calls
+ * as Effects and Streams.
  *
- * Invariants:
+ * Invariants (P9 and P10 refer to docs/concepts/guarantees.md):
  * - All attempts that a node could execute have the same session, index and body, so the node
  *   executes the call at most once.
  * - A call ends exactly once: with the policy's result, as soon as the policy cannot be satisfied
  *   (P9), at its deadline, or through `cancel` or `close`. The table then retains nothing (P10).
  * - At most `callsOpenMax` calls are pending, and at most `windowCalls` per session are in flight.
- *   The bodies in flight to one node fit in three quarters of `linkQueueBytesMax`, so that a new
- *   link can queue all of them at once.
+ * - The requests in flight to one node fit in three quarters of `linkQueueBytesMax`. After a
+ *   reconnection, the table can thus resend all of them without overflowing the new link's queue.
  */
 import { assert } from "../base/assert.ts"
 import { type ErrorCode, isRetryable } from "../base/errorCode.ts"
@@ -136,11 +142,11 @@ export class CallTable {
   }
 
   /**
-   * Fails the calls of an ended epoch that would otherwise wait for members that have left, or that
-   * never started the epoch. Reads, and calls that no node has executed, fail with `epoch_ended` so
-   * that they can be retried in the next epoch.
+   * Handles the end of this table's epoch. Pending calls would otherwise wait until their deadline
+   * for members that have left the group or never started the epoch. Reads, and calls that no node
+   * has executed, fail with `epoch_ended` so that they can be retried in the next epoch.
    *
-   * @param ended the ranks of the members on which the epoch has ended
+   * @param ended the members on which the epoch has ended
    */
   epochEnded(ended: RankSet): void {
     const { quorum, oneCorrect, members } = this.system
@@ -152,7 +158,8 @@ export class CallTable {
       if (mayChangeEpoch && oneCorrect.has(ended)) this.fail(call, "epoch_ended")
       else if (call.multiparty && quorum.has(ended)) {
         this.sender.failRejectedTargets(call)
-        // If the call may have executed, no member remains that could report its result.
+        // Unless a quorum has rejected the call, it may have executed. Its result is then lost,
+        // because a quorum of members has deleted the epoch and can no longer reply.
         this.fail(call, hasEpochEnded(call, this.system) ? "epoch_ended" : "outcome_unknown")
       }
     }
@@ -235,8 +242,10 @@ export class CallTable {
   }
 
   /**
-   * Handles a reply that may be a digest. If digests remain unmatched for `retryMsMin`, or every
-   * pending target has sent one, the client asks all targets for full replies.
+   * Handles a reply to a call for which one designated node sends the full reply and the other
+   * nodes may send only its digest. A digest counts once it matches a full reply. The client asks
+   * all targets for full replies if a digest remains unmatched for `retryMsMin`, or if every
+   * pending target has sent a digest, so that no full reply can be expected.
    */
   private handleDigestReply(
     call: PendingCall,
@@ -346,7 +355,10 @@ export class CallTable {
     else this.finish(call, { ok: true, value: completion.result })
   }
 
-  /** Passes a tentative reply to the policy. The target stays pending until its final reply. */
+  /**
+   * Passes a tentative (provisional) reply to the policy. The target stays pending until it sends
+   * its final reply.
+   */
   private handleTentative(call: PendingCall, slot: number, body: Uint8Array): void {
     const { collector, spec } = call
     if (collector?.addTentative === undefined) return this.drop()
@@ -404,7 +416,8 @@ export class CallTable {
       return this.fail(call, "internal", `observer threw: ${getErrorMessage(error)}`)
     }
     if (call.isDone || !this.checkCanSucceed(call)) return
-    // A quorum of rejections is conclusive, so do not wait for the rest, which may be down.
+    // Once a quorum has rejected the call, it is safe to retry in the next epoch. Do not wait for
+    // the remaining targets, which may be down.
     if (code === "epoch_ended" && hasEpochEnded(call, this.system)) return this.fail(call, code)
     if (code !== "session_expired" || !call.multiparty) return
     // The call cannot finish if the nodes that still have its session do not form a quorum.

@@ -1,4 +1,9 @@
-/** The types of the client's `CallTable`. */
+/**
+ * The types of the client's `CallTable`, which sends calls to nodes and collects their replies.
+ *
+ * A *link* is the connection to one node. A *session* is a numbered sequence of calls, by which
+ * nodes detect retries. An *epoch* is the period during which a group has one membership.
+ */
 
 import type { ErrorCode, ExecutionStatus } from "../base/errorCode.ts"
 import type { NodeId } from "../base/NodeId.ts"
@@ -9,19 +14,23 @@ import type { Sha256 } from "../state/blob.ts"
 import type { LaneKey } from "../wire/messages/laneKey.ts"
 import type { CallKind, ClientMessage, MethodId } from "../wire/messages/message.ts"
 
+/** The clock, network and timer through which the call table performs its I/O. */
 export interface CallPorts {
   readonly clock: Clock
   /** Returns a unique session key, derived from `openedMs`, the client, the group and a nonce. */
   readonly sessionKey: (openedMs: number) => LaneKey
-  /** Sends `message`. Returns false if the link is down, in which case `linkUp` follows later. */
+  /**
+   * Sends `message`. Returns false if the link is down. The table then sends the message again when
+   * `CallTable.linkUp` reports a new link.
+   */
   readonly send: (node: NodeId, message: ClientMessage) => boolean
   /** @defaultValue a pure JavaScript implementation */
   readonly sha256?: Sha256 | undefined
   /** Returns a random integer from 0 to `below` - 1. */
   readonly random: (below: number) => number
   /**
-   * Schedules a call to `tick` at `atMs`. One timer is sufficient, because each request replaces
-   * the previous request. Spurious ticks are harmless.
+   * Schedules a call to `CallTable.tick` at `atMs`. A single timer is sufficient, because each
+   * `wake` supersedes the previous `wake`. Spurious ticks are harmless.
    */
   readonly wake: (atMs: number) => void
   readonly watch?: CallObserver | undefined
@@ -58,7 +67,7 @@ export interface CallSpec<R, A> {
   readonly deadlineMs: number
   /**
    * Whether nodes may delay their replies deliberately. A long poll never blocks ordinary calls and
-   * is excluded from latency estimates. Multiparty calls cannot be long polls.
+   * is excluded from latency estimates. It must not be set if `call` is `"multiparty"`.
    */
   readonly isLongPoll?: boolean | undefined
   /**

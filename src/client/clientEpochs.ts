@@ -1,12 +1,14 @@
 /**
  * Keeps a client working across membership changes.
  *
- * Each epoch with pending calls has its own call table, and new calls use the newest epoch. A call
- * that fails with `epoch_ended` is safe to retry, so it restarts in the newest epoch with a new
- * session and the remainder of its timeout.
+ * Each membership of a group is an *epoch*. The client has one call table for each epoch with
+ * pending calls, and starts new calls in the newest epoch. A call that fails with `epoch_ended` is
+ * safe to retry, so the client restarts it in the newest epoch with the remainder of its timeout.
  *
- * The client accepts a description of the next epoch from the nodes only when enough of them have
- * sent identical bytes to include a correct node, so Byzantine nodes cannot redirect it.
+ * The client learns about the next epoch from the current nodes, which send that epoch's
+ * *description* (its encoded group file). A Byzantine node could send a false description to
+ * redirect the client. The client therefore accepts a description only once enough nodes have sent
+ * identical bytes to guarantee that one of these nodes is correct.
  */
 import { assert } from "../base/assert.ts"
 import { bytesEqual } from "../base/bytes.ts"
@@ -23,16 +25,16 @@ export interface ClientEpochPorts {
   readonly clock: Clock
   /** Parses an epoch's description. Returns `undefined` if it is not an epoch of this group. */
   readonly read: (description: Uint8Array) => EpochPlan | undefined
-  /** Creates the epoch's call table and opens its links. */
+  /** Creates the epoch's call table and connects to the epoch's members. */
   readonly open: (plan: EpochPlan) => CallTable
-  /** Closes the links of an epoch that has no pending calls. */
+  /** Closes the connections of an epoch that has no pending calls. */
   readonly close: (number: number) => void
 }
 
 class LiveEpoch {
   readonly plan: EpochPlan
   readonly core: CallTable
-  /** The description of the next epoch that each node has sent, by rank. */
+  /** The description of the next epoch that each member has sent, in the order of the members. */
   readonly next: Array<Uint8Array | undefined>
   /** The members on which the epoch has ended. */
   readonly ended: RankSet
@@ -67,7 +69,8 @@ export class ClientEpochs {
   /**
    * Starts a call that follows the group into later epochs.
    *
-   * @param makeSpec returns the call for an epoch, or `undefined` if the call cannot move there
+   * @param makeSpec returns the call as it applies to an epoch, or `undefined` if the call cannot
+   * be made in that epoch
    * @returns a function that cancels the call
    */
   start<R, A>(makeSpec: (plan: EpochPlan) => CallSpec<R, A> | undefined): () => void {
@@ -100,7 +103,7 @@ export class ClientEpochs {
   }
 
   /**
-   * Handles a node that rejected the epoch's channel because the epoch has ended there.
+   * Handles a node that refused a connection for epoch `number` because it has ended that epoch.
    *
    * @param next the description of the epoch in which that node now accepts calls
    */
@@ -149,9 +152,9 @@ export class ClientEpochs {
 }
 
 /**
- * Adapts a call that was created for `system` to a different epoch. A call to the whole group
- * targets that epoch's members. A call to specific nodes yields `undefined` unless all of them are
- * members of that epoch.
+ * Adapts a call that was created for `system` to the epoch `plan`. If the call was addressed to the
+ * whole group, the result targets all members of `plan`. If it was addressed to specific nodes, the
+ * result is the same call, or `undefined` if any of those nodes is not a member of `plan`.
  */
 export const adaptToEpoch = <R, A>(
   spec: CallSpec<R, A>,

@@ -9,7 +9,10 @@ import {
   type SigningScope
 } from "../wire/signedBytes.ts"
 
-/** The number of session nonces retained per member. It far exceeds the sessions open at once. */
+/**
+ * The client remembers the nonces of its most recent sessions, up to this number times the size of
+ * the group. That is far more sessions than the client can have open at once.
+ */
 const NONCES_PER_MEMBER = 64
 
 interface CachedProof {
@@ -21,9 +24,12 @@ interface CachedProof {
 /**
  * Derives session keys from a client's public key, and signs the client's requests.
  *
- * A session key is a digest of the public key and a nonce, so revealing the nonce shows which
- * client owns the session. Signing is expensive, so one signature covers the root of a Merkle tree
- * over a batch of requests.
+ * A *session* is a numbered sequence of calls, and nodes must not let one client make calls in
+ * another client's session. A session's key therefore contains a digest of the client's public key
+ * and a random nonce. Given the nonce, a node can recompute the digest and so verify the owner.
+ *
+ * Signing is expensive, so one signature covers the root of a Merkle tree over a batch of requests.
+ * A request's *proof* consists of its signature, the public key and the session's nonce.
  */
 export class ClientKey {
   readonly publicKey: Uint8Array
@@ -88,7 +94,10 @@ export class ClientKey {
     return proof === undefined ? request : { ...request, proof }
   }
 
-  /** Adds the session's nonce, with which a node that knows the client's key verifies ownership. */
+  /**
+   * Adds the session's nonce to an unsigned message. A node that has authenticated the client's
+   * connection knows the public key, and needs only the nonce to verify the session's owner.
+   */
   attachNonce<M extends Request | Cancel>(message: M): M {
     return { ...message, nonce: this.nonces.get(message.session) }
   }

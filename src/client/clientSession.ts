@@ -1,10 +1,12 @@
 /**
  * Client sessions, which bound the state that nodes keep to deduplicate calls.
  *
- * A session numbers its calls 1, 2, 3 and so on within a sliding window. Each request acknowledges
- * the indexes below the oldest pending call, so that the node can discard their cached replies.
- * Because one slow call stops the window from advancing, a pool spreads calls over several
- * sessions.
+ * A session numbers its calls 1, 2, 3 and so on. A node caches its reply to each call, so that it
+ * can answer a retry without executing the call again. Each request acknowledges the indexes below
+ * the session's oldest pending call, which lets the node discard those replies.
+ *
+ * A new call's index must be within a fixed *window* that starts at the oldest pending call. One
+ * slow call can therefore block a whole session, so a pool spreads calls over several sessions.
  */
 import { assert } from "../base/assert.ts"
 import type { Limits } from "../base/limits.ts"
@@ -48,7 +50,10 @@ export class ClientSession<C> {
     return this.next > CALL_INDEX_MAX
   }
 
-  /** Whether the window is full because of slow calls: at most half of its calls are pending. */
+  /**
+   * Whether the window is full although at most half of its calls are still pending. A few slow
+   * calls are then holding the window back, as opposed to the nodes being unable to keep up.
+   */
   get isBlocked(): boolean {
     return !this.hasCapacity && this.open <= this.window / 2
   }
@@ -82,7 +87,7 @@ interface SessionPoolOptions<C> {
   readonly limits: Limits
   readonly nowMs: () => number
   readonly key: (openedMs: number) => LaneKey
-  /** The index that maps a reply to its session. All of a client's pools share it. */
+  /** The sessions by key, for finding the session of a reply. All of a client's pools share it. */
   readonly byKey: Map<LaneKey, ClientSession<C>>
   /** Returns the opening time for a new session, or `undefined` if no session may open yet. */
   readonly opensMs: () => number | undefined
@@ -134,12 +139,20 @@ export class SessionPool<C> {
     if (session.stale && session.open === 0) this.options.byKey.delete(session.key)
   }
 
-  /** Retires the sessions opened at or below a watermark. Returns true if there were any. */
+  /**
+   * Retires the sessions that were opened at or before `watermarkMs`, the time up to which a node
+   * has expired sessions. Returns true if there were any.
+   */
   endBelow(watermarkMs: number): boolean {
     return this.endAll(({ openedMs }) => openedMs <= watermarkMs)
   }
 
-  /** Retires the sessions so far ahead of `opensMs` that nodes would respond with `too_early`. */
+  /**
+   * Retires the sessions that nodes would reject with `too_early`, because their opening time is
+   * too far in the future.
+   *
+   * @param opensMs the opening time that a new session would have now
+   */
   endAbove(opensMs = Number.POSITIVE_INFINITY): void {
     const latestMs = opensMs + this.options.limits.sessionAheadMsMax
     this.endAll(({ openedMs }) => openedMs > latestMs)
@@ -159,7 +172,10 @@ export class SessionPool<C> {
     if (session.open === 0) this.options.byKey.delete(session.key)
   }
 
-  /** Nodes evict the oldest sessions first, so a session that has been idle may no longer exist. */
+  /**
+   * Returns true if a session has been unused for so long that the nodes may have evicted it.
+   * Replacing the session avoids sending a call that would be rejected with `session_expired`.
+   */
   private isIdle({ idleMs }: ClientSession<C>): boolean {
     return this.options.nowMs() - idleMs > IDLE_MS_MAX
   }

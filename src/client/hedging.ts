@@ -1,9 +1,13 @@
 /**
  * Hedged requests, which reduce the load on a group without exposing calls to a slow node.
  *
- * A request first goes to just enough nodes to satisfy the policy: the fastest nodes or, for a
- * multiparty call, the likely leader. It goes to the remaining targets after a delay, or as soon as
- * the first targets can no longer satisfy the policy by themselves.
+ * A request first goes to just enough nodes to satisfy the call's *policy*, the rule that decides
+ * which replies complete the call. These are normally the fastest nodes. For a *multiparty* call,
+ * in which the nodes run a protocol before they reply, the likely leader comes first instead. The
+ * remaining targets are *deferred*. They receive the request after a delay, or as soon as the first
+ * targets can no longer satisfy the policy by themselves.
+ *
+ * A *rank* is a node's index among the members, and a *slot* is its index among a call's targets.
  *
  * @source Dean and Barroso, The Tail at Scale, CACM 2013
  */
@@ -51,8 +55,8 @@ export const deferHedgedTargets = (
 /**
  * Tracks which node receives hedged multiparty calls first. In many protocols the leader can
  * complete a call without the other nodes receiving the request, but the client does not know which
- * node that is. It therefore stays with a node as long as calls succeed without hedging, and
- * otherwise tries the next rank.
+ * node is the leader. The client therefore stays with a node as long as calls receive replies
+ * before the hedging delay expires, and otherwise tries the next rank.
  */
 export class PreferredNode {
   rank = 0
@@ -67,7 +71,10 @@ export class PreferredNode {
   recordReply(callId: number): void {
     this.lastRepliedCallId = Math.max(this.lastRepliedCallId, callId)
   }
-  /** Moves on to the next rank after a hedging delay expires, unless a later call got a reply. */
+  /**
+   * Moves on to the next rank because the preferred node did not reply within the hedging delay. If
+   * a later call has received a reply in time, the node is evidently working, and stays preferred.
+   */
   recordTimeout(rank: number, callId: number): void {
     if (rank === this.rank && this.lastRepliedCallId < callId) this.rank++
   }

@@ -1,9 +1,10 @@
 /**
  * Estimates each member's latency as an exponentially weighted moving average (EWMA).
  *
- * One request per member is timed at a time. Each sample has a weight of 1/8 and is capped at twice
- * the average, so a single slow handler barely moves the estimate, whereas a slow node is detected
- * within a few calls.
+ * The client times at most one request per member at once, and identifies that request by its
+ * session and its index in the session. Each sample has a weight of 1/8 and is capped at twice the
+ * average, so a single slow handler barely moves the estimate, whereas a slow node is detected
+ * within a few calls. Members are identified by *rank*, their index in the sorted list of members.
  *
  * @source RFC 6298, section 2 (the average) and section 3 (timing one request at a time)
  */
@@ -14,7 +15,7 @@ const EWMA_WEIGHT = 1 / 8
 class LatencyEstimate {
   /** The average, or infinity before the first sample. */
   ms = Number.POSITIVE_INFINITY
-  /** Whether the node missed a hedging delay and has not replied to anything since. */
+  /** Whether the node was too slow to answer a hedged call, and has sent no reply since. */
   isLate = false
   /** Identifies the request that is being timed. An index of 0 means that there is none. */
   session: LaneKey = ""
@@ -59,12 +60,12 @@ export class LatencyTracker {
     else node.ms += EWMA_WEIGHT * (Math.min(ms, Math.max(1, 2 * node.ms)) - node.ms)
   }
 
-  /** Abandons the timed request after a reconnection, because the old link may have lost it. */
+  /** Stops timing a request after a reconnection, because the old connection may have lost it. */
   linkUp(rank: number): void {
     this.byRank[rank]!.index = 0
   }
 
-  /** Records that the node missed a hedging delay, which sorts it last until it replies. */
+  /** Records that the node was too slow to answer a hedged call. It sorts last until it replies. */
   markLate(rank: number): void {
     this.byRank[rank]!.isLate = true
   }

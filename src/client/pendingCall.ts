@@ -1,10 +1,11 @@
 /**
  * The state of one pending call in the client's call table.
  *
- * A call progresses independently on each of its targets. Per-target state is stored in parallel
- * arrays, which are indexed by *slot*: the target's position among the call's targets, in rank
- * order. These slots are unrelated to the slots of a consensus log. State that only failed or
- * unusual calls need is allocated lazily.
+ * A call progresses independently on each of its *targets*, the nodes that it is sent to. The
+ * targets are ordered by *rank*, their index among the group's members. Per-target state is stored
+ * in parallel arrays, which are indexed by *slot*: the target's position among the call's targets.
+ * These slots are unrelated to the slots of a consensus log. State that only failed or unusual
+ * calls need is allocated lazily.
  */
 import { assert } from "../base/assert.ts"
 import type { ErrorCode, ExecutionStatus } from "../base/errorCode.ts"
@@ -21,12 +22,12 @@ import type { TimerEntry } from "./timerHeap.ts"
 const DETAIL_MAX = 256
 
 /** The states of a call on one target. `REPLIED` and all higher states are final. */
-export const WAITING = 0 // waiting for a link or for an index in a session
+export const WAITING = 0 // waiting for a connection, or for room in a session
 export const SENT = 1
 export const BACKING_OFF = 2 // waiting to retry after a retryable error
 export const HELD_BACK = 3 // deferred by hedging, and possibly never sent
-export const REPLIED = 4 // for a one-way call, passed to the link
-export const DISAGREED = 5
+export const REPLIED = 4 // a one-way call enters this state as soon as it has been sent
+export const DISAGREED = 5 // replied, but the reply did not bring the call closer to a result
 export const FAILED = 6
 export const SKIPPED = 7 // the call has no request body for this node
 
@@ -81,7 +82,10 @@ export interface TargetFailure {
   tries: number
   /** When the next attempt is due. */
   retryMs: number
-  /** Whether a redirect cut the backoff short. Allowing that once prevents tight redirect loops. */
+  /**
+   * Whether a redirect from another node has cut the backoff short. This is allowed only once per
+   * backoff, because two nodes that redirect to each other would otherwise cause a tight loop.
+   */
   retriedEarly: boolean
 }
 
@@ -92,14 +96,17 @@ export class PendingCall implements TimerEntry {
   readonly id: number
   readonly spec: CallSpec<unknown, unknown>
   readonly oneWay: boolean
-  /** Whether the call is multiparty, and therefore has the same session and index on all nodes. */
+  /** Whether the nodes run a protocol for the call. If so, they share a session and an index. */
   readonly multiparty: boolean
   readonly targets: Targets
   /** The deadline. */
   readonly dueMs: number
   /** The state on each target, by slot. */
   readonly states: Array<number>
-  /** Invariant: if a slot has a session, then `sessions[slot].at(indexes[slot])` is this call. */
+  /**
+   * The session and the index within that session by which each target deduplicates the call.
+   * Invariant: if a slot has a session, then `sessions[slot].at(indexes[slot])` is this call.
+   */
   readonly sessions: Array<ClientSession<PendingCall> | undefined>
   readonly indexes: Array<number>
   /** The request body that all targets share. If their bodies differ, `bodies` is set instead. */
@@ -107,25 +114,28 @@ export class PendingCall implements TimerEntry {
   bodies: Array<Uint8Array | undefined> | undefined
   /** The size of the largest body plus the metadata. */
   bytes = 0
-  /** The policy's collector for this call. One-way calls have none. */
+  /** Accumulates the replies and decides when the call is complete. One-way calls have none. */
   collector: Collector<unknown, unknown> | undefined
-  /** The latest `collector.received()`. */
+  /** The number of replies that counted toward a result, as last reported by the collector. */
   received = 0
   failures: Array<TargetFailure | undefined> | undefined
-  /** The node that sends its reply in full. If it is `undefined`, all nodes do. */
+  /**
+   * The node that sends a large reply in full, while the other nodes send only its digest. If it is
+   * `undefined`, every node sends its reply in full.
+   */
   designated: NodeId | undefined
-  /** Present if a node was ever designated. */
+  /** Matches digests with full replies. It remains present after `designated` is cleared. */
   digests: DigestMatcher | undefined
   /** The time at which the client stops waiting for the designated node's full reply. */
   fullRepliesAtMs = Number.POSITIVE_INFINITY
-  /** The time at which the deferred targets are called, or infinity if none is deferred. */
+  /** The time at which the `HELD_BACK` targets are called, or infinity if there are none. */
   hedgeAtMs = Number.POSITIVE_INFINITY
   isDone = false
   /** The value that `CallObserver.started` returned. */
   started = 0
   /** Whether any node may have received more than one attempt. */
   wasRetried = false
-  /** The execution status of past attempts, by slot. No entry means that none was executed. */
+  /** Whether past attempts executed, by slot. A slot has no entry if none of its attempts did. */
   private pastExecutions: Map<number, ExecutionStatus> | undefined
   /** Invariant: the number of `states` below `REPLIED`. */
   private pendingCount: number
@@ -164,7 +174,10 @@ export class PendingCall implements TimerEntry {
     return this.states.every((_, slot) => this.ranAt(slot) === "no")
   }
 
-  /** Records an ended attempt. `"no"` changes nothing, as an earlier attempt may have executed. */
+  /**
+   * Records whether an attempt that has ended was executed. A `"no"` is ignored, because it must
+   * not overwrite the record of an earlier attempt that may have executed.
+   */
   recordAttempt(slot: number, ran: ExecutionStatus): void {
     if (ran === "no") return
     this.pastExecutions ??= new Map()

@@ -2,8 +2,8 @@
  * Digest replies, which save bandwidth when a call needs identical replies from several nodes.
  *
  * One designated node sends a large reply in full, and the other nodes send only its digest. Once a
- * full reply matches a digest, the digest counts as if its sender had sent that reply. A digest
- * reply is marked by its `node` field.
+ * full reply matches a digest, the digest counts as if its sender had sent that reply. A successful
+ * reply contains a digest if its `node` field, which names the designated node, is set.
  *
  * @source Castro and Liskov, Practical Byzantine fault tolerance, OSDI 1999, section 5.1
  */
@@ -20,7 +20,10 @@ interface FullReply {
 }
 type TargetReply = readonly [slot: number, reply: Reply]
 
-/** Matches one call's digests with its full replies, keeping the latest of each per target. */
+/**
+ * Matches one call's digests with its full replies. It keeps the latest digest and full reply from
+ * each node, keyed by *slot*: the node's index among the call's targets.
+ */
 export class DigestMatcher {
   /** The digests that match no full reply yet, by slot. Their targets are still pending. */
   readonly waiting = new Map<number, Reply>()

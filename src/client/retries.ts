@@ -1,9 +1,13 @@
 /**
- * Sends and retries the attempts of calls, and tracks which links are up.
+ * Sends and retries the requests of a client's calls, and tracks which *links* (the connections to
+ * nodes) are up. Each transmission of a call to one node is an *attempt*.
  *
- * Links do not retransmit, so a pending request is resent whenever its link reconnects. After a
- * retryable error, the next attempt follows an exponential backoff with jitter: a random delay from
- * `retryMsMin` to a bound that doubles with each rejection, up to `retryMsMax`.
+ * A link that breaks may lose requests and replies, so every pending request is resent when its
+ * link reconnects. After a retryable error, the next attempt follows an exponential backoff with
+ * jitter: a random delay from `retryMsMin` to a bound that doubles with each rejection, up to
+ * `retryMsMax`.
+ *
+ * A *rank* is a node's index among the members, and a *slot* is its index among a call's targets.
  */
 
 import { mark } from "../base/coverageMark.ts"
@@ -28,8 +32,9 @@ import {
 import { DigestMatcher } from "./replyDigests.ts"
 
 /**
- * How long a client avoids designating a node whose full reply was late or matched no digest. If no
- * node can be designated, all nodes send full replies.
+ * To save bandwidth, a client may *designate* one node to send a large reply in full while the
+ * other nodes send its digest. If that full reply is late or matches no digest, the node is not
+ * designated again for this long. If no node can be designated, all nodes send full replies.
  */
 export const DESIGNATION_COOLDOWN_MS = 10_000
 /**
@@ -162,7 +167,8 @@ export class RequestSender {
 
   /** Chooses the node that sends its reply in full. The choice rotates to spread the load. */
   designate(call: PendingCall, nowMs: number): void {
-    // Hedging exists to avoid waiting for a slow node, which digests would reintroduce.
+    // A hedged call is meant to avoid waiting for any particular node. With digests, the call could
+    // not complete until the designated node had replied.
     if (call.spec.hedgeMs !== undefined) return
     const { nodes, ranks } = call.targets
     for (let i = 0; i < nodes.length; i++) {
@@ -176,7 +182,10 @@ export class RequestSender {
     }
   }
 
-  /** Gives up on the designated node if any digest is unmatched, and asks all for full replies. */
+  /**
+   * Gives up on the designated node, and resends the request so that all nodes reply in full. It
+   * sends nothing if every digest has been matched with a full reply in the meantime.
+   */
   requestFullReplies(call: PendingCall, nowMs: number): void {
     call.fullRepliesAtMs = Number.POSITIVE_INFINITY
     if (call.digests!.waiting.size === 0) return
@@ -212,8 +221,9 @@ export class RequestSender {
   }
 
   /**
-   * Records whether an attempt that ended with `code` was executed. A Byzantine node's denial
-   * proves nothing, because the node may have forwarded the request.
+   * Records whether an attempt that ended with `code` was executed. In a Byzantine group, a
+   * rejection never proves that the call had no effect, because a faulty node could reject the
+   * request and still forward it to its peers.
    */
   recordError(call: PendingCall, slot: number, code: ErrorCode): void {
     const ran = getExecutionStatus(code)
@@ -263,7 +273,8 @@ export class RequestSender {
 
   private sendRequest(call: PendingCall, slot: number, request: Request, nowMs: number): void {
     call.states[slot] = SENT
-    // The latency of multiparty calls and long polls does not reflect this node's speed.
+    // A multiparty call waits for other nodes and a long poll waits for an event, so their latency
+    // does not reflect the target's speed.
     if (!call.multiparty && call.spec.isLongPoll !== true) {
       const { session, index } = request
       this.latencies.recordSent(call.targets.ranks[slot]!, session, index, nowMs)
@@ -289,7 +300,8 @@ export class RequestSender {
       method: call.spec.method,
       deadlineMs: Math.max(1, call.dueMs - nowMs),
       body: call.getBody(slot),
-      // Set even if undefined, because a second object shape would deoptimize all requests in V8.
+      // Set these fields even if they are undefined, so that all requests have the same shape. V8
+      // would deoptimize the code that handles requests if it saw a second shape.
       designated: call.designated,
       trace: call.spec.trace,
       metadata: call.spec.metadata,

@@ -1,10 +1,20 @@
 /**
  * Chooses the opening times of a client's sessions.
  *
- * A node rejects a session that was opened at or below its expiry watermark, or too far ahead of
- * its time (see src/server/sessions.ts). The client's own clock may be wrong, so opening times are
- * derived from the clocks and watermarks that the nodes report. For group sessions, implausibly
- * high watermarks are ignored, so that a faulty node cannot push the opening time out of range.
+ * A *session* is a numbered sequence of calls, and its ID contains its opening time. A node accepts
+ * only a certain range of opening times (see src/server/sessions.ts):
+ * - The time must be above the node's *expiry watermark*. The node may have forgotten sessions up
+ *   to the watermark, so accepting one of them could execute a call twice.
+ * - The time must be at most `sessionAheadMsMax` ahead of the node's own time.
+ *
+ * A node that starts without a write-ahead log has forgotten every session that it accepted, so its
+ * watermark starts at the top of that range, ahead of the current time.
+ *
+ * The client's own clock may be wrong, so it derives opening times from the clock and the watermark
+ * in each node's *hello*, the first message on a connection. A *group session* is shared by all
+ * nodes, and is based on *cluster time*, which combines their clocks (src/quorum/clusterClock.ts).
+ * It ignores implausibly high watermarks, because a faulty node could otherwise push the opening
+ * time so far ahead that the correct nodes would reject the session.
  */
 import type { Limits } from "../base/limits.ts"
 import type { Clock } from "../base/ports.ts"
@@ -21,11 +31,11 @@ export interface PeerTimes {
 export class SessionClock {
   private readonly limits: Limits
   private readonly clusterClock: ClusterClock
-  /** The highest watermark that each node has reported, by rank, even if it is implausible. */
+  /** The highest watermark that each member has reported, even if it is implausible. */
   private readonly watermarksMs: Array<number>
   private readonly isUp: (rank: number) => boolean
 
-  /** @param isUp returns true if the link to a node is up */
+  /** @param isUp returns true if the client is connected to the member at index `rank` */
   constructor(system: QuorumSystem, limits: Limits, clock: Clock, isUp: (rank: number) => boolean) {
     this.limits = limits
     this.isUp = isUp
@@ -39,9 +49,10 @@ export class SessionClock {
   }
 
   /**
-   * Records a node's watermark, which also gives a lower bound on the node's time. After a start
-   * without a log, the watermark is up to `sessionAheadMsMax` ahead of that time. Mistaking it for
-   * the time would open a session so far ahead that every node rejects it as `too_early`.
+   * Records a node's watermark. A watermark is never more than `sessionAheadMsMax` ahead of the
+   * node's time, so subtracting that margin gives a lower bound on the time. The watermark itself
+   * must not be taken as the time: the client could then open a session so far in the future that
+   * every node would reject it as `too_early`.
    */
   recordWatermark(rank: number, watermarkMs: number): void {
     if (watermarkMs > EXPIRY_MS_MAX || watermarkMs <= this.watermarksMs[rank]!) return
@@ -70,9 +81,11 @@ export class SessionClock {
   }
 
   /**
-   * The number of further hellos that are needed to form a quorum. A watermark ahead of cluster
-   * time indicates that nodes are starting without logs. Only connected nodes count in that case,
-   * because a disconnected node may be restarting too, and would reject a session that opens now.
+   * The number of further hellos that are needed to form a quorum.
+   *
+   * If a watermark is ahead of cluster time, nodes have just started without logs, and only the
+   * hellos of connected nodes count. A disconnected node may be restarting too. It would then come
+   * back with a higher watermark than in its last hello, and reject a session that opened now.
    */
   get missing(): number {
     const starting = this.highestMs >= this.clusterClock.nowMs()
@@ -86,8 +99,9 @@ export class SessionClock {
     const nowMs = this.clusterClock.nowMs()
     const highestMs = this.highestMs
     if (highestMs < nowMs) return nowMs
-    // Some nodes have just started without logs, and others may follow with higher watermarks. Open
-    // the session as far ahead as nodes allow, less a margin for the delay of their hellos.
+    // Some nodes have just started without logs. Nodes that start a little later will have even
+    // higher watermarks, so open the session almost as far ahead as nodes allow. Stay `retryMsMin`
+    // below that limit as a safety margin, because the reported clocks are only approximate.
     return Math.max(nowMs + sessionAheadMsMax - retryMsMin, highestMs + 1)
   }
 }

@@ -3,7 +3,7 @@ import type { NodeId } from "../base/NodeId.ts"
 import type { QuorumSystem } from "./QuorumSystem.ts"
 
 /**
- * Returns the member that owns a ballot: the member whose rank is `ballot % system.size`.
+ * Returns the member that owns a ballot, which is `system.members[ballot % system.size]`.
  *
  * @example
  * ```ts

@@ -24,7 +24,8 @@ export interface Policy<in R, out A> {
   /**
    * Creates the collector for one call.
    *
-   * @param targets the ranks of the nodes that are being called
+   * @param targets the nodes that are being called, each identified by its *rank*: its index in
+   * `system.members`
    */
   readonly start: (system: QuorumSystem, targets: RankSet) => Collector<R, A>
 }
@@ -34,16 +35,19 @@ export interface Policy<in R, out A> {
  * no replies from other nodes.
  */
 export interface Collector<in R, out A> {
-  /** Adds a node's final reply. Returns the result once, when the policy is first satisfied. */
+  /**
+   * Adds a node's final reply. Returns the result if this reply is the first to satisfy the policy,
+   * and `undefined` otherwise.
+   */
   readonly add: (from: NodeId, reply: R) => { readonly result: A } | undefined
   /**
-   * Adds a tentative reply, which the node's next reply replaces. Omit this function to ignore
-   * tentative replies.
+   * Adds a *tentative* reply: a provisional result that the node's next reply replaces. Omit this
+   * function to ignore tentative replies.
    */
   readonly addTentative?: (from: NodeId, reply: R) => { readonly result: A } | undefined
   /**
-   * Returns false if no replies from the `pending` ranks could satisfy the policy, which lets the
-   * call fail before its deadline.
+   * Returns true if replies from the `pending` nodes could still satisfy the policy. Returning
+   * false lets the call fail before its deadline.
    */
   readonly canSucceed: (pending: RankSet) => boolean
   /** The minimum number of replies that can satisfy the policy. */
@@ -58,8 +62,8 @@ export interface Collector<in R, out A> {
   /** Returns the number of replies that back the most likely result so far. */
   readonly received: () => number
   /**
-   * Returns the most likely result so far, for correctable calls. If this function is omitted, a
-   * correctable call has no partial results.
+   * Returns the most likely result so far. A call's `correctable` variant emits these preliminary
+   * results before its final result, and emits none if this function is omitted.
    */
   readonly partial?: () => { readonly result: A } | undefined
 }
@@ -192,8 +196,9 @@ export interface MatchingOptions {
  * Waits until enough nodes have sent replies with the same key, and returns one of these replies.
  * By default, it requires one node in a crash-tolerant group and f + 1 nodes in a Byzantine group.
  *
- * Only the key is agreed, so any other field is the unverified claim of a single node. Large
- * replies are cheapest if they are identical, because only one node then sends the reply in full.
+ * Only the keys are compared, so any field of the result that is not part of the key is the
+ * unverified claim of a single node. Large replies are cheapest if they are identical, because only
+ * one node then sends the reply in full.
  *
  * @param key returns the part of a reply that must match. If it throws or returns `undefined`, the
  * reply matches no other reply.
@@ -374,7 +379,10 @@ class ReplyFilter {
   }
 }
 
-/** Runs a user's callback, swallowing exceptions so that one bad reply cannot fail the call. */
+/**
+ * Runs a user's callback on a reply, and returns `undefined` if it throws. Otherwise a faulty node
+ * could fail the whole call by sending a reply that the callback cannot handle.
+ */
 const tryOrUndefined = <A>(body: () => A): A | undefined => {
   try {
     return body()

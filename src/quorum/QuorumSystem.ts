@@ -8,7 +8,8 @@
  * Start reading src/quorum here. These modules define and validate quorums:
  * - FaultModel.ts computes the thresholds for crash faults and Byzantine faults.
  * - quorumRule.ts expresses custom quorums as nested thresholds.
- * - learners.ts derives rules for parties whose trust assumptions differ.
+ * - learners.ts derives rules for *learners*: parties that trust different members of one group,
+ *   and therefore have different quorums.
  * - intersection.ts verifies that the quorums of such rules intersect.
  *
  * These modules use quorums:
@@ -50,8 +51,11 @@ export interface QuorumRules {
 
 /**
  * A group's members, and the quorums that follow from its fault model. Handlers read it from
- * `context.system`. In the formulas for its properties, n is `size` and f is `faults`. Groups with
- * learners derive their quorums from the learners' rules instead.
+ * `context.system`. In the formulas for its properties, n is `size` and f is `faults`.
+ *
+ * The formulas do not apply to a group with *learners*, which are parties with their own trust
+ * assumptions. Such a group has one *view* of the quorum system for each learner, with quorums that
+ * follow from that learner's rules.
  *
  * @source Malkhi and Reiter, Byzantine Quorum Systems, 1998
  * @example
@@ -84,8 +88,8 @@ export interface QuorumSystem {
    */
   readonly oneCorrect: Quorum
   /**
-   * Any set that intersects every {@link quorum}. A value that all of its members reject cannot
-   * reach a quorum.
+   * Any set that intersects every {@link quorum}. If every member of a blocking set rejects a
+   * value, no quorum can accept that value.
    */
   readonly blocking: Quorum
   /** The set of all members. */
@@ -105,11 +109,14 @@ export interface QuorumSystem {
    * @throws if `rank` is not an integer from 0 to `size - 1`
    */
   readonly member: (rank: number) => NodeId
-  /** The learner graph. Absent if all parties share the same trust assumptions. */
+  /**
+   * The group's learners, and the conditions under which they must agree. Absent if all parties
+   * share the same trust assumptions.
+   */
   readonly learners?: Learners
   /**
    * The learner to which {@link quorum}, {@link oneCorrect} and {@link blocking} refer. Absent in a
-   * group without learners, and in the merged view.
+   * group without learners, and in the view that {@link merged} returns.
    */
   readonly learner?: string
   /**
@@ -119,11 +126,13 @@ export interface QuorumSystem {
    */
   readonly forLearner: (learner: string) => QuorumSystem
   /**
-   * Returns the view that serves all learners: its {@link quorum} is a quorum of any learner, and
-   * it is safe as long as the assumptions of any learner hold. Nodes use this view.
+   * Returns the view that serves all learners at once, which is the view that nodes use. A set is a
+   * {@link quorum} in this view if it is a quorum of at least one learner. The view is safe as long
+   * as the assumptions of at least one learner hold.
    *
-   * Returns `undefined` if the group has no learners, or if Quorate cannot establish that any two
-   * quorums, of any learners, share a correct node under every `while` rule.
+   * Returns `undefined` if the group has no learners, or if Quorate cannot prove that the view is
+   * safe. The proof requires any two quorums, even of different learners, to share a correct node
+   * under each failure assumption (`while` rule) in the group file.
    */
   readonly merged: () => QuorumSystem | undefined
 }
@@ -156,7 +165,8 @@ export const makeQuorumSystem = (
   const named = new Map(
     Array.from(getNamedRules({ rules, learners }), ([name, rule]) => [name, toQuorum(name, rule)])
   )
-  // The check can take a second for complex rules, so it runs on first use.
+  // Merging requires an intersection check, which can take a second for complex rules. The merged
+  // view is therefore computed on first use.
   let merged: { readonly view: QuorumSystem | undefined } | undefined
   const withView = (view: LearnerView): QuorumSystem =>
     Object.freeze({

@@ -1,8 +1,8 @@
 import type { NodeId } from "../base/NodeId.ts"
 
 /**
- * A message together with the member that sent it: a phase message in a handler, or a node's reply
- * in a client.
+ * A message together with the member that sent it. In a node's handler, the message is one that
+ * members exchange in a protocol phase. In a client, the message is a node's reply.
  *
  * @example
  * ```ts

@@ -3,11 +3,17 @@ import { RankSet } from "../base/rankSet.ts"
 import { getQuorumValue, type QuorumSystem } from "./QuorumSystem.ts"
 
 /**
- * Cluster time, which is used to open and evict sessions.
+ * Computes *cluster time*, a shared time that does not rely on any single machine's clock. Clients
+ * stamp each session (a numbered sequence of calls) with its opening time, and nodes evict sessions
+ * by that stamp, so clients and nodes must roughly agree on the time.
  *
  * A machine's clock may be wrong by years, so nodes report their time to each other and to clients.
- * Cluster time is the latest time that a `oneCorrect` set of nodes has reached, so Byzantine nodes
- * cannot advance it by themselves. It follows the local clock until a quorum has reported.
+ * Cluster time is the latest time that enough nodes have reached to include a correct node: the
+ * highest report in a crash-tolerant group, or the (f + 1)th highest in a Byzantine group.
+ * Byzantine nodes therefore cannot advance it by themselves. Until a quorum has reported, cluster
+ * time equals the local time.
+ *
+ * Nodes are identified by *rank*, their index in `system.members`.
  */
 export class ClusterClock implements Clock {
   private readonly system: QuorumSystem
@@ -15,6 +21,7 @@ export class ClusterClock implements Clock {
   private readonly startMs: number
   /** How far each node's reported time is ahead of the local clock, by rank. */
   private readonly offsets = new Map<number, number>()
+  /** How far cluster time is ahead of the local clock. */
   private aheadMs = 0
   private isMonotonic = false
 
@@ -44,7 +51,8 @@ export class ClusterClock implements Clock {
   }
 
   /**
-   * Returns a lower bound on the reports that are still needed for a quorum, or 0 if it has one.
+   * Returns 0 if a quorum has reported its time. Otherwise, returns a lower bound on the number of
+   * reports that are still needed.
    *
    * @param counts returns false for a node whose report should be ignored
    */
@@ -58,7 +66,10 @@ export class ClusterClock implements Clock {
     return this.clock.nowMs() + this.aheadMs
   }
 
-  /** Returns the cluster time at which this clock was created, ignoring the report of `rank`. */
+  /**
+   * Returns the cluster time at which this object was created, computed without the report of
+   * `rank`. A node passes its own rank to get an estimate that relies only on its peers' clocks.
+   */
   getStartMs(rank: number): number {
     return (
       this.startMs + this.computeOffset([...this.offsets].filter(([reporter]) => reporter !== rank))

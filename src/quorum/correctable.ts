@@ -22,7 +22,7 @@ export interface Correctable<out A> {
 /**
  * Wraps a policy so that it passes preliminary results to `onPreliminary` before it produces its
  * final result. Each preliminary result is backed by more nodes than the previous result. Tentative
- * replies count toward preliminary results as if they were final.
+ * replies, which a node may later replace, count toward preliminary results as if they were final.
  */
 export const makeCorrectable = <R, A>(
   policy: Policy<R, A>,
@@ -35,7 +35,8 @@ export const makeCorrectable = <R, A>(
     const latest = new Map<NodeId, R>()
     let level = 0
     const improve = (): void => {
-      // Start a fresh collector, because a collector cannot retract a replaced tentative reply.
+      // A node's latest reply may have replaced a tentative reply, and a collector cannot retract a
+      // reply that it has counted. Count the latest replies again in a fresh collector.
       const recount = policy.start(system, targets)
       let result: { readonly result: A } | undefined
       for (const [from, reply] of latest) result ??= recount.add(from, reply)

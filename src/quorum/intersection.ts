@@ -1,11 +1,17 @@
 /**
- * Decides whether quorums can fail to intersect, without listing them: "21 of 31" alone has 44
- * million minimal quorums.
+ * Decides whether the quorums of some rules always intersect. Listing the quorums is infeasible,
+ * because the rule "21 of 31" alone has 44 million minimal quorums.
  *
- * The search assigns one member after another and tracks what each rule still requires, its
- * residual. Assignments that leave the same residuals are explored once, so thresholds and
- * thresholds of organizations take polynomial time. The general problem is NP-complete, so the
- * search has a budget. It answers "unknown" when the budget runs out, and never guesses.
+ * Instead, a backtracking search tries to build quorums that do not intersect. It takes the members
+ * one at a time, and *assigns* each member to be inside or outside each quorum. What a rule still
+ * requires after some assignments is its *residual*. For example, once node 1 is inside, the
+ * residual of "2 of {1, 2, 3}" is "1 of {2, 3}". Different assignments often leave the same
+ * residuals, and the search explores each combination of residuals only once. Simple thresholds,
+ * and thresholds over organizations that have their own thresholds, thus take polynomial time.
+ *
+ * The general problem is NP-complete, so the search has a budget. It answers "unknown" when the
+ * budget runs out, and never guesses.
+ *
  * @source Bryant, Graph-based algorithms for Boolean function manipulation, 1986
  */
 import type { NodeId } from "../base/NodeId.ts"
@@ -13,7 +19,7 @@ import { type QuorumRule, toBlockingRule } from "./quorumRule.ts"
 
 /** A limit on the total work of one or more calls to {@link findDisjointQuorums}. */
 export interface IntersectionBudget {
-  /** The number of subrules that the intersection searches sharing this budget may still visit. */
+  /** The remaining work, which is roughly the number of rule entries that may still be visited. */
   left: number
 }
 
@@ -42,18 +48,22 @@ const assign = (rule: QuorumRule, node: NodeId, isIn: boolean, budget: Intersect
   return needed <= 0 ? SATISFIED : needed > of.length ? UNSATISFIABLE : residual
 }
 
-/** A rule after the members before some position have been assigned. */
+/** What a rule still requires after the first few members in the search order are assigned. */
 interface Residual {
   readonly id: number
   readonly rule: QuorumRule
-  /** The successors for the next member, computed on first use. */
+  /** The residuals if the next member is inside or outside the quorum, computed on first use. */
   inside?: Residual
   outside?: Residual
 }
 
 /**
- * Looks for a quorum of each rule such that no member is in all of them. Rules are monotone, so it
- * is enough to exclude each member from exactly one quorum. Returns that quorum's index by member.
+ * Looks for one quorum of each rule such that no member is in all of these quorums. Every member
+ * must be excluded from at least one quorum. Adding a member never invalidates a quorum, so the
+ * search only has to try excluding each member from exactly one.
+ *
+ * @returns for each member in `order`, the index of the rule whose quorum excludes the member; or
+ * `undefined` if no such quorums exist or the budget ran out
  */
 const findExclusions = (
   order: ReadonlyArray<NodeId>,
@@ -127,7 +137,9 @@ export const findDisjointQuorums = <Rules extends ReadonlyArray<QuorumRule>>(
     }))
     .sort((a, b) => (a.paths < b.paths ? -1 : a.paths > b.paths ? 1 : a.node - b.node))
     .map(({ node }) => node)
-  // A set fails to satisfy `common` if and only if its complement intersects every quorum of it.
+  // The shared members fail to satisfy `common` exactly when the remaining members form a blocking
+  // set for `common`. With the blocking rule as one more rule, a counterexample is therefore a
+  // choice of quorums that have no member in common, which is what `findExclusions` searches for.
   const found = findExclusions(order, [...rules.toReversed(), toBlockingRule(common)], budget)
   if (found === undefined) return budget.left < 0 ? "unknown" : undefined
   const quorums = rules.map((_, i) =>

@@ -1,6 +1,8 @@
 /**
  * Heterogeneous trust. Learners are parties that trust different members of one group, so each
- * learner has its own quorums. This file derives quorum rules from the learner graph.
+ * learner has its own quorums. The *learner graph* has an edge between learners that must decide
+ * the same value, labeled with the failures under which they must still agree. This file derives
+ * quorum rules from that graph.
  *
  * @source Sheff, Wang, van Renesse and Myers, Heterogeneous Paxos, OPODIS 2020
  */
@@ -25,7 +27,7 @@ export interface Learner {
 export interface Agreement {
   /** The names of the learners that must agree. Each learner also agrees with itself. */
   readonly learners: ReadonlyArray<string>
-  /** The safe sets: agreement holds as long as the correct members satisfy this rule. */
+  /** The learners must agree as long as the set of correct members satisfies this rule. */
   readonly while: QuorumRule
 }
 
@@ -35,11 +37,14 @@ export interface Learners {
   readonly named: { readonly [name: string]: Learner }
   /** The agreement requirements between learners. */
   readonly agree: ReadonlyArray<Agreement>
-  /** Set if the group accepts that a learner can stall permanently. */
+  /**
+   * Set to accept a graph in which conflicting votes can permanently prevent a learner from
+   * deciding. By default, Heterogeneous Paxos rejects such a graph.
+   */
   readonly allowStalls?: true
 }
 
-/** Returns the learner whose view a member adopts: the first whose quorum rule lists the member. */
+/** Returns the first learner whose quorum rule lists `node`. The node adopts its quorums. */
 export const findLearner = ({ named }: Learners, node: NodeId): string | undefined =>
   Object.keys(named).find((name) => listRuleMembers(named[name]!.quorum).includes(node))
 
@@ -66,8 +71,8 @@ export const getAgreementClasses = (
 }
 
 /**
- * Returns the quorum rule of a learner. Without a name, returns that of the merged learner, which
- * accepts a quorum of any learner.
+ * Returns a learner's quorum rule. If `learner` is omitted, returns the *merged* rule, which a set
+ * satisfies if it is a quorum of at least one learner.
  */
 export const getQuorumRule = ({ named }: Learners, learner?: string): QuorumRule =>
   learner === undefined
@@ -75,8 +80,10 @@ export const getQuorumRule = ({ named }: Learners, learner?: string): QuorumRule
     : named[learner]!.quorum
 
 /**
- * Returns the rule of the sets that contain a correct member while the learner's assumptions hold.
- * Without a name, the sets contain a correct member while the assumptions of any learner hold.
+ * Returns the rule for the sets that must contain a correct member, provided that the learner's
+ * assumptions hold. The assumption is that the correct members satisfy the `while` rule of one of
+ * the learner's agreements, so a set qualifies if it intersects every set that satisfies any of
+ * these rules. If `learner` is omitted, the agreements of all learners are considered.
  */
 export const getOneCorrectRule = ({ agree }: Learners, learner?: string): QuorumRule => {
   const trusted = agree.filter(({ learners }) =>

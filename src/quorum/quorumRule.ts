@@ -1,6 +1,6 @@
 /**
  * Custom quorums, expressed as nested thresholds. This single form covers weighted voting, grids
- * and explicit lists of sets, as this file's tests demonstrate.
+ * and explicit lists of sets.
  */
 import type { NodeId } from "../base/NodeId.ts"
 import type { RankSet } from "../base/rankSet.ts"

@@ -2,7 +2,8 @@
  * Counts votes by value, so that a quorum can be tested against the members that agree.
  *
  * Each author has at most one vote in a tally. A Byzantine member therefore cannot be counted for
- * two values, and the size of a tally is bounded by the size of the group.
+ * two values, and the size of a tally is bounded by the number of members. Authors are identified
+ * by *rank*, their index in the sorted list of members.
  */
 import { assert } from "../base/assert.ts"
 import { bytesEqual } from "../base/bytes.ts"
@@ -31,15 +32,19 @@ export interface TallyGroup<V> {
   /** The ranks of the authors. This is a live set that callers must not modify. */
   readonly voters: RankSet
   readonly count: number
-  /** A bit mask of the `agreed` rules that have already fired for this value. */
+  /**
+   * A bitmask of the `agreed` handlers that have already run for this value. The protocol engine
+   * sets these bits, so that each handler runs only once when a quorum agrees on the value.
+   */
   firedRules: number
   /** Returns the votes in rank order. */
   votes(): ReadonlyArray<RankedVote<V>>
 }
 
 /**
- * The votes for one instance, phase and round, grouped by value. Only an author's first vote
- * counts. A linear search over the groups is sufficient, because each author adds at most one.
+ * The votes for one step of a protocol (one instance, phase and round), grouped by value. Only an
+ * author's first vote counts. A linear search for a value is sufficient, because there are never
+ * more distinct values than authors.
  */
 export class Tally<V> {
   private readonly size: number
@@ -154,7 +159,10 @@ export const valuesEqual = (a: VoteValue, b: VoteValue): boolean => {
   }
 }
 
-/** Returns the remaining budget, which is negative if the values differ or exceed a limit. */
+/**
+ * Compares two values, visiting at most `budget` elements. Returns the remaining budget if they are
+ * equal, or a negative number if they differ or exceed a limit.
+ */
 const compare = (a: VoteValue, b: VoteValue, depth: number, budget: number): number => {
   if (Object.is(a, b)) return budget - 1
   if (a instanceof Uint8Array) return b instanceof Uint8Array && bytesEqual(a, b) ? budget - 1 : -1

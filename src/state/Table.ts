@@ -11,22 +11,26 @@
  * In addition, clone.ts copies a state without encoding it, and stateLimit.ts keeps a state small
  * enough to transfer.
  *
- * A large table *packs* its entries: it stores them as encoded bytes, which the garbage collector
- * does not have to trace. A write stores a decoded entry and marks its page as dirty, and
- * `packPages` in stateCodec.ts encodes the entry later.
+ * Millions of small objects would slow down the garbage collector, so a large table *packs* its
+ * entries: it stores them as encoded bytes, which the collector does not have to trace. A write
+ * stores its entry as an ordinary (*decoded*) object and marks the page as dirty. `packPages` in
+ * stateCodec.ts packs that entry later.
  *
  * Invariants:
- * - A table changes the entries or children of a tree node only if the node carries the table's
- *   owner token. Otherwise it copies the path from the root first. `copy` replaces the token, so a
- *   write never affects a copy.
- * - No page or branch is empty. Underfull nodes are not merged, so the tree's shape depends on the
- *   history of writes, and must never influence the encoding.
+ * - A write never affects a copy of the table. Each tree node records the *owner token* of the
+ *   table that created it, and a table modifies only the nodes that carry its current token. It
+ *   copies any other node first, along with the path from the root. `copy` gives both tables new
+ *   tokens, so that neither table owns the nodes that they share.
+ * - No page or branch is empty.
+ * - The tree's shape never influences the encoding. Underfull nodes are not merged, so two tables
+ *   with equal entries can have different shapes, yet they must encode to the same bytes.
  */
 
 /**
  * A sorted map with string keys, for large replicated state. It is a copy-on-write B+ tree: `copy`
- * takes O(1) time, and `get`, `set` and `delete` take O(log n). Snapshots encode only the pages
- * that have changed, and a node can roll back changes after tentative execution.
+ * takes O(1) time, and `get`, `set` and `delete` take O(log n). A snapshot encodes only the parts
+ * of the table that have changed since the previous snapshot, and a node can roll back the changes
+ * of commands that it executed before they were decided.
  *
  * Values must be plain data. Treat them as immutable and replace them with `set`, because the table
  * does not detect a mutation in place.
@@ -197,7 +201,8 @@ export class Table<Value> {
   }
 
   /**
-   * Returns true if both tables share their root, as they do after `copy` until either is modified.
+   * Returns true if both tables share their root. This holds after `copy`, until either table is
+   * modified.
    * @internal
    */
   isCopyOf(other: Table<Value>): boolean {
@@ -205,9 +210,10 @@ export class Table<Value> {
   }
 
   /**
-   * Yields, in key order, the entries that the two tables do not physically share. Entries with the
-   * same key form a pair, and their values may still be equal. Shared subtrees are skipped, so
-   * comparing a table with its copy visits only the pages that have changed.
+   * Yields, in key order, the entries that may differ between the two tables, pairing the entries
+   * that have the same key. Entries and subtrees that the tables share in memory are skipped, so
+   * comparing a table with its copy visits only the pages that have changed. Values are not
+   * compared, so the two values of a pair may be equal.
    * @internal
    */
   *diff(other: Table<Value>): Generator<CursorPair<Value>, void> {
@@ -285,8 +291,9 @@ export class Table<Value> {
   }
 
   /**
-   * Adds a step to the undo log. The step is skipped if the table has been frozen since: the table
-   * is then a value in another table, whose own undo step restores the previous value.
+   * Adds a step to the undo log of {@link recordChanges}. The step does nothing if this table has
+   * been frozen in the meantime. A table is frozen when it is stored as a value in an outer table,
+   * so undoing the outer table's write already discards this table's changes.
    */
   private recordUndo(undo: () => void): void {
     undoLog?.push(() => this.ownerToken && undo())
@@ -389,7 +396,10 @@ export interface PackedEntries {
   readonly isKeyBelow: (offset: number, key: string) => boolean
   readonly valueAt: (offset: number) => unknown
   readonly bytesAt: (offset: number) => Uint8Array
-  /** Counts an entry as garbage. Without an offset, it requests compaction after a page split. */
+  /**
+   * Counts the entry at `offset` as garbage. Without an offset, it counts the whole buffer as
+   * garbage, so that the two halves of a split page are each repacked into a buffer of their own.
+   */
   readonly drop: (offset?: number) => void
   /** Whether the buffer contains so much garbage that the page should be encoded again. */
   readonly needsCompaction: boolean
@@ -397,7 +407,7 @@ export interface PackedEntries {
 
 type TreeNode<Value> = Page<Value> | Branch<Value>
 
-/** An internal node of the tree. It stores no separator keys, and asks its children instead. */
+/** An internal node of the tree. It stores no separator keys, and uses each child's first key. */
 class Branch<Value> {
   readonly owner: object
   /** The children in key order. */
@@ -435,7 +445,10 @@ class Branch<Value> {
  */
 export class Page<Value> {
   readonly owner: object
-  /** The cached canonical encoding of the entries, in pieces. A write resets it to `undefined`. */
+  /**
+   * The cached encoding of the entries, as byte arrays to be concatenated. A write resets it to
+   * `undefined`.
+   */
   bytes: ReadonlyArray<Uint8Array> | undefined
   packed: PackedEntries | undefined
   /** The first key. */
@@ -480,12 +493,18 @@ export class Page<Value> {
     }
     return low
   }
-  /** Returns the entry itself, whose value may be replaced in place, or `undefined` if packed. */
+  /**
+   * Returns the entry object, whose value the caller may replace in place. Returns `undefined` if
+   * the entry is packed.
+   */
   decodedAt(at: number): Entry<Value> | undefined {
     const item = this.items[at]
     return typeof item === "number" ? undefined : item
   }
-  /** Counts the consecutive entries from these indexes that both pages physically share. */
+  /**
+   * Counts the consecutive entries that both pages share in memory, starting at index `at` in this
+   * page and at `otherAt` in the other page.
+   */
   countShared(at: number, other: Page<Value>, otherAt: number): number {
     const [ownItems, otherItems] = [this.items, other.items]
     let next = at
@@ -613,7 +632,7 @@ type CursorPair<Value> = readonly [Cursor<Value> | undefined, Cursor<Value> | un
 const compareKeys = (a: string | undefined, b: string | undefined): number =>
   a === b ? 0 : b === undefined || (a !== undefined && a < b) ? -1 : 1
 
-/** The number of entries from which a table packs them. */
+/** The minimum number of entries at which a table starts to pack its entries. */
 export const PACKED_SIZE_MIN = 8_192
 
 let undoLog: Array<() => void> | undefined

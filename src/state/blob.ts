@@ -21,7 +21,7 @@ import { sha256 } from "../base/sha256.ts"
 export type Sha256 = (bytes: Uint8Array) => Uint8Array
 
 export const DIGEST_BYTES = 32
-/** The manifest's prefix, for domain separation: nothing else that Quorate hashes starts so. */
+/** The manifest's domain separation tag. No other input that Quorate hashes has this prefix. */
 const TAG = encodeAscii("quorate.blob.v1\0")
 const LENGTH_AT = TAG.length
 const MANIFEST_HEADER_BYTES = LENGTH_AT + 8
@@ -63,8 +63,10 @@ interface Chunk {
 }
 
 /**
- * Builds the manifests of successive versions of a blob, which is given as a list of pieces. It
- * recognizes unchanged pieces by identity, and reuses their chunks instead of hashing them again.
+ * Builds the manifests of successive versions of a blob. The caller supplies each version as a list
+ * of *pieces*: byte arrays whose concatenation is the blob, and whose boundaries are unrelated to
+ * chunks. If a chunk's pieces are the same array objects as in the previous version, the builder
+ * reuses the chunk instead of hashing it again.
  */
 export class ManifestBuilder {
   readonly hash: Sha256
@@ -118,7 +120,8 @@ export class ManifestBuilder {
       length += chunk.length
       yield reused === undefined ? chunk.length : 0
     }
-    // Do not cache the last chunk, which may have ended only because the blob did.
+    // The last chunk may have ended because the blob ended rather than at a boundary. If the next
+    // version is longer, that chunk must extend further, so it cannot be reused.
     const last = chunks.at(-1)
     if (last !== undefined) nextChunksByPiece.get(last.pieces[0]!)!.pop()
     this.chunksByPiece = nextChunksByPiece
@@ -150,13 +153,17 @@ const chunkStartsAt = (chunk: Chunk, pieces: ReadonlyArray<Uint8Array>, at: numb
   return true
 }
 
-/** The rolling hash's multiplier. As it is even, a byte drops out of the hash after 32 steps. */
+/**
+ * The rolling hash's multiplier. It is even, so each step shifts the contribution of earlier bytes
+ * left by one bit. The 32-bit hash therefore depends only on the last 32 bytes.
+ */
 const FACTOR = 0x9e37_79b2
 const WINDOW_BYTES = 32
 /**
- * A chunk ends where the hash is below 2^20, which holds at one position in 2^12. Rarer boundaries
- * would make chunks long. With more frequent boundaries, most chunks would end right after their
- * minimum length, so the boundaries after a large edit would not realign with the old boundaries.
+ * A chunk ends where the 32-bit hash is below 2^20, which happens once in 2^12 positions on
+ * average. If such positions were rarer, chunks would be long. If they were more frequent, most
+ * chunks would end right after their minimum length. A chunk's end would then depend on its start
+ * rather than on its content, and boundaries would not realign after a large edit.
  */
 const HASH_BITS_LOW = 20
 

@@ -7,9 +7,12 @@
  * and editions messages, which keep their defaults in a prototype. Each value is encoded as a tag
  * byte and a payload. An object that is referenced twice is encoded twice.
  *
- * Processing a large state at once would stall the node, so there are incremental variants of both
- * directions. They work on *pieces*: byte arrays whose concatenation is the encoding. This file
- * also implements the packed storage of large tables (see Table.ts), which uses the same encoding.
+ * Encoding or decoding a large state at once would stall the node, so both operations have
+ * incremental variants. These work on *pieces*: byte arrays whose concatenation is the encoding.
+ *
+ * A `Table` stores its entries in *pages*, the leaves of its tree, and each page caches its own
+ * encoding. A large table also *packs* its entries, which means that it keeps them only in encoded
+ * form. This file implements that storage for Table.ts.
  *
  * Invariants:
  * - Equal data with the same insertion order has the same encoding on every machine, so replicas
@@ -76,7 +79,7 @@ interface CapturedPage {
 
 /**
  * Takes a point-in-time snapshot of plain data. It is fast even for large tables, because it only
- * references their pages, which copy-on-write then protects from later changes.
+ * references their pages. Tables are copy-on-write, so later writes leave those pages unchanged.
  *
  * @param options `sortKeys` ignores the insertion order of object keys, except inside tables
  * @throws NotSerializableError, but not for values in tables
@@ -94,7 +97,8 @@ export const captureState = (
 
 /**
  * Encodes the result of {@link captureState} piece by piece. An unchanged page or an
- * {@link EncodedValue} yields the identical arrays each time, so callers can cache by identity.
+ * {@link EncodedValue} yields the same array objects each time, so a caller can recognize unchanged
+ * pieces by identity and reuse their digests.
  *
  * @throws NotSerializableError
  */
@@ -115,9 +119,11 @@ export const encodePieces = (value: unknown): ReadonlyArray<Uint8Array> => [
 ]
 
 /**
- * Encodes immutable data incrementally. Each step produces about 64 KiB, except that it never
- * splits a table entry, a `Map`, a `Set` or a scalar, and lists the keys of an object at once.
- * @param entriesMax truncates a table, array or object to its first entries
+ * Encodes immutable data incrementally. Each step produces about 64 KiB. A step can be larger,
+ * because a table entry, a `Map`, a `Set` or a scalar is never split across steps. The keys of an
+ * object are also listed in a single step, however many there are.
+ *
+ * @param entriesMax if `value` is a table, array or object, only this many entries are encoded
  * @throws NotSerializableError
  */
 export function* encodeSteps(
@@ -213,14 +219,18 @@ export const packPages = (tables: ReadonlyArray<Table<unknown>>): void => {
   let left = REPACK_PAGES_MAX
   for (const table of tables) {
     for (const page of table.takeDirtyPages()) {
-      // A page that exceeds this call's budget is repacked after a later write to it.
+      // Repacking encodes the whole page again, so each call repacks a limited number of pages. A
+      // page that misses its chance is considered again after the next write to that page.
       if ((page.packed === undefined || page.packed.needsCompaction) && left-- > 0) repackPage(page)
       else if (page.packed !== undefined) page.pack(page.packed)
     }
   }
 }
 
-/** Immutable plain data that is encoded only once. It decodes to the original value. */
+/**
+ * Wraps immutable plain data so that it is encoded only once, however many snapshots contain it.
+ * Decoding a snapshot yields the original data rather than the wrapper.
+ */
 export class EncodedValue {
   readonly bytes: Uint8Array
 
@@ -231,7 +241,10 @@ export class EncodedValue {
 
 /** The location of a value, for errors. Array indexes are formatted only if an error occurs. */
 type Path = Array<string | number>
-/** Collects pages and {@link EncodedValue} bytes by reference. Without it, they are copied. */
+/**
+ * Receives the parts of a capture, in which pages and {@link EncodedValue} bytes are references.
+ * If the sink is `undefined`, their bytes are copied into the writer instead.
+ */
 type CaptureSink = { readonly list: Array<CapturedPart>; readonly sortKeys: boolean } | undefined
 
 const throwNotSerializable = (path: Path, description: string): never => {
@@ -344,7 +357,8 @@ const writeTable = (to: Writer, table: Table<unknown>, path: Path, sink: Capture
       for (const piece of encodePage(page, path)) writePart(to, piece, sink)
     return
   }
-  // Copying the table makes it give up ownership of these pages, so later writes leave them intact.
+  // After `copy`, the table treats its current pages as shared and copies each page before writing
+  // to it. The captured pages therefore stay unchanged until they are encoded.
   const pathCopy = [...path]
   for (const page of table.copy().pages) writePart(to, { page, path: pathCopy }, sink)
 }
@@ -379,7 +393,8 @@ function* encodePage(page: Page<unknown>, path: Path): Generator<Uint8Array, voi
   }
   page.bytes = pieces
   spareWriter = entries
-  // Switch to the new bytes, or the page would keep two encodings of its entries in memory.
+  // A packed page already holds its entries as bytes. Replace those bytes with the new encoding, so
+  // that the page does not keep two encodings in memory.
   if (page.packed !== undefined) repackPage(page)
 }
 
@@ -577,8 +592,9 @@ export function* decodeSteps(pieces: Array<Uint8Array>): Generator<number, unkno
 }
 
 /**
- * Splits an encoded state into pieces that {@link decodeSteps} accepts, which end between values
- * and never inside a table entry. It buffers at most one input piece and one entry.
+ * Splits an encoded state into pieces that {@link decodeSteps} accepts. Each resulting piece ends
+ * between two values, and never inside a table entry. At most one input piece and one entry are
+ * buffered.
  *
  * @param pieces the encoding, split at arbitrary positions
  */
@@ -619,7 +635,10 @@ export class EntryDecoder {
   private readonly reader = new Reader()
   private pending: Array<Uint8Array> = []
   private pendingBytes = 0
-  /** An incomplete entry is retried once its bytes have doubled, so the total work is linear. */
+  /**
+   * The number of pending bytes at which decoding is attempted again. Waiting for them to double
+   * keeps the total work linear, even if one large entry arrives in many small pieces.
+   */
   private retryBytes = 0
   private header: { readonly tag: number; readonly count: number } | undefined
   private decoded = 0
@@ -701,7 +720,10 @@ const requireEnd = (reader: Reader, value: unknown): unknown => {
   return value
 }
 
-/** Reads across pieces. Each piece starts with a tag, so only `byte` has to switch pieces. */
+/**
+ * Reads a list of pieces as one input. Pieces end only between values, and every value starts with
+ * a tag that is read by `byte`, so no other method has to move to the next piece.
+ */
 class PiecesReader extends Reader {
   private readonly unread: Array<Uint8Array>
 
@@ -723,7 +745,10 @@ class PiecesReader extends Reader {
   }
 }
 
-/** Larger arrays and objects are decoded in one step, because bulk data belongs in tables. */
+/**
+ * The largest array or object that is searched for tables to decode incrementally. A larger array
+ * or object is decoded in one step, because bulk data is expected to be in tables.
+ */
 const STEPWISE_ITEMS_MAX = 64
 
 function* readSteps(from: Reader, depth: number): Generator<number, unknown> {
@@ -753,7 +778,10 @@ const setProperty = (object: Record<string, unknown>, key: string, value: unknow
 
 const readValue = (from: Reader, depth: number): unknown => readTagged(from, from.byte(), depth)
 
-/** Decodes the value that follows `tag`. Loops stop when the reader fails, whatever their count. */
+/**
+ * Decodes the value that follows `tag`. Every loop stops when the reader fails, so a forged element
+ * count cannot cause more iterations than the input has bytes.
+ */
 const readTagged = (from: Reader, tag: number, depth: number): unknown => {
   if (depth > DEPTH_MAX) return from.fail()
   switch (tag) {
@@ -821,7 +849,8 @@ function* readTable(from: Reader, count: number, depth: number): Generator<numbe
     const start = at - 1
     for (;;) {
       const key = readString(from, tag)
-      // Decode even a value that will be packed, as this is the last chance to reject bad bytes.
+      // Decode the value even if the page will be packed. Packed bytes are trusted when they are
+      // read later, so malformed input must be rejected here.
       entries.push({ key, value: readValue(from, depth + 1) })
       const isFull = entries.length === DECODED_PAGE_ENTRIES || from.at - start >= PIECE_BYTES
       if (isFull || from.at === from.end || table.size + entries.length === count) break

@@ -10,7 +10,7 @@
  * even above the limit, so that clients can free space.
  *
  * @param bytes the size of the state before the write
- * @param growth the bytes that the write adds, which are negative if it shrinks the state
+ * @param growth the number of bytes that the write adds, which is negative if the state shrinks
  */
 export const exceedsStateLimit = (bytes: number, growth: number, stateBytesMax: number): boolean =>
   growth > 0 && bytes + growth > stateBytesMax

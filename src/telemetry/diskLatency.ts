@@ -11,7 +11,10 @@ export class FsyncTimer {
     this.nowMs = nowMs
   }
 
-  /** Starts timing the WAL's only write in flight. Call the returned function when it completes. */
+  /**
+   * Starts timing a write. Call the returned function when the write completes. The WAL has at most
+   * one write in flight.
+   */
   readonly start = (): (() => void) => {
     const startMs = this.nowMs()
     this.writeStartMs = startMs

@@ -12,7 +12,11 @@ import type { Json } from "./json.ts"
 /** Identifies a participant in an event: a member by its node ID, or a client by its name. */
 export type ParticipantId = NodeId | string
 
-/** The call or instance that an event concerns, to the extent that it is known. */
+/**
+ * The call or protocol instance that an event concerns, to the extent that it is known. An instance
+ * is identified by its index in a *lane*, such as the slots of a log. A call is identified by its
+ * index in a *session*, a numbered sequence of one client's calls.
+ */
 export interface EventDetails {
   /** The lane's name, or the session ID in hexadecimal. */
   readonly lane?: string
@@ -20,9 +24,9 @@ export interface EventDetails {
   readonly index?: number
   /** The method's full name (`package.Service/Method`), or its ID if the method is unknown. */
   readonly method?: string
-  /** The round of a phase message. */
+  /** The round (ballot or view) of a phase message, which is a vote that members exchange. */
   readonly round?: number
-  /** The sequence number of a phase message. */
+  /** A phase message's position among all the phase messages of its sender. */
   readonly sequence?: number
   /** The error code of a failed reply. */
   readonly code?: ErrorCode
@@ -39,7 +43,7 @@ type EventBody =
       readonly method: string
       readonly code: CallStatus
     }
-  /** A message was queued on a link, or received from a link. */
+  /** A message was queued for sending, or was received. */
   | ({
       readonly kind: "sent"
       readonly to: ParticipantId
@@ -59,7 +63,7 @@ type EventBody =
       readonly author?: NodeId
       /** The value that the author voted for: the result of `agreeOn`, or the message. */
       readonly value?: Json
-      /** The kinds of directives that the handler returned, or `effect` for an Effect. */
+      /** The kinds of directives (such as `reply`) that it returned, or `effect` for an Effect. */
       readonly directives: ReadonlyArray<string>
     } & EventDetails)
   /** A hook or a timer of the protocol ran. */
@@ -68,7 +72,7 @@ type EventBody =
       readonly name: string
       readonly directives: ReadonlyArray<string>
     }
-  /** A step changed a protocol's state. `state` is an abbreviated copy of the new state. */
+  /** A protocol's state changed. `state` is an abbreviated copy of the new state. */
   | { readonly kind: "state"; readonly protocol: string; readonly state: Json }
   /** The node appended a phase message to its write-ahead log. */
   | ({ readonly kind: "logged" } & EventDetails)
@@ -80,7 +84,7 @@ type EventBody =
   | { readonly kind: "dropped"; readonly reason: string; readonly count: number }
   /** The node reported a warning. */
   | { readonly kind: "report"; readonly type: string; readonly detail: string }
-  /** The link to a peer came up or went down. */
+  /** The connection to a peer came up or went down. */
   | { readonly kind: "up" | "down"; readonly peer: ParticipantId }
   /** The node started. */
   | { readonly kind: "started" }

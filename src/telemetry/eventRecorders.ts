@@ -1,4 +1,11 @@
-/** Translates the inputs, outputs and calls of nodes and clients into events in the event log. */
+/**
+ * Translates the activity of nodes and clients into events in the event log.
+ *
+ * A node's protocol engine works in *steps*, each of which consumes one input and produces outputs.
+ * The node calls its recorder's `before` with the input and `after` with the outputs, and calls
+ * `sent` or `replied` when a message actually leaves the node. A client's recorder observes the
+ * client's calls and messages directly.
+ */
 import type { NodeId } from "../base/NodeId.ts"
 import type { CallObserver, CallStatus } from "../client/callTypes.ts"
 import type { Input } from "../server/types/input.ts"
@@ -43,7 +50,11 @@ class EventRecorder {
     eventLog.push({ atMs: nowMs(), at, ...event } as LoggedEvent)
   }
 
-  /** Caches the formatted lane, because consecutive events usually concern the same lane. */
+  /**
+   * Formats the position of a protocol instance or a call: its lane (the named sequence of
+   * instances or the client's session that it belongs to) and its index. Consecutive events usually
+   * concern the same lane, so the last formatted lane is cached.
+   */
   getPosition(lane: LaneKey, index: number): { readonly lane: string; readonly index: number } {
     if (lane !== this.lastLane) {
       this.lastLane = lane
@@ -96,10 +107,10 @@ class EventRecorder {
 
 export class ReplicaEventRecorder {
   private readonly recorder: EventRecorder
-  /** The names of recent clients, by route. */
+  /** The names of recent clients, by *route*: the number that identifies a client's connection. */
   private readonly clients = new Map<number, string>()
   private readonly methods = new Map<MethodId, MethodSpec>()
-  /** The method of each recent call. Decoding a reply requires the method, which replies omit. */
+  /** The method of each recent call. A reply does not name its method, yet decoding needs it. */
   private readonly calls = new Map<string, MethodId>()
   /** A state accessor for each protocol that has run at least one handler. */
   private readonly states = new Map<string, () => unknown>()

@@ -1,10 +1,12 @@
-/** The maximum length of a lane name. Anything longer is a session ID in hexadecimal. */
+/** The maximum length of a lane's name. Anything longer is a session ID in hexadecimal. */
 const LANE_CHARS_MAX = 20
 const SESSION_CHARS_SHOWN = 6
 
 /**
- * Formats an event's `lane/index` for a report or a diagram. An index in a session is a call, so it
- * is shown with only the last digits of the session ID, as in `call 3fa9c1/2`.
+ * Formats the position of an event for a report or a diagram. A position has one of two forms:
+ * - `lane/index` is an instance in a named sequence, such as a log slot. It is returned unchanged.
+ * - `session/index` is a client's call. The session ID is long, so only its last digits are shown,
+ *   as in `call 3fa9c1/2`.
  */
 export const formatInstance = (instance: string): string => {
   const at = instance.lastIndexOf("/")

@@ -7,15 +7,16 @@
  *
  * - Metrics. replicaMetrics.ts, clientMetrics.ts and diskLatency.ts produce them, and
  *   prometheusText.ts formats them.
- * - Health. replicaMonitor.ts samples a node on each tick, and reports leader changes, unreachable
+ * - Health. replicaMonitor.ts samples a node periodically, and reports leader changes, unreachable
  *   peers and the causes of slow calls.
  * - Traces. replicaTraces.ts gathers the events of each traced call, which become spans.
  * - The event log. eventRecorders.ts and recordHandlers.ts append events to the ring buffer in
  *   eventLog.ts, abbreviating values with json.ts. recordedRun.ts saves the events, runPage.ts
  *   embeds them in the trace viewer (gen/page.ts), and formatInstance.ts labels their instances.
  *
- * A node's observers share four hooks. `before` receives an engine input, `after` receives the
- * outputs of that step, and `sent` and `replied` run when a message or a reply leaves the node.
+ * The classes that observe a node share four hooks. The node's protocol engine consumes one input
+ * at a time: `before` receives that input, and `after` receives the outputs that it caused. `sent`
+ * and `replied` run when a message or a reply leaves the node, which may be after a disk write.
  */
 import { assert } from "../base/assert.ts"
 
@@ -162,7 +163,10 @@ const addHistograms = (a: HistogramSample, b: HistogramSample): HistogramSample 
   return { ...a, counts: a.counts.map((n, i) => n + b.counts[i]!), sum: a.sum + b.sum }
 }
 
-/** A node that runs in this process. During a membership change, several nodes share a name. */
+/**
+ * A node that runs in this process. During a membership change, the process runs one node for the
+ * old membership and another for the new membership, and both have the same name.
+ */
 export interface RunningNode {
   /** The node's name, for status messages. */
   readonly name: string

@@ -1,6 +1,7 @@
 /**
- * Instruments a protocol, so that the event log records the directives that its handlers, hooks and
- * timers return, as well as each change to its state.
+ * Instruments a protocol, so that the event log records each change to its state and each run of
+ * its handlers, hooks and timers. An event lists the *directives* that the run returned, which are
+ * instructions to the node such as `forward` and `reply`.
  */
 
 import { wrapHandlers } from "../server/handlers/wrapHandlers.ts"
@@ -36,7 +37,10 @@ export const recordHandlers = (
   return { ...wrapped, stateful: { ...stateful, evolve: recorded } }
 }
 
-/** The context fields that identify a handler's call or instance. Each context has a subset. */
+/**
+ * The fields of a handler's context that identify the call or protocol instance being handled. All
+ * are optional, because different kinds of handler receive different fields.
+ */
 interface Context {
   readonly call?: { readonly session: Uint8Array; readonly index: number }
   readonly index?: number

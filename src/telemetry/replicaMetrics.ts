@@ -3,6 +3,11 @@
  * {@link collectStateMetrics} and {@link collectHostMetrics} read the counters that the engine, the
  * queues and the links already maintain. The code that drops a message chooses its `reason` label
  * (see `count` in src/server/engine.ts).
+ *
+ * The protocol engine works in *steps*, each of which consumes one input, and the node runs steps
+ * in batches called *turns*. The node calls `before` and `after` around each step. A step's replies
+ * are held until the step's writes are durable, so `replied` runs later, in the same order. A
+ * call's latency is measured from the `before` of its request to the `replied` of its reply.
  */
 import { Fifo } from "../base/fifo.ts"
 import type { NodeId } from "../base/NodeId.ts"
@@ -59,17 +64,23 @@ export class ReplicaMetrics {
   /** One entry for all unknown methods, because a peer or client can send any method ID. */
   private readonly other = new MethodStats("other", false)
   private readonly pendingCalls = new Map<string, CallStart>()
-  /** One entry per reply that is waiting at the durability barrier, in release order. */
+  /** One entry for each reply that has been produced but not yet sent, oldest first. */
   private readonly queuedReplies = new Fifo<CallStart>()
   private okReplies = 0
-  /** The number of tentative replies and error replies, by code. */
+  /** The number of tentative (provisional) replies, and of error replies by code. */
   private readonly otherReplies = new Map<string, number>()
   /** Caches the last lookup, because consecutive messages usually have the same method. */
   private lastId = -1
   private lastStats = this.other
-  /** The request of the current step. It enters `pendingCalls` only if the step does not reply. */
+  /**
+   * The request that the current step is handling. Many requests are answered in the same step, so
+   * a request is added to `pendingCalls` only if the step ends without replying to it.
+   */
   private request: (CallStart & { readonly session: LaneKey; readonly index: number }) | undefined
-  /** The clock is read only twice per turn: for its first request and for its first reply. */
+  /**
+   * Cached clock readings. To avoid reading the clock for every call, all requests of a turn share
+   * one start time, and all replies that are sent together share one end time.
+   */
   private turnStartMs: number | undefined
   private repliesSentMs: number | undefined
 
@@ -227,7 +238,7 @@ export interface EventCount {
   readonly peer: NodeId | undefined
   readonly count: number
 }
-/** The counters of a running node and its links. */
+/** The counters of a running node and its *links*, the connections to its peers and clients. */
 export interface HostStats {
   readonly group: { readonly system: QuorumSystem }
   /** The number of links that closed with an error, by reason. */
@@ -252,7 +263,7 @@ export interface HostStats {
   }
 }
 
-/** The sources of a node's metrics that are not reachable through its host. */
+/** The sources of a node's metrics that are not part of {@link HostStats}. */
 export interface ReplicaStats {
   readonly watch: Pick<HealthMonitor, "leader" | "waiting">
   /** Absent in a group that is not durable. */
@@ -323,7 +334,8 @@ export const collectStateMetrics = (
             samples: [disk.durationSec.read(labels)]
           }
         ]),
-    // An application's gauges take precedence, because it may know its size and capacity better.
+    // If the application reports a gauge with the same name as one in `store`, the application's
+    // value wins, because the application knows the size and limit of its own state better.
     ...Object.entries({ ...store, ...gauges }).map(([name, value]) =>
       makeGauge(validateGaugeName(name), "Gauge reported by the application.", singleSample(value))
     )

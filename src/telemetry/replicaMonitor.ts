@@ -1,10 +1,13 @@
 /**
  * Monitors a node's health, and explains slow calls to the operator.
  *
- * On each tick, the monitor samples the leader, the connected peers and the reason why calls are
- * waiting. Sampling adds no cost to individual calls. Calls are numbered in arrival order, so a
- * call is slow if it is still pending and is no newer than the newest call of a second ago. The
- * samples then show where the time was spent.
+ * Timing each call would slow calls down, so the monitor takes a sample on each *tick* of a
+ * periodic timer instead. A sample records the leader, the connected peers, the reason why calls
+ * are waiting, and the number of the newest call.
+ *
+ * Calls are numbered in arrival order. If the oldest pending call had already arrived when the
+ * sample from a second ago was taken, that call has been waiting for at least a second and is slow.
+ * The reasons in the samples since then show where the time was spent.
  */
 import type { NodeId } from "../base/NodeId.ts"
 
@@ -15,7 +18,7 @@ const WAIT_REASONS = {
   no_quorum: "no quorum was connected",
   disk: "the disk was writing",
   no_leader: "no leader made progress",
-  /** This node has found no local cause. The protocol may report one. */
+  /** This node has found no local cause, so the calls must be waiting for other members. */
   awaiting_peers: "the group had not responded"
 } as const
 type WaitReason = keyof typeof WAIT_REASONS
@@ -63,8 +66,9 @@ interface TickSample {
 }
 
 /**
- * Returns a warning if the last checkpoint is close to the largest snapshot that nodes transfer.
- * This is the only warning for an application that does not report the size of its state.
+ * Returns a warning if the last checkpoint, which is a copy of the node's state, is close to the
+ * size limit for state transfer. Beyond that limit, a lagging node could no longer catch up. If the
+ * application does not report the size of its state, the operator receives no other warning.
  */
 export const checkCheckpointSize = (bytes: number, fetchBytesMax: number): string | undefined =>
   bytes < 0.8 * fetchBytesMax
@@ -137,7 +141,10 @@ export class HealthMonitor {
     else this.recordRecovered()
   }
 
-  /** The number of pending calls by reason. All of them count toward the current reason. */
+  /**
+   * The number of pending calls by reason. Calls are not diagnosed individually, so all of them are
+   * attributed to the reason in the latest sample.
+   */
   get waiting(): { readonly [reason: string]: number } {
     const { pendingCalls } = this.node.core.engine
     const count = pendingCalls.reduce((sum, calls) => sum + calls.count, 0)

@@ -2,10 +2,17 @@
  * Records the events of each traced call at one node until the call ends there. The runtime then
  * converts them to spans. An untraced message costs one comparison and one lookup in a small table.
  *
- * A request carries its trace context in a dedicated field. The node propagates its own context in
- * the phase messages of the call's instance, and in the messages of any instance in another lane
- * that it sent a message in while handling the call. The number of traces, their rate and the
- * events per trace are all bounded, because callers decide what is traced.
+ * A call is served by protocol *instances*, in which the members exchange phase messages (votes).
+ * An instance is identified by a *lane* and an index. The lane is either the client's session, if
+ * the instance belongs to the call itself, or a named sequence such as the slots of a log.
+ *
+ * A traced request carries a trace context. The node attaches the context of its own span to the
+ * phase messages of the call's instance, so that its peers join the trace. If handling the call
+ * creates a message in another instance, as when a leader proposes the call in a log slot, that
+ * instance is *linked* to the call and its messages carry the context as well.
+ *
+ * Callers decide what is traced, and could overload the node by tracing everything. The number of
+ * traces, their rate and the events per trace are therefore all bounded.
  */
 import type { ErrorCode } from "../base/errorCode.ts"
 import type { Limits } from "../base/limits.ts"
@@ -44,7 +51,7 @@ export interface ReplicaSpan {
   /** Returns the context for outgoing phase messages. It is called lazily, and at most once. */
   readonly context: () => Uint8Array
   readonly end: (traced: CallTrace) => void
-  /** Makes an entry handler's Effect a child of this span. */
+  /** Makes the Effect that the request's handler returned a child of this span. */
   readonly withParent: (effect: unknown) => unknown
 }
 
@@ -64,14 +71,14 @@ const LINKED_INSTANCES_MAX = 16
 
 type InstanceId = Pick<PhaseMessage, "lane" | "index">
 
-/** The events of one call or slot at this node. */
+/** The events of one call at this node, or of one instance if this node knows of no call for it. */
 export class CallTrace {
   readonly lane: LaneKey
   readonly index: number
   readonly startMs: number
   /** The time at which the call ended or, until it ends, the time of its latest event. */
   endMs: number
-  /** The entry method or, if no request has arrived, the phase of the first message. */
+  /** The method that the client called or, if no request has arrived, the first message's phase. */
   method: string
   /** The events, oldest first. `missed` counts the events that exceeded the limit. */
   readonly events: Array<TraceEvent> = []
@@ -102,9 +109,9 @@ export class ReplicaTracer {
   private readonly names = new Map<MethodId, string>()
   private readonly lanes = new Map<LaneKey, Map<number, CallTrace>>()
   private readonly open = new Set<CallTrace>()
-  /** The calls whose entry handler is running an Effect, by the Effect's token. */
+  /** The calls whose handler is running an Effect, by the engine's ID for that Effect. */
   private readonly running = new Map<number, CallTrace>()
-  /** The call that triggered the current engine step. */
+  /** The call to which the input that the engine is currently processing belongs. */
   private current: CallTrace | undefined
   /** The rate limiter's state: the current second, and the number of traces started in it. */
   private second = 0
@@ -224,7 +231,7 @@ export class ReplicaTracer {
     this.addEvent(traced, { kind: "logged", method, round, lane, index })
   }
 
-  /** Attributes an instance to the current call, whose step has created a message in it. */
+  /** Links an instance to the current call, whose handler has just created a message in it. */
   private adopt({ lane, index }: PhaseMessage): CallTrace | undefined {
     const traced = this.current
     if (traced === undefined || traced.linkedInstances.length >= LINKED_INSTANCES_MAX)
@@ -234,7 +241,10 @@ export class ReplicaTracer {
     return traced
   }
 
-  /** Marks a call as ended. The reply is sent after it is logged, so a later call moves the end. */
+  /**
+   * Marks a call as ended. This can happen twice: when the final reply is logged, and again when
+   * the reply is sent. The later time becomes the end of the span.
+   */
   private end(
     traced: CallTrace,
     kind: "final" | "decided" | "replied",
@@ -255,7 +265,7 @@ export class ReplicaTracer {
     else known.set(index, traced)
   }
 
-  /** Starts a trace, unless it is unsampled or exceeds a limit. Callers may trace every call. */
+  /** Starts a trace, unless the caller did not sample it or a tracing limit has been reached. */
   private begin(instance: InstanceId, method: string, parent: Uint8Array): CallTrace | undefined {
     const atMs = this.port.nowMs()
     const second = Math.floor(atMs / 1000)

@@ -1,4 +1,7 @@
-/** Decodes untrusted hellos, goodbyes and link proofs with their generated schemas. */
+/**
+ * Decodes untrusted bytes with a generated protobuf schema, more strictly than protobuf-es does. It
+ * serves the infrequent messages that open and close connections.
+ */
 import { type DescMessage, fromBinary, type MessageShape, ScalarType } from "@bufbuild/protobuf"
 import { Reader } from "../base/binary.ts"
 
@@ -21,7 +24,10 @@ export const decodeStrict = <Schema extends DescMessage>(
 const VARINT = 0
 const LENGTH_DELIMITED = 2
 
-/** `fromBinary` ignores wire types and truncates integers. The wire protocol forbids both. */
+/**
+ * Returns true if every known field has the wire type that its schema declares, and every integer
+ * is in range. `fromBinary` checks neither: it would misread the field or truncate the integer.
+ */
 const hasValidFields = (schema: DescMessage, bytes: Uint8Array): boolean => {
   const reader = new Reader()
   reader.set(bytes, 0, bytes.length)

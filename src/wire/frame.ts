@@ -1,7 +1,10 @@
 /**
- * Encodes and decodes `quorate.v1.Frame`, a link's unit of transmission, and `quorate.v1.Packet`,
- * which pairs a frame with its authentication tag. Like the envelope codec, these codecs are
- * handwritten because they run for all traffic.
+ * Encodes and decodes `quorate.v1.Frame` and `quorate.v1.Packet`.
+ *
+ * A frame is the unit of transmission on a *link*, the single connection between two hosts. The
+ * link carries one *channel* for each group, and a frame belongs either to one channel or to the
+ * link itself. A packet pairs a frame with its authentication tag. Like the envelope codec, these
+ * codecs are handwritten because they run for all traffic.
  */
 import { assert } from "../base/assert.ts"
 import { Reader, SHARED_BYTES_MAX, Writer } from "../base/binary.ts"
@@ -16,7 +19,10 @@ import type { Message } from "./messages/message.ts"
 /** The channel number that addresses the link itself. Real channels are numbered from 1. */
 export const LINK_CHANNEL = 0
 
-/** A frame's content. A frame with an empty message list grants credit or acts as a keepalive. */
+/**
+ * A frame's content. A frame with an empty message list only updates the flow-control credit, or
+ * acts as a keepalive.
+ */
 export type FrameContent =
   | { readonly kind: "handshake"; readonly parts: HandshakeParts }
   | { readonly kind: "open"; readonly channel: number; readonly hello: Hello }
@@ -29,7 +35,7 @@ export type FrameContent =
       readonly kind: "fragment"
       readonly channel: number
       readonly bytes: Uint8Array
-      /** The number of bytes of the fragmented envelope that later frames will carry. */
+      /** The number of bytes of the fragmented message that later frames will carry. */
       readonly left: number
     }
   | { readonly kind: "goodbye"; readonly channel: number; readonly goodbye: Goodbye }
@@ -37,7 +43,10 @@ export type FrameContent =
 export interface Frame {
   /** The frame's position in its direction of the connection, starting at 1. */
   readonly sequence: number
-  /** The cumulative number of bytes that the sender accepts on the channel, or 0 for no update. */
+  /**
+   * The flow-control credit: the total number of bytes that this frame's sender is willing to
+   * receive on the channel, counted from when the channel opened. 0 leaves the credit unchanged.
+   */
   readonly credit: number
   readonly content: FrameContent
 }
@@ -56,7 +65,7 @@ const TAG = {
   proof: 0x52
 } as const
 const FIELD_MAX = 10
-/** Mutually exclusive fields. The only valid combination is a hello with its proof. */
+/** The fields of which a frame may contain only one, except that `hello` may accompany `proof`. */
 const CONTENT_TAGS: ReadonlySet<number> = new Set([
   TAG.open,
   TAG.goodbye,

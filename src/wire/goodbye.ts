@@ -1,4 +1,7 @@
-/** Encodes and decodes `quorate.v1.Goodbye`, which rejects or closes a link or channel. */
+/**
+ * Encodes and decodes `quorate.v1.Goodbye`, which rejects or closes either a *link* (the connection
+ * between two hosts) or a *channel* (one group's share of that connection).
+ */
 import { create, toBinary } from "@bufbuild/protobuf"
 import type { ErrorCode as WireErrorCode } from "../../gen/quorate/v1/error_pb.ts"
 import { GoodbyeSchema } from "../../gen/quorate/v1/link_pb.ts"
@@ -13,17 +16,20 @@ export interface Goodbye {
   readonly code: ErrorCode
   /** A human-readable explanation of what happened and how to fix it. */
   readonly detail: string
-  /** With the code `epoch_gone`, the encoded configuration of the epoch that replaced it. */
+  /**
+   * The code `epoch_gone` means that the channel was for an *epoch*, or version of the group's
+   * membership, that has ended. This field then holds the encoded configuration of its successor.
+   */
   readonly nextEpoch?: Uint8Array
   /**
-   * With the code `epoch_gone`, whether `quorate recover` ended the epoch. Its members may then
-   * hold writes that the recovered group has lost.
+   * With the code `epoch_gone`, whether an operator ended the epoch with `quorate recover`. The old
+   * epoch's members may then hold writes that the recovered group has lost.
    */
   readonly recovered?: boolean
 }
 
 const DETAIL_BYTES_MAX = 512
-/** A larger configuration is omitted, in which case the peer needs the latest group file. */
+/** A larger configuration is omitted. The peer must then be given the latest group file. */
 const NEXT_EPOCH_BYTES_MAX = 65_536
 
 export const encodeGoodbye = (goodbye: Goodbye): Uint8Array => {

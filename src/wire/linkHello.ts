@@ -1,4 +1,8 @@
-/** Encodes and decodes `quorate.v1.LinkHello` and `LinkProof`, the link handshake messages. */
+/**
+ * Encodes and decodes the handshake messages of a *link*, the connection between two hosts. Each
+ * host sends a `quorate.v1.LinkHello` with its keys. On an encrypted link, each host then sends a
+ * `quorate.v1.LinkProof` to show that it holds the corresponding private keys.
+ */
 import { create, toBinary } from "@bufbuild/protobuf"
 import {
   type LinkHello_SecurityLevel,
@@ -25,7 +29,7 @@ export const LINK_NONCE_BYTES = 32
 const MAC_BYTES = 32
 /** The maximum size of a handshake message. It leaves room for fields of later versions. */
 const MESSAGE_BYTES_MAX = 1024
-/** The maximum number of versions that a dialer may offer. */
+/** The maximum number of versions that the *dialer*, the host that opens the link, may offer. */
 const VERSIONS_MAX = 16
 
 export interface LinkHello {

@@ -37,8 +37,8 @@ const setBranch = (a: Uint8Array, b: Uint8Array): void => {
 }
 
 /**
- * The branch that was hashed last at each height, and its digest. Consecutive messages of one tree
- * share most of their path to the root, so each branch is hashed once.
+ * The inner node that was hashed last at each height, and its digest. Consecutive messages of one
+ * tree share most of their path to the root, so this cache avoids hashing those nodes repeatedly.
  */
 const branchCache = Array.from({ length: HEIGHT_MAX }, () => ({
   branch: branch.slice(),
@@ -61,8 +61,9 @@ export const isSignature = ({ length }: Uint8Array): boolean =>
   (length - SIGNATURE_BYTES) % DIGEST_BYTES === 0
 
 /**
- * Converts a message's job into a job for the bytes that the author signed. These are the root
- * computed from the authentication path, or the message itself if the path is empty.
+ * Converts the verification job for one message into a plain Ed25519 verification job. For a
+ * message in a batch, the author signed the tree's root, so the root is recomputed from the message
+ * and its authentication path. A message without a path was signed directly.
  */
 export const toRootJob = (job: VerifyJob): VerifyJob => {
   const { key, message, signature } = job

@@ -1,10 +1,11 @@
 /**
- * Defines the bytes that each kind of signature covers (its preimage), and converts proofs into
- * verification jobs.
+ * Defines the bytes that each kind of signature covers (its *preimage*), and converts *proofs*,
+ * which are signed messages embedded in other messages, into signature verification jobs.
  *
- * Every preimage starts with a domain separation tag. Phase messages and requests also cover the
- * group digest and the epoch, so that their signatures cannot be replayed in another group or
- * epoch. Section 15 of docs/reference/wire-protocol.md contains test vectors.
+ * Every preimage starts with a domain separation tag. The preimages of votes (phase messages) and
+ * requests also contain the group's digest and its *epoch*, the version number of its membership.
+ * These signatures therefore cannot be replayed in another group or epoch. Section 15 of
+ * docs/reference/wire-protocol.md contains test vectors.
  */
 
 import { bytesEqual, concatBytes, encodeAscii, toBigEndian } from "../base/bytes.ts"
@@ -55,7 +56,10 @@ const PHASE_MESSAGE = encodeAscii("quorate-phase-message/1")
 const REQUEST = encodeAscii("quorate-request/1")
 const ANNOUNCEMENT = encodeAscii("quorate-announcement/1")
 
-/** The preimage omits the epoch, because a member keeps its address across membership changes. */
+/**
+ * Returns the bytes that a member signs to announce its address. They omit the epoch, because a
+ * member keeps its address across membership changes.
+ */
 export const encodeAnnouncementPreimage = (group: string, address: string): Uint8Array =>
   concatBytes(ANNOUNCEMENT, encoder.encode(` ${group} ${address}`))
 
@@ -79,7 +83,10 @@ export const encodeRequestPreimage = (
     request.body
   )
 
-/** Computes the part of a session ID that binds the session to its client's key. */
+/**
+ * Computes the digest in a session ID. A *session* is a numbered sequence of one client's calls,
+ * and the digest covers that client's key so that no other client can claim the session.
+ */
 export const computeSessionDigest = (
   clientKey: Uint8Array,
   group: Uint8Array,
@@ -94,8 +101,9 @@ export const computeSessionDigest = (
 const ANONYMOUS_CLIENTS = encodeAscii("quorate-anonymous-clients/1")
 
 /**
- * Derives the stand-in client key for the calls that a member makes as a gateway. These sessions
- * thereby belong to that member, which cannot make calls in any other client's session.
+ * Derives the client key under which a member makes calls on behalf of standard gRPC and Connect
+ * clients, which have no keys. Deriving it from the member's own key ties the sessions of these
+ * calls to the member, and keeps the member from making calls in any other client's session.
  */
 export const deriveAnonymousKey = (memberKey: Uint8Array): Uint8Array =>
   sha256(concatBytes(ANONYMOUS_CLIENTS, memberKey))
@@ -117,14 +125,15 @@ export interface GroupKeys extends Pick<Keyring, "scope" | "keys"> {
   /** An optional, faster replacement for {@link ownsSession}. */
   readonly ownsSession?: typeof ownsSession
 }
-/** The signatures that must all be valid, or `undefined` if the proof is invalid regardless. */
+/** The signatures that must all be valid, or `undefined` if the proof is known to be invalid. */
 type Jobs = ReadonlyArray<VerifyJob> | undefined
 
 export const makeProofJobs = (group: GroupKeys, proof: Proof): Jobs => {
   if (proof.kind === "request") {
     const { clientKey: key, nonce, signature } = proof
     const session = decodeLane(proof.session)
-    // No client owns the stop sign's session, so its proof must be empty and has nothing to verify.
+    // The stop sign is the synthetic call with which the members end an epoch. No client sends or
+    // signs it, so its proof must be empty and has nothing to verify.
     if (isSession(session) && isStopSignSession(session))
       return key.length + nonce.length + signature.length + proof.body.length === 0 ? [] : undefined
     if (!(group.ownsSession ?? ownsSession)(group.scope, session, key, nonce)) return undefined
@@ -138,7 +147,7 @@ export const makeProofJobs = (group: GroupKeys, proof: Proof): Jobs => {
   return authors.size === messages?.length ? makePhaseJobs(group, messages) : undefined
 }
 
-/** Returns the jobs that verify an equivocation: two signed values for the same position. */
+/** Returns the jobs that verify an equivocation: two different messages signed as the same vote. */
 export const makeEvidenceJobs = (
   group: GroupKeys,
   { first, second, signatures, ...position }: Evidence
@@ -177,7 +186,8 @@ const makeJob = (
   return {
     key,
     signature,
-    // The preimage is built lazily, because a thousand votes may share one large body.
+    // A certificate may contain a thousand votes for one large body. Building the preimages on
+    // demand avoids holding a copy of that body for every vote.
     get message() {
       return preimage()
     }

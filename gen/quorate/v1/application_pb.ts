@@ -29,7 +29,8 @@ export type Operation = Message<"quorate.v1.Operation"> & {
 
   /**
    * Requests a backup: the nodes agree on a snapshot after this operation and offer it for
-   * download. `Command` must not use this field number.
+   * download. An encoded `Operation` is also read as a `Command`, so `Command` must not use this
+   * field number.
    *
    * @generated from field: bool is_backup = 5;
    */
@@ -79,8 +80,8 @@ export type Command = Message<"quorate.v1.Command"> & {
   content: Uint8Array;
 
   /**
-   * The client's public key, authenticated by its signature or, in a crash-tolerant group, by its
-   * link to the leader. Empty if the client is not authenticated.
+   * The client's public key, or empty if the client is not authenticated. The key is authenticated
+   * by the client's signature or, in a crash-tolerant group, by its connection to the leader.
    *
    * @generated from field: bytes client_key = 2;
    */

@@ -13,8 +13,9 @@ export const file_quorate_v1_call: GenFile = /*@__PURE__*/
   fileDesc("ChVxdW9yYXRlL3YxL2NhbGwucHJvdG8SCnF1b3JhdGUudjEiOAoGQ2FsbElkEg8KB3Nlc3Npb24YASABKAwSDQoFaW5kZXgYAiABKA0SDgoGbWV0aG9kGAMgASgJYgZwcm90bzM");
 
 /**
- * Identifies a client's call. The ID is the same on every node. Include it in a phase message so
- * that the nodes that decide the message can reply to the call.
+ * Identifies a client's call by its position in a session, which is a numbered sequence of that
+ * client's calls. The ID is the same on every node. Include it in a phase message so that the nodes
+ * that decide the message can reply to the call.
  *
  * @generated from message quorate.v1.CallId
  */

@@ -18,8 +18,9 @@ export const file_quorate_v1_error: GenFile = /*@__PURE__*/
  * - Codes 1 to 5 are final failures that a handler can return.
  * - Codes 6 to 14 are final failures that Quorate detects.
  * - Codes 20 to 24 reject a single attempt, which the client retries.
- * - Codes 30 to 37 reject or close a link or channel.
- * - Codes 45 to 47 occur during membership changes.
+ * - Codes 30 to 37 reject or close a link (the connection between two hosts) or a channel (one
+ *   group's share of a link).
+ * - Codes 45 to 47 occur during membership changes, each of which starts a new epoch.
  *
  * @generated from enum quorate.v1.ErrorCode
  */
@@ -81,7 +82,7 @@ export const ErrorCode = {
   ALREADY_ACKNOWLEDGED: 7,
 
   /**
-   * The node has evicted the client's session.
+   * The node has evicted the client's session, the record by which it deduplicates calls.
    *
    * @generated from enum value: SESSION_EXPIRED = 8;
    */
@@ -137,7 +138,7 @@ export const ErrorCode = {
   RESOURCE_EXHAUSTED: 20,
 
   /**
-   * The client's session time is too far ahead of cluster time.
+   * The session's opening time is too far ahead of the nodes' clocks.
    *
    * @generated from enum value: TOO_EARLY = 21;
    */
@@ -248,8 +249,9 @@ export const ErrorCode = {
  * - Codes 1 to 5 are final failures that a handler can return.
  * - Codes 6 to 14 are final failures that Quorate detects.
  * - Codes 20 to 24 reject a single attempt, which the client retries.
- * - Codes 30 to 37 reject or close a link or channel.
- * - Codes 45 to 47 occur during membership changes.
+ * - Codes 30 to 37 reject or close a link (the connection between two hosts) or a channel (one
+ *   group's share of a link).
+ * - Codes 45 to 47 occur during membership changes, each of which starts a new epoch.
  *
  * @generated from enum quorate.v1.ErrorCode
  */

@@ -207,15 +207,16 @@ export type Hello = Message<"quorate.v1.Hello"> & {
   protocols: Uint8Array;
 
   /**
-   * Members only. The highest sequence number of any phase message that the sender has ever
-   * received from the receiver.
+   * Members only. The highest sequence number of any phase message that the sender of this hello
+   * has ever received from the other member.
    *
    * @generated from field: uint64 received_sequence = 11;
    */
   receivedSequence: bigint;
 
   /**
-   * Members only. The sender's estimate of cluster time, in milliseconds since the Unix epoch.
+   * Members only. The sender's estimate of cluster time, which the members derive from all of their
+   * clocks, in milliseconds since the Unix epoch.
    *
    * @generated from field: uint64 clock_ms = 12;
    */
@@ -264,8 +265,8 @@ export type Goodbye = Message<"quorate.v1.Goodbye"> & {
   nextEpoch: Uint8Array;
 
   /**
-   * With EPOCH_GONE, whether disaster recovery ended the epoch. If so, its members may hold writes
-   * that were lost.
+   * With EPOCH_GONE, whether disaster recovery ended the epoch. If so, the old epoch's members may
+   * hold writes that the recovered group has lost.
    *
    * @generated from field: bool recovered = 4;
    */
@@ -419,17 +420,20 @@ export type Envelope = Message<"quorate.v1.Envelope"> & {
   kind: Envelope_Kind;
 
   /**
-   * For PHASE, the message's sequence number in the sender's log, which is absent in a response to
-   * RETRANSMIT_BY_DIGEST. For RETRANSMIT, REWIND and TRUNCATED, the sequence number concerned. For
-   * PROGRESS, the last sequence number received. For FINISHED, the sender's latest sequence number.
-   * For EPOCH, the epoch's state, from 1 to 4.
+   * A sequence number among one member's phase messages, except for EPOCH:
+   * - PHASE: the message's own number. It is absent in a response to RETRANSMIT_BY_DIGEST.
+   * - RETRANSMIT and REWIND: the number at which the messages resume.
+   * - TRUNCATED: the number below which the sender has discarded its messages.
+   * - PROGRESS: the last number received.
+   * - FINISHED: the number of the sender's latest message.
+   * - EPOCH: the epoch's state, from 1 to 4.
    *
    * @generated from field: uint64 sequence = 2;
    */
   sequence: bigint;
 
   /**
-   * For PROGRESS, the sequence number up to which the instances of all messages are finished.
+   * For PROGRESS, the sender has finished the instances of all messages up to this sequence number.
    *
    * @generated from field: uint64 finished = 3;
    */
@@ -507,9 +511,11 @@ export type Envelope = Message<"quorate.v1.Envelope"> & {
   detail: string;
 
   /**
-   * For a REPLY with REDIRECT, the member that serves the call. For REQUEST, the member that should
-   * send a large reply in full. For a successful REPLY, that same member, in which case `body` is
-   * the reply's SHA-256 digest.
+   * A member's node ID:
+   * - REQUEST: the member that should send a large reply in full, while the others send its digest.
+   * - A successful REPLY: if set, `body` is only the SHA-256 digest of the reply, and this member
+   *   sends the reply in full.
+   * - A REPLY with REDIRECT: the member that serves the call.
    *
    * @generated from field: uint32 node = 14;
    */
@@ -572,7 +578,8 @@ export type Envelope = Message<"quorate.v1.Envelope"> & {
   metadata: Uint8Array;
 
   /**
-   * For an aggregated PHASE message, the members that cast this vote, as a bitmap indexed by rank.
+   * For a PHASE message that combines identical votes, the members that cast the vote. Bit i stands
+   * for the member at index i in the sorted list of node IDs.
    *
    * @generated from field: bytes voters = 24;
    */
@@ -913,7 +920,7 @@ export const Peer: GenService<{
     output: typeof HelloSchema;
   },
   /**
-   * Carries a handshake frame of a link on the unary transport.
+   * Carries a handshake frame on the unary transport, which sends each frame of a link as an RPC.
    *
    * @generated from rpc quorate.v1.Peer.Handshake
    */
@@ -923,7 +930,7 @@ export const Peer: GenService<{
     output: typeof PacketSchema;
   },
   /**
-   * Carries a frame of a link on the unary transport, unless the frame is a single phase message.
+   * Carries any later frame on the unary transport, unless the frame is a single phase message.
    *
    * @generated from rpc quorate.v1.Peer.Send
    */

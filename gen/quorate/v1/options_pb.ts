@@ -64,7 +64,8 @@ export const Call = {
   MULTIPARTY: 5,
 
   /**
-   * A phase: a message that nodes exchange all-to-all. Clients cannot call it.
+   * A phase: one step of a protocol, in which the nodes send a message to each other, all-to-all by
+   * default. Clients cannot call it.
    *
    * @generated from enum value: PHASE = 6;
    */
@@ -155,9 +156,9 @@ export const on_cancel: GenExtension<MethodOptions, OnCancel> = /*@__PURE__*/
 
 /**
  * Declares a `double` field to be a counter: an integer from 0 to 2^53 - 1. Use it for slots,
- * indexes and every other number that grows for as long as a group runs. The field is 64 bits
- * wide and, unlike a `uint64`, is a `number` in generated code. Quorate rejects a message in
- * which it has any other value.
+ * indexes and every other number that grows for as long as a group runs. A `uint32` could
+ * overflow and a `uint64` is a `bigint` in generated code, whereas a counter is a `number`.
+ * Quorate rejects a message in which a counter is not an integer in this range.
  *
  * @generated from extension: bool counter = 50755;
  */

@@ -13,8 +13,8 @@ export const file_quorate_v1_stream: GenFile = /*@__PURE__*/
   fileDesc("ChdxdW9yYXRlL3YxL3N0cmVhbS5wcm90bxIKcXVvcmF0ZS52MSLRAQoRUmVhZFN0cmVhbVJlcXVlc3QSDgoGc3RyZWFtGAEgASgMEhAKCHJlY2VpdmVkGAIgASgEEhQKB3JlcXVlc3QYAyABKAxIAIgBARI0CgZhY3Rpb24YBCABKA4yJC5xdW9yYXRlLnYxLlJlYWRTdHJlYW1SZXF1ZXN0LkFjdGlvbiJCCgZBY3Rpb24SDwoLQUNUSU9OX1JFQUQQABIVChFBQ1RJT05fS0VFUF9BTElWRRABEhAKDEFDVElPTl9DTE9TRRACQgoKCF9yZXF1ZXN0IjIKElJlYWRTdHJlYW1SZXNwb25zZRINCgVpdGVtcxgBIAMoDBINCgVlbmRlZBgCIAEoCGIGcHJvdG8z");
 
 /**
- * Requests the next items of a server stream. A client consumes a streaming method through a series
- * of these calls, each with its own call index.
+ * Requests the next items of a server stream. A client consumes a streaming method by polling with
+ * a series of these requests, each of which is a separate call.
  *
  * @generated from message quorate.v1.ReadStreamRequest
  */
@@ -34,7 +34,8 @@ export type ReadStreamRequest = Message<"quorate.v1.ReadStreamRequest"> & {
   received: bigint;
 
   /**
-   * The method's encoded request, which opens the stream. Present until the node first responds.
+   * The method's encoded request, which opens the stream. The client includes it in every poll
+   * until it has received a response.
    *
    * @generated from field: optional bytes request = 3;
    */

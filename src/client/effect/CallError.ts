@@ -33,7 +33,7 @@ export class CallError extends Data.TaggedError("CallError")<{
    * - `unavailable`: the policy can no longer be satisfied.
    * - `deadline_exceeded`: the call timed out.
    * - `resource_exhausted`: the client has too many pending calls.
-   * - `outcome_unknown`: the nodes evicted the client's session, and the call may have taken
+   * - `outcome_unknown`: the nodes no longer have a record of the call, which may have taken
    *   effect.
    * - `canceled`: the client was closed.
    * - `invalid_argument`: the call's arguments or options are invalid.
@@ -52,8 +52,9 @@ export class CallError extends Data.TaggedError("CallError")<{
   readonly detail?: string
 }> {
   /**
-   * Whether the call took effect. `"no"` is definitive, so the call is safe to retry. `"maybe"`
-   * means that a node may have executed the call or may still execute it.
+   * Whether the call took effect. `"no"` means that no node has executed the call and no node ever
+   * will, so it is safe to retry. `"maybe"` means that a node may have executed the call or may
+   * still execute it.
    */
   get tookEffect(): "maybe" | "no" {
     return tookEffect(this.outcomes)

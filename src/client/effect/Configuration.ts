@@ -1,4 +1,7 @@
-/** Set operations on lists of node IDs, for the `to` option of a call. */
+/**
+ * Set operations on *configurations*: lists of node IDs, which select the nodes to call in a call's
+ * `to` option.
+ */
 import type { NodeId } from "../../base/NodeId.ts"
 import type { CallError } from "./CallError.ts"
 

@@ -38,7 +38,7 @@ export const quorumCall = <R, A>(
 /**
  * Calls `spec.targets` and emits each node's reply as it arrives. The stream ends when every node
  * has replied or failed permanently, and fails with {@link CallError} at the deadline. Ending or
- * interrupting it early cancels the call. It emits, and so buffers, at most one reply per node.
+ * interrupting it early cancels the call. Each node replies at most once, which bounds the buffer.
  */
 export const streamReplies = <R>(
   port: CallPort,
@@ -79,7 +79,7 @@ export const streamCorrectables = <R, A>(
     })
   })
 
-/** Succeeds once every target has replied. Unlike `all`, it keeps waiting after a target fails. */
+/** Succeeds once every target has replied. Unlike `Quorum.all`, it keeps waiting on failure. */
 const allRepliesPolicy: Policy<unknown, void> = {
   start: (_, targets) => {
     let received = 0

@@ -1,4 +1,11 @@
-/** The lifecycle of an epoch (one membership of a group), and the message that reports it. */
+/**
+ * The lifecycle of an *epoch*, the period during which a group has one particular membership, and
+ * the message that reports it.
+ *
+ * If a protocol has a state machine, all members must leave the epoch in the same state. They
+ * therefore agree on a *stop sign*: a synthetic call that identifies the next epoch, and that is
+ * ordered like any other call. It is the last call that executes in the epoch.
+ */
 import { bytesEqual, NO_BYTES } from "../../base/bytes.ts"
 import { RankSet } from "../../base/rankSet.ts"
 import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
@@ -6,12 +13,12 @@ import { type LaneKey, makeStopSignSession } from "./laneKey.ts"
 import type { MethodId } from "./message.ts"
 
 /**
- * The states of an epoch at one node, in order. Each engine belongs to exactly one epoch.
- * - `announced`: The members are establishing links, and clients are told to wait.
+ * The states of an epoch at one node, in order.
+ * - `announced`: The members are connecting to each other, and clients are told to wait.
  * - `active`: The epoch accepts calls.
- * - `closing`: A next epoch exists. Clients are notified, but their calls still execute here. With
- *   a state machine, the epoch ends when its last call (the stop sign) has been applied.
- * - `over`: Calls that this node does not already know are rejected permanently.
+ * - `closing`: A next epoch exists. Clients are notified, but their calls still execute in this
+ *   epoch. With a state machine, the epoch ends when the stop sign has been applied.
+ * - `over`: The node permanently rejects every call that it has not already seen.
  */
 export const EPOCH_STATES = ["announced", "active", "closing", "over"] as const
 export type EpochState = (typeof EPOCH_STATES)[number]
@@ -30,7 +37,11 @@ export interface EpochStatus {
   readonly next: Uint8Array
 }
 
-/** Returns the ranks of the members that have reported this epoch configuration. */
+/**
+ * Returns the members that have reported `description` as the configuration of an epoch.
+ *
+ * @param reported each member's report, indexed by *rank*: its position among the members
+ */
 export const findMatchingRanks = (
   reported: ReadonlyArray<Uint8Array | undefined>,
   description: Uint8Array
@@ -49,11 +60,14 @@ export class EpochProgress {
   state: EpochState
   /** The protocols whose stop sign, the epoch's last call, is pending or has been applied. */
   readonly stopSigns = new Set<MethodId>()
-  /** The next page of protocol state to encode ahead of the end of the epoch. */
+  /**
+   * The index of the next `Table` page to encode. A node encodes its state gradually before the
+   * epoch ends, so that the final snapshot causes only a short pause.
+   */
   nextPage = 0
   /** The encoded configuration of the next epoch. It is empty until the epoch is closing. */
   next: Uint8Array = NO_BYTES
-  /** The latest transition, if any, which is sent to each peer when its link comes up. */
+  /** The latest transition, if any. The node sends it to each peer that connects. */
   lastStatus: EpochStatus | undefined
 
   constructor(number: number) {
@@ -76,7 +90,7 @@ export class EpochProgress {
   }
 }
 
-/** Returns true if the call is the stop sign for the successor that this node knows about. */
+/** Returns true if `session` and `index` identify the stop sign for the known next epoch. */
 export const isKnownStopSign = (
   { number, next }: EpochProgress,
   session: LaneKey,

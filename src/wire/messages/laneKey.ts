@@ -1,4 +1,10 @@
-/** Represents lanes and sessions as strings, so that both can serve as map keys. */
+/**
+ * Represents lanes and sessions as strings, so that both can serve as map keys.
+ *
+ * A *lane* is a named sequence of protocol instances, such as the slots of a log. A *session* is a
+ * numbered sequence of one client's calls. A call can be a protocol instance too, so messages
+ * identify either kind of instance in the same way: by a key and an index.
+ */
 import { assert } from "../../base/assert.ts"
 import { sha256 } from "../../base/sha256.ts"
 
@@ -32,7 +38,11 @@ export const makeSessionKey = (openedMs: number, digest: Uint8Array): LaneKey =>
   return key + decodeLane(digest)
 }
 
-/** The highest expiry watermark. It leaves one later time, which the stop sign's session uses. */
+/**
+ * The latest opening time of a client's session, and thus the latest time up to which a node can
+ * expire sessions. Six bytes can hold one later time, which {@link makeStopSignSession} uses for a
+ * session that must never expire.
+ */
 export const EXPIRY_MS_MAX = 256 ** OPENED_BYTES - 2
 
 /** Returns the session's opening time as claimed by its client, as Unix time in milliseconds. */
@@ -70,8 +80,10 @@ export const decodeSession = (bytes: Uint8Array, at: number): LaneKey => {
 }
 
 /**
- * Returns the session of the stop sign, which is the last call of an epoch. The session identifies
- * the next epoch, belongs to no client and never expires.
+ * Returns the session of a *stop sign*: the synthetic last call with which the members end an epoch
+ * (one version of the group's membership). The session belongs to no client and never expires. Its
+ * ID contains a digest of the next epoch, so agreeing on the call also selects that epoch.
+ *
  * @param next the encoded configuration of the next epoch
  */
 export const makeStopSignSession = (next: Uint8Array): LaneKey =>

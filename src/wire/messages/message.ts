@@ -1,6 +1,14 @@
 /**
  * The decoded messages that nodes and clients exchange. `encodeMessage` serializes each message as
  * a `quorate.v1.Envelope`.
+ *
+ * Members run protocol *instances*, and exchange *phase messages* (votes) within each instance. An
+ * instance is identified by a *lane* and an index. The lane is either a named sequence, such as the
+ * slots of a log, or a *session*, which is a numbered sequence of one client's calls.
+ *
+ * A member numbers all of its phase messages consecutively, and keeps each message until its peers
+ * have *finished* the message's instance and no longer need it. The other messages between members
+ * mostly acknowledge phase messages or recover lost ones.
  */
 import type { ErrorCode } from "../../base/errorCode.ts"
 import type { NodeId } from "../../base/NodeId.ts"
@@ -12,7 +20,7 @@ import type { LaneKey } from "./laneKey.ts"
  */
 export type MethodId = number
 
-/** How a method is invoked. A `hook` is called by the engine itself. */
+/** How a method is invoked. A `hook` is invoked by the node itself rather than by a message. */
 export type CallKind = "rpc" | "quorum" | "multiparty" | "phase" | "unicast" | "multicast" | "hook"
 
 /** Length of {@link PhaseMessage.trace}. */
@@ -25,20 +33,23 @@ export const TRACE_BYTES = 25
 export interface PhaseMessage {
   readonly kind: "phase"
   /**
-   * The message's position in its sender's sent log, starting at 1. It is 0 if the message relays
-   * other members' votes or responds to {@link RetransmitByDigest}.
+   * The message's position among its sender's phase messages, starting at 1. It is 0 if the message
+   * relays other members' votes or responds to {@link RetransmitByDigest}.
    */
   readonly sequence: number
   readonly lane: LaneKey
   readonly index: number
   readonly method: MethodId
   readonly round: number
-  /** In a session, the latest {@link Request.ackedBelow} known to the sender; otherwise 0. */
+  /** If `lane` is a session, the latest {@link Request.ackedBelow} known to the sender, or 0. */
   readonly ackedBelow: number
   readonly body: Uint8Array
   /** The recipients, by default all members. This field is logged but not transmitted. */
   readonly to?: ReadonlyArray<NodeId>
-  /** With `voteFanOut`, marks a message that has explicit recipients and must not be relayed. */
+  /**
+   * Marks a message that has explicit recipients. If `voteFanOut` is set, members relay each
+   * other's votes along a tree, but they must not relay a message with this mark.
+   */
   readonly addressed?: true
   /** The member that created the message, by default its sender. */
   readonly author?: NodeId
@@ -46,11 +57,11 @@ export interface PhaseMessage {
   readonly voters?: Uint8Array
   /** The sender, if it is not the author. This field is not transmitted. */
   readonly relayedBy?: NodeId
-  /** In a signed phase, the author's signature. It is added on sending, and is not logged. */
+  /** If the phase is signed, the author's signature. It is added on sending, and is not logged. */
   signature?: Uint8Array
   /**
-   * Set locally if the signature or an embedded proof is invalid. The message still consumes its
-   * sequence number, but does not count as a vote.
+   * Set by the receiver if the signature or an embedded proof is invalid. The message does not
+   * count as a vote, but it is still processed so that it leaves no gap in the sequence numbers.
    */
   readonly forged?: true
   /**
@@ -90,6 +101,7 @@ export interface Truncated {
 export interface Lagging {
   readonly kind: "lagging"
   readonly lane: LaneKey
+  /** The index below which the sender no longer needs the lane's instances. */
   readonly lowWatermark: number
 }
 /** Requests a lane's phase messages in the index range [from, to), which the requester dropped. */
@@ -99,7 +111,10 @@ export interface RetransmitLane {
   readonly from: number
   readonly to: number
 }
-/** Requests messages of one instance, by any author, that other messages reference by digest. */
+/**
+ * Requests messages that the sender is missing, and that messages it has received reference by
+ * digest. They belong to one instance, but may have any author.
+ */
 export interface RetransmitByDigest {
   readonly kind: "retransmitByDigest"
   readonly lane: LaneKey
@@ -110,9 +125,9 @@ export interface RetransmitByDigest {
 /** Acknowledges the receiver's phase messages cumulatively, by sequence number. */
 export interface Progress {
   readonly kind: "progress"
-  /** The sender's engine has received all messages up to this sequence number. */
+  /** The sender has received all messages up to this sequence number. */
   readonly received: number
-  /** All messages up to this sequence number belong to instances that are durably finished. */
+  /** The sender has durably finished the instances of all messages up to this sequence number. */
   readonly finished: number
 }
 /** Reports the instances of a lane for which the sender needs no further messages. */
@@ -157,17 +172,20 @@ export interface Request {
   /** Present if the method is signed. */
   readonly proof?: RequestProof
   /**
-   * The session's nonce, in a request without a proof. Together with the key of an authenticated
-   * link, it shows that the client owns the session.
+   * The session's nonce, in a request without a `proof`. A node that has authenticated the client's
+   * connection combines the nonce with the client's key to verify that the client owns the session.
    */
   readonly nonce?: Uint8Array | undefined
-  /** Set locally if a required proof is missing or invalid. */
+  /** Set by the receiver if a required proof is missing or invalid. */
   readonly forged?: true
   /** The trace context of a traced call; see {@link PhaseMessage.trace}. */
   readonly trace?: Uint8Array | undefined
   /** The output of `encodeMetadata`, if there is any metadata. It is neither signed nor logged. */
   readonly metadata?: Uint8Array | undefined
-  /** In a gateway call, identifies the original client for quotas. It is not transmitted. */
+  /**
+   * If a node makes the call on behalf of a standard gRPC or Connect client, this field identifies
+   * that client so that per-client quotas apply to it. It is not transmitted.
+   */
   readonly caller?: string | undefined
 }
 /** Proves that a request comes from the client that owns the session. */
@@ -186,7 +204,7 @@ export interface OneWay {
   readonly body: Uint8Array
   /** See {@link Request.metadata}. */
   readonly metadata?: Uint8Array | undefined
-  /** Set locally if a proof embedded in the message is invalid. */
+  /** Set by the receiver if a proof embedded in the message is invalid. */
   readonly forged?: true
 }
 /** Notifies a node that the client has stopped waiting for a call. */
@@ -202,7 +220,7 @@ export type ClientMessage = Request | OneWay | Cancel
 
 /**
  * A node's reply to a request. Without a `code`, the body is the result. With `epoch_closing` or
- * `epoch_ended`, the body is the encoded configuration of the next epoch.
+ * `epoch_ended`, the group's membership is changing, and the body is its next configuration.
  */
 export interface Reply {
   readonly kind: "reply"
@@ -218,7 +236,7 @@ export interface Reply {
    * the full result, in which case the body is only the result's SHA-256 digest.
    */
   readonly node?: NodeId
-  /** With `session_expired`, the node's expiry watermark. */
+  /** With `session_expired`, the node rejects all sessions that were opened up to this time. */
   readonly expiryWatermarkMs?: number
   /** The metadata of a successful reply; see {@link Request.metadata}. */
   readonly metadata?: Uint8Array | undefined

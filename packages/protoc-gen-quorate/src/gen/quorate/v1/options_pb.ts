@@ -64,7 +64,8 @@ export const Call = {
   MULTIPARTY: 5,
 
   /**
-   * A phase: a message that nodes exchange all-to-all. Clients cannot call it.
+   * A phase: one step of a protocol, in which the nodes send a message to each other, all-to-all by
+   * default. Clients cannot call it.
    *
    * @generated from enum value: PHASE = 6;
    */
