@@ -543,7 +543,8 @@ export type Envelope = Message<"quorate.v1.Envelope"> & {
   author: number;
 
   /**
-   * For PHASE and REQUEST of a signed method, the Ed25519 signature (64 bytes).
+   * For PHASE and REQUEST of a signed method, the Ed25519 signature (64 bytes), followed by a
+   * Merkle path if one signature covers a batch of messages.
    *
    * @generated from field: bytes signature = 18;
    */

@@ -63,7 +63,7 @@ export type SignedMessage = Message<"quorate.v1.SignedMessage"> & {
   body: Uint8Array;
 
   /**
-   * The author's Ed25519 signature (64 bytes).
+   * The author's Ed25519 signature (64 bytes), plus a Merkle path if it signed a batch.
    *
    * @generated from field: bytes signature = 7;
    */
@@ -156,7 +156,7 @@ export type Certificate_Vote = Message<"quorate.v1.Certificate.Vote"> & {
   body?: Uint8Array | undefined;
 
   /**
-   * The author's Ed25519 signature (64 bytes).
+   * The author's Ed25519 signature (64 bytes), plus a Merkle path if it signed a batch.
    *
    * @generated from field: bytes signature = 3;
    */
@@ -221,7 +221,7 @@ export type SignedRequest = Message<"quorate.v1.SignedRequest"> & {
   nonce: Uint8Array;
 
   /**
-   * The client's Ed25519 signature (64 bytes).
+   * The client's Ed25519 signature (64 bytes), plus a Merkle path if it signed a batch.
    *
    * @generated from field: bytes signature = 7;
    */

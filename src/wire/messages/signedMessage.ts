@@ -29,7 +29,7 @@ export interface SignedMessage {
   readonly author: NodeId
   /** The encoded message, exactly as it was sent. */
   readonly body: Uint8Array
-  /** The author's Ed25519 signature (64 bytes). */
+  /** The author's Ed25519 signature (64 bytes), plus a Merkle path if it signed a batch. */
   readonly signature: Uint8Array
 }
 
@@ -65,7 +65,7 @@ export interface Certificate {
     readonly author: NodeId
     /** The encoded message that this member signed, if it differs from the certificate's `body`. */
     readonly body?: Uint8Array | undefined
-    /** The author's Ed25519 signature (64 bytes). */
+    /** The author's Ed25519 signature (64 bytes), plus a Merkle path if it signed a batch. */
     readonly signature: Uint8Array
   }>
 }
@@ -88,7 +88,7 @@ export interface SignedRequest {
   readonly clientKey: Uint8Array
   /** The session's random nonce (16 bytes). */
   readonly nonce: Uint8Array
-  /** The client's Ed25519 signature (64 bytes). */
+  /** The client's Ed25519 signature (64 bytes), plus a Merkle path if it signed a batch. */
   readonly signature: Uint8Array
 }
 
