@@ -15,13 +15,13 @@
  */
 import { getErrorMessage } from "../../src/base/errorMessage.ts"
 import { decodeState } from "../../src/state/stateCodec.ts"
+import type { Entry } from "./entry.ts"
 import { HistoryExpiredError, OutcomeUnknownError, RejectedError, toError } from "./errors.ts"
 import { KEY_TTL_MS_DEFAULT, makeKeyedCallId } from "./idempotency.ts"
 import { digestSource } from "./inputFields.ts"
 import { formatPosition, parsePosition } from "./position.ts"
 import {
   ENTRY_BYTES_MAX,
-  type Entry,
   findCallIndex,
   findResult,
   getState,

@@ -31,11 +31,11 @@ import { makeNodePlatform, type Platform } from "./platform.ts"
 import { FIRST_POSITION } from "./position.ts"
 import type { CallOptions } from "./replica.ts"
 import type { RunningReplica } from "./runReplica.ts"
-import { type DueTime, guardScheduled, runScheduler, type Schedules } from "./scheduled.ts"
+import { guardScheduled, runScheduler } from "./scheduled.ts"
 import type { ByzantineStartOptions, InternalStartOptions, StartOptions } from "./startOptions.ts"
 import { CurrentStartup, Startup } from "./startup.ts"
 import { layerSecret, layerTls, ReplicaTls } from "./tls.ts"
-import type { TypedProgram } from "./versions.ts"
+import type { DueTime, Schedules, TypedProgram } from "./versions.ts"
 import { guardWarningHandler, makeWarningEmitter } from "./warnings.ts"
 
 /** The commands of a service, by name. Each command declares its own input type. */

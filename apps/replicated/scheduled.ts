@@ -5,15 +5,7 @@
 import { formatThrown } from "../../src/base/errorMessage.ts"
 import { encodeState } from "../../src/state/stateCodec.ts"
 import type { ServiceReplica } from "./replica.ts"
-import type { Program } from "./versions.ts"
-
-/**
- * The time at which a scheduled command is due, in milliseconds since the Unix epoch. In an array,
- * the earliest time applies. Return `Infinity` or `[]` if the command is not due at any time.
- */
-export type DueTime = number | ReadonlyArray<number>
-/** For each scheduled command, a function that returns when the command is due. */
-export type Schedules<State> = { readonly [name: string]: (state: State) => DueTime }
+import type { DueTime, Program, Schedules } from "./versions.ts"
 
 const getEarliest = (due: DueTime): number =>
   typeof due === "number"

@@ -1,7 +1,8 @@
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { scaleSeeds } from "../../test/support/seeds.ts"
-import { applyEntry, type Entry, findResult, getState, makeMachine } from "./stateMachine.ts"
+import type { Entry } from "./entry.ts"
+import { applyEntry, findResult, getState, makeMachine } from "./stateMachine.ts"
 import { Term } from "./term.ts"
 import type { Program } from "./versions.ts"
 

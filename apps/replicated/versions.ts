@@ -9,9 +9,17 @@ import { decodeState, encodeState } from "../../src/state/stateCodec.ts"
 import { hasSchema, validate } from "./command.ts"
 import { RejectedError } from "./errors.ts"
 import { digestSource, trackReads } from "./inputFields.ts"
-import type { Schedules } from "./scheduled.ts"
 import { type Box, makeBox, runInBox } from "./state/draft.ts"
 import { flushPatches, type Machine } from "./stateMachine.ts"
+
+/**
+ * The time at which a scheduled command is due, in milliseconds since the Unix epoch. In an array,
+ * the earliest time applies. Return `Infinity` or `[]` if the command is not due at any time.
+ */
+export type DueTime = number | ReadonlyArray<number>
+
+/** For each scheduled command, a function that returns when the command is due. */
+export type Schedules<State> = { readonly [name: string]: (state: State) => DueTime }
 
 /** One version of a service: its initial state, commands and migrations. */
 export interface Program<State> {

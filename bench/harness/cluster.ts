@@ -17,7 +17,7 @@ import { getHeadCommit } from "./report.ts"
 import { routeAddresses } from "./sites.ts"
 import type { ClusterBench, Measurement, Points, Settings } from "./types.ts"
 import { diffUsage } from "./usage.ts"
-import type { FromWorker, ToWorker } from "./worker.ts"
+import type { FromWorker, ToWorker } from "./workerMessages.ts"
 
 const START_MS_MAX = 30_000
 const STOP_MS_MAX = 3_000

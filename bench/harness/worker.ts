@@ -9,33 +9,11 @@ import { Session } from "node:inspector/promises"
 import { join } from "node:path"
 import { createInterface } from "node:readline"
 import { setTimeout as sleep } from "node:timers/promises"
-import { LoadGenerator, type LoadMeasurement } from "#internal/platform-node"
+import { LoadGenerator } from "#internal/platform-node"
 import { loadBench } from "./registry.ts"
-import type { Client, ClusterBench, ClusterSettings, Measurement } from "./types.ts"
-import { type ResourceUsage, readOwnUsage, readProcessUsage } from "./usage.ts"
-
-export type ToWorker =
-  /** Starts node `id`. An `id` of 0 starts the client, or moves it to the next point. */
-  | {
-      readonly kind: "begin"
-      readonly id: number
-      readonly settings: ClusterSettings
-      readonly files: ReadonlyArray<readonly [name: string, text: string]>
-    }
-  | { readonly kind: "usage" }
-  /** Starts the CPU profiler or, if `file` is set, stops it and writes the profile there. */
-  | { readonly kind: "profile"; readonly file: string | undefined }
-  /** Starts the client's measurement. */
-  | { readonly kind: "measure" }
-
-export type FromWorker =
-  | { readonly kind: "started"; readonly pid: number }
-  /** The node is accepting calls, or the client has finished its warm-up. */
-  | { readonly kind: "ready" }
-  | ({ readonly kind: "usage" } & ResourceUsage)
-  | { readonly kind: "profiled" }
-  | ({ readonly kind: "measured" } & LoadMeasurement & Pick<Measurement, "warm">)
-  | { readonly kind: "failed"; readonly reason: string }
+import type { Client, ClusterBench, ClusterSettings } from "./types.ts"
+import { readOwnUsage, readProcessUsage } from "./usage.ts"
+import type { FromWorker, ToWorker } from "./workerMessages.ts"
 
 const STOP_MS_MAX = 1_000
 /** The file descriptor for replies to the parent. */

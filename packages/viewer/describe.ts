@@ -10,13 +10,8 @@ import {
   toLocalName
 } from "./names.ts"
 import { findStepEnd } from "./nodeState.ts"
-import {
-  type EventIndex,
-  formatEventTime,
-  identifyInstance,
-  type Message,
-  type Run
-} from "./run.ts"
+import type { EventIndex, Message } from "./records.ts"
+import { formatEventTime, identifyInstance, type Run } from "./run.ts"
 
 export interface Description {
   readonly title: string

@@ -3,7 +3,7 @@ import type { ParticipantId } from "../../src/telemetry/eventLog.ts"
 import { findLowerBound } from "./layout.ts"
 import { computeLine, type Line } from "./messageLine.ts"
 import type { Scene } from "./paint.ts"
-import type { EventIndex } from "./run.ts"
+import type { EventIndex } from "./records.ts"
 
 export type Hit =
   /** The pointer is on a message or a marker. */

@@ -2,7 +2,8 @@
 import type { Json } from "../../src/telemetry/json.ts"
 import type { Line } from "./messageLine.ts"
 import type { EventOf } from "./names.ts"
-import type { Message, Run } from "./run.ts"
+import type { Message } from "./records.ts"
+import type { Run } from "./run.ts"
 
 const CHARS_MAX = 24
 /** The size of a character of a label, in pixels. The font is monospaced. */

@@ -4,7 +4,8 @@
  */
 import type { LoggedEvent, ParticipantId } from "../../src/telemetry/eventLog.ts"
 import { getInstanceKey } from "./names.ts"
-import type { Call, EventIndex, Message, Run } from "./run.ts"
+import type { Call, EventIndex, Message } from "./records.ts"
+import type { Run } from "./run.ts"
 
 /** The user's choice of events to show. */
 export interface Filter {

@@ -1,5 +1,5 @@
 import type { LoggedEvent, ParticipantId } from "../../src/telemetry/eventLog.ts"
-import type { EventIndex, Message } from "./run.ts"
+import type { EventIndex, Message } from "./records.ts"
 
 /**
  * Finds the messages that can no longer arrive. Links are FIFO, so an undelivered message is lost

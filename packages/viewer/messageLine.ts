@@ -1,6 +1,6 @@
 import type { Columns } from "./columns.ts"
 import type { Layout } from "./layout.ts"
-import type { Message } from "./run.ts"
+import type { Message } from "./records.ts"
 
 /** The length of the short line that represents an undelivered message, in pixels. */
 export const STUB_LENGTH = 30

@@ -1,6 +1,6 @@
 /** Formats participants, methods and times for display. */
 import type { LoggedEvent, ParticipantId } from "../../src/telemetry/eventLog.ts"
-import type { Call } from "./run.ts"
+import type { Call } from "./records.ts"
 
 export type EventOf<K extends LoggedEvent["kind"]> = Extract<LoggedEvent, { readonly kind: K }>
 

@@ -2,7 +2,8 @@
 import type { ParticipantId } from "../../src/telemetry/eventLog.ts"
 import type { Json } from "../../src/telemetry/json.ts"
 import { type EventOf, getInstanceKey } from "./names.ts"
-import type { EventIndex, Run } from "./run.ts"
+import type { EventIndex } from "./records.ts"
+import type { Run } from "./run.ts"
 
 /** The votes of one phase and round for one value. */
 export interface Votes {

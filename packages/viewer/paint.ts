@@ -14,7 +14,8 @@ import {
   formatMs,
   getInstanceKey
 } from "./names.ts"
-import type { Call, EventIndex, Message, Run } from "./run.ts"
+import type { Call, EventIndex, Message } from "./records.ts"
+import type { Run } from "./run.ts"
 import { type Pen, SvgPath, SvgPen } from "./svgPen.ts"
 
 /** The page's colors, as defined by its style sheet. */

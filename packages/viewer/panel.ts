@@ -5,7 +5,8 @@ import { describe } from "./describe.ts"
 import { type Child, createElement } from "./elements.ts"
 import { formatActorName, formatCall, formatMs, getInstanceKey, toLocalName } from "./names.ts"
 import { computeReplicaView, type ReplicaView, type Votes } from "./nodeState.ts"
-import { type Call, type EventIndex, formatEventTime, identifyInstance, type Run } from "./run.ts"
+import type { Call, EventIndex } from "./records.ts"
+import { formatEventTime, identifyInstance, type Run } from "./run.ts"
 
 export interface PanelActions {
   readonly select: (at: EventIndex) => void

@@ -12,22 +12,25 @@
  * @source Dean and Barroso, The Tail at Scale, CACM 2013
  */
 import { RankSet } from "../base/rankSet.ts"
+import type { LatencyTracker } from "./latencies.ts"
 import { HELD_BACK, type PendingCall, SENT, WAITING } from "./pendingCall.ts"
-import type { RequestSender } from "./retries.ts"
+
+/** What a client knows about the nodes, from which hedging selects a call's first targets. */
+interface NodeHealth {
+  readonly latencies: LatencyTracker
+  readonly preferred: PreferredNode
+  readonly isUp: (rank: number) => boolean
+}
 
 /**
  * Defers the targets that a new call does not need. A node with a stale latency estimate is not
  * deferred, so that the call refreshes the estimate.
  */
-export const deferHedgedTargets = (
-  call: PendingCall,
-  sender: RequestSender,
-  nowMs: number
-): void => {
+export const deferHedgedTargets = (call: PendingCall, health: NodeHealth, nowMs: number): void => {
   const { hedgeMs } = call.spec
   if (hedgeMs === undefined || call.oneWay) return
   const { targets, states } = call
-  const { latencies, preferred } = sender
+  const { latencies, preferred } = health
   const initialTargets = new RankSet(targets.set.size)
   const deferredSlots: Array<number> = []
   let isEnough = false
@@ -37,7 +40,7 @@ export const deferHedgedTargets = (
   for (const rank of ranks) {
     const slot = targets.slot(rank)
     if (states[slot] !== WAITING) continue
-    if (isEnough || !sender.isUp(rank)) {
+    if (isEnough || !health.isUp(rank)) {
       if (call.multiparty || !latencies.isStale(rank, nowMs)) deferredSlots.push(slot)
       continue
     }
@@ -81,13 +84,13 @@ export class PreferredNode {
 }
 
 /** Returns true if the call has deferred targets and cannot satisfy its policy without them. */
-export const shouldHedge = (call: PendingCall, sender: RequestSender): boolean => {
+export const shouldHedge = (call: PendingCall, health: NodeHealth): boolean => {
   if (call.hedgeAtMs === Number.POSITIVE_INFINITY) return false
   const { ranks, set } = call.targets
   const activeTargets = new RankSet(set.size)
   for (const [slot, state] of call.states.entries()) {
     const rank = ranks[slot]!
-    if ((state === SENT || state === WAITING) && sender.isUp(rank)) activeTargets.add(rank)
+    if ((state === SENT || state === WAITING) && health.isUp(rank)) activeTargets.add(rank)
   }
   try {
     return !call.collector!.canSucceed(activeTargets)
@@ -100,7 +103,7 @@ export const shouldHedge = (call: PendingCall, sender: RequestSender): boolean =
 /** Marks the deferred targets as waiting. The caller must then dispatch the call to them. */
 export const releaseHedgedTargets = (
   call: PendingCall,
-  { latencies, preferred }: RequestSender,
+  { latencies, preferred }: NodeHealth,
   nowMs: number
 ): void => {
   const isDue = call.hedgeAtMs <= nowMs

@@ -4,7 +4,8 @@ import type { NodeId } from "../base/NodeId.ts"
 import { RankSet } from "../base/rankSet.ts"
 import type { FaultModel } from "./FaultModel.ts"
 import * as Policy from "./Policy.ts"
-import { makeQuorumSystem, type Quorum, type QuorumSystem } from "./QuorumSystem.ts"
+import { makeQuorumSystem, type QuorumSystem } from "./QuorumSystem.ts"
+import type { Quorum } from "./quorumPredicate.ts"
 import type { Vote } from "./Vote.ts"
 
 /** A node's reply, or `undefined` if the node failed. */

@@ -6,9 +6,9 @@ import {
   checkIntersection,
   makeQuorumSystem,
   makeThresholdQuorum,
-  type Quorum,
   type QuorumSystem
 } from "./QuorumSystem.ts"
+import type { Quorum } from "./quorumPredicate.ts"
 import { isValidRule, listRuleMembers, type QuorumRule, RuleQuorum } from "./quorumRule.ts"
 import { RankMap, Tally, type TallyGroup, type VoteValue, valuesEqual } from "./tally.ts"
 import type { Vote } from "./Vote.ts"

@@ -4,7 +4,8 @@ import { InvariantError } from "../base/assert.ts"
 import { LIMITS } from "../base/limits.ts"
 import { RankSet } from "../base/rankSet.ts"
 import type { FaultModel } from "./FaultModel.ts"
-import { makeQuorumSystem, makeThresholdQuorum, type Quorum } from "./QuorumSystem.ts"
+import { makeQuorumSystem, makeThresholdQuorum } from "./QuorumSystem.ts"
+import type { Quorum } from "./quorumPredicate.ts"
 
 const upTo = (n: number): Array<number> => Array.from({ length: n }, (_, i) => i + 1)
 const subsets = (n: number): Array<RankSet> =>

@@ -32,17 +32,8 @@ import {
 } from "./FaultModel.ts"
 import { findDisjointQuorums } from "./intersection.ts"
 import { getOneCorrectRule, getQuorumRule, type Learners } from "./learners.ts"
+import type { Quorum } from "./quorumPredicate.ts"
 import { type QuorumRule, RuleQuorum, toBlockingRule } from "./quorumRule.ts"
-
-/** A monotone predicate over sets of members: every superset of a quorum also satisfies it. */
-export interface Quorum {
-  /** The quorum's name, for diagnostics. */
-  readonly name: string
-  /** The minimum number of members. For a rule that lists a member twice, it is a lower bound. */
-  readonly needed: number
-  /** Returns true if the set is, or contains, a quorum. */
-  readonly has: (set: RankSet) => boolean
-}
 
 /** Custom quorum rules, keyed by the name that protocols and clients use to look them up. */
 export interface QuorumRules {

@@ -4,7 +4,7 @@
  */
 import type { NodeId } from "../base/NodeId.ts"
 import type { RankSet } from "../base/rankSet.ts"
-import type { Quorum } from "./QuorumSystem.ts"
+import type { Quorum } from "./quorumPredicate.ts"
 
 /**
  * Defines quorums as a threshold over members and nested rules. Nesting can express weighted votes,

@@ -30,13 +30,8 @@ import type { Clock } from "../base/ports.ts"
 import { RankSet } from "../base/rankSet.ts"
 import { listQuorums, type QuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { Engine } from "../server/engine.ts"
-import {
-  type EpochPlan,
-  type EpochState,
-  type EpochStatus,
-  findMatchingRanks,
-  hasReached
-} from "../wire/messages/epochState.ts"
+import { type EpochPlan, findMatchingRanks } from "../wire/messages/epochState.ts"
+import { type EpochState, type EpochStatus, hasReached } from "../wire/messages/epochStatus.ts"
 import type { ReplicaEndpoint } from "./endpoint.ts"
 import type { ReplicaCore } from "./replicaCore.ts"
 import type { StateTransfer } from "./transfer/stateTransfer.ts"

@@ -46,7 +46,7 @@ import type { Input, Route } from "../server/types/input.ts"
 import type { Output } from "../server/types/output.ts"
 import { type EffectOutcome, type ProtocolSpec, sendsBeforeSync } from "../server/types/protocol.ts"
 import type { DeliveredEntry, WalEntry, WalRecord } from "../server/types/walRecord.ts"
-import type { EpochStatus } from "../wire/messages/epochState.ts"
+import type { EpochStatus } from "../wire/messages/epochStatus.ts"
 import { formatLane, isSession } from "../wire/messages/laneKey.ts"
 import {
   type ClientMessage,

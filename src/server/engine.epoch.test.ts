@@ -2,7 +2,6 @@
 import { describe, expect, it } from "vitest"
 import type { NodeId } from "../../src/base/NodeId.ts"
 import { decodeRecord, encodeRecord } from "../../src/replica/wal/recordCodec.ts"
-import type { EpochState } from "../../src/wire/messages/epochState.ts"
 import { decodeLane } from "../../src/wire/messages/laneKey.ts"
 import {
   bracha,
@@ -11,6 +10,7 @@ import {
   makeSession
 } from "../../test/support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
+import type { EpochState } from "../wire/messages/epochStatus.ts"
 
 const NEXT = latin1Bytes("two")
 const setEpochState = (nodes: SteppedGroup, id: NodeId, state: EpochState): void =>

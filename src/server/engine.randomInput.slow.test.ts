@@ -11,9 +11,8 @@ import type { Output } from "../../src/server/types/output.ts"
 import type { PhaseSpec } from "../../src/server/types/protocol.ts"
 import { computeMemoryBounds } from "../../src/testing/invariants/worstCase.ts"
 import { encodeMessage } from "../../src/wire/envelope.ts"
-import type { EpochStatus } from "../../src/wire/messages/epochState.ts"
-import type { CallKind } from "../../src/wire/messages/message.ts"
 import {
+  type CallKind,
   getMethodId,
   type PeerMessage,
   type PhaseMessage
@@ -27,6 +26,7 @@ import {
   TEXTS
 } from "../../test/support/protocols/arbitraryProtocol.ts"
 import { jsonCodec, latin1Bytes } from "../../test/support/stepped/jsonProtocol.ts"
+import type { EpochStatus } from "../wire/messages/epochStatus.ts"
 
 const LIMITS_TINY: Limits = {
   ...LIMITS,

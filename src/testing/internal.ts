@@ -2,7 +2,7 @@
 export { EventLog, type LoggedEvent } from "../telemetry/eventLog.ts"
 export { type RecordedRun, serializeRun } from "../telemetry/recordedRun.ts"
 export { renderRunPage } from "../telemetry/runPage.ts"
-export type { Guarantees } from "./invariants/checkers.ts"
+export type { Guarantees } from "./invariants/checkerContext.ts"
 export { recordFailure } from "./report/report.ts"
 export { encodeCalls, toPrograms, toSimulateOptions } from "./simulationSetup.ts"
 export type { CallChoice } from "./simulator/client/randomCalls.ts"

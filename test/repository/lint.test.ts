@@ -95,7 +95,11 @@ describe("Biome", () => {
       "noImportCycles",
       [
         ["src/base/a.ts", 'export { b } from "./b.ts"'],
-        ["src/base/b.ts", 'export { a } from "./a.ts"']
+        ["src/base/b.ts", 'export { a } from "./a.ts"'],
+        ["src/base/c.ts", 'import type { D } from "./d.ts"'],
+        ["src/base/d.ts", 'import type { C } from "./c.ts"'],
+        ["src/base/e.ts", 'import("./f.ts")'],
+        ["src/base/f.ts", 'import "./e.ts"']
       ]
     ],
     [

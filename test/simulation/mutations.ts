@@ -1,16 +1,20 @@
 /** Decorators that inject bugs into a node, and helpers that simulation tests share. */
 
-import type { ReplicaDecorator, SimulateOptions, SimulationRun } from "#internal/testing"
-import { simulate } from "#internal/testing"
+import {
+  type ReplicaDecorator,
+  type SimulateOptions,
+  type SimulationRun,
+  simulate
+} from "#internal/testing"
 import type { NodeId } from "../../src/base/NodeId.ts"
-import type { Quorum, QuorumSystem } from "../../src/quorum/QuorumSystem.ts"
+import type { QuorumSystem } from "../../src/quorum/QuorumSystem.ts"
+import type { Quorum } from "../../src/quorum/quorumPredicate.ts"
 import type { EndpointChannel } from "../../src/replica/endpoint.ts"
 import type { ReplicaEngine } from "../../src/replica/replicaCore.ts"
 import type { Engine } from "../../src/server/engine.ts"
 import type { Input } from "../../src/server/types/input.ts"
 import type { Output } from "../../src/server/types/output.ts"
-import { makeHello } from "../../src/testing/simulator/network/endpoints.ts"
-import type { PortFactory } from "../../src/testing/simulator/network/simNetwork.ts"
+import { makeHello, type PortFactory } from "../../src/testing/simulator/network/endpoints.ts"
 import { encodeMessage } from "../../src/wire/envelope.ts"
 
 type Step = (input: Input) => ReadonlyArray<Output>

@@ -4,12 +4,12 @@ import { encodeCalls, type SimulateOptions } from "#internal/testing"
 import type { Route } from "../../src/server/types/input.ts"
 import type { Output } from "../../src/server/types/output.ts"
 import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
+import { toCallKey } from "../../src/testing/invariants/callKey.ts"
 import {
   findRealTimeViolation,
   type OrderPosition,
   type TimedCall
 } from "../../src/testing/invariants/checkRealTime.ts"
-import { toCallKey } from "../../src/testing/invariants/checkReplies.ts"
 import { jsonCodec, Sum } from "../../tools/sim/sumProtocol.ts"
 import { findFirstFailure, wrapStep } from "./mutations.ts"
 

@@ -29,7 +29,8 @@ import { GROUP_FILES, loadSimulation } from "./groupFiles.ts"
 import { modelCheckAll } from "./modelCheck.ts"
 import { RUNS } from "./protocols.ts"
 import { REPLICATED_MODES } from "./replicatedSeeds.ts"
-import { type BatchResult, runSeeds, type SeedBatch } from "./seeds.ts"
+import type { BatchResult, SeedBatch } from "./seedBatch.ts"
+import { runSeeds } from "./seeds.ts"
 import { SMALL_GROUPS } from "./smallGroups.ts"
 
 /** The number of runs that a thread performs between two progress checks. */

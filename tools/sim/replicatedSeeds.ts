@@ -9,7 +9,7 @@ import {
   type ServiceSimulation,
   simulateService
 } from "../../apps/replicated/simulation/simulateService.ts"
-import type { BatchResult, SeedBatch } from "./seeds.ts"
+import type { BatchResult, SeedBatch } from "./seedBatch.ts"
 
 export const REPLICATED_MODES: { readonly [protocol: string]: ServiceSimulation["mode"] } = {
   replicated: "crash",

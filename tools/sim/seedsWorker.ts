@@ -1,6 +1,7 @@
 /** A worker thread for `npm run sim -- --workers`, which replies to each batch with its result. */
 import { parentPort } from "node:worker_threads"
-import { runSeeds, type SeedBatch } from "./seeds.ts"
+import type { SeedBatch } from "./seedBatch.ts"
+import { runSeeds } from "./seeds.ts"
 
 parentPort!.on("message", async (seeds: SeedBatch) =>
   parentPort!.postMessage(await runSeeds(seeds))

@@ -13,7 +13,7 @@ import {
 import type { State } from "../../apps/hetpaxos/state.ts"
 import { loadSimulation } from "../sim/groupFiles.ts"
 import { type LoggedMessage, recordMessages } from "./loggedMessages.ts"
-import type { TlaTarget } from "./main.ts"
+import type { TlaTarget } from "./target.ts"
 
 /** The slot whose messages are checked. */
 const SLOT = 1

@@ -11,6 +11,7 @@ import { parseArgs } from "node:util"
 import { type FailUsage, makeIntegerParser, makeUsage, parseOrExit } from "../lib/options.ts"
 import { hpaxos } from "./hpaxos.ts"
 import { paxos } from "./paxos.ts"
+import type { TlaTarget } from "./target.ts"
 
 const HELP = `Usage: npm run tool -- tla [options]
 
@@ -36,13 +37,6 @@ Exit code: 0 if both checks passed, 1 if the specification rejects a correct run
 injected bug, 2 for invalid options.
 `
 
-/** A protocol whose runs can be validated against a TLA+ specification. */
-export interface TlaTarget {
-  /** Describes what a node does wrong when the bug is injected. */
-  readonly bug: string
-  /** Runs the protocol, and returns the definitions for the TLA+ module `Recorded`. */
-  readonly recorded: (seeds: ReadonlyArray<number>, hasBug: boolean) => string
-}
 const TLA_TARGETS: { readonly [module: string]: TlaTarget } = { Paxos: paxos, HPaxos: hpaxos }
 
 /** Stubs for modules that TLC lacks. The specifications need most of them only for proofs. */

@@ -3,7 +3,7 @@ import { encodeCalls } from "#internal/testing"
 import { DecreeNode } from "../../examples/single-decree/decree.ts"
 import { wrapHandlers } from "../../src/server/handlers/wrapHandlers.ts"
 import { type LoggedMessage, recordMessages } from "./loggedMessages.ts"
-import type { TlaTarget } from "./main.ts"
+import type { TlaTarget } from "./target.ts"
 
 const NODES = 3
 const TEXTS = ["a", "b", "c"]

@@ -10,7 +10,7 @@ import type {
 } from "../../../gen/paxos/v1/store_pb.ts"
 import { fromLatin1, toLatin1 } from "./commands.ts"
 import { getRolesBytes, listRoles } from "./roles.ts"
-import type { Change, State } from "./store.ts"
+import type { Change, State } from "./state.ts"
 
 type OperationResponse = MessageInitShape<typeof OperationResponseSchema>
 type Item = MessageInitShape<typeof ItemSchema>

@@ -19,10 +19,8 @@ import { CHANGES_ITEMS_MAX, RANGE_ITEMS_MAX } from "../../../apps/paxos/kv/query
 import {
   apply,
   CHANGES_BYTES_MIN,
-  initialState,
   LOST_REVISIONS_MAX,
   read,
-  type State,
   store
 } from "../../../apps/paxos/kv/store.ts"
 import { CommandSchema, Result_Outcome, ResultSchema } from "../../../gen/paxos/v1/store_pb.ts"
@@ -30,6 +28,7 @@ import { LIMITS } from "../../../src/base/limits.ts"
 import { decodeState, encodeState } from "../../../src/state/stateCodec.ts"
 import { formatCanonical } from "../../../src/testing/linearizability/formatValue.ts"
 import { CLUSTER_ID, storeModel } from "../../../tools/sim/storeModel.ts"
+import { initialState, type State } from "./state.ts"
 
 const { OK, FULL, TOO_LARGE } = Result_Outcome
 const SIZE = makeCommand({ case: "size", value: {} })

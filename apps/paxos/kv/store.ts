@@ -6,7 +6,7 @@
  * reads see the state before its writes. All size limits are checked before any item is written.
  */
 import type { MessageInitShape } from "@bufbuild/protobuf"
-import { type ReadOnly, type StateMachine, Table } from "quorate"
+import type { ReadOnly, StateMachine } from "quorate"
 import {
   type Command,
   CommandSchema,
@@ -17,7 +17,8 @@ import {
 } from "../../../gen/paxos/v1/store_pb.ts"
 import { toLatin1, validateCommand } from "./commands.ts"
 import { getBlockKey, getItemBytes, getRequiredBytes, RANGE_ITEMS_MAX, runQuery } from "./query.ts"
-import { type AccessRules, applyRoleChanges, checkAccess } from "./roles.ts"
+import { applyRoleChanges, checkAccess } from "./roles.ts"
+import { type Change, initialState, type State } from "./state.ts"
 import { deleteItem, getExpiredKeys, putItem, renewTtl } from "./ttl.ts"
 
 /**
@@ -32,56 +33,6 @@ export const CHANGES_BYTES_MIN = 4 * 1_048_576
 const RESULT_BYTES_MAX = 1_044_480
 /** An upper bound on the number of recent revisions that a recovery can lose. */
 export const LOST_REVISIONS_MAX = 1e9
-/** The store's state. Keys and values are encoded with `toLatin1`. */
-export interface State {
-  /** Incremented by every command that changes an item. `bumpRevision` can raise it further. */
-  revision: number
-  /** Derived from the first write's call or from the latest recovery. Empty at revision 0. */
-  clusterId: string
-  readonly items: Table<Item>
-  /** The size of `items`: at most the `stateBytesMax` of the group file. */
-  bytes: number
-  /**
-   * Every change since the oldest retained revision, in blocks keyed by `getBlockKey`. Revisions
-   * are not always consecutive, because `bumpRevision` and recovery skip revision numbers.
-   */
-  readonly changes: Table<ReadonlyArray<Change>>
-  /** The size of `changes`. */
-  changesBytes: number
-  /** The logical clock by which keys expire; see ttl.ts. */
-  seconds: number
-  /** The keys that have a TTL, in order of expiry. */
-  readonly expiryIndex: Table<0>
-  /** The access control rules. Without them, every client may access every key. */
-  rules?: AccessRules
-}
-interface Item {
-  readonly value: string
-  /** The revision that wrote the value. */
-  readonly revision: number
-  /** The TTL in seconds. The key is deleted when the logical clock reaches `expiresAt`. */
-  readonly ttl?: number
-  readonly expiresAt?: number
-}
-export interface Change {
-  readonly key: string
-  /** The new value, or `undefined` if the key was deleted. */
-  readonly value: string | undefined
-  readonly revision: number
-  /** The TTL in seconds, if the key has one. */
-  readonly ttl?: number
-}
-
-export const initialState = (): State => ({
-  revision: 0,
-  clusterId: "",
-  items: new Table(),
-  bytes: 0,
-  changes: new Table(),
-  changesBytes: 0,
-  seconds: 0,
-  expiryIndex: new Table()
-})
 
 type Result = MessageInitShape<typeof ResultSchema>
 

@@ -14,7 +14,7 @@
 import type { ReadOnly } from "quorate"
 import { COMMAND_BYTES_MAX } from "./commands.ts"
 import { getItemBytes } from "./query.ts"
-import type { Change, State } from "./store.ts"
+import type { Change, State } from "./state.ts"
 
 /** Orders keys by expiry time. The fixed-width prefix makes the strings sort numerically. */
 const toExpiryKey = (second: number, key: string): string => `${1e15 + second}${key}`

@@ -5,12 +5,13 @@ import { TestClock } from "effect/testing"
 import { Replication } from "#internal/runtime"
 import { submit } from "../../../apps/paxos/kv/client.ts"
 import { putWithTtl } from "../../../apps/paxos/kv/commands.ts"
-import { initialState, type State, store } from "../../../apps/paxos/kv/store.ts"
+import { store } from "../../../apps/paxos/kv/store.ts"
 import { runTtlTicker } from "../../../apps/paxos/kv/ttlTicker.ts"
 import { Paxos } from "../../../gen/paxos/v1/paxos_quorate.ts"
 import { Result_Outcome } from "../../../gen/paxos/v1/store_pb.ts"
 import { CommandSchema } from "../../../gen/quorate/v1/application_pb.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
+import { initialState, type State } from "./state.ts"
 
 const { apply, read } = Replication.toSpec(store)
 

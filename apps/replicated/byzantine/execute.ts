@@ -16,6 +16,7 @@ import { decodeState, EncodedValue } from "../../../src/state/stateCodec.ts"
 import { hasSchema, InvalidInputError, validateSync } from "../command.ts"
 import { formatUnknownEntry } from "../crash/entries.ts"
 import { runDeterministic } from "../deterministic.ts"
+import type { Entry } from "../entry.ts"
 import { type Failure, RejectedError, toFailure } from "../errors.ts"
 import { checkKey, computeExpiry, digestCall, isKeyed } from "../idempotency.ts"
 import { type Box, makeBox, runInBox } from "../state/draft.ts"
@@ -24,7 +25,6 @@ import { checkNewSize, measure } from "../state/stateSize.ts"
 import {
   applyEntry,
   ENTRY_BYTES_MAX,
-  type Entry,
   findCallIndex,
   findExecution,
   flushPatches,

@@ -3,8 +3,8 @@
  * an entry is valid only if this replica knows each of its fields.
  */
 import { decodeState, NotSerializableError } from "../../../src/state/stateCodec.ts"
+import type { Entry } from "../entry.ts"
 import { isRecord, type Patch } from "../state/patches.ts"
-import type { Entry } from "../stateMachine.ts"
 
 type Check = (value: unknown) => boolean
 

@@ -1,5 +1,5 @@
 /** Embeds the simulator's HTML pages in the playground. */
-import type { Diagram } from "./worker/main.ts"
+import type { Diagram } from "./worker/events.ts"
 
 /** The playground's status line already reports the failure, so the diagram can use its space. */
 const RUN_STYLE = `<style>

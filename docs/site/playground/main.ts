@@ -12,7 +12,8 @@ import {
 import { formatCount } from "./formatCount.ts"
 import { createFrame } from "./frame.ts"
 import { decodeFiles, encodeFiles } from "./link.ts"
-import type { Command, Diagram, Task, WorkerEvent } from "./worker/main.ts"
+import type { Diagram, WorkerEvent } from "./worker/events.ts"
+import type { Command, Task } from "./worker/main.ts"
 import type { Overrides } from "./worker/simulate.ts"
 
 const BUGGY_SUFFIX = "-mistake"

@@ -16,7 +16,7 @@ import type {
   WalRecord
 } from "../../server/types/walRecord.ts"
 import { decodeMessage, encodePhaseMessage, readLane } from "../../wire/envelope.ts"
-import { EPOCH_STATES, type EpochState } from "../../wire/messages/epochState.ts"
+import { EPOCH_STATES, type EpochState } from "../../wire/messages/epochStatus.ts"
 import { isSession, type LaneKey, SESSION_BYTES } from "../../wire/messages/laneKey.ts"
 import type { PhaseMessage } from "../../wire/messages/message.ts"
 import { type BackReference, Dedup, type LogOffset } from "./dedup.ts"

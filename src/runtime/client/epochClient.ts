@@ -6,8 +6,9 @@
  */
 import { NO_BYTES, toHex } from "../../base/bytes.ts"
 import type { ErrorCode } from "../../base/errorCode.ts"
+import type { Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
-import type { Clock } from "../../base/ports.ts"
+import type { Clock, Signer } from "../../base/ports.ts"
 import { CallTable } from "../../client/callTable.ts"
 import { ClientKey } from "../../client/clientKey.ts"
 import { checkHello, checkNodeId } from "../../link/checkHello.ts"
@@ -15,10 +16,9 @@ import { type Hello, INCARNATION_BYTES, LINK_VERSION } from "../../wire/channelH
 import type { Goodbye } from "../../wire/goodbye.ts"
 import type { ClientMessage, MethodId, Reply, Request } from "../../wire/messages/message.ts"
 import type { Group } from "../group/Group.ts"
-import { type ObservedClient, observeClient } from "../telemetry/attachObservers.ts"
+import { type ObservedClient, type Observers, observeClient } from "../telemetry/attachObservers.ts"
 import { randomBytes, randomInt } from "../transport/clocks.ts"
-import type { ClientChannel, ClientChannelOptions } from "../transport/Transport.ts"
-import type { GroupClientOptions } from "./groupClient.ts"
+import type { ClientChannel, ClientChannelOptions, Transport } from "../transport/Transport.ts"
 
 /** Rejections that a retry cannot fix. Calls count such a node as failed instead of waiting. */
 const PERMANENT_CODES: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
@@ -28,10 +28,12 @@ const PERMANENT_CODES: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
 ])
 
 /** The dependencies that all epochs of a client share. */
-export interface ClientDeps
-  extends Required<
-    Pick<GroupClientOptions, "transport" | "limits" | "observers" | "signer" | "open">
-  > {
+export interface ClientDeps {
+  readonly transport: Transport["Service"]
+  readonly limits: Limits
+  readonly observers: Observers
+  readonly signer: Signer | undefined
+  readonly open: ChannelOpener
   readonly clock: Clock
   readonly publicKey: Uint8Array
   /** Schedules a turn, which calls `flush` on every epoch. */

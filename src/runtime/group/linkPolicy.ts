@@ -6,14 +6,14 @@
  */
 import { bytesEqual, fromHex, NO_BYTES, toHex } from "../../base/bytes.ts"
 import { type Caller, LOCAL_CLIENT, UNAUTHENTICATED } from "../../server/sessions.ts"
-import type { Group } from "./Group.ts"
+import type { ParsedGroup } from "./groupConfig.ts"
 
 const LOOPBACK = /^(https:\/\/)?(localhost|127(\.[0-9]{1,3}){3}|\[::1\]):[0-9]+$/i
 /** Returns true if only processes on this machine can reach the address. */
 export const isLoopback = (address: string): boolean => LOOPBACK.test(address)
 
 export type AccessConfig = Pick<
-  Group["Service"],
+  ParsedGroup,
   "addresses" | "clients" | "faults" | "keys" | "security" | "operators" | "allowAnonymous"
 >
 
@@ -65,7 +65,7 @@ export const allowsAnonymous = ({
 
 /** Rejects a non-loopback listen address if links are plaintext only by default. */
 export const checkListenAddress = (
-  { security, hasExplicitSecurity }: Pick<Group["Service"], "security" | "hasExplicitSecurity">,
+  { security, hasExplicitSecurity }: Pick<ParsedGroup, "security" | "hasExplicitSecurity">,
   listen: string | undefined
 ): { readonly reason: string; readonly hint: string } | undefined => {
   if (security !== "plaintext" || hasExplicitSecurity || listen === undefined || isLoopback(listen))

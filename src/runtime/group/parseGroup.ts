@@ -21,12 +21,10 @@ import type { SecurityLevel } from "../../wire/linkHello.ts"
 import { KEY_BYTES } from "../../wire/signedBytes.ts"
 import { formatValue, GroupConfigError, makeConfigError } from "./errors.ts"
 import { type Fields, parseFields } from "./fields.ts"
-import type { Group, TransportKind } from "./Group.ts"
+import type { ParsedGroup, TransportKind } from "./groupConfig.ts"
 import { isLoopback } from "./linkPolicy.ts"
 import { parseLearners } from "./parseLearners.ts"
 import { parseQuorums } from "./parseQuorums.ts"
-
-type Parsed = Group["Service"]
 
 /**
  * Validates an untrusted value, such as a parsed JSON file, and returns the group or the first
@@ -34,7 +32,7 @@ type Parsed = Group["Service"]
  *
  * @param location the value's name in error messages, such as a file name
  */
-export const parseGroup = (value: unknown, location: string): Parsed | GroupConfigError => {
+export const parseGroup = (value: unknown, location: string): ParsedGroup | GroupConfigError => {
   try {
     return parseOrThrow(value, location)
   } catch (error) {
@@ -133,7 +131,7 @@ export const isAddress = (value: unknown): value is string => {
   return port >= 1 && port <= 65_535 && URL.canParse(`http://${value}`)
 }
 
-const parseOrThrow = (value: unknown, location: string): Parsed => {
+const parseOrThrow = (value: unknown, location: string): ParsedGroup => {
   const config = parseFields(value, location, GROUP_KEYS)
   const name = parseField(config, "group", location, isName)
   const epoch = parseField(config, "epoch", location, isEpoch, 1)
@@ -188,7 +186,7 @@ const parseOrThrow = (value: unknown, location: string): Parsed => {
 const parseNodes = (
   nodes: ReadonlyArray<unknown>,
   location: string
-): Pick<Parsed, "addresses" | "keys"> => {
+): Pick<ParsedGroup, "addresses" | "keys"> => {
   if (nodes.length === 0 || nodes.length > LIMITS.membersMax) {
     const reason = `"nodes" has ${nodes.length} entries`
     throw makeConfigError(location, reason, `expected 1 to ${LIMITS.membersMax}`)
@@ -277,8 +275,8 @@ const parseQuorumSystem = (
 /** Links default to plaintext only if the group has no keys and uses only loopback addresses. */
 const parseSecurity = (
   config: Fields,
-  addresses: Parsed["addresses"],
-  keys: Parsed["keys"],
+  addresses: ParsedGroup["addresses"],
+  keys: ParsedGroup["keys"],
   location: string
 ): SecurityLevel => {
   const remote = [...addresses].find(([, address]) => !isLoopback(address))
@@ -306,7 +304,7 @@ const parseClients = (
   config: Fields,
   security: SecurityLevel,
   location: string
-): Parsed["clients"] => {
+): ParsedGroup["clients"] => {
   if (config["clients"] === "any") return "any"
   return (
     parseKeyList(config, "clients", security, location) ??
@@ -335,7 +333,7 @@ const parseKeyList = (
 
 const parseAllowAnonymous = (
   config: Fields,
-  clients: Parsed["clients"],
+  clients: ParsedGroup["clients"],
   location: string
 ): boolean | undefined => {
   if (config["allowAnonymous"] === undefined) return undefined
@@ -346,7 +344,7 @@ const parseAllowAnonymous = (
 }
 
 type DigestFields = Pick<
-  Parsed,
+  ParsedGroup,
   "name" | "epoch" | "faults" | "durable" | "system" | "keys" | "stateBytesMax"
 >
 

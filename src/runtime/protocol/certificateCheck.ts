@@ -1,7 +1,8 @@
 /** Checks the signers and values of a quorum certificate. It does not verify signatures. */
 import { bytesEqual } from "../../base/bytes.ts"
 import { RankSet } from "../../base/rankSet.ts"
-import type { Quorum, QuorumSystem } from "../../quorum/QuorumSystem.ts"
+import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
+import type { Quorum } from "../../quorum/quorumPredicate.ts"
 import { type VoteValue, valuesEqual } from "../../quorum/tally.ts"
 import type { Certificate } from "../../wire/messages/signedMessage.ts"
 

@@ -1,7 +1,8 @@
 /** The types of handler contexts. Each kind of handler receives its own context type. */
 import type { Metadata } from "../../base/metadata.ts"
 import type { NodeId } from "../../base/NodeId.ts"
-import type { Quorum, QuorumSystem } from "../../quorum/QuorumSystem.ts"
+import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
+import type { Quorum } from "../../quorum/quorumPredicate.ts"
 import type { VoteValue } from "../../quorum/tally.ts"
 import type { Vote } from "../../quorum/Vote.ts"
 import type { Directives } from "../../server/handlers/directives.ts"

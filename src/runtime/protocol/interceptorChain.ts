@@ -4,7 +4,7 @@ import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import { CallError } from "../../client/effect/CallError.ts"
 import { HandlerError } from "./HandlerError.ts"
-import type { ClientCall, ClientInterceptor } from "./Interceptor.ts"
+import type { ClientCall, ClientInterceptor } from "./interceptedCall.ts"
 
 export type Next = (call: any) => Effect.Effect<any, any>
 /** Wraps `last` in the interceptors, with the first interceptor outermost. */

@@ -1,66 +1,15 @@
 /** Byzantine behavior for tests and demonstrations, in a simulation or in a real group. */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
-import type { NodeId } from "../../base/NodeId.ts"
 import { ReplicaCore, type ReplicaCoreOptions } from "../../replica/replicaCore.ts"
 import { getCodec } from "../protocol/codec.ts"
 import type { Input, InputInit, KeyOf } from "../protocol/method.ts"
 import { getMethods } from "../protocol/methodOptions.ts"
 import type { ServiceOf } from "../protocol/Proof.ts"
-import { makeAttackPorts } from "./attackPorts.ts"
+import { type Attack, makeAttackPorts } from "./attackPorts.ts"
 import { Member } from "./Member.ts"
 
-/**
- * Describes how a Byzantine node tampers with the messages that its correct handlers produce. Pass
- * it to `Simulation.check` as `byzantine.attack`, or to {@link layer} for a real node.
- */
-export interface Attack {
-  /**
-   * Returns the encoded body that a member receives in place of a phase message, or `undefined` to
-   * drop the message.
-   * @defaultValue messages are sent unchanged
-   */
-  readonly toMember?: (message: AttackedMessage) => Uint8Array | undefined
-  /**
-   * Returns the body that a client receives in place of a reply, or `undefined` to drop the reply.
-   * It is called for the replies of every method, and `body` may be the digest of a long reply.
-   */
-  readonly toClient?: (body: Uint8Array) => Uint8Array | undefined
-  /**
-   * The delay added to each phase message, in milliseconds.
-   * @defaultValue 0
-   */
-  readonly delayMs?: number
-  /**
-   * The number of times that each phase message is sent.
-   * @defaultValue 1
-   */
-  readonly copies?: number
-  /**
-   * Switches the attack on and off. The node behaves correctly while this function returns false.
-   * @defaultValue always active
-   */
-  readonly isActive?: () => boolean
-}
-/** An outgoing phase message that {@link Attack.toMember} can replace or drop. */
-export interface AttackedMessage {
-  /** The ID of the recipient. */
-  readonly to: NodeId
-  /** The local name of the phase, such as `"prePrepare"`. */
-  readonly phase: string
-  /** The Protobuf-encoded message that a correct node would send. */
-  readonly body: Uint8Array
-  /** The recipient's zero-based position in the sorted list of members. */
-  readonly rank: number
-  /** The message's lane, or the client session if the message belongs to a call. */
-  readonly lane: string
-  /** The message's index in its lane or session, such as a slot number. */
-  readonly index: number
-  /** The message's round within that index, such as a ballot or view number. */
-  readonly round: number
-  /** Storage that the attack can use between messages. It is empty whenever the node starts. */
-  readonly memory: Map<string, object>
-}
+export type { Attack, AttackedMessage } from "./attackPorts.ts"
 
 /** The altered messages that a node has already sent for the same index and round, by phase. */
 export type SentMutations<M> = { readonly [K in KeyOf<M, "phase">]?: Input<M, K> }

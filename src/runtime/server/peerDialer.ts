@@ -1,19 +1,26 @@
 /** Resolves link targets, dials unary links, and checks that peers use the group's transport. */
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Connection, ConnectionEvents, UnaryEndpoints } from "../../base/ports.ts"
+import type { Channel } from "../../link/channel.ts"
 import type { LinkTarget } from "../../link/linkPool.ts"
+import type { EndpointOptions } from "../../replica/endpoint.ts"
 import type { Hello } from "../../wire/channelHello.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import { getMethodId, type MethodId } from "../../wire/messages/message.ts"
+import type { Group } from "../group/Group.ts"
 import { getLinkTarget } from "../group/hostIdentity.ts"
-import type { UnaryPeer } from "../transport/Transport.ts"
-import type { HostBindingOptions } from "./hostBinding.ts"
+import type { Transport, UnaryPeer } from "../transport/Transport.ts"
+
+interface PeerDialerOptions extends Pick<EndpointOptions<Channel>, "self" | "protocols"> {
+  readonly group: Group["Service"]
+  readonly transport: Transport["Service"]
+}
 
 export class PeerDialer {
-  private readonly options: HostBindingOptions
+  private readonly options: PeerDialerOptions
   private readonly names = new Map<MethodId, string>()
 
-  constructor(options: HostBindingOptions) {
+  constructor(options: PeerDialerOptions) {
     this.options = options
     for (const { methods } of options.protocols) {
       for (const { fullName } of methods) this.names.set(getMethodId(fullName), fullName)

@@ -9,7 +9,7 @@
 import { timingSafeEqual } from "../../base/bytes.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Channel } from "../../link/channel.ts"
-import type { ReplicaEndpoint } from "../../replica/endpoint.ts"
+import type { EndpointOptions, ReplicaEndpoint } from "../../replica/endpoint.ts"
 import type { FetchResult, PeerFetch } from "../../replica/transfer/download.ts"
 import {
   type FetchCredential,
@@ -18,18 +18,23 @@ import {
 } from "../../replica/transfer/fetchCipher.ts"
 import type { RangeReply } from "../../replica/transfer/offers.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
-import type { FetchCall, FetchChannel } from "../transport/Transport.ts"
-import type { HostBindingOptions } from "./hostBinding.ts"
+import type { Group } from "../group/Group.ts"
+import type { FetchCall, FetchChannel, Transport } from "../transport/Transport.ts"
 
 const UNREACHABLE: FetchResult = { kind: "unreachable" }
 
+interface PeerFetcherOptions extends Pick<EndpointOptions<Channel>, "self" | "limits"> {
+  readonly group: Group["Service"]
+  readonly transport: Transport["Service"]
+}
+
 export class PeerFetcher {
-  private readonly options: HostBindingOptions
+  private readonly options: PeerFetcherOptions
   private readonly getNode: () => ReplicaEndpoint<Channel>
   private readonly channels = new Map<NodeId, FetchChannel>()
   private stopped = false
 
-  constructor(options: HostBindingOptions, getNode: () => ReplicaEndpoint<Channel>) {
+  constructor(options: PeerFetcherOptions, getNode: () => ReplicaEndpoint<Channel>) {
     this.options = options
     this.getNode = getNode
   }

@@ -1,6 +1,6 @@
 /** The engine's inputs. The engine has no clock, so `atMs` supplies the node's local time. */
 import type { NodeId } from "../../base/NodeId.ts"
-import type { EpochStatus } from "../../wire/messages/epochState.ts"
+import type { EpochStatus } from "../../wire/messages/epochStatus.ts"
 import type { LaneKey } from "../../wire/messages/laneKey.ts"
 import type { MethodId, OneWay, PeerMessage, Request } from "../../wire/messages/message.ts"
 import type { EffectOutcome } from "./protocol.ts"

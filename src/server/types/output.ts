@@ -6,7 +6,7 @@
 
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Blob } from "../../state/blob.ts"
-import type { EpochStatus } from "../../wire/messages/epochState.ts"
+import type { EpochStatus } from "../../wire/messages/epochStatus.ts"
 import type { LaneKey } from "../../wire/messages/laneKey.ts"
 import type { MethodId, PeerMessage, Reply } from "../../wire/messages/message.ts"
 import type { Evidence } from "../../wire/messages/signedMessage.ts"

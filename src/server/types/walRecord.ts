@@ -1,7 +1,7 @@
 /** The entries of the write-ahead log (WAL). One step's entries form a single atomic record. */
 import type { ErrorCode } from "../../base/errorCode.ts"
 import type { NodeId } from "../../base/NodeId.ts"
-import type { EpochStatus } from "../../wire/messages/epochState.ts"
+import type { EpochStatus } from "../../wire/messages/epochStatus.ts"
 import type { LaneKey } from "../../wire/messages/laneKey.ts"
 import type { MethodId, PhaseMessage } from "../../wire/messages/message.ts"
 import type { Batch } from "./batch.ts"

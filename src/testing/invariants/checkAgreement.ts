@@ -1,9 +1,10 @@
 import type { NodeId } from "../../base/NodeId.ts"
-import type { Endpoint } from "../simulator/network/simNetwork.ts"
+import type { Endpoint } from "../simulator/network/endpoints.ts"
+import type { CallKey } from "./callKey.ts"
 import { DecisionChecker } from "./checkDecisions.ts"
-import type { Checkers } from "./checkers.ts"
+import type { CheckerContext } from "./checkerContext.ts"
 import { findRealTimeViolation } from "./checkRealTime.ts"
-import { type CallKey, ReplyChecker } from "./checkReplies.ts"
+import { ReplyChecker } from "./checkReplies.ts"
 
 /**
  * Checks that a set of nodes and clients agree on replies and decisions.
@@ -15,10 +16,10 @@ import { type CallKey, ReplyChecker } from "./checkReplies.ts"
 export class AgreementChecker {
   readonly replies: ReplyChecker
   readonly decisions: DecisionChecker
-  private readonly run: Checkers
+  private readonly run: CheckerContext
   private readonly isInClass: (end: Endpoint) => boolean
 
-  constructor(run: Checkers, isInClass: (end: Endpoint) => boolean) {
+  constructor(run: CheckerContext, isInClass: (end: Endpoint) => boolean) {
     const { spec, resolveEffect, epoch, skipped } = run.options
     const fail = (reason: string): void => run.fail(reason)
     this.run = run

@@ -17,8 +17,8 @@ import {
   isStopSignSession,
   type LaneKey
 } from "../../wire/messages/laneKey.ts"
+import { type CallFormatter, type CallKey, formatCallKey, toCallKey } from "./callKey.ts"
 import type { OrderPosition } from "./checkRealTime.ts"
-import { type CallFormatter, type CallKey, formatCallKey, toCallKey } from "./checkReplies.ts"
 import { formatDiff } from "./diff.ts"
 
 /** A call of a state machine's `apply` function. */

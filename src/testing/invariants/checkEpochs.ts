@@ -1,7 +1,7 @@
 import type { NodeId } from "../../base/NodeId.ts"
 import type { LaneKey } from "../../wire/messages/laneKey.ts"
+import type { CallFormatter, CallKey } from "./callKey.ts"
 import type { DecisionChecker } from "./checkDecisions.ts"
-import type { CallFormatter, CallKey } from "./checkReplies.ts"
 
 /** Describes one epoch of a run, which is a period with a fixed membership. */
 export interface EpochOptions {

@@ -3,8 +3,12 @@ import type { NodeId } from "../../base/NodeId.ts"
 import { type MethodSpec, sendsBeforeSync, tryDecode } from "../../server/types/protocol.ts"
 import type { LaneKey } from "../../wire/messages/laneKey.ts"
 import { getMethodId, type MethodId, type PhaseMessage } from "../../wire/messages/message.ts"
-import type { Checkers } from "./checkers.ts"
+import type { CheckerContext } from "./checkerContext.ts"
 import { formatDiff } from "./diff.ts"
+
+interface PhaseMessageContext extends CheckerContext {
+  readonly order: { readonly getTruncationPoint: (node: NodeId, author: NodeId) => number }
+}
 
 /**
  * Checks three guarantees about the phase messages of correct nodes. Each message belongs to a
@@ -18,7 +22,7 @@ import { formatDiff } from "./diff.ts"
  * - Reliable delivery (P5): every message eventually reaches the recipients that need it.
  */
 export class PhaseMessageChecker {
-  private readonly run: Checkers
+  private readonly run: PhaseMessageContext
   private readonly durable: boolean
   private readonly phases: ReadonlyMap<MethodId, MethodSpec>
   /** The lanes that keep only the latest round, in which a node's rounds must never decrease. */
@@ -43,7 +47,7 @@ export class PhaseMessageChecker {
   /** Messages that have passed `onSent`, which sees the same object once for each recipient. */
   private readonly approved = new WeakSet<PhaseMessage>()
 
-  constructor(run: Checkers) {
+  constructor(run: PhaseMessageContext) {
     const { spec, durable } = run.options
     this.run = run
     this.durable = durable

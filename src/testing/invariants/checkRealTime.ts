@@ -5,7 +5,7 @@
  * they bypass the log and have no position in it.
  */
 import type { LaneKey } from "../../wire/messages/laneKey.ts"
-import type { CallKey } from "./checkReplies.ts"
+import type { CallKey } from "./callKey.ts"
 
 /** The position at which a call's command was decided. */
 export interface OrderPosition {

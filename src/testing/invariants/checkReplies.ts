@@ -1,16 +1,11 @@
 import { bytesEqual } from "../../base/bytes.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { FinalEntry } from "../../server/types/walRecord.ts"
-import { formatInstance } from "../../telemetry/formatInstance.ts"
-import { formatLane, type LaneKey } from "../../wire/messages/laneKey.ts"
 import type { Reply } from "../../wire/messages/message.ts"
+import { type CallKey, toCallKey } from "./callKey.ts"
 import type { DecisionChecker } from "./checkDecisions.ts"
-import type { Checkers } from "./checkers.ts"
+import type { CheckerContext } from "./checkerContext.ts"
 import { formatDiff } from "./diff.ts"
-
-/** Identifies a call by its session (one client's numbered sequence of calls) and its index. */
-export type CallKey = string
-export const toCallKey = (session: LaneKey, index: number): CallKey => `${session}/${index}`
 
 /**
  * Checks the replies to multiparty calls. The labels refer to docs/concepts/guarantees.md.
@@ -23,7 +18,7 @@ export const toCallKey = (session: LaneKey, index: number): CallKey => `${sessio
  *   finished by every correct node.
  */
 export class ReplyChecker {
-  private readonly run: Checkers
+  private readonly run: CheckerContext
   private readonly decisions: DecisionChecker
   /** Durable final replies, by call, then by node. */
   private readonly finals = new Map<CallKey, Map<NodeId, FinalEntry>>()
@@ -33,7 +28,7 @@ export class ReplyChecker {
   /** Successful replies, by call and then by node. */
   private readonly repliesByNode = new Map<CallKey, Map<NodeId, Uint8Array>>()
 
-  constructor(run: Checkers, decisions: DecisionChecker) {
+  constructor(run: CheckerContext, decisions: DecisionChecker) {
     this.run = run
     this.decisions = decisions
   }
@@ -146,12 +141,3 @@ export class ReplyChecker {
 }
 
 const NONE: ReadonlyMap<NodeId, Uint8Array> = new Map()
-
-/** Returns the name, such as "call 3", that all failure reports and diagrams use for a call. */
-export type CallFormatter = (key: CallKey) => string
-
-/** Identifies a call that has no number, because a Byzantine node or client invented it. */
-export const formatCallKey: CallFormatter = (key) => {
-  const at = key.lastIndexOf("/")
-  return formatInstance(`${formatLane(key.slice(0, at))}${key.slice(at)}`)
-}

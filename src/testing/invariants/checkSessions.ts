@@ -1,6 +1,6 @@
 import type { NodeId } from "../../base/NodeId.ts"
 import { getOpenedMs, isSession, type LaneKey } from "../../wire/messages/laneKey.ts"
-import { type CallFormatter, type CallKey, toCallKey } from "./checkReplies.ts"
+import { type CallFormatter, type CallKey, toCallKey } from "./callKey.ts"
 
 /**
  * Checks that a node never processes a call in a session that it has evicted (guarantee P7).

@@ -21,67 +21,26 @@ import { bytesEqual } from "../../base/bytes.ts"
 import type { Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { CallResult } from "../../client/callTypes.ts"
-import type { FaultModel } from "../../quorum/FaultModel.ts"
 import { type ProtocolSpec, tryDecode } from "../../server/types/protocol.ts"
 import type { WalRecord } from "../../server/types/walRecord.ts"
 import { formatLane, isSession, type LaneKey } from "../../wire/messages/laneKey.ts"
 import type { PeerMessage, Reply } from "../../wire/messages/message.ts"
-import type { Endpoint } from "../simulator/network/simNetwork.ts"
+import type { Endpoint } from "../simulator/network/endpoints.ts"
+import { type CallFormatter, type CallKey, formatCallKey, toCallKey } from "./callKey.ts"
 import { AgreementChecker } from "./checkAgreement.ts"
 import { computeBounds, findExceededBound, toGroupShape } from "./checkBounds.ts"
 import { DeliveryChecker } from "./checkDeliveries.ts"
-import { EpochChecker, type EpochOptions } from "./checkEpochs.ts"
+import { EpochChecker } from "./checkEpochs.ts"
+import type { CheckerContext, CheckersOptions } from "./checkerContext.ts"
 import { withDuplicateCheck } from "./checkHandlers.ts"
 import { OrderChecker } from "./checkOrder.ts"
 import { PhaseMessageChecker } from "./checkPhaseMessages.ts"
-import { type CallFormatter, type CallKey, formatCallKey, toCallKey } from "./checkReplies.ts"
 import { SessionChecker } from "./checkSessions.ts"
 import { formatDiff } from "./diff.ts"
 import { formatCallFailure, type SimCall } from "./simCall.ts"
 import { makeUniformTrust, type Trust } from "./trust.ts"
 
-/** Guarantees that only some protocols provide. */
-export interface Guarantees {
-  /**
-   * If one correct node replies to a call or decides an index, all correct nodes eventually do.
-   * With the value `"decisions"`, this is guaranteed only for decisions, and not for replies.
-   */
-  readonly totality: boolean | "decisions"
-  /**
-   * A node replies or decides only after a quorum of members has sent messages in the instance.
-   * This is not checked in a group with learners.
-   */
-  readonly quorums: boolean
-}
-
-export interface CheckersOptions {
-  readonly spec: ProtocolSpec
-  /** The non-Byzantine nodes to which the guarantees apply. */
-  readonly correct: ReadonlyArray<NodeId>
-  /** By default, all nodes and clients have the same trust assumptions. */
-  readonly trust?: Trust
-  /** The number of members that the smallest quorum omits. Defaults to the tolerated faults. */
-  readonly unreachableMax?: number
-  readonly durable: boolean
-  readonly members: number
-  readonly model: FaultModel
-  readonly guarantees: Guarantees
-  readonly windowCalls: number
-  /** The number of indexes that the state machine's lane skips at the start. Defaults to 0. */
-  readonly skipped?: number
-  /** Defaults to the value in `LIMITS`. */
-  readonly sentLogBytesMax?: number
-  /** Whether votes may be relayed by other members instead of arriving from their author. */
-  readonly voteTree?: boolean
-  /** Runs an Effect that `apply` returned, and returns other values unchanged. */
-  readonly resolveEffect?: (result: unknown) => unknown
-  /** Absent if the group is never reconfigured. */
-  readonly epoch?: EpochOptions
-  /** Milliseconds since the run began. */
-  readonly nowMs: () => number
-}
-
-export class Checkers {
+export class Checkers implements CheckerContext {
   /** The first violation. */
   failure: string | undefined
   /** The number of durable records so far. */

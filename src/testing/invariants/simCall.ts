@@ -1,7 +1,7 @@
 import type { CallResult } from "../../client/callTypes.ts"
 import type { MethodSpec } from "../../server/types/protocol.ts"
-import type { Endpoint } from "../simulator/network/simNetwork.ts"
-import type { CallKey } from "./checkReplies.ts"
+import type { Endpoint } from "../simulator/network/endpoints.ts"
+import type { CallKey } from "./callKey.ts"
 
 /** A simulated call, from its client's perspective. */
 export interface SimCall {

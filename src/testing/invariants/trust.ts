@@ -16,8 +16,7 @@ import { RankSet } from "../../base/rankSet.ts"
 import { findLearner, getAgreementClasses, type Learners } from "../../quorum/learners.ts"
 import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
 import { listRuleMembers } from "../../quorum/quorumRule.ts"
-import { isNode } from "../simulator/network/endpoints.ts"
-import type { Endpoint } from "../simulator/network/simNetwork.ts"
+import { type Endpoint, isNode } from "../simulator/network/endpoints.ts"
 
 /** Learners that must agree with one another. */
 export interface LearnerClass {

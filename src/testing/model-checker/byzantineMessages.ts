@@ -5,7 +5,7 @@ import type { MethodSpec } from "../../server/types/protocol.ts"
 import { getMethodId, type MethodId, type PhaseMessage } from "../../wire/messages/message.ts"
 import { unpackProof } from "../../wire/messages/signedMessage.ts"
 import type { Event, EventTable } from "./automaton.ts"
-import type { StateSpaceOptions } from "./stateSpace.ts"
+import type { StateSpaceOptions } from "./stateSpaceOptions.ts"
 
 export interface ByzantineMessage {
   readonly event: number

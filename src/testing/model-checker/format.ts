@@ -8,7 +8,7 @@ import type {
   SignedMessage,
   SignedRequest
 } from "../../wire/messages/signedMessage.ts"
-import { formatCallKey, toCallKey } from "../invariants/checkReplies.ts"
+import { formatCallKey, toCallKey } from "../invariants/callKey.ts"
 import { formatCanonical } from "../linearizability/formatValue.ts"
 import type { Event, EventTable, HistoryEvent, Observation, ProcessId } from "./automaton.ts"
 import type { Identities } from "./identities.ts"

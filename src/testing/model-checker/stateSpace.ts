@@ -8,12 +8,8 @@
  * The network has no state of its own. A sent message stays deliverable forever, so the enabled
  * deliveries follow from the senders' states. This models delay, reordering, duplication and loss.
  */
-import type { Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
-import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
-import type { ProtocolSpec } from "../../server/types/protocol.ts"
 import type { Operation } from "../linearizability/operation.ts"
-import type { Program } from "../simulator/client/clientProgram.ts"
 import {
   type Automaton,
   type Event,
@@ -25,32 +21,8 @@ import {
 import { ByzantineMessages } from "./byzantineMessages.ts"
 import { ClientAutomaton } from "./clientAutomaton.ts"
 import { HistoryTable } from "./histories.ts"
-import type { Identities } from "./identities.ts"
-import { type ClockOptions, formatDecided, ReplicaAutomaton } from "./replicaAutomaton.ts"
-
-export interface StateSpaceOptions {
-  readonly spec: ProtocolSpec
-  readonly system: QuorumSystem
-  readonly limits?: Limits
-  readonly byzantine: ReadonlyArray<NodeId>
-  /** Returns true if Byzantine nodes may send this message. By default, they may send any. */
-  readonly byzantineMessages?: ((phase: string, message: object) => boolean) | undefined
-  /** The only messages that Byzantine nodes send. By default, the adversary generates them. */
-  readonly byzantineEvents?: ReadonlyArray<Event> | undefined
-  /** The requests, each of which can reach the nodes in `to` at any time. */
-  readonly requests: ReadonlyArray<{
-    readonly event: Event
-    readonly to: ReadonlyArray<NodeId>
-  }>
-  /** The client programs, each of which is a separate process. */
-  readonly programs: ReadonlyArray<Program>
-  readonly identities: Identities
-  /** The maximum number of restarts, across all nodes. */
-  readonly crashes: number
-  /** Returns how many times a node's timers may fire regardless of their deadlines. */
-  readonly timers: (node: NodeId) => number
-  readonly clock: ClockOptions
-}
+import { formatDecided, ReplicaAutomaton } from "./replicaAutomaton.ts"
+import type { StateSpaceOptions } from "./stateSpaceOptions.ts"
 
 /** Returns a description of the violation, or `undefined` if the property holds. */
 export type Property = (

@@ -3,11 +3,10 @@ import type { ProtocolSpec } from "../../server/types/protocol.ts"
 import type { LoggedEvent, ParticipantId } from "../../telemetry/eventLog.ts"
 import { formatInstance } from "../../telemetry/formatInstance.ts"
 import { formatLane } from "../../wire/messages/laneKey.ts"
-import type { CallKey } from "../invariants/checkReplies.ts"
+import type { CallKey } from "../invariants/callKey.ts"
 import type { SimCall } from "../invariants/simCall.ts"
 import { formatShort } from "../linearizability/formatViolation.ts"
-import { formatEndpoint, isNode } from "../simulator/network/endpoints.ts"
-import type { Endpoint } from "../simulator/network/simNetwork.ts"
+import { type Endpoint, formatEndpoint, isNode } from "../simulator/network/endpoints.ts"
 import type { SimulationRun } from "../simulator/run/simulateOptions.ts"
 
 /** All copies of one request or phase message. They differ only if the sender equivocated. */

@@ -1,6 +1,6 @@
 /** Shrinks a failed run of `Simulation.check`, then produces its failure report and diagram. */
 import { renderRunPage } from "../../telemetry/runPage.ts"
-import type { Options } from "../Simulation.ts"
+import type { Options } from "../simulationOptions.ts"
 import { type CheckedRun, checkRun, type Property } from "../simulator/run/checkRun.ts"
 import { writePage } from "../simulator/run/files.ts"
 import { shrink } from "../simulator/run/shrink.ts"

@@ -9,33 +9,9 @@
 import { bytesEqual, NO_BYTES } from "../../base/bytes.ts"
 import { RankSet } from "../../base/rankSet.ts"
 import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
+import { type EpochState, type EpochStatus, hasReached } from "./epochStatus.ts"
 import { type LaneKey, makeStopSignSession } from "./laneKey.ts"
 import type { MethodId } from "./message.ts"
-
-/**
- * The states of an epoch at one node, in order.
- * - `announced`: The members are connecting to each other, and clients are told to wait.
- * - `active`: The epoch accepts calls.
- * - `closing`: A next epoch exists. Clients are notified, but their calls still execute in this
- *   epoch. With a state machine, the epoch ends when the stop sign has been applied.
- * - `over`: The node permanently rejects every call that it has not already seen.
- */
-export const EPOCH_STATES = ["announced", "active", "closing", "over"] as const
-export type EpochState = (typeof EPOCH_STATES)[number]
-
-export const hasReached = (state: EpochState, target: EpochState): boolean =>
-  EPOCH_STATES.indexOf(state) >= EPOCH_STATES.indexOf(target)
-
-/**
- * A state transition, which a node logs and then sends to its peers. An epoch never returns to an
- * earlier state, but its successor can be replaced while it is closing.
- */
-export interface EpochStatus {
-  readonly kind: "epoch"
-  readonly state: EpochState
-  /** The encoded configuration of the next epoch, in the states `closing` and `over`. */
-  readonly next: Uint8Array
-}
 
 /**
  * Returns the members that have reported `description` as the configuration of an epoch.

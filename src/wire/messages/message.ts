@@ -12,7 +12,7 @@
  */
 import type { ErrorCode } from "../../base/errorCode.ts"
 import type { NodeId } from "../../base/NodeId.ts"
-import type { EpochStatus } from "./epochState.ts"
+import type { EpochStatus } from "./epochStatus.ts"
 import type { LaneKey } from "./laneKey.ts"
 
 /**

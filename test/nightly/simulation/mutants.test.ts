@@ -10,7 +10,7 @@ import {
   simulate
 } from "#internal/testing"
 import type { NodeId } from "../../../src/base/NodeId.ts"
-import type { Quorum } from "../../../src/quorum/QuorumSystem.ts"
+import type { Quorum } from "../../../src/quorum/quorumPredicate.ts"
 import { wrapHandlers } from "../../../src/server/handlers/wrapHandlers.ts"
 import type { Input } from "../../../src/server/types/input.ts"
 import type { Output } from "../../../src/server/types/output.ts"

@@ -12,14 +12,9 @@ import type { Prng } from "../../../src/base/prng.ts"
 import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
 import type { ConnectionFaults, StreamFaults } from "../../../tools/lib/faultProxy.ts"
 import { scaleSeeds } from "../../support/seeds.ts"
-import {
-  type Coverage,
-  type RealRun,
-  type RealRunOptions,
-  runRealGroup
-} from "../../support/sockets/checkedRun.ts"
+import { type Coverage, type RealRun, runRealGroup } from "../../support/sockets/checkedRun.ts"
 import type { RealTransport } from "../../support/sockets/proxiedGroup.ts"
-import { runSimulated } from "./simulatedRun.ts"
+import { runSimulated, type Scenario } from "./simulatedRun.ts"
 
 export type ScenarioName = "cuts" | "lanes" | "stuck" | "throws" | "bits"
 export type Run = RealRun
@@ -29,7 +24,6 @@ export interface TransportCase {
   readonly seeds: { readonly least: number; readonly most: number }
   readonly run: (scenario: Scenario, seed: number) => Promise<Run>
 }
-export type Scenario = Omit<RealRunOptions, "transport" | "seed">
 
 const CALLS = 120
 const texts = Array.from({ length: CALLS }, (_, i) => ({ text: `text ${i}` }))

@@ -2,11 +2,12 @@
 
 import { type ReplicaDecorator, type ScriptContext, simulate } from "#internal/testing"
 import type { Engine } from "../../../src/server/engine.ts"
-import { toCallKey } from "../../../src/testing/invariants/checkReplies.ts"
+import { toCallKey } from "../../../src/testing/invariants/callKey.ts"
 import { isSession } from "../../../src/wire/messages/laneKey.ts"
-import type { Coverage, RealRun } from "../../support/sockets/checkedRun.ts"
+import type { Coverage, RealRun, RealRunOptions } from "../../support/sockets/checkedRun.ts"
 import { wrapStep } from "../mutations.ts"
-import type { Scenario } from "./conformance.ts"
+
+export type Scenario = Omit<RealRunOptions, "transport" | "seed">
 
 /** How long the stuck node is partitioned. The partition outlasts all other faults. */
 const STUCK_MS = 4_000

@@ -8,7 +8,7 @@ import type { Prng } from "../../../src/base/prng.ts"
 import type { WalEntry } from "../../../src/server/types/walRecord.ts"
 import type { Hello } from "../../../src/wire/channelHello.ts"
 import type { Goodbye } from "../../../src/wire/goodbye.ts"
-import { EPOCH_STATES } from "../../../src/wire/messages/epochState.ts"
+import { EPOCH_STATES } from "../../../src/wire/messages/epochStatus.ts"
 import { decodeLane, encodeLane } from "../../../src/wire/messages/laneKey.ts"
 import type { Message } from "../../../src/wire/messages/message.ts"
 

@@ -4,8 +4,7 @@ import type * as Layer from "effect/Layer"
 import * as ManagedRuntime from "effect/ManagedRuntime"
 import { History, type Operation } from "quorate/testing"
 import { Prng } from "../../../src/base/prng.ts"
-import type { WriteStats } from "./report.ts"
-import type { Run } from "./run.ts"
+import type { Report, WriteStats } from "./report.ts"
 
 /** The name under which every workload records its writes. Only writes count as progress. */
 export const WRITE = "put"
@@ -21,6 +20,17 @@ export type Step = (sequence: number) => Promise<unknown>
 export const tolerateFailure = <R>(operation: Effect.Effect<unknown, unknown, R>) =>
   Effect.catch(operation, () => Effect.sleep(IDLE_MS))
 
+/** The part of a run that its clients use. */
+interface ClientsRun {
+  readonly seed: number
+  readonly report: Report
+  readonly supervise: (task: Promise<unknown>) => Promise<unknown>
+  readonly defer: (finalize: () => unknown) => void
+  readonly assertRunning: () => void
+  readonly sleep: (ms: number) => Promise<void>
+  readonly until: (description: string, condition: () => boolean) => Promise<void>
+}
+
 export class Clients {
   readonly history = new History(() => performance.now())
   /** Progress is tracked separately for each learner. See {@link learnerOf}. */
@@ -28,12 +38,12 @@ export class Clients {
   /** Selects the completed operations that count as progress. */
   isWrite = ({ name }: Operation): boolean => name === WRITE
 
-  private readonly run: Run
+  private readonly run: ClientsRun
   private loops: ReadonlyArray<Promise<unknown>> = []
   private mode: "running" | "idle" | "stopped" = "running"
   private inFlight = 0
 
-  constructor(run: Run) {
+  constructor(run: ClientsRun) {
     this.run = run
   }
 

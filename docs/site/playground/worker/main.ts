@@ -2,6 +2,7 @@
 import * as Effect from "effect/Effect"
 import type { Files } from "../examples.ts"
 import { collectChecks } from "./checks.ts"
+import type { WorkerEvent } from "./events.ts"
 import { followLink, modelCheck, openStepper, previewModelCheck } from "./modelCheck.ts"
 import { type Overrides, previewSimulation, replayFailure, simulate } from "./simulate.ts"
 
@@ -13,25 +14,6 @@ export type Task =
 
 /** `preview` draws a fault-free execution without reporting a verdict. */
 export type Command = "preview" | "simulate" | "modelCheck" | "step"
-
-/** An HTML page: the space-time diagram of a simulation run, or a state in the stepper. */
-export interface Diagram {
-  readonly kind: "run" | "stepper"
-  readonly html: string
-  /** Starts with the first call alone, because a run has dozens of concurrent calls. */
-  readonly showsFirstCall?: boolean
-}
-
-export type WorkerEvent =
-  /** `fraction` is absent if the total amount of work is unknown. */
-  | { readonly kind: "progress"; readonly text: string; readonly fraction?: number }
-  | {
-      readonly kind: "passed" | "failed" | "inconclusive" | "error"
-      readonly text: string
-      readonly diagram?: Diagram | undefined
-    }
-  | { readonly kind: "preview"; readonly diagram: Diagram | undefined }
-  | { readonly kind: "step"; readonly diagram: Diagram }
 
 const post = (event: WorkerEvent): void => postMessage(event)
 

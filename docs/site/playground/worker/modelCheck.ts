@@ -4,7 +4,7 @@ import { ModelChecker, type Verdict } from "quorate/testing"
 import { FIND_PATH } from "../../../../src/testing/model-checker/explorerPage.ts"
 import { formatCount } from "../formatCount.ts"
 import type { Checks } from "./checks.ts"
-import type { Diagram, WorkerEvent } from "./main.ts"
+import type { Diagram, WorkerEvent } from "./events.ts"
 import { captured } from "./platform.ts"
 
 type Check = NonNullable<Checks["modelCheck"]>

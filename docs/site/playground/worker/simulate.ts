@@ -10,7 +10,7 @@ import {
 } from "../../../../src/testing/internal.ts"
 import { formatCount } from "../formatCount.ts"
 import type { Checks } from "./checks.ts"
-import type { Diagram, WorkerEvent } from "./main.ts"
+import type { Diagram, WorkerEvent } from "./events.ts"
 import { followLink } from "./modelCheck.ts"
 import { captured } from "./platform.ts"
 

@@ -7,7 +7,7 @@
 import { NO_BYTES } from "../../../base/bytes.ts"
 import { NODE_ID_MAX, type NodeId } from "../../../base/NodeId.ts"
 import { sha256 } from "../../../base/sha256.ts"
-import { SENDER_ROLE } from "../../../link/channel.ts"
+import { type ChannelPort, SENDER_ROLE } from "../../../link/channel.ts"
 import type { EndpointChannel } from "../../../replica/endpoint.ts"
 import {
   type Hello,
@@ -17,7 +17,17 @@ import {
 } from "../../../wire/channelHello.ts"
 import type { Message, Reply } from "../../../wire/messages/message.ts"
 import { KEY_BYTES } from "../../../wire/signedBytes.ts"
-import type { Endpoint, PortFactory } from "./simNetwork.ts"
+
+/** The address of a node or client. Nodes use their IDs, and clients use larger numbers. */
+export type Endpoint = number
+
+export interface SimPort extends ChannelPort<EndpointChannel> {
+  /** Called when a dial fails. */
+  readonly failed?: () => void
+}
+
+/** Returns the port for a new channel. `dialled` is the peer, if this endpoint is the dialer. */
+export type PortFactory = (dialled?: Endpoint) => SimPort
 
 export const GROUP = { name: "simulated", digest: sha256(Uint8Array.of(1)) }
 

@@ -6,8 +6,7 @@ import { unreachable } from "../../../base/assert.ts"
 import { LIMITS, type Limits } from "../../../base/limits.ts"
 import type { Prng } from "../../../base/prng.ts"
 import type { SecurityLevel } from "../../../wire/linkHello.ts"
-import { formatEndpoint, formatPair } from "./endpoints.ts"
-import type { Endpoint } from "./simNetwork.ts"
+import { type Endpoint, formatEndpoint, formatPair } from "./endpoints.ts"
 
 export interface LinkPlan {
   readonly security: SecurityLevel

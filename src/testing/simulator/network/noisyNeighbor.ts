@@ -7,9 +7,8 @@
 import type { Prng } from "../../../base/prng.ts"
 import type { Channel, ChannelPort } from "../../../link/channel.ts"
 import type { Message } from "../../../wire/messages/message.ts"
-import { makeHello } from "./endpoints.ts"
+import { type Endpoint, makeHello } from "./endpoints.ts"
 import type { LinkHost, LinkWorld } from "./linkHost.ts"
-import type { Endpoint } from "./simNetwork.ts"
 
 const NAME = "noise"
 const GAP_MS_MAX = 80

@@ -15,7 +15,7 @@ import { decodeMessage } from "../../../wire/envelope.ts"
 import type { Goodbye } from "../../../wire/goodbye.ts"
 import { StreamChecker } from "../../invariants/checkStreams.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
-import { canSend, formatPair, isNode } from "./endpoints.ts"
+import { canSend, type Endpoint, formatPair, isNode, type PortFactory } from "./endpoints.ts"
 import { type LinkDelay, NO_DELAY } from "./linkDelay.ts"
 import type { LinkFault, LinkPlan } from "./linkFaults.ts"
 import { LinkHost, type LinkWorld, type StreamEnd } from "./linkHost.ts"
@@ -23,13 +23,7 @@ import { ManInTheMiddle } from "./manInTheMiddle.ts"
 import { NoisyGroup } from "./noisyNeighbor.ts"
 import { SimCrypto } from "./simCrypto.ts"
 import { SimKeys } from "./simKeys.ts"
-import {
-  type Endpoint,
-  makePath,
-  type Network,
-  type NetworkTiming,
-  type PortFactory
-} from "./simNetwork.ts"
+import { makePath, type Network, type NetworkTiming } from "./simNetwork.ts"
 import { type Side, SimStream } from "./simStream.ts"
 import { type Traffic, TrafficCounter } from "./traffic.ts"
 

@@ -14,27 +14,17 @@
 import { assert } from "../../../base/assert.ts"
 import { Fifo } from "../../../base/fifo.ts"
 import type { Prng } from "../../../base/prng.ts"
-import { type ChannelPort, formatGoodbye, type LinkEnd } from "../../../link/channel.ts"
+import { formatGoodbye, type LinkEnd } from "../../../link/channel.ts"
 import type { EndpointChannel } from "../../../replica/endpoint.ts"
 import type { Hello } from "../../../wire/channelHello.ts"
 import { decodeMessage, encodeMessage } from "../../../wire/envelope.ts"
 import type { Goodbye } from "../../../wire/goodbye.ts"
 import type { Message } from "../../../wire/messages/message.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
-import { canSend } from "./endpoints.ts"
+import { canSend, type Endpoint, type PortFactory, type SimPort } from "./endpoints.ts"
 import { computeDepartureMs, type LinkDelay, NO_DELAY } from "./linkDelay.ts"
 import { getNodeSite, type Sites, WanPath } from "./sites.ts"
 import { type Traffic, TrafficCounter } from "./traffic.ts"
-
-/** The address of a node or client. Nodes use their IDs, and clients use larger numbers. */
-export type Endpoint = number
-
-export interface SimPort extends ChannelPort<EndpointChannel> {
-  /** Called when a dial fails. */
-  readonly failed?: () => void
-}
-/** Returns the port for a new channel. `dialled` is the peer, if this endpoint is the dialer. */
-export type PortFactory = (dialled?: Endpoint) => SimPort
 
 /** Delays in integer milliseconds. */
 export interface NetworkTiming {

@@ -1,5 +1,5 @@
 /** Counts the messages and bytes of a run, by sender, receiver and kind. */
-import type { Endpoint } from "./simNetwork.ts"
+import type { Endpoint } from "./endpoints.ts"
 
 /** The messages of one kind that one endpoint has sent to another, including lost messages. */
 export interface Traffic {

@@ -1,8 +1,9 @@
 import type { EventLog } from "../../../telemetry/eventLog.ts"
 import type { EventHash } from "../time/eventHash.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
+import type { Endpoint } from "./endpoints.ts"
 import { SimFetches } from "./simFetches.ts"
-import type { Endpoint, Network } from "./simNetwork.ts"
+import type { Network } from "./simNetwork.ts"
 
 /** The Unix time at virtual time 0, in milliseconds: midnight UTC on January 1, 2026. */
 export const START_MS = 1_767_225_600_000

@@ -10,8 +10,8 @@ import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
 import type { EndpointChannel } from "../../../replica/endpoint.ts"
 import type { Hello } from "../../../wire/channelHello.ts"
-import { getEndpoint } from "../network/endpoints.ts"
-import type { Endpoint, PortFactory, ReplicaNetwork, SimPort } from "../network/simNetwork.ts"
+import { type Endpoint, getEndpoint, type PortFactory, type SimPort } from "../network/endpoints.ts"
+import type { ReplicaNetwork } from "../network/simNetwork.ts"
 
 /** The probability that a peer that reconnects reaches the same copy as before. */
 const SAME_COPY_PER_MILLE = 900

@@ -21,7 +21,7 @@
 import { formatCount } from "../../../base/formatCount.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
-import type { Endpoint } from "../network/simNetwork.ts"
+import type { Endpoint } from "../network/endpoints.ts"
 import type { SimEpoch, SimHost } from "../replica/simHost.ts"
 
 /** The time within which a protocol must replace a failed leader, for bounded recovery checks. */

@@ -1,7 +1,6 @@
 /** The view of a simulated run that a test's property inspects. */
 import type { NodeId } from "../../../base/NodeId.ts"
-import type { VoteValue } from "../../../quorum/tally.ts"
-import { valuesEqual } from "../../../quorum/tally.ts"
+import { type VoteValue, valuesEqual } from "../../../quorum/tally.ts"
 import type { KeyOf, Output } from "../../../runtime/Service.ts"
 import type { MethodSpec, ProtocolSpec } from "../../../server/types/protocol.ts"
 import type { AgreementChecker } from "../../invariants/checkAgreement.ts"
@@ -10,7 +9,7 @@ import { formatDiff } from "../../invariants/diff.ts"
 import type { SimCall } from "../../invariants/simCall.ts"
 import type { Operation } from "../../linearizability/operation.ts"
 import { HOLDS, type Verdict } from "../../linearizability/properties.ts"
-import type { Endpoint } from "../network/simNetwork.ts"
+import type { Endpoint } from "../network/endpoints.ts"
 import type { SimulationRun } from "./simulateOptions.ts"
 
 /** A correct node's reply to a multiparty call. */

@@ -52,15 +52,10 @@ import { ByzantineClient } from "../client/byzantineClient.ts"
 import { makeClient } from "../client/makeClient.ts"
 import { connectProbe } from "../client/probeClient.ts"
 import type { SimClient } from "../client/simClient.ts"
-import { isNode } from "../network/endpoints.ts"
+import { type Endpoint, isNode } from "../network/endpoints.ts"
 import { drawLinkPlan } from "../network/linkFaults.ts"
 import { SimLinks } from "../network/simLinks.ts"
-import {
-  type Endpoint,
-  type Network,
-  type NetworkTiming,
-  SimNetwork
-} from "../network/simNetwork.ts"
+import { type Network, type NetworkTiming, SimNetwork } from "../network/simNetwork.ts"
 import { makeWorld, START_MS } from "../network/world.ts"
 import { makeHosts } from "../replica/makeHosts.ts"
 import { isEffect, makeEffectRunner } from "../replica/runEffect.ts"

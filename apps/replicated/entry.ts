@@ -1,0 +1,30 @@
+/** The log entries of a replicated service, which its state machine applies. */
+import type { Failure } from "./errors.ts"
+import type { Patch } from "./state/patches.ts"
+
+/** A log entry, which records an executed command, the start of a term, or a patch fragment. */
+export interface Entry {
+  /** The entry's unique ID. */
+  readonly id: string
+  /** The ID of the entry that produced the state on which the command ran. */
+  readonly parent: string
+  /** The cluster time at which the command ran. */
+  readonly timeMs: number
+  /** The call ID. If several entries have the same call ID, only the first is applied. */
+  readonly call: string
+  /** The cluster time until which the call's idempotency key is kept, if the call has a key. */
+  readonly keyExpiresMs?: number
+  /** Absent if the patches are too large for one entry, and the preceding entries carry them. */
+  readonly patches?: ReadonlyArray<Patch>
+  /** The size of the state after these changes. If it is absent, the size is unchanged. */
+  readonly stateBytes?: number
+  /** One fragment of the encoded patches of a later entry. */
+  readonly part?: { readonly index: number; readonly bytes: Uint8Array }
+  /** The command's name. It is absent from entries that the change feed omits. */
+  readonly name?: string
+  readonly result: unknown
+  /** The error that the command threw, which retries also receive. Only Byzantine mode sets it. */
+  readonly failure?: Failure
+  /** Marks the first entry of a term, and specifies the state's version from this entry on. */
+  readonly termVersion?: number
+}

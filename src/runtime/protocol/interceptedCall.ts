@@ -1,0 +1,65 @@
+/** The types that `Interceptor` shares with the client code that runs interceptors. */
+import * as Effect from "effect/Effect"
+import type { ErrorCode } from "../../base/errorCode.ts"
+import type { Metadata } from "../../base/metadata.ts"
+import type { NodeId } from "../../base/NodeId.ts"
+import type { CallError } from "../../client/effect/CallError.ts"
+import type { HandlerError } from "./HandlerError.ts"
+
+/** The properties of an intercepted call that are available on both clients and servers. */
+export interface Call<Request = any> {
+  /** The method's full name, in the form `package.Service/Method`. */
+  readonly method: string
+  /** The request. On a client, it is a function if the call was made with `perNode`. */
+  readonly request: Request
+  /** The key-value pairs that accompany the call. */
+  readonly metadata: Metadata
+}
+
+/** An outgoing call, as a client interceptor receives it. To change it, pass a copy to `next`. */
+export interface ClientCall<Request = any> extends Call<Request> {
+  /** The nodes to call. */
+  readonly to: ReadonlyArray<NodeId>
+  /** The call's timeout, in milliseconds. */
+  readonly timeoutMs: number
+  /** Receives each node's reply or failure as it arrives, until the call completes. */
+  readonly onOutcome?: ((outcome: Outcome) => void) | undefined
+}
+
+/**
+ * One node's response to a call: either its `reply` and reply `metadata`, or an error `code` with
+ * an optional `detail`.
+ */
+export type Outcome =
+  | {
+      /** The ID of the node. */
+      readonly node: NodeId
+      /** The node's decoded reply. */
+      readonly reply: any
+      /** The key-value pairs that the node attached to its reply. */
+      readonly metadata: Metadata
+    }
+  | {
+      /** The ID of the node. */
+      readonly node: NodeId
+      /** The error code with which the call failed on this node. */
+      readonly code: ErrorCode
+      /** A human-readable explanation of the failure, if there is one. */
+      readonly detail?: string | undefined
+    }
+
+/**
+ * An interceptor for outgoing calls.
+ *
+ * @typeParam R the Effect services that the interceptor requires
+ */
+export interface ClientInterceptor<R = never> {
+  /**
+   * Intercepts a call. `next` makes the call and succeeds with the policy's result. Fail with
+   * `HandlerError` to reject the call, which the caller sees as a `CallError`.
+   */
+  <A>(
+    call: ClientCall,
+    next: (call: ClientCall) => Effect.Effect<A, CallError>
+  ): Effect.Effect<A, CallError | HandlerError, R>
+}
