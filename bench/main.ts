@@ -52,14 +52,16 @@ const measureOnce = async (
   round: number,
   command: Command
 ): Promise<ReadonlyArray<Result>> => {
-  const { keptFile } = command
-  if (keptFile === undefined) return measure(run, command)
+  const { resultsFile } = command
+  if (resultsFile === undefined) return measure(run, command)
   const key = JSON.stringify([machineInfo, run.points, round])
-  const lines = existsSync(keptFile) ? readFileSync(keptFile, "utf8").trimEnd().split("\n") : []
+  const lines = existsSync(resultsFile)
+    ? readFileSync(resultsFile, "utf8").trimEnd().split("\n")
+    : []
   const saved = lines.map((line) => JSON.parse(line)).find((line) => line.key === key)
   if (saved !== undefined) return saved.results
   const results = await measure(run, command)
-  appendFileSync(keptFile, `${JSON.stringify({ key, results })}\n`)
+  appendFileSync(resultsFile, `${JSON.stringify({ key, results })}\n`)
   return results
 }
 
@@ -80,7 +82,7 @@ const measureAll = async (
       if (isRow && i > 1 && round > BASELINE_ROUNDS) continue
       const { points, bench } = run
       const progress = rounds > 1 ? `${round}/${rounds} ` : ""
-      if (!json) process.stderr.write(`${progress}${points[0].bench}: ${bench.about}\n`)
+      if (!json) process.stderr.write(`${progress}${points[0].bench}: ${bench.description}\n`)
       const roundResults = await measureOnce(run, round, command)
       if (json) for (const result of roundResults) print(JSON.stringify(result))
       results[i]!.push(...roundResults)

@@ -71,7 +71,7 @@ interface RecoveredEpoch {
   /** The superseded epochs. The new member rejects their members and clients as outdated. */
   readonly previous: ReadonlyArray<GroupPlan>
   /** Identifies the recovery, and must be the same at every member. See `RecoveredEntry`. */
-  readonly name: string
+  readonly recoveryName: string
 }
 
 /**
@@ -83,7 +83,7 @@ interface RecoveredEpoch {
  */
 export const writeEpoch = <A extends ReadonlyArray<AppliedIndex> | undefined>(
   directory: string,
-  { id, plan, previous, name }: RecoveredEpoch,
+  { id, plan, previous, recoveryName }: RecoveredEpoch,
   copy: (append: (record: WalRecord) => void) => A
 ): A => {
   const disk = openDiskOrThrow(directory, true)
@@ -107,7 +107,7 @@ export const writeEpoch = <A extends ReadonlyArray<AppliedIndex> | undefined>(
     store.recordRecovery(Math.max(0, ...(copied ?? []).map(({ index }) => index)))
     append({
       entries: [
-        { kind: "recovered", name },
+        { kind: "recovered", name: recoveryName },
         { kind: "epoch", state: "active", next: NO_BYTES }
       ]
     })

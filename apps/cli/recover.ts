@@ -108,9 +108,9 @@ interface Member {
 /** The surviving member from which the group is recovered. */
 interface Survivor extends Member {
   /** The directory that contains the member's WAL. */
-  readonly folder: string
+  readonly directory: string
   /** Whether the member is a replica of a `quorate/replicated` service. */
-  readonly isInstance: boolean
+  readonly isReplica: boolean
   /** Why the replica was quarantined, which its log alone may not show. */
   readonly dataLoss?: string | undefined
   /** The member's new address, or `undefined` to keep the old address. */
@@ -120,16 +120,16 @@ interface Survivor extends Member {
 /** Stores a replica's member ID and group. See apps/replicated/crash/identity.ts. */
 const IDENTITY_FILE = "identity.json"
 
-const readSurvivor = (folder: string, file?: string, id?: number): Survivor => {
+const readSurvivor = (directory: string, file?: string, id?: number): Survivor => {
   // Quarantined epochs are inside the member's WAL directory, which is named after its ID.
-  const memberDirectory = dirname(resolve(folder))
+  const memberDirectory = dirname(resolve(directory))
   const isQuarantined =
-    basename(folder) === QUARANTINED_EPOCHS_DIR &&
+    basename(directory) === QUARANTINED_EPOCHS_DIR &&
     fs.existsSync(join(memberDirectory, "..", IDENTITY_FILE))
   const identityPath = isQuarantined
     ? join(memberDirectory, "..", IDENTITY_FILE)
-    : join(folder, IDENTITY_FILE)
-  if (!fs.existsSync(identityPath)) return { ...readMember(file, id), folder, isInstance: false }
+    : join(directory, IDENTITY_FILE)
+  if (!fs.existsSync(identityPath)) return { ...readMember(file, id), directory, isReplica: false }
   const read = readMetadataFile<Member & Pick<Survivor, "dataLoss">>(
     withoutRepairs(openDirectory(dirname(identityPath))),
     IDENTITY_FILE
@@ -143,10 +143,10 @@ const readSurvivor = (folder: string, file?: string, id?: number): Survivor => {
     return {
       id: Number(basename(memberDirectory)),
       group: identity.group,
-      folder,
-      isInstance: true
+      directory,
+      isReplica: true
     }
-  return { ...identity, folder: join(folder, `${identity.id}`), isInstance: true }
+  return { ...identity, directory: join(directory, `${identity.id}`), isReplica: true }
 }
 
 const readMember = (file?: string, id?: number): Member => {
@@ -156,15 +156,16 @@ const readMember = (file?: string, id?: number): Member => {
 
 /** Writes the next epoch's files into `staging`, and returns the report for the operator. */
 const recoverSurvivor = (survivor: Survivor, staging: string, out: string): string => {
-  const { id, group, folder, isInstance, address } = survivor
-  const disk = openDiskOrThrow(folder)
+  const { id, group, directory, isReplica, address } = survivor
+  const disk = openDiskOrThrow(directory)
   try {
     const configuredPlan = toEpochPlan(parseGroupOrThrow(group))
     const { name } = configuredPlan.group
     const store = unwrapStorage(EpochStore.open(withoutRepairs(disk), name))
     if (store.live.length === 0 && disk.list().includes(QUARANTINED_EPOCHS_DIR))
       throw new CommandError(
-        `${folder} has been quarantined; pass --data-dir ${join(folder, QUARANTINED_EPOCHS_DIR)}`
+        `${directory} has been quarantined; ` +
+          `pass --data-dir ${join(directory, QUARANTINED_EPOCHS_DIR)}`
       )
     const plans = store.live.length > 0 ? store.live : [configuredPlan]
     const previous = [...plans, ...store.canceled]
@@ -173,8 +174,8 @@ const recoverSurvivor = (survivor: Survivor, staging: string, out: string): stri
       plans.map(({ number }) => [number, withoutRepairs(store.getDisk(number))])
     )
     const source = new SurvivorWals(disks, id, name)
-    const epoch = { id, plan, previous, name: toHex(randomBytes(NAME_BYTES)) }
-    const walDirectory = isInstance ? join(staging, `${id}`) : staging
+    const epoch = { id, plan, previous, recoveryName: toHex(randomBytes(NAME_BYTES)) }
+    const walDirectory = isReplica ? join(staging, `${id}`) : staging
     const applied = writeEpoch(walDirectory, epoch, (append) =>
       buildRecoveryWal(source.logs, append)
     )
@@ -184,9 +185,9 @@ const recoverSurvivor = (survivor: Survivor, staging: string, out: string): stri
       throw new CommandError(`${corruption}; no complete state precedes the corruption: ${hint}`)
     }
     if (applied === undefined)
-      throw new CommandError(`${folder} contains no state; use another member's data directory`)
+      throw new CommandError(`${directory} contains no state; use another member's data directory`)
     const identity = { id, group: toGroupConfig(plan), hasJoined: true }
-    if (isInstance) openDirectory(staging).create(IDENTITY_FILE, encodeMetadataFile(identity))
+    if (isReplica) openDirectory(staging).create(IDENTITY_FILE, encodeMetadataFile(identity))
     else writeJson(`${out}.json`, toGroupConfig(plan))
     const appliedRanges = applied.map(({ lane, index }) => `${lane} 1 to ${index}`).join(", ")
     const highest = Math.max(...previous.flatMap(({ system }) => system.members))
@@ -206,7 +207,7 @@ this node quarantines its data and exits. However, a majority of old members tha
 node at its old address would continue to serve the old state (split brain).
 
 ${
-  isInstance
+  isReplica
     ? `Start this replica with data directory ${out}, and the others with empty directories.`
     : `${formatStartHint(id, out)}
 Give clients the new group file, then add new members with IDs above ${highest}.`
@@ -243,10 +244,14 @@ const restoreBackup = (
     0,
     NAME_BYTES
   )
-  writeEpoch(staging, { id, plan, previous: [before], name: toHex(recoveryName) }, (append) => {
-    for (const record of buildRestoreWal(backup, [backup.state])) append(record)
-    return [backup]
-  })
+  writeEpoch(
+    staging,
+    { id, plan, previous: [before], recoveryName: toHex(recoveryName) },
+    (append) => {
+      for (const record of buildRestoreWal(backup, [backup.state])) append(record)
+      return [backup]
+    }
+  )
   writeJson(`${out}.json`, toGroupConfig(plan))
   return `Restored node ${id} of group "${name}" from the backup.
 Applied: ${backup.lane} 1 to ${backup.index}

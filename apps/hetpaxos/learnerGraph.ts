@@ -132,7 +132,7 @@ export const merge = (graph: LearnerGraph): LearnerGraph => ({
 })
 
 /** A proof that a graph is invalid: two learners that must agree could decide differently. */
-export interface Clash {
+export interface InvalidEdge {
   readonly learners: readonly [number, number]
   /** A quorum of each learner. Their intersection contains no acceptor of `correct`. */
   readonly quorums: readonly [Bits, Bits]
@@ -145,7 +145,7 @@ export interface Clash {
  * @throws LearnerGraphError if the graph is too complex to analyze
  * @source The paper calls a graph without a clash valid.
  */
-export const findClash = (graph: LearnerGraph): Clash | undefined => {
+export const findClash = (graph: LearnerGraph): InvalidEdge | undefined => {
   const { quorums, trust } = graph
   const search = makeSearch()
   for (const [a, row] of trust.entries()) {

@@ -451,7 +451,7 @@ export class ServiceReplica<State> {
           ({ input, check } = watchInput(input, request.name))
         return bindCommand(this.program, { name: request.name, input })(draft)
       }
-      const limited = <A>(run: () => A): A => {
+      const withCpuLimit = <A>(run: () => A): A => {
         // One run under the watchdog shows whether the command terminates. Using it for every
         // re-execution could block the leader for so long that it would be deposed.
         const mayBeEndless = needsWatchdog
@@ -459,7 +459,7 @@ export class ServiceReplica<State> {
         return (this.program.guard ?? this.group.runWithCpuLimit)(request.name, run, mayBeEndless)
       }
       const { call, name, sinceIndex, keyTtlMs } = request
-      term.run({ call, name, sinceIndex, keyTtlMs, run, limited, check: () => check() })
+      term.run({ call, name, sinceIndex, keyTtlMs, run, withCpuLimit, check: () => check() })
     })
   }
 
@@ -511,7 +511,7 @@ export class ServiceReplica<State> {
   }
 
   private get hasActiveTerm(): boolean {
-    return this.term?.isOver === false && this.group.leader() === this.group.self
+    return this.term?.hasEnded === false && this.group.leader() === this.group.self
   }
 
   /**
@@ -547,7 +547,7 @@ export class ServiceReplica<State> {
   }
 
   private getOrStartTerm(): Term<State> {
-    if (this.term === undefined || this.term.isOver) this.term = this.startTerm()
+    if (this.term === undefined || this.term.hasEnded) this.term = this.startTerm()
     return this.term
   }
 
@@ -643,7 +643,7 @@ export class ServiceReplica<State> {
         settled.then(checkForLoss, () => group.pause().then(checkForLoss))
       },
       catchUp: async (failureNumber) => {
-        while (!term.isOver && this.closed === undefined) {
+        while (!term.hasEnded && this.closed === undefined) {
           const isDone = await this.catchUp().then(
             () => true,
             () => group.pause()

@@ -51,7 +51,7 @@ class Group {
 
   lead(node: number): void {
     const { machine, program, catchingUp, term } = this.nodes[node]!
-    if (term?.isOver === false) return
+    if (term?.hasEnded === false) return
     catchingUp.length = 0
     const next: Term<Seats> = new Term({
       machine,
@@ -182,7 +182,7 @@ describe("a term whose migration fails on a newer state", () => {
     applyEntry(machine, proposed[1]!)
     if (event === "moved") next.onApplied()
     else next.onLost(proposed[2]!)
-    expect([next.isOver, returned]).toEqual([true, ["new"]])
+    expect([next.hasEnded, returned]).toEqual([true, ["new"]])
     expect(() => lead(2)).toThrow("state is full")
   })
 })

@@ -224,9 +224,14 @@ class Replica {
   private isWriting = false
   private writtenTo = 0
 
-  constructor({ addresses, folder }: ClusterSettings, id: number, phases: number, quorum: number) {
+  constructor(
+    { addresses, directory }: ClusterSettings,
+    id: number,
+    phases: number,
+    quorum: number
+  ) {
     const { O_WRONLY, O_CREAT, O_DSYNC = 0 } = constants
-    this.disk = openSync(`${folder}/baseline-${id}`, O_WRONLY | O_CREAT | O_DSYNC)
+    this.disk = openSync(`${directory}/baseline-${id}`, O_WRONLY | O_CREAT | O_DSYNC)
     this.id = id
     this.isLeader = id === 1
     this.quorum = quorum
@@ -331,26 +336,26 @@ const suffix = "hand-written on bare sockets"
 export const baselines = {
   "baseline-call": {
     ...common,
-    about: `Baseline for quorum-call, ${suffix}`,
+    description: `Baseline for quorum-call, ${suffix}`,
     node: serveEcho,
     client: (settings) => connectClient(settings, majoritySize(settings.nodes))
   },
   "baseline-broadcast": {
     ...common,
-    about: `Baseline for all-to-all, ${suffix}`,
+    description: `Baseline for all-to-all, ${suffix}`,
     nodes: 4,
     node: serveBroadcast,
     client: (settings) => connectClient(settings, maxByzantine(settings.nodes) + 1)
   },
   "baseline-paxos": {
     ...common,
-    about: `Durable baseline for paxos, ${suffix}`,
+    description: `Durable baseline for paxos, ${suffix}`,
     node: replicate(1, majoritySize),
     client: (settings) => connectClient(settings, 1)
   },
   "baseline-pbft": {
     ...common,
-    about: `Durable, unsigned baseline for pbft, ${suffix}`,
+    description: `Durable, unsigned baseline for pbft, ${suffix}`,
     nodes: 4,
     node: replicate(2, byzantineQuorumSize),
     client: (settings) => connectClient(settings, maxByzantine(settings.nodes) + 1)

@@ -12,7 +12,7 @@ const HTTP2 = { settings: { initialWindowSize: WINDOW_BYTES } }
 
 export const raw: ClusterBench = {
   kind: "cluster",
-  about: "Majority echo on bare node:http2, as an upper bound for HTTP/2",
+  description: "Majority echo on bare node:http2, as an upper bound for HTTP/2",
   transports: ["http2"],
   nodes: 3,
   inflight: 64,

@@ -7,7 +7,7 @@ import type { Client, ClusterBench, ClusterSettings } from "../harness/types.ts"
 
 export const unary: ClusterBench = {
   kind: "cluster",
-  about: "Standard Connect unary calls to every node with Promise.all",
+  description: "Standard Connect unary calls to every node with Promise.all",
   transports: ["unary"],
   nodes: 3,
   inflight: 64,

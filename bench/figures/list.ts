@@ -25,7 +25,7 @@ export interface Figure {
   /** The arguments for each network in which to measure. Defaults to one unnamed network. */
   readonly networks?: { readonly [name: string]: Args }
   /** Returns false for points that should not be measured. */
-  readonly has?: (point: { network: string; curve: string; x: XValue }) => boolean
+  readonly includesPoint?: (point: { network: string; curve: string; x: XValue }) => boolean
   /** The pairs of curves to show as ratios. Defaults to the first curve over each other curve. */
   readonly ratios?: ReadonlyArray<readonly [string, string]>
 }
@@ -125,7 +125,7 @@ export const FIGURES: ReadonlyArray<Figure> = [
     measures: ["meanUs"],
     args: ["--transport=tcp", "--inflight=1", "--seconds=4"],
     networks: WAN_NETWORKS,
-    has: ({ network, curve, x }) =>
+    includesPoint: ({ network, curve, x }) =>
       network === VIRTUAL ? Number(x) <= 10 || curve !== "Heterogeneous Paxos" : x === 4 || x === 10
   },
   {
@@ -136,7 +136,8 @@ export const FIGURES: ReadonlyArray<Figure> = [
     measures: ["maxUs", "opsPerSec"],
     args: [...FOUR_NODES, "--inflight=16", "--seconds=6"],
     networks: WAN_NETWORKS,
-    has: ({ curve, x }) => x === "crash" || !["Paxos", "Leader-based Paxos"].includes(curve)
+    includesPoint: ({ curve, x }) =>
+      x === "crash" || !["Paxos", "Leader-based Paxos"].includes(curve)
   },
   {
     name: "regions",
@@ -268,7 +269,8 @@ export const listNetworks = ({ networks = { "": [] } }: Figure): ReadonlyArray<s
 
 /** Returns the x values at which a curve is measured in a network. */
 export const listXValues = (
-  { x, has }: Figure,
+  { x, includesPoint }: Figure,
   network: string,
   curve: string
-): ReadonlyArray<XValue> => (x?.values ?? [""]).filter((x) => has?.({ network, curve, x }) ?? true)
+): ReadonlyArray<XValue> =>
+  (x?.values ?? [""]).filter((x) => includesPoint?.({ network, curve, x }) ?? true)

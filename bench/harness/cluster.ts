@@ -95,7 +95,7 @@ class Worker {
   }
 
   /** Sends `message` and waits at most `msMax` for a reply of the given kind. */
-  ask<K extends FromWorker["kind"]>(
+  request<K extends FromWorker["kind"]>(
     message: ToWorker,
     kind: K,
     msMax: number
@@ -114,10 +114,10 @@ class Worker {
     })
   }
 
-  /** Starts the CPU profiler or, if `folder` is given, stops it and writes the profile there. */
-  profile(folder: string | undefined): Promise<unknown> {
-    const file = folder && join(folder, `${this.name}.cpuprofile`)
-    return this.ask({ kind: "profile", file }, "profiled", START_MS_MAX)
+  /** Starts the CPU profiler or, if `directory` is given, stops it and writes the profile there. */
+  profile(directory: string | undefined): Promise<unknown> {
+    const file = directory && join(directory, `${this.name}.cpuprofile`)
+    return this.request({ kind: "profile", file }, "profiled", START_MS_MAX)
   }
 
   signal(signal: NodeJS.Signals): void {
@@ -127,7 +127,7 @@ class Worker {
   }
 
   /** Waits for the process to exit. Throws on timeout, such as when a remote kill has failed. */
-  async died(): Promise<void> {
+  async waitForExit(): Promise<void> {
     const timeout = sleep(START_MS_MAX, true, { ref: false })
     if (await Promise.race([this.exited, timeout]))
       throw new Error(`timed out waiting for ${this.name} to exit after SIGKILL`)
@@ -188,7 +188,7 @@ const runOnHosts = async (
   { profileFolder, signal }: RunOptions
 ): Promise<ReadonlyArray<Measurement>> => {
   const [settings] = points
-  const folder = await mkdtemp(join(DATA_ROOTS[settings.logs], "quorate-bench-"))
+  const directory = await mkdtemp(join(DATA_ROOTS[settings.logs], "quorate-bench-"))
   const workers: Array<Worker> = []
   const start: StartWorker = (id) => {
     signal.throwIfAborted()
@@ -196,10 +196,10 @@ const runOnHosts = async (
     const remote = hosts && {
       host: hosts.nodes[id - 1] ?? hosts.client,
       repository: hosts.folder,
-      folder: `${folder}-${id}`
+      folder: `${directory}-${id}`
     }
     workers.unshift(new Worker(id === 0 ? "client" : `node-${id}`, remote))
-    return [workers[0]!, remote?.folder ?? folder]
+    return [workers[0]!, remote?.folder ?? directory]
   }
   const aborted = new Promise<never>((_, reject) => {
     signal.addEventListener("abort", () => reject(signal.reason))
@@ -207,9 +207,9 @@ const runOnHosts = async (
   try {
     const addresses =
       hosts?.nodes.map((it) => it.address) ?? (await findFreeAddresses(settings.nodes))
-    await bench.prepare?.({ ...settings, addresses, folder })
-    const names = hosts === undefined ? [] : readdirSync(folder)
-    const files = names.map((name) => [name, readFileSync(join(folder, name), "utf8")] as const)
+    await bench.prepare?.({ ...settings, addresses, directory })
+    const names = hosts === undefined ? [] : readdirSync(directory)
+    const files = names.map((name) => [name, readFileSync(join(directory, name), "utf8")] as const)
     return await Promise.race([
       aborted,
       runPoints(start, points, { addresses, files, profileFolder })
@@ -219,7 +219,7 @@ const runOnHosts = async (
     const [client, ...nodes] = workers
     await client?.stop()
     await Promise.all(nodes.map((node) => node.stop()))
-    await rm(folder, { recursive: true, force: true })
+    await rm(directory, { recursive: true, force: true })
   }
 }
 
@@ -237,9 +237,13 @@ const runPoints = async (
   const [first] = points
   // The warm-up has its own limit, which is shorter than this timeout.
   const msMax = first.warmupSeconds * 10_000 + START_MS_MAX
-  const begin = async ([worker, folder]: ReturnType<StartWorker>, id: number, point: Settings) => {
-    const settings = { ...point, folder, addresses: await routeAddresses(point, addresses, id) }
-    await worker.ask({ kind: "begin", id, settings, files }, "ready", msMax)
+  const begin = async (
+    [worker, directory]: ReturnType<StartWorker>,
+    id: number,
+    point: Settings
+  ) => {
+    const settings = { ...point, directory, addresses: await routeAddresses(point, addresses, id) }
+    await worker.request({ kind: "begin", id, settings, files }, "ready", msMax)
     return worker
   }
   const started = addresses.map((_, i) => start(i + 1))
@@ -265,16 +269,18 @@ const measure = async (
   const { fault, seconds } = settings
   const counted = fault === "crash" ? nodes.slice(1) : nodes
   const usages = () =>
-    Promise.all([client, ...counted].map((w) => w.ask({ kind: "usage" }, "usage", START_MS_MAX)))
+    Promise.all(
+      [client, ...counted].map((w) => w.request({ kind: "usage" }, "usage", START_MS_MAX))
+    )
   const measureMsMax = seconds * 1000 + START_MS_MAX
   const before = await usages()
   const stopped = nodes.slice(nodes.length - settings.stopped)
   for (const node of stopped) node.signal("SIGSTOP")
   const faultTimer =
     fault && setTimeout(() => nodes[0]!.signal(SIGNALS[fault]), (seconds * 1000) / 3)
-  const measured = await client.ask({ kind: "measure" }, "measured", measureMsMax)
+  const measured = await client.request({ kind: "measure" }, "measured", measureMsMax)
   clearTimeout(faultTimer)
-  if (fault === "crash") await nodes[0]!.died()
+  if (fault === "crash") await nodes[0]!.waitForExit()
   for (const node of fault === "pause" ? [nodes[0]!, ...stopped] : stopped) node.signal("SIGCONT")
   const { kind: _, ...loadMeasurement } = measured
   return { ...loadMeasurement, ...diffUsage(before, await usages()) }

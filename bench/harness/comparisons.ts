@@ -2,24 +2,24 @@
 import type { Settings } from "./types.ts"
 
 interface Comparison {
-  readonly about: string
+  readonly description: string
   readonly runs: ReadonlyArray<Partial<Settings> & { readonly bench: string }>
 }
 const SATURATION = { nodes: 1, inflight: 1024 }
 export const COMPARISONS: { readonly [name: string]: Comparison } = {
   compare: {
-    about: "Quorum calls vs. standard Connect and bare HTTP/2",
+    description: "Quorum calls vs. standard Connect and bare HTTP/2",
     runs: [{ bench: "quorum-call" }, { bench: "unary" }, { bench: "raw" }]
   },
   "compare-tcp": {
-    about: "Sequential quorum calls over TCP vs. HTTP/2",
+    description: "Sequential quorum calls over TCP vs. HTTP/2",
     runs: [
       { bench: "quorum-call", inflight: 1, transport: "tcp" },
       { bench: "quorum-call", inflight: 1 }
     ]
   },
   "compare-etcd": {
-    about: "Paxos puts to the leader over TCP vs. etcd and a hand-written baseline",
+    description: "Paxos puts to the leader over TCP vs. etcd and a hand-written baseline",
     runs: [
       { bench: "paxos", transport: "tcp", hedgeMs: 500 },
       { bench: "etcd" },
@@ -27,14 +27,14 @@ export const COMPARISONS: { readonly [name: string]: Comparison } = {
     ]
   },
   "compare-idle": {
-    about: "CPU and memory of idle Paxos nodes vs. idle etcd members",
+    description: "CPU and memory of idle Paxos nodes vs. idle etcd members",
     runs: [
       { bench: "idle", transport: "tcp", inflight: 1 },
       { bench: "etcd-idle", inflight: 1 }
     ]
   },
   "compare-gorums": {
-    about: "Quorum calls over TCP vs. Gorums and a hand-written baseline",
+    description: "Quorum calls over TCP vs. Gorums and a hand-written baseline",
     runs: [
       { bench: "quorum-call", transport: "tcp" },
       { bench: "gorums" },
@@ -42,37 +42,37 @@ export const COMPARISONS: { readonly [name: string]: Comparison } = {
     ]
   },
   "compare-broadcast": {
-    about: "Reliable broadcast over TCP vs. a hand-written baseline",
+    description: "Reliable broadcast over TCP vs. a hand-written baseline",
     runs: [{ bench: "all-to-all", transport: "tcp" }, { bench: "baseline-broadcast" }]
   },
   "compare-bftsmart": {
-    about: "PBFT puts over TCP vs. BFT-SMaRt and a hand-written baseline",
+    description: "PBFT puts over TCP vs. BFT-SMaRt and a hand-written baseline",
     runs: [{ bench: "pbft", transport: "tcp" }, { bench: "bftsmart" }, { bench: "baseline-pbft" }]
   },
   "compare-variants": {
-    about: "Paxos with all-to-all voting vs. leader-based voting and no batching",
+    description: "Paxos with all-to-all voting vs. leader-based voting and no batching",
     runs: [{ bench: "paxos" }, { bench: "paxos-leader" }, { bench: "paxos-call" }]
   },
   "compare-byzantine": {
-    about: "Heterogeneous Paxos appends vs. PBFT puts",
+    description: "Heterogeneous Paxos appends vs. PBFT puts",
     runs: [{ bench: "hetpaxos" }, { bench: "pbft" }]
   },
   "compare-stopped": {
-    about: "Quorum calls to five nodes with one paused vs. five healthy nodes",
+    description: "Quorum calls to five nodes with one paused vs. five healthy nodes",
     runs: [
       { bench: "quorum-call", nodes: 5, stopped: 1 },
       { bench: "quorum-call", nodes: 5 }
     ]
   },
   "compare-hedged": {
-    about: "Hedged quorum calls to five nodes vs. calling all five at once",
+    description: "Hedged quorum calls to five nodes vs. calling all five at once",
     runs: [
       { bench: "hedged-call", nodes: 5 },
       { bench: "quorum-call", nodes: 5 }
     ]
   },
   "compare-link": {
-    about: "Echo over a plaintext link vs. bare HTTP/2 and an encrypted link",
+    description: "Echo over a plaintext link vs. bare HTTP/2 and an encrypted link",
     runs: [
       { bench: "link", ...SATURATION },
       { bench: "raw", ...SATURATION },

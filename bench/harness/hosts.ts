@@ -77,7 +77,8 @@ const setUpSshHosts = (machines: Machines, folder: string): Hosts => {
   const isolate = "mkdir -p /run/sshd && mount -t tmpfs own /dev/shm"
   const login = `sh -c '${isolate} && exec /usr/sbin/sshd -i -f ${server}'`
   const entries = machines.addresses.map(
-    (_, i) => `Host host${i + 1}\n  ProxyCommand ${machines.within(i + 1).join(" ")} ${login}\n`
+    (_, i) =>
+      `Host host${i + 1}\n  ProxyCommand ${machines.getCommandPrefix(i + 1).join(" ")} ${login}\n`
   )
   const skipHostKeyCheck = "StrictHostKeyChecking no\nUserKnownHostsFile /dev/null\nLogLevel ERROR"
   writeFileSync(client!, `IdentityFile ${key}\n${skipHostKeyCheck}\n${entries.join("")}`)

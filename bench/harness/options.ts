@@ -28,7 +28,7 @@ export interface Command {
   readonly json: boolean
   readonly profileFolder: string | undefined
   /** The file that saves results so that an interrupted command can resume (`--keep`). */
-  readonly keptFile: string | undefined
+  readonly resultsFile: string | undefined
 }
 
 const OPTIONS = {
@@ -136,7 +136,7 @@ export const readCommand = async (args: ReadonlyArray<string>): Promise<Command 
     rounds: parseInteger("pairs", values.pairs, 1, 1000) ?? 1,
     json: values.json,
     profileFolder: values.profile,
-    keptFile: values.keep
+    resultsFile: values.keep
   }
 }
 
@@ -273,14 +273,14 @@ const parseSeconds = (
 export const formatHelp = async (): Promise<string> => {
   const names = await Promise.all(
     BENCH_NAMES.map(async (name) => {
-      const { about, nodes, inflight, payloadBytes, transports } = await loadBench(name)
+      const { description, nodes, inflight, payloadBytes, transports } = await loadBench(name)
       const defaults = `--nodes ${nodes} --inflight ${inflight} --payload ${payloadBytes}`
       const choice = transports.length > 1 ? `. Transports: ${transports.join(", ")}` : ""
-      return `  ${name.padEnd(18)} ${about}\n${" ".repeat(23)}Defaults: ${defaults}${choice}`
+      return `  ${name.padEnd(18)} ${description}\n${" ".repeat(23)}Defaults: ${defaults}${choice}`
     })
   )
   const comparisons = Object.entries(COMPARISONS)
-    .map(([name, { about }]) => `  ${name.padEnd(18)} ${about}`)
+    .map(([name, { description }]) => `  ${name.padEnd(18)} ${description}`)
     .join("\n")
   return `Usage: npm run bench -- NAME [options]
 

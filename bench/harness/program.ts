@@ -28,18 +28,18 @@ export interface Program<Self> {
   /** The attack that node 1 runs with `--fault byzantine`. */
   readonly attack?: Attack.Attack
   /** Setup that each client runs before its first call. It does not run in virtual time. */
-  readonly first?: BySettings<Effect.Effect<unknown, unknown, Self>>
+  readonly setup?: BySettings<Effect.Effect<unknown, unknown, Self>>
 }
 
 const resolveSetting = <A extends object>(given: BySettings<A>, settings: Settings): A =>
   typeof given === "function" ? given(settings) : given
 
-export const makeBench = <Self>(about: string, program: Program<Self>): ClusterBench => {
-  const { service, protocol, faults, durable = true, call, attack, first = Effect.void } = program
+export const makeBench = <Self>(description: string, program: Program<Self>): ClusterBench => {
+  const { service, protocol, faults, durable = true, call, attack, setup = Effect.void } = program
   const isByzantine = faults !== "crash"
   return {
     kind: "cluster",
-    about,
+    description,
     transports: ["http2", "tcp"],
     security: isByzantine ? ["encrypted"] : ["plaintext", "encrypted"],
     faults: attack === undefined ? ["crash", "pause"] : ["crash", "pause", "byzantine"],
@@ -58,7 +58,7 @@ export const makeBench = <Self>(about: string, program: Program<Self>): ClusterB
     },
     client: (settings) => {
       const operation = resolveSetting(call, settings)
-      return connect(settings, service, () => operation, { first: resolveSetting(first, settings) })
+      return connect(settings, service, () => operation, { first: resolveSetting(setup, settings) })
     },
     virtual: (settings) => measureSimulated(program, settings)
   }
@@ -109,7 +109,7 @@ const measureSimulated = async <Self>(
     elapsedUs: (1e6 * operations) / opsPerSec,
     cpuUs: { client: 0, nodes: nodesUsPerOp * operations },
     rssBytes: process.memoryUsage.rss(),
-    more: { messagesPerOp, controlMessagesPerSec }
+    extraMetrics: { messagesPerOp, controlMessagesPerSec }
   }
 }
 

@@ -9,15 +9,15 @@ import { Replica } from "quorate/server"
 import { Attack } from "quorate/testing"
 import type { Client, ClusterSettings } from "./types.ts"
 
-const getKeyPath = ({ folder }: ClusterSettings, id: number): string =>
-  join(folder, `node-${id}.pem`)
+const getKeyPath = ({ directory }: ClusterSettings, id: number): string =>
+  join(directory, `node-${id}.pem`)
 const GROUP_FILE = "group.json"
 
 /** Writes a group file for one process, whose addresses may point to its own delay proxies. */
-const writeGroupFile = ({ folder, addresses }: ClusterSettings, id: number): string => {
-  const group = JSON.parse(readFileSync(join(folder, GROUP_FILE), "utf8"))
+const writeGroupFile = ({ directory, addresses }: ClusterSettings, id: number): string => {
+  const group = JSON.parse(readFileSync(join(directory, GROUP_FILE), "utf8"))
   for (const [i, address] of addresses.entries()) group.nodes[i].address = address
-  const file = join(folder, `group-${id}.json`)
+  const file = join(directory, `group-${id}.json`)
   writeFileSync(file, JSON.stringify(group))
   return file
 }
@@ -54,7 +54,7 @@ export const writeGroup = async (
   }
   const shape = { ...config, ...(isTooSmall && { f: 0 }) }
   const nodes = keys.map((key, i) => ({ id: i + 1, ...key }))
-  await writeFile(join(settings.folder, GROUP_FILE), JSON.stringify({ ...shape, nodes }))
+  await writeFile(join(settings.directory, GROUP_FILE), JSON.stringify({ ...shape, nodes }))
 }
 
 interface ServeOptions {
@@ -70,7 +70,7 @@ export const serve = async <Self>(
   protocol: Protocol<Self, never>,
   { observed = Layer.empty, attack }: ServeOptions = {}
 ): Promise<void> => {
-  const dataDir = join(settings.folder, `node-${id}`)
+  const dataDir = join(settings.directory, `node-${id}`)
   const key = settings.security === "plaintext" ? {} : { key: getKeyPath(settings, id) }
   const options = { dataDir, init: true, ...key }
   const member = NodeGroup.layerMember(writeGroupFile(settings, id), id, options)

@@ -17,13 +17,13 @@ it.each([
   [6, 3.5, 1, 6, 0.969],
   [20, 10.5, 6, 15, 0.959]
 ])("computeInterval reaches at least 95%% confidence with %i values", (count, ...expected) => {
-  const { median, low, high, sure } = computeInterval(upTo(count))
-  expect([median, low, high, Math.round(sure * 1000) / 1000]).toEqual(expected)
+  const { median, low, high, confidence } = computeInterval(upTo(count))
+  expect([median, low, high, Math.round(confidence * 1000) / 1000]).toEqual(expected)
 })
 
 it("computeInterval returns the full range for fewer than six values", () => {
-  expect(computeInterval(upTo(5))).toEqual({ median: 3, low: 1, high: 5, sure: 0.9375 })
-  expect(computeInterval([7])).toEqual({ median: 7, low: 7, high: 7, sure: 0 })
+  expect(computeInterval(upTo(5))).toEqual({ median: 3, low: 1, high: 5, confidence: 0.9375 })
+  expect(computeInterval([7])).toEqual({ median: 7, low: 7, high: 7, confidence: 0 })
 })
 
 const makeResults = (bench: string, rates: ReadonlyArray<number>) =>

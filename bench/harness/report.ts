@@ -76,7 +76,7 @@ export const toResult = (settings: Settings, measured: Measurement): Result => {
     operations,
     errors,
     notWarm: measured.warm === false ? 1 : 0,
-    ...measured.more
+    ...measured.extraMetrics
   }
 }
 
@@ -140,9 +140,9 @@ export const formatRatio = ({ ratio, opsPerSec, cpuUsPerOp, p99Us }: Ratio): str
 
 /** Returns the footnote that explains the intervals in parentheses. */
 export const formatIntervalNote = (rounds: number): string => {
-  const { sure } = computeInterval(Array.from({ length: rounds }, () => 1))
-  return sure >= CONFIDENCE
-    ? `Parentheses show the ${round(100 * sure, 1)}% confidence interval of the median ratio.`
+  const { confidence } = computeInterval(Array.from({ length: rounds }, () => 1))
+  return confidence >= CONFIDENCE
+    ? `Parentheses show the ${round(100 * confidence, 1)}% confidence interval of the median ratio.`
     : `Parentheses show the range of ${rounds} rounds. Use --pairs 6 ` +
         "or more for a 95% confidence interval."
 }

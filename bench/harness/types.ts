@@ -61,7 +61,7 @@ export interface ClusterSettings extends Settings {
   /** The `host:port` at which this process reaches each node, in ID order. */
   readonly addresses: ReadonlyArray<string>
   /** A temporary directory that contains the files from `prepare`. */
-  readonly folder: string
+  readonly directory: string
 }
 
 export interface Client {
@@ -71,7 +71,7 @@ export interface Client {
 
 interface BenchBase {
   /** A one-line description for `--help`. */
-  readonly about: string
+  readonly description: string
   readonly transports: ReadonlyArray<TransportKind>
   /** The supported security levels, with the default first. Defaults to plaintext only. */
   readonly security?: ReadonlyArray<SecurityLevel>
@@ -120,5 +120,5 @@ export interface Measurement extends LoadMeasurement {
   /** Whether throughput stabilized during the warm-up. Absent if the warm-up has a fixed length. */
   readonly warm?: boolean
   /** Additional metrics that are specific to the benchmark. */
-  readonly more?: { readonly [name: string]: number }
+  readonly extraMetrics?: { readonly [name: string]: number }
 }

@@ -41,7 +41,8 @@ let nodePid: number | undefined
 let client: Client | undefined
 
 const start = async ({ id, settings: given, files }: ToWorker & { kind: "begin" }) => {
-  for (const [name, text] of files) writeFileSync(join(given.folder, name), text, { mode: 0o600 })
+  for (const [name, text] of files)
+    writeFileSync(join(given.directory, name), text, { mode: 0o600 })
   const bench = (await loadBench(given.bench)) as ClusterBench
   if (id > 0) nodePid = (await bench.node(given, id)) ?? undefined
   else await startLoad(bench, given)

@@ -36,7 +36,7 @@ const INSTANCES = 8192
 
 export const engine: LocalBench = {
   kind: "local",
-  about: "The engine without I/O: time per message and memory per open instance",
+  description: "The engine without I/O: time per message and memory per open instance",
   transports: ["http2"],
   nodes: NODES_MIN,
   inflight: 64,
@@ -189,7 +189,7 @@ const run = (settings: Settings): Measurement => {
   steps.forget()
   steps.runFor(settings.seconds)
   const measured = steps.measured()
-  return { ...measured, more: { ...measured.more, ...measureMemory(settings) } }
+  return { ...measured, extraMetrics: { ...measured.extraMetrics, ...measureMemory(settings) } }
 }
 
 class StepLoop {
@@ -228,7 +228,7 @@ class StepLoop {
       ...durations.latencies(),
       cpuUs: { client: 0, nodes: cpuUs },
       rssBytes: readOwnUsage().rssBytes,
-      more: { nsPerMessage: Math.round(elapsedNs / messages), instances }
+      extraMetrics: { nsPerMessage: Math.round(elapsedNs / messages), instances }
     }
   }
 

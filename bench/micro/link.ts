@@ -19,7 +19,7 @@ import type { Client, ClusterBench, ClusterSettings } from "../harness/types.ts"
 
 export const link: ClusterBench = {
   kind: "cluster",
-  about: "Majority echo over links, without the engine",
+  description: "Majority echo over links, without the engine",
   transports: ["http2"],
   security: ["plaintext", "encrypted"],
   nodes: 1,

@@ -17,7 +17,7 @@ import { SignedBroadcast } from "./signedBroadcast.ts"
 
 export const proofs: LocalBench = {
   kind: "local",
-  about: "Ed25519 cost: batched (--inflight), unbatched, and in reliable broadcast",
+  description: "Ed25519 cost: batched (--inflight), unbatched, and in reliable broadcast",
   transports: ["http2"],
   nodes: 1,
   inflight: 64,
@@ -64,7 +64,7 @@ const run = async (settings: Settings): Promise<Measurement> => {
   const broadcasts = new BroadcastBench(settings)
   await broadcasts.runFor(settings.seconds)
   const errors = measured.errors + broadcasts.errors
-  return { ...measured, errors, more: { ...measured.more, ...broadcasts.costs() } }
+  return { ...measured, errors, extraMetrics: { ...measured.extraMetrics, ...broadcasts.costs() } }
 }
 
 /** The number of unsigned broadcasts per signed one, so that both run for a similar time. */
@@ -98,7 +98,7 @@ class BroadcastBench {
     this.signed.close()
   }
 
-  costs(): NonNullable<Measurement["more"]> {
+  costs(): NonNullable<Measurement["extraMetrics"]> {
     const { plain, signed } = this.spent
     const count = this.blocks * this.inflight
     const perBroadcast = (us: number): number => Math.round((us / count) * 10) / 10
@@ -157,7 +157,7 @@ class SignatureBench {
       // Each message was processed twice: once in a batch and once individually.
       cpuUs: { client: 0, nodes: cpuUs / 2 },
       rssBytes: readOwnUsage().rssBytes,
-      more: {
+      extraMetrics: {
         signUs: perMessage(sign.wallUs),
         signMainUs: perMessage(sign.threadUs),
         verifyUs: perMessage(check.wallUs),

@@ -22,7 +22,7 @@ const ROUND_MS = 100
 
 export const telemetry: LocalBench = {
   kind: "local",
-  about: "CPU overhead of metrics and of 1% trace sampling on quorum calls",
+  description: "CPU overhead of metrics and of 1% trace sampling on quorum calls",
   transports: ["http2", "unary"],
   nodes: 3,
   inflight: 64,
@@ -35,7 +35,7 @@ export const telemetry: LocalBench = {
       for (const [place, variant] of GROUP_VARIANTS.entries()) {
         const addresses = await findFreeAddresses(settings.nodes)
         const groupFolder = await mkdtemp(join(folder, `${variant}-`))
-        const given = { ...settings, addresses, folder: groupFolder }
+        const given = { ...settings, addresses, directory: groupFolder }
         await callWorker(child, { kind: "begin", place, variant, settings: given })
       }
       return await measure(settings, child)
@@ -102,7 +102,7 @@ const summarize = (rounds: ReadonlyArray<ReadonlyArray<Round>>): Measurement => 
     errors: sum(all, "errors"),
     elapsedUs: sum(plain, "elapsedUs"),
     cpuUs: { client: 0, nodes: sum(plain, "cpuUs") },
-    more: {
+    extraMetrics: {
       rounds: rounds.length,
       metricsPercent: computeOverheadPercent(rounds, "metrics"),
       tracesPercent: computeOverheadPercent(rounds, "traces"),

@@ -19,7 +19,7 @@ export type ToWorker =
   | { readonly kind: "round"; readonly place: number; readonly ms: number }
 
 /** The result of a round. */
-export interface Round extends Omit<Measurement, "cpuUs" | "more"> {
+export interface Round extends Omit<Measurement, "cpuUs" | "extraMetrics"> {
   readonly kind: "round"
   readonly cpuUs: number
   readonly spans: number

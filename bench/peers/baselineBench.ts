@@ -26,18 +26,18 @@ interface BenchContext {
   /** The command that `build` returned. */
   readonly program: Command
   /** The temporary working directory of all processes. */
-  readonly folder: string
+  readonly directory: string
   readonly settings: Settings
 }
 
-interface BaselineOptions extends Pick<LocalBench, "about" | "warmupSeconds"> {
+interface BaselineOptions extends Pick<LocalBench, "description" | "warmupSeconds"> {
   readonly name: string
   readonly nodes?: number
   readonly payloadBytes?: number
   /** Whether the client supports only a closed loop, and therefore not `--rate`. */
   readonly closedLoop?: boolean
   /** Extra arguments for the baseline's client, passed after the common load options. */
-  readonly more?: ReadonlyArray<string>
+  readonly extraArgs?: ReadonlyArray<string>
   /** Builds the program. Defaults to `buildGoProgram`. */
   readonly build?: (name: string, folder: string) => Command
   /** Starts the nodes. */
@@ -69,19 +69,19 @@ export const buildGoProgram = (name: string): Command => {
 export const resolveDir = (name: string): string => fileURLToPath(new URL(name, import.meta.url))
 
 export const makeBaselineBench = ({
-  about,
+  description,
   name,
   nodes = 3,
   payloadBytes = 16,
   // Go is compiled ahead of time, so it needs little warm-up.
   warmupSeconds = 2,
   closedLoop = false,
-  more: extraArgs = [],
+  extraArgs = [],
   build = buildGoProgram,
   serve
 }: BaselineOptions): LocalBench => ({
   kind: "local",
-  about,
+  description,
   transports: ["http2"],
   faults: ["crash", "pause"],
   nodes,
@@ -91,22 +91,22 @@ export const makeBaselineBench = ({
   run: async (settings) => {
     if (closedLoop && settings.ratePerSec !== undefined)
       throw new Error(`${name} does not support --rate: each client has only one call in flight`)
-    const folder = await mkdtemp(join(DATA_ROOTS[settings.logs], `quorate-${name}-`))
+    const directory = await mkdtemp(join(DATA_ROOTS[settings.logs], `quorate-${name}-`))
     const children: Array<ChildProcess> = []
     const end = (): void => {
       for (const child of children) child.kill("SIGKILL")
-      rmSync(folder, { recursive: true, force: true })
+      rmSync(directory, { recursive: true, force: true })
     }
     const start: BenchContext["start"] = (program, ...args) => {
-      const child = spawn(program, args, { cwd: folder, stdio: ["pipe", "pipe", "inherit"] })
+      const child = spawn(program, args, { cwd: directory, stdio: ["pipe", "pipe", "inherit"] })
       children.push(child)
       return child
     }
     process.once("exit", end)
     try {
-      const program = build(name, folder)
+      const program = build(name, directory)
       const addresses = await findFreeAddresses(settings.nodes)
-      const members = await serve({ addresses, start, program, folder, settings })
+      const members = await serve({ addresses, start, program, directory, settings })
       return await measure(settings, members, (...args) =>
         start(...program, addresses.join(), ...args, ...extraArgs)
       )

@@ -23,7 +23,7 @@ const waitUntilReady = async ({ stdout }: ChildProcess): Promise<void> => {
 }
 
 export const bftsmart = makeBaselineBench({
-  about: "BFT-SMaRt puts with in-memory logs (requires BFT_SMART)",
+  description: "BFT-SMaRt puts with in-memory logs (requires BFT_SMART)",
   name: "bftsmart",
   nodes: 4,
   warmupSeconds: 40,
@@ -43,14 +43,14 @@ export const bftsmart = makeBaselineBench({
     execFileSync("javac", ["-cp", libraries, "-d", folder, program], { stdio: "inherit" })
     return ["java", ...options, "-cp", `${folder}:${libraries}`, "Store"]
   },
-  serve: async ({ addresses, start, program, folder, settings: { timeoutMs } }) => {
+  serve: async ({ addresses, start, program, directory, settings: { timeoutMs } }) => {
     // Each replica needs a second port for connections from other replicas.
     const peerAddresses = await findFreeAddresses(addresses.length)
     const hosts = addresses.map((address, id) => {
       const [host, port] = address.split(":")
       return `${id} ${host} ${port} ${peerAddresses[id]!.split(":")[1]}\n`
     })
-    writeFileSync(join(folder, "config", "hosts.config"), hosts.join(""))
+    writeFileSync(join(directory, "config", "hosts.config"), hosts.join(""))
     // Appending overrides the defaults, because the last assignment to a property wins.
     const group = [
       `system.servers.num = ${hosts.length}`,
@@ -58,7 +58,7 @@ export const bftsmart = makeBaselineBench({
       `system.initial.view = ${hosts.map((_, id) => id).join()}`,
       ...(timeoutMs === undefined ? [] : [`system.totalordermulticast.timeout = ${timeoutMs}`])
     ]
-    appendFileSync(join(folder, "config", "system.config"), `\n${group.join("\n")}\n`)
+    appendFileSync(join(directory, "config", "system.config"), `\n${group.join("\n")}\n`)
     const replicas = hosts.map((_, id) => start(...program, `${id}`))
     await Promise.all(replicas.map(waitUntilReady))
     return replicas

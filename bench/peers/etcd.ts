@@ -6,12 +6,12 @@ import { once } from "node:events"
 import { join } from "node:path"
 import { buildGoProgram, makeBaselineBench } from "./baselineBench.ts"
 
-const makeEtcdBench = (about: string, extraArgs: ReadonlyArray<string>) =>
+const makeEtcdBench = (description: string, extraArgs: ReadonlyArray<string>) =>
   makeBaselineBench({
-    about,
-    more: extraArgs,
+    description,
+    extraArgs,
     name: "etcd",
-    serve: async ({ addresses, start, folder }) => {
+    serve: async ({ addresses, start, directory }) => {
       const server = buildGoProgram("etcd/server")
       const peers = addresses.map(
         (address) => `http://${address.replace("127.0.0.1", "127.0.0.2")}`
@@ -21,7 +21,7 @@ const makeEtcdBench = (about: string, extraArgs: ReadonlyArray<string>) =>
         const [clientUrl, peer] = [`http://${address}`, peers[i]!]
         const options = {
           name: `${i + 1}`,
-          "data-dir": join(folder, `etcd-${i + 1}`),
+          "data-dir": join(directory, `etcd-${i + 1}`),
           "listen-client-urls": clientUrl,
           "advertise-client-urls": clientUrl,
           "listen-peer-urls": peer,

@@ -22,7 +22,7 @@ const makeExternalBench = (
   run: (hosts: Hosts, points: ReadonlyArray<Settings>) => Promise<ReadonlyArray<Measurement>>
 ): LocalBench => ({
   kind: "local",
-  about: `${about} (Go; requires ${program} and --hosts)`,
+  description: `${about} (Go; requires ${program} and --hosts)`,
   transports: ["http2"],
   payloadBytes: 16,
   needsHosts: true,

@@ -3,7 +3,7 @@ import { once } from "node:events"
 import { makeBaselineBench } from "./baselineBench.ts"
 
 export const gorums = makeBaselineBench({
-  about: "Gorums quorum calls that wait for a majority (Go)",
+  description: "Gorums quorum calls that wait for a majority (Go)",
   name: "gorums",
   serve: async ({ addresses, start, program }) => {
     const nodes = addresses.map((address) => start(...program, address))

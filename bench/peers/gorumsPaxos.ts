@@ -6,7 +6,7 @@ import { once } from "node:events"
 import { buildGoProgram, makeBaselineBench } from "./baselineBench.ts"
 
 export const gorumsPaxos = makeBaselineBench({
-  about: "One durable Paxos phase per call, as a Gorums quorum call (Go)",
+  description: "One durable Paxos phase per call, as a Gorums quorum call (Go)",
   name: "gorums-paxos",
   payloadBytes: 0,
   build: () => buildGoProgram("gorums/paxos"),

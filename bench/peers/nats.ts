@@ -3,19 +3,19 @@ import { once } from "node:events"
 import { join } from "node:path"
 import { makeBaselineBench } from "./baselineBench.ts"
 
-const makeNatsBench = (about: string, extraArgs: ReadonlyArray<string>) =>
+const makeNatsBench = (description: string, extraArgs: ReadonlyArray<string>) =>
   makeBaselineBench({
-    about,
+    description,
     name: "nats",
-    more: extraArgs,
-    serve: async ({ addresses, start, program, folder }) => {
+    extraArgs,
+    serve: async ({ addresses, start, program, directory }) => {
       const routes = addresses.map((it) => `nats://${it.replace("127.0.0.1", "127.0.0.2")}`)
       const servers = addresses.map((address, i) => {
         const routesSelfFirst = [routes[i], ...routes.toSpliced(i, 1)]
         return start(
           ...program,
           "serve",
-          join(folder, `nats-${i + 1}`),
+          join(directory, `nats-${i + 1}`),
           address,
           routesSelfFirst.join()
         )

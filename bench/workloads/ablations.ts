@@ -21,11 +21,11 @@ import { pbft } from "./pbft.ts"
 
 const ablate = (
   { virtual: _, ...bench }: ClusterBench,
-  about: string,
+  description: string,
   patch: () => void
 ): ClusterBench => ({
   ...bench,
-  about,
+  description,
   node: (settings, id) => {
     patch()
     return bench.node(settings, id)
@@ -63,7 +63,7 @@ const { virtual: _, ...typed } = allToAll
 
 export const untyped: ClusterBench = {
   ...typed,
-  about: "Ablation of all-to-all without codecs or Effect",
+  description: "Ablation of all-to-all without codecs or Effect",
   node: (settings, id) => serve(settings, id, { ...Bracha, spec: untypedBracha }),
   client: async (settings) => {
     let port: CallPort | undefined
@@ -79,7 +79,7 @@ export const untyped: ClusterBench = {
       targets: port!.system.members,
       decode: (body: Uint8Array) => body,
       policy: matching((body: Uint8Array) => body),
-      deadlineMs: LIMITS.callTimeoutMs
+      timeoutMs: LIMITS.callTimeoutMs
     } as const
     return { operation: (done) => port!.start({ ...call, done: ({ ok }) => done(!ok) }), close }
   }

@@ -9,11 +9,11 @@ import type { Client, ClusterBench, ClusterSettings } from "../harness/types.ts"
 const TOPIC = "news"
 
 const makeBusBench = (
-  about: string,
+  description: string,
   client: (settings: ClusterSettings) => Promise<Client>
 ): ClusterBench => ({
   kind: "cluster",
-  about,
+  description,
   transports: ["http2", "tcp", "unary"],
   nodes: 3,
   inflight: 64,

@@ -41,7 +41,7 @@ const NODES = 4
 
 export const hetpaxosRules: LocalBench = {
   kind: "local",
-  about: `Heterogeneous Paxos rules, applied to ${MESSAGES} messages in one slot`,
+  description: `Heterogeneous Paxos rules, applied to ${MESSAGES} messages in one slot`,
   transports: ["http2"],
   nodes: NODES,
   inflight: 1,
@@ -91,7 +91,7 @@ const runRules = (): Measurement => {
     ...durations.latencies(),
     cpuUs: { client: end.cpuUs - cpuUs, nodes: 0 },
     rssBytes: end.rssBytes,
-    more: {
+    extraMetrics: {
       firstNsPerMessage: Math.round(partsNs[1]! / PART),
       lastNsPerMessage: Math.round(partsNs[9]! / PART)
     }

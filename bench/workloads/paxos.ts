@@ -32,7 +32,7 @@ const makePaxosBench = (variant: keyof typeof PAXOS_VARIANTS, about: string): Cl
       )
     },
     // Make node 1 the leader if its location matters (WAN) or if it is the target of a fault.
-    first: ({ sites, fault }) => (sites || fault ? electFirstNode : Effect.void)
+    setup: ({ sites, fault }) => (sites || fault ? electFirstNode : Effect.void)
   }),
   transports: ["http2", "tcp", "unary"]
 })
@@ -53,7 +53,7 @@ export const paxosCall = makePaxosBench(
 /** Measures an idle cluster. Each operation only sleeps for one second. */
 export const idle: ClusterBench = {
   ...paxos,
-  about: "CPU and memory of an idle Paxos cluster (one operation is one second)",
+  description: "CPU and memory of an idle Paxos cluster (one operation is one second)",
   inflight: 1,
   // The warm-up must outlast the ten seconds without calls after which the leader goes idle.
   warmupSeconds: 15,

@@ -17,7 +17,7 @@ const makeClient =
 
 export const quorumCall: ClusterBench = {
   kind: "cluster",
-  about: "Quorum calls to every node that wait for a majority",
+  description: "Quorum calls to every node that wait for a majority",
   transports: ["http2", "tcp", "unary"],
   security: ["plaintext", "encrypted"],
   nodes: 3,
@@ -30,6 +30,6 @@ export const quorumCall: ClusterBench = {
 
 export const hedgedCall: ClusterBench = {
   ...quorumCall,
-  about: "Quorum calls to the nearest majority, hedged to the rest after 20 ms",
+  description: "Quorum calls to the nearest majority, hedged to the rest after 20 ms",
   client: makeClient({ hedgeMs: 20 })
 }

@@ -45,7 +45,7 @@ interface State {
 }
 interface Volatile {
   /** The highest view that this node has requested. */
-  asked: number
+  requestedView: number
   /** The position of this node's last proposal, and the last call that it proposed in that view. */
   proposed: { height: number; view: number; call: number }
   /** A checkpoint that was ahead of this node when peers announced it, and those peers. */
@@ -120,7 +120,7 @@ const update = (
 const requestView = (
   { state, update, forward }: Context<"state" | "update" | "forward">,
   view: number
-) => [update.asked(view), forward.newView({ view, justify: state.high.certificate })]
+) => [update.requestedView(view), forward.newView({ view, justify: state.high.certificate })]
 
 /** Doubles the timeout for each view since the last certified block, up to 64 times the base. */
 const viewTimeoutMs = (view: number, { high }: Pick<State, "high">) =>
@@ -158,7 +158,7 @@ export const HotStuffNode = HotStuff.protocol(
       blocks: new Map()
     }),
     volatile: (): Volatile => ({
-      asked: 0,
+      requestedView: 0,
       proposed: { height: 0, view: 0, call: 0 },
       offered: undefined
     }),
@@ -188,7 +188,7 @@ export const HotStuffNode = HotStuff.protocol(
       // oldest call is still pending and the leader has either served no calls or served many
       // later ones. A leader that is merely busy serves calls in order, and is not replaced.
       tick: ({ lanes, calls, fetch, setTimer, ...context }, before: Progress) => {
-        const { view, asked, offered } = context.state
+        const { view, requestedView, offered } = context.state
         const { applied } = lanes.blocks
         const { oldest, endedCount, count } = calls
         const call = oldest?.number ?? 0
@@ -203,7 +203,9 @@ export const HotStuffNode = HotStuff.protocol(
         if (offered && offered.state.index > applied && applied === before.applied)
           return [nextTick, fetch({ ...offered.state, from: offered.from })]
         const isStarved = isStillPending && (endedCount === before.ended || endedCount >= due)
-        return isStarved && asked <= view ? [nextTick, ...requestView(context, view + 1)] : nextTick
+        return isStarved && requestedView <= view
+          ? [nextTick, ...requestView(context, view + 1)]
+          : nextTick
       }
     },
     // onBeat: propose once the previous block has a QC. Empty blocks commit the blocks below them.
@@ -279,7 +281,7 @@ export const HotStuffNode = HotStuff.protocol(
         // view if any of them does.
         ({ votes, system, ...context }) => {
           const asked = votes.highestRound(system.oneCorrect)
-          return asked > context.state.asked ? requestView(context, asked) : []
+          return asked > context.state.requestedView ? requestView(context, asked) : []
         },
         ({ votes, system, state, persist, setTimer }) => {
           const view = votes.highestRound(system.quorum)

@@ -12,13 +12,13 @@ const NODE_WIDTH_MIN = 84
  * share the remaining space.
  */
 export class Columns {
-  readonly places: ReadonlyArray<ParticipantId>
+  readonly participants: ReadonlyArray<ParticipantId>
   readonly width: number
   private readonly xs = new Map<ParticipantId, number>()
 
   /** @param width the viewport width, which the diagram exceeds if there are many participants */
   constructor(places: ReadonlyArray<ParticipantId>, width: number) {
-    this.places = places
+    this.participants = places
     const nodes = places.filter((place) => typeof place === "number").length
     const remainingWidth = width - AXIS_WIDTH - CLIENT_WIDTH * (places.length - nodes)
     const nodeWidth = Math.max(NODE_WIDTH_MIN, remainingWidth / Math.max(1, nodes))
@@ -38,6 +38,6 @@ export class Columns {
 
   nearest(x: number): ParticipantId | undefined {
     const distance = (place: ParticipantId): number => Math.abs(this.xs.get(place)! - x)
-    return this.places.toSorted((a, b) => distance(a) - distance(b))[0]
+    return this.participants.toSorted((a, b) => distance(a) - distance(b))[0]
   }
 }

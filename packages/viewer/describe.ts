@@ -20,7 +20,7 @@ export interface Description {
   /** The fields of the message. */
   readonly content: Json | undefined
   /** For a request, the event in which the client receives the reply. */
-  readonly answer: EventIndex | undefined
+  readonly reply: EventIndex | undefined
 }
 
 export const describe = (run: Run, at: EventIndex): Description => {
@@ -33,7 +33,7 @@ export const describe = (run: Run, at: EventIndex): Description => {
     title,
     facts: [...facts, ...describeEffects(run, at)],
     content: undefined,
-    answer: undefined
+    reply: undefined
   }
 }
 
@@ -97,7 +97,7 @@ const describeMessage = (run: Run, message: Message): Description => {
       ...(arrived === undefined ? [] : describeEffects(run, arrived))
     ],
     content: findContent(run, message),
-    answer: findReply(run, event, sent)
+    reply: findReply(run, event, sent)
   }
 }
 

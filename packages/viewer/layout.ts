@@ -20,7 +20,7 @@ export interface Layout {
   readonly ys: Float64Array
   readonly height: number
   /** All nodes, and the clients that have at least one visible event. */
-  readonly places: ReadonlyArray<ParticipantId>
+  readonly participants: ReadonlyArray<ParticipantId>
   /** The intervals during which a node was down. */
   readonly pauses: ReadonlyArray<Pause>
   /** The visible messages, in the order in which they were sent. */
@@ -28,11 +28,11 @@ export interface Layout {
   /** The events that the user can step through and point at, sorted by y coordinate. */
   readonly stops: ReadonlyArray<EventIndex>
   /** The distinct timestamps on the time axis, sorted by y coordinate. */
-  readonly moments: ReadonlyArray<{ readonly atMs: number; readonly y: number }>
+  readonly timestamps: ReadonlyArray<{ readonly atMs: number; readonly y: number }>
 }
 
 interface Pause {
-  readonly place: ParticipantId
+  readonly participant: ParticipantId
   readonly from: number
   /** `undefined` if the node stayed down until the end of the run. */
   readonly until: number | undefined
@@ -63,17 +63,17 @@ export const getMessageGroup = (event: LoggedEvent): string | undefined => {
 export const layOut = (run: Run, filter: Filter): Layout => {
   const { events, messages } = run
   const ys = new Float64Array(events.length).fill(Number.NaN)
-  const moments: Array<{ readonly atMs: number; readonly y: number }> = []
+  const timestamps: Array<{ readonly atMs: number; readonly y: number }> = []
   const stops: Array<EventIndex> = []
   const taken = new Set<ParticipantId>()
   let y = TOP
   for (const at of selectEvents(events, filter)) {
     const event = events[at]!
-    const last = moments.at(-1)
+    const last = timestamps.at(-1)
     if (last === undefined || event.atMs > last.atMs) {
       const gap = last === undefined ? 0 : (event.atMs - last.atMs) * PER_MS
       y += last === undefined ? 0 : Math.min(GAP_MAX, Math.max(GAP_MIN, gap))
-      moments.push({ atMs: event.atMs, y })
+      timestamps.push({ atMs: event.atMs, y })
       taken.clear()
     }
     if (event.kind === "violation") y += VIOLATION_GAP
@@ -90,15 +90,17 @@ export const layOut = (run: Run, filter: Filter): Layout => {
   const shown = messages.filter(({ sent }) => !Number.isNaN(ys[sent]!))
   const pauses = findPauses(run, stops, ys)
   const active = new Set(stops.map((at) => events[at]!.at))
-  const places = run.places.filter((place) => typeof place === "number" || active.has(place))
+  const participants = run.participants.filter(
+    (place) => typeof place === "number" || active.has(place)
+  )
   return {
     ys,
     height: y + TOP + (run.violation === undefined ? 0 : VIOLATION_GAP),
-    places,
+    participants,
     pauses,
     messages: shown,
     stops,
-    moments
+    timestamps
   }
 }
 
@@ -110,14 +112,14 @@ const findPauses = (
   const pauses: Array<Pause> = []
   const down = new Map<ParticipantId, number>()
   for (const at of stops) {
-    const { kind, at: place } = events[at]!
-    const from = down.get(place)
-    if (kind === "halted" && from === undefined) down.set(place, ys[at]!)
+    const { kind, at: participant } = events[at]!
+    const from = down.get(participant)
+    if (kind === "halted" && from === undefined) down.set(participant, ys[at]!)
     if (kind !== "started" || from === undefined) continue
-    pauses.push({ place, from, until: ys[at]! })
-    down.delete(place)
+    pauses.push({ participant, from, until: ys[at]! })
+    down.delete(participant)
   }
-  for (const [place, from] of down) pauses.push({ place, from, until: undefined })
+  for (const [participant, from] of down) pauses.push({ participant, from, until: undefined })
   return pauses
 }
 

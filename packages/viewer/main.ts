@@ -46,7 +46,7 @@ const fillControls = (page: Page): void => {
   getElement("in").onclick = () => page.zoomBy(ZOOM_STEP)
   getElement("out").onclick = () => page.zoomBy(1 / ZOOM_STEP)
   getElement("all").onclick = () => page.zoomTo(0)
-  getElement("save").onclick = () => downloadSvg(page.picture())
+  getElement("save").onclick = () => downloadSvg(page.toSvg())
 }
 
 const KEY_BINDINGS: { readonly [key: string]: (page: Page) => void } = {
@@ -80,7 +80,7 @@ const addListeners = (page: Page): void => {
   }
   canvas.addEventListener("wheel", zoom, { passive: false })
   new ResizeObserver(() => page.resize()).observe(scroll)
-  matchMedia("(prefers-color-scheme: dark)").onchange = () => page.recolour()
+  matchMedia("(prefers-color-scheme: dark)").onchange = () => page.recolor()
 }
 
 const start = (recorded: RecordedRun): void => {

@@ -38,7 +38,7 @@ export class Page {
   constructor(run: Run) {
     this.run = run
     this.layout = layOut(run, { hidden: this.hidden })
-    this.columns = new Columns(this.layout.places, scroll.clientWidth)
+    this.columns = new Columns(this.layout.participants, scroll.clientWidth)
     this.theme = readTheme(run)
   }
 
@@ -70,7 +70,7 @@ export class Page {
   }
 
   /** Renders the viewport as SVG. */
-  picture(): string {
+  toSvg(): string {
     const { view } = this
     const pen = new SvgPen()
     new Painter(pen, this.scene, view).paint()
@@ -80,7 +80,7 @@ export class Page {
   /** Adapts the diagram to the size of the window and to the zoom. */
   resize(): void {
     const { clientWidth: width, clientHeight: height } = scroll
-    this.columns = new Columns(this.layout.places, width)
+    this.columns = new Columns(this.layout.participants, width)
     canvas.width = width * devicePixelRatio
     canvas.height = height * devicePixelRatio
     canvas.style.width = `${width}px`
@@ -90,7 +90,7 @@ export class Page {
     this.repaint()
   }
 
-  recolour(): void {
+  recolor(): void {
     this.theme = readTheme(this.run)
     this.repaint()
   }

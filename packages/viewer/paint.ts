@@ -128,8 +128,8 @@ export class Painter {
     to.font = "12px system-ui, sans-serif"
     to.textAlign = "right"
     let nextFreeY = HEADER_HEIGHT + 10
-    const from = findLowerBound(layout.moments, ({ y }) => y, view.top / view.zoom)
-    for (const { atMs, y: height } of layout.moments.slice(from)) {
+    const from = findLowerBound(layout.timestamps, ({ y }) => y, view.top / view.zoom)
+    for (const { atMs, y: height } of layout.timestamps.slice(from)) {
       const y = this.toViewportY(height)
       if (y > view.height) break
       if (y < nextFreeY) continue
@@ -147,10 +147,11 @@ export class Painter {
     const { layout, columns, theme } = this.scene
     const bottom = this.toViewportY(layout.height)
     to.fillStyle = theme.place
-    for (const place of columns.places) to.fillRect(this.x(place) - 0.5, HEADER_HEIGHT, 1.5, bottom)
+    for (const place of columns.participants)
+      to.fillRect(this.x(place) - 0.5, HEADER_HEIGHT, 1.5, bottom)
     to.setLineDash([2, 5])
-    for (const { place, from, until } of layout.pauses) {
-      const [x, y] = [this.x(place), this.toViewportY(from)]
+    for (const { participant, from, until } of layout.pauses) {
+      const [x, y] = [this.x(participant), this.toViewportY(from)]
       const end = until === undefined ? bottom : this.toViewportY(until)
       if (end < HEADER_HEIGHT || y > view.height) continue
       to.fillStyle = theme.surface
@@ -389,7 +390,7 @@ export class Painter {
     to.fillRect(0, HEADER_HEIGHT, view.width, 1)
     to.font = "600 12px system-ui, sans-serif"
     to.textAlign = "center"
-    for (const place of columns.places) {
+    for (const place of columns.participants) {
       const [x, isByzantine] = [this.x(place) - view.left, run.byzantine.has(place)]
       to.fillStyle = isByzantine ? theme.bad : theme.ink
       to.fillText(formatActorName(place), x, isByzantine ? 13 : 20)

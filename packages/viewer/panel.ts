@@ -72,10 +72,10 @@ export const renderEventPanel = (
   actions: PanelActions
 ): ReadonlyArray<Child> => {
   const event = run.events[at]!
-  const { title, facts, content, answer } = describe(run, at)
+  const { title, facts, content, reply } = describe(run, at)
   const call = findCall(run, at)
   const buttons = [
-    ...(answer === undefined ? [] : [createButton("Go to reply", () => actions.select(answer))]),
+    ...(reply === undefined ? [] : [createButton("Go to reply", () => actions.select(reply))]),
     ...(call === undefined
       ? []
       : [createButton("Show only this call", () => actions.showCall(call))])

@@ -134,7 +134,7 @@ describe("layOut", () => {
       }),
       ALL
     )
-    expect(pauses).toMatchObject([{ place: 1 }, { place: 2, until: undefined }])
+    expect(pauses).toMatchObject([{ participant: 1 }, { participant: 2, until: undefined }])
     expect(pauses[0]!.until! - pauses[0]!.from).toBe(40)
   })
 })
@@ -172,12 +172,12 @@ describe("computeReplicaView", () => {
 describe("message descriptions", () => {
   it("include the timing, the content, the receiver's directives and the reply", () => {
     const request = find(oneCall, ({ kind, at }) => kind === "received" && at === 2)
-    const { title, facts, content, answer } = describeEvent(oneCall, request)
+    const { title, facts, content, reply } = describeEvent(oneCall, request)
     expect(title).toBe("Broadcast from client 1 to node 2")
     expect(facts[0]).toBe("sent at 0 ms, arrived 4 ms later")
     expect(facts).toContain("Broadcast returns forward")
     expect(content).toEqual({ text: "a" })
-    expect(oneCall.events[answer!]).toMatchObject({ at: CLIENT, from: 2, message: "reply" })
+    expect(oneCall.events[reply!]).toMatchObject({ at: CLIENT, from: 2, message: "reply" })
   })
 
   it("take the content of a lost message from a copy that was delivered", () => {
@@ -209,7 +209,7 @@ describe("a violation", () => {
   it("identifies the failing call and the Byzantine nodes", () => {
     expect(run.violation?.failingCall).toBe(run.calls[0])
     expect([...run.byzantine]).toEqual([3])
-    expect(run.places).toEqual(twoCalls.places)
+    expect(run.participants).toEqual(twoCalls.participants)
   })
 
   it("is shown with the failing call, but not with other calls", () => {

@@ -24,7 +24,7 @@ export interface Run {
   /** The events, sorted by time. */
   readonly events: ReadonlyArray<LoggedEvent>
   /** The participants: clients first, then nodes in order of ID. */
-  readonly places: ReadonlyArray<ParticipantId>
+  readonly participants: ReadonlyArray<ParticipantId>
   readonly messages: ReadonlyArray<Message>
   readonly lost: ReadonlySet<Message>
   /** The message that an event sends or receives. */
@@ -60,9 +60,9 @@ export const readRun = ({
   const [first] = events
   const { calls, callNames } = findCalls(events)
   const violation = findViolation(events, calls)
-  const places = listActors(events)
+  const participants = listActors(events)
   const faults = new Set(events.flatMap((event) => (event.kind === "fault" ? event.detail : [])))
-  const byzantine = places.filter(
+  const byzantine = participants.filter(
     (place) => violation?.byzantine.includes(place) || faults.has(`node ${place} is Byzantine`)
   )
   return {
@@ -70,7 +70,7 @@ export const readRun = ({
     missed,
     beganMs: first === undefined || first.atMs < VIRTUAL_MS_MAX ? 0 : first.atMs,
     events,
-    places,
+    participants,
     messages,
     lost: findLost(events, messages),
     messageOf,

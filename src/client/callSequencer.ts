@@ -70,7 +70,7 @@ export class CallSequencer {
   }
 
   get missingHellos(): number {
-    return this.sessionClock.missing
+    return this.sessionClock.missingHellos
   }
 
   size(): { readonly waiting: number; readonly sessions: number; readonly bytes: number } {
@@ -93,8 +93,8 @@ export class CallSequencer {
     // If the nodes restarted with their clocks set back, existing sessions now appear to have been
     // opened in the future. The nodes would reject their calls as `too_early`, so retire them.
     for (const queues of [this.nodeQueues, this.longPollQueues])
-      queues[rank]!.endAbove(this.sessionClock.getNodeOpenMs(rank))
-    this.groupQueue.endAbove(this.sessionClock.getGroupOpenMs())
+      queues[rank]!.retireAbove(this.sessionClock.getNodeOpenMs(rank))
+    this.groupQueue.retireAbove(this.sessionClock.getGroupOpenMs())
   }
 
   /**
@@ -103,14 +103,14 @@ export class CallSequencer {
    */
   handleWatermark(rank: number, watermarkMs: number): void {
     this.sessionClock.recordWatermark(rank, watermarkMs)
-    this.nodeQueues[rank]!.endBelow(watermarkMs)
-    this.longPollQueues[rank]!.endBelow(watermarkMs)
+    this.nodeQueues[rank]!.retireAtOrBelow(watermarkMs)
+    this.longPollQueues[rank]!.retireAtOrBelow(watermarkMs)
     if (!this.sessionClock.isPlausible(watermarkMs)) return mark("watermark too far ahead")
     // Limit the rate at which a faulty node can force the client to replace its group sessions.
     const nowMs = this.nowMs()
     if (nowMs < this.lastRetiredMs[rank]! + this.retryMsMax)
       return mark("watermark raised too soon")
-    if (this.groupQueue.endBelow(watermarkMs)) this.lastRetiredMs[rank] = nowMs
+    if (this.groupQueue.retireAtOrBelow(watermarkMs)) this.lastRetiredMs[rank] = nowMs
   }
 
   /**
@@ -189,9 +189,9 @@ export class CallSequencer {
   /** Retires all sessions. Each session is deleted when its last call ends. */
   close(): void {
     this.closed = true
-    this.groupQueue.endBelow(Number.POSITIVE_INFINITY)
+    this.groupQueue.retireAtOrBelow(Number.POSITIVE_INFINITY)
     for (const queue of [...this.nodeQueues, ...this.longPollQueues])
-      queue.endBelow(Number.POSITIVE_INFINITY)
+      queue.retireAtOrBelow(Number.POSITIVE_INFINITY)
   }
 
   private queues({ spec }: PendingCall): ReadonlyArray<CallQueue> {

@@ -75,7 +75,7 @@ class Run {
     this.oracle.check(this.client.core.size()["calls"]!)
   }
 
-  start(deadlineMs = this.random.pick([20, 400, 5_000, 60_000])): void {
+  start(timeoutMs = this.random.pick([20, 400, 5_000, 60_000])): void {
     const { random, client, oracle } = this
     const kind = random.pick(KINDS)
     const size = kind === "rpc" ? 1 : 1 + random.below(this.nodes)
@@ -88,7 +88,7 @@ class Run {
       kind,
       targets: targets.flat(),
       needed: kind === "multicast" ? size : 1 + random.below(size),
-      dueMs: client.nowMs + deadlineMs,
+      dueMs: client.nowMs + timeoutMs,
       body: new Uint8Array(1 + random.below(20)),
       replied: new Set(),
       failed: new Set(),
@@ -124,7 +124,7 @@ class Run {
           return { ...count, add }
         }
       },
-      deadlineMs,
+      timeoutMs,
       hedgeMs: random.chance(300) ? random.below(200) : undefined,
       done: (result) => {
         call.ends++

@@ -199,7 +199,7 @@ describe("a call", () => {
   it("fails at its deadline and reports each node's outcome", () => {
     const client = new TestClient({ nodes: 4 }).up(1, 2)
     client.down(3, "connection refused")
-    const call = client.call({ deadlineMs: 400, policy: all() })
+    const call = client.call({ timeoutMs: 400, policy: all() })
     const [one, two] = client.asked()
     client.reply(one!, 1)
     client.fail(two!, "resource_exhausted")
@@ -225,7 +225,7 @@ describe("a call", () => {
     "reports a missing quorum only if unreachable nodes caused the timeout: %s call, links to %j",
     (kind, reachable, detail, policy) => {
       const client = new TestClient({ nodes: 5 }).up(...reachable)
-      const call = client.call({ call: kind, deadlineMs: 10, ...(policy && { policy }) })
+      const call = client.call({ call: kind, timeoutMs: 10, ...(policy && { policy }) })
       client.pass(10)
       expect(call.result).toMatchObject({ ok: false, code: "deadline_exceeded" })
       expect(call.result?.ok === false && call.result.detail).toBe(detail)
@@ -234,11 +234,11 @@ describe("a call", () => {
 
   it.each([0, -1, Number.NaN, 3_600_001, Number.POSITIVE_INFINITY])(
     "is rejected if its timeout is %d ms",
-    (deadlineMs) => {
+    (timeoutMs) => {
       const client = new TestClient().up(1, 2, 3)
-      const call = client.call({ deadlineMs })
+      const call = client.call({ timeoutMs })
       expect(formatResult(call.result)).toContain(
-        `invalid_argument (invalid timeout ${deadlineMs} ms: expected more than 0 and at most`
+        `invalid_argument (invalid timeout ${timeoutMs} ms: expected more than 0 and at most`
       )
       expect(client.core.size()).toEqual(EMPTY_SIZE)
     }

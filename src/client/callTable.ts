@@ -132,10 +132,10 @@ export class CallTable {
    * Handles a link that either side has rejected for a reason that reconnecting cannot fix, such as
    * a configuration mismatch. Calls that cannot succeed without the rejected nodes fail at once.
    */
-  linkRefused(node: NodeId, code: ErrorCode, detail: string): void {
+  linkRejected(node: NodeId, code: ErrorCode, detail: string): void {
     const rank = this.system.rank(node)
     if (rank < 0 || this.closed) return
-    this.sender.linkRefused(rank, code, detail)
+    this.sender.linkRejected(rank, code, detail)
     for (const call of this.calls.values()) {
       if (!call.isDone && !call.oneWay && call.targets.set.has(rank)) this.checkCanSucceed(call)
     }
@@ -154,7 +154,7 @@ export class CallTable {
       if (call.isDone || call.oneWay) continue
       const { readOnly, targets } = call.spec
       const isRead = readOnly === true && !call.multiparty
-      const mayChangeEpoch = targets === members && (isRead || call.hasRunNowhere)
+      const mayChangeEpoch = targets === members && (isRead || call.isUnexecuted)
       if (mayChangeEpoch && oneCorrect.has(ended)) this.fail(call, "epoch_ended")
       else if (call.multiparty && quorum.has(ended)) {
         this.sender.failRejectedTargets(call)
@@ -185,9 +185,9 @@ export class CallTable {
         `too many pending calls (limit: ${callsOpenMax}); reduce the concurrency`
       )
     }
-    if (!(spec.deadlineMs > 0 && spec.deadlineMs <= callTimeoutMsMax)) {
+    if (!(spec.timeoutMs > 0 && spec.timeoutMs <= callTimeoutMsMax)) {
       const range =
-        `invalid timeout ${spec.deadlineMs} ms: expected more than 0 ` +
+        `invalid timeout ${spec.timeoutMs} ms: expected more than 0 ` +
         `and at most ${callTimeoutMsMax} ms`
       return rejectCall(spec, targets, "invalid_argument", range)
     }
@@ -196,7 +196,7 @@ export class CallTable {
       ++this.lastCallId,
       spec,
       targets,
-      nowMs + Math.ceil(spec.deadlineMs)
+      nowMs + Math.ceil(spec.timeoutMs)
     )
     call.started = this.ports.watch?.started(call.id, spec) ?? 0
     try {
@@ -285,7 +285,7 @@ export class CallTable {
     for (;;) {
       const call = this.timers.first
       if (call === undefined || call.atMs > nowMs) break
-      if (call.dueMs <= nowMs) {
+      if (call.deadlineAtMs <= nowMs) {
         const unknown = call.multiparty && getErrorCode(call, this.system) === "outcome_unknown"
         if (unknown) this.fail(call, "outcome_unknown")
         else this.fail(call, "deadline_exceeded", this.describeTimeout(call))

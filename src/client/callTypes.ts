@@ -64,7 +64,7 @@ export interface CallSpec<R, A> {
   readonly decode: (body: Uint8Array) => R
   readonly policy: Policy<R, A>
   /** The timeout, relative to the call's start. It must be in (0, `callTimeoutMsMax`]. */
-  readonly deadlineMs: number
+  readonly timeoutMs: number
   /**
    * Whether nodes may delay their replies deliberately. A long poll never blocks ordinary calls and
    * is excluded from latency estimates. It must not be set if `call` is `"multiparty"`.

@@ -17,7 +17,7 @@ import { ClientEpochs } from "./clientEpochs.ts"
 const makePlan = (number: number, ...members: ReadonlyArray<NodeId>): EpochPlan => ({
   number,
   system: makeQuorumSystem(members, "byzantine"),
-  description: Uint8Array.from([number, ...members])
+  encodedConfig: Uint8Array.from([number, ...members])
 })
 const ONE = makePlan(1, 1, 2, 3, 4)
 const TWO = makePlan(2, 3, 4, 5, 6)
@@ -34,7 +34,7 @@ class Client {
     const clock = { nowMs: () => this.nowMs }
     this.epochs = new ClientEpochs(ONE, {
       clock,
-      read: (text) => [ONE, TWO].find((plan) => plan.description.join() === text.join()),
+      read: (text) => [ONE, TWO].find((plan) => plan.encodedConfig.join() === text.join()),
       open: ({ number, system }) => {
         const core = new CallTable({
           system,
@@ -62,7 +62,7 @@ class Client {
     const hello = { expiryWatermarkMs: 0, clockMs: 0 }
     for (const node of system.members) this.cores.get(number)?.linkUp(node, hello)
   }
-  call(deadlineMs = 5_000, kind: Partial<CallSpec<number, number>> = {}): () => void {
+  call(timeoutMs = 5_000, kind: Partial<CallSpec<number, number>> = {}): () => void {
     return this.epochs.start<number, number>(({ system }) => ({
       method: 1,
       call: "multiparty",
@@ -70,7 +70,7 @@ class Client {
       targets: system.members,
       decode,
       policy: matching((value: number) => value),
-      deadlineMs,
+      timeoutMs,
       ...kind,
       done: (result) => this.results.push(result)
     }))
@@ -95,10 +95,10 @@ describe("a client in a closing epoch", () => {
   it("sends new calls to the next epoch once f + 1 nodes announce it", () => {
     const client = new Client()
     client.call()
-    client.reply(1, [1], "epoch_closing", TWO.description)
+    client.reply(1, [1], "epoch_closing", TWO.encodedConfig)
     client.reply(1, [2], "epoch_closing", bytes(9))
     expect(client.epochs.newest.number).toBe(1)
-    client.reply(1, [2], "epoch_closing", TWO.description)
+    client.reply(1, [2], "epoch_closing", TWO.encodedConfig)
     expect(client.epochs.newest.number).toBe(2)
     client.up(TWO)
     client.call()
@@ -133,7 +133,7 @@ describe("a client in a closing epoch", () => {
   it("closes the old epoch once its last call there completes", () => {
     const client = new Client()
     client.call()
-    client.reply(1, [1, 2], "epoch_closing", TWO.description)
+    client.reply(1, [1, 2], "epoch_closing", TWO.encodedConfig)
     client.epochs.tick()
     expect(client.epochs.numbers).toEqual([1, 2])
     client.reply(1, [3, 4])
@@ -148,10 +148,10 @@ describe("a call whose epoch is over", () => {
   it("is retried in the next epoch and completes once if a quorum rejects it", () => {
     const client = new Client()
     client.call()
-    client.reply(1, [1, 2], "epoch_ended", TWO.description)
+    client.reply(1, [1, 2], "epoch_ended", TWO.encodedConfig)
     client.up(TWO)
     expect(client.results).toEqual([])
-    client.reply(1, [3], "epoch_ended", TWO.description)
+    client.reply(1, [3], "epoch_ended", TWO.encodedConfig)
     client.reply(2, [3, 4])
     expect(client.ends).toEqual([7])
     const [first, again] = [client.asked[0]!.it, client.asked.at(-1)!.it]
@@ -161,7 +161,7 @@ describe("a call whose epoch is over", () => {
   it("fails with outcome_unknown if less than a quorum rejects it", () => {
     const client = new Client()
     client.call()
-    client.reply(1, [1, 2], "epoch_ended", TWO.description)
+    client.reply(1, [1, 2], "epoch_ended", TWO.encodedConfig)
     client.epochs.handleEpochEnded(1, 3)
     // Node 4 might still reject the call.
     expect(client.ends).toEqual([])
@@ -175,9 +175,9 @@ describe("a call whose epoch is over", () => {
     const client = new Client()
     client.call()
     client.reply(1, [2], "aborted")
-    client.reply(1, [1, 4], "epoch_ended", TWO.description)
+    client.reply(1, [1, 4], "epoch_ended", TWO.encodedConfig)
     expect(client.ends).toEqual([])
-    client.reply(1, [3], "epoch_ended", TWO.description)
+    client.reply(1, [3], "epoch_ended", TWO.encodedConfig)
     client.up(TWO)
     client.reply(2, [3, 4])
     expect(client.ends).toEqual([7])
@@ -187,8 +187,8 @@ describe("a call whose epoch is over", () => {
     const client = new Client()
     client.cores.get(1)!.linkDown(4, "not there yet")
     client.call()
-    client.reply(1, [1, 2], "epoch_ended", TWO.description)
-    client.epochs.handleEpochEnded(1, 4, TWO.description)
+    client.reply(1, [1, 2], "epoch_ended", TWO.encodedConfig)
+    client.epochs.handleEpochEnded(1, 4, TWO.encodedConfig)
     client.up(TWO)
     client.reply(2, [3, 4])
     expect(client.ends).toEqual([7])
@@ -199,7 +199,7 @@ describe("a call whose epoch is over", () => {
     const cores = client.cores
     for (const node of [1, 2, 3]) cores.get(1)!.linkDown(node, "not there yet")
     client.call()
-    for (const node of [1, 2, 3]) client.epochs.handleEpochEnded(1, node, TWO.description)
+    for (const node of [1, 2, 3]) client.epochs.handleEpochEnded(1, node, TWO.encodedConfig)
     client.up(TWO)
     client.reply(2, [3, 4])
     expect(client.ends).toEqual([7])
@@ -209,7 +209,7 @@ describe("a call whose epoch is over", () => {
     const client = new Client()
     for (const node of [1, 2, 3, 4]) client.cores.get(1)!.linkDown(node, "not there yet")
     client.call()
-    for (const node of [3, 4]) client.epochs.handleEpochEnded(1, node, TWO.description)
+    for (const node of [3, 4]) client.epochs.handleEpochEnded(1, node, TWO.encodedConfig)
     client.up(TWO)
     client.reply(2, [3, 4])
     expect(client.ends).toEqual([7])
@@ -222,7 +222,7 @@ describe("a call whose epoch is over", () => {
     client.reply(1, [1])
     for (const node of [1, 2]) {
       expect(client.asked.filter(({ number }) => number === 2)).toEqual([])
-      client.epochs.handleEpochEnded(1, node, TWO.description)
+      client.epochs.handleEpochEnded(1, node, TWO.encodedConfig)
     }
     client.up(TWO)
     client.reply(2, [3, 4])
@@ -233,11 +233,11 @@ describe("a call whose epoch is over", () => {
     const client = new Client()
     client.cores.get(1)!.linkDown(4, "not there")
     client.call(5_000, { policy: first() })
-    client.reply(1, [1], "epoch_ended", TWO.description)
+    client.reply(1, [1], "epoch_ended", TWO.encodedConfig)
     client.epochs.handleEpochEnded(1, 1)
-    client.epochs.handleEpochEnded(1, 2, TWO.description)
+    client.epochs.handleEpochEnded(1, 2, TWO.encodedConfig)
     expect(client.ends).toEqual([])
-    client.epochs.handleEpochEnded(1, 3, TWO.description)
+    client.epochs.handleEpochEnded(1, 3, TWO.encodedConfig)
     expect(client.ends).toEqual(["outcome_unknown"])
   })
 
@@ -256,7 +256,7 @@ describe("a call whose epoch is over", () => {
     const client = new Client()
     client.call()
     client.epochs.handleEpochEnded(1, 1)
-    client.reply(1, [2], "epoch_ended", TWO.description)
+    client.reply(1, [2], "epoch_ended", TWO.encodedConfig)
     client.reply(1, [3, 4])
     expect(client.ends).toEqual([7])
   })
@@ -270,7 +270,7 @@ describe("a call whose epoch is over", () => {
       for (const { it } of client.asked.filter(({ to }) => to === node)) {
         const { session, index } = it
         const reply = { kind: "reply", session, index, code: "epoch_ended" } as const
-        client.epochs.onReply(1, node, { ...reply, body: TWO.description })
+        client.epochs.onReply(1, node, { ...reply, body: TWO.encodedConfig })
       }
     }
     client.up(TWO)

@@ -33,15 +33,15 @@ export interface ClientEpochPorts {
 
 class LiveEpoch {
   readonly plan: EpochPlan
-  readonly core: CallTable
+  readonly callTable: CallTable
   /** The description of the next epoch that each member has sent, in the order of the members. */
   readonly next: Array<Uint8Array | undefined>
   /** The members on which the epoch has ended. */
   readonly ended: RankSet
 
-  constructor(plan: EpochPlan, core: CallTable) {
+  constructor(plan: EpochPlan, callTable: CallTable) {
     this.plan = plan
-    this.core = core
+    this.callTable = callTable
     this.next = new Array<Uint8Array | undefined>(plan.system.size).fill(undefined)
     this.ended = new RankSet(plan.system.size)
   }
@@ -76,20 +76,24 @@ export class ClientEpochs {
   start<R, A>(makeSpec: (plan: EpochPlan) => CallSpec<R, A> | undefined): () => void {
     const first = makeSpec(this.current.plan)
     assert(first !== undefined, "the latest epoch must accept the call")
-    const dueMs = this.ports.clock.nowMs() + first.deadlineMs
+    const dueMs = this.ports.clock.nowMs() + first.timeoutMs
     let cancel = (): void => {}
-    const startIn = ({ plan, core }: LiveEpoch, spec: CallSpec<R, A>, deadlineMs: number): void => {
+    const startIn = (
+      { plan, callTable }: LiveEpoch,
+      spec: CallSpec<R, A>,
+      timeoutMs: number
+    ): void => {
       const done = (result: CallResult<A>): void => {
         const shouldMove = !result.ok && result.code === "epoch_ended" && this.current.plan !== plan
         const remainingMs = shouldMove ? dueMs - this.ports.clock.nowMs() : 0
         const next = remainingMs > 0 ? makeSpec(this.current.plan) : undefined
         if (next === undefined) spec.done(result)
-        else startIn(this.current, next, Math.min(next.deadlineMs, remainingMs))
+        else startIn(this.current, next, Math.min(next.timeoutMs, remainingMs))
       }
-      const id = core.start({ ...spec, deadlineMs, done })
-      if (id !== 0) cancel = () => core.cancel(id)
+      const id = callTable.start({ ...spec, timeoutMs, done })
+      if (id !== 0) cancel = () => callTable.cancel(id)
     }
-    startIn(this.current, first, first.deadlineMs)
+    startIn(this.current, first, first.timeoutMs)
     return () => cancel()
   }
 
@@ -99,7 +103,7 @@ export class ClientEpochs {
     const { code, body } = reply
     if (code === "epoch_closing" || code === "epoch_ended") this.handleNextEpoch(live, node, body)
     // `epoch_closing` is only a notification. The node still executes the call and replies later.
-    if (code !== "epoch_closing") live.core.onReply(node, reply)
+    if (code !== "epoch_closing") live.callTable.onReply(node, reply)
   }
 
   /**
@@ -111,10 +115,10 @@ export class ClientEpochs {
     const live = this.live.get(number)
     if (live === undefined) return
     if (next !== undefined) this.handleNextEpoch(live, node, next)
-    live.core.linkRefused(node, "epoch_gone", `epoch ${number} has ended on this node`)
+    live.callTable.linkRejected(node, "epoch_gone", `epoch ${number} has ended on this node`)
     const { system } = live.plan
     if (system.rank(node) >= 0) live.ended.add(system.rank(node))
-    if (live !== this.current) live.core.epochEnded(live.ended)
+    if (live !== this.current) live.callTable.epochEnded(live.ended)
   }
 
   /** Starts future calls in `next`, provided that it is newer than the current epoch. */
@@ -124,10 +128,10 @@ export class ClientEpochs {
 
   /** Closes superseded epochs that have no pending calls. Call it every `tickMs`. */
   tick(): void {
-    for (const [number, { core }] of this.live) {
-      if (number === this.current.plan.number || core.size()["calls"]! > 0) continue
+    for (const [number, { callTable }] of this.live) {
+      if (number === this.current.plan.number || callTable.size()["calls"]! > 0) continue
       this.live.delete(number)
-      core.close()
+      callTable.close()
       this.ports.close(number)
     }
   }
@@ -137,7 +141,7 @@ export class ClientEpochs {
     const { system } = live.plan
     const rank = system.rank(node)
     if (rank < 0) return
-    if (bytesEqual(this.current.plan.description, description)) return
+    if (bytesEqual(this.current.plan.encodedConfig, description)) return
     live.next[rank] = description
     if (!system.oneCorrect.has(findMatchingRanks(live.next, description))) return
     const next = this.ports.read(description)

@@ -124,7 +124,7 @@ describe("opening a session", () => {
 
   it("times out a multiparty call and names the nodes whose hellos are missing", () => {
     const client = new TestClient().up(1)
-    const call = client.call({ call: "multiparty", deadlineMs: 10 })
+    const call = client.call({ call: "multiparty", timeoutMs: 10 })
     client.pass(10)
     expect(formatResult(call.result)).toBe(
       "deadline_exceeded (no quorum: nodes 2 and 3 are unreachable) 0/2; " +
@@ -359,7 +359,7 @@ describe("a session", () => {
     expect(second).not.toBe(firstSession)
     expect(client.core.size()).toEqual({ ...EMPTY_SIZE, sessions: 1 })
     // An open call keeps its session in use.
-    client.call({ call: "multiparty", deadlineMs: LIMITS.callTimeoutMsMax })
+    client.call({ call: "multiparty", timeoutMs: LIMITS.callTimeoutMsMax })
     client.take()
     client.pass(2 * IDLE_MS_MAX)
     expect(call()).toBe(second)

@@ -29,7 +29,7 @@ export class ClientSession<C> {
   /** The number of pending calls. */
   open = 0
   /** The time at which the session last became idle, according to the client's clock. */
-  idleMs = 0
+  idleSinceMs = 0
   private readonly window: number
   /** A ring buffer that holds the pending call with index i at position `i % window`. */
   private readonly calls: Array<C | undefined>
@@ -135,7 +135,7 @@ export class SessionPool<C> {
   /** Frees the index of a call. */
   settle(session: ClientSession<C>, index: number): void {
     session.settle(index)
-    if (session.open === 0) session.idleMs = this.options.nowMs()
+    if (session.open === 0) session.idleSinceMs = this.options.nowMs()
     if (session.stale && session.open === 0) this.options.byKey.delete(session.key)
   }
 
@@ -143,7 +143,7 @@ export class SessionPool<C> {
    * Retires the sessions that were opened at or before `watermarkMs`, the time up to which a node
    * has expired sessions. Returns true if there were any.
    */
-  endBelow(watermarkMs: number): boolean {
+  retireAtOrBelow(watermarkMs: number): boolean {
     return this.endAll(({ openedMs }) => openedMs <= watermarkMs)
   }
 
@@ -153,7 +153,7 @@ export class SessionPool<C> {
    *
    * @param opensMs the opening time that a new session would have now
    */
-  endAbove(opensMs = Number.POSITIVE_INFINITY): void {
+  retireAbove(opensMs = Number.POSITIVE_INFINITY): void {
     const latestMs = opensMs + this.options.limits.sessionAheadMsMax
     this.endAll(({ openedMs }) => openedMs > latestMs)
   }
@@ -176,8 +176,8 @@ export class SessionPool<C> {
    * Returns true if a session has been unused for so long that the nodes may have evicted it.
    * Replacing the session avoids sending a call that would be rejected with `session_expired`.
    */
-  private isIdle({ idleMs }: ClientSession<C>): boolean {
-    return this.options.nowMs() - idleMs > IDLE_MS_MAX
+  private isIdle({ idleSinceMs }: ClientSession<C>): boolean {
+    return this.options.nowMs() - idleSinceMs > IDLE_MS_MAX
   }
 
   private open(): ClientSession<C> | undefined {
@@ -185,7 +185,7 @@ export class SessionPool<C> {
     const openedMs = opensMs()
     if (openedMs === undefined) return undefined
     const session = new ClientSession<C>(key(openedMs), openedMs, limits.windowCalls)
-    session.idleMs = nowMs()
+    session.idleSinceMs = nowMs()
     assert(!byKey.has(session.key), "duplicate session key")
     byKey.set(session.key, session)
     this.sessions.unshift(session)

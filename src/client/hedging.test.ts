@@ -131,7 +131,7 @@ describe("a hedged call", () => {
 
   it("reports that the nodes it never contacted did not run it", () => {
     const client = measured()
-    const call = client.call({ hedgeMs: 1_000, deadlineMs: 100 })
+    const call = client.call({ hedgeMs: 1_000, timeoutMs: 100 })
     client.pass(100)
     expect(formatResult(call.result)).toBe(
       "deadline_exceeded 0/3; " +

@@ -13,7 +13,7 @@
  */
 import { RankSet } from "../base/rankSet.ts"
 import type { LatencyTracker } from "./latencies.ts"
-import { HELD_BACK, type PendingCall, SENT, WAITING } from "./pendingCall.ts"
+import { DEFERRED, type PendingCall, SENT, WAITING } from "./pendingCall.ts"
 
 /** What a client knows about the nodes, from which hedging selects a call's first targets. */
 interface NodeHealth {
@@ -49,9 +49,9 @@ export const deferHedgedTargets = (call: PendingCall, health: NodeHealth, nowMs:
     isEnough = call.collector!.canSucceed(initialTargets)
   }
   if (!isEnough || deferredSlots.length === 0) return
-  for (const slot of deferredSlots) states[slot] = HELD_BACK
+  for (const slot of deferredSlots) states[slot] = DEFERRED
   // Clamp to the deadline, because an infinite `hedgeAtMs` would mean that no target is deferred.
-  call.hedgeAtMs = Math.min(nowMs + hedgeMs, call.dueMs)
+  call.hedgeAtMs = Math.min(nowMs + hedgeMs, call.deadlineAtMs)
   call.atMs = Math.min(call.atMs, call.hedgeAtMs)
 }
 
@@ -109,7 +109,7 @@ export const releaseHedgedTargets = (
   const isDue = call.hedgeAtMs <= nowMs
   call.hedgeAtMs = Number.POSITIVE_INFINITY
   for (const [slot, state] of call.states.entries()) {
-    if (state === HELD_BACK) call.states[slot] = WAITING
+    if (state === DEFERRED) call.states[slot] = WAITING
     else if (state === SENT && isDue) {
       const rank = call.targets.ranks[slot]!
       if (call.multiparty) preferred.recordTimeout(rank, call.id)

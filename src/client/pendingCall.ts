@@ -25,7 +25,7 @@ const DETAIL_MAX = 256
 export const WAITING = 0 // waiting for a connection, or for room in a session
 export const SENT = 1
 export const BACKING_OFF = 2 // waiting to retry after a retryable error
-export const HELD_BACK = 3 // deferred by hedging, and possibly never sent
+export const DEFERRED = 3 // deferred by hedging, and possibly never sent
 export const REPLIED = 4 // a one-way call enters this state as soon as it has been sent
 export const DISAGREED = 5 // replied, but the reply did not bring the call closer to a result
 export const FAILED = 6
@@ -100,7 +100,7 @@ export class PendingCall implements TimerEntry {
   readonly multiparty: boolean
   readonly targets: Targets
   /** The deadline. */
-  readonly dueMs: number
+  readonly deadlineAtMs: number
   /** The state on each target, by slot. */
   readonly states: Array<number>
   /**
@@ -142,15 +142,20 @@ export class PendingCall implements TimerEntry {
   /** The ranks of the pending targets, computed on first use. */
   private pendingRanks: RankSet | undefined
 
-  constructor(id: number, spec: CallSpec<unknown, unknown>, targets: Targets, dueMs: number) {
+  constructor(
+    id: number,
+    spec: CallSpec<unknown, unknown>,
+    targets: Targets,
+    deadlineAtMs: number
+  ) {
     const { call } = spec
     this.id = id
     this.spec = spec
     this.oneWay = call === "unicast" || call === "multicast"
     this.multiparty = call === "multiparty"
     this.targets = targets
-    this.dueMs = dueMs
-    this.atMs = dueMs
+    this.deadlineAtMs = deadlineAtMs
+    this.atMs = deadlineAtMs
     this.pendingCount = targets.nodes.length
     // Copying a template is five times as fast as filling a new array.
     this.states = targets.zeros.slice()
@@ -170,7 +175,7 @@ export class PendingCall implements TimerEntry {
   }
 
   /** Whether no target has executed the call, and none will unless the call is sent again. */
-  get hasRunNowhere(): boolean {
+  get isUnexecuted(): boolean {
     return this.states.every((_, slot) => this.ranAt(slot) === "no")
   }
 

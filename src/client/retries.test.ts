@@ -83,7 +83,7 @@ describe("attempts", () => {
 
   it("carry the time remaining until the deadline", () => {
     const client = new TestClient().up(1)
-    client.call({ deadlineMs: 1_000.5 })
+    client.call({ timeoutMs: 1_000.5 })
     expect(client.asked()[0]!.message.deadlineMs).toBe(1_001)
     client.pass(1_000)
     client.up(2)
@@ -107,7 +107,7 @@ describe("rejected attempts", () => {
       [(below: number) => below - 1, [200, 400, 800, 1_500, 1_500, 1_500]]
     ] as const) {
       const client = new TestClient({ random }).up(1, 2, 3)
-      client.call({ deadlineMs: 60_000 })
+      client.call({ timeoutMs: 60_000 })
       const names = client.asked()
       let attempt = names[1]!
       for (const delay of delays) {
@@ -140,7 +140,7 @@ describe("rejected attempts", () => {
 
   it("are retried only until the deadline", () => {
     const client = new TestClient().up(1, 2, 3)
-    const call = client.call({ deadlineMs: 350 })
+    const call = client.call({ timeoutMs: 350 })
     for (let i = 0; i < 10; i++) {
       for (const attempt of client.asked())
         client.fail(attempt, "resource_exhausted", { detail: "inbox full" })
@@ -160,7 +160,7 @@ describe("rejected attempts", () => {
 
   it("report the target of the last redirect in the call's error", () => {
     const client = new TestClient().up(1, 2, 3)
-    const call = client.call({ deadlineMs: 10, targets: [2], policy: first() })
+    const call = client.call({ timeoutMs: 10, targets: [2], policy: first() })
     for (const attempt of client.asked()) client.fail(attempt, "redirect", { node: 1 })
     client.pass(10)
     expect(formatResult(call.result)).toBe(
@@ -216,7 +216,7 @@ describe("rejected attempts", () => {
 
   it("still back off when two nodes redirect to each other", () => {
     const client = new TestClient().up(1, 2)
-    client.call({ deadlineMs: 60_000 })
+    client.call({ timeoutMs: 60_000 })
     let attempts = 0
     for (let ms = 0; ms < 1_000; ms++) {
       for (let asked = client.asked(); asked.length > 0; asked = client.asked()) {
@@ -293,7 +293,7 @@ describe("one-way calls", () => {
   it("fail at their deadline and report each node's outcome", () => {
     const client = new TestClient().up(1)
     client.down(2, "connection refused")
-    const call = client.call({ call: "multicast", deadlineMs: 50 })
+    const call = client.call({ call: "multicast", timeoutMs: 50 })
     client.pass(50)
     expect(formatResult(call.result)).toBe(
       "deadline_exceeded 1/3; 1 replied; 2 pending (unreachable: connection refused); " +

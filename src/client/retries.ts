@@ -22,8 +22,8 @@ import { PreferredNode } from "./hedging.ts"
 import { LatencyTracker } from "./latencies.ts"
 import {
   BACKING_OFF,
+  DEFERRED,
   FAILED,
-  HELD_BACK,
   type PendingCall,
   REPLIED,
   SENT,
@@ -85,7 +85,7 @@ export class RequestSender {
     this.rejections.delete(rank)
   }
 
-  linkRefused(rank: number, code: ErrorCode, detail: string): void {
+  linkRejected(rank: number, code: ErrorCode, detail: string): void {
     this.linkDown(rank, `${code}: ${detail}`)
     this.rejections.set(rank, { code, detail })
   }
@@ -243,7 +243,7 @@ export class RequestSender {
   /** Sends the attempts that are due, and returns the time of the call's next timer. */
   sendDue(call: PendingCall, nowMs: number): number {
     if (call.fullRepliesAtMs <= nowMs) this.requestFullReplies(call, nowMs)
-    let atMs = Math.min(call.dueMs, call.fullRepliesAtMs, call.hedgeAtMs)
+    let atMs = Math.min(call.deadlineAtMs, call.fullRepliesAtMs, call.hedgeAtMs)
     for (let slot = 0; slot < call.states.length && !call.isDone; slot++) {
       if (call.states[slot] !== BACKING_OFF) continue
       const failure = call.failures![slot]!
@@ -262,7 +262,7 @@ export class RequestSender {
     const rank = call.targets.ranks[slot]!
     if (!this.up[rank]) return `unreachable: ${this.downReasons[rank]}`
     if (call.states[slot] === SENT) return "awaiting reply"
-    if (call.states[slot] === HELD_BACK) return "not sent: the hedged call tried closer nodes first"
+    if (call.states[slot] === DEFERRED) return "not sent: the hedged call tried closer nodes first"
     if (call.states[slot] === BACKING_OFF) return "waiting to retry"
     if (call.multiparty && missingHellos > 0) {
       const nodes = missingHellos === 1 ? "node" : "nodes"
@@ -298,7 +298,7 @@ export class RequestSender {
       index: call.indexes[slot]!,
       ackedBelow: session.ackedBelow,
       method: call.spec.method,
-      deadlineMs: Math.max(1, call.dueMs - nowMs),
+      deadlineMs: Math.max(1, call.deadlineAtMs - nowMs),
       body: call.getBody(slot),
       // Set these fields even if they are undefined, so that all requests have the same shape. V8
       // would deoptimize the code that handles requests if it saw a second shape.

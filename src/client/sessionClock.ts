@@ -87,14 +87,14 @@ export class SessionClock {
    * hellos of connected nodes count. A disconnected node may be restarting too. It would then come
    * back with a higher watermark than in its last hello, and reject a session that opened now.
    */
-  get missing(): number {
+  get missingHellos(): number {
     const starting = this.highestMs >= this.clusterClock.nowMs()
     return this.clusterClock.countMissing(starting ? this.isUp : undefined)
   }
 
   /** Returns the opening time for a group session, or `undefined` before a quorum of hellos. */
   getGroupOpenMs(): number | undefined {
-    if (this.missing > 0) return undefined
+    if (this.missingHellos > 0) return undefined
     const { sessionAheadMsMax, retryMsMin } = this.limits
     const nowMs = this.clusterClock.nowMs()
     const highestMs = this.highestMs

@@ -74,7 +74,7 @@ describe("Admission: pending handshakes", () => {
     expect(port.admitStream("b:1")).toBe("too many pending handshakes (limit: 3)")
     port.finishHandshake("a:1", true, 0)
     expect(port.admitStream("b:1")).toBeUndefined()
-    expect(port.size().unproven).toBe(3)
+    expect(port.size().pendingHandshakes).toBe(3)
   })
 })
 
@@ -129,7 +129,7 @@ describe("Admission behind a reverse proxy", () => {
     for (let i = 0; i < 100; i++)
       expect(port.recordReset(port.getAddressKey("10.0.0.1:1"), 0)).toBe(0)
     expect(port.admitStream("10.0.0.1:1")).toBe("too many pending handshakes (limit: 3)")
-    expect(port.size()).toEqual({ addresses: 0, unproven: 3 })
+    expect(port.size()).toEqual({ addresses: 0, pendingHandshakes: 3 })
   })
 })
 

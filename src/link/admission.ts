@@ -175,8 +175,8 @@ export class Admission {
     for (let left = FAILED_HANDSHAKE_COST; left > 0; left--) address.limiter.tryTake(0, atMs)
   }
 
-  size(): { readonly addresses: number; readonly unproven: number } {
-    return { addresses: this.addresses.size, unproven: this.handshakes }
+  size(): { readonly addresses: number; readonly pendingHandshakes: number } {
+    return { addresses: this.addresses.size, pendingHandshakes: this.handshakes }
   }
 
   /** Closes the least recently used connection without a link, optionally from a given address. */

@@ -79,8 +79,8 @@ export class AtomicFileWriter {
     }
   }
 
-  /** Appends the checksum of everything written so far, which {@link readSealed} verifies. */
-  seal(): void {
+  /** Appends the checksum of everything written so far, which {@link readChecksummed} verifies. */
+  appendChecksum(): void {
     this.write(`${this.digest.copy().digest("hex")}\n`)
   }
 
@@ -122,7 +122,7 @@ export const writeFile = (
   const writer = new AtomicFileWriter(file)
   try {
     for (const part of parts) writer.write(part)
-    if (isSealed) writer.seal()
+    if (isSealed) writer.appendChecksum()
     return writer.commit()
   } catch (error) {
     writer.abort()
@@ -153,7 +153,7 @@ export const writeStream = async (
   try {
     writer.write(encodeHeader(header))
     for await (const piece of state) writer.write(piece)
-    writer.seal()
+    writer.appendChecksum()
     return writer.commit()
   } catch (error) {
     writer.abort()
@@ -171,10 +171,11 @@ const SEAL_BYTES = 65
 const CORRUPT_MESSAGE = "the file is corrupt or is not a backup; use a different backup"
 
 /**
- * Streams the contents of a file that ends with the checksum from {@link AtomicFileWriter.seal}.
+ * Streams the contents of a file that ends with the checksum from
+ * {@link AtomicFileWriter.appendChecksum}.
  * @throws Error after the last chunk if the checksum does not match
  */
-export function* readSealed(file: string): Generator<Uint8Array, void> {
+export function* readChecksummed(file: string): Generator<Uint8Array, void> {
   const fd = openSync(file, "r")
   try {
     const digest = createHash("sha256")
@@ -210,7 +211,7 @@ export interface OpenedBackup<A> {
  * @throws Error if the file is not a backup or has an unsupported format version
  */
 export const open = <A extends WithState = SavedState>(file: string): OpenedBackup<A> => {
-  const pieces = readSealed(file)
+  const pieces = readChecksummed(file)
   let first: Uint8Array = NO_BYTES
   let end = -1
   while (end < 0) {

@@ -20,11 +20,11 @@ import { type QuorumRule, toBlockingRule } from "./quorumRule.ts"
 /** A limit on the total work of one or more calls to {@link findDisjointQuorums}. */
 export interface IntersectionBudget {
   /** The remaining work, which is roughly the number of rule entries that may still be visited. */
-  left: number
+  remaining: number
 }
 
 /** Creates a budget that allows about one second of CPU time. */
-export const makeIntersectionBudget = (): IntersectionBudget => ({ left: 12_000_000 })
+export const makeIntersectionBudget = (): IntersectionBudget => ({ remaining: 12_000_000 })
 
 /** The fixed cost of visiting a rule or a combination of residuals. */
 const STEP_COST = 16
@@ -34,7 +34,7 @@ const UNSATISFIABLE: QuorumRule = { needed: 1, of: [] }
 
 /** Returns what `rule` still requires once `node` is known to be inside or outside the set. */
 const assign = (rule: QuorumRule, node: NodeId, isIn: boolean, budget: IntersectionBudget) => {
-  budget.left -= STEP_COST + rule.of.length
+  budget.remaining -= STEP_COST + rule.of.length
   let { needed } = rule
   const of: Array<NodeId | QuorumRule> = []
   for (const part of rule.of) {
@@ -83,8 +83,8 @@ const findExclusions = (
   const visited = new Set<string>()
   const excludedFrom: Array<number> = []
   const search = (at: number, current: ReadonlyArray<Residual>): boolean => {
-    budget.left -= STEP_COST
-    if (budget.left < 0 || current.some(({ rule }) => rule === UNSATISFIABLE)) return false
+    budget.remaining -= STEP_COST
+    if (budget.remaining < 0 || current.some(({ rule }) => rule === UNSATISFIABLE)) return false
     if (at === order.length) return true
     const key = current.map(({ id }) => id).join()
     if (visited.has(key)) return false
@@ -141,7 +141,7 @@ export const findDisjointQuorums = <Rules extends ReadonlyArray<QuorumRule>>(
   // set for `common`. With the blocking rule as one more rule, a counterexample is therefore a
   // choice of quorums that have no member in common, which is what `findExclusions` searches for.
   const found = findExclusions(order, [...rules.toReversed(), toBlockingRule(common)], budget)
-  if (found === undefined) return budget.left < 0 ? "unknown" : undefined
+  if (found === undefined) return budget.remaining < 0 ? "unknown" : undefined
   const quorums = rules.map((_, i) =>
     order.filter((_, at) => found[at] !== rules.length - 1 - i).sort((a, b) => a - b)
   )

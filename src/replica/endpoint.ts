@@ -213,7 +213,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
   }
 
   private tryBegin(): void {
-    if (this.core.begun || !this.startupBarrier.isOpen) return
+    if (this.core.hasStarted || !this.startupBarrier.isOpen) return
     const { self, system } = this.options
     this.clusterClock.makeMonotonic()
     this.core.begin(this.clusterClock.nowMs(), this.clusterClock.getStartMs(system.rank(self)))
@@ -221,7 +221,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
 
   /** The goodbye with which clients are rejected, or `undefined` once the node has started. */
   get notReadyReason(): Goodbye | undefined {
-    if (this.core.begun) return undefined
+    if (this.core.hasStarted) return undefined
     const status = this.core.engine.epoch?.status
     if (status?.state !== "over" || !this.startupBarrier.hasTimedOut) return STARTING
     // The other members may have left permanently, in which case the barrier will never open.
@@ -231,8 +231,8 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
 
   /** Whether the node is running, has links to a quorum, and is not known to be lagging. */
   get isParticipating(): boolean {
-    const { begun, stopped, engine } = this.core
-    return begun && !stopped && !this.stopping && !engine.isLagging && this.hasQuorumLinks
+    const { hasStarted, stopped, engine } = this.core
+    return hasStarted && !stopped && !this.stopping && !engine.isLagging && this.hasQuorumLinks
   }
 
   /**
@@ -407,7 +407,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     if (changed !== undefined) return changed
     const rollback = checkRollback(self, peerHello, this.core.engine.getHeard(node).by)
     if (rollback === undefined) return undefined
-    if (this.startupBarrier.deny(system.rank(node))) {
+    if (this.startupBarrier.dispute(system.rank(node))) {
       this.staleWal = rollback
       ports.wake()
     }
@@ -442,7 +442,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     // A node without a WAL may start without a quorum, and derive its expiry watermark from its own
     // clock. If that clock is slow, old sessions could reopen, so the watermark is corrected as
     // peers report cluster time.
-    const beganEarly = this.core.begun && this.clusterClock.countMissing() > 0
+    const beganEarly = this.core.hasStarted && this.clusterClock.countMissing() > 0
     this.clusterClock.record(rank, peerHello.clockMs)
     const startMs = beganEarly ? this.clusterClock.getStartMs(system.rank(self)) : undefined
     this.core.peerUp(peerHello.node, storeId, this.clusterClock.nowMs(), startMs)

@@ -11,7 +11,7 @@ import { type EpochEndpoint, Epochs } from "./epochs.ts"
 const makePlan = (number: number, ...members: ReadonlyArray<NodeId>): EpochPlan => ({
   number,
   system: makeQuorumSystem(members, "byzantine"),
-  description: Uint8Array.from([number, ...members])
+  encodedConfig: Uint8Array.from([number, ...members])
 })
 const ONE = makePlan(1, 1, 2, 3, 4)
 const TWO = makePlan(2, 2, 3, 4, 5)
@@ -50,7 +50,7 @@ class Host {
         clock: { nowMs: () => this.nowMs },
         inheritsState,
         getEndpoint: (number) => this.nodeOf(number, self),
-        parsePlan: (text) => PLANS.find((plan) => plan.description.join() === text.join()),
+        parsePlan: (text) => PLANS.find((plan) => plan.encodedConfig.join() === text.join()),
         open: ({ number }) => this.events.push(`open ${number}`),
         suspend: ({ number }) => this.events.push(`cancel ${number}`),
         drop: (number) => this.events.push(`drop ${number}`),
@@ -67,7 +67,7 @@ class Host {
       stoppedMachines: [],
       preEncodeStates: () => this.encoded,
       getHandoffSnapshots: () => new Map([[number, STATE]]),
-      isNextEpoch: (next: Uint8Array) => this.chosen?.description.join() === next.join(),
+      isNextEpoch: (next: Uint8Array) => this.chosen?.encodedConfig.join() === next.join(),
       lacksState:
         this.lacking.has(number) || (this.waiting.has(number) && !this.checkpointed.has(number))
     }
@@ -103,7 +103,7 @@ class Host {
     const status: EpochStatus = {
       kind: "epoch",
       state,
-      next: next?.description ?? new Uint8Array(0)
+      next: next?.encodedConfig ?? new Uint8Array(0)
     }
     for (const node of of) this.epochs.handleStatus(number, node, status)
   }
@@ -253,7 +253,7 @@ describe("Epochs: abandoning an announced epoch", () => {
   it("drops the epoch at a removed member that was the only one to learn of it", () => {
     const host = inTwo(2)
     host.epochs.cancel(2)
-    for (const member of [1, 3, 4]) host.epochs.handleEnded(1, member, PLANS[3]!.description)
+    for (const member of [1, 3, 4]) host.epochs.handleEnded(1, member, PLANS[3]!.encodedConfig)
     expect(host.tick()).toContain("open 2")
     expect(host.tick(LINGER)).toEqual(["1 over", "set aside 1", "drop 2"])
   })
@@ -527,8 +527,8 @@ it("Epochs keeps at most epochsMax canceled epochs and drops the oldest", () => 
   host.epochs.announce(ONE)
   const count = LIMITS.epochsMax + 2
   for (let number = 2; number < 2 + count; number++) {
-    const description = Uint8Array.of(number)
-    host.epochs.announce({ ...TWO, number, description })
+    const encodedConfig = Uint8Array.of(number)
+    host.epochs.announce({ ...TWO, number, encodedConfig })
     host.epochs.cancel(number)
   }
   expect(host.epochs.canceled.map(({ number }) => number)).toEqual([4, 5, 6, 7])
@@ -550,9 +550,9 @@ describe("Epochs: a member that was down while its epoch ended", () => {
   it("moves to the successor that f + 1 members report", () => {
     const host = new Host(2, 0, true)
     host.epochs.announce(ONE)
-    host.epochs.handleEnded(1, 3, TWO.description)
+    host.epochs.handleEnded(1, 3, TWO.encodedConfig)
     expect(host.tick()).toEqual(["open 1"])
-    host.epochs.handleEnded(1, 4, TWO.description)
+    host.epochs.handleEnded(1, 4, TWO.encodedConfig)
     expect(host.tick()).toEqual(["open 2", "set aside 1"])
   })
   it("quarantines its WAL instead of deleting it, whichever member has moved on", () => {
@@ -562,7 +562,7 @@ describe("Epochs: a member that was down while its epoch ended", () => {
       for (const self of [1, 2, 3, 4].filter((id) => id !== left)) {
         const host = new Host(self as NodeId, 0, true)
         host.epochs.announce({ ...ONE, system: makeQuorumSystem([1, 2, 3, 4], "crash") })
-        host.epochs.handleEnded(1, left as NodeId, alone.description)
+        host.epochs.handleEnded(1, left as NodeId, alone.encodedConfig)
         expect(host.tick(3 * LINGER)).toEqual(["open 1", "set aside 1"])
       }
       PLANS.pop()
@@ -627,7 +627,7 @@ describe("Epochs: an old epoch that has lost its quorum", () => {
   it("ends at a removed member once a correct member of the next epoch has ended it", () => {
     const host = new Host(1)
     host.epochs.announce({ ...ONE, system: makeQuorumSystem([1, 2, 3, 4, 6], "crash") })
-    host.epochs.handleEnded(1, 2, TWO.description)
+    host.epochs.handleEnded(1, 2, TWO.encodedConfig)
     host.tick()
     expect(host.tick(2 * LINGER)).toEqual(["1 over", "set aside 1"])
   })
@@ -671,7 +671,7 @@ describe("Epochs: conflicting announcements with the same number", () => {
 
   it("resolves to the epoch that correct members run, if this node missed the change", () => {
     const host = misled()
-    for (const member of [3, 4]) host.epochs.handleEnded(1, member, TWO.description)
+    for (const member of [3, 4]) host.epochs.handleEnded(1, member, TWO.encodedConfig)
     host.tick()
     expect(host.epochs.plans).toEqual([TWO])
   })

@@ -252,10 +252,10 @@ export class Epochs {
    * be able to follow members that ended their old epochs earlier and so could accept the change.
    */
   add(plan: EpochPlan): void {
-    const { number, system, description } = plan
+    const { number, system, encodedConfig } = plan
     const current = this.live.get(number)?.plan ?? this.foreign.get(number)
     const known = current ?? this.suspended.get(number)
-    if (known !== undefined && !bytesEqual(known.description, description))
+    if (known !== undefined && !bytesEqual(known.encodedConfig, encodedConfig))
       return this.ports.report(`conflicting configurations for epoch ${number}: keeping the first`)
     if (current !== undefined) return
     if (number <= this.lastEnded)
@@ -276,10 +276,10 @@ export class Epochs {
    */
   private adopt(plan: EpochPlan | undefined): void {
     if (plan === undefined || plan.number <= this.lastEnded) return
-    const { number, description } = plan
+    const { number, encodedConfig } = plan
     if (this.live.get(number)?.requested !== undefined) return
     const known = this.plans.find((it) => it.number === number) ?? this.suspended.get(number)
-    if (known !== undefined && !bytesEqual(known.description, description)) {
+    if (known !== undefined && !bytesEqual(known.encodedConfig, encodedConfig)) {
       if (!this.suspended.has(number)) this.suspend(known)
       this.suspended.delete(number)
     }
@@ -458,7 +458,9 @@ export class Epochs {
   /** Switches to the successor that the decided stop sign names, overriding any earlier choice. */
   private followStopSign(live: LiveEpoch): void {
     const reported = live.statuses.flatMap((status) => status?.next ?? [])
-    const known = [...this.plans, ...this.suspended.values()].map(({ description }) => description)
+    const known = [...this.plans, ...this.suspended.values()].map(
+      ({ encodedConfig }) => encodedConfig
+    )
     const engine = this.getEndpoint(live)?.core.engine
     const chosen = [...reported, ...known].find((it) => engine?.isNextEpoch(it))
     if (chosen === undefined || bytesEqual(chosen, getNextEpoch(live))) return
@@ -548,8 +550,8 @@ export class Epochs {
   }
 
   /** Returns true if the given plan is the successor of `live`. */
-  private isFollowedBy(live: LiveEpoch, { description }: EpochPlan): boolean {
-    return bytesEqual(getNextEpoch(live), description)
+  private isFollowedBy(live: LiveEpoch, { encodedConfig }: EpochPlan): boolean {
+    return bytesEqual(getNextEpoch(live), encodedConfig)
   }
 
   private tryActivate(live: LiveEpoch): void {
@@ -624,7 +626,7 @@ export class Epochs {
     const lastAnnounced = this.plans.findLast((plan) => plan.number > live.plan.number)
     if (!this.ports.inheritsState || lastAnnounced === undefined) return
     if (live.plan.system.oneCorrect.has(live.membersAt("closing")))
-      this.moveTo(live, lastAnnounced.description)
+      this.moveTo(live, lastAnnounced.encodedConfig)
   }
 
   /** Moves to the described epoch and returns true, if it is newer than the current successor. */
@@ -643,7 +645,7 @@ export class Epochs {
     for (const live of this.live.values()) {
       if (live.plan.number >= next.number || this.durableState(live) !== "active") continue
       if (this.ports.inheritsState && !preservesState(live.plan, next)) continue
-      this.advance(live, { state: "closing", next: next.description })
+      this.advance(live, { state: "closing", next: next.encodedConfig })
     }
   }
 
@@ -738,7 +740,7 @@ export class Epochs {
   private end(live: LiveEpoch, shouldQuarantine: boolean): void {
     const { number } = live.plan
     const named = this.ports.parsePlan(getNextEpoch(live))
-    const next = (named ?? this.plans.find((plan) => plan.number > number))?.description
+    const next = (named ?? this.plans.find((plan) => plan.number > number))?.encodedConfig
     this.live.delete(number)
     this.lastEnded = Math.max(this.lastEnded, number)
     this.lastBegun = Math.max(this.lastBegun, named?.number ?? 0)

@@ -25,7 +25,7 @@ export interface ReplicaPorts {
    * Requests a snapshot range from a peer, and passes the result to `StateTransfer.handleResult`.
    * If this is absent, the node cannot download snapshots.
    */
-  readonly ask?: (ask: PeerFetch) => void
+  readonly requestRange?: (ask: PeerFetch) => void
   readonly report: (type: ReportKind, detail: string, about?: ReportSubject) => void
   /** Enforces a penalty. If this is absent, misbehavior is only reported. */
   readonly penalize?: (penalty: Penalty) => void

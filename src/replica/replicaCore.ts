@@ -155,7 +155,7 @@ export class ReplicaCore {
   private readBudgetMs = 0
   private isWakeScheduled = false
   /** Whether the node has started participating. Until then, inputs accumulate in the inbox. */
-  begun = false
+  hasStarted = false
   /** Whether the node is shutting down or has halted. */
   stopped = false
   /** Disables checkpoints after a handler has thrown and may have left the state half updated. */
@@ -181,7 +181,7 @@ export class ReplicaCore {
     )
     this.sentBeforeSync = new Set([...phases, ...decided.map(({ name }) => name)].map(getMethodId))
     if (keyring === undefined) requireUnsigned(methods)
-    const { clock, ask } = ports
+    const { clock, requestRange } = ports
     const deliver = (input: Input): void => this.push(input)
     const withStateMachine = options.protocols.filter(
       ({ stateful }) => stateful?.stateMachine !== undefined
@@ -191,7 +191,7 @@ export class ReplicaCore {
       protocols: fetched,
       limits,
       clock,
-      request: ask,
+      request: requestRange,
       sha256,
       deliver
     })
@@ -246,7 +246,7 @@ export class ReplicaCore {
   begin(groupMs = this.ports.clock.nowMs(), startMs = groupMs): void {
     const atMs = this.ports.clock.nowMs()
     const expiryWatermarkMs = this.watermarkAt(startMs)
-    this.begun = true
+    this.hasStarted = true
     this.step({ kind: "started", atMs, expiryWatermarkMs, groupMs })
     this.release()
   }
@@ -334,7 +334,7 @@ export class ReplicaCore {
    * received them connects.
    */
   advanceEpoch(status: EpochStatus, begins = true): void {
-    if (!this.begun && begins) this.begin()
+    if (!this.hasStarted && begins) this.begin()
     this.push({ kind: "epoch", atMs: this.ports.clock.nowMs(), status })
   }
 
@@ -384,7 +384,7 @@ export class ReplicaCore {
    */
   drain(): boolean {
     this.isWakeScheduled = false
-    if (this.stopped || !this.begun) return false
+    if (this.stopped || !this.hasStarted) return false
     this.verifier?.flush()
     this.checkWalSpace()
     this.passBarriers()

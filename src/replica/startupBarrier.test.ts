@@ -52,14 +52,14 @@ describe("StartupBarrier", () => {
   })
 
   it("reports a stale WAL once a correct member has received messages that the WAL lacks", () => {
-    expect(makeBarrier("crash", 3).gate.deny(1)).toBe(true)
+    expect(makeBarrier("crash", 3).gate.dispute(1)).toBe(true)
     const { gate } = makeBarrier("byzantine", 4)
-    expect([gate.deny(1), gate.deny(1), gate.deny(2)]).toEqual([false, false, true])
+    expect([gate.dispute(1), gate.dispute(1), gate.dispute(2)]).toEqual([false, false, true])
   })
 
   it("does not wait for a Byzantine member that claims to have received more", () => {
     const { gate } = makeBarrier("byzantine", 4)
-    gate.deny(1)
+    gate.dispute(1)
     gate.confirm(2)
     gate.confirm(3)
     expect(gate.isOpen).toBe(true)
@@ -67,7 +67,7 @@ describe("StartupBarrier", () => {
 
   it("keeps waiting for the last peer if another peer both disputes and confirms the WAL", () => {
     const { gate } = makeBarrier("byzantine", 4)
-    gate.deny(1)
+    gate.dispute(1)
     gate.confirm(1)
     gate.confirm(2)
     expect(gate.isOpen).toBe(false)

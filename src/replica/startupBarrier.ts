@@ -74,7 +74,7 @@ export class StartupBarrier {
    * @returns true if the disputing peers must include a correct node, in which case the WAL is
    * stale and the caller must shut down
    */
-  deny(rank: number): boolean {
+  dispute(rank: number): boolean {
     this.denying.add(rank)
     return this.system.oneCorrect.has(this.denying)
   }

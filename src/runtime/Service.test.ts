@@ -70,12 +70,12 @@ describe("service client calls", () => {
       yield* call
       assert.lengthOf(specs, 2)
       const [first, second] = specs
-      assert.equal(first!.deadlineMs, 250)
+      assert.equal(first!.timeoutMs, 250)
       assert.deepEqual(first!.targets, [1, 3])
       assert.strictEqual(first!.targets, second!.targets, "one array per configuration")
       assert.strictEqual(first!.body(1), first!.body(3), "encoded once")
       yield* kv.put({})
-      assert.equal(specs[2]!.deadlineMs, 5_000)
+      assert.equal(specs[2]!.timeoutMs, 5_000)
       assert.deepEqual(specs[2]!.targets, [1, 2, 3, 4])
     })
   )

@@ -20,10 +20,10 @@ const ELLIPSIS = "…"
  * Converts `value` to JSON, with bigints as strings and bytes in hexadecimal. The result contains
  * at most 200 values, so the conversion terminates even if `value` is cyclic.
  */
-export const toBoundedJson = (value: unknown): Json => convert(value, { left: VALUES_MAX })
+export const toBoundedJson = (value: unknown): Json => convert(value, { remaining: VALUES_MAX })
 
 interface Budget {
-  left: number
+  remaining: number
 }
 
 const convert = (value: unknown, budget: Budget): Json => {
@@ -55,7 +55,7 @@ const convertObject = (value: object, budget: Budget): Json => {
 const convertItems = (items: Iterable<unknown>, budget: Budget): Json => {
   const converted: Array<Json> = []
   for (const item of items) {
-    if (budget.left-- <= 0) return [...converted, ELLIPSIS]
+    if (budget.remaining-- <= 0) return [...converted, ELLIPSIS]
     converted.push(convert(item, budget))
   }
   return converted
@@ -66,7 +66,7 @@ const convertFields = (entries: Iterable<readonly [unknown, unknown]>, budget: B
   for (const [key, item] of entries) {
     // protobuf-es adds `$typeName` to every message.
     if (item === undefined || key === "$typeName") continue
-    if (budget.left-- <= 0) {
+    if (budget.remaining-- <= 0) {
       converted.push([ELLIPSIS, ELLIPSIS])
       break
     }

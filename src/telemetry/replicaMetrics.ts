@@ -265,7 +265,7 @@ export interface HostStats {
 
 /** The sources of a node's metrics that are not part of {@link HostStats}. */
 export interface ReplicaStats {
-  readonly watch: Pick<HealthMonitor, "leader" | "waiting">
+  readonly monitor: Pick<HealthMonitor, "leader" | "waiting">
   /** Absent in a group that is not durable. */
   readonly log: { readonly bytes: number; readonly stateBytes: number } | undefined
   readonly disk: Pick<FsyncTimer, "durationSec">
@@ -276,7 +276,7 @@ export interface ReplicaStats {
 /** Collects the metrics for a node's readiness, leader, applied index and storage. */
 export const collectStateMetrics = (
   { node }: HostStats,
-  { watch, log, disk, stateBytesMax }: ReplicaStats,
+  { monitor, log, disk, stateBytesMax }: ReplicaStats,
   labels: Labels
 ): ReadonlyArray<Metric> => {
   const singleSample = (value: number) => [{ labels, value }]
@@ -291,13 +291,13 @@ export const collectStateMetrics = (
       "Whether the node is connected to a quorum and has caught up (1) or not (0).",
       singleSample(node.isReady ? 1 : 0)
     ),
-    ...(watch.leader === undefined
+    ...(monitor.leader === undefined
       ? []
       : [
           makeGauge(
             "quorate_node_leader_id",
             "Node ID of the current leader as seen by this node, or 0 if there is no leader.",
-            singleSample(watch.leader)
+            singleSample(monitor.leader)
           )
         ]),
     makeGauge(
@@ -317,7 +317,7 @@ export const collectStateMetrics = (
     makeGauge(
       "quorate_node_pending_calls",
       "Number of calls that are waiting for a response from the group, by reason.",
-      toSamples(watch.waiting, "reason", labels)
+      toSamples(monitor.waiting, "reason", labels)
     ),
     ...(log === undefined
       ? []

@@ -59,7 +59,7 @@ const LATE_TICK_MS = 100
 interface TickSample {
   readonly atMs: number
   /** The time since the previous sample, all of which is attributed to `reason`. */
-  readonly tookMs: number
+  readonly elapsedMs: number
   readonly reason: WaitReason
   /** The number of the newest call, by protocol. */
   readonly newest: ReadonlyArray<number>
@@ -124,10 +124,10 @@ export class HealthMonitor {
       this.samples = []
       return this.recordRecovered()
     }
-    const tookMs = atMs - (this.samples.at(-1)?.atMs ?? atMs)
-    this.reason = tookMs > LATE_TICK_MS ? "process_paused" : this.findReason()
+    const elapsedMs = atMs - (this.samples.at(-1)?.atMs ?? atMs)
+    this.reason = elapsedMs > LATE_TICK_MS ? "process_paused" : this.findReason()
     const { reason } = this
-    const sample = { atMs, tookMs, reason, newest: pendingCalls.map(({ newest }) => newest) }
+    const sample = { atMs, elapsedMs, reason, newest: pendingCalls.map(({ newest }) => newest) }
     this.samples.push(sample)
     while (this.samples.length > 1 && this.samples[1]!.atMs <= atMs - SLOW_CALL_MS)
       this.samples.shift()
@@ -202,8 +202,8 @@ export class HealthMonitor {
   private recordSlow(sample: TickSample): void {
     const isNewSlowdown = this.slowMs === undefined
     const slowMs = (this.slowMs ??= new Map())
-    for (const { reason, tookMs } of isNewSlowdown ? this.samples.slice(1) : [sample])
-      slowMs.set(reason, (slowMs.get(reason) ?? 0) + tookMs)
+    for (const { reason, elapsedMs } of isNewSlowdown ? this.samples.slice(1) : [sample])
+      slowMs.set(reason, (slowMs.get(reason) ?? 0) + elapsedMs)
     if (isNewSlowdown)
       this.report(
         `slow calls: latency exceeds ${SLOW_CALL_MS} ms; cause: ${formatWaitTimes(slowMs)}`

@@ -107,7 +107,7 @@ export const check = <Self, R, RC = never>(
       // Runs are synchronous, so the check can be interrupted only between two of them.
       yield* Effect.yieldNow
     }
-    const reason = coverage.findGap()
+    const reason = coverage.findVacuityReason()
     if (reason !== undefined)
       return yield* new SimulationError({ seed: first, reason, message: reason })
     return toResult(coverage)

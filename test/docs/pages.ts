@@ -42,7 +42,7 @@ export const checkCodeBlocks = (
   read: (path: string) => string | undefined
 ): ReadonlyArray<Violation> =>
   parseCodeBlocks(text).flatMap(({ language, code, line, file, whole }) => {
-    const broken = (what: string) => [{ path, line, what }]
+    const broken = (message: string) => [{ path, line, message }]
     if (!PROGRAM.test(language)) return []
     if (file === undefined) return broken("a program without `<!-- file: PATH -->` above it")
     const contents = read(file)?.trimEnd()
@@ -60,7 +60,7 @@ export const checkCommands = (
     [...content.matchAll(/\bnpm (?:run (?:--?\S+ )*(tool -- [a-z][\w-]*|[\w:]+)|(test|start)\b)/g)]
       .map(([, run, short]) => run ?? short!)
       .filter((command) => !commands.has(command))
-      .map((command) => ({ path, line: at + 1, what: `unknown command: ${command}` }))
+      .map((command) => ({ path, line: at + 1, message: `unknown command: ${command}` }))
   )
 
 /** Reports table rows that start with a limit's name and give the wrong value. */
@@ -73,5 +73,5 @@ export const checkDocumentedLimits = (
     if (row === null) return []
     const [, name, shown] = row
     if (limits[name!] === Number(shown!.replaceAll(",", ""))) return []
-    return [{ path, line: at + 1, what: `${name} is ${limits[name!] ?? "no limit"}` }]
+    return [{ path, line: at + 1, message: `${name} is ${limits[name!] ?? "no limit"}` }]
   })

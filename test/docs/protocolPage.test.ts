@@ -102,7 +102,7 @@ describe("the wire protocol page", () => {
     const fields = groups.map((config) => {
       const group = parseGroup(config, "group.json")
       if (group instanceof GroupConfigError) throw group
-      return Object.keys(JSON.parse(new TextDecoder().decode(toEpochPlan(group).description)))
+      return Object.keys(JSON.parse(new TextDecoder().decode(toEpochPlan(group).encodedConfig)))
     })
     for (const named of fields)
       expect(documented.filter((field) => named.includes(field))).toEqual(named)

@@ -89,7 +89,8 @@ it("the numbered guarantees correspond one-to-one to the guarantee test files", 
 })
 
 describe("the documentation checks", () => {
-  const getMessages = (violations: ReadonlyArray<Violation>) => violations.map(({ what }) => what)
+  const getMessages = (violations: ReadonlyArray<Violation>) =>
+    violations.map(({ message }) => message)
   const programs = (text: string) =>
     getMessages(
       checkCodeBlocks({ path: "README.md", text }, (path) =>

@@ -27,7 +27,7 @@ export interface Outcome {
   readonly target: string
   readonly inputs: number
   /** The number of inputs that the decoder accepted. */
-  readonly taken: number
+  readonly accepted: number
   readonly seconds: number
   /** The duration of the slowest input, in milliseconds. */
   readonly worstMs: number
@@ -68,11 +68,11 @@ export const fuzz = (
   const corpus = [...valid]
   const slowMs = SLOW_MS * target.cost
   const startMs = performance.now()
-  let [taken, worstMs, early] = [0, 0, 0]
+  let [accepted, worstMs, early] = [0, 0, 0]
   const outcome = (finding?: Outcome["finding"]): Outcome => ({
     target: target.name,
     inputs,
-    taken,
+    accepted,
     seconds: (performance.now() - startMs) / 1000,
     worstMs,
     memory: [early, memoryUsed()],
@@ -84,7 +84,7 @@ export const fuzz = (
     const beginMs = performance.now()
     try {
       const isAccepted = target.run(bytes)
-      if (isAccepted) taken++
+      if (isAccepted) accepted++
       else if (i < valid.length) throw new Error("valid input was rejected")
       const tookMs = performance.now() - beginMs
       worstMs = Math.max(worstMs, tookMs < slowMs ? tookMs : measureCpuMs(target, bytes))

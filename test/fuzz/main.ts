@@ -57,7 +57,7 @@ const line = (it: Outcome): string => {
   const memory = early === 0 ? "" : `, memory growth ${((late - early) / 1024).toFixed(0)} KiB`
   const found = it.finding ? `\n  ${it.finding.what}\n  ${it.finding.file}` : ""
   const perInput = ((1e6 * it.seconds) / it.inputs).toFixed(1)
-  const taken = `${it.taken} of ${it.inputs} inputs accepted`
+  const taken = `${it.accepted} of ${it.inputs} inputs accepted`
   const worst = `${perInput} µs per input, slowest ${it.worstMs.toFixed(1)} ms`
   return `${it.target}: ${taken}, ${worst}${memory}${found}`
 }

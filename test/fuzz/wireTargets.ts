@@ -96,7 +96,7 @@ const readPackets = (bytes: Uint8Array, pieces: ReadonlyArray<number>): Received
   const packets: Array<Packet> = []
   let garbage = 0
   const connection = new FrameStream(stream as unknown as ServerHttp2Stream & Duplex, {
-    server: true,
+    isServer: true,
     remote: "fuzz",
     limits: LIMITS,
     onProtocolError: () => garbage++
@@ -119,7 +119,7 @@ const isSame = (a: Packet, b: Packet): boolean =>
 const writePackets = (packets: ReadonlyArray<Packet>): Uint8Array => {
   const stream = new FakeStream()
   const connection = new FrameStream(stream as unknown as ServerHttp2Stream & Duplex, {
-    server: false,
+    isServer: false,
     remote: "fuzz",
     limits: LIMITS,
     onProtocolError: () => {}

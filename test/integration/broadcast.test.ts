@@ -42,7 +42,7 @@ const rawCall: QuorumCallSpec<Uint8Array, Uint8Array> = {
   body: () => new Uint8Array([0x0a, 1, 0x61]),
   decode: (body) => body,
   policy: Quorum.matching((body) => body),
-  deadlineMs: 300_000
+  timeoutMs: 300_000
 }
 
 describe.each(KINDS)("reliable broadcast over %s", (kind) => {

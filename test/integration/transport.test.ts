@@ -152,8 +152,8 @@ it("the HTTP/2 transport notifies a dialer of a shutdown but keeps its stream op
 it("the in-memory transport notifies a dialer once that its peer is leaving", async () => {
   const network = makeMemoryNetwork()
   const { near, far, dialled, at } = await connectPair(network.transport)
-  network.leave(at, "a proxy is reloaded")
-  network.leave(at, "again")
+  network.goAway(at, "a proxy is reloaded")
+  network.goAway(at, "again")
   assert.deepEqual([near.departures, far.departures], [["a proxy is reloaded"], []])
   dialled.send(frame(9))
   await far.until(() => far.packets.length === 2)

@@ -51,17 +51,13 @@ beforeAll(async () => {
 })
 afterAll(() => group.close())
 
-const call = (
-  caller: GroupClient,
-  text: string,
-  deadlineMs = 20_000
-): Promise<CallResult<string>> =>
+const call = (caller: GroupClient, text: string, timeoutMs = 20_000): Promise<CallResult<string>> =>
   new Promise((done) => {
     caller.start<string, string>({
       method: getMethodId(NAME),
       name: NAME,
       call: "multiparty",
-      deadlineMs,
+      timeoutMs,
       done,
       body: () => Uint8Array.from([10, text.length, ...Buffer.from(text)]),
       targets: caller.system.members,

@@ -40,13 +40,15 @@ describe.each(TRANSPORTS)("guarantees over $name", ({ name, run, seeds }) => {
   /** The completed runs of each scenario, which the test cases share to save time. */
   const runs = new Map<ScenarioName, Array<Run>>()
 
-  it.each(GUARANTEE_CASES)("$promise", async ({ scenario, tried }) => {
+  it.each(GUARANTEE_CASES)("$promise", async ({ scenario, getCounters }) => {
     const completed = runs.get(scenario) ?? []
     runs.set(scenario, completed)
     // On real sockets, the messages that a fault affects depend on timing. Run more seeds until at
     // least one run has exercised the guarantee.
     const isTested = (): boolean =>
-      tried(completed[0]!.seen).every((_, i) => completed.some(({ seen }) => tried(seen)[i]! > 0))
+      getCounters(completed[0]!.seen).every((_, i) =>
+        completed.some(({ seen }) => getCounters(seen)[i]! > 0)
+      )
     while (completed.length < seeds.least || (!isTested() && completed.length < seeds.most)) {
       completed.push(await run(SCENARIOS[scenario], completed.length + 1))
     }

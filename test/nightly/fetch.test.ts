@@ -54,7 +54,7 @@ const put = async (real: RealGroup, count: number, bytes: number): Promise<void>
         policy: Policy.first(),
         body: () => body,
         targets: client.system.members,
-        deadlineMs: CALL_MS,
+        timeoutMs: CALL_MS,
         done: (result) => {
           assert.isTrue(result.ok)
           over()

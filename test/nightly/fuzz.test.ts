@@ -30,9 +30,9 @@ describe("decoders of untrusted input", () => {
       TARGETS.map(({ name }) => name).sort()
     )
     expect(outcomes.reduce((sum, { inputs }) => sum + inputs, 0)).toBeGreaterThanOrEqual(INPUTS)
-    for (const { target, taken, inputs } of outcomes) {
-      expect(taken, target).toBeGreaterThan(inputs / 100)
-      expect(taken, target).toBeLessThan(inputs)
+    for (const { target, accepted, inputs } of outcomes) {
+      expect(accepted, target).toBeGreaterThan(inputs / 100)
+      expect(accepted, target).toBeLessThan(inputs)
     }
   })
 })

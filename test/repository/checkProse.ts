@@ -25,7 +25,7 @@ export const checkProse = ({ path, text }: Source): ReadonlyArray<Violation> => 
     Array.from(prose.matchAll(pattern), ({ 0: phrase, index }) => ({
       path,
       line: text.slice(0, index).split("\n").length,
-      what: `nonstandard phrase "${phrase}"; write: ${replacement}`
+      message: `nonstandard phrase "${phrase}"; write: ${replacement}`
     }))
   )
 }

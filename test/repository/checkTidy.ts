@@ -47,7 +47,7 @@ export const checkColumns = ({ path, text }: Source): ReadonlyArray<Violation> =
     .flatMap((line, at) =>
       [...line].length <= COLUMNS_MAX || UNBREAKABLE.test(line)
         ? []
-        : [{ path, line: at + 1, what: `${[...line].length} columns; at most ${COLUMNS_MAX}` }]
+        : [{ path, line: at + 1, message: `${[...line].length} columns; at most ${COLUMNS_MAX}` }]
     )
 
 export const checkText = ({ path, text }: Source): ReadonlyArray<Violation> =>
@@ -55,7 +55,9 @@ export const checkText = ({ path, text }: Source): ReadonlyArray<Violation> =>
     TEXT_BANS.flatMap(({ names, except, instead }) => {
       const found = except.test(path) ? null : names.exec(content)
       if (found === null) return []
-      return [{ path, line: at + 1, what: `"${found[0]}" may not stand here; instead: ${instead}` }]
+      return [
+        { path, line: at + 1, message: `"${found[0]}" may not stand here; instead: ${instead}` }
+      ]
     })
   )
 
@@ -97,7 +99,7 @@ export const checkLinks = (source: Source, read: ReadText): ReadonlyArray<Violat
       ]
       const path = file === "" ? source.path : posix.join(posix.dirname(source.path), file)
       const text = file === "" ? source.text : read(path)
-      const broken = (what: string) => [{ path: source.path, line: at + 1, what }]
+      const broken = (message: string) => [{ path: source.path, line: at + 1, message }]
       if (text === undefined) return broken(`a link to ${path}, which does not exist`)
       if (anchor === undefined || anchorsIn(text).has(anchor)) return []
       return broken(`a link to #${anchor}, which is no heading of ${path}`)
@@ -127,7 +129,7 @@ export const checkMentions = (
     [...content.matchAll(MENTION)]
       .map(([, path]) => path!)
       .filter((path) => !exists(path) && !exists(posix.join(folder, path)))
-      .map((path) => ({ path: source.path, line, what: `names ${path}, which does not exist` }))
+      .map((path) => ({ path: source.path, line, message: `names ${path}, which does not exist` }))
   )
 }
 
@@ -139,7 +141,7 @@ export const checkCase = (paths: ReadonlyArray<string>): ReadonlyArray<Violation
     known.set(path.toLowerCase(), path)
     return other === undefined
       ? []
-      : [{ path, line: 1, what: `differs from ${other} only by case` }]
+      : [{ path, line: 1, message: `differs from ${other} only by case` }]
   })
 }
 
@@ -165,6 +167,6 @@ export const checkLock = ({ path, text }: Source): ReadonlyArray<Violation> => {
   return Object.entries(packages).flatMap(([owner, { dependencies, optionalDependencies }]) =>
     Object.keys({ ...dependencies, ...optionalDependencies })
       .filter((name) => !isResolvable(owner === "" ? "" : `${owner}/`, name))
-      .map((name) => ({ path, line: 1, what: `lacks ${name}, which ${owner || "it"} asks for` }))
+      .map((name) => ({ path, line: 1, message: `lacks ${name}, which ${owner || "it"} asks for` }))
   )
 }

@@ -15,7 +15,7 @@ it("every Markdown page uses standard terms", () => {
 describe("the prose linter", () => {
   it("reports a phrase with its line and its replacement", () => {
     expect(lint("# Title\n\nTwo calls are under\nway.")).toEqual([
-      { path: "page.md", line: 3, what: expect.stringMatching(/"under way"; write: in flight/) }
+      { path: "page.md", line: 3, message: expect.stringMatching(/"under way"; write: in flight/) }
     ])
   })
 

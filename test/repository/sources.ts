@@ -12,7 +12,7 @@ export interface Source {
 export interface Violation {
   readonly path: string
   readonly line: number
-  readonly what: string
+  readonly message: string
 }
 
 export const ROOT = fileURLToPath(new URL("../../", import.meta.url))
@@ -47,7 +47,7 @@ export const listCodePaths = (): ReadonlyArray<string> =>
 
 /** Formats each violation as one line, for a test's failure message. */
 export const formatViolations = (violations: ReadonlyArray<Violation>): ReadonlyArray<string> =>
-  violations.map(({ path, line, what }) => `${path}:${line}: ${what}`)
+  violations.map(({ path, line, message }) => `${path}:${line}: ${message}`)
 
 interface PackageJson {
   readonly exports: { readonly [entry: string]: string | { readonly "quorate-source": string } }

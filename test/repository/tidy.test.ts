@@ -69,7 +69,8 @@ describe("package-lock.json", () => {
   })
 })
 
-const getMessages = (violations: ReadonlyArray<Violation>) => violations.map(({ what }) => what)
+const getMessages = (violations: ReadonlyArray<Violation>) =>
+  violations.map(({ message }) => message)
 
 describe("checkColumns", () => {
   it("reports a line over 100 columns unless it contains a URL", () => {

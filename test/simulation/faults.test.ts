@@ -133,7 +133,7 @@ describe("planned faults", () => {
     const faulty = (faults: SimulateOptions["faults"]) =>
       Array.from({ length: 50 }, (_, seed) =>
         drawFaulty(new Prng(seed), { ...RB, faults, seed }, [[1, 2, 3, 4]])
-      ).flatMap(({ forgetting }) => forgetting)
+      ).flatMap(({ losingDisk }) => losingDisk)
     expect(faulty("all")).not.toEqual([])
     expect(faulty({ diskLoss: false, diskRollback: false })).toEqual([])
   })

@@ -67,7 +67,7 @@ interface Seen {
 export interface WatchedRun {
   readonly run: SimulationRun
   /** The event counts of each node. */
-  readonly saw: ReadonlyMap<NodeId, Seen>
+  readonly events: ReadonlyMap<NodeId, Seen>
   /** The peak size of each node's sent log, in bytes. */
   readonly sentBytes: ReadonlyMap<NodeId, number>
 }
@@ -78,13 +78,13 @@ export const runWatched = (
   script: (parts: ScriptContext) => void,
   injectBug: (engine: Engine) => void = () => {}
 ): WatchedRun => {
-  const saw = new Map<NodeId, Seen>()
+  const events = new Map<NodeId, Seen>()
   const sentBytes = new Map<NodeId, number>()
   const engine: ReplicaDecorator["engine"] = (engine, node) => {
     injectBug(engine)
     const none: Seen = { truncated: 0, lagging: 0, installed: 0, lost: 0, wasLagging: false }
-    const seen = saw.get(node) ?? none
-    saw.set(node, seen)
+    const seen = events.get(node) ?? none
+    events.set(node, seen)
     return overrideEngine(engine, {
       step: (input) => {
         const outputs = engine.step(input)
@@ -102,7 +102,7 @@ export const runWatched = (
     })
   }
   const run = simulate({ ...options, script, decorate: { engine } })
-  return { run, saw, sentBytes }
+  return { run, events, sentBytes }
 }
 
 /** Partitions a node from all other nodes for the next `ms` milliseconds. */

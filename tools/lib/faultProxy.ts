@@ -82,7 +82,7 @@ export class FaultProxy {
   /** The number of bytes received on the open connections, in both directions. */
   get bytes(): number {
     let sum = 0
-    for (const { up, down } of this.tunnels) sum += up.taken + down.taken
+    for (const { up, down } of this.tunnels) sum += up.bytesReceived + down.bytesReceived
     return sum
   }
 
@@ -204,7 +204,7 @@ interface QueuedChunk {
 /** One direction of a connection. */
 class Pipe {
   /** The number of bytes received, including those that were dropped. */
-  taken = 0
+  bytesReceived = 0
   swallowing = false
   private readonly from: Socket
   private readonly to: Socket
@@ -255,14 +255,14 @@ class Pipe {
 
   private receive(bytes: Uint8Array): void {
     const { swallowAfter = Infinity, resetAfter = Infinity, flipAt = Infinity } = this.faults
-    const start = this.taken
-    this.taken += bytes.length
+    const start = this.bytesReceived
+    this.bytesReceived += bytes.length
     if (this.swallowing) return
-    if (flipAt >= start && flipAt < this.taken) bytes[flipAt - start]! ^= 1 << (flipAt & 7)
+    if (flipAt >= start && flipAt < this.bytesReceived) bytes[flipAt - start]! ^= 1 << (flipAt & 7)
     const passed = Math.min(bytes.length, swallowAfter - start, resetAfter - start)
     if (passed > 0) this.queue(passed < bytes.length ? bytes.subarray(0, passed) : bytes)
-    if (this.taken >= resetAfter) this.resetSoon()
-    if (this.taken > swallowAfter) this.swallowing = true
+    if (this.bytesReceived >= resetAfter) this.resetSoon()
+    if (this.bytesReceived > swallowAfter) this.swallowing = true
   }
 
   /** Resets the connection once all earlier bytes have been forwarded. */
@@ -312,7 +312,7 @@ class Pipe {
   }
 
   private forward(bytes: Uint8Array | undefined): void {
-    if (bytes === undefined && this.taken >= (this.faults.resetAfter ?? Infinity)) {
+    if (bytes === undefined && this.bytesReceived >= (this.faults.resetAfter ?? Infinity)) {
       this.to.write("", () => this.reset())
     } else if (bytes === undefined) this.to.end()
     else if (!this.to.write(bytes)) this.updateBackpressure((this.full = true))

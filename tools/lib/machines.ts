@@ -57,7 +57,7 @@ export class Machines {
   }
 
   /** Returns the command prefix that runs a program on the given machine. */
-  within(id: number): ReadonlyArray<string> {
+  getCommandPrefix(id: number): ReadonlyArray<string> {
     return this.canCut ? [...this.nsenterPrefix, "ip", "netns", "exec", `${id}`] : []
   }
 

@@ -10,7 +10,7 @@ export interface Format {
 /** The invocation of an operation by a process, or the completion of its pending operation. */
 interface Event {
   readonly process: string
-  readonly what: Pick<Operation, "name" | "input"> | Outcome
+  readonly payload: Pick<Operation, "name" | "input"> | Outcome
 }
 
 const ETCD = /^INFO\s+jepsen\.util\s+-\s+(\d+)\s+:(\w+)\s+:(read|write|cas)\s+(\S.*)$/
@@ -33,13 +33,13 @@ const parseEtcd = (line: string): Event | undefined => {
   const [first = null, second] = text.match(/\d+/g)?.map(Number) ?? []
   if (type === "invoke") {
     return name === "cas"
-      ? { process, what: { name: "compareAndSet", input: { expected: first, value: second } } }
-      : { process, what: { name, input: first } }
+      ? { process, payload: { name: "compareAndSet", input: { expected: first, value: second } } }
+      : { process, payload: { name, input: first } }
   }
-  if (name !== "cas") return { process, what: parseOutcome(type, text, first) }
+  if (name !== "cas") return { process, payload: parseOutcome(type, text, first) }
   // A failed compare-and-set observed a different value, so it completed with the output `false`.
   const effectiveType = type === "fail" ? "ok" : type
-  return { process, what: parseOutcome(effectiveType, text, type === "ok") }
+  return { process, payload: parseOutcome(effectiveType, text, type === "ok") }
 }
 
 /** Parses a line such as `{:process 0, :type :ok, :f :get, :key "7", :value "x 0 0 y"}`. */
@@ -54,8 +54,9 @@ const parseKv = (line: string): Event | undefined => {
     string
   ]
   const value: unknown = text.startsWith('"') ? JSON.parse(text) : null
-  if (type === "invoke") return { process, what: { name, input: { key: JSON.parse(key), value } } }
-  return { process, what: parseOutcome(type, text, value) }
+  if (type === "invoke")
+    return { process, payload: { name, input: { key: JSON.parse(key), value } } }
+  return { process, payload: parseOutcome(type, text, value) }
 }
 
 export const FORMATS: { readonly [name: string]: Format } = {
@@ -82,19 +83,19 @@ export const readHistory = (text: string, { parse }: Format): ReadonlyArray<Oper
         )
       continue
     }
-    const { process, what } = event
+    const { process, payload } = event
     const invocation = pending.get(process)
-    if ("name" in what) {
+    if ("name" in payload) {
       if (invocation !== undefined)
         history.push({ ...invocation, endedMs: at, outcome: NO_RESPONSE })
-      pending.set(process, { client: Number(process), ...what, beganMs: at })
+      pending.set(process, { client: Number(process), ...payload, beganMs: at })
     } else if (invocation === undefined) {
       throw new TypeError(
         `invalid event on line ${at + 1}: process ${process} has no operation in progress`
       )
     } else {
       pending.delete(process)
-      history.push({ ...invocation, endedMs: at, outcome: what })
+      history.push({ ...invocation, endedMs: at, outcome: payload })
     }
   }
   for (const unfinished of pending.values()) {

@@ -50,7 +50,12 @@ export class FreshInstall {
     const [create, start, book] = this.commandsOf("replicated-service.md")
     const seconds = await this.create(create!)
     const isUp = (port: number) => `until curl -s 127.0.0.1:${port}; do sleep 0.2; done >/dev/null`
-    const booked = await this.alone("my-seats", [`${start} &`, isUp(8001), isUp(8002), book!])
+    const booked = await this.runInNamespace("my-seats", [
+      `${start} &`,
+      isUp(8001),
+      isUp(8002),
+      book!
+    ])
     assert.match(booked, /{"seat":"A1","number":1}.*{"error":"A1 is taken"}/s)
     return seconds
   }
@@ -59,7 +64,7 @@ export class FreshInstall {
   async protocol(): Promise<number> {
     const [create, start] = this.commandsOf("first-protocol.md")
     const seconds = await this.create(create!)
-    assert.match(await this.alone("my-protocol", [start!]), /hello\n/)
+    assert.match(await this.runInNamespace("my-protocol", [start!]), /hello\n/)
     return seconds
   }
 
@@ -94,7 +99,7 @@ export class FreshInstall {
   }
 
   /** Runs commands in a new network namespace, because the projects listen on fixed ports. */
-  alone(folder: string, commands: ReadonlyArray<string>): Promise<string> {
+  runInNamespace(folder: string, commands: ReadonlyArray<string>): Promise<string> {
     const env = { ...this.shell.env, COMMANDS: ["/sbin/ip link set lo up", ...commands].join("\n") }
     const cwd = join(this.shell.cwd, folder)
     return sh('unshare --map-root-user --net bash -ec "$COMMANDS"', { cwd, env })

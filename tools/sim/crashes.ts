@@ -76,7 +76,7 @@ const main = (): void => {
     for (const point of points) {
       const { failure } = crashAt(options, point, again)
       if (failure === undefined || ++failures > FAILURES_SHOWN) continue
-      const where = `node ${point.node} crashed after ${point.what} ${point.after}`
+      const where = `node ${point.node} crashed after ${point.kind} ${point.after}`
       const at = all.indexOf(point)
       const line =
         `--scenario "${name}" --seed ${seed} --again ${again} ` +

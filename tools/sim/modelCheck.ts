@@ -50,12 +50,18 @@ const modelCheck = (name: string, seconds: number): Promise<boolean> =>
         )
         return
       }
-      const { about } = SMALL_GROUPS[name]!
-      if (event.kind === "broken") process.stdout.write(`${about}:\n${event.reason}\n`)
+      const { description } = SMALL_GROUPS[name]!
+      if (event.kind === "broken") process.stdout.write(`${description}:\n${event.reason}\n`)
       else {
         const { states, depth } = event.result
         const coverage = event.kind === "complete" ? "exhaustive" : `up to depth ${depth - 1}`
-        const cells = [about, coverage, formatNumber(states), depth, secondsSoFar().toFixed(1)]
+        const cells = [
+          description,
+          coverage,
+          formatNumber(states),
+          depth,
+          secondsSoFar().toFixed(1)
+        ]
         process.stdout.write(`| ${cells.join(" | ")} |\n`)
       }
       resolve(event.kind !== "broken")

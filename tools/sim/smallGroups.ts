@@ -25,7 +25,7 @@ interface Limits {
   readonly onProgress: (soFar: ModelChecker.Progress) => void
 }
 interface SmallGroup {
-  readonly about: string
+  readonly description: string
   readonly check: (
     limits: Limits
   ) => Effect.Effect<ModelChecker.CheckResult, ModelChecker.CounterexampleError>
@@ -79,7 +79,7 @@ export const TWO_LEARNERS = {
 
 export const SMALL_GROUPS: { readonly [name: string]: SmallGroup } = {
   broadcast: {
-    about: "Reliable broadcast, 4 nodes: one Byzantine node and a Byzantine client",
+    description: "Reliable broadcast, 4 nodes: one Byzantine node and a Byzantine client",
     check: (limits) =>
       ModelChecker.check(
         Bracha,
@@ -95,17 +95,17 @@ export const SMALL_GROUPS: { readonly [name: string]: SmallGroup } = {
       )
   },
   decree: {
-    about: "Single-decree Paxos, 3 nodes: two competing proposers",
+    description: "Single-decree Paxos, 3 nodes: two competing proposers",
     check: (limits) =>
       ModelChecker.check(DecreeNode, { ...TWO_PROPOSERS, ...limits }, checkAgreement)
   },
   "decree-restart": {
-    about: "Single-decree Paxos, 3 nodes: two competing proposers and one restart",
+    description: "Single-decree Paxos, 3 nodes: two competing proposers and one restart",
     check: (limits) =>
       ModelChecker.check(DecreeNode, { ...TWO_PROPOSERS, crashes: 1, ...limits }, checkAgreement)
   },
   "fast-paxos": {
-    about: "Fast Paxos, 3 nodes: two values collide and a node starts a new round",
+    description: "Fast Paxos, 3 nodes: two values collide and a node starts a new round",
     check: (limits) =>
       ModelChecker.check(
         FastPaxosNode,
@@ -124,7 +124,7 @@ export const SMALL_GROUPS: { readonly [name: string]: SmallGroup } = {
       )
   },
   counter: {
-    about: "Paxos phase 2 with a fixed leader, 3 nodes: two calls",
+    description: "Paxos phase 2 with a fixed leader, 3 nodes: two calls",
     check: (limits) =>
       ModelChecker.check(
         SimpleNode,
@@ -133,7 +133,7 @@ export const SMALL_GROUPS: { readonly [name: string]: SmallGroup } = {
       )
   },
   register: {
-    about: "Atomic register, 3 nodes: one writer and one reader",
+    description: "Atomic register, 3 nodes: one writer and one reader",
     check: (limits) =>
       ModelChecker.check(
         RegisterNode,
@@ -146,19 +146,19 @@ export const SMALL_GROUPS: { readonly [name: string]: SmallGroup } = {
       )
   },
   tendermint: {
-    about: "Tendermint, 3 nodes: two proposers in two rounds",
+    description: "Tendermint, 3 nodes: two proposers in two rounds",
     check: (limits) =>
       ModelChecker.check(TendermintNode, { ...TWO_ROUNDS, ...limits }, (group) =>
         group.agreement("submit", ({ sum }) => sum)
       )
   },
   "pbft-byzantine-primary": {
-    about: "PBFT, 4 nodes: a Byzantine primary in the first slot, with two puts",
+    description: "PBFT, 4 nodes: a Byzantine primary in the first slot, with two puts",
     check: (limits) =>
       ModelChecker.check(pbft(store), { ...BYZANTINE_PRIMARY, ...limits }, () => HOLDS)
   },
   "pbft-view-change": {
-    about: "PBFT, 4 nodes: the primary is unresponsive and two backups time out",
+    description: "PBFT, 4 nodes: the primary is unresponsive and two backups time out",
     check: (limits) =>
       ModelChecker.check(
         pbft(store),
@@ -175,7 +175,7 @@ export const SMALL_GROUPS: { readonly [name: string]: SmallGroup } = {
       )
   },
   "pbft-normal-case": {
-    about: "PBFT normal case, 4 nodes: a Byzantine primary",
+    description: "PBFT normal case, 4 nodes: a Byzantine primary",
     check: (limits) =>
       ModelChecker.check(
         NormalCase,
@@ -192,12 +192,12 @@ export const SMALL_GROUPS: { readonly [name: string]: SmallGroup } = {
       )
   },
   hetpaxos: {
-    about: "Heterogeneous Paxos, 2 nodes: two learners and a second ballot",
+    description: "Heterogeneous Paxos, 2 nodes: two learners and a second ballot",
     check: (limits) =>
       ModelChecker.check(hetpaxos(log), { ...TWO_LEARNERS, timers: [1, 0], ...limits }, () => HOLDS)
   },
   paxos: {
-    about: "Multi-Paxos, 3 nodes: the first election and one put",
+    description: "Multi-Paxos, 3 nodes: the first election and one put",
     check: (limits) =>
       ModelChecker.check(
         ReplicatedStore,
@@ -211,12 +211,12 @@ export const SMALL_GROUPS: { readonly [name: string]: SmallGroup } = {
       )
   },
   "paxos-lease": {
-    about: "Multi-Paxos, 3 nodes: an election starts while the leader holds a lease",
+    description: "Multi-Paxos, 3 nodes: an election starts while the leader holds a lease",
     check: (limits) =>
       ModelChecker.check(LeasedLeader, { ...LEASE_GROUP, ...limits }, checkLeaseExclusive)
   },
   hotstuff: {
-    about: "HotStuff, 2 nodes: one leader rotation",
+    description: "HotStuff, 2 nodes: one leader rotation",
     check: (limits) =>
       ModelChecker.check(
         HotStuffNode,

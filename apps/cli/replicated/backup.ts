@@ -78,8 +78,8 @@ export const BACKUP = Command.make(
     if (group === undefined) {
       // A stale state must never replace a newer backup.
       const source = new Inspector(args[0]!, flags)
-      isFile = await source.stream({ linearizable: true }, ({ about, state }) => {
-        const header = toHeader(about)
+      isFile = await source.stream({ linearizable: true }, ({ info, state }) => {
+        const header = toHeader(info)
         description = describeBackup(header)
         return write(header, state)
       })
@@ -220,7 +220,12 @@ const initDataDir = (
     }
   }
   const installed = { service: Paxos.typeName, lane: "slots", index: 1 }
-  const epoch = { id: 1, plan, previous: [toPlan(first)], name: toHex(randomBytes(NAME_BYTES)) }
+  const epoch = {
+    id: 1,
+    plan,
+    previous: [toPlan(first)],
+    recoveryName: toHex(randomBytes(NAME_BYTES))
+  }
   writeEpoch(join(directory, "1"), epoch, (append) => {
     for (const record of buildRestoreWal(installed, pieces())) append(record)
     return [installed]

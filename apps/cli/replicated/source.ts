@@ -45,7 +45,7 @@ export type SourceFlags = TlsFlags & {
 }
 
 export interface StateSnapshot<State = Uint8Array> {
-  readonly about: StateInfo
+  readonly info: StateInfo
   /** The selected part of the state, encoded by `encodeState`. */
   readonly state: State
 }
@@ -101,10 +101,10 @@ export class Inspector {
     entriesMax?: number,
     at = this.address
   ): Promise<StateSnapshot> {
-    return this.stream({ path, entriesMax, at }, async ({ about, state }) => {
+    return this.stream({ path, entriesMax, at }, async ({ info, state }) => {
       const parts: Array<Uint8Array> = []
       for await (const bytes of state) parts.push(bytes)
-      return { about, state: new Uint8Array(Buffer.concat(parts)) }
+      return { info, state: new Uint8Array(Buffer.concat(parts)) }
     })
   }
 
@@ -124,16 +124,16 @@ export class Inspector {
     const pieces = this.read(at, (connection) => connection.getState(query, { signal }))
     try {
       const { value: first } = await pieces.next().finally(() => clearTimeout(timer))
-      const about = first?.info
-      if (about === undefined)
+      const info = first?.info
+      if (info === undefined)
         throw new CommandError(`${at} closed the stream before sending its state; try again`)
-      if (about.role === Role.PARTITIONED && linearizable)
+      if (info.role === Role.PARTITIONED && linearizable)
         throw new CommandError(
           `${at} cannot reach a quorum, so its state may be stale: use another replica`
         )
-      if (!about.found) throw new CommandError(await this.describeMissing(path, at))
-      if (about.role === Role.PARTITIONED && at === this.address) this.warn(about)
-      return await use({ about, state: streamBytes(pieces) })
+      if (!info.found) throw new CommandError(await this.describeMissing(path, at))
+      if (info.role === Role.PARTITIONED && at === this.address) this.warn(info)
+      return await use({ info, state: streamBytes(pieces) })
     } finally {
       request.abort()
       await pieces.return()
@@ -154,7 +154,7 @@ export class Inspector {
 
   private async describeMissing(path: ReadonlyArray<string>, at: string): Promise<string> {
     const [name] = path
-    const { parts } = (await this.show([], 0, at)).about
+    const { parts } = (await this.show([], 0, at)).info
     if (parts.some((part) => part.name === name))
       return (
         `key not found in ${name}: ${path.slice(1).join(" ")}; ` +

@@ -59,13 +59,13 @@ export const STATE = Command.make(
     const isWhole = flags.all || flags.csv
     const snapshot = await source.show(path, isWhole ? undefined : ENTRIES_SHOWN)
     const part = decodeState(snapshot.state)
-    const stderr = formatSummary(snapshot.about)
+    const stderr = formatSummary(snapshot.info)
     if (path.length > 1 || typeof part !== "object" || part === null)
       return { stderr, stdout: `${formatJson(part, 2)}\n` }
     const rows = Array.from(getEntries(part), ([key, value]) => toRow(key, value))
     const columns = getColumns(rows)
     if (flags.csv) return { stdout: formatCsv(columns, rows) }
-    const omittedCount = Number(snapshot.about.size) - rows.length
+    const omittedCount = Number(snapshot.info.size) - rows.length
     const omittedNote =
       omittedCount > 0 ? `${omittedCount} more not shown; use --all or --jsonl\n` : ""
     return { stderr: omittedNote + stderr, stdout: formatTable(columns, rows) }
@@ -89,14 +89,14 @@ which works as a value of QUORATE_SECRET until the secret changes.`,
 )
 
 const exportLines = (source: Inspector, path: ReadonlyArray<string>): Promise<Output> =>
-  source.stream({ path }, async ({ about, state }) => {
-    if (about.size === undefined)
+  source.stream({ path }, async ({ info, state }) => {
+    if (info.size === undefined)
       throw new CommandError(`${path.join(" ") || "the state"} is not a collection: use --json`)
     const decoder = new EntryDecoder()
     for await (const piece of state)
       if (!(await print(formatJsonLines(decoder.push(piece))))) return {}
     await print(formatJsonLines(decoder.end()))
-    return { stderr: formatSummary(about) }
+    return { stderr: formatSummary(info) }
   })
 
 /**
@@ -136,16 +136,16 @@ const formatSummary = ({ name, address, index, timeMs }: StateInfo): string =>
   `${formatValue(name)} at ${address}, after command ${index}, ${new Date(timeMs).toISOString()}\n`
 
 const showOverview = async (source: Inspector): Promise<Output> => {
-  const { about } = await source.show([], 0)
-  const parts = about.parts.map(({ name, size, value }) => ({
+  const { info } = await source.show([], 0)
+  const parts = info.parts.map(({ name, size, value }) => ({
     field: name,
     entries: size === undefined ? undefined : Number(size),
     value: value.length > 0 ? decodeState(value) : undefined
   }))
   const replicas = await Promise.all(
-    about.addresses.map(async (replica) => {
+    info.addresses.map(async (replica) => {
       try {
-        const { role, index } = (await source.show([], 0, replica)).about
+        const { role, index } = (await source.show([], 0, replica)).info
         return { replica, status: ROLES[role], index: Number(index) }
       } catch (error) {
         const reason = error instanceof CommandError ? error.message : ""
@@ -156,7 +156,7 @@ const showOverview = async (source: Inspector): Promise<Output> => {
   )
   const group = formatTable(["replica", "status", "index"], replicas)
   const stdout = `${formatTable(["field", "entries", "value"], parts)}\n${group}`
-  return { stderr: formatSummary(about), stdout }
+  return { stderr: formatSummary(info), stdout }
 }
 
 const follow = async (source: Inspector): Promise<Output> => {

@@ -37,7 +37,7 @@ const PROPOSALS_IN_FLIGHT_MAX = 1
 const REQUEST_OVERHEAD_BYTES = 64
 interface ForwardedRequest {
   readonly node: number
-  readonly order: CommandRequest
+  readonly request: CommandRequest
 }
 /** The timeout of a forwarded command, after which the caller retries at the current leader. */
 const FORWARD_TIMEOUT_MS = 3_000
@@ -111,15 +111,15 @@ export class CrashGroupPort implements GroupPort {
     }
   }
 
-  readonly forward = (node: number, order: CommandRequest): Promise<Outcome> =>
+  readonly forward = (node: number, request: CommandRequest): Promise<Outcome> =>
     this.forwardBatched(
-      { node, order },
-      REQUEST_OVERHEAD_BYTES + 2 * order.call.length + order.input.length
+      { node, request },
+      REQUEST_OVERHEAD_BYTES + 2 * request.call.length + request.input.length
     )
   private readonly forwardBatched = makeBatcher(
     async (requests: ReadonlyArray<ForwardedRequest>): Promise<ReadonlyArray<Outcome>> => {
       const [first, ...batched] = requests.map(
-        ({ order: { fencingToken, sinceIndex, ...fields } }) => {
+        ({ request: { fencingToken, sinceIndex, ...fields } }) => {
           return { ...fields, fencingToken: BigInt(fencingToken), sinceIndex: BigInt(sinceIndex) }
         }
       )

@@ -109,11 +109,11 @@ export class SimFileSystem {
   }
 
   private makeOpener(root: Directory, process: SimProcess, beforeWrite: () => void) {
-    const later = (action: () => void): void => {
+    const afterSync = (action: () => void): void => {
       const stallMs = Math.max(0, this.stalledUntilMs - process.scheduler.nowMs)
       process.after(stallMs + this.random.below(1_000 * this.syncMsMax) / 1_000, action)
     }
-    const top = new SimDirectory(root, "", { beforeWrite, later })
+    const top = new SimDirectory(root, "", { beforeWrite, afterSync })
     return (path: string): LockedDisk =>
       path
         .split(/[/\\]/)
@@ -141,7 +141,7 @@ export class SimFileSystem {
 interface Device {
   readonly beforeWrite: () => void
   /** Runs `action` after the duration of a sync. */
-  readonly later: (action: () => void) => void
+  readonly afterSync: (action: () => void) => void
 }
 type Done = (failure: undefined) => void
 
@@ -170,7 +170,7 @@ class SimDirectory implements LockedDisk {
     return bytes.length
   }
   readAsync(name: string, from: number, into: Uint8Array, done: (read: number | Error) => void) {
-    this.device.later(() =>
+    this.device.afterSync(() =>
       done(this.entries.has(name) ? this.readInto(name, from, into) : notFoundError(name))
     )
   }
@@ -196,7 +196,7 @@ class SimDirectory implements LockedDisk {
     this.isWriting = true
     const before = this.entries.has(name) ? this.file(name) : EMPTY
     this.set(name, { ...before, bytes: concatAll([before.bytes, ...chunks]) })
-    this.device.later(() => {
+    this.device.afterSync(() => {
       // The file may have been deleted or moved in the meantime.
       if (this.entries.has(name))
         this.set(name, {
@@ -210,7 +210,7 @@ class SimDirectory implements LockedDisk {
   }
 
   remove(name: string, done: Done): void {
-    this.device.later(() => {
+    this.device.afterSync(() => {
       this.device.beforeWrite()
       this.entries.delete(name)
       done(undefined)
@@ -223,7 +223,7 @@ class SimDirectory implements LockedDisk {
     return new SimDirectory(entries, `${this.path}/${name}`, this.device)
   }
   removeDirectory(name: string, done: Done): void {
-    this.device.later(() => {
+    this.device.afterSync(() => {
       const directory = this.entries.get(name)
       for (const [parent, child] of directory instanceof Map ? [...walk(directory)] : []) {
         this.device.beforeWrite()

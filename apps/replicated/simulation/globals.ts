@@ -17,11 +17,11 @@ const TURN_MS = 0.02
 const RANDOM_RANGE = 2 ** 32
 
 class SimTimer {
-  isCancelled = false
+  isCanceled = false
 
   constructor(process: SimProcess, ms: number, action: () => void, repeats = false) {
     const fire = (): void => {
-      if (this.isCancelled) return
+      if (this.isCanceled) return
       if (repeats) process.after(ms, fire)
       action()
     }
@@ -80,7 +80,7 @@ const intercept = <Owner extends object>(
 }
 
 const cancel: Replacement = (_, [timer], original) => {
-  if (timer instanceof SimTimer) timer.isCancelled = true
+  if (timer instanceof SimTimer) timer.isCanceled = true
   else original()
 }
 

@@ -4,7 +4,7 @@ export interface Interval {
   readonly low: number
   readonly high: number
   /** The confidence level: the probability that the interval covers the true median. */
-  readonly sure: number
+  readonly confidence: number
 }
 
 /** The target confidence level. Fewer than six values cannot reach it, and get their full range. */
@@ -32,7 +32,7 @@ export const computeInterval = (values: ReadonlyArray<number>): Interval => {
         median,
         low: sorted[leftOut]!,
         high: sorted.at(-1 - leftOut)!,
-        sure: 1 - missProbability
+        confidence: 1 - missProbability
       }
     missProbability += chance
   }
@@ -40,6 +40,6 @@ export const computeInterval = (values: ReadonlyArray<number>): Interval => {
 
 /** Formats a labeled confidence interval, such as "98% CI 2.02–2.71". */
 export const formatConfidenceInterval = (
-  { low, high, sure }: Interval,
+  { low, high, confidence }: Interval,
   formatNumber: (value: number) => string
-): string => `${Math.round(100 * sure)}% CI ${formatNumber(low)}–${formatNumber(high)}`
+): string => `${Math.round(100 * confidence)}% CI ${formatNumber(low)}–${formatNumber(high)}`

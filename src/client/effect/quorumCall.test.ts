@@ -32,7 +32,7 @@ const makeSpec = (client: TestClient): RepliesSpec<number> => ({
   body: () => bytes(1),
   targets: client.system.members,
   decode,
-  deadlineMs: 1_000
+  timeoutMs: 1_000
 })
 
 const makeCall = <A>(
@@ -376,7 +376,7 @@ describe("Gorums parity", () => {
   it.effect("unresponsive: handler never returns; 100 calls with 10 ms all end", () =>
     Effect.gen(function* () {
       const client = makeConnectedClient({ nodes: 1 })
-      const call = Effect.flip(makeCall(client, first(), { deadlineMs: 10 }))
+      const call = Effect.flip(makeCall(client, first(), { timeoutMs: 10 }))
       for (let i = 0; i < 100; i++) {
         const fiber = yield* Effect.forkChild(call, { startImmediately: true })
         client.pass(10)

@@ -177,7 +177,7 @@ export const makeDialerHandshake = (options: DialerOptions): Handshake => {
     const agreement = agreeOnKeys(options, local, peerHello, parts.hello!)
     agreement.check(parts.proof!)
     const proof = agreement.prove()
-    return { send: { proof }, session: { ...session, auth: agreement.proven } }
+    return { send: { proof }, session: { ...session, auth: agreement.auth } }
   }
   return guardHandshake(() => ({ hello: local.hello }), receive)
 }
@@ -191,7 +191,7 @@ export const makeAcceptorHandshake = (options: AcceptorOptions): Handshake => {
         throw rejectMalformed("expected a handshake proof")
       }
       agreement.check(parts.proof)
-      return { session: { ...session!, auth: agreement.proven } }
+      return { session: { ...session!, auth: agreement.auth } }
     }
     const peerHello = parseHello(parts)
     if (parts.proof !== undefined) throw rejectMalformed("unexpected handshake proof")
@@ -244,9 +244,9 @@ const requireKeys = ({ crypto, signer }: HandshakeOptions) => {
   return { crypto, signer }
 }
 
-/** The state of a handshake once both hellos are known. Use `proven` only after `check` passes. */
+/** The state of a handshake once both hellos are known. Use `auth` only after `check` passes. */
 interface KeyAgreement {
-  readonly proven: LinkAuth
+  readonly auth: LinkAuth
   readonly prove: () => Uint8Array
   /** @throws HandshakeRejection unless the proof authenticates the peer */
   readonly check: (proof: Uint8Array) => void
@@ -276,7 +276,7 @@ const agreeOnKeys = (
   const makeCipher = (sender: LinkRole): FrameCipher =>
     new FrameCipher(crypto.cipher(keys[sender].sealing))
   return {
-    proven: {
+    auth: {
       peerKey,
       session,
       exporter: keys.exporter,

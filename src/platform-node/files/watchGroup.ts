@@ -38,7 +38,7 @@ export const watchGroup = Effect.fnUntraced(function* (
       lastWarning = problem.message
     } else if (!(next instanceof GroupConfigError)) {
       lastWarning = ""
-      if (bytesEqual(toEpochPlan(next).description, toEpochPlan(last).description)) continue
+      if (bytesEqual(toEpochPlan(next).encodedConfig, toEpochPlan(last).encodedConfig)) continue
       last = next
       onChange(next)
     }

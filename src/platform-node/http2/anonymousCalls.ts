@@ -51,7 +51,7 @@ export const makeStreamRoute =
       targets: [LOCAL_NODE],
       body: () => body,
       decode: (item) => fromBinary(method.output, item),
-      deadlineMs: LIMITS.callTimeoutMs
+      timeoutMs: LIMITS.callTimeoutMs
     })
     const messages = items.pipe(
       Stream.map(({ message }) => message),
@@ -64,9 +64,9 @@ const makeCallPort = (
   calls: UnaryHandler,
   call: ReturnType<typeof toUnaryCall>
 ): Pick<CallPort, "start"> => ({
-  start: ({ body, deadlineMs, decode, done }) =>
+  start: ({ body, timeoutMs, decode, done }) =>
     calls.unary(
-      { ...call, body: body(LOCAL_NODE)!, deadlineMs },
+      { ...call, body: body(LOCAL_NODE)!, deadlineMs: timeoutMs },
       ({ code, detail = "", body: reply }) => {
         // There is only one target, so its first reply is the result.
         if (code === undefined) done({ ok: true, value: decode(reply) as never })

@@ -123,7 +123,7 @@ const dial = (
     "connect-protocol-version": "1"
   })
   const frames = new FrameStream(stream, {
-    server: false,
+    isServer: false,
     remote: address,
     limits,
     getCloseReason: () => sessions.closeReason,
@@ -420,7 +420,7 @@ class NodeServer implements Listener {
   private accept(stream: ServerHttp2Stream | Socket, socket: Socket | undefined): void {
     const remote = formatRemote(socket)
     const frames = new FrameStream(stream, {
-      server: stream !== socket,
+      isServer: stream !== socket,
       remote,
       limits: this.limits,
       onHandshakeEnd: (succeeded) => {

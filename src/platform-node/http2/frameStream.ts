@@ -35,7 +35,7 @@ const END_OF_STREAM = Buffer.from([FLAG_END, 0, 0, 0, 2, 0x7b, 0x7d])
 
 export interface FrameStreamOptions {
   /** True on the server side of an HTTP/2 stream, which must send an end-of-stream message. */
-  readonly server: boolean
+  readonly isServer: boolean
   readonly remote: string
   readonly limits: Limits
   /** Returns why the session ended, if known. It takes precedence over the stream's own reason. */
@@ -114,7 +114,7 @@ export class FrameStream implements Connection {
     // If the peer stops reading, the stream would otherwise last as long as the connection.
     const closeTimer = setTimeout(() => stream.destroy(), this.options.limits.shutdownMs)
     stream.once("close", () => clearTimeout(closeTimer))
-    if (this.options.server) {
+    if (this.options.isServer) {
       // Reset the stream afterward, because the rest of the request will never be read.
       stream.end(END_OF_STREAM, () => reset(stream, constants.NGHTTP2_NO_ERROR))
     } else stream.end()
@@ -147,7 +147,7 @@ export class FrameStream implements Connection {
 
   private onMessage(flags: number, bytes: Uint8Array): void {
     if (this.isEnded) return
-    if (flags === FLAG_END && !this.options.server)
+    if (flags === FLAG_END && !this.options.isServer)
       return this.setReason(describeEndOfStream(bytes))
     if (flags !== 0) return this.fail(`unexpected message flags ${flags}`)
     const packet = decodePacket(bytes)

@@ -26,7 +26,7 @@ export const forceHttp2 = (transport: Transport["Service"]): Transport["Service"
 export const dialTcp = (address: string, events: ConnectionEvents, limits: Limits): Connection => {
   const socket = dialSocket(address)
   const frames = new FrameStream(socket, {
-    server: false,
+    isServer: false,
     remote: address,
     limits,
     onProtocolError: () => {}

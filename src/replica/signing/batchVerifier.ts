@@ -32,7 +32,7 @@ interface PendingMessage {
   readonly input: IncomingInput
   readonly bytes: number
   /** The number of signatures that have not been verified yet. */
-  left: number
+  remaining: number
   forged: boolean
 }
 interface PendingJob {
@@ -97,7 +97,7 @@ export class BatchVerifier {
       sender = { queue: new Fifo(), bytes: 0, due: [] }
       this.senders.set(from, sender)
     }
-    const waiting = { input, bytes, left: jobs?.length ?? 0, forged }
+    const waiting = { input, bytes, remaining: jobs?.length ?? 0, forged }
     sender.queue.push(waiting)
     this.charge(from, sender, bytes)
     this.waiting++
@@ -124,7 +124,7 @@ export class BatchVerifier {
       this.options.keyring.verifier.verify(jobs, (valid) => {
         for (const [i, { due }] of roots.entries()) {
           for (const { waiting, job } of due) {
-            waiting.left--
+            waiting.remaining--
             if (valid[i] === true) this.verified.add(job)
             else waiting.forged = true
           }
@@ -155,7 +155,7 @@ export class BatchVerifier {
 
   private release(from: number, sender: Sender): void {
     const { queue } = sender
-    for (let next = queue.peek(); next?.left === 0; next = queue.peek()) {
+    for (let next = queue.peek(); next?.remaining === 0; next = queue.peek()) {
       queue.shift()
       this.charge(from, sender, -next.bytes)
       this.waiting--

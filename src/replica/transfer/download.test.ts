@@ -28,9 +28,9 @@ describe("snapshot download", () => {
     const test = fetched([correct, correct, correct], 500)
     expect(test.ended).toEqual(done)
     for (const peer of [1, 2, 3]) expect(test.gave.get(peer)).toBeGreaterThan(1_200)
-    expect(test.core.size).toEqual({ fetches: 0, bytes: 5_050, asks: 0 })
+    expect(test.core.size).toEqual({ fetches: 0, bytes: 5_050, requests: 0 })
     test.run(TINY_LIMITS.fetchIdleMs)
-    expect(test.core.size).toEqual({ fetches: 0, bytes: 0, asks: 0 })
+    expect(test.core.size).toEqual({ fetches: 0, bytes: 0, requests: 0 })
   })
 
   it("requests each chunk only once if all peers respond", () => {
@@ -60,7 +60,7 @@ describe("snapshot download", () => {
     test.start(blob, test.peers(blob, [correct]))
     for (let i = 0; i < 100; i++) {
       test.run(1)
-      expect(test.core.size.asks).toBeLessThanOrEqual(TINY_LIMITS.fetchRequestsMax)
+      expect(test.core.size.requests).toBeLessThanOrEqual(TINY_LIMITS.fetchRequestsMax)
     }
   })
 

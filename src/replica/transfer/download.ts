@@ -146,11 +146,11 @@ export class Downloader {
     for (const blob of [...this.blobs.values()]) this.advance(blob, nowMs)
   }
 
-  get size(): { readonly fetches: number; readonly bytes: number; readonly asks: number } {
+  get size(): { readonly fetches: number; readonly bytes: number; readonly requests: number } {
     const parts = [...this.earlier.values()].map((kept) => kept.parts)
     for (const { reusableParts } of this.blobs.values()) parts.push(...reusableParts)
     const bytes = parts.reduce((sum, part) => sum + part.bytes.length, 0)
-    return { fetches: this.blobs.size, bytes, asks: this.pending.size }
+    return { fetches: this.blobs.size, bytes, requests: this.pending.size }
   }
 
   /** Applies a result, and returns true if it contained valid data. */

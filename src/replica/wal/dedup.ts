@@ -25,10 +25,10 @@ interface StoredSent extends Pick<PersistedEntry, "protocol"> {
 interface DecidedStored extends Omit<DecidedEntry, "kind" | "items"> {
   readonly kind: "decidedStored"
   /** The distance to that entry, where 1 is the most recently remembered. */
-  readonly back: number
-  readonly places: ReadonlyArray<LogOffset>
+  readonly distance: number
+  readonly slices: ReadonlyArray<CommandSlice>
 }
-export interface LogOffset {
+export interface CommandSlice {
   readonly start: number
   readonly length: number
   readonly call?: ParsedCallId
@@ -104,25 +104,32 @@ export class Dedup {
     if (first === undefined) return undefined
     const at = this.stored.findLastIndex((body) => findViewOffset(body, first.command) >= 0)
     if (at < 0) return undefined
-    const places = items.map(({ command, call }): LogOffset => {
+    const slices = items.map(({ command, call }): CommandSlice => {
       const [start, length] = [findViewOffset(this.stored[at]!, command), command.length]
       return call === undefined ? { start, length } : { start, length, call }
     })
-    if (places.some(({ start }) => start < 0)) return undefined
-    return { kind: "decidedStored", protocol, lane, index, back: this.stored.length - at, places }
+    if (slices.some(({ start }) => start < 0)) return undefined
+    return {
+      kind: "decidedStored",
+      protocol,
+      lane,
+      index,
+      distance: this.stored.length - at,
+      slices
+    }
   }
 
   private restoreDecided({
     protocol,
     lane,
     index,
-    back,
-    places
+    distance,
+    slices
   }: DecidedStored): DecidedEntry | undefined {
-    const body = this.stored.at(-back)
+    const body = this.stored.at(-distance)
     if (body === undefined) return undefined
-    if (places.some(({ start, length }) => start + length > body.length)) return undefined
-    const items = places.map(({ start, length, call }): EncodedCommand => {
+    if (slices.some(({ start, length }) => start + length > body.length)) return undefined
+    const items = slices.map(({ start, length, call }): EncodedCommand => {
       const command = body.subarray(start, start + length)
       return call === undefined ? { command } : { command, call }
     })

@@ -19,7 +19,7 @@ import { decodeMessage, encodePhaseMessage, readLane } from "../../wire/envelope
 import { EPOCH_STATES, type EpochState } from "../../wire/messages/epochStatus.ts"
 import { isSession, type LaneKey, SESSION_BYTES } from "../../wire/messages/laneKey.ts"
 import type { PhaseMessage } from "../../wire/messages/message.ts"
-import { type BackReference, Dedup, type LogOffset } from "./dedup.ts"
+import { type BackReference, type CommandSlice, Dedup } from "./dedup.ts"
 
 /** The first byte of every record. */
 export const RECORD_VERSION = 1
@@ -169,7 +169,7 @@ const items: Field<Batch> = list<EncodedCommand>({
   },
   read: (from) => ({ command: block.read(from), ...optionalCall.read(from) })
 })
-const commandOffsets: Field<ReadonlyArray<LogOffset>> = list<LogOffset>({
+const commandSlices: Field<ReadonlyArray<CommandSlice>> = list<CommandSlice>({
   write: (to, place) => {
     uint.write(to, place.start)
     uint.write(to, place.length)
@@ -209,7 +209,7 @@ const ENTRIES: Entries = {
   recovered: [19, { name: text }],
   snapshotDue: [20, { protocol, index }],
   storedSent: [21, { protocol, head: block }],
-  decidedStored: [22, { protocol, lane, index: uint, back: index, places: commandOffsets }]
+  decidedStored: [22, { protocol, lane, index: uint, distance: index, slices: commandSlices }]
 }
 
 interface Layout {

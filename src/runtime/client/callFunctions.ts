@@ -230,12 +230,12 @@ class MethodCaller {
     const { fullName: name, id: method, call, signed, readOnly } = this.info
     try {
       const targets = this.targets.resolve(options?.to)
-      const deadlineMs = options?.timeoutMs ?? LIMITS.callTimeoutMs
+      const timeoutMs = options?.timeoutMs ?? LIMITS.callTimeoutMs
       const kind = { name, method, call, signed, readOnly }
       const hedgeMs = parseHedgeMs(options)
       const body = this.encodeBodies(request, targets)
       const metadata = encodeCallMetadata(options)
-      const fields = { ...kind, body, targets, deadlineMs, hedgeMs, metadata }
+      const fields = { ...kind, body, targets, timeoutMs, hedgeMs, metadata }
       // Always define `trace`, so that V8 sees one object shape. Two shapes slow down every call.
       const spec = { ...fields, trace: undefined }
       return observe === undefined ? spec : { ...spec, ...toOutcomeHooks(observe) }
@@ -332,7 +332,7 @@ const parseHedgeMs = ({ hedgeMs }: HedgedCallOptions = {}): number | undefined =
 }
 
 interface ValidatedTargets {
-  readonly given: ReadonlyArray<NodeId>
+  readonly requested: ReadonlyArray<NodeId>
   readonly nodes: ReadonlyArray<NodeId>
 }
 
@@ -369,7 +369,10 @@ class TargetResolver {
     if (to === undefined || to === system.members) return system.members
     const cached = this.checked.get(to)
     // The caller may have modified the array since it was cached.
-    if (cached?.given.length === to.length && cached.given.every((node, i) => node === to[i]))
+    if (
+      cached?.requested.length === to.length &&
+      cached.requested.every((node, i) => node === to[i])
+    )
       return cached.nodes
     const nodes = [...new Set(to)].sort((a, b) => a - b)
     const mayHaveLeft = (node: NodeId) => this.port.hasDynamicMembers === true && isNodeId(node)
@@ -384,7 +387,7 @@ class TargetResolver {
         '"to" is empty: list at least one node, or omit it to call all members'
       )
     }
-    this.checked.set(to, { given: [...to], nodes })
+    this.checked.set(to, { requested: [...to], nodes })
     return nodes
   }
 

@@ -106,7 +106,7 @@ export class EpochClient {
         send: (node, message) => this.send(node, message),
         random: randomInt,
         wake: (atMs) => this.wake(atMs),
-        watch: this.observed.watch,
+        watch: this.observed.observers,
         sha256: transport.sha256
       }
     })
@@ -172,7 +172,7 @@ export class EpochClient {
       if (goodbye?.code === "epoch_gone") this.onEnded(node, goodbye.nextEpoch)
       else if (goodbye === undefined || !PERMANENT_CODES.has(goodbye.code))
         core.linkDown(node, reason)
-      else core.linkRefused(node, goodbye.code, goodbye.detail)
+      else core.linkRejected(node, goodbye.code, goodbye.detail)
     }
     const onReply = (reply: Reply): void => {
       this.observed.events?.received(node, reply)

@@ -204,6 +204,6 @@ const makeDialingOpener =
     return new LinkChannel({
       ...options,
       group,
-      keep: (port) => links.openPersistentChannel(target, port)
+      openReconnecting: (port) => links.openPersistentChannel(target, port)
     })
   }

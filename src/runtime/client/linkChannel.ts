@@ -14,7 +14,7 @@ export interface ReconnectingChannel {
 }
 interface LinkChannelOptions extends ClientChannelOptions {
   readonly group: Group["Service"]
-  readonly keep: (port: PersistentChannelPort) => ReconnectingChannel
+  readonly openReconnecting: (port: PersistentChannelPort) => ReconnectingChannel
 }
 
 export const CLIENT_CLOSING: Goodbye = { code: "canceled", detail: "client is closing" }
@@ -25,7 +25,7 @@ export class LinkChannel implements ClientChannel {
 
   constructor(options: LinkChannelOptions) {
     const { hello, group } = options
-    this.reconnecting = options.keep({
+    this.reconnecting = options.openReconnecting({
       hello: () => hello,
       check: (peerHello, { session }) =>
         options.check(peerHello) ?? checkIdentity(group, peerHello, session),

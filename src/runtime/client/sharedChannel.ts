@@ -16,8 +16,9 @@ export const makeSiblingOpener =
   (clock: Clock, getMain: () => Channel | undefined): ChannelOpener =>
   (group, _, options) => {
     const backoff = { limits: options.limits, clock, random: randomInt }
-    const keep = (port: PersistentChannelPort) => new SiblingChannel(getMain, port, backoff)
-    return new LinkChannel({ ...options, group, keep })
+    const openReconnecting = (port: PersistentChannelPort) =>
+      new SiblingChannel(getMain, port, backoff)
+    return new LinkChannel({ ...options, group, openReconnecting })
   }
 
 const LINK_REPLACED: Goodbye = { code: "replaced", detail: "replaced by a newer link" }

@@ -22,7 +22,7 @@ const read = (answer: (request: Uint8Array) => { items?: Array<Uint8Array>; ende
     method: 7,
     call: "rpc",
     targets: [1],
-    deadlineMs: 5_000,
+    timeoutMs: 5_000,
     body: () => new Uint8Array(),
     decode: () => 1
   })

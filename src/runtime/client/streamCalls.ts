@@ -29,7 +29,7 @@ import { randomBytes } from "../transport/clocks.ts"
 /** The maximum number of items that a correct node sends in one response. */
 const ITEMS_MAX = 1 + LIMITS.streamBytesMax / ITEM_OVERHEAD_BYTES
 
-/** A streaming call. Here `deadlineMs` limits how long a node may be unreachable. */
+/** A streaming call. Here `timeoutMs` limits how long a node may be unreachable. */
 export type StreamSpec<R> = Omit<QuorumCallSpec<R, never>, "policy" | "onReply">
 type Port = Pick<CallPort, "start">
 type ItemSink<R> = (items: ReadonlyArray<Vote<R>>) => Effect.Effect<unknown>
@@ -105,7 +105,7 @@ class StreamReader<R> {
   }
 
   private makeSpec(action: Action) {
-    const { body, decode, deadlineMs, ...spec } = this.spec
+    const { body, decode, timeoutMs, ...spec } = this.spec
     const from = this.node
     const createsStream = action === Action.READ && !this.isStarted
     const [stream, received] = [this.streamId, BigInt(this.received)]
@@ -118,7 +118,7 @@ class StreamReader<R> {
       body: () => encoded,
       // A node delays its response while it has no new items.
       isLongPoll: true,
-      deadlineMs: Math.min(deadlineMs + LIMITS.streamWaitMs, LIMITS.callTimeoutMsMax),
+      timeoutMs: Math.min(timeoutMs + LIMITS.streamWaitMs, LIMITS.callTimeoutMsMax),
       policy: FIRST,
       decode: (bytes: Uint8Array): StreamBatch<R> => {
         const { items, ended } = fromBinary(ReadStreamResponseSchema, bytes)

@@ -1,6 +1,6 @@
 /**
- * Converts between a group and an epoch plan. A plan's `description` is the group file in canonical
- * JSON, which nodes send to the members and clients that do not have the epoch's file.
+ * Converts between a group and an epoch plan. A plan's `encodedConfig` is the group file in
+ * canonical JSON, which nodes send to the members and clients that do not have the epoch's file.
  */
 import { bytesEqual, toHex } from "../../base/bytes.ts"
 import { LIMITS } from "../../base/limits.ts"
@@ -58,12 +58,12 @@ export const toEpochPlan = (group: Group["Service"]): GroupPlan => {
       }
     })
   })
-  return { number: epoch, system, description: new TextEncoder().encode(text), group }
+  return { number: epoch, system, encodedConfig: new TextEncoder().encode(text), group }
 }
 
 /** Returns an epoch's group file as an operator would write it, with common defaults omitted. */
-export const toGroupConfig = ({ system, description }: EpochPlan): GroupConfig => {
-  const { f, transport, nodes, ...config } = JSON.parse(new TextDecoder().decode(description))
+export const toGroupConfig = ({ system, encodedConfig }: EpochPlan): GroupConfig => {
+  const { f, transport, nodes, ...config } = JSON.parse(new TextDecoder().decode(encodedConfig))
   const isDefault = f > 0 && f === getFaultsMax(config.faults, system.size)
   const nodeConfigs = nodes.map(({ tls, ...node }: GroupConfig["nodes"][number]) => {
     return { ...node, ...(tls && { tls }) }
@@ -100,5 +100,5 @@ export const decodePlan = (
   if (group instanceof GroupConfigError || group.name !== name) return undefined
   const plan = toEpochPlan(view(group))
   // Descriptions are compared as bytes, so each epoch must have exactly one encoding.
-  return bytesEqual(plan.description, description) ? plan : undefined
+  return bytesEqual(plan.encodedConfig, description) ? plan : undefined
 }

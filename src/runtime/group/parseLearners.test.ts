@@ -36,7 +36,7 @@ it("the group digest covers the learners, their order and their agreements", () 
 
 it("an epoch description carries the learners to hosts that lack the group file", () => {
   const group = parsed(config)
-  const read = decodePlan(toEpochPlan(group).description, "payments")!.group
+  const read = decodePlan(toEpochPlan(group).encodedConfig, "payments")!.group
   assert.deepEqual(read.system.learners, group.system.learners)
   assert.deepEqual(read.digest, group.digest)
 })
@@ -61,7 +61,7 @@ it("decodePlan keeps the learner view in later epochs as long as that learner ex
   const blues = (group: Group["Service"]) => withLearnerView(group, "blue")
   const next = (change: object) =>
     decodePlan(
-      toEpochPlan(parsed({ ...config, epoch: 2, ...change })).description,
+      toEpochPlan(parsed({ ...config, epoch: 2, ...change })).encodedConfig,
       "payments",
       blues
     )!

@@ -23,7 +23,7 @@ import {
 import { Reader, SHARED_BYTES_MAX, Writer } from "../../base/binary.ts"
 import { NO_BYTES } from "../../base/bytes.ts"
 import type { Codec } from "../../server/types/protocol.ts"
-import { isCount, isCounter, makeCounterCheck } from "./counters.ts"
+import { isCounter, isCounterValue, makeCounterCheck } from "./counters.ts"
 import { hasMap, sortMaps } from "./sortMaps.ts"
 
 // Drop unknown fields. Votes are compared after decoding, so unknown fields could otherwise make
@@ -197,7 +197,7 @@ const build = (schema: DescMessage, within: ReadonlyArray<DescMessage>): Compile
     double,
     putDouble,
     count,
-    isCount
+    isCounterValue
   }
   const code = `"use strict"; const { ${Object.keys(tools)} } = tools
     return { read: (from, end) => {${read}}, write: (to, m) => {${write}} }`
@@ -253,17 +253,17 @@ const readField = (field: DescField, { wireType, read }: FieldCode): string => {
 }
 
 const writeField = (field: DescField, value: FieldCode): string => {
-  const { wireType, unusual, room, write } = value
+  const { wireType, needsFallback, sizeBound, write } = value
   const name = quote(field.localName)
-  const check = `if (${unusual}) throw unusual;`
-  const writeValue = `${check} to.reserve(${room} + 5); ${writeTag(field, wireType)} ${write}`
+  const check = `if (${needsFallback}) throw unusual;`
+  const writeValue = `${check} to.reserve(${sizeBound} + 5); ${writeTag(field, wireType)} ${write}`
   if (field.fieldKind === "list") {
     const isPacked = field.listKind !== "message" && field.packed
     const writeList = isPacked
       ? `if (list.length > 0) {
           to.reserve(10); ${writeTag(field, 2)}
           const at = to.beginBlock(${LIKELY_BYTES})
-          for (v of list) { ${check} to.reserve(${room} + 4); ${write} }
+          for (v of list) { ${check} to.reserve(${sizeBound} + 4); ${write} }
           to.reserve(4); to.endBlock(at, ${LIKELY_BYTES})
         }`
       : `for (v of list) { ${writeValue} }`
@@ -310,7 +310,7 @@ const double = (from: Reader): number => {
 }
 const count = (from: Reader): number => {
   const value = double(from)
-  if (!isCount(value)) return from.fail()
+  if (!isCounterValue(value)) return from.fail()
   // `| 0` converts the double to a small integer, which V8 stores without a heap allocation.
   return value <= 0x7fff_ffff ? value | 0 : value
 }
@@ -328,13 +328,13 @@ interface FieldCode {
   readonly zero: string | undefined
   readonly read: string
   /** A condition that is true if the value `v` requires the fallback to the library. */
-  readonly unusual: string
+  readonly needsFallback: string
   readonly write: string
   /** An upper bound on the encoded size of `v` in bytes, excluding its tag. */
-  readonly room: string
+  readonly sizeBound: string
 }
 
-const NUMBER = { wireType: 0, zero: "0", write: "to.uint(v)", room: "8" } as const
+const NUMBER = { wireType: 0, zero: "0", write: "to.uint(v)", sizeBound: "8" } as const
 
 const getFieldCode = (field: DescField, nestedIndex: number): FieldCode | undefined => {
   if (field.fieldKind === "map") return undefined
@@ -344,10 +344,10 @@ const getFieldCode = (field: DescField, nestedIndex: number): FieldCode | undefi
       wireType: 2,
       zero: undefined,
       read: `nested[${nestedIndex}].read(from, from.blockLength(from.end) + from.at)`,
-      unusual: "typeof v !== 'object' || v === null",
+      needsFallback: "typeof v !== 'object' || v === null",
       write: `const at = to.beginBlock(${LIKELY_BYTES}); nested[${nestedIndex}].write(to, v)
         to.reserve(4); to.endBlock(at, ${LIKELY_BYTES})`,
-      room: "4"
+      sizeBound: "4"
     }
   }
   if (field.enum !== undefined) return int32
@@ -359,36 +359,36 @@ const getFieldCode = (field: DescField, nestedIndex: number): FieldCode | undefi
 const int32: FieldCode = {
   ...NUMBER,
   read: "int32(from)",
-  unusual: "(v | 0) !== v || v < 0"
+  needsFallback: "(v | 0) !== v || v < 0"
 }
 const uint64: FieldCode = {
   ...NUMBER,
   zero: "0n",
   read: "BigInt(from.uint())",
-  unusual: "typeof v !== 'bigint' || v < 0n || v > 9007199254740991n",
+  needsFallback: "typeof v !== 'bigint' || v < 0n || v > 9007199254740991n",
   write: "to.uint(Number(v))"
 }
 const counter: FieldCode = {
   ...NUMBER,
   wireType: 1,
   read: "count(from)",
-  unusual: "!isCount(v)",
+  needsFallback: "!isCounterValue(v)",
   write: "putDouble(to, v)"
 }
 const SCALARS: { readonly [type in ScalarType]?: FieldCode } = {
   [ScalarType.INT32]: int32,
-  [ScalarType.UINT32]: { ...NUMBER, read: "from.uint32()", unusual: "v >>> 0 !== v" },
+  [ScalarType.UINT32]: { ...NUMBER, read: "from.uint32()", needsFallback: "v >>> 0 !== v" },
   [ScalarType.SINT32]: {
     ...NUMBER,
     read: "unzigzag(from.uint32())",
-    unusual: "(v | 0) !== v",
+    needsFallback: "(v | 0) !== v",
     write: "to.uint(((v << 1) ^ (v >> 31)) >>> 0)"
   },
   [ScalarType.FIXED32]: {
     ...NUMBER,
     wireType: 5,
     read: "from.fixed32()",
-    unusual: "v >>> 0 !== v",
+    needsFallback: "v >>> 0 !== v",
     write: "to.fixed32(v)"
   },
   [ScalarType.INT64]: uint64,
@@ -397,31 +397,31 @@ const SCALARS: { readonly [type in ScalarType]?: FieldCode } = {
     ...NUMBER,
     zero: "false",
     read: "from.uint() !== 0",
-    unusual: "typeof v !== 'boolean'",
+    needsFallback: "typeof v !== 'boolean'",
     write: "to.byte(v ? 1 : 0)"
   },
   [ScalarType.DOUBLE]: {
     wireType: 1,
     zero: "0",
     read: "double(from)",
-    unusual: "typeof v !== 'number'",
+    needsFallback: "typeof v !== 'number'",
     write: "putDouble(to, v)",
-    room: "8"
+    sizeBound: "8"
   },
   [ScalarType.STRING]: {
     wireType: 2,
     zero: "''",
     read: "from.text(from.end)",
-    unusual: "typeof v !== 'string'",
+    needsFallback: "typeof v !== 'string'",
     write: "to.text(v)",
-    room: "3 * v.length + 8"
+    sizeBound: "3 * v.length + 8"
   },
   [ScalarType.BYTES]: {
     wireType: 2,
     zero: "none",
     read: "from.view(from.blockLength(from.end))",
-    unusual: "!(v instanceof Uint8Array)",
+    needsFallback: "!(v instanceof Uint8Array)",
     write: "to.block(v)",
-    room: "v.length + 8"
+    sizeBound: "v.length + 8"
   }
 }

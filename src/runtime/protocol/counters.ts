@@ -22,7 +22,7 @@ import { counter } from "../../../gen/quorate/v1/options_pb.ts"
 import { ProtocolDefinitionError } from "../../server/handlers/registry.ts"
 
 /** Whether a counter may hold the value. Negative zero would give zero a second encoding. */
-export const isCount = (value: unknown): boolean =>
+export const isCounterValue = (value: unknown): boolean =>
   Number.isSafeInteger(value) && ((value as number) > 0 || Object.is(value, 0))
 
 /** Returns the line of a .proto file that declares the field as a counter. */
@@ -53,7 +53,7 @@ export const makeCounterCheck = (schema: DescMessage): ((message: Message) => vo
     for (const field of message.fields) {
       for (const value of getFieldValues(message, field)) {
         if (isReflectMessage(value)) check(value)
-        else if (counters.has(field) && !isCount(value))
+        else if (counters.has(field) && !isCounterValue(value))
           throw new RangeError(`invalid ${field}: expected an integer in [0, 2^53), got ${value}`)
       }
     }

@@ -90,7 +90,7 @@ const start = Effect.fnUntraced(function* (protocols: ReadonlyArray<Protocol<any
   yield* epochs.start
   // Call this before logging, so that a program that waits for the line can operate the node.
   member.onStart?.(epochs)
-  for (const runtime of epochs.runs.values()) {
+  for (const runtime of epochs.runtimes.values()) {
     print("Info", formatStartMessage(runtime, deps), { reason: "listening" })
   }
   const notice = getPlaintextWarning(group, transport.isSecure)
@@ -216,7 +216,7 @@ const sleepRealTime = (ms: number): Effect.Effect<void> =>
 const stop = Effect.fnUntraced(function* ({ sharedHost }: ReplicaDeps, epochs: ReplicaEpochs) {
   sharedHost.stopAccepting()
   epochs.stopAccepting()
-  const runtimes = [...epochs.runs.values()]
+  const runtimes = [...epochs.runtimes.values()]
   yield* Effect.all(runtimes.map((run) => run.stopHandlers))
   const isWriting = () => runtimes.some((run) => run.hasPendingWrites)
   for (

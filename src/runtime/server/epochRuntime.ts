@@ -50,7 +50,7 @@ export interface ReplicaDeps extends ReplicaSetup {
 }
 
 export interface EpochRuntimeOptions {
-  readonly parts: ReplicaDeps
+  readonly deps: ReplicaDeps
   readonly group: Group["Service"]
   /** The epoch's storage, or `undefined` if the node has no disk. */
   readonly disk: Disk | undefined
@@ -86,8 +86,8 @@ export class EpochRuntime {
    * @throws ReplicaError if the WAL is unusable or a protocol definition is invalid
    */
   static *open(baseOptions: EpochRuntimeOptions): Generator<number, EpochRuntime> {
-    const limits = applyGroupLimits(baseOptions.group, baseOptions.parts.limits)
-    const options = { ...baseOptions, parts: { ...baseOptions.parts, limits } }
+    const limits = applyGroupLimits(baseOptions.group, baseOptions.deps.limits)
+    const options = { ...baseOptions, deps: { ...baseOptions.deps, limits } }
     const fsyncTimer = new FsyncTimer(getPreciseMs)
     const runtime = new EpochRuntime(options, openWal(options, fsyncTimer))
     // Construction must finish before booting, because a single-node group starts immediately and
@@ -104,8 +104,8 @@ export class EpochRuntime {
   private constructor(baseOptions: EpochRuntimeOptions, log: Wal | undefined) {
     const options = { ...baseOptions, group: withAnonymousPolicy(baseOptions) }
     this.options = options
-    const { parts, group } = options
-    const { protocols, member, transport, observers, limits } = parts
+    const { deps, group } = options
+    const { protocols, member, transport, observers, limits } = deps
     this.group = baseOptions.group
     this.disk = options.disk
     this.log = log
@@ -129,7 +129,7 @@ export class EpochRuntime {
       publicKey,
       name: ANONYMOUS_CLIENTS
     })
-    this.context = makeHandlerContext(protocols, this.client, parts.context)
+    this.context = makeHandlerContext(protocols, this.client, deps.context)
     this.fibers = new HandlerFibers(this.context)
     this.gateway = new Gateway({
       ...common,
@@ -142,9 +142,9 @@ export class EpochRuntime {
 
   /** Registers the node's metrics and starts monitoring its health. */
   private observe(disk: FsyncTimer): void {
-    const { parts, group } = this.options
-    const { member, limits } = parts
-    const { host } = parts.sharedHost
+    const { deps, group } = this.options
+    const { member, limits } = deps
+    const { host } = deps.sharedHost
     const annotations = { group: group.name, node: member.id }
     const peers = group.system.members.filter((id) => id !== member.id)
     const monitor = new HealthMonitor({
@@ -178,7 +178,7 @@ export class EpochRuntime {
     const unwatch = host.addTickable({ tick, isIdle: true })
     const stateBytesMax = limits.fetchBytesMax
     const unobserve = this.observed.begin(this.binding, {
-      watch: monitor,
+      monitor,
       log,
       disk,
       stateBytesMax
@@ -193,7 +193,7 @@ export class EpochRuntime {
   private scrub(): void {
     const { log, disk } = this
     if (log === undefined || disk === undefined) return
-    const { limits, sharedHost } = this.options.parts
+    const { limits, sharedHost } = this.options.deps
     const warn = (line: string) => this.warn("wal_corrupt", line)
     const scrubber = new WalScrubber({ log, disk, pauseMs: limits.scrubPauseMs, warn })
     const stopTicks = sharedHost.host.addTickable({
@@ -208,15 +208,15 @@ export class EpochRuntime {
 
   /** Bypasses the host's rate limit for log lines, because no such warning may be dropped. */
   private warn(reason: string, line: string): void {
-    const { print, member } = this.options.parts
+    const { print, member } = this.options.deps
     print("Warn", `node ${member.id}: ${line}`, { reason })
     member.onWarning?.(line)
   }
 
   /** Serves the node at its host's address, and connects it to the other members. */
   readonly listen: Effect.Effect<void, ReplicaError> = Effect.suspend(() => {
-    const { parts, group, state } = this.options
-    const { sharedHost, member, protocols } = parts
+    const { deps, group, state } = this.options
+    const { sharedHost, member, protocols } = deps
     const opened = sharedHost.open({
       group,
       acceptsCalls: () => state() !== "announced",
@@ -257,7 +257,7 @@ export class EpochRuntime {
     this.unregister?.()
     this.unobserve()
     this.stopScrubbing()
-    if (this.disk !== this.options.parts.member.disk) this.disk?.close()
+    if (this.disk !== this.options.deps.member.disk) this.disk?.close()
   }
 
   /** Interrupts the handlers' Effects and waits for them to finish. */
@@ -270,9 +270,9 @@ export class EpochRuntime {
     return log !== undefined && log.failure === undefined && log.durable < log.appended
   }
 
-  private makeNode({ protocols, watch }: ReturnType<typeof observeNode>): HostBinding {
-    const { parts, group, ports } = this.options
-    const { member, transport, limits, sharedHost } = parts
+  private makeNode({ protocols, observers }: ReturnType<typeof observeNode>): HostBinding {
+    const { deps, group, ports } = this.options
+    const { member, transport, limits, sharedHost } = deps
     const location = `node ${member.id} of group "${group.name}"`
     const { signer, verifier, makeCore } = member
     const { digest, keys } = group
@@ -283,7 +283,7 @@ export class EpochRuntime {
         group,
         self: member.id,
         protocols,
-        observers: watch,
+        observers,
         limits,
         transport,
         sha256: member.sha256,
@@ -314,7 +314,7 @@ export class EpochRuntime {
  */
 const withAnonymousPolicy = ({
   group,
-  parts: { member, sharedHost }
+  deps: { member, sharedHost }
 }: EpochRuntimeOptions): Group["Service"] => {
   // Even if the file lists only loopback addresses, the node may listen on a public address.
   const defaultPolicy = isLoopback(sharedHost.address) ? undefined : false
@@ -347,16 +347,16 @@ export const toReplicaError = (error: unknown, location: string): ReplicaError =
 export const formatOwner = (id: NodeId, group: string): string => `node ${id} of group "${group}"`
 
 const openWal = (
-  { group, parts, disk, init }: EpochRuntimeOptions,
+  { group, deps, disk, init }: EpochRuntimeOptions,
   fsyncTimer: FsyncTimer
 ): Wal | undefined => {
   if (!group.durable || disk === undefined) return undefined
   const log = Wal.open({
     disk,
     init,
-    limits: parts.limits,
+    limits: deps.limits,
     storeId: randomBytes(STORE_ID_BYTES),
-    owner: formatOwner(parts.member.id, group.name),
+    owner: formatOwner(deps.member.id, group.name),
     onWriteStart: fsyncTimer.start
   })
   if (log instanceof Wal) return log

@@ -41,7 +41,7 @@ const storeAt = (disk: FileDisk): EpochStore => {
 describe("epoch descriptions", () => {
   it("are identical for equivalent group files", () => {
     const other = { ...config(1, 3, 1, 2), transport: "http2", f: 1 }
-    assert.equal(text(toEpochPlan(makeGroup(other)).description), text(ONE.description))
+    assert.equal(text(toEpochPlan(makeGroup(other)).encodedConfig), text(ONE.encodedConfig))
   })
 
   it("round-trip the addresses, TLS settings, keys, security level and clients", () => {
@@ -54,22 +54,22 @@ describe("epoch descriptions", () => {
     }))
     const full = { ...config(7), security: "encrypted", clients: [key("b"), key("a")], nodes }
     const group = makeGroup(full)
-    const read = decodePlan(toEpochPlan(group).description, "demo")!.group
+    const read = decodePlan(toEpochPlan(group).encodedConfig, "demo")!.group
     assert.equal(toHex(read.digest), toHex(group.digest))
     assert.deepEqual([...read.addresses], [...group.addresses])
     assert.deepEqual(read.clients, group.clients)
     assert.equal(read.security, "encrypted")
     for (const clients of ["any", undefined] as const) {
-      const { description } = toEpochPlan(makeGroup({ ...full, clients }))
-      assert.deepEqual(decodePlan(description, "demo")!.group.clients, clients ?? new Set())
+      const { encodedConfig } = toEpochPlan(makeGroup({ ...full, clients }))
+      assert.deepEqual(decodePlan(encodedConfig, "demo")!.group.clients, clients ?? new Set())
     }
     assert.equal(read.epoch, 7)
   })
 
   it("are rejected if they are malformed, non-canonical or for a different group", () => {
-    const description = text(TWO.description)
-    assert.equal(decodePlan(TWO.description, "demo")?.number, 2)
-    assert.isUndefined(decodePlan(TWO.description, "other"))
+    const description = text(TWO.encodedConfig)
+    assert.equal(decodePlan(TWO.encodedConfig, "demo")?.number, 2)
+    assert.isUndefined(decodePlan(TWO.encodedConfig, "other"))
     for (const wrong of [
       "",
       "{",
@@ -96,8 +96,8 @@ describe("EpochStore", () => {
     store.add(ONE)
     const later = storeAt(disk)
     assert.deepEqual(
-      later.live.map(({ description }) => text(description)),
-      [ONE, TWO].map(({ description }) => text(description))
+      later.live.map(({ encodedConfig }) => text(encodedConfig)),
+      [ONE, TWO].map(({ encodedConfig }) => text(encodedConfig))
     )
     disk.close()
   })

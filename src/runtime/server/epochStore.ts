@@ -291,7 +291,7 @@ const openQuarantine = (disk: Disk, group: string): EpochStore => {
 }
 
 const toGroupJson = ({ group }: GroupPlan): unknown =>
-  JSON.parse(new TextDecoder().decode(toEpochPlan(group).description))
+  JSON.parse(new TextDecoder().decode(toEpochPlan(group).encodedConfig))
 const getEpochDir = (number: number): string => `epoch-${number}`
 
 /** Returns `undefined` if the file lists an epoch that is not valid for `group`. */

@@ -199,7 +199,7 @@ export class Gateway {
       targets: isBroadcast ? group.system.members : this.selfTargets,
       decode: (body) => body,
       policy: isBroadcast ? matchingBodies : firstReply,
-      deadlineMs: Math.min(call.deadlineMs || limits.callTimeoutMs, limits.callTimeoutMsMax),
+      timeoutMs: Math.min(call.deadlineMs || limits.callTimeoutMs, limits.callTimeoutMsMax),
       done: (result) => {
         releaseQuota()
         span?.end(result.ok ? Exit.void : Exit.fail(result.code))

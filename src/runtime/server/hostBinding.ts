@@ -159,7 +159,7 @@ export class HostBinding {
       ...ports,
       clock: this.clock,
       randomBytes,
-      ask: this.fetches.request,
+      requestRange: this.fetches.request,
       report: (type, detail, subject = {}) => {
         const event = type === "equivocation" ? type : subject.event
         if (event !== undefined)

@@ -41,7 +41,7 @@ import { validateMember } from "./validateMember.ts"
 /** The epochs of one node. Run `openAll` to completion before using any other member. */
 export class ReplicaEpochs implements Reconfigurator {
   /** The running epochs, by number. */
-  readonly runs = new Map<number, EpochRuntime>()
+  readonly runtimes = new Map<number, EpochRuntime>()
   private readonly parts: ReplicaDeps
   /** The group as the group file describes it. */
   private readonly group: Group["Service"]
@@ -72,7 +72,7 @@ export class ReplicaEpochs implements Reconfigurator {
       clock: makeClock(),
       inheritsState: inheritsState(parts.protocols.map(({ spec }) => spec)),
       // An epoch that moves this node to a new address has no endpoint until it restarts there.
-      getEndpoint: (number) => this.runs.get(number)?.node,
+      getEndpoint: (number) => this.runtimes.get(number)?.node,
       parsePlan: (description) => this.resolvePlan(description),
       // Every plan in `core` comes from `announce` below or from `parsePlan`, so it is a GroupPlan.
       open: (plan) => this.open(plan as GroupPlan),
@@ -103,7 +103,7 @@ export class ReplicaEpochs implements Reconfigurator {
   readonly start: Effect.Effect<void, ReplicaError> = Effect.gen(
     function* (this: ReplicaEpochs) {
       for (const digest of this.store?.digests ?? []) this.rejectEnded(digest)
-      for (const run of this.runs.values()) yield* run.listen
+      for (const run of this.runtimes.values()) yield* run.listen
       const { host } = this.parts.sharedHost
       this.stopTicks = host.addTickable(this.core)
     }.bind(this)
@@ -111,13 +111,13 @@ export class ReplicaEpochs implements Reconfigurator {
 
   /** Rejects new calls and channels from now on. */
   stopAccepting(): void {
-    for (const run of this.runs.values()) run.stopAccepting()
+    for (const run of this.runtimes.values()) run.stopAccepting()
   }
   /** Stops all epochs, and closes their channels with the given reason. */
   stop(goodbye?: Goodbye): void {
     this.stopTicks()
     for (const cleanup of this.endedEpochCleanups.splice(0)) cleanup()
-    for (const run of this.runs.values()) run.end(goodbye)
+    for (const run of this.runtimes.values()) run.end(goodbye)
   }
 
   readonly announce = (config: GroupConfig): Effect.Effect<void, GroupConfigError | ReplicaError> =>
@@ -167,13 +167,13 @@ export class ReplicaEpochs implements Reconfigurator {
     })
 
   readonly clients = (): Context.Context<never> | undefined =>
-    [...this.runs.values()].findLast(({ node }) => node.notReadyReason === undefined)?.context
+    [...this.runtimes.values()].findLast(({ node }) => node.notReadyReason === undefined)?.context
 
   readonly epochs = (): ReadonlyArray<EpochInfo> => {
     const { plans, canceled } = this.core
     const describe = (plan: EpochPlan, state: EpochInfo["state"]): EpochInfo => {
       const { number: epoch, system } = plan
-      const node = this.runs.get(epoch)?.node
+      const node = this.runtimes.get(epoch)?.node
       const connected = system.members.filter((member) => node?.channelTo(member) !== undefined)
       const seen = node?.knownMembers ?? []
       const starting = connected.filter((it) => this.core.getState(epoch, it) === "announced")
@@ -187,7 +187,7 @@ export class ReplicaEpochs implements Reconfigurator {
 
   /** Avoids reparsing a known plan, because an old epoch resolves its successor on every tick. */
   private resolvePlan(description: Uint8Array): EpochPlan | undefined {
-    const known = this.core.plans.find((plan) => bytesEqual(plan.description, description))
+    const known = this.core.plans.find((plan) => bytesEqual(plan.encodedConfig, description))
     return known ?? decodePlan(description, this.group.name, this.view)
   }
 
@@ -197,7 +197,7 @@ export class ReplicaEpochs implements Reconfigurator {
 
   /** Returns the reason why this node cannot move to the announced epoch, if there is one. */
   private validatePlan(plan: GroupPlan): ReplicaError | undefined {
-    const { number, group, description } = plan
+    const { number, group, encodedConfig } = plan
     const { parts, group: currentGroup, store } = this
     const fail = (reason: string, hint: string) => this.makeError(number, reason, hint)
     if (group.name !== currentGroup.name) {
@@ -213,7 +213,7 @@ export class ReplicaEpochs implements Reconfigurator {
     const existing = known.find((it) => it.number === number)
     const last = Math.max(...known.map((it) => it.number))
     const nextEpochHint = `set "epoch": ${last + 1} for the next change`
-    if (existing !== undefined && !bytesEqual(existing.description, description))
+    if (existing !== undefined && !bytesEqual(existing.encodedConfig, encodedConfig))
       return fail("a different configuration was already announced for this epoch", nextEpochHint)
     const isKnown = this.core.plans.some((it) => it.number === number)
     if (!isKnown && number <= last)
@@ -256,10 +256,10 @@ export class ReplicaEpochs implements Reconfigurator {
     if (group.transport === "unary" || currentGroup.transport === "unary") {
       return fail('transport "unary" does not support membership changes', 'use transport "http2"')
     }
-    if (description.length > parts.limits.bodyBytesMax) {
+    if (encodedConfig.length > parts.limits.bodyBytesMax) {
       const limit = `${parts.limits.bodyBytesMax}`
       return fail(
-        `configuration is too large: ${description.length} bytes (limit: ${limit})`,
+        `configuration is too large: ${encodedConfig.length} bytes (limit: ${limit})`,
         "list fewer members"
       )
     }
@@ -314,7 +314,7 @@ export class ReplicaEpochs implements Reconfigurator {
   private movesAddress({ number, group }: GroupPlan): boolean {
     const { address } = this.parts.sharedHost
     const isHere = (candidate: Group["Service"]) => candidate.addresses.get(this.self) === address
-    const earlierRuntimes = [...this.runs.values()].filter((run) => run.group.epoch < number)
+    const earlierRuntimes = [...this.runtimes.values()].filter((run) => run.group.epoch < number)
     return !isHere(group) && earlierRuntimes.some((run) => isHere(run.group))
   }
 
@@ -323,7 +323,7 @@ export class ReplicaEpochs implements Reconfigurator {
     try {
       this.store?.discardConflicting(plan, (failure) => failure && this.report(failure))
       runToEnd(this.startRuntime(plan))
-      const runtime = this.runs.get(plan.number)
+      const runtime = this.runtimes.get(plan.number)
       if (runtime !== undefined) Effect.runSync(runtime.listen)
     } catch (error) {
       this.halt(getErrorMessage(error), undefined, isDataLossError(error))
@@ -333,7 +333,7 @@ export class ReplicaEpochs implements Reconfigurator {
   /** @throws ReplicaError if the epoch cannot start */
   private *startRuntime(plan: GroupPlan): Generator<number, void> {
     const runtime = yield* this.openRuntime(plan)
-    if (!this.movesAddress(plan)) return void this.runs.set(plan.number, runtime)
+    if (!this.movesAddress(plan)) return void this.runtimes.set(plan.number, runtime)
     const address = plan.group.addresses.get(this.self)
     this.report(
       `node address changed: epoch ${plan.number} lists this node at ` +
@@ -348,9 +348,9 @@ export class ReplicaEpochs implements Reconfigurator {
     const isInManifest = store?.live.some((live) => live.number === number) === true
     // An epoch needs a new store if it begins while the node is running, or if it is not in the
     // manifest but follows an epoch that is already open.
-    const init = !this.starting || (!isInManifest && (parts.member.init || this.runs.size > 0))
+    const init = !this.starting || (!isInManifest && (parts.member.init || this.runtimes.size > 0))
     const runtime = yield* EpochRuntime.open({
-      parts,
+      deps: parts,
       group,
       init,
       disk: store === undefined ? parts.member.disk : this.getDisk(number, store),
@@ -378,14 +378,14 @@ export class ReplicaEpochs implements Reconfigurator {
   /** Stops a canceled epoch, but keeps its store. */
   private suspend(plan: GroupPlan): void {
     const { number } = plan
-    const runtime = this.runs.get(number)
+    const runtime = this.runtimes.get(number)
     const { store } = this
     try {
       store?.cancel(plan)
     } catch (thrown) {
       return this.halt(getErrorMessage(thrown))
     }
-    this.runs.delete(number)
+    this.runtimes.delete(number)
     runtime?.end({ code: "not_ready", detail: `epoch ${number} was canceled on this node` })
     if (runtime !== undefined) Effect.runFork(runtime.stopHandlers)
     this.report(`membership change canceled: epoch ${number}`)
@@ -416,7 +416,7 @@ export class ReplicaEpochs implements Reconfigurator {
     const ended = this.finish(number, (plan) => store?.end(plan, failed))
     if (ended === undefined) return
     this.report(
-      this.runs.size > 0
+      this.runtimes.size > 0
         ? `epoch ended: epoch ${number}`
         : `epoch ended: epoch ${number}; ${NO_OTHER_EPOCH}`
     )
@@ -477,7 +477,7 @@ export class ReplicaEpochs implements Reconfigurator {
   /** Calls `onLeave` if this node no longer participates in any epoch. */
   private notifyLeft(reason: string): void {
     const hint = "to rejoin the group, keep the data directory and restart the node"
-    if (this.runs.size > 0) return
+    if (this.runtimes.size > 0) return
     const removed = [...this.endNotices.values()].every(({ recovered }) => recovered !== true)
     this.parts.member.onLeave?.(
       new ReplicaError({ location: this.location, reason, hint, removed })
@@ -496,7 +496,7 @@ export class ReplicaEpochs implements Reconfigurator {
     next?: Uint8Array
   ): EpochRuntime | undefined {
     const { store } = this
-    const runtime = this.runs.get(number)
+    const runtime = this.runtimes.get(number)
     const storedPlans = [...(store?.live ?? []), ...(store?.canceled ?? [])]
     const plan = runtime
       ? toEpochPlan(runtime.group)
@@ -509,7 +509,7 @@ export class ReplicaEpochs implements Reconfigurator {
     }
     if (plan !== undefined) this.rejectEnded(plan.group.digest, next)
     if (runtime === undefined) return undefined
-    this.runs.delete(number)
+    this.runtimes.delete(number)
     const { detail = `epoch ${number} has ended on this node`, recovered = false } =
       this.endNotices.get(number) ?? {}
     runtime.end({ code: "epoch_gone", detail, recovered, ...(next && { nextEpoch: next }) })
@@ -528,7 +528,7 @@ export class ReplicaEpochs implements Reconfigurator {
       group: group.name,
       self: this.self,
       digest,
-      next: () => this.core.newest?.description ?? successor,
+      next: () => this.core.newest?.encodedConfig ?? successor,
       recoveryIndex: this.excludedMembers.recoveryIndex(digest),
       onMemberReturn: (member, applied) => this.excludedMembers.reportReturn(member, applied)
     })

@@ -61,7 +61,7 @@ export const getPreciseMs = (): number => monotonicClock.now()
 export interface ObservedNode {
   /** The protocols to run. If there is an event log, their handlers are wrapped to write to it. */
   readonly protocols: ReadonlyArray<ProtocolSpec>
-  readonly watch: ReplicaObservers | undefined
+  readonly observers: ReplicaObservers | undefined
   /** Registers a running node's metrics, and returns a function that stops observing the node. */
   readonly begin: (host: ObservedHost, parts: ReplicaStats) => () => void
 }
@@ -86,7 +86,7 @@ export const observeNode = (
   const labels = { group: name, node: String(self), ...(epoch > 1 && { epoch: String(epoch) }) }
   return {
     protocols: events ? protocols.map((spec) => recordHandlers(spec, events)) : protocols,
-    watch:
+    observers:
       replicaMetrics || events || traces
         ? new ReplicaObservers({ events, metrics: replicaMetrics, traces })
         : undefined,
@@ -116,7 +116,7 @@ export const observeNode = (
 
 export interface ObservedClient {
   readonly events: ClientEventRecorder | undefined
-  readonly watch: CallObserver | undefined
+  readonly observers: CallObserver | undefined
   /** Registers a call table's metrics, and returns a function that unregisters them. */
   readonly begin: (calls: CallTable) => () => void
 }
@@ -133,7 +133,7 @@ export const observeClient = (
   const labels = { group: client.group }
   return {
     events,
-    watch:
+    observers:
       clientMetrics && events ? combineObservers(clientMetrics, events) : (clientMetrics ?? events),
     begin: (calls) => metrics?.add(() => clientMetrics!.metrics(calls, labels)) ?? (() => {})
   }

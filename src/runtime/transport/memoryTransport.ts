@@ -9,7 +9,7 @@ export interface MemoryNetwork {
   /** Breaks every connection to the host that listens at `address`. */
   readonly cut: (address: string) => void
   /** Calls `onGoAway` on every connection that was dialed to `address`, without closing any. */
-  readonly leave: (address: string, reason: string) => void
+  readonly goAway: (address: string, reason: string) => void
   /** Returns the number of open connections. */
   readonly connections: () => number
 }
@@ -18,7 +18,7 @@ export interface MemoryNetwork {
 class MemoryConnection implements Connection {
   readonly remote: string
   readonly address: string
-  other: MemoryConnection | undefined
+  peer: MemoryConnection | undefined
   events: ConnectionEvents | undefined
   backlogBytes = 0
   readonly incoming: Array<Packet> = []
@@ -35,22 +35,22 @@ class MemoryConnection implements Connection {
     this.address = address
   }
   send(packet: Packet): void {
-    if (this.isClosed || this.other === undefined || this.other.closeReason !== undefined) return
+    if (this.isClosed || this.peer === undefined || this.peer.closeReason !== undefined) return
     this.backlogBytes += packet.frame.length
-    this.other.incoming.push(packet)
-    this.network.scheduleDelivery(this.other)
+    this.peer.incoming.push(packet)
+    this.network.scheduleDelivery(this.peer)
   }
   markAuthenticated(): void {
     this.frameBytesMax = LIMITS.batchBytesMax
   }
-  leave(reason: string): void {
+  goAway(reason: string): void {
     if (this.isDraining || this.isClosed) return
     this.isDraining = true
     this.events?.onGoAway(reason)
   }
   close(): void {
     this.end("closed locally")
-    this.other?.end("closed by the peer")
+    this.peer?.end("closed by the peer")
   }
   end(reason: string): void {
     if (this.closeReason !== undefined) return
@@ -62,19 +62,19 @@ class MemoryConnection implements Connection {
     for (const packet of packets) {
       if (packet.frame.length > this.frameBytesMax) {
         this.end(`message is too large: ${packet.frame.length} bytes`)
-        this.other?.end("connection reset")
+        this.peer?.end("connection reset")
         break
       }
       this.events?.onPacket(packet)
     }
-    if (packets.length > 0) this.other?.updateBacklog()
+    if (packets.length > 0) this.peer?.updateBacklog()
     if (this.closeReason === undefined || this.isClosed) return
     this.isClosed = true
     this.network.remove(this)
     this.events?.onClose(this.closeReason)
   }
   private updateBacklog(): void {
-    this.backlogBytes = this.other!.incoming.reduce((sum, { frame }) => sum + frame.length, 0)
+    this.backlogBytes = this.peer!.incoming.reduce((sum, { frame }) => sum + frame.length, 0)
     if (this.backlogBytes === 0 && !this.isClosed) this.events?.onDrain()
   }
 }
@@ -111,8 +111,8 @@ class Network {
     }
     const acceptorEnd = new MemoryConnection(this, "memory", address)
     this.ends.add(acceptorEnd)
-    dialerEnd.other = acceptorEnd
-    acceptorEnd.other = dialerEnd
+    dialerEnd.peer = acceptorEnd
+    acceptorEnd.peer = dialerEnd
     acceptorEnd.events = host.accept(acceptorEnd)
     return dialerEnd
   }
@@ -149,8 +149,8 @@ class Network {
       if (end.address === address) end.end("connection reset")
     }
   }
-  leave(address: string, reason: string): void {
-    for (const end of this.ends) if (end.remote === address) end.leave(reason)
+  goAway(address: string, reason: string): void {
+    for (const end of this.ends) if (end.remote === address) end.goAway(reason)
   }
   connections(): number {
     return this.ends.size / 2
@@ -171,7 +171,7 @@ export const makeMemoryNetwork = (): MemoryNetwork => {
       openFetchChannel: (address) => network.fetches(address)
     },
     cut: (address) => network.cut(address),
-    leave: (address, reason) => network.leave(address, reason),
+    goAway: (address, reason) => network.goAway(address, reason),
     connections: () => network.connections()
   }
 }

@@ -67,7 +67,7 @@ export class DecisionChecker {
   /** The snapshots that nodes installed during the run, and the nodes' final states. */
   private readonly states: Array<{
     readonly node: NodeId
-    readonly what: "installed" | "holds"
+    readonly verb: "installed" | "holds"
     readonly state: InstalledEntry
   }> = []
 
@@ -174,7 +174,7 @@ export class DecisionChecker {
   onInstalled(node: NodeId, state: InstalledEntry): void {
     const nodeIndexes = getOrCreateSet(this.indexesByNode, `${node} ${state.lane}`)
     for (let index = this.skipped + 1; index <= state.index; index++) nodeIndexes.add(index)
-    this.states.push({ node, what: "installed", state })
+    this.states.push({ node, verb: "installed", state })
   }
 
   /** Records the state of a node's state machine at the end of the run. */
@@ -182,7 +182,7 @@ export class DecisionChecker {
     // The first element of a snapshot is the node's position within a batch of commands. `replay`
     // compares states only after whole batches, so it has no counterpart for any other position.
     const isAtBatchBoundary = (decodeState(state.body) as ReadonlyArray<unknown>)[0] === 0
-    if (isAtBatchBoundary) this.states.push({ node, what: "holds", state })
+    if (isAtBatchBoundary) this.states.push({ node, verb: "holds", state })
   }
 
   /** Returns true if the node has finished the call's index, possibly through state transfer. */
@@ -336,11 +336,11 @@ export class DecisionChecker {
   }
 
   private compareState(lane: LaneKey, index: number, state: unknown): void {
-    for (const { node, what, state: snapshot } of this.states) {
+    for (const { node, verb, state: snapshot } of this.states) {
       if (snapshot.lane !== lane || snapshot.index !== index) continue
       const [, , nodeState] = decodeState(snapshot.body) as ReadonlyArray<unknown>
       if (bytesEqual(encodeState(nodeState), encodeState(state))) continue
-      const prefix = `state: at ${formatLane(lane)}/${index}, node ${node} ${what}`
+      const prefix = `state: at ${formatLane(lane)}/${index}, node ${node} ${verb}`
       this.fail(formatDiff(prefix, nodeState, "but a sequential execution produces", state))
     }
   }

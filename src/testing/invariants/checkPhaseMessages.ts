@@ -167,7 +167,7 @@ export class PhaseMessageChecker {
    * protocol, only the messages that were logged before the last call ended must have arrived.
    */
   checkLiveness(): string | undefined {
-    const { mustProgress, order, hasTimers, callsEndedMs, leftMs } = this.run
+    const { mustProgress, order, hasTimers, callsEndedMs, epochEndedMs } = this.run
     const untilMs = hasTimers ? callsEndedMs : Number.POSITIVE_INFINITY
     for (const [author, messages] of this.messages) {
       if (this.durable && !mustProgress.includes(author)) continue
@@ -178,7 +178,7 @@ export class PhaseMessageChecker {
           if (node === author || message.to?.includes(node) === false) continue
           if (this.hasReceived(node, author, message)) continue
           if (this.canOmit(node, message)) continue
-          if (loggedMs > (leftMs.get(node) ?? untilMs)) continue
+          if (loggedMs > (epochEndedMs.get(node) ?? untilMs)) continue
           if (this.run.hasFinished(node, message.lane, message.index)) continue
           if (message.sequence < order.getTruncationPoint(node, author)) continue
           const label = `message ${message.sequence} from node ${author}`

@@ -91,10 +91,10 @@ export class ReplyChecker {
   ): string | undefined {
     for (const [key, finals] of this.finals) {
       if (!this.repliesByNode.has(key) || !wanted(key)) continue
-      const { live, leftMs } = this.run
+      const { live, epochEndedMs } = this.run
       const firstMs = this.firstMs.get(key)!
       const laggard = mustProgress.find(
-        (node) => !finals.has(node) && !(leftMs.get(node)! < firstMs)
+        (node) => !finals.has(node) && !(epochEndedMs.get(node)! < firstMs)
       )
       const first = live.find((node) => finals.has(node))
       if (laggard !== undefined && first !== undefined)

@@ -22,7 +22,7 @@ export interface StreamCheckerOptions {
   readonly limits: Limits
   readonly name: string
   /** Whether frames are unencrypted, so that the checker can decode them. */
-  readonly readable: boolean
+  readonly isPlaintext: boolean
   readonly nowMs: () => number
   readonly fail: (reason: string) => void
 }
@@ -81,8 +81,8 @@ export class StreamChecker {
 
   /** Checks the frame's sequence number, and that its sender respects flow control. */
   onPacketSent(from: Side, packet: Packet): void {
-    const { readable, limits } = this.options
-    if (!readable || this.stream?.tampered !== false) return
+    const { isPlaintext, limits } = this.options
+    if (!isPlaintext || this.stream?.tampered !== false) return
     const frame = decodeFrame(packet.frame, limits)
     if (frame === undefined) return this.fail("a sent frame cannot be decoded")
     this.frames.set(packet, frame)
@@ -184,7 +184,8 @@ export class StreamChecker {
     if (stream === undefined) return
     for (const side of [0, 1] as const) {
       const end = stream.ends[side]
-      if (end.over || end.closing || end.events === undefined || this.channels[side] > 0) continue
+      if (end.isClosed || end.closing || end.events === undefined || this.channels[side] > 0)
+        continue
       const idleMs = nowMs() - this.idleSinceMs[side]
       if (idleMs > helloTimeoutMs + silenceMsMax + 4 * tickMs)
         this.fail(`still open without a channel after ${idleMs} ms`)

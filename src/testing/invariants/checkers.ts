@@ -70,7 +70,7 @@ export class Checkers implements CheckerContext {
   /** The nodes that cannot make progress, with the reason for each. */
   readonly stuck = new Map<NodeId, string>()
   /** The time at which the epoch ended on each node. The node needs no later messages. */
-  readonly leftMs = new Map<NodeId, number>()
+  readonly epochEndedMs = new Map<NodeId, number>()
   /** The nodes that missed the end of the epoch. They receive its state in the next epoch. */
   readonly absent = new Set<NodeId>()
 

@@ -110,7 +110,7 @@ export interface LocalState {
   /** The IDs of the events that can occur in this state without a message, such as timeouts. */
   readonly timers: ReadonlyArray<number>
   /** Whether a timer is armed but cannot fire, because the node has used up its `timers` bound. */
-  readonly hasIdleTimer: boolean
+  readonly hasSuppressedTimer: boolean
   /** An index into {@link Automaton.observations}. */
   readonly observationId: number
   /** The invocations and responses of a client's program so far. It is empty for a node. */

@@ -66,7 +66,7 @@ export class ClientAutomaton extends Automaton {
         sent: visible.filter((it) => typeof it === "number"),
         history: visible.filter((it) => typeof it === "object"),
         timers: running.canResume ? [this.resumeEvent] : [],
-        hasIdleTimer: false,
+        hasSuppressedTimer: false,
         clock: 0,
         observationId: this.internObservation(`${defect}`, {
           process: self,

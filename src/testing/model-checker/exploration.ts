@@ -90,7 +90,7 @@ export interface RecordedStep extends Choice {
 }
 /** A recorded step of a correct node, with the node's process index and the event's ID. */
 interface InternedStep {
-  readonly part: number
+  readonly processIndex: number
   readonly event: Event
   readonly number: number
 }
@@ -123,8 +123,10 @@ export class Explorer {
     const { processes, events } = this.space
     // Byzantine nodes have no automaton, so their steps are dropped.
     const known = run.flatMap(({ to, event, inputs }): ReadonlyArray<InternedStep> => {
-      const part = processes.indexOf(to)
-      return part < 0 ? [] : [{ part, event, number: events.addRecorded(event, inputs) }]
+      const processIndex = processes.indexOf(to)
+      return processIndex < 0
+        ? []
+        : [{ processIndex, event, number: events.addRecorded(event, inputs) }]
     })
     let steps = 0
     const follow = (candidate: ReadonlyArray<InternedStep>): boolean => {
@@ -148,11 +150,11 @@ export class Explorer {
     const path: Array<VisitedState> = []
     let row = this.space.initial
     for (const known of steps) {
-      const { part, event, number } = known
-      const enabled = this.listEnabledEvents(row, part).find((it) =>
+      const { processIndex, event, number } = known
+      const enabled = this.listEnabledEvents(row, processIndex).find((it) =>
         isSameEvent(this.space.events.all[it.event]!, event)
       )
-      const step = enabled && this.step(row, part, number, enabled.isFault)
+      const step = enabled && this.step(row, processIndex, number, enabled.isFault)
       if (step?.row === undefined) continue
       row = step.row
       const address = `~${path.length + 1}`

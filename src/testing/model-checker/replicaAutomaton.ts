@@ -27,7 +27,7 @@ import { type Memento, MementoStore } from "./memento.ts"
 interface RunningReplica {
   engine: Engine
   /** The time of the last input that was replayed from a simulation run, or 0. */
-  repeatedMs: number
+  replayedMs: number
   readonly log: Array<WalRecord>
   readonly sent: Set<number>
   /** The number of timers that have fired regardless of their deadlines. */
@@ -36,7 +36,7 @@ interface RunningReplica {
   clock: number
   readonly finals: Map<string, FinalEntry>
   readonly decided: Map<string, DecidedEntry>
-  readonly wrong: Set<string>
+  readonly violations: Set<string>
 }
 
 /** Each node's clock advances `steps` times, by `stepMs` each time. */
@@ -167,17 +167,17 @@ export class ReplicaAutomaton extends Automaton {
 
   private start(): RunningReplica {
     const engine = this.makeEngine()
-    const [sent, wrong] = [new Set<number>(), new Set<string>()]
+    const [sent, violations] = [new Set<number>(), new Set<string>()]
     const running = {
       engine,
-      repeatedMs: 0,
+      replayedMs: 0,
       log: [],
       sent,
       fired: 0,
       clock: 0,
       finals: new Map(),
       decided: new Map(),
-      wrong
+      violations
     }
     this.step(running, { kind: "started", atMs: this.getTimeMs(running), expiryWatermarkMs: 0 })
     return running
@@ -236,9 +236,9 @@ export class ReplicaAutomaton extends Automaton {
     }
   }
 
-  private getTimeMs({ clock, repeatedMs }: Pick<RunningReplica, "clock" | "repeatedMs">): number {
+  private getTimeMs({ clock, replayedMs }: Pick<RunningReplica, "clock" | "replayedMs">): number {
     const { beginMs = CLOCK_START_MS, stepMs } = this.options.clock
-    return Math.max(repeatedMs, beginMs + clock * stepMs)
+    return Math.max(replayedMs, beginMs + clock * stepMs)
   }
 
   /** Feeds the engine the inputs that it received in a simulation run. */
@@ -250,7 +250,7 @@ export class ReplicaAutomaton extends Automaton {
     }
     for (const [i, input] of inputs.entries()) {
       if (input.kind === "replay") running.log.push(input.record)
-      else running.repeatedMs = input.atMs
+      else running.replayedMs = input.atMs
       const { dueMs = Number.POSITIVE_INFINITY } = running.engine
       const firesTimers = input.kind === "turnEnd" || input.kind === "tick"
       // The engine fires every timer that is due at the input's time. Shrinking may have removed
@@ -295,12 +295,12 @@ export class ReplicaAutomaton extends Automaton {
 
   private recordOutputs(running: RunningReplica, outputs: ReadonlyArray<Output>): void {
     const { events, self, isCorrect, identities } = this.options
-    const { log, sent, decided, wrong } = running
+    const { log, sent, decided, violations } = running
     for (const output of outputs) {
-      if (output.kind === "halt") wrong.add(`halted: ${output.reason}`)
-      if (output.kind === "report" && output.type === "handler_threw") wrong.add(output.detail)
+      if (output.kind === "halt") violations.add(`halted: ${output.reason}`)
+      if (output.kind === "report" && output.type === "handler_threw") violations.add(output.detail)
       if (output.kind === "fault" && isCorrect(output.of))
-        wrong.add(`reported correct node ${output.of} as faulty: ${output.fault}`)
+        violations.add(`reported correct node ${output.of} as faulty: ${output.fault}`)
       if (output.kind === "reply" && output.reply.tentative !== true) {
         const { reply } = output
         const to = identities.getOwner(reply.session, reply.index)
@@ -347,7 +347,7 @@ export class ReplicaAutomaton extends Automaton {
           event,
           sent,
           timers: armed.map((name) => events.intern({ kind: "timer", name })),
-          hasIdleTimer: !mayFire && clock.steps === 0 && engine.timers.size > 0,
+          hasSuppressedTimer: !mayFire && clock.steps === 0 && engine.timers.size > 0,
           clock: running.clock,
           observationId,
           history: []
@@ -356,12 +356,12 @@ export class ReplicaAutomaton extends Automaton {
     )
   }
 
-  private observe({ finals, decided, wrong }: RunningReplica): number {
+  private observe({ finals, decided, violations }: RunningReplica): number {
     const observation = {
       process: this.options.self,
       finals: sortedValues(finals),
       decided: sortedValues(decided),
-      violations: [...wrong].sort()
+      violations: [...violations].sort()
     }
     const replies = observation.finals.map(({ session, index, code, body }) => {
       return `${session}/${index} ${code} ${toHex(body)}`

@@ -107,7 +107,7 @@ export class Search {
   get boundsReached(): ReadonlyArray<"cpuSecondsMax" | "statesMax" | "timers"> {
     const { isComplete, options, space, states } = this
     const ended = states > options.statesMax ? "statesMax" : "cpuSecondsMax"
-    const hasIdle = space.automata.some((part) => part.states.some((it) => it.hasIdleTimer))
+    const hasIdle = space.automata.some((part) => part.states.some((it) => it.hasSuppressedTimer))
     return [...(isComplete ? [] : ([ended] as const)), ...(hasIdle ? (["timers"] as const) : [])]
   }
 
@@ -193,7 +193,7 @@ export class Search {
     const violation = space.findViolation(row, name, property)
     if (violation === undefined) return false
     const idle = quiescingSteps.filter(
-      ({ part, to }) => space.automata[part]!.states[to]!.hasIdleTimer
+      ({ part, to }) => space.automata[part]!.states[to]!.hasSuppressedTimer
     )
     const reason =
       idle.length === 0

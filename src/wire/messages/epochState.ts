@@ -79,5 +79,5 @@ export interface EpochPlan {
   readonly number: number
   readonly system: QuorumSystem
   /** The canonical encoding of the epoch's group file, as sent to members and clients. */
-  readonly description: Uint8Array
+  readonly encodedConfig: Uint8Array
 }

@@ -190,7 +190,7 @@ it("the package runs with the lowest supported versions of its peer dependencies
   )
   // The installed test library requires the newest version, hence --legacy-peer-deps.
   await inProject(`npm install --legacy-peer-deps ${lowest.join(" ")}`)
-  expect(await newcomer.alone("my-protocol", ["node start.ts"])).toContain("hello\n")
+  expect(await newcomer.runInNamespace("my-protocol", ["node start.ts"])).toContain("hello\n")
 })
 
 it.each([

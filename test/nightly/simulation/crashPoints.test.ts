@@ -18,7 +18,7 @@ describe.each(Object.entries(SCENARIOS))("crash point scenario %s", (_, scenario
     const { nodes, durable = true, guarantees } = options
     const points = listCrashPoints(options)
     for (const what of ["step", "disk"] as const) {
-      const dying = new Set(points.filter((p) => p.what === what).map(({ node }) => node))
+      const dying = new Set(points.filter((p) => p.kind === what).map(({ node }) => node))
       expect(dying.size).toBe(what === "disk" && !durable ? 0 : nodes)
     }
     const tried = points.filter((_, i) => i % 151 === seed)
@@ -40,7 +40,7 @@ describe.each(Object.entries(SCENARIOS))("crash point scenario %s", (_, scenario
 
 it("Paxos makes progress after a node crashes and loses a message it had already sent", () => {
   const options = makeFaultFreeRun("paxos", 1)
-  const points = listCrashPoints(options).filter(({ what }) => what === "message")
+  const points = listCrashPoints(options).filter(({ kind }) => kind === "message")
   let forgot = 0
   for (const point of points) {
     const marks = recordMarks(() => {
@@ -64,7 +64,7 @@ describe("crash point scenarios", () => {
       expect(all.get("node: checkpoint"), name).toBeGreaterThan(2)
       expect(all.get("log: multipart checkpoint"), name).toBeGreaterThan(2)
       const last = listCrashPoints(options)
-        .filter(({ what }) => what === "step")
+        .filter(({ kind }) => kind === "step")
         .at(-30)!
       const marks = recordMarks(() => void crashAt(options, last))
       expect(marks.get("engine: started from a checkpoint"), name).toBe(1)

@@ -37,7 +37,7 @@ const runWithOutage = (group: Group, plant?: (engine: Engine) => void): WatchedR
   return runWatched({ ...group, ...LOAD, seed: 1 }, script, plant)
 }
 
-const check = ({ run, saw, sentBytes }: WatchedRun): void => {
+const check = ({ run, events, sentBytes }: WatchedRun): void => {
   expect(run.failure).toBeUndefined()
   const { calls } = run.checkers
   expect(calls.every((call) => call.result?.ok)).toBe(true)
@@ -51,7 +51,7 @@ const check = ({ run, saw, sentBytes }: WatchedRun): void => {
   const first = meanLatencyMs(run, LEFT_MS, LEFT_MS + 5_000)
   expect(meanLatencyMs(run, BACK_MS - 5_000, BACK_MS)).toBeLessThan(1.5 * first)
   const away = run.nodes.at(-1)!.node
-  expect(saw.get(away)!.truncated).toBeGreaterThan(0)
+  expect(events.get(away)!.truncated).toBeGreaterThan(0)
   // These calls need the recovered member, because the second member is partitioned.
   const late = calls.filter((c) => c.calledMs > BACK_MS + 5_500 && c.endedMs < BACK_MS + 9_500)
   expect(late.length).toBeGreaterThan(10)
@@ -65,7 +65,7 @@ describe("an outage that outlasts the peers' sent logs", () => {
   it("makes a Paxos member learn that it is lagging and install a snapshot", () => {
     const result = runWithOutage(PAXOS)
     check(result)
-    const { installed, lagging } = result.saw.get(3)!
+    const { installed, lagging } = result.events.get(3)!
     expect(installed).toBeGreaterThan(0)
     expect(lagging).toBeGreaterThan(0)
     const [first, , away3] = result.run.nodes.map(getSnapshot)
@@ -73,8 +73,8 @@ describe("an outage that outlasts the peers' sent logs", () => {
   })
 
   it("marks the member as lagging only until it has caught up", () => {
-    const { run, saw } = runWithOutage(PAXOS)
-    expect(saw.get(3)!.wasLagging).toBe(true)
+    const { run, events } = runWithOutage(PAXOS)
+    expect(events.get(3)!.wasLagging).toBe(true)
     expect(run.nodes.map(({ core }) => core!.engine.isLagging)).toEqual([false, false, false])
   })
 

@@ -33,9 +33,9 @@ const runPartitioned = (
 const sum = (group: Group, seeds: number, away: (seed: number) => number) => {
   const total = { truncated: 0, installed: 0, lost: 0 }
   for (let seed = 1; seed <= seeds; seed++) {
-    const { run, saw } = runPartitioned(group, seed, away(seed))
+    const { run, events } = runPartitioned(group, seed, away(seed))
     expect(run.failure, `seed ${seed}`).toBeUndefined()
-    for (const { truncated, installed, lost } of saw.values()) {
+    for (const { truncated, installed, lost } of events.values()) {
       total.truncated += truncated
       total.installed += installed
       total.lost += lost

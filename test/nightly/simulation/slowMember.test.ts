@@ -47,7 +47,7 @@ describe.each([
       expect(run.failure).toBeUndefined()
       expect(run.checkers.calls.every((call) => call.result?.ok)).toBe(true)
     }
-    for (const seen of slow.saw.values()) {
+    for (const seen of slow.events.values()) {
       expect(seen).toMatchObject({ truncated: 0, installed: 0, lost: 0 })
     }
     const [baselineMs, withSlowMemberMs] = [

@@ -46,7 +46,7 @@ describe("P9: the call table", () => {
   })
 
   const refuse = (client: TestClient, ...nodes: ReadonlyArray<number>): void => {
-    for (const node of nodes) client.core.linkRefused(node, "wrong_group", "another digest")
+    for (const node of nodes) client.core.linkRejected(node, "wrong_group", "another digest")
   }
 
   it("does not wait for nodes that have permanently rejected the client", () => {

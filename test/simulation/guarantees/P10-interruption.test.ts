@@ -68,7 +68,7 @@ describe("P10: the call table", () => {
       const calls = Array.from({ length: 40 }, () =>
         client.call({
           call: random.pick(["multiparty", "quorum", "rpc", "multicast"] as const),
-          deadlineMs: 1 + random.below(3_000)
+          timeoutMs: 1 + random.below(3_000)
         })
       )
       for (const { id } of calls) {

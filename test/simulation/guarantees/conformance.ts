@@ -107,82 +107,82 @@ export const SCENARIOS: { readonly [Name in ScenarioName]: Scenario } = {
 }
 
 export interface GuaranteeCase {
-  readonly promise: string
+  readonly title: string
   readonly scenario: ScenarioName
   /** Returns counters that are all positive if the run exercised the guarantee. */
-  readonly tried: (seen: Coverage) => ReadonlyArray<number>
+  readonly getCounters: (seen: Coverage) => ReadonlyArray<number>
 }
 
 export const GUARANTEE_CASES: ReadonlyArray<GuaranteeCase> = [
   {
-    promise: "P1: delivers a message to its handler once despite retransmissions",
+    title: "P1: delivers a message to its handler once despite retransmissions",
     scenario: "cuts",
-    tried: ({ rewinds, reconnects }) => [rewinds, reconnects]
+    getCounters: ({ rewinds, reconnects }) => [rewinds, reconnects]
   },
   {
-    promise: "P2: attributes corrupted messages only to their sender",
+    title: "P2: attributes corrupted messages only to their sender",
     scenario: "bits",
-    tried: ({ answered, refused }) => [answered, refused]
+    getCounters: ({ answered, refused }) => [answered, refused]
   },
   {
-    promise: "P3: counts votes that arrive before their call",
+    title: "P3: counts votes that arrive before their call",
     scenario: "cuts",
-    tried: ({ early }) => [early]
+    getCounters: ({ early }) => [early]
   },
   {
-    promise: "P4: never sends conflicting values, even after a restart",
+    title: "P4: never sends conflicting values, even after a restart",
     scenario: "cuts",
-    tried: ({ boots, records }) => [boots - 4, records]
+    getCounters: ({ boots, records }) => [boots - 4, records]
   },
   {
-    promise: "P5: delivers messages to every node after links reconnect",
+    title: "P5: delivers messages to every node after links reconnect",
     scenario: "cuts",
-    tried: ({ reconnects, answered }) => [reconnects - 10, answered]
+    getCounters: ({ reconnects, answered }) => [reconnects - 10, answered]
   },
   {
-    promise: "P6: delivers messages in FIFO order across reconnections",
+    title: "P6: delivers messages in FIFO order across reconnections",
     scenario: "cuts",
-    tried: ({ rewinds }) => [rewinds - 12]
+    getCounters: ({ rewinds }) => [rewinds - 12]
   },
   {
-    promise: "P6: delivers messages in FIFO order in protocol lanes",
+    title: "P6: delivers messages in FIFO order in protocol lanes",
     scenario: "lanes",
-    tried: ({ rewinds }) => [rewinds - 6]
+    getCounters: ({ rewinds }) => [rewinds - 6]
   },
   {
-    promise: "P7: executes a call at most once despite retries and crashes",
+    title: "P7: executes a call at most once despite retries and crashes",
     scenario: "lanes",
-    tried: ({ answered, boots }) => [answered, boots - 3]
+    getCounters: ({ answered, boots }) => [answered, boots - 3]
   },
   {
-    promise: "P8: keeps every table within its limit",
+    title: "P8: keeps every table within its limit",
     scenario: "cuts",
-    tried: ({ sizeChecks }) => [sizeChecks]
+    getCounters: ({ sizeChecks }) => [sizeChecks]
   },
   {
-    promise: "P10: leaks no client state when calls are interrupted",
+    title: "P10: leaks no client state when calls are interrupted",
     scenario: "throws",
-    tried: ({ canceled }) => [canceled]
+    getCounters: ({ canceled }) => [canceled]
   },
   {
-    promise: "P11: persists every message before sending it",
+    title: "P11: persists every message before sending it",
     scenario: "lanes",
-    tried: ({ records, answered }) => [records, answered]
+    getCounters: ({ records, answered }) => [records, answered]
   },
   {
-    promise: "P12: fails only one call on one node when a handler throws",
+    title: "P12: fails only one call on one node when a handler throws",
     scenario: "throws",
-    tried: ({ dropped, answered }) => [dropped["handler_threw"] ?? 0, answered]
+    getCounters: ({ dropped, answered }) => [dropped["handler_threw"] ?? 0, answered]
   },
   {
-    promise: "P14: does not let an unresponsive member delay the other members",
+    title: "P14: does not let an unresponsive member delay the other members",
     scenario: "stuck",
-    tried: ({ answered }) => [answered]
+    getCounters: ({ answered }) => [answered]
   },
   {
-    promise: "P15: confines bit flips to the affected link",
+    title: "P15: confines bit flips to the affected link",
     scenario: "bits",
-    tried: ({ refused, answered }) => [refused, answered]
+    getCounters: ({ refused, answered }) => [refused, answered]
   }
 ]
 

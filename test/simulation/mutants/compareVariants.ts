@@ -7,8 +7,8 @@ type Property<Self> = (group: ModelChecker.GroupState<Service.MethodsOf<Self>>) 
 
 /** The buggy and correct versions of a protocol, with the group and calls that they share. */
 interface Variants<Self> extends ModelChecker.Options<Self> {
-  readonly wrong: Protocol<Self, never>
-  readonly right: Protocol<Self, never>
+  readonly buggy: Protocol<Self, never>
+  readonly correct: Protocol<Self, never>
   /** The length of the shortest counterexample for the buggy version. */
   readonly steps: number
   readonly property: Property<Self>
@@ -18,14 +18,14 @@ interface Variants<Self> extends ModelChecker.Options<Self> {
 /** Asserts that the model checker refutes the buggy version and verifies the correct version. */
 export const modelCheckBoth = <Self>(variants: Variants<Self>) =>
   Effect.gen(function* () {
-    const { wrong, right, steps, property, atQuiescence } = variants
-    const found = yield* Effect.flip(ModelChecker.check(wrong, variants, property, atQuiescence))
+    const { buggy, correct, steps, property, atQuiescence } = variants
+    const found = yield* Effect.flip(ModelChecker.check(buggy, variants, property, atQuiescence))
     expect(found.trace, found.message).toHaveLength(steps)
-    const result = yield* ModelChecker.check(right, variants, property, atQuiescence)
+    const result = yield* ModelChecker.check(correct, variants, property, atQuiescence)
     expect(result.isComplete).toBe(true)
     // A protocol that never replies is trivially safe, so check that a reply is reachable.
     const [asked] = Object.keys(variants.calls ?? {}) as [any]
     const isSilent: Property<Self> = (group) =>
       group.replies(asked).length === 0 ? { holds: true } : { holds: false, reason: "an answer" }
-    yield* Effect.flip(ModelChecker.check(right, variants, isSilent))
+    yield* Effect.flip(ModelChecker.check(correct, variants, isSilent))
   })

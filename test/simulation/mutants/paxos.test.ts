@@ -12,12 +12,12 @@ const rare = {
   "reports its first accepted proposal instead of its last": classicPaxos({ renews: "none" })
 }
 
-it.effect.each(Object.entries(rare))("Paxos chooses two values if a node %s", ([, wrong]) =>
+it.effect.each(Object.entries(rare))("Paxos chooses two values if a node %s", ([, buggy]) =>
   modelCheckBoth({
     nodes: 3,
     calls,
-    wrong,
-    right: classicPaxos(),
+    buggy,
+    correct: classicPaxos(),
     recipients: (call) => [2 * call + 1],
     timers: [2, 0, 1],
     cpuSecondsMax: 60,
@@ -33,8 +33,8 @@ it.effect("Paxos chooses two values if a node does not persist a value in each r
   return modelCheckBoth({
     nodes: 3,
     calls,
-    wrong: classicPaxos({ ...form, renews: "other texts" }),
-    right: classicPaxos(form),
+    buggy: classicPaxos({ ...form, renews: "other texts" }),
+    correct: classicPaxos(form),
     recipients: (call) => [2 * call + 1],
     timers: [2, 0, 2],
     cpuSecondsMax: 60,

@@ -29,8 +29,8 @@ const WithoutLocks = changed(Once, "propose", (context, run) =>
 
 it.effect("Tendermint decides two values if nodes ignore their locks", () =>
   modelCheckBoth({
-    wrong: WithoutLocks,
-    right: Once,
+    buggy: WithoutLocks,
+    correct: Once,
     ...TWO_ROUNDS,
     cpuSecondsMax: 60,
     steps: 13,

@@ -85,20 +85,20 @@ const nothingTakenBack: ReplicaDecorator["engine"] = (engine) => {
 
 testMutants({
   "prepare and commit quorums of two out of four": {
-    sign: DISAGREEMENT,
+    expectedFailure: DISAGREEMENT,
     handlers: { prepare: twoOfFour, commit: twoOfFour },
     attack: ATTACKS["equivocate"]!,
     small: { nodes: 3, recipients: (call) => [call + 1], timers: [0, 1, 0], steps: 4 }
   },
   "a prepared batch that is treated as committed": {
-    sign: DISAGREEMENT,
+    expectedFailure: DISAGREEMENT,
     handlers: {
       prepare: withContext(({ apply }) => ({ apply: (commands: unknown) => apply(commands) }))
     },
     attack: onlyToNode3
   },
   "calls that execute every time they are ordered": {
-    sign: /state: at \S+, node \d holds/,
+    expectedFailure: /state: at \S+, node \d holds/,
     mutant: { engine: reexecutesCalls },
     faultyProtocol: mutateProposals((batch, { batches }) => {
       const old = [...batches.values()].flatMap((one) => one.batch.requests)
@@ -106,7 +106,7 @@ testMutants({
     })
   },
   "backups that do not relay client requests to the primary": {
-    sign: /AssertionError/,
+    expectedFailure: /AssertionError/,
     handlers: {
       tick: withContext(({ forward, wait }) => ({ forward: { ...forward, relay: () => wait } }))
     },
@@ -116,7 +116,7 @@ testMutants({
     clients: [Effect.andThen(startAfter(2_000, put("x", "a")), expectView(0))]
   },
   "replicas that never send a large result in full": {
-    sign: STALLED,
+    expectedFailure: STALLED,
     mutant: {
       engine: wrapStep((step) => (input) => {
         if (input.kind !== "request") return step(input)
@@ -127,7 +127,8 @@ testMutants({
     limits: { digestedBytesMin: 0 }
   },
   "watermarks that advance one slot too far": {
-    sign: /set the low watermark of lane "slots" to \d+, which is beyond the next index to apply/,
+    expectedFailure:
+      /set the low watermark of lane "slots" to \d+, which is beyond the next index to apply/,
     handlers: {
       checkpoint: withContext(({ setLowWatermark }) => ({
         setLowWatermark: (lane: string, slot: number) => setLowWatermark(lane, slot + 1)
@@ -137,14 +138,14 @@ testMutants({
     small: { nodes: 1, slots: 2, steps: 1 }
   },
   "replicas that execute a batch in a different order": {
-    sign: DISAGREEMENT,
+    expectedFailure: DISAGREEMENT,
     handlers: { prepare: reversed, commit: reversed },
     clients: ["a", "b", "c", "d"].map((name) => writer(name)),
     // The second primary proposes both calls at once.
     small: { nodes: 2, recipients: () => [2], timers: [0, 1], steps: 12 }
   },
   "replicas that do not roll back tentative execution": {
-    sign: DISAGREEMENT,
+    expectedFailure: DISAGREEMENT,
     mutant: { engine: nothingTakenBack },
     attack: onlyToNode3,
     protocol: withSmallWindow(pbft(ledger)),
@@ -153,14 +154,14 @@ testMutants({
     )
   },
   "reads that do not wait for tentatively executed requests": {
-    sign: NOT_LINEARIZABLE,
+    expectedFailure: NOT_LINEARIZABLE,
     handlers: {
       read: ({ message, lanes, read }) => read(message, { index: lanes.slots.applied })
     },
     attack: ATTACKS["forge"]!
   },
   "a checkpoint quorum of two out of four": {
-    sign: /forwarded a message to viewChange that fails the phase's "isValid" check/,
+    expectedFailure: /forwarded a message to viewChange that fails the phase's "isValid" check/,
     handlers: { checkpoint: twoOfFour },
     faultyProtocol: overrideHandlers({ onTurnEnd: fillingSlots }),
     attack: {
@@ -172,7 +173,7 @@ testMutants({
     small: { nodes: 2, slots: 2, recipients: () => [1], timers: [1, 0], steps: 7 }
   },
   "replicas that fetch a snapshot that only one replica announced": {
-    sign: STALLED,
+    expectedFailure: STALLED,
     handlers: {
       checkpoint: withContext(({ system }) => ({
         system: { ...system, oneCorrect: { ...system.oneCorrect, has: () => true } }
@@ -185,12 +186,12 @@ testMutants({
     attack: dropMessages((phase) => phase !== "checkpoint")
   },
   "messages that are not retransmitted after a link failure": {
-    sign: /P5|never completed/,
+    expectedFailure: /P5|never completed/,
     mutant: ignoresRetransmits,
     faults: "all"
   },
   "replicas that do not join their peers in preparing a call": {
-    sign: STALLED,
+    expectedFailure: STALLED,
     handlers: {
       prepare: withContext(({ forward, wait }) => ({
         forward: { ...forward, prepare: () => wait }
@@ -210,7 +211,7 @@ testMutants({
     limits: { sessionsMax: 128 }
   },
   "requests whose signatures are not verified": {
-    sign: NOT_LINEARIZABLE,
+    expectedFailure: NOT_LINEARIZABLE,
     mutant: {
       spec: (spec) => ({ ...spec, methods: spec.methods.map(({ proofs: _, ...rest }) => rest) })
     },
@@ -221,14 +222,14 @@ testMutants({
     clients: [readsZ]
   },
   "backups that prepare calls from clients that the primary invented": {
-    sign: NOT_LINEARIZABLE,
+    expectedFailure: NOT_LINEARIZABLE,
     handlers: { prePrepare: withContext(() => ({ calls: { hasSeen: () => true } })) },
     faultyProtocol: proposeFirst(...invented),
     clients: [readsZ],
     limits: { sessionsMax: 128 }
   },
   "messages that are sent before they are persisted": {
-    sign: /P11/,
+    expectedFailure: /P11/,
     mutant: replyBeforeDurable
   }
 })

@@ -32,7 +32,7 @@ interface SmallGroup extends ModelChecker.Options<Pbft> {
 /** An injected bug, either in the handlers or in the node that runs them. */
 export interface Mutant extends ScenarioOptions {
   /** Matches the expected failure. */
-  readonly sign: RegExp
+  readonly expectedFailure: RegExp
   readonly handlers?: Handlers
   readonly mutant?: ReplicaDecorator
   /** A group in which the model checker must also find the bug. */
@@ -47,13 +47,16 @@ export const SEEDS = Array.from({ length: 50 }, (_, at) => at + 1)
 
 /** Tests that each bug makes some run fail, and that the same run passes without the bug. */
 export const testMutants = (bugs: { readonly [name: string]: Mutant }): void => {
-  it.each(Object.entries(bugs))("detects %s", (_, { sign, handlers, mutant, small, ...tried }) => {
-    const found = SEEDS.find((seed) => {
-      const { reason = "" } = runScenario({ ...tried, seed }, handlers, mutant)
-      return sign.test(reason) && runScenario({ ...tried, seed }).reason === undefined
-    })
-    expect(found).toBeDefined()
-  })
+  it.each(Object.entries(bugs))(
+    "detects %s",
+    (_, { expectedFailure, handlers, mutant, small, ...tried }) => {
+      const found = SEEDS.find((seed) => {
+        const { reason = "" } = runScenario({ ...tried, seed }, handlers, mutant)
+        return expectedFailure.test(reason) && runScenario({ ...tried, seed }).reason === undefined
+      })
+      expect(found).toBeDefined()
+    }
+  )
   const searched = Object.entries(bugs).flatMap(([name, { handlers, small }]) =>
     small === undefined ? [] : [{ name, handlers, ...small }]
   )

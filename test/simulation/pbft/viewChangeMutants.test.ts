@@ -63,7 +63,7 @@ const withoutCheckpoint = withContext(({ lanes }) => ({
 
 testMutants({
   "replicas that keep voting in a view that they have left": {
-    sign: DISAGREEMENT,
+    expectedFailure: DISAGREEMENT,
     handlers: { prePrepare: inItsView, prepare: inItsView },
     faultyProtocol: overrideHandlers({
       tick: ({ forward }) => forward.suspect({ view: 1 }),
@@ -79,12 +79,12 @@ testMutants({
     }
   },
   "replicas that never leave a view": {
-    sign: STALLED,
+    expectedFailure: STALLED,
     handlers: { tick: doNothing },
     attack: ATTACKS["silent"]!
   },
   "view-change timeouts that do not back off": {
-    sign: STALLED,
+    expectedFailure: STALLED,
     handlers: {
       tick: withContext(({ state }) => ({
         state: { ...state, timer: { ...state.timer, backoff: 0 } }
@@ -93,7 +93,7 @@ testMutants({
     script: slow(600, () => true)
   },
   "replicas that leave a view on their own timeout": {
-    sign: STALLED,
+    expectedFailure: STALLED,
     handlers: {
       suspect: withContext(({ votes, state }) => ({
         votes: { ...votes, highestRound: () => state.suspected }
@@ -105,7 +105,7 @@ testMutants({
     clients: [startAfter(30_000, put("x", "a"))]
   },
   "replicas that do not echo their peers' suspicions": {
-    sign: STALLED,
+    expectedFailure: STALLED,
     handlers: {
       suspect: withContext(({ system }) => ({ system: { ...system, oneCorrect: system.all } }))
     },
@@ -116,19 +116,19 @@ testMutants({
     attack: ATTACKS["silent"]!
   },
   "view-change messages that omit prepared certificates": {
-    sign: DISAGREEMENT,
+    expectedFailure: DISAGREEMENT,
     handlers: { suspect: showingNothing },
     attack: decidedAtNode3,
     small: { nodes: 2, recipients: (call) => [call + 1], timers: [0, 1], steps: 15 }
   },
   "a view-change quorum of two out of four": {
-    sign: DISAGREEMENT,
+    expectedFailure: DISAGREEMENT,
     handlers: { viewChange: twoOfFour, newView: twoOfFour },
     attack: decidedAtNode3,
     faultyProtocol: overrideHandlers({ tick: leavingEarly })
   },
   "a new primary that skips slots for which nothing was prepared": {
-    sign: STALLED,
+    expectedFailure: STALLED,
     handlers: {
       onTurnEnd: (_, correct) =>
         [correct()]
@@ -143,7 +143,7 @@ testMutants({
     }
   },
   "backups that accept any batch from a new primary": {
-    sign: DISAGREEMENT,
+    expectedFailure: DISAGREEMENT,
     handlers: {
       prePrepare: withContext(({ state }) => ({
         state: { ...state, viewStart: { ...state.viewStart, digests: [] } }
@@ -161,7 +161,7 @@ testMutants({
     script: ({ world }) => world.network.cut(1, 3, 4_000)
   },
   "backups that accept proposals for slots below a stable checkpoint": {
-    sign: DISAGREEMENT,
+    expectedFailure: DISAGREEMENT,
     handlers: {
       prePrepare: withContext(({ state }) => ({
         state: { ...state, viewStart: { stableSlot: 0, digests: [] } }
@@ -201,7 +201,7 @@ testMutants({
     script: slow(5_000, (from, to) => from === 1 && to === 4)
   },
   "backups that keep a primary that serves one call at a time": {
-    sign: /AssertionError/,
+    expectedFailure: /AssertionError/,
     handlers: {
       tick: withContext(({ calls: { oldest, endedCount, count } }) => ({
         calls: { oldest, endedCount, count, after: () => (oldest === undefined ? [] : [oldest]) }

@@ -53,7 +53,7 @@ class Scene {
       targets: this.nodes.ids,
       decode: decodeLane,
       policy: matching((reply: string) => reply),
-      deadlineMs: 60_000,
+      timeoutMs: 60_000,
       done: (result) => {
         call.result = result
       }

@@ -145,7 +145,7 @@ class Scene {
       targets: this.nodes.ids,
       decode: decodeLane,
       policy: matching((reply: string) => reply, { quorum: (system) => system.quorum }),
-      deadlineMs: 60_000,
+      timeoutMs: 60_000,
       done: (result) => {
         caller.result = result
       }

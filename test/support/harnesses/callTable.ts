@@ -144,7 +144,7 @@ export class TestClient {
       targets: this.system.members,
       decode,
       policy: majority<number>() as CallSpec<number, A>["policy"],
-      deadlineMs: 5_000,
+      timeoutMs: 5_000,
       ...spec,
       done: (result) => {
         caller.ends++

@@ -330,7 +330,7 @@ class Run {
         name: method.fullName,
         body: () => body,
         targets: client.system.members,
-        deadlineMs: CALL_MS,
+        timeoutMs: CALL_MS,
         done: (result) => {
           this.checkers.onCallEnded(call, result)
           resolve()

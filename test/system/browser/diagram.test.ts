@@ -45,7 +45,7 @@ const getText = (page: Page, id: string): Promise<string | null> =>
 const getPosition = async (page: Page, at: EventIndex) => {
   const width = await page.locator("#scroll").evaluate(({ clientWidth }) => clientWidth)
   const box = (await page.locator("#canvas").boundingBox())!
-  const columns = new Columns(layout.places, width)
+  const columns = new Columns(layout.participants, width)
   return { x: box.x + columns.x(run.events[at]!.at)!, y: box.y + HEADER_HEIGHT + layout.ys[at]! }
 }
 

@@ -27,7 +27,7 @@ export class BankReplica extends Worker<Api, Status> {
 
   constructor(run: Run, machines: Machines, settings: Settings) {
     const command = () => [
-      ...machines.within(settings.id),
+      ...machines.getCommandPrefix(settings.id),
       ...makeSourceCommand("tools/nemesis/service/worker.ts", JSON.stringify(settings))
     ]
     super(run, { id: settings.id, command })

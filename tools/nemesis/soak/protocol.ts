@@ -13,7 +13,7 @@ export const WARMUP_TEXT = "warm"
 export class DeliveryTracker {
   delivered = 0
   /** The number of duplicate deliveries. */
-  again = 0
+  duplicates = 0
   private readonly bits: Uint8Array
 
   constructor(numbers: number) {
@@ -25,7 +25,7 @@ export class DeliveryTracker {
     const number = Number(text)
     const bit = 1 << (number & 7)
     const at = number >>> 3
-    if ((this.bits[at]! & bit) !== 0) this.again++
+    if ((this.bits[at]! & bit) !== 0) this.duplicates++
     else this.delivered++
     this.bits[at]! |= bit
   }

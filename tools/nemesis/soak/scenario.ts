@@ -98,9 +98,9 @@ const countLost = ({ dropped }: Sample): number => dropped["lost"] ?? 0
 const findDeliveryViolations = (nodes: ReadonlyArray<Sample>, counts: CallCounts) => {
   const totals = nodes.map((sample) => sample.delivered + countLost(sample))
   return totals.flatMap((total, i) =>
-    total >= counts.made - counts.interrupted && total <= counts.made && total === totals[0]
+    total >= counts.started - counts.interrupted && total <= counts.started && total === totals[0]
       ? []
-      : `node ${i + 1} delivered or reported as lost ${total} of ${counts.made} calls`
+      : `node ${i + 1} delivered or reported as lost ${total} of ${counts.started} calls`
   )
 }
 
@@ -120,7 +120,7 @@ const checkCalls = async (run: Run, monitor: Monitor, counts: CallCounts): Promi
     if (undelivered.length + retained.length > 0 && performance.now() < deadlineMs) continue
 
     const delivered = nodes.map((it) => {
-      return { once: it.delivered, again: it.again, lost: countLost(it) }
+      return { once: it.delivered, duplicates: it.duplicates, lost: countLost(it) }
     })
     const dropped: Record<string, number> = {}
     for (const [reason, count] of nodes.flatMap((it) => Object.entries(it.dropped)))
@@ -129,13 +129,13 @@ const checkCalls = async (run: Run, monitor: Monitor, counts: CallCounts): Promi
     const lines = Object.entries(details).map(([name, it]) => `${name}: ${JSON.stringify(it)}`)
     report.addDetails(details, ...lines)
 
-    const unanswered = counts.made - counts.answered - counts.interrupted
+    const unanswered = counts.started - counts.answered - counts.interrupted
     report.check("every call succeeded", unanswered > 0 ? [`${unanswered} calls failed`] : [])
     report.check("every call was delivered", undelivered)
     report.check(
       "no call was delivered twice",
-      nodes.flatMap(({ again }, i) =>
-        again > 0 ? `node ${i + 1} delivered ${again} calls more than once` : []
+      nodes.flatMap(({ duplicates }, i) =>
+        duplicates > 0 ? `node ${i + 1} delivered ${duplicates} calls more than once` : []
       )
     )
     report.check("no state outlives its call", retained)
@@ -169,7 +169,7 @@ export const soak: Scenario<Options> = {
     }
 
     const counts = client.status.counts!
-    const callsPerSec = Math.round(counts.made / seconds())
+    const callsPerSec = Math.round(counts.started / seconds())
     run.report.addDetails({ callsPerSec }, `${callsPerSec} calls/s`)
     await checkCalls(run, monitor, counts)
     monitor.addTo(run.report)

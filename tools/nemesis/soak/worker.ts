@@ -33,11 +33,11 @@ export interface Sample {
   readonly tables: { readonly [table: string]: number }
   readonly dropped: { readonly [reason: string]: number }
   readonly delivered: number
-  readonly again: number
+  readonly duplicates: number
 }
 
 export interface CallCounts {
-  readonly made: number
+  readonly started: number
   readonly answered: number
   readonly interrupted: number
   /** The number of failed calls, by error code. */
@@ -94,8 +94,8 @@ const handlers = {
     updatePeaks()
     const tables = { ...peaks }
     for (const table of Object.keys(peaks)) delete peaks[table]
-    const { delivered, again } = tracker
-    return { memory: measureMemory(), tables, dropped: readDropped(), delivered, again }
+    const { delivered, duplicates } = tracker
+    return { memory: measureMemory(), tables, dropped: readDropped(), delivered, duplicates }
   },
   /** Prevents the client from starting more calls. */
   stop: (): void => {
@@ -150,7 +150,7 @@ const runClient = (role: ClientRole) => {
     serve(handlers)
     const callers = Array.from({ length: role.inflight }, () => caller(rb))
     yield* Effect.all(callers, { concurrency: "unbounded", discard: true })
-    publish<Status>({ counts: { made: next, answered, interrupted, failed } })
+    publish<Status>({ counts: { started: next, answered, interrupted, failed } })
     return yield* Effect.never
   }).pipe(
     Effect.provide(ReliableBroadcast.layer),

@@ -139,13 +139,16 @@ export const BACKUP = Command.make(
       )
       let count = 0
       const lines = function* () {
-        for (const line of mergeLines(splitLines(Backup.readSealed(spool)), new Map(overrides))) {
+        for (const line of mergeLines(
+          splitLines(Backup.readChecksummed(spool)),
+          new Map(overrides)
+        )) {
           count++
           yield line
         }
       }
       yield* tryFile(file, () => {
-        writer.seal()
+        writer.appendChecksum()
         writer.commit()
       })
       const isFile = yield* Effect.tryPromise({
@@ -179,7 +182,7 @@ interface BackupSummary {
 /** @throws Error if the file is corrupt or is not a key-value backup */
 const scanBackup = (file: string): BackupSummary => {
   // Verify the integrity of the whole file before parsing any of it.
-  for (const _ of Backup.readSealed(file));
+  for (const _ of Backup.readChecksummed(file));
   let [count, highestRevision, last] = [0, 0, ""]
   for (const line of readItemLines(file)) {
     const { key, revision } = decodeItemHeader(line)

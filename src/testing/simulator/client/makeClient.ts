@@ -44,7 +44,7 @@ export const makeClient = (
   const mustProgress = trust.mustProgress(endpoint)
   const skewMs = drawSkewMs(random)
   const behavior = drawBehavior(random, options)
-  const work = (client: SimClient): Workload => {
+  const makeWorkload = (client: SimClient): Workload => {
     if (program === undefined) {
       const deadlineMs = limits.callTimeoutMsMax
       return new RandomWorkload({ client, time, random, behavior, choices, deadlineMs })
@@ -69,7 +69,7 @@ export const makeClient = (
     skewMs,
     duplicates,
     history: calls,
-    work,
+    makeWorkload,
     trustsFaulty,
     mustProgress
   })

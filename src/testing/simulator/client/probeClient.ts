@@ -29,7 +29,7 @@ export const connectProbe = (
     trustsFaulty: false,
     mustProgress: true,
     duplicates: 0,
-    work: () => ({ start: () => {}, done: true })
+    makeWorkload: () => ({ start: () => {}, done: true })
   })
   for (const node of plan.system.members) world.network.join(endpoint, node)
   const call = (answered: () => void): void => {
@@ -38,7 +38,7 @@ export const connectProbe = (
       {
         ...makeCallSpec(method, client),
         body: () => request,
-        deadlineMs: limits.callTimeoutMsMax,
+        timeoutMs: limits.callTimeoutMsMax,
         done: ({ ok }) =>
           ok ? answered() : world.time.after(limits.retryMsMin, () => call(answered))
       },

@@ -89,7 +89,7 @@ export class RandomWorkload implements Workload {
       {
         ...makeCallSpec(method, client),
         body: (node) => bodies[node % bodies.length],
-        deadlineMs: hasShortDeadline ? 20 + random.below(1000) : deadlineMs,
+        timeoutMs: hasShortDeadline ? 20 + random.below(1000) : deadlineMs,
         done: end
       },
       {

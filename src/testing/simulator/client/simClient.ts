@@ -62,7 +62,7 @@ export interface SimClientOptions {
   readonly nextNumber: () => number
   /** Records every call, unless the client equivocates or trusts Byzantine nodes. */
   readonly history: History
-  readonly work: (client: SimClient) => Workload
+  readonly makeWorkload: (client: SimClient) => Workload
 }
 
 /** What the checkers may assume about a call. */
@@ -92,7 +92,7 @@ export class SimClient {
     this.options = options
     const { endpoint, epochs } = options
     this.endpoint = endpoint
-    this.work = options.work(this)
+    this.work = options.makeWorkload(this)
     this.events = observeClient(epochs[0]!.world, endpoint)
     this.clientEpochs = new ClientEpochs(options.firstEpoch ?? epochs[0]!.plan, {
       clock: { nowMs: () => this.nowMs() },

@@ -296,7 +296,7 @@ export class SimLinks implements Network {
       return end
     }
     time.after(delayMs, () => {
-      if (stream.ends[0].over) return
+      if (stream.ends[0].isClosed) return
       const acceptor = this.hosts.get(to)
       if (acceptor === undefined) return stream.refuse(0)
       stream.connect(acceptor.host.accept({ stream, checker, side: 1 }, stream.ends[1]))
@@ -308,8 +308,8 @@ export class SimLinks implements Network {
     const { time, random, timing, limits, plan, fail } = this.options
     const [a, b] = pair.ends
     const name = `${++this.streams} between ${a} and ${b}`
-    const readable = plan.security !== "encrypted"
-    const checker = new StreamChecker({ limits, name, readable, nowMs: () => time.nowMs, fail })
+    const isPlaintext = plan.security !== "encrypted"
+    const checker = new StreamChecker({ limits, name, isPlaintext, nowMs: () => time.nowMs, fail })
     const stream: SimStream = new SimStream({
       time,
       random,

@@ -64,10 +64,10 @@ class SimConnection implements Connection {
   backlogBytes = 0
   events: ConnectionEvents | undefined
   /** True once this end has detected that the connection is closed, or its process has exited. */
-  over = false
+  isClosed = false
   closing = false
   draining = false
-  trusted = false
+  isAuthenticated = false
   private readonly scheduleFlush: () => void
   private readonly onSent: (packet: Packet) => void
 
@@ -77,14 +77,14 @@ class SimConnection implements Connection {
     this.scheduleFlush = scheduleFlush
   }
   send(packet: Packet): void {
-    if (this.over || this.closing) return
+    if (this.isClosed || this.closing) return
     this.onSent(packet)
     this.queue.push(packet)
     this.backlogBytes += getPacketSize(packet)
     this.scheduleFlush()
   }
   markAuthenticated(): void {
-    this.trusted = true
+    this.isAuthenticated = true
   }
   close(): void {
     if (this.closing) return
@@ -130,7 +130,7 @@ export class SimStream {
 
   /** True while neither end has closed or started to close. */
   get isLive(): boolean {
-    return this.ends.every(({ over, closing }) => !over && !closing)
+    return this.ends.every(({ isClosed, closing }) => !isClosed && !closing)
   }
 
   /** Returns true if packets are waiting for this side's paused process. */
@@ -147,7 +147,7 @@ export class SimStream {
 
   /** Fails the dial with "connection refused" after a delay. */
   refuse(delayMs: number): void {
-    this.ends[1].over = true
+    this.ends[1].isClosed = true
     this.options.time.after(delayMs, () => this.finishClose(0, "connection refused"))
   }
 
@@ -165,7 +165,7 @@ export class SimStream {
 
   /** Handles a process exit. The peer sees either a reset or, as after a power loss, nothing. */
   abandon(side: Side): void {
-    this.ends[side].over = true
+    this.ends[side].isClosed = true
     if (this.options.random.chance(500)) this.break()
     else for (const direction of this.directions) direction.dead = true
     this.checkEnded()
@@ -174,7 +174,7 @@ export class SimStream {
   /** Signals that a proxy is draining (HTTP/2 GOAWAY). This stream stays open. */
   drain(side: Side): void {
     const end = this.ends[side]
-    if (end.over || end.draining || !this.connected) return
+    if (end.isClosed || end.draining || !this.connected) return
     end.draining = true
     end.events?.onGoAway("a proxy is draining")
   }
@@ -207,7 +207,7 @@ export class SimStream {
     const { time, bytesPerMs } = this.options
     const [direction, end] = [this.directions[side], this.ends[side]]
     direction.pumping = false
-    if (end.over || this.broken) return
+    if (end.isClosed || this.broken) return
     const rate = bytesPerMs(side)
     direction.budgetBytes = Math.max(direction.budgetBytes, rate)
     const leaving: Array<Packet> = []
@@ -290,8 +290,8 @@ export class SimStream {
     const end = this.ends[to]
     for (const packet of packets) {
       for (const arrived of this.options.intercept(to, packet)) {
-        if (end.over) return
-        if (!end.trusted && arrived.frame.length > this.options.handshakeFrameBytesMax) {
+        if (end.isClosed) return
+        if (!end.isAuthenticated && arrived.frame.length > this.options.handshakeFrameBytesMax) {
           return this.break()
         }
         end.events?.onPacket(arrived)
@@ -324,13 +324,13 @@ export class SimStream {
 
   private finishClose(side: Side, reason: string): void {
     const end = this.ends[side]
-    if (end.over) return
-    end.over = true
+    if (end.isClosed) return
+    end.isClosed = true
     end.events?.onClose(reason)
     this.checkEnded()
   }
 
   private checkEnded(): void {
-    if (this.ends.every(({ over }) => over)) this.options.onEnded()
+    if (this.ends.every(({ isClosed }) => isClosed)) this.options.onEnded()
   }
 }

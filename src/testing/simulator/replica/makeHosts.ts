@@ -88,7 +88,7 @@ const makeHost = (
     random,
     limits,
     epochs,
-    inherits: inheritsState([options.spec]),
+    inheritsState: inheritsState([options.spec]),
     makeNode: (epoch, ports) =>
       makeNode(
         node,
@@ -160,7 +160,7 @@ const makeNode = (
     spec: (isByzantine ? byzantineSpec : undefined) ?? options.spec,
     system: plan.system,
     limits,
-    signs,
+    proofs: signs,
     isByzantine,
     attack: isByzantine ? options.attack : undefined,
     disk: durable ? new SimDisk(time, random.fork(), drawDiskTiming(random)) : undefined,

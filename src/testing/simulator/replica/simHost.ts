@@ -24,7 +24,7 @@ export const findPlan = (
   epochs: ReadonlyArray<SimEpoch>,
   description: Uint8Array
 ): EpochPlan | undefined =>
-  epochs.find(({ plan }) => bytesEqual(plan.description, description))?.plan
+  epochs.find(({ plan }) => bytesEqual(plan.encodedConfig, description))?.plan
 
 /** The callbacks through which a node notifies its host. */
 export type SimHostPorts = Required<Pick<ReplicaPorts, "epoch">> & Pick<ReplicaPorts, "halt">
@@ -33,7 +33,7 @@ export interface SimHostOptions {
   readonly node: NodeId
   readonly limits: Limits
   /** Whether each epoch starts from the final state of its predecessor. */
-  readonly inherits: boolean
+  readonly inheritsState: boolean
   readonly random: Prng
   /** All epochs of the run, in order. */
   readonly epochs: ReadonlyArray<SimEpoch>
@@ -80,7 +80,7 @@ export class SimHost {
   }
   /** The description of the newest epoch that accepts calls on this host. */
   get newest(): Uint8Array | undefined {
-    return this.epochs?.newest?.description
+    return this.epochs?.newest?.encodedConfig
   }
   getEpochState(epoch: number): EpochState | undefined {
     return this.epochs?.getState(epoch)
@@ -223,7 +223,7 @@ export class SimHost {
       epoch: (member, status) => {
         if (member === this.node) {
           epoch.world.record(`epoch ${status.state}`, member, number)
-          this.nodes.get(number)!.isOver = status.state === "over"
+          this.nodes.get(number)!.hasEnded = status.state === "over"
         }
         this.epochs?.handleStatus(number, member, status)
       },
@@ -234,12 +234,12 @@ export class SimHost {
   }
 
   private makePorts(): EpochPorts {
-    const { epochs, inherits } = this.options
+    const { epochs, inheritsState } = this.options
     const { time, record } = epochs[0]!.world
     return {
-      inheritsState: inherits,
+      inheritsState,
       // This is `undefined` while a node that was killed on its own is waiting to restart.
-      getEndpoint: (number) => this.nodes.get(number)?.group,
+      getEndpoint: (number) => this.nodes.get(number)?.endpoint,
       clock: { nowMs: () => START_MS + time.nowMs },
       parsePlan: (description) => findPlan(epochs, description),
       open: ({ number }) => {
@@ -261,13 +261,13 @@ export class SimHost {
   }
 
   private drop(number: number): void {
-    const { epochs, inherits } = this.options
+    const { epochs, inheritsState } = this.options
     const { time, record } = epochs[0]!.world
     record("epoch dropped", this.node, number)
     const { checkers } = epochs[number - 1]!
     const node = this.nodes.get(number)
-    checkers.leftMs.set(this.node, time.nowMs)
-    if (inherits && node?.isOver === false) checkers.absent.add(this.node)
+    checkers.epochEndedMs.set(this.node, time.nowMs)
+    if (inheritsState && node?.hasEnded === false) checkers.absent.add(this.node)
     node?.crash()
     this.nodes.delete(number)
     this.suspended.delete(number)

@@ -49,7 +49,7 @@ export class SimReplica {
   /** The members that this node has disconnected, and the total time that it throttled each. */
   readonly penalties = { disconnected: [] as NodeId[], slowedMs: new Map<NodeId, number>() }
   /** The running node, or `undefined` while the process is down. */
-  group: ReplicaEndpoint | undefined
+  endpoint: ReplicaEndpoint | undefined
   private isAlive = false
   private skewMs: number
   private failedDownMs = 0
@@ -60,7 +60,7 @@ export class SimReplica {
   /** The number of messages that were sent before their WAL records were durable. */
   private unsyncedSends = 0
   /** True once this node has reported that its epoch is over. */
-  isOver = false
+  hasEnded = false
   /** True if the node refused to start because it could not open its WAL. */
   lostWal = false
   /** Counts boots and crashes, so that timers and callbacks of an earlier process do nothing. */
@@ -83,7 +83,7 @@ export class SimReplica {
     return this.bootCount
   }
   get core(): ReplicaCore | undefined {
-    return this.group?.core
+    return this.endpoint?.core
   }
 
   /** Starts the process from the contents of its disk. */
@@ -113,7 +113,7 @@ export class SimReplica {
         `node ${this.node} failed to start: ${invalid.location}: ${invalid.reason}`
       )
     }
-    this.group = group
+    this.endpoint = group
     network.attach(this.node, (node) =>
       this.withChannelChecks(
         group.makePort(node === undefined ? node : { node, address: `node ${node}` })
@@ -137,7 +137,7 @@ export class SimReplica {
     const { world, network, disk, checkers } = this.options
     this.incarnation++
     this.isAlive = false
-    this.group = undefined
+    this.endpoint = undefined
     world.record("crash", this.node, disk?.unsyncedBytes ?? 0)
     recordCrash(world, this.node)
     disk?.crash()
@@ -183,7 +183,7 @@ export class SimReplica {
     const { disk, checkers } = this.options
     const copy = disk?.copy()
     const sent = checkers.messages.getSent(this.node)?.length ?? 0
-    const wasOver = this.isOver
+    const wasOver = this.hasEnded
     return (isPermanent) => {
       this.crash()
       if (copy === undefined || this.restoreNewestDisk !== undefined) return
@@ -196,7 +196,7 @@ export class SimReplica {
   }
 
   onEpochEnded(member: NodeId): void {
-    this.group?.handleEpochEnded(member, { code: "epoch_gone", detail: "" })
+    this.endpoint?.handleEpochEnded(member, { code: "epoch_gone", detail: "" })
   }
 
   restoreDisk(): void {
@@ -223,7 +223,7 @@ export class SimReplica {
   }
 
   private makeNode(incarnation: number, wal: Wal | undefined): ReplicaEndpoint {
-    const { system, limits, decorate, checkers, signs, random } = this.options
+    const { system, limits, decorate, checkers, proofs, random } = this.options
     const { spec: plain, world, disk, epoch = 1, policy, attack } = this.options
     const spec = decorate.spec?.(plain, this.node, checkers.isCorrect(this.node)) ?? plain
     const later = (delayMs: number, then: () => void): void =>
@@ -233,7 +233,7 @@ export class SimReplica {
       if (delayMs === 0) then()
       else later(delayMs, then)
     }
-    const keyring = signs?.makeKeyring(this.node, verifyLater, epoch)
+    const keyring = proofs?.makeKeyring(this.node, verifyLater, epoch)
     const makeEngine = this.wrapEngine()
     return new ReplicaEndpoint({
       self: this.node,
@@ -304,7 +304,7 @@ export class SimReplica {
         } else later(random.below(5), () => this.core?.handleEffectResult(token, result))
       },
       interrupt: () => {},
-      ask: (ask) =>
+      requestRange: (ask) =>
         world.fetches.request(this.node, ask, random, (result) =>
           later(0, () => this.core?.transfer.handleResult(ask.id, result))
         ),
@@ -323,7 +323,7 @@ export class SimReplica {
       },
       wake: () =>
         later(random.below(2), () => {
-          this.group?.drain()
+          this.endpoint?.drain()
           this.reportWatermark()
         }),
       // A real timer may fire late, but not early.
@@ -340,7 +340,7 @@ export class SimReplica {
    */
   private reportWatermark(): void {
     const { core } = this
-    if (this.storage !== undefined || core?.begun !== true) return
+    if (this.storage !== undefined || core?.hasStarted !== true) return
     this.options.checkers.onStartWithoutWal(this.node, core.expiryWatermarkMs)
   }
 
@@ -387,9 +387,9 @@ export class SimReplica {
   }
 
   private signForged(message: PeerMessage): PeerMessage {
-    const { signs, random, epoch } = this.options
-    if (signs === undefined || message.kind !== "phase" || message.sequence === 0) return message
-    return signs.signForged(this.node, message, random, epoch)
+    const { proofs, random, epoch } = this.options
+    if (proofs === undefined || message.kind !== "phase" || message.sequence === 0) return message
+    return proofs.signForged(this.node, message, random, epoch)
   }
 
   private recordPenalty(penalty: Penalty, atMs: number): void {
@@ -402,7 +402,7 @@ export class SimReplica {
 
   /** Wraps a port so that the checkers and the adversary observe all incoming messages. */
   private withChannelChecks(port: ChannelPort<EndpointChannel>): ChannelPort<EndpointChannel> {
-    const { checkers, adversary, signs } = this.options
+    const { checkers, adversary, proofs } = this.options
     return {
       hello: (peerHello) => {
         const hello = port.hello(peerHello)
@@ -427,7 +427,7 @@ export class SimReplica {
         const { node } = channel.peerHello!
         if (adversary !== undefined && message.kind === "phase" && message.sequence > 0) {
           adversary.observe(message)
-          signs?.observe(this.node, node, message)
+          proofs?.observe(this.node, node, message)
         }
         if (node !== 0) checkers.onReceived(this.node, node, message as PeerMessage)
         port.receive(channel, message)

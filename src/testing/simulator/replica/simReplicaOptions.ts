@@ -60,7 +60,7 @@ export interface SimReplicaOptions extends Pick<ReplicaCoreOptions, "epoch" | "l
   /** If true, an exception in a correct node's handler does not fail the run. */
   readonly allowHandlerThrows: boolean
   /** The run's signing keys, or `undefined` if no method is signed. */
-  readonly signs?: SimProofs | undefined
+  readonly proofs?: SimProofs | undefined
   /** How the node penalizes misbehaving peers. Defaults to the fault model's policy. */
   readonly policy?: PenaltyPolicy | undefined
 }

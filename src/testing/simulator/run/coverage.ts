@@ -54,7 +54,7 @@ export class VacuityCheck {
   }
 
   /** Returns the reason why the runs were vacuous, or `undefined` if they were not. */
-  findGap(): string | undefined {
+  findVacuityReason(): string | undefined {
     const runs = formatCount(this.runs, "run")
     const lead = `vacuous check: in ${runs},`
     if (this.completed === 0) {

@@ -12,7 +12,7 @@ import type { SimulateOptions, SimulationRun } from "./simulateOptions.ts"
 
 export interface CrashPoint {
   readonly node: NodeId
-  readonly what: KillPoint
+  readonly kind: KillPoint
   /** The number of events of this kind after which the process is killed. */
   readonly after: number
 }
@@ -22,8 +22,8 @@ export const listCrashPoints = (options: SimulateOptions): ReadonlyArray<CrashPo
   const points: Array<CrashPoint> = []
   const run = simulate({
     ...options,
-    kills: (node, what, after) => {
-      points.push({ node, what, after })
+    kills: (node, kind, after) => {
+      points.push({ node, kind, after })
       return false
     }
   })
@@ -43,6 +43,6 @@ export const crashAt = (options: SimulateOptions, point: CrashPoint, again = 0):
     ...options,
     kills: (node, what, after) =>
       node === point.node &&
-      what === point.what &&
+      what === point.kind &&
       (after === point.after || after === point.after + again)
   })

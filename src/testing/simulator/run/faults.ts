@@ -159,19 +159,22 @@ const FAULTS = {
         host.forEachNode((replica) => replica.stallDisk(stallMs))
     }
   }),
-  /** A node restarts with an empty disk. If `anew` is set, an operator reinitializes the node. */
+  /**
+   * A node restarts with an empty disk. If `reinitialize` is set, an operator reinitializes the
+   * node.
+   */
   diskLoss: defineFault({
     // `planFaults` schedules this separately, once for each node that may lose its disk.
     weight: () => 0,
     draw: (random, { losingDisk, downMsMax, amnesia }) => ({
       node: random.pick(losingDisk),
       downMs: 20 + random.below(downMsMax),
-      anew: random.chance(500) && amnesia
+      reinitialize: random.chance(500) && amnesia
     }),
-    describe: ({ node, anew }) =>
-      `node ${node} loses its disk${anew ? " and restarts as a new node" : ""}`,
-    inject: ({ node, downMs, anew }, run) => {
-      for (const host of pickHosts(run, node)) host.loseDisk(downMs, anew)
+    describe: ({ node, reinitialize }) =>
+      `node ${node} loses its disk${reinitialize ? " and restarts as a new node" : ""}`,
+    inject: ({ node, downMs, reinitialize }, run) => {
+      for (const host of pickHosts(run, node)) host.loseDisk(downMs, reinitialize)
     }
   }),
   /** A node restarts from a stale copy of its disk. See `SimHost.rollBackDisk`. */

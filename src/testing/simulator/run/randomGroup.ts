@@ -146,15 +146,15 @@ export const drawAbandoned = (
   random: Prng,
   epochs: ReadonlyArray<ReadonlyArray<NodeId>>,
   allowsGhosts: boolean
-): ReadonlyArray<{ readonly members: ReadonlyArray<NodeId>; readonly givenUp: boolean }> =>
+): ReadonlyArray<{ readonly members: ReadonlyArray<NodeId>; readonly isAbandoned: boolean }> =>
   epochs.flatMap((members, i) => {
-    const change = { members, givenUp: false }
+    const change = { members, isAbandoned: false }
     if (i === 0 || random.chance(300)) return change
     const added = members.filter((node) => !epochs[i - 1]!.includes(node))
     const replaced = allowsGhosts && added.length > 0 ? random.pick(added) : 0
     const others = members.filter((node) => node !== replaced)
     const ghost = replaced > 0 ? [GHOSTS_FROM + i] : []
-    return [{ members: [...others, ...ghost], givenUp: true }, change]
+    return [{ members: [...others, ...ghost], isAbandoned: true }, change]
   })
 export const isGhost = ({ abandonsChanges }: SimulateOptions, node: NodeId): boolean =>
   abandonsChanges === true && node >= GHOSTS_FROM
@@ -190,7 +190,7 @@ export const drawFaulty = (
   random: Prng,
   { byzantine, model, f, durable = true, leader, faults, recovery, seed }: SimulateOptions,
   epochs: ReadonlyArray<ReadonlyArray<NodeId>>
-): { readonly byzantineNodes: ReadonlySet<NodeId>; readonly forgetting: ReadonlyArray<NodeId> } => {
+): { readonly byzantineNodes: ReadonlySet<NodeId>; readonly losingDisk: ReadonlyArray<NodeId> } => {
   const first = epochs[0]!
   const named = typeof byzantine === "number" ? [] : byzantine
   const order =
@@ -213,7 +213,7 @@ export const drawFaulty = (
     typeof faults === "object" &&
     faults.diskLoss === false &&
     faults.diskRollback === false
-  const forgetting = keepsDisks ? [] : order.filter((node) => node !== leader)
+  const losingDisk = keepsDisks ? [] : order.filter((node) => node !== leader)
   // A node that belongs only to the larger epochs may also be Byzantine, because those epochs
   // tolerate an additional fault.
   const visitors = (epochs[1] ?? []).filter((node) =>
@@ -226,7 +226,7 @@ export const drawFaulty = (
     byzantineNodes.add(random.pick(visitors))
   return {
     byzantineNodes,
-    forgetting: forgetting.slice(0, Math.max(0, Math.min(remainingBudget, forgetfulMax)))
+    losingDisk: losingDisk.slice(0, Math.max(0, Math.min(remainingBudget, forgetfulMax)))
   }
 }
 

@@ -98,7 +98,7 @@ const LONG_IDLE_MS = 20_000
 type Steps<Result = void> = Generator<(resume: () => void) => void, Result>
 
 export class RecoveryCheck {
-  isOver = false
+  hasEnded = false
   /** `undefined` if the run failed first, or if the group cannot tolerate any crash. */
   measured: Recovery | undefined
   private readonly options: RecoveryCheckOptions
@@ -118,7 +118,7 @@ export class RecoveryCheck {
     const steps = this.check()
     const resume = (): void => {
       const step = steps.next()
-      if (step.done) this.isOver = true
+      if (step.done) this.hasEnded = true
       else step.value(resume)
     }
     resume()

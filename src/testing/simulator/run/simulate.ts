@@ -148,9 +148,9 @@ class Simulator {
     const members = drawMembers(random, options)
     const allNodes = [...new Set(members.flat())]
     this.proofs = SimProofs.of(spec, allNodes)
-    const { byzantineNodes, forgetting } = drawFaulty(random, options, members)
+    const { byzantineNodes, losingDisk } = drawFaulty(random, options, members)
     this.byzantine = byzantineNodes
-    this.losingDisk = forgetting
+    this.losingDisk = losingDisk
     this.trust = this.getTrust(buildQuorumSystem(options, members[0]!), this.faulty)
     const shared = { sessions: new Map<string, number>(), decisions: [] }
     const faultBudget = Math.min(
@@ -158,20 +158,20 @@ class Simulator {
     )
     const changes = options.abandonsChanges
       ? drawAbandoned(random, members, faultBudget > this.faulty.size)
-      : members.map((epochMembers) => ({ members: epochMembers, givenUp: false }))
-    this.epochs = changes.map(({ members, givenUp }, i) => {
+      : members.map((epochMembers) => ({ members: epochMembers, isAbandoned: false }))
+    this.epochs = changes.map(({ members, isAbandoned }, i) => {
       const { epochLingerMs, epochsMax } = this.limits
       // Once `epochsMax` is reached, the oldest epochs end early to make room for new ones.
       const makesRoom = inheritsState([spec]) && changes.length >= epochsMax
       const mayBeCutShort =
-        givenUp || makesRoom || this.decommissions || epochLingerMs < this.faultsEndMs
+        isAbandoned || makesRoom || this.decommissions || epochLingerMs < this.faultsEndMs
       const epoch = {
         number: i + 1,
         ...shared,
         hasGhostMember: members.some((node) => isGhost(options, node)),
         mayEndEarly: i + 1 < changes.length && mayBeCutShort
       }
-      return { abandoned: givenUp, ...this.makeEpoch(members, epoch) }
+      return { abandoned: isAbandoned, ...this.makeEpoch(members, epoch) }
     })
     const common = { options, time: this.time, limits: this.limits, signs: this.proofs }
     this.hosts = allNodes.flatMap((node) =>
@@ -275,8 +275,8 @@ class Simulator {
     const network = this.makeNetwork(checkers)
     const world = makeWorld(this.time, network, this.hash, trace, events)
     const { number } = epoch
-    const description = Uint8Array.of(number, ...members)
-    return { plan: { number, system, description }, world, checkers }
+    const encodedConfig = Uint8Array.of(number, ...members)
+    return { plan: { number, system, encodedConfig }, world, checkers }
   }
 
   private makeNetwork(checkers: Checkers): Network {
@@ -562,7 +562,7 @@ class Simulator {
     const isRestored = this.planned.some(({ kind }) => kind === "diskRollback")
     const startMs = Math.max(this.time.nowMs, isRestored ? this.faultsEndMs + RESTORED_MS : 0)
     this.time.at(startMs, () => check.start())
-    this.runUntil(() => check.isOver)
+    this.runUntil(() => check.hasEnded)
     // The crashed node has restarted, so the ordinary checks apply to the extended run as well.
     this.isFinished = false
     this.watch()
