@@ -58,7 +58,7 @@ export interface CheckerContext {
   readonly mustProgress: ReadonlyArray<NodeId>
   readonly hasTimers: boolean
   readonly callsEndedMs: number
-  readonly leftMs: ReadonlyMap<NodeId, number>
+  readonly epochEndedMs: ReadonlyMap<NodeId, number>
   readonly fail: (reason: string) => void
   readonly formatCall: CallFormatter
   readonly formatInstance: (lane: LaneKey, index: number) => string
