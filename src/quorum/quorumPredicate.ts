@@ -1,5 +1,5 @@
 /** The interface that threshold quorums and custom quorum rules both implement. */
-import { RankSet } from "../base/rankSet.ts"
+import type { RankSet } from "../base/rankSet.ts"
 
 /** A monotone predicate over sets of members: every superset of a quorum also satisfies it. */
 export interface Quorum {

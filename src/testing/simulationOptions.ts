@@ -1,5 +1,5 @@
 /** The options and the result of `Simulation.check`. */
-import * as Effect from "effect/Effect"
+import type * as Effect from "effect/Effect"
 import type { Limits } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import type { QuorumRules } from "../quorum/QuorumSystem.ts"

@@ -1,5 +1,5 @@
 /** A group's configuration, as the user writes it and as `parseGroup` returns it. */
-import * as Effect from "effect/Effect"
+import type * as Effect from "effect/Effect"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { FaultModel } from "../../quorum/FaultModel.ts"
 import type { Agreement, Learner } from "../../quorum/learners.ts"

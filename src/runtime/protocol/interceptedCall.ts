@@ -1,5 +1,5 @@
 /** The types that `Interceptor` shares with the client code that runs interceptors. */
-import * as Effect from "effect/Effect"
+import type * as Effect from "effect/Effect"
 import type { ErrorCode } from "../../base/errorCode.ts"
 import type { Metadata } from "../../base/metadata.ts"
 import type { NodeId } from "../../base/NodeId.ts"
