@@ -17,7 +17,7 @@ export interface QuorumCallSpec<R, A> extends Omit<CallSpec<R, A>, "done"> {
 /**
  * Calls `spec.targets` and succeeds with the policy's result. Each run of the Effect is a new call.
  * It fails with {@link CallError} as soon as the policy cannot be satisfied, or after
- * `spec.deadlineMs`. Interrupting it cancels the call on the nodes that have not replied.
+ * `spec.timeoutMs`. Interrupting it cancels the call on the nodes that have not replied.
  */
 export const quorumCall = <R, A>(
   port: Pick<CallPort, "start">,

@@ -46,8 +46,8 @@ export const makeClient = (
   const behavior = drawBehavior(random, options)
   const makeWorkload = (client: SimClient): Workload => {
     if (program === undefined) {
-      const deadlineMs = limits.callTimeoutMsMax
-      return new RandomWorkload({ client, time, random, behavior, choices, deadlineMs })
+      const timeoutMs = limits.callTimeoutMsMax
+      return new RandomWorkload({ client, time, random, behavior, choices, timeoutMs })
     }
     return new ClientProgram({
       client,

@@ -37,7 +37,7 @@ export interface RandomWorkloadOptions {
   readonly random: Prng
   readonly behavior: ClientBehavior
   readonly choices: ReadonlyArray<CallChoice>
-  readonly deadlineMs: number
+  readonly timeoutMs: number
 }
 
 export class RandomWorkload implements Workload {
@@ -72,7 +72,7 @@ export class RandomWorkload implements Workload {
   }
 
   private call(): void {
-    const { client, time, choices, behavior, random, deadlineMs } = this.options
+    const { client, time, choices, behavior, random, timeoutMs } = this.options
     const choice = choices[this.next++ % choices.length]!
     const { method } = choice
     const hasShortDeadline = random.chance(behavior.shortDeadlines)
@@ -89,7 +89,7 @@ export class RandomWorkload implements Workload {
       {
         ...makeCallSpec(method, client),
         body: (node) => bodies[node % bodies.length],
-        timeoutMs: hasShortDeadline ? 20 + random.below(1000) : deadlineMs,
+        timeoutMs: hasShortDeadline ? 20 + random.below(1000) : timeoutMs,
         done: end
       },
       {
