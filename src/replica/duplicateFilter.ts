@@ -1,16 +1,21 @@
 /**
  * Separates a peer's duplicates from legitimate retransmission, before signatures are verified.
  *
- * No rate separates a flood from a correct peer that is catching up, so this filter uses the rules
- * of the link instead. A correct peer sends its messages in passes: the stream that follows a
- * REWIND, or one search of its sent log after RETRANSMIT_LANE. Every pass answers a request of this
- * node. Within a pass, sequence numbers increase and no position (lane, index, phase, round and
- * author) occurs twice.
+ * A correct peer that is catching up can send as fast as a flooding peer, so a rate limit cannot
+ * tell them apart. This filter instead checks the order of the peer's phase messages, which carry
+ * sequence numbers. A correct peer sends them in *passes*, each of which this node has requested:
+ * - This node sends RETRANSMIT. The peer answers with REWIND, and streams all of its messages from
+ *   that sequence number on.
+ * - This node sends RETRANSMIT_LANE. The peer searches the messages that it has already sent, and
+ *   resends those of one lane (a numbered sequence of consensus instances).
+ *
+ * Within a pass, sequence numbers increase and no *position* (lane, index, phase, round and author)
+ * occurs twice.
  *
  * Invariant: the filter never flags a message from a correct peer. The simulator checks this in
  * every run. The filter flags every unrequested repeat of a sequence number. It can miss copies
  * under fresh sequence numbers, because it remembers only recent positions and a sample of older
- * ones, and a peer can compute which positions those are.
+ * ones. The sampling is deterministic, so a Byzantine peer can repeat only forgotten positions.
  */
 import type { NodeId } from "../base/NodeId.ts"
 import type { LaneKey } from "../wire/messages/laneKey.ts"
@@ -19,8 +24,8 @@ import { MESSAGE_DIGEST_BYTES } from "../wire/messages/signedMessage.ts"
 
 const SAMPLE_BITS = 8
 /**
- * Sample `i` is kept for `4 ** (i % LIFETIMES)` messages, so that the samples catch a replay of any
- * length up to four million messages.
+ * The sample in slot `i` is kept for `4 ** (i % LIFETIMES)` messages. With this range of lifetimes,
+ * some sample is still present when a peer repeats a run of up to four million messages.
  */
 const LIFETIMES = 12
 
@@ -35,17 +40,23 @@ interface Sample {
   readonly expires: number
 }
 
-/** The state for one link. A reconnect starts with a new filter. */
+/** The filter for one connection to a peer. A reconnect starts with a new filter. */
 export class DuplicateFilter {
-  /** Requests of this node that the peer may still answer. */
+  /**
+   * This node's requests that the peer may still answer: a RETRANSMIT (`rewind`), the number of
+   * RETRANSMIT_LANE requests (`searches`), and the number of messages named by digest (`names`).
+   */
   private readonly outstanding = { rewind: false, searches: 0, names: 0 }
   /** The peer has sent RETRANSMIT, and this node has not answered it yet. */
   private isRewindDue = false
   private passes = 0
-  /** The current passes, each with its last sequence number. */
+  /** The current pass of each kind, with the last sequence number that it has delivered. */
   private readonly stream = { pass: 0, sequence: 0 }
   private readonly search = { pass: 0, sequence: Number.POSITIVE_INFINITY }
-  /** By the hash of a position: the latest message, and an older one that has not expired. */
+  /**
+   * Two tables that are indexed by the hash of a position. `recent` holds the latest position with
+   * each hash, and `samples` holds an older position until it expires.
+   */
   private readonly recent = new Array<Sample | undefined>(2 ** SAMPLE_BITS)
   private readonly samples = new Array<Sample | undefined>(2 ** SAMPLE_BITS)
   private messages = 0
@@ -81,9 +92,13 @@ export class DuplicateFilter {
     }
   }
 
-  /** A message without a sequence number answers RETRANSMIT_BY_DIGEST or is in a vote tree. */
+  /**
+   * Checks a message without a sequence number. Such a message either answers RETRANSMIT_BY_DIGEST
+   * or is relayed through the vote tree (src/server/voteTree.ts), in which case it has `voters`.
+   */
   private isUnrequested({ voters }: PhaseMessage): boolean {
-    // Only crash-tolerant groups have vote trees. Elsewhere the engine treats these as faults.
+    // Only crash-tolerant groups have vote trees. In a Byzantine group, the engine counts a message
+    // with `voters` as a fault, so a peer cannot use the field to flood unnoticed.
     if (voters !== undefined) return false
     if (this.outstanding.names === 0) return true
     this.outstanding.names--

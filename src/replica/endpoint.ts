@@ -1,16 +1,22 @@
 /**
  * The endpoint, which connects a {@link ReplicaCore} to the channels of its peers and clients.
  *
- * The core deals only in node IDs and routes. The endpoint maps them to channels, decides who may
- * open a channel, and feeds the peers' hellos to the startup barrier and the cluster clock. It also
- * applies backpressure, by granting flow-control credit only while the core is keeping up. Both the
- * production host and the simulator drive this class.
+ * A *link* is a connection between two hosts, and a *channel* is one group's share of a link. The
+ * two ends open a channel by exchanging *hellos*, and close it with a *goodbye* that gives the
+ * reason.
+ *
+ * The core knows peers only by node ID, and clients only by a number called a *route*. The endpoint
+ * maps both to channels, decides who may open a channel, and feeds the peers' hellos to the startup
+ * barrier and to the estimate of *cluster time*, a shared time derived from the members' clocks. It
+ * also applies backpressure, by granting flow-control credit only while the core is keeping up.
+ * Both the production host and the simulator drive this class. Each epoch (one version of the
+ * membership) has its own endpoint.
  *
  * Invariants:
  * - A peer has at most one open channel. A new channel replaces the old channel.
  * - Client channels are rejected until the node has passed the startup barrier.
- * - In a durable group, a peer whose store ID has changed is rejected, because it has lost its
- *   write-ahead log (WAL) and could equivocate.
+ * - In a durable group, a peer is rejected if its *store ID*, the random ID of its data directory,
+ *   has changed. That peer has lost its write-ahead log (WAL) and could equivocate.
  */
 import { assert } from "../base/assert.ts"
 import { bytesEqual, NO_BYTES, toHex } from "../base/bytes.ts"
@@ -72,7 +78,7 @@ export interface EndpointPorts
   readonly randomBytes: (length: number) => Uint8Array
   /** Called when a channel is closed or rejected. */
   readonly onChannelClosed?: (remote: string, end: LinkEnd, wasOpen: boolean) => void
-  /** Called when a member's goodbye reports that the epoch has ended there. */
+  /** Called when a member's goodbye reports that the epoch has ended on that member. */
   readonly onEpochEnded?: (member: NodeId, goodbye: Goodbye) => void
 }
 
@@ -124,6 +130,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
   private readonly protocolsDigest: Uint8Array
   /** The WAL's store ID, or a random ID if there is no WAL. */
   private readonly storeId: Uint8Array
+  /** A random ID for this run of the process. */
   private readonly incarnation: Uint8Array
   /** All open channels. */
   private readonly channels = new Set<C>()
@@ -186,7 +193,8 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     const problem = yield* this.core.bootSteps(false)
     if (problem !== undefined) return problem
     const { evictedMs, storeIds } = this.core.engine
-    // The local clock may have been set back since the node last evicted a session.
+    // Evicting a client session proves that cluster time had reached `evictedMs`. The local clock
+    // may have been set back since then, so take the later of the two.
     this.clusterClock.record(system.rank(self), Math.max(ports.clock.nowMs(), evictedMs))
     if (group.durable) for (const [node, storeId] of storeIds) this.storeIds.set(node, storeId)
     this.tryBegin()
@@ -252,7 +260,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     return system.quorum.has(RankSet.of(system.size, reached))
   }
 
-  /** Runs a turn, and then grants credit to the channels whose messages have been processed. */
+  /** Processes a batch of inputs, and grants senders more credit if the core has caught up. */
   drain(): void {
     if (this.staleWal !== undefined) this.core.halt(this.staleWal.reason, this.staleWal.hint, true)
     this.tryBegin()
@@ -388,8 +396,8 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
       }
     }
     if (shouldDial(group.keys, node, self)) return this.checkStores(peerHello)
-    // A member dials in this direction only to find out whether the epoch has ended here. See
-    // src/runtime/server/hostBinding.ts.
+    // By the dial order, this node should dial the peer. The peer dials anyway only to find out
+    // whether the epoch has ended on this node. See src/runtime/server/hostBinding.ts.
     return {
       code: "not_ready",
       detail: `wrong dial direction: node ${self} initiates the link to node ${node}`
@@ -439,9 +447,10 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     }
     const { system, self } = this.options
     const rank = system.rank(peerHello.node)
-    // A node without a WAL may start without a quorum, and derive its expiry watermark from its own
-    // clock. If that clock is slow, old sessions could reopen, so the watermark is corrected as
-    // peers report cluster time.
+    // A node without a WAL rejects the client sessions that were opened before it started, because
+    // it may have executed their calls and forgotten them. If the node started without a quorum, it
+    // took that cutoff (the expiry watermark) from its own clock. A slow clock would let old
+    // sessions reopen, so the cutoff is corrected as peers report cluster time.
     const beganEarly = this.core.hasStarted && this.clusterClock.countMissing() > 0
     this.clusterClock.record(rank, peerHello.clockMs)
     const startMs = beganEarly ? this.clusterClock.getStartMs(system.rank(self)) : undefined
@@ -480,8 +489,9 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
   }
 
   /**
-   * Checks that a session belongs to the client's key. Otherwise, an attacker who learned a session
-   * ID could use the session first, and a restarted node would take the attacker for its owner.
+   * Checks that a session ID was derived from the client's key. Otherwise, an attacker who learned
+   * the ID could use it before the real client does, for example right after this node restarts,
+   * and the node would take the attacker for the session's owner.
    */
   private ownsSession({ session: link, peerHello }: C, message: Request | Cancel): boolean {
     if (!this.isAuthenticated(link)) return true

@@ -2,21 +2,25 @@
  * Membership reconfiguration: the lifecycle of one group's epochs on one host.
  *
  * Each membership is a numbered *epoch* with its own replica core, write-ahead log (WAL) and
- * channels, so a vote never counts in a different membership. This file advances each epoch through
- * four states, based on operator commands and on the statuses that the members exchange:
+ * channels (connections to peers), so a vote never counts in a different membership. This file
+ * advances each epoch through four states, based on operator commands and on the statuses that the
+ * members exchange:
  * - `announced`: the members connect, but the epoch takes no part in any protocol.
  * - `active`: the epoch accepts calls.
  * - `closing`: this node has picked a successor, and the epoch is winding down.
  * - `over`: the epoch lingers for slow clients and members, and is then deleted.
  *
- * In a group with state machines (`inheritsState`), an epoch ends by deciding a stop sign that
- * names its successor (see src/server/stopSign.ts). The successor starts from the old epoch's final
- * state, which new members obtain by state transfer. In other groups, consecutive epochs run side
- * by side while the old epoch finishes its calls.
+ * In a group with state machines (`inheritsState`), an epoch ends by deciding a *stop sign*, a
+ * final command that names the successor (see src/server/stopSign.ts). The successor starts from
+ * the old epoch's final state, which new members obtain by state transfer. In other groups,
+ * consecutive epochs run side by side while the old epoch finishes its calls.
+ *
+ * An epoch's *description* is its encoded configuration, and its *plan* is the parsed form. A
+ * member's *rank* is its index in an epoch's sorted member list, so ranks differ between epochs.
  *
  * An operator may abandon a change at any point, so an announced epoch can be canceled or replaced.
- * If some members have begun an epoch that others have canceled, all of them converge on either
- * that epoch or a different one. This file persists nothing, because the WALs hold all that a
+ * If some members have begun an epoch that others have canceled, all of them eventually converge on
+ * a single epoch. This file persists nothing, because the WALs hold all that a
  * restart needs. See docs/decisions/0014-epochs.md.
  *
  * Invariant: every old epoch ends. Its members may have been shut down, so ending it must never
@@ -67,7 +71,8 @@ export interface EpochPorts {
   readonly drop: (number: number) => void
   /**
    * Stops an epoch's replica and links, and preserves its WAL for the operator. This is used when
-   * peers report that the epoch has ended, but this host cannot confirm that its state survives.
+   * peers report that the epoch has ended, but this host cannot confirm that a later epoch holds
+   * its state. The WAL might then be the only copy.
    *
    * @param next the successor's description, if it is known
    */
@@ -128,13 +133,13 @@ export class Epochs {
   private readonly limits: Limits
   private readonly ports: EpochPorts
   private readonly live = new Map<number, LiveEpoch>()
-  /** Announced epochs that exclude this host. Its own epochs close when one of them begins. */
+  /** Announced epochs that exclude this host. This host's epochs close when one of these begins. */
   private readonly foreign = new Map<number, EpochPlan>()
   /** Canceled epochs, which are retained because other members may still proceed with them. */
   private readonly suspended: Map<number, EpochPlan>
   /** The highest epoch number that has ended here. */
   private lastEnded: number
-  /** The highest epoch number that has succeeded an epoch that ended here. */
+  /** The highest epoch number that an ended epoch has named as its successor. */
   private lastBegun = 0
 
   /**
@@ -201,7 +206,8 @@ export class Epochs {
 
   /**
    * Cancels an announced epoch on an operator's behalf. Does nothing if the epoch
-   * {@link isTakingOver}, or on a new member, which would never learn that its peers had proceeded.
+   * {@link isTakingOver}. It also does nothing on a new member, which has no earlier epoch through
+   * which it could learn that its peers had proceeded with the canceled epoch after all.
    */
   cancel(number: number): void {
     const plan = this.plans.find((it) => it.number === number)
@@ -248,8 +254,10 @@ export class Epochs {
 
   /**
    * Adds an epoch that the group has chosen or that is stored on disk. If this host is a member,
-   * the epoch's links come up. The limit is twice that of {@link announce}, because this host must
-   * be able to follow members that ended their old epochs earlier and so could accept the change.
+   * the epoch's links come up.
+   *
+   * The limit is twice that of {@link announce}. Other members may have ended their old epochs
+   * sooner, and so had room to accept a change. This host must follow them even if it is full.
    */
   add(plan: EpochPlan): void {
     const { number, system, encodedConfig } = plan
@@ -272,7 +280,8 @@ export class Epochs {
 
   /**
    * Adds the epoch that the group has chosen. Two operators can announce different epochs with the
-   * same number at the same time, so it replaces a rival that has not begun here.
+   * same number at the same time. The chosen epoch replaces such a rival, unless the rival has
+   * already begun here.
    */
   private adopt(plan: EpochPlan | undefined): void {
     if (plan === undefined || plan.number <= this.lastEnded) return
@@ -322,8 +331,8 @@ export class Epochs {
     if (rank < 0) return
     const isFirstReport = live.ended.add(rank)
     live.successors[rank] = next
-    // Epochs end in order, so the member has finished with all earlier epochs too. It may never
-    // report that itself, because it may not know of an abandoned change.
+    // Epochs end in order, so the member has finished with all earlier epochs too. Infer that here,
+    // because a member that never heard of an abandoned epoch will never report its end.
     if (!this.ports.inheritsState) {
       for (const { plan, ended } of this.live.values()) {
         const earlierRank = plan.number < number ? plan.system.rank(member) : -1
@@ -386,7 +395,8 @@ export class Epochs {
 
   /**
    * Ends all earlier epochs, whatever their state, once this node and a quorum have been active in
-   * this epoch for as long as `tryDrop` would wait. No earlier member has to be running.
+   * `live` for twice `lingerMs`, which is the longest that `tryDrop` waits for stragglers. This
+   * works even if no member of an earlier epoch is running.
    */
   private supersede(live: LiveEpoch): void {
     const { number, system } = live.plan
@@ -424,7 +434,7 @@ export class Epochs {
     return next !== undefined && this.durableState(live) === "over" && this.leadsTo(next, successor)
   }
 
-  /** The first epoch is active from the start, so its engine reports no status at first. */
+  /** Returns a member's last known state. Without a status, only epoch 1 counts as active. */
   private durableState({ plan, statuses }: LiveEpoch, member = this.self): EpochState {
     const first = plan.number === 1 ? "active" : "announced"
     return statuses[plan.system.rank(member)]?.state ?? first
@@ -438,7 +448,8 @@ export class Epochs {
     if (predecessor !== undefined && this.hasFinalState(predecessor))
       return endpoint.inherit(this.getEndpoint(predecessor)!.core.engine)
     const isNewMember = predecessor === undefined && earlier.every((it) => this.isStranded(it))
-    // An epoch with a checkpoint needs no earlier log. A crash can interrupt their deletion.
+    // An epoch with a checkpoint has its own state and needs no earlier WAL. Earlier epochs may
+    // still be present, because a crash can interrupt their deletion.
     if (isNewMember || !this.lacksState(live)) endpoint.inherit(undefined)
   }
 
@@ -475,9 +486,10 @@ export class Epochs {
   }
 
   /**
-   * Returns true if this node may never apply the epoch's stop sign, because a correct member of
-   * the next epoch has already ended this epoch. The node cannot tell whether the next epoch
-   * inherited the state or was started without it by `quorate recover`.
+   * Returns true if this node may never obtain the epoch's final state. That is the case when this
+   * node lacks the state, and a correct member of the next epoch has already ended `live` and so
+   * serves it no longer. This node cannot tell whether the next epoch inherited the state or was
+   * started without it by `quorate recover`.
    */
   private isLost(live: LiveEpoch): boolean {
     if (!this.ports.inheritsState || live.ended.count === 0) return false
@@ -498,7 +510,8 @@ export class Epochs {
   private isAbandoned(live: LiveEpoch): boolean {
     const { number, system } = live.plan
     if (this.canFollow(number)) return false
-    // A Byzantine member could claim forever that it still uses the epoch.
+    // A later epoch has begun. Stop consulting the peers' statuses after a while, because a
+    // Byzantine member could claim forever that it still uses this epoch.
     if (number < this.lastBegun && this.hasLingered(live, 2)) return true
     const isPassed =
       number < this.lastBegun ||
@@ -521,7 +534,10 @@ export class Epochs {
     return this.nowMs() >= openedMs + times * this.limits.epochLingerMs
   }
 
-  /** Returns true if an announced epoch cannot reach a quorum, whose members may not know of it. */
+  /**
+   * Returns true if an announced epoch has had time to connect but still lacks links to a quorum.
+   * This happens when the other members never heard of the epoch.
+   */
   private isStranded(live: LiveEpoch): boolean {
     const isAnnounced = this.durableState(live) === "announced"
     return this.hasLingered(live) && isAnnounced && !this.hasQuorumLinks(live.plan)
@@ -580,7 +596,8 @@ export class Epochs {
     // Each call encodes part of the state, and the last call returns true.
     if (engine?.preEncodeStates() === true) live.encoded = true
     if (!live.encoded) return
-    // Any of these epochs could be the successor until the stop sign has been applied.
+    // Offer the state in every later epoch, because the successor is not certain until the stop
+    // sign has been applied.
     for (const next of later) {
       const transfer = this.getEndpoint(next)?.core.transfer
       const isRequested = next.plan.system.members.some((it) => transfer?.hasFetched(it) === false)
@@ -657,11 +674,12 @@ export class Epochs {
     if (this.nowMs() < live.closedMs + this.limits.epochLingerMs) return
     const { system } = live.plan
     const { next } = live.statuses[system.rank(this.self)]!
-    // Closing members count whichever successor they name. They may never learn of an abandoned
-    // change, and they still need this node.
+    // Count a closing member even if it names a different successor. After an abandoned change, the
+    // members may never agree on one, and waiting for agreement would keep this epoch open forever.
     const closing = live.membersAt("closing")
     for (const rank of live.ended.ranks()) closing.add(rank)
-    // Only members that remain in the group have checked that the next epoch has a quorum.
+    // A member that belongs to both epochs closes the old one only after it has linked to a quorum
+    // of the new one. A departing member makes no such check, so its status proves nothing.
     const plan = this.ports.parsePlan(next)
     const includesRemainingMember = closing
       .ranks()
@@ -681,8 +699,9 @@ export class Epochs {
   /**
    * Ends an epoch once no member or client can still need its messages or replies.
    *
-   * A quorum of the next epoch must agree, because this host's clock may be fast. Earlier epochs
-   * end first, because only the highest ended epoch number survives a restart. The WAL is deleted
+   * Waiting for `lingerMs` is not enough, because this host's clock may be fast, so a quorum of the
+   * next epoch must also be done with `live`. Earlier epochs end first, because a restart remembers
+   * only the highest ended epoch number and treats all lower numbers as ended. The WAL is deleted
    * only if that quorum has reported the status `over` to this host, and is quarantined otherwise.
    */
   private tryDrop(live: LiveEpoch): void {
@@ -705,8 +724,9 @@ export class Epochs {
   }
 
   /**
-   * How long an epoch that is over waits for clients and unreachable members. When back-to-back
-   * changes have reached `epochsMax`, it waits only until calls with the default deadline expire.
+   * How long an epoch that is over waits for clients and unreachable members. When the host already
+   * has `epochsMax` epochs, a lingering epoch blocks the next change. The epoch then waits only
+   * until calls with the default deadline expire.
    */
   private get lingerMs(): number {
     const { epochsMax, epochLingerMs, callTimeoutMs } = this.limits
@@ -767,14 +787,16 @@ export class Epochs {
     if (next === undefined) return false
     const ready = new RankSet(next.system.size)
     const successor = this.ports.inheritsState ? this.live.get(next.number) : undefined
-    // Members become active once they have the state, so until then this node may still need it.
+    // This node activates the successor only once it has the state there. Until then, it may still
+    // need to take the state from `live`.
     if (successor !== undefined && this.durableState(successor) === "announced") return false
     const active = successor?.membersAt("active")
     // A member that has already ended the successor holds the state of an even later epoch.
     for (const rank of successor?.ended.ranks() ?? []) active!.add(rank)
     for (const [rank, node] of next.system.members.entries()) {
       const previousRank = live.plan.system.rank(node)
-      // A departing member never learns whether a new member has the state, so it assumes not.
+      // A departing host does not run the successor, so it never learns whether a new member has
+      // the state. It assumes that the new member does not.
       const isNewMemberReady = active?.has(rank) ?? !this.ports.inheritsState
       if (previousRank < 0 ? isNewMemberReady : over.has(previousRank)) ready.add(rank)
     }

@@ -2,8 +2,9 @@
  * Reports, throttles and disconnects members and clients that send too much or break the protocol.
  *
  * Each sender has token buckets for its traffic and its faults, which tolerate short bursts. A
- * member that exceeds its rate is throttled through flow control, so none of its messages are lost.
- * A member that keeps committing faults is banned for exponentially increasing periods.
+ * member that exceeds its rate is throttled: this node withholds flow-control credit, which is the
+ * permission to send more bytes, so the member slows down and none of its messages are lost. A
+ * member that keeps committing faults is banned for exponentially increasing periods.
  *
  * Invariants:
  * - A correct member is never disconnected. It commits no faults, so it can only be throttled.
@@ -107,7 +108,10 @@ interface MemberState {
   /** The time until which further reports of each event are suppressed. */
   readonly quietUntilMs: Map<PenaltyEvent, number>
 }
-/** A client link's route, or the name shared by all anonymous clients at one address. */
+/**
+ * The key of a client's rate limit: the number of its connection (its route), or the name shared by
+ * all anonymous clients at one address.
+ */
 type Sender = Route | string
 interface ClientState {
   readonly messages: RateLimiter
@@ -131,11 +135,15 @@ export class Penalties {
   }
   private readonly config: PenaltiesConfig
   private readonly policy: PenaltyPolicy
-  /** The time needed, at the member rate, for one burst plus a full credit of minimal messages. */
+  /**
+   * The furthest that a correct member can get ahead of its rate limit: one burst, plus the time
+   * that the rate allows for spending all of its credit on the smallest possible messages.
+   */
   private readonly creditMs: number
   private readonly members: ReadonlyMap<NodeId, MemberState>
   /**
-   * When this table is full, it evicts the clients within their rate, or else the oldest client.
+   * When this table is full, all clients with a full token bucket are evicted. If there are none,
+   * the oldest client is evicted.
    */
   private readonly clients = new Map<Sender, ClientState>()
 
@@ -205,7 +213,8 @@ export class Penalties {
   }
 
   /**
-   * Counts a member's new channel, which is costly because it grants credit and starts a rewind.
+   * Counts a member's reconnect. Reconnects are limited because each one gives the member fresh
+   * credit and makes this node retransmit its messages.
    */
   recordReconnect(node: NodeId, atMs: number): void {
     const member = this.members.get(node)

@@ -12,14 +12,18 @@ export interface ReplicaPorts {
   readonly clock: Clock
   /** Sends a message to `peer`. This is called only while the peer's link is up. */
   readonly sendToPeer: (peer: NodeId, message: PeerMessage) => void
-  /** Sends a reply over a client's link, or drops it if the link has ended. */
+  /** Sends a reply over the client connection that `route` numbers, or drops it if that is gone. */
   readonly sendToClient: (route: Route, reply: Reply) => void
   /**
-   * Runs an entry handler's Effect, and reports its outcome to `ReplicaCore.handleEffectResult`.
+   * Runs the Effect that a request handler returned, and reports its outcome to
+   * `ReplicaCore.handleEffectResult`.
    */
   readonly run: (token: number, effect: unknown) => void
   readonly interrupt: (token: number) => void
-  /** Receives a peer's reported epoch status, or this node's status once it is durable. */
+  /**
+   * Receives a member's status in the current membership epoch: a peer's status when the peer
+   * reports it, and this node's status once it is durable.
+   */
   readonly epoch?: (of: NodeId, status: EpochStatus) => void
   /**
    * Requests a snapshot range from a peer, and passes the result to `StateTransfer.handleResult`.

@@ -1,6 +1,9 @@
 /**
  * Disaster recovery: builds the write-ahead log (WAL) from which a group starts over.
  *
+ * A member keeps one WAL per *epoch*, which is one version of the group's membership. An epoch ends
+ * with a *stop sign*, a final command in each state machine's *lane* (its sequence of decisions).
+ *
  * After permanent quorum loss, {@link buildRecoveryWal} converts one surviving member's WALs into
  * the WAL of a new epoch in which that member is alone. Being a quorum by itself, the member then
  * decides the proposals that it had accepted. {@link buildRestoreWal} instead seeds a new group
@@ -65,7 +68,8 @@ export const buildRecoveryWal = (
         return [entry]
       }
       if (entry.kind !== "installed") return apply(entry, number)
-      // A checkpoint may contain the state after the stop sign without the stop sign itself.
+      // A snapshot that was taken after the stop sign replaces the stop sign's own record, so only
+      // the snapshot can show that the epoch has ended.
       const ended = parseLastEndedEpoch(entry.body.length > 0 ? [entry.body] : parts)
       return apply(entry, number, ended >= number)
     }
@@ -137,7 +141,8 @@ const selectNeededWals = (logs: ReadonlyArray<EpochWal>): Array<EpochWal> => {
         hasCheckpoint ||= kind === "checkpoint"
       }
     })
-    // Later epochs build on the end of this log, and would apply their commands to a wrong state.
+    // Later epochs build on the end of this log, which is missing. Discard them, because their
+    // commands would be applied to the wrong state.
     if (log.isSalvaged === true) needed.length = 0
     if (hasBegun || needed.length > 0) needed.unshift(log)
     if (hasBegun && hasCheckpoint) break

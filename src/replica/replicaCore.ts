@@ -9,7 +9,8 @@
  * ports.ts, so the production host and the simulator run the same code.
  *
  * A message passes through the modules of this directory in this order:
- * 1. endpoint.ts receives it on a channel from src/link, and manages flow-control credit.
+ * 1. endpoint.ts receives it on a channel, which is the group's share of a connection (a *link*)
+ *    between two hosts, and manages flow-control credit.
  * 2. penalties.ts and duplicateFilter.ts detect floods and protocol violations.
  * 3. signing/batchVerifier.ts verifies its signatures.
  * 4. This file passes it to the engine, and observers.ts reports the step to telemetry.
@@ -21,7 +22,8 @@
  * - startupBarrier.ts keeps a starting node out of the protocol until its peers have checked in.
  * - dialOrder.ts decides which of two members opens their link.
  * - transfer/ serves and downloads snapshots for lagging and new members.
- * - epochs.ts reconfigures the membership, and runs one endpoint and core for each epoch.
+ * - epochs.ts reconfigures the membership, and runs one endpoint and core for each version of the
+ *   membership (an *epoch*).
  * - recovery.ts builds a new WAL after permanent quorum loss, or from a backup.
  * - streamBuffer.ts retains a stream's items until the reader acknowledges them.
  *
@@ -94,14 +96,16 @@ export interface ReplicaCoreOptions extends Omit<EngineOptions, "sign" | "hasWal
  */
 export const READ_RETRY_BUDGET_MS = 3
 /**
- * A turn reads the clock once per this many bytes, because a read costs more than a small input.
+ * A turn checks its deadline only once per this many bytes of input, because reading the clock
+ * costs more than processing a small input.
  */
 const BYTES_PER_CLOCK_READ = 65_536
 /** The fixed cost of processing an input, expressed as an equivalent message size. */
 const INPUT_BYTES = 1_024
 
 /**
- * How long a node keeps ticking at the full rate after a call or new link, whose work needs ticks.
+ * How long a node keeps ticking at the full rate after a call or a new link. Both start work, such
+ * as retries and timeouts, that advances only on ticks.
  */
 const IDLE_AFTER_MS = 2_000
 
@@ -137,12 +141,16 @@ export class ReplicaCore {
   /** The number of messages for each peer that are waiting at the durability barrier. */
   private readonly heldByPeer = new Map<NodeId, number>()
   /**
-   * Tokens for decisions that the engine may apply once the WAL is durable up to record `needs`.
+   * The engine's requests to be told when decisions are durable. Each `token` is passed back to the
+   * engine, which may then apply the decisions, once the WAL is durable up to record `needs`.
    */
   private readonly barriers = new Fifo<{ readonly needs: number; readonly token: number }>()
-  /** The number of each peer's open link. */
+  /** The number of each peer's open link. Every new link gets a higher number. */
   private readonly links = new Map<NodeId, number>()
-  /** Each peer's newest link that the engine knows of. It trails `links` by the inbox's delay. */
+  /**
+   * The number of each peer's newest link that the engine knows of. It differs from `links` while
+   * the new link's `peerUp` input is waiting in the inbox.
+   */
   private readonly engineLinks = new Map<NodeId, number>()
   private linkCount = 0
   /** The filter of the open link to each peer. */
@@ -163,7 +171,10 @@ export class ReplicaCore {
   private logFull = false
   /** The time at which the host will call `handleTimer`. */
   private wakeAtMs = Number.POSITIVE_INFINITY
-  /** The durable expiry watermark, which is reported to clients. */
+  /**
+   * The durable expiry watermark, which is reported to clients. The node refuses client sessions
+   * that were opened at or before this time, because it may have forgotten their calls.
+   */
   expiryWatermarkMs = 0
 
   /** @throws ProtocolDefinitionError */
@@ -240,7 +251,7 @@ export class ReplicaCore {
   /**
    * Starts participating in the protocol.
    *
-   * @param groupMs the current cluster time
+   * @param groupMs the current cluster time, which is derived from the members' clocks
    * @param startMs the cluster time at which this process started
    */
   begin(groupMs = this.ports.clock.nowMs(), startMs = groupMs): void {
@@ -297,7 +308,8 @@ export class ReplicaCore {
 
   handleClientMessage(route: Route, message: ClientMessage, client = ""): void {
     const atMs = this.ports.clock.nowMs()
-    // Each call without a link gets a new route, so anonymous callers are rate limited by address.
+    // A route identifies a client's connection, but each unary call gets a new route. Anonymous
+    // callers are therefore rate limited by address, or they would never reach a limit.
     const name = (message.kind === "request" && message.caller) || client
     const sender = getClientIdentity(name) === "" ? name : route
     if (!this.penalties.admitClient(sender, name, getMeteredBytes(message), atMs))
@@ -526,8 +538,9 @@ export class ReplicaCore {
       output.kind === "send" &&
       output.message.kind === "phase" &&
       this.sentBeforeSync.has(output.message.method)
-    // The peer's stream skips replaced messages. If a crash undid the replacement after the peer
-    // had received a later message, the skipped one would arrive out of order.
+    // When a message of a higher round replaces an earlier message, the earlier one is no longer
+    // sent. Suppose that a later message went out before the replacement was durable. A crash could
+    // then undo the replacement, and the peer would receive the earlier message out of order.
     if (mayPrecedeSync)
       return this.lastReplacing > (this.wal?.durable ?? 0) ? this.lastReplacing : 0
     // A step's `store` output comes first, so this covers the step's own record and all before it.
@@ -555,7 +568,8 @@ export class ReplicaCore {
   }
 
   /**
-   * Resets deduplication, because replay may start at this record or find only some of its parts.
+   * Encodes a checkpoint or snapshot as several records. Later records must not refer back to bytes
+   * before this one, because replay may start here. Deduplication is therefore reset.
    */
   private encodeInParts(record: WalRecord): Iterable<Uint8Array> {
     this.dedup.clear()

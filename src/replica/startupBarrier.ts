@@ -4,11 +4,11 @@
  * A starting node cannot rely on its local state alone, for three reasons:
  * - Its data directory may have been restored from an older copy. The write-ahead log (WAL) would
  *   then be missing messages that peers have received, and the node could contradict them.
- * - Its clock may be wrong. Client sessions are opened and evicted by cluster time, which the node
- *   learns from its peers.
- * - After a reconfiguration, it may need the final state of the previous epoch.
+ * - Its clock may be wrong. Client sessions are opened and evicted by *cluster time*, a shared time
+ *   that the node derives from its peers' clocks.
+ * - After a reconfiguration, it may need the final state of the previous membership (*epoch*).
  *
- * When a peer opens a channel, it reports its clock and the last message that it received from this
+ * When a peer connects, it reports its clock and the last message that it received from this
  * node. The peer confirms the WAL if the WAL accounts for that message, and disputes it otherwise.
  * A durable node waits for every peer, since only one of them may have received the lost messages.
  * After `startWaitMs` it settles for a quorum, so that a failed peer cannot block a restart.

@@ -1,7 +1,7 @@
 /**
- * Signs a turn's outgoing phase messages in batches, to amortize the cost of signing. Each batch
- * forms a Merkle tree whose root is signed once. A message carries that signature together with its
- * Merkle path, so it can be verified without the rest of the batch.
+ * Signs outgoing phase messages in batches, to amortize the cost of signing. Each batch forms a
+ * Merkle tree whose root is signed once. A message carries that signature together with its Merkle
+ * path, so it can be verified without the rest of the batch.
  */
 import type { NodeId } from "../../base/NodeId.ts"
 import { ProtocolDefinitionError } from "../../server/handlers/registry.ts"
@@ -20,6 +20,7 @@ export const SIGNING_BATCH_SIZE = 4
 
 export interface OutgoingMessage {
   readonly to: NodeId
+  /** The number of the connection that the message is for. It is dropped on any later one. */
   readonly link: number
   readonly message: PeerMessage
 }

@@ -78,9 +78,10 @@ export class BatchVerifier {
   }
 
   /**
-   * Queues a message, or delivers it immediately if it needs no verification and none precede it.
+   * Queues a message. It is delivered immediately if it needs no verification and no earlier
+   * message from the same sender is queued.
    *
-   * @param from a member's node ID, or a client's route negated
+   * @param from a member's node ID, or the negated number (route) of a client's connection
    * @returns false if the sender's queue is at capacity
    */
   enqueue(from: number, input: IncomingInput): boolean {
@@ -136,8 +137,8 @@ export class BatchVerifier {
 
   /**
    * A member may queue everything that flow control allows it to send, and always at least one
-   * message. Clients share one budget under a dynamic threshold: no client may hold more than
-   * remains free, so some space is always left for the next client.
+   * message. Clients share one budget under a dynamic threshold: a client's queue may not grow
+   * beyond the unused part of the budget, so some space is always left for the next client.
    *
    * @source Choudhury and Hahne, Dynamic queue length thresholds for shared-memory packet switches,
    * IEEE/ACM Transactions on Networking, 1998

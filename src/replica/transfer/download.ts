@@ -1,5 +1,5 @@
 /**
- * Downloads blobs from several peers in parallel.
+ * Downloads snapshots (*blobs*) from several peers in parallel.
  *
  * A blob's digest covers its *manifest*, which lists the digests of its chunks. The downloader
  * fetches the manifest first and verifies each chunk on arrival, so a Byzantine peer is detected at
@@ -105,9 +105,10 @@ export class Downloader {
   }
 
   /**
-   * Fails a fetch early because another one is waiting for it. Otherwise a fetch whose sources are
-   * all unresponsive would block a newer state, which other peers offer, for `fetchStallMs`. A
-   * fetch that is making progress continues, so that a stream of newer states cannot starve it.
+   * Fails a fetch that has made no recent progress. Call this when a newer snapshot is waiting to
+   * be fetched. Otherwise, unresponsive sources would delay the newer snapshot for `fetchStallMs`,
+   * even though other peers offer it. A fetch that is making progress continues, because a node
+   * that switched to every newer snapshot might never finish one.
    */
   failIfStuck(key: string, nowMs: number): void {
     const blob = this.blobs.get(key)
@@ -135,7 +136,8 @@ export class Downloader {
     }
     for (const [source, { sources }] of timedOut) {
       const isOther = (other: Source): boolean => other !== source && other.dropped === undefined
-      // Keep the last source however slow it is, or the transfer would restart with a newer state.
+      // Keep the last source however slow it is. Dropping it would fail the fetch, and the transfer
+      // would have to start over with a newer snapshot.
       const isNeeded = ![...sources.values()].some(isOther)
       if (++source.timeouts >= TIMEOUTS_MAX && source.dropped === undefined && !isNeeded)
         this.drop(source, "slow")

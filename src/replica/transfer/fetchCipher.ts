@@ -1,6 +1,7 @@
 /**
  * Authentication and encryption for state transfer. Fetches use separate connections that have no
- * handshake, so their keys are derived from the exporter secret of the two hosts' link.
+ * handshake. Their keys are instead derived from the *exporter secret*, which the two hosts share
+ * from the handshake of their main connection (their *link*).
  */
 import { concatBytes, encodeAscii, toBigEndian } from "../../base/bytes.ts"
 import { CIPHER_KEY_BYTES, type Crypto, NONCE_BYTES, TAG_BYTES } from "../../base/ports.ts"
@@ -11,7 +12,7 @@ const INFO = encodeAscii("quorate-fetch/1")
 /** The maximum number of bytes that encryption adds to a range. */
 export const FETCH_SEAL_BYTES = NONCE_BYTES + TAG_BYTES
 
-/** Authorizes one host to fetch from another for as long as their channel stays open. */
+/** Authorizes one host to fetch a group's snapshots for as long as the hosts stay connected. */
 export interface FetchCredential {
   /** The bearer token that each request presents. */
   readonly token: Uint8Array
@@ -32,7 +33,7 @@ export const makePlaintextCredential = (token: Uint8Array): FetchCredential => (
  * attacker cannot substitute one range's reply for another's.
  *
  * @param exporter the link's exporter secret
- * @param token the `fetchToken` from the serving host's hello
+ * @param token the `fetchToken` that the serving host sent in its hello message on the link
  */
 export const makeSealedCredential = (
   crypto: Crypto,

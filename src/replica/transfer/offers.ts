@@ -83,7 +83,8 @@ export class Offers {
   /** The offers, by digest in hexadecimal. */
   private readonly offers = new Map<string, Offer>()
   /**
-   * Each protocol's newest digest. That offer does not expire, because returning members need it.
+   * The digest of each protocol's newest offer. That offer does not expire, because a member that
+   * has been offline may ask for it at any time.
    */
   private readonly newest = new Map<MethodId, string>()
   private readonly rates = new Map<NodeId, RateLimiter>()
@@ -97,7 +98,8 @@ export class Offers {
   }
 
   /**
-   * Adds an offer, evicting others if necessary, because lagging members are sent to the newest.
+   * Adds an offer. If there is no room, older offers are evicted. The new offer is never refused,
+   * because it is the one that lagging members are told to fetch.
    */
   offer(protocol: MethodId, blob: Blob, nowMs: number): void {
     const key = toHex(blob.digest)
@@ -146,7 +148,7 @@ export class Offers {
   /**
    * Returns true if the peer has prefetched all of the newest offers, and false if it is still
    * doing so. Returns `undefined` if it never started or has stopped, perhaps because it obtained
-   * the state in the previous epoch.
+   * the state before the membership change.
    */
   hasFetched(peer: NodeId, nowMs: number): boolean | undefined {
     const requestedMs = this.lastRequestMs.get(peer)

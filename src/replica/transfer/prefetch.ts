@@ -1,9 +1,11 @@
 /**
- * Prefetching, by which a new member downloads the group's state before its epoch begins.
+ * Prefetching, by which a new member downloads the group's state before its epoch (the membership
+ * that includes it) begins.
  *
  * A new member counts toward quorums as soon as its epoch is active, so the existing members delay
  * activation while it prefetches. Afterward, it needs to download only the chunks that have changed
- * in the meantime. The prefetcher polls the members in rotation, and downloads from one at a time.
+ * in the meantime. The prefetcher asks the members in rotation which snapshots they offer, and
+ * downloads from one member at a time.
  */
 import { bytesEqual, NO_BYTES } from "../../base/bytes.ts"
 import type { Limits } from "../../base/limits.ts"
@@ -27,7 +29,7 @@ const POLL_MS = 200
  * because a faulty member could send arbitrarily slowly. The time doubles whenever it runs out, so
  * that a correct member eventually has long enough.
  */
-const TURN_MS = 10_000
+const SOURCE_TIMEOUT_MS = 10_000
 
 const KEEP_ALIVE_MS = 5_000
 /** The special request that lists a member's newest offers. */
@@ -44,8 +46,8 @@ export class Prefetcher {
   private readonly fetched = new Map<MethodId, Uint8Array>()
   private nextPollMs = 0
   private lastKeepAliveMs = 0
-  private turnMs = TURN_MS
-  private turnUntilMs = 0
+  private sourceTimeoutMs = SOURCE_TIMEOUT_MS
+  private sourceDeadlineMs = 0
   /** The prefetcher's request IDs are negative, to distinguish them from the downloader's. */
   private lastId = 0
   /** The ID of the current poll, or 0 if its reply should be ignored. */
@@ -63,18 +65,21 @@ export class Prefetcher {
    * @param members the connected members, in ascending order of ID
    */
   tick(members: ReadonlyArray<NodeId>, nowMs: number): void {
-    if (this.remainingOffers.length > 0 && nowMs < this.turnUntilMs)
+    if (this.remainingOffers.length > 0 && nowMs < this.sourceDeadlineMs)
       return this.sendKeepAlives(members, nowMs)
     if (nowMs < this.nextPollMs || members.length === 0) return
-    if (this.remainingOffers.length > 0) this.turnMs *= 2
+    if (this.remainingOffers.length > 0) this.sourceTimeoutMs *= 2
     this.stop()
     this.nextPollMs = nowMs + POLL_MS
-    this.turnUntilMs = nowMs + this.turnMs
+    this.sourceDeadlineMs = nowMs + this.sourceTimeoutMs
     this.source = members.find((node) => node > this.source) ?? members[0]!
     this.pollId = this.sendRequest(LIST_OFFERS)
   }
 
-  /** Keeps the other members waiting, since they stop waiting for a node that sends no requests. */
+  /**
+   * Sends a request to each member other than the current source. A member that receives no
+   * requests would conclude that this node has stopped prefetching, and would activate the epoch.
+   */
   private sendKeepAlives(members: ReadonlyArray<NodeId>, nowMs: number): void {
     if (nowMs < this.lastKeepAliveMs + KEEP_ALIVE_MS) return
     this.lastKeepAliveMs = nowMs

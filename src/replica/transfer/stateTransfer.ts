@@ -81,7 +81,8 @@ export class StateTransfer {
   }
 
   /**
-   * Prefetches the snapshots that members offer before the epoch begins. Call this every `tickMs`.
+   * Prefetches the snapshots that members offer before the new membership (epoch) takes effect.
+   * Call this every `tickMs`.
    *
    * @param members the connected members, in ascending order of ID
    */
@@ -99,7 +100,10 @@ export class StateTransfer {
   forget(member: NodeId): void {
     this.offers.forget(member)
   }
-  /** Lets the handoff snapshots expire once the epoch begins and can offer snapshots of its own. */
+  /**
+   * Lets the snapshots of the previous epoch's state expire. Call this once the new epoch begins
+   * and can offer snapshots of its own.
+   */
   release(): void {
     this.offers.release()
   }

@@ -1,8 +1,9 @@
 /**
  * Deduplicates command bytes in the write-ahead log (WAL).
  *
- * A Paxos leader would otherwise log each proposal three times: when it sends the proposal, when it
- * accepts it, and when it is decided. The later entries are instead written as back-references.
+ * A Paxos leader would otherwise log each proposal three times: when it sends the proposal (a
+ * `phase` entry), when it accepts the proposal (`stored`), and when the proposal is decided
+ * (`decided`). The later entries are instead written as back-references.
  *
  * Invariant: the writer and the reader remember the same bodies at each position in the WAL, so
  * both must process every entry in order.
@@ -36,7 +37,10 @@ export interface CommandSlice {
 
 /** Shorter bodies, such as votes, are not remembered. This value is part of the WAL format. */
 const BODY_BYTES_MIN = 65
-/** Covers a leader's 8 proposals in flight. This value is also part of the WAL format. */
+/**
+ * The number of `stored` bodies that are remembered. It exceeds the 8 proposals that a leader keeps
+ * in flight, so a body is still known when its decision is logged. This is part of the WAL format.
+ */
 const STORED_MAX = 16
 
 /** The recent bodies that an entry may refer to. The writer and each reader have their own. */

@@ -22,8 +22,8 @@
  * opens a new segment, which commits the checkpoint by naming the segment of its first block as the
  * start. Until then, segments still name the previous start.
  *
- * Block checksums are seeded with the store ID, so stale blocks that a different store left on the
- * same disk are not accepted.
+ * Block checksums are seeded with the *store ID*, a random ID that is chosen when the log is
+ * created. Stale blocks that a different log left on the same disk are therefore not accepted.
  *
  * A block's payload is a sequence of records, each of which consists of one or more *pieces*. A
  * piece is a flag byte, a three-byte length, a zero byte and the data. Flag `80` means that more
@@ -84,7 +84,7 @@ for (const [at, byte] of BLOCK_MAGIC.entries()) MAGIC_POSITION[byte] = at + 1
 
 /** Returns the offset of the first block magic at or after `from`, or -1. */
 const findBlockMagic = (bytes: Uint8Array, from: number): number => {
-  // Every occurrence covers one of each eight consecutive bytes, so the others can be skipped.
+  // The magic is eight bytes long, so checking every eighth byte hits each occurrence exactly once.
   for (let at = from + BLOCK_MAGIC.length - 1; at < bytes.length; at += BLOCK_MAGIC.length) {
     const position = MAGIC_POSITION[bytes[at]!]!
     const start = at + 1 - position
@@ -141,7 +141,8 @@ const getOwner = (from: Uint8Array): string => {
 /** Returns the header, only the version if that is unsupported, or `undefined` if it is invalid. */
 export const decodeSegmentHeader = (bytes: Uint8Array): SegmentHeader | number | undefined => {
   if (bytes.length < SEGMENT_HEADER_BYTES || !hasMagicAt(bytes, 0, SEGMENT_MAGIC)) return undefined
-  // Every format keeps this checksum, so that a corrupt version is not mistaken for a newer one.
+  // Every format version keeps this checksum at the same offset. Checking it first ensures that a
+  // corrupt version field is not mistaken for a newer format.
   if (getUint32(bytes, HEADER_CRC_AT) !== crc32c(bytes, 0, HEADER_CRC_AT)) return undefined
   const version = getUint32(bytes, 8)
   if (version !== WAL_VERSION) return version

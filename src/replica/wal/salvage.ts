@@ -9,7 +9,8 @@
  *   never contains part of a checkpoint, or a record that follows a gap.
  * - No file is modified.
  *
- * A salvaged log lacks votes that the node has sent, so the node must never resume its epoch.
+ * A salvaged log lacks votes that the node has sent. The node could contradict those votes, so it
+ * must never rejoin its old membership, and may use the log only to start a new one.
  */
 
 import type { Disk } from "../../base/ports.ts"
@@ -52,7 +53,10 @@ export const salvageWal = (disk: Disk, owner: string): SalvageResult | undefined
   }
 }
 
-/** Whether `at` is in the prefix. Otherwise, the prefix is invalid because it is too short. */
+/**
+ * Returns true if the corruption at `at` lies inside the prefix, so that a shorter prefix may be
+ * valid. Otherwise, the reader has missed data beyond `end`, and no shorter prefix can help.
+ */
 const isWithin = (prefix: Disk, at: WalPosition, end: WalPosition): boolean =>
   prefix.list().includes(formatSegmentName(at.segment)) &&
   (at.segment < end.segment || at.offset < end.offset)

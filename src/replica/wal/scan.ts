@@ -6,8 +6,10 @@
  * is in flight at a time, so only the end of the last segment can be torn. Invalid data anywhere
  * else is corruption, and the store is rejected instead of being repaired.
  *
- * {@link findStore} reads the segment headers, and {@link readStore} then passes on the records as
- * it verifies them. The caller must not act on any record until the whole WAL has been verified.
+ * A *store* is the set of WAL files (*segments*) in one data directory. {@link findStore} reads the
+ * segment headers, and {@link readStore} then passes on the records as it verifies them. The caller
+ * must not act on any record until the whole WAL has been verified. format.ts defines the layout of
+ * segments, blocks and checkpoints.
  */
 import { getErrorHint, getErrorMessage, isDataLoss } from "../../base/errorMessage.ts"
 import type { Disk } from "../../base/ports.ts"
@@ -246,7 +248,9 @@ const readSegmentHeaders = (
     const [header, bytes] = readSegmentHeader(disk, name)
     segments.push({ name, number, header })
     if (header === undefined) {
-      // The first segment's header is synced by itself, and later headers with their first block.
+      // Segment 1's header is synced before any block is written, so a torn header means that the
+      // store has no records. A later header is written together with its first block, so it may be
+      // torn only in the last segment.
       if (number === 1 && last && isTornSegmentHeader(bytes)) return "unfinished"
       if (!last || storeId === undefined) throw makeHeaderError(disk, name)
       continue
@@ -507,8 +511,8 @@ class StoreReader {
         continue
       }
       if (!last) throw makeCorruptionError(disk, name, at, `block ${sequence} is unreadable`)
-      // Writes are sequential, so a block that is followed by more data must once have been
-      // durable.
+      // A write starts only after the previous write is durable. If more data follows this block,
+      // the block was once durable, and has been corrupted rather than torn.
       const bytes = guardRead(disk, name, at, () => disk.read(name))
       const next = at + (header?.end ?? 0)
       const laterAt =

@@ -8,7 +8,7 @@
  *
  * Invariants:
  * - Only durable bytes are verified, so a write in flight is never mistaken for corruption.
- * - At most one read of {@link SCRUB_READ_BYTES} is in flight, and one starts per second at most.
+ * - At most one read of {@link SCRUB_READ_BYTES} is in flight, and at most one starts per second.
  */
 import { crc32c } from "../../base/crc32c.ts"
 import { getErrorMessage, isDataLoss } from "../../base/errorMessage.ts"

@@ -4,6 +4,8 @@
  * The WAL uses group commit: while one write is in flight, new records accumulate, and the next
  * write takes them as a single checksummed block that is recovered either entirely or not at all.
  *
+ * The log is a sequence of files called *segments*, which together form a *store*.
+ *
  * Checkpoints compact the log. A checkpoint contains the node's whole state and can take many
  * seconds to encode, so it is written incrementally, with its parts interleaved between ordinary
  * writes.
@@ -96,8 +98,8 @@ interface Checkpoint {
 
 export interface WalListener {
   /**
-   * Called after each successful write. The listener must call {@link Wal.flush} on a later turn,
-   * because the next part of a checkpoint or snapshot is not written automatically.
+   * Called after each successful write. The listener must call {@link Wal.flush} soon, but not
+   * synchronously. Otherwise, the next part of a checkpoint or snapshot is never written.
    */
   readonly onDurable: () => void
   /** Called at most once, when a write or fsync fails. No record becomes durable afterward. */
@@ -105,8 +107,9 @@ export interface WalListener {
 }
 
 /**
- * Caps the checkpoint bytes in one write, which otherwise grow to keep pace with ordinary writes.
- * Parts are never split, so a write can exceed this by up to one part.
+ * Caps the checkpoint bytes in one write. A checkpoint write is sized to match the preceding write
+ * of ordinary records, so that the checkpoint keeps pace with the log's growth. Parts are never
+ * split, so a write can exceed this by up to one part.
  */
 const PACE_BYTES_MAX = 2 ** 20
 
@@ -279,7 +282,7 @@ export class Wal {
 
   /**
    * Starts the next write, unless one is in flight. Ordinary records that are still queued are then
-   * written as soon as that write finishes. Call this at the end of each turn.
+   * written as soon as that write finishes. Call this after queueing each batch of records.
    */
   flush(): void {
     if (this.writing || this.failed !== undefined) return
@@ -498,7 +501,8 @@ export class Wal {
   }
 
   private beginSegment(): void {
-    // A segment with a torn header has size 0 and is reused, as only the last segment may be torn.
+    // A segment whose header was torn has been truncated to size 0. Reuse it, because the reader
+    // would report corruption if a segment without a header were followed by another segment.
     if (this.segmentBytes > 0) this.segment += 1
     this.segmentBytes = 0
   }
@@ -543,7 +547,7 @@ export class Wal {
     this.writing = false
     if (isCheckpoint) this.dropOldSegments()
     // Start the next write before notifying the listener, so that the disk and the CPU work in
-    // parallel. Parts are left for the next turn, because encoding them takes time.
+    // parallel. Parts are left for the next `flush`, because encoding them takes time.
     const hasRecordsDue = this.isWriteDue && !(this.waiting[0] instanceof PartIterator)
     if (hasRecordsDue && !this.isPartDue) this.write()
     this.listener?.onDurable()
