@@ -1,6 +1,6 @@
 /**
  * Reads and writes backup files. A backup contains a group's application state and cached replies
- * as of one index, from which `quorate recover` creates a new group.
+ * as of one index in its replicated log. `quorate recover` creates a new group from a backup.
  *
  * A file consists of a one-line JSON header, the snapshot, and a SHA-256 checksum of both. Files
  * can be streamed in either direction, so memory use need not depend on the size of the state.
@@ -49,7 +49,10 @@ export class AtomicFileWriter {
   private readonly fd: number
   /** The file to replace on commit. Absent for a pipe or a device. */
   private readonly target: string | undefined
-  /** The path being written. A temporary file has a random name, because backups may overlap. */
+  /**
+   * The path being written. A temporary file has a random name, because two backups to the same
+   * destination may run at once.
+   */
   private readonly path: string
   private readonly digest = createHash("sha256")
   private isOpen = true

@@ -80,8 +80,8 @@ export interface FileOptions {
    * How the client reaches the nodes. `"http2"` multiplexes all calls over one long-lived stream
    * per node. `"unary"` sends ordinary Connect requests, for networks that block streaming, and
    * uses about ten times as much CPU.
-   * @defaultValue the group file's transport, which may be `"tcp"`. A group with authenticated
-   * links never defaults to `"unary"`.
+   * @defaultValue the group file's transport, which may be `"tcp"`. A group with encrypted
+   * connections never defaults to `"unary"`.
    */
   readonly transport?: Exclude<TransportKind, "tcp">
   /**
@@ -96,7 +96,8 @@ export interface FileOptions {
    */
   readonly watch?: boolean
   /**
-   * The path of the client's private key (PEM). A closed group admits only the keys that it lists.
+   * The path of the client's private key (PEM). A *closed* group, whose group file lists its
+   * clients, admits only those keys.
    * @defaultValue in a closed group, `client.pem` next to the group file; otherwise a new key
    */
   readonly key?: string | undefined
@@ -143,7 +144,10 @@ export const layerFile = (
     (options?.watch === true ? loadWatchedGroup : loadGroup)(path, options?.learner)
   )
 
-/** Only a closed group has a default key. In an open group, `client.pem` may be a TLS file. */
+/**
+ * Returns the path of `client.pem`, if the group admits only listed clients. A group that admits
+ * any client needs no key, and a file of that name may be an unrelated TLS file.
+ */
 const findDefaultKey = (groupFile: string, { clients }: Group["Service"]): string | undefined => {
   if (groupFile === INLINE_GROUP || clients === "any") return undefined
   const file = join(dirname(groupFile), CLIENT_KEY_FILE)
@@ -317,7 +321,7 @@ export interface MemberOptions
    */
   readonly sharedAddress?: boolean
   /**
-   * Polls the group file, and performs a membership change when the file describes the next epoch.
+   * Polls the group file, and performs a membership change when the file's `epoch` increases.
    * @defaultValue false
    */
   readonly watch?: boolean
@@ -508,7 +512,8 @@ const makeMember = Effect.fnUntraced(function* (
   if (listenProblem !== undefined)
     return yield* new GroupConfigError({ location: path, ...listenProblem })
   const { allowAnonymous, learner, penalties, limits } = options ?? {}
-  // A port may serve several nodes, so its capacity depends on the default `clientLinksMax`.
+  // Check the constraints with the default `clientLinksMax`. A port may serve several nodes, so its
+  // connection limit is derived from the default, and one node's override does not change it.
   const { clientLinksMax } = LIMITS
   const violation = limits && findViolatedConstraint({ ...LIMITS, ...limits, clientLinksMax })
   if (violation !== undefined) {
@@ -612,8 +617,9 @@ const checkMemberKey = Effect.fnUntraced(function* (
 
 /**
  * Moves the contents of a data directory into its subdirectory `quarantine`, which no node reads.
- * Use it before a node with corrupt or stale data joins the next epoch with `init: true`. The node
- * must never start with `init` in an epoch in which it has run, because it could vote twice.
+ * Use it before a node with corrupt or stale data joins the group's next membership (epoch) with
+ * `init: true`. The node must never start with `init` in an epoch in which it has run, because it
+ * could vote twice.
  *
  * Fails with `StorageError` if a node is using the directory, or if the disk rejects the move.
  * @returns the path of the subdirectory, or `undefined` if there was nothing to move

@@ -155,8 +155,8 @@ export class LoadGenerator {
 
   /**
    * Applies the requested concurrency, with or without a prior warm-up. Resolves once the pending
-   * calls and `inflight` further calls have completed. Over a WAN, the last 64 calls of a warm-up
-   * can take a second, and would otherwise distort the measurement.
+   * calls and `inflight` further calls have completed. The warm-up keeps at least 64 calls in
+   * flight. Over a WAN, they can take a second to finish, and would slow the first measured calls.
    */
   settle(): Promise<void> {
     const { inflight } = this.options

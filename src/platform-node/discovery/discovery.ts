@@ -1,9 +1,10 @@
 /**
  * Connects a source of addresses, such as multicast DNS, to the transport of a node or client.
  *
- * Discovery works like a name resolver below the links. The group, its epochs and its quorums never
- * see a discovered address, and nothing waits for discovery: a member that has not been found is
- * unreachable like any other, and its link is redialed until the member appears.
+ * Discovery works like a name resolver below the *links*, which are the long-lived connections
+ * between hosts. The group's configuration and quorums never see a discovered address, and nothing
+ * waits for discovery: a member that has not been found is unreachable like any other, and its link
+ * is redialed until the member appears.
  *
  * Invariant: links and state transfers dial only addresses from the address book
  * (src/link/addressBook.ts), which decides what to accept.
@@ -219,7 +220,10 @@ class Resolver {
     this.prober.close()
   }
 
-  /** Starts tracking members of later epochs, and treats the configured address as a hint. */
+  /**
+   * Returns the member's discovered address. It also starts tracking the key, since the member may
+   * have joined after startup, and passes the configured address to the book as a hint.
+   */
   private resolve(target: string, key: Uint8Array): string | undefined {
     const scheme = getScheme(target)
     this.book.track(key)
@@ -228,7 +232,10 @@ class Resolver {
     return address === undefined ? undefined : scheme + address
   }
 
-  /** Closes a member's connections. A vanished machine sends no reset, so they would time out. */
+  /**
+   * Closes the connections to a member's old address. If the machine there has vanished, it sends
+   * no reset, and the connections would stay open until they timed out.
+   */
   private disconnect(key: string, reason: string): void {
     for (const [events, member] of [...this.connections]) {
       if (member !== key) continue

@@ -1,8 +1,10 @@
 /**
- * Finds out which host is at an address, by running the link handshake and closing the link.
+ * Finds out which host is at an address, by connecting, running the authenticated handshake of
+ * src/link, and disconnecting.
  *
- * A probe opens no channel, so a host at a wrong address learns only the prober's public key. Every
- * probe ends within `helloTimeoutMs`. The address book bounds the number of probes in flight.
+ * A probe never names a group, so a host at a wrong address learns only the prober's public key.
+ * Every probe ends within `helloTimeoutMs`. The caller, src/link/addressBook.ts, bounds the number
+ * of probes in flight.
  */
 import type { Limits } from "../../base/limits.ts"
 import type { Clock, Signer } from "../../base/ports.ts"

@@ -6,7 +6,8 @@
  * SQLite locks its database. The `lock` file is therefore an empty database on which this process
  * holds an exclusive transaction.
  *
- * The file is never deleted. Otherwise two processes could lock different files of the same name.
+ * The file is never deleted. If it were, one process could hold a lock on the deleted file while
+ * another process created and locked a new file of the same name.
  */
 import * as fs from "node:fs"
 import { join } from "node:path"

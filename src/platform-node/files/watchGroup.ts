@@ -1,7 +1,8 @@
 /**
- * Watches a group file. Clients pick up new addresses and epochs, and nodes perform membership
- * changes. Both poll, because editors and container runtimes replace files in ways that file system
- * notifications do not reliably report.
+ * Watches a group file. Each version of the membership in that file has a number, its *epoch*.
+ * Clients pick up new addresses and epochs, and nodes perform membership changes. Both poll,
+ * because editors and container runtimes replace files in ways that file system notifications do
+ * not reliably report.
  */
 import { setTimeout as sleep } from "node:timers/promises"
 import * as Effect from "effect/Effect"
@@ -71,7 +72,8 @@ const MISSING_MEMBER_MS = 10_000
 /**
  * Polls a node's group file, announces the next epoch as soon as the file describes it, and
  * activates that epoch once its members are connected. Each operator therefore only has to replace
- * the file. An epoch that the file does not describe is left for its announcer to activate.
+ * the file. If an epoch was announced by other means, such as a CLI command, and the file does not
+ * describe it, this function does not activate it.
  * @param warn receives one line for each new error, such as an invalid file
  */
 export const followGroup = async (
@@ -106,9 +108,10 @@ export const followGroup = async (
 }
 
 /**
- * Returns true if all members are connected, or if the wait has timed out and only unchanged
- * members are missing, which may have crashed. A new or moved member must be connected, or else the
- * group could replace a healthy member with an address at which nothing is running.
+ * Returns true if all members are connected. After the timeout, members whose entries are unchanged
+ * may be missing, so that a crashed member cannot block the change. A new or moved member must
+ * always be connected, or else the group could replace a healthy member with an address at which
+ * nothing is running.
  */
 const canActivate = (
   epochs: ReadonlyArray<EpochInfo>,

@@ -76,8 +76,8 @@ const makeCallPort = (
 })
 
 /**
- * Ends the iteration when the client disconnects. Connect would not end it, because a write to that
- * client may never complete.
+ * Ends the iteration when the client disconnects. Connect would not end it, because Connect may be
+ * waiting for a write to that client, which will never complete.
  */
 const untilAborted = <A>(signal: AbortSignal, items: AsyncIterable<A>): AsyncIterable<A> => ({
   [Symbol.asyncIterator]: () => {

@@ -86,7 +86,8 @@ export class AnonymousServer {
     const { host, limits } = this
     return connectNodeAdapter({
       routes: (router) => {
-        // Links with the right content type never reach this route.
+        // `Peer.Link` is the stream between Quorate hosts. connectTransport.ts intercepts valid
+        // requests for it, so a request reaches this route only with the wrong content type.
         router.service(Peer, {
           link: (_, { requestHeader }) => {
             const type = requestHeader.get("content-type")

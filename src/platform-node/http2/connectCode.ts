@@ -1,4 +1,7 @@
-/** Maps error codes and call IDs to Connect codes and headers, for calls that use no link. */
+/**
+ * Maps error codes and call IDs to Connect codes and headers. This is for calls that are sent as
+ * individual HTTP requests, instead of over a long-lived stream.
+ */
 import { concatBytes, fromHex, toHex } from "../../base/bytes.ts"
 import type { ErrorCode } from "../../base/errorCode.ts"
 import type { UnaryReply } from "../../runtime/transport/Transport.ts"
@@ -59,7 +62,7 @@ export const toConnectCode = (code: ErrorCode): ConnectCode => CODES[code]
 export const HEADER = {
   /** `request` or `oneWay`. Its presence identifies a call from a Quorate client. */
   call: "quorate-call",
-  /** The client's session, which is the lane of its calls: 44 hexadecimal digits. */
+  /** The ID of the client's session, which is a numbered sequence of calls: 44 hex digits. */
   lane: "quorate-lane",
   /** The call's index in its session. */
   index: "quorate-index",
@@ -73,7 +76,7 @@ export const HEADER = {
   code: "quorate-code",
   /** With `redirect`, the node that accepts the call. */
   node: "quorate-node",
-  /** With `session_expired`, the node's expiry watermark. */
+  /** With `session_expired`, a time: the node refuses sessions opened at or before it. */
   expiryWatermark: "quorate-expiry-watermark"
 } as const
 

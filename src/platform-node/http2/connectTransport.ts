@@ -2,10 +2,10 @@
  * The production `Transport`: Connect over HTTP/2, with or without TLS.
  *
  * A host serves all traffic on one port, and `NodeServer` dispatches it as follows:
- * - A link is one bidirectional stream (frameStream.ts), in its own HTTP/2 session or directly on a
- *   TCP socket (tcpLinks.ts).
- * - On the unary transport, members send link frames as unary calls (memberCallServer.ts), and
- *   clients make one unary call per request (unaryServer.ts).
+ * - A *link*, the long-lived connection between two hosts, is one bidirectional stream
+ *   (frameStream.ts). It runs in its own HTTP/2 session or directly on a TCP socket (tcpLinks.ts).
+ * - The *unary transport* is for networks that block streaming. Members send link frames as unary
+ *   calls (memberCallServer.ts), and clients make one unary call per request (unaryServer.ts).
  * - State transfers fetch ranges of a snapshot (fetches.ts).
  * - All other requests come from standard Connect and gRPC clients (anonymousRoutes.ts).
  *
@@ -188,7 +188,8 @@ class NodeServer implements Listener {
       this.serve(request, response)
     const options = {
       ...makeSessionOptions(limits),
-      // One read can contain thousands of resets. These limits let nghttp2 end the session midway.
+      // One read can contain thousands of stream resets, which nghttp2 processes before
+      // `limitResets` can react. These limits let nghttp2 end the session in the middle of a read.
       streamResetBurst: 4 * limits.resetsPerSecond,
       streamResetRate: limits.resetsPerSecond
     }
@@ -331,7 +332,10 @@ class NodeServer implements Listener {
     clients.serve(request, response)
   }
 
-  /** Delays rejections to a client that receives too many, as most clients retry immediately. */
+  /**
+   * Passes calls to the host, but delays the rejections of a client that receives too many. Most
+   * clients retry immediately, so a prompt rejection would only bring the next request sooner.
+   */
   private readonly calls: UnaryHandler = {
     unary: (call, done) => {
       let timer: ReturnType<typeof setTimeout> | undefined
@@ -371,7 +375,8 @@ class NodeServer implements Listener {
       const address = this.getQuotaAddress(stream)
       serveWithIds(stream, headers, { calls: this.calls, limits: this.limits, address })
     } else {
-      // Defer, because some clients send thousands of requests and cancel them in the same packets.
+      // Some clients send thousands of requests and cancel them in the same packets. Deferring lets
+      // the cancellations arrive first, so that those requests are never handled.
       setImmediate(
         () => stream.destroyed || stream.closed || void this.serveAnonymous(request, response)
       )

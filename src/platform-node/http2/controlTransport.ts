@@ -1,5 +1,6 @@
 /**
- * Connect transports for calls outside links, such as bootstrap, membership changes and inspection.
+ * Connect transports for administrative calls, such as bootstrap, membership changes and
+ * inspection. These calls use their own short-lived connections.
  *
  * These transports use `ClientSessions` instead of connect-node's session manager, which removes
  * its `error` listener from an idle session and can thereby crash the process. See dialer.ts.

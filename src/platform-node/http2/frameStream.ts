@@ -1,6 +1,6 @@
 /**
- * Implements a link's `Connection` as a Connect stream of `quorate.v1.Packet` messages, over HTTP/2
- * or a plain TCP socket.
+ * Implements the `Connection` under a *link*, which carries all protocol traffic between two hosts.
+ * It is a Connect stream of `quorate.v1.Packet` messages, over HTTP/2 or a plain TCP socket.
  *
  * This module frames messages itself, because all traffic between hosts passes through it and
  * connect-node costs several times as much per message. The bytes conform to the Connect protocol,
@@ -183,9 +183,9 @@ const describeClose = (stream: Stream): string =>
     : "the stream was closed"
 
 /**
- * The largest frame that is copied into one buffer with its prefix. Larger frames are written in
- * place, because V8 runs a full garbage collection after every 64 MiB of new array buffers, which
- * costs far more than the copying itself.
+ * The largest frame that is copied into one buffer with its prefix. Larger frames are written
+ * without a copy. Each copy allocates an array buffer, and V8 runs a full garbage collection after
+ * every 64 MiB of those, which costs far more than the copying itself.
  */
 const COPIED_BYTES_MAX = 4_000
 
@@ -245,9 +245,10 @@ interface MessageReaderOptions {
 /**
  * Splits a byte stream into Connect messages.
  *
- * A message that is small relative to its chunk is copied, because a long-lived vote would
- * otherwise pin the whole chunk. Memory grows with the bytes that have arrived rather than with the
- * declared length, so a peer cannot force a large allocation by sending only a prefix.
+ * A message that is small relative to its chunk is copied. The node may keep a message for a long
+ * time, and a view would keep the whole chunk from being collected. Memory grows with the bytes
+ * that have arrived rather than with the declared length, so a peer cannot force a large allocation
+ * by sending only a prefix.
  */
 class MessageReader {
   bytesMax: number

@@ -10,8 +10,9 @@ const STREAMS_MAX = 1024
 const HEADER_BYTES_MAX = 16_384
 
 /**
- * Makes a stream's window as large as a link's queue, so that flow control is governed by channel
- * credit, which isolates groups from each other, and not by HTTP/2. `maxSessionMemory` is in MB.
+ * Makes a stream's window large enough that HTTP/2 flow control does not limit it. Several groups
+ * share one stream, so a full window would stall all of them. src/link applies its own flow control
+ * to each group instead. `maxSessionMemory` is in MB.
  */
 export const makeSessionOptions = ({ linkQueueBytesMax }: Limits) => ({
   settings: {

@@ -2,9 +2,9 @@ import { constants, type ServerHttp2Stream } from "node:http2"
 import type { Limits } from "../../base/limits.ts"
 
 /**
- * Bounds the number and total size of incomplete requests outside links, as a defense against slow
- * senders. A normal request arrives within milliseconds, so the oldest request is reset whenever a
- * limit is exceeded.
+ * Bounds the number and total size of requests whose bodies are still arriving, as a defense
+ * against slow senders. A normal request arrives within milliseconds, so the oldest request is
+ * reset whenever a limit is exceeded. The long-lived streams between Quorate hosts are not counted.
  */
 export class PartialRequests {
   private readonly limits: Pick<Limits, "requestsArrivingMax" | "requestsArrivingBytesMax">

@@ -1,6 +1,7 @@
 /**
- * Links over plain TCP, which carry the same messages as an HTTP/2 link without its framing. A host
- * accepts both kinds on one port, and distinguishes them by the first byte.
+ * Runs a *link*, the long-lived connection between two hosts, over plain TCP. It carries the same
+ * messages as an HTTP/2 link, without the HTTP/2 framing. A host accepts both kinds on one port,
+ * and distinguishes them by the first byte.
  */
 import type { Http2Server } from "node:http2"
 import { createServer, type Server, type Socket } from "node:net"

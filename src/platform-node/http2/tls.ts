@@ -2,7 +2,7 @@
  * TLS options for the transport, and operator-facing messages for TLS errors.
  *
  * TLS protects traffic as far as the node or its reverse proxy. It does not establish a host's
- * identity within a group. The link handshake does that, with or without TLS.
+ * identity within a group. Quorate's own handshake (src/link/security) does, with or without TLS.
  */
 import type { Http2Server, SecureServerOptions } from "node:http2"
 import { isIP, type Socket } from "node:net"
@@ -51,7 +51,7 @@ export const isPathAllowed = (
   path: string | undefined
 ): boolean => {
   if (tls?.shared === undefined) return true
-  // A resumed TLS session has no prefix, because its original key is unknown, so it is denied.
+  // A resumed TLS session skips `pskCallback`, so its key and prefix are unknown. Deny it.
   const allowed = (socket as { readonly [ALLOWED_PATH]?: string } | undefined)?.[ALLOWED_PATH]
   return allowed !== undefined && path?.startsWith(allowed) === true
 }

@@ -1,9 +1,10 @@
 /**
- * A client's channel to one node on the unary transport, which uses no link.
+ * A client's connection to one node on the *unary transport*, for networks that block streaming.
  *
  * Each call is a unary Connect call that carries its call ID in headers. The channel opens after an
- * exchange of hellos, and reconnects with exponential backoff. It uses `node:http2` directly
- * instead of a Connect client, so that it can send bodies that are already encoded.
+ * exchange of *hellos*, in which both sides check that they belong to the same group, and it
+ * reconnects with exponential backoff. It uses `node:http2` directly instead of a Connect client,
+ * so that it can send bodies that are already encoded.
  */
 import {
   type ClientHttp2Stream,
@@ -242,7 +243,8 @@ export const readReply = (
 
 const decodeErrorReply = (headers: ResponseHeaders, body: Uint8Array): ReplyContent => {
   const text = String(headers[HEADER.code] ?? "")
-  // A response without a known code is from a proxy or predates the call's handling, so retry.
+  // A response without a known code comes from a proxy, or from a node that turned the request away
+  // before handling it. Report `not_ready`, which makes the client retry.
   const code: ErrorCode = Object.hasOwn(ERROR_CODES, text) ? (text as ErrorCode) : "not_ready"
   const node = parseIntegerHeader(headers[HEADER.node])
   const expiryWatermarkMs = parseIntegerHeader(headers[HEADER.expiryWatermark])

@@ -1,7 +1,7 @@
 /**
- * Serves Quorate clients on the unary transport, whose requests carry call IDs in headers. This
- * module implements Connect's unary protocol directly on the HTTP/2 stream, so that it can pass
- * bodies through without decoding them.
+ * Serves Quorate clients that send one unary Connect request per call, with the call ID in headers.
+ * This module implements Connect's unary protocol directly on the HTTP/2 stream, so that it can
+ * pass bodies through without decoding them.
  */
 import {
   constants,
@@ -87,7 +87,7 @@ export const serveWithIds = (
 export const isCallTo = (path: string, headers: IncomingHttpHeaders): boolean =>
   headers[":path"] === path && headers["content-type"] === CONTENT_TYPE
 
-/** Serves a client's first call, in which the node and the client validate each other's hello. */
+/** Serves a client's first call, in which both sides check that they belong to the same group. */
 export const serveHello = (stream: ServerHttp2Stream, host: HostServices): void => {
   const sendReply = makeResponder(stream)
   readRequest(stream, HELLO_BYTES_MAX, sendReply, (body) => {

@@ -1,6 +1,6 @@
 /**
- * Implements the cryptography of links with `node:crypto`: X25519, HMAC-SHA-256 and AES-256-GCM.
- * See docs/decisions/0017-identity.md for its cost.
+ * Implements the cryptography of the connections between hosts with `node:crypto`: X25519,
+ * HMAC-SHA-256 and AES-256-GCM. See docs/decisions/0017-identity.md for its cost.
  */
 import {
   createCipheriv,

@@ -99,7 +99,7 @@ export const nodeVerifier: Verifier = {
   }
 }
 
-/** Limits the verifications in the thread pool, so that WAL writes do not queue behind them. */
+/** Limits the verifications in the thread pool, so that disk writes do not queue behind them. */
 const IN_FLIGHT_MAX = 32
 let inFlight = 0
 /** A round-robin queue. Each function starts its batch's next item and reports if more remain. */
