@@ -2,9 +2,10 @@
  * The address book, which turns untrusted hints from discovery into addresses to dial.
  *
  * Anyone on the local network can send, replay or flood announcements, and DNS answers can be
- * stale. The book therefore treats a hint only as a reason to *probe* an address: to run the link
- * handshake there, and see which key the host authenticates with. Members are identified by key,
- * and only the book's owner adds keys, so no hint can change the membership or a quorum.
+ * stale. The book therefore treats a hint only as a reason to *probe* an address: to connect, run
+ * the handshake (security/handshake.ts), and see which key the host authenticates with. Members are
+ * identified by key, and only the book's owner adds keys, so no hint can change the membership or a
+ * quorum.
  *
  * Invariants:
  * - A member's address is one at which the member has authenticated.
@@ -52,7 +53,7 @@ export const EXPIRY_MS = 60_000
 export const PROBES_PER_MEMBER_MAX = 32
 /** Beyond this rate, announcements are sampled. */
 export const VERIFICATIONS_PER_SECOND = 128
-/** There is room for the members of two epochs. */
+/** There is room for both the old and the new members during a membership change. */
 export const MEMBERS_MAX = 2 * LIMITS.membersMax
 
 /** The time at which each address may be probed again: infinity while its probe is in flight. */
@@ -112,8 +113,10 @@ export class AddressBook {
   }
 
   /**
-   * Limits the cost of a flood to a logarithm of its rate. A fixed budget would let the flood use
-   * it up first every second, whereas each genuine announcement has a chance to be in a sample.
+   * Decides whether to verify an announcement. The nth announcement in a second is verified with
+   * probability `VERIFICATIONS_PER_SECOND / n`, so the cost of a flood grows logarithmically. With
+   * a fixed budget, a flood could use up the budget at the start of every second. With sampling,
+   * every genuine announcement has a chance.
    */
   private isSampled(): boolean {
     const second = Math.floor(this.options.clock.nowMs() / 1_000)
@@ -131,14 +134,18 @@ export class AddressBook {
     return probes.size < sizeMax
   }
 
-  /** @param announcer if given, only its key counts, so that it cannot redirect another member */
+  /**
+   * @param announcer the member that announced the address, if any. The probe then succeeds only
+   * with that member's key, so that one member cannot choose the address of another.
+   */
   private probe(probes: Probes, address: string, announcer: Member | undefined): void {
     probes.set(address, Number.POSITIVE_INFINITY)
     this.options.probe(address, (key) => {
       const member = key && this.members.get(toHex(key))
       const isProven = member !== undefined && member === (announcer ?? member)
-      // A Byzantine member can announce many aliases of another host. Frequent probes of them would
-      // use up the handshakes that the host allows this one, so they wait as long as a success.
+      // A Byzantine member can announce many addresses that all lead to some other host. Probing
+      // them often would exhaust that host's handshake rate limit for this node. A probe that finds
+      // the wrong key is therefore repeated only after the longer delay.
       const isSettled = isProven || (announcer !== undefined && key !== undefined)
       probes.set(address, this.options.clock.nowMs() + (isSettled ? RECHECK_MS : RETRY_MS))
       if (isProven) this.onAuthenticated(member, address)

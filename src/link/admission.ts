@@ -3,7 +3,8 @@
  *
  * Any host with network access can open connections, start handshakes and cancel requests, so each
  * of these is limited per source address. Connections and pending handshakes are also limited in
- * total. Throughout this file, `remote` is the `address:port` of a connection's other end.
+ * total. A connection carries a *link* once its handshake has succeeded. Throughout this file,
+ * `remote` is the `address:port` of a connection's other end.
  *
  * Invariant: a connection that carries an established link is never evicted to admit another.
  */
@@ -24,7 +25,7 @@ interface OpenConnection {
   readonly address: string
   /** The number of established links on the connection. */
   links: number
-  /** Whether a handshake has started. Admitting the connection already paid for the first. */
+  /** Whether a handshake has started. The first is not rate limited, as the connection was. */
   handshakeStarted: boolean
   readonly close: () => void
 }
@@ -170,8 +171,8 @@ export class Admission {
     address.handshakes--
     if (succeeded) return
     this.counters.failed++
-    // The charge never puts the address into debt. Otherwise, a node whose handshakes all timed out
-    // while it was paused would lock out its own peers.
+    // `tryTake` stops at an empty bucket, so the address never goes into debt. If this node is
+    // paused, all of its peers' handshakes time out, and a debt would lock those peers out.
     for (let left = FAILED_HANDSHAKE_COST; left > 0; left--) address.limiter.tryTake(0, atMs)
   }
 

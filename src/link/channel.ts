@@ -1,10 +1,12 @@
 /**
- * A channel carries one group's messages over a link. Groups share the link's connection, so a
- * group that is slow or misconfigured must not block or disconnect the other groups.
+ * A channel carries one group's messages over a *link*, which is the single connection between two
+ * hosts. Groups share the link, so a group that is slow or misconfigured must not block or
+ * disconnect the other groups.
  *
- * Each channel therefore has its own exchange of hellos, send queue and credit-based flow control,
- * and it can close while the link stays open. The link pulls frames with {@link Channel.next}, and
- * the channel passes incoming messages to its {@link ChannelPort}.
+ * Each channel therefore has its own send queue and credit-based flow control. It opens with an
+ * exchange of *hellos*, which identify the group and the two ends, and it closes with a *goodbye*,
+ * which gives the reason, while the link stays open. The link pulls frames with
+ * {@link Channel.next}, and the channel passes incoming messages to its {@link ChannelPort}.
  *
  * Invariants:
  * - The port receives messages only while the channel is open, in the order of their arrival, and
@@ -83,7 +85,7 @@ export const SENDER_ROLE: { readonly [Kind in Message["kind"]]: Role } = {
   reply: "node"
 }
 
-/** The maximum size of an envelope, excluding its body and metadata. */
+/** The maximum size of an envelope (an encoded message), excluding its body and metadata. */
 const ENVELOPE_BYTES_MAX = 1024
 
 /** Credit is granted in steps of at least `creditBytes / CREDIT_SHARE`, to limit the updates. */
@@ -96,7 +98,10 @@ const CREDIT_SHARE = 4
 export class Channel {
   readonly number: number
   readonly port: ChannelPort
-  /** A member's node ID or a client's route. The owner sets it when the channel opens. */
+  /**
+   * The peer's node ID, or for a client, the number by which the node addresses its replies. The
+   * owner sets it when the channel opens.
+   */
   id = 0
   /** The identity to which a client's quotas apply. It is empty for a member. */
   client = ""
@@ -157,7 +162,10 @@ export class Channel {
   get traffic(): { readonly sentBytes: number; readonly receivedBytes: number } {
     return { sentBytes: this.queue.sent, receivedBytes: this.received }
   }
-  /** Whether a full batch is ready. The link sends it mid-turn, so that both hosts work at once. */
+  /**
+   * Whether a full batch is ready. The link sends such a batch immediately, so that the peer can
+   * process it while this host produces the next.
+   */
   get full(): boolean {
     return this.state === "open" && this.queue.full
   }
@@ -344,7 +352,8 @@ export const formatGoodbye = ({ code, detail }: Goodbye): string => `${code}: ${
 
 /**
  * Returns true if an authenticated host sent a frame that no correct host sends. An oversized frame
- * does not count: it is rejected before its tag is checked, so an on-path attacker could inject it.
+ * does not count. It is rejected before it is authenticated, so it may have come from an on-path
+ * attacker instead of the peer.
  */
 export const isPeerViolation = (
   { session }: Pick<Channel, "session">,

@@ -1,4 +1,8 @@
-/** Checks on the hellos that two hosts exchange when they open a channel. */
+/**
+ * Checks on the *hellos* that two hosts exchange before they send each other a group's messages. A
+ * hello identifies the sender, its group and its storage. A failed check yields a *goodbye*, which
+ * is the error that the peer receives.
+ */
 import { bytesEqual, toHex } from "../base/bytes.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import { type Hello, LINK_VERSIONS } from "../wire/channelHello.ts"
@@ -51,8 +55,8 @@ export const checkHello = (local: Hello, peer: Hello): Goodbye | undefined => {
 }
 
 /**
- * Rejects a member whose store ID has changed. Such a member has lost its write-ahead log (WAL),
- * and could contradict its earlier messages.
+ * Rejects a member whose store ID, the random ID of its data directory, has changed. That member
+ * has lost its write-ahead log (WAL), and could contradict its earlier messages.
  *
  * @param first the first store ID that the member presented, in hexadecimal, if one is known
  */

@@ -1,6 +1,7 @@
 /**
- * The link pool, which owns all of a host's links. Groups share links, so a pair of hosts needs
- * only one, on which each group opens its own channel.
+ * The link pool, which owns all of a host's *links* (its connections to other hosts). Groups share
+ * links, so a pair of hosts needs only one, on which each group opens its own *channel*. A channel
+ * opens with a *hello* that names its group, and is rejected or closed with a *goodbye*.
  *
  * For incoming links, the pool routes each new channel to the group that its hello names. For
  * outgoing links, a {@link PooledLink} redials with exponential backoff, and a
@@ -37,13 +38,13 @@ export interface LinkPoolOptions extends BackoffOptions {
   readonly dial: (address: string, events: ConnectionEvents, target: LinkTarget) => Connection
   /** Creates the handshake for an incoming link. It is absent on a host that only dials. */
   readonly makeAcceptHandshake?: () => Handshake
-  /** Requests a call to {@link LinkPool.flush} at the end of the turn. */
+  /** Requests a call to {@link LinkPool.flush} after the host's current batch of work (a turn). */
   readonly scheduleFlush: () => void
   /** Called when a link ends, and when the pool rejects a channel. */
   readonly onLinkEnd: (remote: string, end: LinkEnd, wasOpen: boolean) => void
 }
 
-/** A group's name and digest. Each epoch of a group has a different digest. */
+/** A group's name, and the digest of its configuration, which each membership change alters. */
 export interface GroupName {
   readonly name: string
   readonly digest: Uint8Array
@@ -211,8 +212,8 @@ export class LinkPool {
     if (this.stopping !== undefined) return this.stopping
     const admits = ({ checkHost }: OfferedGroup): boolean => checkHost(peerKey) === undefined
     const named = [...this.groups].filter(({ name }) => name === peerHello.group)
-    // If no digest matches, fall back on a group with the same name. Its own check then rejects the
-    // peer with a more specific error.
+    // If no digest matches, fall back on a group with the same name. That group's `check` then
+    // rejects the peer with an error that is more specific than "unknown group".
     const group =
       named.find(({ digest }) => bytesEqual(digest, peerHello.groupDigest)) ??
       named.find(admits) ??
@@ -233,7 +234,7 @@ export class LinkPool {
     return portOrGoodbye
   }
 
-  /** @param visible the groups that admit the peer, which must not learn the names of the others */
+  /** @param visible the groups that admit the peer. The error must not reveal any other group. */
   private rejectUnknownGroup(peerHello: Hello, visible: ReadonlyArray<GroupName>): Goodbye {
     const groupNames = [...new Set(visible.map(({ name }) => `"${name}"`))].join(", ")
     const reason = `unknown group "${peerHello.group}" (this host serves ${groupNames})`
@@ -279,7 +280,8 @@ export class PersistentChannel {
       onClose: (channel, end) => {
         if (this.opening === channel) this.opening = undefined
         if (this.channel === channel) this.channel = undefined
-        // The peer may close the old channel as soon as it accepts the new one.
+        // During a renewal, the peer may close the old channel while the new one is still opening.
+        // That is not a failure, so back off only if neither channel remains.
         if (this.isClosed) this.backoff.next(end.goodbye)
         port.onClose(channel, end)
       }
@@ -407,7 +409,10 @@ export class Backoff {
     this.options = options
     this.waitMs = options.limits.redialMsMin
   }
-  /** Records a successful open. The delay is kept after a rejection, which is likely to recur. */
+  /**
+   * Records a successful open, which resets the delay. After a rejection, the delay is kept,
+   * because the peer is likely to accept the connection and then reject this host again.
+   */
   reset(): void {
     if (!this.wasRejected) this.waitMs = this.options.limits.redialMsMin
   }

@@ -1,7 +1,7 @@
 /**
- * Reassembly of envelopes that are too large for one frame. A channel sends the fragments of one
- * envelope in order, and each fragment states how many bytes remain, so one buffer per channel is
- * sufficient.
+ * Reassembly of encoded messages (*envelopes*) that are too large for one frame. A sender transmits
+ * all fragments of one envelope before it starts the next, and each fragment states how many bytes
+ * remain, so one buffer per channel (one group's share of a connection) is sufficient.
  *
  * Invariants:
  * - All fragments of an envelope agree on its total size, which is within the caller's limit.
@@ -12,8 +12,9 @@ import { ByteAccumulator } from "../base/byteAccumulator.ts"
 /** Joins the fragments of one large envelope. */
 export class Reassembler {
   /**
-   * A correct peer's first fragment is large enough for the whole envelope to be allocated at once,
-   * whereas a tiny fragment cannot force a large allocation.
+   * Allocates at most 16 times the bytes that have arrived. A correct peer's first fragment is
+   * large enough for the whole envelope to be allocated at once, whereas a tiny fragment cannot
+   * force a large allocation.
    */
   private readonly bytes = new ByteAccumulator(16)
   /** The number of bytes that have yet to arrive. */

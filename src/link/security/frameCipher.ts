@@ -3,8 +3,9 @@ import { toBigEndian } from "../../base/bytes.ts"
 import { type Cipher, NONCE_BYTES, type SealedFrame, TAG_BYTES } from "../../base/ports.ts"
 
 /**
- * Encrypts one direction of a link with AES-GCM. Each link has its own keys and each frame's nonce
- * is its sequence number, so a modified, replayed or reordered frame fails authentication.
+ * Encrypts one direction of a connection with AES-GCM. Each connection has its own keys, and each
+ * frame's nonce is its sequence number, so a modified, replayed or reordered frame fails
+ * authentication.
  */
 export class FrameCipher {
   private readonly cipher: Cipher

@@ -1,4 +1,7 @@
-/** A link's transcript hash and key schedule. See section 16 of docs/reference/wire-protocol.md. */
+/**
+ * The transcript hash and key schedule of the handshake between two hosts (handshake.ts). See
+ * section 16 of docs/reference/wire-protocol.md.
+ */
 import { concatBytes, encodeAscii, NO_BYTES, toBigEndian } from "../../base/bytes.ts"
 import type { Crypto } from "../../base/ports.ts"
 import { sha256 } from "../../base/sha256.ts"

@@ -5,8 +5,9 @@
  * them by frame sequence number. It responds to a call only after delivering the frame, so the
  * limit on calls in flight provides backpressure. Any failed call closes the connection.
  *
- * The acceptor cannot call the dialer until the handshake has completed. Its first frame, and any
- * other frame before that point, therefore travels in the response to a handshake call.
+ * The *dialer* opens the connection, and the *acceptor* cannot call it until the handshake has
+ * completed. The acceptor's first frame, and any other frame before that point, therefore travels
+ * in the response to a handshake call.
  */
 import { NO_BYTES } from "../../base/bytes.ts"
 import { mark } from "../../base/coverageMark.ts"
@@ -53,7 +54,7 @@ export interface UnaryLinkOptions {
   readonly onHandshakeDone?: () => void
   /** Called when the connection starts closing. It ends once its remaining calls have completed. */
   readonly onClosing?: () => void
-  /** Runs a function after the current turn. */
+  /** Runs a function asynchronously, after the current batch of work. */
   readonly defer: (run: () => void) => void
   /** Called exactly once, when the connection has ended. */
   readonly onEnd: () => void
