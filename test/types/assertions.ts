@@ -1,10 +1,10 @@
-/** What the type tests share. */
+/** Type assertions, services and handlers that the type tests share. */
 import { Context, Data, type Effect } from "effect"
 import type { Directive } from "quorate"
 
 type Equal<A, B> =
   (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 1 : 2 ? true : false
-/** Compiles when both types are the same: `is<A, B>(true)`. */
+/** Compiles only if the two types are identical: `is<A, B>(true)`. */
 export const is = <A, B>(_: Equal<A, B>): void => {}
 
 export class DbError extends Data.TaggedError("DbError")<{ why: string }> {}

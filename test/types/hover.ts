@@ -1,6 +1,6 @@
 /**
- * The main entry points as an editor shows them: hover.test.ts asks for each word named in a
- * comment that begins with `//?`, in the line of code above it, and compares with hover.txt.
+ * Uses the main entry points, to test their hover text. A comment that begins with `//?` lists
+ * words in the line above it. hover.test.ts compares each word's hover text with hover.txt.
  */
 import { Effect } from "effect"
 import { Quorum } from "quorate"

@@ -1,4 +1,4 @@
-/** Asks the compiler what an editor would show: `tsc --lsp` over standard input and output. */
+/** A minimal client for the TypeScript language server, which it runs as `tsc --lsp`. */
 import { type ChildProcess, spawn } from "node:child_process"
 import { pathToFileURL } from "node:url"
 import { ROOT } from "../repository/sources.ts"
@@ -42,7 +42,7 @@ export class LanguageServer {
     this.send({ method: "initialized", params: {} })
   }
 
-  /** Shows `text` as the content of the file at `path`, whatever the disk holds. */
+  /** Opens the file at `path` with `text` as its content, regardless of what is on disk. */
   open(path: string, text: string): void {
     const textDocument = { uri: this.uri(path), languageId: "typescript", version: 1, text }
     this.send({ method: "textDocument/didOpen", params: { textDocument } })
@@ -54,7 +54,7 @@ export class LanguageServer {
     return report.items
   }
 
-  /** What is shown over the token at `position`; lines and characters count from 0. */
+  /** Returns the hover text at `position`, whose line and character are zero-based. */
   async hover(path: string, position: Position): Promise<string> {
     const textDocument = { uri: this.uri(path) }
     const hover = await this.request("textDocument/hover", { textDocument, position })

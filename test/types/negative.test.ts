@@ -1,6 +1,7 @@
 /**
- * Compiles the lines that must not compile, without their `@ts-expect-error`, and compares messages
- * and tokens with negative.txt. `ACCEPT=1 npx vitest run test/types` rewrites it.
+ * Checks the error messages that users see when they misuse the API. The test removes each
+ * `@ts-expect-error` directive, and compares the resulting errors and their tokens with
+ * negative.txt. `ACCEPT=1 npx vitest run test/types` updates that file.
  */
 import { readFileSync, writeFileSync } from "node:fs"
 import { assert, describe, it } from "@effect/vitest"

@@ -1,7 +1,7 @@
 /**
- * Handlers that must not compile, and the types of those that do, in protocols without state. After
- * `@ts-expect-error` stands the reason; negative.txt has the compiler's messages. Only the compiler
- * reads these files.
+ * Type tests for the handlers of stateless protocols. Each `@ts-expect-error` directive explains
+ * why the next line is invalid, and negative.txt records the compiler's exact message. The files
+ * of these tests are type-checked but never executed.
  */
 import { create } from "@bufbuild/protobuf"
 import { Effect } from "effect"
@@ -25,7 +25,7 @@ import { Audit, idle, is, Ledger } from "./assertions.ts"
 const { protocol } = ReliableBroadcast
 const rest = { echo: idle, ready: idle }
 
-// forwards: only declared ones, only right messages
+// A handler can forward only to its declared phases, and only messages of the phase's type.
 protocol({
   broadcast: ({ message, call, self, system, bodyBytesMax, forward }) => {
     is<typeof message, Message>(true)
@@ -41,7 +41,7 @@ protocol({
     forward.echo({ text: 1 })
     // @ts-expect-error Type '"kv.v1.Twin"' is not assignable to type '"rb.v1.Message"'
     forward.echo(create(TwinSchema))
-    // @ts-expect-error a spread keeps the $typeName of the other message
+    // @ts-expect-error spreading a Delivery copies its $typeName, so the result is not a Message
     forward.echo({ ...create(DeliverySchema, { text: "a" }) })
     // @ts-expect-error Type '"five"' is not assignable to type 'Target'
     forward.echo(message, { to: "five" })
@@ -55,7 +55,7 @@ protocol({
   ...rest
 })
 
-// replies
+// A reply must have the method's output type, and a failure must have a valid code.
 protocol({
   broadcast: ({ reply, refuse, fail }) => {
     refuse.redirect(3)
@@ -70,21 +70,21 @@ protocol({
     is<typeof author, number>(true)
     // @ts-expect-error 'txt' does not exist in type 'MessageInit<Delivery>'
     reply({ txt: "a" })
-    // @ts-expect-error a Message is no Delivery
+    // @ts-expect-error the reply must be a Delivery, not a Message
     reply(message)
-    // @ts-expect-error Property 'refuse' does not exist: no copy of a call is at hand in a phase
+    // @ts-expect-error Property 'refuse' does not exist: only entry handlers can refuse a call
     context.refuse
-    // @ts-expect-error Property 'apply' does not exist: no lane, no order
+    // @ts-expect-error Property 'apply' does not exist: a protocol without lanes orders nothing
     context.apply
     return reply({ text: message.text }, { call })
   },
   ready: { agreed: ({ reply, votes }) => reply({ text: votes.message.text }) }
 })
 
-// handlers: none missing, none too many, all return a directive
-// @ts-expect-error no handler for ready
+// A protocol needs exactly one handler per method, and each handler must return a directive.
+// @ts-expect-error the handler for `ready` is missing
 ReliableBroadcast.protocol({ broadcast: idle, echo: idle })
-// @ts-expect-error no handler for ready. The other handlers keep their types
+// @ts-expect-error the handler for `ready` is missing, but the other handlers are still inferred
 ReliableBroadcast.protocol({
   broadcast: ({ message, forward }) => forward.echo(message),
   echo: {
@@ -96,18 +96,18 @@ ReliableBroadcast.protocol({
 protocol({ broadcast: idle, ...rest, redy: idle })
 // @ts-expect-error Type 'Message' is not assignable to type 'Result'
 export const broken = protocol({ broadcast: ({ message }) => message, ...rest })
-// One mistake is one error: a program that runs the protocol has none.
+// The error does not cascade: the protocol keeps its type, so code that uses it still compiles.
 is<typeof broken, Service.Protocol<ReliableBroadcast, never>>(true)
 // @ts-expect-error Type 'undefined' is not assignable to type 'Result'
 protocol({ broadcast: ({ wait, self }) => (self > 1 ? wait : undefined), ...rest })
-// @ts-expect-error 'forward.echo' was not called
+// @ts-expect-error the handler returns `forward.echo` instead of calling it
 protocol({ broadcast: ({ forward }) => forward.echo, ...rest })
-// @ts-expect-error Property 'state' does not exist: a protocol without state has none
+// @ts-expect-error Property 'state' does not exist: the protocol is stateless
 protocol({ broadcast: ({ state, wait }) => wait, ...rest })
-// @ts-expect-error a MULTIPARTY method takes calls, not votes
+// @ts-expect-error a MULTIPARTY method receives calls, so it cannot have a rule for votes
 protocol({ broadcast: { agreed: idle }, ...rest })
 
-// rules upon votes
+// The types of the votes that a quorum function receives follow from the phase and `agreeOn`.
 protocol({
   broadcast: idle,
   echo: {
@@ -122,9 +122,9 @@ protocol({
       is<typeof votes.all, ReadonlyArray<Vote<Message>>>(true)
       // @ts-expect-error Argument of type 'number' is not assignable to parameter of type 'Quorum'
       votes.agreed(3)
-      // @ts-expect-error Property 'index' does not exist: only lanes have one
+      // @ts-expect-error Property 'index' does not exist: only a phase in a lane has an index
       context.index
-      // @ts-expect-error Type 'string' is not assignable to type 'Uint8Array': no signed request
+      // @ts-expect-error Type 'string' is not assignable to type 'Uint8Array'
       context.admit({ session: "", index: 1 })
       return votes.agreed(system.quorum) && votes.agreed(system.oneCorrect) ? [] : wait
     }
@@ -144,13 +144,14 @@ protocol({ broadcast: idle, ready: idle, echo: { agreedOn: () => "", agreed: idl
 protocol({ broadcast: idle, ready: idle, echo: { agreeOn: (m) => m.txt, agreed: idle } })
 // @ts-expect-error Type '{ t: string; }' is not assignable to type 'Value'
 protocol({ broadcast: idle, ready: idle, echo: { agreeOn: (m) => ({ t: m.text }), agreed: idle } })
-// @ts-expect-error 'lane' does not exist: a protocol without state has no lanes
+// @ts-expect-error 'lane' does not exist: a stateless protocol has no lanes
 protocol({ broadcast: idle, ready: idle, echo: { lane: "slots", index: () => 1, agreed: idle } })
-// @ts-expect-error 'instance' does not exist: votes belong to the call
+// @ts-expect-error 'instance' does not exist: votes are always grouped by call
 protocol({ broadcast: idle, ready: idle, echo: { instance: () => 1, agreed: idle } })
 
 const put = (ledger: Ledger["Service"]) => ledger.put("a")
-// Effects: entry handlers only, requirements are a union, errors must be HandlerError
+// Only entry handlers can return an Effect, which may fail only with HandlerError. The protocol
+// requires the union of their services.
 const effectful = protocol({
   broadcast: Effect.fnUntraced(function* ({ message, forward }) {
     yield* Ledger.use((l) => l.put(message.text)).pipe(
@@ -168,7 +169,7 @@ protocol({
 })
 protocol({
   broadcast: idle,
-  // @ts-expect-error an Effect is no Step: phases are synchronous
+  // @ts-expect-error phase handlers are synchronous, so they cannot return an Effect
   echo: ({ wait }) =>
     Effect.as(
       Audit.use((a) => a.ok),
@@ -178,12 +179,13 @@ protocol({
 })
 protocol({
   broadcast: idle,
-  // @ts-expect-error an Effect is no Step: phases are synchronous
+  // @ts-expect-error phase handlers are synchronous, so they cannot return an Effect
   echo: { agreed: ({ wait }) => Effect.succeed(wait) },
   ready: idle
 })
 
-// every kind of call; a phase shared by two calls replies by name
+// Each kind of call has its own context. A phase that two methods share must name the method to
+// which it replies.
 export const kv = Kv.protocol({
   put: ({ message, forward, wait }) =>
     Effect.as(
@@ -191,25 +193,25 @@ export const kv = Kv.protocol({
       [forward.accept({ command: message.value }), wait]
     ),
   get: ({ forward }) => {
-    // @ts-expect-error Property 'learn' does not exist: Get forwards to Accept alone
+    // @ts-expect-error Property 'learn' does not exist: Get forwards only to Accept
     forward.learn({})
     return forward.accept({})
   },
   read: ({ reply, call, ...context }) => {
     is<typeof call.key, string>(true)
-    // @ts-expect-error Property 'forward' does not exist: a node answers a QUORUM call alone
+    // @ts-expect-error Property 'forward' does not exist: a QUORUM call has no phases
     context.forward
     return reply({ value: new Uint8Array() })
   },
   info: ({ reply, ...context }) => {
-    // @ts-expect-error Property 'forward' does not exist: an RPC forwards to nothing
+    // @ts-expect-error Property 'forward' does not exist: an RPC has no phases
     context.forward
     return reply({})
   },
   hint: ({ wait, ...context }) => {
-    // @ts-expect-error Property 'reply' does not exist: nobody answers a multicast
+    // @ts-expect-error Property 'reply' does not exist: a multicast has no reply
     context.reply
-    // @ts-expect-error Property 'call' does not exist: a multicast is no call
+    // @ts-expect-error Property 'call' does not exist: a multicast has no call identity
     context.call
     return wait
   },
@@ -229,11 +231,11 @@ export const kv = Kv.protocol({
     agreed: ({ votes, system, forward, reply, call, wait }) => {
       is<typeof forward, {}>(true)
       is<typeof call.key, string>(true)
-      // @ts-expect-error Property 'method' does not exist: not every node knows which call it is
+      // @ts-expect-error Property 'method' does not exist: a node may not have received the request
       call.method
       const [slot, command]: readonly [number, Uint8Array] = votes.value
       is<typeof votes.message, Slot>(true)
-      // @ts-expect-error not callable: choose reply.put or reply.get
+      // @ts-expect-error `reply` is ambiguous here; use `reply.put` or `reply.get`
       reply({ ok: slot > 0 })
       // @ts-expect-error 'value' does not exist in type 'MessageInit<PutReply>'
       reply.put({ value: command })

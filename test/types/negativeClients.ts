@@ -1,4 +1,4 @@
-/** What must not compile on the caller's side, in mocks, layers and simulations. */
+/** Type tests for clients, mocks, layers and simulations. */
 import { create } from "@bufbuild/protobuf"
 import { Effect, Layer, type Stream } from "effect"
 import {
@@ -52,7 +52,7 @@ export const client = Effect.gen(function* () {
   is<typeof replies, Stream.Stream<Vote<Delivery>, CallError>>(true)
   // @ts-expect-error Property 'echo' does not exist on type 'ReliableBroadcastClient'
   rb.echo({ text: "a" })
-  // @ts-expect-error Property 'each' does not exist: a multiparty call is one call
+  // @ts-expect-error Property 'each' does not exist: a multiparty call cannot be split by node
   rb.broadcast.each
   // @ts-expect-error 'txt' does not exist in type 'MessageInit<Message>'
   rb.broadcast({ txt: "a" })
@@ -63,7 +63,7 @@ export const client = Effect.gen(function* () {
   )
   // @ts-expect-error Type '() => Policy' is not assignable: majority must be called
   rb.broadcast({ text: "a" }, Quorum.majority)
-  // @ts-expect-error a policy for another reply
+  // @ts-expect-error the policy expects a different reply type
   rb.broadcast({ text: "a" }, foreign)
   // @ts-expect-error 'timeout' does not exist in type 'CallOptions'
   rb.broadcast({ text: "a" }, undefined, { timeout: "1 second" })
@@ -83,39 +83,39 @@ export const others = Effect.gen(function* () {
   is<typeof info, GetReply>(true)
   yield* kv.hint({ key: "a" }, { to: [1] })
   yield* kv.tell(1, { key: "a" })
-  // @ts-expect-error Expected 2-3 arguments, but got 1: which node?
+  // @ts-expect-error Expected 2-3 arguments, but got 1: the node ID is missing
   kv.info({ key: "a" })
-  // @ts-expect-error 'policy' does not exist: one node answers an RPC
+  // @ts-expect-error 'policy' does not exist: an RPC has only one reply
   kv.info(1, {}, { policy: Quorum.first() })
-  // @ts-expect-error 'timeoutMs' does not exist: nobody waits for a multicast
+  // @ts-expect-error 'timeoutMs' does not exist: a multicast does not wait for a reply
   kv.hint({ key: "a" }, { timeoutMs: 1 })
   // @ts-expect-error 'kee' does not exist in type 'MessageInit<GetRequest>'
   kv.read.perNode(() => ({ kee: "a" }))
 })
 is<typeof others, Effect.Effect<void, CallError, Kv>>(true)
 
-// keys and layers
+// Each group's client has its own service key and layer.
 is<typeof ReliableBroadcast.layer, Layer.Layer<ReliableBroadcast, never, Group | Transport>>(true)
 export class Second extends ReliableBroadcast.named("second") {}
-// @ts-expect-error a client of the second group is another key
+// @ts-expect-error the second group's client does not provide the first group's service
 export const notTheFirst: Effect.Effect<string, CallError, typeof Second.Identifier> = client
 is<Service.MethodsOf<typeof Second.Identifier>, ReliableBroadcastMethods>(true)
 
-// mocks
+// A mock implements the methods that clients can call.
 export const mock = Kv.mock({
   read: ({ key }, node) => (node === 1 ? undefined : { value: new Uint8Array(key.length) }),
   info: () => new HandlerError({ code: "unavailable", detail: "" }),
   hint: () => {}
 })
 is<typeof mock, Layer.Layer<Kv>>(true)
-// @ts-expect-error 'accept' does not exist in type 'Mock<KvMethods>': clients call no phases
+// @ts-expect-error 'accept' does not exist in type 'Mock<KvMethods>': clients cannot call a phase
 Kv.mock({ accept: () => undefined })
 // @ts-expect-error 'val' does not exist in type 'MessageInit<GetReply>'
 Kv.mock({ read: () => ({ val: 1 }) })
-// @ts-expect-error 'val' does not exist: what is printed as JavaScript has the same types
+// @ts-expect-error 'val' does not exist: generated JavaScript has the same types
 KvJs.mock({ read: () => ({ val: 1 }) })
 
-// servers
+// A server runs a protocol, and requires the services that its handlers use.
 export const bracha = ReliableBroadcast.protocol({
   broadcast: ({ wait }) =>
     Effect.as(
@@ -128,10 +128,10 @@ export const bracha = ReliableBroadcast.protocol({
 const replica = Replica.layer(bracha)
 type Needs = Audit | Group | Member | Transport
 is<typeof replica, Layer.Layer<never, Replica.ReplicaError, Needs>>(true)
-// @ts-expect-error handlers are no protocol
+// @ts-expect-error the handlers must be passed to `protocol` first
 Replica.layer({ broadcast: idle, echo: idle, ready: idle })
 
-// simulations
+// A simulation's calls and properties are typed by the service.
 const calls = { broadcast: [{ text: "a" }] }
 export const simulated = Simulation.check(bracha, { nodes: 4, calls }, (run) =>
   run.agreement("broadcast", (d) => d.text)
@@ -140,28 +140,28 @@ export const simulated = Simulation.check(bracha, { nodes: 4, calls }, (run) =>
 Simulation.check(bracha, { nodes: 4, calls }, (run) => run.agreement("echo", () => ""))
 // @ts-expect-error Property 'txt' does not exist on type 'Delivery'
 Simulation.check(bracha, { nodes: 4, calls }, (run) => run.agreement("broadcast", (d) => d.txt))
-// @ts-expect-error 'echo' does not exist: clients call no phases
+// @ts-expect-error 'echo' does not exist: clients cannot call a phase
 Simulation.check(bracha, { nodes: 4, calls: { echo: [{ text: "a" }] } }, () => [])
 
-// without the generator
+// A service can be declared by hand, without the code generator.
 Service.make<Kv, {}, {}>()
-// @ts-expect-error Type '{ a: number; }' is no method: Multiparty, Phase …
+// @ts-expect-error each method must have a method type, such as Multiparty or Phase
 Service.make<Kv, { a: number }, {}>()
 
-// a server must know which member it is
+// A server cannot be launched until its member identity and its services are provided.
 const launched = (server: Layer.Layer<never, unknown>) => Layer.launch(server)
 const plain = ReliableBroadcast.protocol({ broadcast: idle, echo: idle, ready: idle })
 launched(Replica.layer(plain).pipe(Layer.provide(NodeGroup.layerMember("group.json", 1))))
 // @ts-expect-error Type 'Member' is not assignable to type 'never'
 launched(Replica.layer(plain).pipe(Layer.provide(NodeGroup.layerFile("group.json"))))
-// @ts-expect-error Type 'Audit' is not assignable to type 'never': what handlers need is provided
+// @ts-expect-error Type 'Audit' is not assignable to type 'never': the service is not provided
 launched(Replica.layer(bracha).pipe(Layer.provide(NodeGroup.layerMember("group.json", 1))))
 
-// runMain takes programs that have their services
+// runMain accepts only programs whose services have all been provided.
 const call = ReliableBroadcast.use((rb) => rb.broadcast({ text: "a" }))
-// @ts-expect-error provide ReliableBroadcast first
+// @ts-expect-error ReliableBroadcast is not provided
 runMain(call)
-// @ts-expect-error provide Group and Transport first
+// @ts-expect-error Group and Transport are not provided
 call.pipe(Effect.provide(ReliableBroadcast.layer), runMain)
 call.pipe(
   Effect.provide(ReliableBroadcast.layer),

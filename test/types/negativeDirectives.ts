@@ -1,4 +1,4 @@
-/** What must not compile in what handlers return beside words, replies and records. */
+/** Type tests for tentative replies, access to votes, and the `deliver` directive. */
 import { type CallIdentity, Quorum, type Service } from "quorate"
 import {
   type Message,
@@ -13,7 +13,7 @@ import {
 } from "../support/golden/ts/slots/v1/slots_quorate.ts"
 import { idle, is } from "./assertions.ts"
 
-// tentative replies: of calls with phases
+// A multiparty call can receive tentative replies, which have the method's output type.
 ReliableBroadcast.protocol({
   broadcast: ({ reply }) => reply.tentative({ text: "" }),
   echo: ({ call, reply }) => reply.tentative({ text: "" }, { call }),
@@ -24,24 +24,24 @@ export const soon = Quorum.matching((m: Message) => m.text, { tentative: true })
 // @ts-expect-error Type 'number' is not assignable to type 'boolean'
 Quorum.matching((m: Message) => m.text, { tentative: 3 })
 
-// a phase sees what came in others; a rule upon votes has no message of its own
+// A handler can inspect other phases. A rule that a quorum triggers has no single message.
 ReliableBroadcast.protocol({
   broadcast: idle,
   echo: ({ seen, wait }) => {
     is<ReturnType<typeof seen<"ready">>["message"], Message | undefined>(true)
-    // @ts-expect-error "redy" is no phase
+    // @ts-expect-error "redy" is not a phase
     return seen("redy").heard ? wait : []
   },
   ready: {
     agreed: {
       oneCorrect: ({ votes, forward }) => forward.ready(votes.value),
-      // @ts-expect-error Property 'message' does not exist: it acts upon a quorum
+      // @ts-expect-error Property 'message' does not exist: a quorum triggers this rule
       quorum: [({ message, reply }) => reply({ text: message.text }), idle]
     }
   }
 })
 
-// votes are read where they are: a copy would lack them
+// The properties of `votes` are getters, which a copy does not include.
 ReliableBroadcast.protocol({
   broadcast: ({ message, ...context }) => context.forward.echo(message),
   echo: {
@@ -54,7 +54,7 @@ ReliableBroadcast.protocol({
   ready: ({ wait }) => wait
 })
 
-// deliver: a message of the declared type, in phases only
+// Only phase handlers can deliver, and only messages of the declared type.
 const deliver = {
   message: NoteSchema,
   to: (message: Note, { self, lane, index, call }: Service.Delivery) => {
@@ -66,7 +66,7 @@ const inSession = ReliableBroadcast.protocol(
   { deliver },
   {
     broadcast: ({ message, forward, ...context }) => {
-      // @ts-expect-error Property 'deliver' does not exist: nothing is agreed when a call comes
+      // @ts-expect-error Property 'deliver' does not exist: an entry handler cannot deliver
       context.deliver
       return forward.echo(message)
     },
@@ -92,14 +92,14 @@ Slots.protocol(
     accept: { ...at, each: ({ index, deliver }) => deliver({ next: index }) },
     learn: {
       ...at,
-      // @ts-expect-error Expected 2 arguments, but got 1: which call?
+      // @ts-expect-error Expected 2 arguments, but got 1: the call is missing
       agreed: ({ reply }) => reply.tentative({})
     }
   }
 )
 ReliableBroadcast.protocol(
   { state: () => 1 },
-  // @ts-expect-error Property 'deliver' does not exist: the protocol declares none
+  // @ts-expect-error Property 'deliver' does not exist: the protocol does not declare it
   { broadcast: idle, echo: idle, ready: ({ deliver }) => deliver({}) }
 )
 ReliableBroadcast.protocol(
@@ -108,7 +108,7 @@ ReliableBroadcast.protocol(
   { broadcast: idle, echo: idle, ready: idle }
 )
 ReliableBroadcast.protocol(
-  // @ts-expect-error Type 'Note' is not assignable to type 'Message': `to` takes what is delivered
+  // @ts-expect-error Type 'Note' is not assignable to type 'Message': `to` receives a Note
   { deliver: { message: NoteSchema, to: (message: Message) => message.text } },
   { broadcast: idle, echo: idle, ready: idle }
 )

@@ -1,4 +1,4 @@
-/** These protocols must not compile. Their record is one of several cases. */
+/** Type tests for protocols whose record is a `oneof` with several cases. */
 import { Decree, RecordSchema } from "../../examples/single-decree/gen/decree/v1/decree_quorate.ts"
 import { idle } from "./assertions.ts"
 
@@ -41,7 +41,7 @@ Decree.protocol(
   }
 )
 Decree.protocol(
-  // @ts-expect-error Property 'chosen' is missing: no field of the state takes it
+  // @ts-expect-error Property 'chosen' is missing: the state has no field of that name
   { ...base, evolve: { accepted: change } },
   { propose: idle, ...rest }
 )

@@ -1,4 +1,4 @@
-/** Replicated services that must not compile. */
+/** Type tests for the commands and options of replicated services. */
 import { Schema } from "effect"
 import {
   command,
@@ -17,7 +17,7 @@ const seats = replicated({
   commands: {
     book: (state, { seat }: { readonly seat: string }) => state.owners[seat] === undefined,
     free: command(Order, (state, { seat }) => {
-      // @ts-expect-error the state has no such part
+      // @ts-expect-error the state has no property `owner`
       return state.owner[seat]
     })
   }
@@ -26,11 +26,11 @@ const seats = replicated({
 type Commands = (typeof seats)["program"]["commands"]
 export const use = async (node: Replica<{ readonly owners: Record<string, string> }, Commands>) => {
   is<Awaited<ReturnType<typeof node.book>>, boolean>(true)
-  // @ts-expect-error a seat is a text
+  // @ts-expect-error `seat` must be a string
   await node.book({ seat: 7 })
-  // @ts-expect-error the schema asks for a seat
+  // @ts-expect-error the schema requires `seat`
   await node.free({})
-  // @ts-expect-error only commands change the state
+  // @ts-expect-error the state is read-only outside commands
   node.state.owners = {}
 }
 
@@ -40,13 +40,13 @@ const counters = replicated({
   state: () => ({ n: 0 }),
   commands: { add: command(withDefault, (state: { n: number }, { by }) => (state.n += by)) }
 })
-/** A caller may leave out what the schema has a default for. */
+/** A caller may omit a field for which the schema has a default. */
 export const add = async (node: Awaited<ReturnType<typeof counters.start>>) => await node.add({})
 
 replicated({
   name: "late",
   state: () => ({ n: 0 }),
-  // @ts-expect-error the draft ends with the command
+  // @ts-expect-error a command cannot be async, because its draft is valid only until it returns
   commands: { later: async (state) => state.n++ }
 })
 

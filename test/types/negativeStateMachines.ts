@@ -1,4 +1,4 @@
-/** What must not compile in protocols with an application. */
+/** Type tests for protocols that have a state machine. */
 import { Effect } from "effect"
 import type { Service } from "quorate"
 import {
@@ -18,7 +18,8 @@ const stateMachine = {
   apply: (log: Array<string>, command: Command) => ({ slot: log.push(command.text) })
 }
 
-// an Effect ends with what writes the state, and needs what it needs
+// `apply` can return an Effect that succeeds with a state update. The protocol then requires the
+// Effect's services.
 const slow = Slots.protocol(
   {
     lanes,
@@ -43,7 +44,7 @@ const slow = Slots.protocol(
       read({ below: "" })
       // @ts-expect-error Property 'bytes' is missing
       install({ index: 1 })
-      // @ts-expect-error Property 'digest' is missing: not any bytes are offered
+      // @ts-expect-error Property 'digest' is missing: only a snapshot can be offered
       offer({ index: 1, bytes: new Uint8Array() })
       // @ts-expect-error Property 'from' is missing
       fetch({ index: 1, digest: new Uint8Array(), length: 1 })
@@ -74,7 +75,7 @@ Slots.protocol(
 Slots.protocol(
   {
     lanes,
-    // @ts-expect-error an Effect ends with a function of the state
+    // @ts-expect-error the Effect must succeed with a function that updates the state
     stateMachine: { ...stateMachine, apply: () => Effect.succeed({ slot: 1 }) }
   },
   { submit: idle, accept, learn }
@@ -82,7 +83,7 @@ Slots.protocol(
 Slots.protocol(
   {
     lanes,
-    // @ts-expect-error an Effect of apply cannot fail
+    // @ts-expect-error the Effect that `apply` returns must not fail
     stateMachine: { ...stateMachine, apply: () => Effect.fail("no") }
   },
   { submit: idle, accept, learn }
@@ -91,7 +92,7 @@ Slots.protocol(
   { lanes, stateMachine },
   {
     submit: ({ wait, ...context }) => {
-      // @ts-expect-error nothing can be asked: the application has no read
+      // @ts-expect-error the state machine does not define `read`
       context.read({ below: 1 })
       return wait
     },
@@ -103,7 +104,7 @@ Slots.protocol(
   { lanes },
   {
     submit: ({ wait, ...context }) => {
-      // @ts-expect-error Property 'snapshot' does not exist: there is no application
+      // @ts-expect-error Property 'snapshot' does not exist: the protocol has no state machine
       context.snapshot
       return wait
     },

@@ -1,4 +1,4 @@
-/** What must not compile in protocols that keep state: state, records, lanes, an application. */
+/** Type tests for the state, records, lanes and state machine of a stateful protocol. */
 import { create } from "@bufbuild/protobuf"
 import { Effect } from "effect"
 import type { CallIdentity, Service, Vote } from "quorate"
@@ -14,7 +14,7 @@ import {
 } from "../support/golden/ts/slots/v1/slots_quorate.ts"
 import { Audit, idle, is } from "./assertions.ts"
 
-// state and records, inferred; phases still belong to calls
+// The state and record types are inferred. Without lanes, each phase still belongs to a call.
 export const withState = ReliableBroadcast.protocol(
   {
     state: ({ self, system }) => ({
@@ -27,7 +27,7 @@ export const withState = ReliableBroadcast.protocol(
       state.seen.set(record.parent?.above?.hint.case ?? "", record.slot)
       // @ts-expect-error Property 'txt' does not exist on type 'Slot'
       record.txt
-      // @ts-expect-error Property 'sean' does not exist: the state is what `state` returned
+      // @ts-expect-error Property 'sean' does not exist: the type is inferred from `state`
       state.sean
     }
   },
@@ -39,9 +39,9 @@ export const withState = ReliableBroadcast.protocol(
       state.self = 1
       // @ts-expect-error ReadonlyMap has no 'set'
       state.seen.set("", 1)
-      // @ts-expect-error a list in the state is read-only too
+      // @ts-expect-error arrays in the state are read-only
       state.last.slots.push(create(SlotSchema))
-      // @ts-expect-error and so is a message in it
+      // @ts-expect-error messages in the state are read-only
       state.last.slots[0]!.slot = 1
       // @ts-expect-error 'slotx' does not exist in type 'MessageInit<Slot>'
       persist({ slotx: 1 })
@@ -78,10 +78,10 @@ ReliableBroadcast.protocol(
   { evolve: (_, record) => void record.slot },
   { broadcast: idle, ...rest }
 )
-// @ts-expect-error a record is a message
+// @ts-expect-error `record` must be a message schema
 ReliableBroadcast.protocol({ record: {} }, { broadcast: idle, ...rest })
 
-// lanes: every phase names its own
+// In a protocol with lanes, every phase must specify its lane and its index.
 const stateful = {
   state: () => ({ leading: 0, next: 1, pending: new Set<string>() }),
   record: NoteSchema,
@@ -109,7 +109,7 @@ export const keyed = Slots.protocol(
     submit: ({ message, call, state, lanes, refuse, persist, forward, wait, ...context }) => {
       // @ts-expect-error Property 'slot' does not exist on type '{ readonly slots: LaneView, … }'
       lanes.slot
-      // @ts-expect-error Property 'apply' does not exist: nothing is decided when a call comes
+      // @ts-expect-error Property 'apply' does not exist: an entry handler cannot apply
       context.apply
       if (state.pending.has(call.key)) return wait
       if (state.next > lanes.slots.last) return refuse.overloaded()
@@ -135,9 +135,9 @@ export const keyed = Slots.protocol(
       agreed: ({ votes, index, round, system, reply, apply, wait, ...context }) => {
         is<typeof votes.value, number>(true)
         is<typeof votes.all, ReadonlyArray<Vote<Proposal>>>(true)
-        // @ts-expect-error Property 'call' does not exist: in a lane no call is at hand
+        // @ts-expect-error Property 'call' does not exist: a phase in a lane has no current call
         context.call
-        // @ts-expect-error Expected 2 arguments, but got 1: which call?
+        // @ts-expect-error Expected 2 arguments, but got 1: the call is missing
         reply({ slot: index })
         // @ts-expect-error 'txt' does not exist in type 'MessageInit<Command>'
         apply({ txt: "" })
@@ -159,7 +159,7 @@ Slots.protocol(stateful, { submit: idle, accept, learn: { index: (m) => m.slot, 
 Slots.protocol(stateful, { submit: idle, accept, learn: { lane: "slots", agreed: idle } })
 // @ts-expect-error Type '"slot"' is not assignable to type '"slots" | "views"'
 Slots.protocol(stateful, { submit: idle, accept, learn: { ...learn, lane: "slot" } })
-// @ts-expect-error a function has no lane
+// @ts-expect-error a bare function cannot specify a lane
 Slots.protocol(stateful, { submit: idle, accept, learn: idle })
 Slots.protocol(stateful, { submit: idle, accept, learn: { ...learn, ...accept } })
 Slots.protocol(stateful, { submit: idle, accept: { ...accept, agreeOn: () => 1 }, learn })
@@ -169,7 +169,7 @@ Slots.protocol(stateful, { submit: idle, accept, learn: { ...learn, index: () =>
 Slots.protocol(stateful, { submit: idle, accept, learn: { ...learn, round: (m) => m.sloth } })
 Slots.protocol(stateful, {
   submit: idle,
-  // @ts-expect-error an Effect is no Step: phases are synchronous
+  // @ts-expect-error phase handlers are synchronous, so they cannot return an Effect
   accept: { ...accept, each: ({ wait }) => Effect.succeed(wait) },
   learn
 })

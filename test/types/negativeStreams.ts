@@ -1,4 +1,4 @@
-/** Methods that return streams: what compiles, and what must not. */
+/** Type tests for server-streaming methods. */
 import { Effect, Stream } from "effect"
 import {
   type CallError,
@@ -12,7 +12,7 @@ import { type Event, Feed } from "../support/golden/ts/feed/v1/feed_quorate.ts"
 import { Audit, type DbError, idle, is, Ledger } from "./assertions.ts"
 
 export const Node = Feed.protocol({
-  // The services that the stream needs, and those that it needs to begin.
+  // The protocol requires the services of both the stream and the Effect that creates it.
   watch: ({ message }) =>
     Effect.map(Audit, () =>
       Stream.fromEffect(
@@ -31,13 +31,13 @@ declare const broken: Stream.Stream<{ number: number }, DbError>
 export const Broken = Feed.protocol({
   // @ts-expect-error 'txt' does not exist in an Event
   watch: () => Stream.make({ txt: "a" }),
-  // @ts-expect-error a stream fails with HandlerError only
+  // @ts-expect-error a stream may fail only with HandlerError
   follow: () => broken,
   total: idle
 })
 export const Single = Feed.protocol({
   watch: () => Stream.fail(new HandlerError({ code: "invalid_argument", detail: "a" })),
-  // @ts-expect-error a stream has no reply
+  // @ts-expect-error a streaming handler must return a stream instead of calling `reply`
   follow: ({ reply }) => reply({ text: "a" }),
   total: idle
 })
@@ -47,7 +47,7 @@ export const client = Feed.use((feed) => {
   is<ReturnType<typeof feed.follow>, Stream.Stream<Event, CallError>>(true)
   const totals = feed.total.correctable({})
   is<typeof totals, Stream.Stream<Correctable<ReadonlyArray<Vote<Event>>>, CallError>>(true)
-  // @ts-expect-error a policy is for calls with one answer
+  // @ts-expect-error a streaming call does not accept a policy
   feed.watch({}, Quorum.all())
   return Effect.void
 })

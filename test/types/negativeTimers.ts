@@ -1,4 +1,4 @@
-/** Hooks and timers that must not compile. */
+/** Type tests for lifecycle hooks and timers. */
 import { Effect } from "effect"
 import { ReliableBroadcast } from "../support/golden/ts/rb/v1/broadcast_quorate.ts"
 import {
@@ -15,7 +15,7 @@ const handlers = {
   learn: { lane: "slots", index: (m: Proposal) => m.slot, agreed: idle }
 } as const
 
-// the context of hooks is inferred from the protocol's other parts
+// A hook's context is inferred from the protocol's other declarations.
 export const timed = Slots.protocol(
   {
     state: ({ self }) => ({ self, leading: 0 }),
@@ -26,13 +26,13 @@ export const timed = Slots.protocol(
     lanes: { slots: { window: 256 } },
     onStart: ({ state, setTimer, persist, ...context }) => {
       is<typeof state, { readonly self: number; readonly leading: number }>(true)
-      // @ts-expect-error "silenc" is no timer
+      // @ts-expect-error "silenc" is not a declared timer
       setTimer("silenc", 500)
       // @ts-expect-error 'nest' does not exist in type 'MessageInit<Note>'
       persist({ nest: 1 })
-      // @ts-expect-error no call is at hand
+      // @ts-expect-error there is no current call to reply to
       context.reply
-      // @ts-expect-error no message came
+      // @ts-expect-error this handler is not triggered by a message
       context.message
       return setTimer("silence", 500)
     },
@@ -44,7 +44,7 @@ export const timed = Slots.protocol(
     ],
     timers: {
       silence: ({ state, forward, setTimer, lanes }) => {
-        // @ts-expect-error submit is no phase
+        // @ts-expect-error `submit` is not a phase
         forward.submit({})
         return state.leading === 0
           ? setTimer("silence", 500)
@@ -56,9 +56,9 @@ export const timed = Slots.protocol(
   {
     ...handlers,
     submit: ({ setTimer, setLowWatermark, wait }) => {
-      // @ts-expect-error "slot" is no lane
+      // @ts-expect-error "slot" is not a declared lane
       setLowWatermark("slot", 1)
-      // @ts-expect-error "silent" is no timer
+      // @ts-expect-error "silent" is not a declared timer
       setTimer("silent", 500)
       return [setTimer("other", 1), wait]
     }
@@ -70,16 +70,16 @@ const evolve = (state: { next: number }, record: Note) => {
 }
 export const base = { state: () => ({ next: 1 }), record: NoteSchema, evolve }
 Slots.protocol(
-  // @ts-expect-error hooks return a step at once, no Effect
+  // @ts-expect-error hooks are synchronous, so they cannot return an Effect
   { ...base, lanes: { slots: { window: 4 } }, onStart: ({ wait }) => Effect.succeed(wait) },
   handlers
 )
-// @ts-expect-error a step
+// @ts-expect-error a timer handler must return a step
 Slots.protocol({ ...base, lanes: { slots: { window: 4 } }, timers: { beat: () => 1 } }, handlers)
 export const laneless = ReliableBroadcast.protocol(
   {
     timers: {
-      // @ts-expect-error without lanes a timer has no call whose phase it were
+      // @ts-expect-error without lanes, a phase belongs to a call, and a timer has no call
       beat: ({ forward }) => forward.echo({ text: "a" })
     }
   },
