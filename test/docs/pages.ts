@@ -73,5 +73,5 @@ export const checkDocumentedLimits = (
     if (row === null) return []
     const [, name, shown] = row
     if (limits[name!] === Number(shown!.replaceAll(",", ""))) return []
-    return [{ path, line: at + 1, message: `${name} is ${limits[name!] ?? "no limit"}` }]
+    return [{ path, line: at + 1, message: `${name} is ${limits[name!] ?? "not a limit"}` }]
   })

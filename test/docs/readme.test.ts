@@ -120,7 +120,7 @@ describe("the documentation checks", () => {
       getMessages(checkDocumentedLimits({ path: "README.md", text }, { sessionsMax: 4096 }))
     expect(limits("| `sessionsMax` | 4,096 | x |\n| `sessionsMax` | is | x |")).toEqual([])
     expect(limits("| `sessionsMax` | 4,095 | x |")).toEqual(["sessionsMax is 4096"])
-    expect(limits("| `sessions` | 4,096 | x |")).toEqual(["sessions is no limit"])
+    expect(limits("| `sessions` | 4,096 | x |")).toEqual(["sessions is not a limit"])
   })
 
   it("reject unknown npm scripts and tools", () => {

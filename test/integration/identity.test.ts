@@ -20,7 +20,7 @@ import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
 import { Nested } from "../support/protocols/nestedCalls.ts"
 
 const NODES = [1, 2, 3, 4]
-const TEXT = "a text that nobody expects by chance"
+const TEXT = "a payload that cannot occur by chance"
 
 /** Generates the keys and the group file for four nodes in Byzantine mode with `quorate keygen`. */
 const keys = async (...more: ReadonlyArray<string>) => {

@@ -369,7 +369,7 @@ describe("a replicated service", () => {
     // `127.1` is a loopback address, but Quorate does not recognize it as local.
     const addresses = (await findFreePorts(3)).map((port) => `127.1:${port}`)
     const nodes = addresses.join(",")
-    vi.stubEnv("QUORATE_SECRET", "a text that nobody guesses")
+    vi.stubEnv("QUORATE_SECRET", "a long and unguessable secret")
     onTestFinished(() => void vi.unstubAllEnvs())
     const reported: Array<string> = []
     const onWarning = (line: string) => void reported.push(line)

@@ -23,7 +23,7 @@ import { getTestCertificate } from "../support/network/certificates.ts"
 import { ConnectionRecorder, findFreeAddress, listen } from "../support/network/connections.ts"
 import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
 
-const [SECRET, OTHER] = ["a text that nobody guesses", "a text that somebody guessed"]
+const [SECRET, OTHER] = ["a long and unguessable secret", "a different secret of an attacker"]
 const proving = (secret: string): DialTls => ({ shared: deriveKeys(secret)[0] })
 
 const seats = replicated({

@@ -102,7 +102,7 @@ export const checkLinks = (source: Source, read: ReadText): ReadonlyArray<Violat
       const broken = (message: string) => [{ path: source.path, line: at + 1, message }]
       if (text === undefined) return broken(`a link to ${path}, which does not exist`)
       if (anchor === undefined || anchorsIn(text).has(anchor)) return []
-      return broken(`a link to #${anchor}, which is no heading of ${path}`)
+      return broken(`a link to #${anchor}, which is not a heading in ${path}`)
     })
   )
 

@@ -110,7 +110,7 @@ describe("the text checks", () => {
       getMessages(checkLinks({ path: "docs/a.md", text }, (path) => files.get(path)))
     expect(links("[b](b.md) [c](https://example.org) [d](b.md#one-word-one-meaning)")).toEqual([])
     expect(links("[b](../b.md)")).toEqual(["a link to b.md, which does not exist"])
-    expect(links("[b](b.md#two)")).toEqual(["a link to #two, which is no heading of docs/b.md"])
+    expect(links("[b](b.md#two)")).toEqual(["a link to #two, which is not a heading in docs/b.md"])
     expect(links("# Here\n[b](#here) [c](#there)")).toHaveLength(1)
     expect(links("```\n[b](gone.md)\n```")).toEqual([])
   })

@@ -60,7 +60,7 @@ export const paxos: TlaTarget = {
     const events = runs.map((run) => [...new Set(run.map(formatEvent))].join(",\n"))
     return [
       `Nodes == 1..${NODES}`,
-      `Texts == {${TEXTS.map((text) => `"${text}"`)}}`,
+      `RecordedValues == {${TEXTS.map((text) => `"${text}"`)}}`,
       `HighestBallot == ${Math.max(...ballots)}`,
       `Runs == <<${events.map((run) => `<<${run}>>`).join(",\n")}>>`
     ].join("\n")

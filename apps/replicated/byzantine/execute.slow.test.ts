@@ -16,7 +16,7 @@ const first = replicated({
   commands: {
     book: ({ sold }, seat: string) => {
       if (sold.includes(seat)) throw new RejectedError("taken")
-      if (seat === "") throw new TypeError("a text that another version of Node may change")
+      if (seat === "") throw new TypeError("a message that depends on the Node.js version")
       return sold.push(seat)
     }
   }

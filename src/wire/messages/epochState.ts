@@ -1,6 +1,6 @@
 /**
- * The lifecycle of an *epoch*, the period during which a group has one particular membership, and
- * the message that reports it.
+ * The lifecycle of an *epoch*, the period during which a group has one particular membership.
+ * epochStatus.ts defines its states.
  *
  * If a protocol has a state machine, all members must leave the epoch in the same state. They
  * therefore agree on a *stop sign*: a synthetic call that identifies the next epoch, and that is

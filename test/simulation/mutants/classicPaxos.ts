@@ -7,7 +7,7 @@ export interface PaxosVariant {
   /** Whether accepting a proposal also promises its round. Default: true */
   readonly promises?: boolean
   /** Which later proposals replace a node's accepted proposal. Default: all */
-  readonly renews?: "all" | "other texts" | "none"
+  readonly renews?: "all" | "other values" | "none"
   /** The candidates that send `prepare` to every node. Default: only the voter */
   readonly askAll?: ReadonlyArray<NodeId>
   /** Whether a leader proposes only to the first two nodes that promise. Default: false */
@@ -65,7 +65,7 @@ export const classicPaxos = ({
         ...decision,
         each: ({ message, author, state, persist, forward, ignore, wait }) => {
           const { round, proposal } = state
-          const isNew = renews === "other texts" && proposal?.text !== message.text
+          const isNew = renews === "other values" && proposal?.text !== message.text
           return message.round < round
             ? ignore("an old round")
             : [

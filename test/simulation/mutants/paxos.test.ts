@@ -33,7 +33,7 @@ it.effect("Paxos chooses two values if a node does not persist a value in each r
   return modelCheckBoth({
     nodes: 3,
     calls,
-    buggy: classicPaxos({ ...form, renews: "other texts" }),
+    buggy: classicPaxos({ ...form, renews: "other values" }),
     correct: classicPaxos(form),
     recipients: (call) => [2 * call + 1],
     timers: [2, 0, 2],
@@ -52,7 +52,7 @@ const drawn = {
   "does not write a value in every round": classicPaxos({
     isThrifty: true,
     askAll: [1, 2, 3],
-    renews: "other texts"
+    renews: "other values"
   })
 }
 it.effect.each(Object.entries(drawn))("random simulation misses a node that %s", ([, wrong]) => {

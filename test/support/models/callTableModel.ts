@@ -93,7 +93,7 @@ export class CallOracle {
   }
 
   sent(to: NodeId, message: ClientMessage): void {
-    this.must(this.client.links.has(to), "nothing goes over a link that is down")
+    this.must(this.client.links.has(to), "nothing is sent on a link that is down")
     if (message.kind === "request") this.request(to, message)
     else if (message.kind === "cancel") this.cancel(to, message)
     else this.oneWay(to, message)
@@ -101,18 +101,18 @@ export class CallOracle {
 
   private request(to: NodeId, request: Request): void {
     const call = this.calls.find(({ body }) => body === request.body)
-    if (call === undefined) throw new Error("a request has the bytes its caller gave")
+    if (call === undefined) throw new Error("a request's body matches no call")
     const { index, ackedBelow, deadlineMs } = request
-    this.must(call.kind !== "multicast" && call.targets.includes(to), "it goes to its targets")
-    this.must(this.mayGo(call) && !this.final(call, to), "what is over is not sent")
-    this.must(deadlineMs >= 1 && deadlineMs <= call.dueMs, "it tells how long its caller waits")
-    this.must(index >= ackedBelow && index < ackedBelow + this.window, "it is in the window")
+    this.must(call.kind !== "multicast" && call.targets.includes(to), "only targets are contacted")
+    this.must(this.mayGo(call) && !this.final(call, to), "a finished call is not sent")
+    this.must(deadlineMs >= 1 && deadlineMs <= call.dueMs, "the timeout is within the caller's")
+    this.must(index >= ackedBelow && index < ackedBelow + this.window, "the index is in the window")
     this.name(call, to, formatCallId(request))
     const attempt = call.attempts.get(to)
     const link = this.link.get(to)!
     if (attempt !== undefined) {
       call.repeated = true
-      this.must(attempt.link !== link || attempt.refused, "it is not sent again needlessly")
+      this.must(attempt.link !== link || attempt.refused, "a retry has a cause")
     }
     call.attempts.set(to, { link, refused: false })
     call.unclear.set(to, (call.unclear.get(to) ?? 0) + 1)
@@ -121,7 +121,7 @@ export class CallOracle {
       if (!name?.startsWith(`${request.session}/`)) continue
       if (other.kind !== "multiparty" && this.final(other, to)) continue
       const below = Number(name.slice(request.session.length + 1)) < ackedBelow
-      this.must(!below, "no open call is acknowledged")
+      this.must(!below, "no pending call is acknowledged")
     }
   }
 
@@ -129,29 +129,29 @@ export class CallOracle {
   private name(call: TrackedCall, to: NodeId, name: string): void {
     const at = call.kind === "multiparty" ? 0 : to
     const owner = `${call.number}@${at}`
-    this.must((this.owner.get(name) ?? owner) === owner, "a name is of one call")
+    this.must((this.owner.get(name) ?? owner) === owner, "an ID belongs to one call")
     this.owner.set(name, owner)
-    this.must((call.names.get(at) ?? name) === name, "a call keeps its name")
+    this.must((call.names.get(at) ?? name) === name, "a call keeps its ID")
     call.names.set(at, name)
   }
 
   private cancel(to: NodeId, cancel: Cancel): void {
     const number = Number(this.owner.get(formatCallId(cancel))?.split("@")[0])
     const call = this.calls.find((other) => other.number === number)
-    if (call === undefined) throw new Error("a cancel names a call that was sent")
-    this.must(this.expected(call) !== "open", "what is open is not canceled")
+    if (call === undefined) throw new Error("a cancellation refers to a call that was never sent")
+    this.must(this.expected(call) !== "open", "a pending call is not canceled")
     this.must(
       call.attempts.get(to)?.link === this.link.get(to),
-      "a cancel goes where the attempt went"
+      "a cancellation is sent to the node that received the attempt"
     )
-    this.must(!this.final(call, to), "who answered is not told")
+    this.must(!this.final(call, to), "a node that has replied receives no cancellation")
   }
 
   private oneWay(to: NodeId, { body }: OneWay): void {
     const call = this.calls.find((other) => other.body === body)
-    if (call === undefined) throw new Error("a message has the bytes its caller gave")
-    this.must(call.kind === "multicast" && call.targets.includes(to), "it goes to its targets")
-    this.must(this.mayGo(call) && !call.replied.has(to), "it goes once")
+    if (call === undefined) throw new Error("a one-way message's body matches no call")
+    this.must(call.kind === "multicast" && call.targets.includes(to), "only targets are contacted")
+    this.must(this.mayGo(call) && !call.replied.has(to), "a one-way message is sent once")
     call.replied.add(to)
   }
 
@@ -163,28 +163,28 @@ export class CallOracle {
   /** Compares the table with the model. Call this after every step. */
   check(openCount: number): void {
     for (const call of this.calls) this.checkCall(call)
-    this.must(openCount === this.open().length, "the table holds the calls that are open")
+    this.must(openCount === this.open().length, "the table contains exactly the pending calls")
   }
 
   private checkCall(call: TrackedCall): void {
     const expected = this.expected(call)
     const is = call.result === undefined ? "open" : JSON.stringify(call.result)
     const mismatch = `call ${call.number} is ${is}, not ${expected}`
-    this.must(new Set(call.counted).size === call.counted.length, "one reply a node is counted")
+    this.must(new Set(call.counted).size === call.counted.length, "each node's reply counts once")
     this.must(call.ends === (expected === "open" || expected === "canceled" ? 0 : 1), mismatch)
     if (call.result === undefined) return
     this.must(call.result.ok === (expected === "ok"), mismatch)
     if (call.result.ok) return
     if (expected !== "failed") this.must(call.result.code === expected, mismatch)
-    this.must(call.result.received === call.replied.size, "it tells what it got")
-    this.must(call.result.needed === call.needed, "it tells what it needed")
+    this.must(call.result.received === call.replied.size, "the error counts the replies")
+    this.must(call.result.needed === call.needed, "the error reports the quorum size")
     for (const { node, outcome, ran } of call.result.outcomes) {
       const is = call.replied.has(node) ? "replied" : call.failed.has(node) ? "failed" : "pending"
       this.must(outcome === is, `node ${node} ${is}: ${mismatch}`)
       const clear = (call.unclear.get(node) ?? 0) === 0 && is !== "replied"
       this.must((ran === "no") === clear, `node ${node} ran the call: ${ran}`)
     }
-    this.must(call.result.outcomes.length === call.targets.length, "it tells of every node")
+    this.must(call.result.outcomes.length === call.targets.length, "the error lists every target")
   }
 
   private must(holds: boolean, invariant: string): void {

@@ -17,7 +17,7 @@ const NUMBER = /^(?:[-+]?(?:\d+\.?\d*(?:e[-+]?\d+)?|Inf)|NaN)$/
 const SUFFIXES = ["_bucket", "_sum", "_count"]
 
 export const parseExposition = (text: string): ReadonlyMap<string, ParsedFamily> => {
-  if (!text.endsWith("\n")) throw new Error("the last line does not end")
+  if (!text.endsWith("\n")) throw new Error("missing final newline")
   const families = new Map<string, ParsedFamily & { readonly series: Map<string, number> }>()
   let name = ""
   let help = ""
@@ -26,14 +26,14 @@ export const parseExposition = (text: string): ReadonlyMap<string, ParsedFamily>
     if (comment?.[1] === "HELP") {
       name = comment[2]!
       help = comment[3]!
-      if (families.has(name)) throw new Error(`${name} comes twice`)
+      if (families.has(name)) throw new Error(`duplicate family ${name}`)
     } else if (comment !== null) {
-      if (comment[2] !== name) throw new Error(`the type of ${comment[2]} has no help before it`)
-      if (!NAME.test(name)) throw new Error(`${name} is no name`)
+      if (comment[2] !== name) throw new Error(`missing HELP before TYPE ${comment[2]}`)
+      if (!NAME.test(name)) throw new Error(`invalid metric name ${name}`)
       families.set(name, { help, type: checkedType(name, comment[3]!), series: new Map() })
     } else {
       const family = families.get(name)
-      if (family === undefined) throw new Error(`no family for: ${line}`)
+      if (family === undefined) throw new Error(`sample outside a family: ${line}`)
       readSeries(line, name, family)
     }
   }
@@ -55,9 +55,9 @@ const readSeries = (
   { type, series }: ParsedFamily & { readonly series: Map<string, number> }
 ): void => {
   const [, name, labels = "", value] = SERIES.exec(line) ?? []
-  if (name === undefined || !NUMBER.test(value!)) throw new Error(`no sample: ${line}`)
+  if (name === undefined || !NUMBER.test(value!)) throw new Error(`invalid sample: ${line}`)
   const known = type === "histogram" ? SUFFIXES.map((suffix) => family + suffix) : [family]
-  if (!known.includes(name)) throw new Error(`${name} stands below ${family}`)
+  if (!known.includes(name)) throw new Error(`${name} is not part of family ${family}`)
   const seen = new Set<string>()
   for (let rest = labels; rest !== ""; ) {
     const [whole, label] = LABEL.exec(rest) ?? []
@@ -66,9 +66,9 @@ const readSeries = (
     rest = rest.slice(whole.length)
   }
   const key = labels === "" ? name : `${name}{${labels}}`
-  if (series.has(key)) throw new Error(`twice: ${key}`)
+  if (series.has(key)) throw new Error(`duplicate series: ${key}`)
   const number = value === "+Inf" ? Number.POSITIVE_INFINITY : Number(value)
-  if (type === "counter" && !(number >= 0)) throw new Error(`a counter below 0: ${line}`)
+  if (type === "counter" && !(number >= 0)) throw new Error(`negative counter: ${line}`)
   series.set(key, number)
 }
 
@@ -87,7 +87,8 @@ const checkHistogram = (name: string, series: ReadonlyMap<string, number>): void
       ([bound, count], i) => i === 0 || (bound > buckets[i - 1]![0] && count >= buckets[i - 1]![1])
     )
     const [bound, count] = buckets.at(-1)!
-    if (!rises || bound !== Number.POSITIVE_INFINITY) throw new Error(`buckets of ${name}`)
-    if (count !== of("_count") || of("_sum") === undefined) throw new Error(`count of ${name}`)
+    if (!rises || bound !== Number.POSITIVE_INFINITY) throw new Error(`invalid buckets in ${name}`)
+    if (count !== of("_count") || of("_sum") === undefined)
+      throw new Error(`invalid count or sum in ${name}`)
   }
 }
