@@ -34,8 +34,8 @@ export { CallError } from "./client/effect/CallError.ts"
 export * as Configuration from "./client/effect/Configuration.ts"
 /**
  * Ballot numbers that are partitioned among the members, so that no two members use the same
- * ballot. In a group of n members, the member with rank r owns the ballots n + r, 2n + r, 3n + r
- * and so on.
+ * ballot. A member's *rank* is its zero-based position in the sorted list of node IDs. In a group
+ * of n members, the member with rank r owns the ballots n + r, 2n + r, 3n + r and so on.
  *
  * @source Lamport, Paxos Made Simple, 2001, section 2.2
  */
@@ -77,8 +77,8 @@ export * as Interceptor from "./runtime/protocol/Interceptor.ts"
  *
  * {@link Proof.read}, {@link Proof.agreed} and {@link Proof.readRequest} are for handlers. They do
  * not verify signatures, because a node verifies every proof in a message before the handler runs.
- * Outside a handler, use {@link Proof.verifyCertificate} and {@link Proof.verifyEvidence}, which
- * do.
+ * Outside a handler, nothing has checked the signatures, so use {@link Proof.verifyCertificate} and
+ * {@link Proof.verifyEvidence}, which verify them.
  */
 export * as Proof from "./runtime/protocol/Proof.ts"
 /** Per-client FIFO ordering for handlers that return Effects, which otherwise run concurrently. */

@@ -1,4 +1,15 @@
-/** The types of generated service classes, their clients, their handlers and handler contexts. */
+/**
+ * The types of generated service classes, their clients, their handlers and handler contexts.
+ * serviceClass.ts contains the implementation.
+ *
+ * A service declares calls, which clients make, and *phases*, which are the messages that nodes
+ * exchange to serve those calls. By default, each call is one *instance* (one run) of the protocol.
+ * A stateful protocol can instead declare *lanes*, which are numbered sequences of instances, such
+ * as the slots of a replicated log.
+ *
+ * The type parameters `P0` to `P11` exist only for inference. Each captures the return type of one
+ * phase's `agreeOn` function; see `Projections` in protocol/handlers.ts.
+ */
 import type { DescMessage, DescService, MessageInitShape } from "@bufbuild/protobuf"
 import type * as Context from "effect/Context"
 import type * as Effect from "effect/Effect"

@@ -1,7 +1,9 @@
 /**
- * The `#internal/runtime` entry point, which exports what the protocols in apps need beyond
- * `quorate`. They cannot import `Batches` and `Replication` from `quorate/consensus`, because that
- * entry point imports the protocols.
+ * The `#internal/runtime` entry point, which exports what the protocols in apps/ need beyond the
+ * public `quorate` API.
+ *
+ * `Batches` and `Replication` are also public, in `quorate/consensus`. That entry point imports the
+ * protocols, however, so a protocol that imported from it would create an import cycle.
  */
 export { formatCount } from "../base/formatCount.ts"
 export { RankSet } from "../base/rankSet.ts"

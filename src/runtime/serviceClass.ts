@@ -7,15 +7,17 @@
  * of Effect layers:
  *
  * - group/ parses the group file into the `Group` service, and decides who may connect.
- * - transport/ defines the `Transport` service, which opens connections, and schedules turns and
- *   ticks. src/platform-node implements `Transport` with sockets.
+ * - transport/ defines the `Transport` service, which opens connections. It also schedules *turns*,
+ *   which process inputs in batches, and *ticks*, which run periodic work. src/platform-node
+ *   implements `Transport` with sockets.
  * - protocol/ is the API for protocol authors. A service's `protocol` function compiles typed
  *   handlers and Protobuf descriptors into the untyped `ProtocolSpec` that the engine runs.
- * - client/ implements a service's `layer`. A method call passes through callFunctions.ts,
- *   `GroupClient` and the current `EpochClient` to the call table in src/client.
+ * - client/ implements a service's `layer`. A method call passes through callFunctions.ts and
+ *   `GroupClient` to the `EpochClient` of the current *epoch* (version of the membership), and from
+ *   there to the call table in src/client.
  * - server/ implements `Replica.layer`, which runs compiled protocols as a node. `ReplicaEpochs`
- *   keeps one `EpochRuntime` per epoch, and a `HostBinding` attaches each runtime to the `Host`
- *   that owns the links and drives the turns.
+ *   keeps one `EpochRuntime` per epoch, and a `HostBinding` attaches each runtime to the `Host`,
+ *   which owns the *links* (long-lived connections) and drives the turns.
  * - telemetry/ attaches logs, metrics and traces to clients and nodes.
  *
  * Effect manages configuration, resource lifetimes and application code. Messages travel through
@@ -51,8 +53,9 @@ const makeProtocol = (
     "~quorate/Protocol": { self: identity, requirements: identity, client },
     descriptor,
     /**
-     * Compiles the protocol on first use. Protocols are usually defined while modules load, when
-     * `runMain` cannot yet catch a definition error and print it as one line.
+     * Compiles the protocol on first use. Protocols are usually defined while modules load, before
+     * `runMain` has started. A definition error thrown at that point would crash the process with
+     * a stack trace, whereas `runMain` prints it as one line.
      */
     get spec(): ProtocolSpec {
       spec ??= compileProtocol(
@@ -91,8 +94,9 @@ const makeClass = (descriptor: DescService, name: string | undefined): object =>
   return Tag
 }
 
-// Effect memoizes a layer by object identity, regardless of the services that are provided to it.
-// Clients must share links within a group but not across groups, so each group needs its own layer.
+// Effect builds each layer object only once, regardless of the services that are provided to it. If
+// all clients used `ClientLinks.layer` directly, a client of a second group would receive the first
+// group's links. Each group therefore has its own layer object, which all of its clients share.
 const linksByGroup = new WeakMap<object, typeof ClientLinks.layer>()
 const getLinksLayer = (group: object): typeof ClientLinks.layer => {
   let links = linksByGroup.get(group)

@@ -1,10 +1,13 @@
 /**
  * Builds a service's client, an object with one function for each method that is not a phase.
  *
- * Each function returns an Effect or a Stream that starts a new call every time it runs. It
- * validates the options, encodes the request and passes the call to a `CallPort`, which may be a
- * real group client or a mock. Invalid arguments fail the call with `invalid_argument` before
- * anything is sent.
+ * Each function returns an Effect or a Stream that starts a new call every time it runs. The
+ * function validates the options, encodes the request and passes the call to a `CallPort`, which
+ * may be a real group client or a mock. Invalid arguments fail the call with `invalid_argument`
+ * before anything is sent.
+ *
+ * A call usually goes to several nodes. Its *policy* decides when enough nodes have replied, and
+ * combines their replies into the result.
  */
 import type { DescService } from "@bufbuild/protobuf"
 import * as Effect from "effect/Effect"
@@ -31,7 +34,10 @@ import { getMethods, type MethodInfo } from "../protocol/methodOptions.ts"
 import { traceCall } from "../telemetry/spans.ts"
 import { readStreams } from "./streamCalls.ts"
 
-/** Maps each client to its port. A property on the client could collide with a method name. */
+/**
+ * Maps each client to its port. The port is not stored as a property of the client, because the
+ * property's name could collide with the name of one of the service's methods.
+ */
 const ports = new WeakMap<object, CallPort>()
 export const getCallPort = (client: object): CallPort => ports.get(client)!
 
@@ -55,7 +61,10 @@ interface DecodedReply {
   readonly body: Uint8Array
 }
 const matchingBodies = matching<DecodedReply>((reply) => reply.body)
-/** The default multiparty policy: succeeds once a `oneCorrect` quorum sends identical bytes. */
+/**
+ * The default policy for multiparty calls. It succeeds once enough nodes have sent identical bytes
+ * to include a correct node: one node under crash faults, or f + 1 under Byzantine faults.
+ */
 const equalBytesPolicy: Policy<DecodedReply, object> = {
   start: (system, targets) => {
     const count = matchingBodies.start(system, targets)
@@ -338,11 +347,12 @@ interface ValidatedTargets {
 
 /**
  * Validates, deduplicates and sorts a call's target nodes. Resolving the same input again returns
- * the same array, because the call table caches by array identity.
+ * the same array object. The client's call table caches what it derives from a list of targets by
+ * the array's identity, so a new array for every call would defeat that cache.
  */
 class TargetResolver {
   private readonly port: CallPort
-  /** The quorum system for which the caches are valid. It changes with the epoch. */
+  /** The quorum system for which the caches are valid. A membership change replaces it. */
   private system: CallPort["system"]
   private singles = new Map<NodeId, ReadonlyArray<NodeId>>()
   private checked = new WeakMap<object, ValidatedTargets>()
@@ -376,7 +386,7 @@ class TargetResolver {
       return cached.nodes
     const nodes = [...new Set(to)].sort((a, b) => a - b)
     const mayHaveLeft = (node: NodeId) => this.port.hasDynamicMembers === true && isNodeId(node)
-    // `find` would not work here, because the invalid element may itself be `undefined`.
+    // Use `findIndex`, because `find` cannot distinguish an `undefined` element from no match.
     const unknown = nodes.findIndex((node) => system.rank(node) < 0 && !mayHaveLeft(node))
     if (unknown >= 0) {
       const members = system.members.join(", ")

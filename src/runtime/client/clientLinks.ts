@@ -1,4 +1,7 @@
-/** The Effect service that holds a group's links, which the clients of all its services share. */
+/**
+ * The Effect service that holds a client's links (long-lived connections) to the nodes of a group.
+ * The clients of all services in that group share these links.
+ */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"

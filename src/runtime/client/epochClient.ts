@@ -1,8 +1,14 @@
 /**
- * Connects a client's call table for one epoch to a channel for each member of that epoch.
+ * Performs a client's I/O for one *epoch*, which is one version of the group's membership.
  *
- * Signed requests are queued until the end of the turn, so that one signature covers the whole
- * batch. Later messages queue behind them, which preserves the order in which messages were sent.
+ * The pure `CallTable` tracks the pending calls and decides what to send to which node. This class
+ * gives it timers and one *channel* per member. A channel carries one group's messages over a
+ * *link*, the long-lived connection to a host. It opens with an exchange of `Hello` messages, and
+ * closes with a `Goodbye` that states the reason.
+ *
+ * Signing is expensive, so signed requests are queued until the end of the *turn* (one batch of
+ * event-loop work), when one signature covers all of them. While the queue is not empty, unsigned
+ * messages join it too. Otherwise a cancellation could overtake the request that it cancels.
  */
 import { NO_BYTES, toHex } from "../../base/bytes.ts"
 import type { ErrorCode } from "../../base/errorCode.ts"
@@ -20,7 +26,10 @@ import { type ObservedClient, type Observers, observeClient } from "../telemetry
 import { randomBytes, randomInt } from "../transport/clocks.ts"
 import type { ClientChannel, ClientChannelOptions, Transport } from "../transport/Transport.ts"
 
-/** Rejections that a retry cannot fix. Calls count such a node as failed instead of waiting. */
+/**
+ * The reasons for rejecting a channel that a retry cannot fix. Calls count a node that gives one of
+ * these reasons as failed, instead of waiting for the channel to reopen.
+ */
 const PERMANENT_CODES: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   "wrong_group",
   "unsupported_version",
@@ -167,7 +176,8 @@ export class EpochClient {
     }
     const onDown = (reason: string, goodbye?: Goodbye): void => {
       this.observed.events?.link("down", node)
-      // An idle client ticks slowly. Wake it so that it reconnects promptly.
+      // Reconnection attempts happen on ticks, which are infrequent while the client is idle.
+      // Running a turn restores the normal tick rate.
       this.deps.wake()
       if (goodbye?.code === "epoch_gone") this.onEnded(node, goodbye.nextEpoch)
       else if (goodbye === undefined || !PERMANENT_CODES.has(goodbye.code))
@@ -193,7 +203,11 @@ export class EpochClient {
     return true
   }
 
-  /** On an authenticated link, attaches the nonce that binds the session to the client's key. */
+  /**
+   * On an authenticated link, attaches the nonce of the session (the numbered sequence of calls) to
+   * which the message belongs. A session's ID is a digest of that nonce and the client's key, so
+   * the node can recompute the ID and reject a client that uses another client's session.
+   */
   private withNonce(message: ClientMessage): ClientMessage {
     const skipsNonce = this.group.security === "plaintext" || message.kind === "oneWay"
     return skipsNonce ? message : this.key.attachNonce(message)

@@ -1,9 +1,16 @@
 /**
  * A client that follows one group through its membership changes.
  *
- * `ClientEpochs` in src/client decides which epoch serves each call, and when an epoch opens or
- * closes. This file carries out those decisions: it keeps an `EpochClient` for each live epoch, and
- * owns the link pool, turn scheduler and ticker that the epochs share.
+ * Each version of the membership is an *epoch*, and an `EpochPlan` describes its configuration.
+ * During a change, calls may still be pending in the old epoch while new calls start in the next
+ * epoch. `ClientEpochs` in src/client decides which epoch serves each call, and when an epoch opens
+ * or closes. This file carries out those decisions by keeping an `EpochClient` for each live epoch.
+ *
+ * It also owns what the epochs share:
+ * - The pool of *links*, which are long-lived connections to hosts. Each epoch opens its own
+ *   *channel* to each member over these links.
+ * - The scheduler of *turns*. A turn sends all messages queued since the last turn as one batch.
+ * - The ticker, which runs periodic work such as reconnecting.
  */
 import { LIMITS, type Limits } from "../../base/limits.ts"
 import type { Signer } from "../../base/ports.ts"
@@ -33,7 +40,10 @@ export interface GroupClientOptions {
   readonly observers?: Observers
   /** Whether the client moves to the later epochs that nodes report. Defaults to true. */
   readonly followsEpochs?: boolean
-  /** The client's key, which must be the host's key to reuse its links. Defaults to a new key. */
+  /**
+   * The client's key. A client that runs inside a node and reuses that node's links must use the
+   * key with which those links were authenticated. Defaults to a new key.
+   */
   readonly signer?: Signer | undefined
   /** Identifies a client that neither authenticates nor signs. If set, `signer` is ignored. */
   readonly publicKey?: Uint8Array | undefined
@@ -57,7 +67,10 @@ export class GroupClient implements CallPort {
   /** The full name (`package.Service/Method`) of each method that the client has called. */
   private readonly names = new Map<MethodId, string>()
   private readonly ticker: Ticker
-  /** Applies the client's current learner to a later epoch's group. */
+  /**
+   * Makes a later epoch's group use the quorums of the client's current *learner* (a named set of
+   * trust assumptions), so that a membership change does not alter whom the client trusts.
+   */
   private readonly view = (next: Group["Service"]) => withLearnerView(next, this.system.learner)
 
   constructor(options: GroupClientOptions) {
@@ -94,7 +107,8 @@ export class GroupClient implements CallPort {
     }
     this.epochs = new ClientEpochs(toEpochPlan(group), {
       clock,
-      // Unary calls do not carry an epoch number, so that transport supports only the first epoch.
+      // The unary transport sends each request as a separate RPC that carries no epoch number. It
+      // can therefore address only the first epoch, so its client ignores reports of later epochs.
       read: (text) =>
         followsEpochs && transport.openUnaryChannel === undefined
           ? decodePlan(text, group.name, this.view)

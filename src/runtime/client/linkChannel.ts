@@ -1,4 +1,10 @@
-/** Implements `ClientChannel`, a client's channel to one node, on top of a link. */
+/**
+ * Implements `ClientChannel`, through which a client talks to one node, on top of a *link*.
+ *
+ * A link is a long-lived connection between two hosts, and carries a separate `Channel` for each
+ * group. A `Channel` is lost when its link breaks. A `LinkChannel` outlives such failures: it sends
+ * on whichever `Channel` is currently open, and reports each change through `onUp` and `onDown`.
+ */
 import type { Channel } from "../../link/channel.ts"
 import type { PersistentChannelPort } from "../../link/linkPool.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
@@ -14,6 +20,7 @@ export interface ReconnectingChannel {
 }
 interface LinkChannelOptions extends ClientChannelOptions {
   readonly group: Group["Service"]
+  /** Opens the underlying channel, and keeps reopening it. Its events are reported to `port`. */
   readonly openReconnecting: (port: PersistentChannelPort) => ReconnectingChannel
 }
 
@@ -38,6 +45,7 @@ export class LinkChannel implements ClientChannel {
         channel.release()
       },
       onClose: (channel, end) => {
+        // Ignore the closing of an old channel if a newer channel has already replaced it.
         if (this.channel !== channel && this.channel !== undefined) return
         this.channel = undefined
         options.onDown(end.text, end.goodbye)

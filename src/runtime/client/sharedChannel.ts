@@ -1,4 +1,10 @@
-/** Lets a node call its peers as a client over the links that it already has with them. */
+/**
+ * Lets a node call its peers as a client, without opening more connections.
+ *
+ * A node already has a *link* (a long-lived connection) to each peer, and a link can multiplex
+ * several *channels*. The node's *main channel* carries its protocol messages. Client calls use a
+ * *sibling channel*, which is a second channel on the same link.
+ */
 import type { Clock } from "../../base/ports.ts"
 import type { Channel } from "../../link/channel.ts"
 import type { PersistentChannelPort } from "../../link/linkPool.ts"
@@ -9,8 +15,10 @@ import type { ChannelOpener } from "./epochClient.ts"
 import { LinkChannel, type ReconnectingChannel } from "./linkChannel.ts"
 
 /**
- * Opens sibling channels, which share the link of a main channel. When the main channel moves to a
- * new link, the sibling follows it.
+ * Returns a function that opens sibling channels. If the main channel moves to a new link, for
+ * example after a reconnection, the sibling closes and reopens on that link.
+ *
+ * @param getMain returns the current main channel, or `undefined` while the peer is disconnected
  */
 export const makeSiblingOpener =
   (clock: Clock, getMain: () => Channel | undefined): ChannelOpener =>

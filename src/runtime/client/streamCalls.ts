@@ -29,15 +29,18 @@ import { randomBytes } from "../transport/clocks.ts"
 /** The maximum number of items that a correct node sends in one response. */
 const ITEMS_MAX = 1 + LIMITS.streamBytesMax / ITEM_OVERHEAD_BYTES
 
-/** A streaming call. Here `timeoutMs` limits how long a node may be unreachable. */
+/**
+ * A streaming call. Its `timeoutMs` limits how long a node may be unreachable, not how long the
+ * stream may last.
+ */
 export type StreamSpec<R> = Omit<QuorumCallSpec<R, never>, "policy" | "onReply">
 type Port = Pick<CallPort, "start">
 type ItemSink<R> = (items: ReadonlyArray<Vote<R>>) => Effect.Effect<unknown>
 
 /**
  * Merges the streams of all targets. Each node's items are emitted in order and exactly once. The
- * merged stream ends when every node's stream has ended, and fails at that point if any of them
- * failed. Ending or interrupting it also stops the streams on the nodes.
+ * merged stream ends when every node's stream has ended. If any node's stream failed, the merged
+ * stream fails only then. Ending or interrupting the merged stream stops the streams on the nodes.
  */
 export const readStreams = <R>(
   port: Port,
@@ -89,7 +92,9 @@ class StreamReader<R> {
 
   private readAll(emit: ItemSink<R>): Effect.Effect<void, CallError> {
     const readCall = quorumCall(this.port, this.makeSpec(Action.READ))
-    // `outcome_unknown` means that the node evicted the session, but the stream may still exist.
+    // `outcome_unknown` means that the node has evicted the session in which it deduplicates this
+    // client's calls. The stream is stored separately and may still exist, so try one more read.
+    // The first read is not retried, because it could run the handler a second time.
     const canRetry = ({ code }: CallError): boolean => this.isStarted && code === "outcome_unknown"
     const next = Effect.catchIf(readCall, canRetry, () => readCall)
     return Effect.flatMap(next, ({ items, ended }) => {
@@ -122,7 +127,8 @@ class StreamReader<R> {
       policy: FIRST,
       decode: (bytes: Uint8Array): StreamBatch<R> => {
         const { items, ended } = fromBinary(ReadStreamResponseSchema, bytes)
-        // A Byzantine node could fit half a million empty items in one response.
+        // The limit on a response's size is not enough. Empty items take two bytes each, so a
+        // Byzantine node could make the client decode half a million of them per response.
         if (items.length > ITEMS_MAX)
           throw new Error(
             `too many stream items in one response: ${items.length} (limit: ${ITEMS_MAX})`

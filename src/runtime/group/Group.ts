@@ -1,4 +1,9 @@
-/** The cluster configuration: a group's members, addresses, fault model and security settings. */
+/**
+ * The cluster configuration: a group's members, addresses, fault model and security settings.
+ *
+ * Nodes and clients communicate over *links*, which are long-lived connections. Each version of the
+ * membership is an *epoch*.
+ */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"

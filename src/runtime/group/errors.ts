@@ -33,7 +33,10 @@ interface ReplicaErrorFields extends ErrorFields {
    * sent, so it must be replaced instead of restarted.
    */
   readonly dataLoss?: boolean
-  /** True if a regular membership change, and not disaster recovery, has removed the node. */
+  /**
+   * True if the node was removed from the group by a regular membership change. False if it was
+   * excluded by disaster recovery (`quorate recover`).
+   */
   readonly removed?: boolean
 }
 

@@ -57,15 +57,17 @@ export interface GroupConfig {
    */
   readonly quorums?: QuorumRules
   /**
-   * Parties with their own trust assumptions, by name, as an alternative to `f`. A client uses the
-   * first learner's quorums unless it selects another learner. Nodes use the merged view, which
-   * `QuorumSystem.merged` describes.
+   * The group's *learners*, by name, as an alternative to `f`. A learner is a party with its own
+   * quorums and its own assumptions about which nodes may fail. A client uses the first learner's
+   * quorums unless it selects another learner. Nodes accept a quorum of any learner if that is
+   * safe; see `QuorumSystem.merged`.
    */
   readonly learners?: { readonly [name: string]: Learner }
   /** The conditions under which learners must agree. Every learner must appear at least once. */
   readonly agree?: ReadonlyArray<Agreement>
   /**
-   * Lets Heterogeneous Paxos run a learner graph in which a learner can stall permanently.
+   * Lets Heterogeneous Paxos start even though `learners` and `agree` permit an execution in which
+   * some learner never decides.
    * @defaultValue false
    */
   readonly allowStalls?: boolean
@@ -93,10 +95,11 @@ export interface GroupConfig {
    */
   readonly transport?: TransportKind
   /**
-   * How votes are disseminated. With 0, every node sends its vote to every other node. With the
-   * number of nodes, one node collects and redistributes the votes, which takes one extra message
-   * delay but far fewer messages. A value in between aggregates votes along a tree with that many
-   * children per node.
+   * How votes (the messages of a protocol's phases) are disseminated:
+   * - With 0, every node sends its vote to every other node.
+   * - With the number of nodes, one node collects and redistributes the votes, which takes one
+   *   extra message delay but far fewer messages.
+   * - With a value in between, votes are aggregated along a tree with that many children per node.
    *
    * @defaultValue 0
    */

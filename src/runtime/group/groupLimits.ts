@@ -11,10 +11,12 @@ export const applyGroupLimits = (
   voteFanOut,
   ...(stateBytesMax !== limits.stateBytesMax && {
     stateBytesMax,
-    // A string can take two bytes for each byte that the application counts. The constant covers
-    // the node's own data, such as cached results, which does not shrink with a small limit.
+    // A snapshot of a full state must fit in a state transfer. The factor of 2 allows for strings,
+    // whose encoding can take two bytes for each byte that the application counts. The extra 32 MiB
+    // is for the node's own data, such as cached results, whose size is independent of the limit.
     fetchBytesMax: Math.max(limits.fetchBytesMax, 2 * stateBytesMax + 2 ** 25),
-    // The log keeps growing while a checkpoint is written, which takes long for a large state.
+    // The write-ahead log can be truncated only once a checkpoint is complete. Writing a large
+    // state takes a long time, so the log needs room for the records that arrive in the meantime.
     logBytesMax: Math.max(limits.logBytesMax, 4 * stateBytesMax)
   })
 })

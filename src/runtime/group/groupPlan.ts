@@ -1,6 +1,10 @@
 /**
- * Converts between a group and an epoch plan. A plan's `encodedConfig` is the group file in
- * canonical JSON, which nodes send to the members and clients that do not have the epoch's file.
+ * Converts between a parsed group and an `EpochPlan`, the form in which the pure core handles one
+ * *epoch* (one version of the group's membership).
+ *
+ * A plan's `encodedConfig` is the group file in canonical JSON. After a membership change, nodes
+ * send these bytes to the members and clients that do not have the new file, which can then rebuild
+ * the group with {@link decodePlan}.
  */
 import { bytesEqual, toHex } from "../../base/bytes.ts"
 import { LIMITS } from "../../base/limits.ts"
@@ -82,7 +86,7 @@ const HTTPS_PREFIX = /^https:\/\//
  * Decodes an epoch's description. Returns `undefined` unless the bytes are the canonical
  * description of an epoch of the named group.
  *
- * @param view applies the learner view of the client or node that is decoding
+ * @param view selects the quorums that the decoding client or node uses; see learnerViews.ts
  */
 export const decodePlan = (
   description: Uint8Array,

@@ -1,6 +1,11 @@
 /**
- * Checks that hosts are the members or clients that they claim to be. The handshake is in
- * src/link/security/handshake.ts.
+ * Checks that hosts (processes) are the members or clients that they claim to be.
+ *
+ * Authentication has two steps. First, two hosts establish a *link*, a connection that all of their
+ * groups share. On an encrypted link, the handshake in src/link/security/handshake.ts proves which
+ * key each host holds. Second, each group opens a *channel* on the link with a hello message that
+ * claims an identity: a node ID, or 0 and a key for a client. {@link checkIdentity} compares that
+ * claim with the key that the handshake proved.
  */
 import { bytesEqual, toHex } from "../../base/bytes.ts"
 import type { NodeId } from "../../base/NodeId.ts"
@@ -90,7 +95,10 @@ export const checkAdmitted = (
 
 /**
  * Rejects a channel whose hello claims an identity that does not match the link's authenticated
- * key. As an exception, a member may relay anonymous calls under a key derived from its own key.
+ * key.
+ *
+ * There is one exception. A member that relays calls for anonymous clients claims a key derived
+ * from its own key, so that those calls do not receive the member's privileges.
  */
 export const checkIdentity = (
   group: AccessConfig,

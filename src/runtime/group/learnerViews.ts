@@ -1,4 +1,11 @@
-/** Selects a learner's view of a group, which determines the quorums that a client or node uses. */
+/**
+ * Selects the quorums that a client or node uses in a group with learners.
+ *
+ * A *learner* is a party with its own quorums and its own assumptions about which nodes may fail.
+ * A learner's *view* is the group with that learner's quorums. In the *merged view*, a quorum of
+ * any learner counts as a quorum. The merged view exists only if the quorums of all learners are
+ * known to intersect in a correct node.
+ */
 import type { NodeId } from "../../base/NodeId.ts"
 import { findLearner } from "../../quorum/learners.ts"
 import type { Group } from "./Group.ts"
@@ -15,8 +22,9 @@ export const withLearnerView = (group: Parsed, learner: string | undefined): Par
 }
 
 /**
- * Returns the merged view if the group has one. Otherwise returns the view of the member's learner,
- * which defaults to the first learner whose quorum contains the member.
+ * Returns the view that a node uses: the merged view if the group has one, and otherwise the view
+ * of the node's configured learner. If the group defines no such learner, the node uses the first
+ * learner whose quorum rule lists the node.
  */
 export const withMemberView = (
   group: Parsed,

@@ -1,8 +1,13 @@
 /**
  * Decides who may connect to a group, and where a node may listen.
  *
- * Invariant: a group is closed unless its file opens it. {@link canConnect} decides for every
- * authenticated caller, and {@link allowsAnonymous} for every unauthenticated caller.
+ * A group is *open* if its `clients` is `"any"`. Otherwise it is *closed*, and admits only the
+ * members, operators and clients whose keys its file lists. Plaintext *links* (connections between
+ * hosts) cannot authenticate a key, so a group with plaintext links is always open.
+ *
+ * Invariant: a group with encrypted links is closed unless its file opens it. {@link canConnect}
+ * decides for every authenticated caller, and {@link allowsAnonymous} for standard gRPC and Connect
+ * clients, which have no key.
  */
 import { bytesEqual, fromHex, NO_BYTES, toHex } from "../../base/bytes.ts"
 import { type Caller, LOCAL_CLIENT, UNAUTHENTICATED } from "../../server/sessions.ts"
@@ -31,10 +36,12 @@ export const isMember = (keys: AccessConfig["keys"], hostKey: Uint8Array): boole
   [...keys.values()].some((key) => bytesEqual(key, hostKey))
 
 /**
- * Returns the key and operator status of the named client. In a crash group, members count as
+ * Returns the key and operator status of a client. In a crash-tolerant group, members count as
  * operators for their own calls, but not for the calls that they relay for anonymous clients, which
  * have no key.
  *
+ * @param name the client's key in hexadecimal, `LOCAL_CLIENT` for this node's own handlers, or any
+ * other string for an anonymous client
  * @param selfKey this node's public key
  */
 export const getCaller = (
@@ -63,7 +70,11 @@ export const allowsAnonymous = ({
   clients === "any" &&
   (allowAnonymous ?? (security === "plaintext" && [...addresses.values()].every(isLoopback)))
 
-/** Rejects a non-loopback listen address if links are plaintext only by default. */
+/**
+ * Rejects a non-loopback listen address unless links are encrypted or the group file explicitly
+ * chooses plaintext. Links default to plaintext only because the file lists nothing but loopback
+ * addresses, and overriding the listen address would expose the unprotected node to the network.
+ */
 export const checkListenAddress = (
   { security, hasExplicitSecurity }: Pick<ParsedGroup, "security" | "hasExplicitSecurity">,
   listen: string | undefined

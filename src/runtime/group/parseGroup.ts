@@ -2,8 +2,12 @@
  * Validates a group file, applies its defaults and computes the group digest.
  *
  * Parsing stops at the first error. The helpers throw a `GroupConfigError`, which
- * {@link parseGroup} catches and returns. Defaults are safe: plaintext links beyond this machine,
- * open access to an encrypted group and tolerating zero faults must all be requested explicitly.
+ * {@link parseGroup} catches and returns.
+ *
+ * Defaults are safe. The file must explicitly request each of the following:
+ * - Plaintext *links* (connections between hosts) that leave this machine.
+ * - Access for unlisted clients to a group with encrypted links.
+ * - A group that tolerates no faults.
  */
 import { fromHex, toHex } from "../../base/bytes.ts"
 import { isSmallOrder } from "../../base/ed25519.ts"
@@ -299,7 +303,10 @@ const parseSecurity = (
   )
 }
 
-/** A group that can authenticate clients is closed unless its file opens it. */
+/**
+ * Returns the clients that may connect. If the file omits `clients`, an encrypted group admits no
+ * clients. A plaintext group admits all clients, because it cannot tell them apart.
+ */
 const parseClients = (
   config: Fields,
   security: SecurityLevel,
@@ -348,7 +355,10 @@ type DigestFields = Pick<
   "name" | "epoch" | "faults" | "durable" | "system" | "keys" | "stateBytesMax"
 >
 
-/** Hashes the settings on which both ends of a channel must agree. See `ParsedGroup.digest`. */
+/**
+ * Hashes the settings that all members and clients must share. Two hosts compare their digests
+ * before they exchange any of the group's messages. See `ParsedGroup.digest`.
+ */
 const computeGroupDigest = (group: DigestFields): Uint8Array => {
   const { name, epoch, faults, durable, system, keys, stateBytesMax } = group
   const { members } = system

@@ -1,4 +1,9 @@
-/** Parses a group file's learners, their quorums and the conditions under which they agree. */
+/**
+ * Parses the `learners` and `agree` keys of a group file.
+ *
+ * A *learner* is a party that decides values with its own quorums. An *agreement* lists learners
+ * that must decide the same value as long as the correct nodes satisfy its `while` rule.
+ */
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Agreement, Learner, Learners } from "../../quorum/learners.ts"
 import { listRuleMembers } from "../../quorum/quorumRule.ts"
@@ -10,7 +15,10 @@ const LEARNERS_MAX = 64
 const RULE_EXAMPLE = '{ "needed": 3, "of": [1, 2, 3, 4] }'
 const LEARNERS_HINT = `expected { "NAME": { "quorum": ${RULE_EXAMPLE} } }`
 const AGREE_HINT = `expected [{ "learners": ["NAME"], "while": ${RULE_EXAMPLE} }]`
-/** Learner order matters, and objects reorder integer keys, so a name must start with a letter. */
+/**
+ * A learner's name must start with a letter. The order of learners matters because the first is the
+ * default, and JavaScript would move a name such as "2" to the front of the object.
+ */
 const NAME = /^[A-Za-z][A-Za-z0-9._-]{0,63}$/
 
 /**

@@ -33,14 +33,18 @@ export const parseQuorums = (
       `define at most ${QUORUMS_MAX}`
     )
   const parseRule = makeRuleParser(members, quorumsLocation)
-  // Sort by name, so that the order in the file does not affect the group digest.
+  // Members compare a digest of their configurations, which covers these rules. Sort by name, so
+  // that two files that list the same quorums in a different order have the same digest.
   const sorted = entries.sort(([a], [b]) => (a < b ? -1 : 1))
   return Object.fromEntries(
     sorted.map(([name, rule]) => [name, parseRule(rule, `${quorumsLocation}.${name}`)])
   )
 }
 
-/** Returns a parser for the rules at `location`. They share one budget of `PARTS_MAX` entries. */
+/**
+ * Returns a parser for the rules at `location`. All rules that one parser reads may together
+ * contain at most `PARTS_MAX` entries.
+ */
 export const makeRuleParser = (members: ReadonlyArray<NodeId>, location: string) => {
   let parts = 0
   const parseRule = (rule: unknown, at: string, depth = 1): QuorumRule => {

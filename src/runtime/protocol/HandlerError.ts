@@ -2,9 +2,9 @@ import * as Data from "effect/Data"
 import type { FailCode } from "../../base/errorCode.ts"
 
 /**
- * The only error with which a handler's Effect may fail. It is the Effect equivalent of the `fail`
- * directive: the failure is final on this node, and the client does not retry it, whatever its
- * code. The client finds `code` and `detail` in `CallError.outcomes`.
+ * The only error with which a handler's Effect may fail. It has the same result as returning
+ * `fail(…)` from a synchronous handler: the failure is final on this node, and the client does not
+ * retry the call, whatever the code. The client finds `code` and `detail` in `CallError.outcomes`.
  *
  * @example
  * ```ts

@@ -48,8 +48,9 @@ export interface Interceptor<R = never> {
  */
 export interface ServerInterceptor<R = never> {
   /**
-   * Intercepts a call. `next` runs the handler and succeeds with its directives, which you can
-   * change with {@link mapReply}. Fail with `HandlerError` to reject the call.
+   * Intercepts a call. `next` runs the handler and succeeds with the *directives* that the handler
+   * returned, which are instructions such as `reply` that the node has not executed yet. Change
+   * them with {@link mapReply}, or fail with `HandlerError` to reject the call.
    */
   (
     call: ServerCall,
@@ -177,8 +178,9 @@ const interceptMethod = (
     }
     const client: string = call?.client ?? ""
     const serverCall = { method: method.fullName, request: message, metadata, client }
-    // Return the first interceptor's Effect unwrapped, because the engine looks on that object for
-    // the marker that `Sequential.perClient` sets.
+    // `Sequential.perClient` marks an Effect with a property, and the engine looks for that
+    // property on the object that the handler returns. Wrapping the first interceptor's Effect, as
+    // `compose` does, would hide the marker, so call that interceptor directly.
     return first(serverCall, compose(others, runHandler))
   }
   return { ...method, handler }

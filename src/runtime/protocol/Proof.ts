@@ -1,4 +1,14 @@
-/** Decoding and verification of signed messages, quorum certificates and equivocation evidence. */
+/**
+ * Decoding and verification of *proofs*: signed messages, signed requests, quorum certificates and
+ * evidence of equivocation.
+ *
+ * A signature covers a message's position as well as its body, so that the message cannot be
+ * replayed elsewhere. The position consists of:
+ * - The *lane* and *index*, which identify one instance of the protocol. A lane is a numbered
+ *   sequence of instances, such as the slots of a log or the calls in a client's session.
+ * - The *phase*, which is the type of the message, such as `prepare`.
+ * - The *round*, which is the ballot or view within the instance.
+ */
 import type { DescService } from "@bufbuild/protobuf"
 import { bytesEqual } from "../../base/bytes.ts"
 import type { NodeId } from "../../base/NodeId.ts"
@@ -78,7 +88,8 @@ export const digestOf = ({ lane, ...message }: Omit<SignedMessage, "signature">)
 
 /**
  * The decoded content of a quorum certificate. `message` is the decoded `body` of the certificate.
- * A signer may have signed a different message with the same agreed value; see `votes`.
+ * If the phase's `agreeOn` compares only part of a message, individual signers may have signed
+ * messages that differ from `message` in the other parts. `votes` contains what each one signed.
  */
 export interface CertifiedContent<Message> extends SignedContent<Message> {
   /** Each signer's message, sorted by node ID. The messages differ only if `agreeOn` allows it. */
@@ -208,7 +219,7 @@ export type CertificateVerdict =
  * Verifies that a quorum of the group signed a certificate's lane, index, round and body. It needs
  * only the public keys in the group file, so a third party can run it offline.
  *
- * @param group the group, in the epoch in which the certificate was signed
+ * @param group the group's configuration (epoch) at the time when the certificate was signed
  * @returns the signers, or the reason why the certificate is invalid
  */
 export const verifyCertificate = (
@@ -274,7 +285,7 @@ export type EvidenceVerdict =
  * phase and round. It needs only the public keys in the group file, so a third party can run it
  * offline.
  *
- * @param group the group, in the epoch in which the messages were signed
+ * @param group the group's configuration (epoch) at the time when the messages were signed
  * @returns the faulty member, or the reason why the evidence is invalid
  */
 export const verifyEvidence = (

@@ -144,8 +144,9 @@ export const toQuery = ({ content }: Pick<Operation, "content">, call: CallerFie
 
 type CallerFields = Pick<IncomingCall, "clientKey" | "isOperator">
 /**
- * Returns the caller as the state machine sees it. A plaintext link marks every client as an
- * operator but supplies no key, so requiring a key limits `isOperator` to authenticated clients.
+ * Returns the caller as the state machine sees it. On a plaintext connection, handlers see every
+ * client as an operator without a key. The state machine's `isOperator` must be true only for an
+ * authenticated operator, so it also requires a key.
  */
 const toCaller = ({ clientKey, isOperator }: CallerFields): Caller => ({
   clientKey,
@@ -184,7 +185,8 @@ export const getFieldIds = <Op extends DescMessage>({
  *
  * @param stateMachine supplies the operation's schema
  * @param operation the encoded operation
- * @param lacking for each node, the IDs from {@link getFieldIds} that it does not know
+ * @param lacking for each other node, the IDs from this node's {@link getFieldIds} that the other
+ * node does not know
  * @returns an error message to reject the operation, or `undefined` to accept it
  */
 export const checkPeerSupport = <Op extends DescMessage>(
@@ -282,9 +284,11 @@ const PIPELINE_DEPTH_MAX = 8
 const SLOT_MS = 20
 
 /**
- * Returns true if a leader should propose its pending calls now. It allows two slots in flight,
- * which favors large batches. When slots commit slowly, as over a WAN, it allows another slot every
- * 20 ms, up to eight in flight.
+ * Returns true if a leader should propose its pending calls now, in a new slot of the log.
+ *
+ * Normally only two slots may be in flight, so calls that arrive in the meantime accumulate into a
+ * large batch. When slots commit slowly, as over a WAN, that wait would add too much latency. The
+ * leader may therefore propose another slot every 20 ms, up to eight in flight.
  *
  * @param underWay the number of slots that have been proposed but not applied
  * @param proposedMs the time of the last proposal, in milliseconds

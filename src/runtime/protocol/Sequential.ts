@@ -4,14 +4,17 @@ import { PER_CLIENT } from "../../server/types/protocol.ts"
 import { Release } from "./release.ts"
 
 /**
- * Runs a handler's Effect in per-client FIFO order, across all methods. It starts when the client's
- * earlier Effects have finished or called {@link release}. The handler must return the wrapped
- * Effect directly.
+ * Runs a handler's Effect in per-client FIFO order, across all methods. The Effect starts once each
+ * of the client's earlier Effects has finished or run {@link release}. The handler must return the
+ * result of `perClient` directly, because the node does not recognize it inside another Effect.
  *
- * An Effect leaves the queue when its call is canceled or times out. Phase handlers, handlers that
- * return directives and other clients are never blocked. No order is guaranteed for one-way
- * messages on the unary transport, or for calls that a node makes to itself on behalf of its
- * handlers or of standard gRPC and Connect clients.
+ * An Effect leaves the queue when its call is canceled or times out. The queue never blocks phase
+ * handlers, synchronous handlers or other clients.
+ *
+ * No order is guaranteed for:
+ * - One-way messages on the unary transport.
+ * - Calls that a node makes to itself, on behalf of its handlers or of standard gRPC and Connect
+ *   clients.
  */
 export const perClient = <A, E, R>(effect: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
   Object.assign(

@@ -132,9 +132,12 @@ export interface Caller {
    */
   readonly clientKey: Uint8Array
   /**
-   * Whether the client is authenticated as an operator: the group file has an `operators` list, and
-   * the key is in that list or belongs to a member of a crash-tolerant group. It is always false
-   * for `apply` in a Byzantine group, because the replicas could not verify the leader's claim.
+   * Whether the client is authenticated as an operator. This requires the group file to have an
+   * `operators` list. The client's key must be in that list or, in a crash-tolerant group, belong
+   * to a member.
+   *
+   * In a Byzantine group, the value is always false in `apply`. The leader would have to report the
+   * client's status to the other replicas, and they could not verify that report.
    */
   readonly isOperator: boolean
 }

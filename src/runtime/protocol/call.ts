@@ -1,6 +1,8 @@
 /**
- * The function types of a generated client, with one type for each kind of call. Their call
- * signatures have no doc comments, which in a tooltip would hide the method's own Protobuf comment.
+ * The function types of a generated client, with one type for each kind of call.
+ *
+ * The call signatures deliberately have no doc comments. An editor would show such a comment in
+ * place of the comment that the user wrote for the method in the `.proto` file.
  */
 import type { Message } from "@bufbuild/protobuf"
 import type * as Effect from "effect/Effect"
@@ -43,9 +45,10 @@ export interface HedgedCallOptions extends CallOptions {
    * longer satisfy the policy. The 95th percentile of the call's latency is a good value.
    *
    * A quorum call starts with the nodes that have the lowest latency. A multiparty call starts with
-   * a preferred node, initially the connected node with the lowest ID. The client keeps that node
-   * until it fails to reply within `hedgeMs`, and then tries the node with the next ID. If only the
-   * leader can reply on its own, the client therefore settles on the leader.
+   * a preferred node, initially the connected node with the lowest ID. When that node fails to
+   * reply within `hedgeMs`, the client prefers the node with the next ID instead. In a protocol
+   * such as Paxos, where a call completes promptly only if it reaches the leader, the preference
+   * therefore moves on until it reaches the leader, and then stays there.
    *
    * @defaultValue no hedging: all nodes are called immediately
    * @source Dean and Barroso, The Tail at Scale, CACM 2013
@@ -62,8 +65,8 @@ interface Streams<I extends Message, O extends Message, Answer> {
   readonly replies: (request: Init<I>, options?: CallOptions) => Stream.Stream<Vote<O>, CallError>
   /**
    * Makes the call and emits preliminary results, followed by the policy's final result. Each
-   * preliminary result is computed from the replies so far, including tentative replies, and is
-   * backed by more nodes than the previous result.
+   * preliminary result is computed from the replies so far, and is backed by more nodes than the
+   * previous result. The replies include *tentative* replies, which a node may later replace.
    */
   readonly correctable: <A = Answer>(
     request: Init<I>,

@@ -1,4 +1,9 @@
-/** Checks the signers and values of a quorum certificate. It does not verify signatures. */
+/**
+ * Checks the signers and values of a quorum certificate. It does not verify signatures.
+ *
+ * To save space, a certificate stores one shared message `body`. A vote carries its own body only
+ * if its author signed different bytes.
+ */
 import { bytesEqual } from "../../base/bytes.ts"
 import { RankSet } from "../../base/rankSet.ts"
 import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
@@ -7,7 +12,8 @@ import { type VoteValue, valuesEqual } from "../../quorum/tally.ts"
 import type { Certificate } from "../../wire/messages/signedMessage.ts"
 
 /**
- * Returns true if the certificate's signers form the quorum and all voted for its body's value.
+ * Returns true if the certificate's signers form the quorum, and every signer voted for the same
+ * value as the shared body.
  *
  * @param agreeOn extracts the value, for phases in which matching votes may have different bytes
  */

@@ -26,8 +26,9 @@ import type { Codec } from "../../server/types/protocol.ts"
 import { isCounter, isCounterValue, makeCounterCheck } from "./counters.ts"
 import { hasMap, sortMaps } from "./sortMaps.ts"
 
-// Drop unknown fields. Votes are compared after decoding, so unknown fields could otherwise make
-// equal votes differ, or be forwarded to other nodes without having been checked.
+// Drop unknown fields. If decoded messages kept them, a sender could add a field that makes two
+// otherwise equal votes compare as different. A handler could also forward the field to other nodes
+// without ever having checked it.
 const READ = { readUnknownFields: false }
 const WRITE = { writeUnknownFields: false }
 
@@ -78,7 +79,9 @@ const encode = (schema: DescMessage, init: Partial<Message>): Uint8Array => {
   try {
     return toBinary(schema, init as Message, WRITE)
   } catch {
-    // `{ ...message, field: {} }` has a `$typeName`, but its new field is still an initializer.
+    // A `$typeName` normally marks a complete message, but spreading copies it. In
+    // `{ ...message, field: {} }`, the new field is a plain initializer that `toBinary` rejects.
+    // Remove the marker, so that `create` completes the nested values.
     const { $typeName: _, ...fields } = init
     return toBinary(schema, create(schema, fields), WRITE)
   }
@@ -113,7 +116,10 @@ const READER = new Reader()
 const NEEDS_FALLBACK = new Error("value requires the fallback codec")
 
 const compiled = new WeakMap<DescMessage, Compiled | undefined>()
-/** The shared writer, or `undefined` while it is in use. A field's getter can reenter `encode`. */
+/**
+ * The shared writer, or `undefined` while it is in use. A getter on the message being encoded may
+ * itself call `encode`, and that nested call must not write into the outer call's buffer.
+ */
 let idleWriter: Writer | undefined = new Writer(1024, SHARED_BYTES_MAX)
 
 /** Generates a codec, or returns `undefined` if the type is unsupported, such as one with a map. */
@@ -145,7 +151,10 @@ export const compileCodec = (schema: DescMessage): FastCodec | undefined => {
   }
 }
 
-/** @param within the enclosing types, which are used to detect unsupported recursive types */
+/**
+ * @param within the enclosing types that are currently being compiled. If they include `schema`,
+ * the type is recursive, and is left to the library.
+ */
 const compile = (schema: DescMessage, within: ReadonlyArray<DescMessage>): Compiled | undefined => {
   if (compiled.has(schema)) return compiled.get(schema)
   if (within.includes(schema)) return undefined

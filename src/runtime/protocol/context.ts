@@ -1,4 +1,17 @@
-/** The types of handler contexts. Each kind of handler receives its own context type. */
+/**
+ * The types of handler contexts. A context is a handler's only argument, and each kind of handler
+ * receives its own context type. {@link BaseContext} lists them.
+ *
+ * The comments in this file use these terms:
+ * - A *directive* is an instruction that a handler returns to its node, such as `reply`. A *step*
+ *   is the directives that one run of a handler returns.
+ * - A *phase* is a type of message that nodes exchange, and a *vote* is one such message.
+ * - An *instance* is one run of the protocol: either one call, or one index of a lane.
+ * - A *lane* is a numbered sequence of instances, such as the slots of a replicated log. Its
+ *   *window* is the range of indexes for which the node currently accepts votes.
+ * - A *round* is one attempt within an instance, such as a Paxos ballot or a PBFT view.
+ * - A *session* is a numbered sequence of calls from one client, used to deduplicate retries.
+ */
 import type { Metadata } from "../../base/metadata.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
@@ -187,9 +200,9 @@ export declare abstract class Votes<V, P> {
   /** Returns the tally for any value, which may differ from that of the current vote. */
   get for(): (value: [WholeMessage] extends [P] ? V : P) => ValueVotes
   /**
-   * Returns the highest round that the given quorum has reached in this phase, meaning that each of
-   * its members has sent a message in that round or a later round. Returns 0 if there is no such
-   * round, or if the lane does not use `rounds: "latest"`.
+   * Returns the highest round r such that the members that have sent this phase's message in round
+   * r or later form the given quorum. Returns 0 if there is no such round, or if the lane does not
+   * use `rounds: "latest"`.
    */
   get highestRound(): (quorum: Quorum) => number
   /** The votes for {@link value}, sorted by node ID. */
@@ -227,7 +240,10 @@ export interface ValueVotes {
  * replicated state machine must not depend on them.
  */
 export interface HandlerClock {
-  /** This node's estimate of cluster time, in milliseconds since the Unix epoch. */
+  /**
+   * This node's estimate of *cluster time*, a shared time that is derived from the members' clocks,
+   * in milliseconds since the Unix epoch.
+   */
   readonly nowMs: number
   /**
    * The time since this node started, in milliseconds. It is monotonic and depends only on the
@@ -267,9 +283,10 @@ export interface BaseContext
   /** The cluster time and this node's uptime. */
   readonly clock: HandlerClock
   /**
-   * Returns a pseudorandom number in [0, 1) that other nodes cannot predict. Until the node
-   * restarts, the same `label` yields the same number within one call or instance, and across all
-   * hooks and timers.
+   * Returns a pseudorandom number in [0, 1) that other nodes cannot predict.
+   *
+   * The result is repeatable until the node restarts. All handlers of one call or instance receive
+   * the same number for the same `label`. Hooks and timers share another such set of numbers.
    *
    * @param label a non-negative integer. Pass a different label, such as the round, to draw a new
    * number.
@@ -288,12 +305,14 @@ export interface IncomingCall extends CallIdentity {
   /** The client has acknowledged every call in this session whose index is below this value. */
   readonly acknowledgedBelow: number
   /**
-   * Identifies the client, normally by its public key in hexadecimal. The key is authenticated
-   * unless links are plaintext, so use {@link clientKey} for authorization.
+   * Identifies the client, normally by its public key in hexadecimal. A plaintext link (connection)
+   * does not authenticate that key, so use {@link clientKey} for authorization instead.
    *
-   * The value is empty if the call did not arrive over a link, or was relayed by another member. A
-   * call that a handler makes has the value `"local"` on the handler's own node, and that node's
-   * key on other nodes. For an anonymous client, the value starts with `"anonymous clients"`.
+   * There are three special cases:
+   * - The value is empty if the call did not arrive over a link, or was relayed by another member.
+   * - If a handler made the call, the value is `"local"` on the handler's own node, and that node's
+   *   key on other nodes.
+   * - For an anonymous client, the value starts with `"anonymous clients"`.
    */
   readonly client: string
   /**
@@ -326,17 +345,19 @@ export interface PendingCalls<M> {
    */
   readonly after: (number: number) => Iterable<PendingCall<M>>
   /**
-   * Returns true if this node has received the call from its client, even if the node has since
-   * replied to it or refused it. A Byzantine member can propose calls from clients that it
-   * invented. See also the `admit` directive.
+   * Returns true if this node has received the call directly from its client, even if the node has
+   * since replied to it or refused it. Use it to check a proposal, because a Byzantine member can
+   * generate client keys and propose validly signed calls that no real client made. See also the
+   * `admit` directive.
    */
   readonly hasSeen: (call: Pick<CallId, "session" | "index">) => boolean
 }
 /** A multiparty call that this node has accepted but not yet replied to. */
 export interface PendingCall<M> {
   /**
-   * The call's position in order of arrival, starting at 1. Numbering restarts with the node, so
-   * store it with `update` and never with `persist`.
+   * The call's position in order of arrival, starting at 1. Numbering starts over when the node
+   * restarts, so a persisted number would then refer to a different call. Store it in volatile
+   * state with `update`, and never with `persist`.
    */
   readonly number: number
   /** The call's identity and caller. */
@@ -454,8 +475,8 @@ export interface MessageContext<M, K extends keyof M, P> extends VotesContext<M,
 /** The messages received for one phase and round of an instance, as returned by `seen(phase)`. */
 export interface SeenMessages<V> {
   /**
-   * The message of the first member that has sent a message, or `undefined` if there is none.
-   * Intended for phases with a single author, such as a leader's proposal.
+   * One member's message, or `undefined` if no member has sent one. It is intended for phases with
+   * a single author, such as a leader's proposal.
    */
   readonly message: V | undefined
   /** Returns true if the members that have sent any message form the given quorum. */
@@ -468,8 +489,8 @@ export interface SeenMessages<V> {
 }
 /**
  * The identity of the call that a phase belongs to. It omits `method` if several client methods
- * share the phase, because a node may learn of a call from its peers before it receives the
- * request.
+ * share the phase. A node can receive its peers' votes before the client's request, and in that
+ * case it cannot tell which of those methods the client called.
  */
 export type PhaseCall<M, K extends keyof M> =
   IsUnion<ReplyKey<M, K>> extends true ? Omit<CallIdentity, "method"> : CallIdentity

@@ -7,7 +7,8 @@
  *
  * Invariants:
  * - Every counter that a codec encodes or decodes is an integer from 0 to 2^53 - 1.
- * - No protocol starts if a lane with unbounded indexes reads its index from 32-bit fields alone.
+ * - No protocol starts if it would number an unbounded *lane* (a sequence of protocol instances,
+ *   such as the slots of a log) with 32-bit fields alone.
  */
 import {
   create,
@@ -82,9 +83,12 @@ const NARROW: ReadonlyArray<unknown> = [INT32, UINT32, SINT32, FIXED32, SFIXED32
 const BIGINTS: ReadonlyArray<unknown> = [INT64, UINT64, SINT64, FIXED64, SFIXED64]
 
 /**
- * Returns a 32-bit field from which `index` computes its result, unless it also reads a 64-bit
- * field. Types cannot tell the two apart, so this calls `index` with messages that differ in one
- * field at a time.
+ * Returns a 32-bit field that determines the result of `index`, or `undefined` if the result
+ * depends on a 64-bit field or on no field at all.
+ *
+ * A `uint32` and a counter both have the TypeScript type `number`, so the compiler cannot perform
+ * this check. Instead, this function calls `index` with two values for each numeric field in turn.
+ * If the two results differ, the index depends on that field.
  */
 export const findNarrowIndex = (
   schema: DescMessage,

@@ -14,7 +14,10 @@ const KINDS: { readonly [typeName: string]: Proof["kind"] } = {
 type ProofFinder = (message: any, found: Array<Proof>) => void
 const NOTHING: ProofFinder = () => {}
 
-/** Builds the search for one message type. Returns `undefined` if it cannot contain a proof. */
+/**
+ * Returns a function that lists the proofs in a message of this type, or `undefined` if the type
+ * cannot contain a proof.
+ */
 export const makeProofFinder = (
   schema: DescMessage
 ): ((message: object) => ReadonlyArray<Proof>) | undefined => {

@@ -1,4 +1,11 @@
-/** The types of a protocol's handlers, and the helpers that TypeScript needs to infer them. */
+/**
+ * The types of a protocol's handlers, and the helpers that TypeScript needs to infer them.
+ *
+ * A handler returns *directives*, which are instructions to its node such as `reply`. A *phase* is
+ * a method that carries messages between nodes, and its optional `agreeOn` function extracts the
+ * value by which those messages are tallied. A *lane* is a numbered sequence of protocol instances.
+ * {@link Handlers} documents the type parameters that recur throughout this file.
+ */
 import type * as Effect from "effect/Effect"
 import type * as Stream from "effect/Stream"
 import type { VoteValue } from "../../quorum/tally.ts"
@@ -43,8 +50,9 @@ export type Results<M, A> = {
       ? StreamResult<M, K>
       : Result
 }
-// A handler with a type error is inferred as `any`. Mapping that to `never` confines the error to
-// the handler, whereas `any` would cause another error everywhere that the protocol is run.
+// If a handler has a type error, TypeScript infers its required services as `any`. That `any` would
+// spread to the protocol and cause a second error wherever the protocol is run. Mapping it to
+// `never` leaves only the original error, in the handler.
 type RequirementsOf<A> =
   | (A extends Effect.Effect<infer B, any, infer R> ? AnyToNever<R> | StreamRequirements<B> : never)
   | StreamRequirements<A>
@@ -53,9 +61,10 @@ type AnyToNever<R> = 0 extends 1 & R ? never : R
 /** Maps each handler in `A` to the Effect services that it requires. Used for type inference. */
 export type Requirements<A> = { readonly [K in keyof A]-?: RequirementsOf<A[K]> }
 
-// A conditional type in a handler's own shape would make TypeScript fix the result of `agreeOn`
-// before inferring it. Phases therefore have the same shape with and without lanes, and only their
-// contexts and `LaneKeys` distinguish the two.
+// A phase's definition has the same shape whether or not the protocol has lanes. Selecting the
+// shape with a conditional type would make TypeScript settle on a return type for `agreeOn` before
+// it has seen the function. The difference is expressed elsewhere: `PhaseScope` selects the
+// handler's context, and `LaneKeys` makes `lane` and `index` required.
 type PhaseScope<M, K extends keyof M, L extends string, E> = DeliversOf<E> &
   ([L] extends [never]
     ? CallPhaseContext<M, K>
@@ -154,8 +163,10 @@ export type Handlers<M, S, L extends string, E, A, P> = {
     : UnknownMethod<K>
 }
 
-// TypeScript infers one type parameter at a time, and `agreed` depends on the result of the same
-// phase's `agreeOn`. Each phase is therefore assigned one of twelve separate type parameters, in an
+// The context of a phase's `agreed` handler depends on the return type of that phase's `agreeOn`.
+// TypeScript fixes a type parameter as a whole when it first needs it. With one parameter for all
+// phases, typing the first `agreed` would fix it before the later `agreeOn` functions were seen.
+// The types below therefore assign each phase one of twelve separate type parameters, in an
 // arbitrary order. Any further phases use `VoteValue`.
 type ToIntersection<U> = (U extends unknown ? (u: U) => void : never) extends (i: infer I) => void
   ? I

@@ -126,7 +126,10 @@ class Scanner {
   }
 }
 
-/** The decoder ignores wire types, so it would misread a field whose type has changed. */
+/**
+ * Rejects a field whose wire type differs from the schema's. The Protobuf decoder does not check
+ * this, so it would misread a field whose type was changed in another version of the schema.
+ */
 const expectWireType = (field: DescField, actual: WireType, expected: WireType): WireType => {
   if (actual === expected) return actual
   throw new UnknownFieldError(

@@ -1,4 +1,11 @@
-/** Parses the Protobuf options of a service's methods. It must agree with `protoc-gen-quorate`. */
+/**
+ * Parses the Protobuf options of a service's methods at run time. `protoc-gen-quorate` parses the
+ * same options to generate the service's types, so the two parsers must agree. Otherwise a handler
+ * could compile and still be rejected by the node.
+ *
+ * A *phase* is a method that carries messages between nodes. The `forwards` option lists the phases
+ * in which a method's handler may send messages.
+ */
 
 import { type DescMethod, type DescService, getOption } from "@bufbuild/protobuf"
 import { MethodOptions_IdempotencyLevel } from "@bufbuild/protobuf/wkt"
@@ -141,8 +148,9 @@ const findReachable = (
 }
 
 /**
- * Returns the calls from which a phase is reachable. A phase that no call reaches is started by a
- * timer or hook, and may reply to any call.
+ * Returns the client methods that a phase may reply to: those whose `forwards` options lead to the
+ * phase, directly or through other phases. If no client method leads to the phase, a timer or hook
+ * must start it, and it may reply to any of them.
  */
 const findReplyTargets = (
   phase: DescMethod,

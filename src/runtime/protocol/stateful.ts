@@ -1,4 +1,14 @@
-/** The types of stateful protocols: records, lanes, timers, hooks and the state machine. */
+/**
+ * The types of stateful protocols, which keep state across calls. They use these terms:
+ *
+ * - A *directive* is an instruction that a handler returns to its node, such as `persist`. A *step*
+ *   is the directives that one run of a handler returns.
+ * - A *record* is a change to the durable state, which the node appends to its write-ahead log.
+ * - A *lane* is a numbered sequence of protocol instances, such as the slots of a replicated log.
+ *   Its *window* is the range of indexes that may be open, starting at the *low watermark*.
+ * - A *hook* is a handler for an event in the node's lifecycle rather than for a message.
+ * - To *offer* a snapshot is to make it available for lagging members to download.
+ */
 import type { DescMessage, Message, MessageInitShape, MessageShape } from "@bufbuild/protobuf"
 import type * as Effect from "effect/Effect"
 import type { NodeId } from "../../base/NodeId.ts"
@@ -120,9 +130,10 @@ export type HookContext<
      */
     readonly forward: HookForward<M, L>
     /**
-     * Returns true if this node has a link to the member, or is that member. Use it only as a hint
-     * that shortens a timeout: a connected member may be unresponsive, and a disconnected member
-     * may be running. The model checker has no links, so there every other member is disconnected.
+     * Returns true if this node is connected to the member, or is that member. Use it only as a
+     * hint that shortens a timeout: a connected member may be unresponsive, and a disconnected
+     * member may be running. The model checker does not model connections, so it reports every
+     * other member as disconnected.
      */
     readonly isConnected: (node: NodeId) => boolean
   }
@@ -250,8 +261,9 @@ type Undeclared = "missing record schema: declare `record: …Schema` first"
 type ExpectedCases = "expected one function per case: { name: (state, value) => … }"
 type ExpectedFunction = "expected a function: (state, record) => …"
 
-// A conditional type would stop the inference of `State`, so this is a union. The alternative that
-// does not apply contains a message that appears in the compiler error.
+// `Evolve` is a union of both forms, because selecting one form with a conditional type would keep
+// TypeScript from inferring `State`. The form that does not suit the record contains one of the
+// strings above, so a user who writes that form sees the string in the compiler error.
 /**
  * The type of {@link Stateful.evolve}: a reducer for whole records or, if the record consists of a
  * single `oneof`, an object with one reducer per case.
@@ -323,7 +335,8 @@ export interface HasLanes<M, L extends string> {
   readonly calls: PendingCalls<M>
   /**
    * Finishes and discards the instances below `index`, which advances the lane's window. Return it
-   * in the same step that persists their replacement, such as a checkpoint.
+   * in the same step as the `persist` that makes those instances unnecessary, such as a checkpoint
+   * record, so that a crash cannot leave the node with neither the instances nor the record.
    *
    * The lane must have `manualWatermark: true`. In the state machine's lane, `index` may be at most
    * the applied index plus 1.

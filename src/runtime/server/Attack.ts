@@ -1,4 +1,10 @@
-/** Byzantine behavior for tests and demonstrations, in a simulation or in a real group. */
+/**
+ * Byzantine behavior for tests and demonstrations, in a simulation or in a real group.
+ *
+ * An attacking node runs the correct protocol, but its replies and *phase messages* (the messages
+ * that nodes exchange) are altered as they leave. A phase message's *position* consists of its lane
+ * (a numbered sequence of protocol instances), its index in that lane, and its round.
+ */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import { ReplicaCore, type ReplicaCoreOptions } from "../../replica/replicaCore.ts"
@@ -58,7 +64,8 @@ export const equivocate = <M>(
   const mutatorsByPhase = mutators as { readonly [phase: string]: (message: any, sent: any) => any }
   return {
     toMember: ({ phase, body, rank, lane, index, round, memory }) => {
-      // Alternate the halves between positions, because a bug may depend on who is deceived.
+      // Swap the two halves from one index or round to the next, because a bug may appear only
+      // when a particular member, such as the next leader, is deceived.
       const isDeceived = (rank + index + round) % 2 === 0
       if (!isDeceived || !Object.hasOwn(mutatorsByPhase, phase)) return body
       const codec = codecs.get(phase)!

@@ -38,8 +38,9 @@ export class Member extends Context.Service<
      */
     readonly init: boolean
     /**
-     * The learner whose quorums this node uses. It is ignored if the group has a merged view, which
-     * `QuorumSystem.merged` describes.
+     * The *learner* (a party with its own trust assumptions, listed in the group file) whose
+     * quorums this node uses. It is ignored if one quorum system can safely serve all learners; see
+     * `QuorumSystem.merged`.
      *
      * @defaultValue the first learner whose quorum rule includes this node
      */
@@ -86,12 +87,14 @@ export class Member extends Context.Service<
     readonly onHalt?: (failure: ReplicaError) => void
     /**
      * Receives important warnings in addition to the logger, so that an application can display
-     * them. They cover equivocation, penalties, leader changes, `report` directives, a truncated or
-     * corrupt log, and contact between members that `quorate recover` has separated.
+     * them. They cover equivocation, penalties, leader changes, events that handlers `report`, and
+     * a truncated or corrupt log. They also cover a member that `quorate recover` excluded making
+     * contact with the recovered group.
      */
     readonly onWarning?: (line: string) => void
     /**
-     * Called when the node's last epoch has ended, so that it is no longer a member of the group.
+     * Called when the node is no longer a member of the group, because the last epoch (version of
+     * the membership) that included the node has ended.
      */
     readonly onLeave?: (failure: ReplicaError) => void
   }

@@ -50,8 +50,8 @@ export interface Reconfigurator {
   readonly cancel: (epoch: number) => Effect.Effect<void, ReplicaError>
   /**
    * Returns clients for the node's own services in its newest epoch, which are the same clients
-   * that its handlers use. They share the node's links and call the node itself in process. Returns
-   * `undefined` if the node is not accepting calls.
+   * that its handlers use. They reuse the node's connections to its peers, and call the node itself
+   * in process. Returns `undefined` if the node is not accepting calls.
    */
   readonly clients: () => Context.Context<never> | undefined
   /** Returns the epochs that this node knows, in ascending order. */
@@ -76,8 +76,8 @@ export interface EpochInfo {
   /** The members to which this node is currently connected in this epoch. */
   readonly connected: ReadonlyArray<number>
   /**
-   * The members that have ever connected to this node in this epoch, and whose data directories it
-   * has therefore recorded.
+   * The members that have connected to this node at least once in this epoch. This node has
+   * recorded the ID of each such member's data directory.
    */
   readonly seen: ReadonlyArray<number>
   /**

@@ -1,9 +1,10 @@
 /**
  * Runs a node of a group as an Effect layer.
  *
- * Startup validates the protocols and the member, replays the write-ahead log of every epoch, and
- * only then starts listening. Shutdown rejects new work, interrupts handlers, waits for pending
- * writes and closes the channels.
+ * Startup validates the protocols and the member, replays the write-ahead logs (WALs), and only
+ * then starts listening. A node has one WAL for each live *epoch* (version of the membership), so
+ * there are several during a membership change. Shutdown rejects new work, interrupts handlers,
+ * waits for pending writes and then disconnects from peers and clients.
  */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -34,7 +35,7 @@ type ExternalRequirements<P> = Exclude<RequirementsOf<P>, ServiceOf<P>>
 /**
  * Runs a node with the given protocols for as long as the layer's scope is open. The node replays
  * its write-ahead log, starts listening and logs its address. When the scope closes, the node
- * rejects new calls, flushes its log and closes its links within two seconds.
+ * rejects new calls, flushes its log and closes its connections within two seconds.
  *
  * The layer requires `Group`, `Member` and `Transport`, which `NodeGroup.layerMember` provides, and
  * any services that the handlers use. Clients of the node's own services are provided
@@ -88,7 +89,8 @@ const start = Effect.fnUntraced(function* (protocols: ReadonlyArray<Protocol<any
   yield* Effect.addFinalizer(() => stop(deps, epochs))
   yield* openEpochs(epochs, deps, group)
   yield* epochs.start
-  // Call this before logging, so that a program that waits for the line can operate the node.
+  // Call `onStart` before logging the start message. A script may wait for that message and then
+  // immediately send an operator command, which needs the handle that `onStart` receives.
   member.onStart?.(epochs)
   for (const runtime of epochs.runtimes.values()) {
     print("Info", formatStartMessage(runtime, deps), { reason: "listening" })
@@ -116,7 +118,10 @@ const openStore = (
     return "reason" in store ? new ReplicaError(store) : Effect.succeed(store)
   })
 
-/** Returns the group that defines the listen address: the file's, unless its epoch has ended. */
+/**
+ * Returns the configuration from which to take the listen address. This is normally the group file.
+ * If the file describes an epoch that has since ended, it is the newest epoch in the store instead.
+ */
 const getListenGroup = (
   group: Group["Service"],
   store: EpochStore | undefined
@@ -226,7 +231,8 @@ const stop = Effect.fnUntraced(function* ({ sharedHost }: ReplicaDeps, epochs: R
   ) {
     yield* sleepRealTime(POLL_MS)
   }
-  // One more turn sends the messages whose records have just become durable.
+  // Messages are held until their WAL records are durable. Yield to the event loop once more, so
+  // that the node can send the messages that were waiting for the last write.
   yield* sleepRealTime(0)
   epochs.stop()
 })

@@ -64,7 +64,10 @@ export interface AttackedMessage {
   readonly memory: Map<string, object>
 }
 
-/** Wraps a node's ports. The `schedule` function is injected so that time can be simulated. */
+/**
+ * Wraps a node's *ports*, the interfaces through which it sends messages, so that they alter what
+ * it sends. The `schedule` function is injected so that the simulator can use virtual time.
+ */
 export const makeAttackPorts = (
   { toMember, toClient, delayMs = 0, copies = 1, isActive = () => true }: Attack,
   { ports, self, system, keyring, protocols }: ReplicaCoreOptions,

@@ -1,6 +1,10 @@
 /**
- * Routes the traffic that arrives at a host's address. Links go to the host's link pool. Unary
- * calls, state transfer requests and health checks go to the node of the matching group and epoch.
+ * Routes the traffic that arrives at a host's address.
+ *
+ * One host (process) can serve nodes of several groups. During a membership change, it also runs a
+ * separate node for each *epoch* (version of the membership) of a group. Incoming *links*, the
+ * long-lived connections that all groups share, go to the host's link pool. Unary calls, state
+ * transfer requests and health checks go to the node of the matching group and epoch.
  */
 import type { DescService } from "@bufbuild/protobuf"
 import { bytesEqual, NO_BYTES } from "../../base/bytes.ts"
@@ -28,7 +32,10 @@ export interface ReplicaServices
   readonly isReady: () => boolean
   /** The name, epoch and digest of the node's group. */
   readonly group: Pick<Group["Service"], "name" | "epoch" | "digest">
-  /** Returns false while the node's epoch is only announced. Absent if there is only one epoch. */
+  /**
+   * Returns false while the node's epoch has been announced but not yet activated. If the function
+   * is absent, the node accepts calls.
+   */
   readonly acceptsCalls?: () => boolean
 }
 
@@ -67,7 +74,10 @@ export class CallRouter implements HostServices {
   readonly fetch = (call: FetchCall): RangeReply | Goodbye =>
     this.findByDigest(call.groupDigest)?.fetch(call) ?? UNKNOWN_GROUP
 
-  /** Routes by service, since a unary call names no group. It fails if several groups match. */
+  /**
+   * Routes a call by its service, because a unary call does not name a group. The call fails if
+   * several groups on this host provide that service.
+   */
   readonly unary = (call: UnaryCall, done: (reply: UnaryReply) => void) => {
     const service = call.method.slice(0, call.method.lastIndexOf("/"))
     const running = this.findByService(service)
@@ -115,9 +125,11 @@ const listServices = (nodes: ReadonlyArray<ReplicaServices>): ReadonlyArray<Desc
 }
 
 /**
- * Selects the epoch that serves a unary call, normally the newest epoch that accepts calls. A call
- * with its own IDs goes to the oldest epoch instead. Its session belongs to the first epoch, so a
- * later epoch could not deduplicate it and might execute it again.
+ * Selects the epoch that serves a unary call, normally the newest epoch that accepts calls.
+ *
+ * A call that carries its own `ids` comes from a Quorate client on the unary transport, and goes to
+ * the oldest epoch instead. Such a client knows only the first epoch, which is where its earlier
+ * attempts were recorded. A later epoch would not recognize a retry, and could execute it again.
  */
 const selectEpoch = (
   ids: UnaryCall["ids"],

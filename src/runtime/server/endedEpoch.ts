@@ -1,4 +1,10 @@
-/** Rejects channels for an ended epoch with `epoch_gone`, and redirects them to its successor. */
+/**
+ * Stands in for a node whose *epoch* (version of the group's membership) has ended.
+ *
+ * A member or client that missed a membership change keeps trying to open a *channel*, its message
+ * stream for that epoch, to this host. The port in this file rejects each attempt with `epoch_gone`
+ * and attaches the current configuration if it is known, so that the caller can catch up.
+ */
 import { bytesEqual, NO_BYTES } from "../../base/bytes.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { ChannelPort } from "../../link/channel.ts"
@@ -13,6 +19,7 @@ import {
 interface EndedEpoch {
   readonly group: string
   readonly self: NodeId
+  /** The digest of the ended epoch's configuration, by which callers identify the epoch. */
   readonly digest: Uint8Array
   /** Returns the description of the current epoch, if this host knows it. */
   readonly next: () => Uint8Array | undefined

@@ -1,9 +1,15 @@
 /**
- * Assembles and owns everything that a node runs for one epoch: the engine and its host binding,
- * the write-ahead log (WAL), the gateway, the node's own clients and the handlers' fibers.
+ * Assembles and owns everything that a node runs for one *epoch*, which is one version of the
+ * group's membership:
+ * - The protocol engine, and the `HostBinding` that connects it to timers and to its peers.
+ * - The write-ahead log (WAL).
+ * - The gateway, which serves calls that arrive as ordinary unary RPCs.
+ * - The clients with which the node calls its own group.
+ * - The fibers that run the handlers' Effects.
  *
- * Each epoch has its own set of these components, so a vote never counts in another membership. The
- * lifecycle is `open` (replay the WAL), `listen`, `stopAccepting` and `end`.
+ * Each epoch has its own set of these components, and its own *channel* (message stream) to each
+ * peer and client. A vote from one membership therefore never counts toward a quorum of another.
+ * The lifecycle is `open` (replay the WAL), `listen`, `stopAccepting` and `end`.
  */
 
 import * as Context from "effect/Context"
@@ -90,8 +96,8 @@ export class EpochRuntime {
     const options = { ...baseOptions, deps: { ...baseOptions.deps, limits } }
     const fsyncTimer = new FsyncTimer(getPreciseMs)
     const runtime = new EpochRuntime(options, openWal(options, fsyncTimer))
-    // Construction must finish before booting, because a single-node group starts immediately and
-    // may run Effects.
+    // Boot outside the constructor. A single-node group has no peers to wait for, so booting can
+    // already run handlers, and their Effects need fields that the constructor assigns last.
     const invalid = yield* runtime.node.bootSteps()
     if (invalid !== undefined) throw new ReplicaError(invalid)
     if (runtime.log?.repairWarning !== undefined)
@@ -116,12 +122,13 @@ export class EpochRuntime {
         member.development ? withDeterminismCheck(withMutationCheck(spec)) : spec
       )
     })
-    this.binding = this.makeNode(this.observed)
+    this.binding = this.makeBinding(this.observed)
     this.node = this.binding.node
     const { signer } = member
     const clientOptions = { ...common, node: this.node, transport, observers, signer }
     this.client = new ReplicaClient({ ...clientOptions, name: LOCAL_CLIENT })
-    // Anonymous clients use a derived key, because the node's key would grant a member's access.
+    // Anonymous calls use a key derived from the node's key. Under the node's own key, peers would
+    // give them a member's privileges, which in a crash-tolerant group include operator access.
     const publicKey = signer && deriveAnonymousKey(signer.publicKey)
     this.anonymousClient = new ReplicaClient({
       ...clientOptions,
@@ -141,7 +148,7 @@ export class EpochRuntime {
   }
 
   /** Registers the node's metrics and starts monitoring its health. */
-  private observe(disk: FsyncTimer): void {
+  private observe(fsyncTimer: FsyncTimer): void {
     const { deps, group } = this.options
     const { member, limits } = deps
     const { host } = deps.sharedHost
@@ -149,8 +156,9 @@ export class EpochRuntime {
     const peers = group.system.members.filter((id) => id !== member.id)
     const monitor = new HealthMonitor({
       node: this.node,
-      writingMs: () => disk.writingMs,
-      // Removed members are expected to stop, so report unreachable peers only in an active epoch.
+      writingMs: () => fsyncTimer.writingMs,
+      // Once an epoch is ending, the operator may stop the members that are being removed. Report
+      // unreachable peers only while the epoch is active, so that this raises no false alarm.
       others: () => (this.options.state() === "active" ? peers : []),
       report: (line, peer) =>
         host.reporter.log(line, {
@@ -180,7 +188,7 @@ export class EpochRuntime {
     const unobserve = this.observed.begin(this.binding, {
       monitor,
       log,
-      disk,
+      disk: fsyncTimer,
       stateBytesMax
     })
     this.unobserve = () => {
@@ -189,7 +197,7 @@ export class EpochRuntime {
     }
   }
 
-  /** Verifies the log in the background until the epoch ends. */
+  /** Rereads the WAL in the background until the epoch ends, to detect corruption early. */
   private scrub(): void {
     const { log, disk } = this
     if (log === undefined || disk === undefined) return
@@ -206,7 +214,7 @@ export class EpochRuntime {
     }
   }
 
-  /** Bypasses the host's rate limit for log lines, because no such warning may be dropped. */
+  /** Logs a warning about the WAL. It bypasses the host's rate limit, so it is never suppressed. */
   private warn(reason: string, line: string): void {
     const { print, member } = this.options.deps
     print("Warn", `node ${member.id}: ${line}`, { reason })
@@ -223,7 +231,7 @@ export class EpochRuntime {
       peer: (ends) => this.binding.dialer.resolvePeer(ends),
       services: protocols.map(({ descriptor }) => descriptor),
       allowsReflection: checkUnaryAccess(group, true) === undefined,
-      // Between two epochs the group runs no calls.
+      // An epoch that is over rejects calls, even if its successor has not started yet.
       isReady: () => this.node.isReady && state() !== "over",
       unary: (call, done) => this.gateway.call(call, done),
       exchangeHello: (peerHello) => this.gateway.exchangeHello(peerHello),
@@ -270,7 +278,7 @@ export class EpochRuntime {
     return log !== undefined && log.failure === undefined && log.durable < log.appended
   }
 
-  private makeNode({ protocols, observers }: ReturnType<typeof observeNode>): HostBinding {
+  private makeBinding({ protocols, observers }: ReturnType<typeof observeNode>): HostBinding {
     const { deps, group, ports } = this.options
     const { member, transport, limits, sharedHost } = deps
     const location = `node ${member.id} of group "${group.name}"`
@@ -316,7 +324,8 @@ const withAnonymousPolicy = ({
   group,
   deps: { member, sharedHost }
 }: EpochRuntimeOptions): Group["Service"] => {
-  // Even if the file lists only loopback addresses, the node may listen on a public address.
+  // By default, a plaintext group serves anonymous clients if its file lists only loopback
+  // addresses. The `listen` option can still expose this node, so disable that default if it does.
   const defaultPolicy = isLoopback(sharedHost.address) ? undefined : false
   return {
     ...group,

@@ -1,13 +1,17 @@
 /**
- * Manages a node's stores, one per epoch. The first epoch's store is the data directory itself, and
- * each later epoch has a subdirectory named `epoch-N`.
+ * Manages the layout of a node's data directory across membership changes.
+ *
+ * Each *epoch* (version of the membership) has its own *store*, the directory that contains its
+ * write-ahead log (WAL). The first epoch's store is the data directory itself, and each later epoch
+ * has a subdirectory named `epoch-N`. A `GroupPlan` holds an epoch's number and configuration.
  *
  * The manifest file `epochs` lists the live, canceled and ended epochs, and is replaced atomically.
  * An epoch is durably marked as ended before its store is deleted, so the next start can finish a
  * deletion that a crash interrupted.
  *
- * The directory `quarantined-epochs` contains the stores of epochs that other members ended without
- * this node. It is laid out like a data directory, so `quorate recover` can read it.
+ * If the other members ended an epoch without this node, its store may contain writes that exist
+ * nowhere else. That store is moved to `quarantined-epochs` instead of being deleted. The
+ * quarantine is laid out like a data directory, so that `quorate recover` can read it.
  */
 import { bytesEqual, fromHex, toHex } from "../../base/bytes.ts"
 import { getErrorHint, getErrorMessage, isDataLoss } from "../../base/errorMessage.ts"
@@ -22,7 +26,7 @@ type View = Parameters<typeof decodePlan>[2]
 type DiskCallback = (failure: DiskFailure | undefined) => void
 
 const FILE = "epochs"
-/** It is inside the data directory, because a rename cannot move files to a different volume. */
+/** The quarantine is inside the data directory, because a rename cannot cross volumes. */
 export const QUARANTINED_EPOCHS_DIR = "quarantined-epochs"
 /**
  * The number of ended epochs whose digests are kept. A member or client that knows only one of
@@ -39,7 +43,10 @@ interface EpochManifest {
   readonly formerKeys: ReadonlyArray<string>
   /** The running epochs. */
   readonly live: ReadonlyArray<GroupPlan>
-  /** Canceled epochs. Their stores stay until an earlier epoch has ended. */
+  /**
+   * The canceled epochs. Their stores are kept until an earlier epoch has ended, because until then
+   * the other members may still choose a canceled epoch as the successor.
+   */
   readonly canceled: ReadonlyArray<GroupPlan>
   readonly recovered?: RecoveryPoint | undefined
 }
@@ -136,8 +143,9 @@ export class EpochStore {
   }
 
   /**
-   * Deletes any store that has the number of this epoch but does not belong to it. Call it before
-   * opening an epoch at runtime. Such a store is unused, because its epoch never began here.
+   * Deletes a leftover store that has this epoch's number but belongs to a different configuration,
+   * such as one that was announced and then canceled. Deleting it is safe, because that epoch never
+   * began on this node. Call this method before opening an epoch while the node is running.
    *
    * @throws Error if the disk fails
    */
@@ -148,7 +156,8 @@ export class EpochStore {
     if (listed !== undefined) this.write({ ...this.manifest, ...this.without(plan) })
     const name = getEpochDir(plan.number)
     if (!this.disk.list().includes(name)) return
-    // Deletion is asynchronous, so the store first moves out of the way.
+    // Deletion is asynchronous, but the caller immediately creates a new store with the same name.
+    // Move the old store into a temporary directory, and delete that directory instead.
     const discarded = DISCARDED_PREFIX + name
     this.disk.openDirectory!(discarded)
     this.disk.moveInto!(discarded, [name])
@@ -189,7 +198,8 @@ export class EpochStore {
     const { ended, digests, formerKeys, live } = this.manifest
     const keys = new Set([...plan.group.keys.values()].map(toHex))
     const older = formerKeys.filter((key) => !keys.has(key))
-    // A canceled epoch can end before an earlier live epoch, and must not advance `ended` past it.
+    // A restart treats every epoch up to `ended` as finished. If canceled epoch 3 ends while epoch
+    // 2 is still live, `ended` must therefore stay below 2.
     const isOldest = live.every(({ number }) => number >= plan.number)
     this.write({
       ...this.manifest,
@@ -209,7 +219,8 @@ export class EpochStore {
    */
   quarantine(plan: GroupPlan, done: DiskCallback): string {
     const quarantineDisk = this.disk.openDirectory!(QUARANTINED_EPOCHS_DIR)
-    // Write the quarantine's manifest first, so that after a crash the store is moved, not deleted.
+    // Write the quarantine's manifest first. After a crash, `open` deletes the store of any ended
+    // epoch unless that manifest lists the epoch, in which case it moves the store instead.
     openQuarantine(quarantineDisk, plan.group.name).add(plan)
     this.end(plan, done)
     return quarantineDisk.path

@@ -1,10 +1,14 @@
 /**
- * Serves calls that arrive as unary RPCs instead of over a link. There are two kinds of caller:
+ * Serves calls that arrive as unary RPCs instead of over a *link*, the long-lived connection that
+ * Quorate clients normally use. There are two kinds of caller:
  *
- * - A Quorate client on the unary transport sends its own call IDs and contacts each node itself.
- *   The gateway passes its request to the engine through a route that lasts for one call.
- * - A standard gRPC or Connect client knows nothing about sessions or quorums. The gateway makes
- *   the call on its behalf, as a client of the node's own group, and returns the combined result.
+ * - A Quorate client on the unary transport contacts each node itself. It sends its own call IDs,
+ *   which consist of a *session* (a numbered sequence of calls, used to deduplicate retries) and an
+ *   index. The engine addresses replies to a *route*, which normally stands for a client's link, so
+ *   the gateway opens a temporary route for each such call.
+ * - A standard gRPC or Connect client, also called an *anonymous* client, knows nothing about
+ *   sessions or quorums. The gateway makes the call on its behalf, as a client of the node's own
+ *   group, and returns the combined result.
  */
 import * as Exit from "effect/Exit"
 import { NO_BYTES } from "../../base/bytes.ts"
@@ -60,7 +64,7 @@ export class Gateway {
   private readonly methods = new Map<string, MethodSpec>()
   private readonly selfTargets: ReadonlyArray<NodeId>
   private closed = false
-  /** The number of pending anonymous calls for each caller, keyed by its quota identity. */
+  /** The number of pending anonymous calls, by the network address of the caller. */
   private readonly anonymousCalls = new Map<string, number>()
   /** The callbacks of the pending calls that have their own IDs, which `close` must fail. */
   private readonly pendingCalls = new Set<ReplyCallback>()
@@ -75,7 +79,7 @@ export class Gateway {
 
   /** See {@link UnaryHandler.unary}. */
   call(call: UnaryCall, done: ReplyCallback): ReturnType<UnaryHandler["unary"]> {
-    // Admission comes first, so that a rejected caller learns nothing about the node.
+    // Check access first, so that a rejected caller cannot discover which methods exist.
     const problem = checkUnaryAccess(this.options.group, call.ids === undefined)
     if (problem !== undefined) return replyNow(makeUnaryError("unauthenticated", problem), done)
     const method = this.methods.get(call.method)
@@ -143,7 +147,8 @@ export class Gateway {
       done(reply)
     }
     const route = node.openRoute({
-      // An HTTP call has only one response, so skip everything before the final reply.
+      // An HTTP call has only one response. Skip tentative replies and notices of an upcoming
+      // membership change, both of which are followed by the final reply.
       send: (reply) => reply.tentative || reply.code === "epoch_closing" || end(reply)
     })
     this.pendingCalls.add(end)
@@ -187,8 +192,9 @@ export class Gateway {
       name: method.fullName,
       method: getMethodId(method.fullName),
       call: method.call,
-      // Anonymous clients share sessions. Calls that stay pending would exhaust a session's window
-      // and block other callers, so long polls and heavy callers use separate sessions.
+      // All anonymous clients share sessions, and a session limits how far new calls may run ahead
+      // of its oldest pending call. One slow call could therefore block every other caller. Long
+      // polls use separate sessions, so the excess calls of a heavy caller are marked as such too.
       isLongPoll:
         method.isLongPoll === true || (!isBroadcast && pendingCount >= SHARED_SESSION_CALLS_MAX),
       signed: method.signed === true,

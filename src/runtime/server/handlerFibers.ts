@@ -22,7 +22,12 @@ export class HandlerFibers {
     this.context = Context.makeUnsafe(new Map(withStreams.mapUnsafe))
   }
 
-  /** Forks an Effect and passes its result to `onOutcome`, unless this class interrupts it. */
+  /**
+   * Forks an Effect and passes its result to `onOutcome`. Nothing is reported for an Effect that is
+   * ended by {@link interrupt} or {@link stop}.
+   *
+   * @param token the number by which the engine identifies the Effect
+   */
   start(token: number, effect: unknown, onOutcome: (outcome: EffectOutcome) => void): void {
     if (this.stopped) return
     const run = Effect.runForkWith(Context.add(this.context, Release, () => onOutcome(RELEASED)))
@@ -32,7 +37,8 @@ export class HandlerFibers {
       if (!this.fibers.delete(token)) return
       onOutcome(toEffectResult(exit))
     })
-    // The Effect started synchronously inside `run`, and may already have stopped the node.
+    // The Effect started synchronously inside `run`. If it stopped the node there, `stop` ran
+    // before the fiber was in `fibers` and missed it, so interrupt the fiber now.
     if (this.stopped) this.interrupt(token)
   }
 

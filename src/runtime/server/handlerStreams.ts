@@ -2,11 +2,13 @@
  * Runs the streams that server-streaming handlers return. The client side is in
  * ../client/streamCalls.ts.
  *
- * A client reads a stream with a sequence of long-poll calls. Streams therefore need no support
- * from links or the engine, and survive any failure that a call survives, such as a reconnection.
+ * A client reads a stream with a sequence of long-poll calls. These are ordinary calls, so neither
+ * the wire protocol nor the engine needs to support streaming, and a stream survives any failure
+ * that a call survives, such as a reconnection.
  *
  * Items stay in a bounded buffer until a later read acknowledges them, and a full buffer suspends
- * the handler's stream. A stream is closed if its client stops reading and sending keep-alives.
+ * the handler's stream. A stream is closed if its client sends neither a read nor a keep-alive for
+ * `streamIdleMsMax`.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -120,7 +122,8 @@ class OpenStream {
     // Deliver the remaining items first. The next read then receives the error.
     if (exit === undefined || (isFailure && items.length > 0))
       return Effect.succeed({ items, ended: false })
-    // Closing is safe even if this response is lost, because the session caches it for retries.
+    // The stream can close before the client has received this last response. If the response is
+    // lost, the client retries the same call, and the node answers from its cache of replies.
     this.close()
     return isFailure ? Effect.failCause(exit.cause) : Effect.succeed({ items, ended: true })
   }

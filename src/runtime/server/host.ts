@@ -1,9 +1,13 @@
 /**
- * A host owns a process's links to other hosts, and drives the turns and ticks of its nodes.
+ * A *host* is the part of a process that its nodes share, even if they belong to different groups.
+ * It owns the *links*, which are the long-lived connections to other hosts. A link carries one
+ * *channel* for each group that both hosts serve.
  *
- * The nodes of all groups share the links and the turns. In each turn, every woken node processes a
- * bounded part of its inbox, so that a busy group cannot starve the others. The links are flushed
- * once at the end of the turn, which batches the output of all nodes.
+ * The host drives its nodes in two ways:
+ * - A *turn* processes inputs. A node that has inputs asks for a turn with `wake`. In each turn,
+ *   every woken node processes a bounded part of its inbox, so that a busy group cannot starve the
+ *   others. The links are flushed once at the end, which batches the output of all nodes.
+ * - A *tick* runs periodic work, such as checking timeouts and reconnecting.
  */
 
 import { assert } from "../../base/assert.ts"
@@ -42,7 +46,7 @@ interface Tickable {
 /** The interface through which a host drives a node. */
 export interface HostedReplica extends Tickable {
   readonly group: Group["Service"]
-  /** Dials the members of a group with transport "unary". */
+  /** Dials the node's peers if its group uses the "unary" transport. */
   readonly dialer: Pick<PeerDialer, "dial">
   /** Processes up to one turn's quota of inputs. The node wakes itself again if more remain. */
   readonly drain: () => void

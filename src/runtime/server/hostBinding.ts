@@ -1,6 +1,10 @@
 /**
- * Attaches a node's pure `ReplicaEndpoint` to a host. The binding implements the endpoint's ports
- * (clock, timers, state transfer and reporting) and keeps its channels to the other members open.
+ * Attaches a node to the `Host` that owns the process's *links* (long-lived connections).
+ *
+ * The node's `ReplicaEndpoint` is pure, and reaches the outside world only through interfaces
+ * called *ports*. The binding implements those ports with the real clock, timers, state transfer
+ * and logging. It also keeps open a *channel*, the group's message stream on a link, to every other
+ * member. Of each pair of members, one dials and the other accepts; see `shouldDial`.
  */
 import * as Effect from "effect/Effect"
 import type { NodeId } from "../../base/NodeId.ts"
@@ -90,7 +94,8 @@ export class HostBinding {
     for (const [node, address] of group.addresses) {
       if (node === self) continue
       if (shouldDial(group.keys, self, node)) this.cleanups.push(this.dial(node, address))
-      // Only durable groups with streaming links can change epochs, so only they need probes.
+      // Probes detect a missed membership change. The membership can change only if the group is
+      // durable and does not use the unary transport, so other groups need no probes.
       else if (group.durable && group.transport !== "unary") this.inboundPeers.set(node, address)
     }
     host.wake(this)
@@ -107,8 +112,11 @@ export class HostBinding {
   }
 
   /**
-   * Dials the members that should have dialed this node but have not, in case they have ended the
-   * epoch. Such a member no longer dials anyone in it, so this node would otherwise never find out.
+   * Dials each disconnected member that would normally dial this node.
+   *
+   * The member may have moved to a new *epoch* (version of the membership) while this node was
+   * down. It then no longer dials anyone in the old epoch, so this node would wait indefinitely.
+   * The member answers a probe with `epoch_gone`, from which this node learns of the change.
    */
   private probeInboundPeers(): void {
     for (const [node, address] of this.inboundPeers) {
@@ -139,7 +147,10 @@ export class HostBinding {
     this.node.core.tick()
   }
 
-  /** A node with unary links is never idle, because it detects failures with calls on each tick. */
+  /**
+   * Whether the host may tick less often. With the unary transport it may not, because there is no
+   * open connection to break, and the node detects a failed peer only by calling it on ticks.
+   */
   get isIdle(): boolean {
     return this.node.core.isIdle && this.group.transport !== "unary"
   }

@@ -1,4 +1,10 @@
-/** Resolves link targets, dials unary links, and checks that peers use the group's transport. */
+/**
+ * Adapts a node's *links* (connections to its peers) to the group's transport.
+ *
+ * A link normally uses one long-lived stream. With the "unary" transport, it is instead tunneled
+ * through ordinary RPCs, which each member sends to the other's address. This file determines what
+ * to dial in either case, and rejects peers whose group file specifies the other kind of transport.
+ */
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Connection, ConnectionEvents, UnaryEndpoints } from "../../base/ports.ts"
 import type { Channel } from "../../link/channel.ts"
@@ -27,7 +33,11 @@ export class PeerDialer {
     }
   }
 
-  /** Returns a member's link target. A unary link serves one group, as its calls name the nodes. */
+  /**
+   * Returns the target to dial for a member. Groups share a link if their targets have the same
+   * `name`. A unary link cannot be shared, because each of its calls names one group and two of
+   * that group's nodes, so its `name` includes the group.
+   */
   getTarget(node: NodeId, address: string): Omit<LinkTarget, "handshake"> {
     const { group, self } = this.options
     if (group.transport !== "unary") return getLinkTarget(group, node)
@@ -62,7 +72,10 @@ export class PeerDialer {
     )
   }
 
-  /** Rejects a member's channel if it uses the wrong transport or another member's unary link. */
+  /**
+   * Rejects a member whose hello arrives over the wrong transport, or over a unary link that was
+   * opened for a different member. Clients, whose node ID is 0, may use any transport.
+   */
   check(peerHello: Hello, unary: UnaryEndpoints | undefined): Goodbye | undefined {
     const { group } = this.options
     if (peerHello.node === 0) return undefined

@@ -1,10 +1,11 @@
 /**
- * Performs the I/O for state transfer (src/replica/transfer): it downloads snapshots and blobs from
- * other members, and serves their requests.
+ * Performs the I/O for state transfer (src/replica/transfer). It downloads snapshots and their
+ * content-addressed parts from other members, and serves the same requests for them.
  *
- * Transfers do not run over links, so each request authenticates with a token that the two members
- * exchanged on their link. If that link is encrypted, the response is sealed with a key derived
- * from it.
+ * Transfers use their own connections instead of the *link* that carries protocol messages between
+ * two members, so they must be authenticated separately. Each member sends a token in its hello on
+ * the link, and the peer presents that token with every request. If the link is encrypted, each
+ * response is also encrypted and authenticated, with a key derived from the link's handshake.
  */
 import { timingSafeEqual } from "../../base/bytes.ts"
 import type { NodeId } from "../../base/NodeId.ts"
@@ -45,13 +46,14 @@ export class PeerFetcher {
     const onResult = (id: number, result: FetchResult): void =>
       this.getNode().core.transfer.handleResult(id, result)
     const credential = this.getCredential(peer, "peerHello")
-    // The core is not reentrant, so report the failure asynchronously.
+    // The core is calling this function and is not reentrant, so report the failure asynchronously.
     if (credential === undefined) return void setImmediate(onResult, id, UNREACHABLE)
     const call = { groupDigest: group.digest, node: self, token: credential.token, ...range }
     this.channelTo(peer).request(call, (result) => {
       if (result.kind !== "ok") return onResult(id, result)
       const bytes = credential.open(range, result.bytes)
-      // An on-path attacker could have altered the bytes, so do not blame the member.
+      // If the response fails authentication, an on-path attacker may have altered it. Treat the
+      // member as unreachable, not as having sent invalid data.
       onResult(id, bytes === undefined ? UNREACHABLE : { kind: "ok", bytes })
     })
   }

@@ -31,7 +31,7 @@ export const validatePenalties = ({
   return undefined
 }
 
-/** @param isAuthenticated whether links authenticate their hosts */
+/** @param isAuthenticated whether the group's connections authenticate each peer's identity */
 export const toPenaltyOptions = (
   { onEvidence, ...policy }: PenaltyConfig,
   isAuthenticated: boolean

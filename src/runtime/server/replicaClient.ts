@@ -1,6 +1,9 @@
 /**
  * Lets a node act as a client of its own group, on behalf of its handlers or of standard gRPC and
- * Connect clients. Calls to peers reuse the node's links, and calls to itself stay in process.
+ * Connect clients.
+ *
+ * The client needs a *channel* (message stream) to each member. Channels to peers share the node's
+ * existing *links* (connections) to those peers, and the channel to the node itself is in process.
  */
 import type { NodeId } from "../../base/NodeId.ts"
 import type { CallPort, CallSpec } from "../../client/callTypes.ts"
@@ -16,7 +19,10 @@ import type { ClientChannel, ClientChannelOptions } from "../transport/Transport
 export interface ReplicaClientOptions extends GroupClientOptions {
   readonly node: ReplicaEndpoint<Channel>
   readonly self: NodeId
-  /** The quota identity on this node, which keeps anonymous calls from starving handlers' calls. */
+  /**
+   * The name under which this node accounts for the client's calls. Handlers and anonymous clients
+   * have different names and thus separate quotas, so anonymous calls cannot starve the handlers.
+   */
   readonly name: typeof LOCAL_CLIENT | typeof ANONYMOUS_CLIENTS
 }
 
@@ -56,7 +62,8 @@ export class ReplicaClient implements CallPort {
     const client = new GroupClient({
       ...this.options,
       followsEpochs: false,
-      // On an encrypted link, a channel must present the key with which its host authenticated.
+      // The client shares the node's links. If they are encrypted, a peer accepts the client only
+      // if it claims the key with which the node authenticated, so use the node's own signer.
       signer: group.security === "plaintext" ? undefined : signer,
       open: (_, member, options) =>
         member === self
@@ -73,6 +80,7 @@ class LocalChannel implements ClientChannel {
   private readonly node: ReplicaEndpoint<Channel>
   private readonly name: string
   private readonly options: ClientChannelOptions
+  /** The number by which the node addresses replies to this channel, or 0 while it is closed. */
   private route = 0
 
   constructor(node: ReplicaEndpoint<Channel>, name: string, options: ClientChannelOptions) {

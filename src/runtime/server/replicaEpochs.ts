@@ -1,14 +1,20 @@
 /**
  * Carries out membership changes on one node, and implements the `Reconfigurator` API.
  *
+ * Each version of the membership is an *epoch*, and a *plan* holds an epoch's number and
+ * configuration. During a change, the node runs the old and the new epoch side by side. Each epoch
+ * has its own *store* (a directory with a write-ahead log, or WAL) and its own *channels* (message
+ * streams to peers and clients).
+ *
  * The pure `Epochs` state machine in src/replica/epochs.ts decides when an epoch opens, is canceled
  * or ends. This file validates proposed configurations, starts and stops an `EpochRuntime` for each
- * epoch, and records every transition in the `EpochStore`.
+ * epoch, and records every transition in the *manifest*, a file that `EpochStore` maintains.
  *
  * Invariants:
  * - An epoch is in the manifest before the node sends any message in it, so a restart resumes it.
  * - An epoch is durably marked as ended before its store is deleted.
- * - Recently ended epochs keep answering with `epoch_gone`, so that stale peers can catch up.
+ * - The node rejects channels for recently ended epochs with `epoch_gone` and the current
+ *   configuration, so that a peer that missed the change can catch up.
  */
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -38,7 +44,7 @@ import { ExcludedMembers } from "./excludedMembers.ts"
 import type { EpochInfo, Reconfigurator } from "./Reconfigurator.ts"
 import { validateMember } from "./validateMember.ts"
 
-/** The epochs of one node. Run `openAll` to completion before using any other member. */
+/** The epochs of one node. Run `openAll` to completion before calling any other method. */
 export class ReplicaEpochs implements Reconfigurator {
   /** The running epochs, by number. */
   readonly runtimes = new Map<number, EpochRuntime>()
@@ -71,7 +77,8 @@ export class ReplicaEpochs implements Reconfigurator {
     const ports: EpochPorts = {
       clock: makeClock(),
       inheritsState: inheritsState(parts.protocols.map(({ spec }) => spec)),
-      // An epoch that moves this node to a new address has no endpoint until it restarts there.
+      // If an epoch assigns this node a new address, the epoch has no endpoint until the operator
+      // restarts the node at that address.
       getEndpoint: (number) => this.runtimes.get(number)?.node,
       parsePlan: (description) => this.resolvePlan(description),
       // Every plan in `core` comes from `announce` below or from `parsePlan`, so it is a GroupPlan.
@@ -185,7 +192,10 @@ export class ReplicaEpochs implements Reconfigurator {
     ].sort((a, b) => a.epoch - b.epoch)
   }
 
-  /** Avoids reparsing a known plan, because an old epoch resolves its successor on every tick. */
+  /**
+   * Returns the plan for an encoded configuration. An ending epoch looks up its successor on every
+   * tick, so known plans are matched by their bytes instead of being parsed again.
+   */
   private resolvePlan(description: Uint8Array): EpochPlan | undefined {
     const known = this.core.plans.find((plan) => bytesEqual(plan.encodedConfig, description))
     return known ?? decodePlan(description, this.group.name, this.view)
@@ -264,7 +274,9 @@ export class ReplicaEpochs implements Reconfigurator {
       )
     }
     if (group.system.rank(this.self) < 0) {
-      // A member that leaves must not close its epoch for a group in which no node can start.
+      // This node is leaving, so its own keys and address need no checks. It must still check that
+      // the protocols accept the new group. Otherwise it could help to end the current epoch in
+      // favor of an epoch that none of the new members can start.
       const problem = validateGroup(specs, group.system)
       return problem && fail(problem.reason, problem.hint)
     }
@@ -280,7 +292,10 @@ export class ReplicaEpochs implements Reconfigurator {
       : new ReplicaError({ location: this.location, ...listenProblem })
   }
 
-  /** Returns the members that are absent from the newest epoch that is taking effect. */
+  /**
+   * Returns the members that a proposed group adds. The baseline is the newest epoch that has begun
+   * or has been chosen as a successor, because an epoch that is only announced may be canceled.
+   */
   private findNewMembers({ system }: Group["Service"]): RankSet {
     const newest = this.core.plans.findLast((plan) => this.core.isTakingOver(plan))
     const previous = newest?.system ?? system
@@ -297,7 +312,7 @@ export class ReplicaEpochs implements Reconfigurator {
     if (file.number > last) return [...live, file]
     // Until a second epoch is announced, the file alone describes the group.
     if (last === 1 && ended === 0) return [file]
-    // The file may have newer addresses.
+    // If the file describes a stored epoch, prefer the file, whose addresses may be newer.
     const matchesFile = ({ group: stored }: GroupPlan) => bytesEqual(stored.digest, group.digest)
     if (live.length > 0) return live.map((plan) => (matchesFile(plan) ? file : plan))
     throw new ReplicaError({
@@ -346,8 +361,10 @@ export class ReplicaEpochs implements Reconfigurator {
     const { parts, store } = this
     const { number, group } = plan
     const isInManifest = store?.live.some((live) => live.number === number) === true
-    // An epoch needs a new store if it begins while the node is running, or if it is not in the
-    // manifest but follows an epoch that is already open.
+    // Creating an empty WAL is safe only if this node has never voted in the epoch. That holds for
+    // an epoch that is announced while the node is running. At startup, it holds for an epoch that
+    // is missing from the manifest, provided that either the operator set `init` or an earlier
+    // epoch has opened, which shows that the data directory was not lost.
     const init = !this.starting || (!isInManifest && (parts.member.init || this.runtimes.size > 0))
     const runtime = yield* EpochRuntime.open({
       deps: parts,
@@ -361,7 +378,8 @@ export class ReplicaEpochs implements Reconfigurator {
         onEpochEnded: (member, goodbye) => {
           const { nextEpoch } = goodbye
           const previousNotice = this.endNotices.get(number)
-          // Prefer a notice that names the successor, but never overwrite a notice of recovery.
+          // Prefer a notice that names the successor. A notice of disaster recovery is never
+          // replaced, because `notifyLeft` needs it to tell an exclusion from a regular removal.
           if (
             previousNotice === undefined ||
             (nextEpoch !== undefined && previousNotice.recovered !== true)
@@ -402,7 +420,9 @@ export class ReplicaEpochs implements Reconfigurator {
 
   /**
    * Records an epoch as running. Call it after its store exists and before its node sends anything.
-   * The first epoch is recorded too, so that it survives a restart with the next group file.
+   *
+   * The first epoch is recorded too. If the operator restarts the node with the next epoch's group
+   * file, the manifest is the only remaining source of the first epoch's configuration.
    */
   private listAsRunning(plan: GroupPlan): void {
     const { store } = this
@@ -532,7 +552,8 @@ export class ReplicaEpochs implements Reconfigurator {
       recoveryIndex: this.excludedMembers.recoveryIndex(digest),
       onMemberReturn: (member, applied) => this.excludedMembers.reportReturn(member, applied)
     })
-    // A removed member must still be able to learn that its epoch has ended.
+    // A removed member is not in the current configuration, which would reject its key before it
+    // could receive `epoch_gone`. Admit the keys of former members too.
     const checkHost = (key: Uint8Array | undefined): Goodbye | undefined =>
       key !== undefined && this.store?.wasMember(key) === true
         ? undefined

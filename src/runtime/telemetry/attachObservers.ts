@@ -139,7 +139,10 @@ export const observeClient = (
   }
 }
 
-/** Notifies both observers. The call table stores one start time per call, that of the metrics. */
+/**
+ * Notifies both observers. The call table stores only one result of `started` per call, so the
+ * start time from `metrics` is kept and later passed to both observers.
+ */
 const combineObservers = (metrics: ClientMetrics, events: ClientEventRecorder): CallObserver => ({
   started: (id, spec) => {
     events.started(id, spec)

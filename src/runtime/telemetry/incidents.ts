@@ -1,17 +1,23 @@
 /**
  * Makes attacks and failovers visible without configuration.
  *
- * Equivocation, penalties, leader changes and the events of the `report` directive all pass through
- * {@link IncidentReporter.report}, so every product logs and counts them in the same way. An
- * attacker can cause any number of them. Every event is counted, but its log lines are rate
- * limited, and each event has its own limit so that one kind of noise cannot hide another event.
+ * Equivocation, penalties for misbehaving peers, leader changes and the events that handlers
+ * `report` all pass through {@link IncidentReporter.report}, so every protocol logs and counts them
+ * in the same way.
+ *
+ * An attacker can trigger any number of these events. Every occurrence is counted, but log lines
+ * are rate limited. Each kind of event has its own limit, so that an attacker cannot hide an
+ * equivocation by first flooding the log with a harmless event.
  */
 import type { NodeId } from "../../base/NodeId.ts"
 import type { EventCount } from "../../telemetry/replicaMetrics.ts"
 import type { LogAnnotations } from "./operatorLog.ts"
 import { RateLimitedLogger } from "./rateLimitedLog.ts"
 
-/** These series start at 0 for every member, so that Prometheus sees their first increase. */
+/**
+ * The events whose counters are exported as 0 for every member from the start. Prometheus computes
+ * an increase from two samples, so it would miss the first event of a series that started at 1.
+ */
 const BUILT_IN_EVENTS = [
   "equivocation",
   "peer throttled",
@@ -19,7 +25,8 @@ const BUILT_IN_EVENTS = [
   "peer misbehaving",
   "leader change"
 ]
-// An event becomes a metric label, and a handler may build it from a peer's message.
+// Each distinct event name creates a metric series, and a handler may build the name from a peer's
+// message. These limits keep a Byzantine peer from creating arbitrarily many or long labels.
 const EVENTS_MAX = 64
 const EVENT_LENGTH_MAX = 100
 

@@ -15,8 +15,9 @@ const DEFAULTS = {
 
 /** @source https://opentelemetry.io/docs/specs/otel/configuration/sdk-environment-variables */
 export const layerOpenTelemetry = (env: NodeJS.ProcessEnv): Layer.Layer<never> => {
-  // The sampler variables set Quorate's own rate, with which a client samples a call once for all
-  // nodes. Sampling independently on each node would produce incomplete traces.
+  // The sampler variables are withheld from the exporter and set Quorate's `SampleRate` instead.
+  // The client then makes one sampling decision per call, which all nodes follow. If each node
+  // decided independently, most traces would lack the spans of some nodes.
   const {
     OTEL_TRACES_SAMPLER: sampler,
     OTEL_TRACES_SAMPLER_ARG: samplerArgument,

@@ -20,7 +20,10 @@ export interface LogAnnotations {
   readonly peer?: NodeId | undefined
   /** The address of a peer that has not authenticated. */
   readonly remote?: string | undefined
-  /** A call as `session/index`, or a slot as `lane/index`. */
+  /**
+   * What the line concerns: a client's call as `session/index`, or a consensus instance as
+   * `lane/index`. A session is a client's sequence of calls, and a lane is a sequence of instances.
+   */
   readonly call?: string | undefined
 }
 export type LogLevel = "Info" | "Warn" | "Error"

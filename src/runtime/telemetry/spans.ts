@@ -2,8 +2,11 @@
  * Creates the spans of traced calls through Effect's tracer, so that any exporter can be used.
  *
  * A call is sampled once, where it starts. Each node then adds a server span under the client's
- * span, with one child span for each phase, instance and round. Phase spans are emitted from
- * recorded events when the node's span ends, and link to the spans of the voters.
+ * span. The server span has a child span for each *phase* (one exchange of votes among the nodes),
+ * separately for each consensus instance and round.
+ *
+ * While the call runs, the node only records events. It creates the phase spans from those events
+ * when the server span ends, and links each phase span to the spans of the nodes that voted.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -161,7 +164,8 @@ const makeReplicaSpan = (
   parent: Uint8Array,
   node: NodeId
 ): ReplicaSpan => ({
-  // If the exporter's span has no W3C IDs, its children attach to its parent instead.
+  // A custom tracer may use IDs that do not fit the W3C trace context, and so cannot be sent to
+  // other nodes. In that case, send the context of this span's parent instead.
   context: () => encodeTraceContext(span) ?? parent,
   withParent: (effect) =>
     Effect.provideService(effect as Effect.Effect<unknown>, Tracer.ParentSpan, span),

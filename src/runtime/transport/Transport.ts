@@ -1,6 +1,15 @@
 /**
- * The interface through which hosts open connections and serve calls. Production uses the sockets
- * in src/platform-node, and tests can use memoryTransport.ts.
+ * The interface through which hosts (processes) open connections and serve calls. Production uses
+ * the sockets in src/platform-node, and tests can use memoryTransport.ts.
+ *
+ * A transport carries three kinds of traffic:
+ * - *Links* are long-lived connections, on which src/link runs Quorate's own wire protocol. A
+ *   client's messages for one group form a *channel*, which opens with an exchange of `Hello`
+ *   messages and closes with a `Goodbye` that states the reason.
+ * - *Unary calls* are ordinary RPCs. Standard gRPC and Connect clients use them, and so does the
+ *   "unary" transport, which replaces streams on networks that block streaming.
+ * - *Fetches* download byte ranges of a snapshot that another member has made available (offered)
+ *   for state transfer.
  */
 import type { DescService } from "@bufbuild/protobuf"
 import * as Context from "effect/Context"
@@ -26,7 +35,7 @@ import type { ClientMessage, MethodId, Reply, RequestProof } from "../../wire/me
 
 /** The identity of a call on the unary transport, which is sent in request headers. */
 export interface UnaryIds {
-  /** The ID of the client's session. */
+  /** The ID of the client's *session*, a numbered sequence of calls used to deduplicate retries. */
   readonly session: LaneKey
   /** The call's sequence number within its session. */
   readonly index: number
@@ -66,6 +75,7 @@ export interface UnaryReply {
   /** A human-readable explanation of the error. */
   readonly detail?: string
   readonly node?: NodeId
+  /** With `session_expired`, the time at or before which sessions are too old for this node. */
   readonly expiryWatermarkMs?: number
 }
 

@@ -8,7 +8,10 @@ export interface MemoryNetwork {
   readonly transport: Transport["Service"]
   /** Breaks every connection to the host that listens at `address`. */
   readonly cut: (address: string) => void
-  /** Calls `onGoAway` on every connection that was dialed to `address`, without closing any. */
+  /**
+   * Simulates the start of a graceful shutdown at `address`. It calls `onGoAway` on every
+   * connection that was dialed to that address, but closes none of them.
+   */
   readonly goAway: (address: string, reason: string) => void
   /** Returns the number of open connections. */
   readonly connections: () => number
@@ -85,7 +88,10 @@ class Network {
   private readonly waiting = new Set<MemoryConnection>()
   private scheduled = false
 
-  /** Schedules delivery for the next event loop iteration, so that a sender is never reentered. */
+  /**
+   * Schedules delivery for the next event loop iteration. With synchronous delivery, the receiver's
+   * response could call back into the sender while the sender is still inside `send`.
+   */
   scheduleDelivery(end: MemoryConnection): void {
     this.waiting.add(end)
     if (this.scheduled) return

@@ -1,8 +1,8 @@
 import { idleTickMs, type Limits } from "../../base/limits.ts"
 
 /**
- * Ticks every `tickMs`, but much less often while its owner is idle. Waking 20 times per second
- * costs more than 1% of a CPU core even if there is nothing to do.
+ * Calls a function every `tickMs` to run periodic work, but much less often while its owner is
+ * idle. Waking 20 times per second costs more than 1% of a CPU core even if there is nothing to do.
  */
 export class Ticker {
   private readonly limits: Limits
@@ -27,7 +27,10 @@ export class Ticker {
     this.isSlowed = false
   }
 
-  /** Restores the normal rate if the owner is no longer idle. Call it after every turn. */
+  /**
+   * Restores the normal rate if the owner is no longer idle. Call it after processing any input, so
+   * that new work does not have to wait for the next slow tick.
+   */
   checkIdle(): void {
     if (this.isSlowed && !this.isOwnerIdle()) this.schedule(false)
   }
