@@ -140,11 +140,6 @@ export interface PeerStatus {
 /** Starts calls in a call table. */
 export interface CallPort {
   readonly system: QuorumSystem
-  /**
-   * Whether the membership can change. If so, a call to a node that is not a member fails with
-   * `unavailable` instead of `invalid_argument`, because the node may have been removed.
-   */
-  readonly hasDynamicMembers?: true
   /** Returns each member's status, with connected members first and then by ascending latency. */
   readonly nodes: () => ReadonlyArray<PeerStatus>
   /** Starts a call. Returns a function that cancels the call if it is still pending. */

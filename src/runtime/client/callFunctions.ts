@@ -15,7 +15,7 @@ import type * as Fiber from "effect/Fiber"
 import * as Stream from "effect/Stream"
 import { LIMITS } from "../../base/limits.ts"
 import { encodeMetadata, NO_METADATA, readMetadata } from "../../base/metadata.ts"
-import { isNodeId, type NodeId } from "../../base/NodeId.ts"
+import type { NodeId } from "../../base/NodeId.ts"
 import type { CallPort } from "../../client/callTypes.ts"
 import { CallError } from "../../client/effect/CallError.ts"
 import {
@@ -385,9 +385,8 @@ class TargetResolver {
     )
       return cached.nodes
     const nodes = [...new Set(to)].sort((a, b) => a - b)
-    const mayHaveLeft = (node: NodeId) => this.port.hasDynamicMembers === true && isNodeId(node)
     // Use `findIndex`, because `find` cannot distinguish an `undefined` element from no match.
-    const unknown = nodes.findIndex((node) => system.rank(node) < 0 && !mayHaveLeft(node))
+    const unknown = nodes.findIndex((node) => system.rank(node) < 0)
     if (unknown >= 0) {
       const members = system.members.join(", ")
       throw new InvalidCallError(`unknown node ${nodes[unknown]}: expected one of ${members}`)
