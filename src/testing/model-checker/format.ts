@@ -120,7 +120,7 @@ export class TraceFormatter {
     if (name !== undefined) return name
     const owner = this.identities.getOwner(lane, index)
     // In a simulation run, a Byzantine node may refer to a call that no client made.
-    if (owner === undefined) return formatCallKey(toCallKey(lane, index))
+    if (owner === 0) return formatCallKey(toCallKey(lane, index))
     return owner < 0 ? `${formatProcess(owner)}, call ${index}` : `call ${owner}`
   }
 

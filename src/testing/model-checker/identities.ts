@@ -62,10 +62,10 @@ export class Identities {
 
   /**
    * Identifies the origin of a call. Returns a negative client ID if a client program made the
-   * call, and otherwise the call's positive number. The result is `undefined` for an unknown call.
+   * call, and otherwise the call's positive number. The result is 0 for an unknown call.
    */
   getOwner(session: LaneKey, index: number): ProcessId {
-    return this.owners.get(session) ?? (this.calls.get(`${session}/${index}`)?.number as number)
+    return this.owners.get(session) ?? this.calls.get(`${session}/${index}`)?.number ?? 0
   }
 
   /** Signs a request if its method requires a signature. */
