@@ -29,7 +29,8 @@ export const toHandler =
           : Effect.die(error)
       ),
       Effect.flatMap(print),
-      // A server exits with 0 after SIGTERM, but an unfinished backup must not report success.
+      // The shared runner exits with 0 after SIGTERM, which suits a server. An interrupted command,
+      // such as an unfinished backup, must not report success.
       Effect.onInterrupt(() => Effect.sync(() => void (process.exitCode = EXIT_TERMINATED)))
     )
 

@@ -1,7 +1,8 @@
 /**
- * The `quorate keygen` command. It generates a group file with private keys for its nodes and
- * clients, the next epoch's group file for replacing a node, or a single key. It never overwrites a
- * file.
+ * The `quorate keygen` command. It never overwrites a file, and generates one of the following:
+ * - A group file, with private keys for its nodes and clients.
+ * - A group file for the next epoch (the next membership), in which a new node replaces an old one.
+ * - A single key.
  */
 import { mkdirSync, rmSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
@@ -178,8 +179,9 @@ const listClients = (
 }
 
 /**
- * Without an `operators` list, no key can administer a group. An empty list authorizes the members
- * of a crash-tolerant group. It would not help a Byzantine group, whose members are not trusted.
+ * Returns whether to add an empty `operators` list. Without that field, no key can administer the
+ * group. In a crash-tolerant group, even an empty list authorizes the members' own keys. Byzantine
+ * members are not trusted to administer the group, so an empty list would authorize no key there.
  */
 const needsOperatorList = ({ faults, security, operators }: Omit<KeylessGroup, "nodes">): boolean =>
   faults === "crash" && security !== "plaintext" && operators === undefined

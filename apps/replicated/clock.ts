@@ -1,4 +1,4 @@
-/** The real-time timers behind `GroupPort`. */
+/** The real-time timers that the `GroupPort` implementations of both modes share. */
 import { setTimeout as sleep } from "node:timers/promises"
 
 const PAUSE_MS = 20

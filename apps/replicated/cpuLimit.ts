@@ -11,7 +11,10 @@ import { RejectedError } from "./errors.ts"
 const COMMAND_MS_MAX = 300
 /** A single replica cannot be deposed, so its commands may run for longer. */
 const SINGLE_REPLICA_MS_MAX = 10_000
-/** The first wall-clock timeout, by which a command on an idle machine has exceeded its limit. */
+/**
+ * The watchdog's initial timeout, in wall-clock time. It is slightly above the CPU limit, so on an
+ * idle machine an endless command has exceeded that limit when the watchdog first fires.
+ */
 const WATCHDOG_MS = 350
 
 /** A command exceeded its CPU time limit. */
@@ -34,7 +37,8 @@ const script = new Script(`globalThis[Symbol.for("${COMMAND_KEY.description}")](
  * Runs a command, and throws {@link CpuLimitError} if it uses too much CPU time. A wall-clock limit
  * would reject short commands on a busy machine.
  * @param name the command's name, for the error message
- * @param run is restarted with twice the timeout if the watchdog fires before the CPU limit is hit
+ * @param run the command. On a busy machine, the watchdog can terminate it before it has used up
+ * its CPU time. The command is then run again from the start, with twice the timeout.
  * @param mayBeEndless enables the watchdog, which costs a thread and up to a millisecond
  * @param isAlone returns whether the group has one replica. It is called only for slow commands.
  */

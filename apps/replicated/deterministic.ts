@@ -28,7 +28,7 @@ class ClusterDate extends RealDate {
 // Error messages include the class name, and should refer to `Date`.
 Object.defineProperty(ClusterDate, "name", { value: "Date" })
 
-/** Runs a command with `Date` frozen at the cluster time `timeMs`. */
+/** Runs a command with `Date` frozen at `timeMs`, the time that its log entry records. */
 export const runAtTime = <A>(timeMs: number, run: () => A): A => {
   const { Date: before } = globalThis
   atMs = timeMs

@@ -33,7 +33,10 @@ export class RejectedError extends Error {
   }
 }
 
-/** The leader did not execute a call, because an earlier attempt may have left the history. */
+/**
+ * The leader refused to execute a call, because its history of recent calls no longer reaches back
+ * far enough to show whether an earlier attempt was executed.
+ */
 export class HistoryExpiredError extends Error {}
 
 /** A command's error, in the form that log entries and messages carry. */

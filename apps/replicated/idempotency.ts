@@ -8,7 +8,8 @@
  * Invariants:
  * - A key is kept at least until it expires. If the store is full, new keys are rejected.
  * - Until a key expires, it admits no other input for the same command.
- * - Expiry times are in cluster time and come from the log, never from a replica's configuration.
+ * - Expiry times come from the log, never from a replica's configuration, and are in cluster time
+ *   (the timestamps of log entries). Every replica therefore expires a key at the same entry.
  */
 import { concatAll, concatBytes, toHex } from "../../src/base/bytes.ts"
 import { sha256 } from "../../src/base/sha256.ts"
@@ -28,9 +29,9 @@ export const KEY_TTL_MS_DEFAULT = 600_000
 export const KEY_TTL_MS_MAX = 604_800_000
 const KEY_LENGTH_MAX = 255
 
-/** The store's capacity, as a share of `stateBytesMax`. A snapshot has room for both. */
+/** The store's capacity, as a share of `stateBytesMax`. Snapshots fit a full store and state. */
 const CAPACITY_SHARE = 0.5
-/** Each entry frees up to this many expired bytes beyond what it adds, which bounds its cost. */
+/** Applying an entry shrinks the store by about this much at most, to bound the sweep's cost. */
 const SWEEP_BYTES = 16_384
 
 /** The part of the replicated state that holds the keys. Only {@link retain} modifies it. */
@@ -127,7 +128,8 @@ export const checkKey = (
   }
   const capacity = Math.floor(CAPACITY_SHARE * stateBytesMax)
   let used = pending.reduce((sum, { bytes }) => sum + bytes, store.keyBytes)
-  // Expired records do not count, because only an admitted command would sweep them.
+  // Do not count expired records. They are swept only when an entry is applied, so a store full of
+  // them could otherwise reject every keyed command and never be swept.
   for (const [, bytes] of listExpired(store, timeMs)) {
     if (used < capacity) break
     used -= bytes

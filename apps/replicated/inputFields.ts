@@ -1,9 +1,11 @@
 /**
  * Finds the fields of a command's input that a replica would silently ignore.
  *
- * A command is a plain function that does not declare its fields, so they are inferred. Reads are
- * observed while a schema or a command runs, and the command's source text shows whether the caller
- * and the replica run the same code.
+ * During a rolling upgrade, a caller may send a field that older code does not know. Commands are
+ * plain functions that do not declare their fields, so this file offers two ways to infer them:
+ * - Observing which fields are read while a schema or a command runs.
+ * - Inspecting the command's source text, for the field names that it mentions, or for a checksum
+ *   that shows whether the caller and the replica run the same code.
  *
  * Invariant: a replica that runs the same code as the caller never reports a mismatch.
  */

@@ -37,11 +37,11 @@ export interface InspectionOptions {
   readonly ownerKey?: Uint8Array | undefined
 }
 
-/** The size of a message, and thus of the output of one step. */
+/** The size of one response message, which is also how much one throttled step encodes. */
 const PIECE_BYTES = 262_144
-/** The maximum number of clients that follow the commands; each one encodes every result. */
+/** The maximum number of clients that follow the commands. Each result is encoded per client. */
 export const SUBSCRIBERS_MAX = 16
-/** The maximum number of top-level fields to summarize. A larger state is itself a collection. */
+/** The maximum number of top-level fields to summarize. A state with more is in effect a map. */
 const PARTS_MAX = 100
 
 export const makeInspection = <State>(

@@ -1,7 +1,10 @@
 /**
- * Inspection shares a thread with the replica's commands, and a read-only client can request it.
- * Whatever such a client sends, this file keeps two invariants: inspection occupies at most about
- * half of the event loop, and at most {@link EXPORTS_MAX} snapshots are kept alive for it.
+ * Limits the cost of inspection, the service behind `quorate state` and `quorate backup`. It shares
+ * a thread with the replica's commands, and even a read-only client can request it.
+ *
+ * Invariants, whatever the clients send:
+ * - Inspection occupies at most about half of the event loop.
+ * - At most {@link EXPORTS_MAX} snapshots are kept alive for exports, which stream them to clients.
  */
 import * as Effect from "effect/Effect"
 import * as Semaphore from "effect/Semaphore"
@@ -11,7 +14,8 @@ export type Throttle = <A, E>(step: Effect.Effect<A, E>) => Effect.Effect<A, E>
 
 /**
  * Returns a throttle that runs one step at a time, and then idles for as long as the step took.
- * Its queue has at most one entry per stream (`streamsMax`); an interrupted request leaves it.
+ * Each request queues one step at a time, so the limit on open streams (`streamsMax`) also bounds
+ * the queue. An interrupted request is removed from the queue.
  */
 export const makeThrottle = (): Throttle => {
   const turn = Semaphore.makeUnsafe(1)

@@ -37,7 +37,8 @@ export const advanceLineage = (
   entry: { readonly id: string; readonly timeMs: number }
 ): Lineage => {
   if (lineage.id !== "") return lineage
-  // In Byzantine mode a client chooses the entry's ID, and may send it to a later group again.
+  // Hash the time as well as the ID. In Byzantine mode a client chooses the entry's ID, and could
+  // reuse that ID after a restore, which would give two different histories the same lineage ID.
   const digest = sha256(encodeState([entry.id, entry.timeMs]))
   return { ...lineage, id: toHex(digest.subarray(0, ID_BYTES)) }
 }

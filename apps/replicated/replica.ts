@@ -7,6 +7,10 @@
  * its own copy of the history, and returns the result from there. {@link GroupPort} hides the
  * consensus protocol, the network and the clock.
  *
+ * A term is the period during which one leader executes commands. Cluster time is the shared
+ * clock, which timestamps the log entries. The machine holds the replicated state and a bounded
+ * history of recent calls (see stateMachine.ts).
+ *
  * Invariants:
  * - A call executes at most once. Its retries share one call ID, and the group refuses to execute a
  *   call that its history can no longer deduplicate.
@@ -54,8 +58,9 @@ export interface CommandRequest {
   /** Whether an earlier attempt got no response, which may mean that the command never returns. */
   readonly isRetry: boolean
   /**
-   * An index by which the call had not been executed. The group executes the call only while its
-   * history reaches back to this index, so that no retry or delayed duplicate can run twice.
+   * A log index up to which the call is known not to have been executed. The group executes the
+   * call only if its history still covers every later entry. Otherwise, an earlier execution may
+   * have been forgotten, and a retry or a delayed duplicate would run a second time.
    */
   readonly sinceIndex: number
   /** How long the group keeps the call's idempotency key, if the call has a key. */
@@ -203,7 +208,8 @@ export class ServiceReplica<State> {
 
   /** Adopts the machine and wakes the waiters. Call it whenever the machine has applied entries. */
   onApplied(machine: Machine<State>): void {
-    // Ignore the machine of an ended epoch, which no longer advances.
+    // After a membership change, the node briefly keeps the old membership's machine, which
+    // no longer advances. Adopting that machine would move this replica backward.
     if (machine.index < this.machine.index) return
     this.machine = machine
     const { index } = machine
@@ -230,7 +236,10 @@ export class ServiceReplica<State> {
     return reached
   }
 
-  /** Installing a snapshot does not call `onApplied`, but a read does, so poll while stalled. */
+  /**
+   * Issues reads while callers are waiting and the index is not advancing. The node may have caught
+   * up by installing a snapshot, which does not call `onApplied`. A read does call it.
+   */
   private async pollWhileWaiting(): Promise<void> {
     for (let last = this.machine.index; this.indexWaiters.length > 0; last = this.machine.index) {
       if (this.closed !== undefined) return
@@ -372,13 +381,15 @@ export class ServiceReplica<State> {
     // An outdated program could misinterpret the result.
     checkVersion(this.program, this.machine)
     while (!signal.aborted) {
-      // A rejection would promise that the call had no effect, but an earlier attempt may commit.
+      // The state was migrated during the call. Do not throw `RejectedError`, which guarantees that
+      // the call had no effect, because an earlier attempt may have committed or may still commit.
       if (this.machine.version > this.program.version)
         throw new OutcomeUnknownError(
           `outcome of command "${request.name}" is unknown: the state was migrated to version ` +
             `${this.machine.version} during the call; upgrade this replica`
         )
-      // Advancing `sinceIndex` keeps a call that waits for a leader from outliving the history.
+      // If the local history proves that the call has not been executed yet, advance `sinceIndex`.
+      // Otherwise, a call that waits for long would expire once the history has moved past it.
       const { machine } = this
       if (hasHistoryAfter(machine, request.sinceIndex) && !machine.calls.has(request.call))
         request = { ...request, sinceIndex: machine.index }
@@ -452,8 +463,9 @@ export class ServiceReplica<State> {
         return bindCommand(this.program, { name: request.name, input })(draft)
       }
       const withCpuLimit = <A>(run: () => A): A => {
-        // One run under the watchdog shows whether the command terminates. Using it for every
-        // re-execution could block the leader for so long that it would be deposed.
+        // Only the first execution of a retried call runs under the watchdog, which shows
+        // whether the command terminates. The watchdog is slow, and after a lost entry all pending
+        // commands run again, so using it each time could stall the leader until it is deposed.
         const mayBeEndless = needsWatchdog
         needsWatchdog = false
         return (this.program.guard ?? this.group.runWithCpuLimit)(request.name, run, mayBeEndless)
@@ -529,8 +541,9 @@ export class ServiceReplica<State> {
   private pendingYield: Promise<boolean> | undefined
 
   /**
-   * Transfers leadership to the peer with the oldest version that can run the state, if that peer
-   * is a better choice. Returns true if this replica should stay the leader and migrate the state.
+   * Looks among the peers for the oldest program that can still run the state. Transfers leadership
+   * to that peer if this replica is too old for the state, or if the peer's program is older than
+   * this replica's. Returns true if this replica should stay the leader and migrate the state.
    */
   private async yieldToOldestVersion(): Promise<boolean> {
     const { group, machine, program } = this

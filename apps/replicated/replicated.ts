@@ -469,7 +469,10 @@ export const replicated = <State, C extends Commands<State>>(
   }
 }
 
-/** Resolves port 0 to a free port. The OS rotates ports, so a reuse before the bind is unlikely. */
+/**
+ * Resolves port 0 to a free port, by binding a port and releasing it. The OS rotates through its
+ * free ports, so another process is unlikely to take this port before the replica binds it.
+ */
 const resolveListenPort = async (listen: string | undefined): Promise<string | undefined> => {
   if (listen === undefined || !listen.endsWith(":0")) return listen
   const { host } = splitHostPort(listen)
@@ -480,7 +483,7 @@ const resolveListenPort = async (listen: string | undefined): Promise<string | u
   return listen.replace(/0$/, `${port}`)
 }
 
-/** The limit belongs to the group, so an option that differs from it has no effect. */
+/** Warns if `stateBytesMax` differs from the limit that the group fixed at its bootstrap. */
 const checkStateLimit = ({ stateBytesMax, onWarning }: StartOptions, group: GroupConfig): void => {
   const actual = group.stateBytesMax ?? LIMITS.stateBytesMax
   if (stateBytesMax === undefined || stateBytesMax === actual) return
@@ -527,7 +530,10 @@ const makeWarningLogger = (report: (line: string) => void) =>
     if (logLevel === "Warn") report(String(message))
   })
 
-/** A client submits each call once, so the call is safe to execute however short the history is. */
+/**
+ * A `sinceIndex` that disables the check that the group's history is long enough to deduplicate the
+ * call. A client submits each call only once, so there is no earlier attempt to look for.
+ */
 const NEVER_RETRIED = BigInt(Number.MAX_SAFE_INTEGER)
 
 const makeServiceClient = <C extends Commands<any>>(
@@ -581,7 +587,8 @@ const makeCrashGroup = (
       f: Math.floor((addresses.length - 1) / 2),
       durable: true,
       ...(stateBytesMax !== undefined && { stateBytesMax }),
-      // Replicas have no link keys. Any encryption is added below the links: see tls.ts.
+      // Crash-mode replicas have no key pairs, so the node's own protocol is plaintext. Any
+      // encryption is added beneath it, in the transport: see tls.ts.
       ...(!addresses.every(isLoopback) && { security: "plaintext" }),
       nodes: addresses.map((address, i) => ({ id: i + 1, address }))
     }

@@ -45,7 +45,7 @@ interface RunOptions<State> {
   readonly onListening?: () => Promise<void>
   /** Runs once the replica has caught up with the group. */
   readonly onCaughtUp?: () => void | Promise<void>
-  /** Fails the start by rejecting. Runs while the replica catches up, until `signal` aborts. */
+  /** Runs while the replica catches up, until `signal` aborts. If it rejects, the start fails. */
   readonly watch?: ((signal: AbortSignal) => Promise<never>) | undefined
   /** Runs when the start has failed, before the node is stopped. Must not reject. */
   readonly onStartFailed?: (error: unknown) => Promise<void>
@@ -84,7 +84,10 @@ export const runReplica = async <State>({
   stopped.catch(() => {})
   const leaving = new AbortController()
   let closed: Promise<void> | undefined
-  /** Callers share one promise, so `stop` after a halt also waits for the directory's release. */
+  /**
+   * Shuts the node down once. All callers receive the same promise, so a `stop` that follows a halt
+   * still waits until the data directory has been unlocked.
+   */
   const close = (reason: Error): Promise<void> => {
     leaving.abort()
     stopping.abort()
@@ -123,7 +126,7 @@ export const runReplica = async <State>({
   stopping.signal.addEventListener("abort", () => unobserve?.())
   const node = Replica.layer(...protocols).pipe(Layer.provide(overrides), Layer.provide(member))
   const startup = Context.get(context, CurrentStartup)
-  // A node that halts never becomes ready.
+  // Race each wait against `stopped`, because a node that has halted would never end the wait.
   const waitFor = (what: string, promise: Promise<unknown>) =>
     startup.waitFor(what, Promise.race([promise, stopped]))
   const building = Layer.buildWithScope(node, scope).pipe(

@@ -12,7 +12,10 @@ const getEarliest = (due: DueTime): number =>
     ? due
     : due.reduce((first, atMs) => Math.min(first, atMs), Number.POSITIVE_INFINITY)
 
-/** Makes scheduled commands no-ops until they are due, because several replicas may call them. */
+/**
+ * Makes scheduled commands no-ops unless they are due. Several replicas may call a command for the
+ * same due time, and the later calls must do nothing once the first call has done the work.
+ */
 export const guardScheduled = <State>(
   commands: Program<State>["commands"],
   schedules: Schedules<State>
@@ -69,7 +72,8 @@ export const runScheduler = async <State>(
     }
     const nowMs = replica.now
     const due = dues
-      // In Byzantine mode every replica makes the call, so a shared ID deduplicates it.
+      // In Byzantine mode every replica makes the call. They all derive the same ID, so the group
+      // executes it once. The ID changes every `RETRY_MS`, so a command that stays due runs again.
       .map(({ name, atMs }) => {
         return { name, atMs, id: `due ${name} ${atMs} ${Math.floor((nowMs - atMs) / RETRY_MS)}` }
       })

@@ -7,6 +7,9 @@
  * If another entry has followed that parent, every replica skips the entry, and the leader executes
  * its command again.
  *
+ * A term is the period during which one leader executes commands (see term.ts). Cluster time is the
+ * group's shared clock, which timestamps the entries.
+ *
  * Invariant: the applied entries form a single chain, and `index` counts only applied entries.
  *
  * @source Junqueira, Reed and Serafini, Zab: high-performance broadcast for primary-backup systems,
@@ -140,7 +143,8 @@ export const flushPatches = <State>(machine: Machine<State>): Box<State> => {
   try {
     machine.base = pendingPatches.length === 0 ? base : applyPatches(base, pendingPatches.flat())
   } catch (cause) {
-    // The changes stay pending, so every reader fails, and the replica halts at its next digest.
+    // Leave the patches pending, so that later flushes fail too. Readers then never see a wrong
+    // state, and the replica halts when it next computes a digest of its state.
     const problem = `committed changes up to index ${machine.index} do not apply to the local state`
     throw new Error(`replica state diverged: ${problem}; replace this replica`, { cause })
   }
@@ -162,8 +166,8 @@ export const applyEntry = <State>(machine: Machine<State>, entry: Entry): void =
   if (part === undefined) {
     const patches = entry.patches ?? decodePatches(concatAll(machine.parts))
     machine.pendingPatches = [...machine.pendingPatches, patches]
-    // Patches accumulate only while the state is not being read, as during WAL replay, so the new
-    // table entries can be packed into bytes immediately.
+    // Patches accumulate only while nothing reads the state, as during WAL replay. No reader needs
+    // the new table entries as objects, so they are packed into bytes at once to save memory.
     if (machine.pendingPatches.length === PENDING_PATCHES_MAX)
       packPages(findTables(flushPatches(machine)))
   }
@@ -202,8 +206,9 @@ const getHistoryBytes = (record: HistoryRecord): number => measure(record) + mea
 const LOST_ENTRIES_MAX = 1e9
 
 /**
- * Prepares a state that was recovered or restored, and may be missing the last entries. The indexes
- * that those entries may have used are skipped, so that fencing tokens keep increasing.
+ * Prepares a state that was recovered or restored, and may be missing the last entries. A fencing
+ * token is the index of a term's first entry, and a lost entry may have issued one. This function
+ * therefore skips all indexes that lost entries could have used, so that tokens keep increasing.
  *
  * @param name identifies the recovery, and is the same at every replica
  */

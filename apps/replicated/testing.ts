@@ -136,9 +136,9 @@ export const checkReplicated = async <State, Commands>(
 const makeGuard = (budget: Budget, fail: (violation: string) => void): CommandGuard => {
   let tooLong: CpuLimitError | undefined
   return (name, command) => {
-    // Every further command could take as long again, and the run has already failed.
+    // The run has already failed. Fail later commands at once, since each could be equally slow.
     if (tooLong !== undefined) throw tooLong
-    // A command that is terminated cannot restore the globals that it has replaced.
+    // If the watchdog terminates a command, the code that would restore these globals never runs.
     const [clock, random] = [Date, Math.random]
     try {
       return runWithCpuLimit(name, command, budget.guarded-- > 0)

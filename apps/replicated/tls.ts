@@ -31,7 +31,7 @@ export const ReplicaTls = Context.Reference<Required<LiveTls> | undefined>("quor
 
 /**
  * Provides TLS from certificate files, and reloads the files when they change. TLS is mutual,
- * because replicas have no link keys with which to prove that they belong to the group.
+ * because crash-mode replicas have no other keys with which to prove that they belong to the group.
  * @param name the prefix of log lines
  */
 export const layerTls = (

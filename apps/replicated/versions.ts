@@ -53,7 +53,7 @@ export type CommandGuard = <A>(name: string, run: () => A) => A
 
 export type Gauges = { readonly [metric: string]: number }
 
-/** The error of a call that the version which executes commands does not understand. */
+/** Creates the error for a call that the version that is executing commands cannot understand. */
 const unsupportedError = (problem: string): RejectedError =>
   new RejectedError(`the active service version ${problem}: upgrade every replica first`, 503)
 
@@ -75,7 +75,8 @@ type InputReader = () => unknown
 
 /**
  * Validates an input with this replica's own schema, which can differ from the caller's. The result
- * is a promise only if the schema is asynchronous, so that other calls keep their order.
+ * is a promise only if the schema is asynchronous. Always returning a promise would delay validated
+ * calls, and calls without a schema could then overtake them.
  */
 export const makeInputReader = <State>(
   program: Program<State>,

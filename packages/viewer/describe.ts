@@ -141,7 +141,7 @@ const findReply = (
   return found < 0 ? undefined : found
 }
 
-/** Describes the effects that an event had on its participant within the same step. */
+/** Describes what a participant did in direct response to an event, such as counting a vote. */
 const describeEffects = (run: Run, at: EventIndex): ReadonlyArray<string> => {
   const { events } = run
   const place = events[at]!.at

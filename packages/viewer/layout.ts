@@ -133,7 +133,7 @@ const selectEvents = (
   return shown.slice(0, shown.findLastIndex((at) => !ALWAYS_SHOWN.has(events[at]!.kind)) + 1)
 }
 
-/** The events that have no marker, because the side panel describes them as part of a step. */
+/** The events that have no marker. The side panel lists them under the event that caused them. */
 const HIDDEN_KINDS: ReadonlySet<string> = new Set(["handled", "hook", "state", "logged", "dropped"])
 
 const isShown = (event: LoggedEvent, { call, hidden }: Filter): boolean => {

@@ -9,7 +9,7 @@ import type { Run } from "./run.ts"
 export interface Votes {
   readonly phase: string
   readonly round: number
-  /** The result of `agreeOn`, or the whole message if the phase does not define `agreeOn`. */
+  /** The part of the message that votes must share (`agreeOn`), by default the whole message. */
   readonly value: Json | undefined
   /** The voters, in the order in which their votes were counted. */
   readonly authors: Array<number>

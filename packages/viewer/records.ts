@@ -15,14 +15,17 @@ export interface Message {
 /** A client's call. */
 export interface Call {
   readonly client: ParticipantId
-  /** The client's number for the call, or its session index if the client recorded no events. */
+  /**
+   * The number that the client gave the call. If the client recorded no events, it is instead the
+   * call's position among that client's requests, as the nodes saw it.
+   */
   readonly number: number
-  /** Its identifier, such as `call 7`. The failure report and the stepper use the same one. */
+  /** The call's display name, such as `call 7`, which the failure report also uses. */
   readonly name: string
   readonly method: string
   /** The event that starts the call on the client, or else the first receipt of its request. */
   readonly called: EventIndex
   ended?: EventIndex
-  /** The call's own instance, and the instances whose messages reference the call. */
+  /** The `lane/index` keys of the call itself and of the consensus instances that reference it. */
   readonly instances: Set<string>
 }

@@ -1,6 +1,9 @@
 /**
  * Indexes a recorded run for the trace viewer. The recording is a flat list of events, so this
  * module pairs each send with its receipt and determines which instances belong to each call.
+ *
+ * An instance is a call or one run of consensus, and is identified as `lane/index`. A lane is a
+ * numbered sequence of instances, such as a log's slots or a session (one client's calls).
  */
 import type { LoggedEvent, ParticipantId } from "../../src/telemetry/eventLog.ts"
 import { formatInstance } from "../../src/telemetry/formatInstance.ts"
@@ -194,8 +197,9 @@ interface PendingCall {
 }
 
 /**
- * Only the simulator records the call that a request belongs to. Clients send their calls to a node
- * in order, so any other request belongs to the first call that has not been sent to this node.
+ * Assigns a sent request to a pending call. The simulator records which call a request belongs to,
+ * but other recordings do not. Clients send their calls to each node in order, so the request then
+ * belongs to the oldest pending call of its method that has not yet been sent to its receiver.
  */
 const matchRequestToCall = (
   request: EventOf<"sent">,

@@ -76,7 +76,8 @@ export const BACKUP = Command.make(
       })
     let [isFile, description] = [false, ""]
     if (group === undefined) {
-      // A stale state must never replace a newer backup.
+      // Require a linearizable snapshot. A partitioned replica could otherwise overwrite a good
+      // backup with an older state.
       const source = new Inspector(args[0]!, flags)
       isFile = await source.stream({ linearizable: true }, ({ info, state }) => {
         const header = toHeader(info)
@@ -209,7 +210,8 @@ const initDataDir = (
     nodes: [{ id: 1, address }]
   }
   const plan = toPlan({ ...first, epoch: 2 })
-  // Encode the machine around a placeholder, which lets the state be streamed in without decoding.
+  // A snapshot contains the whole `Machine`, of which the backup holds only the service's state.
+  // Encode a machine with a placeholder state, then replace the placeholder with those bytes.
   const base = { state: new EncodedValue(undefined) }
   const machine = { ...makeMachine(), base, version, index, timeMs }
   const machinePieces = encodePieces([0, new ReplyCache().data, machine])

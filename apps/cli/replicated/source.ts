@@ -2,7 +2,8 @@
  * The client of the `Inspection` service, from which `quorate state` and `quorate backup` read.
  *
  * In crash mode it makes standard Connect calls, authenticated by the shared secret or by TLS
- * certificates. In Byzantine mode it connects over a link, which authenticates the caller's key.
+ * certificates. In Byzantine mode it connects over a link, Quorate's own connection protocol, whose
+ * handshake authenticates the caller's key.
  */
 import type { MessageInitShape } from "@bufbuild/protobuf"
 import { Code, ConnectError, createClient } from "@connectrpc/connect"
@@ -199,7 +200,10 @@ async function* streamBytes(pieces: AsyncIterable<StateChunk>): AsyncGenerator<U
   for await (const { bytes } of pieces) yield bytes
 }
 
-/** Must exceed `STALENESS_MS_MAX`, for which a partitioned replica tries to reach a quorum. */
+/**
+ * A partitioned replica tries to reach a quorum for `STALENESS_MS_MAX` before it responds, so this
+ * timeout must be longer than that.
+ */
 const RESPONSE_TIMEOUT_MS = 10_000
 const TIMEOUT_ERROR = new ConnectError("timed out", Code.DeadlineExceeded)
 

@@ -5,8 +5,9 @@
  * version number would diverge. Each replica therefore checks a request before it votes to commit
  * it, and halts if a quorum commits a request that fails its check.
  *
- * Invariant: {@link findMismatch} depends only on the request and the program. A committed request
- * has passed it at a correct replica, so no client can halt correct replicas with the same code.
+ * Invariant: {@link findMismatch} depends only on the request and the program (one version of the
+ * service's code). Every committed request has passed the check at some correct replica, and so it
+ * also passes at all replicas with the same code. No client can therefore make those replicas halt.
  */
 import type { CommandRequest } from "../../../gen/replicated/v1/replicated_pb.ts"
 import { getErrorMessage } from "../../../src/base/errorMessage.ts"
@@ -30,9 +31,10 @@ export const describeCaller = (program: Program<any>, name: string, input: Uint8
 }
 
 /**
- * Describes why this replica's code for the caller's version cannot interpret the request. A
- * request from a version that this replica lacks passes, because it runs under the group's version,
- * where every replica treats it identically.
+ * Returns why this replica cannot interpret a request, or `undefined` if it can. The request is
+ * checked against this replica's code for the caller's version. If the replica has no code for that
+ * version, the request passes: the command will run under the group's active version, where every
+ * replica treats it identically.
  */
 export const findMismatch = (
   program: Program<any>,
@@ -68,10 +70,12 @@ export const getRejection = (error: unknown): string | undefined =>
 const SHAPES_MAX = 1_024
 
 /**
- * Returns a function that asks the replicas whether they accept a request, once per combination of
- * input fields, and resolves with their reason if they do not. A submitted request stays pending at
- * the replicas that accept it and can still commit after an upgrade, so only a rejection before
- * the submission is final.
+ * Returns a function that asks the replicas whether they would accept a request, before the request
+ * is submitted. The function resolves with their reason if they would not. An acceptance is cached
+ * for each combination of command name and input fields.
+ *
+ * Asking first gives the caller a definite rejection. If the request were submitted instead, it
+ * would stay pending at any replica that accepts it, and could commit after the rest are upgraded.
  *
  * @param ask sends the request as a read, which replicas check but do not execute
  */

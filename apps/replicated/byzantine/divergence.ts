@@ -50,9 +50,9 @@ export const detectDivergence = <Protocol extends { readonly spec: ProtocolSpec 
   }
   const spec = wrapHandlers(protocol.spec, (run, handler) => (context) => {
     if (handler.kind === "hook" && handler.name === "onSnapshotTaken")
-      // Two indexes would delimit the commands between two checkpoints. Keep a third, because this
-      // hook may run after more commands have been applied, which makes the recorded index too
-      // high.
+      // The suspect commands lie between the last two checkpoints, so two indexes should suffice.
+      // However, this hook may run after further commands have been applied, and then records an
+      // index that is too high. Starting from a third, older index avoids missing those commands.
       indexes = [...indexes.slice(-2), machine()?.index ?? 0]
     if (handler.kind === "method" && handler.method.name === "checkpoint")
       compare(context as unknown as CheckpointContext)

@@ -3,7 +3,7 @@
  * reports, so each replica executes every command itself, in the agreed order.
  *
  * Invariant: correct replicas store identical bytes, including results and error messages, because
- * checkpoints compare digests of the whole machine.
+ * checkpoints compare digests of the whole `Machine`: the service's state and its recent history.
  */
 import {
   CommandRequestSchema,

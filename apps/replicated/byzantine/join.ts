@@ -1,9 +1,9 @@
 /**
  * Starts a replica in Byzantine mode.
  *
- * The group runs PBFT, or Heterogeneous Paxos if its group file defines learners. No leader is
- * trusted to execute commands, so a replica submits its callers' commands as an ordinary consensus
- * client, and every replica executes them (see execute.ts).
+ * The group runs PBFT, or Heterogeneous Paxos if its group file defines learners (parties with
+ * their own trust assumptions). No leader is trusted to execute commands, so a replica submits its
+ * callers' commands as an ordinary consensus client. Every replica executes them (see execute.ts).
  */
 import { randomUUID } from "node:crypto"
 import { create } from "@bufbuild/protobuf"
@@ -169,8 +169,11 @@ export const joinByzantineGroup = async <State>(
 }
 
 /**
- * A replica sees the state only when its node applies a command or serves a read. A node that has
- * left its view alone does neither, and advances only by installing snapshots.
+ * Wraps a protocol so that it calls `onInstalled` after its node has installed a snapshot.
+ *
+ * The `ServiceReplica` receives the state only when its node applies a command or serves a read. A
+ * node that has started a view change which no peer joins does neither, and advances only by
+ * installing snapshots. Without this hook, the replica would keep serving its old state.
  */
 const withInstallHook = <Protocol extends { readonly spec: ProtocolSpec }>(
   protocol: Protocol,
@@ -302,7 +305,8 @@ export class ByzantineGroupPort implements GroupPort {
     if (expired) return { kind: "expired" }
     if (rejection === undefined) return { kind: "executed", index: Number(index) }
     if (!isRetry) return { kind: "failed", error: toError(rejection) }
-    // The group does not record a rejection, so an attempt that timed out can still be executed.
+    // The group does not record rejections. An earlier attempt that timed out may still be in
+    // flight, and nothing stops it from executing later, so this rejection is not final.
     const error = new OutcomeUnknownError(
       `command "${name}" timed out, and its retry failed: ${rejection.message}`
     )
@@ -310,13 +314,16 @@ export class ByzantineGroupPort implements GroupPort {
   }
   readonly makeCallId = (id: string, name: string, input: Uint8Array): string =>
     id + digestCall(name, input)
-  /** Commits a no-op, because an unordered read finds no matching quorum during writes. */
+  /**
+   * Commits a no-op and returns its index. A read that bypasses consensus needs a quorum of equal
+   * replies, which rarely exists while concurrent writes keep the replicas at different indexes.
+   */
   readonly readIndex = async (): Promise<number> => {
     for (;;) {
       try {
         return Number((await this.calls.run({})).index)
       } catch (error) {
-        // A new member receives no response until the epoch that includes it is active.
+        // A new member receives no response until the membership that includes it takes effect.
         if (this.stopping.aborted) throw error
         await pause()
       }

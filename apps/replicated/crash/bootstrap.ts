@@ -44,8 +44,9 @@ export class Bootstrapper implements BootstrapHandler {
   }
 
   onProbe(): void {
-    // A probe suggests that a peer has started. Only the first replica reacts, because replicas
-    // that all responded to probes with probes would keep waking each other.
+    // A probe is a peer's query for the group's membership, which suggests that the peer has just
+    // started. Waking up makes this replica probe its peers in turn. If every replica did so, they
+    // would wake each other endlessly, so only the first replica in the address list reacts.
     if (this.address === this.addresses[0]) this.wake()
   }
 
@@ -59,7 +60,7 @@ export class Bootstrapper implements BootstrapHandler {
 
   /**
    * Bootstraps the group if every peer is waiting with the same configuration.
-   * @returns the problem with the first peer that is not, or `undefined` on success
+   * @returns a description of the first peer that is not ready, or `undefined` on success
    */
   async bootstrap(): Promise<string | undefined> {
     const problems = await this.mapPeers((address) => this.checkPeer(address))
@@ -123,9 +124,12 @@ export class Bootstrapper implements BootstrapHandler {
 }
 
 /**
- * Repeats the bootstrap of a founding member whose peers crashed before they had persisted it. They
- * wait for a bootstrap again, but cannot start one while this member is running. Repeating it is as
- * safe as the first attempt, because all peers are empty and this member has never met any of them.
+ * Completes a bootstrap that was interrupted. Suppose that this replica has persisted the bootstrap
+ * and is running, but its peers crashed before they persisted it. The peers restart empty and wait
+ * for a new bootstrap. They cannot perform one themselves, because this replica is not waiting.
+ *
+ * This replica therefore repeats the bootstrap. That is as safe as the first attempt, because all
+ * peers are empty and this replica has never been connected to any of them, so nothing is lost.
  * @returns a promise that rejects when the signal aborts
  */
 export const resumeBootstrap = async (

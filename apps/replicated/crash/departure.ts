@@ -1,6 +1,9 @@
 /**
  * How a starting replica stops being a member of a crash-tolerant group.
  *
+ * Each membership of the group is a numbered epoch. A new epoch is first announced to the members,
+ * and takes effect when it is activated.
+ *
  * Every member counts toward the quorum, whether it runs or not. Two invariants keep the membership
  * in line with the replicas that can run:
  * - A replica that added itself and then fails to start, for any reason, removes itself again.
@@ -21,9 +24,9 @@ import {
 } from "./identity.ts"
 
 const WITHDRAW_POLL_MS = 200
-/** Long enough for old epochs to end if the group is at `epochsMax`. */
+/** A group runs at most `epochsMax` epochs at once, so a removal may wait for an old one to end. */
 const WITHDRAW_TIMEOUT_MS = 30_000
-/** The caller of an aborted start is waiting, and a membership change takes about a second. */
+/** The shorter timeout after an abort, whose caller is waiting. A removal takes about a second. */
 const ABORTED_WITHDRAW_MS_MAX = 3_000
 const REMOVAL_POLL_MS = 1_000
 
@@ -46,8 +49,9 @@ const findActive = (epochs: ReadonlyArray<EpochView>): EpochView | undefined =>
  * Removes a replica whose start has failed from the group that it was joining. Call it while the
  * node still runs, because the change may need the node's vote.
  *
- * Cancelling the epoch that adds the replica would race with its activation. A later epoch without
- * the replica has the same result whether or not the earlier one took effect.
+ * The epoch that adds the replica may be about to take effect, so canceling that epoch would be a
+ * race. This function instead proposes a later epoch without the replica, which gives the same
+ * membership whether or not the earlier epoch took effect.
  * @returns false if the group did not confirm the removal in time
  */
 export const withdraw = async (
@@ -99,7 +103,10 @@ const isActiveAtMajority = (
 
 /** The group has continued without the member in this data directory. */
 export class RemovedError extends Error {
-  /** Set if nothing proves that the group has this member's data, which must then be kept. */
+  /**
+   * The reason to quarantine the member's data instead of deleting it. It is set when there is no
+   * proof that the current members have inherited that data.
+   */
   readonly dataLoss: string | undefined
 
   constructor(dataLoss?: string) {
@@ -116,8 +123,9 @@ export const canRejoinAfter = (error: unknown): boolean =>
   isDataLossError(error)
 
 /**
- * Polls the peers of a restarting replica until the signal aborts. A peer that has already ended
- * the replica's epoch rejects its links, so the node itself detects that case.
+ * Polls the peers of a restarting replica until the signal aborts, to learn whether the group has
+ * removed the replica while it was down. If a peer has already ended the replica's epoch, that peer
+ * also rejects the replica's connections, and the node detects the removal without this function.
  * @param current returns the newest configuration that the node knows to have taken effect
  * @throws RemovedError
  */
@@ -139,7 +147,8 @@ export const watchForRemoval = async (
     const hasKnownPeer = group.nodes.some(
       ({ id }) => id !== member.id && hasMember(active.group, { id, group })
     )
-    // Members that joined later do not know the replica's epoch, and would never reject its links.
+    // Every peer that this replica knew has been replaced. The new members have never heard of its
+    // epoch, so they would never tell it that the epoch has ended, and it would wait indefinitely.
     if (!hasKnownPeer && epochs[0]!.number > (group.epoch ?? 1))
       throw new RemovedError("every other member was replaced while this replica was down")
   }

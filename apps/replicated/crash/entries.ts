@@ -1,6 +1,6 @@
 /**
- * Decodes the log entries of a crash-tolerant group. Every replica must apply all of an entry, so
- * an entry is valid only if this replica knows each of its fields.
+ * Decodes the log entries of a crash-tolerant group. A newer release may add fields to an entry. A
+ * replica that ignored such a field would diverge from its peers, so unknown fields are invalid.
  */
 import { decodeState, NotSerializableError } from "../../../src/state/stateCodec.ts"
 import type { Entry } from "../entry.ts"

@@ -1,8 +1,10 @@
 /**
- * Implements `GroupPort` for crash mode, over the links of the replica's own node.
+ * Implements `GroupPort` for crash mode, over the connections of the replica's own Paxos node.
  *
  * Log entries and forwarded commands are batched. A call is aborted when the leader or the epoch
- * that it depends on is replaced, so that the caller can retry without waiting for a timeout.
+ * (the group's membership) changes, so that the caller can retry without waiting for a timeout.
+ *
+ * The port also estimates cluster time, the clock that commands see, from the replicas' clocks.
  */
 import { randomUUID } from "node:crypto"
 import { setTimeout as sleep } from "node:timers/promises"
@@ -43,7 +45,7 @@ interface ForwardedRequest {
 const FORWARD_TIMEOUT_MS = 3_000
 /** The timeout of a leadership transfer or a version request. */
 const CONTROL_TIMEOUT_MS = 500
-/** The interval at which the leader resynchronizes, because the clocks may have been adjusted. */
+/** How often the leader compares clocks with its peers, since any clock may have been adjusted. */
 const CLOCK_SYNC_MS = 2_000
 
 export class CrashGroupPort implements GroupPort {
@@ -89,7 +91,8 @@ export class CrashGroupPort implements GroupPort {
   }
   private readonly propose = makeBatcher(async (entries: ReadonlyArray<Uint8Array>) => {
     for (; this.leaderId === 0; await this.pause()) this.stopping.throwIfAborted()
-    // Only the leader needs the request, because `Term` resubmits entries after a leader change.
+    // The request goes only to the leader. Followers need no copy in case of failover, because
+    // `Term` (term.ts) resubmits its own entries after a leader change.
     const submit = log.submit({ entries: [...entries] }, { to: [this.leaderId] })
     const signal = AbortSignal.any([this.epochCalls.signal, this.leaderCalls.signal])
     const { index } = await this.call(submit, signal)
@@ -123,7 +126,8 @@ export class CrashGroupPort implements GroupPort {
           return { ...fields, fencingToken: BigInt(fencingToken), sinceIndex: BigInt(sinceIndex) }
         }
       )
-      // If the leader has changed within the batch, this node responds with `notLeader`.
+      // The whole batch goes to the leader that its first request named. If that node has been
+      // deposed since then, it responds with `notLeader`, and the callers retry.
       const { node } = requests[0]!
       const run = Replicas.use((it) =>
         it.execute(node, { ...first, batched }, { timeoutMs: FORWARD_TIMEOUT_MS })

@@ -3,9 +3,10 @@
  *
  * Each replica persists its identity (its member ID and group) next to its WAL. A replica that has
  * lost its disk must not reuse its ID, because it has forgotten its promises and votes. It instead
- * announces a new epoch in which a new ID replaces the old ID, and then activates that epoch.
+ * announces a new epoch (a numbered membership of the group) in which a new ID replaces the old ID,
+ * and then activates that epoch.
  *
- * The same applies to a replica whose data is corrupt or stale, which is quarantined:
+ * A replica whose data is corrupt or stale also needs a new ID. Such a replica is quarantined:
  * - It runs only under a new member ID, which a majority of the group must announce first.
  * - It never takes part in a bootstrap, so a service whose disks are all corrupt stays down instead
  *   of starting over with an empty state.
@@ -161,7 +162,8 @@ const quarantine = async (
     `replica data quarantined: ${dataLoss}; rejoining as a new member once a majority is running ` +
       `(if most disks are damaged, stop the replicas and run: ${salvage})`
   )
-  // Nothing serves this bootstrap, so no peer can count this replica as one without a state.
+  // This bootstrapper is deliberately not served on the network. If it were, the peers could take
+  // this replica for an empty one, and bootstrap a new, empty group in place of the damaged group.
   const identity = await waitForIdentity(
     options,
     stored,
@@ -190,8 +192,8 @@ const getPeers = ({ initialGroup, self }: JoinOptions): ReadonlyArray<string> =>
 
 /**
  * Returns a callback that warns once about each peer that closes plaintext connections.
- * @param threshold the number of closed connections that triggers the warning. A peer that is
- * starting also closes a connection, once, when it stops serving bootstrap requests.
+ * @param threshold the number of closed connections that triggers the warning. Pass 2 to tolerate
+ * the single connection that a starting peer closes when it stops serving bootstrap requests.
  */
 const makeTlsWarner = ({ report }: JoinOptions, threshold: number): ((address: string) => void) => {
   const closeCounts = new Map<string, number>()
@@ -225,13 +227,14 @@ const waitForIdentity = async (
   let compareAtMs = quietUntilMs
   for (;;) {
     const changed = bootstrapper.waitForChange()
-    // After a bootstrap, the first replica to start waits for its peers and would respond late.
+    // Stop waiting for responses once the group is bootstrapped. A peer that has already started
+    // its node responds late, because that node is in turn waiting for this replica to start.
     const bootstrapped = bootstrapper.bootstrapped.then((): ReadonlyArray<ChangeResponse> => [])
     const responses = await Promise.race([
       broadcastStep(peers, { case: undefined }, control, onClosed),
       bootstrapped
     ])
-    // The pause below does not notice an abort while probes from other replicas keep skipping it.
+    // Frequent probes from peers can end every pause below before the pause observes an abort.
     signal?.throwIfAborted()
     if (canBootstrap && self === 1 && stored === undefined && !isQuarantined)
       await bootstrapper.bootstrap()
@@ -282,7 +285,8 @@ const waitForIdentity = async (
 
 /**
  * Throws if a removed replica returns to a group that is already at its configured size. Its
- * machine may be back only temporarily, and would count as a failed member when it shuts down.
+ * machine may be back only temporarily. If it rejoined and then shut down, it would still count
+ * toward the quorum size, and would use up one of the failures that the group tolerates.
  */
 const checkVacancy = (
   { nodes }: GroupConfig,
@@ -296,9 +300,10 @@ const checkVacancy = (
 }
 
 /**
- * Announces an epoch in which this replica replaces any member at its address. Members whose
- * addresses are no longer in `nodes` are also removed if none of them responds, which covers a
- * replacement machine with a new address.
+ * Announces an epoch in which this replica replaces any member at its address.
+ *
+ * A replacement machine may have a new address, in which case the `nodes` option no longer lists
+ * the old address. The epoch therefore also drops the unlisted members, if none of them responds.
  * @param formerId the ID in this data directory, which the group may have forgotten
  * @returns the new identity, or `undefined` if the caller must poll and try again
  */
@@ -318,11 +323,13 @@ const announceJoin = async (
 ): Promise<ReplicaIdentity | undefined> => {
   const last = epochs.at(-1)!
   if (last.state === "announced") {
-    // A rival that is connected is in the middle of a state transfer, and must not be preempted.
+    // Another joining replica, the rival, has already announced an epoch. If the rival is connected
+    // to the members, it is receiving the state, and a new announcement would cancel its join.
     const hasRival = ({ connected }: EpochView) =>
       connected.some((id) => !group.nodes.some((node) => node.id === id))
     if (hasRival(last)) return undefined
-    // The rival is still starting, or has crashed.
+    // The rival is still starting, or has crashed. Wait for a random time, so that two joining
+    // replicas do not keep preempting each other, and proceed only if it has made no progress.
     await sleep(JOIN_JITTER_MS_MAX * Math.random(), undefined, { signal })
     const latest = mergeEpochs(await broadcastStep(others, { case: undefined }, control)).at(-1)
     if (latest?.number !== last.number || latest.state !== "announced" || hasRival(latest))
@@ -340,8 +347,8 @@ const announceJoin = async (
   )
   const next = makeNextGroup(group, [...remaining, { id, address }], last.number + 1)
   const announce = { case: "announce", value: JSON.stringify(next) } as const
-  // A call that timed out may have taken effect. Announcing a new epoch instead of retrying would
-  // preempt this one, and would never succeed if the members are always slow to open an epoch.
+  // Retry the same announcement, because a call that timed out may have taken effect. Announcing
+  // a higher epoch would cancel this one, so slow members would never get to accept any epoch.
   const untilMs = performance.now() + JOIN_TIMEOUT_MS
   for (; performance.now() < untilMs; await sleep(POLL_MS, undefined, { signal })) {
     const responses = await broadcastStep(others, announce, control)
@@ -436,8 +443,9 @@ export const restrictToService = (
 }
 
 /**
- * Sends a membership step to each address, and returns the responses that arrive. An empty step
- * only queries the epochs. The caller need not know the group's configuration.
+ * Sends one step of a membership change (announce or activate) to each address, and returns the
+ * responses that arrive. An empty step only queries the epochs. The caller need not know the
+ * group's configuration.
  */
 export const broadcastStep = async (
   addresses: ReadonlyArray<string>,

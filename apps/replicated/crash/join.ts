@@ -79,7 +79,8 @@ export const joinCrashGroup = <State>(
     port.reconfigurator
       ?.epochs()
       .findLast(({ state }) => state !== "announced" && state !== "canceled")?.group ?? group
-  // A founding member was not added by this start: the operator has listed it.
+  // Epoch 1 is the group's initial membership. The operator listed its members, so they have not
+  // added themselves, and must not withdraw from the group if their start fails.
   const isJoining = !hasJoined && (group.epoch ?? 1) > 1
   const hasMetPeer = () => port.reconfigurator?.epochs().some(({ seen }) => seen.length > 0) ?? true
   const watch = (signal: AbortSignal): Promise<never> =>
@@ -99,7 +100,8 @@ export const joinCrashGroup = <State>(
       {
         dataDir: join(data.path, `${id}`),
         listen,
-        // Any peer that can connect is trusted. A new replica joins before it knows the group.
+        // Trust any peer that can connect, because a joining replica calls the members before any
+        // configuration lists it. TLS, if it is enabled, restricts who can connect.
         allowAnonymous: true,
         init: !hasJoined,
         onStart: (running) => {
@@ -127,8 +129,8 @@ export const joinCrashGroup = <State>(
     },
     onHalt: (failure) => {
       if (!isDataLossError(failure)) return
-      // The next start would find local corruption again, but may not reach the peer that knows
-      // this log to be stale.
+      // Persist the finding. The next start would find local corruption again, but only a peer can
+      // reveal that the log is stale, and that peer may be unreachable next time.
       try {
         saveIdentity(data, { ...identity, dataLoss: formatCause(failure) })
       } catch (error) {

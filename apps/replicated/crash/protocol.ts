@@ -21,7 +21,7 @@ import { decodeEntry, formatUnknownEntry } from "./entries.ts"
 export interface ReplicaPort<State> {
   /** Called after entries are applied and on each read. The machine may be a new object. */
   readonly onApplied: (machine: Machine<State>) => void
-  /** Called when the node starts an epoch, including the first. */
+  /** Called when the node starts an epoch (one membership of the group), including the first. */
   readonly onEpochStart: () => void
   /** Called when the node has installed a snapshot from its peers. */
   readonly onSnapshotInstalled: () => void
@@ -57,8 +57,8 @@ export const makeLogMachine = <State>(
       return respond(machine)
     },
     read: (machine) => respond(machine as Machine<State>),
-    // Each replica flushes pending patches when its own readers need the state, so the machines are
-    // comparable only after a flush.
+    // Replicas apply pending patches lazily, whenever a local reader needs the state. Two equal
+    // states can thus be split differently between `base` and `pendingPatches`, so flush first.
     comparable: (machine) => ({ ...machine, base: flushPatches(machine), pendingPatches: [] }),
     size: ({ stateBytes }) => stateBytes,
     onRecovered: recover
@@ -70,8 +70,9 @@ export const makeProtocols = <State>(port: ReplicaPort<State>) => {
     ...makeLogMachine(port.onApplied),
     gauges: (machine) => port.gauges(machine as Machine<State>)
   })
-  // An ended epoch keeps running for a while, but only the newest epoch may report the leader.
-  // Epochs open in order, so number them as they open, using the quorum system as their identity.
+  // Each epoch runs its own copy of Paxos, and an ended epoch keeps running for a while. Only the
+  // newest epoch may report the leader. Epochs open in order, so numbering them as they open shows
+  // which is the newest. Each epoch has its own quorum system object, which serves as its identity.
   const epochOrdinals = new WeakMap<object, number>()
   let [opened, newest] = [0, 0]
   const state = ({ system }: { readonly system: object }) => {

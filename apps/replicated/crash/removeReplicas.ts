@@ -42,7 +42,7 @@ export const removeReplicas = async (
     throw new Error(problems[0] ?? "too few replicas responded: try again")
   if (isStaleChange(newest.number, group, responses))
     throw new Error("another membership change is in progress: try again")
-  // No member has the id 0, so no replica joins.
+  // `activateEpoch` expects the ID of a joining replica. There is none, so pass the unused ID 0.
   await activateEpoch({ id: 0, group }, control)
   return remaining
 }

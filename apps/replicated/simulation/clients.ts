@@ -108,7 +108,8 @@ export class Clients {
           ? RETRY
           : await this.attempt({ name, input, idempotencyKey, after }, random.pick(replicas))
       if (result !== RETRY) {
-        // A rejection is not recorded, so an earlier attempt can still execute after it.
+        // The group does not record rejections, so an earlier attempt that is still in flight can
+        // execute after a retry was rejected. The outcome of the whole call is then unknown.
         outcome = result.kind === "failed" && attempts > 1 ? { ...result, kind: "unknown" } : result
         break
       }

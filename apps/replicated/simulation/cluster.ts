@@ -2,7 +2,8 @@
  * A simulated cluster, and the documented procedures by which an operator changes it.
  *
  * In crash mode, replicas join by themselves and leave through `quorate remove`. In Byzantine mode,
- * the operator distributes the next group file, and every new member has a new id and key.
+ * the operator distributes the next group file, and every new member has a new id and key. In both
+ * modes, each change starts a new epoch, which is a numbered membership of the group.
  */
 import { toHex } from "../../../src/base/bytes.ts"
 import { getErrorMessage } from "../../../src/base/errorMessage.ts"
@@ -100,7 +101,7 @@ export class Cluster {
       )
   }
 
-  /** Lets the supervisor run a machine that is out of service. */
+  /** Returns a machine to service, so that its supervisor (see replica.ts) starts a replica. */
   unpark(replica: SimReplica): void {
     this.parked.get(replica)?.()
     this.parked.delete(replica)

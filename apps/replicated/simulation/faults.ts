@@ -222,7 +222,10 @@ const OPERATIONS = {
     observer.migratedAt = observer.newest
   },
 
-  /** The final check of the membership shows whether the replica has left a dead voter behind. */
+  /**
+   * Starts an outdated replica, which adds itself to the group and fails on the migrated state.
+   * The run's final membership check fails unless the replica has removed itself again.
+   */
   rejectedStart: async ({ cluster, observer, previous, current, random, log }) => {
     const isMigrated =
       previous.program.version < current.program.version && observer.migratedAt < Infinity
@@ -305,7 +308,7 @@ export const injectFaults = async (
 ): Promise<void> => {
   const { cluster } = shared
   const transients: Array<Promise<void>> = []
-  // No disk may be lost until every member has one.
+  // The first operation waits for all members to start, because it may destroy a member's data.
   let operation = cluster.ready()
   for (const { name, delayMs, seed } of plan) {
     const context = { ...shared, random: new Prng(seed), log: (line: string) => log(name, line) }

@@ -62,8 +62,9 @@ export class SimFileSystem {
   }
 
   /**
-   * Ends the current process's access. A process that is killed in the middle of a synchronous call
-   * runs to the end of that call, but only on its own copy of the files.
+   * Detaches the current process from the files. The simulator cannot stop a process in the middle
+   * of a synchronous call, so a killed process may keep writing until that call returns. Replacing
+   * the root with a copy hides those writes from the next process.
    */
   unmount(): void {
     this.root = copyDirectory(this.root, (file) => file)
@@ -121,7 +122,7 @@ export class SimFileSystem {
         .reduce((parent, name) => parent.openDirectory(name), top)
   }
 
-  /** Of the unsynced bytes, a power cut keeps none, a prefix, or all but a range of zeros. */
+  /** Applies a power cut: the unsynced bytes are lost, cut short, or partly replaced by zeros. */
   private tear(file: File): File {
     const { random } = this
     const { bytes, synced } = file

@@ -60,7 +60,8 @@ export class Observer {
     this.scheduler = scheduler
     this.current = current
     this.invariant = invariant
-    // A job makes each leader start its term immediately, so both cases need coverage.
+    // A `whileLeader` job makes a new leader write its first log entry immediately, rather than at
+    // its first command. Half of the runs have a job, so that both cases are covered.
     this.runsJobs = scheduler.random.chance(500)
   }
 
@@ -102,7 +103,8 @@ export class Observer {
         `lost command: ${running.process.name} is missing index ${lost}, ${text} (${by})`
       )
     }
-    // Taking the lowest free index for the earliest deadline finds a matching if there is one.
+    // Match each acknowledgment to a distinct change within its range of indexes. The greedy order
+    // (earliest upper bound first, lowest free index) finds a complete matching if one exists.
     const free = [...commands.keys()].sort((a, b) => a - b)
     for (const { text, after, upTo } of this.acknowledged.toSorted((a, b) => a.upTo - b.upTo)) {
       const at = free.findIndex((it) => it > after && it <= upTo && events.get(it)!.text === text)

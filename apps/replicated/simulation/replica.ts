@@ -47,7 +47,7 @@ export interface ReplicaProcess {
   readonly halt: (error: unknown) => void
 }
 
-/** Lets the supervisor restart the replica, unless something else holds it down. */
+/** Ends one hold on a stopped replica. The supervisor restarts it when no holds remain. */
 export type Release = () => void
 
 export class SimReplica {

@@ -17,7 +17,10 @@ import { VirtualTime } from "../../../src/testing/simulator/time/virtualTime.ts"
 
 /** A run that needs more events is in a livelock. */
 const EVENTS_MAX = 2_000_000
-/** Node.js drains microtasks between immediates, so one turn of its loop can fire many events. */
+/**
+ * The number of events that are queued at once with `setImmediate`. Node.js drains microtasks
+ * between immediates, so each event still runs to completion before the next event fires.
+ */
 const EVENTS_PER_TURN = 256
 /** A wait polls often at first, so that the next fault can follow it closely. */
 const POLL_MS_MIN = 10
@@ -54,7 +57,7 @@ export class Scheduler {
   get wallMs(): number {
     return START_MS + this.skippedMs + this.time.nowMs
   }
-  /** Lets time pass at no cost. Call it only while no replica is running. */
+  /** Advances the wall clock without firing events. Call it only while no replica is running. */
   skip(ms: number): void {
     this.skippedMs += ms
   }

@@ -2,9 +2,10 @@
  * One run of a replicated service in the deterministic simulator.
  *
  * Every replica is started through the public `start()`, and runs the production code for
- * bootstrap, links, consensus, the write-ahead log and epochs. Only the platform below it is
- * simulated. Clients call the service while faults are injected. When the faults have healed, the
- * cluster must serve commands and reads, converge, and end all of its old epochs.
+ * bootstrap, connections, consensus, the write-ahead log and membership changes. Only the platform
+ * below it is simulated. Clients call the service while faults are injected. When the faults have
+ * healed, the cluster must serve commands and reads, converge, and end all of its old epochs (its
+ * superseded memberships).
  *
  * Invariant: the options determine the run, including its hash.
  * See docs/decisions/0047-replicated-simulation.md for the design and its limits.
@@ -56,7 +57,10 @@ export interface ServiceRun {
   readonly virtualMs: number
 }
 
-/** In Byzantine mode, an upgrade takes effect after this delay, which exceeds any other outage. */
+/**
+ * In Byzantine mode, the new version takes effect this long after the run starts. The delay exceeds
+ * the time that other faults can skip, so the switch never precedes the upgrade of the replicas.
+ */
 const SWITCH_AFTER_MS = 30 * 86_400_000
 const LOAD_MS_MIN = 1_000
 
@@ -94,7 +98,7 @@ export const simulateService = async (options: ServiceSimulation): Promise<Servi
   const main = async (): Promise<void> => {
     for (const replica of cluster.members)
       scheduler.driver.after(random.below(300), () => cluster.unpark(replica))
-    // In the other runs, transient faults also hit the bootstrap.
+    // Most runs wait for the bootstrap. The rest do not, so that transient faults also hit it.
     if (random.chance(800)) await cluster.ready()
     let isOver = false
     void clients.runBackground(() => isOver)
@@ -199,7 +203,7 @@ const drawLimits = (random: Prng): Partial<Limits> => ({
   ...(random.chance(500) && { logSegmentBytes: 8_192, logPartBytes: 1_024 })
 })
 
-/** Starts every engine as if it had already applied `skipped` slots. */
+/** Starts every node as if it had already applied `skipped` slots, to exercise large indexes. */
 const makeSkippingCore = (skipped: number) => (options: ReplicaCoreOptions) =>
   new ReplicaCore({
     ...options,

@@ -27,9 +27,10 @@ import {
 const DEPTH_MAX = 100
 
 /**
- * Protects a table entry from in-place mutation by a command. A packed entry is decoded on each
- * read, and is frozen so that a write fails instead of being silently lost. Byte arrays cannot be
- * frozen, so an entry that contains any is copied.
+ * Protects a table entry from in-place mutation by a command. A packed entry, which the table
+ * stores as bytes, is decoded anew on each read. A write to the decoded value would be silently
+ * lost, so the value is frozen to make the write fail. Byte arrays cannot be frozen, so an entry
+ * that contains any is copied.
  */
 const protectEntry = (table: Table<unknown>, key: string, value: unknown): unknown => {
   if (typeof value !== "object" || value === null) return value
@@ -58,8 +59,9 @@ class Drafts extends Map<object, Draft> {
 const DRAFT = Symbol("draft")
 
 /**
- * Wraps the state in an object, so that the state itself can be stored like any nested large
- * object: as an earlier version plus the changes since then.
+ * Wraps the state in an object. An object with many properties is cheap to update only as a
+ * `LargeObject` (see largeObject.ts), and application code must see a plain object. A parent
+ * object makes that conversion in a getter, so the box serves as the parent of the state itself.
  */
 export interface Box<State> {
   readonly state: State

@@ -83,7 +83,10 @@ export class LargeObject {
   }
 }
 
-/** The large objects behind each parent object's getters, by key. */
+/**
+ * A plain object exposes each large child through a getter that flattens the child. This map gives
+ * direct access to those children, by parent and key, so that they can be read without flattening.
+ */
 const largeChildren = new WeakMap<object, Map<PropertyKey, LargeObject>>()
 
 /** Returns a property's value, without flattening the value if it is a large object. */

@@ -25,7 +25,10 @@ export type Patch =
       readonly added: ReadonlyArray<unknown>
     }
 
-/** Returns the patches between two states. Both must be frozen, as shared parts are skipped. */
+/**
+ * Returns the patches that turn `before` into `after`. Both states must be frozen, because an
+ * object that they share is assumed to be unchanged and is not visited.
+ */
 export const diffStates = (before: unknown, after: unknown): ReadonlyArray<Patch> => [
   ...diff(before, after, [])
 ]

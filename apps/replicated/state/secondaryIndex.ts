@@ -85,7 +85,10 @@ export const indexBy = <Value>(
   sortKey: (value: Value, key: string) => IndexKey | undefined
 ): Index<Value> => {
   const none: IndexCache<Value> = { table: new Table(), keys: new Table() }
-  /** Commands run ahead of the committed state that readers see, so each has a separate cache. */
+  /**
+   * Commands see uncommitted versions of the table, while readers see an older, committed version.
+   * A single cache would keep switching between the two versions, so each has its own.
+   */
   const caches = { read: none, commands: none }
   /** Appends the primary key to the sort key, because several entries may share a sort key. */
   const toIndexKey = (key: string, value: Value): string | undefined => {

@@ -32,7 +32,8 @@ export const measure = (value: unknown): number => {
     return HEADER_BYTES + (value.isWellFormed() ? Buffer.byteLength(value) : 2 * value.length)
   if (typeof value !== "object" || value === null) return 1
   if (value instanceof Uint8Array) return HEADER_BYTES + value.length
-  // The encoded pages of a table are cached. Its own header is as long as its encoded entry count.
+  // Measure a table by its encoding, which is cheap as its pages are cached. The encoded header
+  // varies in length with the entry count, so count a fixed header instead to keep sizes additive.
   if (value instanceof Table)
     return HEADER_BYTES + sumLengths(encodePieces(value)) - encodeState(value.size).length
   let bytes = HEADER_BYTES

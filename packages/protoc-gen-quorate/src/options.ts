@@ -1,6 +1,9 @@
 /**
  * Reads and validates the Quorate options of a service. The library reads the same options at run
  * time, so the two interpretations must agree.
+ *
+ * A client calls a MULTIPARTY method, and the nodes then exchange PHASE messages among themselves
+ * until they reply. The `forwards` option lists the phases that a method's handler may send next.
  */
 import {
   type DescEnum,
@@ -215,8 +218,8 @@ const readForwards = (
 }
 
 /**
- * Returns the calls from which a phase is reachable. If there are none, a timer must start the
- * phase, which may then reply to any call.
+ * Returns the multiparty calls that a phase may reply to: those that reach it through `forwards`.
+ * A phase that no call reaches can only be started by a timer, so it may reply to any call.
  */
 const findOriginCalls = (phase: Method, methods: ReadonlyArray<Method>): ReadonlyArray<string> => {
   const calls = methods.filter((m) => m.kind === "multiparty")
