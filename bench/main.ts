@@ -32,7 +32,8 @@ const measure = async (
 ): Promise<ReadonlyArray<Result>> => {
   interrupt.signal.throwIfAborted()
   const measured: Array<Measurement> = []
-  // Some benchmarks measure all points in one invocation, and others only the first.
+  // A point is one combination of settings, such as one value of `--inflight 1,16,64`. Some
+  // benchmarks measure all points in one invocation, and others only the first.
   while (measured.length < points.length) {
     const remaining: Points = [points[measured.length]!, ...points.slice(measured.length + 1)]
     const pending =
@@ -67,7 +68,10 @@ const measureOnce = async (
 
 const BASELINE_ROUNDS = 3
 
-/** Runs all rounds and returns the results, grouped by benchmark. */
+/**
+ * Runs all rounds and returns the results, grouped by benchmark.
+ * @param isRow whether the command produces one row of the `baselines` table
+ */
 const measureAll = async (
   command: Command,
   isRow: boolean
@@ -78,7 +82,8 @@ const measureAll = async (
     const order = [...runs.entries()]
     // Alternate the order, so that carry-over effects do not favor any one benchmark.
     for (const [i, run] of round % 2 === 1 ? order : order.toReversed()) {
-      // A table row shows no ratio for the hand-written baseline, so a few rounds of it suffice.
+      // A table row shows only the ratio of its first two benchmarks. The third, a hand-written
+      // baseline, needs no confidence interval, so a few rounds suffice.
       if (isRow && i > 1 && round > BASELINE_ROUNDS) continue
       const { points, bench } = run
       const progress = rounds > 1 ? `${round}/${rounds} ` : ""

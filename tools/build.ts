@@ -19,6 +19,7 @@ rmSync("dist", { recursive: true, force: true })
 tsc("-p", "tsconfig.build.json", "--emitDeclarationOnly")
 tsc("-p", "tsconfig.build.json", "--declaration", "false", "--removeComments", "--noCheck")
 
+// Users can import only the entry points, so delete the declarations that no entry point needs.
 const entryPoints = Object.values(manifest.exports).flatMap((target) =>
   typeof target === "string" ? [] : [target.types]
 )

@@ -79,8 +79,8 @@ class Cluster {
       kind === "rust"
         ? [join(this.binaries, role), [config]]
         : [process.execPath, ["--conditions=quorate-source", MAIN, "reference", role, config]]
-    // When a peer exits, a Rust acceptor keeps a worker thread busy and prints errors, so give it
-    // spare threads and discard its standard error.
+    // When one of its peers exits, a Rust acceptor keeps a worker thread busy and prints errors.
+    // Spare threads keep the acceptor responsive, and its standard error is discarded.
     const env = { ...process.env, TOKIO_WORKER_THREADS: "16" }
     const child = spawn(program, args, { env, stdio: ["ignore", "pipe", "ignore"] })
     createInterface({ input: child.stdout }).on("line", (line) => lines.push(line))

@@ -19,7 +19,7 @@ const readJson = (...path) => JSON.parse(readFileSync(join(...path)))
 
 /** Compares installed versions with the lock file, which `git pull` may have changed. */
 const isInstalled = (folder) =>
-  // npm writes this file last.
+  // npm writes this file last, so its absence also reveals an interrupted installation.
   existsSync(join(folder, "node_modules/.package-lock.json")) &&
   Object.entries(readJson(folder, "package-lock.json").packages).every(([path, wanted]) => {
     if (!path.includes("node_modules") || wanted.optional) return true

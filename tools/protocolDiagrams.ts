@@ -105,7 +105,8 @@ const toColumns = (events: ReadonlyArray<LoggedEvent>): ReadonlyArray<Column> =>
     )
     if (free === undefined) columns.push({ name, arrows: [[from, to]] })
     else free.arrows.push([from, to])
-    // The leader replies one step before the other nodes, so move the replies to the end.
+    // The leader replies one step before the other nodes, which places the reply column too early.
+    // Move that column to the end when the second reply is added to it.
     if (free?.name === "reply" && free.arrows.length === 2)
       columns.push(...columns.splice(columns.indexOf(free), 1))
   }

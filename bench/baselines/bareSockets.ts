@@ -197,9 +197,10 @@ const serveBroadcast = async (settings: ClusterSettings, id: number): Promise<vo
 }
 
 /**
- * A replica of a key-value map, with node 1 as the permanent leader. Votes are cumulative. In the
- * first phase, each node broadcasts the last batch that it has persisted. In the optional second
- * phase, each node broadcasts the last batch that a quorum has persisted.
+ * A replica of a key-value map, with node 1 as the permanent leader. A vote for a batch also counts
+ * for all earlier batches. In the first phase, each node broadcasts the number of the last batch
+ * that it has persisted. In the optional second phase, which mimics PBFT's commit, each node
+ * broadcasts the number of the last batch that a quorum has persisted.
  */
 class Replica {
   readonly peers: Array<Socket> = []
@@ -328,7 +329,7 @@ const common = {
   nodes: 3,
   inflight: 64,
   payloadBytes: 16,
-  // A floor has few functions to compile.
+  // The baselines have few functions for V8 to optimize, so a short warm-up suffices.
   warmupSeconds: 2
 } as const
 const suffix = "hand-written on bare sockets"

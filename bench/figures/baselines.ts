@@ -23,7 +23,8 @@ const METRIC_COLUMNS = [
 const COLUMNS = [...KEY_COLUMNS, ...TEXT_COLUMNS, ...METRIC_COLUMNS, "rssMiB", "notWarm", "errors"]
 
 /**
- * Converts saved results to CSV. A new table row begins wherever the round number decreases.
+ * Converts saved results to CSV. The results do not say which table row they belong to, but rows
+ * are measured in sequence and count their rounds from 1. A lower round number thus starts a row.
  *
  * @param savedResults the JSON lines that the `--keep` option has written
  */

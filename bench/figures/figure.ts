@@ -46,7 +46,10 @@ const tryInterval = (values: ReadonlyArray<number>): Interval | undefined =>
 const summarize = (runs: Runs, { field, scale }: Required<Axis>) =>
   tryInterval(runs.map((run) => Number(run[field]) * scale))
 
-/** Computes paired ratios. Runs with the same number ran close together, under similar load. */
+/**
+ * Computes the ratio of two curves from pairs of runs that have the same run number. The runs of a
+ * pair were measured close together in time, so background load affected both similarly.
+ */
 const computeRatio = (numerators: Runs, denominators: Runs, { field }: Axis) =>
   tryInterval(
     numerators.flatMap((numerator) => {
@@ -146,7 +149,8 @@ export const formatPredictionErrors = (figures: ReadonlyArray<readonly [Figure, 
       const [virtual, real] = [VIRTUAL, DELAYED].map((network) =>
         summarize(selectRuns(rows, network, curve, x), resolveAxis("opsPerSec"))
       )
-      // In a closed loop the mean latency is the number in flight divided by the throughput.
+      // In a closed loop, the mean latency is the number of calls in flight divided by the
+      // throughput. Predicted over real latency therefore equals real over predicted throughput.
       return virtual && real ? real.median / virtual.median - 1 : []
     })
     if (errors.length === 0) return ""

@@ -69,8 +69,9 @@ const ABLATIONS = {
   "Paxos: hand-written baseline": ["baseline-paxos"]
 }
 /**
- * These runs are hedged because, without sessions, a request that reaches a follower after its
- * command was applied would stay pending indefinitely.
+ * Measures the cost of deduplication. Both runs are hedged, which sends requests only to the leader
+ * at first. Without deduplication, a follower would not recognize a request whose command it had
+ * already applied, and that request would stay pending indefinitely.
  */
 const SESSIONS = {
   "Paxos: hedged TCP": [...STORE, "--hedge=500"],

@@ -2,6 +2,9 @@
  * Runs a cluster benchmark with each node and the client in a separate process, either locally or
  * on remote hosts over SSH. This process coordinates the workers (see worker.ts) with JSON lines:
  * it starts them, injects faults, and samples their resource usage around each measurement.
+ *
+ * One cluster can serve several points, which are measurements that differ only in client settings
+ * such as the number of calls in flight. The nodes then start and warm up only once.
  */
 import { type ChildProcess, spawn } from "node:child_process"
 import { readdirSync, readFileSync } from "node:fs"
@@ -57,7 +60,8 @@ const startWorker = (remote: Remote | undefined): readonly [ChildProcess, answer
     `cd ${quoteForShell(repository)} || exit`,
     `test "$(git rev-parse --short=8 HEAD)" = ${getHeadCommit()} || { ${wrongCommit}; }`,
     `mkdir -m 700 ${folder} || exit`,
-    // Discard the shell's own stderr, where it would report a deliberately killed node.
+    // The worker's replies (descriptor 3) travel over SSH as standard output. Its own stderr is
+    // kept, but the shell's is discarded, because the shell would report a node that a fault kills.
     `{ ${node} 3>&1 >/dev/null 2>&4; } 4>&2 2>/dev/null`,
     `rm -r ${folder}`
   ]

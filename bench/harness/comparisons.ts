@@ -1,4 +1,7 @@
-/** Sets of benchmarks that are interleaved, to report the ratio of the first to each other. */
+/**
+ * Comparisons, which are sets of benchmarks that run in alternation. A comparison reports the ratio
+ * of its first benchmark to each of the others.
+ */
 import type { Settings } from "./types.ts"
 
 interface Comparison {

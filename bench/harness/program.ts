@@ -113,7 +113,10 @@ const measureSimulated = async <Self>(
   }
 }
 
-/** These packages must be singletons, because a copy rejects another's contexts and directives. */
+/**
+ * These packages must be loaded only once. If a program used its own project's copy, the harness's
+ * copy would not recognize the objects that the program creates, such as its handlers' results.
+ */
 const SHARED_PACKAGES = /^(quorate|effect|@bufbuild\/protobuf)(\/|$)/
 
 /** Loads a program, which may be in another project but uses this repository's shared packages. */

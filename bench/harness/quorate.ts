@@ -13,7 +13,10 @@ const getKeyPath = ({ directory }: ClusterSettings, id: number): string =>
   join(directory, `node-${id}.pem`)
 const GROUP_FILE = "group.json"
 
-/** Writes a group file for one process, whose addresses may point to its own delay proxies. */
+/**
+ * Writes the group file of one process. Each process needs its own file, because in an emulated WAN
+ * it reaches the nodes through its own set of delay proxies.
+ */
 const writeGroupFile = ({ directory, addresses }: ClusterSettings, id: number): string => {
   const group = JSON.parse(readFileSync(join(directory, GROUP_FILE), "utf8"))
   for (const [i, address] of addresses.entries()) group.nodes[i].address = address
@@ -58,6 +61,7 @@ export const writeGroup = async (
 }
 
 interface ServeOptions {
+  /** The telemetry layer. By default, there is no telemetry. */
   readonly observed?: Layer.Layer<never>
   /** Makes the node Byzantine by altering its outgoing messages. */
   readonly attack?: Attack.Attack | undefined

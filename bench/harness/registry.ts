@@ -1,4 +1,4 @@
-/** The benchmarks by name. They load lazily, so that one's imports cannot slow down another. */
+/** The benchmarks by name. They load lazily, so that a process imports only the one it runs. */
 import type { Bench } from "./types.ts"
 
 const loaders: { readonly [name: string]: () => Promise<Bench> } = {

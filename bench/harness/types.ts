@@ -4,8 +4,9 @@ import type { Sites } from "quorate/testing"
 import type { LoadMeasurement, Operation } from "#internal/platform-node"
 
 /**
- * `http2` and `tcp` use links over that transport. With `unary`, clients make unary calls, and with
- * `unary-only`, nodes also use unary calls between themselves.
+ * `http2` and `tcp` use links, which are Quorate's long-lived streams, over that transport. With
+ * `unary`, clients make standard unary calls instead. With `unary-only`, nodes also use unary calls
+ * between themselves.
  */
 export type TransportKind = "http2" | "tcp" | "unary" | "unary-only"
 /** The security level of links, as in a group file. */
@@ -29,7 +30,7 @@ export interface Settings {
   readonly logs: "memory" | "disk"
   /** The number of nodes that are paused with SIGSTOP during the measurement. */
   readonly stopped: number
-  /** The group file's `voteFanOut` setting. */
+  /** The fan-out of the tree along which nodes relay votes, or 0 to send votes to all nodes. */
   readonly voteFanOut?: number
   /** If set, calls go to the leader first, and to the other nodes only after this delay. */
   readonly hedgeMs?: number
@@ -105,7 +106,10 @@ export interface LocalBench extends BenchBase {
   readonly kind: "local"
   /** Whether the benchmark requires `--hosts`, in which case it also accepts `--sites`. */
   readonly needsHosts?: boolean
-  /** Measures either the first point or all points. It is called again for any that remain. */
+  /**
+   * Measures either the first point or all points. If it measures only the first, the harness calls
+   * it again with the remaining points.
+   */
   readonly run: (...points: Points) => Promise<Measurement | ReadonlyArray<Measurement>>
 }
 

@@ -50,7 +50,7 @@ const start = async ({ id, settings: given, files }: ToWorker & { kind: "begin" 
   sendToParent({ kind: "ready" })
 }
 
-/** Starts the load for a point. Only the first point includes a warm-up. */
+/** Starts the load for one data point. Only the first data point includes a warm-up. */
 const startLoad = async (bench: ClusterBench, given: ClusterSettings): Promise<void> => {
   await load?.stop()
   if (client === undefined || given.sites?.client !== settings?.sites?.client) {

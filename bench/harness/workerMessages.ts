@@ -4,7 +4,7 @@ import type { ClusterSettings, Measurement } from "./types.ts"
 import type { ResourceUsage } from "./usage.ts"
 
 export type ToWorker =
-  /** Starts node `id`. An `id` of 0 starts the client, or moves it to the next point. */
+  /** Starts node `id`. An `id` of 0 starts the client, or gives a running client new settings. */
   | {
       readonly kind: "begin"
       readonly id: number

@@ -1,7 +1,7 @@
 /**
- * Measures the engine's cost per message in isolation, without codecs, links or disks. A single
- * node of a Byzantine group runs reliable broadcasts, and its peers' messages are generated outside
- * the timed section.
+ * Measures the cost per message of the engine, the pure state machine that counts votes and runs
+ * handlers, without codecs, connections or disks. A single node of a Byzantine group runs reliable
+ * broadcasts, and its peers' messages are generated outside the timed section.
  */
 import { setFlagsFromString } from "node:v8"
 import { runInNewContext } from "node:vm"
@@ -29,9 +29,9 @@ import { readOwnUsage } from "../harness/usage.ts"
 const NODES_MIN = 4
 const SELF = 1
 const AT_MS = 1_000_000
-/** The number of messages per turn. */
+/** The number of messages per turn, which is one batch of inputs from the event loop. */
 const TURN_MESSAGES = 64
-/** The number of open instances over which memory usage is averaged. */
+/** The number of open instances (unfinished broadcasts) over which memory usage is averaged. */
 const INSTANCES = 8192
 
 export const engine: LocalBench = {
@@ -140,7 +140,10 @@ class Group {
     return [...requests, ...votes]
   }
 
-  /** Generates each peer's report that it has finished this node's messages up to `sequence`. */
+  /**
+   * Generates each peer's report that it no longer needs this node's messages up to `sequence`,
+   * which lets the engine discard them.
+   */
   finished(sequence: number): ReadonlyArray<Input> {
     return this.peers.map((peer) =>
       this.from(peer, { kind: "progress", received: sequence, finished: sequence })
@@ -210,7 +213,7 @@ class StepLoop {
 
   runFor(seconds: number): void {
     const endMs = performance.now() + seconds * 1000
-    do this.block()
+    do this.runBatch()
     while (performance.now() < endMs)
   }
 
@@ -233,7 +236,7 @@ class StepLoop {
   }
 
   /** Runs `inflight` broadcasts from request to reply, timing only the engine's steps. */
-  private block(): void {
+  private runBatch(): void {
     const { group, inflight } = this
     const others = group.system.size - 1
     const inputs = group.broadcasts(inflight, [
@@ -267,7 +270,7 @@ const stepAll = (stepped: Engine, inputs: ReadonlyArray<Input>): number => {
   return replies
 }
 
-/** Measures the heap usage per open instance, holding each one echo short of a quorum. */
+/** Measures the heap usage per instance. Each instance stays open, one echo short of a quorum. */
 const measureMemory = (settings: Settings): { readonly [name: string]: number } => {
   const group = new Group(settings)
   const authors = group.system.quorum.needed - 2

@@ -1,6 +1,8 @@
 /**
- * Measures an envelope echoed over a link, without the engine or the call table. The difference
- * from the CPU time of the `raw` benchmark is the overhead of the link layer.
+ * Measures the overhead of the link layer. A link is Quorate's long-lived connection between two
+ * processes, which adds framing, flow control and optional encryption to an HTTP/2 stream. This
+ * benchmark echoes messages over links without any protocol logic. The `raw` benchmark does the
+ * same on bare HTTP/2, so the difference in CPU time is the overhead.
  */
 import { Effect } from "effect"
 import { LIMITS } from "../../src/base/limits.ts"
@@ -46,7 +48,7 @@ const makeHello = (node: number): Hello => ({
 
 const credentials = { crypto: nodeCrypto, signer: makeSigner() }
 
-/** Creates a link pool that flushes once per turn, as a real node does. */
+/** Creates a link pool that flushes once per event loop iteration, as a real node does. */
 const makeLinkPool = (overrides: Partial<LinkPoolOptions>): LinkPool => {
   const transport = makeConnectTransport()
   const turn = new TurnScheduler(() => {

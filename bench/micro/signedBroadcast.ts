@@ -1,6 +1,6 @@
 /**
  * Runs reliable broadcast among four nodes in this process, with or without signatures. The nodes
- * are complete replica cores, but they have no links or disks.
+ * are complete except for their I/O: they pass messages by direct calls, and persist nothing.
  */
 import { LIMITS } from "../../src/base/limits.ts"
 import { ClientKey } from "../../src/client/clientKey.ts"
@@ -20,7 +20,10 @@ import { getMethodId, type PeerMessage, type Request } from "../../src/wire/mess
 import type { Keyring } from "../../src/wire/signedBytes.ts"
 
 const MEMBERS = [1, 2, 3, 4]
-/** Backdates the boot, because a non-durable node rejects sessions opened before it started. */
+/**
+ * How far the boot is backdated. A node without a write-ahead log rejects client sessions that may
+ * predate its start, so the nodes must appear to have started well before the client.
+ */
 const BOOTED_AGO_MS = 120_000
 const ROUTE = 1
 

@@ -15,7 +15,10 @@ import type { FromWorker, Round, ToWorker, Variant } from "./telemetryWorker.ts"
 
 const WORKER = fileURLToPath(new URL("./telemetryWorker.ts", import.meta.url))
 const VARIANTS: ReadonlyArray<Variant> = ["nothing", "metrics", "traces"]
-/** Groups that start later run slower, so each variant gets two groups in mirrored positions. */
+/**
+ * Groups that start later run slower. To cancel this bias, each variant gets two groups, and the
+ * second set of groups starts in reverse order. A group's `place` is its index in this list.
+ */
 const GROUP_VARIANTS: ReadonlyArray<Variant> = [...VARIANTS, ...VARIANTS.toReversed()]
 /** Rounds are short, so that background load affects all variants equally. */
 const ROUND_MS = 100

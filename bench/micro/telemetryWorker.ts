@@ -1,4 +1,7 @@
-/** The worker of the `telemetry` benchmark. It hosts six groups and loads one at a time. */
+/**
+ * The worker of the `telemetry` benchmark. It hosts six groups, each identified by its `place` in
+ * the start order. A round puts one group under load for a short time while the others are idle.
+ */
 import { setTimeout as sleep } from "node:timers/promises"
 import { Effect, Layer, Tracer } from "effect"
 import { Quorum, Telemetry } from "quorate"

@@ -156,9 +156,11 @@ export const swiftPaxosBenches = {
 // ---------------------------------------------------------------- relab/hotstuff
 
 /**
- * Benchmarks relab/hotstuff, which runs all replicas and the client in one process. Its leader
- * waits for full blocks, and a commit takes four blocks, so the batch size is a quarter of the
- * calls in flight. The program does not report latency percentiles.
+ * Benchmarks relab/hotstuff, which runs all replicas and the client in one process. The program
+ * does not report latency percentiles.
+ *
+ * Its leader proposes only full blocks, and a block commits only once three more blocks follow it.
+ * The calls in flight must therefore fill four blocks, so the batch size is a quarter of them.
  *
  * @source Gogada, Meling, Jehl and Olsen, An extensible framework for implementing and validating
  * Byzantine fault-tolerant protocols, ApPLIED 2023

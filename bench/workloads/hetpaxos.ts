@@ -23,7 +23,7 @@ export const hetpaxos = makeBench("Durable Heterogeneous Paxos appends (apps/het
   faults: "byzantine",
   call: ({ payloadBytes }) =>
     makeClient(log).submit({ operation: { case: "append", value: "a".repeat(payloadBytes) } }),
-  // The Byzantine leader equivocates by omitting a batch's first request for half of the nodes.
+  // The Byzantine leader equivocates: half of the nodes receive a batch without its first request.
   attack: Attack.equivocate(HetPaxos, {
     propose: ({ value }) => {
       if (value.case !== "batch") return undefined

@@ -12,7 +12,10 @@ import { PAXOS_VARIANTS } from "./variants.ts"
 
 const KEYS = 1000
 
-/** Imports the CLI lazily and only in the client, so that it does not add to a node's memory. */
+/**
+ * Makes node 1 the leader. The CLI module is imported lazily, so that only the client loads it and
+ * it does not add to the measured memory of the nodes.
+ */
 const electFirstNode = Effect.flatMap(
   Effect.promise(() => import("../../apps/paxos/kv/cli/transferLeadership.ts")),
   ({ transferLeadershipTo, TRANSFER_TIMEOUT_MS }) => transferLeadershipTo(1, TRANSFER_TIMEOUT_MS)

@@ -168,7 +168,7 @@ const startQuorate = async (): Promise<QueueSystem> => {
   }
 }
 
-/** Returns the IDs of a user to switch to if this process is root, which PostgreSQL rejects. */
+/** Returns the named user's IDs if this process is root, because PostgreSQL cannot run as root. */
 const lookUpUser = (name: string): { readonly uid?: number; readonly gid?: number } => {
   if (process.getuid!() !== 0) return {}
   const [uid, gid] = ["-u", "-g"].map((flag) => Number(execFileSync("id", [flag, name])))
@@ -198,7 +198,8 @@ const startPostgres = async (): Promise<QueueSystem> => {
   const first = await serve("1", primary)
   await run("pg_basebackup", "-d", urlOf(primary), "-D", "2", "-R")
   await serve("2", standby)
-  // Only the primary gets this setting, so that the promoted standby can commit on its own.
+  // Make commits wait for the standby. The setting is applied after the base backup, so the standby
+  // does not inherit it. Once promoted, the standby would otherwise wait for a standby of its own.
   const wait = "ALTER SYSTEM SET synchronous_standby_names = '*'"
   await run("psql", urlOf(primary), "-c", wait, "-c", "SELECT pg_reload_conf()")
   const { PostgresQueue } = await loadAdapter("postgres")

@@ -13,7 +13,7 @@ import { isLeader, type On, type When } from "../../apps/paxos/state.ts"
 
 const { declarations, handlers } = makePaxosParts(store)
 
-/** Sends the acceptor's vote only to the leader. */
+/** Handles Paxos phase 2a, and sends the acceptor's vote only to the leader, not to all nodes. */
 const accept: On<"accept"> = {
   ...slots,
   sendBeforeSync: true,

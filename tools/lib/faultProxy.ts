@@ -138,12 +138,16 @@ export class FaultProxy {
   }
 }
 
-/** libuv cannot reset a socket that is shutting down, and Node.js would then never close it. */
+/**
+ * Closes a socket with a TCP reset if possible. libuv cannot reset a socket whose writing side has
+ * been ended, and Node.js would then never close the socket, so that case uses a plain destroy.
+ */
 const resetNow = (socket: Socket): void => {
   if (socket.writableEnded) socket.destroy()
   else socket.resetAndDestroy()
 }
 
+/** One proxied connection. The `near` socket leads to the dialer, and `far` to the target. */
 class Tunnel {
   readonly up: Pipe
   readonly down: Pipe
@@ -165,7 +169,8 @@ class Tunnel {
       socket.setNoDelay(true)
       socket.on("error", () => {})
       socket.once("close", (failed) => {
-        // The other side of a half-open connection must not notice.
+        // A failure is normally passed on as a reset. If this direction is dropping its bytes, the
+        // failure is dropped as well, so that the opposite endpoint stays half-open.
         if (failed && !pipe.swallowing) this.reset()
         if (this.sockets.every(({ destroyed }) => destroyed)) this.reset()
       })
@@ -196,7 +201,7 @@ class Tunnel {
 }
 
 interface QueuedChunk {
-  /** `undefined` if the sender has ended the connection. */
+  /** `undefined` marks the end of the stream, at which the connection is closed or reset. */
   readonly bytes: Uint8Array | undefined
   readonly dueMs: number
 }
@@ -215,7 +220,9 @@ class Pipe {
   private timer: ReturnType<typeof setTimeout> | undefined
   /** The time at which the emulated link finishes transmitting all queued bytes. */
   private freeMs = 0
+  /** Whether {@link FaultProxy.pause} is in effect. */
   private held = false
+  /** Whether the write buffer of the `to` socket is full. */
   private full = false
 
   constructor(from: Socket, to: Socket, faults: StreamFaults, reset: () => void) {
@@ -275,7 +282,8 @@ class Pipe {
   private queue(bytes: Uint8Array | undefined): void {
     const { delayMs = 0, bytesPerMs } = this.faults
     if (bytes === undefined && this.swallowing) return
-    // The delay can drop to zero while earlier bytes are queued, and TCP never reorders bytes.
+    // The delay can drop to zero while earlier bytes are queued. New bytes must then queue behind
+    // them, because TCP never reorders bytes.
     const isImmediate = delayMs === 0 && bytesPerMs === undefined && this.waiting.length === 0
     if (isImmediate) return this.forward(bytes)
     const nowMs = performance.now()

@@ -10,8 +10,8 @@ const RANGE_SIZE = 11_000
 const PORTS_FROM = 10_000 + RANGE_SIZE * (Number(process.env["VITEST_POOL_ID"] ?? 0) % 2)
 const PORTS_UNTIL = PORTS_FROM + RANGE_SIZE
 /**
- * Each process starts at a different offset, so that another process's clients do not reconnect to
- * this process's nodes.
+ * The distance between the first ports of processes with consecutive IDs. If all processes started
+ * at the same port, a client that outlived its own nodes could reconnect to another process's node.
  */
 const PORTS_PER_PROCESS = 50
 let nextPort = PORTS_FROM + ((PORTS_PER_PROCESS * process.pid) % RANGE_SIZE)

@@ -1,4 +1,11 @@
-/** `npm run nemesis -- SCENARIO`: runs real processes under injected faults. */
+/**
+ * `npm run nemesis -- SCENARIO`: runs real processes under injected faults. The name comes from
+ * Jepsen, where the nemesis is the process that injects faults.
+ *
+ * The simulator replaces sockets, disks and clocks, so it cannot find bugs in how nodes use the
+ * real ones. Each scenario therefore starts nodes as child processes, runs clients against them
+ * while faults occur, and then checks what the clients observed. See core/run.ts for the lifecycle.
+ */
 import { makeUsage } from "../lib/options.ts"
 import { flag, formatOptions, integer, parseOptions } from "./core/options.ts"
 import { Run, type Scenario } from "./core/run.ts"
@@ -69,5 +76,6 @@ const main = async ([name, ...args]: ReadonlyArray<string>): Promise<number> => 
 }
 
 const exitCode = await main(process.argv.slice(2))
-// After a failure, an abandoned fault or client may still have timers.
+// Exit explicitly once the output is flushed. After a failure, the timers of an abandoned fault or
+// client could otherwise keep the process alive.
 process.stdout.write("", () => process.exit(exitCode))

@@ -1,3 +1,4 @@
+/** Runs the shell commands of the release check, without leaving any processes behind. */
 import { spawn } from "node:child_process"
 import { once } from "node:events"
 import { join } from "node:path"

@@ -115,7 +115,8 @@ export const Graph: Spec = {
       const kept = (state as Graph).slots.get(index)?.get(toHex(name))
       return kept && toSignedMessage(kept)
     },
-    // The slots never finish, so a node must retain their messages indefinitely.
+    // The slots never finish, so a node must retain their messages indefinitely. `manualWatermark`
+    // makes the engine keep a slot's messages until the protocol releases it, which never happens.
     lanes: { slots: { window: SLOTS, rounds: LAYERS, manualWatermark: true } },
     onTurnEnd: ({ state, self, system, forward }) =>
       [...(state as Graph).slots].flatMap(([slot, vertices]) => {

@@ -1,6 +1,7 @@
 /**
- * Maps every group file that the repository ships to the protocol and the clients that run on it,
- * for `npm run sim -- --group`. The simulator reads the files themselves, so no setting is copied.
+ * A group file is the JSON configuration of a cluster. This module maps every group file in the
+ * repository to the protocol and the clients that run on it, for `npm run sim -- --group`. The
+ * simulator reads the files themselves, so it always tests the settings that users get.
  *
  * Invariant: every group file outside test/ has an entry (test/simulation/groupFiles.test.ts).
  */
@@ -28,7 +29,7 @@ type Workload = Omit<SimulatedProtocol, "nodes" | "model" | "calls"> & Partial<S
 
 interface ShippedGroup {
   readonly workload: Workload
-  /** The contents of a file that a command generates. Other entries are named by their path. */
+  /** The file's contents, if a command generates the file. Otherwise, the key is its path. */
   readonly generated?: GroupConfig
 }
 
@@ -59,7 +60,8 @@ const benOr: Workload = {
 const bus: Workload = {
   spec: BusNode.spec,
   recoveryBound: RUNS["paxos"]!.recoveryBound!,
-  // A request without a payload publishes nothing, so the model does not need to know about it.
+  // The simulator's generated clients also send this request, outside the recorded history. It has
+  // no payload and publishes nothing, so it cannot affect the linearizability check.
   calls: { submit: [StateMachine.encodeOperation(busApplication, { topic: "news" })] },
   guarantees: { totality: false, quorums: false },
   programs: toPrograms(BusNode, makeBusWorkload({ publish, subscribe })),
@@ -130,7 +132,7 @@ export const GROUP_FILES: { readonly [name: string]: ShippedGroup } = {
 
 /**
  * Returns the simulation of a group file.
- * @param name a key of {@link GROUP_FILES}, or with `protocol` the path of any group file
+ * @param name a key of {@link GROUP_FILES}. If `protocol` is given, the path of any group file
  * @param protocol a key of `RUNS`. Default: the workload that ships with the file
  */
 export const loadSimulation = (name: string, protocol?: string): SimulatedProtocol => {

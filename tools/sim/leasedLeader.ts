@@ -50,9 +50,10 @@ const client = Effect.gen(function* () {
 })
 
 /**
- * With this step size, the leader uses its lease until its clock has advanced twice, and followers
- * honor the lease until their clocks have advanced four times. In the model checker, two clocks
- * disagree about the length of an interval by at most two steps.
+ * The model checker advances each clock in steps of 125 ms. The leader relies on its lease for
+ * 250 ms, which is two steps. Followers honor the lease for 400 ms, so they release it at their
+ * fourth step. The difference of two steps is exactly the most by which two clocks can disagree
+ * about an interval in the model checker.
  */
 export const LEASE_GROUP = {
   nodes: 3,

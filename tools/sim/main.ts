@@ -149,7 +149,10 @@ const startWorker = (): RunSeeds => {
     })
 }
 
-/** Aggregates the results of chunks, which can finish in any order. Runs are hashed by seed. */
+/**
+ * Aggregates the results of chunks. Chunks can finish in any order, so early results are buffered
+ * and hashed in seed order, which keeps the combined hash reproducible.
+ */
 class Totals {
   failures = 0
   decided = 0

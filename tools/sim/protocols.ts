@@ -47,9 +47,12 @@ export interface SimulatedProtocol
   readonly nodes: number
   /** The Byzantine nodes, or their number. Default: as many as the group tolerates. */
   readonly byzantine?: SimulateOptions["byzantine"]
-  /** The protocol's own state counts indexes from 1, so its runs cannot use `highIndexes`. */
+  /**
+   * Set if the protocol assumes that its first slot is 1. The simulator then never starts a run
+   * near 2^31 or 2^32, as it otherwise does to find counter overflows (`highIndexes`).
+   */
   readonly startsAtOne?: boolean
-  /** The bound on failover that `npm run sim` checks. The protocol's page derives it. */
+  /** The longest time that the group may take to recover from a failed leader. */
   readonly recoveryBound?: SimulateOptions["recovery"]
   /** The requests that generated clients choose from. Other clients run `programs`. */
   readonly calls: Parameters<typeof encodeCalls>[1]
@@ -59,7 +62,10 @@ export interface SimulatedProtocol
   readonly property?: Property
 }
 
-/** Overrides the slot window. With a small window, a few calls trigger many checkpoints. */
+/**
+ * Overrides the window, which is the number of slots that may be open at once. With a small window,
+ * a few calls trigger many checkpoints.
+ */
 export const withWindow = (spec: SimulateOptions["spec"], window: number): typeof spec => {
   const { lanes = {}, ...stateful } = spec.stateful!
   const slots = { ...lanes["slots"], window }
@@ -72,6 +78,11 @@ const [key, value] = ["k", "v"]
 const commands = [put(key, value), get(key), compareAndSet(key, value, "w"), del(key)].map(
   encodeCommand
 )
+/**
+ * The properties that the simulator checks by default. `totality` requires every correct node to
+ * finish whatever one correct node has finished, so a protocol whose nodes may skip ahead by state
+ * transfer disables it. `quorums` requires a quorum of votes behind each result.
+ */
 const guarantees = { totality: true, quorums: true }
 
 export const PROTOCOLS: { readonly [name: string]: SimulatedProtocol } = {
@@ -188,7 +199,8 @@ export const RUNS: typeof PROTOCOLS = {
     ...PROTOCOLS["paxos"]!,
     programs: toPrograms(ReplicatedStore, storeClients),
     property: isLinearizableStore,
-    // A Byzantine client's operations are not recorded in the history, so it must only read.
+    // The simulator's generated clients, which may be Byzantine, send these calls outside the
+    // recorded history. They only read, because an unrecorded write would look like a violation.
     calls: {
       submit: [encodeCommand(get(key))],
       read: [{ ...encodeCommand(get(key)), latest: true }]
@@ -252,7 +264,8 @@ export const RUNS: typeof PROTOCOLS = {
   "paxos-upgrade": {
     ...PROTOCOLS["paxos"]!,
     ...makeUpgradeRun(paxos, makePrematureClient(makePaxosClient(newPayments).submit)),
-    // An old node logs its own rejection of a call, which the other nodes do not repeat.
+    // A node on the old version logs its rejection of a call that uses new fields. Upgraded nodes
+    // never send that reply, so only the decisions, and not the replies, must reach every node.
     guarantees: { totality: "decisions", quorums: true }
   },
   "pbft-upgrade": {

@@ -2,6 +2,10 @@
  * The failover bounds that `npm run sim` checks and docs/concepts/guarantees.md states. Each bound
  * adds up the timers that must expire if the faulty nodes lead one after another, and a margin of
  * 100 to 250 ms for messages and disk syncs.
+ *
+ * A bound is `timeoutMs` times `multiple`. `faulty` counts the faulty nodes including the leader
+ * that has just failed, and `alreadyFaulty` excludes that leader. `stableMs` is the fault-free
+ * period that precedes the failure. A "check" below is one firing of the protocol's periodic timer.
  */
 import type { RecoveryBound } from "quorate/testing"
 
@@ -10,22 +14,25 @@ const sum = (count: number, timeoutsOf: (attempt: number) => number): number =>
   Array.from({ length: count }, (_, i) => timeoutsOf(i)).reduce((a, b) => a + b, 0)
 
 export const RECOVERY_BOUNDS = {
-  // One check notices the last progress. The first running node then waits for 6 checks, and for 2
-  // more per node before it. The stable period lets a lagging node ask twice for what it lacks.
+  // The first check still sees the old leader's last progress. The first member starts an election
+  // after 6 further checks, and each later member waits 2 checks longer, so each faulty member can
+  // add 2 checks. The stable period lets a lagging node request its missing slots twice.
   paxos: { timeoutMs: 100, multiple: ({ faulty }) => 1 + 6 + 2 * faulty + 1, stableMs: 2_500 },
-  // One check notices the call, and the backups suspect the primary 2 checks later. Each new
-  // primary gets twice as long. The backoff is reviewed every 8 checks, and is gone after two
-  // reviews.
+  // The backups notice a pending call at one check, and suspect the primary 2 checks later. That
+  // wait doubles for each further faulty primary. The backups reconsider their backoff every 8
+  // checks and have reset it by the second time, so the stable period is 16 checks.
   pbft: {
     timeoutMs: 250,
     multiple: ({ faulty }) => sum(faulty, (view) => 1 + 2 * 2 ** view) + 1,
     stableMs: 4_000
   },
-  // A crashed leader costs one ballot, and 20 steps of a message and a sync take 200 ms. Byzantine
-  // nodes add three terms. A hidden vote or message can fail three ballots of correct leaders, and
-  // the timeout doubles after every third ballot. Each running Byzantine node can fill one slot
-  // with an empty batch. A node that they left behind needs a state transfer: two catch-up checks
-  // of 150 ms, an overdue range of 250 ms and a tick of 50 ms.
+  // A crashed leader alone costs one ballot timeout. The margin of 4 / 3 timeouts (200 ms) covers
+  // 20 steps that each consist of a message and a sync. Byzantine nodes can add three delays:
+  // - By sending a message to only some nodes, they can fail three more ballots, even with correct
+  //   leaders. A slot then takes `faulty + 3` ballots, and the timeout doubles after every third.
+  // - Each of them can fill one slot with an empty batch, so a call may wait for `faulty` slots.
+  // - They can leave a correct node behind. Its state transfer takes up to 4 timeouts: two catch-up
+  //   checks of 150 ms, 250 ms until a requested range is overdue, and a tick of 50 ms.
   hetpaxos: {
     timeoutMs: 150,
     multiple: ({ faulty, alreadyFaulty }) => {
@@ -40,7 +47,8 @@ export const RECOVERY_BOUNDS = {
     multiple: ({ nodes }) => 2 * (1 + 0.4 * (nodes - 1)) + 0.2,
     stableMs: 2_000
   },
-  // A Byzantine proposer can make all three timeouts of its round expire.
+  // A round has three timeouts (propose, prevote and precommit), which grow by half of the base
+  // timeout per round. A Byzantine proposer can make all three expire.
   tendermint: {
     timeoutMs: 1_000,
     multiple: ({ faulty }) => sum(faulty, (round) => 3 * (1 + round / 2)) + 0.25,

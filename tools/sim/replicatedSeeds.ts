@@ -1,4 +1,4 @@
-/** Runs `npm run sim -- --protocol replicated`: a sample service on the production stack. */
+/** `npm run sim -- --protocol replicated`: simulates a sample `quorate/replicated` service. */
 import { Table } from "quorate"
 import { RejectedError, replicated } from "quorate/replicated"
 import { checkLinearizability, formatViolation, type Model } from "quorate/testing"
@@ -44,7 +44,7 @@ const inputs: Inputs = {
 const invariant = ({ owners, sold, migrations = 1 }: Sales & { migrations?: number }): boolean =>
   owners.size === sold && migrations === 1
 
-/** The counter is linearizable. The invariant covers the seats. */
+/** The linearizability model covers only `total`. The seats are checked by `invariant` instead. */
 const COUNTER: Model<number> = {
   initial: 0,
   operations: {

@@ -55,10 +55,11 @@ export const SCENARIOS: { readonly [name: string]: Scenario } = {
     callsPerClient: 8,
     choices: puts
   }),
-  /** Four clients compete for two sessions on each node. */
+  /** Four clients compete for two sessions per node, so nodes must evict client sessions. */
   evictions: (seed) => ({
     ...makeFaultFreeRun("reliable-broadcast", seed),
-    // Totality is guaranteed only for sessions that are open on every node.
+    // Totality means that all correct nodes finish a call if one does. It does not hold here,
+    // because a node that has evicted a session no longer takes part in that session's calls.
     guarantees: { totality: false, quorums: true },
     clients: 4,
     callsPerClient: 1,
@@ -107,6 +108,9 @@ export const SCENARIOS: { readonly [name: string]: Scenario } = {
       time.after(5_500, () => isolate(2, 1_000))
     }
   }),
-  /** A crashed node loses all state, and must not participate in sessions from before the crash. */
+  /**
+   * A crashed node loses all state. It must stay out of the calls of client sessions from before
+   * the crash, because it could contradict votes that it has forgotten.
+   */
   "non-durable": (seed) => ({ ...makeFaultFreeRun("reliable-broadcast", seed), durable: false })
 }

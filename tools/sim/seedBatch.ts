@@ -4,18 +4,20 @@ import type { FAULT_KINDS, RecordedRun, Recovery, sumTrafficByKind } from "#inte
 
 /** A range of seeds and their options. It is plain data, so that it can be posted to a worker. */
 export interface SeedBatch {
-  /** With `group`, the default is the protocol that ships with the file. */
+  /** May be `undefined` if `group` is set, which selects the protocol listed for that file. */
   readonly protocol: string | undefined
   /** A key of `GROUP_FILES`, or the path of a group file. */
   readonly group?: string | undefined
   /** Default: the number in the protocol's entry or in the group file. */
   readonly nodes: number | undefined
+  /** The first seed. The batch consists of `count` consecutive seeds. */
   readonly first: number
   readonly count: number
   readonly faults: "none" | "all"
   /** Restricts `faults` to these kinds, without Byzantine nodes. */
   readonly only?: typeof FAULT_KINDS | undefined
   readonly network: NetworkKind
+  /** The one-based positions of the planned faults to skip. */
   readonly drop: ReadonlySet<number>
   readonly shrink: boolean
   readonly trace: boolean

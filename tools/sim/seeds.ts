@@ -71,7 +71,9 @@ const selectFaults = (
 /** Returns the number of Byzantine nodes, or their IDs. */
 const selectByzantine = (entry: SimulatedProtocol, seeds: SeedBatch, seed: number) => {
   const { model, nodes, f = Math.floor(((seeds.nodes ?? nodes) - 1) / 3), byzantine = f } = entry
-  // Byzantine nodes can leave a learner without a quorum, and then its progress is not checked.
+  // A learner is a party with its own quorums. Byzantine nodes can leave a learner without a
+  // quorum, in which case the simulator cannot require that learner to make progress. Even seeds
+  // therefore run without Byzantine nodes, so that every learner's progress is checked.
   const isSpared = entry.group?.system.learners !== undefined && seed % 2 === 0
   return model === "crash" || seeds.only !== undefined || isSpared ? 0 : byzantine
 }
@@ -109,7 +111,7 @@ const describeFailure = (
   check: (options: SimulateOptions) => CheckedRun
 ): RecordedRun & { readonly failure: string } => {
   const { protocol, group, faults, only, network } = seeds
-  // The trace of the run has already been printed.
+  // Replay without tracing, because the first execution has already printed the trace.
   const { trace: _, ...quiet } = options
   const drop = (seeds.shrink ? shrink(quiet, check)?.drop : undefined) ?? seeds.drop
   const recorded = recordFailure({ ...quiet, drop }, title, check)

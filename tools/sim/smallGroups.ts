@@ -1,4 +1,10 @@
-/** The small groups that `npm run sim -- --model-check` explores exhaustively. */
+/**
+ * The small groups that `npm run sim -- --model-check` explores exhaustively.
+ *
+ * In each configuration, `timers` limits how many times each node's timers may fire, starting with
+ * node 1, and `recipients` selects the nodes that receive each call. Both keep the state space
+ * small. A property that always returns `HOLDS` leaves only the model checker's built-in checks.
+ */
 import type * as Effect from "effect/Effect"
 import { StateMachine } from "quorate"
 import { linearizable, ModelChecker, Models, operation, type Verdict } from "quorate/testing"
@@ -63,7 +69,10 @@ export const TWO_ROUNDS = {
   timers: [0, 0, 1]
 }
 
-/** Red needs only node 1, and blue needs both nodes. They agree as long as node 1 is correct. */
+/**
+ * Two learners, which are parties with their own quorums. Red needs only node 1, and blue needs
+ * both nodes. The learners must agree as long as node 1 is correct.
+ */
 export const TWO_LEARNERS = {
   nodes: 2,
   learners: {

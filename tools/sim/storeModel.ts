@@ -20,8 +20,9 @@ type Changes = ReadonlyArray<Item>
 interface State {
   readonly revision: bigint
   readonly changes: Changes
-  /** The seconds that have elapsed. `ends` holds the second in which each key's TTL expires. */
+  /** The store's logical clock for TTLs, which each `tick` operation advances by one second. */
   readonly seconds: number
+  /** The second in which each key with a TTL expires. */
   readonly ends: ReadonlyArray<{ readonly key: Uint8Array; readonly second: number }>
 }
 
@@ -65,7 +66,8 @@ const evaluate = (
   if (kind !== "changes") return {}
   const { range, after, clusterId } = value
   if (after > 0n && clusterId !== getClusterId(revision)) return { compacted: true }
-  // If the revision was bumped before the first change, the skipped history counts as compacted.
+  // A `bumpRevision` before the first change skips some revisions. A client that asks for the
+  // changes in those revisions is told that they were compacted.
   const first = changes[0]?.revision ?? revision + 1n
   if (after < revision && after + 1n < first) return { compacted: true }
   const later = changes.filter(({ revision }) => revision > after)

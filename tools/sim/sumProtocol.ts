@@ -1,7 +1,7 @@
 /**
- * A replicated sum without Protobuf, and the simplest simulated protocol that uses a lane. Node 1
- * assigns each call a slot, every node accepts it, and a node applies the command once a quorum has
- * accepted it.
+ * A replicated sum without Protobuf. It is the simplest simulated protocol that uses a lane, which
+ * is a numbered sequence of consensus instances (slots). Node 1 assigns each call a slot, every
+ * node accepts the assignment, and a node applies the command once a quorum has accepted it.
  */
 import type { SimulateOptions } from "#internal/testing"
 
@@ -15,7 +15,7 @@ export const jsonCodec = {
     JSON.parse(new TextDecoder("utf-8", { fatal: true }).decode(bytes))
 }
 
-/** A command with its slot and its call. */
+/** A command and its slot. `session` and `index` identify the client's call. */
 interface Accept {
   readonly slot: number
   readonly by: number

@@ -6,7 +6,7 @@ import type { Property } from "#internal/testing"
 import { type Model, trainLocally } from "../../examples/allreduce/model.ts"
 import { type Progress, train } from "../../examples/allreduce/train.ts"
 
-/** Its 35 parameters divide evenly neither into the chunks nor into the shards. */
+/** The model has 35 parameters, so that splitting it into chunks or shards leaves a remainder. */
 export const SMALL_MODEL: Model = { features: 7, classes: 5, learningRate: 1, chunks: 3 }
 
 /** A client program that trains `model` for `steps` steps. */

@@ -1,4 +1,11 @@
-/** Translates simulated Heterogeneous Paxos runs into traces for the HPaxos TLA+ specification. */
+/**
+ * Translates simulated Heterogeneous Paxos runs into traces for the HPaxos TLA+ specification.
+ *
+ * The specification describes a single consensus instance, so only the first slot is translated.
+ * Its acceptors receive messages one at a time, but our logs record only what each acceptor sent.
+ * The translation therefore infers the receive events from the messages that each sent message
+ * references.
+ */
 import { encodeCalls } from "#internal/testing"
 import { type Ballot, derive, isAbove, isSameBallot, type Vertex } from "../../apps/hetpaxos/dag.ts"
 import { buildGraph } from "../../apps/hetpaxos/groupGraph.ts"
@@ -80,6 +87,8 @@ class Slot {
     this.known.set(from, known)
     const answered = [...(past.get(proposal) ?? [])]
     const referenced = new Set(refs.flatMap((ref) => [...past.get(ref)!]).sort((a, b) => a - b))
+    // If the acceptor skipped a response, its referenced messages must not be received before the
+    // proposal. See `hasSkipped`.
     const isLate = promisedBallot !== undefined && this.hasSkipped(from, refs, referenced)
     // The proposal comes last, because the specification's acceptor responds to it immediately.
     const receives = [...(isLate ? [] : referenced), ...answered].filter((it) => !known.has(it))
@@ -144,7 +153,8 @@ const shrinkQuorums = (graph: LearnerGraph): LearnerGraph => ({
 export const hpaxos: TlaTarget = {
   bug: "votes before a quorum has promised",
   recorded: (seeds, hasBug) => {
-    // This graph cannot be merged, so its acceptors vote for each learner separately.
+    // Nodes merge all learners into one if the learner graph permits it. This file's graph does
+    // not, so the runs exercise separate votes for each learner, as in the specification.
     const run = loadSimulation("test/support/stallingPayments.json", "hetpaxos")
     const { spec: plain, calls, ...group } = { ...run, allowBlocking: true }
     const stateful = plain.stateful!

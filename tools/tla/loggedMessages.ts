@@ -1,3 +1,8 @@
+/**
+ * Extracts the messages that nodes sent in a simulation run, for validation against TLA+. A node
+ * writes each message to its write-ahead log (WAL) before sending it, so observing the WAL writes
+ * yields every message once, without retransmissions.
+ */
 import type { QuorumSystem } from "quorate"
 import { type ReplicaDecorator, type SimulateOptions, simulate } from "#internal/testing"
 import type { WalEntry } from "../../src/server/types/walRecord.ts"
@@ -26,7 +31,8 @@ export const recordMessages = (options: SimulateOptions) => {
       logged.push({ ...answer, from, message: called.output.decode(entry.body) })
     if (entry.kind !== "phase") return
     const { sequence, body } = entry
-    // A reused sequence number means that a crash discarded these messages before they were sent.
+    // Each node numbers its messages consecutively. If it reuses a number, a crash has discarded
+    // its messages from that number on before they were synced and sent, so drop them here too.
     const lost = logged.findIndex((it) => it.from === from && it.sequence >= sequence)
     if (lost >= 0) logged = logged.filter((it, at) => at < lost || it.from !== from)
     const { name: phase, input } = methods.find((it) => getMethodId(it.fullName) === entry.method)!

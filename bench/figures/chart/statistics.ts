@@ -21,8 +21,10 @@ export const computeInterval = (values: ReadonlyArray<number>): Interval => {
   const sorted = values.toSorted((a, b) => a - b)
   const { length } = sorted
   const median = (sorted[(length - 1) >> 1]! + sorted[length >> 1]!) / 2
-  // The probability that exactly `leftOut` values are below the true median, or that exactly
-  // `leftOut` values are above it.
+  // The interval omits `leftOut` values at each end, so it misses the true median if at most
+  // `leftOut` values lie on one side of that median. `missProbability` is the probability of a
+  // miss, and `chance` is the term that omitting one more value adds to it. The loop narrows the
+  // interval for as long as the confidence stays at or above the target.
   let chance = 2 ** (1 - length)
   let missProbability = chance
   for (let leftOut = 0; ; leftOut++) {

@@ -1,4 +1,11 @@
-/** A Byzantine fault-tolerant group that runs its shipped commands as separate processes. */
+/**
+ * A Byzantine fault-tolerant group whose nodes run the protocol's real command-line program, each
+ * in a separate process.
+ *
+ * A Heterogeneous Paxos group can define learners: parties that each have their own quorums and
+ * their own assumptions about which nodes may fail. This class derives from those definitions which
+ * nodes may crash or turn Byzantine, so that a fault never exceeds what the group must tolerate.
+ */
 import { join } from "node:path"
 import * as Layer from "effect/Layer"
 import type { GroupConfig, QuorumRule } from "quorate"
@@ -10,7 +17,10 @@ import type { Run } from "../core/run.ts"
 import { Target } from "../core/target.ts"
 import type { Protocol, Status } from "./protocols.ts"
 
-/** This fault applies only to a group whose learners need different acceptors. */
+/**
+ * The name of the fault that kills every node outside one learner's quorums. It applies only to a
+ * group in which some learner's quorums leave out a node.
+ */
 export const KILL_OTHER_LEARNERS = "kill-other-learners"
 
 const isSatisfied = ({ needed, of }: QuorumRule, isUp: (id: number) => boolean): boolean =>
@@ -22,7 +32,7 @@ const mentions = ({ of }: QuorumRule, id: number): boolean =>
 
 export class Cluster extends Target {
   readonly network: Network
-  /** The sessions of the clients, in the order in which they connected. */
+  /** The clients' handles for running operations, in the order in which the clients connected. */
   readonly sessions: Array<Session<unknown>> = []
 
   private readonly protocol: Protocol
@@ -93,13 +103,19 @@ export class Cluster extends Target {
     return attack
   }
 
-  /** A fault lasts until the clients have made progress, so that its end cannot hide a stall. */
+  /**
+   * Keeps a fault in effect until the clients have made progress. If the fault ended on a timer, a
+   * group that had stalled under the fault would resume afterward, and the run would pass.
+   */
   override async hold(): Promise<void> {
     await this.run.clients.waitForProgress()
     await super.hold()
   }
 
-  /** A node that is catching up cannot vote, so it uses up the fault budget until it is done. */
+  /**
+   * Waits for all nodes to catch up. A lagging node cannot vote, so a fault on a second node would
+   * leave more nodes unavailable than the group tolerates.
+   */
   override async settle(): Promise<void> {
     await this.run.clients.waitForProgress()
     const applied = async () => (await this.statuses()).map((status) => status.applied)

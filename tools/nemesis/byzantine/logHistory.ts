@@ -41,6 +41,8 @@ export const findLogAnomaly = (history: LogHistory): string | undefined => {
     positions.set(value, position)
   }
 
+  // Check real-time order. Of the appends at earlier positions, `latest` is the one that began
+  // last. An append that ended before `latest` began should have received the lower position.
   let latest = appends[0]
   for (const append of appends) {
     if (append.endedMs < latest!.beganMs)

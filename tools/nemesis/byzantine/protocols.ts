@@ -1,4 +1,4 @@
-/** The Byzantine fault-tolerant protocols that the nemesis runs through their shipped commands. */
+/** Describes how the nemesis starts, loads and checks each Byzantine fault-tolerant protocol. */
 import { readFileSync } from "node:fs"
 import * as Effect from "effect/Effect"
 import type * as Layer from "effect/Layer"

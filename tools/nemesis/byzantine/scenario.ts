@@ -1,6 +1,7 @@
 /**
  * Runs PBFT or Heterogeneous Paxos under faults that stay within the group's failure assumptions.
- * The run fails if the history has an anomaly, if a learner stalls, or if a node exits by itself.
+ * The run fails if the history has an anomaly, if a node exits by itself, or if the clients of any
+ * learner stall. A learner is a party with its own quorums, which only Heterogeneous Paxos has.
  */
 import { tolerateFailure } from "../core/clients.ts"
 import * as faults from "../core/faults.ts"
@@ -24,7 +25,8 @@ const FAULTS: Faults<Cluster> = {
   attack: async (cluster) => {
     const { run } = cluster
     const node = await cluster.pickLikelyLeader(cluster.mayBeByzantine)
-    // Without pending requests there is no view change, so a leader returns as a Byzantine leader.
+    // Restart the node while the clients are idle. Backups suspect a leader only if requests are
+    // pending, so a node that was the leader is still the leader when it returns as an attacker.
     const variant = await run.clients.whileIdle(async () => {
       await node.kill()
       return cluster.startAttacker(node)

@@ -1,4 +1,10 @@
-/** The clients of a run: their loops, their shared history, and the progress of their writes. */
+/**
+ * The clients of a nemesis run: their loops, their shared history, and their progress.
+ *
+ * Progress is tracked per learner. In Heterogeneous Paxos, a learner is a party with its own
+ * quorums, so one learner can stall while the others continue. Each client acts for one learner.
+ * For all other protocols, the clients share a single placeholder learner.
+ */
 import * as Effect from "effect/Effect"
 import type * as Layer from "effect/Layer"
 import * as ManagedRuntime from "effect/ManagedRuntime"
@@ -33,7 +39,7 @@ interface ClientsRun {
 
 export class Clients {
   readonly history = new History(() => performance.now())
-  /** Progress is tracked separately for each learner. See {@link learnerOf}. */
+  /** The names of the learners. {@link learnerOf} assigns each client to one of them. */
   learners: ReadonlyArray<string> = ["all clients"]
   /** Selects the completed operations that count as progress. */
   isWrite = ({ name }: Operation): boolean => name === WRITE
@@ -52,7 +58,7 @@ export class Clients {
     return this.learners[client % this.learners.length]!
   }
 
-  /** Opens a session whose connections last until the end of the run. */
+  /** Connects a client. Its connections stay open until the end of the run. */
   connect<Service>(client: number, layer: Layer.Layer<Service, unknown>): Session<Service> {
     const runtime = ManagedRuntime.make(layer)
     this.run.defer(() => runtime.dispose())
@@ -93,8 +99,11 @@ export class Clients {
   }
 
   /**
-   * Measures the writes that were acknowledged since `sinceMs`. A *pause* is an interval after
-   * `availableMs(learner)` in which that learner acknowledged no write.
+   * Measures the writes that were acknowledged since `sinceMs`, including the longest pause: an
+   * interval in which one learner's clients had no write acknowledged.
+   *
+   * @param availableMs returns the time from which a learner could make progress. Earlier time does
+   * not count toward a pause.
    */
   measureWrites(sinceMs: number, availableMs: (learner: string) => number): WriteStats | undefined {
     if (this.loops.length === 0) return undefined

@@ -1,4 +1,4 @@
-/** The process and network faults that scenarios put into their fault tables. */
+/** The process and network faults that several nemesis scenarios share. */
 import type { Network } from "./network.ts"
 import type { Process } from "./process.ts"
 import type { Fault, Target } from "./target.ts"

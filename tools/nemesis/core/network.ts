@@ -1,4 +1,7 @@
-/** Places a fault proxy between every two processes, so that each route can fail independently. */
+/**
+ * Places a fault proxy on every route, which is the path from one process to a node that it dials.
+ * Each route can therefore fail independently of the others.
+ */
 import { FaultProxy } from "../../lib/faultProxy.ts"
 import { findFreeAddresses } from "../../lib/freePorts.ts"
 import type { Run } from "./run.ts"
@@ -63,7 +66,10 @@ export class Network {
     }
   }
 
-  /** Delays the bytes that one node sends to another, whichever of the two has dialed. */
+  /**
+   * Delays the bytes that one node sends to another. Either node may have dialed the connection, so
+   * this affects one direction of each of the two routes between them.
+   */
   delay(sender: number, receiver: number, delayMs: number): void {
     for (const { from, to, faults } of this.routes) {
       if (from === sender && to === receiver) faults.up.delayMs = delayMs

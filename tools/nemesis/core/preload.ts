@@ -1,11 +1,13 @@
 /**
- * Runs in a process before its program, and redirects its connections to the fault proxies. Group
- * files can therefore hold the real addresses, as joining members require, and the program is
- * unmodified.
+ * Runs in a child process before its program, and redirects its connections to the fault proxies.
+ *
+ * The alternative is to give each node its own group file that lists proxy addresses. That fails
+ * when a member joins, because the new member's group file comes from the running group and holds
+ * the real addresses. Patching `Socket.connect` needs no change to the files or the program.
  */
 import { Socket } from "node:net"
 
-/** The proxies' ports, by the ports of their targets. */
+/** Maps the port of each node to the port of the proxy that leads to that node. */
 const routes: { readonly [port: number]: number } = JSON.parse(process.env["NEMESIS_ROUTES"]!)
 
 const { connect } = Socket.prototype

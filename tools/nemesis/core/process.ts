@@ -5,7 +5,7 @@ import { join } from "node:path"
 import { fileURLToPath } from "node:url"
 import type { Run } from "./run.ts"
 
-/** A process with a full disk exits only if it tries to write within this time. */
+/** How long to wait for a process with a full disk to exit. An idle process may never notice. */
 const DISK_FULL_MS = 3_000
 const OUTPUT_CHARS_MAX = 4_000
 
@@ -21,7 +21,7 @@ export const makeSourceCommand = (path: string, ...args: ReadonlyArray<string>) 
   ...args
 ]
 
-/** Returns the arguments that give a shipped `serve` command its ID and data directory. */
+/** Returns the arguments that give a `serve` command its node ID and data directory. */
 export const getMemberArgs = (run: Run, id: number): ReadonlyArray<string> => {
   const dataDir = join(run.dir, `data-${id}`)
   return ["--id", `${id}`, "--data-dir", dataDir, ...(existsSync(dataDir) ? [] : ["--init"])]
@@ -34,8 +34,8 @@ export interface ProcessOptions {
   readonly command: () => ReadonlyArray<string>
   readonly env?: NodeJS.ProcessEnv
   /**
-   * Opens an IPC channel, so that the process exits when the runner does. `quorate-kv serve` then
-   * skips its leadership transfer at shutdown.
+   * Opens an IPC channel, whose closing makes the child exit if this process dies. As a side
+   * effect, `quorate-kv serve` skips its leadership transfer at shutdown.
    */
   readonly ipc?: boolean
   /** Fails the run if the process exits without having been killed. */
@@ -138,7 +138,7 @@ export class Process {
     await Promise.race([this.exited, this.run.sleep(DISK_FULL_MS)])
   }
 
-  /** A shipped command prints its first line to stdout when it is listening. */
+  /** Waits for the first output on stdout, which `serve` commands print once they are listening. */
   protected whenReady(): Promise<void> {
     return new Promise((resolve) => this.child!.stdout!.once("data", () => resolve()))
   }

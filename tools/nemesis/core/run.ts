@@ -1,4 +1,10 @@
-/** One run of a scenario: its resources, its clients, its injected faults and its verdict. */
+/**
+ * One run of a nemesis scenario: its resources, its clients, its injected faults and its verdict.
+ *
+ * Faults, clients and child processes run concurrently, and any of them can fail the run. The first
+ * failure is recorded and aborts every pending `sleep`, which unwinds the other tasks. The
+ * finalizers then run whether or not the run passed, so that no child process outlives the run.
+ */
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs"
 import { tmpdir } from "node:os"
 import { join } from "node:path"
@@ -21,7 +27,10 @@ export interface InjectedFault {
   readonly variant?: string
   /** The time from which progress was possible. Default: the start of the fault. */
   readonly availableMs?: number
-  /** The learners that had a quorum during the fault. Default: all learners. */
+  /**
+   * The learners (parties with their own quorums) that could make progress during the fault. For
+   * other learners, the pause is measured from the end of the fault. Default: all learners.
+   */
   readonly learners?: ReadonlyArray<string>
 }
 export type FaultResult = Promise<InjectedFault | undefined> | Promise<void>
@@ -50,7 +59,8 @@ export class Run {
 
   /** Runs `body` until it ends or the run fails, then cleans up. Returns true if the run passed. */
   async execute(body: () => Promise<void>): Promise<boolean> {
-    // A fault can wait indefinitely for a process that has failed, so a failure abandons `body`.
+    // Stop waiting for `body` as soon as the run fails. It may be blocked on a process that has
+    // died, in which case it would never finish.
     await Promise.race([this.supervise(body()), this.failed.promise])
     this.ended.abort()
     for (const finalize of this.finalizers.toReversed()) await finalize()

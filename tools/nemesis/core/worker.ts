@@ -1,4 +1,4 @@
-/** A process that the runner controls over IPC. Its program uses workerApi.ts. */
+/** A child process that the nemesis calls over IPC. workerApi.ts implements the child's side. */
 import { Process, type ProcessOptions } from "./process.ts"
 import type { Run } from "./run.ts"
 import type { FromWorker, Handlers, ToWorker } from "./workerApi.ts"

@@ -1,4 +1,7 @@
-/** The child's side of a worker's IPC channel. The runner must import only its types. */
+/**
+ * The child's side of the IPC channel between the nemesis and a worker process (see worker.ts). The
+ * parent must import only types from this file, because loading it installs an exit handler.
+ */
 
 export type Handlers = { readonly [method: string]: (...args: Array<any>) => unknown }
 
@@ -15,10 +18,10 @@ export type FromWorker =
 const send = (message: FromWorker): void => void process.send!(message, () => {})
 process.once("disconnect", () => process.exit(1))
 
-/** Updates fields of the worker's `status` in the runner. */
+/** Updates fields of `Worker.status` in the parent process. */
 export const publish = <Status>(status: Partial<Status>): void => send({ kind: "status", status })
 
-/** Starts serving the runner's calls, and reports that the worker is ready. */
+/** Starts serving the parent's calls, and reports that the worker is ready. */
 export const serve = (handlers: Handlers): void => {
   process.on("message", async ({ id, method, args }: ToWorker) =>
     send({ kind: "result", id, result: await handlers[method]!(...args) })

@@ -116,8 +116,9 @@ const FAULTS: Faults<Store> = {
   disconnect: faults.disconnect,
   "half-open": faults.halfOpen,
   "partition-one-way": faults.partitionOneWay,
-  // The second request may arrive before the old leader has learned of the first. Half of the
-  // time, the old leader is also partitioned from the other members while clients still reach it.
+  // Requests a leadership transfer twice in quick succession, so that the second request may arrive
+  // before the old leader has learned of the first. Half of the time, the old leader is also
+  // partitioned from the other members while clients still reach it, which invites stale reads.
   "move-leader": async (store) => {
     const { run, network } = store
     const { id } = run.random.pick(store.nodes)

@@ -20,7 +20,10 @@ import { Process, resolveRepoPath, spawnCommand } from "../core/process.ts"
 import type { Run, Scenario } from "../core/run.ts"
 import { changeMembers } from "../kv/members.ts"
 
-/** Keys are used in rotation, so a write completes long before the next write of its key. */
+/**
+ * Keys are used in rotation. With this many, a write completes long before the next write of the
+ * same key begins, so each key's expected final value is simply its last acknowledged write.
+ */
 const KEYS = 10_000
 const TICK_MS = 5
 const PROGRAM = "quorate-kv.mjs"
@@ -99,7 +102,7 @@ class Operator {
   }
 }
 
-/** The tasks run in this order, because each task depends on the membership before it. */
+/** The tasks must run in this order, because each one expects the members that the last left. */
 const TASKS: { readonly [name: string]: (operator: Operator) => Promise<void> } = {
   "add-members": async (operator) => {
     for (const id of [4, 5]) await operator.join("add", id)

@@ -1,4 +1,7 @@
-/** The replicas of the bank, its workload, and the checks that run after each fault. */
+/**
+ * The replicas of the bank service (bank.ts), its workload, and the audit that runs after each
+ * fault. An audit compares every replica's state with the outcomes that the clients observed.
+ */
 import { randomUUID } from "node:crypto"
 import { join } from "node:path"
 import type { Prng } from "../../../src/base/prng.ts"
@@ -99,7 +102,8 @@ export class BankGroup extends Target<BankReplica> {
   /** Returns the step of a client, which books a seat or makes a payment. */
   makeStep(client: number, random: Prng): Step {
     const begin = this.run.clients.history.recorder(client)
-    // Each client prefers a fixed replica, so that some client reaches the majority's side.
+    // Each client prefers a fixed replica. With random choices, all clients would soon be waiting
+    // on a partitioned or paused replica, and the healthy majority would receive no load.
     const home = this.nodes[client % this.nodes.length]!
     return async (sequence) => {
       const serving = this.nodes.filter(({ isServing }) => isServing)
@@ -112,7 +116,8 @@ export class BankGroup extends Target<BankReplica> {
 
       const end = begin(WRITE, input)
       let outcome = await submit(home.isServing ? home : random.pick(serving))
-      // A rejected retry proves nothing, because the first attempt may still execute.
+      // Retry once after an unknown outcome. Only a successful retry settles the outcome, because
+      // the first attempt may still execute after the retry has been rejected.
       if (outcome === "unknown" && (await submit(random.pick(serving))) === "done") outcome = "done"
       if (outcome === "unknown") end({ kind: "unknown", error: "no response" })
       else end({ kind: "ok", output: outcome })
@@ -166,8 +171,10 @@ export class BankGroup extends Target<BankReplica> {
   }
 
   /**
-   * Excludes from audits the operations that disaster recovery from `survivor` has lost.
-   * @param before the operations that completed before the survivor stopped, which must remain
+   * Excludes from audits the operations that a disaster recovery has legitimately lost. Recovery
+   * rebuilds the group from one survivor, and loses whatever completed while that replica was down.
+   * @param before the IDs of the operations that completed before the survivor stopped. These are
+   * never excluded, because recovery must preserve them.
    * @returns the IDs of the lost operations
    */
   async forgetLost(survivor: BankReplica, before: ReadonlySet<string>) {

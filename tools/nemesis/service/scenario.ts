@@ -15,7 +15,10 @@ import { BankGroup, type BankReplica } from "./bankGroup.ts"
 
 const REPLICAS = 3
 const HOUR_MS = 3_600_000
-/** An isolated replica becomes unready after three seconds, and is probed again by this time. */
+/**
+ * The duration of a partition. An isolated replica becomes unready after three seconds, and the
+ * remaining time allows its readiness probe to report the change.
+ */
 const ISOLATION_MS = 6_000
 /** The longest delay between the returns of two replicas after a disaster recovery. */
 const REJOIN_DELAY_MS = 10_000
@@ -43,7 +46,8 @@ const FAULTS: Faults<BankGroup> = {
     const [from, to] = group.shuffled()
     return group.partition([[from, to!]], () => group.hold())
   },
-  // Restarting a second replica causes an election, and the new leader reads the replicas' clocks.
+  // Gives one replica a wrong clock. A new leader reads the replicas' clocks, so a second replica
+  // is restarted to provoke an election while the wrong clock is in effect.
   "clock-skew": async (group) => {
     const [victim, other] = group.shuffled()
     await victim.kill()
@@ -73,7 +77,9 @@ const FAULTS: Faults<BankGroup> = {
     }
     await Promise.all(starts)
   },
-  // Two replicas appear to be permanently lost, and return later with newer data.
+  // The survivor stops first and misses some operations. The other two replicas then appear to be
+  // permanently lost, so the group is rebuilt from the survivor's older data. Finally, the two
+  // replicas return, and must set their newer data aside instead of serving or deleting it.
   "disaster-recovery": async (group) => {
     const { run, observed } = group
     const [survivor, ...others] = group.shuffled()
@@ -90,7 +96,8 @@ const FAULTS: Faults<BankGroup> = {
     const lost = await group.forgetLost(survivor, before)
     await group.hold()
 
-    // If both returned at once, they could serve the old state until they reach the survivor.
+    // Restart the two replicas one at a time. Together they are a majority of the old group, so
+    // they could otherwise serve the old state until one of them reached the survivor.
     for (const other of others) {
       // A returning replica exits when it learns of the recovery, and rejoins at its next start.
       await Promise.race([other.start().catch(() => {}), run.sleep(REJOIN_DELAY_MS)])

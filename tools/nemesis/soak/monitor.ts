@@ -1,4 +1,7 @@
-/** Samples the memory and the table sizes of the soak test's processes. */
+/**
+ * Samples the memory and the table sizes of the soak test's processes. A table is any internal
+ * collection, such as the pending calls, whose size a process reports as a metric.
+ */
 import { LIMITS } from "../../../src/base/limits.ts"
 import {
   computeBounds,

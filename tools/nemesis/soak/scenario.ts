@@ -1,7 +1,10 @@
 /**
- * Makes many multiparty calls while connections are cut continually. Every call must be answered,
- * and delivered once by each node unless that node lagged by a whole window and reported the loss.
- * Memory must stay flat, and no table may exceed its limit.
+ * A soak test, which makes many reliable broadcast calls while connections are cut continually.
+ *
+ * Every call must be answered, and each node must deliver it exactly once. The one exception is a
+ * node that falls so far behind that its peers no longer retain the call's messages. That node must
+ * report the call as lost instead. Memory must stay flat, and no table (an internal collection,
+ * such as the pending calls) may exceed its limit.
  */
 import { writeFileSync } from "node:fs"
 import { join } from "node:path"
@@ -94,7 +97,10 @@ const cutConnections = async (
 
 const countLost = ({ dropped }: Sample): number => dropped["lost"] ?? 0
 
-/** An interrupted call must be delivered by all nodes or by none. */
+/**
+ * Compares each node's count of delivered or lost calls with the calls that the client made. An
+ * interrupted call may be missing, but then from all nodes, so the counts must also be equal.
+ */
 const findDeliveryViolations = (nodes: ReadonlyArray<Sample>, counts: CallCounts) => {
   const totals = nodes.map((sample) => sample.delivered + countLost(sample))
   return totals.flatMap((total, i) =>

@@ -29,7 +29,7 @@ export interface Settings {
 
 export interface Sample {
   readonly memory: MemoryUsage
-  /** The largest size of each table since the last sample. */
+  /** The largest size of each table (an internal collection or queue) since the last sample. */
   readonly tables: { readonly [table: string]: number }
   readonly dropped: { readonly [reason: string]: number }
   readonly delivered: number
@@ -144,7 +144,8 @@ const runClient = (role: ClientRole) => {
     })
   return Effect.gen(function* () {
     const rb = yield* ReliableBroadcast
-    // A non-durable node rejects sessions that predate its start, so retry until all nodes reply.
+    // A node without a write-ahead log rejects a client session that was opened before the node
+    // started, since it may have forgotten the session's calls. Retry until all nodes reply.
     const warm = rb.broadcast({ text: WARMUP_TEXT }, Quorum.all(), { timeoutMs: WARMUP_MS })
     yield* Effect.retry(warm, Schedule.spaced(WARMUP_MS / 10))
     serve(handlers)
