@@ -1,16 +1,24 @@
 import { describe, expect, it } from "vitest"
 import { makeHello } from "../../test/support/harnesses/link.ts"
-import { bracha, makeProtocol, makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
+import {
+  bracha,
+  makeProtocol,
+  makeRequest,
+  makeSession
+} from "../../test/support/stepped/jsonProtocol.ts"
+import { MemoryDisk } from "../../test/support/storage/memoryDisk.ts"
 import { openWithoutReplay, SteppedDisk, writeWalFiles } from "../../test/support/storage/wal.ts"
+import { NO_BYTES } from "../base/bytes.ts"
 import { LIMITS } from "../base/limits.ts"
 import { ClientKey } from "../client/clientKey.ts"
 import { nodeCrypto } from "../platform-node/keys/nodeCrypto.ts"
 import { makeQuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { LaneKey } from "../wire/messages/laneKey.ts"
-import type { Cancel, Reply, Request } from "../wire/messages/message.ts"
+import type { Cancel, Message, Reply, Request } from "../wire/messages/message.ts"
+import type { DialTarget } from "./dialOrder.ts"
 import { type EndpointOptions, ReplicaEndpoint } from "./endpoint.ts"
 import { encodeRecord } from "./wal/recordCodec.ts"
-import type { Wal } from "./wal/wal.ts"
+import { Wal } from "./wal/wal.ts"
 
 const NOW_MS = 1_000_000
 /** A time above the expiry watermark of a node that has just started without a WAL. */
@@ -33,6 +41,7 @@ const makeEndpoint = (nowMs: () => number, overrides: Partial<EndpointOptions<ne
       clock: { nowMs },
       randomBytes: (length: number) => new Uint8Array(length),
       report: () => {},
+      halt: () => {},
       wake: () => {},
       wakeAt: () => {}
     },
@@ -103,6 +112,85 @@ it("ReplicaEndpoint redirects clients to the next epoch if an ended epoch has no
   expect(checkClientHello()).toMatchObject({ code: "not_ready" })
   nowMs += LIMITS.startWaitMs
   expect(checkClientHello()).toMatchObject({ code: "epoch_gone", nextEpoch: next })
+})
+
+describe.each([
+  ["crash", 3],
+  ["byzantine", 4]
+] as const)("ReplicaEndpoint at the startup barrier of a %s group", (model, size) => {
+  const members = Array.from({ length: size }, (_, i) => i + 1)
+  const next = new Uint8Array(8).fill(2)
+
+  /** Boots node 1 from a WAL without messages, and queues a call on which the node will vote. */
+  const boot = (epoch = 1) => {
+    const time = { nowMs: NOW_MS }
+    const sent: Array<string> = []
+    const disk = new MemoryDisk({ later: (run) => run() })
+    const storeId = new Uint8Array(16)
+    const node = makeEndpoint(() => time.nowMs, {
+      group: { name: "g", digest, durable: true, keys: new Map() },
+      system: makeQuorumSystem(members, model),
+      epoch,
+      wal: Wal.open({ disk, limits: LIMITS, init: true, storeId, owner: "node 1" }) as Wal
+    })
+    node.boot()
+    if (epoch > 1) node.core.advanceEpoch({ kind: "epoch", state: "active", next: NO_BYTES })
+    const send = ({ kind }: Message) => void sent.push(kind)
+    const session = makeSession(1, NOW_MS)
+    const request = makeRequest("rb", "broadcast", { text: "b" }, { session })
+    node.handleClientMessage(node.openRoute({ send }), request)
+    const connect = (peer: number, receivedSequence = 0): void => {
+      const port = node.makePort({ node: peer, address: "" } as DialTarget)
+      const hello = { ...node.makeHello(), node: peer, receivedSequence }
+      const channel = {
+        localHello: node.makeHello(peer),
+        client: "",
+        send,
+        release: () => {}
+      } as never
+      if (port.check(hello, channel) !== undefined) return
+      port.onOpen(channel, hello)
+      port.receive(channel, { kind: "retransmit", sequence: 0 })
+    }
+    const drain = (laterMs = 0): ReadonlyArray<string> => {
+      time.nowMs += laterMs
+      for (let turn = 0; turn < 3; turn++) node.drain()
+      return sent
+    }
+    return { node, connect, drain }
+  }
+
+  it("does not vote from a stale WAL when its epoch starts closing", () => {
+    const { node, connect, drain } = boot()
+    // Only the other peers have received the lost vote, which was for a different value.
+    connect(2)
+    node.core.advanceEpoch({ kind: "epoch", state: "closing", next })
+    expect(drain()).toEqual([])
+    for (const peer of members.slice(2)) connect(peer, 1)
+    expect(drain()).toEqual([])
+    expect(node.core.stopped).toBe(true)
+  })
+
+  it("does not vote in an activated epoch until a quorum has confirmed the WAL", () => {
+    const { connect, drain } = boot(2)
+    for (const peer of members.slice(1, -1)) {
+      expect(drain(LIMITS.startWaitMs)).toEqual([])
+      connect(peer)
+    }
+    expect(drain()).toEqual(expect.arrayContaining(["epoch", "phase"]))
+  })
+
+  it("applies a queued membership change once the barrier opens", () => {
+    const { node, connect, drain } = boot()
+    node.core.advanceEpoch({ kind: "epoch", state: "closing", next })
+    expect(node.isStalled).toBe(false)
+    drain(LIMITS.startWaitMs)
+    expect(node.isStalled).toBe(true)
+    for (const peer of members.slice(1)) connect(peer)
+    drain()
+    expect(node.isStalled).toBe(false)
+    expect(node.core.engine.epoch?.status.state).toBe("closing")
+  })
 })
 
 describe("session ownership", () => {

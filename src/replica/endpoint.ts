@@ -14,7 +14,8 @@
  *
  * Invariants:
  * - A peer has at most one open channel. A new channel replaces the old channel.
- * - Client channels are rejected until the node has passed the startup barrier.
+ * - Until the node has passed the startup barrier, it processes no input, not even a membership
+ *   change, and client channels are rejected.
  * - In a durable group, a peer is rejected if its *store ID*, the random ID of its data directory,
  *   has changed. That peer has lost its write-ahead log (WAL) and could equivocate.
  */
@@ -220,6 +221,12 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     this.core.transfer.prefetch([...this.peers.keys()].sort((a, b) => a - b))
   }
 
+  /** Whether the startup barrier is still closed although `startWaitMs` has elapsed. */
+  get isStalled(): boolean {
+    return !this.core.hasStarted && this.startupBarrier.hasTimedOut && !this.startupBarrier.isOpen
+  }
+
+  /** Starts the core if the barrier is open. No other code may start an endpoint's core. */
   private tryBegin(): void {
     if (this.core.hasStarted || !this.startupBarrier.isOpen) return
     const { self, system } = this.options

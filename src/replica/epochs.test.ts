@@ -31,6 +31,8 @@ class Host {
   stuck = false
   /** Epochs whose cores are waiting to inherit the previous epoch's state. */
   readonly waiting = new Set<number>()
+  /** Epochs whose cores are stalled at the startup barrier, and so cannot change state. */
+  readonly stalled = new Set<number>()
   /** Epochs whose cores do not have the previous epoch's state yet. */
   readonly lacking = new Set<number>()
   /** Epochs whose own WALs contain a checkpoint. */
@@ -73,6 +75,7 @@ class Host {
     }
     return {
       awaitsState: this.waiting.has(number),
+      isStalled: this.stalled.has(number),
       inherit: (before) => {
         this.waiting.delete(number)
         this.events.push(`begin ${number} after ${(before as typeof engine | undefined)?.number}`)
@@ -90,7 +93,7 @@ class Host {
         ensureCheckpoint: () => this.secured,
         advanceEpoch: (to) => {
           this.events.push(`${number} ${to.state}`)
-          if (!this.stuck) this.epochs.handleStatus(number, self, to)
+          if (!this.stuck && !this.stalled.has(number)) this.epochs.handleStatus(number, self, to)
         }
       }
     }
@@ -630,6 +633,27 @@ describe("Epochs: an old epoch that has lost its quorum", () => {
     host.epochs.handleEnded(1, 2, TWO.encodedConfig)
     host.tick()
     expect(host.tick(2 * LINGER)).toEqual(["1 over", "set aside 1"])
+  })
+})
+
+describe("Epochs: an old epoch that is stalled at the startup barrier", () => {
+  it("ends at a continuing member once the next epoch has an active quorum", () => {
+    const host = inTwo(2)
+    host.stalled.add(1)
+    host.links(2, 3, 5)
+    host.hear(2, "active", undefined, 3, 5)
+    expect(host.tick()).toEqual(["2 active", "1 closing"])
+    expect(host.tick(2 * LINGER)).toEqual(["set aside 1"])
+  })
+
+  it("ends at a removed member once a correct member of the next epoch has ended it", () => {
+    const host = inTwo(1)
+    host.stalled.add(1)
+    host.epochs.activate(2)
+    host.epochs.handleEnded(1, 2, TWO.encodedConfig)
+    expect(host.tick(9 * LINGER)).toEqual(["1 closing"])
+    host.epochs.handleEnded(1, 3, TWO.encodedConfig)
+    expect(host.tick()).toEqual(["set aside 1"])
   })
 })
 

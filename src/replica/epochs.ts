@@ -42,7 +42,10 @@ import type { StateTransfer } from "./transfer/stateTransfer.ts"
 
 /** The part of a {@link ReplicaEndpoint} that its epoch uses. */
 export interface EpochEndpoint
-  extends Pick<ReplicaEndpoint, "awaitsState" | "inherit" | "prefetch" | "channelTo"> {
+  extends Pick<
+    ReplicaEndpoint,
+    "awaitsState" | "isStalled" | "inherit" | "prefetch" | "channelTo"
+  > {
   readonly core: Pick<ReplicaCore, "advanceEpoch" | "ensureCheckpoint" | "isDrained"> & {
     readonly engine: Pick<
       Engine,
@@ -486,14 +489,24 @@ export class Epochs {
   }
 
   /**
-   * Returns true if this node may never obtain the epoch's final state. That is the case when this
-   * node lacks the state, and a correct member of the next epoch has already ended `live` and so
-   * serves it no longer. This node cannot tell whether the next epoch inherited the state or was
-   * started without it by `quorate recover`.
+   * Returns true if this node may never finish `live`, because a correct member of a later epoch
+   * has already ended `live` and so serves it no longer.
+   *
+   * With state machines, this matters if the node lacks the final state. The node cannot tell
+   * whether the next epoch inherited the state or was started without it by `quorate recover`.
+   * Without state machines, it matters only if the node is stalled at the startup barrier.
    */
   private isLost(live: LiveEpoch): boolean {
-    if (!this.ports.inheritsState || live.ended.count === 0) return false
+    if (live.ended.count === 0) return false
     const { number } = live.plan
+    if (!this.ports.inheritsState) {
+      const state = this.durableState(live)
+      return (
+        (state === "active" || state === "closing") &&
+        this.getEndpoint(live)?.isStalled === true &&
+        this.plans.some((plan) => plan.number > number && this.hasPassed(live, plan))
+      )
+    }
     const next = this.plans.find((plan) => plan.number > number)
     if (this.durableState(live) === "over" && !this.lacksState(live)) return false
     return this.hasPassed(live, next)
@@ -818,7 +831,7 @@ export class Epochs {
   /** Tells the engine to enter a state. {@link handleStatus} is called once that is durable. */
   private enter(live: LiveEpoch, to: Omit<EpochStatus, "kind">): void {
     live.requested = to
-    this.getEndpoint(live)?.core.advanceEpoch({ kind: "epoch", ...to }, !this.ports.inheritsState)
+    this.getEndpoint(live)?.core.advanceEpoch({ kind: "epoch", ...to })
   }
 
   private nowMs(): number {

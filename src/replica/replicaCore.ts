@@ -338,15 +338,8 @@ export class ReplicaCore {
     this.push({ kind: "effectResult", atMs: this.ports.clock.nowMs(), token, result })
   }
 
-  /**
-   * Queues a change of the epoch's status.
-   *
-   * @param begins whether to bypass the startup barrier, because the epoch's other members may
-   * never return. A node with a stale WAL can then contradict its lost messages, until a peer that
-   * received them connects.
-   */
-  advanceEpoch(status: EpochStatus, begins = true): void {
-    if (!this.hasStarted && begins) this.begin()
+  /** Queues a change of the epoch's status. Like every input, it waits for {@link begin}. */
+  advanceEpoch(status: EpochStatus): void {
     this.push({ kind: "epoch", atMs: this.ports.clock.nowMs(), status })
   }
 

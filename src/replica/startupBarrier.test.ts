@@ -57,6 +57,14 @@ describe("StartupBarrier", () => {
     expect([gate.dispute(1), gate.dispute(1), gate.dispute(2)]).toEqual([false, false, true])
   })
 
+  it("stays closed once the WAL is known to be stale, even if a quorum confirms it", () => {
+    const { gate, wait } = makeBarrier("crash", 3)
+    gate.dispute(1)
+    gate.confirm(2)
+    wait()
+    expect(gate.isOpen).toBe(false)
+  })
+
   it("does not wait for a Byzantine member that claims to have received more", () => {
     const { gate } = makeBarrier("byzantine", 4)
     gate.dispute(1)

@@ -16,14 +16,14 @@
  * Invariants:
  * - For a durable node, the barrier opens only after a quorum, including the node itself, has
  *   confirmed its WAL.
+ * - The barrier stays closed once a correct peer is known to dispute the WAL.
  * - Byzantine peers alone cannot force a node to shut down by disputing its WAL.
  * - The barrier stays closed while the node awaits the previous epoch's state, even after the
  *   timeout.
  *
  * Detection of a stale WAL is best effort. If the peers that received the lost messages stay
  * unreachable past the timeout, the node starts anyway, and shuts down only when they reconnect.
- * In a group without reconfigurable state machines, a membership change also starts the node
- * without waiting for the barrier (see `ReplicaCore.advanceEpoch`), with the same risk.
+ * A peer that has deleted the epoch can no longer check the WAL, and counts as confirming it.
  * See docs/decisions/0004-log-before-send.md for this trade-off.
  */
 import type { Limits } from "../base/limits.ts"
@@ -87,7 +87,7 @@ export class StartupBarrier {
   /** Whether the node may start participating in the protocol and serving clients. */
   get isOpen(): boolean {
     const { system, confirming, denying, hasTimedOut: timedOut } = this
-    if (this.awaitsState) return false
+    if (this.awaitsState || system.oneCorrect.has(denying)) return false
     // A node without a WAL waits only to learn cluster time, and can fall back on its own clock.
     if (!system.quorum.has(confirming)) return timedOut && !this.durable
     // The first quorum is not enough for a durable node, because a slower peer may still dispute
