@@ -11,6 +11,7 @@ import type { Disk, DiskFailure } from "../base/ports.ts"
 import { makeQuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { Engine } from "../server/engine.ts"
 import type { Input } from "../server/types/input.ts"
+import type { Output } from "../server/types/output.ts"
 import { READ_RETRY_BUDGET_MS, ReplicaCore, type ReplicaCoreOptions } from "./replicaCore.ts"
 import { Wal } from "./wal/wal.ts"
 
@@ -134,6 +135,33 @@ describe("ReplicaCore durability barrier", () => {
       expect(applied).toEqual([{ slot: 1 }])
     }
   )
+
+  it("P11: holds a reply for a record that mixes deferrable entries with other entries", () => {
+    const { session, index } = broadcast
+    const body = new Uint8Array(0)
+    const entries = [
+      { kind: "heard", node: 2, sequence: 1 },
+      { kind: "final", session, index, body }
+    ] as const
+    const outputs: ReadonlyArray<Output> = [
+      { kind: "store", record: { entries } },
+      { kind: "reply", route: 7, reply: { kind: "reply", session, index, body } }
+    ]
+    const makeEngine = (make: () => Engine): Engine => {
+      const engine = make()
+      const step = (input: Input) => (input.kind === "request" ? outputs : engine.step(input))
+      return Object.create(engine, { step: { value: step } })
+    }
+    const disk = new SlowDisk()
+    const { node, take } = nodeOn(openLog(disk), { makeEngine })
+    node.boot()
+    node.handleClientMessage(7, broadcast)
+    node.drain()
+    expect(take()).toEqual([])
+    disk.writes.shift()!()
+    node.drain()
+    expect(take()).toEqual(["answer to client 7"])
+  })
 
   it("holds a sendBeforeSync message while a replaced message's record is not durable", () => {
     const slots = { lane: "slots", index: ({ slot }: { slot: number }) => slot }
