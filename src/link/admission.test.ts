@@ -41,11 +41,23 @@ describe("Admission: connections", () => {
     expect(closed).toEqual(["10.0.0.1:3", "10.0.0.1:2", "10.0.0.1:1"])
   })
 
-  it("evicts the oldest connections at the limit for all addresses", () => {
+  it("evicts only connections from the same address at the per-address limit", () => {
+    const port = new Admission(limits)
+    const closed: Array<string> = []
+    for (const remote of ["b:1", "a:1", "a:2", "a:3", "a:4"])
+      connect(port, remote, 0, () => void closed.push(remote))
+    expect(closed).toEqual(["a:1"])
+  })
+
+  it("evicts the least recently used connections without a link at the total limit", () => {
     const port = new Admission({ ...limits, clientLinksMax: 1, membersMax: 1 })
     const closed: Array<number> = []
-    for (let i = 0; i < 6; i++) connect(port, `10.0.0.${i}:1`, 0, () => void closed.push(i))
-    expect(closed).toEqual([0, 1])
+    const connectFrom = (i: number) => connect(port, `10.0.0.${i}:1`, 0, () => void closed.push(i))
+    for (const i of [0, 1, 2, 3]) connectFrom(i)
+    port.updateLinkCount("10.0.0.0:1", 1)
+    port.touch("10.0.0.1:1")
+    for (const i of [4, 5, 6]) connectFrom(i)
+    expect(closed).toEqual([2, 3, 1])
   })
 
   it("rate-limits connections per address, even if they close immediately", () => {
@@ -145,6 +157,20 @@ it("P8: Admission tracks at most addressesMax addresses and keeps those with con
   for (let i = 0; i < 2; i++) connect(port, `stays:${i + 1}`, 2_000)
   connect(port, "stays:3", 2_000)
   expect(closed).toBe(true)
+})
+
+it("Admission evicts idle addresses before an older address that is over its rate limit", () => {
+  const port = new Admission(limits)
+  const visit = (remote: string, atMs: number): boolean => {
+    const isAdmitted = connect(port, remote, atMs) === undefined
+    port.releaseConnection(remote)
+    return isAdmitted
+  }
+  for (const remote of ["flooder:1", "a:1", "b:1", "c:1"]) visit(remote, 0)
+  for (let i = 0; i < 20; i++) visit("flooder:1", 5_000)
+  visit("d:1", 5_000)
+  expect(port.size().addresses).toBe(2)
+  expect(visit("flooder:1", 5_000)).toBe(false)
 })
 
 it("Admission delays only the address that exceeds resetsPerSecond", () => {

@@ -174,6 +174,31 @@ describe("Penalties: client rate limiting", () => {
   })
 })
 
+describe("Penalties: a full client table", () => {
+  /** Sends messages until one is rejected, and returns how many were admitted. */
+  const flood = (penalties: Penalties, route: number): number => {
+    let admitted = 0
+    while (penalties.admitClient(route, "c", 0, 5_000)) admitted++
+    return admitted
+  }
+  /** Whether the client has a new allowance, which shows that it was evicted. */
+  const wasEvicted = (penalties: Penalties, route: number): boolean => flood(penalties, route) > 0
+
+  it("evicts an idle client before an older client that is over its rate", () => {
+    const { penalties } = node()
+    for (const route of [1, 2, 3]) flood(penalties, route)
+    penalties.admitClient(4, "c", 0, 0)
+    flood(penalties, 5)
+    expect([1, 2, 3, 5].filter((route) => wasEvicted(penalties, route))).toEqual([])
+  })
+
+  it("evicts only the oldest client if no client is idle", () => {
+    const { penalties } = node()
+    for (const route of [1, 2, 3, 4, 5]) flood(penalties, route)
+    expect([2, 3, 4, 5, 1].filter((route) => wasEvicted(penalties, route))).toEqual([1])
+  })
+})
+
 describe("Penalties: protocol violations", () => {
   it("bans a member of a Byzantine group temporarily, for longer each time", () => {
     const { penalties, penalised, reports, faults } = node()

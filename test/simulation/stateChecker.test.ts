@@ -59,6 +59,11 @@ describe("the state checker", () => {
 
   it("detects a node that recovers an installed snapshot at the wrong index", () => {
     const stale: ReplicaDecorator = {
+      // Paxos compares state digests, and would halt the node before the checker sees its state.
+      spec: (it) => {
+        const { onStateDigest: _, ...stateful } = it.stateful!
+        return { ...it, stateful }
+      },
       engine: wrapStep((step) => (input) => {
         if (input.kind !== "replay") return step(input)
         const entries = input.record.entries.map((entry) =>
@@ -73,6 +78,8 @@ describe("the state checker", () => {
       .filter(({ node }) => node === 3)
       .slice(-60)
       .reverse()
-    expect(points.some((point) => crashAt(scenario, point).failure)).toBe(true)
+    let failure: string | undefined
+    for (const point of points) failure ??= crashAt(scenario, point).failure
+    expect(failure).toMatch(/state: at slots\/\d+, node 3 holds .*, but a sequential execution/)
   })
 })
