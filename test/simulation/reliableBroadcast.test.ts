@@ -133,6 +133,19 @@ describe("Simulation.check", () => {
     )
   })
 
+  it("names the nodes that did not reply if the replied property fails", async () => {
+    const halfSilent = ReliableBroadcast.protocol({
+      broadcast: ({ self, reply, wait }) => (self <= 2 ? reply({ text: "a" }) : wait),
+      echo: { each: () => [] },
+      ready: { each: () => [] }
+    })
+    const lagging = { nodes: 4, calls, runs: 1, faults: "none", mayLag: true } as const
+    const check = Simulation.check(halfSilent, lagging, (run) => run.replied("broadcast", 3))
+    expect((await failureOf(check)).reason).toMatch(
+      /received 2 of the 3 required replies; nodes 3, 4 did not reply$/
+    )
+  })
+
   it("fails with the violated property and the options that reproduce the run", async () => {
     const never = Simulation.check(Bracha, options, () => ({ holds: false, reason: "never" }))
     const failure = await failureOf(never)
@@ -142,7 +155,7 @@ describe("Simulation.check", () => {
     expect(failure.message).toMatch(/, seed: 1, runs: 1 \}$/)
     const five = Simulation.check(Bracha, options, (run) => run.replied("broadcast", 5))
     expect((await failureOf(five)).reason).toMatch(
-      /: replied: call \d+ received \d of the 5 required replies$/
+      /: replied: call \d+ received \d of the 5 required replies; every correct node replied$/
     )
     let keys = 0
     const unlike = Simulation.check(Bracha, options, (run) =>

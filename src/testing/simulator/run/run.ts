@@ -171,10 +171,16 @@ const checkReplyCount = (calls: ReadonlyArray<VisibleCall>, needed: number): Ver
     // A client stops retrying once it has a result, so also count the nodes that executed the call
     // but sent no reply.
     const silent = agreement.live.filter((node) => !answers.has(node))
-    const got = answers.size + silent.filter((n) => agreement.decisions.hasExecuted(n, key)).length
+    const missing = silent.filter((node) => !agreement.decisions.hasExecuted(node, key))
+    const got = answers.size + silent.length - missing.length
     // A node that was down may have abandoned the call, if its client has moved far enough ahead.
     if (got >= needed || checkers.sessions.isBehindWindow(key)) continue
-    const reason = `replied: call ${call.number} received ${got} of the ${needed} required replies`
+    const count = `call ${call.number} received ${got} of the ${needed} required replies`
+    const cause =
+      missing.length === 0
+        ? "every correct node replied"
+        : `${missing.length === 1 ? "node" : "nodes"} ${missing.join(", ")} did not reply`
+    const reason = `replied: ${count}; ${cause}`
     return { holds: false, reason, mayHoldLater: true }
   }
   return HOLDS
