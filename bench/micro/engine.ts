@@ -88,7 +88,7 @@ const [BROADCAST, ECHO, READY] = untypedBracha.methods.map((m) => getMethodId(m.
 ]
 
 /** One real engine, and a generator for the messages that its peers would send. */
-class Group {
+export class Group {
   readonly engine: Engine
   readonly system: QuorumSystem
   private readonly body: Uint8Array
@@ -98,7 +98,7 @@ class Group {
   private sessions = 0
   private index = 0
 
-  constructor({ nodes, payloadBytes }: Settings) {
+  constructor({ nodes, payloadBytes }: Pick<Settings, "nodes" | "payloadBytes">) {
     const members = Array.from({ length: Math.max(nodes, NODES_MIN) }, (_, i) => i + 1)
     this.system = makeQuorumSystem(members, "byzantine")
     this.peers = members.slice(1)
@@ -195,7 +195,8 @@ const run = (settings: Settings): Measurement => {
   return { ...measured, extraMetrics: { ...measured.extraMetrics, ...measureMemory(settings) } }
 }
 
-class StepLoop {
+/** Runs blocks of concurrent broadcasts, and accumulates their measurements. */
+export class StepLoop {
   private readonly group: Group
   private readonly inflight: number
   private durations = new LatencyHistogram()
@@ -219,7 +220,7 @@ class StepLoop {
 
   forget(): void {
     this.durations = new LatencyHistogram()
-    this.messages = this.instances = this.elapsedNs = this.cpuUs = 0
+    this.messages = this.instances = this.missingReplies = this.elapsedNs = this.cpuUs = 0
   }
 
   measured(): Measurement {
