@@ -9,6 +9,7 @@
  * A multiparty call normally continues after its client stops waiting, because other members may
  * still need this node's votes.
  */
+
 import { bytesEqual, NO_BYTES } from "../base/bytes.ts"
 import type { ErrorCode } from "../base/errorCode.ts"
 import {
@@ -21,30 +22,17 @@ import type { OneWay, Reply, Request } from "../wire/messages/message.ts"
 import type { EngineState } from "./engine.ts"
 import { makeCallContext, makeOneWayContext } from "./handlers/contexts.ts"
 import { getFailure } from "./handlers/directives.ts"
-import type { Method } from "./handlers/registry.ts"
+import { type CallState, getDurability, type Invocation, type Method } from "./handlers/method.ts"
 import type { Instance } from "./lanes.ts"
 import { handleEarlyVotes } from "./peerMessages.ts"
 import { acknowledge } from "./peers.ts"
-import {
-  type CallRef,
-  completeCall,
-  getDurability,
-  rejectAttempt,
-  resendTentative,
-  sendReply
-} from "./replies.ts"
-import type { CallState } from "./sessions.ts"
-import {
-  ANONYMOUS_CLIENTS,
-  type FinalReply,
-  getClientIdentity,
-  LOCAL_CLIENT,
-  Session
-} from "./sessions.ts"
-import { executeStep, handleThrow, type Invocation, invoke } from "./steps.ts"
+import { completeCall, rejectAttempt, resendTentative, sendReply } from "./replies.ts"
+import { ANONYMOUS_CLIENTS, getClientIdentity, LOCAL_CLIENT, Session } from "./sessions.ts"
+import { executeStep, handleThrow, invoke } from "./steps.ts"
 import { completeAfterEpoch, usesStopSign } from "./stopSign.ts"
 import type { Input, Route } from "./types/input.ts"
 import { PER_CLIENT, tryDecode } from "./types/protocol.ts"
+import type { CallRef, FinalReply } from "./types/reply.ts"
 
 /** The route of a call on which no client is waiting. */
 const NO_ROUTE: Route = 0
@@ -135,7 +123,7 @@ const openSession = (
   client: string,
   isLocal: boolean,
   evicts: boolean
-): Session | RequestError => {
+): Session<CallState> | RequestError => {
   const { sessions } = state
   const session = sessions.get(key, isLocal) ?? createSession(state, key, client, isLocal, evicts)
   if (!(session instanceof Session)) return session
@@ -151,7 +139,7 @@ const createSession = (
   client: string,
   isLocal: boolean,
   evicts: boolean
-): Session | RequestError => {
+): Session<CallState> | RequestError => {
   const { sessions, limits, atMs } = state
   if (sessions.isExpired(key)) return makeExpiredError(state)
   const earlyMs = computeEarlyMs(state, key, client)
@@ -236,7 +224,7 @@ const openCall = (
   route: Route,
   request: Request,
   method: Method,
-  session: Session
+  session: Session<CallState>
 ): void => {
   const detail = checkCapacity(state, method, session, request)
   if (detail !== undefined) {
@@ -278,7 +266,7 @@ const openCall = (
 const checkCapacity = (
   state: EngineState,
   method: Method,
-  session: Session,
+  session: Session<CallState>,
   { body, index, caller = session.client.name }: Request
 ): string | undefined => {
   const { limits, sessions, sent, logFull } = state

@@ -1,29 +1,19 @@
 /** Completes calls, rejects attempts and sends the resulting replies to clients. */
+
 import { NO_BYTES } from "../base/bytes.ts"
 import type { ErrorCode } from "../base/errorCode.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import { formatLane } from "../wire/messages/laneKey.ts"
-import type { Reply, Request } from "../wire/messages/message.ts"
+import type { Reply } from "../wire/messages/message.ts"
 import type { EngineState } from "./engine.ts"
-import type { Method, Protocol } from "./handlers/registry.ts"
+import type { CallState, Protocol } from "./handlers/method.ts"
 import type { Instance } from "./lanes.ts"
 import { acknowledge, requestDroppedIn } from "./peers.ts"
-import type { CallState, FinalReply } from "./sessions.ts"
 import type { Route } from "./types/input.ts"
+import type { CallRef, FinalReply, ReplyDurability } from "./types/reply.ts"
 
-export type CallRef = Pick<Reply, "session" | "index"> & Pick<Request, "designated">
 /** A reply without its call ID. */
 type ReplyContent = Omit<Reply, "kind" | "session" | "index">
-
-/**
- * How a reply is recovered after a restart. A `logged` reply has its own WAL entry, and a `decided`
- * reply is recomputed by replaying its decision. A `volatile` reply, which belongs to a call
- * without phases, is lost.
- */
-export type ReplyDurability = "logged" | "decided" | "volatile"
-
-export const getDurability = (called: Method | undefined): ReplyDurability =>
-  called?.call === "rpc" || called?.call === "quorum" ? "volatile" : "logged"
 
 /** Records a call's final reply and sends it to the client. Only the first completion counts. */
 export const completeCall = (
@@ -76,7 +66,10 @@ export const replyTentatively = (
   resendTentative(state, instance)
 }
 
-export const resendTentative = (state: EngineState, { call, tentative }: Instance): void => {
+export const resendTentative = (
+  state: EngineState,
+  { call, tentative }: Instance<CallState>
+): void => {
   if (call !== undefined && tentative !== undefined)
     replyTo(state, call, { body: tentative, tentative: true })
 }

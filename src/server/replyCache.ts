@@ -18,8 +18,8 @@ import { NO_BYTES } from "../base/bytes.ts"
 import { REPLY_CACHE_LIMITS } from "../base/limits.ts"
 import { EncodedValue } from "../state/stateCodec.ts"
 import { getOpenedMs, isStopSignSession, type LaneKey } from "../wire/messages/laneKey.ts"
-import type { FinalReply } from "./sessions.ts"
 import type { ParsedCallId } from "./types/batch.ts"
+import type { FinalReply } from "./types/reply.ts"
 
 /** The calls of one session that have executed. */
 interface ExecutedCalls {

@@ -12,26 +12,31 @@
  *
  * @source Lee et al., Implementing linearizability at large scale and low latency (RIFL), SOSP 2015
  */
+
 import { assert } from "../base/assert.ts"
 import { NO_BYTES } from "../base/bytes.ts"
-import type { ErrorCode } from "../base/errorCode.ts"
 import type { Limits } from "../base/limits.ts"
-import type { NodeId } from "../base/NodeId.ts"
 import { RingMap } from "../base/ringMap.ts"
 import { getOpenedMs, type LaneKey } from "../wire/messages/laneKey.ts"
-import type { Request, RequestProof } from "../wire/messages/message.ts"
-import type { Method } from "./handlers/registry.ts"
-import { type Instance, Lane } from "./lanes.ts"
+import type { CallKind } from "../wire/messages/message.ts"
+import { type Instance, type InstanceCall, Lane } from "./lanes.ts"
+import type { NumberedCall } from "./pendingCalls.ts"
 import type { Route } from "./types/input.ts"
+import type { FinalReply } from "./types/reply.ts"
 import type { SessionEntry, WalEntry } from "./types/walRecord.ts"
 
-/** A call's final reply, which is cached until the client acknowledges it. */
-export interface FinalReply {
-  readonly code?: ErrorCode
-  readonly detail?: string
-  readonly body: Uint8Array
-  /** Only calls without phases have metadata. Their replies are not written to the WAL. */
-  readonly metadata?: Uint8Array
+/** What a session needs to know about an open call. */
+export interface SessionCall extends InstanceCall, NumberedCall {
+  readonly index: number
+  readonly method: InstanceCall["method"] & {
+    readonly call: CallKind
+    /** A session removes the calls that it closes from their protocol's pending calls. */
+    readonly protocol: { readonly calls: { delete(call: NumberedCall): void } }
+  }
+  /** The encoded metadata. The handler's context contains the decoded form. */
+  readonly metadata: Uint8Array | undefined
+  /** The link of the latest attempt, which receives the reply, or 0 if no client is waiting. */
+  route: Route
 }
 
 /** Calls that can no longer finish on this node. `low` is a lower bound on their indexes. */
@@ -44,7 +49,7 @@ export interface LostCalls {
  * One client's numbered calls, as a lane with one instance per multiparty call. An index below
  * `ackedBelow` is unfinished if and only if it is in `late`.
  */
-export class Session extends Lane {
+export class Session<Call extends SessionCall = SessionCall> extends Lane<Call> {
   readonly openedMs: number
   /** The local time at which a request created the session on this node. */
   sinceMs = 0
@@ -56,16 +61,16 @@ export class Session extends Lane {
   /** The size of the session's requests and replies, also charged to the client and the node. */
   bytes = 0
   /** The open calls that have no phases (`rpc` and `quorum` methods). */
-  readonly running: RingMap<CallState>
+  readonly running: RingMap<Call>
   /** The highest `ackedBelow` that each peer has reported, by rank. */
   readonly ackedByPeer: Array<number>
   /** Up to `window` unfinished indexes below `ackedBelow`, ascending. They still accept votes. */
   private readonly late = new Set<number>()
   /** Whether the session holds only calls without phases. */
   readonly isLocal: boolean
-  private readonly owner: Sessions
+  private readonly owner: Sessions<Call>
 
-  constructor(key: LaneKey, isLocal: boolean, members: number, owner: Sessions) {
+  constructor(key: LaneKey, isLocal: boolean, members: number, owner: Sessions<Call>) {
     super(key, owner.limits.windowCalls)
     const { window } = this
     this.isLocal = isLocal
@@ -157,7 +162,7 @@ export class Session extends Lane {
   }
 
   /** Opens a call. Its request counts against the quotas until the call finishes. */
-  beginCall(call: CallState): void {
+  beginCall(call: Call): void {
     this.charge(getQuotaBytes(call))
     this.client.calls++
     if (call.method.call === "multiparty") return
@@ -165,7 +170,7 @@ export class Session extends Lane {
     this.running.set(call.index, call)
   }
 
-  override instance(index: number): Instance {
+  override instance(index: number): Instance<Call> {
     if (!this.open.has(index)) this.owner.openCount++
     return super.instance(index)
   }
@@ -192,7 +197,7 @@ export class Session extends Lane {
     }
   }
 
-  private close(index: number): CallState | undefined {
+  private close(index: number): Call | undefined {
     const instance = this.open.get(index)
     const running = this.running.get(index)
     const call = this.call(index)
@@ -267,12 +272,12 @@ export class Session extends Lane {
   }
 
   /** Returns the open call at this index. */
-  call(index: number): CallState | undefined {
+  call(index: number): Call | undefined {
     return this.running.get(index) ?? this.open.get(index)?.call
   }
 
   /** The open calls. */
-  calls(): ReadonlyArray<CallState> {
+  calls(): ReadonlyArray<Call> {
     const called = this.open.values().flatMap(({ call }) => (call === undefined ? [] : [call]))
     return [...called, ...this.running.values()]
   }
@@ -291,9 +296,9 @@ export class Session extends Lane {
  * Calls without phases are tracked in separate *local* sessions, even if they use the same key.
  * Such a call concerns only this node, and must never finish an instance that the group shares.
  */
-export class Sessions {
-  readonly table = new Map<LaneKey, Session>()
-  private readonly local = new Map<LaneKey, Session>()
+export class Sessions<Call extends SessionCall = SessionCall> {
+  readonly table = new Map<LaneKey, Session<Call>>()
+  private readonly local = new Map<LaneKey, Session<Call>>()
   expiryWatermarkMs = 0
   /** Whether future-dated sessions may open. False without a WAL, as a restart forgets them. */
   allowsEarly = true
@@ -318,20 +323,20 @@ export class Sessions {
     this.aheadMs = Math.max(this.aheadMs, groupMs - atMs)
   }
 
-  get(key: LaneKey, isLocal = false): Session | undefined {
+  get(key: LaneKey, isLocal = false): Session<Call> | undefined {
     return this.getTable(isLocal).get(key)
   }
 
-  private getTable(isLocal: boolean): Map<LaneKey, Session> {
+  private getTable(isLocal: boolean): Map<LaneKey, Session<Call>> {
     return isLocal ? this.local : this.table
   }
 
-  all(): ReadonlyArray<Session> {
+  all(): ReadonlyArray<Session<Call>> {
     return [...this.table.values(), ...this.local.values()]
   }
 
   /** Returns the open call with this ID, whether or not it has phases. */
-  call(key: LaneKey, index: number): CallState | undefined {
+  call(key: LaneKey, index: number): Call | undefined {
     return this.local.get(key)?.running.get(index) ?? this.table.get(key)?.open.get(index)?.call
   }
 
@@ -340,7 +345,7 @@ export class Sessions {
   }
 
   /** @returns `undefined` if the session is expired or the table is full */
-  open(key: LaneKey, isLocal = false): Session | undefined {
+  open(key: LaneKey, isLocal = false): Session<Call> | undefined {
     const known = this.get(key, isLocal)
     if (known !== undefined) return known
     return this.isExpired(key) || this.isFull ? undefined : this.add(key, isLocal)
@@ -350,7 +355,7 @@ export class Sessions {
    * Opens a session that this node knows about only from another member. It creates a session only
    * while the table is less than half full, so that a Byzantine member cannot crowd out clients.
    */
-  openRelayed(key: LaneKey): Session | undefined {
+  openRelayed(key: LaneKey): Session<Call> | undefined {
     return 2 * this.table.size < this.limits.sessionsMax ? this.open(key) : this.get(key)
   }
 
@@ -374,7 +379,7 @@ export class Sessions {
   }
 
   /** Raises the expiry watermark. Returns the sessions that are evicted. */
-  raiseWatermark(expiryWatermarkMs: number): ReadonlyArray<Session> {
+  raiseWatermark(expiryWatermarkMs: number): ReadonlyArray<Session<Call>> {
     this.expiryWatermarkMs = Math.max(this.expiryWatermarkMs, expiryWatermarkMs)
     const evicted = this.all().filter((it) => it.openedMs <= this.expiryWatermarkMs)
     for (const session of evicted) {
@@ -416,7 +421,7 @@ export class Sessions {
     return false
   }
 
-  add(key: LaneKey, isLocal = false): Session {
+  add(key: LaneKey, isLocal = false): Session<Call> {
     const session = new Session(key, isLocal, this.members, this)
     this.getTable(isLocal).set(key, session)
     return session
@@ -480,84 +485,3 @@ export const getQuotaBytes = ({
   readonly body: Uint8Array
   readonly metadata?: Uint8Array | undefined
 }): number => body.length + (metadata?.length ?? 0)
-
-/** An open call: its request has arrived, and this node has not sent the final reply. */
-export interface CallState {
-  readonly session: Session
-  readonly index: number
-  /** The client's name for quota purposes. */
-  readonly client: string
-  readonly method: Method
-  /** The encoded request. An attempt with the same ID and different bytes is rejected. */
-  readonly body: Uint8Array
-  readonly message: object
-  /** The client's signature, if the method is signed. */
-  readonly proof: RequestProof | undefined
-  /** The encoded metadata. The handler's context contains the decoded form. */
-  readonly metadata: Uint8Array | undefined
-  /** The link of the latest attempt, which receives the reply, or 0 if no client is waiting. */
-  route: Route
-  /** See {@link Request.designated}. */
-  designated: NodeId | undefined
-  /** Whether the latest attempt was rejected, in which case the next attempt reruns the handler. */
-  isRejected: boolean
-  /** Whether the call's read was rejected because it had to wait and the read queue was full. */
-  hasTriedRead: boolean
-  /** The token of the request handler's running Effect, or 0 if there is none. */
-  token: number
-  /** The call's number in its protocol's {@link PendingCalls}, from 1, or 0 if it is not there. */
-  number: number
-  /** The local time at which the client stops waiting, or 0 if there is no known deadline. */
-  dueMs: number
-}
-
-/** The ring's capacity. More pending calls than this are supported, but are rare and slower. */
-const RING_CALLS = 4_096
-
-/**
- * The calls that a protocol has accepted but not yet answered, in arrival order. A call whose
- * latest attempt was rejected is excluded, because its client will retry it.
- */
-export class PendingCalls {
-  private readonly byNumber = new RingMap<CallState>(RING_CALLS)
-  /** The number of the oldest pending call, or of the next call if none is pending. */
-  private first = 1
-  /** The number of the most recently added call. */
-  newest = 0
-
-  add(call: CallState): void {
-    if (call.number > 0) return
-    call.number = ++this.newest
-    this.byNumber.set(call.number, call)
-  }
-
-  delete(call: CallState): void {
-    this.byNumber.delete(call.number)
-    call.number = 0
-    while (this.first <= this.newest && !this.byNumber.has(this.first)) this.first++
-  }
-
-  /** Advances the numbering as if `count` calls had come and gone. Only the simulator uses it. */
-  skip(count: number): void {
-    this.newest += count
-    this.first += count
-  }
-
-  get count(): number {
-    return this.byNumber.size
-  }
-  get endedCount(): number {
-    return this.newest - this.byNumber.size
-  }
-  get oldest(): CallState | undefined {
-    return this.byNumber.get(this.first)
-  }
-
-  /** Yields the pending calls whose numbers are greater than `number`, oldest first. */
-  *after(number: number): Generator<CallState> {
-    for (let at = Math.max(number + 1, this.first); at <= this.newest; at++) {
-      const call = this.byNumber.get(at)
-      if (call !== undefined) yield call
-    }
-  }
-}

@@ -30,12 +30,12 @@ import { isStopSignSession, type LaneKey } from "../wire/messages/laneKey.ts"
 import type { MethodId } from "../wire/messages/message.ts"
 import type { EngineState } from "./engine.ts"
 import { getFailure } from "./handlers/directives.ts"
-import type { Protocol } from "./handlers/registry.ts"
+import type { Protocol } from "./handlers/method.ts"
+import { getDurability } from "./handlers/method.ts"
 import type { Instance, ProtocolLane } from "./lanes.ts"
 import { requestDroppedIn } from "./peers.ts"
-import { completeCall, getDurability, replyTentatively } from "./replies.ts"
+import { completeCall, replyTentatively } from "./replies.ts"
 import { isReplyCacheData, ReplyCache, toCallKey } from "./replyCache.ts"
-import type { FinalReply } from "./sessions.ts"
 import { StateHasher } from "./stateDigests.ts"
 import {
   type Batch,
@@ -47,6 +47,7 @@ import {
 import type { Input } from "./types/input.ts"
 import { OperationRejectedError } from "./types/operationRejectedError.ts"
 import { type ApplyContext, type StateMachineSpec, tryDecode } from "./types/protocol.ts"
+import type { FinalReply } from "./types/reply.ts"
 import { Snapshot, type SnapshotMetadata } from "./types/snapshot.ts"
 import type {
   DecidedEntry,

@@ -13,7 +13,7 @@ import type { DescMessage, Message, MessageInitShape, MessageShape } from "@bufb
 import type * as Effect from "effect/Effect"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Directives } from "../../server/handlers/directives.ts"
-import type { LaneView } from "../../server/handlers/registry.ts"
+import type { LaneView } from "../../server/lanes.ts"
 import type { Directive, ReadOptions, Step } from "../../server/types/directive.ts"
 import type * as Spec from "../../server/types/protocol.ts"
 import type { Snapshot } from "../../server/types/snapshot.ts"

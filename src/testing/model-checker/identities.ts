@@ -8,7 +8,7 @@
 import type { NodeId } from "../../base/NodeId.ts"
 import { Prng } from "../../base/prng.ts"
 import type { ClientKey } from "../../client/clientKey.ts"
-import type { Sign } from "../../server/handlers/registry.ts"
+import type { Sign } from "../../server/handlers/method.ts"
 import type { ProtocolSpec } from "../../server/types/protocol.ts"
 import { type LaneKey, makeSessionKey } from "../../wire/messages/laneKey.ts"
 import type { CallKind, Request } from "../../wire/messages/message.ts"

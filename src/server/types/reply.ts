@@ -1,0 +1,24 @@
+/**
+ * The replies that complete calls.
+ */
+import type { ErrorCode } from "../../base/errorCode.ts"
+import type { Reply, Request } from "../../wire/messages/message.ts"
+
+/** A call's final reply, which is cached until the client acknowledges it. */
+export interface FinalReply {
+  readonly code?: ErrorCode
+  readonly detail?: string
+  readonly body: Uint8Array
+  /** Only calls without phases have metadata. Their replies are not written to the WAL. */
+  readonly metadata?: Uint8Array
+}
+
+/** Identifies the call that a reply answers. */
+export type CallRef = Pick<Reply, "session" | "index"> & Pick<Request, "designated">
+
+/**
+ * How a reply is recovered after a restart. A `logged` reply has its own WAL entry, and a `decided`
+ * reply is recomputed by replaying its decision. A `volatile` reply, which belongs to a call
+ * without phases, is lost.
+ */
+export type ReplyDurability = "logged" | "decided" | "volatile"
