@@ -19,7 +19,7 @@ import {
   type LaneKey
 } from "../wire/messages/laneKey.ts"
 import type { OneWay, Reply, Request } from "../wire/messages/message.ts"
-import type { EngineState } from "./engine.ts"
+import type { EngineState } from "./engineState.ts"
 import { makeCallContext, makeOneWayContext } from "./handlers/contexts.ts"
 import { getFailure } from "./handlers/directives.ts"
 import { type CallState, getDurability, type Invocation, type Method } from "./handlers/method.ts"
@@ -58,7 +58,7 @@ export const handleRequest = (
   client = ""
 ): void => {
   const { epoch } = state
-  if (isStopSignSession(request.session)) return state.count("stop_sign")
+  if (isStopSignSession(request.session)) return state.outbox.count("stop_sign")
   const method = state.handlers.byId.get(request.method)
   const kind = method?.call
   const refuse = (code: ErrorCode, fields?: Partial<Reply>): void =>
@@ -100,7 +100,7 @@ const rejectRequest = (
   call: CallRef,
   refusal: Partial<Reply> & { readonly code: ErrorCode }
 ): void => {
-  state.count(refusal.code)
+  state.outbox.count(refusal.code)
   sendReply(state, route, call, { body: NO_BYTES, ...refusal })
 }
 
@@ -199,14 +199,14 @@ const EVICTED: RequestError = { code: "outcome_unknown", detail: "session was ev
 const evictSessions = (state: EngineState, newcomer: LaneKey): void => {
   const expiryWatermarkMs = state.sessions.findEvictionWatermark(newcomer, state.atMs)
   if (expiryWatermarkMs === undefined) return
-  state.log({ kind: "expiryWatermark", expiryWatermarkMs })
-  state.emit({ kind: "expiryWatermark", expiryWatermarkMs })
+  state.outbox.log({ kind: "expiryWatermark", expiryWatermarkMs })
+  state.outbox.emit({ kind: "expiryWatermark", expiryWatermarkMs })
   for (const session of state.sessions.raiseWatermark(expiryWatermarkMs)) {
-    state.count("session_evicted")
+    state.outbox.count("session_evicted")
     state.earlyVotes.forget(session.key)
     for (const instance of session.open.values()) {
       instance.ended = true
-      state.count("instance_evicted")
+      state.outbox.count("instance_evicted")
     }
     for (const call of session.calls()) {
       interrupt(state, call)
@@ -282,7 +282,7 @@ const checkCapacity = (
     return `node memory quota exceeded: ${sessions.bytes} bytes of requests and replies`
   if (method.call !== "multiparty") {
     const limit = `limit: ${limits.handlerRunsMax}, shared among clients`
-    return state.canRunEffect(caller) ? undefined : `too many running handlers (${limit})`
+    return state.effects.canRun(caller) ? undefined : `too many running handlers (${limit})`
   }
   if (logFull) return "write-ahead log is full"
   return sent.deletableBytes >= limits.sentLogBytesMax
@@ -335,14 +335,14 @@ const getCachedReply = (state: EngineState, { method, session, index }: CallStat
 
 export const handleOneWay = (state: EngineState, oneWay: OneWay, client = ""): void => {
   const { method: id, body, forged } = oneWay
-  if (!state.epoch.acceptsCalls) return state.count("one_way_rejected")
+  if (!state.epoch.acceptsCalls) return state.outbox.count("one_way_rejected")
   const method = state.handlers.byId.get(id)
   if (method?.call !== "unicast" && method?.call !== "multicast")
-    return state.count("unimplemented")
-  if (forged === true) return state.count("bad_signature")
-  if (!state.canRunEffect(client)) return state.count("one_way_overloaded")
+    return state.outbox.count("unimplemented")
+  if (forged === true) return state.outbox.count("bad_signature")
+  if (!state.effects.canRun(client)) return state.outbox.count("one_way_overloaded")
   const message = tryDecode(method.spec.input, body)
-  if (message === undefined) return state.count("malformed")
+  if (message === undefined) return state.outbox.count("malformed")
   const context = makeOneWayContext(method, message, oneWay.metadata)
   invoke(
     state,
@@ -356,12 +356,15 @@ export const handleOneWay = (state: EngineState, oneWay: OneWay, client = ""): v
 const handleEntryResult = (state: EngineState, invocation: Invocation, result: unknown): void => {
   if (!state.isEffect(result)) return executeStep(state, invocation, result)
   const { call, client = "" } = invocation
-  if (!state.canRunEffect(call?.client ?? client))
+  if (!state.effects.canRun(call?.client ?? client))
     return rejectAttempt(state, call, "resource_exhausted")
   const isQueued = PER_CLIENT in (result as object)
-  const token = state.runEffect(result, isQueued ? getQueueKey(invocation) : undefined)
+  const token = state.effects.start(
+    invocation,
+    result,
+    isQueued ? getQueueKey(invocation) : undefined
+  )
   if (call !== undefined) call.token = token
-  state.effects.set(token, invocation)
 }
 
 /**
@@ -374,21 +377,14 @@ const getQueueKey = ({ call, client }: Invocation): string | undefined => {
   return name === LOCAL_CLIENT || name?.startsWith(ANONYMOUS_CLIENTS) === true ? undefined : name
 }
 
-/** Starts a client's next queued Effect, after the Effect `token` has ended or been released. */
-export const startNextEffect = (state: EngineState, token: number): void => {
-  const next = state.queues.leave(token)
-  if (next !== undefined) state.emit({ kind: "run", ...next })
-}
-
 export const handleEffectResult = (
   state: EngineState,
   input: Extract<Input, { kind: "effectResult" }>
 ): void => {
   const { token, result } = input
-  const invocation = state.effects.get(token)
+  const invocation = state.effects.byToken.get(token)
   if (invocation === undefined) return
-  state.effects.delete(token)
-  startNextEffect(state, token)
+  state.effects.end(token)
   if (invocation.call !== undefined) invocation.call.token = 0
   if (invocation.instance?.ended === true) return
   const failure = getFailure(result)
@@ -408,7 +404,7 @@ export const cancelCall = (state: EngineState, key: LaneKey, index: number, rout
 /** Abandons the calls whose deadlines have passed. Runs on every tick. */
 export const expireCalls = (state: EngineState): void => {
   const isDue = ({ dueMs }: CallState): boolean => dueMs > 0 && dueMs <= state.atMs
-  for (const { call } of state.effects.values())
+  for (const { call } of state.effects.byToken.values())
     if (call !== undefined && isDue(call)) abandon(state, call, "deadline_exceeded")
   for (const call of state.abandonable) {
     if (call.session.call(call.index) !== call) state.abandonable.delete(call)
@@ -431,7 +427,7 @@ export const evictAbandoned = (state: EngineState): void => {
   for (const session of sessions.all()) {
     for (const { index, method, dueMs } of session.calls()) {
       if (dueMs === 0 || dueMs + limits.sessionEvictAgeMs > atMs) continue
-      state.count("abandoned")
+      state.outbox.count("abandoned")
       completeCall(state, { session: session.key, index }, ABANDONED, getDurability(method))
     }
   }
@@ -462,8 +458,7 @@ const abandon = (
 
 const interrupt = (state: EngineState, call: CallState): void => {
   if (call.token === 0) return
-  state.emit({ kind: "interrupt", token: call.token })
-  state.effects.delete(call.token)
-  startNextEffect(state, call.token)
+  state.outbox.emit({ kind: "interrupt", token: call.token })
+  state.effects.end(call.token)
   call.token = 0
 }

@@ -10,6 +10,7 @@
  * value that this node did not count. The second value's handler therefore runs too, but only if an
  * orphan references it. See docs/decisions/0031-causal-dependencies.md.
  */
+
 import { bytesEqual, concatAll } from "../base/bytes.ts"
 import { mark } from "../base/coverageMark.ts"
 import { formatThrown } from "../base/errorMessage.ts"
@@ -18,7 +19,7 @@ import { decodeLane } from "../wire/messages/laneKey.ts"
 import type { PhaseMessage } from "../wire/messages/message.ts"
 import { digestMessage, type SignedMessage, unpackProof } from "../wire/messages/signedMessage.ts"
 import { type BufferedMessage, MessageBuffer } from "./earlyVotes.ts"
-import type { EngineState } from "./engine.ts"
+import type { EngineState } from "./engineState.ts"
 import type { Protocol, ReceivedVote } from "./handlers/method.ts"
 import type { Instance, StoredVote } from "./lanes.ts"
 import type { MessageRef, PeerProgress } from "./peerProgress.ts"
@@ -64,7 +65,7 @@ export const deferIfOrphan = (state: EngineState, received: ReceivedVote): boole
   const quota = isSecond ? rank + system.size : rank
   const message = { received, parents, digest, attempts: 0, retryAtMs: atMs + limits.tickMs }
   orphans.add({ name, index, rank: quota, bytes: envelope.body.length, message })
-  if (isSecond) state.count("second_value_dropped", orphans.evictOverflow(quota).length)
+  if (isSecond) state.outbox.count("second_value_dropped", orphans.evictOverflow(quota).length)
   // The parents of a directly sent message are probably in flight, so they are requested only after
   // a tick. A message without a sequence number is older, and its parents may have been lost.
   if (envelope.sequence === 0) {
@@ -91,7 +92,7 @@ export const admitSecondValue = (
   if (state.orphans.at(toDigestKey(received), instance.index).length === 0) return undefined
   mark("dependencies: conflicting value")
   // Report each occurrence, so that an author that keeps equivocating is disconnected.
-  state.reportFault(state.system.member(rank), "equivocation")
+  state.outbox.reportFault(state.system.member(rank), "equivocation")
   return voteSet.tally.groups.find(({ voters }) => voters.has(rank))
 }
 
@@ -181,7 +182,7 @@ const sendRequest = (
 ): void => {
   if (peer?.up !== true || digests.length === 0) return
   const body = concatAll(digests)
-  state.send(peer, { kind: "retransmitByDigest", lane: lane.key, index, body })
+  state.outbox.send(peer, { kind: "retransmitByDigest", lane: lane.key, index, body })
 }
 
 /** Looks up a message that a peer has requested by digest, and returns it in relayable form. */
@@ -222,7 +223,7 @@ const lookupMessage = (
   try {
     return spec.stateful?.lookup?.({ state: protocolState, ...wanted })
   } catch (thrown) {
-    state.report("handler_threw", `"lookup" of ${spec.name} threw: ${formatThrown(thrown)}`)
+    state.outbox.report("handler_threw", `"lookup" of ${spec.name} threw: ${formatThrown(thrown)}`)
     return undefined
   }
 }

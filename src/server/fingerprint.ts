@@ -1,4 +1,4 @@
-import type { EngineState } from "./engine.ts"
+import type { EngineState } from "./engineState.ts"
 
 /**
  * Returns everything that determines a node's future behavior, as plain data, so that the model
@@ -7,7 +7,7 @@ import type { EngineState } from "./engine.ts"
  * that only links need, such as sequence numbers and peer progress.
  */
 export const computeFingerprint = (state: EngineState): ReadonlyArray<unknown> => [
-  state.halted,
+  state.outbox.halted,
   [...state.handlers.protocols.values()].map(({ state, calls, waits }) => [
     state,
     waits.fingerprint,

@@ -5,7 +5,7 @@ import type { ErrorCode } from "../base/errorCode.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import { formatLane } from "../wire/messages/laneKey.ts"
 import type { Reply } from "../wire/messages/message.ts"
-import type { EngineState } from "./engine.ts"
+import type { EngineState } from "./engineState.ts"
 import type { CallState, Protocol } from "./handlers/method.ts"
 import type { Instance } from "./lanes.ts"
 import { acknowledge, requestDroppedIn } from "./peers.ts"
@@ -28,17 +28,17 @@ export const completeCall = (
   const session = isRelayed
     ? sessions.openRelayed(key)
     : sessions.open(key, durability === "volatile")
-  if (session === undefined) return state.count("reply_without_session")
+  if (session === undefined) return state.outbox.count("reply_without_session")
   if (session.isFinished(index)) return
   // Skip this check during replay, because a logged reply was within the window when it was logged.
-  if (state.booted && !session.inWindow(index)) return state.count("reply_above_window")
+  if (state.booted && !session.inWindow(index)) return state.outbox.count("reply_above_window")
   // A client sends calls only within its window, so it has acknowledged all calls below the window.
   // Inferring this bounds the cached replies on a node that the client's requests do not reach.
   acknowledge(state, session, index - session.window + 1)
   const call = session.call(index)
   session.finish(index, reply)
   sessions.reclaim(0)
-  if (durability === "logged") state.log({ kind: "final", session: key, index, ...reply })
+  if (durability === "logged") state.outbox.log({ kind: "final", session: key, index, ...reply })
   if (call !== undefined) replyTo(state, call, reply)
   requestDroppedIn(state, session)
 }
@@ -48,7 +48,7 @@ export const failLostCall = (state: EngineState, { lane, index }: Instance): voi
   const summary =
     `call ${formatLane(lane.key)}/${index} cannot finish: no ` +
     "member still has the required messages"
-  state.report("lost", summary, { lane: lane.key, index })
+  state.outbox.report("lost", summary, { lane: lane.key, index })
   const detail = "peers have discarded messages that this node needs to finish the call"
   const reply: FinalReply = { code: "outcome_unknown", detail, body: NO_BYTES }
   completeCall(state, { session: lane.key, index }, reply, "logged")
@@ -61,7 +61,7 @@ export const replyTentatively = (
   body: Uint8Array
 ): void => {
   const instance = state.sessions.get(session)?.open.get(index)
-  if (instance === undefined) return state.count("tentative_without_call")
+  if (instance === undefined) return state.outbox.count("tentative_without_call")
   instance.tentative = body
   resendTentative(state, instance)
 }
@@ -118,9 +118,9 @@ export const sendReply = (
   if (route === 0 || !state.booted) return
   const reply: Reply = { kind: "reply", session, index, ...content }
   if (content.code === "epoch_ended")
-    return state.emit({ kind: "reply", route, reply: { ...reply, body: state.epoch.next } })
+    return state.outbox.emit({ kind: "reply", route, reply: { ...reply, body: state.epoch.next } })
   const small = content.body.length < state.limits.digestedBytesMin
   const sendsInFull =
     small || content.code !== undefined || node === undefined || node === state.self
-  state.emit({ kind: "reply", route, reply: sendsInFull ? reply : { ...reply, node } })
+  state.outbox.emit({ kind: "reply", route, reply: sendsInFull ? reply : { ...reply, node } })
 }

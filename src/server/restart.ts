@@ -13,7 +13,7 @@ import { formatThrown } from "../base/errorMessage.ts"
 import { decodeState, encodeState } from "../state/stateCodec.ts"
 import { COUNT_MAX, isSession, type LaneKey } from "../wire/messages/laneKey.ts"
 import type { PhaseMessage } from "../wire/messages/message.ts"
-import type { EngineState } from "./engine.ts"
+import type { EngineState } from "./engineState.ts"
 import { ProtocolLane } from "./lanes.ts"
 import { restoreDurable } from "./protocolState.ts"
 import { completeCall } from "./replies.ts"
@@ -80,7 +80,7 @@ const getRetainedMessages = (state: EngineState): ReadonlyArray<PhaseMessage> =>
 // ---------------------------------------------------------------- replay
 
 export const replay = (state: EngineState, record: WalRecord): void => {
-  for (const entry of record.entries) if (!state.halted) replayEntry(state, entry)
+  for (const entry of record.entries) if (!state.outbox.halted) replayEntry(state, entry)
   dropReplayedOutputs(state)
 }
 
@@ -89,8 +89,10 @@ export const replay = (state: EngineState, record: WalRecord): void => {
  * and also deliveries, because the application may not have received them before the crash.
  */
 export const dropReplayedOutputs = (state: EngineState): void => {
-  const outputs = state.takeOutputs().filter(({ kind }) => kind === "halt" || kind === "deliver")
-  for (const output of outputs) state.emit(output)
+  const outputs = state.outbox
+    .takeOutputs()
+    .filter(({ kind }) => kind === "halt" || kind === "deliver")
+  for (const output of outputs) state.outbox.emit(output)
 }
 
 const replayEntry = (state: EngineState, entry: WalEntry): void => {
@@ -181,7 +183,7 @@ const replayMessage = (state: EngineState, envelope: PhaseMessage): void => {
   try {
     message = method.spec.input.decode(envelope.body)
   } catch (thrown) {
-    return state.halt(
+    return state.outbox.halt(
       `failed to decode a logged ${method.spec.fullName} message: ${formatThrown(thrown)}`
     )
   }

@@ -16,6 +16,7 @@
  *
  * See docs/decisions/0011-state-machine.md and docs/decisions/0045-durable-decisions.md.
  */
+
 import { assert } from "../base/assert.ts"
 import { bytesEqual, NO_BYTES } from "../base/bytes.ts"
 import { formatThrown } from "../base/errorMessage.ts"
@@ -28,10 +29,9 @@ import { captureState, decodeSteps, packPages } from "../state/stateCodec.ts"
 import { getTables, isMadeOfTables, recordChanges, type Table } from "../state/Table.ts"
 import { isStopSignSession, type LaneKey } from "../wire/messages/laneKey.ts"
 import type { MethodId } from "../wire/messages/message.ts"
-import type { EngineState } from "./engine.ts"
+import type { EngineState } from "./engineState.ts"
 import { getFailure } from "./handlers/directives.ts"
-import type { Protocol } from "./handlers/method.ts"
-import { getDurability } from "./handlers/method.ts"
+import { getDurability, type Protocol } from "./handlers/method.ts"
 import type { Instance, ProtocolLane } from "./lanes.ts"
 import { requestDroppedIn } from "./peers.ts"
 import { completeCall, replyTentatively } from "./replies.ts"
@@ -150,7 +150,7 @@ export class StateMachineRunner {
       run()
     } catch (thrown) {
       const where = `${this.lane.key}/${this.lane.applied + 1}`
-      this.node.halt(`state machine threw at ${where}: ${formatThrown(thrown)}`)
+      this.node.outbox.halt(`state machine threw at ${where}: ${formatThrown(thrown)}`)
     }
   }
 
@@ -676,7 +676,9 @@ export const applyCommands = (
   const { lane, protocol } = machine
   const existing = machine.at(index)
   if (existing !== undefined && !batchesEqual(existing, items) && !tentative)
-    return state.halt(`safety violation: conflicting commands were decided at ${lane.key}/${index}`)
+    return state.outbox.halt(
+      `safety violation: conflicting commands were decided at ${lane.key}/${index}`
+    )
   if (machine.isDecided(index)) return
   if (tentative) {
     machine.guard(() => machine.propose(index, items))
@@ -690,14 +692,14 @@ export const applyCommands = (
     index,
     items
   }
-  state.log(entry)
+  state.outbox.log(entry)
   // The decision may rest on this node's own vote, which is counted before it is persisted. The
   // state machine is user code and can publish what it sees, so it must not see the decision yet.
-  if (state.hasWal) machine.guard(() => machine.hold(index, items, state.barrier()))
+  if (state.hasWal) machine.guard(() => machine.hold(index, items, state.outbox.barrier()))
   queueDecided(state, entry)
   // Log the pending snapshot, because after a restart the group may still need this node's vote.
   if (machine.snapshotsAt.has(index))
-    state.log({ kind: "snapshotDue", protocol: protocol.id, index })
+    state.outbox.log({ kind: "snapshotDue", protocol: protocol.id, index })
 }
 
 /** Applies the decisions that were waiting for this barrier or an earlier one. */
@@ -738,7 +740,7 @@ export const endIfDecided = ({ machines }: EngineState, instance: Instance): voi
 export const raiseLowWatermark = (state: EngineState, entry: WatermarkEntry): void => {
   const lane = state.lanes.get(entry.lane)
   if (lane === undefined || entry.index <= lane.lowWatermark) return
-  state.log(entry)
+  state.outbox.log(entry)
   lane.raiseWatermark(entry.index)
   for (const machine of state.machines.values()) machine.compact()
   requestDroppedIn(state, lane)
@@ -811,14 +813,14 @@ export const installState = (
   parts: unknown
 ): boolean => {
   if (index <= machine.lane.applied) {
-    state.count("install_old")
+    state.outbox.count("install_old")
     return false
   }
   if (!machine.install(index, parts)) {
-    state.report("ignored", "failed to decode a snapshot")
+    state.outbox.report("ignored", "failed to decode a snapshot")
     return false
   }
-  state.log(machine.toInstalledEntry(machine.snapshot()))
+  state.outbox.log(machine.toInstalledEntry(machine.snapshot()))
   return true
 }
 
@@ -834,7 +836,7 @@ export const resumeStateMachine = (state: EngineState, machine: StateMachineRunn
   const { token } = machine
   if (token !== 0) {
     machine.token = 0
-    state.emit({ kind: "interrupt", token })
+    state.outbox.emit({ kind: "interrupt", token })
   }
   requestDroppedIn(state, machine.lane)
   serveReads(state, machine)
@@ -850,13 +852,13 @@ export const offerState = (
   const { index, length } = blob
   if (length > fetchBytesMax) {
     const summary = `snapshot is too large for state transfer: ${length} bytes`
-    return state.report("fetch_failed", `${summary} (limit: ${fetchBytesMax})`)
+    return state.outbox.report("fetch_failed", `${summary} (limit: ${fetchBytesMax})`)
   }
-  state.emit({ kind: "offer", protocol: machine.protocol.id, blob })
+  state.outbox.emit({ kind: "offer", protocol: machine.protocol.id, blob })
   machine.offer = blob
   if (index === machine.offeredIndex) return
   machine.offeredIndex = index
-  state.log({ kind: "offered", protocol: machine.protocol.id, index })
+  state.outbox.log({ kind: "offered", protocol: machine.protocol.id, index })
 }
 
 /** Starts a state transfer or adds sources to it, unless a different snapshot is being fetched. */
@@ -867,16 +869,16 @@ export const fetchState = (
   from: ReadonlyArray<NodeId>
 ): void => {
   const { index, digest, length } = wanted
-  if (index <= lane.applied) return state.count("install_old")
-  if (isDecoding) return state.count("fetch_busy")
+  if (index <= lane.applied) return state.outbox.count("install_old")
+  if (isDecoding) return state.outbox.count("fetch_busy")
   const { fetching: current = wanted } = lane
   // Compare only digests. No-ops leave the state unchanged, so one digest can have several indexes.
   if (!bytesEqual(current.digest, digest)) {
-    state.emit({ kind: "fetchWaiting", protocol: protocol.id })
-    return state.count("fetch_busy")
+    state.outbox.emit({ kind: "fetchWaiting", protocol: protocol.id })
+    return state.outbox.count("fetch_busy")
   }
   lane.fetching = current
-  state.emit({ kind: "fetch", protocol: protocol.id, digest, length, from })
+  state.outbox.emit({ kind: "fetch", protocol: protocol.id, digest, length, from })
 }
 
 export const prepareSnapshots = (state: EngineState): void => {
@@ -902,7 +904,7 @@ export const warnIfNearlyFull = (state: EngineState): void => {
     const { name } = protocol.spec
     const reason = `state is nearly full: ${bytes} of ${stateBytesMax} bytes (${name})`
     const hint = "delete data or raise stateBytesMax before writes are rejected"
-    state.report("state_nearly_full", `${reason}; ${hint}`)
+    state.outbox.report("state_nearly_full", `${reason}; ${hint}`)
   }
 }
 
@@ -941,7 +943,7 @@ export const execute = (state: EngineState, machine: StateMachineRunner): void =
 const executeDecided = (state: EngineState, machine: StateMachineRunner): void => {
   for (;;) {
     const { next } = machine
-    if (next === undefined || machine.token !== 0 || state.halted) return
+    if (next === undefined || machine.token !== 0 || state.outbox.halted) return
     if (machine.waitsForBoot) return
     const confirmed = machine.confirmTentative(next.batch)
     for (const run of confirmed) replyToApplied(state, machine.finish(run, run.result))
@@ -954,7 +956,7 @@ const executeDecided = (state: EngineState, machine: StateMachineRunner): void =
     }
     const run = machine.execute(next.item)
     if (state.isEffect(run.result)) {
-      if (state.booted) machine.awaitEffect(state.runEffect(run.result), run)
+      if (state.booted) machine.awaitEffect(state.outbox.runEffect(run.result), run)
       return
     }
     replyToApplied(state, machine.finish(run, run.result))
@@ -1022,7 +1024,7 @@ const tryRead = (state: EngineState, machine: StateMachineRunner, read: PendingR
     if (thrown instanceof OperationRejectedError) reply = toRejectionReply(thrown)
     else {
       const detail = `"read" of ${protocol.spec.name} threw: ${formatThrown(thrown)}`
-      state.report("handler_threw", detail)
+      state.outbox.report("handler_threw", detail)
       reply = { code: "handler_threw", detail, body: NO_BYTES }
     }
   }
@@ -1040,7 +1042,8 @@ const replyToApplied = (state: EngineState, applied: CallOutcome | undefined): v
   if (applied === undefined) return
   const { call, answer } = applied
   const about = { lane: call.session, index: call.index }
-  if (answer.code === "handler_threw") state.report("handler_threw", answer.detail ?? "", about)
+  if (answer.code === "handler_threw")
+    state.outbox.report("handler_threw", answer.detail ?? "", about)
   completeCall(state, call, answer, "decided")
 }
 

@@ -11,15 +11,15 @@
  *
  * @source Lamport, Malkhi, Zhou, Stoppable Paxos, 2008
  */
+
 import { NO_BYTES } from "../base/bytes.ts"
 import { encodePages } from "../state/stateCodec.ts"
 import { getTables } from "../state/Table.ts"
 import type { EpochStatus } from "../wire/messages/epochStatus.ts"
 import { isStopSignSession, type LaneKey, makeStopSignSession } from "../wire/messages/laneKey.ts"
 import type { MethodId } from "../wire/messages/message.ts"
-import type { EngineState } from "./engine.ts"
-import type { Method } from "./handlers/method.ts"
-import { getDurability } from "./handlers/method.ts"
+import type { EngineState } from "./engineState.ts"
+import { getDurability, type Method } from "./handlers/method.ts"
 import { completeCall } from "./replies.ts"
 import { dropReplayedOutputs } from "./restart.ts"
 import { Session } from "./sessions.ts"
@@ -50,9 +50,9 @@ const EPOCH_ENDED: FinalReply = { code: "epoch_ended", body: NO_BYTES }
 /** Logs a new epoch status and broadcasts it. Disconnected peers receive it when they reconnect. */
 export const advanceEpoch = (state: EngineState, status: EpochStatus): void => {
   if (!state.epoch.advance(status)) return
-  state.log(status)
-  for (const peer of state.peers) if (peer.up) state.send(peer, status)
-  state.emit({ kind: "epoch", of: state.self, status })
+  state.outbox.log(status)
+  for (const peer of state.peers) if (peer.up) state.outbox.send(peer, status)
+  state.outbox.emit({ kind: "epoch", of: state.self, status })
   if (status.state === "over") rejectPendingCalls(state)
 }
 

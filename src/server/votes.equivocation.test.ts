@@ -1,8 +1,8 @@
 /** P8: evidence uses bounded memory, and no author can displace the evidence against another. */
 
 import { describe, expect, it } from "vitest"
-import { EvidenceStore } from "../../src/server/engine.ts"
 import type { Evidence } from "../../src/wire/messages/signedMessage.ts"
+import { EvidenceStore } from "./evidence.ts"
 
 const makeEvidence = (author: number, index: number, signed = false): Evidence => ({
   author,

@@ -2,7 +2,7 @@
  * A node's metrics. {@link ReplicaMetrics} counts messages and times calls, by method.
  * {@link collectStateMetrics} and {@link collectHostMetrics} read the counters that the engine, the
  * queues and the links already maintain. The code that drops a message chooses its `reason` label
- * (see `count` in src/server/engine.ts).
+ * (see `count` in src/server/outbox.ts).
  *
  * The protocol engine works in *steps*, each of which consumes one input, and the node runs steps
  * in batches called *turns*. The node calls `before` and `after` around each step. A step's replies

@@ -132,8 +132,8 @@ export const neverTruncate = ({ state }: Engine): void => {
 
 /** An injected bug: peers are not notified when messages are truncated. */
 export const truncateSilently = ({ state }: Engine): void => {
-  const send = state.send.bind(state)
-  state.send = (peer, message) => {
+  const send = state.outbox.send.bind(state.outbox)
+  state.outbox.send = (peer, message) => {
     if (message.kind !== "truncated" && message.kind !== "lagging") send(peer, message)
   }
 }

@@ -11,7 +11,7 @@
 import { bytesEqual, encodeAscii, toHex } from "../../base/bytes.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import { sha256 } from "../../base/sha256.ts"
-import type { EngineState } from "../../server/engine.ts"
+import type { EngineState } from "../../server/engineState.ts"
 import type { Input } from "../../server/types/input.ts"
 import { formatCanonical } from "../linearizability/formatValue.ts"
 import { minimize } from "../simulator/run/shrink.ts"

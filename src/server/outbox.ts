@@ -1,0 +1,104 @@
+/**
+ * Collects everything that the engine produces while it processes one input.
+ *
+ * The engine performs no I/O. Its modules append write-ahead log (WAL) entries, messages, replies and
+ * reports here, and `Engine.step` returns them to the host as plain data.
+ *
+ * Invariants:
+ * - A step's WAL entries form one record, which precedes all of the step's other outputs.
+ * - Effects and durability barriers draw their tokens from one increasing sequence.
+ */
+
+import type { NodeId } from "../base/NodeId.ts"
+import type { PeerMessage } from "../wire/messages/message.ts"
+import type { Evidence } from "../wire/messages/signedMessage.ts"
+import type { Fault, Output, ReportKind, ReportSubject } from "./types/output.ts"
+import type { WalEntry } from "./types/walRecord.ts"
+
+// A reason becomes a metric label, and a handler may build it from a peer's message.
+const IGNORE_REASONS_MAX = 64
+const IGNORE_REASON_LENGTH_MAX = 100
+
+const NO_OUTPUTS: ReadonlyArray<Output> = []
+
+export class Outbox {
+  /** The number of dropped or rejected messages, by reason. */
+  readonly counters: { [reason: string]: number } = {}
+  /** A halted engine ignores all further inputs. */
+  halted = false
+  /** Whether any WAL entry has been added in this turn. */
+  logged = false
+  private readonly ignoreReasons = new Set<string>()
+  private token = 0
+  private entries: Array<WalEntry> = []
+  private outputs: Array<Output> = []
+
+  log(entry: WalEntry): void {
+    this.logged = true
+    this.entries.push(entry)
+  }
+
+  emit(output: Output): void {
+    this.outputs.push(output)
+  }
+
+  send(peer: { readonly node: NodeId }, message: PeerMessage): void {
+    this.outputs.push({ kind: "send", to: peer.node, message })
+  }
+
+  /** Removes and returns the step's outputs, preceded by a `store` output if it logged entries. */
+  takeOutputs(): ReadonlyArray<Output> {
+    const { entries, outputs } = this
+    if (entries.length === 0 && outputs.length === 0) return NO_OUTPUTS
+    this.outputs = []
+    if (entries.length === 0) return outputs
+    this.entries = []
+    return [{ kind: "store", record: { entries } }, ...outputs]
+  }
+
+  count(reason: string, times = 1): void {
+    if (times > 0) this.counters[reason] = (this.counters[reason] ?? 0) + times
+  }
+
+  /** Counts an `ignore` directive under its reason, or under "ignored" if there are too many. */
+  countIgnored(reason: string): void {
+    const { ignoreReasons } = this
+    const label = `ignored: ${reason.slice(0, IGNORE_REASON_LENGTH_MAX)}`
+    if (ignoreReasons.size < IGNORE_REASONS_MAX) ignoreReasons.add(label)
+    this.count(ignoreReasons.has(label) ? label : "ignored")
+  }
+
+  report(type: ReportKind, detail: string, about?: ReportSubject): void {
+    this.count(type)
+    this.emit({ kind: "report", type, detail, ...(about && { about }) })
+  }
+
+  reportFault(of: NodeId, fault: Fault, evidence?: Evidence): void {
+    this.emit({ kind: "fault", of, fault, ...(evidence && { evidence }) })
+  }
+
+  /** Stops the engine permanently, for example because the state machine or `evolve` threw. */
+  halt(reason: string): void {
+    this.halted = true
+    this.emit({ kind: "halt", reason })
+  }
+
+  /** Returns a new token, which identifies the host's answer to an output. */
+  nextToken(): number {
+    return ++this.token
+  }
+
+  /** Asks the host to run an Effect, and returns the token that its `effectResult` will carry. */
+  runEffect(effect: unknown): number {
+    const token = this.nextToken()
+    this.emit({ kind: "run", token, effect })
+    return token
+  }
+
+  /** Emits a barrier behind everything that has been logged so far, and returns its token. */
+  barrier(): number {
+    const token = this.nextToken()
+    this.emit({ kind: "barrier", token })
+    return token
+  }
+}
