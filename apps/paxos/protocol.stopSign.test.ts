@@ -59,7 +59,7 @@ it("a member that fetched the final snapshot does not reject a retry of an execu
   expect(isOver(group, 3)).toBe(false)
   const application = [...group.engines.get(3)!.state.machines.values()][0]!
   expect(application).toBeInstanceOf(StateMachineRunner)
-  application.install(last.index, application.decode(last.bytes))
+  application.install(last.index, application.decoder.decode(last.bytes))
   group.settle()
   expect(isOver(group, 3)).toBe(true)
   group.again(3, 3)

@@ -16,17 +16,21 @@ import { OrphanPool } from "./dependencies.ts"
 import { MessageBuffer } from "./earlyVotes.ts"
 import { HandlerEffects } from "./effects.ts"
 import { EvidenceStore } from "./evidence.ts"
-import type { CallState, Protocol, ReceivedVote } from "./handlers/method.ts"
+import type { CallState, LaneHookName, Protocol, ReceivedVote } from "./handlers/method.ts"
 import { Registry, type RegistryOptions } from "./handlers/registry.ts"
 import type { Instance, Lane, ProtocolLane } from "./lanes.ts"
 import { Outbox } from "./outbox.ts"
 import { PeerProgress } from "./peerProgress.ts"
+import { requestDroppedIn } from "./peers.ts"
+import { completeCall, rejectPendingAttempts, replyTentatively } from "./replies.ts"
 import { SentLog } from "./sentLog.ts"
 import { type CallerLookup, Sessions } from "./sessions.ts"
 import type { StateDigest } from "./stateDigests.ts"
 import { StateMachineRunner } from "./stateMachine.ts"
+import { runLaneHook } from "./steps.ts"
 import { Timers } from "./timers.ts"
 import type { IsEffect } from "./types/protocol.ts"
+import type { CallRef, FinalReply, ReplyDurability } from "./types/reply.ts"
 import type { Snapshot } from "./types/snapshot.ts"
 import { VoteTree } from "./voteTree.ts"
 
@@ -144,7 +148,7 @@ export class EngineState {
       }
     })
     this.lanes = this.handlers.lanes
-    this.machines = StateMachineRunner.createAll(this, options.sha256)
+    this.machines = StateMachineRunner.createAll(this, this.handlers, options.sha256)
     this.peers = system.members
       .filter((node) => node !== self)
       .map((node) => new PeerProgress(node, system.rank(node), limits))
@@ -155,6 +159,24 @@ export class EngineState {
     this.equivocations = new EvidenceStore(limits.evidenceMax)
     this.effects = new HandlerEffects(this.outbox, limits.handlerRunsMax)
     this.epoch = new EpochProgress(options.epoch ?? 1)
+  }
+
+  // ---------------------------------------------------------------- calls between modules
+
+  completeCall(call: CallRef, reply: FinalReply, durability: ReplyDurability): void {
+    completeCall(this, call, reply, durability)
+  }
+  replyTentatively(call: CallRef, body: Uint8Array): void {
+    replyTentatively(this, call, body)
+  }
+  rejectPendingAttempts(protocol: Protocol): void {
+    rejectPendingAttempts(this, protocol)
+  }
+  requestDroppedIn(lane: Lane): void {
+    requestDroppedIn(this, lane)
+  }
+  runLaneHook(name: LaneHookName, lane: LaneKey, event: object): void {
+    runLaneHook(this, name, lane, event)
   }
 
   // ---------------------------------------------------------------- queries

@@ -14,17 +14,12 @@ import { decodeState, encodeState } from "../state/stateCodec.ts"
 import { COUNT_MAX, isSession, type LaneKey } from "../wire/messages/laneKey.ts"
 import type { PhaseMessage } from "../wire/messages/message.ts"
 import type { EngineState } from "./engineState.ts"
+import { endIfDecided, execute, queueDecided, raiseLowWatermark } from "./execution.ts"
 import { ProtocolLane } from "./lanes.ts"
 import { restoreDurable } from "./protocolState.ts"
 import { completeCall } from "./replies.ts"
 import { Session } from "./sessions.ts"
-import {
-  endIfDecided,
-  execute,
-  queueDecided,
-  raiseLowWatermark,
-  replayInstalled
-} from "./stateMachine.ts"
+import { replayInstalled } from "./stateTransfer.ts"
 import { deliver, evolve } from "./steps.ts"
 import type { WalEntry, WalRecord } from "./types/walRecord.ts"
 import { countVote } from "./votes.ts"
@@ -121,7 +116,7 @@ const replayEntry = (state: EngineState, entry: WalEntry): void => {
     case "expiryWatermark":
       return void sessions.raiseWatermark(entry.expiryWatermarkMs)
     case "part":
-      return state.machines.get(entry.protocol)?.addPart(entry)
+      return state.machines.get(entry.protocol)?.decoder.addPart(entry)
     case "installed":
       return replayInstalled(state, entry)
     case "snapshotDue":

@@ -1,42 +1,40 @@
 /**
- * State machine replication: executes the commands that a protocol decides in one lane.
+ * One replicated state machine: its state, its reply cache and the decisions that it has yet to
+ * apply.
  *
- * Indexes can be decided in any order. {@link StateMachineRunner} queues the decisions and applies
- * them in index order, and each command's result becomes the reply to its call. The runner also
- * executes batches tentatively before they are decided, serves reads, and takes and installs
- * snapshots. The functions that follow the class connect it to the rest of the engine.
+ * A state machine must apply commands in order and exactly once, although they are decided in any
+ * order, can be decided twice, and may execute tentatively before their decision.
+ * {@link StateMachineRunner} owns all of the data that this requires. It knows nothing about votes,
+ * sessions or peers. execution.ts, reads.ts, snapshots.ts and stateTransfer.ts drive it.
  *
  * Invariants:
- * - Every replica applies the same batch at each index, and a call executes at most once, even if
- *   it is decided twice (replyCache.ts). A conflicting decision halts the node if it is detected.
- * - A decision is applied only once it is durable, because `apply` can have visible effects.
+ * - Batches are applied in index order, and a call executes at most once (replyCache.ts).
  * - Reads, snapshots and digests never observe tentative commands, which are rolled back first.
- * - Voting does not wait for execution until the backlog reaches `applyAheadMax` indexes.
  * - No command executes after the epoch's stop sign (stopSign.ts).
  *
- * See docs/decisions/0011-state-machine.md and docs/decisions/0045-durable-decisions.md.
+ * See docs/decisions/0011-state-machine.md.
  */
 
 import { assert } from "../base/assert.ts"
-import { bytesEqual, NO_BYTES } from "../base/bytes.ts"
+import { NO_BYTES } from "../base/bytes.ts"
 import { formatThrown } from "../base/errorMessage.ts"
-import { withinFairShare } from "../base/fairShare.ts"
-import type { NodeId } from "../base/NodeId.ts"
+import type { Limits } from "../base/limits.ts"
 import { runToEnd } from "../base/runToEnd.ts"
 import { ManifestBuilder, type Sha256 } from "../state/blob.ts"
 import { cloneState } from "../state/clone.ts"
 import { captureState, decodeSteps, packPages } from "../state/stateCodec.ts"
 import { getTables, isMadeOfTables, recordChanges, type Table } from "../state/Table.ts"
+import type { EpochProgress } from "../wire/messages/epochState.ts"
 import { isStopSignSession, type LaneKey } from "../wire/messages/laneKey.ts"
 import type { MethodId } from "../wire/messages/message.ts"
-import type { EngineState } from "./engineState.ts"
-import { getFailure } from "./handlers/directives.ts"
-import { getDurability, type Protocol } from "./handlers/method.ts"
-import type { Instance, ProtocolLane } from "./lanes.ts"
-import { requestDroppedIn } from "./peers.ts"
-import { completeCall, replyTentatively } from "./replies.ts"
+import type { Protocol } from "./handlers/method.ts"
+import type { Registry } from "./handlers/registry.ts"
+import type { ProtocolLane } from "./lanes.ts"
+import type { Outbox } from "./outbox.ts"
+import { type PendingRead, ReadQueue } from "./readQueue.ts"
 import { isReplyCacheData, ReplyCache, toCallKey } from "./replyCache.ts"
-import { StateHasher } from "./stateDigests.ts"
+import { SnapshotDecoder } from "./snapshotDecoder.ts"
+import { type StateDigest, StateHasher } from "./stateDigests.ts"
 import {
   type Batch,
   batchesEqual,
@@ -44,18 +42,31 @@ import {
   type EncodedCommand,
   type ParsedCallId
 } from "./types/batch.ts"
-import type { Input } from "./types/input.ts"
 import { OperationRejectedError } from "./types/operationRejectedError.ts"
-import { type ApplyContext, type StateMachineSpec, tryDecode } from "./types/protocol.ts"
+import {
+  type ApplyContext,
+  type IsEffect,
+  type StateMachineSpec,
+  tryDecode
+} from "./types/protocol.ts"
 import type { FinalReply } from "./types/reply.ts"
-import { Snapshot, type SnapshotMetadata } from "./types/snapshot.ts"
-import type {
-  DecidedEntry,
-  InstalledEntry,
-  SnapshotPartEntry,
-  WalEntry,
-  WatermarkEntry
-} from "./types/walRecord.ts"
+import { Snapshot } from "./types/snapshot.ts"
+import type { InstalledEntry, WalEntry } from "./types/walRecord.ts"
+
+export interface RunnerDeps {
+  readonly limits: Limits
+  readonly outbox: Outbox
+  readonly isEffect: IsEffect
+  readonly epoch: EpochProgress
+  readonly booted: boolean
+  /** The state digests whose `onStateDigest` hooks have yet to run. */
+  readonly digests: Array<{ readonly protocol: Protocol; readonly digest: StateDigest }>
+}
+
+export interface StateMachines {
+  /** The node's state machines, by protocol ID. */
+  readonly machines: ReadonlyMap<MethodId, StateMachineRunner>
+}
 
 /** A batch that was executed before its index was decided. */
 interface TentativeBatch {
@@ -80,7 +91,8 @@ export class StateMachineRunner {
   /** The indexes after which a snapshot is due. They are logged, so they survive a restart. */
   readonly snapshotsAt = new Set<number>()
   readonly reads = new ReadQueue()
-  private readonly node: EngineState
+  readonly decoder = new SnapshotDecoder()
+  private readonly node: RunnerDeps
   private readonly manifestBuilder: ManifestBuilder
   private readonly digests: StateHasher
   /** Only this class may modify `state` and `replyCache`. */
@@ -108,13 +120,9 @@ export class StateMachineRunner {
   private cachedSnapshot: Snapshot | undefined
   /** The snapshot that is being encoded incrementally for lagging members. */
   private preparing: { readonly snapshot: Snapshot; askedMs: number; isGiven: boolean } | undefined
-  /** The incremental decoder for a fetched snapshot. */
-  private decoder: Generator<number, unknown> | undefined
-  /** The parts of a snapshot that replay has read from the WAL so far. */
-  private replayedParts: Array<Uint8Array> = []
 
   constructor(
-    node: EngineState,
+    node: RunnerDeps,
     protocol: Protocol,
     lane: ProtocolLane,
     spec: StateMachineSpec,
@@ -131,12 +139,13 @@ export class StateMachineRunner {
   }
 
   static createAll(
-    node: EngineState,
+    node: RunnerDeps,
+    { protocols, lanes }: Registry,
     sha256: Sha256 | undefined
   ): Map<MethodId, StateMachineRunner> {
     const all = new Map<MethodId, StateMachineRunner>()
-    for (const protocol of node.handlers.protocols.values()) {
-      const lane = node.lanes.get(protocol.lane ?? "")
+    for (const protocol of protocols.values()) {
+      const lane = lanes.get(protocol.lane ?? "")
       const spec = protocol.spec.stateful?.stateMachine
       if (spec !== undefined && lane !== undefined)
         all.set(protocol.id, new StateMachineRunner(node, protocol, lane, spec, sha256))
@@ -553,51 +562,11 @@ export class StateMachineRunner {
   }
 
   /** The number of snapshot bytes to encode or hash per step, which takes a few milliseconds. */
-  private get stepBytes(): number {
+  get stepBytes(): number {
     return 4 * this.node.limits.logPartBytes
   }
 
-  /** Collects one part of a snapshot during WAL replay. */
-  addPart({ partNumber, body }: SnapshotPartEntry): void {
-    if (partNumber === 0) this.replayedParts = []
-    this.replayedParts.push(body)
-  }
-
-  /** Decodes a snapshot from a peer or the WAL. Returns `undefined` if the bytes are malformed. */
-  decode(bytes: Uint8Array): unknown {
-    return runToEnd(this.decodeInSteps(bytes))
-  }
-  private *decodeInSteps(bytes: Uint8Array): Generator<number, unknown> {
-    const pieces = bytes.length === 0 ? this.replayedParts : [bytes]
-    this.replayedParts = []
-    try {
-      return yield* decodeSteps(pieces)
-    } catch {
-      return undefined
-    }
-  }
-
-  /** Starts decoding a fetched snapshot. {@link continueDecoding} does the work. */
-  beginDecoding(bytes: Uint8Array): void {
-    this.decoder = this.decodeInSteps(bytes)
-  }
-  get isDecoding(): boolean {
-    return this.decoder !== undefined
-  }
-  /** Decodes for a few milliseconds. After the last step, returns the result of {@link decode}. */
-  continueDecoding(): { readonly parts: unknown } | undefined {
-    for (let left = DECODE_SPEEDUP * this.stepBytes; left > 0; ) {
-      const { done, value } = this.decoder!.next()
-      if (done === true) {
-        this.decoder = undefined
-        return { parts: value }
-      }
-      left -= value
-    }
-    return undefined
-  }
-
-  /** Installs a result of {@link decode}. Returns false if it is not a valid {@link snapshot}. */
+  /** Installs a decoded snapshot. Returns false if it is not a valid {@link snapshot}. */
   install(index: number, parts: unknown): boolean {
     if (!Array.isArray(parts) || parts.length !== 3 || !isCount(parts[0])) return false
     if (!isReplyCacheData(parts[1])) return false
@@ -641,9 +610,6 @@ export class StateMachineRunner {
 /** Digests are routine work, so their steps are short enough not to delay calls noticeably. */
 const DIGEST_STEP_BYTES = 524_288
 
-/** Decoding is about this many times faster than encoding and hashing. */
-const DECODE_SPEEDUP = 4
-
 /**
  * Returns the number of the last epoch that had ended when the snapshot was taken.
  * @param pieces the snapshot's bytes, in the form that {@link decodeSteps} accepts
@@ -656,396 +622,11 @@ export const parseLastEndedEpoch = (pieces: Array<Uint8Array>): number => {
 const isCount = (value: unknown): value is number =>
   Number.isSafeInteger(value) && Number(value) >= 0
 
-// ---------------------------------------------------------------- applying decisions
-
-/** A validated `apply` directive: the commands for one index. */
-export interface Decision {
-  readonly index: number
-  readonly items: Batch
-  /** Whether the commands execute before their decision, and can therefore be rolled back. */
-  readonly tentative: boolean
-  readonly snapshot: boolean
-}
-
-/** Executes an `apply` directive: logs and queues a decision, or proposes a tentative batch. */
-export const applyCommands = (
-  state: EngineState,
-  machine: StateMachineRunner,
-  { index, items, tentative, snapshot }: Decision
-): void => {
-  const { lane, protocol } = machine
-  const existing = machine.at(index)
-  if (existing !== undefined && !batchesEqual(existing, items) && !tentative)
-    return state.outbox.halt(
-      `safety violation: conflicting commands were decided at ${lane.key}/${index}`
-    )
-  if (machine.isDecided(index)) return
-  if (tentative) {
-    machine.guard(() => machine.propose(index, items))
-    return execute(state, machine)
-  }
-  if (snapshot) machine.snapshotsAt.add(index)
-  const entry: DecidedEntry = {
-    kind: "decided",
-    protocol: protocol.id,
-    lane: lane.key,
-    index,
-    items
-  }
-  state.outbox.log(entry)
-  // The decision may rest on this node's own vote, which is counted before it is persisted. The
-  // state machine is user code and can publish what it sees, so it must not see the decision yet.
-  if (state.hasWal) machine.guard(() => machine.hold(index, items, state.outbox.barrier()))
-  queueDecided(state, entry)
-  // Log the pending snapshot, because after a restart the group may still need this node's vote.
-  if (machine.snapshotsAt.has(index))
-    state.outbox.log({ kind: "snapshotDue", protocol: protocol.id, index })
-}
-
-/** Applies the decisions that were waiting for this barrier or an earlier one. */
-export const applyDurable = (state: EngineState, token: number): void => {
-  for (const machine of state.machines.values()) {
-    if (!machine.release(token)) continue
-    execute(state, machine)
-    // A leader proposes the next batch when the applied index advances.
-    const { protocol } = machine
-    if (protocol.hooks.has("onTurnEnd")) state.activeProtocols.add(protocol)
-  }
-}
-
-/** Queues a decided batch and applies whatever is ready. It also runs during WAL replay. */
-export const queueDecided = (
-  state: EngineState,
-  { protocol, lane, index, items }: DecidedEntry
-): void => {
-  const machine = state.machines.get(protocol)
-  if (machine?.lane.key !== lane) return
-  if (index <= machine.lane.applied) return machine.restoreApplied(index, items)
-  if (machine.isDecided(index)) return
-  machine.decide(index, items)
-  const instance = machine.lane.open.get(index)
-  if (instance !== undefined) endIfDecided(state, instance)
-  execute(state, machine)
-}
-
-/** Ends an instance whose index is decided, unless its lane has a manual watermark. */
-export const endIfDecided = ({ machines }: EngineState, instance: Instance): void => {
-  const { lane, index } = instance
-  for (const machine of machines.values())
-    if (machine.lane === lane && machine.isDecided(index))
-      instance.ended = !machine.lane.hasManualWatermark
-}
-
-/** Finishes a lane's instances below the new low watermark. It also runs during WAL replay. */
-export const raiseLowWatermark = (state: EngineState, entry: WatermarkEntry): void => {
-  const lane = state.lanes.get(entry.lane)
-  if (lane === undefined || entry.index <= lane.lowWatermark) return
-  state.outbox.log(entry)
-  lane.raiseWatermark(entry.index)
-  for (const machine of state.machines.values()) machine.compact()
-  requestDroppedIn(state, lane)
-}
-
-/** Resumes the work that replay had to defer: offers, snapshots and the Effects of commands. */
-export const startStateMachines = (state: EngineState): void => {
-  for (const machine of state.machines.values()) {
-    const { applied } = machine.lane
-    // Lagging members may have learned about this snapshot before the restart.
-    if (applied > 0 && machine.offeredIndex === applied)
-      offerState(state, machine, machine.snapshot())
-    takeSnapshot(state, machine)
-    execute(state, machine)
-  }
-}
-
-/**
- * Answers a read immediately if possible, and otherwise queues it.
- * @returns false if the read must wait and the queue is full
- */
-export const submitRead = (
-  state: EngineState,
-  machine: StateMachineRunner,
-  read: PendingRead
-): boolean => {
-  const { reads, lane, isStopped } = machine
-  const call = state.sessions.call(read.call.session, read.call.index)
-  // The client keeps retrying a rejected read, so do not repeat the query while the queue is full.
-  if (call?.hasTriedRead === true && !canQueueRead(state, machine, read)) return false
-  const canRunNow = read.index <= lane.applied && !isStopped
-  if (canRunNow && tryRead(state, machine, read)) return true
-  if (!canQueueRead(state, machine, read)) {
-    if (call !== undefined) call.hasTriedRead = true
-    return false
-  }
-  if (call !== undefined && getDurability(call.method) === "volatile") state.abandonable.add(call)
-  if (canRunNow) reads.addRetry({ ...read, index: lane.applied + 1 })
-  else reads.add(read)
-  return true
-}
-
-const canQueueRead = (
-  state: EngineState,
-  { reads }: StateMachineRunner,
-  { client }: PendingRead
-): boolean => {
-  const { readsMax } = state.limits
-  if (reads.canAdd(client, readsMax)) return true
-  reads.purge((waiting) => !isAwaited(state, waiting))
-  return reads.canAdd(client, readsMax)
-}
-
-const isAwaited = (
-  { sessions }: EngineState,
-  { call: { session, index } }: PendingRead
-): boolean => {
-  const call = sessions.call(session, index)
-  return call !== undefined && call.route !== 0
-}
-
-/**
- * Installs and logs a decoded snapshot. On success, call {@link resumeStateMachine} afterward.
- * @returns false if the snapshot is invalid or is not newer than the current state
- */
-export const installState = (
-  state: EngineState,
-  machine: StateMachineRunner,
-  index: number,
-  parts: unknown
-): boolean => {
-  if (index <= machine.lane.applied) {
-    state.outbox.count("install_old")
-    return false
-  }
-  if (!machine.install(index, parts)) {
-    state.outbox.report("ignored", "failed to decode a snapshot")
-    return false
-  }
-  state.outbox.log(machine.toInstalledEntry(machine.snapshot()))
-  return true
-}
-
-/** Installs a snapshot from the WAL during replay. */
-export const replayInstalled = (state: EngineState, entry: InstalledEntry): void => {
-  const machine = state.machines.get(entry.protocol)
-  if (machine?.lane.key !== entry.lane || entry.index < machine.lane.applied) return
-  if (machine.install(entry.index, machine.decode(entry.body))) resumeStateMachine(state, machine)
-}
-
-/** Resumes reads and execution after a snapshot was installed, interrupting any obsolete Effect. */
-export const resumeStateMachine = (state: EngineState, machine: StateMachineRunner): void => {
-  const { token } = machine
-  if (token !== 0) {
-    machine.token = 0
-    state.outbox.emit({ kind: "interrupt", token })
-  }
-  requestDroppedIn(state, machine.lane)
-  serveReads(state, machine)
-  execute(state, machine)
-}
-
-export const offerState = (
-  state: EngineState,
-  machine: StateMachineRunner,
-  blob: Snapshot
-): void => {
-  const { fetchBytesMax } = state.limits
-  const { index, length } = blob
-  if (length > fetchBytesMax) {
-    const summary = `snapshot is too large for state transfer: ${length} bytes`
-    return state.outbox.report("fetch_failed", `${summary} (limit: ${fetchBytesMax})`)
-  }
-  state.outbox.emit({ kind: "offer", protocol: machine.protocol.id, blob })
-  machine.offer = blob
-  if (index === machine.offeredIndex) return
-  machine.offeredIndex = index
-  state.outbox.log({ kind: "offered", protocol: machine.protocol.id, index })
-}
-
-/** Starts a state transfer or adds sources to it, unless a different snapshot is being fetched. */
-export const fetchState = (
-  state: EngineState,
-  { lane, protocol, isDecoding }: StateMachineRunner,
-  wanted: SnapshotMetadata,
-  from: ReadonlyArray<NodeId>
-): void => {
-  const { index, digest, length } = wanted
-  if (index <= lane.applied) return state.outbox.count("install_old")
-  if (isDecoding) return state.outbox.count("fetch_busy")
-  const { fetching: current = wanted } = lane
-  // Compare only digests. No-ops leave the state unchanged, so one digest can have several indexes.
-  if (!bytesEqual(current.digest, digest)) {
-    state.outbox.emit({ kind: "fetchWaiting", protocol: protocol.id })
-    return state.outbox.count("fetch_busy")
-  }
-  lane.fetching = current
-  state.outbox.emit({ kind: "fetch", protocol: protocol.id, digest, length, from })
-}
-
-export const prepareSnapshots = (state: EngineState): void => {
-  for (const machine of state.machines.values()) {
-    machine.prepare(state.atMs)
-    machine.guard(() => machine.advanceDigest())
-  }
-}
-
-/** The fraction of `stateBytesMax` at which the node warns the operator. */
-const NEARLY_FULL_RATIO = 0.8
-/** The state must fall below this fraction before the warning can be issued again. */
-const WARN_AGAIN_RATIO = 0.7
-
-/** Warns the operator in time to free space before the state machine starts rejecting writes. */
-export const warnIfNearlyFull = (state: EngineState): void => {
-  const { stateBytesMax } = state.limits
-  for (const machine of state.machines.values()) {
-    const { bytes = 0, isNearlyFull, protocol } = machine
-    machine.isNearlyFull =
-      bytes >= (isNearlyFull ? WARN_AGAIN_RATIO : NEARLY_FULL_RATIO) * stateBytesMax
-    if (isNearlyFull || !machine.isNearlyFull) continue
-    const { name } = protocol.spec
-    const reason = `state is nearly full: ${bytes} of ${stateBytesMax} bytes (${name})`
-    const hint = "delete data or raise stateBytesMax before writes are rejected"
-    state.outbox.report("state_nearly_full", `${reason}; ${hint}`)
-  }
-}
-
-/** Handles the result of a command's Effect. Returns false if no state machine owns the token. */
-export const handleApplyResult = (
-  state: EngineState,
-  { token, result }: Extract<Input, { kind: "effectResult" }>
-): boolean => {
-  const machine = [...state.machines.values()].find((one) => one.token === token)
-  if (machine === undefined) return false
-  machine.guard(() => {
-    if (typeof result !== "function") throw new Error(getFailure(result) ?? INVALID_EFFECT_RESULT)
-    replyToApplied(state, machine.finishEffect(result as EffectFinisher))
-  })
-  execute(state, machine)
-  return true
-}
-const INVALID_EFFECT_RESULT = "a command's Effect must succeed with a function of the state"
-
-/** Applies decided batches until it reaches a gap or an Effect, then executes tentative batches. */
-export const execute = (state: EngineState, machine: StateMachineRunner): void => {
-  machine.guard(() => {
-    executeDecided(state, machine)
-    for (const { call, answer } of machine.executeTentative())
-      if (answer.code === undefined) replyTentatively(state, call, answer.body)
-  })
-  const { lane } = machine
-  if (lane.hasManualWatermark) return
-  // A slow state machine holds back the lane's window only once it is `applyAheadMax` behind.
-  const maxFinished = lane.applied + state.limits.applyAheadMax
-  while (lane.lowWatermark <= maxFinished && machine.isDecided(lane.lowWatermark))
-    lane.finish(lane.lowWatermark)
-  requestDroppedIn(state, lane)
-}
-
-const executeDecided = (state: EngineState, machine: StateMachineRunner): void => {
-  for (;;) {
-    const { next } = machine
-    if (next === undefined || machine.token !== 0 || state.outbox.halted) return
-    if (machine.waitsForBoot) return
-    const confirmed = machine.confirmTentative(next.batch)
-    for (const run of confirmed) replyToApplied(state, machine.finish(run, run.result))
-    if (next.item === undefined || confirmed.length > 0) {
-      machine.advance()
-      takeSnapshot(state, machine)
-      machine.beginDigest()
-      serveReads(state, machine)
-      continue
-    }
-    const run = machine.execute(next.item)
-    if (state.isEffect(run.result)) {
-      if (state.booted) machine.awaitEffect(state.outbox.runEffect(run.result), run)
-      return
-    }
-    replyToApplied(state, machine.finish(run, run.result))
-  }
-}
-
-/** Takes and offers a snapshot if the protocol requested one at the applied index. */
-const takeSnapshot = (state: EngineState, machine: StateMachineRunner): void => {
-  const { lane, protocol, snapshotsAt } = machine
-  if (!state.booted || !snapshotsAt.delete(lane.applied)) return
-  const snapshot = machine.snapshot()
-  offerState(state, machine, snapshot)
-  state.snapshots.push({ protocol, snapshot })
-}
-
-/** Answers the queued reads whose index has been applied. */
-const serveReads = (state: EngineState, machine: StateMachineRunner): void => {
-  // After the stop sign, reads could be stale, because the next epoch may have a newer state.
-  if (machine.isStopped) return
-  const { reads, lane } = machine
-  for (let next = reads.take(lane.applied); next !== undefined; next = reads.take(lane.applied))
-    serveOrRequeue(state, machine, next)
-}
-
-/** Retries one long-poll read per state machine against the current state. */
-export const retryReads = (state: EngineState): void => {
-  for (const machine of state.machines.values()) {
-    if (!machine.readsDue) continue
-    const next = machine.reads.takeRetry(machine.lane.applied)
-    if (next !== undefined && !isReadFinished(state, machine, next))
-      serveOrRequeue(state, machine, next)
-  }
-}
-
-/** Returns true if the read's call has ended, for example because its client stopped waiting. */
-const isReadFinished = (
-  state: EngineState,
-  { protocol }: StateMachineRunner,
-  { call }: PendingRead
-): boolean => {
-  const { session, index, method } = call
-  return getDurability(protocol.methods.get(method)) === "volatile"
-    ? state.sessions.get(session, true)?.isFinished(index) !== false
-    : state.isFinished(session, index)
-}
-
-const serveOrRequeue = (
-  state: EngineState,
-  machine: StateMachineRunner,
-  read: PendingRead
-): void => {
-  if (tryRead(state, machine, read)) return
-  machine.reads.addRetry({ ...read, index: machine.lane.applied + 1 })
-}
-
-/** Runs a read and completes its call. Returns false if the query has no result yet. */
-const tryRead = (state: EngineState, machine: StateMachineRunner, read: PendingRead): boolean => {
-  const { protocol } = machine
-  let reply: FinalReply
-  try {
-    const body = machine.read(read)
-    if (body === undefined) return false
-    reply = { body }
-  } catch (thrown) {
-    if (thrown instanceof OperationRejectedError) reply = toRejectionReply(thrown)
-    else {
-      const detail = `"read" of ${protocol.spec.name} threw: ${formatThrown(thrown)}`
-      state.outbox.report("handler_threw", detail)
-      reply = { code: "handler_threw", detail, body: NO_BYTES }
-    }
-  }
-  completeCall(state, read.call, reply, getDurability(protocol.methods.get(read.call.method)))
-  return true
-}
-
-const toRejectionReply = ({ message }: OperationRejectedError): FinalReply => ({
+export const toRejectionReply = ({ message }: OperationRejectedError): FinalReply => ({
   code: "invalid_argument",
   detail: message,
   body: NO_BYTES
 })
-
-const replyToApplied = (state: EngineState, applied: CallOutcome | undefined): void => {
-  if (applied === undefined) return
-  const { call, answer } = applied
-  const about = { lane: call.session, index: call.index }
-  if (answer.code === "handler_threw")
-    state.outbox.report("handler_threw", answer.detail ?? "", about)
-  completeCall(state, call, answer, "decided")
-}
 
 // ---------------------------------------------------------------- command executions
 
@@ -1068,100 +649,4 @@ export type EffectFinisher = (state: unknown) => object | undefined
 export interface CallOutcome {
   readonly call: ParsedCallId
   readonly answer: FinalReply
-}
-
-// ---------------------------------------------------------------- reads
-
-export interface PendingRead {
-  /** The query runs once this index has been applied. */
-  readonly index: number
-  readonly call: ParsedCallId
-  readonly query: unknown
-  /** The client's name for quota purposes. */
-  readonly client: string
-}
-
-/**
- * A state machine's waiting reads. A read first waits for its index to be applied. If its query
- * returns no result, it becomes a long poll, which is retried after later indexes whenever the host
- * has time. Retries rotate among clients, so that one client cannot starve the others.
- */
-class ReadQueue {
-  /** Sorted by index. */
-  private unstarted: Array<PendingRead> = []
-  /** The long-poll reads, by client. The map's insertion order is the round-robin order. */
-  private readonly retries = new Map<string, Array<PendingRead>>()
-  /** No read in `retries` is due until an index above this one has been applied. */
-  private idleTo = 0
-
-  get size(): number {
-    let size = this.unstarted.length
-    for (const reads of this.retries.values()) size += reads.length
-    return size
-  }
-
-  get fingerprint(): ReadonlyArray<unknown> {
-    const all = [...this.unstarted, ...[...this.retries.values()].flat()]
-    return all.map(({ index, call, query }) => [index, call, query])
-  }
-
-  /** Returns true if the client's fair share of the queue allows another read. */
-  canAdd(client: string, limit: number): boolean {
-    const countUnstarted = (): number =>
-      this.unstarted.filter((read) => read.client === client).length
-    return withinFairShare(
-      this.size,
-      limit,
-      () => countUnstarted() + (this.retries.get(client)?.length ?? 0)
-    )
-  }
-
-  /** Adds a read whose query has not run yet. */
-  add(read: PendingRead): void {
-    const at = this.unstarted.findLastIndex(({ index }) => index <= read.index)
-    this.unstarted.splice(at + 1, 0, read)
-  }
-
-  /** Adds a read whose query returned no result. */
-  addRetry(read: PendingRead): void {
-    const { client } = read
-    const reads = this.retries.get(client)
-    if (reads === undefined) this.retries.set(client, [read])
-    else reads.push(read)
-  }
-
-  /** Removes and returns an unstarted read whose index has been applied. */
-  take(applied: number): PendingRead | undefined {
-    return this.unstarted[0] !== undefined && this.unstarted[0].index <= applied
-      ? this.unstarted.shift()
-      : undefined
-  }
-
-  /** Returns true if some long-poll read may be due for a retry. */
-  isDue(applied: number): boolean {
-    return this.retries.size > 0 && this.idleTo < applied
-  }
-
-  /** Removes and returns the next long-poll read that is due, in round-robin order. */
-  takeRetry(applied: number): PendingRead | undefined {
-    for (const [client, reads] of this.retries) {
-      if (reads[0]!.index > applied) continue
-      const read = reads.shift()
-      this.retries.delete(client)
-      if (reads.length > 0) this.retries.set(client, reads)
-      return read
-    }
-    this.idleTo = applied
-    return undefined
-  }
-
-  /** Deletes the reads for which `isOver` returns true. */
-  purge(isOver: (read: PendingRead) => boolean): void {
-    this.unstarted = this.unstarted.filter((read) => !isOver(read))
-    for (const [client, reads] of this.retries) {
-      const remaining = reads.filter((read) => !isOver(read))
-      if (remaining.length > 0) this.retries.set(client, remaining)
-      else this.retries.delete(client)
-    }
-  }
 }

@@ -10,6 +10,7 @@
 import type { NodeId } from "../../base/NodeId.ts"
 import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
 import type { Quorum } from "../../quorum/quorumPredicate.ts"
+import type { LaneKey } from "../../wire/messages/laneKey.ts"
 import type { CallKind, MethodId, PhaseMessage, RequestProof } from "../../wire/messages/message.ts"
 import type { Instance, LaneView } from "../lanes.ts"
 import type { PendingCalls } from "../pendingCalls.ts"
@@ -119,6 +120,13 @@ export interface Invocation {
   readonly waiting?: PhaseRuleRun
   /** The name of the client that sent a one-way message, or an empty string if it is unknown. */
   readonly client?: string
+}
+
+export type LaneHookName = "onLagging" | "onSnapshotInstalled"
+
+export interface LaneHookRunner {
+  /** Runs a hook of the protocol that declares the lane. */
+  runLaneHook(name: LaneHookName, lane: LaneKey, event: object): void
 }
 
 export const getDurability = (called: Method | undefined): ReplyDurability =>

@@ -22,3 +22,8 @@ export type CallRef = Pick<Reply, "session" | "index"> & Pick<Request, "designat
  * without phases, is lost.
  */
 export type ReplyDurability = "logged" | "decided" | "volatile"
+
+export interface CallCompleter {
+  /** Records a call's final reply and sends it to the client. Only the first completion counts. */
+  completeCall(call: CallRef, reply: FinalReply, durability: ReplyDurability): void
+}
