@@ -12,27 +12,60 @@
 
 import { bytesEqual, NO_BYTES } from "../base/bytes.ts"
 import type { ErrorCode } from "../base/errorCode.ts"
+import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import {
   CALL_INDEX_MAX,
   getOpenedMs,
   isStopSignSession,
   type LaneKey
 } from "../wire/messages/laneKey.ts"
-import type { OneWay, Reply, Request } from "../wire/messages/message.ts"
-import type { EngineState } from "./engineState.ts"
+import type { OneWay, PhaseMessage, Reply, Request } from "../wire/messages/message.ts"
+import type { BufferedMessage, MessageBuffer } from "./earlyVotes.ts"
+import type { HandlerEffects } from "./effects.ts"
 import { makeCallContext, makeOneWayContext } from "./handlers/contexts.ts"
 import { getFailure } from "./handlers/directives.ts"
-import { type CallState, getDurability, type Invocation, type Method } from "./handlers/method.ts"
+import {
+  type CallState,
+  getDurability,
+  type Invocation,
+  type Method,
+  type ResultHandler
+} from "./handlers/method.ts"
 import type { Instance } from "./lanes.ts"
-import { handleEarlyVotes } from "./peerMessages.ts"
-import { acknowledge } from "./peers.ts"
-import { completeCall, rejectAttempt, resendTentative, sendReply } from "./replies.ts"
+import {
+  acknowledge,
+  completeCall,
+  type ReplyDeps,
+  rejectAttempt,
+  resendTentative,
+  sendReply
+} from "./replies.ts"
 import { ANONYMOUS_CLIENTS, getClientIdentity, LOCAL_CLIENT, Session } from "./sessions.ts"
-import { executeStep, handleThrow, invoke } from "./steps.ts"
+import type { StateMachines } from "./stateMachine.ts"
 import { completeAfterEpoch, usesStopSign } from "./stopSign.ts"
 import type { Input, Route } from "./types/input.ts"
-import { PER_CLIENT, tryDecode } from "./types/protocol.ts"
-import type { CallRef, FinalReply } from "./types/reply.ts"
+import { type IsEffect, PER_CLIENT, tryDecode } from "./types/protocol.ts"
+import type { CallCompleter, CallRef, FinalReply } from "./types/reply.ts"
+
+export interface CallDeps extends ReplyDeps, StateMachines, CallCompleter {
+  readonly system: QuorumSystem
+  readonly atMs: number
+  readonly isEffect: IsEffect
+  readonly effects: HandlerEffects
+  /** The open calls that end when their client stops waiting. */
+  readonly abandonable: Set<CallState>
+  readonly earlyVotes: MessageBuffer<PhaseMessage>
+  readonly sent: { readonly deletableBytes: number }
+  readonly logFull: boolean
+  /** When a call was first rejected for lack of capacity, or 0. */
+  overloadedAtMs: number
+  /** Runs a handler, and passes its result to `then` unless it throws. */
+  invoke(invocation: Invocation, context: object, then: ResultHandler<CallDeps>): void
+  executeStep(invocation: Invocation, result: unknown): void
+  handleThrow(invocation: Invocation, thrown: unknown): void
+  /** Counts the votes that arrived before the instance opened. */
+  handleEarlyVotes(instance: Instance, votes: ReadonlyArray<BufferedMessage<PhaseMessage>>): void
+}
 
 /** The route of a call on which no client is waiting. */
 const NO_ROUTE: Route = 0
@@ -46,13 +79,13 @@ const NO_ROUTE: Route = 0
  * reached this node. Otherwise a correct leader could hold a call that the other nodes reject, and
  * none of its batches would commit.
  */
-export const handleRelayedRequest = (state: EngineState, request: Request): void => {
+export const handleRelayedRequest = (state: CallDeps, request: Request): void => {
   const session = state.sessions.get(request.session)
   if (session?.open.get(request.index)?.call === undefined) handleRequest(state, NO_ROUTE, request)
 }
 
 export const handleRequest = (
-  state: EngineState,
+  state: CallDeps,
   route: Route,
   request: Request,
   client = ""
@@ -95,7 +128,7 @@ export const handleRequest = (
 
 /** Rejects one attempt. The client retries if the error code allows it. */
 const rejectRequest = (
-  state: EngineState,
+  state: CallDeps,
   route: Route,
   call: CallRef,
   refusal: Partial<Reply> & { readonly code: ErrorCode }
@@ -118,7 +151,7 @@ interface RequestError {
  * @param evicts whether a new session may evict an older session
  */
 const openSession = (
-  state: EngineState,
+  state: CallDeps,
   { session: key, ackedBelow, index }: Request,
   client: string,
   isLocal: boolean,
@@ -134,7 +167,7 @@ const openSession = (
 }
 
 const createSession = (
-  state: EngineState,
+  state: CallDeps,
   key: LaneKey,
   client: string,
   isLocal: boolean,
@@ -173,7 +206,7 @@ const createSession = (
  * capped. A few are allowed, because the nodes may not agree on the cluster time yet.
  */
 const computeEarlyMs = (
-  { sessions, limits, atMs }: EngineState,
+  { sessions, limits, atMs }: CallDeps,
   key: LaneKey,
   name: string
 ): number => {
@@ -188,7 +221,7 @@ const computeEarlyMs = (
   return fits ? 0 : aheadMs
 }
 
-const makeExpiredError = ({ sessions: { expiryWatermarkMs } }: EngineState): RequestError => ({
+const makeExpiredError = ({ sessions: { expiryWatermarkMs } }: CallDeps): RequestError => ({
   code: "session_expired",
   expiryWatermarkMs
 })
@@ -196,7 +229,7 @@ const makeExpiredError = ({ sessions: { expiryWatermarkMs } }: EngineState): Req
 /** Used for calls without phases, which `session_expired` would make the client execute again. */
 const EVICTED: RequestError = { code: "outcome_unknown", detail: "session was evicted" }
 
-const evictSessions = (state: EngineState, newcomer: LaneKey): void => {
+const evictSessions = (state: CallDeps, newcomer: LaneKey): void => {
   const expiryWatermarkMs = state.sessions.findEvictionWatermark(newcomer, state.atMs)
   if (expiryWatermarkMs === undefined) return
   state.outbox.log({ kind: "expiryWatermark", expiryWatermarkMs })
@@ -220,7 +253,7 @@ const evictSessions = (state: EngineState, newcomer: LaneKey): void => {
 // ---------------------------------------------------------------- calls
 
 const openCall = (
-  state: EngineState,
+  state: CallDeps,
   route: Route,
   request: Request,
   method: Method,
@@ -259,12 +292,12 @@ const openCall = (
   if (method.spec.abandon === true) state.abandonable.add(call)
   resendTentative(state, instance)
   runEntryHandler(state, call, instance)
-  handleEarlyVotes(state, instance, early)
+  state.handleEarlyVotes(instance, early)
 }
 
 /** Returns the reason why the node cannot accept a new call, or `undefined` if it can. */
 const checkCapacity = (
-  state: EngineState,
+  state: CallDeps,
   method: Method,
   session: Session<CallState>,
   { body, index, caller = session.client.name }: Request
@@ -291,7 +324,7 @@ const checkCapacity = (
 }
 
 /** Handles a further attempt of an open call. */
-const handleRetry = (state: EngineState, route: Route, request: Request, call: CallState): void => {
+const handleRetry = (state: CallDeps, route: Route, request: Request, call: CallState): void => {
   const { session, index } = call
   const { designated } = request
   // A delayed attempt must not undo a later attempt that requested full replies from all nodes.
@@ -305,13 +338,13 @@ const handleRetry = (state: EngineState, route: Route, request: Request, call: C
   if (call.isRejected && call.token === 0) runEntryHandler(state, call, instance)
 }
 
-const computeDueMs = ({ atMs }: EngineState, { deadlineMs }: Request): number =>
+const computeDueMs = ({ atMs }: CallDeps, { deadlineMs }: Request): number =>
   deadlineMs === 0 ? 0 : atMs + deadlineMs
 
 // ---------------------------------------------------------------- request handlers
 
 const runEntryHandler = (
-  state: EngineState,
+  state: CallDeps,
   call: CallState,
   instance: Instance | undefined
 ): void => {
@@ -319,7 +352,7 @@ const runEntryHandler = (
   call.isRejected = false
   const cachedReply = getCachedReply(state, call)
   if (cachedReply === undefined)
-    invoke(state, { method, instance, call }, makeCallContext(call), handleEntryResult)
+    state.invoke({ method, instance, call }, makeCallContext(call), handleEntryResult)
   else completeCall(state, { session: call.session.key, index: call.index }, cachedReply, "decided")
 }
 
@@ -328,12 +361,12 @@ const runEntryHandler = (
  * snapshot that this node installed. The client of a Byzantine group may need this node's reply.
  * The other nodes have already answered, so they would not help to order the call again.
  */
-const getCachedReply = (state: EngineState, { method, session, index }: CallState) =>
+const getCachedReply = (state: CallDeps, { method, session, index }: CallState) =>
   state.system.model === "byzantine" && method.call === "multiparty"
     ? state.machines.get(method.protocol.id)?.replyCache.getReply({ session: session.key, index })
     : undefined
 
-export const handleOneWay = (state: EngineState, oneWay: OneWay, client = ""): void => {
+export const handleOneWay = (state: CallDeps, oneWay: OneWay, client = ""): void => {
   const { method: id, body, forged } = oneWay
   if (!state.epoch.acceptsCalls) return state.outbox.count("one_way_rejected")
   const method = state.handlers.byId.get(id)
@@ -344,17 +377,12 @@ export const handleOneWay = (state: EngineState, oneWay: OneWay, client = ""): v
   const message = tryDecode(method.spec.input, body)
   if (message === undefined) return state.outbox.count("malformed")
   const context = makeOneWayContext(method, message, oneWay.metadata)
-  invoke(
-    state,
-    { method, instance: undefined, call: undefined, client },
-    context,
-    handleEntryResult
-  )
+  state.invoke({ method, instance: undefined, call: undefined, client }, context, handleEntryResult)
 }
 
 /** Executes a request handler's step, or starts the Effect that will produce the step. */
-const handleEntryResult = (state: EngineState, invocation: Invocation, result: unknown): void => {
-  if (!state.isEffect(result)) return executeStep(state, invocation, result)
+const handleEntryResult = (state: CallDeps, invocation: Invocation, result: unknown): void => {
+  if (!state.isEffect(result)) return state.executeStep(invocation, result)
   const { call, client = "" } = invocation
   if (!state.effects.canRun(call?.client ?? client))
     return rejectAttempt(state, call, "resource_exhausted")
@@ -378,7 +406,7 @@ const getQueueKey = ({ call, client }: Invocation): string | undefined => {
 }
 
 export const handleEffectResult = (
-  state: EngineState,
+  state: CallDeps,
   input: Extract<Input, { kind: "effectResult" }>
 ): void => {
   const { token, result } = input
@@ -388,21 +416,21 @@ export const handleEffectResult = (
   if (invocation.call !== undefined) invocation.call.token = 0
   if (invocation.instance?.ended === true) return
   const failure = getFailure(result)
-  if (failure !== undefined) handleThrow(state, invocation, new Error(failure))
-  else executeStep(state, invocation, result)
+  if (failure !== undefined) state.handleThrow(invocation, new Error(failure))
+  else state.executeStep(invocation, result)
 }
 
 // ---------------------------------------------------------------- cancellation and deadlines
 
 /** Handles a cancellation. A multiparty call continues unless its method sets `abandon`. */
-export const cancelCall = (state: EngineState, key: LaneKey, index: number, route: Route): void => {
+export const cancelCall = (state: CallDeps, key: LaneKey, index: number, route: Route): void => {
   const call = state.sessions.call(key, index)
   // Ignore a cancellation from an older link, because the client is now waiting on a newer link.
   if (call !== undefined && call.route <= route) abandon(state, call, "canceled")
 }
 
 /** Abandons the calls whose deadlines have passed. Runs on every tick. */
-export const expireCalls = (state: EngineState): void => {
+export const expireCalls = (state: CallDeps): void => {
   const isDue = ({ dueMs }: CallState): boolean => dueMs > 0 && dueMs <= state.atMs
   for (const { call } of state.effects.byToken.values())
     if (call !== undefined && isDue(call)) abandon(state, call, "deadline_exceeded")
@@ -420,7 +448,7 @@ const EVICT_INTERVAL_MS = 1_000
  * `sessionEvictAgeMs`. Some calls can never finish, for example because their request reached too
  * few nodes, and would otherwise occupy capacity indefinitely.
  */
-export const evictAbandoned = (state: EngineState): void => {
+export const evictAbandoned = (state: CallDeps): void => {
   const { atMs, limits, sessions } = state
   if (state.overloadedAtMs === 0 || atMs < state.overloadedAtMs + EVICT_INTERVAL_MS) return
   state.overloadedAtMs = 0
@@ -440,7 +468,7 @@ const ABANDONED: FinalReply = {
 }
 
 const abandon = (
-  state: EngineState,
+  state: CallDeps,
   call: CallState,
   code: "canceled" | "deadline_exceeded"
 ): void => {
@@ -456,7 +484,7 @@ const abandon = (
   completeCall(state, { session: session.key, index }, reply, getDurability(method))
 }
 
-const interrupt = (state: EngineState, call: CallState): void => {
+const interrupt = (state: CallDeps, call: CallState): void => {
   if (call.token === 0) return
   state.outbox.emit({ kind: "interrupt", token: call.token })
   state.effects.end(call.token)

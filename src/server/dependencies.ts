@@ -14,15 +14,29 @@
 import { bytesEqual, concatAll } from "../base/bytes.ts"
 import { mark } from "../base/coverageMark.ts"
 import { formatThrown } from "../base/errorMessage.ts"
+import type { Limits } from "../base/limits.ts"
+import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { TallyGroup } from "../quorum/tally.ts"
 import { decodeLane } from "../wire/messages/laneKey.ts"
 import type { PhaseMessage } from "../wire/messages/message.ts"
 import { digestMessage, type SignedMessage, unpackProof } from "../wire/messages/signedMessage.ts"
 import { type BufferedMessage, MessageBuffer } from "./earlyVotes.ts"
-import type { EngineState } from "./engineState.ts"
 import type { Protocol, ReceivedVote } from "./handlers/method.ts"
+import type { Registry } from "./handlers/registry.ts"
 import type { Instance, StoredVote } from "./lanes.ts"
-import type { MessageRef, PeerProgress } from "./peerProgress.ts"
+import type { Outbox } from "./outbox.ts"
+import type { MessageRef, PeerProgress, Peers } from "./peerProgress.ts"
+
+export interface OrphanDeps extends Peers {
+  readonly system: QuorumSystem
+  readonly limits: Limits
+  readonly outbox: Outbox
+  readonly atMs: number
+  readonly handlers: Registry
+  readonly orphans: OrphanPool
+  /** Counted votes whose parents are all present, and whose rules run before the step ends. */
+  readonly readyVotes: Array<ReceivedVote>
+}
 
 /** The maximum number of digests in one request. */
 const DIGESTS_MAX = 64
@@ -47,7 +61,7 @@ export class OrphanPool extends MessageBuffer<Orphan> {
 }
 
 /** Buffers the message and returns true if any of its parents is missing. */
-export const deferIfOrphan = (state: EngineState, received: ReceivedVote): boolean => {
+export const deferIfOrphan = (state: OrphanDeps, received: ReceivedVote): boolean => {
   const { orphans, system, limits, atMs } = state
   const { method, instance, rank, envelope } = received
   const parents = skipKnownParents(state, received, method.keyed.parents!(received.message))
@@ -82,7 +96,7 @@ export const deferIfOrphan = (state: EngineState, received: ReceivedVote): boole
  * @returns the votes for the author's first value, or `undefined` if the handler must not run
  */
 export const admitSecondValue = (
-  state: EngineState,
+  state: OrphanDeps,
   received: ReceivedVote
 ): TallyGroup<StoredVote> | undefined => {
   const { voteSet, rank, instance, envelope } = received
@@ -97,7 +111,7 @@ export const admitSecondValue = (
 }
 
 /** After a message's handler has run, queues the orphans for which it was the last parent. */
-export const resumeOrphans = (state: EngineState, received: ReceivedVote): void => {
+export const resumeOrphans = (state: OrphanDeps, received: ReceivedVote): void => {
   const { orphans, readyVotes } = state
   if (orphans.isEmpty) return
   for (const entry of orphans.takeAt(toDigestKey(received), received.instance.index)) {
@@ -109,7 +123,7 @@ export const resumeOrphans = (state: EngineState, received: ReceivedVote): void 
 }
 
 /** Requests missing parents, from one peer for each author of orphans. Runs on every tick. */
-export const requestParents = (state: EngineState): void => {
+export const requestParents = (state: OrphanDeps): void => {
   const { orphans, system } = state
   if (orphans.expected.size > 0) orphans.expected.clear()
   if (orphans.isEmpty) return
@@ -124,7 +138,7 @@ export const requestParents = (state: EngineState): void => {
 
 /** Requests the parents that one author's orphans are missing in a single instance. */
 const requestForAuthor = (
-  state: EngineState,
+  state: OrphanDeps,
   entries: ReadonlyArray<BufferedMessage<Orphan>>
 ): void => {
   const { orphans, atMs, limits, peers } = state
@@ -150,7 +164,7 @@ const requestForAuthor = (
 
 /** Picks the author for the first attempt, then cycles through the other connected peers. */
 const pickPeer = (
-  { peers }: EngineState,
+  { peers }: OrphanDeps,
   rank: number,
   attempt: number
 ): PeerProgress | undefined => {
@@ -161,7 +175,7 @@ const pickPeer = (
 
 /** Appends the digests of an orphan's missing parents, unless they are already expected. */
 const addMissing = (
-  state: EngineState,
+  state: OrphanDeps,
   { received, parents }: Orphan,
   digests: Array<Uint8Array>
 ): void => {
@@ -175,7 +189,7 @@ const addMissing = (
 }
 
 const sendRequest = (
-  state: EngineState,
+  state: OrphanDeps,
   peer: PeerProgress | undefined,
   { lane, index }: Instance,
   digests: ReadonlyArray<Uint8Array>
@@ -186,7 +200,7 @@ const sendRequest = (
 }
 
 /** Looks up a message that a peer has requested by digest, and returns it in relayable form. */
-export const findWanted = (state: EngineState, wanted: MessageRef): PhaseMessage | undefined => {
+export const findWanted = (state: OrphanDeps, wanted: MessageRef): PhaseMessage | undefined => {
   const { protocols } = state.handlers
   const protocol = [...protocols.values()].find(({ lanes }) => wanted.lane in lanes)
   const found = protocol && lookupMessage(state, protocol, wanted)
@@ -196,7 +210,7 @@ export const findWanted = (state: EngineState, wanted: MessageRef): PhaseMessage
 
 /** Returns the digests starting at the first parent that the protocol cannot find. */
 const skipKnownParents = (
-  state: EngineState,
+  state: OrphanDeps,
   received: ReceivedVote,
   refs: ReadonlyArray<Uint8Array>
 ): ReadonlyArray<Uint8Array> => {
@@ -205,7 +219,7 @@ const skipKnownParents = (
 }
 
 const hasMessage = (
-  state: EngineState,
+  state: OrphanDeps,
   { method, instance }: ReceivedVote,
   name: Uint8Array
 ): boolean =>
@@ -216,7 +230,7 @@ const hasMessage = (
   }) !== undefined
 
 const lookupMessage = (
-  state: EngineState,
+  state: OrphanDeps,
   { spec, state: protocolState }: Protocol,
   wanted: MessageRef
 ): SignedMessage | undefined => {

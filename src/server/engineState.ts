@@ -1,9 +1,19 @@
 /**
- * Constructs the parts of an engine.
+ * Constructs the parts of an engine and connects them.
+ *
+ * The engine's modules trigger each other in a loop: a vote runs a handler, whose decision completes a
+ * call, which advances a window, which requests more votes. To keep each module readable and testable
+ * on its own, it declares the tables and operations that it needs in an interface whose name ends in
+ * `Deps`. {@link EngineState} satisfies all of these interfaces. Because a single class implements
+ * them, calls stay monomorphic and allocate nothing.
+ *
+ * Invariant: only the dispatchers import this file. They are engine.ts, peerMessages.ts, restart.ts
+ * and fingerprint.ts.
  */
 
 import { assert } from "../base/assert.ts"
 import { concatBytes, NO_BYTES, toBigEndian } from "../base/bytes.ts"
+import type { ErrorCode } from "../base/errorCode.ts"
 import type { Limits } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import { sha256 } from "../base/sha256.ts"
@@ -12,27 +22,45 @@ import type { Sha256 } from "../state/blob.ts"
 import { EpochProgress, isKnownStopSign } from "../wire/messages/epochState.ts"
 import { encodeLane, isStopSignSession, type LaneKey } from "../wire/messages/laneKey.ts"
 import type { InstanceRef, MethodId, PhaseMessage, Request } from "../wire/messages/message.ts"
-import { OrphanPool } from "./dependencies.ts"
-import { MessageBuffer } from "./earlyVotes.ts"
+import { findWanted, OrphanPool } from "./dependencies.ts"
+import { type BufferedMessage, MessageBuffer } from "./earlyVotes.ts"
 import { HandlerEffects } from "./effects.ts"
 import { EvidenceStore } from "./evidence.ts"
-import type { CallState, LaneHookName, Protocol, ReceivedVote } from "./handlers/method.ts"
+import type {
+  CallState,
+  Invocation,
+  LaneHookName,
+  Method,
+  Protocol,
+  ReceivedVote,
+  ResultHandler
+} from "./handlers/method.ts"
 import { Registry, type RegistryOptions } from "./handlers/registry.ts"
 import type { Instance, Lane, ProtocolLane } from "./lanes.ts"
 import { Outbox } from "./outbox.ts"
-import { PeerProgress } from "./peerProgress.ts"
+import { type MessageRef, PeerProgress } from "./peerProgress.ts"
 import { requestDroppedIn } from "./peers.ts"
-import { completeCall, rejectPendingAttempts, replyTentatively } from "./replies.ts"
+import { planStep } from "./plan.ts"
+import { completeCall, rejectAttempt, rejectPendingAttempts, replyTentatively } from "./replies.ts"
 import { SentLog } from "./sentLog.ts"
 import { type CallerLookup, Sessions } from "./sessions.ts"
 import type { StateDigest } from "./stateDigests.ts"
 import { StateMachineRunner } from "./stateMachine.ts"
-import { runLaneHook } from "./steps.ts"
+import {
+  executeStep,
+  handleThrow,
+  handleVote,
+  invoke,
+  type PlannedStep,
+  runLaneHook
+} from "./steps.ts"
 import { Timers } from "./timers.ts"
+import type { Step } from "./types/directive.ts"
 import type { IsEffect } from "./types/protocol.ts"
 import type { CallRef, FinalReply, ReplyDurability } from "./types/reply.ts"
 import type { Snapshot } from "./types/snapshot.ts"
-import { VoteTree } from "./voteTree.ts"
+import { handleEarlyVotes } from "./voteRouting.ts"
+import { scheduleSend, trackVote, VoteTree } from "./voteTree.ts"
 
 export interface EngineOptions extends RegistryOptions {
   readonly isEffect: IsEffect
@@ -177,6 +205,36 @@ export class EngineState {
   }
   runLaneHook(name: LaneHookName, lane: LaneKey, event: object): void {
     runLaneHook(this, name, lane, event)
+  }
+  rejectAttempt(call: CallState, code: ErrorCode): void {
+    rejectAttempt(this, call, code)
+  }
+  findWanted(wanted: MessageRef): PhaseMessage | undefined {
+    return findWanted(this, wanted)
+  }
+  scheduleSend(method: Method, lane: Lane, message: PhaseMessage): void {
+    scheduleSend(this, method, lane, message)
+  }
+  trackVote(vote: ReceivedVote): void {
+    trackVote(this, vote)
+  }
+  handleVote(vote: ReceivedVote): void {
+    handleVote(this, vote)
+  }
+  handleEarlyVotes(instance: Instance, votes: ReadonlyArray<BufferedMessage<PhaseMessage>>): void {
+    handleEarlyVotes(this, instance, votes)
+  }
+  invoke(invocation: Invocation, context: object, then: ResultHandler<this>): void {
+    invoke(this, invocation, context, then)
+  }
+  executeStep(invocation: Invocation, result: unknown): void {
+    executeStep(this, invocation, result)
+  }
+  handleThrow(invocation: Invocation, thrown: unknown): void {
+    handleThrow(this, invocation, thrown)
+  }
+  planStep(invocation: Invocation, step: Step): PlannedStep {
+    return planStep(this, invocation, step)
   }
 
   // ---------------------------------------------------------------- queries

@@ -1,23 +1,70 @@
-/** Completes calls, rejects attempts and sends the resulting replies to clients. */
+/**
+ * Completes calls, rejects attempts and sends the resulting replies to clients.
+ *
+ * A handler, a state machine, a cancellation or the end of an epoch can each complete a call. They all
+ * use {@link completeCall}, which caches the reply in the call's session for later attempts.
+ *
+ * Invariants:
+ * - A call has at most one final reply, because only its first completion counts.
+ * - No reply is sent during write-ahead log (WAL) replay.
+ */
 
 import { NO_BYTES } from "../base/bytes.ts"
 import type { ErrorCode } from "../base/errorCode.ts"
+import { formatCount } from "../base/formatCount.ts"
+import type { Limits } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
+import type { EpochProgress } from "../wire/messages/epochState.ts"
 import { formatLane } from "../wire/messages/laneKey.ts"
 import type { Reply } from "../wire/messages/message.ts"
-import type { EngineState } from "./engineState.ts"
 import type { CallState, Protocol } from "./handlers/method.ts"
-import type { Instance } from "./lanes.ts"
-import { acknowledge, requestDroppedIn } from "./peers.ts"
+import type { Registry } from "./handlers/registry.ts"
+import type { Instance, WindowListener } from "./lanes.ts"
+import type { Outbox } from "./outbox.ts"
+import type { Session, Sessions } from "./sessions.ts"
 import type { Route } from "./types/input.ts"
 import type { CallRef, FinalReply, ReplyDurability } from "./types/reply.ts"
+
+/** What processing a client's acknowledgment needs. */
+export interface AcknowledgeDeps extends WindowListener {
+  readonly outbox: Outbox
+  readonly handlers: Registry
+}
+
+export interface ReplyDeps extends AcknowledgeDeps {
+  readonly self: NodeId
+  readonly limits: Limits
+  readonly sessions: Sessions<CallState>
+  readonly epoch: EpochProgress
+  readonly booted: boolean
+}
 
 /** A reply without its call ID. */
 type ReplyContent = Omit<Reply, "kind" | "session" | "index">
 
+/** Processes a client's acknowledgment of its calls below `below`, and reports any lost calls. */
+export const acknowledge = (state: AcknowledgeDeps, session: Session, below: number): void => {
+  const lost = session.acknowledge(below)
+  state.requestDroppedIn(session)
+  if (lost === undefined) return
+  // Other nodes have executed these calls. If every phase belongs to a protocol lane, the effects
+  // reach this node through those lanes, so there is nothing to report.
+  const hasSessionPhases = [...state.handlers.byId.values()].some(
+    ({ call, keyed }) => call === "phase" && keyed.lane === undefined
+  )
+  if (!hasSessionPhases) return
+  const where = `${formatLane(session.key)}/${lost.low}`
+  const reason = "the client advanced too far ahead of this node"
+  state.outbox.report(
+    "lost",
+    `abandoned ${formatCount(lost.count, "call")} starting at ${where}: ${reason}`
+  )
+  state.outbox.count("lost", lost.count - 1)
+}
+
 /** Records a call's final reply and sends it to the client. Only the first completion counts. */
 export const completeCall = (
-  state: EngineState,
+  state: ReplyDeps,
   { session: key, index }: CallRef,
   reply: FinalReply,
   durability: ReplyDurability
@@ -40,23 +87,12 @@ export const completeCall = (
   sessions.reclaim(0)
   if (durability === "logged") state.outbox.log({ kind: "final", session: key, index, ...reply })
   if (call !== undefined) replyTo(state, call, reply)
-  requestDroppedIn(state, session)
-}
-
-/** Fails a call whose messages the peers have discarded. It may have succeeded on other nodes. */
-export const failLostCall = (state: EngineState, { lane, index }: Instance): void => {
-  const summary =
-    `call ${formatLane(lane.key)}/${index} cannot finish: no ` +
-    "member still has the required messages"
-  state.outbox.report("lost", summary, { lane: lane.key, index })
-  const detail = "peers have discarded messages that this node needs to finish the call"
-  const reply: FinalReply = { code: "outcome_unknown", detail, body: NO_BYTES }
-  completeCall(state, { session: lane.key, index }, reply, "logged")
+  state.requestDroppedIn(session)
 }
 
 /** Sends a tentative reply, and stores it in the call's instance for later attempts. */
 export const replyTentatively = (
-  state: EngineState,
+  state: ReplyDeps,
   { session, index }: CallRef,
   body: Uint8Array
 ): void => {
@@ -67,7 +103,7 @@ export const replyTentatively = (
 }
 
 export const resendTentative = (
-  state: EngineState,
+  state: ReplyDeps,
   { call, tentative }: Instance<CallState>
 ): void => {
   if (call !== undefined && tentative !== undefined)
@@ -76,7 +112,7 @@ export const resendTentative = (
 
 /** Rejects the call's current attempt without effect. The next attempt reruns the handler. */
 export const rejectAttempt = (
-  state: EngineState,
+  state: ReplyDeps,
   call: CallState | undefined,
   code: ErrorCode,
   node?: NodeId
@@ -92,14 +128,14 @@ export const rejectAttempt = (
  * The snapshot may already include some of these calls, in which case nothing would ever complete
  * them on this node. Rejecting the attempts makes the clients retry.
  */
-export const rejectPendingAttempts = (state: EngineState, protocol: Protocol): void => {
+export const rejectPendingAttempts = (state: ReplyDeps, protocol: Protocol): void => {
   for (const { open } of state.sessions.table.values()) {
     for (const { call } of open.values())
       if (call?.method.protocol === protocol) rejectAttempt(state, call, "not_ready")
   }
 }
 
-const replyTo = (state: EngineState, call: CallState, content: ReplyContent): void => {
+const replyTo = (state: ReplyDeps, call: CallState, content: ReplyContent): void => {
   const { route, session, index, designated } = call
   sendReply(state, route, { session: session.key, index, designated }, content)
 }
@@ -110,7 +146,7 @@ const replyTo = (state: EngineState, call: CallState, content: ReplyContent): vo
  * full, the reply names that node, and src/replica/endpoint.ts replaces the body with its digest.
  */
 export const sendReply = (
-  state: EngineState,
+  state: ReplyDeps,
   route: Route,
   { session, index, designated: node }: CallRef,
   content: ReplyContent

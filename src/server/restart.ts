@@ -16,11 +16,12 @@ import type { PhaseMessage } from "../wire/messages/message.ts"
 import type { EngineState } from "./engineState.ts"
 import { endIfDecided, execute, queueDecided, raiseLowWatermark } from "./execution.ts"
 import { ProtocolLane } from "./lanes.ts"
+import { deliver, evolve } from "./plan.ts"
 import { restoreDurable } from "./protocolState.ts"
 import { completeCall } from "./replies.ts"
 import { Session } from "./sessions.ts"
+import type { StateMachineRunner } from "./stateMachine.ts"
 import { replayInstalled } from "./stateTransfer.ts"
-import { deliver, evolve } from "./steps.ts"
 import type { WalEntry, WalRecord } from "./types/walRecord.ts"
 import { countVote } from "./votes.ts"
 
@@ -83,7 +84,7 @@ export const replay = (state: EngineState, record: WalRecord): void => {
  * Discards the outputs of replay, which were already produced before the restart. It keeps halts,
  * and also deliveries, because the application may not have received them before the crash.
  */
-export const dropReplayedOutputs = (state: EngineState): void => {
+const dropReplayedOutputs = (state: EngineState): void => {
   const outputs = state.outbox
     .takeOutputs()
     .filter(({ kind }) => kind === "halt" || kind === "deliver")
@@ -103,7 +104,7 @@ const replayEntry = (state: EngineState, entry: WalEntry): void => {
     }
     case "stored": {
       const protocol = handlers.protocols.get(entry.protocol)
-      return protocol && evolve(state, protocol, entry.body)
+      return protocol && evolve(state.outbox, protocol, entry.body)
     }
     case "epoch":
       state.epoch.advance(entry)
@@ -188,3 +189,20 @@ const replayMessage = (state: EngineState, envelope: PhaseMessage): void => {
 /** Returns a session that the WAL mentions, creating it unless it was evicted. */
 const reopenSession = ({ sessions }: EngineState, key: LaneKey): Session | undefined =>
   sessions.get(key) ?? (sessions.isExpired(key) ? undefined : sessions.add(key))
+
+/** Initializes a new epoch's state machines with the previous epoch's final states. */
+export const inheritStates = (
+  state: EngineState,
+  ended: ReadonlyArray<StateMachineRunner>
+): void => {
+  for (const previous of ended) {
+    const machine = state.machines.get(previous.protocol.id)
+    if (machine === undefined) continue
+    machine.inherit(previous)
+    // This epoch's members must not vote again on indexes that the previous epoch decided.
+    machine.lane.raiseWatermark(previous.lane.applied + 1)
+    // After a restart, this applies the replayed decisions, which may include another stop sign.
+    execute(state, machine)
+  }
+  dropReplayedOutputs(state)
+}

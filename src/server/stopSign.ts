@@ -13,21 +13,34 @@
  */
 
 import { NO_BYTES } from "../base/bytes.ts"
+import type { NodeId } from "../base/NodeId.ts"
+import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import { encodePages } from "../state/stateCodec.ts"
 import { getTables } from "../state/Table.ts"
+import type { EpochProgress } from "../wire/messages/epochState.ts"
 import type { EpochStatus } from "../wire/messages/epochStatus.ts"
 import { isStopSignSession, type LaneKey, makeStopSignSession } from "../wire/messages/laneKey.ts"
 import type { MethodId } from "../wire/messages/message.ts"
-import type { EngineState } from "./engineState.ts"
-import { execute } from "./execution.ts"
-import { getDurability, type Method } from "./handlers/method.ts"
-import { completeCall } from "./replies.ts"
-import { dropReplayedOutputs } from "./restart.ts"
-import { Session } from "./sessions.ts"
-import type { StateMachineRunner } from "./stateMachine.ts"
+import { type CallState, getDurability, type Method, type Protocol } from "./handlers/method.ts"
+import type { Outbox } from "./outbox.ts"
+import type { PeerProgress } from "./peerProgress.ts"
+import { Session, type Sessions } from "./sessions.ts"
+import type { StateMachineRunner, StateMachines } from "./stateMachine.ts"
 import { tryDecode } from "./types/protocol.ts"
-import type { CallRef, FinalReply } from "./types/reply.ts"
+import type { CallCompleter, CallRef, FinalReply } from "./types/reply.ts"
 import type { Snapshot } from "./types/snapshot.ts"
+
+export interface EpochDeps extends StateMachines, CallCompleter {
+  readonly self: NodeId
+  readonly system: QuorumSystem
+  readonly outbox: Outbox
+  readonly atMs: number
+  readonly epoch: EpochProgress
+  readonly sessions: Sessions<CallState>
+  readonly peers: ReadonlyArray<PeerProgress>
+  /** The protocols whose `onTurnEnd` hook must run. */
+  readonly activeProtocols: Set<Protocol>
+}
 
 /**
  * Completes a call that this node will not take part in, because the epoch is over. A client that
@@ -35,7 +48,7 @@ import type { Snapshot } from "./types/snapshot.ts"
  * has already executed must receive its cached reply instead.
  */
 export const completeAfterEpoch = (
-  state: EngineState,
+  state: StateMachines & CallCompleter,
   method: Method,
   call: CallRef
 ): FinalReply => {
@@ -43,13 +56,13 @@ export const completeAfterEpoch = (
   const reply = machine?.replyCache.getReply(call) ?? EPOCH_ENDED
   const durability = getDurability(method)
   // The reply need not be logged, because the state machine gives the same reply after a restart.
-  completeCall(state, call, reply, machine && durability === "logged" ? "decided" : durability)
+  state.completeCall(call, reply, machine && durability === "logged" ? "decided" : durability)
   return reply
 }
 const EPOCH_ENDED: FinalReply = { code: "epoch_ended", body: NO_BYTES }
 
 /** Logs a new epoch status and broadcasts it. Disconnected peers receive it when they reconnect. */
-export const advanceEpoch = (state: EngineState, status: EpochStatus): void => {
+export const advanceEpoch = (state: EpochDeps, status: EpochStatus): void => {
   if (!state.epoch.advance(status)) return
   state.outbox.log(status)
   for (const peer of state.peers) if (peer.up) state.outbox.send(peer, status)
@@ -64,7 +77,7 @@ const PAGES_PER_TURN = 8
  * Encodes the next few pages of the states in advance, because new members fetch the states as soon
  * as the epoch ends. Returns true after the last page.
  */
-export const preEncodeStates = ({ machines, epoch }: EngineState): boolean => {
+export const preEncodeStates = ({ machines, epoch }: EpochDeps): boolean => {
   const tables = [...machines.values()].flatMap(({ state }) => getTables(state))
   const next = encodePages(tables, epoch.nextPage, PAGES_PER_TURN)
   epoch.nextPage = next ?? 0
@@ -76,7 +89,7 @@ export const preEncodeStates = ({ machines, epoch }: EngineState): boolean => {
  * `undefined` while any snapshot is still being encoded or hashed.
  */
 export const getHandoffSnapshots = (
-  state: EngineState
+  state: EpochDeps
 ): ReadonlyMap<MethodId, Snapshot> | undefined => {
   const snapshots = new Map<MethodId, Snapshot>()
   const machines = getReconfigurable(state)
@@ -89,7 +102,7 @@ export const getHandoffSnapshots = (
 }
 
 /** Opens the stop signs of a closing epoch, and ends it once all are applied. Runs in each turn. */
-export const advanceStopSign = (state: EngineState): void => {
+export const advanceStopSign = (state: EpochDeps): void => {
   const { epoch } = state
   if (epoch.state !== "closing") return
   const [first, ...others] = getReconfigurable(state)
@@ -103,20 +116,20 @@ export const advanceStopSign = (state: EngineState): void => {
 }
 
 /** Returns the state machines whose states carry over to the next epoch. */
-const getReconfigurable = ({ machines }: EngineState): ReadonlyArray<StateMachineRunner> =>
+const getReconfigurable = ({ machines }: StateMachines): ReadonlyArray<StateMachineRunner> =>
   [...machines.values()].filter(({ spec }) => spec.reconfigurable === true)
 
 /** Returns true if a stop sign ends this epoch and selects its successor. */
-export const usesStopSign = (state: EngineState): boolean => getReconfigurable(state).length > 0
+export const usesStopSign = (state: StateMachines): boolean => getReconfigurable(state).length > 0
 
 /** Returns true if the stop sign has been applied and selected the epoch described by `next`. */
-export const isNextEpoch = (state: EngineState, next: Uint8Array): boolean => {
+export const isNextEpoch = (state: StateMachines, next: Uint8Array): boolean => {
   const stopSign = getReconfigurable(state)[0]?.stopSign
   return stopSign !== undefined && stopSign === makeStopSignSession(next)
 }
 
 /** Adds the stop sign to the protocol's pending calls, so that the protocol orders it. */
-const openStopSign = (state: EngineState, { protocol }: StateMachineRunner, key: LaneKey): void => {
+const openStopSign = (state: EpochDeps, { protocol }: StateMachineRunner, key: LaneKey): void => {
   const { id, calls, methods, hooks } = protocol
   const { sessions, system, epoch } = state
   if (epoch.stopSigns.has(id)) return
@@ -149,7 +162,7 @@ const openStopSign = (state: EngineState, { protocol }: StateMachineRunner, key:
 const UNSIGNED = { clientKey: NO_BYTES, nonce: NO_BYTES, signature: NO_BYTES }
 
 /** Completes the pending calls that a stopped state machine will never execute. */
-const rejectPendingCalls = (state: EngineState): void => {
+const rejectPendingCalls = (state: EpochDeps): void => {
   for (const { protocol } of getReconfigurable(state))
     for (const call of protocol.calls.after(0))
       if (isStopSignSession(call.session.key)) protocol.calls.delete(call)
@@ -164,22 +177,5 @@ const rejectPendingCalls = (state: EngineState): void => {
 }
 
 /** Returns the state machines that have applied the stop sign, for the next epoch to copy. */
-export const getStoppedMachines = (state: EngineState): ReadonlyArray<StateMachineRunner> =>
+export const getStoppedMachines = (state: StateMachines): ReadonlyArray<StateMachineRunner> =>
   [...state.machines.values()].filter(({ isStopped }) => isStopped)
-
-/** Initializes a new epoch's state machines with the previous epoch's final states. */
-export const inheritStates = (
-  state: EngineState,
-  ended: ReadonlyArray<StateMachineRunner>
-): void => {
-  for (const previous of ended) {
-    const machine = state.machines.get(previous.protocol.id)
-    if (machine === undefined) continue
-    machine.inherit(previous)
-    // This epoch's members must not vote again on indexes that the previous epoch decided.
-    machine.lane.raiseWatermark(previous.lane.applied + 1)
-    // After a restart, this applies the replayed decisions, which may include another stop sign.
-    execute(state, machine)
-  }
-  dropReplayedOutputs(state)
-}

@@ -122,6 +122,9 @@ export interface Invocation {
   readonly client?: string
 }
 
+/** Receives the result of a handler. `state` is a parameter so that callers need no closure. */
+export type ResultHandler<State> = (state: State, invocation: Invocation, result: unknown) => void
+
 export type LaneHookName = "onLagging" | "onSnapshotInstalled"
 
 export interface LaneHookRunner {
