@@ -1,8 +1,11 @@
 /**
- * Ballot changes. The leader rotates with every slot and every ballot, and a slot moves to a new
- * ballot once a quorum has requested it. A node requests the next ballot after a timeout, or at
- * once if the leader is known to lag or proposes a call that the node rejects, so that such leaders
- * do not cost a timeout in every slot that they lead.
+ * Ballot changes, which replace a leader that fails to get a slot decided.
+ *
+ * The leader rotates with every slot and every ballot, and a slot moves to a new ballot once a
+ * quorum has requested it. A node normally requests the next ballot after a timeout. In the first
+ * `system.size` ballots, it does so at once if the leader is known to lag (the ballot is then
+ * "skipped"), or if the leader proposes a call that the node rejects. Otherwise such a leader would
+ * cost a timeout in every slot that it leads.
  *
  * A slot has a limited number of ballots, which bounds its memory. Invariant: in the second half of
  * these ballots, every ballot change requires the full timeout of a correct node. Because the
@@ -49,8 +52,9 @@ export const getFailedLeaders = (context: Context, slot: number, ballot: number)
 }
 
 /**
- * Requests every ballot after `current`, up to the first one whose leader is not skipped. Nodes
- * that disagree about which leaders lag therefore still agree on the lowest request.
+ * Requests every ballot after `current`, up to the first one whose leader is not skipped. If each
+ * node requested only that last ballot, nodes that disagree about which leaders lag would request
+ * different ballots, and none of the requests might reach a quorum.
  */
 const requestNextBallot = (context: Context, slot: number, current: number) => {
   const requests = []
@@ -62,8 +66,9 @@ const requestNextBallot = (context: Context, slot: number, current: number) => {
 }
 
 /**
- * Requests the next ballot because this node rejects a call in the current proposal. A correct
- * leader can hold such a call indefinitely, for example if only its clock accepts the session.
+ * Requests the next ballot because this node rejects a call in the current proposal. Even a correct
+ * leader can keep proposing such a call, for example if the client's session has expired by every
+ * clock except the leader's.
  */
 export const rejectBallot = (context: Context, slot: number, ballot: number) => {
   const isCurrent =
@@ -98,7 +103,11 @@ export const onBallotTimeout: When = (context) => {
   return requestNextBallot(context, waiting.slot, waiting.ballot)
 }
 
-/** Joins a request of a correct node, so that a quorum enters each ballot together. */
+/**
+ * Echoes a request for a ballot once a correct node must have sent it, and enters the ballot once a
+ * quorum has requested it. The echo ensures that if one correct node enters a ballot, the other
+ * correct nodes follow.
+ */
 export const ballotChange: On<"ballotChange"> = {
   ...byBallot,
   isValid: ({ message }) => message.ballot < BALLOTS_MAX,

@@ -1,4 +1,10 @@
-/** Checkpoints, which let nodes discard old messages and let lagging nodes fetch a snapshot. */
+/**
+ * Checkpoints, which let nodes discard old messages and let lagging nodes fetch a snapshot.
+ *
+ * Nodes periodically broadcast the digest of their state. A checkpoint is stable once a quorum has
+ * sent the same digest. A node that has not reached a checkpoint treats it as an offer, meaning a
+ * snapshot that it may fetch, as soon as a correct node must be among the senders.
+ */
 
 import type { Service } from "quorate"
 import { Batches } from "#internal/runtime"
@@ -18,7 +24,7 @@ export const onSnapshotTaken: When<Service.SnapshotMetadata> = ({
   forward
 }) => forward.checkpoint({ slot: index, digest, length })
 
-/** Announces a fetched snapshot as this node's own checkpoint, and offers it to its peers. */
+/** Announces a fetched snapshot as this node's own checkpoint, and lets peers download it. */
 export const onSnapshotInstalled: When = Batches.announceCheckpoint
 
 /** Once a quorum agrees on a checkpoint, it is stable and the messages up to it are discarded. */
@@ -46,7 +52,8 @@ const recordOffer = (
   { state, lanes, update, setTimer }: Pick<Context, "state" | "lanes" | "update" | "setTimer">,
   offer: NonNullable<Volatile["offered"]>
 ) => {
-  // Only the first offer arms the timer, because rearming it for each offer could starve it.
+  // Only the first offer starts the timer. If each offer restarted it, a steady stream of
+  // checkpoints would keep the timer from ever firing.
   if (state.offered === undefined)
     return [update.offered(offer), setTimer("catchUp", CATCH_UP_MS, lanes.slots.applied)]
   return offer.index < state.offered.index ? [] : [update.offered(offer)]

@@ -7,6 +7,10 @@
  * This file instead summarizes that past in a {@link Vertex}, which it derives once from the direct
  * references, so that the cost of a message does not grow with the history.
  *
+ * Acceptors and learners are identified by rank, which is their index in the learner graph. An
+ * acceptor's "chain" is the sequence of its own messages, each of which references the previous
+ * one.
+ *
  * @source Sheff et al., Heterogeneous Paxos, OPODIS 2020. Terms in quotes are the paper's.
  */
 import { type Bits, containsSet, hasBit, intersectsAll, type LearnerGraph } from "./learnerGraph.ts"
@@ -49,7 +53,10 @@ export interface Vertex {
   readonly author: number
   /** The message's position in its author's chain of messages, starting at 1. */
   readonly depth: number
-  /** The name of each acceptor's latest message in the causal past, unless it has been caught. */
+  /**
+   * For each acceptor, the name of its latest message in the causal past. The entry is `undefined`
+   * if the acceptor has no message there or is in `caught`.
+   */
   readonly heads: ReadonlyArray<string | undefined>
   /** The acceptors that provably equivocated, by sending two causally unrelated messages. */
   readonly caught: Bits
@@ -207,8 +214,10 @@ interface PromiseInfo {
 }
 
 /**
- * Returns the learners for which a promise is "fresh". Until it is buried, the author's vote for a
- * different value makes the promise stale for every learner connected to that vote's learner.
+ * Returns the learners for which a promise is "fresh", meaning that it counts toward their quorums.
+ * Suppose that the author has voted for a different value for learner b. Learner b may have decided
+ * that value, so the promise is not fresh for any learner that must agree with b. That restriction
+ * ends once the vote is buried; see {@link isBuried}.
  */
 const getFreshLearners = (
   graph: LearnerGraph,

@@ -6,7 +6,7 @@
  * quorums has voted in the same ballot. That is the entire protocol.
  *
  * The definitions differ from the paper in three ways:
- * - A caught acceptor does not count toward any quorum.
+ * - An acceptor that is caught equivocating does not count toward any quorum.
  * - One vote serves every learner for which it is valid.
  * - An acceptor votes at most once per ballot for each learner.
  *
@@ -58,8 +58,9 @@ const findCaught = (all: ReadonlyArray<SpecMessage>): Bits => {
 }
 
 /**
- * Connected: the learners may still be entangled, because at least one safe set on their edge
- * contains no caught acceptor.
+ * Connected: learners `a` and `b` may still be required to agree. They must agree while all
+ * acceptors in one of their safe sets are correct, and at least one of those sets contains no
+ * caught acceptor.
  */
 const isConnected = ({ graph, caught }: Past, a: number, b: number): boolean =>
   !intersectsAll(graph.trust[a]![b]!, caught)

@@ -70,7 +70,7 @@ export const findProblem = (graph: LearnerGraph): GroupProblem | undefined => {
   if (clash !== undefined) return { reason: `invalid learner graph: ${clash}`, hint: CLASH_HINT }
   if (graph.isMerged || graph.allowStalls) return undefined
   const lines = describeStalls(graph)
-  // One schedule and the cause are enough for an error message.
+  // Keep only the first stall and the last line, which states the cause.
   return { reason: lines.toSpliced(1, lines.length - 2).join("; "), hint: STALL_HINT }
 }
 

@@ -11,8 +11,8 @@ import {
 } from "./learnerGraph.ts"
 
 /**
- * Builds the condensed learner graph. A group that defines no learners gets a single learner, which
- * tolerates any `f` Byzantine members.
+ * Builds the learner graph, including the agreement that follows by transitivity. A group that
+ * defines no learners gets a single learner, which tolerates any `f` Byzantine members.
  *
  * @throws LearnerGraphError if there are too many nodes or learners, or the rules are too complex
  */

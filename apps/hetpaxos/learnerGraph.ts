@@ -66,9 +66,10 @@ export const makeTooComplexError = (): LearnerGraphError =>
   )
 
 /**
- * Returns a function that finds a set of each family such that their intersection is not in
- * `common`. All calls of the function share one budget, which bounds the time of an analysis.
- * The function throws LearnerGraphError when the budget runs out.
+ * Returns a search function. The function picks one set from each of `families` so that the
+ * intersection of the picked sets is not in the family `common`, or returns `undefined` if no such
+ * choice exists. All searches share one budget, which bounds the time of an analysis. A search
+ * throws LearnerGraphError when the budget runs out.
  */
 const makeSearch = () => {
   const budget = makeIntersectionBudget()
@@ -120,9 +121,11 @@ export const condense = (
 }
 
 /**
- * Returns the graph of the merged learner. It decides with a quorum of any learner, and must not
- * decide twice while the assumptions of any learner hold. If this graph is valid, its decisions
- * serve every original learner, and the votes for one learner can never block another.
+ * Returns a graph in which one "merged" learner replaces all learners. The merged learner decides
+ * with a quorum of any original learner, and must not decide two values while the assumptions of
+ * any original learner hold. If the merged graph is valid, every original learner can adopt its
+ * decisions. Acceptors then vote for a single learner, so the stalls of {@link findStalls} cannot
+ * occur.
  */
 export const merge = (graph: LearnerGraph): LearnerGraph => ({
   ...graph,
@@ -141,7 +144,8 @@ export interface InvalidEdge {
 }
 
 /**
- * Returns the first clash, or `undefined` if the graph is valid.
+ * Returns the first clash, or `undefined` if the graph is valid. A clash is a pair of learners that
+ * must agree, although two of their quorums may intersect only in Byzantine acceptors.
  * @throws LearnerGraphError if the graph is too complex to analyze
  * @source The paper calls a graph without a clash valid.
  */
@@ -162,9 +166,10 @@ export const findClash = (graph: LearnerGraph): InvalidEdge | undefined => {
 }
 
 /**
- * A schedule after which `learner` never decides, although no acceptor fails. First `remaining`
- * vote for one value. Then `quorum` vote for another value, which decides it for `other` only.
- * Neither side can change its vote, and every quorum of `learner` contains acceptors of both sides.
+ * A schedule after which `learner` never decides, although no acceptor fails. First, the acceptors
+ * in `remaining` vote for one value. Then the acceptors in `quorum` vote for another value, which
+ * is enough for `other` to decide but not for `learner`. Neither side can change its vote, and
+ * every quorum of `learner` contains acceptors of both sides.
  */
 export interface Stall {
   readonly learner: number
@@ -172,13 +177,13 @@ export interface Stall {
   readonly other: number
   /** A quorum of `other` that is not a quorum of `learner`. */
   readonly quorum: Bits
-  /** The remaining acceptors of `learner`. */
+  /** The acceptors that appear in the quorums of `learner` but are not in `quorum`. */
   readonly remaining: Bits
 }
 
 /**
- * Returns a stall for each learner that has one if acceptors keep separate votes for each learner.
- * A valid graph has none exactly if connected learners have the same quorums.
+ * Returns one stall for each learner that can stall, assuming that the learners are not merged. A
+ * valid graph is free of stalls if and only if connected learners have the same quorums.
  * @throws LearnerGraphError if the graph is too complex to analyze
  */
 export const findStalls = (

@@ -1,8 +1,10 @@
 /**
  * Tracks how far each node and each learner has advanced, and reports slots that are blocked. A
- * learner's applied index is the highest slot that one of its quorums has decided. Nodes announce
- * their own progress, and a Byzantine leader can get a later slot of the window decided early, so
- * these figures guide only timing and monitoring, never a decision.
+ * learner's applied index is the highest slot that one of its quorums has decided.
+ *
+ * These figures can be too high: each node announces its own progress, and a Byzantine leader can
+ * get a later slot decided while earlier slots are still undecided. They are therefore used only
+ * for timeouts and monitoring, and never to decide a value.
  */
 import type { NodeId, ReadOnly } from "quorate"
 import { formatCount } from "#internal/runtime"
@@ -15,7 +17,7 @@ type StateView = ReadOnly<State & Volatile>
 
 /** A node lags if a quorum is more than this number of slots ahead of it. */
 const LAG_SLOTS = 2
-/** A slot is reported once it has been blocked from one audit to the next. */
+/** The interval of {@link audit}, which reports a slot that stays blocked for a whole interval. */
 export const AUDIT_MS = 2_000
 
 /** Records that a node has decided a slot. */
@@ -60,8 +62,10 @@ const describeBlockage = ({ state, clock }: Context, slot: number): string => {
 }
 
 /**
- * Reports every learner that has not passed the slot that was due at the previous audit.
- * @param due the slot that this node was waiting for at that time, or else its applied index
+ * Reports every learner whose applied index is still below `due`, and schedules the next audit.
+ *
+ * @param due the slot that this node was waiting for at the previous audit, or its applied index at
+ * that time if it was not waiting
  */
 export const audit = (context: Context, due = 0) => {
   const { state, lanes, report, setTimer } = context

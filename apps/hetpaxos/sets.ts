@@ -8,12 +8,15 @@
 import type { QuorumRule } from "quorate"
 import { satisfiesRule } from "#internal/runtime"
 
-/** A set of acceptors or learners as a non-negative bitmask, in which bit r represents rank r. */
+/**
+ * A set of acceptors or learners as a non-negative bitmask. Bit r represents the member with rank
+ * r, which is its index in the learner graph.
+ */
 export type Bits = number
 /** A family of sets of acceptors, as a rule over their ranks. */
 export type SetFamily = QuorumRule
 
-/** The bits of a non-negative 32-bit integer. 31 acceptors tolerate 10 Byzantine faults. */
+/** Each acceptor needs one bit of a non-negative 32-bit integer. */
 export const ACCEPTORS_MAX = 31
 
 export const hasBit = (set: Bits, rank: number): boolean => ((set >>> rank) & 1) === 1

@@ -11,7 +11,7 @@ import { type Bits, containsSet, type LearnerGraph } from "./learnerGraph.ts"
 const PARENTS_PER_AUTHOR_MAX = 2
 
 export interface Slot {
-  /** The acceptor's rank. */
+  /** This acceptor's rank, which is its index in the learner graph. */
   readonly self: number
   /** The DAG's vertices, keyed by message name. */
   readonly nodes: Map<string, Vertex>
@@ -33,7 +33,7 @@ export const makeSlot = ({ acceptors, learners }: LearnerGraph, self: number): S
   decided: learners.map(() => undefined)
 })
 
-/** An unsigned message, which has no name yet. */
+/** An unsigned message. It has no name yet, because a name is the hash of the signed message. */
 export type Draft = Omit<Message, "name">
 
 /** Adds a message if it is well-formed. All of its references must have been added before. */
@@ -90,7 +90,7 @@ export const getFollowers = ({ promised }: ReadOnly<Slot>, ballot: Ballot): Bits
     0
   )
 
-/** Returns the first message that knows the highest vote for a learner, if any vote is known. */
+/** Returns the first of `nodes` whose causal past contains the highest vote for `learner`. */
 const findBestInformed = (nodes: ReadonlyArray<Vertex>, learner: number): Vertex | undefined => {
   let best: { readonly node: Vertex; readonly ballot: Ballot } | undefined
   for (const node of nodes) {
@@ -102,10 +102,13 @@ const findBestInformed = (nodes: ReadonlyArray<Vertex>, learner: number): Vertex
 }
 
 /**
- * A message references nothing that knows a higher ballot, because it would then belong to that
- * ballot. It references only the latest messages of each acceptor, so that a Byzantine acceptor
- * cannot crowd out the others. It also references the highest vote: leaders repeat that vote's
- * value, and acceptors that voted for another value can follow only once a quorum knows the vote.
+ * Drafts the acceptor's next message by choosing its references from the recent messages:
+ * - It omits the messages that `mayReference` rejects. A message belongs to the highest ballot in
+ *   its causal past, so referencing a higher ballot would move the draft into that ballot.
+ * - It keeps only the latest messages of each acceptor, so that a Byzantine acceptor cannot crowd
+ *   out the others.
+ * - It adds a message that knows the highest vote. Leaders propose that vote's value again, and an
+ *   acceptor that voted for another value may switch only once a quorum knows the higher vote.
  */
 const makeDraft = (
   { self, recent, decided }: ReadOnly<Slot>,
@@ -151,8 +154,10 @@ export const getVotedValues = ({ nodes }: ReadOnly<Slot>): ReadonlyArray<string>
 
 /**
  * Returns the value that a leader must propose again, because a value with votes may already be
- * decided. With one learner, the highest vote buries all others. With several learners, acceptors
- * may be free to vote only for a lower vote's value, so leaders try each value in turn.
+ * decided. With one learner, that is the value of the highest vote. With several learners, an
+ * acceptor may still be bound by a lower vote that it cast for another learner. Only the lower
+ * vote's value may then be able to gather a quorum, so leaders cycle through all values that have
+ * votes.
  */
 export const getValueToRepeat = (slot: ReadOnly<Slot>, turn: number): string | undefined => {
   const values = getVotedValues(slot)

@@ -23,7 +23,10 @@ type SignedMessages = Map<string, Proof.SignedMessage>
 export interface OpenSlot {
   readonly slot: Slot
   readonly signed: SignedMessages
-  /** Each proposal's ballot, by name. A ballot's value is the name of the original proposal. */
+  /**
+   * Each proposal's ballot, keyed by the proposal's name. A ballot identifies its value by the name
+   * of the proposal that first carried the batch.
+   */
   readonly proposals: Map<string, Ballot>
   /** The number of the ballot whose leader may propose now. */
   currentBallot: number
@@ -32,7 +35,10 @@ export interface OpenSlot {
 }
 
 export interface State {
-  /** The learners that acceptors vote for: the merged learner, if the group has one. */
+  /**
+   * The learners that acceptors vote for. If possible, the group file's learners are merged into a
+   * single learner; see `merge` in learnerGraph.ts.
+   */
   readonly graph: LearnerGraph
   /** The learner of `graph` whose decisions this node applies. */
   readonly learner: number
@@ -44,21 +50,25 @@ export interface State {
   /** The messages of the slots decided since the last checkpoint, which peers may still request. */
   readonly decided: Map<number, SignedMessages>
   /**
-   * Cluster time at the last decision that changed it, or `undefined` before the first decision.
-   * Machine clocks may be wrong by years, so they only measure the time that has elapsed since
-   * then; see `Batches.estimateTime`.
+   * A sample of cluster time, the clock that the nodes agree on. It pairs a decided batch's
+   * timestamp with this node's local time at that decision, and is `undefined` before the first
+   * decision. A local clock may be wrong by years, so it only measures the time that has elapsed
+   * since the sample; see `Batches.estimateTime`.
    */
   time: Pick<ClockSample, "timeMs" | "atMs"> | undefined
 }
 
 export interface Volatile {
-  /** The highest slot that each node has announced as decided, indexed by rank. */
+  /** The highest slot that each node has announced as decided, in the order of `members`. */
   readonly progress: ReadonlyArray<number>
   /** The ballot for which the ballot timer was armed, and this node's uptime when it expires. */
   readonly waiting:
     | { readonly slot: number; readonly ballot: number; readonly untilMs: number }
     | undefined
-  /** The newest trusted checkpoint that is ahead of this node, and the nodes that serve it. */
+  /**
+   * The newest checkpoint that is ahead of this node and that a correct node has vouched for, with
+   * the nodes from which its snapshot can be fetched.
+   */
   readonly offered:
     | (Service.SnapshotMetadata & { readonly from: ReadonlyArray<NodeId> })
     | undefined

@@ -96,8 +96,9 @@ export const makeClient = <State, Op extends DescMessage, Res extends DescMessag
      */
     read,
     /**
-     * Returns the result of a read-only operation from each node of an `"elect"` quorum. At least
-     * one result reflects every write that was acknowledged before the call.
+     * Returns the result of a read-only operation from each node of an `"elect"` quorum, the kind
+     * of quorum that elects a leader. At least one result reflects every write that was
+     * acknowledged before the call.
      */
     readEach,
     /**

@@ -29,7 +29,8 @@ export const checkpoint: On<"checkpoint"> = {
   round: (m) => m.slot,
   each: ({ votes, round: slot, state, self, system, update, setTimer, halt }) => {
     const ownCheckpoint = votes.all.find(({ from }) => from === self)?.message
-    // A digest from before a restart says nothing about the state that the replica has rebuilt.
+    // Compare only a digest that was computed since this replica started. An older digest is
+    // replayed from the WAL, and says nothing about the state that the replica has since rebuilt.
     if (ownCheckpoint === undefined || slot !== state.digestSlot) return []
     if (votes.for(ownCheckpoint).agreed(system.quorum))
       return state.disputed ? update.disputed(false) : []

@@ -8,9 +8,10 @@
  * ballot and then depose a healthy leader when it reconnects.
  *
  * Nodes therefore monitor their applied index, and a leader with no commands proposes no-ops to
- * keep that index advancing. A node whose index has stalled runs a pre-vote, and starts a ballot
- * only if an "elect" quorum has stalled too. Since the node may simply have fallen behind, its
- * peers also respond with the slots that it is missing, or with a snapshot.
+ * keep that index advancing. A node whose index has stalled runs a pre-vote: it asks its peers
+ * whether they have stalled too. It starts a ballot only if an "elect" quorum (the quorum of phase
+ * 1) says so. Since the node may simply have fallen behind, its peers also respond with the slots
+ * that it is missing, or with a snapshot.
  *
  * Invariants:
  * - A node sends `Prepare` in only three cases: it has won a pre-vote, the leader has stepped down
@@ -43,7 +44,10 @@ const ELECTION_TICKS = 6
 const BACKOFF_STEPS_MAX = 20
 /** The replication lag, in slots, at which a node becomes ineligible for a leadership transfer. */
 const TRANSFER_LAG_LIMIT = WINDOW / 2
-/** The extra ticks per rank, which make it unlikely that two candidates preempt each other. */
+/**
+ * The extra ticks that a node waits for each member ahead of it in the member list. Different
+ * timeouts make it unlikely that two candidates preempt each other.
+ */
 const STAGGER_TICKS = 2
 
 const getElectionTicks = (self: NodeId, system: QuorumSystem): number =>
@@ -69,8 +73,8 @@ export const hasLeaderTimedOut = (
 }
 
 export const onStart: When = ({ state, lanes: { slots }, update, setTimer }) => [
-  // Start one tick short of the timeout so that, in a new cluster, the node with rank 0 runs a
-  // pre-vote immediately. If a healthy leader already exists, the pre-vote fails harmlessly.
+  // Start one tick short of the timeout so that, in a new cluster, the first member runs a pre-vote
+  // immediately. If a healthy leader already exists, the pre-vote fails harmlessly.
   update.progress({ applied: slots.applied, stalledTicks: ELECTION_TICKS - 1 }),
   // A restarted node may have granted a lease just before it stopped, and must let it expire.
   setTimer("tick", state.promised === 0 ? 0 : LEASE_MS + TICK_MS)
@@ -92,8 +96,9 @@ export const onLagging: When<{ readonly lane: string }> = (context) => {
 export const tick: When = (context) => {
   const { state, self, system, update, forward, setTimer, clock, wait } = context
   const { slots } = context.lanes
-  // A state transfer counts as progress only while its snapshot is ahead of this node. It can keep
-  // running for seconds after the missing slots have arrived by other means.
+  // A state transfer counts as progress only while its snapshot is ahead of this node. The transfer
+  // can keep running for seconds after the missing slots have arrived by other means, and must not
+  // hide a failed leader during that time.
   const hasProgressed = slots.applied > state.progress.applied || slots.fetching > slots.applied
   const stalledTicks = hasProgressed ? 0 : state.progress.stalledTicks + 1
   const delayMs = getNextTickDelayMs(context, TICK_MS)
@@ -112,7 +117,8 @@ export const tick: When = (context) => {
     ]
   const period = getElectionTicks(self, system)
   // A peer may time out a few ticks later than this node, so a rejected pre-vote is retried on the
-  // next tick. Retries end after one period, because each retry discards the replies in flight.
+  // next tick. These fast retries end after one period. Each retry invalidates the replies in
+  // flight, so on a slow network, retrying on every tick would never collect a quorum.
   const isRetry =
     state.progress.isPreVoteRejected === true && period < stalledTicks && stalledTicks < 2 * period
   const isDue = stalledTicks > 0 && stalledTicks % period === 0
@@ -145,11 +151,15 @@ export const transferLeadership: On<"transferLeadership"> = ({ call, setTimer, r
     ? fail("invalid_argument", 'permission denied: only "operators" may transfer leadership')
     : [setTimer("requestTransfer", 0), reply({})]
 
-/** Asks the leader to step down. This is a timer because an RPC method has no phases. */
+/**
+ * Asks the leader to step down. The `transferLeadership` handler defers this work to a timer,
+ * because the handler of a single-node RPC cannot send protocol messages.
+ */
 export const requestTransfer: When = (context) => startPreVote(context, true)
 
 /**
- * Starts a ballot once the leader has stepped down in this node's favor. Runs at the end of a turn.
+ * Starts a ballot once the leader has stepped down in this node's favor. Runs at the end of each
+ * turn (one batch of the event loop).
  *
  * The old leader sent its last proposals before it stepped down. This node applies them first,
  * because peers ignore a `Prepare` that starts at a slot they have already discarded.
@@ -197,8 +207,9 @@ export const prepareAbove = (promised: number, context: PrepareContext, transfer
  * set, as a request for the leader to step down.
  *
  * The candidate may have promised a ballot above the leader's, for example in a failed election. It
- * then rejects all of the leader's proposals, and snapshots alone would never let it catch up. The
- * leader therefore moves to a higher ballot still, however far behind the candidate is.
+ * then rejects all of the leader's proposals, and would fall behind again after every catch-up. A
+ * leader that sees such a promise therefore starts an even higher ballot, regardless of how far
+ * behind the candidate is.
  *
  * @source Lamport, Paxos made simple, 2001, section 2.4 (a proposer that learns of a higher
  * proposal number retries with a number above it)
@@ -227,7 +238,8 @@ export const preVote: On<"preVote"> = {
         forward.preVoteReply({ ...reply, promised, stepsDown: true }, toCandidate)
       ]
     }
-    // The candidate receives its missing slots when it retries.
+    // Overtake the candidate's ballot first. The candidate receives its missing slots when it
+    // retries the pre-vote.
     if (message.promised > state.promised && isLeader(state))
       return [persist.promised(message.promised), setTimer("raiseBallot", 0)]
     if (missing === undefined) {

@@ -1,9 +1,10 @@
 /**
  * Slows the heartbeat of a group that has no calls.
  *
- * An idle leader proves that it is alive by proposing no-ops, which every node must persist. While
- * no client is waiting, nodes therefore tick less often. A call restores the normal interval on
- * each node that it reaches, so failover is as fast as usual from then on.
+ * An idle leader proves that it is alive by proposing no-ops, which every node must persist. The
+ * no-ops and the election timeout are both driven by a periodic tick (see election.ts), so nodes
+ * save disk writes by ticking less often while no client is waiting. A call restores the normal
+ * interval on each node that it reaches, so failover is as fast as usual from then on.
  */
 import type { ReadOnly } from "quorate"
 import { isLeader, type State, type When } from "./state.ts"

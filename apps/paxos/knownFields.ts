@@ -4,11 +4,12 @@
  * A replica that cannot interpret a committed operation must halt, so an upgraded leader could
  * otherwise halt all of its followers with one operation. Every replica therefore reports the
  * fields that it knows, in each promise and after each restart. If an operation uses a field that
- * any replica lacks, the leader commits a rejection in its place. That fails the call on every
- * replica and prevents a later leader from executing it.
+ * any replica lacks, the leader commits a rejection instead of the operation. The rejection fails
+ * the call on every replica, so that a later leader cannot execute the operation either.
  *
- * Invariant: a leader knows the fields of its election quorum before it proposes a new operation.
- * A replica that has not reported yet may still halt, until it is upgraded.
+ * Invariant: before a leader proposes a new operation, it knows the fields of every replica in the
+ * quorum that elected it. Any other replica may not have reported its fields yet. If that replica
+ * lacks a field that the operation uses, it halts until it is upgraded.
  */
 import type { NodeId } from "quorate"
 import type { On, When } from "./state.ts"

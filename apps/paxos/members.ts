@@ -1,4 +1,8 @@
-/** Membership changes for a running store. A client makes one call for each step of a change. */
+/**
+ * Membership changes for a running store. Each membership is a numbered epoch with its own group
+ * file. A client announces the next epoch and then activates or cancels it, with one call per step.
+ * Every reply lists the epochs that the node knows, and {@link mergeEpochs} combines these lists.
+ */
 import * as Effect from "effect/Effect"
 import type { GroupConfig } from "quorate"
 import type { Reconfigurator } from "quorate/server"
@@ -78,7 +82,8 @@ export interface EpochView extends Omit<Epoch, "group" | "starting" | "$typeName
 /**
  * Merges the members' reports into one list, in epoch order.
  *
- * @param needed the number of members that must report a value for one of them to be correct
+ * @param needed the number of members that must report a value before it is trusted: f + 1 with
+ * Byzantine faults, and 1 with crash faults
  */
 export const mergeEpochs = (
   responses: Iterable<ChangeResponse>,

@@ -87,7 +87,8 @@ export const promise: On<"promise"> = {
       const accepted = votes.matching
         .flatMap(({ message }) => message.accepted)
         .filter(({ slot }) => slot > slots.applied)
-      // Reports above this node's window are dropped, so some reports may still be missing.
+      // A report for a slot too far ahead of this node is dropped on arrival, so a promise may list
+      // a proposal whose value is still missing. Proposing without that value would be unsafe.
       const isReported = ({ ballot: acceptedBallot, slot }: Accepted): boolean =>
         (state.reported.get(slot)?.ballot ?? 0) >= acceptedBallot
       if (!accepted.every(isReported)) return wait
@@ -111,7 +112,8 @@ export const promise: On<"promise"> = {
 /** Handles phase 2a. The acceptor accepts (2b) unless it has promised a higher ballot. */
 export const accept: On<"accept"> = {
   ...slots,
-  // Sending before the fsync is safe because a restarted leader never reuses its ballot.
+  // The leader may send a proposal before its fsync. A crash could make it forget the proposal, but
+  // a restarted leader never reuses its ballot, so it cannot propose a conflicting value in it.
   sendBeforeSync: true,
   each: ({ message, state, clock, update, persist, forward, ignore, wait }) =>
     message.ballot < state.promised

@@ -70,7 +70,7 @@ export const makePaxosParts = <State, Op extends DescMessage, Res extends DescMe
     timers: { tick, requestTransfer, raiseBallot, dispute },
     intersecting: [["elect", "accept"]],
     // Report no leader (0) once progress has stalled. A leader that has lost its quorum cannot
-    // commit anything, but `getLeader` still returns it because it does not step down immediately.
+    // commit anything, but `getLeader` returns that leader until this node sees a higher ballot.
     leader: (node: LeaderContext) =>
       hasLeaderTimedOut(node.state, node.system) ? 0 : getLeader(node),
     onStart: (context: Parameters<When>[0]) =>

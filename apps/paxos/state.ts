@@ -29,7 +29,7 @@ export interface Durable {
 
 /** The state that a restart resets. */
 export interface Volatile {
-  /** The number of the pre-vote whose replies the node awaits. */
+  /** The number of the pre-vote whose replies the node awaits, or 0 if there is none. */
   pendingPreVote: number
   /** The last ballot for which the node has sent `Prepare` since it started. */
   preparing: number
@@ -39,7 +39,7 @@ export interface Volatile {
   leading: number
   /** The next slot that the node proposes while it leads. */
   next: number
-  /** The last call that this leader has proposed, and when. */
+  /** The number of the last client call that this leader has proposed, and when it did so. */
   proposed: { readonly lastCall: number; readonly atMs: number }
   /** The uptime at which this node last granted the leader a lease by accepting a proposal. */
   followedMs: number
@@ -58,13 +58,13 @@ export interface Volatile {
     readonly stalledTicks: number
     readonly isPreVoteRejected?: boolean
   }
-  /** The fields of operations that this node knows. */
+  /** The IDs of the protobuf fields that this node supports in operations; see knownFields.ts. */
   own: { readonly fields: ReadonlyArray<number> }
-  /** The fields that other nodes lack. It has an entry only for nodes that lack some. */
+  /** For each peer that does not support all of `own.fields`, the fields that it lacks. */
   unknownFields: Map<NodeId, ReadonlySet<number>>
-  /** The slot of the last digest that the node has computed since it started. */
+  /** The slot of the last state digest computed since this node started; see divergence.ts. */
   digestSlot: number
-  /** Whether another node's digest has differed, and no quorum has confirmed this node's since. */
+  /** True from the time a peer's digest differs until a quorum confirms this node's digest. */
   disputed: boolean
 }
 

@@ -17,22 +17,23 @@ class DigestMismatchError extends Data.TaggedError("DigestMismatchError")<{
 }> {}
 
 /**
- * Both calls wait for a full quorum. The two quorums share a correct replica, so the offered
- * snapshot includes the backup request that the first quorum executed.
+ * Both `submit` and `getSnapshot` wait for a full quorum, rather than for f + 1 replies. The two
+ * quorums share a correct replica, which has executed the backup request and taken a checkpoint.
+ * The snapshot on which the second quorum agrees is therefore at least as recent as that request.
  */
 const quorum = (system: QuorumSystem) => system.quorum
 const EXECUTED = Quorum.matching(({ content }: Result) => content, { quorum })
 const OFFERED = Quorum.matching(({ slot, digest }: Snapshot) => [slot, digest], { quorum })
 
 /**
- * Restarts the download from the snapshot that the nodes offer now. A busy node replaces its
- * snapshot and then fails `download` for the old one, so this policy deliberately includes handler
- * errors. Both calls are read-only.
+ * Retries a failed download, starting over with the replicas' latest snapshot. A busy replica
+ * replaces its snapshot and then fails `download` for the old one, so this policy deliberately
+ * retries errors from the handler too. That is safe because both calls are read-only.
  */
 const RETRY_POLICY = {
   times: 100,
   schedule: Schedule.spaced("100 millis"),
-  // This client is not authorized to download the state.
+  // `invalid_argument` means that this client may not download the state, so do not retry.
   while: (error: object) => !("code" in error && error.code === "invalid_argument")
 }
 
@@ -65,8 +66,8 @@ export const backup = Effect.gen(function* () {
   yield* pbft.submit({ isBackup: true }, EXECUTED)
   return yield* pbft.getSnapshot({}, OFFERED).pipe(
     Effect.flatMap((snapshot) =>
-      // Download from all replicas concurrently. While a client waits for an unresponsive replica,
-      // the other replicas replace their snapshots.
+      // Download from all replicas concurrently. If the client tried one at a time, the correct
+      // replicas could replace their snapshots while it was waiting for an unresponsive replica.
       Effect.raceAll(members.map((node) => download(node, snapshot)))
     ),
     Effect.retry(RETRY_POLICY)

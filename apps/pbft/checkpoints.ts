@@ -24,16 +24,23 @@ export const WINDOW = 128
 export const getWindow = ({ size }: QuorumSystem): number =>
   size <= 10 ? WINDOW : size <= 16 ? 48 : size <= 22 ? 24 : 14
 
-/** Returns the water marks (section 4.3). In a large group, the lane's own window is wider. */
+/**
+ * Returns the low and high water marks (section 4.3). The engine always allows {@link WINDOW}
+ * slots, so in a large group the high water mark is lowered to match {@link getWindow}.
+ */
 export const getWatermarks = ({ lanes, system }: Pick<Parameters<When>[0], "lanes" | "system">) => {
   const { lowWatermark, last } = lanes.slots
   return { lowWatermark, last: Math.min(last, lowWatermark + getWindow(system) - 1) }
 }
 
 /**
- * Returns the highest slot that the node may record as prepared. A view change can include only the
- * slots within one window of a stable checkpoint. That is the high water mark, except at the start
- * of an epoch, whose first state is not stable until a quorum has sent its checkpoint.
+ * Returns the highest slot that the replica may record as prepared. A `ViewChange` message may
+ * contain certificates only for the slots within one window of its stable checkpoint, so the
+ * replica could not report a later slot.
+ *
+ * The result normally equals the high water mark. It is lower just after a membership change, when
+ * the low water mark starts after the inherited state, but that state is not yet a stable
+ * checkpoint.
  */
 export const getLastProvableSlot = (
   context: Pick<Parameters<When>[0], "state" | "lanes" | "system">
@@ -50,7 +57,7 @@ export const onSnapshotTaken: When<Service.SnapshotMetadata> = ({
   forward
 }) => forward.checkpoint({ slot: index, digest, length })
 
-/** Announces a fetched snapshot as this replica's own checkpoint, and offers it to its peers. */
+/** Announces a fetched snapshot as this replica's own checkpoint, and lets peers download it. */
 export const onSnapshotInstalled: When = Batches.announceCheckpoint
 
 /** Records a stable checkpoint and advances the low water mark past it. */

@@ -69,7 +69,10 @@ const decode = (batch: Batch) => {
   return { commands, isBackup }
 }
 
-/** Clients sign every request, so an unsigned request is the stop sign that ends an epoch. */
+/**
+ * Recognizes the stop sign, the last command before a membership change. The engine creates it, so
+ * it is the only request without a client's signature.
+ */
 const isStopSign = ({ signature }: Proof.SignedRequest): boolean => signature.length === 0
 
 export const submit =
@@ -189,8 +192,9 @@ export const prePrepare = <Op extends DescMessage>(
       // The message is delivered again after a restart.
       const isStored = slot < state.next && getBatch(state, { slot, digest }) !== undefined
       const accepted = isStored ? wait : persist.accepted({ proposal: message, digest })
-      // A Byzantine primary may have invented clients. The replica admits their requests as if they
-      // had arrived directly, and does not prepare a request that it would have rejected.
+      // A Byzantine primary may have invented clients. The replica therefore admits unknown
+      // requests, which applies the same checks as if their clients had sent them directly. The
+      // second step does not prepare the batch until all of its requests have been admitted.
       const shouldAdmit =
         getNewViewDigest(state, slot) === undefined && isCurrentBatch(stateMachine, batch, context)
       return [accepted, ...(shouldAdmit ? getUnknownRequests(batch, context).map(admit) : [])]
@@ -214,9 +218,9 @@ export const prePrepare = <Op extends DescMessage>(
 })
 
 /**
- * During a rolling upgrade, new replicas can accept an operation that old replicas reject. Once a
- * correct replica has declined it, every replica fails the call. Otherwise the new replicas would
- * propose it again and again, and force a view change each time.
+ * During a rolling upgrade, upgraded replicas can accept an operation that the older replicas
+ * reject. Once a correct replica has declined the operation, every replica fails its call.
+ * Otherwise each upgraded primary would propose it again, and force another view change.
  */
 export const decline: On<"decline"> = {
   ...slots,
@@ -254,20 +258,22 @@ export const prepare = <Op extends DescMessage>(
   ...slots,
   agreed: {
     oneCorrect: [
-      // A correct replica has admitted every request in the batch, so this replica can prepare it
-      // too, provided that it has received the pre-prepare.
+      // One of these prepares comes from a correct replica, which has admitted every request in the
+      // batch. This replica can therefore prepare the batch even if it has not admitted them all
+      // itself, provided that it has received the pre-prepare.
       ({ votes, round: view, index: slot, state, forward, wait }) => {
         if (view < state.view || votes.includesSelf) return []
         const batch = isFutureView(state, view) ? undefined : getBatch(state, votes.value)
         if (batch === undefined || slot >= state.next) return wait
-        // That replica may run a newer version, whose operations would halt this replica.
+        // The correct sender may run a newer version, whose operations would halt this replica.
         const isSupported =
           Batches.hasCurrentVersion(stateMachine, batch) &&
           Batches.isValid(stateMachine, decodeCached(batch).commands)
         return isSupported ? forward.prepare(votes.value) : []
       },
-      // A correct replica prepares only what the primary has proposed to some replica. A different
-      // proposal here means that the primary has equivocated, although no replica has seen both.
+      // A correct replica prepares only a batch that the primary has proposed. If this replica
+      // received a different batch, the primary has equivocated, even though no single replica may
+      // have received both proposals.
       ({ votes, round: view, index: slot, system, seen, report, wait }) => {
         const proposal = seen("prePrepare").message
         if (proposal === undefined) return wait
@@ -302,8 +308,8 @@ export const commit: On<"commit"> = {
     const time = getNextClusterTime(state, view, batch, clock.nowMs)
     const recordTime = time && persist.time(time)
     const { commands, isBackup } = decodeCached(batch)
-    // Force a checkpoint at the stop sign. No later checkpoint follows, and a replica that is
-    // missing a batch needs a snapshot to finish the epoch.
+    // Force a checkpoint at the stop sign, because no later slot will trigger one. A replica that
+    // is missing a batch needs this snapshot to reach the membership change.
     const isLast = batch.requests.some(isStopSign)
     const snapshot = isBackup || isLast || Batches.isCheckpoint(slot, getWatermarks(context))
     return [apply(commands, { snapshot }), recordTime ?? wait]
@@ -337,9 +343,10 @@ export const batchReply: On<"batchReply"> = {
 
 // ---------------------------------------------------------------- Cluster time (section 4.6)
 
-// Replicas agree on a timestamp for applications that need one. The primary proposes it with each
-// batch. Machine clocks may be wrong by years, so backups check only the time that has elapsed
-// since the view began.
+// Cluster time is the clock that the replicas agree on, for applications that need one. The primary
+// proposes a timestamp with each batch. Machine clocks may be wrong by years, so a backup does not
+// compare the timestamp with its own date. It instead keeps a sample, which pairs a committed
+// timestamp with its local time, and expects timestamps to advance at the rate of its own clock.
 
 /** Returns false if the primary's timestamp is implausible. */
 const hasValidTimestamp = (
@@ -353,10 +360,11 @@ const hasValidTimestamp = (
   Batches.isWithinClockSkew(state.time, batch, nowMs)
 
 /**
- * Returns true if the replicas may have no common time. The first timestamp can come from a wrong
- * clock, and clocks may jump when machines restart, after which no primary could gather a quorum.
- * Replicas therefore accept any timestamp once so many views have passed since the last batch that
- * a correct primary must have failed.
+ * Returns true if the replica must skip the timestamp check to preserve liveness. The replicas'
+ * estimates can drift apart, because the first timestamp may come from a wrong clock and clocks may
+ * jump when machines restart. A quorum might then reject every primary's timestamp. A replica
+ * therefore accepts any timestamp once f + 1 consecutive views have committed no requests, since
+ * one of those views had a correct primary.
  */
 const acceptsAnyTime = ({ time, view }: ReadOnly<State>, { faults }: QuorumSystem): boolean =>
   time === undefined ? view > 0 : view > time.view + 1 + faults

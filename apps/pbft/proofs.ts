@@ -42,8 +42,9 @@ const verifyCertificate = (
 ) => Proof.agreed(Pbft, phase, certificate, system, system.quorum)
 
 /**
- * Returns the smallest votes of a certificate that form a quorum, and a bound on their total size.
- * A Byzantine replica can make its vote arbitrarily large.
+ * Reduces a certificate to a quorum of its smallest votes, and returns it with an upper bound on
+ * its size. A Byzantine replica can pad its vote, so keeping all votes could make the certificate
+ * too large to send.
  */
 export const trimCertificate = (certificate: Proof.Certificate, { quorum }: QuorumSystem) => {
   const votes = certificate.votes

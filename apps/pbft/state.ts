@@ -41,7 +41,7 @@ export interface Durable {
   stable: Certificate | undefined
   /** The number of this replica's last `Relay` message. */
   relayed: number
-  /** The latest sample of cluster time; see the end of ordering.ts. */
+  /** The latest sample of cluster time, the clock that the replicas agree on; see ordering.ts. */
   time: Omit<ClockSample, "$typeName"> | undefined
 }
 
@@ -51,7 +51,10 @@ export interface Volatile {
   proposed: { readonly view: number; readonly lastCall: number; readonly atMs: number }
   /** The key of the batch that the primary last requested from other replicas. */
   requestedBatch: string
-  /** The latest checkpoint that a correct replica holds and this replica had not reached. */
+  /**
+   * The latest checkpoint that was ahead of this replica when a correct replica vouched for it,
+   * with the replicas from which its snapshot can be fetched.
+   */
   offered: (Service.SnapshotMetadata & { readonly from: ReadonlyArray<NodeId> }) | undefined
   /** The applied index at the previous tick. */
   lastApplied: number

@@ -1,4 +1,4 @@
-/** A key-value store. */
+/** A string key-value store, which the `pbft` command replicates with `--app store`. */
 import { type ReadOnly, type StateMachine, Table } from "quorate"
 import {
   type StoreOperation,
@@ -8,7 +8,10 @@ import {
 
 interface State {
   readonly items: Table<string>
-  /** Holds the total size under "bytes", because only changes to tables can be rolled back. */
+  /**
+   * Holds the total size under the key "bytes". A plain number would not work, because undoing a
+   * tentative execution rolls back only changes to tables.
+   */
   readonly totals: Table<number>
 }
 

@@ -2,6 +2,10 @@
  * Detects a primary that avoids timeouts but delivers less than a quarter of the group's earlier
  * peak throughput, under at least the same load.
  *
+ * The replica samples its pending client calls at each tick of its timer. A measurement spans
+ * several consecutive ticks. Its throughput is the number of calls that ended, and its load is the
+ * sum of the pending calls over those ticks.
+ *
  * @source Clement et al., Making Byzantine fault tolerant systems tolerate Byzantine faults, NSDI
  * 2009: expected throughput
  */
@@ -9,15 +13,13 @@
 export interface Throughput {
   /** The number of calls that had ended when the current measurement began. */
   readonly completed: number
-  /** The consecutive ticks with open calls since then, and the sum of their open-call counts. */
+  /** The number of ticks in the current measurement, and its load so far. */
   readonly ticks: number
   readonly pendingSum: number
-  /**
-   * The most calls that ended during one measurement, and the value of `pendingSum` at that time.
-   */
+  /** The highest throughput of any measurement, and the load during that measurement. */
   readonly peak: number
   readonly peakPendingSum: number
-  /** Whether far fewer calls ended during the last measurement, although as many were open. */
+  /** Whether the last measurement fell below a quarter of `peak`, under at least the same load. */
   readonly slow: boolean
 }
 
@@ -52,8 +54,8 @@ export const sampleThroughput = (
     return { ...throughput, ticks: throughput.ticks + 1, pendingSum, slow: false }
   const done = completed - throughput.completed
   if (done >= peak) return { ...next, peak: done, peakPendingSum: pendingSum }
-  // Fewer clients naturally complete fewer calls. Load is summed over all ticks because a single
-  // sample can mislead: 63 of 64 clients may have left just before the last tick.
+  // Low throughput is the primary's fault only if the load has not dropped too. Load is summed over
+  // all ticks, because the number of pending calls at a single tick can be unrepresentative.
   return { ...next, slow: pendingSum >= throughput.peakPendingSum && 4 * done < peak }
 }
 

@@ -24,8 +24,9 @@ import { lowerExpectation, sampleThroughput } from "./throughputMonitor.ts"
 import { advanceTimer, hasExpired, startTimer } from "./viewTimer.ts"
 
 /**
- * Starts the timer. After a membership change, a replica starts from the previous epoch's final
- * state. It announces that state as a checkpoint, which new members and view changes both need.
+ * Starts the timer. After a membership change, a replica starts from the final state of the
+ * previous membership, and announces that state as a checkpoint. New members need the checkpoint to
+ * catch up, and a view change needs it to prove where the log begins.
  */
 export const onStart =
   (tickMs: number): When =>
@@ -57,7 +58,8 @@ export const tick =
   ({ state, system, self, lanes: { slots }, calls, ...directives }) => {
     const { view, active, offered } = state
     const { applied } = slots
-    // The timer covers a whole batch, so that a primary cannot satisfy it with one call at a time.
+    // The timer waits for all calls that fit in the next batch. If it waited only for the oldest
+    // call, a Byzantine primary could avoid a timeout by serving one call at a time.
     const { requests, last } = takeBatch(calls.after(0), directives.bodyBytesMax)
     const isBehind = offered !== undefined && offered.index > applied
     // A primary is not to blame while this replica is behind.

@@ -21,11 +21,14 @@ export interface ViewTimer {
   readonly active: boolean
   /** How many times the base timeout is doubled. */
   readonly backoff: number
-  /** The timer is running for the open calls up to this number; 0 if it is not running. */
+  /**
+   * The timer waits for all pending calls up to this call number, or is stopped if it is 0. Calls
+   * are numbered in order of arrival.
+   */
   readonly lastCall: number
   /** The number of ticks for which those calls have been waiting. */
   readonly waited: number
-  /** The ticks since the backoff was last reviewed, and the longest wait among them. */
+  /** The ticks since `reviewBackoff` last reconsidered the backoff, and the longest wait since. */
   readonly stableTicks: number
   readonly longestWait: number
 }
@@ -36,7 +39,10 @@ export interface Observation {
   readonly active: boolean
   /** The number of the oldest open call, if there is one. */
   readonly oldestCall: number | undefined
-  /** The last call that the primary must serve next; 0 if a delay would not be its fault. */
+  /**
+   * The number of the last call that fits in the primary's next batch. It is 0 if no call is
+   * pending, or if this replica is behind and so cannot blame the primary for a delay.
+   */
   readonly lastCall: number
 }
 

@@ -1,6 +1,8 @@
 /**
- * Rejects configurations in which a learner can stall. The reference keeps separate votes for each
- * learner, and this implementation must do the same to interoperate, so it cannot merge learners.
+ * Rejects configurations in which a learner can stall, meaning that it never decides although no
+ * acceptor has failed. Quorate's own protocol avoids stalls by merging all learners into one. That
+ * is impossible here, because the Rust reference implementation keeps separate votes for each
+ * learner, and this implementation must do the same to interoperate.
  */
 import {
   ACCEPTORS_MAX,

@@ -17,7 +17,7 @@ export interface Config {
   readonly addresses: ReadonlyArray<Address>
   readonly learners: Learners
   readonly privateKey: KeyObject
-  /** The rank of the address that the private key belongs to. */
+  /** The index in `addresses` of the address that the private key belongs to. */
   readonly self: number
   readonly proposal: string
 }

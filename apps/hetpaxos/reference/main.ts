@@ -101,7 +101,7 @@ export const runRole = async (role: Role, config: Config, stop: AbortController)
   try {
     await ROLES[role](config, streams)
   } finally {
-    // Otherwise its streams would keep the process alive.
+    // Open streams would otherwise keep the process alive after the role has completed.
     stop.abort()
   }
 }

@@ -8,7 +8,10 @@
  */
 import type { Ballot } from "./message.ts"
 
-/** The minimal sets of an upward-closed family of acceptor ranks. */
+/**
+ * A list of sets of acceptors, each of which also stands for all of its supersets. An acceptor is
+ * identified by its rank, which is its index in the configuration.
+ */
 export type Sets = ReadonlyArray<ReadonlySet<number>>
 
 export interface Learner {
@@ -153,7 +156,8 @@ const getFreshLearners = (learners: Learners, message: SignedFacts): ReadonlySet
     for (const [other, sets] of agrees) {
       if (sets.some((set) => set.isDisjointFrom(caught))) agreeing.add(other)
     }
-    // Departure: in the paper the 2a must be buried for its own learner, not for this one.
+    // Departure: the paper tests whether the 2a is buried for the learner that it was sent for. The
+    // reference tests it for `name`, the learner whose freshness is being decided.
     const binds = (vote: KnownMessage): boolean =>
       !vote.votesFor.isDisjointFrom(agreeing) && !isBuried(vote, name, quorums, past)
     if (![...votes].some(binds)) fresh.add(name)

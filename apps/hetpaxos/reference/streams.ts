@@ -22,8 +22,8 @@ const READ_OPTIONS = {
   binaryOptions: { readUnknownFields: false }
 }
 /**
- * The time that peers get to observe the end of a stream before its connection is closed. Without
- * it, a Rust acceptor would spin on the broken stream indefinitely.
+ * The time that peers get to observe the end of a stream before its connection is closed. If the
+ * connection closed first, a Rust acceptor would spin on the broken stream indefinitely.
  */
 const CLOSE_GRACE_MS = 50
 /** The time between two attempts to reach an acceptor. */

@@ -43,8 +43,8 @@ const resubmitIfDenied = (result: Result, command: CommandInit, options?: CallOp
   isDenied(result) ? submit(command, options) : Effect.succeed(result)
 
 /**
- * Performs a linearizable read of a read-only command. It requires an "elect" quorum of nodes, but
- * no leader.
+ * Performs a linearizable read of a read-only command. It requires replies from enough nodes to
+ * elect a leader (an "elect" quorum), but works even while there is no leader.
  */
 export const read = (command: CommandInit, options?: CallOptions) =>
   Effect.flatMap(readEach(command, options), (results) =>
@@ -57,7 +57,10 @@ export const SIZE_QUERY = makeCommand({ case: "size", value: {} })
 export const isTransient = (error: { readonly _tag: string }): error is CallError =>
   error._tag === "CallError" && (error as CallError).isRetryable
 
-/** A partitioned leader may still hold its lease, but wait for slots that it cannot commit. */
+/**
+ * The time after which a lease read falls back to a quorum read. A partitioned leader can accept
+ * the read under its lease, and then wait indefinitely for slots that it cannot commit.
+ */
 const LEASE_READ_TIMEOUT_MS = 500
 /** Like {@link read}, but served by the leader alone while it holds a lease; see ../lease.ts. */
 export const readLeased = (command: CommandInit) =>
@@ -174,8 +177,9 @@ const WATCH_TIMEOUT_MS = 60_000
 /** Prevents a busy loop when calls fail immediately, for example while the nodes restart. */
 const RETRY_MS = 100
 /**
- * After each slot, a node rescans the changes since the client's revision. To bound that work, it
- * also replies after this many unrelated revisions, and the client polls from the new revision.
+ * While a long poll is pending, a node rescans all changes since the client's revision whenever it
+ * applies a slot. To bound that work, the node replies after this many revisions even if none of
+ * them affects the watched range. The client then polls from the new revision.
  */
 const WATCH_PROGRESS_REVISIONS = 1_000n
 

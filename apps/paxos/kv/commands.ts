@@ -59,7 +59,10 @@ export const COMMAND_PARTS_MAX = 128
 /** The maximum size of a role's prefix. */
 export const PREFIX_BYTES_MAX = 128
 const CLIENT_KEY_BYTES = 32
-/** Half of the range in which JavaScript numbers represent revisions exactly. */
+/**
+ * The highest revision that `bumpRevision` may set. JavaScript numbers are exact up to 2^53, which
+ * leaves room for 2^52 further writes.
+ */
 const REVISION_BUMP_MAX = 2n ** 52n
 
 /** Returns the first validation error, if any. If `reads` is true, writes are errors too. */
@@ -84,7 +87,7 @@ export const validateCommand = (command: Command, reads = false): string | undef
       bytes += getOperationBytes(operation)
     }
     if (hasDuplicateWrite(branch)) return "duplicate key: a branch can write each key only once"
-    // Each of them may scan the whole change history without finding anything.
+    // A "changes" operation may scan the whole history, so several would make a command too slow.
     if (branch.length > 1 && branch.filter((it) => it.operation.case === "changes").length > 1)
       return 'too many "changes" operations in a branch (limit: 1); combine their ranges'
     const exclusive = branch.find(
@@ -98,7 +101,10 @@ export const validateCommand = (command: Command, reads = false): string | undef
     : undefined
 }
 
-/** Without a cluster ID, a lost store's revision could match a revision of its replacement. */
+/**
+ * A cluster ID identifies one store. Without it, a revision from a store that was lost could
+ * accidentally match a revision of the store that replaced it.
+ */
 const MISSING_CLUSTER_ID =
   "missing cluster ID: pass the clusterId that was returned with the revision"
 
@@ -184,7 +190,10 @@ export const toLatin1 = (bytes: Uint8Array): string =>
   bytes.length <= SHORT_BYTES
     ? String.fromCharCode.apply(undefined, bytes as unknown as Array<number>)
     : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString("latin1")
-/** V8 keeps arrays up to this size on its heap. A Buffer would force a slow move off the heap. */
+/**
+ * The longest array that `toLatin1` converts without a Buffer. V8 stores arrays up to this size on
+ * its heap, and wrapping one in a Buffer would force a slow copy off the heap.
+ */
 const SHORT_BYTES = 64
 /** The inverse of {@link toLatin1}. */
 export const fromLatin1 = (chars: string): Uint8Array => Buffer.from(chars, "latin1")

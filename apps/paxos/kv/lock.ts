@@ -64,7 +64,7 @@ export const acquireKey = Effect.fnUntraced(function* (
   ttlSeconds: number
 ) {
   const ttlMs = 1_000 * ttlSeconds
-  /** When the last successful write or renewal was sent. The key lives at least `ttlMs` longer. */
+  /** When the last successful write or renewal was sent. The key lives until `aliveMs + ttlMs`. */
   let aliveMs = 0
   const owned = yield* Effect.acquireRelease(
     Effect.gen(function* () {
@@ -93,7 +93,8 @@ export const acquireKey = Effect.fnUntraced(function* (
       if (result !== undefined) aliveMs = sentMs
     }
   })
-  // Watch the key too: if it is deleted, the next owner starts at once, long before a renewal.
+  // Watch the key too. If another client deletes it, the next owner takes over at once, and this
+  // owner would otherwise not notice until its next renewal.
   const watching = watch({ prefix: owned.key }, owned).pipe(
     Stream.filter(({ items }) => items.some((item) => toLatin1(item.key) === toLatin1(owned.key))),
     Stream.take(1),

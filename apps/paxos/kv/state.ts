@@ -6,7 +6,11 @@ import type { AccessRules } from "./roles.ts"
 export interface State {
   /** Incremented by every command that changes an item. `bumpRevision` can raise it further. */
   revision: number
-  /** Derived from the first write's call or from the latest recovery. Empty at revision 0. */
+  /**
+   * Identifies this store, so that clients cannot confuse its revisions with another store's. It is
+   * empty at revision 0, is derived from the call ID of the first write, and changes with each
+   * disaster recovery.
+   */
   clusterId: string
   readonly items: Table<Item>
   /** The size of `items`: at most the `stateBytesMax` of the group file. */

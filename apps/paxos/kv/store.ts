@@ -31,7 +31,7 @@ export const CHANGES_BYTES_MIN = 4 * 1_048_576
  * exceeds what a command may write, so a result can hold any item and all changes of a revision.
  */
 const RESULT_BYTES_MAX = 1_044_480
-/** An upper bound on the number of recent revisions that a recovery can lose. */
+/** An upper bound on the number of recent revisions that a disaster recovery can lose. */
 export const LOST_REVISIONS_MAX = 1e9
 
 type Result = MessageInitShape<typeof ResultSchema>
@@ -117,8 +117,9 @@ const bumpRevision = (
 }
 
 /**
- * Combines 48 random bits of the session ID with the call's index. A call ID consists of the
- * session ID in hexadecimal, a slash, and that index.
+ * Derives a store's ID from the call that first writes to it. A call ID consists of the client's
+ * session ID in hexadecimal, a slash, and the call's index in that session. The result keeps 48
+ * random bits of the session ID, and the index.
  */
 const deriveClusterId = (call: string): string => call.slice(32).replace("/", "")
 
@@ -131,7 +132,8 @@ export const read = (
   const denial = checkAccess(state.rules, command, caller)
   if (denial !== undefined) return { outcome: Result_Outcome.DENIED, denied: denial }
   const { until } = command
-  // A node with an empty store cannot tell whether it is lagging or the store has been replaced.
+  // An empty store has no cluster ID yet, so this node cannot tell whether it is merely lagging or
+  // the client's revision belongs to a different store. The poll waits for the first write.
   if (state.revision === 0 && until > 0n) return undefined
   const result = runQueries(state, chooseBranch(state, command))
   const { responses = [] } = result

@@ -8,8 +8,9 @@
  * regardless of the leader, the machines' dates or the number of nodes that tick. It stops while
  * the group has no quorum.
  *
- * Using the commands' timestamps (`timeMs`) would avoid the ticks. However, they come from the
- * leader's clock, and could jump ahead by years after a failover.
+ * Expiring keys by the commands' timestamps (`timeMs`) would avoid the ticks. However, those
+ * timestamps come from the leader's clock. After a failover to a leader with a wrong date, they
+ * could jump ahead by years and expire every key at once.
  */
 import type { ReadOnly } from "quorate"
 import { COMMAND_BYTES_MAX } from "./commands.ts"

@@ -12,7 +12,7 @@ export const runTtlTicker = Effect.suspend(() => {
   const poll = Effect.gen(function* () {
     const { responses } = yield* readStale(SIZE_QUERY)
     const { seconds = 0, ttlKeys = 0 } = responses[0]?.size ?? {}
-    // If another node has advanced the clock since then, leave the next tick to that node.
+    // If another node has advanced the clock since the previous poll, leave the next tick to it.
     const isDue = ttlKeys > 0 && seconds === seen
     if (isDue) yield* submit(makeCommand({ case: "tick", value: seconds }))
     seen = isDue ? seconds + 1 : seconds

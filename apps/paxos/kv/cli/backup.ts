@@ -229,7 +229,8 @@ export const RESTORE = Command.make(
       )
     )
     backupItems.return()
-    // Raise the revision before writing any item, so that no lock gets a lower fencing token.
+    // Raise the revision before writing any item. Revisions serve as fencing tokens, so a lock in
+    // the restored store must get a higher revision than any lock in the original store.
     yield* submit(makeCommand({ case: "bumpRevision", value: yield* getRestoreRevision(summary) }))
     const parts = batchItems(readItems(file), first)
     const writeParts = Effect.gen(function* () {
@@ -263,7 +264,8 @@ const writeMissing = Effect.fnUntraced(function* (items: ReadonlyArray<Item>) {
         message: 'failed to restore: the store is full; raise "stateBytesMax" in the group file'
       })
     if (outcome !== Result_Outcome.COMPARE_FAILED) return
-    // Some keys exist. Matching values come from an earlier attempt, and others are a conflict.
+    // Some keys already exist. A key with the backup's value was written by an earlier attempt. A
+    // key with any other value means that the store was not empty.
     const stored = new Map(
       responses.flatMap(({ items }) => items.map((it) => [toLatin1(it.key), it]))
     )
@@ -324,7 +326,8 @@ const putIfAbsent = (items: ReadonlyArray<Item>): CommandInit => {
     otherwise: makeCommand(...items.map(({ key }) => ({ case: "get", value: key }) as const))
       .operations
   }
-  // The largest items leave no room for a comparison, but writing an item twice is harmless.
+  // A very large item leaves no room in the command for a comparison, so it is written
+  // unconditionally. A retry may then write the same value twice, which is harmless.
   return validateCommand(create(CommandSchema, command)) === undefined
     ? command
     : { operations: command.operations }

@@ -1,8 +1,9 @@
 /**
  * `quorate-kv members`, which lists and changes the membership while the group remains available.
  *
- * A change announces the next epoch, waits for any new member to connect, activates the epoch, and
- * waits for the state transfer. Every step can be repeated, so an interrupted command can be rerun.
+ * Each membership is a numbered epoch with its own group file. A change announces the next epoch,
+ * waits for any new member to connect, activates the epoch, and waits for the state transfer. Every
+ * step is idempotent, so an interrupted command can be rerun.
  */
 import { writeFileSync } from "node:fs"
 import * as Console from "effect/Console"
@@ -175,7 +176,7 @@ const readMembers = Effect.fnUntraced(function* (step: Step) {
     const answers = yield* broadcastStep(step)
     const known = mergeEpochs(answers.values(), yield* oneCorrectSize)
     const newest = known.findLast(({ state }) => state === "active")
-    // Between two epochs none is active.
+    // No epoch is active between the end of one epoch and the start of the next, so retry then.
     if (newest !== undefined && answers.size * 2 > newest.group.nodes.length)
       return { known, newest }
     if (tries === ATTEMPTS_MAX) {
@@ -191,8 +192,9 @@ const readMembers = Effect.fnUntraced(function* (step: Step) {
 export const currentMembers = readMembers({ case: undefined })
 
 /**
- * Like {@link currentMembers}, but fails unless the client may change the membership. Members
- * authorize every step, and canceling epoch 0 has no effect because epochs start at 1.
+ * Like {@link currentMembers}, but fails unless the client may change the membership. To test that
+ * permission, it sends a request to cancel epoch 0. Members authorize the request like any other
+ * step, but it has no effect because epochs start at 1.
  */
 export const currentMembersAsOperator = readMembers({ case: "cancel", value: 0 })
 
@@ -212,8 +214,9 @@ const describeNoMajority = (
 interface JoiningMember {
   readonly id: number
   /**
-   * Tells the operator how to start the member, given the command that serves it. If this process
-   * starts the member itself, the Deferred receives the next group, and no group file is written.
+   * How the member is started. If the operator starts it, this function turns the `serve` command
+   * line into instructions to print. If this process starts the member itself, this is a Deferred
+   * that receives the next group configuration, and no group file is written.
    */
   readonly start: ((serve: string) => string) | Deferred.Deferred<GroupConfig>
   /** How long to wait for the member before canceling the change, for example `1h`. */
@@ -232,7 +235,8 @@ export const reconfigure = Effect.fnUntraced(function* (
   const path = yield* GroupFile
   const deadlineMs = awaited && performance.now() + 1_000 * (yield* parseSeconds(awaited.wait))
   const isLocal = awaited !== undefined && typeof awaited.start !== "function"
-  // A local member starts with an empty log, so it must not reuse an epoch that it may have joined.
+  // Resume an identical change that is already announced, unless this process starts the member.
+  // That member has an empty log, and would have forgotten any votes that it cast in that epoch.
   const resumable = known.find((it) => !isLocal && isAnnounced(it) && isSameGroup(it.group, next))
   const epoch = resumable?.number ?? known.at(-1)!.number + 1
   const text = formatGroupFile({ ...next, epoch })
@@ -297,7 +301,8 @@ const cancelChange = Effect.fnUntraced(function* (epoch: number, { id, wait }: J
 /**
  * Waits until the member has caught up. Until then, the member that it replaces must keep running.
  *
- * @param epoch an epoch that has already started. A departing member may report only earlier ones.
+ * @param epoch an epoch that has already started. Reports of earlier epochs are ignored, because a
+ * departing member may still report an earlier epoch as active.
  */
 const waitForCatchUp = Effect.fnUntraced(function* (id: number, epoch: number) {
   let lastPrinted = ""
@@ -356,7 +361,10 @@ export const ServeCommand = Context.Reference("quorate-kv/Serve", {
   defaultValue: () => "quorate-kv serve"
 })
 
-/** The number of members that must include a correct member: f + 1, or 1 with crash faults. */
+/**
+ * The smallest number of members that is certain to include a correct one: f + 1 with Byzantine
+ * faults, and 1 with crash faults.
+ */
 const oneCorrectSize = Effect.map(Group, ({ system }) => system.oneCorrect.needed)
 
 /** Sends a step to all members and returns their replies. Fails if a correct member rejects it. */

@@ -160,7 +160,10 @@ class ServerProcess {
   }
 }
 
-/** Clears the set first, because the exit of a node in the set is reported as unexpected. */
+/**
+ * Stops the nodes. It clears `running` first, because a node that exits while it is in that set is
+ * reported as having failed.
+ */
 const stopAll = async (running: Set<ServerProcess>): Promise<void> => {
   const nodes = [...running]
   running.clear()

@@ -53,8 +53,10 @@ const submitRoleChanges = (...operations: ReadonlyArray<OperationInit>) =>
   ).pipe(explainNoQuorum)
 
 /**
- * The group file lists the operators, so a change starts a new epoch with the same members.
- * @returns false if nothing changed: the client already was, or already was not, an operator
+ * Adds or removes an operator. Operators are listed in the group file, so this runs a membership
+ * change that keeps the same members.
+ *
+ * @returns false if there was nothing to change
  */
 const changeOperators = Effect.fnUntraced(function* ({ client, prefix }: RoleArgs, adds: boolean) {
   if (!PUBLIC_KEY_PATTERN.test(client))
@@ -84,7 +86,10 @@ const formatRole = Effect.fnUntraced(function* ({ client, write, prefix }: Role)
     : `${grantee} ${right} ${yield* formatEscaped(prefix)}`
 })
 
-/** A role has no effect for a client that a closed group does not admit. */
+/**
+ * Warns if the group file restricts which clients may connect and omits this client, which then
+ * cannot use its role.
+ */
 const warnIfUnlisted = Effect.fnUntraced(function* (client: string) {
   const { clients, operators } = yield* Group
   const key = client.toLowerCase()

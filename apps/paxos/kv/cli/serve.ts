@@ -72,7 +72,7 @@ const serve = Effect.fnUntraced(function* (
         )
       )
   const background = Effect.gen(function* () {
-    // The transfer is quick, because the client is already connected.
+    // The transfer reuses the node's own store client, so it need not connect during shutdown.
     yield* Effect.addFinalizer(() => stopping)
     yield* Effect.forkScoped(runTtlTicker)
   })
@@ -114,8 +114,9 @@ const checkOwnKey = Effect.fnUntraced(function* (member: GroupConfig["nodes"][nu
 })
 
 /**
- * Replaces a node that has lost data with an empty node at the same address. The new node starts in
- * a new epoch, whose votes are unrelated to the votes that the old node has forgotten.
+ * Replaces a node that has lost data with an empty node at the same address. An empty node could
+ * contradict the votes that it has forgotten, so it joins through a membership change. That change
+ * starts a new epoch, a separate run of consensus in which the old votes do not count.
  */
 export const REJOIN = Command.make(
   "rejoin",

@@ -85,8 +85,9 @@ const getCall = ({ lane, index }: Pick<Sent, "lane" | "index">): string => `${la
 const getName = ({ method = "" }: Sent): string => method.slice(method.indexOf("/") + 1)
 
 /**
- * Selects a command's messages: its requests and replies, the slots that a leader proposed while
- * it was handling a request, and any election during that time. That excludes heartbeats.
+ * Selects a command's messages: its requests and replies, the slots that a leader proposed while it
+ * was handling a request, and any election during that time. The no-op slots that serve as
+ * heartbeats are proposed at other times, and are therefore left out.
  * @param events the events since the command began, in order for each participant
  */
 export const selectMessages = (events: Events): ReadonlyArray<Sent> => {
@@ -122,7 +123,8 @@ const isComplete = (messages: ReadonlyArray<Sent>): boolean =>
 export const formatMessages = (messages: ReadonlyArray<Sent>): ReadonlyArray<string> => {
   if (messages.length === 0) return ["  none, because no node was reachable"]
   const sorted = messages.toSorted((a, b) => a.atMs - b.atMs || getStage(a) - getStage(b))
-  // The key omits the lane, because a quorum call uses a different session for each node.
+  // Group the copies of each broadcast. The key omits the lane (the message sequence that `index`
+  // refers to), because each copy of a quorum call's request travels in a different lane.
   const broadcasts = Map.groupBy(sorted, (it) => [it.at, it.index, it.round, describe(it)].join())
   return Array.from(broadcasts.values(), (copies) => {
     const first = copies[0]!

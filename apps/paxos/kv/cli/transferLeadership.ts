@@ -44,7 +44,8 @@ const STATUS_TIMEOUT_MS = 500
 
 /**
  * Asks the node to lead until a quorum follows it. The request is repeated because an election or a
- * broken link can cancel a transfer. A busy former leader may not yet know that it was replaced.
+ * lost connection can cancel a transfer. When this Effect succeeds, the former leader may not yet
+ * know that it was replaced, because it need not be part of that quorum.
  */
 export const transferLeadershipTo = Effect.fnUntraced(function* (node: number, timeoutMs: number) {
   const { transferLeadership, status } = yield* Paxos
@@ -76,7 +77,7 @@ export const stepDown = (self: number) =>
   Effect.gen(function* () {
     const { status } = yield* Paxos
     const nodes = yield* status({}, undefined, { timeoutMs: STATUS_TIMEOUT_MS })
-    // Check every reply, because the quorum may not include this node's own.
+    // Check every reply, because the quorum of replies may not include this node's own reply.
     const leads = nodes.some(({ message }) => message.leader === self)
     const followers = nodes.filter(({ from }) => from !== self)
     if (!leads || followers.length === 0) return
