@@ -1,6 +1,9 @@
 /**
  * A worker, which sums its gradient with the other workers' gradients by chunked all-reduce.
  *
+ * Each chunk of the gradient is split into one shard per worker, the shard's owner. In `scatter`,
+ * every worker sends each shard to its owner. In `gather`, each owner broadcasts its shard's sum.
+ *
  * Invariant: a worker at step s holds exactly the weights that `trainLocally` computes in s steps.
  * Shards are summed in a fixed order, and new weights take effect only when all their chunks have
  * arrived. Every call is therefore safe to retry, and any worker can restore any other worker.

@@ -20,7 +20,10 @@ interface State {
   first: bigint
   last: bigint
   bytes: number
-  /** The ID of the call that published the first event, or the name of the last recovery. */
+  /**
+   * Identifies this bus, because a recreated or recovered bus reuses event numbers. It is the ID of
+   * the call that published the first event, or the name of the last disaster recovery.
+   */
   clusterId: string
 }
 
@@ -45,7 +48,8 @@ const add = (state: State, topic: string, payload: Uint8Array, call: string) => 
 
 /** Returns the next events of a topic, or `undefined` if there are none yet. */
 const find = (state: ReadOnly<State>, { topic, after, clusterId }: Request) => {
-  // A node without a cluster ID may only be lagging, so it cannot judge the position.
+  // This node has no events yet. It may only be lagging, so it must not report the subscriber's
+  // position as lost.
   if (state.clusterId === "") return undefined
   const isLost = clusterId !== state.clusterId || after + 1n < state.first
   if (after > 0n && isLost) return { deleted: true }

@@ -94,7 +94,7 @@ const updateHighQc = (
   const [top, before] = [getTip(chain), getTip(state.high.chain!)]
   if (!isAbove(top, before)) return []
   const stored = persist.high({ chain, certificate })
-  // The first certified block of the view ends the backoff, including that of the running timer.
+  // A certified block shows that the view works, so restart the timer with the base timeout.
   const endsBackoff = before.view < state.view && top.view >= state.view
   return endsBackoff ? [stored, setTimer("tick", VIEW_TIMEOUT_MS, NO_PROGRESS)] : [stored]
 }
@@ -128,10 +128,11 @@ const viewTimeoutMs = (view: number, { high }: Pick<State, "high">) =>
 /** The progress that a node observed on its previous tick. */
 interface Progress {
   readonly applied: number
-  /** The number of the oldest pending call. `ended` counts the calls that had ended by then. */
+  /** The number of the oldest pending call, or 0 if there was none. */
   readonly call: number
+  /** The total number of calls that had ended. */
   readonly ended: number
-  /** The value of `ended` at which that call counts as starved. */
+  /** If `ended` reaches this value while `call` is still pending, the leader is starving it. */
   readonly due: number
 }
 const NO_PROGRESS: Progress = { applied: 0, call: 0, ended: 0, due: 0 }

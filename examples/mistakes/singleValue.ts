@@ -30,5 +30,5 @@ export const checkAgreement = (group: Pick<ModelChecker.GroupState<any>, "replie
   return { holds: false, reason: `agreement: the nodes chose both ${[...texts].join(" and ")}` }
 }
 
-/** Leaders (nodes 1 and 3) send only to themselves and this node, to keep the state space small. */
+/** The only peer that the leaders (nodes 1 and 3) send to, which keeps the state space small. */
 export const VOTER = 2

@@ -1,9 +1,13 @@
-/** The lane, index and round of the messages that commit a single transaction. */
+/**
+ * Places all messages of the example's single transaction in one consensus instance: index 1 of a
+ * lane, which is a numbered sequence of instances.
+ */
 import type { Outcome } from "./gen/mistakes/v1/mistakes_quorate.ts"
 
 export const transaction = { lane: "transaction", index: () => 1 } as const
 /**
- * Abort and commit use different rounds. Quorate sends at most one value per phase and round, which
- * would otherwise hide the bug of a node that decides both ways.
+ * Puts abort and commit decisions in different rounds. Quorate sends at most one value per phase
+ * and round. With a shared round, it would suppress the second decision of a node that decides both
+ * ways, and so hide that bug.
  */
 export const decision = { ...transaction, round: (m: Outcome) => Number(m.committed) }

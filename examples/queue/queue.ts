@@ -5,7 +5,7 @@ import { indexBy, RejectedError, replicated } from "quorate/replicated"
 export interface Job {
   readonly payload: unknown
   readonly status: "ready" | "leased" | "dead"
-  /** The time at which the job is due, its lease expires or it was dead-lettered, by status. */
+  /** When a ready job is due, when a leased job's lease expires, or when a dead job last failed. */
   readonly atMs: number
   readonly attempts: number
   readonly attemptsMax: number

@@ -26,7 +26,10 @@ interface Volatile {
 }
 const termAt = ({ log }: ReadOnly<State>, index: number): number => log.get(index)?.term ?? 0
 
-/** Staggers the timeouts by rank, instead of randomizing them, to avoid split votes. */
+/**
+ * Gives each node a different timeout, based on its index in the member list, to avoid split votes.
+ * The paper randomizes the timeouts instead.
+ */
 const electionTimeoutMs = (self: NodeId, system: QuorumSystem): number =>
   500 + 200 * system.rank(self)
 

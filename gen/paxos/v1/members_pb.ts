@@ -135,7 +135,7 @@ export const EpochSchema: GenMessage<Epoch> = /*@__PURE__*/
   messageDesc(file_paxos_v1_members, 2);
 
 /**
- * Changes the membership of a running store.
+ * Changes the membership of a running store. Each membership is a numbered epoch.
  *
  * @generated from service paxos.v1.Members
  */

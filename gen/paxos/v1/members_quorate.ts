@@ -9,7 +9,7 @@ import { Members as Members$1 } from "./members_pb.ts";
 export * from "./members_pb.ts";
 
 /**
- * Changes the membership of a running store.
+ * Changes the membership of a running store. Each membership is a numbered epoch.
  *
  * @generated from service paxos.v1.Members
  */

@@ -153,7 +153,7 @@ export const PreVoteRequestSchema: GenMessage<PreVoteRequest> = /*@__PURE__*/
  */
 export type PreVoteResponse = Message<"paxos.v1.PreVoteResponse"> & {
   /**
-   * The candidate's rank plus one, and its pre-vote number.
+   * The candidate's position in the member list, starting at 1, and its pre-vote number.
    *
    * @generated from field: uint32 candidate_index = 1;
    */
@@ -244,7 +244,8 @@ export type Ballot = Message<"paxos.v1.Ballot"> & {
   slot: number;
 
   /**
-   * The previous leader has stepped down for the sender. No leader below this ballot has a lease.
+   * In a leadership transfer, the ballot that the previous leader promised when it stepped down.
+   * Acceptors may disregard the lease of any leader with a lower ballot. Otherwise 0.
    *
    * @generated from field: double transfer_ballot = 3;
    */

@@ -366,7 +366,8 @@ export const AcceptedSchema: GenMessage<Accepted> = /*@__PURE__*/
   messageDesc(file_pbft_v1_pbft, 11);
 
 /**
- * A reference point for cluster time, which was `time_ms` when this node's clock read `at_ms`.
+ * A sample of cluster time, the clock that the replicas agree on. Cluster time was `time_ms` when
+ * this node's own clock read `at_ms`.
  *
  * @generated from message pbft.v1.ClockSample
  */
@@ -461,7 +462,7 @@ export type Record = Message<"pbft.v1.Record"> & {
     case: "fetched";
   } | {
     /**
-     * Recorded once per view.
+     * The node has taken a new sample of cluster time, normally at the first batch of a view.
      *
      * @generated from field: pbft.v1.ClockSample time = 13;
      */

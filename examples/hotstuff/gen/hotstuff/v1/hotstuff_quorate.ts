@@ -54,7 +54,8 @@ export interface HotStuffMethods {
    */
   readonly newView: Service.Phase<View, "propose" | "vote" | "newView" | "decide" | "fetchBlock" | "blockReply" | "checkpoint", "submit">;
   /**
-   * A node commits a block by sending this to itself, as only a height's message can decide it.
+   * A node commits a block by sending this message to itself. The detour is needed because only the
+   * handler of a message at a given height may apply that height.
    *
    * @generated from rpc hotstuff.v1.HotStuff.Decide
    */
