@@ -1,14 +1,14 @@
 /** Every way of starting a node rejects a learner graph that can stall, unless it opts in. */
+
 import { readFileSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { describe, expect, it } from "@effect/vitest"
-import { Effect, Layer } from "effect"
+import { Effect } from "effect"
 import { type GroupConfig, StateMachine } from "quorate"
 import { hetpaxos } from "quorate/consensus"
-import { NodeGroup } from "quorate/platform-node"
-import { type Reconfigurator, Replica } from "quorate/server"
 import { ModelChecker, Simulation } from "quorate/testing"
-import { findFreePorts, makeTempDir, runSource } from "../../test/support/processes/program.ts"
+import { makeTempDir, runSource } from "../../test/support/processes/program.ts"
+import { SocketGroup } from "../../test/support/sockets/socketGroup.ts"
 import { log } from "./log.ts"
 import { parseConfig } from "./reference/config.ts"
 import { makeConfigs } from "./reference/keygen.ts"
@@ -22,25 +22,19 @@ const REJECTION =
 
 /** Returns a group of six nodes with keys, and a function that starts one of them. */
 const makeGroup = Effect.gen(function* () {
-  const folder = makeTempDir()
-  const ports = yield* Effect.promise(() => findFreePorts(6))
-  const nodes = ports.map((port, i) => {
-    const { privateKey, publicKey } = NodeGroup.generateKey()
-    writeFileSync(join(folder, `${i + 1}.pem`), privateKey, { mode: 0o600 })
-    return { id: i + 1, address: `127.0.0.1:${port}`, key: publicKey }
+  const group = yield* SocketGroup.effect({
+    size: 6,
+    faults: "byzantine",
+    durable: true,
+    keys: true
   })
-  const six: GroupConfig = { group: "payments", faults: "byzantine", durable: true, nodes }
-  const start = (config: GroupConfig, id: number) => {
-    const { promise, resolve: onStart } = Promise.withResolvers<Reconfigurator>()
-    const files = { dataDir: join(folder, `${id}`), key: join(folder, `${id}.pem`) }
-    const member = NodeGroup.layerMember(config, id, { ...files, init: true, onStart })
-    const node = Replica.layer(hetpaxos(log)).pipe(Layer.provide(member))
-    return Effect.andThen(
-      Layer.build(node),
-      Effect.promise(() => promise)
-    )
-  }
-  return { six, stalling: { ...six, ...STALLING, nodes: nodes.slice(0, 5) }, start }
+  const { config: six } = group
+  const start = (groupFile: GroupConfig, id: number) =>
+    Effect.tryPromise({
+      try: () => group.deploy(id, hetpaxos(log), { groupFile }),
+      catch: (error) => error as Error
+    })
+  return { six, stalling: { ...six, ...STALLING, nodes: six.nodes.slice(0, 5) }, start }
 })
 
 describe("a learner graph that can stall", () => {

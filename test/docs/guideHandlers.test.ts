@@ -2,11 +2,11 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Context, Effect, Layer } from "effect"
 import { HandlerError, Quorum, Sequential } from "quorate"
-import { Member, Replica } from "quorate/server"
+import { Replica } from "quorate/server"
 import { Simulation } from "quorate/testing"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { Kv, unusedHandlers } from "../support/protocols/services.ts"
-import { makeTestGroup } from "../support/sockets/socketGroup.ts"
+import { SocketGroup } from "../support/sockets/socketGroup.ts"
 
 class Journal extends Context.Service<
   Journal,
@@ -57,14 +57,14 @@ describe("handlers that return Effects", () => {
   )
   it.live("can call every node of their own group", () =>
     Effect.gen(function* () {
-      const testGroup = yield* makeTestGroup("memory", { size: 3 })
+      const group = yield* SocketGroup.effect({ network: "memory", size: 3 })
       for (const id of [1, 2, 3]) {
-        const member = Layer.succeed(Member, { id, disk: undefined, init: false })
-        const node = Replica.layer(Reader).pipe(Layer.provide([member, testGroup.layer]))
+        const member = group.member(id)
+        const node = Replica.layer(Reader).pipe(Layer.provide(member))
         yield* Layer.build(Layer.fresh(node))
       }
       const { labels } = yield* Kv.use((kv) => kv.plain(2, { key: "a" }, LONG_TIMEOUT)).pipe(
-        Effect.provide(Layer.provide(Kv.layer, testGroup.client))
+        Effect.provide(Layer.provide(Kv.layer, group.client))
       )
       assert.strictEqual(labels["nodes"], "1,2,3")
     }).pipe(Effect.scoped)
@@ -81,16 +81,16 @@ describe("handlers that return Effects", () => {
           ),
         sync: Effect.yieldNow
       })
-      const testGroup = yield* makeTestGroup("memory", { size: 1, f: 0 })
-      const member = Layer.succeed(Member, { id: 1, disk: undefined, init: false })
-      const node = Replica.layer(Writer).pipe(Layer.provide([journal, member, testGroup.layer]))
+      const group = yield* SocketGroup.effect({ network: "memory", size: 1, f: 0 })
+      const member = group.member(1)
+      const node = Replica.layer(Writer).pipe(Layer.provide([journal, member]))
       yield* Layer.build(node)
       const keys = ["a", "b", "c", "d"]
       yield* Kv.use((kv) =>
         Effect.forEach(keys, (key) => kv.plain(1, { key }, LONG_TIMEOUT), {
           concurrency: "unbounded"
         })
-      ).pipe(Effect.provide(Layer.provide(Kv.layer, testGroup.client)))
+      ).pipe(Effect.provide(Layer.provide(Kv.layer, group.client)))
       assert.deepStrictEqual(lines, keys)
     }).pipe(Effect.scoped)
   )

@@ -7,7 +7,7 @@ import { HandlerError, Interceptor } from "quorate"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { Kv as KvDescriptor } from "../support/golden/ts/kv/v1/kv_pb.ts"
 import { Kv, unusedHandlers } from "../support/protocols/services.ts"
-import { makeTestGroup } from "../support/sockets/socketGroup.ts"
+import { SocketGroup } from "../support/sockets/socketGroup.ts"
 
 const Echo = Kv.protocol({
   ...unusedHandlers,
@@ -52,7 +52,11 @@ const program = Effect.gen(function* () {
 describe("interceptors", () => {
   it.live("apply per layer, per call and per node, and work with Connect clients", () =>
     Effect.gen(function* () {
-      const { node, client, config } = yield* makeTestGroup("http2", { size: 1, f: 0 })
+      const { node, client, config } = yield* SocketGroup.effect({
+        network: "http2",
+        size: 1,
+        f: 0
+      })
       yield* Layer.build(node(1, Guarded))
       const kv = Layer.provide(Kv.layer, client)
       assert.deepEqual(yield* Effect.provide(program, kv), [

@@ -2,11 +2,11 @@
 import { assert, it } from "@effect/vitest"
 import { Context, Effect, Layer, PubSub, Stream } from "effect"
 import { HandlerError, Quorum } from "quorate"
-import { Member, Replica } from "quorate/server"
+import { Replica } from "quorate/server"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { Feed } from "../support/golden/ts/feed/v1/feed_quorate.ts"
 import { Kv } from "../support/golden/ts/kv/v1/kv_quorate.ts"
-import { makeTestGroup } from "../support/sockets/socketGroup.ts"
+import { SocketGroup } from "../support/sockets/socketGroup.ts"
 
 class News extends Context.Service<News, PubSub.PubSub<{ readonly text: string }>>()("News") {}
 
@@ -32,14 +32,13 @@ const streams = Effect.gen(function* () {
 
 it.live("streaming calls deliver the items that the handlers emit", () =>
   Effect.gen(function* () {
-    const group = yield* makeTestGroup("memory", { size: 3 })
+    const group = yield* SocketGroup.effect({ network: "memory", size: 3 })
     const news = yield* PubSub.unbounded<{ readonly text: string }>({ replay: 1 })
     yield* PubSub.publish(news, { text: "new" })
     for (const id of [1, 2, 3]) {
       const node = Replica.layer(FeedNode).pipe(
         Layer.provide(Layer.succeed(News, news)),
-        Layer.provide(Layer.succeed(Member, { id, disk: undefined, init: false })),
-        Layer.provide(group.layer)
+        Layer.provide(group.member(id))
       )
       yield* Layer.build(Layer.fresh(node))
     }
@@ -98,10 +97,10 @@ const Adding = Feed.protocol({
 
 it.live("a handler can consume the streams of all nodes within a call", () =>
   Effect.gen(function* () {
-    const group = yield* makeTestGroup("memory", { size: 3 })
+    const group = yield* SocketGroup.effect({ network: "memory", size: 3 })
     for (const id of [1, 2, 3]) {
-      const member = Layer.succeed(Member, { id, disk: undefined, init: false })
-      const node = Replica.layer(Adding).pipe(Layer.provide([member, group.layer]))
+      const member = group.member(id)
+      const node = Replica.layer(Adding).pipe(Layer.provide(member))
       yield* Layer.build(Layer.fresh(node))
     }
     const totals = yield* Feed.use(({ total }) =>

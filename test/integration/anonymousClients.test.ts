@@ -17,11 +17,11 @@ import {
 } from "../support/golden/ts/kv/v1/kv_pb.ts"
 import { makeTempDir } from "../support/processes/program.ts"
 import { Kv, makeKv, type Received } from "../support/protocols/services.ts"
-import { makeTestGroup } from "../support/sockets/socketGroup.ts"
+import { SocketGroup } from "../support/sockets/socketGroup.ts"
 
 /** Starts three nodes. Returns the messages that they receive, and the first node's address. */
 const running = Effect.gen(function* () {
-  const { node, config, client } = yield* makeTestGroup("http2", { size: 3 })
+  const { node, config, client } = yield* SocketGroup.effect({ network: "http2", size: 3 })
   const heard: ReadonlyArray<Received> = [1, 2, 3].map(() => ({
     hints: [],
     told: [],

@@ -20,9 +20,9 @@ import { Group, type ParsedGroup, parseGroup } from "../../src/runtime/group/Gro
 import { getMethodId } from "../../src/wire/messages/message.ts"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { Bracha, ReliableBroadcast } from "../support/protocols/services.ts"
-import { makeTestGroup, type NetworkKind } from "../support/sockets/socketGroup.ts"
+import { type NetworkKind, SocketGroup } from "../support/sockets/socketGroup.ts"
 
-const KINDS: ReadonlyArray<NetworkKind> = ["memory", "http2", "tcp", "unary", "unary alone"]
+const KINDS: ReadonlyArray<NetworkKind> = ["memory", "http2", "tcp", "unary", "all unary"]
 const NODES = [1, 2, 3, 4]
 const byText = Quorum.matching((d: { readonly text: string }) => d.text)
 
@@ -46,11 +46,11 @@ const rawCall: QuorumCallSpec<Uint8Array, Uint8Array> = {
 }
 
 describe.each(KINDS)("reliable broadcast over %s", (kind) => {
-  const testGroup = makeTestGroup(kind, { size: 4, faults: "byzantine" })
+  const socketGroup = SocketGroup.effect({ network: kind, size: 4, faults: "byzantine" })
 
   it.live("delivers sequential and concurrent broadcasts on four nodes", () =>
     Effect.gen(function* () {
-      const { node, client } = yield* testGroup
+      const { node, client } = yield* socketGroup
       for (const id of NODES) yield* Layer.build(node(id, Bracha))
       yield* Effect.gen(function* () {
         for (let i = 0; i < 3; i++)
@@ -69,7 +69,7 @@ describe.each(KINDS)("reliable broadcast over %s", (kind) => {
 
   it.live("completes a call that was made before the nodes started", () =>
     Effect.gen(function* () {
-      const { node, client } = yield* testGroup
+      const { node, client } = yield* socketGroup
       const call = yield* broadcast("early").pipe(
         Effect.provide(ReliableBroadcast.layer.pipe(Layer.provide(client))),
         Effect.forkScoped({ startImmediately: true })
@@ -81,7 +81,7 @@ describe.each(KINDS)("reliable broadcast over %s", (kind) => {
 
   it.live("starts a client while a node is down, and reports the node and the reason", () =>
     Effect.gen(function* () {
-      const { node, client } = yield* testGroup
+      const { node, client } = yield* socketGroup
       for (const id of [1, 2, 4]) yield* Layer.build(node(id, Bracha))
       const isKnown = ({ isUp, detail }: PeerStatus) => isUp || detail !== "not connected yet"
       const nodes = yield* ReliableBroadcast.nodeChanges.pipe(
@@ -97,7 +97,7 @@ describe.each(KINDS)("reliable broadcast over %s", (kind) => {
 
   it.live("keeps serving a client while nodes stop and restart", () =>
     Effect.gen(function* () {
-      const { node, client } = yield* testGroup
+      const { node, client } = yield* socketGroup
       const scopes = new Map<number, Scope.Closeable>()
       const start = Effect.fnUntraced(function* (id: number) {
         const scope = yield* Scope.make()
@@ -124,7 +124,7 @@ describe.each(KINDS)("reliable broadcast over %s", (kind) => {
 
   it.live("frees the client's state for an interrupted call, whether or not the nodes are up", () =>
     Effect.gen(function* () {
-      const { client, node } = yield* testGroup
+      const { client, node } = yield* socketGroup
       const context = yield* Layer.build(Layer.provide(ClientLinks.layer, client))
       const links = Context.get(context, ClientLinks)
       const interrupted = Effect.gen(function* () {
@@ -148,7 +148,8 @@ describe.each(KINDS)("reliable broadcast over %s", (kind) => {
 
 it.live("a client reports an address that belongs to a different node than expected", () =>
   Effect.gen(function* () {
-    const { node, client, config } = yield* makeTestGroup("memory", {
+    const { node, client, config } = yield* SocketGroup.effect({
+      network: "memory",
       size: 4,
       faults: "byzantine"
     })
@@ -173,7 +174,8 @@ it.live("a client reports an address that belongs to a different node than expec
 
 it.live("a client redirects a pending call when the nodes' addresses change", () =>
   Effect.gen(function* () {
-    const { node, client, config } = yield* makeTestGroup("memory", {
+    const { node, client, config } = yield* SocketGroup.effect({
+      network: "memory",
       size: 4,
       faults: "byzantine"
     })

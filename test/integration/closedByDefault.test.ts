@@ -1,15 +1,16 @@
 /** A group with keys admits only listed clients, on every path into a node. */
-import { copyFileSync, readFileSync } from "node:fs"
+
+import { copyFileSync } from "node:fs"
 import { join } from "node:path"
 import type { DescService } from "@bufbuild/protobuf"
 import { createClient } from "@connectrpc/connect"
 import { createConnectTransport, createGrpcTransport } from "@connectrpc/connect-node"
-import { Effect, Exit, Layer, Scope } from "effect"
-import { type GroupConfig, StateMachine } from "quorate"
+import { Effect, Layer } from "effect"
+import { StateMachine } from "quorate"
 import { paxos, pbft } from "quorate/consensus"
 import { NodeGroup } from "quorate/platform-node"
-import { type Reconfigurator, Replica } from "quorate/server"
-import { describe, expect, it, onTestFinished } from "vitest"
+import { Replica } from "quorate/server"
+import { describe, expect, it } from "vitest"
 import { submit } from "../../apps/paxos/kv/client.ts"
 import { put } from "../../apps/paxos/kv/commands.ts"
 import { store } from "../../apps/paxos/kv/store.ts"
@@ -22,41 +23,29 @@ import { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { Pbft } from "../../gen/pbft/v1/pbft_pb.ts"
 import { Peer } from "../../gen/quorate/v1/link_pb.ts"
 import { parseGroup } from "../../src/runtime/group/Group.ts"
-import { runKeygen, runRecover } from "../support/cli.ts"
+import { keygenWith, runRecover } from "../support/cli.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
-import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
+import { makeTempDir } from "../support/processes/program.ts"
+import { SocketGroup } from "../support/sockets/socketGroup.ts"
 
 const WRITE = put("salary", "0")
 
 /** Runs `runKeygen` without any option about access. */
-const generate = async (count = 1) => {
-  const folder = makeTempDir()
-  const addresses = (await findFreePorts(count)).map((port) => `127.0.0.1:${port}`)
-  const shape = ["--group", "payroll", "--faults", "crash", "--durable", "--nodes", `${count}`]
-  const at = addresses.flatMap((address) => ["--address", address])
-  const f = ["--f", `${(count - 1) >> 1}`]
-  expect(runKeygen([...shape, ...f, ...at, "--out", folder]).code).toBe(0)
-  const file = join(folder, "group.json")
-  const config: GroupConfig = JSON.parse(readFileSync(file, "utf8"))
-  const keyOf = (id: number): string => join(folder, `node-${id}.pem`)
-  return { folder, file, config, keyOf, address: addresses[0]! }
+const generate = async (size = 1) => {
+  const flags = [
+    "--group",
+    "payroll",
+    "--faults",
+    "crash",
+    "--durable",
+    "--f",
+    `${(size - 1) >> 1}`
+  ]
+  const group = await SocketGroup.make({ size, keys: keygenWith(...flags) })
+  return { group, file: group.groupFile, config: group.config, address: group.address(1) }
 }
 
-/** Builds a layer until the test ends. Returns a function that releases it earlier. */
-const run = async (layer: Layer.Layer<never, unknown>): Promise<() => Promise<void>> => {
-  const scope = Scope.makeUnsafe()
-  const stop = () => Effect.runPromise(Scope.close(scope, Exit.void))
-  onTestFinished(stop)
-  await Effect.runPromise(Layer.buildWithScope(layer, scope))
-  return stop
-}
-
-const storeNode = (file: string, id: number, options: NodeGroup.MemberOptions) => {
-  const defaults = { init: true, dataDir: join(makeTempDir(), "data") }
-  return Replica.layer(paxos(store), makeMembership().changes).pipe(
-    Layer.provide(NodeGroup.layerMember(file, id, { ...defaults, ...options }))
-  )
-}
+const storeProtocols = () => [paxos(store), makeMembership().changes] as const
 
 /** Writes a key. Returns "done", or the error message. */
 const write = (group: ReturnType<typeof NodeGroup.layer>): Promise<string> =>
@@ -70,10 +59,10 @@ const getFailure = (call: Promise<unknown>): Promise<string> => call.then(() => 
 
 describe("a group that keygen made with its defaults", () => {
   it("serves a client that has client.pem next to its group file", async () => {
-    const { folder, file, keyOf } = await generate()
-    await run(storeNode(file, 1, { key: keyOf(1) }))
+    const { group } = await generate()
+    await group.deploy(1, storeProtocols())
     const elsewhere = makeTempDir()
-    const copy = (name: string) => copyFileSync(join(folder, name), join(elsewhere, name))
+    const copy = (name: string) => copyFileSync(join(group.folder, name), join(elsewhere, name))
     const client = () => NodeGroup.layerFile(join(elsewhere, "group.json"))
     copy("group.json")
     expect(await write(client())).toMatch(/unauthenticated.*unauthorized key/)
@@ -82,9 +71,9 @@ describe("a group that keygen made with its defaults", () => {
   })
 
   it("rejects a stranger on every path, without revealing the group's name", async () => {
-    const { file, config, keyOf, address } = await generate()
+    const { group, file, config, address } = await generate()
     // A node's own option must not open the group either.
-    await run(storeNode(file, 1, { key: keyOf(1), allowAnonymous: true }))
+    await group.deploy(1, storeProtocols(), { allowAnonymous: true })
     const at = { baseUrl: `http://${address}`, httpVersion: "2" } as const
     const connect = <S extends DescService>(service: S) =>
       createClient(service, createConnectTransport(at))
@@ -119,21 +108,21 @@ describe("a group that keygen made with its defaults", () => {
   })
 
   it("rejects a stranger's stream in a Byzantine group", async () => {
-    const { folder, config, keyOf, address } = await generate()
-    const options = { key: keyOf(1), init: true, dataDir: join(folder, "data") }
-    const member = NodeGroup.layerMember({ ...config, faults: "byzantine" }, 1, options)
-    await run(Replica.layer(pbft(store)).pipe(Layer.provide(member)))
+    const { group, config, address } = await generate()
+    await group.deploy(1, pbft(store), { groupFile: { ...config, faults: "byzantine" } })
     const transport = createConnectTransport({ baseUrl: `http://${address}`, httpVersion: "2" })
     const parts = createClient(Pbft, transport).download({})[Symbol.asyncIterator]()
     expect(await getFailure(parts.next())).toMatch(/unauthenticated/)
   })
 
   it("stays closed and unnamed on a host that it shares with an open group", async () => {
-    const { file, config, keyOf, address } = await generate()
+    const { group, file, config, address } = await generate()
     const open = { ...config, group: "public", durable: false, clients: "any" } as const
     const other = Replica.layer(Bracha).pipe(Layer.provide(NodeGroup.layerMember(open, 1)))
-    const host = NodeGroup.layerHost({ listen: address, key: keyOf(1) })
-    await run(Layer.merge(storeNode(file, 1, {}), other).pipe(Layer.provide(host)))
+    const host = NodeGroup.layerHost({ listen: address, key: group.keyFile(1) })
+    const member = NodeGroup.layerMember(file, 1, { init: true, dataDir: group.dataDir(1) })
+    const closed = Replica.layer(...storeProtocols()).pipe(Layer.provide(member))
+    await group.run(1, Layer.merge(closed, other).pipe(Layer.provide(host)))
     // A wrong digest must not be answered with the right one.
     for (const guess of [config, { ...config, epoch: 2 }])
       expect(await write(NodeGroup.layer(guess))).toMatch(/unauthenticated.*unauthorized key/)
@@ -142,20 +131,18 @@ describe("a group that keygen made with its defaults", () => {
   })
 
   it("tells a former member that its epoch has ended, but rejects its calls", async () => {
-    const { folder, file, keyOf } = await generate(3)
-    const [data, out] = [join(folder, "data"), join(folder, "recovered")]
-    const stop = await run(storeNode(file, 1, { key: keyOf(1), dataDir: data }))
-    await stop()
+    const { group, file } = await generate(3)
+    const [data, out] = [group.dataDir(1), join(group.folder, "recovered")]
+    await group.deploy(1, storeProtocols())
+    await group.stop(1)
     expect(
       (await runRecover(["--data-dir", data, "--out", out, "--group", file, "--id", "1"])).code
     ).toBe(0)
-    await run(storeNode(`${out}.json`, 1, { key: keyOf(1), dataDir: out, init: false }))
+    await group.deploy(1, storeProtocols(), { groupFile: `${out}.json`, dataDir: out })
 
-    const { promise, resolve } = Promise.withResolvers<Reconfigurator>()
-    await run(storeNode(file, 2, { key: keyOf(2), onStart: resolve }))
-    const former = await promise
+    const former = await group.deploy(2, storeProtocols())
     await eventually(() => former.epochs().every(({ epoch }) => epoch > 1))
-    const asFormer = NodeGroup.layerFile(`${out}.json`, { key: keyOf(2) })
+    const asFormer = NodeGroup.layerFile(`${out}.json`, { key: group.keyFile(2) })
     expect(await write(asFormer)).toMatch(/unauthenticated.*unauthorized key/)
   })
 })

@@ -11,7 +11,7 @@ import { Effect, Layer } from "effect"
 import { expect, onTestFinished } from "vitest"
 import { Kv as KvDescriptor } from "../support/golden/ts/kv/v1/kv_pb.ts"
 import { makeKv } from "../support/protocols/services.ts"
-import { makeTestGroup } from "../support/sockets/socketGroup.ts"
+import { SocketGroup } from "../support/sockets/socketGroup.ts"
 
 const FORMS: ReadonlyArray<readonly [string, (baseUrl: string) => Transport]> = [
   ["Connect", (baseUrl) => createConnectTransport({ baseUrl, httpVersion: "2" })],
@@ -28,9 +28,9 @@ const FORMS: ReadonlyArray<readonly [string, (baseUrl: string) => Transport]> = 
 ]
 
 /** Starts three nodes and returns the first node's address. */
-const running = (kind: "http2" | "unary alone") =>
+const running = (kind: "http2" | "all unary") =>
   Effect.gen(function* () {
-    const { node, config } = yield* makeTestGroup(kind, { size: 3 })
+    const { node, config } = yield* SocketGroup.effect({ network: kind, size: 3 })
     for (const id of [1, 2, 3]) yield* Layer.build(node(id, makeKv()))
     return config.nodes[0]!.address
   })
@@ -50,7 +50,7 @@ const getOutcome = (call: Promise<unknown>) =>
     )
   )
 
-describe.each(["http2", "unary alone"] as const)("a group over %s", (kind) => {
+describe.each(["http2", "all unary"] as const)("a group over %s", (kind) => {
   it.live.each(FORMS)("serves %s clients with the same replies and error codes", ([, transport]) =>
     Effect.gen(function* () {
       const client = makeAnonymousClient(yield* running(kind), transport)

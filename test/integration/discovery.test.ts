@@ -1,13 +1,11 @@
 /** Discovery with real nodes on the loopback interface, and fake sources of addresses. */
+
 import { createSocket } from "node:dgram"
-import { readFileSync } from "node:fs"
-import { join } from "node:path"
 import { Context, Effect, Exit, Layer, Scope } from "effect"
 import multicastDns from "multicast-dns"
-import { Group, type GroupConfig } from "quorate"
+import { Group } from "quorate"
 import { paxos } from "quorate/consensus"
 import { NodeGroup } from "quorate/platform-node"
-import { Replica } from "quorate/server"
 import { describe, expect, it, onTestFinished } from "vitest"
 import { submit } from "../../apps/paxos/kv/client.ts"
 import { put } from "../../apps/paxos/kv/commands.ts"
@@ -22,10 +20,11 @@ import {
 } from "../../src/platform-node/discovery/mdnsRecords.ts"
 import { HostPorts, nodeHostPorts } from "../../src/platform-node/hostPorts.ts"
 import { type FetchCall, Transport } from "../../src/runtime/transport/Transport.ts"
-import { runKeygen } from "../support/cli.ts"
+import { keygenWith } from "../support/cli.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { type SrvRecords, serveSrv } from "../support/network/dnsServer.ts"
-import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
+import { findFreePorts } from "../support/processes/program.ts"
+import { SocketGroup } from "../support/sockets/socketGroup.ts"
 
 /** A source of addresses, and a way to tell it at which ports the nodes are running. */
 interface Source {
@@ -73,34 +72,28 @@ const dns = async (): Promise<Source> => {
   }
 }
 
-/** Builds a layer until the test ends, or until `stop` is called. */
+/** Builds a client's layer until the test ends. */
 const run = async <A>(layer: Layer.Layer<A, unknown>) => {
   const scope = Scope.makeUnsafe()
-  const stop = () => Effect.runPromise(Scope.close(scope, Exit.void))
-  onTestFinished(stop)
-  return { context: await Effect.runPromise(Layer.buildWithScope(layer, scope)), stop }
+  onTestFinished(() => Effect.runPromise(Scope.close(scope, Exit.void)))
+  return { context: await Effect.runPromise(Layer.buildWithScope(layer, scope)) }
 }
 
 /** Creates a group of three nodes, whose file has addresses at which nothing listens. */
-const makeGroup = ({ discovery, publish }: Source) => {
-  const folder = makeTempDir()
-  const shape = ["--group", "kv", "--faults", "crash", "--durable", "--nodes", "3"]
-  const nowhere = [1, 2, 3].flatMap((port) => ["--address", `127.0.0.1:${port}`])
-  expect(runKeygen([...shape, ...nowhere, "--out", folder]).code).toBe(0)
-  const file = join(folder, "group.json")
-  const config: GroupConfig = JSON.parse(readFileSync(file, "utf8"))
+const makeGroup = async ({ discovery, publish }: Source) => {
+  const group = await SocketGroup.make({
+    addresses: [1, 2, 3].map((port) => `127.0.0.1:${port}`),
+    keys: keygenWith("--group", "kv", "--faults", "crash", "--durable")
+  })
   const ports = new Map<number, number>()
   const start = async (id: number) => {
     const [port] = await findFreePorts(1)
     const listen = `127.0.0.1:${port}`
-    const files = { key: join(folder, `node-${id}.pem`), dataDir: join(folder, `data-${id}`) }
-    const options = { ...files, init: !ports.has(id), listen, discovery }
-    const member = NodeGroup.layerMember(file, id, options)
-    const { stop } = await run(Layer.provide(Replica.layer(paxos(store)), member))
+    await group.deploy(id, paxos(store), { listen, discovery })
     publish([...ports.set(id, port!).values()])
-    return { stop, listen }
+    return { stop: () => group.stop(id), listen }
   }
-  return { file, config, start, clientKey: join(folder, "client.pem") }
+  return { file: group.groupFile, config: group.config, start, clientKey: group.keyFile("client") }
 }
 
 describe.each([
@@ -109,7 +102,7 @@ describe.each([
 ])("discovery by %s", (_, makeSource) => {
   it("serves with a quorum, adds a late node, and follows a node that moves", async () => {
     const source = await makeSource()
-    const { file, start } = makeGroup(source)
+    const { file, start } = await makeGroup(source)
     const links = NodeGroup.layerFile(file, { discovery: source.discovery })
     const { context } = await run(Layer.provide(Paxos.layer, links))
     const write = () => Effect.runPromiseWith(context)(submit(put("color", "blue"), LONG_TIMEOUT))
@@ -131,7 +124,7 @@ describe("a transport with discovery", () => {
   /** Starts node 3, and a client whose group does not include that node, as in an earlier epoch. */
   const setup = async () => {
     const { discovery, publish } = fakeAnnouncer()
-    const { config, start, clientKey } = makeGroup({ discovery, publish })
+    const { config, start, clientKey } = await makeGroup({ discovery, publish })
     const node = await start(3)
     const earlier = { ...config, f: 0, nodes: config.nodes.slice(0, 2) }
     const fetched: Array<string> = []
@@ -194,7 +187,7 @@ describe("a transport with discovery", () => {
     async (address) => {
       const open: NodeGroup.Discovery["open"] = ({ onListed }) =>
         Effect.succeed({ lookup: () => onListed(address) })
-      const { file } = makeGroup({ discovery: { open }, publish: ignore })
+      const { file } = await makeGroup({ discovery: { open }, publish: ignore })
       await expect(run(NodeGroup.layerFile(file, { discovery: { open } }))).resolves.toBeDefined()
     }
   )

@@ -6,7 +6,7 @@ import * as Quorum from "../../src/quorum/Policy.ts"
 import * as Telemetry from "../../src/runtime/telemetry/Telemetry.ts"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { Bracha, ReliableBroadcast } from "../support/protocols/services.ts"
-import { makeTestGroup, type NetworkKind } from "../support/sockets/socketGroup.ts"
+import { type NetworkKind, SocketGroup } from "../support/sockets/socketGroup.ts"
 
 type Sent = Extract<Telemetry.LoggedEvent, { readonly kind: "sent" }>
 
@@ -16,7 +16,11 @@ describe.each<NetworkKind>(["memory", "http2", "unary"])("EventLog over %s", (ki
   it.live("records matching send and receive events for messages", () =>
     Effect.gen(function* () {
       const eventLog = new Telemetry.EventLog()
-      const { node, client } = yield* makeTestGroup(kind, { size: 4, faults: "byzantine" })
+      const { node, client } = yield* SocketGroup.effect({
+        network: kind,
+        size: 4,
+        faults: "byzantine"
+      })
       const observed = Telemetry.layerEventLog(eventLog)
       for (const id of NODES) yield* Effect.provide(Layer.build(node(id, Bracha)), observed)
       const replied = yield* Telemetry.events(eventLog).pipe(

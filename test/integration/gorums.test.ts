@@ -6,13 +6,12 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Context, Effect, Exit, Fiber, Layer, Ref, Schedule, Scope } from "effect"
 import * as Quorum from "../../src/quorum/Policy.ts"
-import { Member } from "../../src/runtime/server/Member.ts"
 import * as Replica from "../../src/runtime/server/Replica.ts"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { Kv } from "../support/protocols/services.ts"
 import { Proofs } from "../support/protocols/signedProtocol.ts"
 import { startSigning } from "../support/sockets/signedGroup.ts"
-import { makeTestGroup, type NetworkKind, type TestGroup } from "../support/sockets/socketGroup.ts"
+import { type NetworkKind, SocketGroup } from "../support/sockets/socketGroup.ts"
 
 const NODES = [1, 2, 3]
 const LEADER = 1
@@ -85,24 +84,23 @@ interface Node {
   readonly ledger: Ledger["Service"]
 }
 
-const start = Effect.fnUntraced(function* (testGroup: TestGroup, id: number) {
+const start = Effect.fnUntraced(function* (group: SocketGroup, id: number) {
   const scope = yield* Scope.make()
   yield* Effect.addFinalizer(() => Scope.close(scope, Exit.void))
   const kept = yield* ledger
   const node = Replica.layer(Battery).pipe(
     Layer.provide(Layer.succeed(Ledger, kept)),
-    Layer.provide(Layer.succeed(Member, { id, disk: undefined, init: false })),
-    Layer.provide(testGroup.layer)
+    Layer.provide(group.member(id))
   )
   yield* Layer.buildWithScope(Layer.fresh(node), scope)
   return { scope, ledger: kept } as Node
 })
 /** Starts nodes and waits until the client has a session that all of them accept. */
 const startAll = Effect.fnUntraced(function* (
-  testGroup: TestGroup,
+  group: SocketGroup,
   ids: ReadonlyArray<number> = NODES
 ) {
-  const nodes = yield* Effect.forEach(ids, (id) => start(testGroup, id))
+  const nodes = yield* Effect.forEach(ids, (id) => start(group, id))
   const warm = Kv.use((kv) => kv.read({ key: "warm" }, Quorum.all(), { to: ids, ...LONG_TIMEOUT }))
   yield* Effect.retry(warm, Schedule.spaced(20))
   return nodes
@@ -114,16 +112,16 @@ const get = (key: string, policy: Quorum.Policy<any, any>, to?: ReadonlyArray<nu
 const LONG_MS = 20_000
 
 describe.each<NetworkKind>(["memory", "http2"])("Gorums' tests over %s", (kind) => {
-  const testGroup = makeTestGroup(kind, { size: 3 })
-  const client = (it: TestGroup) => Kv.layer.pipe(Layer.provide(it.client))
+  const group = SocketGroup.effect({ network: kind, size: 3 })
+  const client = (it: SocketGroup) => Kv.layer.pipe(Layer.provide(it.client))
 
   const test = (
     name: string,
-    body: (it: TestGroup) => Effect.Effect<void, any, Kv | Scope.Scope>
+    body: (it: SocketGroup) => Effect.Effect<void, any, Kv | Scope.Scope>
   ) =>
     it.live(name, () =>
       Effect.gen(function* () {
-        const at = yield* testGroup
+        const at = yield* group
         yield* body(at).pipe(Effect.provide(client(at)))
       }).pipe(Effect.scoped)
     )

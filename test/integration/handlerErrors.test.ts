@@ -7,7 +7,7 @@ import { type FailCode, HandlerError } from "../../src/index.ts"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { Kv as KvDescriptor } from "../support/golden/ts/kv/v1/kv_pb.ts"
 import { Kv, unusedHandlers } from "../support/protocols/services.ts"
-import { makeTestGroup, type NetworkKind } from "../support/sockets/socketGroup.ts"
+import { type NetworkKind, SocketGroup } from "../support/sockets/socketGroup.ts"
 
 /** Starts a node that fails with the code in the request's key, and records each execution. */
 const start = Effect.fnUntraced(function* (kind: NetworkKind) {
@@ -21,7 +21,7 @@ const start = Effect.fnUntraced(function* (kind: NetworkKind) {
         return Effect.succeed(executions.length === 1 ? refuse.overloaded() : reply({}))
       })
   })
-  const group = yield* makeTestGroup(kind, { size: 1, f: 0 })
+  const group = yield* SocketGroup.effect({ network: kind, size: 1, f: 0 })
   yield* Layer.build(group.node(1, protocol))
   const kv = Context.get(yield* Layer.build(Layer.provide(Kv.layer, group.client)), Kv)
   const baseUrl = `http://${group.config.nodes[0]!.address}`

@@ -1,28 +1,17 @@
 /** An unauthenticated connection cannot exhaust a node's CPU with handshakes. */
-import { join } from "node:path"
-import { Effect, Exit, Layer, Scope } from "effect"
-import { expect, it, onTestFinished } from "vitest"
+
+import { expect, it } from "vitest"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
-import { NodeGroup } from "../../src/platform-node/index.ts"
-import * as Replica from "../../src/runtime/server/Replica.ts"
-import { runKeygen } from "../support/cli.ts"
-import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
+import { keygenWith } from "../support/cli.ts"
+import { SocketGroup } from "../support/sockets/socketGroup.ts"
 import { floodHandshakes } from "../system/attacks/handshakeFlood.ts"
 
 /** Starts node 1 of a group with encrypted links, and returns its port. */
 const startOne = async (): Promise<number> => {
-  const folder = join(makeTempDir(), "keys")
-  const ports = await findFreePorts(4)
-  const at = ports.flatMap((port) => ["--address", `127.0.0.1:${port}`])
-  const args = ["--group", "proven", "--nodes", "4", "--clients", "any", "--out", folder, ...at]
-  expect(runKeygen(args)).toMatchObject({ code: 0 })
-  const key = join(folder, "node-1.pem")
-  const member = NodeGroup.layerMember(join(folder, "group.json"), 1, { key })
-  const scope = Scope.makeUnsafe()
-  onTestFinished(() => Effect.runPromise(Scope.close(scope, Exit.void)))
-  const node = Replica.layer(Bracha).pipe(Layer.provide(member))
-  await Effect.runPromise(Layer.buildWithScope(node, scope))
-  return ports[0]!
+  const keys = keygenWith("--group", "proven", "--clients", "any")
+  const group = await SocketGroup.make({ size: 4, keys })
+  await group.deploy(1, Bracha)
+  return group.port(1)
 }
 
 it("a node closes a connection that floods it with handshakes, after bounded work", async () => {

@@ -5,7 +5,7 @@ import { HandlerError, Interceptor, Quorum, Sequential } from "../../src/index.t
 import { type HandlerFunction, PER_CLIENT } from "../../src/server/types/protocol.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { Kv, unusedHandlers } from "../support/protocols/services.ts"
-import { makeTestGroup, type NetworkKind } from "../support/sockets/socketGroup.ts"
+import { type NetworkKind, SocketGroup } from "../support/sockets/socketGroup.ts"
 
 const received: Array<string> = []
 let tries = 0
@@ -44,9 +44,9 @@ const Node = Interceptor.protocol(
 describe.each<NetworkKind>(["memory", "http2", "tcp", "unary"])("interceptors over %s", (kind) => {
   it.live("modify, reject, retry, short-circuit and observe calls, and pass metadata", () =>
     Effect.gen(function* () {
-      const testGroup = yield* makeTestGroup(kind, { size: 3 })
-      for (const id of [1, 2, 3]) yield* Layer.build(testGroup.node(id, Node))
-      const client = yield* Layer.build(Layer.provide(Kv.layer, testGroup.client))
+      const group = yield* SocketGroup.effect({ network: kind, size: 3 })
+      for (const id of [1, 2, 3]) yield* Layer.build(group.node(id, Node))
+      const client = yield* Layer.build(Layer.provide(Kv.layer, group.client))
       const kv = Context.get(client, Kv)
       const read = (key: string, metadata = {}) =>
         kv.read({ key }, Quorum.all(), { ...LONG_TIMEOUT, metadata })

@@ -4,13 +4,13 @@ import { Effect, Layer } from "effect"
 import * as Quorum from "../../src/quorum/Policy.ts"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { Kv, unusedHandlers } from "../support/protocols/services.ts"
-import { makeTestGroup } from "../support/sockets/socketGroup.ts"
+import { SocketGroup } from "../support/sockets/socketGroup.ts"
 
 const [COUNT, BYTES] = [30, 900_000]
 
 it.live("a client receives many large replies that a node produces in one turn", () =>
   Effect.gen(function* () {
-    const { node, client } = yield* makeTestGroup("memory", { size: 3 })
+    const { node, client } = yield* SocketGroup.effect({ network: "memory", size: 3 })
     yield* Layer.build(
       node(
         1,

@@ -1,49 +1,31 @@
 /** Each epoch has its own log, and its own group file that determines which clients may call. */
-import { readFileSync, writeFileSync } from "node:fs"
+
+import { readFileSync } from "node:fs"
 import { join } from "node:path"
 import { createClient } from "@connectrpc/connect"
 import { createConnectTransport } from "@connectrpc/connect-node"
-import { Effect, Exit, Layer, Scope } from "effect"
+import { Effect } from "effect"
 import { StateMachine } from "quorate"
 import { paxos } from "quorate/consensus"
-import { NodeGroup } from "quorate/platform-node"
-import { type Reconfigurator, Replica } from "quorate/server"
-import { assert, it, onTestFinished } from "vitest"
+import type { NodeGroup } from "quorate/platform-node"
+import { assert, it } from "vitest"
 import { put } from "../../apps/paxos/kv/commands.ts"
 import { store } from "../../apps/paxos/kv/store.ts"
 import { Paxos } from "../../gen/paxos/v1/paxos_pb.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
-import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
+import { makeTempDir } from "../support/processes/program.ts"
+import { SocketGroup } from "../support/sockets/socketGroup.ts"
 
 /** Starts a single-node group. */
 const start = async (first: object, options?: (port: number) => NodeGroup.MemberOptions) => {
-  const folder = makeTempDir()
-  const key = join(folder, "node.pem")
-  const { privateKey, publicKey } = NodeGroup.generateKey()
-  writeFileSync(key, privateKey, { mode: 0o600 })
-  const [port] = (await findFreePorts(1)) as [number]
-  const address = `127.0.0.1:${port}`
-  const group = {
-    group: "epochs",
-    faults: "crash",
-    f: 0,
-    durable: true,
-    nodes: [{ id: 1, address, key: publicKey }]
-  } as const
-  const { promise, resolve } = Promise.withResolvers<Reconfigurator>()
-  const member = NodeGroup.layerMember({ ...group, ...first }, 1, {
-    dataDir: join(folder, "data"),
-    ...options?.(port),
-    key,
-    init: true,
-    onStart: resolve
+  const node = await SocketGroup.make({ size: 1, f: 0, durable: true, keys: true })
+  const { config: group } = node
+  const groupFile = { ...group, ...first }
+  const reconfigurator = await node.deploy(1, paxos(store), {
+    groupFile,
+    ...options?.(node.port(1))
   })
-  const scope = Scope.makeUnsafe()
-  onTestFinished(() => Effect.runPromise(Scope.close(scope, Exit.void)))
-  const node = Replica.layer(paxos(store)).pipe(Layer.provide(member))
-  await Effect.runPromise(Layer.buildWithScope(node, scope))
-  const stop = () => Effect.runPromise(Scope.close(scope, Exit.void))
-  return { address, group, publicKey, key, stop, reconfigurator: await promise }
+  return { node, address: node.address(1), group, publicKey: group.nodes[0]!.key!, reconfigurator }
 }
 
 it.each(["allowAnonymous", "clients"])("a new epoch bans anonymous calls via %s", async (field) => {
@@ -92,20 +74,12 @@ it("a node logs a command's payload once, and starts a new log for the next epoc
 })
 
 it("a node that restarts with the next group file continues the first epoch", async () => {
-  const dataDir = join(makeTempDir(), "data")
   const plaintext = { security: "plaintext" } as const
-  const { group, key, stop } = await start(plaintext, () => ({ dataDir }))
-  await stop()
+  const { node, group } = await start(plaintext)
+  await node.stop(1)
 
-  const { promise, resolve } = Promise.withResolvers<Reconfigurator>()
-  const next = { ...group, ...plaintext, epoch: 2 }
-  const member = NodeGroup.layerMember(next, 1, { dataDir, key, onStart: resolve })
-  const epochs = await Effect.runPromise(
-    Effect.provide(
-      Effect.promise(async () => (await promise).epochs()),
-      Replica.layer(paxos(store)).pipe(Layer.provide(member))
-    )
-  )
+  const groupFile = { ...group, ...plaintext, epoch: 2 }
+  const epochs = (await node.deploy(1, paxos(store), { groupFile })).epochs()
   assert.deepEqual(
     epochs.map(({ epoch, state }) => `${epoch} ${state}`),
     ["1 active", "2 announced"]

@@ -6,7 +6,7 @@ import type { GroupConfig } from "../../src/runtime/group/Group.ts"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { RED_AND_BLUE } from "../support/hetpaxos/learners.ts"
 import { Kv, unusedHandlers } from "../support/protocols/services.ts"
-import { makeTestGroup } from "../support/sockets/socketGroup.ts"
+import { SocketGroup } from "../support/sockets/socketGroup.ts"
 
 const { learners, agree } = RED_AND_BLUE
 const bytes = (text: string): Uint8Array => Uint8Array.from(Buffer.from(text))
@@ -15,7 +15,8 @@ const getText = (reply: { readonly value: Uint8Array }) => Buffer.from(reply.val
 /** Nodes 1 and 5 collude on a false reply. The correct nodes reply once `release` completes. */
 const read = (shape: Partial<GroupConfig>, release: Deferred.Deferred<void>) =>
   Effect.gen(function* () {
-    const { node, client } = yield* makeTestGroup("memory", {
+    const { node, client } = yield* SocketGroup.effect({
+      network: "memory",
       size: 5,
       faults: "byzantine",
       ...shape
@@ -67,7 +68,8 @@ describe("when two of five nodes are Byzantine", () => {
 it.live("a node fails to start if a learner's quorums may share no correct node", () =>
   Effect.gen(function* () {
     const of = [1, 2, 3, 4, 5]
-    const { node } = yield* makeTestGroup("memory", {
+    const { node } = yield* SocketGroup.effect({
+      network: "memory",
       size: 5,
       faults: "byzantine",
       learners: { red: { quorum: { needed: 3, of } } },

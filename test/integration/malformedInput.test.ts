@@ -1,4 +1,5 @@
 /** A node that receives malformed input counts it, drops the connection and keeps running. */
+
 import { type ClientHttp2Stream, connect } from "node:http2"
 import { connect as connectSocket } from "node:net"
 import { createClient, type Transport } from "@connectrpc/connect"
@@ -9,13 +10,24 @@ import {
 } from "@connectrpc/connect-node"
 import { afterAll, assert, beforeAll, describe, expect, it, onTestFinished } from "vitest"
 import { Peer } from "../../gen/quorate/v1/link_pb.ts"
-import { LIMITS } from "../../src/base/limits.ts"
+import { LIMITS, type Limits } from "../../src/base/limits.ts"
 import { type Hello, LINK_VERSION } from "../../src/wire/channelHello.ts"
 import { decodeFrame, encodeFrame, type Frame } from "../../src/wire/frame.ts"
 import type { Message } from "../../src/wire/messages/message.ts"
 import { eventually } from "../support/eventually.ts"
 import { linkHello } from "../support/harnesses/link.ts"
-import { startNode, type TestNode } from "../support/sockets/singleNode.ts"
+import { makeKv } from "../support/protocols/services.ts"
+import { SocketGroup } from "../support/sockets/socketGroup.ts"
+
+/** Starts node 2 of a three-node group whose other nodes are not running. */
+const startNode = async (limits: Partial<Limits> = {}, { durable = false } = {}) => {
+  const group = await SocketGroup.make({ durable, limits, autoClose: false })
+  const { binding, printed } = await group.start(2, makeKv())
+  // Skip the startup barrier, at which the node would wait for its peers indefinitely.
+  if (!durable) binding.node.core.begin()
+  return { binding, printed, group: group.parsed, port: group.port(2), stop: () => group.close() }
+}
+type TestNode = Awaited<ReturnType<typeof startNode>>
 
 let node: TestNode
 beforeAll(async () => {

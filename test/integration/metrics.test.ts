@@ -11,7 +11,7 @@ import { MetricsError } from "../../src/runtime/group/errors.ts"
 import { CurrentMetrics } from "../../src/runtime/telemetry/Telemetry.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { Bracha, Kv, ReliableBroadcast } from "../support/protocols/services.ts"
-import { makeTestGroup, type NetworkKind } from "../support/sockets/socketGroup.ts"
+import { type NetworkKind, SocketGroup } from "../support/sockets/socketGroup.ts"
 import { parseExposition } from "../support/telemetry/prometheusParser.ts"
 
 const NODES = [1, 2, 3, 4]
@@ -38,7 +38,11 @@ const scrape = (url: string) => Effect.promise(() => scrapeNow(url))
 describe.each<NetworkKind>(["http2", "unary"])("metrics over %s", (kind) => {
   it.live("count every call, phase message and reply, by method, phase and code", () =>
     Effect.gen(function* () {
-      const { node, client } = yield* makeTestGroup(kind, { size: 4, faults: "byzantine" })
+      const { node, client } = yield* SocketGroup.effect({
+        network: kind,
+        size: 4,
+        faults: "byzantine"
+      })
       const { context, url } = yield* metricsOn(0)
       yield* Effect.gen(function* () {
         for (const id of NODES) yield* Layer.build(node(id, Bracha))
@@ -161,7 +165,7 @@ describe("the Prometheus endpoint", () => {
 
   it.live("reports liveness at /healthz, and quorum reachability at /readyz", () =>
     Effect.gen(function* () {
-      const { node } = yield* makeTestGroup("http2", { size: 3 })
+      const { node } = yield* SocketGroup.effect({ network: "http2", size: 3 })
       const { context, url } = yield* metricsOn(0)
       const ask = (path: string) =>
         Effect.promise(async () => {
@@ -266,7 +270,7 @@ describe("the Prometheus endpoint", () => {
 
   it.live("counts quorum calls that time out or are interrupted", () =>
     Effect.gen(function* () {
-      const { client } = yield* makeTestGroup("memory", { size: 3 })
+      const { client } = yield* SocketGroup.effect({ network: "memory", size: 3 })
       const { context, url } = yield* metricsOn(0)
       yield* Effect.gen(function* () {
         const read = Kv.use((it) => it.read({ key: "a" }, undefined, { timeoutMs: 20 }))

@@ -3,35 +3,31 @@ import { createClient } from "@connectrpc/connect"
 import { createConnectTransport } from "@connectrpc/connect-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Layer } from "effect"
-import { Member } from "../../src/runtime/server/Member.ts"
 import * as Replica from "../../src/runtime/server/Replica.ts"
-import { Transport } from "../../src/runtime/transport/Transport.ts"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { Kv as KvDescriptor } from "../support/golden/ts/kv/v1/kv_pb.ts"
 import { Kv } from "../support/golden/ts/kv/v1/kv_quorate.ts"
 import { Nested } from "../support/protocols/nestedCalls.ts"
 import { unusedHandlers } from "../support/protocols/services.ts"
-import { makeTestGroup, type NetworkKind } from "../support/sockets/socketGroup.ts"
+import { type NetworkKind, SocketGroup } from "../support/sockets/socketGroup.ts"
 
-describe.each<NetworkKind>(["memory", "http2", "tcp", "unary alone"])("over %s", (kind) => {
+describe.each<NetworkKind>(["memory", "http2", "tcp", "all unary"])("over %s", (kind) => {
   it.live("a handler can make quorum calls whose handlers make further calls", () =>
     Effect.gen(function* () {
-      const testGroup = yield* makeTestGroup(kind, { size: 3 })
+      const socketGroup = yield* SocketGroup.effect({ network: kind, size: 3 })
       const links = new Set<string>()
       const counting = (id: number) =>
-        Layer.effect(
-          Transport,
-          Effect.map(Transport, (transport): Transport["Service"] => ({
+        socketGroup.member(id, {
+          wrapTransport: (transport) => ({
             ...transport,
             dial: (address, events) => {
               links.add(`${id} ${address}`)
               return transport.dial(address, events)
             }
-          }))
-        ).pipe(Layer.provideMerge(testGroup.layer))
+          })
+        })
       for (const id of [1, 2, 3]) {
-        const member = Layer.succeed(Member, { id, disk: undefined, init: false })
-        const node = Replica.layer(Nested).pipe(Layer.provide([member, counting(id)]))
+        const node = Replica.layer(Nested).pipe(Layer.provide(counting(id)))
         yield* Layer.build(Layer.fresh(node))
       }
       const { seen, last } = yield* Kv.use((kv) =>
@@ -43,11 +39,11 @@ describe.each<NetworkKind>(["memory", "http2", "tcp", "unary alone"])("over %s",
           Effect.bindTo("seen"),
           Effect.bind("last", () => kv.plain(1, { key: "" }, LONG_TIMEOUT))
         )
-      ).pipe(Effect.provide(Layer.provide(Kv.layer, testGroup.client)))
+      ).pipe(Effect.provide(Layer.provide(Kv.layer, socketGroup.client)))
       for (const { labels } of seen) assert.strictEqual(labels["seen"], "1,2,3")
       assert.strictEqual(last.labels["measured"], "3", "the node itself included")
       // Unary links do not go through `Transport.dial`.
-      assert.strictEqual(links.size, kind === "unary alone" ? 0 : 3, "one link for each pair")
+      assert.strictEqual(links.size, kind === "all unary" ? 0 : 3, "one link for each pair")
     }).pipe(Effect.scoped)
   )
 })
@@ -63,7 +59,7 @@ it.live("a handler can distinguish its own node's calls from anonymous clients' 
           Effect.orDie
         )
     })
-    const { node, config } = yield* makeTestGroup("http2", { size: 1, f: 0 })
+    const { node, config } = yield* SocketGroup.effect({ network: "http2", size: 1, f: 0 })
     yield* Layer.build(node(1, Who))
     const baseUrl = `http://${config.nodes[0]!.address}`
     const kv = createClient(KvDescriptor, createConnectTransport({ baseUrl, httpVersion: "2" }))

@@ -1,14 +1,12 @@
 /** The gRPC health and reflection services, which probes and tools use. */
 import { once } from "node:events"
-import { writeFileSync } from "node:fs"
 import { type ClientHttp2Session, connect, constants, createServer } from "node:http2"
 import type { AddressInfo } from "node:net"
-import { join } from "node:path"
 import { fromBinary } from "@bufbuild/protobuf"
 import { FileDescriptorProtoSchema } from "@bufbuild/protobuf/wkt"
 import { Code, ConnectError, createClient } from "@connectrpc/connect"
 import { createGrpcTransport } from "@connectrpc/connect-node"
-import { Effect, Exit, Layer, Scope } from "effect"
+import { Effect } from "effect"
 import { describe, expect, it, onTestFinished } from "vitest"
 import {
   Health,
@@ -22,14 +20,11 @@ import {
 import { LIMITS } from "../../src/base/limits.ts"
 import { AnonymousServer } from "../../src/platform-node/http2/anonymousRoutes.ts"
 import { makeConnectTransport } from "../../src/platform-node/http2/connectTransport.ts"
-import * as NodeGroup from "../../src/platform-node/NodeGroup.ts"
-import * as Replica from "../../src/runtime/server/Replica.ts"
 import type { HostServices } from "../../src/runtime/transport/Transport.ts"
 import { eventually } from "../support/eventually.ts"
 import { findFreeAddress, makeHostServices } from "../support/network/connections.ts"
-import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
 import { Kv, makeKv } from "../support/protocols/services.ts"
-import { makeTestGroup } from "../support/sockets/socketGroup.ts"
+import { SocketGroup } from "../support/sockets/socketGroup.ts"
 
 const transport = (at: string) => createGrpcTransport({ baseUrl: `http://${at}` })
 const getStatusName = (status: HealthCheckResponse_ServingStatus): string =>
@@ -68,13 +63,10 @@ const first = async (at: string): Promise<string> => {
 
 /** Creates a three-node group whose nodes can be started and stopped individually. */
 const group = async () => {
-  const made = await Effect.runPromise(makeTestGroup("http2", { size: 3 }))
+  const made = await SocketGroup.make()
   const start = async (id: number) => {
-    const scope = Scope.makeUnsafe()
-    const stop = () => Effect.runPromise(Scope.close(scope, Exit.void))
-    onTestFinished(stop)
-    await Effect.runPromise(Layer.buildWithScope(made.node(id, makeKv()), scope))
-    return stop
+    await made.run(id, made.node(id, makeKv()))
+    return () => made.stop(id)
   }
   return { start, at: made.config.nodes[0]!.address }
 }
@@ -243,25 +235,16 @@ describe("gRPC reflection", () => {
     ["lists the services that standard clients may call", true, ["kv.v1.Kv", ...GRPC]],
     ["hides the services that standard clients may not call", undefined, GRPC]
   ])("%s", async (_, allowAnonymous, services) => {
-    const keys = [1, 2, 3].map(() => NodeGroup.generateKey())
-    const [address, ...others] = (await findFreePorts(3)).map((port) => `127.0.0.1:${port}`)
-    const nodes = [address!, ...others].map((address, i) => {
-      return { id: i + 1, address, key: keys[i]!.publicKey }
+    const keyed = await SocketGroup.make({
+      keys: true,
+      clients: "any",
+      ...(allowAnonymous && { allowAnonymous })
     })
-    const folder = makeTempDir()
-    const [file, key] = [join(folder, "group.json"), join(folder, "key.pem")]
-    const group = { group: "demo", faults: "crash", durable: false, clients: "any" }
-    writeFileSync(file, JSON.stringify({ ...group, nodes, allowAnonymous }))
-    writeFileSync(key, keys[0]!.privateKey, { mode: 0o600 })
-    const node = Replica.layer(makeKv()).pipe(
-      Layer.provide(NodeGroup.layerMember(file, 1, { key }))
-    )
-    const scope = Scope.makeUnsafe()
-    onTestFinished(() => Effect.runPromise(Scope.close(scope, Exit.void)))
-    await Effect.runPromise(Layer.buildWithScope(node, scope))
-    expect(await queryReflection(address!, { case: "listServices", value: "" })).toEqual([services])
+    await keyed.deploy(1, makeKv())
+    const address = keyed.address(1)
+    expect(await queryReflection(address, { case: "listServices", value: "" })).toEqual([services])
     // Health checks require no key.
-    expect(await check(address!, "kv.v1.Kv")).toBe("NOT_SERVING")
+    expect(await check(address, "kv.v1.Kv")).toBe("NOT_SERVING")
   })
 })
 const EXTENSION = "grpc.reflection.v1.ExtensionRequest"

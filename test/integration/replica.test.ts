@@ -7,13 +7,12 @@ import type { CallError } from "../../src/client/effect/CallError.ts"
 import * as Quorum from "../../src/quorum/Policy.ts"
 import { ReplicaError } from "../../src/runtime/group/errors.ts"
 import { HandlerError } from "../../src/runtime/protocol/HandlerError.ts"
-import { Member } from "../../src/runtime/server/Member.ts"
 import * as Replica from "../../src/runtime/server/Replica.ts"
 import { CurrentMetrics } from "../../src/runtime/telemetry/Telemetry.ts"
 import { Metrics } from "../../src/telemetry/metrics.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { Bracha, Kv, ReliableBroadcast } from "../support/protocols/services.ts"
-import { makeTestGroup, type NetworkKind, type TestGroup } from "../support/sockets/socketGroup.ts"
+import { type NetworkKind, SocketGroup } from "../support/sockets/socketGroup.ts"
 import { MemoryDisk } from "../support/storage/memoryDisk.ts"
 
 /** Lets a test observe when a handler starts and when it is interrupted. */
@@ -53,13 +52,10 @@ const makeLedger = Effect.gen(function* () {
 })
 
 /** Runs only node 1 of the group, with the given ledger. */
-const waitingNode = ({ layer }: TestGroup, ledger: Ledger["Service"]) =>
+const waitingNode = (socketGroup: SocketGroup, ledger: Ledger["Service"]) =>
   Replica.layer(Waiting).pipe(
     Layer.provide(Layer.succeed(Ledger, ledger)),
-    Layer.provide(
-      Layer.succeed(Member, { id: 1, disk: undefined, init: false, limits: { startWaitMs: 50 } })
-    ),
-    Layer.provide(layer)
+    Layer.provide(socketGroup.member(1, { limits: { startWaitMs: 50 } }))
   )
 const read = (key: string) =>
   Kv.use((it) => it.read({ key }, Quorum.first(), { to: TO_NODE_1, timeoutMs: 300_000 }))
@@ -67,11 +63,11 @@ const TO_NODE_1 = [1]
 const KINDS: ReadonlyArray<NetworkKind> = ["memory", "http2", "unary"]
 
 describe.each(KINDS)("an entry handler's Effect over %s", (kind) => {
-  const testGroup = makeTestGroup(kind, { size: 3 })
+  const socketGroup = SocketGroup.effect({ network: kind, size: 3 })
 
   it.live("can use its layer's services, and its failures reach the client", () =>
     Effect.gen(function* () {
-      const it = yield* testGroup
+      const it = yield* socketGroup
       yield* Layer.build(waitingNode(it, yield* makeLedger))
       const outcomeOf = (key: string) =>
         Effect.map(Effect.flip(read(key)), (failed) => (failed as CallError).outcomes[0])
@@ -88,7 +84,7 @@ describe.each(KINDS)("an entry handler's Effect over %s", (kind) => {
 
   it.live("is interrupted when the client cancels the call", () =>
     Effect.gen(function* () {
-      const it = yield* testGroup
+      const it = yield* socketGroup
       const ledger = yield* makeLedger
       yield* Layer.build(waitingNode(it, ledger))
       yield* Effect.gen(function* () {
@@ -102,7 +98,7 @@ describe.each(KINDS)("an entry handler's Effect over %s", (kind) => {
 
   it.live("is interrupted on shutdown, and the client's retry gets session_expired", () =>
     Effect.gen(function* () {
-      const it = yield* testGroup
+      const it = yield* socketGroup
       const ledger = yield* makeLedger
       const scope = yield* Scope.make()
       yield* Layer.buildWithScope(waitingNode(it, ledger), scope)
@@ -129,7 +125,7 @@ describe("Replica.layer", () => {
 
   it.effect("fails if the node is not a member of the group", () =>
     Effect.gen(function* () {
-      const { node } = yield* makeTestGroup("memory", { size: 3 })
+      const { node } = yield* SocketGroup.effect({ network: "memory", size: 3 })
       assert.strictEqual(
         yield* failureOf(node(4, Bracha)),
         'node 4 of group "demo": unknown node ID; expected one of 1, 2, 3'
@@ -139,7 +135,7 @@ describe("Replica.layer", () => {
 
   it.effect("fails if a durable node has no data directory", () =>
     Effect.gen(function* () {
-      const { node } = yield* makeTestGroup("memory", { size: 3, durable: true })
+      const { node } = yield* SocketGroup.effect({ network: "memory", size: 3, durable: true })
       assert.match(
         yield* failureOf(node(1, Bracha)),
         /missing data directory, which a durable group requires/
@@ -149,7 +145,7 @@ describe("Replica.layer", () => {
 
   it.effect("fails if it is given the same protocol twice", () =>
     Effect.gen(function* () {
-      const { node } = yield* makeTestGroup("memory", { size: 3 })
+      const { node } = yield* SocketGroup.effect({ network: "memory", size: 3 })
       assert.match(
         yield* failureOf(node(1, Bracha, Bracha)),
         /duplicate protocol \S+ReliableBroadcast/
@@ -159,7 +155,7 @@ describe("Replica.layer", () => {
 
   it.effect("fails if its address is already in use", () =>
     Effect.gen(function* () {
-      const { node } = yield* makeTestGroup("memory", { size: 3 })
+      const { node } = yield* SocketGroup.effect({ network: "memory", size: 3 })
       yield* Layer.build(node(1, Bracha))
       assert.match(yield* failureOf(node(1, Bracha)), /address \S+: address already in use; /)
     }).pipe(Effect.scoped)
@@ -170,7 +166,7 @@ it.effect("a node warns if its protocol persists state but the group is not dura
   Effect.gen(function* () {
     const lines: Array<unknown> = []
     const logger = Logger.make(({ message, logLevel }) => lines.push(`${logLevel} ${message}`))
-    const { node } = yield* makeTestGroup("memory", { size: 3 })
+    const { node } = yield* SocketGroup.effect({ network: "memory", size: 3 })
     const run = (layer: ReturnType<typeof node>) =>
       Effect.provideService(Layer.build(layer), Logger.CurrentLoggers, new Set([logger]))
     yield* run(node(1, Bracha))
@@ -186,33 +182,30 @@ it.effect("a node warns if its protocol persists state but the group is not dura
 
 describe("a durable node", () => {
   const member = (
-    testGroup: TestGroup,
+    socketGroup: SocketGroup,
     disk: Disk,
     onHalt: (failure: ReplicaError) => void = () => {}
   ) =>
-    Replica.layer(Bracha).pipe(
-      Layer.provide(Layer.succeed(Member, { id: 1, disk, init: true, onHalt })),
-      Layer.provide(testGroup.layer)
-    )
+    Replica.layer(Bracha).pipe(Layer.provide(socketGroup.member(1, { disk, init: true, onHalt })))
   const alone = { size: 1, f: 0, durable: true }
   const call = ReliableBroadcast.use((rb) => rb.broadcast({ text: "a" }, undefined, LONG_TIMEOUT))
 
   it.live("serves the same client after each restart", () =>
     Effect.gen(function* () {
-      const testGroup = yield* makeTestGroup("memory", alone)
+      const socketGroup = yield* SocketGroup.effect({ network: "memory", ...alone })
       const disk = new MemoryDisk({ later: setImmediate })
       yield* Effect.gen(function* () {
         for (let life = 0; life < 3; life++) {
-          const reply = yield* call.pipe(Effect.provide(Layer.fresh(member(testGroup, disk))))
+          const reply = yield* call.pipe(Effect.provide(Layer.fresh(member(socketGroup, disk))))
           assert.strictEqual(reply.text, "a")
         }
-      }).pipe(Effect.provide(Layer.provide(ReliableBroadcast.layer, testGroup.client)))
+      }).pipe(Effect.provide(Layer.provide(ReliableBroadcast.layer, socketGroup.client)))
     })
   )
 
   it.live("reports WAL replay progress to readiness probes without blocking them", () =>
     Effect.gen(function* () {
-      const testGroup = yield* makeTestGroup("memory", alone)
+      const socketGroup = yield* SocketGroup.effect({ network: "memory", ...alone })
       class SlowDisk extends MemoryDisk {
         override read(name: string): Uint8Array {
           for (const untilMs = performance.now() + 100; performance.now() < untilMs; );
@@ -221,8 +214,8 @@ describe("a durable node", () => {
       }
       const disk = new SlowDisk({ later: setImmediate })
       yield* call.pipe(
-        Effect.provide(Layer.fresh(member(testGroup, disk))),
-        Effect.provide(Layer.provide(ReliableBroadcast.layer, testGroup.client))
+        Effect.provide(Layer.fresh(member(socketGroup, disk))),
+        Effect.provide(Layer.provide(ReliableBroadcast.layer, socketGroup.client))
       )
       const metrics = new Metrics()
       const progressReported = eventually(() =>
@@ -231,7 +224,7 @@ describe("a durable node", () => {
           /^node 1 of group demo is replaying its write-ahead log: \d+%$/
         )
       )
-      yield* Layer.build(member(testGroup, disk)).pipe(
+      yield* Layer.build(member(socketGroup, disk)).pipe(
         Effect.provideService(CurrentMetrics, metrics)
       )
       yield* Effect.promise(() => progressReported)
@@ -241,22 +234,18 @@ describe("a durable node", () => {
 
   it.live("repairs corruption that the scrubber finds, and restarts from the repaired log", () =>
     Effect.gen(function* () {
-      const testGroup = yield* makeTestGroup("memory", alone)
-      const client = Layer.provide(ReliableBroadcast.layer, testGroup.client)
+      const socketGroup = yield* SocketGroup.effect({ network: "memory", ...alone })
+      const client = Layer.provide(ReliableBroadcast.layer, socketGroup.client)
       const disk = new MemoryDisk({ later: setImmediate })
       const warnings: Array<string> = []
       const onWarning = (line: string) => void warnings.push(line)
-      const scrubbed = Member.of({
-        id: 1,
+      const scrubbed = socketGroup.member(1, {
         disk,
         init: true,
         onWarning,
         limits: { scrubPauseMs: 0 }
       })
-      const node = Replica.layer(Bracha).pipe(
-        Layer.provide(Layer.succeed(Member, scrubbed)),
-        Layer.provide(testGroup.layer)
-      )
+      const node = Replica.layer(Bracha).pipe(Layer.provide(scrubbed))
       yield* Effect.gen(function* () {
         yield* call
         const name = "wal-0000000001"
@@ -271,7 +260,7 @@ describe("a durable node", () => {
 
   it.live("halts when its disk fails, and calls `onHalt`", () =>
     Effect.gen(function* () {
-      const testGroup = yield* makeTestGroup("memory", alone)
+      const socketGroup = yield* SocketGroup.effect({ network: "memory", ...alone })
       const halted = yield* Deferred.make<ReplicaError>()
       class FullDisk extends MemoryDisk {
         override append(...[, , done]: Parameters<Disk["append"]>): void {
@@ -279,12 +268,12 @@ describe("a durable node", () => {
         }
       }
       const disk = new FullDisk({ later: setImmediate })
-      const node = member(testGroup, disk, (failure) =>
+      const node = member(socketGroup, disk, (failure) =>
         Deferred.doneUnsafe(halted, Exit.succeed(failure))
       )
       yield* Layer.build(node)
       yield* Effect.forkScoped(
-        call.pipe(Effect.provide(Layer.provide(ReliableBroadcast.layer, testGroup.client)))
+        call.pipe(Effect.provide(Layer.provide(ReliableBroadcast.layer, socketGroup.client)))
       )
       const failure = yield* Deferred.await(halted)
       assert.match(failure.message, /^node 1 of group "demo": halted: .*no space left on device; /)
@@ -302,19 +291,16 @@ describe("a node in development mode", () => {
   const answer = (development: boolean) =>
     Effect.gen(function* () {
       let drawn = 0
-      const testGroup = yield* makeTestGroup("memory", { size: 1, f: 0 })
-      const member = { id: 1, disk: undefined, init: false, development }
-      const node = Replica.layer(Odd(() => ++drawn)).pipe(
-        Layer.provide(Layer.succeed(Member, member)),
-        Layer.provide(testGroup.layer)
-      )
+      const socketGroup = yield* SocketGroup.effect({ network: "memory", size: 1, f: 0 })
+      const member = socketGroup.member(1, { development })
+      const node = Replica.layer(Odd(() => ++drawn)).pipe(Layer.provide(member))
       yield* Layer.build(node)
       return yield* ReliableBroadcast.use((rb) =>
         rb.broadcast({ text: "a" }, undefined, LONG_TIMEOUT)
       ).pipe(
         Effect.map(({ text }) => text),
         Effect.catch((failed: CallError) => Effect.succeed(failed.message)),
-        Effect.provide(Layer.provide(ReliableBroadcast.layer, testGroup.client))
+        Effect.provide(Layer.provide(ReliableBroadcast.layer, socketGroup.client))
       )
     }).pipe(Effect.scoped)
 

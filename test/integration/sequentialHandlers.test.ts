@@ -4,7 +4,7 @@ import { Deferred, Effect, Layer } from "effect"
 import * as Sequential from "../../src/runtime/protocol/Sequential.ts"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { Kv, unusedHandlers } from "../support/protocols/services.ts"
-import { makeTestGroup, type NetworkKind } from "../support/sockets/socketGroup.ts"
+import { type NetworkKind, SocketGroup } from "../support/sockets/socketGroup.ts"
 
 const CALLS = 20
 const count = (text: string) => Number(text.slice(1))
@@ -33,15 +33,15 @@ describe.each<NetworkKind>(["memory", "http2", "tcp", "unary"])("over %s", (kind
             })
           )
       })
-      const testGroup = yield* makeTestGroup(kind, { size: 1, f: 0 })
-      yield* Layer.build(testGroup.node(1, Ordered))
+      const group = yield* SocketGroup.effect({ network: kind, size: 1, f: 0 })
+      yield* Layer.build(group.node(1, Ordered))
       yield* Kv.use((it) =>
         Effect.forEach(
           Array.from({ length: CALLS }, (_, i) => i),
           (i) => it.read({ key: `k${i}` }, undefined, LONG_TIMEOUT),
           { concurrency: "unbounded" }
         )
-      ).pipe(Effect.provide(Layer.provide(Kv.layer, testGroup.client)))
+      ).pipe(Effect.provide(Layer.provide(Kv.layer, group.client)))
       assert.strictEqual(mostInside, 1)
       // Unary calls may arrive in any order.
       const order = kind === "unary" ? begun.toSorted((a, b) => a - b) : begun

@@ -6,7 +6,7 @@ import { Simulation } from "quorate/testing"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { PutRequestSchema } from "../support/golden/ts/kv/v1/kv_pb.ts"
 import { Kv } from "../support/golden/ts/kv/v1/kv_quorate.ts"
-import { makeTestGroup } from "../support/sockets/socketGroup.ts"
+import { SocketGroup } from "../support/sockets/socketGroup.ts"
 
 const KvNode = Kv.protocol(
   {
@@ -67,7 +67,7 @@ it.effect("a client program returns the expected results in the simulator", () =
 
 it.live("the same client program returns the same results over HTTP/2", () =>
   Effect.gen(function* () {
-    const group = yield* makeTestGroup("http2", { size: 3 })
+    const group = yield* SocketGroup.effect({ network: "http2", size: 3 })
     const nodes = Layer.mergeAll(
       group.node(1, KvNode),
       group.node(2, KvNode),

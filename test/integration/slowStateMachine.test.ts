@@ -2,11 +2,10 @@
 import { assert, it } from "@effect/vitest"
 import { Context, Deferred, Effect, Layer } from "effect"
 import * as Quorum from "../../src/quorum/Policy.ts"
-import { Member } from "../../src/runtime/server/Member.ts"
 import * as Replica from "../../src/runtime/server/Replica.ts"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { CommandSchema, NoteSchema, Slots } from "../support/golden/ts/slots/v1/slots_quorate.ts"
-import { makeTestGroup } from "../support/sockets/socketGroup.ts"
+import { SocketGroup } from "../support/sockets/socketGroup.ts"
 import { MemoryDisk } from "../support/storage/memoryDisk.ts"
 
 /** A gate that every command waits for before it is applied. */
@@ -58,7 +57,7 @@ const Log = Slots.protocol(
 
 it.live("P14: a node keeps voting while its state machine is blocked, then catches up", () =>
   Effect.gen(function* () {
-    const testGroup = yield* makeTestGroup("memory", { size: 3, durable: true })
+    const group = yield* SocketGroup.effect({ network: "memory", size: 3, durable: true })
     const free = yield* Deferred.make<void>()
     const stuck = yield* Deferred.make<void>()
     yield* Deferred.succeed(free, undefined)
@@ -66,9 +65,8 @@ it.live("P14: a node keeps voting while its state machine is blocked, then catch
       Replica.layer(Log).pipe(
         Layer.provide(Layer.succeed(Store, store)),
         Layer.provide(
-          Layer.succeed(Member, { id, disk: new MemoryDisk({ later: setImmediate }), init: true })
+          group.member(id, { disk: new MemoryDisk({ later: setImmediate }), init: true })
         ),
-        Layer.provide(testGroup.layer),
         Layer.fresh
       )
     yield* Layer.build(node(1, free))
@@ -89,21 +87,20 @@ it.live("P14: a node keeps voting while its state machine is blocked, then catch
           [2, CALLS + 1]
         ]
       )
-    }).pipe(Effect.provide(Slots.layer.pipe(Layer.provide(testGroup.client))))
+    }).pipe(Effect.provide(Slots.layer.pipe(Layer.provide(group.client))))
   })
 )
 
 it.live("a single node reapplies its commands when it restarts", () =>
   Effect.gen(function* () {
-    const testGroup = yield* makeTestGroup("memory", { size: 1, f: 0, durable: true })
+    const group = yield* SocketGroup.effect({ network: "memory", size: 1, f: 0, durable: true })
     const free = yield* Deferred.make<void>()
     yield* Deferred.succeed(free, undefined)
     const disk = new MemoryDisk({ later: setImmediate })
     for (const slot of [1, 2]) {
       const node = Replica.layer(Log).pipe(
         Layer.provide(Layer.succeed(Store, free)),
-        Layer.provide(Layer.succeed(Member, { id: 1, disk, init: slot === 1 })),
-        Layer.provide(testGroup.layer),
+        Layer.provide(group.member(1, { disk, init: slot === 1 })),
         Layer.fresh
       )
       yield* Effect.gen(function* () {
@@ -112,10 +109,7 @@ it.live("a single node reapplies its commands when it restarts", () =>
           it.submit({ text: "a" }, Quorum.first(), LONG_TIMEOUT)
         )
         assert.equal(reply.slot, slot)
-      }).pipe(
-        Effect.provide(Layer.fresh(Layer.provide(Slots.layer, testGroup.client))),
-        Effect.scoped
-      )
+      }).pipe(Effect.provide(Layer.fresh(Layer.provide(Slots.layer, group.client))), Effect.scoped)
     }
   })
 )

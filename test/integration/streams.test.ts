@@ -11,7 +11,7 @@ import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { Feed as FeedDescriptor } from "../support/golden/ts/feed/v1/feed_pb.ts"
 import { Feed } from "../support/golden/ts/feed/v1/feed_quorate.ts"
 import { ReliableBroadcast } from "../support/protocols/services.ts"
-import { makeTestGroup, type NetworkKind } from "../support/sockets/socketGroup.ts"
+import { type NetworkKind, SocketGroup } from "../support/sockets/socketGroup.ts"
 
 const NODES = [1, 2, 3]
 const until = (check: () => boolean) => Effect.promise(() => eventually(check))
@@ -62,13 +62,13 @@ const feed = (seen: Seen) => {
 }
 
 const start = Effect.fnUntraced(function* (kind: NetworkKind, memory = makeMemoryNetwork()) {
-  const group = yield* makeTestGroup(kind, { size: NODES.length }, memory)
+  const group = yield* SocketGroup.effect({ network: kind, size: NODES.length, memory })
   const seen = NODES.map((): Seen => ({ made: 0, open: 0 }))
   for (const id of NODES) yield* Layer.build(group.node(id, feed(seen[id - 1]!)))
   return { seen, group, client: Feed.layer.pipe(Layer.provide(group.client)) }
 })
 
-const KINDS: ReadonlyArray<NetworkKind> = ["memory", "http2", "tcp", "unary", "unary alone"]
+const KINDS: ReadonlyArray<NetworkKind> = ["memory", "http2", "tcp", "unary", "all unary"]
 
 describe.each(KINDS)("a stream over %s", (kind) => {
   it.live("delivers each node's items in order, reports errors and applies backpressure", () =>
@@ -130,7 +130,7 @@ it.live("a stream neither loses nor duplicates items when links break", () =>
 
 it.live("a stream fails with an explanation if its node restarts", () =>
   Effect.gen(function* () {
-    const group = yield* makeTestGroup("memory", { size: 1, f: 0 })
+    const group = yield* SocketGroup.effect({ network: "memory", size: 1, f: 0 })
     const run = Effect.gen(function* () {
       const scope = yield* Scope.make()
       yield* Effect.addFinalizer(() => Scope.close(scope, Exit.void))
@@ -234,7 +234,7 @@ const Early = ReliableBroadcast.protocol({
 
 it.live("a correctable call emits a stronger result for each tentative reply", () =>
   Effect.gen(function* () {
-    const group = yield* makeTestGroup("memory", { size: NODES.length })
+    const group = yield* SocketGroup.effect({ network: "memory", size: NODES.length })
     for (const id of NODES) yield* Layer.build(group.node(id, Early))
     const answers = yield* ReliableBroadcast.use(({ broadcast }) =>
       broadcast

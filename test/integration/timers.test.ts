@@ -2,7 +2,7 @@
 import { assert, it } from "@effect/vitest"
 import { Deferred, Effect, Layer } from "effect"
 import { ReliableBroadcast } from "../support/protocols/services.ts"
-import { makeTestGroup } from "../support/sockets/socketGroup.ts"
+import { SocketGroup } from "../support/sockets/socketGroup.ts"
 import { idle } from "../types/assertions.ts"
 
 it.live("a protocol timer can re-arm itself at intervals shorter than the host's tick", () =>
@@ -22,8 +22,8 @@ it.live("a protocol timer can re-arm itself at intervals shorter than the host's
       },
       { broadcast: idle, echo: idle, ready: idle }
     )
-    const testGroup = yield* makeTestGroup("memory", { size: 3 })
-    yield* Layer.build(testGroup.node(1, Beating))
+    const group = yield* SocketGroup.effect({ network: "memory", size: 3 })
+    yield* Layer.build(group.node(1, Beating))
     yield* Deferred.await(done)
     assert.equal(beats, 200)
   })
@@ -51,8 +51,8 @@ it.live("a timer that expires while its node is busy fires without a Node.js war
     const warnings: Array<string> = []
     const warned = ({ name }: Error): void => void warnings.push(name)
     process.on("warning", warned)
-    const testGroup = yield* makeTestGroup("memory", { size: 3 })
-    yield* Layer.build(testGroup.node(1, Slow))
+    const group = yield* SocketGroup.effect({ network: "memory", size: 3 })
+    yield* Layer.build(group.node(1, Slow))
     yield* Deferred.await(done)
     process.off("warning", warned)
     assert.deepEqual(warnings, [])

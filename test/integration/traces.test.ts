@@ -4,7 +4,6 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Exit, Layer, Option, Schedule, Tracer } from "effect"
 import * as Quorum from "../../src/quorum/Policy.ts"
-import { Member } from "../../src/runtime/server/Member.ts"
 import * as Replica from "../../src/runtime/server/Replica.ts"
 import * as Telemetry from "../../src/runtime/telemetry/Telemetry.ts"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
@@ -12,7 +11,7 @@ import { CommandSchema, Slots } from "../support/golden/ts/slots/v1/slots_quorat
 import { Bracha, Kv, ReliableBroadcast } from "../support/protocols/services.ts"
 import { Proofs } from "../support/protocols/signedProtocol.ts"
 import { startSigning } from "../support/sockets/signedGroup.ts"
-import { makeTestGroup, type NetworkKind } from "../support/sockets/socketGroup.ts"
+import { type NetworkKind, SocketGroup } from "../support/sockets/socketGroup.ts"
 import { MemoryDisk } from "../support/storage/memoryDisk.ts"
 
 const NODES = [1, 2, 3, 4]
@@ -78,7 +77,11 @@ describe.each<NetworkKind>(["memory", "http2", "unary"])("tracing over %s", (kin
   it.live("records client, server and phase spans in one trace, linked to the senders", () =>
     Effect.gen(function* () {
       const { spans, ended, layer } = exporter()
-      const { node, client } = yield* makeTestGroup(kind, { size: 4, faults: "byzantine" })
+      const { node, client } = yield* SocketGroup.effect({
+        network: kind,
+        size: 4,
+        faults: "byzantine"
+      })
       for (const id of NODES) yield* Effect.provide(Layer.build(node(id, Bracha)), layer)
       yield* Effect.gen(function* () {
         // Warm up without tracing, because a node that starts late may reject the first session.
@@ -122,7 +125,7 @@ describe.each<NetworkKind>(["memory", "http2", "unary"])("tracing over %s", (kin
   it.live("nests calls under the caller's span, and handler spans under the node's span", () =>
     Effect.gen(function* () {
       const { spans, ended, layer } = exporter()
-      const { node, client } = yield* makeTestGroup(kind, { size: 3 })
+      const { node, client } = yield* SocketGroup.effect({ network: kind, size: 3 })
       const Reading = Kv.protocol({
         put: ({ wait }) => wait,
         get: ({ wait }) => wait,
@@ -177,14 +180,14 @@ describe("tracing a replicated log", () => {
     Effect.gen(function* () {
       const { spans, ended, layer } = exporter()
       yield* Effect.gen(function* () {
-        const { layer: testGroup, client } = yield* makeTestGroup("memory", {
+        const { member, client } = yield* SocketGroup.effect({
+          network: "memory",
           size: 3,
           durable: true
         })
         for (const id of [1, 2, 3]) {
           const disk = new MemoryDisk({ later: (run) => setImmediate(run) })
-          const member = Layer.succeed(Member, { id, disk, init: true })
-          const node = Replica.layer(Log).pipe(Layer.provide(member), Layer.provide(testGroup))
+          const node = Replica.layer(Log).pipe(Layer.provide(member(id, { disk, init: true })))
           yield* Layer.build(Layer.fresh(node))
         }
         yield* Slots.use((it) => it.submit({ text: "a" })).pipe(

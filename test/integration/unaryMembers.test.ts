@@ -1,46 +1,28 @@
 /** Groups whose members communicate through unary calls, over real sockets. */
-import { readFileSync, writeFileSync } from "node:fs"
+
 import { connect } from "node:http2"
-import { join } from "node:path"
-import { Effect, Exit, Layer, ManagedRuntime, Scope } from "effect"
+import { Effect, Layer } from "effect"
 import { describe, expect, it, onTestFinished, vi } from "vitest"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { Quorum } from "../../src/index.ts"
 import { NodeGroup } from "../../src/platform-node/index.ts"
-import * as Replica from "../../src/runtime/server/Replica.ts"
-import { runKeygen } from "../support/cli.ts"
+import { keygenWith } from "../support/cli.ts"
 import { eventually } from "../support/eventually.ts"
-import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
+import { SocketGroup } from "../support/sockets/socketGroup.ts"
 
 const NODES = [1, 2, 3, 4]
 
 /** Creates a four-node group in Byzantine mode, with keys, whose members use unary calls. */
 const makeGroup = async (security: string) => {
-  const folder = join(makeTempDir(), "keys")
-  const addresses = (await findFreePorts(NODES.length)).map((port) => `127.0.0.1:${port}`)
-  const at = addresses.flatMap((address) => ["--address", address])
-  const args = ["--group", "calls", "--nodes", "4", "--out", folder, ...at, "--security", security]
-  expect(runKeygen(args)).toMatchObject({ code: 0 })
-  const config = JSON.parse(readFileSync(join(folder, "group.json"), "utf8"))
-  const file = (transport: string): string => {
-    const path = join(folder, `${transport}.json`)
-    writeFileSync(path, JSON.stringify({ ...config, transport }))
-    return path
-  }
-  const start = async (id: number, transport = "unary"): Promise<void> => {
-    const member = NodeGroup.layerMember(file(transport), id, {
-      key: join(folder, `node-${id}.pem`)
-    })
-    const scope = Scope.makeUnsafe()
-    onTestFinished(() => Effect.runPromise(Scope.close(scope, Exit.void)))
-    const layer = Replica.layer(Bracha).pipe(Layer.provide(member))
-    await Effect.runPromise(Layer.buildWithScope(layer, scope))
-  }
+  const keys = keygenWith("--group", "calls", "--security", security)
+  const group = await SocketGroup.make({ size: NODES.length, keys, transport: "unary" })
+  const start = (id: number, transport: "unary" | "http2" = "unary") =>
+    group.deploy(id, Bracha, { groupFile: group.copyGroupFile({ transport }) })
   const call = (): ((text: string) => Promise<string>) => {
-    const layer = ReliableBroadcast.layer.pipe(Layer.provide(NodeGroup.layerFile(file("unary"))))
-    const runtime = ManagedRuntime.make(layer)
-    onTestFinished(() => runtime.dispose())
+    const runtime = group.makeRuntime(
+      Layer.provide(ReliableBroadcast.layer, NodeGroup.layerFile(group.groupFile))
+    )
     return (text) =>
       runtime.runPromise(
         ReliableBroadcast.use((rb) =>
@@ -55,7 +37,7 @@ const makeGroup = async (security: string) => {
         )
       )
   }
-  return { addresses, start, call }
+  return { addresses: group.addresses, start, call }
 }
 
 describe.each(["plaintext", "encrypted"])("unary members with %s links", (security) => {

@@ -11,7 +11,7 @@ import {
   type ScenarioName,
   TRANSPORTS
 } from "../simulation/guarantees/conformance.ts"
-import { runRealGroup } from "../support/sockets/checkedRun.ts"
+import { runCheckedGroup } from "../support/sockets/checkedRun.ts"
 
 /** Injects a bug that replaces the text of every reply. */
 const corruptReplies = (spec: ProtocolSpec): ProtocolSpec => ({
@@ -27,10 +27,10 @@ const corruptReplies = (spec: ProtocolSpec): ProtocolSpec => ({
 
 it("the checkers detect an injected agreement violation on real sockets", async () => {
   const { throws } = SCENARIOS
-  const planted = { throws: { node: 2, over: corruptReplies } }
+  const planted = { throws: { node: 2, wrapProtocol: corruptReplies } }
   const few = throws.choices.slice(0, 8)
-  const options = { ...throws, choices: few, faults: planted, transport: "http2", seed: 1 } as const
-  const { failure } = await runRealGroup(options)
+  const options = { ...throws, choices: few, faults: planted, network: "http2", seed: 1 } as const
+  const { failure } = await runCheckedGroup(options)
   expect(failure).toMatch(
     /agreement: node \d replied to call \d+ with {text: .*}, but node \d replied with {text: /
   )

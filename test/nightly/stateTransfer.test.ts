@@ -1,16 +1,16 @@
 /** Tests state transfer of a large snapshot to a lagging member over real sockets. */
-import { assert, describe, it, onTestFinished } from "vitest"
+
+import { assert, describe, it } from "vitest"
 import { put as putOf } from "../../apps/paxos/kv/commands.ts"
 import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
-import { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { LIMITS, type Limits } from "../../src/base/limits.ts"
 import * as Policy from "../../src/quorum/Policy.ts"
-import { ReplicaObservers } from "../../src/replica/observers.ts"
 import { makeBlob, parseChunkEnds } from "../../src/state/blob.ts"
 import type { SecurityLevel } from "../../src/wire/linkHello.ts"
 import { getMethodId } from "../../src/wire/messages/message.ts"
 import { eventually } from "../support/eventually.ts"
-import { RealGroup } from "../support/sockets/proxiedGroup.ts"
+import { SocketGroup } from "../support/sockets/socketGroup.ts"
+import { SHORT_TIMEOUTS } from "../support/sockets/testNetwork.ts"
 
 const CALL_MS = 300_000
 const submit = ReplicatedStore.spec.methods.find(({ name }) => name === "submit")!
@@ -20,29 +20,19 @@ const limits = (more: Partial<Limits>): Partial<Limits> => ({
   ...more
 })
 
-const open = async (more: Partial<Limits>, security: SecurityLevel): Promise<RealGroup> => {
-  const real = await RealGroup.open({
-    transport: "http2",
+const open = (more: Partial<Limits>, security: SecurityLevel): Promise<SocketGroup> =>
+  SocketGroup.make({
+    durable: true,
+    keys: security !== "plaintext",
     security,
-    nodes: 3,
-    model: "crash",
-    spec: ReplicatedStore.spec,
-    descriptor: Paxos.descriptor,
-    limits: limits(more),
-    seed: 1,
-    watch: () => new ReplicaObservers({}),
-    over: (spec) => spec,
-    log: (log) => log,
-    synced: (done) => setImmediate(done),
-    halted: (id, reason) => assert.fail(`node ${id} halted: ${reason}`)
+    clients: "any",
+    proxySeed: 1,
+    limits: { ...SHORT_TIMEOUTS, ...limits(more) }
   })
-  onTestFinished(() => real.close())
-  return real
-}
 
 /** Writes `count` values of the given size, each under its own key. */
-const put = async (real: RealGroup, count: number, bytes: number): Promise<void> => {
-  const client = real.client()
+const put = async (group: SocketGroup, count: number, bytes: number): Promise<void> => {
+  const client = group.makeGroupClient()
   for (let i = 0; i < count; i++) {
     const value = String.fromCharCode(97 + (i % 26)).repeat(bytes)
     const body = submit.input.encode(encodeCommand(putOf(`k${i}`, value)))
@@ -64,12 +54,13 @@ const put = async (real: RealGroup, count: number, bytes: number): Promise<void>
   }
 }
 
-const transfer = (real: RealGroup, id: number) => real.running.get(id)!.binding.node.core.transfer
-const applied = (real: RealGroup, id: number): number =>
-  (real.running.get(id)!.binding.node.core.engine as any).state.lanes.get("slots").applied
+const transfer = (group: SocketGroup, id: number) =>
+  group.running.get(id)!.binding.node.core.transfer
+const applied = (group: SocketGroup, id: number): number =>
+  (group.running.get(id)!.binding.node.core.engine as any).state.lanes.get("slots").applied
 /** Returns the application snapshot from a node's checkpoint. */
-const state = (real: RealGroup, id: number): Uint8Array => {
-  const { entries } = real.running.get(id)!.binding.node.core.engine.checkpoint()
+const state = (group: SocketGroup, id: number): Uint8Array => {
+  const { entries } = group.running.get(id)!.binding.node.core.engine.checkpoint()
   return entries.flatMap((e) => (e.kind === "installed" ? [e.body] : []))[0]!
 }
 const until = (condition: () => boolean): Promise<void> =>
@@ -81,33 +72,33 @@ const startWithLaggingMember = async (
   count: number,
   bytes: number,
   security: SecurityLevel = "plaintext"
-): Promise<RealGroup> => {
-  const real = await open(more, security)
-  for (const id of [1, 2]) await real.start(id)
-  await put(real, count, bytes)
-  await until(() => [1, 2].every((id) => applied(real, id) >= count))
-  await real.start(3)
-  return real
+): Promise<SocketGroup> => {
+  const group = await open(more, security)
+  for (const id of [1, 2]) await group.start(id, ReplicatedStore)
+  await put(group, count, bytes)
+  await until(() => [1, 2].every((id) => applied(group, id) >= count))
+  await group.start(3, ReplicatedStore)
+  return group
 }
 
 describe("state transfer to a lagging member", () => {
   it("downloads 8 MiB within the rate limit when one of two sources is killed", async () => {
     const bytesPerSecond = 4 * 2 ** 20
-    const real = await startWithLaggingMember({ fetchBytesPerSecond: bytesPerSecond }, 32, 262_000)
-    await until(() => transfer(real, 3).counters.chunks > 0)
+    const group = await startWithLaggingMember({ fetchBytesPerSecond: bytesPerSecond }, 32, 262_000)
+    await until(() => transfer(group, 3).counters.chunks > 0)
     const fromMs = performance.now()
-    const before = transfer(real, 3).counters.chunks
-    await until(() => [1, 2].every((id) => transfer(real, id).counters.servedBytes > 0))
-    await real.kill(2)
-    await until(() => applied(real, 3) >= 32)
+    const before = transfer(group, 3).counters.chunks
+    await until(() => [1, 2].every((id) => transfer(group, id).counters.servedBytes > 0))
+    await group.kill(2)
+    await until(() => applied(group, 3) >= 32)
     const seconds = (performance.now() - fromMs) / 1_000
-    assert.deepEqual(state(real, 3), state(real, 1))
+    assert.deepEqual(state(group, 3), state(group, 1))
     const fetched = 32 * 262_000 - before * LIMITS.fetchChunkBytes
     assert.isAtLeast(seconds, (fetched - bytesPerSecond / 10) / bytesPerSecond)
   })
 
   /** Starts a group with 64 KiB messages and a 4 MiB snapshot. */
-  const small = (bytesPerSecond: number, security?: SecurityLevel): Promise<RealGroup> =>
+  const small = (bytesPerSecond: number, security?: SecurityLevel): Promise<SocketGroup> =>
     startWithLaggingMember(
       {
         bodyBytesMax: 65_536,
@@ -125,34 +116,34 @@ describe("state transfer to a lagging member", () => {
   const CHUNK_COUNT = Math.ceil((100 * 42_000) / 65_536)
 
   it("resumes without discarding downloaded chunks when all connections are cut", async () => {
-    const real = await small(4 * 2 ** 20)
+    const group = await small(4 * 2 ** 20)
     for (const share of [0.2, 0.5, 0.8]) {
-      await until(() => transfer(real, 3).counters.chunks > share * CHUNK_COUNT)
-      for (const proxy of real.around(3)) proxy.cut()
+      await until(() => transfer(group, 3).counters.chunks > share * CHUNK_COUNT)
+      for (const proxy of group.network.around(3)) proxy.cut()
     }
-    await until(() => applied(real, 3) >= 100)
-    assert.deepEqual(state(real, 3), state(real, 1))
-    const whole = state(real, 1)
+    await until(() => applied(group, 3) >= 100)
+    assert.deepEqual(state(group, 3), state(group, 1))
+    const whole = state(group, 1)
     const chunks = parseChunkEnds(makeBlob(whole, 65_536).manifest, whole.length, 65_536)!
-    assert.isAtMost(transfer(real, 3).counters.chunks, chunks.length + 4)
+    assert.isAtMost(transfer(group, 3).counters.chunks, chunks.length + 4)
   })
 
   it("starts over and completes when the member is killed during the download", async () => {
-    const real = await small(4 * 2 ** 20)
-    await until(() => transfer(real, 3).counters.chunks > CHUNK_COUNT / 2)
-    await real.kill(3)
-    await real.start(3)
-    await until(() => applied(real, 3) >= 100)
-    assert.deepEqual(state(real, 3), state(real, 1))
+    const group = await small(4 * 2 ** 20)
+    await until(() => transfer(group, 3).counters.chunks > CHUNK_COUNT / 2)
+    await group.kill(3)
+    await group.start(3, ReplicatedStore)
+    await until(() => applied(group, 3) >= 100)
+    assert.deepEqual(state(group, 3), state(group, 1))
   })
 
   it("rejects a request without the fetch token that was issued to the requester", async () => {
-    const real = await small(2 ** 20)
-    await until(() => transfer(real, 3).counters.chunks > 0)
-    const { serve } = real.running.get(1)!.binding.fetches
-    const { group, self } = (real.running.get(1)!.binding as any).options
-    const token = real.running.get(1)!.binding.node.channelTo(3)!.localHello.fetchToken!
-    const call = { groupDigest: group.digest, node: 3, token, digest: new Uint8Array(32) }
+    const group = await small(2 ** 20)
+    await until(() => transfer(group, 3).counters.chunks > 0)
+    const { serve } = group.running.get(1)!.binding.fetches
+    const { self } = (group.running.get(1)!.binding as any).options
+    const token = group.running.get(1)!.binding.node.channelTo(3)!.localHello.fetchToken!
+    const call = { groupDigest: group.parsed.digest, node: 3, token, digest: new Uint8Array(32) }
     const range = { ...call, manifest: false, offset: 0, length: 1 }
     const codes = [
       range,
@@ -170,15 +161,15 @@ describe("state transfer to a lagging member", () => {
   })
 
   it("does not blame a member for bytes that were corrupted in transit", async () => {
-    const real = await small(4 * 2 ** 20, "encrypted")
-    await until(() => transfer(real, 3).counters.chunks > 0.2 * CHUNK_COUNT)
-    for (const proxy of real.around(3)) {
+    const group = await small(4 * 2 ** 20, "encrypted")
+    await until(() => transfer(group, 3).counters.chunks > 0.2 * CHUNK_COUNT)
+    for (const proxy of group.network.around(3)) {
       proxy.draw = (random, connection) =>
         connection > 6 ? {} : { down: { flipAt: 30_000 + random.below(200_000) } }
       proxy.cut()
     }
-    await until(() => applied(real, 3) >= 100)
-    assert.deepEqual(state(real, 3), state(real, 1))
-    assert.strictEqual(transfer(real, 3).counters.wrong, 0)
+    await until(() => applied(group, 3) >= 100)
+    assert.deepEqual(state(group, 3), state(group, 1))
+    assert.strictEqual(transfer(group, 3).counters.wrong, 0)
   })
 })

@@ -2,6 +2,7 @@
  * Attacks a node over real sockets without any of the group's keys. The node must reject and count
  * the attacker's connections while it continues to serve legitimate calls.
  */
+
 import { connect as connectHttp2 } from "node:http2"
 import { type AddressInfo, connect, createServer, type Socket } from "node:net"
 import { fileURLToPath } from "node:url"
@@ -11,12 +12,13 @@ import { Prng } from "../../src/base/prng.ts"
 import type { CallResult } from "../../src/client/callTypes.ts"
 import { makeConnectTransport } from "../../src/platform-node/http2/connectTransport.ts"
 import { matching } from "../../src/quorum/Policy.ts"
-import { ReplicaObservers } from "../../src/replica/observers.ts"
 import type { GroupClient } from "../../src/runtime/client/groupClient.ts"
 import { getMethodId } from "../../src/wire/messages/message.ts"
 import { eventually } from "../support/eventually.ts"
+import { BYZANTINE } from "../support/groupFiles.ts"
 import { Program } from "../support/processes/program.ts"
-import { RealGroup } from "../support/sockets/proxiedGroup.ts"
+import { SocketGroup } from "../support/sockets/socketGroup.ts"
+import { SHORT_TIMEOUTS } from "../support/sockets/testNetwork.ts"
 
 const FLOOD = fileURLToPath(new URL("../support/programs/connectionFlood.ts", import.meta.url))
 const VICTIM = 1
@@ -28,26 +30,21 @@ const LINK = {
   "content-type": "application/connect+proto"
 }
 
-let group: RealGroup
+let group: SocketGroup
 let client: GroupClient
 beforeAll(async () => {
-  group = await RealGroup.open({
-    transport: "http2",
+  group = await SocketGroup.make({
+    ...BYZANTINE,
+    durable: true,
+    keys: true,
     security: "encrypted",
-    nodes: 4,
-    model: "byzantine",
-    seed: 1,
-    spec: Bracha.spec,
-    descriptor: Bracha.descriptor,
-    limits: { helloTimeoutMs: 1_000 },
-    watch: () => new ReplicaObservers({}),
-    over: (spec) => spec,
-    log: (log) => log,
-    synced: setImmediate,
-    halted: (id, reason) => assert.fail(`node ${id} halted: ${reason}`)
+    clients: "any",
+    proxySeed: 1,
+    limits: { ...SHORT_TIMEOUTS, helloTimeoutMs: 1_000 },
+    autoClose: false
   })
-  for (const id of group.ids) await group.start(id)
-  client = group.client()
+  for (const id of group.ids) await group.start(id, Bracha)
+  client = group.makeGroupClient()
 })
 afterAll(() => group.close())
 
@@ -78,7 +75,7 @@ const countRejections = (): number => {
 /** Counts the open TCP sockets of this process, in which the nodes run. */
 const sockets = (): number =>
   process.getActiveResourcesInfo().filter((kind) => kind === "TCPSocketWrap").length
-const port = (): number => Number(group.address(VICTIM).split(":")[1])
+const port = (): number => group.port(VICTIM)
 
 /** Sends `bytes` on a raw TCP connection, and then stays silent until the node closes it. */
 const stallConnection = (bytes: Uint8Array): Promise<void> =>
@@ -148,8 +145,8 @@ it("a node rejects a replay of a recorded connection", async () => {
   await new Promise<void>((listening) => recorder.listen(0, "127.0.0.1", listening))
   onTestFinished(() => void recorder.close())
   const recorderAddress = `127.0.0.1:${(recorder.address() as AddressInfo).port}`
-  const real = makeConnectTransport(group.limits)
-  const watched = group.client({
+  const real = makeConnectTransport(group.network.limits)
+  const watched = group.makeGroupClient({
     transport: {
       dial: (to, events) => real.dial(to === group.address(VICTIM) ? recorderAddress : to, events)
     }
@@ -169,7 +166,7 @@ it.each([
   ["the same group with plaintext links", { security: "plaintext" }]
 ])("a node rejects a client of %s", async (_, other) => {
   const before = countRejections()
-  const result = await call(group.client({ group: other }), "foreign", 3_000)
+  const result = await call(group.makeGroupClient({ group: other }), "foreign", 3_000)
   assert.isFalse(result.ok)
   await eventually(() => assert.isAbove(countRejections(), before))
   await assertServes()

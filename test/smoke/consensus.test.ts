@@ -1,6 +1,5 @@
 /** Runs each protocol of `quorate/consensus` end to end, with real sockets, keys and disks. */
-import { writeFileSync } from "node:fs"
-import { join } from "node:path"
+
 import { assert, it } from "@effect/vitest"
 import { Effect, Layer } from "effect"
 import type { GroupConfig, StateMachine } from "quorate"
@@ -16,11 +15,10 @@ import {
   pbft
 } from "quorate/consensus"
 import { NodeGroup } from "quorate/platform-node"
-import { Replica } from "quorate/server"
 import { AmountSchema, SumSchema } from "../../gen/pbft/v1/normal_pb.ts"
 import type { Protocol } from "../../src/runtime/Service.ts"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
-import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
+import { SocketGroup } from "../support/sockets/socketGroup.ts"
 
 const counter: StateMachine.StateMachine<{ sum: number }, typeof AmountSchema, typeof SumSchema> = {
   operation: AmountSchema,
@@ -43,31 +41,24 @@ interface Setup<Service, E> {
 
 /** Writes to a new group, shuts it down, and restarts it from disk without its last replica. */
 const writeAndRestart = Effect.fnUntraced(function* <Service>(setup: Setup<Service, unknown>) {
-  const directory = makeTempDir()
-  const keyFile = (id: number) => join(directory, `node-${id}.pem`)
-  const ports = yield* Effect.promise(() => findFreePorts(setup.size))
-  const nodes = ports.map((port, i) => {
-    const { privateKey, publicKey } = NodeGroup.generateKey()
-    writeFileSync(keyFile(i + 1), privateKey, { mode: 0o600 })
-    return { id: i + 1, address: `127.0.0.1:${port}`, key: publicKey }
+  const group = yield* SocketGroup.effect({
+    size: setup.size,
+    keys: true,
+    durable: true,
+    clients: "any",
+    ...setup.group
   })
-  const config = { group: "smoke", durable: true, clients: "any", nodes, ...setup.group } as const
-
-  const startReplicas = (members: typeof nodes, init: boolean) =>
-    Effect.forEach(members, ({ id }) => {
-      const options = { init, key: keyFile(id), dataDir: join(directory, `data-${id}`) }
-      const member = NodeGroup.layerMember(config, id, options)
-      return Layer.build(Layer.provide(Replica.layer(setup.protocol), member))
-    })
+  const { config, ids } = group
+  const startReplicas = (members: typeof ids) =>
+    Effect.forEach(members, (id) => Effect.promise(() => group.deploy(id, setup.protocol)))
   const connect = Effect.provide(Layer.provide(setup.service, NodeGroup.layer(config)))
   const add = (amount: number) => Effect.map(setup.client.submit({ amount }), ({ sum }) => sum)
 
-  yield* Effect.gen(function* () {
-    yield* startReplicas(nodes, true)
-    assert.deepEqual(yield* connect(Effect.forEach([1, 2, 3], add)), [1, 3, 6])
-  }).pipe(Effect.scoped)
+  yield* startReplicas(ids)
+  assert.deepEqual(yield* connect(Effect.forEach([1, 2, 3], add)), [1, 3, 6])
+  for (const id of ids.toReversed()) yield* Effect.promise(() => group.stop(id))
 
-  yield* startReplicas(nodes.slice(0, -1), false)
+  yield* startReplicas(ids.slice(0, -1))
   assert.strictEqual(yield* connect(add(4)), 10)
   assert.strictEqual((yield* connect(setup.client.read({}))).sum, 10)
 })

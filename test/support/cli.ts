@@ -1,9 +1,11 @@
 /** Runs the commands of `quorate` in the test's own process and captures their output. */
+
 import * as Console from "effect/Console"
 import type * as Command from "effect/cli/Command"
 import * as Effect from "effect/Effect"
 import { QUORATE } from "../../apps/cli/quorate.ts"
 import { runArgs, toExitCode } from "../../apps/lib/run.ts"
+import type { KeyGenerator } from "./groupFiles.ts"
 
 type Args = ReadonlyArray<string>
 
@@ -32,3 +34,19 @@ export const runQuorate = (args: Args) => Effect.runPromise(capture(args))
 export const runKeygen = (args: Args) => Effect.runSync(capture(["keygen", ...args]))
 export const runRecover = (args: Args) => Effect.runSync(capture(["recover", ...args]))
 export const runDiagram = (args: Args) => Effect.runSync(capture(["diagram", ...args]))
+
+/** Returns a value for a test group's `keys` option that runs `quorate keygen` with `flags`. */
+export const keygenWith =
+  (...flags: Args): KeyGenerator =>
+  (folder, addresses) => {
+    const nodes = addresses.flatMap((address) => ["--address", address])
+    const { code, stderr } = runKeygen([
+      ...flags,
+      "--nodes",
+      `${addresses.length}`,
+      ...nodes,
+      "--out",
+      folder
+    ])
+    if (code !== 0) throw new Error(`keygen exited with ${code}: ${stderr}`)
+  }

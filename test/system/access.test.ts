@@ -1,10 +1,10 @@
 /** Verifies the access table in SECURITY.md: what each caller can do in each kind of group. */
-import { readFileSync, writeFileSync } from "node:fs"
-import { join } from "node:path"
+
+import { readFileSync } from "node:fs"
 import type { DescService } from "@bufbuild/protobuf"
 import { createClient } from "@connectrpc/connect"
 import { createConnectTransport } from "@connectrpc/connect-node"
-import { Effect, Exit, Layer, ManagedRuntime, Scope, Stream } from "effect"
+import { Effect, Layer, ManagedRuntime, Stream } from "effect"
 import { type Group, Quorum, StateMachine, type Transport } from "quorate"
 import {
   hetpaxos,
@@ -16,7 +16,6 @@ import {
   pbftBackup
 } from "quorate/consensus"
 import { NodeGroup } from "quorate/platform-node"
-import { Replica } from "quorate/server"
 import { assert, expect, it, onTestFinished } from "vitest"
 import { makeMembership } from "../../apps/paxos/members.ts"
 import { HetPaxos as HetPaxosService } from "../../gen/hetpaxos/v1/hetpaxos_pb.ts"
@@ -28,10 +27,9 @@ import { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { AmountSchema, SumSchema } from "../../gen/pbft/v1/normal_pb.ts"
 import { Pbft as PbftService } from "../../gen/pbft/v1/pbft_pb.ts"
 import { Pbft } from "../../gen/pbft/v1/pbft_quorate.ts"
-import type { Protocol } from "../../src/runtime/Service.ts"
 import { readSource } from "../repository/sources.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
-import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
+import { SocketGroup } from "../support/sockets/socketGroup.ts"
 
 const sum: StateMachine.StateMachine<{ sum: number }, typeof AmountSchema, typeof SumSchema> = {
   operation: AmountSchema,
@@ -117,41 +115,20 @@ const start = async (
   { config, size, protocol }: (typeof KINDS)[number],
   { allowAnonymous, nodes: count }: { readonly allowAnonymous: boolean; readonly nodes: number }
 ) => {
-  const folder = makeTempDir()
-  const files = new Map<string, string>()
-  const makeKey = (name: string): string => {
-    const { privateKey, publicKey } = NodeGroup.generateKey()
-    files.set(name, join(folder, `${name}.pem`))
-    writeFileSync(files.get(name)!, privateKey, { mode: 0o600 })
-    return publicKey
-  }
-  const ports = await findFreePorts(size)
-  const group = {
-    group: "access",
-    durable: true,
-    ...config,
-    operators: [makeKey("operator")],
-    ...(allowAnonymous ? { clients: "any", allowAnonymous } : { clients: [makeKey("listed")] }),
-    nodes: ports.map((port, i) => ({
-      id: i + 1,
-      address: `127.0.0.1:${port}`,
-      key: makeKey(`node-${i + 1}`)
-    }))
-  }
-  const file = join(folder, "group.json")
-  writeFileSync(file, JSON.stringify(group))
-  const scope = Scope.makeUnsafe()
-  onTestFinished(() => Effect.runPromise(Scope.close(scope, Exit.void)))
-  const nodes = group.nodes.slice(0, count).map(({ id }) => {
-    const { changes, onStart } = makeMembership()
-    const key = files.get(`node-${id}`)!
-    const options = { key, onStart, init: true, dataDir: join(folder, `${id}`) }
-    return Replica.layer(protocol as Protocol<any, any>, changes).pipe(
-      Layer.provide(NodeGroup.layerMember(file, id, options))
-    )
+  const group = await SocketGroup.make({ size, keys: true, durable: true, ...config })
+  group.update({
+    operators: [group.makeKey("operator")],
+    ...(allowAnonymous
+      ? { clients: "any", allowAnonymous }
+      : { clients: [group.makeKey("listed")] })
   })
-  await Promise.all(nodes.map((node) => Effect.runPromise(Layer.buildWithScope(node, scope))))
-  return { file, address: group.nodes[0]!.address, keyOf: (name: string) => files.get(name)! }
+  const nodes = group.ids.slice(0, count).map((id) => {
+    const { changes, onStart } = makeMembership()
+    return group.deploy(id, [protocol, changes], { onStart })
+  })
+  await Promise.all(nodes)
+  const keyOf = (name: string) => group.keyFile(name)
+  return { file: group.groupFile, address: group.address(1), keyOf }
 }
 
 /** Creates the same actions for a standard Connect client that has no key. */

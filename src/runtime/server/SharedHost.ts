@@ -38,6 +38,8 @@ export class SharedHost extends Context.Service<
 
 export interface SharedHostOptions extends Omit<HostOptions, "limits"> {
   readonly address: string
+  /** Defaults to `LIMITS`. */
+  readonly limits?: HostOptions["limits"]
 }
 
 /** Creates a host that listens from the first call to `open` until its scope closes. */
@@ -45,7 +47,7 @@ export const makeSharedHost = Effect.fnUntraced(function* (
   options: SharedHostOptions
 ): Effect.fn.Return<SharedHost["Service"], never, Scope.Scope> {
   const { transport, signer, address } = options
-  const host = new Host({ ...options, limits: LIMITS })
+  const host = new Host({ limits: LIMITS, ...options })
   const router = new CallRouter(host)
   let listener: Listener | undefined
   const listening = yield* Effect.cached(

@@ -1,10 +1,9 @@
-/** Runs the commands in the README of examples/allreduce, with its full-size model. */
 import { mkdirSync, symlinkSync } from "node:fs"
 import { join } from "node:path"
 import { expect, it } from "vitest"
 import { parseCodeBlocks } from "../../docs/pages.ts"
 import { ROOT, readSource } from "../../repository/sources.ts"
-import { makeGroupDir, waitUntilListening } from "../../support/processes/processGroup.ts"
+import { ProcessGroup, waitUntilListening } from "../../support/processes/processGroup.ts"
 import { Program } from "../../support/processes/program.ts"
 
 const EXAMPLE = "examples/allreduce"
@@ -16,7 +15,7 @@ const [setup, server, client] = parseCodeBlocks(readSource(`${EXAMPLE}/README.md
 const makeTerminal = async () => {
   const shipped = JSON.parse(readSource(`${EXAMPLE}/group.json`).text)
   const { nodes, ...settings } = shipped
-  const { folder } = await makeGroupDir({ ...settings, size: nodes.length })
+  const { folder } = await ProcessGroup.make({ ...settings, size: nodes.length })
   mkdirSync(join(folder, EXAMPLE), { recursive: true })
   symlinkSync(join(folder, "group.json"), join(folder, EXAMPLE, "group.json"))
   for (const path of ["node_modules", `${EXAMPLE}/server.ts`, `${EXAMPLE}/client.ts`]) {

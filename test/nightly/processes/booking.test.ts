@@ -3,7 +3,7 @@ import { assert, it } from "vitest"
 import { parseCodeBlocks } from "../../docs/pages.ts"
 import { readSource } from "../../repository/sources.ts"
 import { eventually } from "../../support/eventually.ts"
-import { BookingCluster, SIZE } from "../../support/processes/bookingCluster.ts"
+import { BookingCluster } from "../../support/processes/bookingCluster.ts"
 import {
   execute,
   findFreePorts,
@@ -12,18 +12,20 @@ import {
   Program
 } from "../../support/processes/program.ts"
 
+const SIZE = 3
 const CLIENTS = 8
 const KILLS = 4
 
 it("the booking service never resells or loses a seat under crashes and disk loss", async () => {
-  const cluster = await BookingCluster.open()
+  const cluster = await BookingCluster.make()
+  await cluster.startAll()
   const sold = new Map<string, { readonly user: string; readonly number: number }>()
   let isOver = false
   const client = async (user: string): Promise<void> => {
     for (let n = 0; !isOver; n++) {
       // All clients compete for the same seats.
       const seat = `${n}`
-      const booking = await cluster.book(n % SIZE, seat, user)
+      const booking = await cluster.book(1 + (n % SIZE), seat, user)
       if (booking === undefined || booking === "taken") continue
       assert.isUndefined(sold.get(seat), `${seat} is sold twice`)
       sold.set(seat, { user, number: booking.number })
@@ -32,17 +34,17 @@ it("the booking service never resells or loses a seat under crashes and disk los
   const clients = Array.from({ length: CLIENTS }, (_, i) => client("x".repeat(i + 1)))
   for (let turn = 0; turn < KILLS; turn++) {
     const before = sold.size
-    await cluster.kill(turn % SIZE)
+    await cluster.kill(1 + (turn % SIZE))
     // The remaining replicas must keep selling seats.
     await eventually(() => sold.size > before)
-    if (turn % 2 === 1) cluster.loseDisk(turn % SIZE)
-    await cluster.start(turn % SIZE)
+    if (turn % 2 === 1) cluster.loseDisk(1 + (turn % SIZE))
+    await cluster.start(1 + (turn % SIZE))
   }
   isOver = true
   await Promise.all(clients)
 
   await eventually(async () => {
-    const [first, ...others] = await Promise.all([0, 1, 2].map((i) => cluster.owners(i)))
+    const [first, ...others] = await Promise.all(cluster.ids.map((id) => cluster.owners(id)))
     for (const other of others) assert.deepEqual(other, first)
     for (const [seat, { user }] of sold) assert.strictEqual(first![seat], user, `seat ${seat}`)
   }, 100)

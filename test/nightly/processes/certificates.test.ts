@@ -166,7 +166,7 @@ it("the pbft CLI accepts the same TLS flags as quorate-kv", async () => {
 })
 
 it("a node without TLS ignores SIGHUP unless its terminal was closed", async () => {
-  const cluster = await PaxosCluster.make(1)
+  const cluster = await PaxosCluster.make({ size: 1 })
   const group: GroupConfig = JSON.parse(readFileSync(cluster.groupFile, "utf8"))
   writeFileSync(cluster.groupFile, JSON.stringify({ ...group, f: 0 }))
   await cluster.start(1, "--init")

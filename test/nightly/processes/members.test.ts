@@ -71,7 +71,7 @@ const check = async (cluster: PaxosCluster, counters: ReadonlyArray<Counter>): P
 }
 
 it("quorate-kv members replaces, adds and removes nodes without disrupting commands", async () => {
-  const cluster = await PaxosCluster.make(3, { epochLingerMs: 2_000 })
+  const cluster = await PaxosCluster.make({ limits: { epochLingerMs: 2_000 } })
   await cluster.startAll("--init")
   const counters = ["a", "b", "c"].map((key) => new Counter(cluster, key))
   const [four, five] = await findFreePorts(2)
@@ -102,7 +102,7 @@ it("quorate-kv members replaces, adds and removes nodes without disrupting comma
 })
 
 it("a member that was down during a change catches up from an outdated group file", async () => {
-  const cluster = await PaxosCluster.make(3, { epochLingerMs: 1_600 })
+  const cluster = await PaxosCluster.make({ limits: { epochLingerMs: 1_600 } })
   const old = join(cluster.folder, "old.json")
   copyFileSync(cluster.groupFile, old)
   await cluster.startAll("--init")

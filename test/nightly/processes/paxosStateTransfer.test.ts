@@ -24,7 +24,7 @@ const logBytes = (cluster: PaxosCluster, id: number): number => {
 }
 
 it("a replica serves the fetched state after a state transfer and after a restart", async () => {
-  const cluster = await PaxosCluster.make(3, SMALL_LOGS)
+  const cluster = await PaxosCluster.make({ limits: SMALL_LOGS })
   await cluster.startAll("--init")
   await cluster.kill(3)
   const client = cluster.client()

@@ -15,7 +15,7 @@ import { readInstalledSnapshots } from "../../support/storage/installedSnapshots
 
 it("PBFT executes payments exactly once despite an equivocating primary and crashes", async () => {
   const cluster = await PbftCluster.make()
-  await cluster.startAll("equivocate")
+  await cluster.startWithAttacker("equivocate")
   const payers = new Payers(cluster)
   await payers.more(30)
   const { primary } = await cluster.status(4)

@@ -15,7 +15,7 @@ it("pbft members replaces a replica only when an operator requests it", async ()
   writeFileSync(key, operator.privateKey, { mode: 0o600 })
   const group = JSON.parse(readFileSync(cluster.groupFile, "utf8"))
   writeFileSync(cluster.groupFile, JSON.stringify({ ...group, operators: [operator.publicKey] }))
-  await cluster.startAll("forge")
+  await cluster.startWithAttacker("forge")
   const payers = new Payers(cluster)
   await payers.more(30)
 
@@ -42,7 +42,7 @@ it("pbft members replaces a replica only when an operator requests it", async ()
 
   const changing = members(...change, "--key", key)
   const [, next] = await changing.prints(/waiting for node 5; .* --group (\S+)/)
-  await cluster.start(5, undefined, next)
+  await cluster.start(5, "--group", next!)
   const { code, stdout, stderr } = await changing.ended
   assert.strictEqual(code, 0, stderr)
   assert.strictEqual(

@@ -4,7 +4,7 @@ import { join } from "node:path"
 import { NodeGroup } from "quorate/platform-node"
 import { assert, it } from "vitest"
 import { eventually } from "../../support/eventually.ts"
-import { BookingCluster, SIZE } from "../../support/processes/bookingCluster.ts"
+import { BookingCluster } from "../../support/processes/bookingCluster.ts"
 import { PaxosCluster } from "../../support/processes/paxosCluster.ts"
 import { PbftCluster } from "../../support/processes/pbftCluster.ts"
 import { Payers } from "../../support/processes/pbftPayers.ts"
@@ -22,7 +22,7 @@ const contents = (folder: string): ReadonlyArray<readonly [string, string]> =>
     .map((name) => [name, readFileSync(join(folder, name), "latin1")])
 
 it("quorate recover rebuilds a store from one replica, losing only writes it missed", async () => {
-  const cluster = await PaxosCluster.make(3)
+  const cluster = await PaxosCluster.make()
   await cluster.startAll("--init")
   const clients = ["a", "b", "c"].map((key) => ({ key, count: 0, ...cluster.client() }))
   // All replicas acknowledge each write, including the replica that will survive.
@@ -111,37 +111,38 @@ it("quorate recover rebuilds a store from one replica, losing only writes it mis
 })
 
 it("quorate recover rebuilds a service from one replica, and the others rejoin", async () => {
-  const cluster = await BookingCluster.open()
+  const cluster = await BookingCluster.make()
+  await cluster.startAll()
   const sold = new Map<string, string>()
   let isOver = false
   const load = ["x", "yy", "zzz"].map(async (user, i) => {
     for (let n = 0; !isOver; n++) {
-      const booking = await cluster.book(i, `${user}${n}`, user)
+      const booking = await cluster.book(i + 1, `${user}${n}`, user)
       // Only the bookings that the surviving replica acknowledged are sure to be on its disk.
       if (i === 1 && typeof booking === "object") sold.set(booking.seat, user)
     }
   })
   await eventually(() => assert.isAbove(sold.size, 20))
-  for (const i of [0, 2, 1]) await cluster.kill(i)
+  for (const id of [1, 3, 2]) await cluster.kill(id)
   isOver = true
   await Promise.all(load)
-  for (const i of [0, 2]) cluster.loseDisk(i)
-  const out = `${cluster.data(1)}-left`
-  const made = await recover("--data-dir", cluster.data(1), "--out", out)
+  for (const id of [1, 3]) cluster.loseDisk(id)
+  const out = `${cluster.dataDir(2)}-left`
+  const made = await recover("--data-dir", cluster.dataDir(2), "--out", out)
   assert.strictEqual(made.code, 0, made.stderr)
-  cluster.loseDisk(1)
-  renameSync(out, cluster.data(1))
-  await Promise.all([0, 1, 2].map((i) => cluster.start(i)))
-  for (let i = 0; i < SIZE; i++) {
-    const owners = await cluster.owners(i)
+  cluster.loseDisk(2)
+  renameSync(out, cluster.dataDir(2))
+  await cluster.startAll()
+  for (const id of cluster.ids) {
+    const owners = await cluster.owners(id)
     for (const [seat, user] of sold) assert.strictEqual(owners[seat], user, seat)
   }
-  assert.isObject(await cluster.book(0, "another", "x"))
+  assert.isObject(await cluster.book(1, "another", "x"))
 })
 
 it("quorate recover restores a ledger from a backup taken with a Byzantine replica", async () => {
   const cluster = await PbftCluster.make()
-  await cluster.startAll("forge")
+  await cluster.startWithAttacker("forge")
   const key = join(cluster.folder, "ann.pem")
   writeFileSync(key, NodeGroup.generateKey().privateKey, { mode: 0o600 })
   const pbft = async (...args: ReadonlyArray<string>) => {

@@ -1,39 +1,28 @@
 /** Tests role-based access control in the key-value store. */
-import { readFileSync, writeFileSync } from "node:fs"
+
 import { join } from "node:path"
 import { assert, it } from "vitest"
+import { keygenWith } from "../../support/cli.ts"
+import { PaxosCluster } from "../../support/processes/paxosCluster.ts"
 import { KV } from "../../support/processes/processGroup.ts"
-import { findFreePorts, makeTempDir, runSource } from "../../support/processes/program.ts"
+import { runSource } from "../../support/processes/program.ts"
 
 const QUORATE = "apps/cli/main.ts"
 
 it("quorate-kv enforces roles that operators grant and revoke at runtime", async () => {
-  const out = join(makeTempDir(), "store")
-  const file = join(out, "group.json")
-  const ids = [1, 2, 3]
-  const addresses = (await findFreePorts(ids.length)).flatMap((port) => [
-    "--address",
-    `127.0.0.1:${port}`
-  ])
-  const shape = ["--group", "store", "--nodes", "3", "--faults", "crash", "--durable"]
-  const keygen = ["keygen", ...shape, "--clients", "any", "--out", out, ...addresses]
-  assert.strictEqual((await runSource(QUORATE, keygen).ended).code, 0)
+  const flags = ["--group", "store", "--faults", "crash", "--durable", "--clients", "any"]
+  const cluster = await PaxosCluster.make({ keys: keygenWith(...flags) })
+  const file = cluster.groupFile
   const makeKey = async (name: string): Promise<string> => {
-    const made = await runSource(QUORATE, ["keygen", "--key", join(out, `${name}.pem`)]).ended
+    const made = await runSource(QUORATE, ["keygen", "--key", cluster.keyFile(name)]).ended
     return /[0-9a-f]{64}/.exec(made.stdout)![0]
   }
   const [olga, oleg, ann] = [await makeKey("olga"), await makeKey("oleg"), await makeKey("ann")]
-  writeFileSync(
-    file,
-    JSON.stringify({ ...JSON.parse(readFileSync(file, "utf8")), operators: [olga] })
-  )
+  cluster.update({ operators: [olga] })
 
-  const keyOf = (name: string) => ["--group", file, "--key", join(out, `${name}.pem`)]
-  const servers = ids.map((id) => {
-    const data = ["--id", `${id}`, "--data-dir", join(out, `data-${id}`), "--init"]
-    return runSource(KV, ["serve", ...data, ...keyOf(`node-${id}`)])
-  })
-  await Promise.all(servers.map((server) => server.prints(/node \d: group store, /m)))
+  const keyOf = (name: string) => ["--group", file, "--key", cluster.keyFile(name)]
+  await cluster.startAll("--init")
+  const servers = cluster.ids.map((id) => cluster.program(id))
 
   /** Runs a command with the named key, and returns its exit code and output. */
   const run = async (name: string, ...args: ReadonlyArray<string>): Promise<string> => {
@@ -67,7 +56,10 @@ it("quorate-kv enforces roles that operators grant and revoke at runtime", async
   for (const [i, line] of shell.stdout.trimEnd().split("\n").entries())
     assert.include(line, lines[i]![1])
   assert.include(await run("ann", "watch", "b/1"), denied('read "b/1"'))
-  assert.include(await run("ann", "backup", join(out, "backup")), denied("read all keys"))
+  assert.include(
+    await run("ann", "backup", join(cluster.folder, "backup")),
+    denied("read all keys")
+  )
   assert.match(
     await run("oleg", "get", "a/1"),
     new RegExp(`^1 permission denied: client ${oleg} may not read`)

@@ -4,13 +4,13 @@ import { Effect, Layer, Stream } from "effect"
 import { run } from "../../../examples/storage/commands.ts"
 import { Storage } from "../../../examples/storage/gen/storage/v1/storage_quorate.ts"
 import { StorageNode } from "../../../examples/storage/node.ts"
-import { makeTestGroup } from "../../support/sockets/socketGroup.ts"
+import { SocketGroup } from "../../support/sockets/socketGroup.ts"
 
 const TIME = /, written at 20\S+/g
 
 it.live("each command of the storage example prints the expected output", () =>
   Effect.gen(function* () {
-    const group = yield* makeTestGroup("memory", { size: 3 })
+    const group = yield* SocketGroup.effect({ network: "memory", size: 3 })
     for (const id of [1, 2, 3]) yield* Layer.build(group.node(id, StorageNode))
     yield* Effect.gen(function* () {
       const expectOutput = Effect.fnUntraced(function* (

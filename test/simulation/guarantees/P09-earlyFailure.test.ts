@@ -10,7 +10,7 @@ import * as Quorum from "../../../src/quorum/Policy.ts"
 import { Group } from "../../../src/runtime/group/Group.ts"
 import { EMPTY_SIZE, formatResult, TestClient } from "../../support/harnesses/callTable.ts"
 import { Bracha, Kv } from "../../support/protocols/services.ts"
-import { makeTestGroup, type NetworkKind } from "../../support/sockets/socketGroup.ts"
+import { type NetworkKind, SocketGroup } from "../../support/sockets/socketGroup.ts"
 
 describe("P9: the call table", () => {
   it("keeps a call pending only while it can succeed, for any mix of replies and failures", () => {
@@ -77,14 +77,14 @@ describe("P9: the call table", () => {
   })
 })
 
-const KINDS: ReadonlyArray<NetworkKind> = ["memory", "http2", "unary", "slow lines"]
+const KINDS: ReadonlyArray<NetworkKind> = ["memory", "http2", "unary", "slow http2"]
 describe.each(KINDS)("P9: over %s", (kind) => {
   it.live("fails a call from the wrong group immediately, despite a long timeout", () =>
     Effect.gen(function* () {
-      const testGroup = yield* makeTestGroup(kind, { size: 3 })
-      for (const id of [1, 2, 3]) yield* Layer.build(testGroup.node(id, Bracha))
-      const other = Layer.orDie(Group.layer({ ...testGroup.config, durable: true }))
-      const client = Layer.provide(Kv.layer, Layer.merge(testGroup.client, other))
+      const group = yield* SocketGroup.effect({ network: kind, size: 3 })
+      for (const id of [1, 2, 3]) yield* Layer.build(group.node(id, Bracha))
+      const other = Layer.orDie(Group.layer({ ...group.config, durable: true }))
+      const client = Layer.provide(Kv.layer, Layer.merge(group.client, other))
       const read = Kv.use((it) => it.read({ key: "a" }, Quorum.majority(), { timeoutMs: 300_000 }))
       const failed = (yield* Effect.flip(Effect.provide(read, client))) as CallError
       assert.strictEqual(failed.code, "wrong_group")

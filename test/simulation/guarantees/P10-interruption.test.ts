@@ -7,7 +7,7 @@ import * as Quorum from "../../../src/quorum/Policy.ts"
 import { eventually } from "../../support/eventually.ts"
 import { EMPTY_SIZE, TestClient } from "../../support/harnesses/callTable.ts"
 import { Kv, unusedHandlers } from "../../support/protocols/services.ts"
-import { makeTestGroup, type NetworkKind } from "../../support/sockets/socketGroup.ts"
+import { type NetworkKind, SocketGroup } from "../../support/sockets/socketGroup.ts"
 import { bracha, makeProtocol } from "../../support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../support/stepped/steppedGroup.ts"
 
@@ -96,7 +96,7 @@ describe("P10: the call table", () => {
   })
 })
 
-const KINDS: ReadonlyArray<NetworkKind> = ["memory", "http2", "tcp", "unary", "slow lines"]
+const KINDS: ReadonlyArray<NetworkKind> = ["memory", "http2", "tcp", "unary", "slow http2"]
 describe.each(KINDS)("P10: over %s", (kind) => {
   const held = Deferred.makeUnsafe<void>()
   let inside = 0
@@ -120,10 +120,10 @@ describe.each(KINDS)("P10: over %s", (kind) => {
 
   it.live("cancels interrupted and timed-out calls on the node as well", () =>
     Effect.gen(function* () {
-      const testGroup = yield* makeTestGroup(kind, { size: 1, f: 0 })
-      yield* Layer.build(testGroup.node(1, Counting))
+      const socketGroup = yield* SocketGroup.effect({ network: kind, size: 1, f: 0 })
+      yield* Layer.build(socketGroup.node(1, Counting))
       const scope = yield* Scope.make()
-      const client = yield* Layer.buildWithScope(Layer.provide(Kv.layer, testGroup.client), scope)
+      const client = yield* Layer.buildWithScope(Layer.provide(Kv.layer, socketGroup.client), scope)
       yield* Effect.gen(function* () {
         const calls = yield* Effect.forEach(Array.from({ length: 20 }), () =>
           Effect.forkChild(read(60_000), { startImmediately: true })

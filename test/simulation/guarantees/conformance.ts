@@ -12,12 +12,12 @@ import type { Prng } from "../../../src/base/prng.ts"
 import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
 import type { ConnectionFaults, StreamFaults } from "../../../tools/lib/faultProxy.ts"
 import { scaleSeeds } from "../../support/seeds.ts"
-import { type Coverage, type RealRun, runRealGroup } from "../../support/sockets/checkedRun.ts"
-import type { RealTransport } from "../../support/sockets/proxiedGroup.ts"
+import { type Coverage, type CheckedRun, runCheckedGroup } from "../../support/sockets/checkedRun.ts"
+import type { NetworkKind } from "../../support/sockets/socketGroup.ts"
 import { runSimulated, type Scenario } from "./simulatedRun.ts"
 
 export type ScenarioName = "cuts" | "lanes" | "stuck" | "throws" | "bits"
-export type Run = RealRun
+export type Run = CheckedRun
 export interface TransportCase {
   readonly name: string
   /** The seed count. Seeds beyond `least` run only while a guarantee has not been exercised. */
@@ -60,11 +60,10 @@ const throwing = (spec: ProtocolSpec): ProtocolSpec => ({
 })
 
 const RB = {
-  spec: Bracha.spec,
-  descriptor: Bracha.descriptor,
+  protocol: Bracha,
   nodes: 4,
   model: "byzantine",
-  promises: { totality: true, quorums: true }
+  guarantees: { totality: true, quorums: true }
 } as const
 const broadcasts = encodeCalls(Bracha.spec, { broadcast: texts })
 
@@ -81,11 +80,10 @@ export const SCENARIOS: { readonly [Name in ScenarioName]: Scenario } = {
     }
   },
   lanes: {
-    spec: CounterNode.spec,
-    descriptor: CounterNode.descriptor,
+    protocol: CounterNode,
     nodes: 3,
     model: "crash",
-    promises: { totality: false, quorums: false },
+    guarantees: { totality: false, quorums: false },
     choices: encodeCalls(CounterNode.spec, { add: amounts }),
     faults: { draw: both, disturbMs: 100, killMs: 1_500 }
   },
@@ -93,7 +91,7 @@ export const SCENARIOS: { readonly [Name in ScenarioName]: Scenario } = {
   throws: {
     ...RB,
     choices: broadcasts,
-    faults: { cancels: 150, throws: { node: 3, over: throwing } }
+    faults: { cancels: 150, throws: { node: 3, wrapProtocol: throwing } }
   },
   bits: {
     ...RB,
@@ -214,12 +212,12 @@ const withEncryption = (scenario: Scenario): Scenario =>
 
 const real = (
   name: string,
-  transport: RealTransport,
+  network: NetworkKind,
   change = (scenario: Scenario): Scenario => scenario
 ): TransportCase => ({
   name,
   seeds: { least: 1, most: 8 },
-  run: (scenario, seed) => runRealGroup({ ...change(scenario), transport, seed })
+  run: (scenario, seed) => runCheckedGroup({ ...change(scenario), network, seed })
 })
 
 export const TRANSPORTS: ReadonlyArray<TransportCase> = [
@@ -227,5 +225,5 @@ export const TRANSPORTS: ReadonlyArray<TransportCase> = [
   real("HTTP/2 links on real sockets", "http2"),
   real("TCP links on real sockets", "tcp"),
   real("encrypted links on real sockets", "http2", withEncryption),
-  real("unary calls without links on real sockets", "unary alone")
+  real("unary calls without links on real sockets", "all unary")
 ]

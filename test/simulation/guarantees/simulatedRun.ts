@@ -4,16 +4,24 @@ import { type ReplicaDecorator, type ScriptContext, simulate } from "#internal/t
 import type { Engine } from "../../../src/server/engine.ts"
 import { toCallKey } from "../../../src/testing/invariants/callKey.ts"
 import { isSession } from "../../../src/wire/messages/laneKey.ts"
-import type { Coverage, RealRun, RealRunOptions } from "../../support/sockets/checkedRun.ts"
+import type { Coverage, CheckedRun, CheckedRunOptions } from "../../support/sockets/checkedRun.ts"
 import { wrapStep } from "../mutations.ts"
 
-export type Scenario = Omit<RealRunOptions, "transport" | "seed">
+export type Scenario = Omit<CheckedRunOptions, "network" | "seed">
 
 /** How long the stuck node is partitioned. The partition outlasts all other faults. */
 const STUCK_MS = 4_000
 
-export const runSimulated = (scenario: Scenario, seed: number): RealRun => {
-  const { spec, nodes, model, promises, choices, garbled = [], faults } = scenario
+export const runSimulated = (scenario: Scenario, seed: number): CheckedRun => {
+  const {
+    protocol: { spec },
+    nodes,
+    model,
+    guarantees,
+    choices,
+    garbled = [],
+    faults
+  } = scenario
   const { stuck, cancels, throws } = faults
   const tally = { rewinds: 0, early: 0, sizeChecks: 0 }
   const dropped: { [reason: string]: number } = {}
@@ -23,7 +31,7 @@ export const runSimulated = (scenario: Scenario, seed: number): RealRun => {
     return counting(tally)(it, node)
   }
   const over: ReplicaDecorator["spec"] = (spec, node) =>
-    node === throws?.node ? throws.over(spec) : spec
+    node === throws?.node ? throws.wrapProtocol(spec) : spec
   const script = ({ world, nodes }: ScriptContext): void => {
     for (const { node } of nodes) {
       if (stuck === undefined || node === stuck) continue
@@ -34,7 +42,7 @@ export const runSimulated = (scenario: Scenario, seed: number): RealRun => {
     spec,
     nodes,
     model,
-    guarantees: promises,
+    guarantees,
     choices,
     seed,
     script,

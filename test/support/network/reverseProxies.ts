@@ -7,7 +7,6 @@ import { onTestFinished } from "vitest"
 import { ROOT } from "../../repository/sources.ts"
 import { eventually } from "../eventually.ts"
 import { findFreePorts, makeTempDir } from "../processes/program.ts"
-import { NODES } from "../sockets/broadcastGroup.ts"
 
 /** The proxies that reload their configuration on a signal. */
 export const RELOADABLE = ["nginx", "haproxy", "nghttpx"] as const
@@ -148,7 +147,7 @@ export class StockProxy {
 
   /** Returns the actual addresses for the example's ports `base + 1` to `base + 4`. */
   addresses(base: number): ReadonlyArray<string> {
-    return NODES.map((id) => this.address(base + id))
+    return [1, 2, 3, 4].map((id) => this.address(base + id))
   }
 
   async reload(): Promise<void> {

@@ -1,40 +1,140 @@
-/** Runs the reliable broadcast example and the key-value store as processes on free ports. */
-import { writeFileSync } from "node:fs"
-import { join, relative } from "node:path"
-import { fileURLToPath } from "node:url"
-import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
+/**
+ * The third of three ways to start a test group: one operating-system process per node.
+ *
+ * Use it only for behavior that needs a real process, such as command-line flags, signals, exit
+ * codes and recovery after SIGKILL, because it is by far the slowest way. A fixture for a program
+ * extends the class and overrides `getCommand`. See "Start a group in a test" in
+ * docs/project/testing.md.
+ *
+ * @example
+ * const group = await ProcessGroup.make({ ...BYZANTINE, program: SERVER })
+ * await group.startAll()
+ * await group.kill(3)
+ * const { stdout } = await group.runProgram(CLIENT).ended
+ */
+import { rmSync } from "node:fs"
+import { join } from "node:path"
+import { pathToFileURL } from "node:url"
+import type { Limits } from "../../../src/base/limits.ts"
+import type { NodeId } from "../../../src/base/NodeId.ts"
 import { ROOT } from "../../repository/sources.ts"
-import { findFreePorts, makeTempDir, type Program, runSource } from "./program.ts"
+import { GroupFiles, type GroupOptions } from "../groupFiles.ts"
+import { type Program, type ProgramOptions, runSource } from "./program.ts"
 
 export const SERVER = "examples/reliable-broadcast/server.ts"
 export const CLIENT = "examples/reliable-broadcast/client.ts"
 /** The entry point of `quorate-kv`. */
 export const KV = "apps/paxos/kv/cli/main.ts"
-export const COMES_AND_GOES = relative(
-  ROOT,
-  fileURLToPath(new URL("../programs/startAndStop.ts", import.meta.url))
-)
 
-/** Creates a temporary directory with a `group.json` whose nodes use free ports. */
-export const makeGroupDir = async (change: Partial<GroupConfig> & { size?: number } = {}) => {
-  const { size = 4, ...rest } = change
-  const folder = makeTempDir()
-  const ports = await findFreePorts(size)
-  const config: GroupConfig = {
-    group: "demo",
-    faults: "byzantine",
-    durable: false,
-    nodes: ports.map((port, i) => ({ id: i + 1, address: `127.0.0.1:${port}` })),
-    ...rest
-  }
-  writeFileSync(join(folder, "group.json"), JSON.stringify(config))
-  return { folder, config, ports }
+export interface ProcessGroupOptions extends GroupOptions {
+  /** The source file that each node runs, relative to the repository. Defaults to `SERVER`. */
+  readonly program?: string
+  /** Overrides the limits of the nodes. */
+  readonly limits?: Partial<Limits>
 }
 
-/** Starts a program that is killed when the test finishes. */
-export const startProgram = (program: string, args: ReadonlyArray<string>, cwd: string): Program =>
-  runSource(program, args, { cwd })
+/** The arguments and environment of one node's process. */
+export interface NodeCommand extends ProgramOptions {
+  readonly args: ReadonlyArray<string>
+}
+
+export class ProcessGroup extends GroupFiles {
+  /** Limit overrides for the nodes that start from now on. */
+  limits: Partial<Limits> | undefined
+  /** The latest process that `start` started for each node, which may have exited. */
+  protected readonly programs = new Map<NodeId, Program>()
+  private source = SERVER
+
+  /** Writes the group's files without starting any node. */
+  static make(options: ProcessGroupOptions = {}): Promise<ProcessGroup> {
+    return new ProcessGroup().create(options)
+  }
+
+  protected override create({
+    program = SERVER,
+    limits,
+    ...options
+  }: ProcessGroupOptions): Promise<this> {
+    this.source = program
+    this.limits = limits
+    return super.create(options)
+  }
+
+  /** Returns a node's command. By default, it runs in the group's directory and passes the ID. */
+  protected getCommand(id: NodeId, flags: ReadonlyArray<string>): NodeCommand {
+    return { args: [`${id}`, ...flags], cwd: this.folder }
+  }
+
+  /** Returns the flags that identify a node to our CLIs. `--group` overrides the group file. */
+  protected getNodeFlags(id: NodeId, flags: ReadonlyArray<string>): ReadonlyArray<string> {
+    const group = flags.includes("--group") ? [] : ["--group", this.groupFile]
+    const keyFile = this.findKeyFile(id)
+    const key = keyFile === undefined ? [] : ["--key", keyFile]
+    return [...group, "--id", `${id}`, "--data-dir", this.dataDir(id), ...key, ...flags]
+  }
+
+  /** Waits until a node is ready, and returns the line of output that says so. */
+  protected waitUntilReady(program: Program): Promise<string> {
+    return waitForListening(program)
+  }
+
+  /** Spawns a node's process without waiting for it, for example to check why it exits. */
+  run(id: NodeId, ...flags: ReadonlyArray<string>): Program {
+    const { args, env, ...options } = this.getCommand(id, flags)
+    const limits = this.limits && { NODE_OPTIONS: toLimitsOption(this.limits) }
+    return runSource(this.source, args, { ...options, env: { ...env, ...limits } })
+  }
+
+  /** Starts a node, waits until it is ready, and returns its startup line. */
+  start(id: NodeId, ...flags: ReadonlyArray<string>): Promise<string> {
+    const program = this.run(id, ...flags)
+    this.programs.set(id, program)
+    return this.waitUntilReady(program)
+  }
+
+  async startAll(...flags: ReadonlyArray<string>): Promise<void> {
+    await Promise.all(this.ids.map((id) => this.start(id, ...flags)))
+  }
+
+  program(id: NodeId): Program {
+    return this.programs.get(id)!
+  }
+
+  /** Kills nodes with SIGKILL, and waits until they have exited. */
+  async kill(...ids: ReadonlyArray<NodeId>): Promise<void> {
+    await Promise.all(ids.map((id) => this.program(id).stop("SIGKILL")))
+  }
+
+  killAll(): Promise<void> {
+    return this.kill(...this.programs.keys())
+  }
+
+  /** Deletes the data directory of a node that is not running. */
+  loseDisk(id: NodeId): void {
+    rmSync(this.dataDir(id), { recursive: true })
+  }
+
+  /** Runs any program of the repository, such as a client, in the group's directory. */
+  runProgram(file: string, ...args: ReadonlyArray<string>): Program {
+    return runSource(file, args, { cwd: this.folder })
+  }
+
+  protected override stopNodes(): Promise<void> {
+    return this.killAll()
+  }
+}
+
+const waitForListening = async (program: Program): Promise<string> =>
+  (await program.prints(/node \d+: group .*$/m))[0]
 
 /** Waits until all servers are listening, so that a slow start cannot make a call time out. */
 export const waitUntilListening = (servers: ReadonlyArray<Program>): Promise<unknown> =>
-  Promise.all(servers.map((server) => server.prints(/node \d+: group /m)))
+  Promise.all(servers.map(waitForListening))
+
+/** Returns a Node.js option that overrides `LIMITS` before the program starts. */
+const toLimitsOption = (limits: Partial<Limits>): string => {
+  const module = pathToFileURL(join(ROOT, "src/base/limits.ts"))
+  const change = `Object.assign(LIMITS, ${JSON.stringify(limits)})`
+  const text = `import { LIMITS } from "${module}"; ${change}`
+  return `--import=data:text/javascript,${encodeURIComponent(text)}`
+}

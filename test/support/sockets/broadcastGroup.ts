@@ -1,26 +1,23 @@
-/** Runs the README's reliable broadcast on real sockets, with nodes and clients in this process. */
-import { writeFileSync } from "node:fs"
-import { join } from "node:path"
-import { Effect, Exit, Layer, ManagedRuntime, Scope } from "effect"
+/** A `SocketGroup` that runs the README's reliable broadcast, optionally behind proxies. */
+
+import { Layer, ManagedRuntime } from "effect"
 import { onTestFinished } from "vitest"
 import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
 import { ReliableBroadcast } from "../../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { Quorum } from "../../../src/index.ts"
 import { NodeGroup } from "../../../src/platform-node/index.ts"
-import * as Replica from "../../../src/runtime/server/Replica.ts"
-import { findFreePorts, makeTempDir } from "../processes/program.ts"
+import { BYZANTINE } from "../groupFiles.ts"
+import { SocketGroup } from "./socketGroup.ts"
 
-export const NODES = [1, 2, 3, 4] as const
-
-export interface ClusterOptions {
-  /** The addresses at which nodes dial their peers. Defaults to `listen`. */
-  readonly between?: ReadonlyArray<string>
-  /** The addresses at which clients dial the nodes. Defaults to `between`. */
-  readonly before?: ReadonlyArray<string>
-  /** Whether each address list sets `"tls": true`. */
-  readonly tls?: { readonly between?: boolean; readonly before?: boolean }
+export interface BroadcastGroupOptions {
   /** The addresses on which the nodes listen. Defaults to free loopback ports. */
-  readonly listen?: ReadonlyArray<string>
+  readonly addresses?: ReadonlyArray<string>
+  /** The addresses at which nodes dial their peers. Defaults to `addresses`. */
+  readonly peerAddresses?: ReadonlyArray<string>
+  /** The addresses at which clients dial the nodes. Defaults to `peerAddresses`. */
+  readonly clientAddresses?: ReadonlyArray<string>
+  /** Whether the group files of the peers and of the clients set `"tls": true`. */
+  readonly tls?: { readonly peers?: boolean; readonly clients?: boolean }
   readonly member?: NodeGroup.MemberOptions
   /** The security level of links. Defaults to plaintext. */
   readonly security?: "encrypted"
@@ -28,74 +25,26 @@ export interface ClusterOptions {
   readonly transport?: "unary"
 }
 
-interface FileParts {
-  readonly addresses: ReadonlyArray<string>
-  readonly tls: boolean | undefined
-  readonly security: string | undefined
-  readonly transport: string | undefined
-  readonly keys: ReadonlyArray<NodeGroup.GeneratedKey>
-}
-
-const groupFile = ({ addresses, tls, security, transport, keys }: FileParts): string => {
-  const file = join(makeTempDir(), "group.json")
-  const nodes = addresses.map((address, i) => ({
-    id: i + 1,
-    address,
-    ...(tls && { tls }),
-    ...(security && { key: keys[i]!.publicKey })
-  }))
-  const group = { group: "proxied", faults: "byzantine", durable: false, nodes }
-  writeFileSync(file, JSON.stringify({ ...group, security, clients: "any", transport }))
-  return file
-}
-
-export const findLoopbackAddresses = async (): Promise<ReadonlyArray<string>> =>
-  (await findFreePorts(NODES.length)).map((port) => `127.0.0.1:${port}`)
-
-/** A cluster of four nodes that stop when the test finishes. */
-export class BroadcastCluster {
-  readonly listen: ReadonlyArray<string>
-  private readonly file: string
-  private readonly members: string
-  private readonly scopes = new Map<number, Scope.Closeable>()
-  private readonly shape: ClusterOptions
-  private readonly keys = NODES.map(() => NodeGroup.generateKey())
-
-  private constructor(shape: ClusterOptions, listen: ReadonlyArray<string>) {
-    this.shape = shape
-    this.listen = listen
-    const { between = listen, before = between, tls, security, transport } = shape
-    const same = { security, transport, keys: this.keys }
-    this.members = groupFile({ addresses: between, tls: tls?.between, ...same })
-    this.file = groupFile({ addresses: before, tls: tls?.before, ...same })
-  }
-
-  static async start(shape: ClusterOptions = {}): Promise<BroadcastCluster> {
-    const cluster = new BroadcastCluster(shape, shape.listen ?? (await findLoopbackAddresses()))
-    onTestFinished(async () => {
-      for (const scope of cluster.scopes.values()) {
-        await Effect.runPromise(Scope.close(scope, Exit.void))
-      }
+/** Starts four nodes, and returns their addresses and a function that creates a client. */
+export const startBroadcastGroup = async (options: BroadcastGroupOptions = {}) => {
+  const { peerAddresses, clientAddresses = peerAddresses, tls, member, ...rest } = options
+  const keys = rest.security !== undefined
+  const group = await SocketGroup.make({ ...BYZANTINE, clients: "any", keys, ...rest })
+  const writeGroupFile = (addresses = group.addresses, usesTls = false): string =>
+    group.copyGroupFile({
+      nodes: group.config.nodes.map((node, i) => ({
+        ...node,
+        address: addresses[i]!,
+        ...(usesTls && { tls: true })
+      }))
     })
-    for (const id of NODES) await cluster.node(id)
-    return cluster
-  }
-
-  async node(id: number): Promise<void> {
-    const { security, member } = this.shape
-    const key = join(makeTempDir(), "key.pem")
-    writeFileSync(key, this.keys[id - 1]!.privateKey, { mode: 0o600 })
-    const options = { listen: this.listen[id - 1]!, ...member, ...(security && { key }) }
-    const layer = Replica.layer(Bracha).pipe(
-      Layer.provide(NodeGroup.layerMember(this.members, id, options))
-    )
-    const scope = Scope.makeUnsafe()
-    this.scopes.set(id, scope)
-    await Effect.runPromise(Layer.buildWithScope(layer, scope))
-  }
-
-  client(options?: NodeGroup.FileOptions): BroadcastClient {
-    return new BroadcastClient(this.file, options)
+  const groupFile = writeGroupFile(peerAddresses, tls?.peers)
+  for (const id of group.ids)
+    await group.deploy(id, Bracha, { groupFile, listen: group.address(id), ...member })
+  const clientFile = writeGroupFile(clientAddresses, tls?.clients)
+  return {
+    addresses: group.addresses,
+    client: (client?: NodeGroup.FileOptions) => new BroadcastClient(clientFile, client)
   }
 }
 

@@ -1,15 +1,17 @@
 /**
- * Applies the simulator's checkers to a group on real sockets. Nodes and clients connect through
+ * Applies the simulator's checkers to a `SocketGroup`. Nodes and clients connect through
  * proxies, which inject faults that are derived from a seed.
  */
-import type { DescService } from "@bufbuild/protobuf"
+
 import type { NodeId } from "../../../src/base/NodeId.ts"
 import { Prng } from "../../../src/base/prng.ts"
 import type { FaultModel } from "../../../src/quorum/FaultModel.ts"
 import { matching } from "../../../src/quorum/Policy.ts"
 import { ReplicaObservers } from "../../../src/replica/observers.ts"
+import { ReplicaCore } from "../../../src/replica/replicaCore.ts"
 import { Dedup } from "../../../src/replica/wal/dedup.ts"
 import type { GroupClient } from "../../../src/runtime/client/groupClient.ts"
+import type { Protocol } from "../../../src/runtime/Service.ts"
 import type { Input } from "../../../src/server/types/input.ts"
 import type { MethodSpec, ProtocolSpec } from "../../../src/server/types/protocol.ts"
 import { toCallKey } from "../../../src/testing/invariants/callKey.ts"
@@ -22,27 +24,27 @@ import type { SecurityLevel } from "../../../src/wire/linkHello.ts"
 import { isSession } from "../../../src/wire/messages/laneKey.ts"
 import { getMethodId, type PhaseMessage } from "../../../src/wire/messages/message.ts"
 import type { ConnectionFaults } from "../../../tools/lib/faultProxy.ts"
-import { RealGroup, type RealTransport } from "./proxiedGroup.ts"
+import { type NetworkKind, SocketGroup } from "./socketGroup.ts"
+import { SHORT_TIMEOUTS } from "./testNetwork.ts"
 
-export interface RealRunOptions {
-  readonly transport: RealTransport
+export interface CheckedRunOptions {
+  readonly network: NetworkKind
   /** Defaults to plaintext. */
   readonly security?: SecurityLevel
-  readonly spec: ProtocolSpec
-  readonly descriptor: DescService
+  readonly protocol: Protocol<any, any>
   readonly nodes: number
   readonly model: FaultModel
-  readonly promises: Guarantees
+  readonly guarantees: Guarantees
   /** The clients' requests. Their bodies must be distinct, because they identify the calls. */
   readonly choices: ReadonlyArray<CallChoice>
   /** Nodes whose connections flip bits. They count as Byzantine. */
   readonly garbled?: ReadonlyArray<NodeId>
-  readonly faults: RealFaults
+  readonly faults: SocketFaults
   readonly seed: number
 }
 
 /** The faults to inject while calls are in flight. */
-export interface RealFaults {
+export interface SocketFaults {
   /** Chooses the faults of each new connection. */
   readonly draw?: (
     random: Prng,
@@ -59,7 +61,7 @@ export interface RealFaults {
   /** Wraps the protocol of one node, so that its handlers throw. */
   readonly throws?: {
     readonly node: NodeId
-    readonly over: (spec: ProtocolSpec) => ProtocolSpec
+    readonly wrapProtocol: (spec: ProtocolSpec) => ProtocolSpec
   }
 }
 
@@ -83,7 +85,7 @@ export interface Coverage {
   readonly rewinds: number
 }
 
-export interface RealRun {
+export interface CheckedRun {
   readonly failure: string | undefined
   readonly seen: Coverage
 }
@@ -98,7 +100,7 @@ const QUIET_MS_MAX = 300_000
 const SYNC_MS_MAX = 4
 const pause = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms))
 
-export const runRealGroup = async (options: RealRunOptions): Promise<RealRun> => {
+export const runCheckedGroup = async (options: CheckedRunOptions): Promise<CheckedRun> => {
   const run = new Run(options)
   try {
     await run.run()
@@ -110,12 +112,12 @@ export const runRealGroup = async (options: RealRunOptions): Promise<RealRun> =>
 
 class Run {
   readonly checkers: Checkers
-  private readonly options: RealRunOptions
+  private readonly options: CheckedRunOptions
   private readonly random: Prng
   private readonly startMs = performance.now()
   private readonly byBody = new Map<string, SimCall>()
   private readonly walCheckers = new Map<NodeId, WalChecker>()
-  private real!: RealGroup
+  private group!: SocketGroup
   private calm = false
   private readonly tally = {
     canceled: 0,
@@ -127,36 +129,39 @@ class Run {
   }
   private readonly dropped: { [reason: string]: number } = {}
 
-  constructor(options: RealRunOptions) {
-    const { spec, nodes, model, promises, garbled = [] } = options
+  constructor(options: CheckedRunOptions) {
+    const {
+      protocol: { spec },
+      nodes,
+      model,
+      guarantees,
+      garbled = []
+    } = options
     this.options = options
     this.random = new Prng(options.seed)
     const ids = Array.from({ length: nodes }, (_, i) => i + 1)
     const correct = ids.filter((id) => !garbled.includes(id))
     const nowMs = (): number => Math.round(performance.now() - this.startMs)
     const group = { members: nodes, model, correct, durable: true, windowCalls: 1024 }
-    this.checkers = new Checkers({ spec, guarantees: promises, nowMs, ...group })
+    this.checkers = new Checkers({ spec, guarantees, nowMs, ...group })
   }
 
   async run(): Promise<void> {
     const { options, checkers } = this
-    this.real = await RealGroup.open({
-      ...options,
-      watch: (id) => {
-        const known = new Set<string>()
-        return new Checking(checkers, id, (input) => this.onInput(input, known))
-      },
-      over: (spec, id) => {
-        const { throws } = options.faults
-        return checkers.wrap(id === throws?.node ? throws.over(spec) : spec, id)
-      },
-      log: (log, id) => this.getWalChecker(id).wrap(log),
-      synced: (done) => void setTimeout(done, this.random.below(SYNC_MS_MAX)),
-      halted: (id, reason) => {
-        if (checkers.isCorrect(id)) checkers.fail(`node ${id} halted: ${reason}`)
-      }
+    const { network, nodes: size, model: faults, security = "plaintext", seed } = options
+    this.group = await SocketGroup.make({
+      network,
+      size,
+      faults,
+      security,
+      keys: security !== "plaintext",
+      clients: "any",
+      durable: true,
+      proxySeed: seed,
+      limits: SHORT_TIMEOUTS,
+      autoClose: false
     })
-    for (const id of this.real.ids) await this.boot(id)
+    for (const id of this.group.ids) await this.boot(id)
     const checking = setInterval(() => this.checkSizes(), CHECK_MS)
     try {
       await this.work()
@@ -168,13 +173,13 @@ class Run {
   }
 
   async close(): Promise<void> {
-    for (const id of this.real.running.keys()) this.count(id)
-    await this.real.close()
+    for (const id of this.group.running.keys()) this.count(id)
+    await this.group.close()
   }
 
   seen(): Coverage {
     const { tally, checkers, dropped } = this
-    const { proxies } = this.real
+    const { proxies } = this.group.network
     let reconnects = 0
     for (const { accepted } of proxies.values()) reconnects += Math.max(0, accepted - 1)
     const { records, completedCalls } = checkers
@@ -197,17 +202,34 @@ class Run {
   private async boot(id: NodeId): Promise<void> {
     this.tally.boots++
     this.checkers.onStart(id)
-    await this.real.start(id)
+    const { checkers, options } = this
+    const { throws } = options.faults
+    const known = new Set<string>()
+    await this.group.start(id, options.protocol, {
+      syncDisk: (done) => void setTimeout(done, this.random.below(SYNC_MS_MAX)),
+      makeCore: (core) =>
+        new ReplicaCore({
+          ...core,
+          protocols: core.protocols.map((spec) =>
+            checkers.wrap(id === throws?.node ? throws.wrapProtocol(spec) : spec, id)
+          ),
+          wal: this.getWalChecker(id).wrap(core.wal!),
+          observers: new Checking(checkers, id, (input) => this.onInput(input, known))
+        }),
+      onHalt: ({ message }) => {
+        if (checkers.isCorrect(id)) checkers.fail(message)
+      }
+    })
   }
 
   private async kill(id: NodeId): Promise<void> {
     this.count(id)
-    await this.real.kill(id)
+    await this.group.kill(id)
   }
 
   /** Adds a running node's counters to the run's totals. */
   private count(id: NodeId): void {
-    const binding = this.real.running.get(id)?.binding
+    const binding = this.group.running.get(id)?.binding
     if (binding === undefined) return
     for (const [reason, count] of Object.entries(binding.node.core.engine.counters)) {
       this.dropped[reason] = (this.dropped[reason] ?? 0) + count
@@ -217,9 +239,9 @@ class Run {
   }
 
   private checkSizes(): void {
-    for (const [id, { binding }] of this.real.running) {
+    for (const [id, { binding }] of this.group.running) {
       this.tally.sizeChecks++
-      this.checkers.checkSizes(id, binding.node.core.engine.size(), this.real.limits)
+      this.checkers.checkSizes(id, binding.node.core.engine.size(), this.group.network.limits)
     }
   }
 
@@ -242,12 +264,12 @@ class Run {
   /** Makes all calls, and injects faults until every call has ended. */
   private async work(): Promise<void> {
     const { draw, stuck, disturbMs, killMs } = this.options.faults
-    for (const [name, proxy] of this.real.proxies) {
+    for (const [name, proxy] of this.group.network.proxies) {
       const [from, to] = name.split(">") as [string, string]
       if (draw !== undefined) proxy.draw = (random) => draw(random, { from, to })
     }
-    if (draw !== undefined) for (const proxy of this.real.proxies.values()) proxy.cut()
-    const around = stuck === undefined ? [] : this.real.around(stuck, true)
+    if (draw !== undefined) for (const proxy of this.group.network.proxies.values()) proxy.cut()
+    const around = stuck === undefined ? [] : this.group.network.around(stuck, true)
     for (const proxy of around) proxy.pause()
     const choices = [...this.options.choices]
     const clients = Array.from({ length: CLIENTS }, (_, i) => this.client(i, choices))
@@ -257,7 +279,7 @@ class Run {
       ...(disturbMs === undefined ? [] : [this.disturbing(disturbMs)]),
       ...(killMs === undefined ? [] : [this.killing(killMs)])
     ])
-    for (const proxy of this.real.proxies.values()) {
+    for (const proxy of this.group.network.proxies.values()) {
       proxy.draw = () => ({})
       proxy.resume()
       // Cut the connections too, because half-open ones would otherwise go undetected.
@@ -266,7 +288,7 @@ class Run {
   }
 
   private async disturbing(everyMs: number): Promise<void> {
-    const proxies = [...this.real.proxies.values()]
+    const proxies = [...this.group.network.proxies.values()]
     while (!this.calm) {
       await pause(this.random.below(2 * everyMs))
       const proxy = this.random.pick(proxies)
@@ -287,7 +309,7 @@ class Run {
   private async killing(everyMs: number): Promise<void> {
     while (!this.calm) {
       await pause(everyMs / 2 + this.random.below(everyMs))
-      const id = this.random.pick(this.real.ids)
+      const id = this.random.pick(this.group.ids)
       await this.kill(id)
       await pause(this.random.below(everyMs))
       await this.boot(id)
@@ -296,7 +318,7 @@ class Run {
 
   /** Runs one client, which makes concurrent calls until `choices` is empty. */
   private async client(number: number, choices: Array<CallChoice>): Promise<void> {
-    const client = this.real.client()
+    const client = this.group.makeGroupClient()
     const worker = async (): Promise<void> => {
       for (let it = choices.shift(); it !== undefined; it = choices.shift()) {
         await this.call(client, number, it)

@@ -1,14 +1,14 @@
-/** An in-process group, for attacks in which the attacker may run modified client code. */
-import { writeFileSync } from "node:fs"
+/** A `SocketGroup` for attacks in which the attacker may run modified client code. */
+
+import { copyFileSync, rmSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import type { DescService } from "@bufbuild/protobuf"
 import { createClient } from "@connectrpc/connect"
 import { createConnectTransport } from "@connectrpc/connect-node"
-import { Effect, Exit, Layer, ManagedRuntime, Scope } from "effect"
+import { Effect, Layer, ManagedRuntime } from "effect"
 import { type GroupConfig, type Protocol, Transport } from "quorate"
 import { NodeGroup } from "quorate/platform-node"
-import { Replica } from "quorate/server"
-import { findFreePorts } from "../../../tools/lib/freePorts.ts"
+import { SocketGroup } from "../../support/sockets/socketGroup.ts"
 
 /** The attack's working directory, and additional fields for its group file. */
 const [folder = "", more = "{}"] = process.argv.slice(2)
@@ -39,51 +39,43 @@ type TransportWrapper = (transport: Transport["Service"]) => Transport["Service"
 
 export class AttackedGroup {
   readonly config: GroupConfig
+  private readonly group: SocketGroup
   private readonly protocol: Protocol<any, any>
-  private readonly keys: ReadonlyArray<Key>
-  private readonly scopes = new Map<number, Scope.Closeable>()
 
-  private constructor(protocol: Protocol<any, any>, keys: ReadonlyArray<Key>, config: GroupConfig) {
+  private constructor(group: SocketGroup, protocol: Protocol<any, any>) {
+    this.group = group
     this.protocol = protocol
-    this.keys = keys
-    this.config = config
+    this.config = group.config
   }
 
-  /**
-   * Generates the keys and the group's configuration.
-   * @param first The key of node 1.
-   */
+  /** @param first The key of node 1. Defaults to a new key. */
   static async make(
     protocol: Protocol<any, any>,
     faults: GroupConfig["faults"],
-    first = makeKey("node-1")
+    first?: Key
   ): Promise<AttackedGroup> {
-    const ports = await findFreePorts(faults === "crash" ? 3 : 4)
-    const keys = ports.map((_, i) => (i === 0 ? first : makeKey(`node-${i + 1}`)))
-    const nodes = ports.map((port, i) => {
-      return { id: i + 1, address: `127.0.0.1:${port}`, key: keys[i]!.publicKey }
-    })
-    const file = { group: "attacked", faults, durable: true, clients: "any", nodes }
-    return new AttackedGroup(protocol, keys, { ...file, ...JSON.parse(more) })
+    const size = faults === "crash" ? 3 : 4
+    const options = { size, faults, durable: true, keys: true, clients: "any", autoClose: false }
+    const group = await SocketGroup.make({ ...options, ...JSON.parse(more) })
+    // An attack ends by exiting, without closing the group.
+    process.once("exit", () => rmSync(group.folder, { recursive: true, force: true }))
+    if (first !== undefined) {
+      copyFileSync(first.file, group.keyFile(1))
+      const [one, ...others] = group.config.nodes
+      group.update({ nodes: [{ ...one!, key: first.publicKey }, ...others] })
+    }
+    return new AttackedGroup(group, protocol)
   }
 
   /** @param change Overrides for this node's group file. */
   async start(id: number, change: Partial<GroupConfig> = {}): Promise<void> {
-    const member = NodeGroup.layerMember({ ...this.config, ...change }, id, {
-      dataDir: join(folder, `data-${id}`),
-      init: !this.scopes.has(id),
-      key: this.keys[id - 1]!.file
-    })
-    const scope = Scope.makeUnsafe()
-    this.scopes.set(id, scope)
-    const layer = Replica.layer(this.protocol).pipe(Layer.provide(member))
-    await Effect.runPromise(Layer.buildWithScope(layer, scope))
+    await this.group.deploy(id, this.protocol, { groupFile: { ...this.config, ...change } })
   }
   async startAll(): Promise<void> {
-    await Promise.all(this.config.nodes.map(({ id }) => this.start(id)))
+    await Promise.all(this.group.ids.map((id) => this.start(id)))
   }
   async restart(id: number): Promise<void> {
-    await Effect.runPromise(Scope.close(this.scopes.get(id)!, Exit.void))
+    await this.group.stop(id)
     await this.start(id)
   }
 

@@ -1,10 +1,12 @@
 /** Calls succeed even if the machines' clocks differ by minutes or years. */
+
 import { assert, it } from "vitest"
 import { eventually } from "../../support/eventually.ts"
+import { BYZANTINE } from "../../support/groupFiles.ts"
 import {
   CLIENT,
   KV,
-  makeGroupDir,
+  ProcessGroup,
   SERVER,
   waitUntilListening
 } from "../../support/processes/processGroup.ts"
@@ -33,7 +35,7 @@ it.each([
   ["5 minutes", 5 * MINUTE_MS],
   ["20 years", 20 * YEAR_MS]
 ])("commands succeed with the leader's clock %s behind and the client's ahead", async (_, ms) => {
-  const { folder: cwd } = await makeGroupDir({ size: 3, faults: "crash", durable: true })
+  const { folder: cwd } = await ProcessGroup.make({ durable: true })
   const servers: Array<Program> = []
   for (const [id, aheadMs] of [-ms, 0, 0].entries()) {
     const args = [
@@ -56,7 +58,7 @@ it.each([
 })
 
 it("a non-durable group delivers a broadcast when all four clocks disagree", async () => {
-  const { folder: cwd } = await makeGroupDir()
+  const { folder: cwd } = await ProcessGroup.make(BYZANTINE)
   const clocks = [-YEAR_MS, -5 * MINUTE_MS, 0, YEAR_MS]
   await waitUntilListening(
     clocks.map((aheadMs, i) => runAhead(aheadMs, SERVER, [`${i + 1}`], { cwd }))

@@ -1,30 +1,25 @@
 /** Administers a key-value store that uses the unmodified output of `quorate keygen`. */
-import { readdirSync, readFileSync, writeFileSync } from "node:fs"
-import { join } from "node:path"
-import { expect, it } from "vitest"
-import { runKeygen } from "../../support/cli.ts"
-import { KV } from "../../support/processes/processGroup.ts"
-import { findFreePorts, makeTempDir, runSource } from "../../support/processes/program.ts"
 
-const IDS = [1, 2, 3]
+import { readdirSync, readFileSync, writeFileSync } from "node:fs"
+import { expect, it } from "vitest"
+import { keygenWith } from "../../support/cli.ts"
+import { PaxosCluster } from "../../support/processes/paxosCluster.ts"
+import { KV } from "../../support/processes/processGroup.ts"
+import { runSource } from "../../support/processes/program.ts"
 
 const generateCluster = async () => {
-  const out = makeTempDir()
-  const ports = await findFreePorts(IDS.length)
-  const addresses = ports.flatMap((port) => ["--address", `127.0.0.1:${port}`])
-  const shape = ["--group", "kv", "--nodes", "3", "--faults", "crash", "--durable"]
-  expect(runKeygen([...shape, ...addresses, "--out", out]).code).toBe(0)
-  const group = join(out, "group.json")
+  const keys = keygenWith("--group", "kv", "--faults", "crash", "--durable")
+  const cluster = await PaxosCluster.make({ keys })
+  const group = cluster.groupFile
   const run = (owner: string, ...args: ReadonlyArray<string>) =>
-    runSource(KV, ["--group", group, "--key", join(out, `${owner}.pem`), ...args], {
+    runSource(KV, ["--group", group, "--key", cluster.keyFile(owner), ...args], {
       input: "open"
     })
-  const getDataDir = (id: number): string => join(out, `data-${id}`)
+  const getDataDir = (id: number): string => cluster.dataDir(id)
   const getNodeFlags = (id: number) => ["--id", `${id}`, "--data-dir", getDataDir(id)]
   const start = async () => {
-    const nodes = IDS.map((id) => run(`node-${id}`, "serve", ...getNodeFlags(id), "--init"))
-    await Promise.all(nodes.map((node) => node.prints(/node \d: group kv, /)))
-    return nodes
+    await cluster.startAll("--init")
+    return cluster.ids.map((id) => cluster.program(id))
   }
   return { group, run, getDataDir, getNodeFlags, start }
 }

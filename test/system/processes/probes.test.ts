@@ -1,10 +1,10 @@
-/** Runs the deployment guide's commands, which call a group without having its `.proto` files. */
 import { join } from "node:path"
 import { assert, it } from "vitest"
 import { parseCodeBlocks } from "../../docs/pages.ts"
 import { ROOT, readSource } from "../../repository/sources.ts"
 import { eventually } from "../../support/eventually.ts"
-import { makeGroupDir, SERVER, startProgram } from "../../support/processes/processGroup.ts"
+import { BYZANTINE } from "../../support/groupFiles.ts"
+import { ProcessGroup } from "../../support/processes/processGroup.ts"
 import { execute } from "../../support/processes/program.ts"
 
 const PLACE = "127.0.0.1:7001"
@@ -14,9 +14,9 @@ const COMMANDS = parseCodeBlocks(PAGE).flatMap(({ code }) =>
 )
 
 it("buf curl lists a group's methods, calls one and checks the group's health", async () => {
-  const { folder, config } = await makeGroupDir()
-  const nodes = config.nodes.map(({ id }) => startProgram(SERVER, [String(id)], folder))
-  await Promise.all(nodes.map((node) => node.started))
+  const group = await ProcessGroup.make(BYZANTINE)
+  const { config } = group
+  await group.startAll()
   const { address } = config.nodes[0]!
   const run = (command: string): Promise<string> => {
     const line = command.replace("npx buf", join(ROOT, "node_modules/.bin/buf"))

@@ -1,16 +1,13 @@
 /** A node shuts down promptly after a signal, even with open connections. */
+
 import { connect } from "node:http2"
 import { connect as connectSocket } from "node:net"
 import { join } from "node:path"
 import { assert, it, onTestFinished } from "vitest"
-import {
-  COMES_AND_GOES,
-  KV,
-  makeGroupDir,
-  SERVER,
-  startProgram
-} from "../../support/processes/processGroup.ts"
+import { BYZANTINE } from "../../support/groupFiles.ts"
+import { KV, ProcessGroup } from "../../support/processes/processGroup.ts"
 import type { Program } from "../../support/processes/program.ts"
+import { runSource } from "../../support/processes/program.ts"
 
 /** Shutdown takes two seconds on an idle machine. */
 const STOP_MS_MAX = 20_000
@@ -64,29 +61,29 @@ const stopped = async ({ child, ended }: Program, signal: NodeJS.Signals) => {
 }
 
 it("a node exits cleanly on SIGTERM despite open connections and closed output", async () => {
-  const { folder, ports } = await makeGroupDir()
-  const nodes = ["1", "2"].map((id) => startProgram(SERVER, [id], folder))
+  const group = await ProcessGroup.make(BYZANTINE)
+  const nodes = [1, 2].map((id) => group.run(id))
   await Promise.all(nodes.map(({ started }) => started))
   // Simulate a log collector that exits, so that nothing reads the node's output.
   for (const output of [nodes[0]!.child.stdout!, nodes[0]!.child.stderr!]) output.destroy()
   const died = nodes[0]!.ended.then(() => assert.fail("the node died of its output"))
-  await Promise.race([disturb(ports[0]!).then(() => holdOn(ports[0]!)), died])
+  await Promise.race([disturb(group.port(1)!).then(() => holdOn(group.port(1)!)), died])
   const { code, stdout, stderr } = await stopped(nodes[0]!, "SIGTERM")
   assert.strictEqual(code, 0)
   assert.strictEqual(stderr, "")
   assert.include(
     stdout.split("\n")[0],
-    `node 1: group demo, address 127.0.0.1:${ports[0]}, store none`
+    `node 1: group demo, address 127.0.0.1:${group.port(1)}, store none`
   )
 })
 
 it("a node exits with code 130 on SIGINT and releases its data directory", async () => {
-  const { folder } = await makeGroupDir({ size: 3, faults: "crash", durable: true })
+  const { folder } = await ProcessGroup.make({ durable: true })
   const args = ["serve", "--group", "group.json", "--id", "2", "--data-dir", "data"]
-  const first = startProgram(KV, [...args, "--init"], folder)
+  const first = runSource(KV, [...args, "--init"], { cwd: folder })
   assert.include(await first.started, `store ${join(folder, "data")} (created)`)
   assert.strictEqual((await stopped(first, "SIGINT")).code, 130)
-  const second = startProgram(KV, args, folder)
+  const second = runSource(KV, args, { cwd: folder })
   assert.match(await second.started, /store \S+data$/)
   assert.strictEqual((await stopped(second, "SIGTERM")).code, 0)
 })
@@ -94,8 +91,8 @@ it("a node exits with code 130 on SIGINT and releases its data directory", async
 it.each(["http2", "unary"])(
   "a process exits on its own after closing its node and its %s client",
   async (transport) => {
-    const { folder } = await makeGroupDir({ size: 1, f: 0 })
-    const program = startProgram(COMES_AND_GOES, [transport], folder)
+    const { folder } = await ProcessGroup.make({ ...BYZANTINE, size: 1, f: 0 })
+    const program = runSource("test/support/programs/startAndStop.ts", [transport], { cwd: folder })
     const { code, stdout, stderr } = await program.ended
     assert.strictEqual(code, 0, stderr)
     assert.strictEqual(stdout.split("\n")[2], "a")

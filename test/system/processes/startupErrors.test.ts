@@ -1,16 +1,12 @@
 /** Programs report an invalid file, directory or port on one line and exit with code 1. */
+
 import { mkdirSync, readdirSync, readFileSync, realpathSync, writeFileSync } from "node:fs"
 import { createServer } from "node:net"
 import { join } from "node:path"
 import { assert, it, onTestFinished } from "vitest"
-import {
-  CLIENT,
-  KV,
-  makeGroupDir,
-  SERVER,
-  startProgram
-} from "../../support/processes/processGroup.ts"
-import { makeTempDir } from "../../support/processes/program.ts"
+import { BYZANTINE } from "../../support/groupFiles.ts"
+import { CLIENT, KV, ProcessGroup, SERVER } from "../../support/processes/processGroup.ts"
+import { makeTempDir, runSource } from "../../support/processes/program.ts"
 
 /** Runs a program that must fail with a one-line error, and returns that line. */
 const getRejection = async (
@@ -18,7 +14,7 @@ const getRejection = async (
   args: ReadonlyArray<string>,
   cwd: string
 ): Promise<string> => {
-  const { code, stdout, stderr } = await startProgram(program, args, cwd).ended
+  const { code, stdout, stderr } = await runSource(program, args, { cwd }).ended
   assert.strictEqual(code, 1, stderr)
   assert.strictEqual(stdout, "")
   const lines = stderr.split("\n")
@@ -56,7 +52,8 @@ it("a client reports a group file that is not valid JSON", async () => {
 })
 
 it("a server reports a duplicate node ID", async () => {
-  const { folder } = await makeGroupDir({
+  const { folder } = await ProcessGroup.make({
+    ...BYZANTINE,
     nodes: [1, 2, 2, 3].map((id, i) => ({ id, address: `127.0.0.1:${7001 + i}` }))
   })
   const line = await getRejection(SERVER, ["1"], folder)
@@ -67,22 +64,23 @@ it("a server reports a duplicate node ID", async () => {
 })
 
 it("a server reports a node ID that is not in the group file", async () => {
-  const { folder } = await makeGroupDir()
+  const { folder } = await ProcessGroup.make(BYZANTINE)
   const line = await getRejection(SERVER, ["9"], folder)
   assert.strictEqual(line, 'group.json: unknown node 9 in group "demo"; expected one of 1, 2, 3, 4')
 })
 
 it.each([[[]], [["abc"]], [["1.5"]]])("a server reports the invalid node ID %j", async (args) => {
-  const { folder } = await makeGroupDir()
+  const { folder } = await ProcessGroup.make(BYZANTINE)
   const line = await getRejection(SERVER, args, folder)
   assert.match(line, /^group\.json: missing or invalid node ID \((NaN|1\.5)\); /)
   assert.match(line, /; expected one of 1, 2, 3, 4$/)
 })
 
 it("a server reports a port that is already in use", async () => {
-  const { folder, ports } = await makeGroupDir()
+  const group = await ProcessGroup.make(BYZANTINE)
+  const { folder } = group
   const other = createServer()
-  await new Promise<void>((resolve) => other.listen(ports[0], "127.0.0.1", resolve))
+  await new Promise<void>((resolve) => other.listen(group.port(1), "127.0.0.1", resolve))
   onTestFinished(() => void other.close())
   const line = await getRejection(SERVER, ["1"], folder)
   assert.match(
@@ -92,13 +90,13 @@ it("a server reports a port that is already in use", async () => {
 })
 
 it("a server reports a durable group without a data directory", async () => {
-  const { folder } = await makeGroupDir({ durable: true })
+  const { folder } = await ProcessGroup.make({ ...BYZANTINE, durable: true })
   const line = await getRejection(SERVER, ["1"], folder)
   assert.match(line, /^group\.json: missing data directory for node 1 of durable group "demo"; /)
 })
 
 it("quorate-kv reports a group that is not durable", async () => {
-  const { folder } = await makeGroupDir({ size: 3, faults: "crash" })
+  const { folder } = await ProcessGroup.make()
   const line = await getRejection(KV, paxosArgs("data", "--init"), folder)
   assert.match(
     line,
@@ -107,21 +105,21 @@ it("quorate-kv reports a group that is not durable", async () => {
 })
 
 it("quorate-kv reports a data directory that was never initialized", async () => {
-  const { folder } = await makeGroupDir({ size: 3, faults: "crash", durable: true })
+  const { folder } = await ProcessGroup.make({ durable: true })
   const line = await getRejection(KV, paxosArgs("data"), folder)
   assert.include(line, join(folder, "data"))
   assert.include(line, "init")
 })
 
 it("quorate-kv reports a data directory path that is a file", async () => {
-  const { folder } = await makeGroupDir({ size: 3, faults: "crash", durable: true })
+  const { folder } = await ProcessGroup.make({ durable: true })
   writeFileSync(join(folder, "data"), "")
   const line = await getRejection(KV, paxosArgs("data", "--init"), folder)
   assert.match(line, /data: the data directory path is not a directory; /)
 })
 
 it("quorate-kv refuses to initialize a directory that contains unrelated files", async () => {
-  const { folder } = await makeGroupDir({ size: 3, faults: "crash", durable: true })
+  const { folder } = await ProcessGroup.make({ durable: true })
   const line = await getRejection(KV, paxosArgs(".", "--init"), folder)
   assert.include(
     line,
@@ -132,10 +130,10 @@ it("quorate-kv refuses to initialize a directory that contains unrelated files",
 })
 
 it("quorate-kv reports a data directory with a corrupt log", async () => {
-  const { folder } = await makeGroupDir({ size: 3, faults: "crash", durable: true })
+  const { folder } = await ProcessGroup.make({ durable: true })
   const data = join(folder, "data")
   mkdirSync(data)
-  const first = startProgram(KV, paxosArgs("data", "--init"), folder)
+  const first = runSource(KV, paxosArgs("data", "--init"), { cwd: folder })
   const name = /store (\S+)/.exec(await first.started)![1]!
   assert.strictEqual(name, data)
   first.child.kill("SIGTERM")
@@ -150,10 +148,11 @@ it("quorate-kv reports a data directory with a corrupt log", async () => {
 })
 
 it("a client with a mismatched group file reports both digests", async () => {
-  const { folder } = await makeGroupDir()
-  const servers = ["1", "2", "3", "4"].map((id) => startProgram(SERVER, [id], folder))
-  await Promise.all(servers.map(({ started }) => started))
-  const other = await makeGroupDir({ f: 0 })
+  const group = await ProcessGroup.make(BYZANTINE)
+  const { folder } = group
+  await group.startAll()
+  const servers = group.ids.map((id) => group.program(id))
+  const other = await ProcessGroup.make({ ...BYZANTINE, f: 0 })
   const config = JSON.parse(readFileSync(join(folder, "group.json"), "utf8"))
   writeFileSync(join(other.folder, "group.json"), JSON.stringify({ ...config, f: 0 }))
   const line = await getRejection(CLIENT, [], other.folder)

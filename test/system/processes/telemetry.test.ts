@@ -1,11 +1,13 @@
 /** The telemetry that an operator can enable and read without changing the application. */
+
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
+import { BYZANTINE } from "../../support/groupFiles.ts"
 import { PaxosCluster } from "../../support/processes/paxosCluster.ts"
 import {
   CLIENT,
   KV,
-  makeGroupDir,
+  ProcessGroup,
   SERVER,
   waitUntilListening
 } from "../../support/processes/processGroup.ts"
@@ -18,7 +20,7 @@ it.live("environment variables enable JSON logs and tracing", () =>
   Effect.gen(function* () {
     const { spans, url } = yield* otlpCollector
     yield* Effect.promise(async () => {
-      const { folder } = await makeGroupDir()
+      const { folder } = await ProcessGroup.make(BYZANTINE)
       const env = {
         QUORATE_LOG: "json",
         OTEL_EXPORTER_OTLP_ENDPOINT: url,

@@ -20,37 +20,37 @@ import { getTestCertificate, makeAuthority } from "../../support/network/certifi
 import { findFreePorts, makeTempDir, runSource } from "../../support/processes/program.ts"
 import {
   BroadcastClient,
-  BroadcastCluster,
-  type ClusterOptions
+  type BroadcastGroupOptions,
+  startBroadcastGroup
 } from "../../support/sockets/broadcastGroup.ts"
 
 const { authority, certificate } = getTestCertificate()
 const listenTls = { cert: certificate.cert, key: certificate.key, clientCa: authority.file }
 const tls = { ca: authority.file, cert: certificate.cert, key: certificate.key }
 
-const start = (more: ClusterOptions = {}) =>
-  BroadcastCluster.start({
-    tls: { between: true, before: true },
+const start = (more: BroadcastGroupOptions = {}) =>
+  startBroadcastGroup({
+    tls: { peers: true, clients: true },
     member: { listenTls, tls },
     ...more
   })
 
 describe("a group with mutual TLS", () => {
   it.each(["http2", "unary"] as const)("serves a client over %s", async (transport) => {
-    const cluster = await start()
-    await cluster.client({ transport, tls }).load(50)
+    const group = await start()
+    await group.client({ transport, tls }).load(50)
   })
 
   it("works when its members use unary calls", async () => {
-    const cluster = await start({ transport: "unary", security: "encrypted" })
-    await cluster.client({ tls }).load(30)
+    const group = await start({ transport: "unary", security: "encrypted" })
+    await group.client({ tls }).load(30)
   })
 
   it("serves standard Connect and gRPC clients", async () => {
-    const { listen } = await start()
+    const { addresses } = await start()
     const { cert, key } = certificate.pem
     const transport = createConnectTransport({
-      baseUrl: `https://${listen[0]}`,
+      baseUrl: `https://${addresses[0]}`,
       httpVersion: "2",
       nodeOptions: { ca: authority.pem, cert, key }
     })
@@ -61,7 +61,7 @@ describe("a group with mutual TLS", () => {
       Buffer,
       Buffer
     ]
-    const client = new grpc.Client(listen[1]!, grpc.credentials.createSsl(...pem))
+    const client = new grpc.Client(addresses[1]!, grpc.credentials.createSsl(...pem))
     const reply = await new Promise((resolve) => {
       client.makeUnaryRequest(
         "/rb.v1.ReliableBroadcast/Broadcast",
@@ -79,8 +79,8 @@ describe("a group with mutual TLS", () => {
   it.each(["http2", "unary"] as const)(
     "reports a missing client certificate to a client over %s",
     async (transport) => {
-      const cluster = await start()
-      const client = cluster.client({ transport, tls: { ca: authority.file } })
+      const group = await start()
+      const client = group.client({ transport, tls: { ca: authority.file } })
       // On a busy machine, the call may time out before the node rejects it.
       await eventually(async () => {
         const failure = await client.call("never", 1_000).then(

@@ -11,7 +11,7 @@ import {
 } from "../../../examples/reliable-broadcast/gen/rb/v1/broadcast_pb.ts"
 import { makeAuthority } from "../../support/network/certificates.ts"
 import { PROXIES, type ProxyName, StockProxy } from "../../support/network/reverseProxies.ts"
-import { BroadcastCluster } from "../../support/sockets/broadcastGroup.ts"
+import { startBroadcastGroup } from "../../support/sockets/broadcastGroup.ts"
 
 const authority = makeAuthority()
 const HOSTS = ["127.0.0.1", "127.0.0.2", "127.0.0.3", "127.0.0.4"]
@@ -21,14 +21,14 @@ const fronted = async (name: ProxyName) => {
   const proxy = await StockProxy.start(name, "before", {
     files: { "front.pem": certificate.pem.cert, "front.pem.key": certificate.pem.key }
   })
-  const cluster = await BroadcastCluster.start({
-    listen: proxy.addresses(7000),
-    before: proxy.addresses(7400),
-    tls: { before: true },
+  const group = await startBroadcastGroup({
+    addresses: proxy.addresses(7000),
+    clientAddresses: proxy.addresses(7400),
+    tls: { clients: true },
     member: { sharedAddress: true }
   })
   const front = `localhost:${proxy.address(7400).split(":")[1]}`
-  return { cluster, front }
+  return { group, front }
 }
 
 /** Makes a call with @grpc/grpc-js. */
@@ -49,9 +49,9 @@ const grpcCall = async (address: string, text: string): Promise<string> => {
 
 describe.each(PROXIES)("%s as a reverse proxy", (name) => {
   it("forwards TLS calls over links and as unary calls", async () => {
-    const { cluster } = await fronted(name)
+    const { group } = await fronted(name)
     for (const transport of ["http2", "unary"] as const) {
-      await cluster.client({ transport, tls: { ca: authority.file } }).load(50)
+      await group.client({ transport, tls: { ca: authority.file } }).load(50)
     }
   })
 

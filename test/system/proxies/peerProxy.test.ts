@@ -13,31 +13,31 @@ import {
   RELOADABLE,
   StockProxy
 } from "../../support/network/reverseProxies.ts"
-import { BroadcastCluster } from "../../support/sockets/broadcastGroup.ts"
+import { startBroadcastGroup } from "../../support/sockets/broadcastGroup.ts"
 
 /** The options for a node that is reachable only through a proxy. */
 const BEHIND = { sharedAddress: true }
 
 const proxied = async (name: ProxyName, changes: ConfigEdits = []) => {
   const proxy = await StockProxy.start(name, "between", { changes })
-  const between = proxy.addresses(7000)
-  const listen = proxy.addresses(7100)
-  const cluster = await BroadcastCluster.start({ between, listen, member: BEHIND })
-  return { proxy, cluster }
+  const peerAddresses = proxy.addresses(7000)
+  const addresses = proxy.addresses(7100)
+  const group = await startBroadcastGroup({ peerAddresses, addresses, member: BEHIND })
+  return { proxy, group }
 }
 /** The number of links between four nodes, and from one client to them. */
 const LINKS = 6 + 4
 
 describe.each(PROXIES)("%s between the nodes", (name) => {
   it.each(["http2", "unary"] as const)("forwards calls over %s", async (transport) => {
-    const { cluster } = await proxied(name)
-    await cluster.client({ transport }).load(100)
+    const { group } = await proxied(name)
+    await group.client({ transport }).load(100)
   })
 
   it("closes only idle links, without failing any call", async () => {
     const links = watchLinks()
-    const { cluster } = await proxied(name, IDLE_1S[name])
-    const [busy, idle] = [cluster.client(), cluster.client()]
+    const { group } = await proxied(name, IDLE_1S[name])
+    const [busy, idle] = [group.client(), group.client()]
     await idle.call("here I am")
     await busy.loadUntil(() => links.ended >= 4)
     assert.strictEqual(links.ended, 4)
@@ -48,8 +48,8 @@ describe.each(PROXIES)("%s between the nodes", (name) => {
   it.each(["http2", "unary"] as const)(
     "can restart under load over %s without failing any call",
     async (transport) => {
-      const { proxy, cluster } = await proxied(name)
-      const client = cluster.client({ transport })
+      const { proxy, group } = await proxied(name)
+      const client = group.client({ transport })
       await client.load(20)
       let isBack = false
       const load = client.loadUntil(() => isBack)
@@ -64,8 +64,8 @@ describe.each(PROXIES)("%s between the nodes", (name) => {
 describe.each(RELOADABLE)("reloading %s", (name) => {
   it("replaces links under load without failing any call", async () => {
     const links = watchLinks()
-    const { proxy, cluster } = await proxied(name)
-    const client = cluster.client()
+    const { proxy, group } = await proxied(name)
+    const client = group.client()
     await client.load(20)
     await proxy.reload()
     const startMs = performance.now()
@@ -94,10 +94,10 @@ describe.each(RELOADABLE)("reloading %s", (name) => {
 
 it.each(PROXIES)("%s forwards members' unary calls", async (name) => {
   const proxy = await StockProxy.start(name, "between")
-  const [between, listen] = [proxy.addresses(7000), proxy.addresses(7100)]
-  const shape = { between, listen, transport: "unary", member: BEHIND } as const
-  const cluster = await BroadcastCluster.start(shape)
-  const client = cluster.client()
+  const [peerAddresses, addresses] = [proxy.addresses(7000), proxy.addresses(7100)]
+  const shape = { peerAddresses, addresses, transport: "unary", member: BEHIND } as const
+  const group = await startBroadcastGroup(shape)
+  const client = group.client()
   await client.load(30)
   await proxy.restart()
   await client.load(30)
@@ -110,10 +110,10 @@ it.each([
   ["envoy", "encrypted"]
 ] as const)("%s forwards %s links", async (name, security) => {
   const proxy = await StockProxy.start(name, "between")
-  const listen = proxy.addresses(7100)
-  const between = proxy.addresses(7000)
-  const cluster = await BroadcastCluster.start({ between, listen, security, member: BEHIND })
-  await cluster.client().load(100, { bytes: 5_000 })
+  const addresses = proxy.addresses(7100)
+  const peerAddresses = proxy.addresses(7000)
+  const group = await startBroadcastGroup({ peerAddresses, addresses, security, member: BEHIND })
+  await group.client().load(100, { bytes: 5_000 })
 })
 
 describe.each(PROXIES)("a dialer through %s", (name) => {
@@ -129,18 +129,18 @@ describe.each(PROXIES)("a dialer through %s", (name) => {
 describe("nginx with its defaults", () => {
   it("closes links after one megabyte, without failing any call", async () => {
     const links = watchLinks()
-    const { cluster } = await proxied("nginx", [["client_max_body_size 0;", ""]])
-    const client = cluster.client()
+    const { group } = await proxied("nginx", [["client_max_body_size 0;", ""]])
+    const client = group.client()
     while (links.ended < LINKS) await client.load(20, { bytes: 20_000 })
     await client.load(20)
   })
 
   it("closes connections at its request limit, without failing any call", async () => {
-    const { cluster } = await proxied("nginx", [
+    const { group } = await proxied("nginx", [
       ["keepalive_requests 1000000000;", "keepalive_requests 50;"]
     ])
-    await cluster.client({ transport: "unary" }).load(200)
-    await cluster.client().load(100)
+    await group.client({ transport: "unary" }).load(200)
+    await group.client().load(100)
   })
 })
 
@@ -157,10 +157,10 @@ it("haproxy forwards calls with TLS from clients and mutual TLS to the nodes", a
     }
   })
   const tls = { ca: authority.file }
-  const cluster = await BroadcastCluster.start({
-    between: haproxy.addresses(7400),
-    listen: haproxy.addresses(7100),
-    tls: { between: true, before: true },
+  const group = await startBroadcastGroup({
+    peerAddresses: haproxy.addresses(7400),
+    addresses: haproxy.addresses(7100),
+    tls: { peers: true, clients: true },
     member: {
       ...BEHIND,
       tls,
@@ -168,6 +168,6 @@ it("haproxy forwards calls with TLS from clients and mutual TLS to the nodes", a
     }
   })
   for (const transport of ["http2", "unary"] as const) {
-    await cluster.client({ transport, tls }).load(50)
+    await group.client({ transport, tls }).load(50)
   }
 })
