@@ -6,7 +6,7 @@ import { CommandRequestSchema, EntriesSchema } from "../../gen/replicated/v1/rep
 import { NO_BYTES } from "../../src/base/bytes.ts"
 import { CallError } from "../../src/client/effect/CallError.ts"
 import { encodeState } from "../../src/state/stateCodec.ts"
-import { awaitStatus, MemoryGroup, MODES } from "../../test/support/harnesses/fakeConsensus.ts"
+import { awaitStatus, FakeConsensus, MODES } from "../../test/support/harnesses/fakeConsensus.ts"
 import { describeCaller, makePreflight } from "./byzantine/admission.ts"
 import { executeByzantine } from "./byzantine/execute.ts"
 import { checkInput } from "./command.ts"
@@ -85,7 +85,7 @@ describe.each<{ added: string; old: Send; next: Send; input: object; reason: Reg
   const [old, next] = [makeService(sends.old), makeService(sends.next)]
 
   it("is rejected by an old leader, and accepted once the leader is upgraded", async () => {
-    const group = new MemoryGroup("crash", old)
+    const group = new FakeConsensus("crash", old)
     group.restart(2, next)
     await expect(group.call(2, "send", input)).rejects.toMatchObject({
       statusCode: 503,
@@ -109,12 +109,12 @@ describe.each(MODES)("a %s group whose replicas run the same code", (mode) => {
   it("accepts a field that the command reads only sometimes", async () => {
     const service = makeService(({ sent }, input) => input.isDraft || sent.push(input.to))
     const input = { isDraft: true, to: "ann" }
-    expect(await new MemoryGroup(mode, service).call(2, "send", input)).toBe(true)
+    expect(await new FakeConsensus(mode, service).call(2, "send", input)).toBe(true)
     expect(makeReplica(service).validate!(makeRequest(service, input), false)).toBeUndefined()
   })
 
   it("treats inputs that differ only in key order as equal under one idempotency key", async () => {
-    const group = new MemoryGroup(mode, makeService(store))
+    const group = new FakeConsensus(mode, makeService(store))
     expect(
       await group.call(1, "send", { a: 1, b: { c: 2, d: 3 } }, { idempotencyKey: "key" })
     ).toBe(1)
@@ -124,7 +124,7 @@ describe.each(MODES)("a %s group whose replicas run the same code", (mode) => {
   })
 
   it("applies a schema's transformation exactly once", async () => {
-    const group = new MemoryGroup(mode, makeService(storing({ count: Schema.FiniteFromString })))
+    const group = new FakeConsensus(mode, makeService(storing({ count: Schema.FiniteFromString })))
     await group.call(2, "send", { count: "7" })
     expect(group.replica(3).instance.state).toEqual({ sent: [{ count: 7 }] })
   })

@@ -6,7 +6,7 @@ import { diffStates } from "../../../apps/replicated/state/patches.ts"
 import { checkNewSize, measure } from "../../../apps/replicated/state/stateSize.ts"
 import { decodeState, encodeState } from "../../../src/state/stateCodec.ts"
 import { Table } from "../../../src/state/Table.ts"
-import { awaitStatus, MemoryGroup, MODES } from "../../../test/support/harnesses/fakeConsensus.ts"
+import { awaitStatus, FakeConsensus, MODES } from "../../../test/support/harnesses/fakeConsensus.ts"
 
 describe("checkNewSize", () => {
   const initial = () => ({
@@ -69,11 +69,11 @@ const definition = {
 const files = replicated(definition)
 
 describe.each(MODES)("stateBytesMax in %s mode", (mode) => {
-  const write = (group: MemoryGroup<any>, name: string, bytes: number, idempotencyKey?: string) =>
+  const write = (group: FakeConsensus<any>, name: string, bytes: number, idempotencyKey?: string) =>
     awaitStatus(group.call(2, "write", [name, bytes], { idempotencyKey }))
 
   it("rejects concurrent writes beyond the limit, even after a restart and failover", async () => {
-    const group = new MemoryGroup(mode, files, 1_000)
+    const group = new FakeConsensus(mode, files, 1_000)
     const statuses = await Promise.all(["a", "b", "c"].map((name) => write(group, name, 400)))
     expect(statuses).toEqual(["ok", "ok", 507])
     group.restart(3)
@@ -83,7 +83,7 @@ describe.each(MODES)("stateBytesMax in %s mode", (mode) => {
   })
 
   it("accepts a retry with the same idempotency key once space is freed", async () => {
-    const group = new MemoryGroup(mode, files, 1_000)
+    const group = new FakeConsensus(mode, files, 1_000)
     await write(group, "a", 900)
     expect(await write(group, "b", 400, "key")).toBe(507)
     await write(group, "a", 0)
@@ -91,11 +91,11 @@ describe.each(MODES)("stateBytesMax in %s mode", (mode) => {
   })
 
   it("accepts only writes that do not grow a restored state that exceeds the limit", async () => {
-    const source = new MemoryGroup(mode, files)
+    const source = new FakeConsensus(mode, files)
     await write(source, "a", 5_000)
     // A backup does not contain the size.
     source.replica(1).machine.stateBytes = 0
-    const group = new MemoryGroup(mode, files, 1_000)
+    const group = new FakeConsensus(mode, files, 1_000)
     group.recover(source.snapshot(), "0a")
     const statuses = []
     for (const bytes of [5_001, 5_000, 4_000]) statuses.push(await write(group, "a", bytes))
@@ -103,7 +103,7 @@ describe.each(MODES)("stateBytesMax in %s mode", (mode) => {
   })
 
   it("does not commit a migration that exceeds the limit", async () => {
-    const group = new MemoryGroup(mode, files, 1_000)
+    const group = new FakeConsensus(mode, files, 1_000)
     await write(group, "a", 1)
     const migrate = { 2: (old: object) => ({ ...old, padding: "x".repeat(1_000) }) }
     const activeFrom = new Date(0)

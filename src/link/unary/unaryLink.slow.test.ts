@@ -87,7 +87,7 @@ const runSchedule = (seed: number, security: SecurityLevel): void => {
       }
     }
     net.turn()
-    if (net.moving.length > 0) deliverRandomCall(net, prng)
+    if (net.inFlight.length > 0) deliverRandomCall(net, prng)
     if (prng.chance(100)) {
       net.nowMs += net.limits.tickMs
       for (const { links } of net.hosts) links.tick()
@@ -102,10 +102,10 @@ const runSchedule = (seed: number, security: SecurityLevel): void => {
 }
 
 const deliverRandomCall = (net: UnaryNet, prng: Prng): void => {
-  const at = prng.below(net.moving.length)
-  const call = net.moving[at]!
+  const at = prng.below(net.inFlight.length)
+  const call = net.inFlight[at]!
   if (prng.chance(20)) {
-    net.moving.splice(at, 1)
+    net.inFlight.splice(at, 1)
     // The call fails for its caller, but may still reach the receiver.
     call.lose()
     if (prng.chance(500)) call.run(net)
@@ -152,9 +152,9 @@ describe("UnaryLink", () => {
     net.turn()
     net.move(2)
     net.move(1)
-    expect([net.moving.length, receivedSequences(net.acceptor)]).toEqual([1, []])
+    expect([net.inFlight.length, receivedSequences(net.acceptor)]).toEqual([1, []])
     net.move(0)
-    expect([net.moving.length, receivedSequences(net.acceptor)]).toEqual([3, [1, 2, 3]])
+    expect([net.inFlight.length, receivedSequences(net.acceptor)]).toEqual([3, [1, 2, 3]])
   })
 
   it("rejects out-of-order calls once they exceed linkQueueBytesMax", () => {
@@ -164,7 +164,7 @@ describe("UnaryLink", () => {
     const link = [...net.acceptor.unary.values()][0]!
     const codes = new Set<string | undefined>()
     const body = new Uint8Array(1_000_000)
-    for (const { call } of net.moving.slice(1)) {
+    for (const { call } of net.inFlight.slice(1)) {
       link.handleCall({ ...call, body }, ({ code }) => codes.add(code))
     }
     expect([...codes]).toEqual(["resource_exhausted"])
@@ -174,7 +174,7 @@ describe("UnaryLink", () => {
     const net = open()
     for (const i of upTo(2)) net.dialer.channel!.send(makeMessage(i))
     net.turn()
-    const [first, second] = net.moving.map(({ call }) => call)
+    const [first, second] = net.inFlight.map(({ call }) => call)
     const link = [...net.acceptor.unary.values()][0]!
     const results: Array<string> = []
     const take = (call: LinkCall, name: string): void =>
@@ -198,7 +198,7 @@ describe("UnaryLink", () => {
     const net = open()
     net.acceptor.channel!.send(retransmit(1))
     net.turn()
-    net.moving.shift()!.lose()
+    net.inFlight.shift()!.lose()
     expect(net.acceptor.ends.map(({ text }) => text)).toEqual(["unary call failed: lost"])
     expect(net.dialer.ends).toEqual([])
     net.pass(2 * LIMITS.unaryKeepAliveMs)
@@ -236,7 +236,7 @@ describe("UnaryLink", () => {
     const replies: Array<string | undefined> = []
     net.dialer.channel!.send(makeMessage(1))
     net.turn()
-    const { call } = net.moving[0]!
+    const { call } = net.inFlight[0]!
     const take = (headers: Record<string, string>): void =>
       link.handleCall({ ...call, headers: { ...call.headers, ...headers } }, ({ code }) =>
         replies.push(code)
@@ -254,7 +254,7 @@ describe("UnaryLink", () => {
     const net = open(proven("encrypted"))
     net.dialer.channel!.send(makeMessage(1))
     net.turn()
-    const { call } = net.moving.shift()!
+    const { call } = net.inFlight.shift()!
     const link = [...net.acceptor.unary.values()][0]!
     const body = call.body.slice()
     body[body.length >> 1]! ^= 1

@@ -27,7 +27,7 @@ describe("snapshot download", () => {
   it("downloads from every peer that offers the blob, and frees its cache when idle", () => {
     const test = fetched([correct, correct, correct], 500)
     expect(test.ended).toEqual(done)
-    for (const peer of [1, 2, 3]) expect(test.gave.get(peer)).toBeGreaterThan(1_200)
+    for (const peer of [1, 2, 3]) expect(test.bytesSent.get(peer)).toBeGreaterThan(1_200)
     expect(test.core.size).toEqual({ fetches: 0, bytes: 5_050, requests: 0 })
     test.run(TINY_LIMITS.fetchIdleMs)
     expect(test.core.size).toEqual({ fetches: 0, bytes: 0, requests: 0 })
@@ -74,9 +74,9 @@ describe("snapshot download", () => {
       test.start(one, test.peers(one, [correct, correct]), key)
     }
     test.run(2_000)
-    const gave = [...test.gave.values()].reduce((sum, bytes) => sum + bytes, 0)
-    expect(gave).toBeLessThanOrEqual(12_984 + 21_000)
-    expect(gave).toBeGreaterThan(9_000)
+    const bytesSent = [...test.bytesSent.values()].reduce((sum, bytes) => sum + bytes, 0)
+    expect(bytesSent).toBeLessThanOrEqual(12_984 + 21_000)
+    expect(bytesSent).toBeGreaterThan(9_000)
     test.run(3_000)
     expect(test.ended).toHaveLength(2)
   })
@@ -85,7 +85,7 @@ describe("snapshot download", () => {
     const test = new FetchHarness({ fetchBytesPerSecond: 4_000 })
     test.start(blob, test.peers(blob, [correct, correct]))
     test.run(5_000)
-    for (const peer of [1, 2]) expect(test.gave.get(peer)).toBeGreaterThan(1_500)
+    for (const peer of [1, 2]) expect(test.bytesSent.get(peer)).toBeGreaterThan(1_500)
   })
 })
 

@@ -58,8 +58,8 @@ export class FetchHarness {
   readonly ended: Array<readonly [key: string, result: Uint8Array | string]> = []
   readonly asks: Array<PeerFetch> = []
   /** The number of bytes that each peer has sent. */
-  readonly gave = new Map<NodeId, number>()
-  readonly habits = new Map<NodeId, PeerBehavior>()
+  readonly bytesSent = new Map<NodeId, number>()
+  readonly behaviors = new Map<NodeId, PeerBehavior>()
   /** Each peer's response delay, in milliseconds. */
   readonly delays = new Map<NodeId, number>()
   readonly stores = new Map<NodeId, Offers>()
@@ -77,12 +77,12 @@ export class FetchHarness {
   }
 
   /** Creates one peer that offers the blob per behavior, with IDs starting at `first`. */
-  peers(blob: Blob, habits: ReadonlyArray<PeerBehavior>, first = 1): ReadonlyArray<NodeId> {
-    return habits.map((habit, i) => {
+  peers(blob: Blob, behaviors: ReadonlyArray<PeerBehavior>, first = 1): ReadonlyArray<NodeId> {
+    return behaviors.map((behavior, i) => {
       const store = this.stores.get(first + i) ?? new Offers(this.limits)
       store.offer(1, blob, this.nowMs)
       this.stores.set(first + i, store)
-      this.habits.set(first + i, habit)
+      this.behaviors.set(first + i, behavior)
       return first + i
     })
   }
@@ -107,10 +107,10 @@ export class FetchHarness {
     const { peer, id } = ask
     this.asks.push(ask)
     const correct = this.stores.get(peer)!.serve(9, ask, this.nowMs)
-    const result = this.habits.get(peer)!(ask, correct, this.nowMs)
+    const result = this.behaviors.get(peer)!(ask, correct, this.nowMs)
     if (result === undefined) return
     if (result.kind === "ok") {
-      this.gave.set(peer, (this.gave.get(peer) ?? 0) + result.bytes.length)
+      this.bytesSent.set(peer, (this.bytesSent.get(peer) ?? 0) + result.bytes.length)
     }
     const delayMs = this.delays.get(peer) ?? 1 + this.random.below(20)
     this.answers.push({ atMs: this.nowMs + delayMs, id, result })

@@ -39,7 +39,7 @@ interface Replica<State> {
   readonly port: GroupPort
 }
 
-export class MemoryGroup<State> {
+export class FakeConsensus<State> {
   timeMs = Date.UTC(2030, 0)
   /** The leader in crash mode. */
   leader = 1

@@ -17,7 +17,7 @@ import { ChannelRecorder, makeHello, plaintextAcceptor, plaintextDialer } from "
 export const PHASE = "rb.v1.ReliableBroadcast/Echo"
 
 /** A call or response in flight. */
-interface Moving {
+interface InFlightCall {
   readonly call: LinkCall
   /** The response, or `undefined` if the call itself is in flight. */
   readonly reply?: LinkReply
@@ -74,7 +74,7 @@ export class UnaryNet {
   readonly prng: Prng
   readonly options: UnaryNetOptions
   readonly broke: Array<string> = []
-  moving: Array<Moving> = []
+  inFlight: Array<InFlightCall> = []
   readonly made: Array<LinkCall> = []
   readonly laters: Array<() => void> = []
   readonly dialer: Host
@@ -140,9 +140,9 @@ export class UnaryNet {
       end({ body: new Uint8Array(0), code: "unavailable", detail: "lost", lost: true })
     const run = (): void =>
       this.deliver(to, call, (reply) => {
-        this.moving.push({ call, reply, run: () => end(reply), lose })
+        this.inFlight.push({ call, reply, run: () => end(reply), lose })
       })
-    this.moving.push({ call, run, lose })
+    this.inFlight.push({ call, run, lose })
   }
 
   private deliver(to: Host, call: LinkCall, answer: (reply: LinkReply) => void): void {
@@ -169,8 +169,8 @@ export class UnaryNet {
   }
 
   /** Delivers one call or response, chosen at random by default. */
-  move(at = this.prng.below(this.moving.length)): void {
-    const [it] = this.moving.splice(at, 1)
+  move(at = this.prng.below(this.inFlight.length)): void {
+    const [it] = this.inFlight.splice(at, 1)
     it?.run(this)
     this.turn()
   }
@@ -178,7 +178,7 @@ export class UnaryNet {
   /** Delivers calls and responses in random order until none are in flight. */
   settle(): void {
     this.turn()
-    while (this.moving.length > 0) this.move()
+    while (this.inFlight.length > 0) this.move()
   }
 
   /** Advances time, and delivers everything after each tick. */
