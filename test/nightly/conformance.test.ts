@@ -40,7 +40,7 @@ describe.each(TRANSPORTS)("guarantees over $name", ({ name, run, seeds }) => {
   /** The completed runs of each scenario, which the test cases share to save time. */
   const runs = new Map<ScenarioName, Array<Run>>()
 
-  it.each(GUARANTEE_CASES)("$promise", async ({ scenario, getCounters }) => {
+  it.each(GUARANTEE_CASES)("$title", async ({ scenario, getCounters }) => {
     const completed = runs.get(scenario) ?? []
     runs.set(scenario, completed)
     // On real sockets, the messages that a fault affects depend on timing. Run more seeds until at
