@@ -12,7 +12,11 @@ import type { Prng } from "../../../src/base/prng.ts"
 import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
 import type { ConnectionFaults, StreamFaults } from "../../../tools/lib/faultProxy.ts"
 import { scaleSeeds } from "../../support/seeds.ts"
-import { type Coverage, type CheckedRun, runCheckedGroup } from "../../support/sockets/checkedRun.ts"
+import {
+  type CheckedRun,
+  type Coverage,
+  runCheckedGroup
+} from "../../support/sockets/checkedRun.ts"
 import type { NetworkKind } from "../../support/sockets/socketGroup.ts"
 import { runSimulated, type Scenario } from "./simulatedRun.ts"
 

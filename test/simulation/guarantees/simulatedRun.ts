@@ -4,7 +4,7 @@ import { type ReplicaDecorator, type ScriptContext, simulate } from "#internal/t
 import type { Engine } from "../../../src/server/engine.ts"
 import { toCallKey } from "../../../src/testing/invariants/callKey.ts"
 import { isSession } from "../../../src/wire/messages/laneKey.ts"
-import type { Coverage, CheckedRun, CheckedRunOptions } from "../../support/sockets/checkedRun.ts"
+import type { CheckedRun, CheckedRunOptions, Coverage } from "../../support/sockets/checkedRun.ts"
 import { wrapStep } from "../mutations.ts"
 
 export type Scenario = Omit<CheckedRunOptions, "network" | "seed">

@@ -99,7 +99,7 @@ export class TestNetwork {
   /** Creates the transport of a node or a client. */
   makeTransport(from: Dialer): Transport["Service"] {
     if (this.kind === "memory") return this.memory.transport
-    // Shorten the shutdown grace period, because clients are often still connected when a test ends.
+    // Shorten the grace period, because clients are often still connected when a test ends.
     const direct = makeConnectTransport({ ...this.limits, shutdownMs: 200 })
     const isUnary = from === "client" && (this.kind === "unary" || this.kind === "all unary")
     const transport = isUnary ? { ...direct, openUnaryChannel } : direct
