@@ -117,11 +117,11 @@ export const readCommand = async (args: ReadonlyArray<string>): Promise<Command 
   const runs = await Promise.all(
     (comparison?.runs ?? [{ bench: name }]).map(async ({ bench: benchName, ...presets }) => {
       const bench = await loadBench(benchName)
-      const explicitOptions = Object.keys(values).filter(
-        (key) => values[key as keyof Values] !== undefined
-      )
+      // An explicit option overrides a preset. Only `hedgeMs` is named differently from its option.
+      const isExplicit = (setting: string): boolean =>
+        values[setting === "hedgeMs" ? "hedge" : (setting as keyof Values)] !== undefined
       const retainedPresets = Object.fromEntries(
-        Object.entries(presets).filter(([key]) => !explicitOptions.includes(key))
+        Object.entries(presets).filter(([setting]) => !isExplicit(setting))
       )
       const [first, ...rest] = listed.map((it) => ({
         ...parseSettings(benchName, bench, it),
