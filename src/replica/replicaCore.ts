@@ -252,14 +252,14 @@ export class ReplicaCore {
   /**
    * Starts participating in the protocol.
    *
-   * @param groupMs the current cluster time, which is derived from the members' clocks
+   * @param clusterTimeMs the current cluster time, which is derived from the members' clocks
    * @param startMs the cluster time at which this process started
    */
-  begin(groupMs = this.ports.clock.nowMs(), startMs = groupMs): void {
+  begin(clusterTimeMs = this.ports.clock.nowMs(), startMs = clusterTimeMs): void {
     const atMs = this.ports.clock.nowMs()
     const expiryWatermarkMs = this.watermarkAt(startMs)
     this.hasStarted = true
-    this.step({ kind: "started", atMs, expiryWatermarkMs, groupMs })
+    this.step({ kind: "started", atMs, expiryWatermarkMs, clusterTimeMs })
     this.release()
   }
 
@@ -275,7 +275,7 @@ export class ReplicaCore {
   peerUp(
     peer: NodeId,
     storeId: string,
-    groupMs = this.ports.clock.nowMs(),
+    clusterTimeMs = this.ports.clock.nowMs(),
     startMs?: number
   ): void {
     if (this.stopped) return
@@ -286,7 +286,7 @@ export class ReplicaCore {
     this.linksUp.push(this.linkCount)
     const corrected = startMs !== undefined && { expiryWatermarkMs: this.watermarkAt(startMs) }
     const atMs = this.ports.clock.nowMs()
-    this.push({ kind: "peerUp", atMs, peer, storeId, groupMs, ...corrected })
+    this.push({ kind: "peerUp", atMs, peer, storeId, clusterTimeMs, ...corrected })
     this.penalties.recordReconnect(peer, atMs)
   }
 

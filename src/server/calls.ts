@@ -210,7 +210,7 @@ const computeEarlyMs = (
   key: LaneKey,
   name: string
 ): number => {
-  const aheadMs = getOpenedMs(key) - atMs - sessions.aheadMs
+  const aheadMs = getOpenedMs(key) - atMs - sessions.clusterOffsetMs
   if (aheadMs <= limits.sessionAheadMsMax) return 0
   if (!sessions.allowsEarly) return aheadMs
   const latestMs = getOpenedMs(key) - aheadMs + limits.sessionAheadMsMax

@@ -64,7 +64,7 @@ export class OrphanPool extends MessageBuffer<Orphan> {
 export const deferIfOrphan = (state: OrphanDeps, received: ReceivedVote): boolean => {
   const { orphans, system, limits, atMs } = state
   const { method, instance, rank, envelope } = received
-  const parents = skipKnownParents(state, received, method.keyed.parents!(received.message))
+  const parents = skipKnownParents(state, received, method.phaseSpec.parents!(received.message))
   if (parents.length === 0) return false
   const [name, index] = [decodeLane(parents[0]!), instance.index]
   const isSecond = method.isReferable && received.voteSet.tally.getVote(rank)?.envelope !== envelope
@@ -200,7 +200,10 @@ const sendRequest = (
 }
 
 /** Looks up a message that a peer has requested by digest, and returns it in relayable form. */
-export const findWanted = (state: OrphanDeps, wanted: MessageRef): PhaseMessage | undefined => {
+export const findRequestedMessage = (
+  state: OrphanDeps,
+  wanted: MessageRef
+): PhaseMessage | undefined => {
   const { protocols } = state.handlers
   const protocol = [...protocols.values()].find(({ lanes }) => wanted.lane in lanes)
   const found = protocol && lookupMessage(state, protocol, wanted)

@@ -22,7 +22,7 @@ import type { Sha256 } from "../state/blob.ts"
 import { EpochProgress, isKnownStopSign } from "../wire/messages/epochState.ts"
 import { encodeLane, isStopSignSession, type LaneKey } from "../wire/messages/laneKey.ts"
 import type { InstanceRef, MethodId, PhaseMessage, Request } from "../wire/messages/message.ts"
-import { findWanted, OrphanPool } from "./dependencies.ts"
+import { findRequestedMessage, OrphanPool } from "./dependencies.ts"
 import { type BufferedMessage, MessageBuffer } from "./earlyVotes.ts"
 import { HandlerEffects } from "./effects.ts"
 import { EvidenceStore } from "./evidence.ts"
@@ -102,7 +102,7 @@ export class EngineState {
   /** Votes that arrived before their instance could open on this node. */
   readonly earlyVotes: MessageBuffer<PhaseMessage>
   /** Unopened instances that a member has voted in, for which other votes may have been dropped. */
-  readonly missingVotes: MessageBuffer<{ readonly asked: number }>
+  readonly missingVotes: MessageBuffer<{ readonly requests: number }>
   /** Instances that have enough votes to open, but must wait until the node has capacity. */
   readonly deferred = new Map<string, InstanceRef>()
   /** Messages whose handlers cannot run until their parents arrive. See dependencies.ts. */
@@ -151,7 +151,7 @@ export class EngineState {
     this.limits = limits
     this.isEffect = options.isEffect
     this.hasWal = options.hasWal === true
-    const now = (): number => this.atMs + this.sessions.aheadMs
+    const now = (): number => this.atMs + this.sessions.clusterOffsetMs
     const uptime = (): number => this.atMs - this.bootedMs
     this.handlers = new Registry(options, {
       clock: {
@@ -209,8 +209,8 @@ export class EngineState {
   rejectAttempt(call: CallState, code: ErrorCode): void {
     rejectAttempt(this, call, code)
   }
-  findWanted(wanted: MessageRef): PhaseMessage | undefined {
-    return findWanted(this, wanted)
+  findRequestedMessage(wanted: MessageRef): PhaseMessage | undefined {
+    return findRequestedMessage(this, wanted)
   }
   scheduleSend(method: Method, lane: Lane, message: PhaseMessage): void {
     scheduleSend(this, method, lane, message)

@@ -57,7 +57,7 @@ export const applyCommands = (
   { index, items, tentative, snapshot }: Decision
 ): void => {
   const { lane, protocol } = machine
-  const existing = machine.at(index)
+  const existing = machine.getBatch(index)
   if (existing !== undefined && !batchesEqual(existing, items) && !tentative)
     return state.outbox.halt(
       `safety violation: conflicting commands were decided at ${lane.key}/${index}`

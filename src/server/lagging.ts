@@ -118,9 +118,9 @@ const checkLaneLag = (state: LaggingDeps, lane: ProtocolLane): void => {
 const warnIfFull = (state: LaggingDeps, lane: ProtocolLane): void => {
   const { key, lowWatermark: at, open } = lane
   if (!lane.isFull) lane.full = undefined
-  else if (lane.full?.at !== at) lane.full = { at, sinceMs: state.atMs, told: false }
-  else if (!lane.full.told && state.atMs >= lane.full.sinceMs + state.limits.callTimeoutMs) {
-    lane.full.told = true
+  else if (lane.full?.at !== at) lane.full = { at, sinceMs: state.atMs, isReported: false }
+  else if (!lane.full.isReported && state.atMs >= lane.full.sinceMs + state.limits.callTimeoutMs) {
+    lane.full.isReported = true
     const missing = lane.hasManualWatermark ? "finished" : "decided"
     const summary = `lane ${key} is full: ${open.size} slots starting at ${at} are not ${missing}`
     state.outbox.report("stuck", `${summary}; check that a quorum of nodes is running`)

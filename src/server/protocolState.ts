@@ -13,7 +13,7 @@
  *
  * See decision record 53, on volatile state.
  */
-import { type Fields, isFields, type WaitingRules } from "./waits.ts"
+import { type Fields, isPlainObject, type WaitingRules } from "./waits.ts"
 
 export interface ProtocolState {
   /** What handlers read: the durable and the volatile fields. */
@@ -74,12 +74,12 @@ export const writeVolatile = (
 }
 
 const hasOwn = (state: unknown, field: string): state is Fields =>
-  isFields(state) && Object.hasOwn(state, field)
+  isPlainObject(state) && Object.hasOwn(state, field)
 
 /** Returns why two initial states cannot be combined, or `undefined` if they can. */
 export const findStateConflict = (durable: unknown, volatile: unknown): string | undefined => {
   if (volatile === undefined) return undefined
-  if (!isFields(volatile) || !(durable === undefined || isFields(durable)))
+  if (!isPlainObject(volatile) || !(durable === undefined || isPlainObject(durable)))
     return '"state" and "volatile" must both return an object with named fields'
   const shared = Object.keys(volatile).find((field) => hasOwn(durable, field))
   return shared === undefined

@@ -50,7 +50,7 @@ export const acknowledge = (state: AcknowledgeDeps, session: Session, below: num
   // Other nodes have executed these calls. If every phase belongs to a protocol lane, the effects
   // reach this node through those lanes, so there is nothing to report.
   const hasSessionPhases = [...state.handlers.byId.values()].some(
-    ({ call, keyed }) => call === "phase" && keyed.lane === undefined
+    ({ call, phaseSpec }) => call === "phase" && phaseSpec.lane === undefined
   )
   if (!hasSessionPhases) return
   const where = `${formatLane(session.key)}/${lost.low}`

@@ -303,7 +303,7 @@ export class Sessions<Call extends SessionCall = SessionCall> {
   /** Whether future-dated sessions may open. False without a WAL, as a restart forgets them. */
   allowsEarly = true
   /** The offset from this node's clock to the cluster time. */
-  aheadMs = Number.NEGATIVE_INFINITY
+  clusterOffsetMs = Number.NEGATIVE_INFINITY
   bytes = 0
   /** The number of open calls and instances across all sessions. */
   openCount = 0
@@ -318,9 +318,9 @@ export class Sessions<Call extends SessionCall = SessionCall> {
     this.getCaller = getCaller
   }
 
-  /** Records that local time `atMs` is cluster time `groupMs`. The offset never decreases. */
-  syncTime(atMs: number, groupMs = atMs): void {
-    this.aheadMs = Math.max(this.aheadMs, groupMs - atMs)
+  /** Records the cluster time at the local time `atMs`. The offset never decreases. */
+  syncTime(atMs: number, clusterTimeMs = atMs): void {
+    this.clusterOffsetMs = Math.max(this.clusterOffsetMs, clusterTimeMs - atMs)
   }
 
   get(key: LaneKey, isLocal = false): Session<Call> | undefined {
@@ -375,7 +375,9 @@ export class Sessions<Call extends SessionCall = SessionCall> {
   findEvictionWatermark(newcomer: LaneKey, atMs: number): number | undefined {
     let lowest = getOpenedMs(newcomer)
     for (const session of this.all()) lowest = Math.min(lowest, session.openedMs)
-    return lowest <= atMs + this.aheadMs - this.limits.sessionEvictAgeMs ? lowest : undefined
+    return lowest <= atMs + this.clusterOffsetMs - this.limits.sessionEvictAgeMs
+      ? lowest
+      : undefined
   }
 
   /** Raises the expiry watermark. Returns the sessions that are evicted. */

@@ -280,7 +280,7 @@ export class StateMachineRunner {
     return this.decided.size + this.proposed.size + this.tentative.length
   }
 
-  at(index: number): Batch | undefined {
+  getBatch(index: number): Batch | undefined {
     return this.decided.get(index) ?? this.retained.get(index)
   }
 

@@ -90,16 +90,16 @@ export const planForward = (
       `forwarded a message with too many signatures (limit: ${signaturesPerMessageMax})`
     )
   }
-  const { keyed } = method
+  const { phaseSpec } = method
   const lane: Lane | undefined =
-    keyed.lane === undefined ? instance?.lane : state.lanes.get(keyed.lane)
-  if (lane === undefined || (keyed.lane === undefined && !(lane instanceof Session))) {
+    phaseSpec.lane === undefined ? instance?.lane : state.lanes.get(phaseSpec.lane)
+  if (lane === undefined || (phaseSpec.lane === undefined && !(lane instanceof Session))) {
     throw new InvalidStepError(
       `forwarded to ${name} outside a client call; declare a "lane" for that phase`
     )
   }
-  const index = keyed.lane === undefined ? instance!.index : keyed.index!(message)
-  const round = keyed.round?.(message) ?? 0
+  const index = phaseSpec.lane === undefined ? instance!.index : phaseSpec.index!(message)
+  const round = phaseSpec.round?.(message) ?? 0
   if (!Number.isSafeInteger(index) || index < 1) {
     throw new InvalidStepError(
       `forwarded to ${name} with invalid index ${index}: expected an integer of at least 1`
@@ -118,7 +118,7 @@ export const planForward = (
     )
   }
   const { self, system } = state
-  if (keyed.isValid?.({ message, author: self, system, bytes: body.length }) === false) {
+  if (phaseSpec.isValid?.({ message, author: self, system, bytes: body.length }) === false) {
     throw new InvalidStepError(
       `forwarded a message to ${name} that fails the phase's "isValid" check`
     )

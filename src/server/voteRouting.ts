@@ -29,7 +29,7 @@ export interface RoutingDeps extends ReceiverDeps, TallyDeps, AcknowledgeDeps, P
   readonly sessions: Sessions
   readonly earlyVotes: MessageBuffer<PhaseMessage>
   /** Unopened instances for which votes may have been dropped. */
-  readonly missingVotes: MessageBuffer<{ readonly asked: number }>
+  readonly missingVotes: MessageBuffer<{ readonly requests: number }>
   /** Instances that have enough votes to open, but must wait until the node has capacity. */
   readonly deferred: Map<string, InstanceRef>
   /** Counts a vote, and runs the rules of its phase. */
@@ -158,7 +158,7 @@ const REQUESTS_MAX = 3
 const trackMissing = ({ missingVotes }: RoutingDeps, rank: number, ref: InstanceRef): void => {
   const { lane: name, index } = ref
   if (missingVotes.at(name, index).some((entry) => entry.rank === rank)) return
-  missingVotes.add({ name, index, rank, bytes: 0, message: { asked: 0 } })
+  missingVotes.add({ name, index, rank, bytes: 0, message: { requests: 0 } })
   missingVotes.evictOverflow(rank)
 }
 
@@ -202,8 +202,8 @@ export const retryEarlyVotes = (state: RoutingDeps): void => {
     const { name: lane, index, message } = entry
     if (state.lane(lane)?.open.has(index) === true || state.isFinished(lane, index)) continue
     // Retry, because one member's votes may be dropped again before another member's votes arrive.
-    const asked = message.asked + 1
-    if (asked < REQUESTS_MAX) missingVotes.add({ ...entry, message: { asked } })
+    const requests = message.requests + 1
+    if (requests < REQUESTS_MAX) missingVotes.add({ ...entry, message: { requests } })
     for (const peer of state.peers)
       if (peer.up && peer.inbound.firstDropped > 0)
         state.outbox.send(peer, { kind: "retransmitLane", lane, from: index, to: index + 1 })

@@ -40,7 +40,7 @@ export interface Method {
   readonly rules: ReadonlyArray<PhaseRule>
   /** Whether the method is a phase that has only quorum functions, and no `each` handler. */
   readonly isTallyOnly: boolean
-  readonly keyed: PhaseSpec
+  readonly phaseSpec: PhaseSpec
   /** Whether other messages may reference this phase's messages as parents. */
   readonly isReferable: boolean
   /** The exclusive upper bound on round numbers. */

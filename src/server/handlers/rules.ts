@@ -11,7 +11,7 @@ import type {
  * again whenever something that it read has changed.
  */
 export interface Rule {
-  readonly upon: "each" | "agreed" | "heard"
+  readonly trigger: "each" | "agreed" | "heard"
   readonly quorum: string
   readonly run: HandlerFunction
 }
@@ -19,12 +19,12 @@ const TRIGGERS = ["each", "agreed", "heard"] as const
 
 /** Flattens a phase's `each`, `agreed` and `heard` options into a list of rules. */
 export const getRules = (handler: AnyHandler): ReadonlyArray<Rule> => {
-  const keyed: PhaseSpec = typeof handler === "function" ? { each: handler } : handler
-  return TRIGGERS.flatMap((upon) => {
-    const rules = keyed[upon] ?? []
+  const phaseSpec: PhaseSpec = typeof handler === "function" ? { each: handler } : handler
+  return TRIGGERS.flatMap((trigger) => {
+    const rules = phaseSpec[trigger] ?? []
     const byQuorum = isByQuorum(rules) ? rules : { quorum: rules }
     return Object.entries(byQuorum).flatMap(([quorum, handlers]) =>
-      [handlers].flat().map((run) => ({ upon, quorum, run }))
+      [handlers].flat().map((run) => ({ trigger, quorum, run }))
     )
   })
 }
@@ -49,9 +49,9 @@ export const wrapRules = (
             ])
           )) as T
   if (typeof handler === "function") return wrapped(handler, "each")
-  const present = TRIGGERS.filter((upon) => handler[upon] !== undefined)
+  const present = TRIGGERS.filter((trigger) => handler[trigger] !== undefined)
   return {
     ...handler,
-    ...Object.fromEntries(present.map((upon) => [upon, wrapped(handler[upon]!, upon)]))
+    ...Object.fromEntries(present.map((trigger) => [trigger, wrapped(handler[trigger]!, trigger)]))
   }
 }

@@ -22,13 +22,13 @@ export type Input =
       readonly atMs: number
       readonly expiryWatermarkMs: number
       /** The cluster time (`ClusterClock`), used to timestamp new sessions. Defaults to `atMs`. */
-      readonly groupMs?: number
+      readonly clusterTimeMs?: number
     }
   | {
       readonly kind: "peerUp"
       readonly atMs: number
       /** The cluster time, updated with the clock that the peer has just reported. */
-      readonly groupMs?: number
+      readonly clusterTimeMs?: number
       /**
        * A correction to the expiry watermark in `started`. A node without a WAL derives the
        * watermark from its start time, which may be wrong until the node learns the cluster time.

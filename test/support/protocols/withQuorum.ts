@@ -12,7 +12,7 @@ export const withQuorum = (
     if (typeof handler === "function" || !phases.includes(name)) return method
     const { each, agreed, heard, ...same } = handler
     const runs = (upon: Rule["upon"]) =>
-      getRules(handler).flatMap((rule) => (rule.upon === upon ? [rule.run] : []))
+      getRules(handler).flatMap((rule) => (rule.trigger === upon ? [rule.run] : []))
     const votes = { agreed: { [quorum]: runs("agreed") }, heard: { [quorum]: runs("heard") } }
     return { ...method, handler: { ...same, each: runs("each"), ...votes } }
   })
