@@ -1,11 +1,11 @@
 /**
  * Constructs the parts of an engine and connects them.
  *
- * The engine's modules trigger each other in a loop: a vote runs a handler, whose decision completes a
- * call, which advances a window, which requests more votes. To keep each module readable and testable
- * on its own, it declares the tables and operations that it needs in an interface whose name ends in
- * `Deps`. {@link EngineState} satisfies all of these interfaces. Because a single class implements
- * them, calls stay monomorphic and allocate nothing.
+ * The engine's modules trigger each other in a loop: a vote runs a handler, whose decision
+ * completes a call, which advances a window, which requests more votes. To keep each module
+ * readable and testable on its own, it declares the tables and operations that it needs in an
+ * interface whose name ends in `Deps`. {@link EngineState} satisfies all of these interfaces.
+ * Because a single class implements them, calls stay monomorphic and allocate nothing.
  *
  * Invariant: only the dispatchers import this file. They are engine.ts, peerMessages.ts, restart.ts
  * and fingerprint.ts.

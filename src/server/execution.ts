@@ -2,8 +2,9 @@
  * State machine replication: executes the commands that a protocol decides in one lane.
  *
  * Indexes can be decided in any order. This module logs each decision, and drives the lane's
- * `StateMachineRunner` (stateMachine.ts) through the decisions in index order. Each command's result
- * becomes the reply to its call. After each index, it takes any due snapshot and serves the reads.
+ * `StateMachineRunner` (stateMachine.ts) through the decisions in index order. Each command's
+ * result becomes the reply to its call. After each index, it takes any due snapshot and serves the
+ * reads.
  *
  * Invariants:
  * - Every replica applies the same batch at each index. A conflicting decision halts the node if it

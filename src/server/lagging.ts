@@ -1,5 +1,6 @@
 /**
- * Detects that this node has fallen behind its peers, and notifies peers that have fallen behind it.
+ * Detects that this node has fallen behind its peers, and notifies peers that have fallen behind
+ * it.
  *
  * A node is lagging when its peers have deleted messages that it needs. In a protocol lane, the
  * `onLagging` hook recovers by starting a state transfer. A session has no state to transfer, so a

@@ -2,7 +2,8 @@
  * The queue of calls that a protocol has yet to answer.
  *
  * A leader builds batches from these calls, and a backup watches the oldest call to detect a faulty
- * leader. Calls are numbered on arrival, so that a handler can resume from the last call that it saw.
+ * leader. Calls are numbered on arrival, so that a handler can resume from the last call that it
+ * saw.
  *
  * Invariant: numbers only increase, so a call that is removed and added again gets a new number.
  */

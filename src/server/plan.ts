@@ -1,9 +1,9 @@
 /**
  * Dispatches each directive to the module that executes it.
  *
- * A half-executed step could leave the node with a message that its state does not justify. Execution
- * therefore has two stages: {@link planStep} validates and encodes every directive (validation.ts),
- * and `Plan.execute` then performs the resulting actions.
+ * A half-executed step could leave the node with a message that its state does not justify.
+ * Execution therefore has two stages: {@link planStep} validates and encodes every directive
+ * (validation.ts), and `Plan.execute` then performs the resulting actions.
  *
  * Invariants:
  * - Planning has no side effects.

@@ -4,8 +4,8 @@
  * A read first waits for its index to be applied. If its query returns no result, it becomes a long
  * poll, which is retried after later indexes whenever the host has time.
  *
- * Invariant: clients share the queue fairly and retries rotate among them, so that one client cannot
- * starve the others.
+ * Invariant: clients share the queue fairly and retries rotate among them, so that one client
+ * cannot starve the others.
  */
 
 import { withinFairShare } from "../base/fairShare.ts"

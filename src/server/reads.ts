@@ -1,8 +1,8 @@
 /**
  * Serves the `read` directive: queries of a state machine that bypass the log.
  *
- * The protocol chooses the index at which a read is linearizable. The query runs immediately if that
- * index has been applied, and otherwise waits in the state machine's queue (readQueue.ts).
+ * The protocol chooses the index at which a read is linearizable. The query runs immediately if
+ * that index has been applied, and otherwise waits in the state machine's queue (readQueue.ts).
  *
  * Invariants:
  * - A query never runs before its index is applied, or after the epoch's stop sign.

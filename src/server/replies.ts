@@ -1,8 +1,8 @@
 /**
  * Completes calls, rejects attempts and sends the resulting replies to clients.
  *
- * A handler, a state machine, a cancellation or the end of an epoch can each complete a call. They all
- * use {@link completeCall}, which caches the reply in the call's session for later attempts.
+ * A handler, a state machine, a cancellation or the end of an epoch can each complete a call. They
+ * all use {@link completeCall}, which caches the reply in the call's session for later attempts.
  *
  * Invariants:
  * - A call has at most one final reply, because only its first completion counts.

@@ -2,8 +2,8 @@
  * Takes snapshots of a state machine and offers them to lagging members.
  *
  * A protocol requests a snapshot at a decided index, and the node takes it as soon as that index is
- * applied. Large states are encoded and hashed in steps, one per tick, so the node stays responsive.
- * stateTransfer.ts is the receiving side.
+ * applied. Large states are encoded and hashed in steps, one per tick, so the node stays
+ * responsive. stateTransfer.ts is the receiving side.
  *
  * Invariant: the index of an offer is logged, so that a restarted node offers that snapshot again.
  */

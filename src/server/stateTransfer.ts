@@ -6,7 +6,8 @@
  *
  * Invariants:
  * - A lane fetches at most one snapshot at a time.
- * - A snapshot is installed only if it is ahead of the applied index, and is logged in the same step.
+ * - A snapshot is installed only if it is ahead of the applied index, and is logged in the same
+ *   step.
  */
 
 import { bytesEqual } from "../base/bytes.ts"

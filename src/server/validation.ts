@@ -1,8 +1,8 @@
 /**
  * Validates and encodes the arguments of directives.
  *
- * Handlers are user code, so a directive can name an unknown method, exceed a limit or fail to encode.
- * These functions turn a directive into the data that executing it needs, or throw an
+ * Handlers are user code, so a directive can name an unknown method, exceed a limit or fail to
+ * encode. These functions turn a directive into the data that executing it needs, or throw an
  * `InvalidStepError` that tells the protocol author what is wrong.
  *
  * Invariant: validation changes no engine state, so a step that fails it has no effect.

@@ -1,9 +1,9 @@
 /**
  * Routes a peer's vote to its instance, or keeps it until the instance can open.
  *
- * A vote counts if its instance is open or can be opened. It is buffered as an early vote if its call
- * is not open yet. Otherwise it is dropped and counted, and requested again later if it may still
- * become useful.
+ * A vote counts if its instance is open or can be opened. It is buffered as an early vote if its
+ * call is not open yet. Otherwise it is dropped and counted, and requested again later if it may
+ * still become useful.
  *
  * Invariant: no single peer of a Byzantine group is trusted. A call opens without the client's
  * request, and an acknowledgment is accepted, only on the evidence of a `oneCorrect` quorum.

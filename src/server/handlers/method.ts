@@ -3,8 +3,8 @@
  *
  * These types refer to each other: a call has a method, a method has a protocol, and a protocol has
  * pending calls. They are therefore declared together, and registry.ts builds their values. Lanes,
- * sessions and waiting rules are generic in the calls and votes that they store, so those modules do
- * not depend on this file.
+ * sessions and waiting rules are generic in the calls and votes that they store, so those modules
+ * do not depend on this file.
  */
 
 import type { NodeId } from "../../base/NodeId.ts"
