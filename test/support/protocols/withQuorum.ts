@@ -11,8 +11,8 @@ export const withQuorum = (
     const { name, handler } = method
     if (typeof handler === "function" || !phases.includes(name)) return method
     const { each, agreed, heard, ...same } = handler
-    const runs = (upon: Rule["upon"]) =>
-      getRules(handler).flatMap((rule) => (rule.trigger === upon ? [rule.run] : []))
+    const runs = (trigger: Rule["trigger"]) =>
+      getRules(handler).flatMap((rule) => (rule.trigger === trigger ? [rule.run] : []))
     const votes = { agreed: { [quorum]: runs("agreed") }, heard: { [quorum]: runs("heard") } }
     return { ...method, handler: { ...same, each: runs("each"), ...votes } }
   })
