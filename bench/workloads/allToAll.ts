@@ -26,7 +26,7 @@ export const allToAll = makeBroadcastBench(
   "Two-phase reliable broadcast in a non-durable Byzantine group"
 )
 
-/** In a crash-tolerant group, `--fan-out` can relay votes through other nodes. */
+/** This variant exists to measure `--fan-out`, because only crash-tolerant groups relay votes. */
 export const crashBroadcast = makeBroadcastBench(
   "crash",
   "Two-phase reliable broadcast in a non-durable crash-tolerant group"

@@ -27,13 +27,14 @@ const RETAINED_BYTES_MAX = 65_536
  * off because the first write to fresh memory takes ten times as long as later writes.
  */
 export const SHARED_BYTES_MAX = 4 * 2 ** 20
-/**
- * V8 allocates a typed array of up to this size on its heap, which takes 40 ns. A larger array
- * takes 200 to 500 ns, so arrays of up to `SLAB_SHARE_MAX` bytes are carved out of a shared slab.
- * The slab stays in memory as long as any of those arrays is reachable.
- */
+/** V8 allocates a typed array of up to this size on its heap, which takes only 40 ns. */
 const HEAP_BYTES_MAX = 64
+/**
+ * Allocating a larger array takes 200 to 500 ns, so medium-sized arrays are carved out of a shared
+ * slab of this size. The slab stays in memory as long as any of those arrays is reachable.
+ */
 const SLAB_BYTES = 8192
+/** The size of the largest array that is carved out of the slab. */
 const SLAB_SHARE_MAX = 1024
 /**
  * A UTF-16 code unit takes at most three bytes in UTF-8. A string of up to this length therefore

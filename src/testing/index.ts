@@ -6,8 +6,9 @@
  * - {@link linearizable} checks a history of client operations against a sequential {@link Model}.
  * - {@link Attack} makes a node Byzantine, in a simulation or in a real group.
  *
- * Both checkers run the production engine and your handlers in one process, and work with any test
- * runner. To test a service built with `quorate/replicated`, use `quorate/replicated/testing`.
+ * The simulator and the model checker run the production engine and your handlers in one process,
+ * and work with any test runner. To test a service built with `quorate/replicated`, use
+ * `quorate/replicated/testing`.
  *
  * @packageDocumentation
  */

@@ -56,7 +56,7 @@ export interface SimulatedProtocol
   readonly recoveryBound?: SimulateOptions["recovery"]
   /** The requests that generated clients choose from. Other clients run `programs`. */
   readonly calls: Parameters<typeof encodeCalls>[1]
-  /** The kinds of faults that the clients cannot tolerate. */
+  /** The kinds of faults that are never injected, because they would break this entry's clients. */
   readonly without?: typeof FAULT_KINDS
   /** Checks the history that the clients observed. */
   readonly property?: Property
@@ -137,7 +137,7 @@ const operations = [
   { case: "delete", value: key }
 ] as const
 
-/** Requires `needed` nodes in each of `organizations` organizations. */
+/** Requires `needed` nodes from either one or both of two organizations (`organizations`). */
 const perOrganization = (needed: number, organizations: number): QuorumRule => ({
   needed: organizations,
   of: [
@@ -264,8 +264,9 @@ export const RUNS: typeof PROTOCOLS = {
   "paxos-upgrade": {
     ...PROTOCOLS["paxos"]!,
     ...makeUpgradeRun(paxos, makePrematureClient(makePaxosClient(newPayments).submit)),
-    // A node on the old version logs its rejection of a call that uses new fields. Upgraded nodes
-    // never send that reply, so only the decisions, and not the replies, must reach every node.
+    // A node on the old version replies to a call that uses new fields with a rejection, whereas
+    // upgraded nodes execute the call. The runs therefore require every node to reach the same
+    // decisions, but not to send the same replies.
     guarantees: { totality: "decisions", quorums: true }
   },
   "pbft-upgrade": {
@@ -282,8 +283,9 @@ export const RUNS: typeof PROTOCOLS = {
     abandonsChanges: true
   },
   "paxos-members": { ...PROTOCOLS["paxos"]!, ...RECONFIGURATION, abandonsChanges: true },
-  // These runs never abandon a membership change. If some members begin a change that the others
-  // never learn of, too few may remain to form a quorum.
+  // Unlike the runs above, these Byzantine runs never abandon a membership change. Members that had
+  // begun the abandoned change would be unavailable in addition to the Byzantine members, and too
+  // few would remain to form a quorum.
   "pbft-members": { ...pbftStore, ...RECONFIGURATION },
   "hetpaxos-members": { ...hetpaxos, ...RECONFIGURATION }
 }

@@ -154,7 +154,7 @@ const getProgram = <State>(program: Program<State>, version: number): Program<St
  * Executes a command. A command that throws also gets an entry, so retries get the same error.
  *
  * @throws RejectedError if the idempotency key is not admitted, if the state would be too large,
- * or if the command ignores a field from a caller with a newer version
+ * or if a caller with a newer version sent an input field that this version's command never reads
  */
 const executeCommand = <State>(
   program: Program<State>,

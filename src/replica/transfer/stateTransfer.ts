@@ -81,8 +81,8 @@ export class StateTransfer {
   }
 
   /**
-   * Prefetches the snapshots that members offer before the new membership (epoch) takes effect.
-   * Call this every `tickMs`.
+   * Downloads the current members' snapshots while this node is waiting to join the group, so that
+   * little remains to fetch when the membership change takes effect. Call this every `tickMs`.
    *
    * @param members the connected members, in ascending order of ID
    */
@@ -101,8 +101,8 @@ export class StateTransfer {
     this.offers.forget(member)
   }
   /**
-   * Lets the snapshots of the previous epoch's state expire. Call this once the new epoch begins
-   * and can offer snapshots of its own.
+   * During a membership change, this node retains its final snapshots for the new members. This
+   * method lets them expire. Call it once the new epoch has begun and produces its own snapshots.
    */
   release(): void {
     this.offers.release()

@@ -10,7 +10,7 @@ export const toCallKey = (session: LaneKey, index: number): CallKey => `${sessio
 /** Returns the name, such as "call 3", that all failure reports and diagrams use for a call. */
 export type CallFormatter = (key: CallKey) => string
 
-/** Identifies a call that has no number, because a Byzantine node or client invented it. */
+/** Formats a call that has no such name, because a Byzantine node or client invented it. */
 export const formatCallKey: CallFormatter = (key) => {
   const at = key.lastIndexOf("/")
   return formatInstance(`${formatLane(key.slice(0, at))}${key.slice(at)}`)
