@@ -1,13 +1,14 @@
 /**
  * Handles client requests: deduplication, admission control, request handlers and cancellation.
  *
- * A client retries a call under the same ID, its session and index, so a node can receive many
- * attempts. The first attempt opens the call and runs its handler. A later attempt receives the
- * cached reply if the call has finished, and otherwise becomes the destination of the eventual
- * reply. The handler runs again only if the previous attempt was rejected without effect.
+ * A client numbers its calls within a *session* (sessions.ts), and retries a call under the same
+ * session and index, so a node can receive many attempts. The first attempt opens the call and runs
+ * its handler. A later attempt receives the cached reply if the call has finished. Otherwise the
+ * eventual reply goes to that attempt's *route*, which identifies the client's connection. The
+ * handler runs again only if the previous attempt was rejected without effect.
  *
- * A multiparty call normally continues after its client stops waiting, because other members may
- * still need this node's votes.
+ * A *multiparty* call is one in which the members exchange votes. It normally continues after its
+ * client stops waiting, because other members may still need this node's votes.
  */
 
 import { bytesEqual, NO_BYTES } from "../base/bytes.ts"
@@ -107,7 +108,8 @@ export const handleRequest = (
   const { index } = request
   const cachedReply = session.replies.get(index)
   if (cachedReply !== undefined) return sendReply(state, route, request, cachedReply)
-  // A client also acknowledges calls that it has given up on, and a member may still propose those.
+  // A client also acknowledges calls that it has given up on, and a leader may still propose such a
+  // call. A relayed request is therefore accepted for as long as the call is unfinished.
   if (index < session.ackedBelow && (route !== NO_ROUTE || session.isFinished(index)))
     return refuse("already_acknowledged")
   if (index >= Math.min(session.ackedBelow + session.window, CALL_INDEX_MAX + 1))
@@ -201,9 +203,10 @@ const createSession = (
 }
 
 /**
- * Returns how far a new session's opening time is ahead of the cluster time, or 0 if the session
- * may open. A session dated in the future cannot be evicted for a long time, so such sessions are
- * capped. A few are allowed, because the nodes may not agree on the cluster time yet.
+ * Returns how far a new session's opening time is ahead of the cluster time (the time that members
+ * derive from each other's clocks), or 0 if the session may open. Sessions are evicted by age, so a
+ * session that is dated in the future occupies the table for a long time. A few such sessions are
+ * allowed nevertheless, because the nodes may not agree on the cluster time yet.
  */
 const computeEarlyMs = (
   { sessions, limits, atMs }: CallDeps,
@@ -226,7 +229,10 @@ const makeExpiredError = ({ sessions: { expiryWatermarkMs } }: CallDeps): Reques
   expiryWatermarkMs
 })
 
-/** Used for calls without phases, which `session_expired` would make the client execute again. */
+/**
+ * The error for an open call without phases whose session is evicted. The call may have had an
+ * effect, and `session_expired` would make the client execute it again in a new session.
+ */
 const EVICTED: RequestError = { code: "outcome_unknown", detail: "session was evicted" }
 
 const evictSessions = (state: CallDeps, newcomer: LaneKey): void => {
@@ -327,10 +333,11 @@ const checkCapacity = (
 const handleRetry = (state: CallDeps, route: Route, request: Request, call: CallState): void => {
   const { session, index } = call
   const { designated } = request
-  // A delayed attempt must not undo a later attempt that requested full replies from all nodes.
+  // `designated` names the only node that sends a large reply in full. A client clears it to get
+  // full replies from all nodes, and a delayed earlier attempt must not set it again.
   if (call.route === NO_ROUTE || designated === undefined) call.designated = designated
-  // Attempts can arrive out of order. Keep the highest route, which belongs to the newest link,
-  // because the client has abandoned its older links.
+  // Attempts can arrive out of order. Keep the highest route, which belongs to the newest
+  // connection, because the client has abandoned its older connections.
   call.route = Math.max(call.route, route)
   call.dueMs = computeDueMs(state, request)
   const instance = session.open.get(index)
@@ -396,9 +403,12 @@ const handleEntryResult = (state: CallDeps, invocation: Invocation, result: unkn
 }
 
 /**
- * Returns the key under which an Effect is serialized: the client's name, or else its session.
+ * Returns the key of the queue in which an Effect waits for its client's earlier Effects: the
+ * client's name, or else its session.
+ *
  * Returns `undefined`, which bypasses the queue, for an unknown sender and for calls that a node
- * makes itself. Such calls can be nested, or can be made on behalf of unrelated standard clients.
+ * makes itself. If one such call were nested in another, it would wait forever behind the outer
+ * call. A node also makes calls on behalf of unrelated clients, which must not wait for each other.
  */
 const getQueueKey = ({ call, client }: Invocation): string | undefined => {
   const name = getClientIdentity(call?.session.client.name ?? client ?? "") || call?.session.key
@@ -425,7 +435,7 @@ export const handleEffectResult = (
 /** Handles a cancellation. A multiparty call continues unless its method sets `abandon`. */
 export const cancelCall = (state: CallDeps, key: LaneKey, index: number, route: Route): void => {
   const call = state.sessions.call(key, index)
-  // Ignore a cancellation from an older link, because the client is now waiting on a newer link.
+  // Ignore a cancellation from an older connection, because the client now waits on a newer one.
   if (call !== undefined && call.route <= route) abandon(state, call, "canceled")
 }
 

@@ -6,9 +6,11 @@
  * protocol's `lookup` finds every parent. Meanwhile the node requests the missing parents, first
  * from the orphan's author and then from each other member in turn.
  *
- * A Byzantine author can send two values for one position, and a correct member may build on the
- * value that this node did not count. The second value's handler therefore runs too, but only if an
- * orphan references it. See docs/decisions/0031-causal-dependencies.md.
+ * A Byzantine author can send two values for one position (the same instance, phase and round).
+ * This node counts only the *first value* that it receives, but a correct member may have received
+ * the *second value* and referenced it. That member's message would stay an orphan forever, so the
+ * second value's handler runs too, but only if an orphan references it.
+ * See docs/decisions/0031-causal-dependencies.md.
  */
 
 import { bytesEqual, concatAll } from "../base/bytes.ts"
@@ -75,13 +77,15 @@ export const deferIfOrphan = (state: OrphanDeps, received: ReceivedVote): boolea
     return true
   const digest = method.isReferable ? toDigestKey(received) : undefined
   if (digest !== undefined) orphans.expected.add(digest)
-  // The lane's window bounds the first values, so only the quota for second values is enforced.
+  // Votes count only in a bounded window of instances, which already bounds the first values. Only
+  // the quota for second values is therefore enforced.
   const quota = isSecond ? rank + system.size : rank
   const message = { received, parents, digest, attempts: 0, retryAtMs: atMs + limits.tickMs }
   orphans.add({ name, index, rank: quota, bytes: envelope.body.length, message })
   if (isSecond) state.outbox.count("second_value_dropped", orphans.evictOverflow(quota).length)
   // The parents of a directly sent message are probably in flight, so they are requested only after
-  // a tick. A message without a sequence number is older, and its parents may have been lost.
+  // a tick. A message with sequence number 0 was relayed, so its parents were sent some time ago
+  // and may have been lost. Request those immediately.
   if (envelope.sequence === 0) {
     const digests: Array<Uint8Array> = []
     addMissing(state, message, digests)

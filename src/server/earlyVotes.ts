@@ -3,7 +3,7 @@ export interface BufferedMessage<T> {
   /** The lane of the awaited instance, or the digest of the awaited parent message. */
   readonly name: string
   readonly index: number
-  /** The rank of the member whose quota the message counts against. */
+  /** The member whose quota the message counts against, as its position in the list of members. */
   readonly rank: number
   readonly bytes: number
   readonly message: T
@@ -16,9 +16,9 @@ interface MemberQuota<T> {
 }
 
 /**
- * Buffers messages that cannot be processed yet: early votes, which wait for their instance to
- * open, and orphans, which wait for a parent. Each member has its own quota, so a Byzantine member
- * cannot displace the messages of correct members.
+ * Buffers messages that cannot be processed yet. An *early vote* waits for its consensus instance
+ * to open on this node, and an *orphan* waits for a parent message that it references. Each member
+ * has its own quota, so a Byzantine member cannot displace the messages of correct members.
  */
 export class MessageBuffer<T> {
   private readonly waiting = new Map<string, Map<number, Array<BufferedMessage<T>>>>()

@@ -82,7 +82,7 @@ export interface EngineOptions extends RegistryOptions {
 /** A node's tables, all of which are bounded. */
 export class EngineState {
   readonly self: NodeId
-  /** The rank of `self`. */
+  /** The rank of `self`: its zero-based position in the list of members. */
   readonly rank: number
   readonly system: QuorumSystem
   readonly limits: Limits
@@ -134,6 +134,7 @@ export class EngineState {
   logFull = false
   /** When a call was first rejected for lack of capacity, or 0. `evictAbandoned` resets it. */
   overloadedAtMs = 0
+  /** The local time of the input that is being processed. */
   atMs = 0
   /** The instance whose handler is running or ran last. It scopes the handler's random numbers. */
   running: Instance | undefined

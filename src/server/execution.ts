@@ -1,10 +1,11 @@
 /**
- * State machine replication: executes the commands that a protocol decides in one lane.
+ * State machine replication: executes the commands that a protocol decides in one lane (a numbered
+ * sequence of consensus instances).
  *
  * Indexes can be decided in any order. This module logs each decision, and drives the lane's
  * `StateMachineRunner` (stateMachine.ts) through the decisions in index order. Each command's
- * result becomes the reply to its call. After each index, it takes any due snapshot and serves the
- * reads.
+ * result becomes the reply to its call. After each index, the module takes a snapshot if one is due
+ * and serves the reads that were waiting for that index.
  *
  * Invariants:
  * - Every replica applies the same batch at each index. A conflicting decision halts the node if it
@@ -77,8 +78,9 @@ export const applyCommands = (
     items
   }
   state.outbox.log(entry)
-  // The decision may rest on this node's own vote, which is counted before it is persisted. The
-  // state machine is user code and can publish what it sees, so it must not see the decision yet.
+  // The decision may rest on this node's own vote, which is counted before it is persisted, so a
+  // crash could still undo the decision. The state machine is user code and can publish what it
+  // sees. Hold the decision until the host confirms that everything before the barrier is durable.
   if (state.hasWal) machine.guard(() => machine.hold(index, items, state.outbox.barrier()))
   queueDecided(state, entry)
   // Log the pending snapshot, because after a restart the group may still need this node's vote.
@@ -112,7 +114,10 @@ export const queueDecided = (
   execute(state, machine)
 }
 
-/** Ends an instance whose index is decided, unless its lane has a manual watermark. */
+/**
+ * Stops counting votes in an instance whose index is decided. In a lane with a manual watermark,
+ * the instance stays open until the protocol returns `setLowWatermark`.
+ */
 export const endIfDecided = ({ machines }: StateMachines, instance: Instance): void => {
   const { lane, index } = instance
   for (const machine of machines.values())
@@ -168,7 +173,8 @@ export const execute = (state: ExecutionDeps, machine: StateMachineRunner): void
   })
   const { lane } = machine
   if (lane.hasManualWatermark) return
-  // A slow state machine holds back the lane's window only once it is `applyAheadMax` behind.
+  // Finishing a decided index moves the lane's window, which lets voting start on a later index.
+  // Stop `applyAheadMax` beyond the applied index, so that a slow state machine bounds the backlog.
   const maxFinished = lane.applied + state.limits.applyAheadMax
   while (lane.lowWatermark <= maxFinished && machine.isDecided(lane.lowWatermark))
     lane.finish(lane.lowWatermark)

@@ -1,13 +1,15 @@
 /**
- * Detects that this node has fallen behind its peers, and notifies peers that have fallen behind
- * it.
+ * Detects that this node has fallen behind its peers, and notifies the peers that are behind.
  *
- * A node is lagging when its peers have deleted messages that it needs. In a protocol lane, the
- * `onLagging` hook recovers by starting a state transfer. A session has no state to transfer, so a
- * call is lost on this node once the messages that can still arrive cannot form a quorum.
+ * A node is lagging when its peers have deleted messages that it needs. Recovery depends on the
+ * kind of *lane* (numbered sequence of instances) that the messages belong to:
+ * - In a lane that a protocol declares, peers report their *low watermarks*, the first indexes that
+ *   they have not finished. If they are ahead, the `onLagging` hook starts a state transfer.
+ * - A client's session has no state to transfer. A call is therefore lost on this node once the
+ *   messages that can still arrive cannot form a quorum.
  *
- * Invariant: `onLagging` runs only on the evidence of a `oneCorrect` quorum, so Byzantine members
- * cannot trigger it on their own.
+ * Invariant: peers' reports trigger `onLagging` only if the reporters must include a correct member
+ * (a `oneCorrect` quorum), so Byzantine members cannot trigger it on their own.
  *
  * See docs/decisions/0008-lagging-members.md.
  */
@@ -136,7 +138,10 @@ const isUnfinishable = (state: LaggingDeps, instance: Instance): boolean => {
   return silent.count > 0 && !instance.canReach(system.quorum, silent)
 }
 
-/** Returns true if the peer has truncated its sent log and will send no more in this instance. */
+/**
+ * Returns true if the peer has deleted messages and will send no more in this instance. The peer
+ * shows this by reporting that it has finished one of this node's messages in the instance.
+ */
 const isSilent = ({ rank, node, inbound }: PeerProgress, instance: Instance): boolean => {
   const { closed = 0 } = inbound.truncation ?? {}
   if (closed === 0 || instance.lane.isAwaiting(rank)) return false

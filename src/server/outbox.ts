@@ -15,7 +15,8 @@ import type { Evidence } from "../wire/messages/signedMessage.ts"
 import type { Fault, Output, ReportKind, ReportSubject } from "./types/output.ts"
 import type { WalEntry } from "./types/walRecord.ts"
 
-// A reason becomes a metric label, and a handler may build it from a peer's message.
+// Each reason of an `ignore` directive becomes a metric label. A handler may build the reason from
+// a peer's message, so without these limits a peer could create any number of labels.
 const IGNORE_REASONS_MAX = 64
 const IGNORE_REASON_LENGTH_MAX = 100
 
@@ -26,7 +27,7 @@ export class Outbox {
   readonly counters: { [reason: string]: number } = {}
   /** A halted engine ignores all further inputs. */
   halted = false
-  /** Whether any WAL entry has been added in this turn. */
+  /** Whether any WAL entry has been added in this turn (batch of inputs). `logHeard` resets it. */
   logged = false
   private readonly ignoreReasons = new Set<string>()
   private token = 0
@@ -95,7 +96,10 @@ export class Outbox {
     return token
   }
 
-  /** Emits a barrier behind everything that has been logged so far, and returns its token. */
+  /**
+   * Asks the host for a `durable` input once everything that has been logged so far is durable.
+   * Returns the token that the input will carry.
+   */
   barrier(): number {
     const token = this.nextToken()
     this.emit({ kind: "barrier", token })

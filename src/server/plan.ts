@@ -1,9 +1,10 @@
 /**
  * Dispatches each directive to the module that executes it.
  *
- * A half-executed step could leave the node with a message that its state does not justify.
- * Execution therefore has two stages: {@link planStep} validates and encodes every directive
- * (validation.ts), and `Plan.execute` then performs the resulting actions.
+ * A handler returns a *step*, which is a list of directives such as `forward` and `persist`. If the
+ * `forward` executed and the `persist` then proved invalid, the node would have sent a message that
+ * its state does not justify. Execution therefore has two stages: {@link planStep} validates and
+ * encodes every directive (validation.ts), and `Plan.execute` then performs the resulting actions.
  *
  * Invariants:
  * - Planning has no side effects.
@@ -63,7 +64,10 @@ class Plan {
   /** Messages and tentative replies. They come first, because an action may end the instance. */
   readonly messages: Array<() => void> = []
   readonly actions: Array<() => void> = []
-  /** Votes from proofs. They come last, because an action may advance the window to them. */
+  /**
+   * Votes from proofs. They come last, because an action may advance the window of indexes in which
+   * votes are accepted, and the votes would be dropped if they were counted before that.
+   */
   readonly votes: Array<() => void> = []
   private readonly sent: Array<OutgoingVote> = []
 

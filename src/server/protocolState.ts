@@ -11,7 +11,7 @@
  * - A volatile field changes only through `update`, and has its initial value after a restart.
  * - No field belongs to both parts, so handlers read both through one object.
  *
- * See decision record 53, on volatile state.
+ * See docs/decisions/0053-volatile-state.md.
  */
 import { type Fields, isPlainObject, type WaitingRules } from "./waits.ts"
 

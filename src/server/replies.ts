@@ -1,8 +1,9 @@
 /**
  * Completes calls, rejects attempts and sends the resulting replies to clients.
  *
- * A handler, a state machine, a cancellation or the end of an epoch can each complete a call. They
- * all use {@link completeCall}, which caches the reply in the call's session for later attempts.
+ * A handler, a state machine, a cancellation or a membership change can each complete a call. They
+ * all use {@link completeCall}, which caches the reply in the call's session (sessions.ts), so that
+ * a later attempt of the call receives the same reply.
  *
  * Invariants:
  * - A call has at most one final reply, because only its first completion counts.
@@ -47,8 +48,9 @@ export const acknowledge = (state: AcknowledgeDeps, session: Session, below: num
   const lost = session.acknowledge(below)
   state.requestDroppedIn(session)
   if (lost === undefined) return
-  // Other nodes have executed these calls. If every phase belongs to a protocol lane, the effects
-  // reach this node through those lanes, so there is nothing to report.
+  // A lost call never finished on this node, although other nodes may have executed it. If every
+  // phase belongs to a lane that a protocol declares, such as a log, the call's effects reach this
+  // node through that lane, so there is nothing to report.
   const hasSessionPhases = [...state.handlers.byId.values()].some(
     ({ call, phaseSpec }) => call === "phase" && phaseSpec.lane === undefined
   )
@@ -70,7 +72,8 @@ export const completeCall = (
   durability: ReplyDurability
 ): void => {
   const { sessions } = state
-  // A Byzantine leader may have proposed calls from many sessions, so use the relayed quota.
+  // A decided call may name a session that only the leader knows. A Byzantine leader could fill the
+  // session table that way, so use `openRelayed`, which leaves half of the table to clients.
   const isRelayed = durability === "decided" && state.booted
   const session = isRelayed
     ? sessions.openRelayed(key)
@@ -79,8 +82,9 @@ export const completeCall = (
   if (session.isFinished(index)) return
   // Skip this check during replay, because a logged reply was within the window when it was logged.
   if (state.booted && !session.inWindow(index)) return state.outbox.count("reply_above_window")
-  // A client sends calls only within its window, so it has acknowledged all calls below the window.
-  // Inferring this bounds the cached replies on a node that the client's requests do not reach.
+  // A client has at most `window` calls in flight, so it has acknowledged all calls that are this
+  // far below `index`. Inferring the acknowledgment bounds the cached replies even on a node that
+  // the client's requests never reach.
   acknowledge(state, session, index - session.window + 1)
   const call = session.call(index)
   session.finish(index, reply)

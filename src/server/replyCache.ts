@@ -100,7 +100,10 @@ export class ReplyCache {
   private bytes = 0
   /** The eviction watermark. An unknown session opened at or before this time cannot execute. */
   private expiredMs = -1
-  /** The most recent stop sign, whose index is the number of the epoch that it ended. */
+  /**
+   * The most recent stop sign: the call that ends an epoch (one membership of the group). Its index
+   * is the number of that epoch.
+   */
   private lastStopSign: Pick<ParsedCallId, "session" | "index"> | undefined
 
   /** @param saved the {@link data} of a cache, as decoded from a snapshot */
@@ -168,10 +171,11 @@ export class ReplyCache {
   }
 
   /**
-   * Returns false if earlier calls that are not in the cache yet could change whether this call may
-   * execute, by evicting its session or by moving the window past it. Only an independent call can
-   * execute tentatively.
-   * @param precedingCalls the number of such earlier calls, all of which were independent
+   * Returns true if the call is *independent*, which it must be to execute before its decision.
+   * Earlier calls that have executed tentatively are not in the cache yet. Once added, they could
+   * evict this call's session or move its window, and so change whether this call may execute. A
+   * call is independent if neither can happen.
+   * @param precedingCalls the number of those earlier calls, all of which were independent
    */
   isIndependent({ session, index }: ParsedCallId, precedingCalls: number): boolean {
     const { sessions } = this

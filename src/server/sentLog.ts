@@ -94,7 +94,10 @@ export class SentLog {
     return this.starts[slot] ?? this.total
   }
 
-  /** Readdresses a message that a higher round has replaced to `self`, so that no peer gets it. */
+  /**
+   * Withdraws a message that this node's message in a higher round has replaced. Deleting it would
+   * leave a gap in the log, so it is readdressed to `self`, and no peer receives it.
+   */
   supersede(message: PhaseMessage, self: NodeId): void {
     this.replacements++
     const slot = this.findPosition(message.sequence)

@@ -8,7 +8,8 @@
  * Invariants:
  * - A finished call stays finished, even after its reply is acknowledged or dropped to free memory.
  * - Acknowledgment does not finish a call, because other members may still need this node's votes.
- * - An evicted session never reopens, because its opening time is at or below the expiry watermark.
+ * - An evicted session never reopens. A session's key contains its opening time, and eviction
+ *   raises the *expiry watermark*, and sessions opened at or before that time are rejected.
  *
  * @source Lee et al., Implementing linearizability at large scale and low latency (RIFL), SOSP 2015
  */
@@ -35,7 +36,7 @@ export interface SessionCall extends InstanceCall, NumberedCall {
   }
   /** The encoded metadata. The handler's context contains the decoded form. */
   readonly metadata: Uint8Array | undefined
-  /** The link of the latest attempt, which receives the reply, or 0 if no client is waiting. */
+  /** The client connection that receives the reply, or 0 if no client is waiting. */
   route: Route
 }
 
@@ -46,8 +47,8 @@ export interface LostCalls {
 }
 
 /**
- * One client's numbered calls, as a lane with one instance per multiparty call. An index below
- * `ackedBelow` is unfinished if and only if it is in `late`.
+ * One client's numbered calls. A session is a lane (lanes.ts), with one instance per multiparty
+ * call. An index below `ackedBelow` is unfinished if and only if it is in `late`.
  */
 export class Session<Call extends SessionCall = SessionCall> extends Lane<Call> {
   readonly openedMs: number
@@ -300,9 +301,13 @@ export class Sessions<Call extends SessionCall = SessionCall> {
   readonly table = new Map<LaneKey, Session<Call>>()
   private readonly local = new Map<LaneKey, Session<Call>>()
   expiryWatermarkMs = 0
-  /** Whether future-dated sessions may open. False without a WAL, as a restart forgets them. */
+  /**
+   * Whether sessions that are dated in the future may open. It is false on a node without a WAL.
+   * After a restart, that node rejects only the sessions from before its start time, so it would
+   * accept a future-dated session again and reexecute its calls.
+   */
   allowsEarly = true
-  /** The offset from this node's clock to the cluster time. */
+  /** The offset from this node's clock to the cluster time, which members derive together. */
   clusterOffsetMs = Number.NEGATIVE_INFINITY
   bytes = 0
   /** The number of open calls and instances across all sessions. */
@@ -458,7 +463,7 @@ export interface Caller {
   /** Whether the client is an operator, or `undefined` if the group file does not define roles. */
   readonly isOperator: boolean | undefined
 }
-/** @param name see {@link ClientUsage} */
+/** Returns the identity of the client whose quota is tracked under `name`. */
 export type CallerLookup = (name: string) => Caller
 
 /** The identity of every client in a group that does not use authentication. */

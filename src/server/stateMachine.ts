@@ -10,7 +10,8 @@
  * Invariants:
  * - Batches are applied in index order, and a call executes at most once (replyCache.ts).
  * - Reads, snapshots and digests never observe tentative commands, which are rolled back first.
- * - No command executes after the epoch's stop sign (stopSign.ts).
+ * - No command executes after the *stop sign*, the call that ends an epoch (one membership of the
+ *   group). See stopSign.ts.
  *
  * See docs/decisions/0011-state-machine.md.
  */
@@ -84,7 +85,7 @@ export class StateMachineRunner {
   readonly spec: StateMachineSpec
   /** The token of the current command's running Effect, or 0 if there is none. */
   token = 0
-  /** The index of the snapshot that the protocol last offered, or 0 if it has offered none. */
+  /** The index of the last snapshot that was offered (made available for download), or 0. */
   offeredIndex = 0
   /** The offered snapshot, which is retained while members may still request it. */
   offer: Snapshot | undefined
@@ -102,7 +103,10 @@ export class StateMachineRunner {
   private tables: ReadonlyArray<Table<unknown>> = []
   /** The decided batches that have not been fully applied, by index. */
   private readonly decided = new Map<number, Batch>()
-  /** Decided indexes that a power failure could still undo, with the tokens of their barriers. */
+  /**
+   * The decided indexes whose decisions are not durable yet, each with the token of the `durable`
+   * input that it is waiting for.
+   */
   private readonly held = new Map<number, number>()
   /** Applied batches from the low watermark on, for checkpoints and to detect a conflict. */
   private readonly retained = new Map<number, Batch>()
@@ -189,7 +193,10 @@ export class StateMachineRunner {
 
   // ---------------------------------------------------------------- decisions
 
-  /** Returns the checkpoint entries. This is safe during an Effect, which has changed nothing. */
+  /**
+   * Returns the checkpoint entries. This is safe while a command's Effect is running, because the
+   * command changes the state only after its Effect has finished.
+   */
   toEntries(): ReadonlyArray<WalEntry> {
     const { lane, protocol } = this
     const at = { protocol: protocol.id, lane: lane.key }
@@ -253,9 +260,10 @@ export class StateMachineRunner {
     return offer
   }
   /**
-   * Whether replay must pause execution until the engine boots, because it has reached an index
-   * whose snapshot was offered or is due. Replay does not pause if the epoch is over, because the
-   * next epoch needs the final state even if too few members remain to boot this epoch.
+   * Whether replay must pause execution until the engine boots. Replay takes no snapshots, so if it
+   * went past an index whose snapshot was offered or is due, that snapshot could never be taken.
+   * Replay does not pause if the epoch is over, because the next epoch needs the final state even
+   * if too few members remain to boot this epoch.
    */
   get waitsForBoot(): boolean {
     const { offeredIndex, snapshotsAt, lane, node } = this
@@ -297,7 +305,8 @@ export class StateMachineRunner {
   /** Prevents a decided index from being applied until {@link release} receives the token. */
   hold(index: number, batch: Batch, token: number): void {
     this.held.set(index, token)
-    // Later indexes must not run tentatively on top of a batch that is known to have lost.
+    // If a different batch was executed tentatively at this index, roll it back now. Otherwise
+    // later indexes would run on top of it while the decision is held.
     const executed = this.tentative.find((it) => it.index === index)
     if (executed !== undefined && !batchesEqual(executed.batch, batch)) this.rollback(index)
   }

@@ -1,12 +1,13 @@
 /**
  * Routes a peer's vote to its instance, or keeps it until the instance can open.
  *
- * A vote counts if its instance is open or can be opened. It is buffered as an early vote if its
- * call is not open yet. Otherwise it is dropped and counted, and requested again later if it may
- * still become useful.
+ * A vote counts if its consensus instance is open or can be opened. A peer's vote can overtake the
+ * client's request, in which case it is buffered as an *early vote* until the call opens. Any other
+ * vote is dropped, recorded in a metric, and requested again later if it may still become useful.
  *
- * Invariant: no single peer of a Byzantine group is trusted. A call opens without the client's
- * request, and an acknowledgment is accepted, only on the evidence of a `oneCorrect` quorum.
+ * Invariant: no single peer of a Byzantine group is trusted. Peers can open a call without the
+ * client's request, or report the client's acknowledgment, only if so many of them do so that one
+ * must be correct (a `oneCorrect` quorum).
  */
 
 import { bytesEqual } from "../base/bytes.ts"

@@ -1,7 +1,7 @@
 /**
  * The engine's outputs. An output may leave the node only when every `store` record that it depends
- * on, from its own step or an earlier step, is durable (P11). The durability barrier enforces this
- * by queuing all outputs in order and releasing a prefix of the queue.
+ * on is durable, whether the same input or an earlier input produced that record. The host enforces
+ * this by queuing all outputs in order, and releasing them as the records become durable.
  */
 
 import type { NodeId } from "../../base/NodeId.ts"
@@ -18,7 +18,7 @@ export type Output =
   | { readonly kind: "store"; readonly record: WalRecord }
   | { readonly kind: "send"; readonly to: NodeId; readonly message: PeerMessage }
   | { readonly kind: "reply"; readonly route: Route; readonly reply: Reply }
-  /** Requests the input `durable` as soon as the log would allow a reply to leave. */
+  /** Requests a `durable` input, which the host delays just as it would delay a reply. */
   | { readonly kind: "barrier"; readonly token: number }
   /** Passes a message to the protocol's `deliver.to` callback. */
   | { readonly kind: "deliver"; readonly delivered: DeliveredEntry }
