@@ -95,7 +95,7 @@ it("an unexpected error's message is logged but not stored, as it may vary by ho
     failure?.message,
     `command "book" failed with an internal error; see the replicas' warnings`
   )
-  assert.match(node.warnings[0]!, /^command threw an unexpected error: book: TypeError: a text/)
+  assert.match(node.warnings[0]!, /^command threw an unexpected error: book: TypeError: a message/)
   assert.strictEqual(node.book("1A", 0).result, 1)
   assert.strictEqual(node.book("1A", 1).result, 1)
 })
