@@ -311,8 +311,9 @@ export class Epochs {
   /** Records a peer's reported status for an epoch, or this node's status once it is durable. */
   handleStatus(number: number, member: NodeId, status: EpochStatus): void {
     const live = this.live.get(number)
-    const rank = live?.plan.system.rank(member) ?? -1
-    if (live === undefined || rank < 0) return
+    if (live === undefined) return
+    const rank = live.plan.system.rank(member)
+    if (rank < 0) return
     live.statuses[rank] = status
     if (member !== this.self) return
     live.requested = status
