@@ -35,6 +35,8 @@ class Host {
   readonly stalled = new Set<number>()
   /** Epochs whose cores do not have the previous epoch's state yet. */
   readonly lacking = new Set<number>()
+  /** Epochs whose replicas are not running. */
+  readonly stopped = new Set<number>()
   /** Epochs whose own WALs contain a checkpoint. */
   readonly checkpointed = new Set<number>()
   /** Members that have requested the snapshot, and whether they have finished fetching it. */
@@ -51,7 +53,7 @@ class Host {
       {
         clock: { nowMs: () => this.nowMs },
         inheritsState,
-        getEndpoint: (number) => this.nodeOf(number, self),
+        getEndpoint: (number) => (this.stopped.has(number) ? undefined : this.nodeOf(number, self)),
         parsePlan: (text) => PLANS.find((plan) => plan.encodedConfig.join() === text.join()),
         open: ({ number }) => this.events.push(`open ${number}`),
         suspend: ({ number }) => this.events.push(`cancel ${number}`),
@@ -222,6 +224,18 @@ describe("Epochs: abandoning an announced epoch", () => {
     host.epochs.announce(TWO)
     host.epochs.announce(THREE)
     expect(host.tick()).toEqual(["open 2", "cancel 2", "open 3"])
+  })
+
+  it("ignores the cancellation of an unknown epoch", () => {
+    const host = inTwo(2)
+    host.epochs.cancel(3)
+    expect([host.tick(), host.epochs.plans]).toEqual([[], [ONE, TWO]])
+  })
+
+  it("forgets a canceled epoch that would have removed this member", () => {
+    const host = inTwo(1)
+    host.epochs.cancel(2)
+    expect([host.epochs.plans, host.epochs.canceled]).toEqual([[ONE], [TWO]])
   })
 
   it("activates a canceled epoch if other members have already started it", () => {
@@ -421,6 +435,47 @@ describe("Epochs: handing off state machines", () => {
     expect(host.tick(1)).toContain("1 closing")
   })
 
+  it("does not close the old epoch if new members alone would form a quorum of the next", () => {
+    const host = new Host(2, 0, true)
+    host.lacking.add(2)
+    for (const plan of [ONE, makePlan(2, 2, 5, 6, 7)]) host.epochs.announce(plan)
+    host.links(2, 5, 6, 7)
+    host.epochs.activate(2)
+    expect(host.tick(LINGER)).toEqual(["open 1", "open 2"])
+  })
+
+  it("offers the state only once the next epoch's replica is running", () => {
+    const host = inheriting(2)
+    host.stopped.add(2)
+    host.fetched.set(5, false)
+    expect(host.tick()).toEqual([])
+    host.stopped.delete(2)
+    expect(host.tick()).toEqual(["offer 1 to 2"])
+  })
+
+  it("starts a new member without a state only if its earlier epoch cannot reach a quorum", () => {
+    const joining = (...linked: Array<NodeId>) => {
+      const host = new Host(5, 0, true)
+      host.waiting.add(3)
+      for (const plan of [TWO, makePlan(3, 2, 3, 4, 5)]) host.epochs.announce(plan)
+      host.links(2, ...linked)
+      expect(host.tick(LINGER - 1)).not.toContain("begin 3 after undefined")
+      return host.tick(1)
+    }
+    expect(joining(2)).toContain("begin 3 after undefined")
+    expect(joining(2, 3)).not.toContain("begin 3 after undefined")
+  })
+
+  it("staggers the next epoch's checkpoint, and thus the old epoch's deletion, by rank", () => {
+    const host = inheriting(2)
+    host.hear(1, "over", TWO, 1, 2, 3, 4)
+    host.hear(2, "active", undefined, 2, 3, 4, 5)
+    expect(host.tick()).toEqual(["begin 2 after 1"])
+    // Node 2 is the second of four members.
+    expect(host.tick(1.25 * LINGER - 1)).toEqual([])
+    expect(host.tick(1)).toEqual(["drop 1"])
+  })
+
   it("prefetches the state at a new member until a peer reports the epoch as active", () => {
     const host = new Host(5, 0, true)
     host.lacking.add(2)
@@ -605,6 +660,13 @@ describe("Epochs: an old epoch that has lost its quorum", () => {
     host.tick()
     expect(host.tick(2 * LINGER - 1)).toEqual([])
     expect(host.tick(1)).toEqual(["drop 1", "drop 2"])
+  })
+
+  it("keeps running while the later epoch is active at a quorum but not at this node", () => {
+    const host = inTwo(2)
+    host.hear(2, "active", undefined, 3, 4, 5)
+    host.tick()
+    expect(host.tick(9 * LINGER)).toEqual([])
   })
 
   it("keeps its WAL until the later epoch has a checkpoint", () => {

@@ -187,6 +187,36 @@ it("buildRecoveryWal drops the epochs that build on the missing end of a salvage
   expect(records).toEqual(salvaged)
 })
 
+/** Returns the entries of the WAL that `buildRecoveryWal` builds from the given logs. */
+const recoverEntries = (logs: Member["logs"]): Array<WalEntry> => {
+  const entries: Array<WalEntry> = []
+  buildRecoveryWal(
+    logs.map(({ number, records }) => ({ number, replay: (each) => records.forEach(each) })),
+    (record) => entries.push(...record.entries)
+  )
+  return entries
+}
+
+it("buildRecoveryWal raises the low watermark above an earlier epoch's last index", () => {
+  const member = new Member()
+  member.decide(0, 0)
+  member.goOn()
+  expect(recoverEntries(member.logs).filter(({ kind }) => kind === "lowWatermark")).toEqual([
+    { kind: "lowWatermark", lane: "a", index: 3 },
+    { kind: "lowWatermark", lane: "b", index: 2 }
+  ])
+})
+
+it("buildRecoveryWal keeps undecided state if the next epoch has not begun", () => {
+  const accepted = { kind: "stored", protocol: 1, body: Uint8Array.of(7) } as const
+  const connected = { kind: "member", node: 2, storeId: "store 2", finished: 0 } as const
+  const logs = [accepted, connected].map((entry, at) => ({
+    number: at + 1,
+    records: [{ entries: [entry] }]
+  }))
+  expect(recoverEntries(logs)).toEqual([accepted])
+})
+
 it("buildRecoveryWal preserves every executed command across any sequence of epochs", () => {
   const [which, isInParts] = [fc.nat(1), fc.boolean()]
   const step = fc.oneof(

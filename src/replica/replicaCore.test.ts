@@ -197,6 +197,29 @@ describe("ReplicaCore durability barrier", () => {
     expect(countsAroundSync(2)).toEqual([0, 2])
   })
 
+  it("lets a sendBeforeSync message overtake a reply that is waiting for the disk", () => {
+    const protocol = makeProtocol(
+      "overtaking",
+      {
+        submit: [
+          "multiparty",
+          ({ call, reply, forward }) => (call.index === 1 ? reply({}) : forward.vote({}))
+        ],
+        vote: ["phase", { lane: "slots", index: () => 1, sendBeforeSync: true, each: () => [] }]
+      },
+      { lanes: { slots: { window: 4 } } }
+    )
+    const { node, take } = nodeOn(openLog(new SlowDisk()), { protocols: [protocol] })
+    node.boot()
+    up(node, 2)
+    node.drain()
+    take()
+    for (const index of [1, 2])
+      node.handleClientMessage(7, makeRequest("overtaking", "submit", {}, { index }))
+    node.drain()
+    expect(take()).toEqual(["phase to 2"])
+  })
+
   it("writes all records of a turn as one group commit", () => {
     const disk = new SlowDisk()
     const { node } = nodeOn(openLog(disk))

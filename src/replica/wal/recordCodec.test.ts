@@ -3,7 +3,15 @@ import { describe, expect, it } from "vitest"
 import { NO_BYTES } from "../../../src/base/bytes.ts"
 import { Prng } from "../../../src/base/prng.ts"
 import { Dedup } from "../../../src/replica/wal/dedup.ts"
-import { decodeRecord, encodeRecord, RECORD_VERSION } from "../../../src/replica/wal/recordCodec.ts"
+import {
+  decodeDecisions,
+  decodeRecord,
+  encodeParts,
+  encodeRecord,
+  RECORD_VERSION
+} from "../../../src/replica/wal/recordCodec.ts"
+import type { Batch } from "../../../src/server/types/batch.ts"
+import type { Snapshot } from "../../../src/server/types/snapshot.ts"
 import type { WalEntry, WalRecord } from "../../../src/server/types/walRecord.ts"
 import { encodeMessage } from "../../../src/wire/envelope.ts"
 import { decodeLane, SESSION_BYTES } from "../../../src/wire/messages/laneKey.ts"
@@ -84,18 +92,23 @@ describe("WAL record codec", () => {
   })
 
   it("rejects a command whose call presence flag is invalid", () => {
-    const decided = {
-      kind: "decided",
-      protocol: 1,
-      lane: "a",
-      index: 1,
-      items: [{ command: new Uint8Array(0) }]
-    }
-    const bytes = encodeRecord({ entries: [decided as WalEntry] })
-    expect(decodeRecord(bytes)).toEqual({ entries: [decided] })
-    bytes[bytes.length - 1] = 2
-    const rest = new Uint8Array(3) // The encoding of a call with no session or method.
-    expect(decodeRecord(Uint8Array.of(...bytes, ...rest))).toBeUndefined()
+    const encodeCommand = (item: Batch[number]): Uint8Array =>
+      encodeRecord({
+        entries: [{ kind: "decided", protocol: 1, lane: "a", index: 1, items: [item] }]
+      })
+    const call = { session: decodeLane(new Uint8Array(SESSION_BYTES)), index: 3, method: "put" }
+    const bytes = encodeCommand({ command: NO_BYTES, call })
+    // The flag is the last byte of a command that has no call.
+    const flagAt = encodeCommand({ command: NO_BYTES }).length - 1
+    expect(decodeRecord(bytes.with(flagAt, 1))).toBeDefined()
+    expect(decodeRecord(bytes.with(flagAt, 2))).toBeUndefined()
+  })
+
+  it("refuses to encode a lane key that is too long to decode", () => {
+    const lane = "a".repeat(SESSION_BYTES + 1)
+    expect(() => encodeRecord({ entries: [{ kind: "lowWatermark", lane, index: 1 }] })).toThrow(
+      "lane key must be"
+    )
   })
 
   it("rejects a record that is truncated in the middle of an entry", () => {
@@ -108,6 +121,29 @@ describe("WAL record codec", () => {
       const read = decodeRecord(bytes.subarray(0, length))
       expect(read !== undefined, `cut at ${length}`).toBe(whole.has(length))
     }
+  })
+})
+
+describe("encodeParts", () => {
+  it("starts a new record once the current record has reached partBytes", () => {
+    const entry: WalEntry = { kind: "stored", protocol: 1, body: new Uint8Array(10) }
+    const record = encodeRecord({ entries: [entry] })
+    expect([...encodeParts({ entries: [entry, entry] }, record.length)]).toEqual([record, record])
+  })
+
+  it("stores a small snapshot in one entry, and splits a large snapshot into parts", () => {
+    const pieces = [Uint8Array.of(1, 2), Uint8Array.of(3, 4), Uint8Array.of(5)]
+    const snapshot = { encode: () => pieces.values() } as unknown as Snapshot
+    const installed = { kind: "installed", protocol: 1, lane: "a", index: 1 } as const
+    const roundTrip = (partBytes: number) =>
+      [
+        ...encodeParts({ entries: [{ ...installed, body: NO_BYTES, snapshot }] }, partBytes)
+      ].flatMap((record) => decodeRecord(record)!.entries)
+    expect(roundTrip(6)).toEqual([{ ...installed, body: Uint8Array.of(1, 2, 3, 4, 5) }])
+    expect(roundTrip(4)).toEqual([
+      ...pieces.map((body, partNumber) => ({ kind: "part", protocol: 1, partNumber, body })),
+      { ...installed, body: NO_BYTES }
+    ])
   })
 })
 
@@ -157,6 +193,14 @@ describe("WAL deduplication", () => {
     expect(entries.slice(1)).toEqual([stored, batch, other])
     expect(records.map(({ length }) => length > 2000)).toEqual([true, false, false, true])
     expect(decodeRecord(records[1]!), "without that message").toBeUndefined()
+  })
+
+  it("lists a record's decisions without the earlier records that it references", () => {
+    const dedup = new Dedup()
+    encodeRecord(withoutWire({ entries: [{ ...message, body: body.slice(4) }] }), dedup)
+    const record = encodeRecord({ entries: [stored, batch] }, dedup)
+    expect(decodeRecord(record)).toBeUndefined()
+    expect(decodeDecisions(record)).toMatchObject([{ lane: "slots", index: 9 }])
   })
 
   it("does not reference records from before a checkpoint", () => {

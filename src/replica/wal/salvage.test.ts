@@ -70,6 +70,27 @@ describe("salvageWal", () => {
     expect(getReplayed(openWal(prefix!))).toEqual([[1]])
   })
 
+  it("returns a disk whose files end at the corruption", () => {
+    const { prefix } = salvageWal(flipped(files, "wal-0000000002", SEGMENT - 1), OWNER)!
+    expect(prefix!.list().map((name) => prefix!.read(name))).toEqual([
+      files.get("wal-0000000001"),
+      files.get("wal-0000000002")!.subarray(0, HEADER + BLOCK)
+    ])
+  })
+
+  it.each([true, false])("salvages after a read error only if data is lost (%s)", (dataLoss) => {
+    class UnreadableDisk extends SteppedDisk {
+      override readInto(name: string, from: number, into: Uint8Array): number {
+        if (name === "wal-0000000003") throw Object.assign(new Error("read failed"), { dataLoss })
+        return super.readInto(name, from, into)
+      }
+    }
+    const prefix = salvageWal(new UnreadableDisk(files), OWNER)?.prefix
+    expect(prefix && getReplayed(openWal(prefix))).toEqual(
+      dataLoss ? RECORDS.slice(0, 4) : undefined
+    )
+  })
+
   it("never returns part of a checkpoint", () => {
     const whole = withCheckpoint()
     const all = getReplayed(openWal(new SteppedDisk(whole)))

@@ -1,4 +1,4 @@
-import { describe, expect, it } from "vitest"
+import { describe, expect, it, vi } from "vitest"
 import { recordMarks } from "../../../src/base/coverageMark.ts"
 import { crc32c } from "../../../src/base/crc32c.ts"
 import type { Disk } from "../../../src/base/ports.ts"
@@ -222,6 +222,33 @@ describe("Wal group commit", () => {
     expect(notifications).toEqual(["durable", "no space left on device"])
     expect([log.durable, disk.appends, log.failure]).toEqual([1, 2, "no space left on device"])
   })
+  it("starts no write after an old segment has failed to be deleted", () => {
+    const disk = new SteppedDisk()
+    disk.remove = (_, done) => void disk.pending.push(() => done("read-only file system"))
+    const log = openWal(disk, { init: true })
+    log.checkpoint([makeRecord(100)])
+    log.flush()
+    disk.finish()
+    // The deletion fails while the first record is in flight and the second is queued.
+    log.append(makeRecord(1))
+    log.append(makeRecord(2))
+    disk.finish()
+    disk.finish()
+    expect([log.failure, disk.pending]).toEqual(["read-only file system", []])
+  })
+  it("reports a record in parts as durable only after its last part, before later records", () => {
+    const disk = new SteppedDisk()
+    const log = openWal(disk, { init: true })
+    log.queueParts([makeRecord(1), makeRecord(2), makeRecord(3)])
+    log.queue(makeRecord(4))
+    const durableAfterWrite = (): number => {
+      log.flush()
+      disk.finish()
+      return log.durable
+    }
+    expect(Array.from({ length: 4 }, durableAfterWrite)).toEqual([0, 0, 1, 2])
+    expect(getReplayed(openWal(disk))).toEqual([[1], [2], [3], [4]])
+  })
   it("reports full after logBytesMax of new records but still accepts appends", () => {
     const disk = new SteppedDisk()
     const log = openWal(disk, { init: true, max: HEADER + 156 })
@@ -233,6 +260,17 @@ describe("Wal group commit", () => {
     expect(log.bytes).toBe(HEADER + 83 + 105 + 28)
     expect(openWal(disk, { max: HEADER + 156 }).full).toBe(true)
   })
+})
+
+it("Wal.ensureCheckpoint requests one checkpoint, however often it is called meanwhile", () => {
+  const disk = new SteppedDisk()
+  const log = openWal(disk, { init: true })
+  expect([log.ensureCheckpoint(), log.checkpointDue]).toEqual([false, true])
+  log.checkpoint([makeRecord(100)])
+  expect(log.ensureCheckpoint()).toBe(false)
+  log.flush()
+  disk.settle()
+  expect([log.checkpointDue, log.ensureCheckpoint()]).toEqual([false, true])
 })
 
 describe("Wal.open", () => {
@@ -294,8 +332,23 @@ describe("Wal.open", () => {
       })
       expect(disk.list()).toEqual([name, "zebra"])
     }
-    const own = ["wal-0000000001.tmp", "lost+found"].map((name) => [name, makeRecord(1)] as const)
-    expect(openWal(new SteppedDisk(new Map(own)), { init: true }).wasCreated).toBe(true)
+  })
+  it.each(["wal-0000000001.tmp", "epochs", "epochs.tmp", "epoch-12", "quarantine", "lost+found"])(
+    "initializes a directory that contains only %s",
+    (name) => {
+      const disk = new SteppedDisk(new Map([[name, makeRecord(1)]]))
+      expect(openWal(disk, { init: true }).wasCreated).toBe(true)
+    }
+  )
+  it("does not initialize a directory that it cannot check for unrelated files", () => {
+    const disk = new SteppedDisk()
+    vi.spyOn(disk, "list")
+      .mockReturnValueOnce([])
+      .mockImplementationOnce(() => {
+        throw new Error("input/output error (EIO)")
+      })
+    expect(expectProblem(tryOpenWal(disk, { init: true })).reason).toBe("input/output error (EIO)")
+    expect(disk.list()).toEqual([])
   })
   it("repeats an initialization that a crash interrupted, but only with init", () => {
     const header = writeWalFiles([]).get("wal-0000000001")!
