@@ -23,3 +23,13 @@ it("a checkpoint taken while disconnected does not make a current WAL appear rol
   nodes.boot(1)
   expect(nodes.engines.get(1)!.getHeard(2).by).toBeGreaterThanOrEqual(heard)
 })
+
+it("after a restart, a peer can have received only messages from before its link failed", () => {
+  const nodes = new SteppedGroup(bracha, 4, "byzantine")
+  nodes.call(1, "broadcast", { text: "a" })
+  nodes.cut(1, 2)
+  nodes.call(1, "broadcast", { text: "b" }, { index: 2 })
+  nodes.settle()
+  nodes.boot(1)
+  expect(nodes.engines.get(1)!.getHeard(2).by).toBe(1)
+})

@@ -40,6 +40,11 @@ const inView: PhaseSpec["each"] = ({ votes, state, deliver, wait }) => {
   runs++
   return votes.value.view > state.view ? wait : deliver(votes.value)
 }
+/** Waits until the state field that the vote names reaches 10. */
+const untilTen: PhaseSpec["each"] = ({ message, state, wait }) => {
+  runs++
+  return state[message.field] < 10 ? wait : []
+}
 const makeGroup = (vote: PhaseSpec, members = 3, stateful?: StatefulSpec) => {
   runs = calls = 0
   return new SteppedGroup(views(vote, stateful), members, "crash")
@@ -79,6 +84,45 @@ describe("a rule that waits", () => {
     nodes.settle()
     change(nodes, { late: true })
     expect(delivered(nodes)).toEqual([1])
+  })
+
+  it("reruns when evolve modifies an object inside a field that it read", () => {
+    const each: PhaseSpec["each"] = ({ message, state, deliver, wait }) =>
+      state.names.has("late") ? deliver(message) : wait
+    const nodes = makeGroup({ each }, 3, {
+      state: () => ({ names: new Set() }),
+      evolve: (state, { name }) => void state.names.add(name)
+    })
+    nodes.call(2, propose(1, 0))
+    nodes.settle()
+    change(nodes, { name: "late" })
+    expect(delivered(nodes)).toEqual([1])
+  })
+
+  it("reruns once per change while another handler waits for a different field", () => {
+    const nodes = makeGroup({ each: untilTen })
+    for (const [at, field] of ["view", "other"].entries())
+      nodes.call(2, call("propose", { slot: at + 1, field }))
+    nodes.settle()
+    runs = 0
+    change(nodes, { view: 1 })
+    expect([runs, waiting(nodes)]).toEqual([1, 2])
+  })
+
+  it("reruns in round order, whatever the order in which the votes arrived", () => {
+    const rounds: Array<number> = []
+    const each: PhaseSpec["each"] = ({ message, state, wait }) => {
+      if (state.view === 0) return wait
+      rounds.push(message.round)
+      return []
+    }
+    const nodes = makeGroup({ each, round: (m) => m.round }, 3, {
+      lanes: { slots: { window: 64, rounds: 8 } }
+    })
+    for (const round of [3, 1, 2])
+      nodes.send(2, 1, "vote", { slot: 1, round }, { lane: "slots", round })
+    change(nodes, { view: 1 })
+    expect(rounds).toEqual([1, 2, 3])
   })
 
   it("reruns when the state is a Map and changes", () => {
@@ -145,6 +189,17 @@ describe("a rule that waits", () => {
     runs = 0
     change(nodes, { view: 5 })
     expect([runs, waiting(nodes)]).toEqual([0, 0])
+  })
+
+  it("is discarded after its slot finishes, even if the field that it read never changes", () => {
+    const finishFirst: PhaseSpec["each"] = ({ message, deliver }) =>
+      message.slot === 1 ? deliver(message) : []
+    const nodes = makeGroup({ each: [untilTen, finishFirst] }, 2)
+    for (const [at, field] of ["view", "other"].entries())
+      nodes.call(2, call("propose", { slot: at + 1, field }))
+    nodes.settle()
+    change(nodes, { other: 1 })
+    expect([delivered(nodes), waiting(nodes)]).toEqual([[1], 1])
   })
 
   it("waits again after a restart, including on the node's own message", () => {
