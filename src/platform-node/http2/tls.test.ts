@@ -30,4 +30,8 @@ describe("isPathAllowed", () => {
     expect(isPathAllowed(tls, connectAs("member"), WRITE)).toBe(true)
     expect(isPathAllowed(tls, connectAs("stranger"), `${READ}Get`)).toBe(false)
   })
+
+  it("denies a request whose socket has already been detached", () => {
+    expect(isPathAllowed(tls, undefined, `${READ}Get`)).toBe(false)
+  })
 })

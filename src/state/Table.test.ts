@@ -1,0 +1,47 @@
+import { expect, it, vi } from "vitest"
+import { Page, Table } from "./Table.ts"
+
+it("Table.diff skips the pages that a table shares with its copy", () => {
+  const table = new Table<number>()
+  for (let key = 1_000; key < 2_000; key++) table.set(`${key}`, key)
+  const copy = table.copy().set("1200", 0)
+  using compare = vi.spyOn(Page.prototype, "countShared")
+  expect([...table.diff(copy)].map(([own, other]) => [own?.value, other?.value])).toEqual([
+    [1_200, 0]
+  ])
+  expect(new Set(compare.mock.contexts).size).toBe(1)
+})
+
+const makeTable = (...keys: Array<string>): Table<string> =>
+  keys.reduce((table, key) => table.set(key, key), new Table<string>())
+
+it("Table.diff pairs only the entries that have the same key", () => {
+  const pairs = [...makeTable("a", "c", "d").diff(makeTable("b", "c"))]
+  expect(pairs.map((pair) => pair.map((cursor) => cursor?.key))).toEqual([
+    ["a", undefined],
+    [undefined, "b"],
+    ["c", "c"],
+    ["d", undefined]
+  ])
+})
+
+it("Table.diff exposes an entry that is not packed as a decoded entry", () => {
+  const [pair] = makeTable("a").diff(makeTable())
+  expect([pair![0]!.decoded, pair![0]!.bytes]).toEqual([{ key: "a", value: "a" }, undefined])
+})
+
+it.each([
+  { reverse: false, expected: ["a", "b", "c"] },
+  { reverse: true, expected: ["c", "b", "a"] }
+])(
+  "Table.entries skips no key when each is deleted (reverse: $reverse)",
+  ({ reverse, expected }) => {
+    const table = makeTable("a", "b", "c")
+    const visited: Array<string> = []
+    for (const [key] of table.entries({ reverse })) {
+      visited.push(key)
+      table.delete(key)
+    }
+    expect(visited).toEqual(expected)
+  }
+)
