@@ -1,0 +1,50 @@
+/** The code that the mutation tool measures, and the tests that it runs. */
+import { globSync, readFileSync } from "node:fs"
+
+/** A glob, optionally followed by a pattern that selects some of the functions in its files. */
+export type Target = readonly [files: string, functions?: RegExp]
+
+export const AREAS: { readonly [area: string]: ReadonlyArray<Target> } = {
+  durability: [
+    ["src/replica/wal/*.ts"],
+    ["src/replica/startupBarrier.ts"],
+    [
+      "src/replica/replicaCore.ts",
+      /^(boot|isBarrierDue|passBarriers|step|hold|getRequiredRecord|persist|checkpoint|release)$/
+    ],
+    ["src/server/**/{restart,peerProgress}.ts"]
+  ],
+  authorization: [
+    ["src/runtime/group/linkPolicy.ts"],
+    ["src/link/{checkHello,security/handshake}.ts"],
+    ["apps/paxos/kv/roles.ts"],
+    ["src/platform-node/http2/tls.ts", /^isPathAllowed$/]
+  ],
+  membership: [["src/replica/epochs.ts"], ["src/server/**/stopSign.ts"]],
+  "wake-ups": [["src/server/**/waits.ts"]],
+  restore: [["src/replica/recovery.ts"], ["src/platform-node/Backup.ts"]],
+  table: [["src/state/Table.ts"]]
+}
+
+/**
+ * The test files to run. A mutant exists only in the test's own process, so tests that start other
+ * processes are omitted, and so are long simulations and tests that wait for real timeouts.
+ */
+export const TESTS = [
+  "src/**/*.test.ts",
+  "apps/{paxos,paxos/kv,pbft}/*.test.ts",
+  "test/smoke/*.test.ts",
+  "test/simulation/{guarantees,scenarios}/*.test.ts",
+  "test/simulation/{bootstrap,durability,membership,recovery}.test.ts",
+  "test/integration/{bootstrap,groupKeys,laterEpochs,recover,replica,startup*}.test.ts"
+]
+
+export const findSources = (pattern: string): Array<string> =>
+  globSync(pattern, { exclude: ["**/*.test.ts", "**/gen/**"] }).sort()
+
+export const findPureCore = (): Array<string> => {
+  const { include } = JSON.parse(readFileSync("tsconfig.pure.json", "utf8"))
+  return include.flatMap((path: string) =>
+    findSources(path.endsWith(".ts") ? path : `${path}/**/*.ts`)
+  )
+}
