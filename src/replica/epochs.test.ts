@@ -605,6 +605,11 @@ describe("Epochs: a member that was down while its epoch ended", () => {
         "restart this node with the latest group file"
     ])
   })
+  it("ignores reports about an epoch that is not running here", () => {
+    const host = inTwo(2)
+    for (const member of [3, 4]) host.epochs.handleEnded(3, member, PLANS[3]!.encodedConfig)
+    expect(host.tick()).toEqual([])
+  })
   it("moves to the successor that f + 1 members report", () => {
     const host = new Host(2, 0, true)
     host.epochs.announce(ONE)

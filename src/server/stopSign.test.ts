@@ -70,13 +70,14 @@ const startStopped = (...protocols: Array<ProtocolSpec>) => {
 
 describe("a stop sign", () => {
   it("rejects the pending calls, except those in which the node has voted", () => {
-    const { run } = startStopped(makeUndecided("a"))
+    const { engine, run } = startStopped(makeUndecided("a"))
     for (const index of [1, 2]) {
       const request = makeRequest("a", "submit", { vote: index === 1 }, { index })
       run({ kind: "request", route: 1, request })
     }
     const replies = run(CLOSE).flatMap((output) => (output.kind === "reply" ? [output.reply] : []))
     expect(replies.filter(({ code }) => code === "epoch_ended")).toMatchObject([{ index: 2 }])
+    expect(engine.pendingCalls[0]).toMatchObject({ count: 1, oldest: { index: 1 } })
   })
 
   it("is ordered by every other state machine before the epoch is over", () => {
@@ -88,6 +89,13 @@ describe("a stop sign", () => {
     run(CLOSE)
     expect(observed[0]).toEqual(encodeLane(STOP_SIGN.session))
     expect(engine.epoch).toMatchObject({ status: { state: "closing" } })
+  })
+
+  it("is opened only once, however many turns the protocol needs to order it", () => {
+    const { engine, run } = startStopped(makeUndecided("a"), makeUndecided("b"))
+    run(CLOSE)
+    run({ kind: "tick" })
+    expect(engine.pendingCalls.map(({ count }) => count)).toEqual([0, 1])
   })
 
   it("carries a proof with an empty signature if the protocol's calls are signed", () => {
