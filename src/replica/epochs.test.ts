@@ -259,6 +259,13 @@ describe("Epochs: abandoning an announced epoch", () => {
     expect(host.tick()).toContain("drop 2")
   })
 
+  it("keeps the epoch at an existing member until that member's current epoch has ended", () => {
+    const host = inTwo(2)
+    for (const member of [3, 4]) host.epochs.handleEnded(2, member)
+    host.tick()
+    expect(host.epochs.numbers).toEqual([1, 2])
+  })
+
   it("keeps a canceled epoch at a new member that also knows an earlier announced epoch", () => {
     const host = new Host(5)
     host.epochs.announce(TWO)

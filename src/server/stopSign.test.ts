@@ -89,6 +89,7 @@ describe("a stop sign", () => {
     run(CLOSE)
     expect(observed[0]).toEqual(encodeLane(STOP_SIGN.session))
     expect(engine.epoch).toMatchObject({ status: { state: "closing" } })
+    expect(engine.stoppedMachines.map(({ protocol }) => protocol.id)).toEqual([getMethodId("a")])
   })
 
   it("is opened only once, however many turns the protocol needs to order it", () => {

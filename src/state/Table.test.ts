@@ -1,5 +1,6 @@
 import { expect, it, vi } from "vitest"
-import { Page, Table } from "./Table.ts"
+import { packPages } from "./stateCodec.ts"
+import { PACKED_SIZE_MIN, Page, Table } from "./Table.ts"
 
 it("Table.diff skips the pages that a table shares with its copy", () => {
   const table = new Table<number>()
@@ -28,6 +29,17 @@ it("Table.diff pairs only the entries that have the same key", () => {
 it("Table.diff exposes an entry that is not packed as a decoded entry", () => {
   const [pair] = makeTable("a").diff(makeTable())
   expect([pair![0]!.decoded, pair![0]!.bytes]).toEqual([{ key: "a", value: "a" }, undefined])
+})
+
+it("a large Table packs its entries, and Table.diff then exposes them as bytes", () => {
+  const table = makeTable()
+  expect(table.isPacked("0")).toBe(false)
+  for (let key = 0; key < PACKED_SIZE_MIN; key++) table.set(`${key}`, "value")
+  table.set("0", "value")
+  packPages([table])
+  const [pair] = table.diff(makeTable())
+  expect([table.isPacked("0"), pair![0]!.decoded]).toEqual([true, undefined])
+  expect(Buffer.from(pair![0]!.bytes!).toString()).toContain("value")
 })
 
 it.each([

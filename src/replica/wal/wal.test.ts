@@ -267,7 +267,7 @@ it("Wal.ensureCheckpoint requests one checkpoint, however often it is called mea
   const log = openWal(disk, { init: true })
   expect([log.ensureCheckpoint(), log.checkpointDue]).toEqual([false, true])
   log.checkpoint([makeRecord(100)])
-  expect(log.ensureCheckpoint()).toBe(false)
+  expect([log.ensureCheckpoint(), log.checkpointing]).toEqual([false, true])
   log.flush()
   disk.settle()
   expect([log.checkpointDue, log.ensureCheckpoint()]).toEqual([false, true])
