@@ -394,6 +394,14 @@ it("listed operators can connect and have operator permissions, unlike anonymous
   assert.match(getRejection(makeConfig(loopback, false, { operators: [key] })), why)
 })
 
+it('allowAnonymous "mounted" requires a closed group, and keeps the own port closed', () => {
+  const mounted = { allowAnonymous: "mounted" } as const
+  assert.isFalse(allowsAnonymous(parsed(makeConfig(remote, true, mounted))))
+  const bypass = /any client could bypass the mounted routes/
+  assert.match(getRejection(makeConfig(remote, true, { ...mounted, clients: "any" })), bypass)
+  assert.match(getRejection(makeConfig(loopback, false, mounted)), bypass)
+})
+
 it("allowsAnonymous requires allowAnonymous, except in a plaintext loopback group", () => {
   const serves = (...args: Parameters<typeof makeConfig>) =>
     allowsAnonymous(parsed(makeConfig(...args)))

@@ -123,9 +123,13 @@ export interface GroupConfig {
    * If enabled, anyone with network access to a node can call it. With encrypted links, it requires
    * `"clients": "any"`.
    *
+   * With `"mounted"`, nodes serve standard clients only through routes that the application mounts
+   * with `ConnectRoutes`, and reject them on their own ports. This value requires encrypted links,
+   * and cannot be combined with `"clients": "any"`.
+   *
    * @defaultValue true only if links are plaintext and all nodes are on this machine
    */
-  readonly allowAnonymous?: boolean
+  readonly allowAnonymous?: boolean | "mounted"
   /**
    * The public keys of the clients that may perform administrative operations, such as membership
    * changes. In a crash-tolerant group, members are operators too. Requires encrypted links.
@@ -183,7 +187,7 @@ export interface ParsedGroup {
   /** The keys of the listed clients, in hexadecimal, or `"any"` if the group is open. */
   readonly clients: ReadonlySet<string> | "any"
   /** The configured `allowAnonymous`, or `undefined` if the default applies. */
-  readonly allowAnonymous: boolean | undefined
+  readonly allowAnonymous: boolean | "mounted" | undefined
   /** The operators' keys in hexadecimal, or `undefined` if the configuration omits `operators`. */
   readonly operators: ReadonlySet<string> | undefined
   /**

@@ -21,7 +21,13 @@ import type { Hello } from "../../wire/channelHello.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import { deriveAnonymousKey } from "../../wire/signedBytes.ts"
 import type { Group } from "./Group.ts"
-import { type AccessConfig, allowsAnonymous, canConnect, isMember } from "./linkPolicy.ts"
+import {
+  type AccessConfig,
+  allowsAnonymous,
+  allowsRelay,
+  canConnect,
+  isMember
+} from "./linkPolicy.ts"
 
 /** The key and primitives that authenticate a host. Without them, only plaintext links work. */
 export interface Identity {
@@ -117,7 +123,7 @@ export const checkIdentity = (
         `client key ${toHex(peerHello.clientKey)} does not match the ` +
           "key that authenticated the link"
       )
-    if (allowsAnonymous(group)) return undefined
+    if (allowsRelay(group)) return undefined
     return rejectIdentity(`rejected an anonymous call relayed by a member: ${ANONYMOUS_DENIED}`)
   }
   const key = group.keys.get(peerHello.node)

@@ -57,9 +57,9 @@ export const getCaller = (
 }
 
 /**
- * Returns true if the group serves standard gRPC and Connect clients. They cannot authenticate, so
- * a closed group never serves them. An open group serves them by default only if its links are
- * plaintext and all of its nodes are on this machine.
+ * Returns true if the group serves standard gRPC and Connect clients on the nodes' own ports. They
+ * cannot authenticate there, so a closed group never does. An open group does by default only if
+ * its links are plaintext and all of its nodes are on this machine.
  */
 export const allowsAnonymous = ({
   clients,
@@ -68,7 +68,12 @@ export const allowsAnonymous = ({
   addresses
 }: AccessConfig): boolean =>
   clients === "any" &&
+  allowAnonymous !== "mounted" &&
   (allowAnonymous ?? (security === "plaintext" && [...addresses.values()].every(isLoopback)))
+
+/** Returns true if members may relay the calls of standard clients, from any entry point. */
+export const allowsRelay = (group: AccessConfig): boolean =>
+  group.allowAnonymous === "mounted" || allowsAnonymous(group)
 
 /**
  * Rejects a non-loopback listen address unless links are encrypted or the group file explicitly

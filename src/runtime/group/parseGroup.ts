@@ -79,7 +79,7 @@ const FIELD_TYPES: { readonly [key: string]: readonly [string, string] } = {
   transport: ["transport", '"http2", "tcp" or "unary"'],
   voteFanOut: ["fan-out", `an integer from 0 to ${LIMITS.membersMax}`],
   stateBytesMax: ["size", `a number of bytes from ${STATE_BYTES_MIN} to ${STATE_BYTES_MAX}`],
-  allowAnonymous: ["value", "true or false"],
+  allowAnonymous: ["value", 'true, false or "mounted"'],
   clients: ["value", `a list of up to ${LIMITS.clientsListedMax} public keys, or "any"`],
   operators: ["value", `a list of up to ${LIMITS.clientsListedMax} public keys`],
   nodes: ["value", '[{ "id": 1, "address": "127.0.0.1:7001" }, …]'],
@@ -342,8 +342,16 @@ const parseAllowAnonymous = (
   config: Fields,
   clients: ParsedGroup["clients"],
   location: string
-): boolean | undefined => {
+): ParsedGroup["allowAnonymous"] => {
   if (config["allowAnonymous"] === undefined) return undefined
+  if (config["allowAnonymous"] === "mounted") {
+    // Plaintext links imply `"any"`, so this check also rules them out.
+    if (clients !== "any") return "mounted"
+    const reason =
+      '"allowAnonymous" is "mounted", but any client could bypass the mounted routes over a link'
+    const hint = 'set "security": "encrypted", and set "clients" to a list of keys or remove it'
+    throw makeConfigError(location, reason, hint)
+  }
   const allowAnonymous = parseField(config, "allowAnonymous", location, isBoolean)
   if (!allowAnonymous || clients === "any") return allowAnonymous
   const reason = '"allowAnonymous" accepts clients without a key, but "clients" restricts access'
