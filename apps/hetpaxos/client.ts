@@ -1,5 +1,6 @@
 /** The typed client of a state machine that is replicated with Heterogeneous Paxos. */
 import type { DescMessage, MessageInitShape } from "@bufbuild/protobuf"
+import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import { Quorum, StateMachine } from "quorate"
 import type { Result } from "quorate/gen/quorate/v1/application_pb.js"
@@ -17,19 +18,18 @@ const LEARNER_QUORUM = Quorum.matching(({ content }: Result) => content, {
  * `HetPaxos` service and fail with `CallError`.
  *
  * @param stateMachine the state machine, whose schemas encode operations and decode results
- * @param options `timeoutMs` is the timeout of each call, 5,000 ms by default
+ * @param options `timeout` is the timeout of each call, 5 seconds by default
  */
 export const makeClient = <State, Op extends DescMessage, Res extends DescMessage>(
   stateMachine: StateMachine.StateMachine<State, Op, Res>,
-  options?: { readonly timeoutMs: number }
+  options?: { readonly timeout: Duration.Input }
 ) => {
   const call = (method: "submit" | "read") => (operation: MessageInitShape<Op>) =>
     HetPaxos.use((hetpaxos) =>
-      hetpaxos[method](
-        StateMachine.encodeOperation(stateMachine, operation),
-        LEARNER_QUORUM,
-        options
-      )
+      hetpaxos[method](StateMachine.encodeOperation(stateMachine, operation), {
+        ...options,
+        policy: LEARNER_QUORUM
+      })
     ).pipe(Effect.map((result) => StateMachine.decodeResult(stateMachine, result)))
   return {
     /**

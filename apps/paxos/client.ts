@@ -1,5 +1,6 @@
 /** The typed client of a state machine that is replicated with Multi-Paxos. */
 import { type DescMessage, equals, type MessageInitShape } from "@bufbuild/protobuf"
+import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import { type NodeId, Quorum, StateMachine } from "quorate"
 import { Paxos, type Query } from "../../gen/paxos/v1/paxos_quorate.ts"
@@ -7,16 +8,16 @@ import { Paxos, type Query } from "../../gen/paxos/v1/paxos_quorate.ts"
 /** The options of one call to a Multi-Paxos group. */
 export interface CallOptions {
   /**
-   * The time after which the call fails with `deadline_exceeded`, in milliseconds.
-   * @defaultValue 5,000
+   * The time after which the call fails with `deadline_exceeded`.
+   * @defaultValue `"5 seconds"`
    */
-  readonly timeoutMs?: number
+  readonly timeout?: Duration.Input
   /**
-   * Sends an operation to the leader first, and to the other nodes only after this many
-   * milliseconds. Hedging saves messages when all nodes are close to the client.
+   * Sends an operation to the leader first, and to the other nodes only after this delay.
+   * Hedging saves messages when all nodes are close to the client.
    * @defaultValue none: all nodes receive the operation immediately, and the first reply wins
    */
-  readonly hedgeMs?: number
+  readonly hedge?: Duration.Input
   /**
    * The nodes to call.
    * @defaultValue all nodes, so that a new leader can propose the operation after a failover
@@ -27,7 +28,7 @@ export interface CallOptions {
 /**
  * Creates a typed client for a state machine that is replicated with `paxos`. Its methods return
  * Effects that require the `Paxos` service and fail with `CallError`. Each method accepts an
- * operation and, optionally, `{ timeoutMs, hedgeMs, to }`.
+ * operation and, optionally, `{ timeout, hedge, to }`.
  *
  * @param stateMachine the state machine, whose schemas encode operations and decode results
  * @example
@@ -59,11 +60,13 @@ export const makeClient = <State, Op extends DescMessage, Res extends DescMessag
 ) => {
   const submit = (operation: MessageInitShape<Op>, options?: CallOptions) =>
     Paxos.use((paxos) =>
-      paxos.submit(StateMachine.encodeOperation(stateMachine, operation), undefined, options)
+      paxos.submit(StateMachine.encodeOperation(stateMachine, operation), options)
     ).pipe(Effect.map((result) => StateMachine.decodeResult(stateMachine, result)))
   const readEach = (operation: MessageInitShape<Op>, options?: CallOptions) => {
     const query = { ...StateMachine.encodeOperation(stateMachine, operation), latest: true }
-    return Paxos.use((paxos) => paxos.read(query, Quorum.named("elect"), options)).pipe(
+    return Paxos.use((paxos) =>
+      paxos.read(query, { ...options, policy: Quorum.named("elect") })
+    ).pipe(
       Effect.map((votes) =>
         votes.map(({ message }) => StateMachine.decodeResult(stateMachine, message))
       )
@@ -81,7 +84,7 @@ export const makeClient = <State, Op extends DescMessage, Res extends DescMessag
     consistency?: Partial<Pick<Query, "latest" | "leased">>
   ) => {
     const query = { ...StateMachine.encodeOperation(stateMachine, operation), ...consistency }
-    return Paxos.use((paxos) => paxos.read(query, Quorum.first(), options)).pipe(
+    return Paxos.use((paxos) => paxos.read(query, { ...options, policy: Quorum.first() })).pipe(
       Effect.map((result) => StateMachine.decodeResult(stateMachine, result))
     )
   }

@@ -63,8 +63,8 @@ const RETRY_POLICY = {
 export const backup = Effect.gen(function* () {
   const { members } = (yield* Group).system
   const pbft = yield* Pbft
-  yield* pbft.submit({ isBackup: true }, EXECUTED)
-  return yield* pbft.getSnapshot({}, OFFERED).pipe(
+  yield* pbft.submit({ isBackup: true }, { policy: EXECUTED })
+  return yield* pbft.getSnapshot({}, { policy: OFFERED }).pipe(
     Effect.flatMap((snapshot) =>
       // Download from all replicas concurrently. If the client tried one at a time, the correct
       // replicas could replace their snapshots while it was waiting for an unresponsive replica.

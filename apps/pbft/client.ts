@@ -1,5 +1,6 @@
 /** The typed client of a state machine that is replicated with PBFT. */
 import type { DescMessage, MessageInitShape } from "@bufbuild/protobuf"
+import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import { Quorum, StateMachine } from "quorate"
 import type { Result } from "quorate/gen/quorate/v1/application_pb.js"
@@ -11,7 +12,7 @@ const ORDERED = Quorum.matching(getContent, { tentative: true })
 const MATCHING_QUORUM = Quorum.matching(getContent, { quorum: (system) => system.quorum })
 
 /** Without a short timeout, one unresponsive and one lagging replica could stall a read. */
-const READ_OPTIONS = { timeoutMs: 1_000 }
+const READ_OPTIONS = { timeout: 1_000 }
 
 /**
  * Creates a typed client for a state machine that is replicated with `pbft`. It accepts a result
@@ -19,7 +20,7 @@ const READ_OPTIONS = { timeoutMs: 1_000 }
  * `Pbft` service and fail with `CallError`.
  *
  * @param stateMachine the state machine, whose schemas encode operations and decode results
- * @param options `timeoutMs` is the timeout of ordered operations, 5,000 ms by default
+ * @param options `timeout` is the timeout of ordered operations, 5 seconds by default
  * @example
  * ```ts
  * import { Effect } from "effect"
@@ -46,20 +47,22 @@ const READ_OPTIONS = { timeoutMs: 1_000 }
  */
 export const makeClient = <State, Op extends DescMessage, Res extends DescMessage>(
   stateMachine: StateMachine.StateMachine<State, Op, Res>,
-  options?: { readonly timeoutMs: number }
+  options?: { readonly timeout: Duration.Input }
 ) => {
   const decoded = Effect.map((result: Result) => StateMachine.decodeResult(stateMachine, result))
   const submit = (operation: MessageInitShape<Op>) =>
     Pbft.use((pbft) =>
-      pbft.submit(StateMachine.encodeOperation(stateMachine, operation), ORDERED, options)
+      pbft.submit(StateMachine.encodeOperation(stateMachine, operation), {
+        ...options,
+        policy: ORDERED
+      })
     ).pipe(decoded)
   const read = (operation: MessageInitShape<Op>) =>
     Pbft.use((pbft) =>
-      pbft.read(
-        StateMachine.encodeOperation(stateMachine, operation),
-        MATCHING_QUORUM,
-        READ_OPTIONS
-      )
+      pbft.read(StateMachine.encodeOperation(stateMachine, operation), {
+        ...READ_OPTIONS,
+        policy: MATCHING_QUORUM
+      })
     ).pipe(
       decoded,
       Effect.catchTag("CallError", () => submit(operation))

@@ -65,7 +65,7 @@ const startGroup = async (
   await writeGroup(settings, { faults: "crash", durable: false })
   for (let id = 1; id <= settings.nodes; id++) await serve(settings, id, Echo, { observed: layer })
   const body = new Uint8Array(settings.payloadBytes).fill(1)
-  const call = (bench: Service["Service"]) => bench.echo({ body }, Quorum.majority())
+  const call = (bench: Service["Service"]) => bench.echo({ body }, { policy: Quorum.majority() })
   if (variant === "traces") {
     // Warm up with every call traced. At a 1% sample rate, V8 would optimize tracing too late.
     const traced = (bench: Service["Service"]) =>

@@ -141,7 +141,7 @@ const main = async (): Promise<void> => {
         }
         const startMs = performance.now()
         const { outcome } = await Effect.runPromise(
-          Effect.provideContext(submit({ operations }, { timeoutMs: 60_000 }), context)
+          Effect.provideContext(submit({ operations }, { timeout: 60_000 }), context)
         )
         if (outcome !== Result_Outcome.OK) throw new Error(`put failed with outcome ${outcome}`)
         times.push(performance.now() - startMs)

@@ -28,10 +28,10 @@ const makePaxosBench = (variant: keyof typeof PAXOS_VARIANTS, about: string): Cl
     faults: "crash",
     call: ({ payloadBytes, hedgeMs }) => {
       const value = "a".repeat(payloadBytes)
-      const options = hedgeMs === undefined ? {} : { hedgeMs }
+      const options = hedgeMs === undefined ? {} : { hedge: hedgeMs }
       let last = 0
       return Paxos.use((paxos) =>
-        paxos.submit(encodeCommand(put(`key-${++last % KEYS}`, value)), undefined, options)
+        paxos.submit(encodeCommand(put(`key-${++last % KEYS}`, value)), options)
       )
     },
     // Make node 1 the leader if its location matters (WAN) or if it is the target of a fault.

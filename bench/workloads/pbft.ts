@@ -24,4 +24,4 @@ export const pbft = makeBench("Durable PBFT puts (apps/pbft)", {
 })
 
 /** Calls must outlast a view change, which takes six seconds with `--timeout 2000`. */
-const LONG_TIMEOUT = { timeoutMs: 30_000 }
+const LONG_TIMEOUT = { timeout: 30_000 }

@@ -9,10 +9,12 @@ const EchoProtocol = Service.protocol({
 })
 
 const makeClient =
-  (options?: { readonly hedgeMs: number }): ClusterBench["client"] =>
+  (options?: { readonly hedge: number }): ClusterBench["client"] =>
   (settings) => {
     const body = new Uint8Array(settings.payloadBytes).fill(1)
-    return connect(settings, Service, (bench) => bench.echo({ body }, Quorum.majority(), options))
+    return connect(settings, Service, (bench) =>
+      bench.echo({ body }, { ...options, policy: Quorum.majority() })
+    )
   }
 
 export const quorumCall: ClusterBench = {
@@ -31,5 +33,5 @@ export const quorumCall: ClusterBench = {
 export const hedgedCall: ClusterBench = {
   ...quorumCall,
   description: "Quorum calls to the nearest majority, hedged to the rest after 20 ms",
-  client: makeClient({ hedgeMs: 20 })
+  client: makeClient({ hedge: 20 })
 }

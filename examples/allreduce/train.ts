@@ -28,7 +28,7 @@ export const train = Effect.fnUntraced(function* (
 ) {
   const workers = yield* AllReduce
   const chunks = Array.from({ length: model.chunks }, (_, chunk) => chunk)
-  const getStatus = workers.getStatus({}, Quorum.all())
+  const getStatus = workers.getStatus({}, { policy: Quorum.all() })
   const download = (worker: NodeId, step: number) =>
     Effect.forEach(chunks, (chunk) => workers.download(worker, { step, chunk }), WINDOW)
 
@@ -48,8 +48,12 @@ export const train = Effect.fnUntraced(function* (
 
   const takeStep = Effect.fnUntraced(function* (step: number) {
     const before = yield* getStatus
-    const losses = yield* workers.compute({ step }, Quorum.all())
-    yield* Effect.forEach(chunks, (chunk) => workers.reduce({ step, chunk }, Quorum.all()), WINDOW)
+    const losses = yield* workers.compute({ step }, { policy: Quorum.all() })
+    yield* Effect.forEach(
+      chunks,
+      (chunk) => workers.reduce({ step, chunk }, { policy: Quorum.all() }),
+      WINDOW
+    )
     const after = yield* getStatus
     report({
       kind: "step",

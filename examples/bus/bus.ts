@@ -23,7 +23,7 @@ export interface Position {
 const START: Position = { number: 0n, clusterId: "" }
 
 /** The long-poll timeout, after which the subscriber sends a new request. */
-const WAIT = { timeoutMs: 60_000 }
+const WAIT = { timeout: 60_000 }
 
 type Call<R> = (
   request: MessageInitShape<typeof RequestSchema>,

@@ -8,10 +8,10 @@ import { gossip } from "./gossip.ts"
 const NEWS = { data: new Uint8Array(1_000) }
 const schedule = Schedule.spaced("1 second")
 
-const spread = Gossip.use((nodes) => nodes.spread(NEWS, Quorum.first(), { to: [1] }))
+const spread = Gossip.use((nodes) => nodes.spread(NEWS, { policy: Quorum.first(), to: [1] }))
 
 /** Returns the number of nodes that have not received the data. */
-const countUninfected = Gossip.use((nodes) => nodes.latest({}, Quorum.all())).pipe(
+const countUninfected = Gossip.use((nodes) => nodes.latest({}, { policy: Quorum.all() })).pipe(
   Effect.map((replies) => replies.filter(({ message }) => message.data.length === 0).length)
 )
 

@@ -60,13 +60,13 @@ const COMMANDS: ReadonlyMap<string, Command> = new Map<string, Command>(
     get: ([node, key = ""]) => query((it) => it.get(Number(node), { key })),
     read: ([key = ""], to) =>
       query((it) =>
-        Effect.map(it.read({ key }, Quorum.majority(), to), (all) =>
+        Effect.map(it.read({ key }, { ...to, policy: Quorum.majority() }), (all) =>
           newest(all.map((one) => one.message))
         )
       ),
     correctable: ([key = ""], to) =>
       Stream.unwrap(
-        Storage.useSync((it) => it.read.correctable({ key }, Quorum.majority(), to))
+        Storage.useSync((it) => it.read.correctable({ key }, { ...to, policy: Quorum.majority() }))
       ).pipe(
         Stream.map(({ result, level, isFinal }) => {
           const text = formatEntry(newest(result.map((one) => one.message)))
@@ -74,7 +74,7 @@ const COMMANDS: ReadonlyMap<string, Command> = new Map<string, Command>(
         })
       ),
     write: ([key, value], to) =>
-      send(key, value, (it, entry) => it.write(entry, Quorum.majority(), to)),
+      send(key, value, (it, entry) => it.write(entry, { ...to, policy: Quorum.majority() })),
     notify: ([node, key, value]) => send(key, value, (it, entry) => it.notify(Number(node), entry)),
     notifyall: ([key, value], to) => send(key, value, (it, entry) => it.notifyAll(entry, to)),
     proxyread: ([node, key = ""]) => query((it) => it.proxyRead(Number(node), { key })),

@@ -153,7 +153,9 @@ export const readWrite = (rules: {
  * import { Quorum } from "quorate"
  * import { Storage } from "./gen/storage/v1/storage_quorate.ts"
  *
- * export const readEverywhere = Storage.use((storage) => storage.read({ key: "a" }, Quorum.all()))
+ * export const readEverywhere = Storage.use((storage) =>
+ *   storage.read({ key: "a" }, { policy: Quorum.all() })
+ * )
  * ```
  */
 export const all = <R>(): Policy<R, ReadonlyArray<Vote<R>>> =>

@@ -1,9 +1,10 @@
 /** Tests how a service client submits calls to the call table and shares links. */
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Layer } from "effect"
+import { Duration, Effect, Layer, Stream } from "effect"
 import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { Kv, type KvClient } from "../../test/support/golden/ts/kv/v1/kv_quorate.ts"
 import type { CallPort, CallSpec } from "../client/callTypes.ts"
+import type { CallError } from "../client/effect/CallError.ts"
 import { makeQuorumSystem } from "../quorum/QuorumSystem.ts"
 import { makeClient } from "./client/callFunctions.ts"
 import { Group } from "./group/Group.ts"
@@ -64,7 +65,7 @@ describe("service client calls", () => {
   it.effect("starts a new call with its deadline and targets each time the Effect runs", () =>
     Effect.gen(function* () {
       const { specs, kv } = recorder()
-      const call = kv.put({ key: "k" }, undefined, { timeoutMs: 250, to: [3, 1, 3] })
+      const call = kv.put({ key: "k" }, { timeout: 250, to: [3, 1, 3] })
       assert.lengthOf(specs, 0)
       yield* call
       yield* call
@@ -91,9 +92,9 @@ describe("service client calls", () => {
     Effect.gen(function* () {
       const { specs, kv } = recorder()
       const to = [1, 2]
-      yield* kv.put({}, undefined, { to })
+      yield* kv.put({}, { to })
       to[1] = 3
-      yield* kv.put({}, undefined, { to })
+      yield* kv.put({}, { to })
       assert.deepEqual(specs[1]!.targets, [1, 3])
     })
   )
@@ -121,12 +122,10 @@ describe("service client calls", () => {
       assert.include(wrong.message, "kv.v1.PutRequest.mode")
       const half = yield* Effect.flip(kv.put({ key: "\u{1f600}".slice(0, 1) }))
       assert.include(half.message, "invalid string in key: unpaired")
-      const unknown = yield* Effect.flip(kv.put({}, undefined, { to: [1, 9] }))
+      const unknown = yield* Effect.flip(kv.put({}, { to: [1, 9] }))
       assert.include(unknown.message, "unknown node 9: expected one of 1, 2, 3, 4")
-      const nobody = yield* Effect.flip(kv.put({}, undefined, { to: [] }))
+      const nobody = yield* Effect.flip(kv.put({}, { to: [] }))
       assert.include(nobody.message, '"to" is empty')
-      const never = yield* Effect.flip(kv.read({}, undefined, { hedgeMs: Number.NaN }))
-      assert.include(never.message, "invalid hedgeMs NaN: expected 0 or more milliseconds")
       const other = yield* Effect.flip(kv.info(5, {}))
       assert.include(other.message, "unknown node 5")
       assert.lengthOf(specs, 0)
@@ -180,5 +179,69 @@ describe("service client links", () => {
       yield* Layer.build(clients.pipe(Layer.provide(silent(dialled))))
       assert.lengthOf(new Set(dialled), 9)
     }).pipe(Effect.scoped)
+  )
+})
+
+describe("service client durations", () => {
+  const MALFORMED = "2s" as Duration.Input
+  it.effect.each<[Duration.Input, number]>([
+    [250, 250],
+    ["2 seconds", 2_000],
+    ["1 hour", 3_600_000],
+    ["1500 micros", 1.5],
+    [Duration.minutes(1), 60_000],
+    [{ seconds: 1, milliseconds: 5 }, 1_005]
+  ])("converts %s to milliseconds, also for interceptors", ([duration, millis]) =>
+    Effect.gen(function* () {
+      const { specs, kv } = recorder()
+      const call = kv.read({}, { timeout: duration, hedge: duration })
+      yield* call
+      yield* call.pipe(
+        Interceptor.around((call, next) => next({ ...call, timeoutMs: call.timeoutMs / 2 }))
+      )
+      assert.deepEqual(
+        specs.flatMap(({ timeoutMs, hedgeMs }) => [timeoutMs, hedgeMs]),
+        [millis, millis, millis / 2, millis]
+      )
+    })
+  )
+  it.effect.each<[Duration.Input, string]>([
+    [0, "0 ms"],
+    [Number.NaN, "NaN ms"],
+    [MALFORMED, '"2s"'],
+    ["-1 second", '"-1 second"'],
+    ["61 minutes", '"61 minutes"'],
+    [Duration.infinity, "Infinity ms"]
+  ])("rejects the timeout %s in every form of call", ([timeout, shown]) =>
+    Effect.gen(function* () {
+      const { specs, kv } = recorder()
+      const calls: ReadonlyArray<Effect.Effect<unknown, CallError>> = [
+        kv.put({}, { timeout }),
+        kv.info(1, {}, { timeout }),
+        kv.read.perNode(() => ({}), { timeout }),
+        Stream.runDrain(kv.read.replies({}, { timeout })),
+        Stream.runDrain(kv.read.correctable({}, { timeout }))
+      ]
+      for (const call of calls) {
+        const { code, message } = yield* Effect.flip(call)
+        assert.equal(code, "invalid_argument")
+        assert.include(message, `invalid timeout ${shown}: expected more than 0`)
+      }
+      assert.lengthOf(specs, 0)
+    })
+  )
+  it.effect("accepts a zero or infinite hedge, but not a negative or malformed one", () =>
+    Effect.gen(function* () {
+      const { specs, kv } = recorder()
+      for (const hedge of [Duration.zero, Duration.infinity]) yield* kv.read({}, { hedge })
+      for (const hedge of [-1, Number.NaN, MALFORMED]) {
+        const { message } = yield* Effect.flip(kv.read({}, { hedge }))
+        assert.match(message, /invalid_argument.*invalid hedge .*: expected 0 or more/)
+      }
+      assert.deepEqual(
+        specs.map(({ hedgeMs }) => hedgeMs),
+        [0, Number.POSITIVE_INFINITY]
+      )
+    })
   )
 })

@@ -5,7 +5,7 @@ import { Configuration, HandlerError, Quorum } from "quorate"
 import { ModelChecker, Simulation } from "quorate/testing"
 import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { readSource } from "../repository/sources.ts"
-import { Kv } from "../support/golden/ts/kv/v1/kv_quorate.ts"
+import { type GetReply, Kv } from "../support/golden/ts/kv/v1/kv_quorate.ts"
 import { parseCodeBlocks } from "./pages.ts"
 
 class Cells extends Context.Service<Cells, Map<string, Uint8Array>>()("Cells") {}
@@ -60,34 +60,28 @@ const policies = Effect.gen(function* () {
   const kv = yield* Kv
   // The default policy returns a quorum's replies.
   const replies = yield* kv.read({ key: "a" })
-  const fastest = yield* kv.read({ key: "a" }, Quorum.first())
-  const everyone = yield* kv.read({ key: "a" }, Quorum.all(), { timeoutMs: 1_000 })
+  const fastest = yield* kv.read({ key: "a" }, { policy: Quorum.first() })
+  const everyone = yield* kv.read({ key: "a" }, { policy: Quorum.all(), timeout: "1 second" })
   // Returns one reply, once enough nodes have sent the same value.
-  const agreed = yield* kv.read(
-    { key: "a" },
-    Quorum.matching((r) => r.value)
-  )
+  const agreed = yield* kv.read({ key: "a" }, { policy: Quorum.matching((r) => r.value) })
   // A custom policy: the length of the longest value among three replies.
-  const longest = yield* kv.read(
-    { key: "a" },
-    Quorum.fold(
-      0,
-      (bytes: number, reply) => Math.max(bytes, reply.value.length),
-      (_, count) => count === 3
-    )
+  const policy = Quorum.fold(
+    0,
+    (bytes, reply: GetReply) => Math.max(bytes, reply.value.length),
+    (_, count) => count === 3
   )
+  const longest = yield* kv.read({ key: "a" }, { policy })
   return { replies, fastest, everyone, agreed, longest }
 })
 
 const calls = Effect.gen(function* () {
   const kv = yield* Kv
   // Call a subset of the nodes.
-  const some = yield* kv.read({ key: "a" }, Quorum.all(), { to: [1, 2] })
+  const some = yield* kv.read({ key: "a" }, { policy: Quorum.all(), to: [1, 2] })
   // Send each node a different request, and skip node 3.
-  const own = yield* kv.read.perNode(
-    (node) => (node === 3 ? undefined : { key: `a${node}` }),
-    Quorum.all()
-  )
+  const own = yield* kv.read.perNode((node) => (node === 3 ? undefined : { key: `a${node}` }), {
+    policy: Quorum.all()
+  })
   // Consume the replies as they arrive.
   const two = yield* kv.read.replies({ key: "a" }).pipe(Stream.take(2), Stream.runCollect)
   // Make a unary call, then send a one-way multicast.
@@ -107,10 +101,10 @@ const chosen = Effect.gen(function* () {
   )
   // Connected nodes come first, ordered by latency.
   const nodes = (yield* Kv.nodes).map(({ node }) => node)
-  const near = yield* kv.read({ key: "a" }, Quorum.all(), { to: nodes.slice(0, 2) })
+  const near = yield* kv.read({ key: "a" }, { policy: Quorum.all(), to: nodes.slice(0, 2) })
   const others = Configuration.except(nodes, [1])
   // If the call fails, retry it without the failed nodes.
-  const read = (to: ReadonlyArray<number>) => kv.read({ key: "a" }, Quorum.all(), { to })
+  const read = (to: ReadonlyArray<number>) => kv.read({ key: "a" }, { policy: Quorum.all(), to })
   const all = yield* Effect.catch(read(others), (failed) =>
     read(Configuration.withoutFailed(others, failed))
   )
@@ -120,9 +114,9 @@ const chosen = Effect.gen(function* () {
 const fewer = Effect.gen(function* () {
   const kv = yield* Kv
   // Call the nearest node first, and the other nodes after 20 ms.
-  const fast = yield* kv.read({ key: "a" }, Quorum.first(), { hedgeMs: 20 })
+  const fast = yield* kv.read({ key: "a" }, { policy: Quorum.first(), hedge: "20 millis" })
   // Call the nearest quorum first.
-  const replies = yield* kv.read({ key: "a" }, Quorum.quorum(), { hedgeMs: 20 })
+  const replies = yield* kv.read({ key: "a" }, { policy: Quorum.quorum(), hedge: "20 millis" })
   return { fast, replies }
 })
 

@@ -35,7 +35,7 @@ const Reader = Kv.protocol({
     Effect.gen(function* () {
       const kv = yield* Kv
       // Call every node, including this node.
-      const replies = yield* kv.read({ key: message.key }, Quorum.all())
+      const replies = yield* kv.read({ key: message.key }, { policy: Quorum.all() })
       return reply({ labels: { nodes: replies.map((it) => it.message.labels["node"]).join() } })
     }).pipe(
       Effect.catchTag("CallError", ({ message }) =>

@@ -104,7 +104,7 @@ it.live("a handler can consume the streams of all nodes within a call", () =>
       yield* Layer.build(Layer.fresh(node))
     }
     const totals = yield* Feed.use(({ total }) =>
-      total({ from: 1_000 }, Quorum.all(), LONG_TIMEOUT)
+      total({ from: 1_000 }, { ...LONG_TIMEOUT, policy: Quorum.all() })
     ).pipe(Effect.provide(Feed.layer.pipe(Layer.provide(group.client))))
     const sum = (1 + 2 + 3) * 500_500
     assert.deepEqual(

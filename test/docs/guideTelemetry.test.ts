@@ -65,10 +65,7 @@ describe("a group with telemetry", () => {
       for (const id of [2, 3, 4]) yield* Layer.build(Layer.fresh(recordedNode(file, id)))
       const client = ReliableBroadcast.layer.pipe(Layer.provide(NodeGroup.layerFile(file)))
       const call = ReliableBroadcast.use((rb) =>
-        rb.broadcast(
-          { text: "a" },
-          Quorum.matching((it) => it.text)
-        )
+        rb.broadcast({ text: "a" }, { policy: Quorum.matching((it) => it.text) })
       )
       assert.strictEqual((yield* Effect.provide(call, client)).text, "a")
       const metrics = yield* Effect.promise(async () =>

@@ -26,12 +26,12 @@ const KINDS: ReadonlyArray<NetworkKind> = ["memory", "http2", "tcp", "unary", "a
 const NODES = [1, 2, 3, 4]
 const byText = Quorum.matching((d: { readonly text: string }) => d.text)
 
-const broadcast = (text: string, timeoutMs = LONG_TIMEOUT.timeoutMs) =>
-  ReliableBroadcast.use((rb) => rb.broadcast({ text }, byText, { timeoutMs }))
+const broadcast = (text: string, timeoutMs = LONG_TIMEOUT.timeout) =>
+  ReliableBroadcast.use((rb) => rb.broadcast({ text }, { policy: byText, timeout: timeoutMs }))
 
 /** Broadcasts with a policy that requires a reply from every node. */
 const broadcastToAll = (text: string) =>
-  ReliableBroadcast.use((rb) => rb.broadcast({ text }, Quorum.all(), LONG_TIMEOUT))
+  ReliableBroadcast.use((rb) => rb.broadcast({ text }, { ...LONG_TIMEOUT, policy: Quorum.all() }))
 
 /** A broadcast that bypasses the typed client, so that a test can inspect the call table. */
 const rawCall: QuorumCallSpec<Uint8Array, Uint8Array> = {

@@ -40,8 +40,7 @@ const caller = (file: string, options?: NodeGroup.FileOptions) => {
       ReliableBroadcast.use((rb) =>
         rb.broadcast(
           { text },
-          Quorum.matching((delivery) => delivery.text),
-          { timeoutMs }
+          { policy: Quorum.matching((delivery) => delivery.text), timeout: timeoutMs }
         )
       )
     )

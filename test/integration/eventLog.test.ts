@@ -31,7 +31,7 @@ describe.each<NetworkKind>(["memory", "http2", "unary"])("EventLog over %s", (ki
       )
       yield* Effect.gen(function* () {
         const all = ReliableBroadcast.use((it) =>
-          it.broadcast({ text: "a" }, Quorum.all(), LONG_TIMEOUT)
+          it.broadcast({ text: "a" }, { ...LONG_TIMEOUT, policy: Quorum.all() })
         )
         yield* Effect.retry(all, { times: 20 })
         yield* all

@@ -57,7 +57,7 @@ for (const [target, service] of [
         const kv = yield* service
         const answer = yield* kv.read.perNode(
           (node) => (node === 1 ? undefined : { key: `k${node}-` }),
-          Quorum.first()
+          { policy: Quorum.first() }
         )
         assert.deepEqual(answer.value, bytes("k2-2"))
       })
@@ -82,7 +82,7 @@ for (const [target, service] of [
           "kv.v1.Kv/Info: call failed (received 0 of 1 required replies); node 2 failed"
         )
         assert.include(failed.message, "node 2 is shy")
-        const silent = yield* Effect.flip(kv.read({ key: "" }, Quorum.all()))
+        const silent = yield* Effect.flip(kv.read({ key: "" }, { policy: Quorum.all() }))
         assert.deepEqual([silent.code, silent.needed, silent.received], ["deadline_exceeded", 4, 3])
         const left = yield* Effect.flip(kv.plain(1, {}))
         assert.equal(left.code, "unimplemented")

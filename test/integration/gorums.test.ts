@@ -101,14 +101,16 @@ const startAll = Effect.fnUntraced(function* (
   ids: ReadonlyArray<number> = NODES
 ) {
   const nodes = yield* Effect.forEach(ids, (id) => start(group, id))
-  const warm = Kv.use((kv) => kv.read({ key: "warm" }, Quorum.all(), { to: ids, ...LONG_TIMEOUT }))
+  const warm = Kv.use((kv) =>
+    kv.read({ key: "warm" }, { policy: Quorum.all(), to: ids, ...LONG_TIMEOUT })
+  )
   yield* Effect.retry(warm, Schedule.spaced(20))
   return nodes
 })
 const stop = ({ scope }: Node) => Scope.close(scope, Exit.void)
 
 const get = (key: string, policy: Quorum.Policy<any, any>, to?: ReadonlyArray<number>) =>
-  Kv.use((kv) => kv.get({ key }, policy, { ...LONG_TIMEOUT, ...(to && { to }) }))
+  Kv.use((kv) => kv.get({ key }, { policy, ...LONG_TIMEOUT, ...(to && { to }) }))
 const LONG_MS = 20_000
 
 describe.each<NetworkKind>(["memory", "http2"])("Gorums' tests over %s", (kind) => {
@@ -163,7 +165,9 @@ describe.each<NetworkKind>(["memory", "http2"])("Gorums' tests over %s", (kind) 
     }))
 
   const longRunning = (timeoutMs: number) =>
-    Effect.flip(Kv.use((kv) => kv.read({ key: "long" }, Quorum.all(), { timeoutMs })))
+    Effect.flip(
+      Kv.use((kv) => kv.read({ key: "long" }, { policy: Quorum.all(), timeout: timeoutMs }))
+    )
   /** Waits until each of `nodes` has counted `count` cancellations. */
   const canceled = (nodes: ReadonlyArray<Node>, count: number) =>
     Effect.forEach(nodes, ({ ledger }) =>
@@ -186,7 +190,9 @@ describe.each<NetworkKind>(["memory", "http2"])("Gorums' tests over %s", (kind) 
       for (let round = 1; round <= 3; round++) {
         yield* longRunning(100)
         yield* canceled(nodes, round)
-        const values = yield* Kv.use((kv) => kv.read({ key: "count" }, Quorum.all(), LONG_TIMEOUT))
+        const values = yield* Kv.use((kv) =>
+          kv.read({ key: "count" }, { ...LONG_TIMEOUT, policy: Quorum.all() })
+        )
         assert.deepStrictEqual(getTexts(values), Array(3).fill(`${round}`))
       }
     }))
@@ -200,7 +206,7 @@ describe.each<NetworkKind>(["memory", "http2"])("Gorums' tests over %s", (kind) 
         yield* canceled(nodes.slice(0, 2), round)
       }
       const values = yield* Kv.use((kv) =>
-        kv.read({ key: "count" }, Quorum.majority(), LONG_TIMEOUT)
+        kv.read({ key: "count" }, { ...LONG_TIMEOUT, policy: Quorum.majority() })
       )
       assert.deepStrictEqual(getTexts(values), ["10", "10"])
     }))
@@ -212,7 +218,7 @@ describe.each<NetworkKind>(["memory", "http2"])("Gorums' tests over %s", (kind) 
       yield* stop(nodes[2]!)
       yield* canceled(nodes.slice(0, 2), 1)
       const values = yield* Kv.use((kv) =>
-        kv.read({ key: "count" }, Quorum.majority(), LONG_TIMEOUT)
+        kv.read({ key: "count" }, { ...LONG_TIMEOUT, policy: Quorum.majority() })
       )
       assert.deepStrictEqual(getTexts(values), ["1", "1"])
     }))
@@ -222,12 +228,16 @@ describe.each<NetworkKind>(["memory", "http2"])("Gorums' tests over %s", (kind) 
       const nodes = yield* startAll(at)
       const scope = yield* Scope.make()
       const other = yield* Layer.buildWithScope(Layer.fresh(client(at)), scope)
-      const ask = Kv.use((kv) => kv.read({ key: "long" }, Quorum.all(), { timeoutMs: LONG_MS }))
+      const ask = Kv.use((kv) =>
+        kv.read({ key: "long" }, { policy: Quorum.all(), timeout: LONG_MS })
+      )
       yield* Effect.forkIn(Effect.provide(ask, other), scope)
       yield* begun(nodes, 1)
       yield* Scope.close(scope, Exit.void)
       yield* canceled(nodes, 1)
-      const values = yield* Kv.use((kv) => kv.read({ key: "count" }, Quorum.all(), LONG_TIMEOUT))
+      const values = yield* Kv.use((kv) =>
+        kv.read({ key: "count" }, { ...LONG_TIMEOUT, policy: Quorum.all() })
+      )
       assert.deepStrictEqual(getTexts(values), ["1", "1", "1"])
     }))
 
@@ -283,7 +293,7 @@ describe.each<NetworkKind>(["memory", "http2"])("Gorums' tests over %s", (kind) 
     Effect.gen(function* () {
       const { client, keyless } = yield* startSigning(kind, [], { size: 3, faults: "crash" })
       const submit = (text: string) =>
-        Proofs.use((it) => it.submit({ text }, Quorum.all(), LONG_TIMEOUT)).pipe(
+        Proofs.use((it) => it.submit({ text }, { ...LONG_TIMEOUT, policy: Quorum.all() })).pipe(
           Effect.map((replies) => replies.map(({ message }) => message.text))
         )
       const having = (layer: typeof client) => Proofs.layer.pipe(Layer.provide(layer))

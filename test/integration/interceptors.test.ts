@@ -49,7 +49,7 @@ describe.each<NetworkKind>(["memory", "http2", "tcp", "unary"])("interceptors ov
       const client = yield* Layer.build(Layer.provide(Kv.layer, group.client))
       const kv = Context.get(client, Kv)
       const read = (key: string, metadata = {}) =>
-        kv.read({ key }, Quorum.all(), { ...LONG_TIMEOUT, metadata })
+        kv.read({ key }, { policy: Quorum.all(), ...LONG_TIMEOUT, metadata })
 
       const labels = { key: "a", user: "bob", outer: "1", both: "inner" }
       const plain = yield* read("a", { user: "bob" })

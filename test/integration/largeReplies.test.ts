@@ -20,7 +20,9 @@ it.live("a client receives many large replies that a node produces in one turn",
         })
       )
     )
-    const read = Kv.use((kv) => kv.read({ key: "large" }, Quorum.first(), LONG_TIMEOUT))
+    const read = Kv.use((kv) =>
+      kv.read({ key: "large" }, { ...LONG_TIMEOUT, policy: Quorum.first() })
+    )
     const answers = yield* Effect.all(
       Array.from({ length: COUNT }, () => read),
       { concurrency: "unbounded" }

@@ -38,7 +38,7 @@ const read = (shape: Partial<GroupConfig>, release: Deferred.Deferred<void>) =>
       yield* Layer.build(node(id, protocol))
     }
     const call = yield* Kv.use((kv) =>
-      kv.read({ key: "k" }, Quorum.matching(getText), LONG_TIMEOUT)
+      kv.read({ key: "k" }, { ...LONG_TIMEOUT, policy: Quorum.matching(getText) })
     ).pipe(Effect.provide(Kv.layer), Effect.provide(client), Effect.forkChild)
     for (const one of asked) yield* Deferred.await(one)
     return { client, answer: Effect.map(Fiber.join(call), getText) }

@@ -49,7 +49,9 @@ describe.each<NetworkKind>(["http2", "unary"])("metrics over %s", (kind) => {
         yield* Effect.gen(function* () {
           // A node that starts late may reject the first session, but accepts the next.
           const all = (text: string) =>
-            ReliableBroadcast.use((it) => it.broadcast({ text }, Quorum.all(), LONG_TIMEOUT))
+            ReliableBroadcast.use((it) =>
+              it.broadcast({ text }, { ...LONG_TIMEOUT, policy: Quorum.all() })
+            )
           yield* Effect.retry(all("first"), { times: 20 })
           for (let i = 0; i < 20; i++) yield* all(`${i}`)
           check(yield* scrape(url))
@@ -273,7 +275,7 @@ describe("the Prometheus endpoint", () => {
       const { client } = yield* SocketGroup.effect({ network: "memory", size: 3 })
       const { context, url } = yield* metricsOn(0)
       yield* Effect.gen(function* () {
-        const read = Kv.use((it) => it.read({ key: "a" }, undefined, { timeoutMs: 20 }))
+        const read = Kv.use((it) => it.read({ key: "a" }, { timeout: 20 }))
         yield* Effect.flip(read)
         yield* Effect.timeoutOption(
           Kv.use((it) => it.read({ key: "a" })),

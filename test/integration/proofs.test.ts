@@ -64,18 +64,14 @@ describe.each(KINDS)("signed calls over %s", (kind) => {
       yield* Effect.gen(function* () {
         const proofs = yield* Proofs
         for (const text of ["a", "b"]) {
-          const answer = yield* proofs.submit(
-            { text },
-            Quorum.matching((r) => r.text)
-          )
+          const answer = yield* proofs.submit({ text }, { policy: Quorum.matching((r) => r.text) })
           assert.strictEqual(answer.text, text)
         }
         // Nodes 3 and 4 receive the request only through nodes 1 and 2, which relay the client's
         // signature.
         const relayed = yield* proofs.submit(
           { text: "c" },
-          Quorum.matching((r) => r.text),
-          { to: [1, 2] }
+          { policy: Quorum.matching((r) => r.text), to: [1, 2] }
         )
         assert.strictEqual(relayed.text, "c")
         assert.isTrue(committed.some(({ node, certificate: { body } }) => node > 2 && isC(body)))
@@ -134,10 +130,7 @@ describe("P2: a node in an in-memory network", () => {
           Stream.runHead
         )
         for (const text of ["a", "b", "c"]) {
-          yield* proofs.submit(
-            { text },
-            Quorum.matching((r) => r.text)
-          )
+          yield* proofs.submit({ text }, { policy: Quorum.matching((r) => r.text) })
         }
       }).pipe(Effect.provide(Proofs.layer.pipe(Layer.provide(client))))
       const shown = committed.filter(({ node }) => node !== 4)

@@ -58,7 +58,7 @@ const waitingNode = (socketGroup: SocketGroup, ledger: Ledger["Service"]) =>
     Layer.provide(socketGroup.member(1, { limits: { startWaitMs: 50 } }))
   )
 const read = (key: string) =>
-  Kv.use((it) => it.read({ key }, Quorum.first(), { to: TO_NODE_1, timeoutMs: 300_000 }))
+  Kv.use((it) => it.read({ key }, { policy: Quorum.first(), to: TO_NODE_1, timeout: 300_000 }))
 const TO_NODE_1 = [1]
 const KINDS: ReadonlyArray<NetworkKind> = ["memory", "http2", "unary"]
 
@@ -188,7 +188,7 @@ describe("a durable node", () => {
   ) =>
     Replica.layer(Bracha).pipe(Layer.provide(socketGroup.member(1, { disk, init: true, onHalt })))
   const alone = { size: 1, f: 0, durable: true }
-  const call = ReliableBroadcast.use((rb) => rb.broadcast({ text: "a" }, undefined, LONG_TIMEOUT))
+  const call = ReliableBroadcast.use((rb) => rb.broadcast({ text: "a" }, LONG_TIMEOUT))
 
   it.live("serves the same client after each restart", () =>
     Effect.gen(function* () {
@@ -295,9 +295,7 @@ describe("a node in development mode", () => {
       const member = socketGroup.member(1, { development })
       const node = Replica.layer(Odd(() => ++drawn)).pipe(Layer.provide(member))
       yield* Layer.build(node)
-      return yield* ReliableBroadcast.use((rb) =>
-        rb.broadcast({ text: "a" }, undefined, LONG_TIMEOUT)
-      ).pipe(
+      return yield* ReliableBroadcast.use((rb) => rb.broadcast({ text: "a" }, LONG_TIMEOUT)).pipe(
         Effect.map(({ text }) => text),
         Effect.catch((failed: CallError) => Effect.succeed(failed.message)),
         Effect.provide(Layer.provide(ReliableBroadcast.layer, socketGroup.client))

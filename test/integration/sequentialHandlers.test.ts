@@ -38,7 +38,7 @@ describe.each<NetworkKind>(["memory", "http2", "tcp", "unary"])("over %s", (kind
       yield* Kv.use((it) =>
         Effect.forEach(
           Array.from({ length: CALLS }, (_, i) => i),
-          (i) => it.read({ key: `k${i}` }, undefined, LONG_TIMEOUT),
+          (i) => it.read({ key: `k${i}` }, LONG_TIMEOUT),
           { concurrency: "unbounded" }
         )
       ).pipe(Effect.provide(Layer.provide(Kv.layer, group.client)))

@@ -90,15 +90,11 @@ const hosts: Array<SharedHost["Service"]["host"]> = []
 
 const broadcast = (text: string) =>
   ReliableBroadcast.use((rb) =>
-    rb.broadcast(
-      { text },
-      Quorum.matching((d) => d.text),
-      { timeoutMs: 300_000 }
-    )
+    rb.broadcast({ text }, { policy: Quorum.matching((d) => d.text), timeout: 300_000 })
   )
 const read = (to?: ReadonlyArray<number>) =>
   Kv.use((it) =>
-    it.read({ key: "a" }, Quorum.majority(), { timeoutMs: 300_000, ...(to && { to }) })
+    it.read({ key: "a" }, { policy: Quorum.majority(), timeout: 300_000, ...(to && { to }) })
   )
 
 const clients = ({ folder }: Place) =>
@@ -136,7 +132,9 @@ describe("a host with nodes of two groups", () => {
         yield* read()
         yield* broadcast("a")
         broken.add(3)
-        const put = Kv.use((it) => it.put({ key: "a" }, Quorum.majority(), { timeoutMs: 300_000 }))
+        const put = Kv.use((it) =>
+          it.put({ key: "a" }, { policy: Quorum.majority(), timeout: 300_000 })
+        )
         assert.isAbove((yield* put).length, 2)
         yield* Effect.promise(() => eventually(() => hosts[3]!.size !== 2))
         assert.strictEqual((yield* broadcast("b")).text, "b")
@@ -159,7 +157,7 @@ describe("a host with nodes of two groups", () => {
         for (const host of [0, 1]) stuck.add(host)
         const value = "x".repeat(100_000)
         const put = Kv.use((it) =>
-          it.put({ key: value }, Quorum.majority(), { timeoutMs: 300_000 })
+          it.put({ key: value }, { policy: Quorum.majority(), timeout: 300_000 })
         )
         // Send more than the stalled nodes' flow-control credit allows, so that the calls block.
         const waiting = yield* Effect.forkScoped(
@@ -169,7 +167,7 @@ describe("a host with nodes of two groups", () => {
           )
         )
         const all = ReliableBroadcast.use((rb) =>
-          rb.broadcast({ text: "a" }, Quorum.all(), { timeoutMs: 300_000 })
+          rb.broadcast({ text: "a" }, { policy: Quorum.all(), timeout: 300_000 })
         )
         for (let i = 0; i < 20; i++) assert.strictEqual((yield* all).length, 4)
         assert.isUndefined(waiting.pollUnsafe())

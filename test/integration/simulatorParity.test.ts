@@ -40,8 +40,8 @@ const program = Effect.gen(function* () {
   const kv = yield* Kv
   const key = yield* Key
   const options = LONG_TIMEOUT
-  const { ok } = yield* kv.put({ key, value: Uint8Array.of(1) }, undefined, options)
-  const all = yield* kv.read({ key }, Quorum.all(), options)
+  const { ok } = yield* kv.put({ key, value: Uint8Array.of(1) }, options)
+  const all = yield* kv.read({ key }, { ...options, policy: Quorum.all() })
   const two = yield* kv.read.replies({ key }, options).pipe(Stream.take(2), Stream.runCollect)
   // One-way messages are sent once, and may be lost.
   const hinted = yield* kv.info(2, {}, options).pipe(

@@ -75,11 +75,11 @@ it.live("P14: a node keeps voting while its state machine is blocked, then catch
     yield* Effect.gen(function* () {
       const slots = yield* Slots
       for (let i = 1; i <= CALLS; i++) {
-        const reply = yield* slots.submit({ text: `${i}` }, Quorum.first())
+        const reply = yield* slots.submit({ text: `${i}` }, { policy: Quorum.first() })
         assert.equal(reply.slot, i)
       }
       yield* Deferred.succeed(stuck, undefined)
-      const both = yield* slots.submit({ text: "last" }, Quorum.threshold(2))
+      const both = yield* slots.submit({ text: "last" }, { policy: Quorum.threshold(2) })
       assert.deepEqual(
         both.map(({ from, message }) => [from, message.slot]),
         [
@@ -106,7 +106,7 @@ it.live("a single node reapplies its commands when it restarts", () =>
       yield* Effect.gen(function* () {
         yield* Layer.build(node)
         const reply = yield* Slots.use((it) =>
-          it.submit({ text: "a" }, Quorum.first(), LONG_TIMEOUT)
+          it.submit({ text: "a" }, { ...LONG_TIMEOUT, policy: Quorum.first() })
         )
         assert.equal(reply.slot, slot)
       }).pipe(Effect.provide(Layer.fresh(Layer.provide(Slots.layer, group.client))), Effect.scoped)

@@ -238,7 +238,7 @@ it.live("a correctable call emits a stronger result for each tentative reply", (
     for (const id of NODES) yield* Layer.build(group.node(id, Early))
     const answers = yield* ReliableBroadcast.use(({ broadcast }) =>
       broadcast
-        .correctable({ text: "a" }, Quorum.all(), LONG_TIMEOUT)
+        .correctable({ text: "a" }, { ...LONG_TIMEOUT, policy: Quorum.all() })
         .pipe(Stream.take(NODES.length), Stream.runCollect)
     ).pipe(
       // A node that has just started rejects sessions that predate it.

@@ -71,7 +71,9 @@ const Log = Slots.protocol(
     }
   }
 )
-const all = ReliableBroadcast.use((it) => it.broadcast({ text: "a" }, Quorum.all(), LONG_TIMEOUT))
+const all = ReliableBroadcast.use((it) =>
+  it.broadcast({ text: "a" }, { ...LONG_TIMEOUT, policy: Quorum.all() })
+)
 
 describe.each<NetworkKind>(["memory", "http2", "unary"])("tracing over %s", (kind) => {
   it.live("records client, server and phase spans in one trace, linked to the senders", () =>
@@ -140,7 +142,7 @@ describe.each<NetworkKind>(["memory", "http2", "unary"])("tracing over %s", (kin
       for (const id of [1, 2, 3]) yield* Effect.provide(Layer.build(node(id, Reading)), layer)
       yield* Effect.gen(function* () {
         const calls = Effect.gen(function* () {
-          yield* Kv.use((it) => it.read({ key: "a" }, Quorum.all(), LONG_TIMEOUT))
+          yield* Kv.use((it) => it.read({ key: "a" }, { ...LONG_TIMEOUT, policy: Quorum.all() }))
           yield* Effect.flip(Kv.use((it) => it.plain(1, { key: "a" })))
         })
         yield* calls.pipe(Effect.withSpan("work"), Effect.provide(Telemetry.layerSampleRate(0)))
@@ -223,7 +225,7 @@ describe("tracing signed phases", () => {
         const { client } = yield* startSigning("http2", [])
         yield* Effect.gen(function* () {
           const submit = (text: string) =>
-            Proofs.use((it) => it.submit({ text }, Quorum.all(), { timeoutMs: 300_000 }))
+            Proofs.use((it) => it.submit({ text }, { policy: Quorum.all(), timeout: 300_000 }))
           // A node that starts late may reject the first session.
           yield* Effect.retry(submit("first"), { times: 20 })
           for (const rate of [1, 0, 1]) {

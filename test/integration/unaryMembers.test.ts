@@ -27,11 +27,7 @@ const makeGroup = async (security: string) => {
       runtime.runPromise(
         ReliableBroadcast.use((rb) =>
           Effect.map(
-            rb.broadcast(
-              { text },
-              Quorum.matching((it) => it.text),
-              { timeoutMs: 300_000 }
-            ),
+            rb.broadcast({ text }, { policy: Quorum.matching((it) => it.text), timeout: 300_000 }),
             (it) => it.text
           )
         )

@@ -6,19 +6,19 @@ import { Register } from "../../examples/register/gen/register/v1/register_quora
 import { isNewer, RegisterNode } from "../../examples/register/node.ts"
 import { scaleSeeds } from "../support/seeds.ts"
 
-const hedged = { hedgeMs: 30 }
+const hedged = { hedge: 30 }
 const newest = Effect.gen(function* () {
-  const replies = yield* (yield* Register).query({}, undefined, hedged)
+  const replies = yield* (yield* Register).query({}, hedged)
   return replies.map(({ message }) => message).reduce((a, b) => (isNewer(b, a) ? b : a))
 })
 const write = (value: string) =>
   Effect.gen(function* () {
     const stamped = { number: (yield* newest).number + 1, tiebreaker: yield* Random.next, value }
-    yield* (yield* Register).update(stamped, undefined, hedged)
+    yield* (yield* Register).update(stamped, hedged)
   })
 const read = Effect.gen(function* () {
   const found = yield* newest
-  yield* (yield* Register).update(found, undefined, hedged)
+  yield* (yield* Register).update(found, hedged)
   return found.value
 })
 

@@ -13,5 +13,8 @@ export const eventually = (check: () => unknown, intervalMs = 5): Promise<void> 
     { timeout: WAIT_MS_MAX, interval: intervalMs }
   )
 
-/** Options for a call that must succeed even on a busy machine. */
-export const LONG_TIMEOUT = { timeoutMs: 300_000 }
+/**
+ * Options for a call that must succeed even on a busy machine. Generated clients read `timeout`.
+ * Connect clients and `quorate/replicated` read `timeoutMs`.
+ */
+export const LONG_TIMEOUT = { timeout: 300_000, timeoutMs: 300_000 }

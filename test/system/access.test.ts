@@ -61,7 +61,10 @@ const clientWith =
     )
     onTestFinished(() => runtime.dispose())
     const announce = Members.use((members) =>
-      members.change({ step: { case: "announce", value: "{}" } }, Quorum.first(), LONG_TIMEOUT)
+      members.change(
+        { step: { case: "announce", value: "{}" } },
+        { ...LONG_TIMEOUT, policy: Quorum.first() }
+      )
     )
     return {
       read: () => runtime.runPromise(calls.read({})),
@@ -171,7 +174,7 @@ const connected = async (file: string, key: string) => {
   onTestFinished(() => runtime.dispose())
   const { change } = await runtime.runPromise(Members)
   return async (step: ChangeRequest["step"]) => {
-    const replies = change.replies({ step }, { timeoutMs: 2_000 })
+    const replies = change.replies({ step }, { timeout: 2_000 })
     const all = await runtime.runPromise(Stream.runCollect(replies))
     return [...all].map(({ message }) => message)
   }

@@ -85,7 +85,7 @@ export const program = Effect.gen(function* () {
   //? rb
   const policy = Quorum.matching((d: Delivery) => d.text)
   //? policy
-  const delivery = yield* rb.broadcast({ text: "hello" }, policy)
+  const delivery = yield* rb.broadcast({ text: "hello" }, { policy })
   //? delivery broadcast
   const byDefault = yield* rb.broadcast({ text: "hello" })
   //? byDefault broadcast

@@ -11,7 +11,7 @@ import { type Diagnostic, LanguageServer } from "./lsp.ts"
 const FILES = {
   "negative.ts": 42,
   "negativeStateful.ts": 27,
-  "negativeClients.ts": 25,
+  "negativeClients.ts": 27,
   "negativeStreams.ts": 4,
   "negativeDirectives.ts": 11,
   "negativeTimers.ts": 10,

@@ -28,14 +28,11 @@ import { Audit, idle, is } from "./assertions.ts"
 declare const foreign: Quorum.Policy<Message & { n: 1 }, 1>
 export const client = Effect.gen(function* () {
   const rb = yield* ReliableBroadcast
-  const matching = yield* rb.broadcast(
-    { text: "a" },
-    Quorum.matching((d) => d.text)
-  )
+  const matching = yield* rb.broadcast({ text: "a" }, { policy: Quorum.matching((d) => d.text) })
   is<typeof matching, Delivery>(true)
   const byDefault = yield* rb.broadcast(create(MessageSchema, { text: "a" }))
   is<typeof byDefault, Delivery>(true)
-  const majority = yield* rb.broadcast({ text: "a" }, Quorum.majority())
+  const majority = yield* rb.broadcast({ text: "a" }, { policy: Quorum.majority() })
   is<typeof majority, ReadonlyArray<Vote<Delivery>>>(true)
   const longest = Quorum.fold(
     0,
@@ -43,11 +40,11 @@ export const client = Effect.gen(function* () {
     (_, count) => count === 3
   )
   is<typeof longest, Quorum.Policy<Delivery, number>>(true)
-  const folded = yield* rb.broadcast({ text: "a" }, longest)
+  const folded = yield* rb.broadcast({ text: "a" }, { policy: longest })
   is<typeof folded, number>(true)
-  const some = yield* rb.broadcast({ text: "a" }, undefined, { timeoutMs: 1_000, to: [1, 2] })
+  const some = yield* rb.broadcast({ text: "a" }, { timeout: "1 second", to: [1, 2] })
   is<typeof some, Delivery>(true)
-  yield* rb.broadcast({}, Quorum.first(), { to: Configuration.except([1, 2], [2]) })
+  yield* rb.broadcast({}, { policy: Quorum.first(), to: Configuration.except([1, 2], [2]) })
   const replies = rb.broadcast.replies({ text: "a" })
   is<typeof replies, Stream.Stream<Vote<Delivery>, CallError>>(true)
   // @ts-expect-error Property 'echo' does not exist on type 'ReliableBroadcastClient'
@@ -56,19 +53,20 @@ export const client = Effect.gen(function* () {
   rb.broadcast.each
   // @ts-expect-error 'txt' does not exist in type 'MessageInit<Message>'
   rb.broadcast({ txt: "a" })
-  rb.broadcast(
-    { text: "a" },
-    // @ts-expect-error Property 'txt' does not exist on type 'Delivery'
-    Quorum.matching((d) => d.txt)
-  )
+  // @ts-expect-error Property 'txt' does not exist on type 'Delivery'
+  rb.broadcast({ text: "a" }, { policy: Quorum.matching((d) => d.txt) })
   // @ts-expect-error Type '() => Policy' is not assignable: majority must be called
-  rb.broadcast({ text: "a" }, Quorum.majority)
+  rb.broadcast({ text: "a" }, { policy: Quorum.majority })
   // @ts-expect-error the policy expects a different reply type
-  rb.broadcast({ text: "a" }, foreign)
-  // @ts-expect-error 'timeout' does not exist in type 'CallOptions'
-  rb.broadcast({ text: "a" }, undefined, { timeout: "1 second" })
+  rb.broadcast({ text: "a" }, { policy: foreign })
+  // @ts-expect-error 'timeoutMs' does not exist. Did you mean to write 'timeout'?
+  rb.broadcast({ text: "a" }, { timeoutMs: 1_000 })
+  // @ts-expect-error Type '"1s"' is not assignable to type 'Input'
+  rb.broadcast({ text: "a" }, { timeout: "1s" })
+  // @ts-expect-error a policy has no properties in common with the options
+  rb.broadcast({ text: "a" }, Quorum.all())
   // @ts-expect-error Type 'string' is not assignable to type 'number'
-  rb.broadcast({ text: "a" }, undefined, { to: ["one"] })
+  rb.broadcast({ text: "a" }, { to: ["one"] })
   return byDefault.text
 })
 is<typeof client, Effect.Effect<string, CallError, ReliableBroadcast>>(true)
@@ -79,7 +77,7 @@ export const others = Effect.gen(function* () {
   is<typeof read, ReadonlyArray<Vote<GetReply>>>(true)
   const each = yield* kv.read.perNode((node) => (node === 1 ? undefined : { key: `${node}` }))
   is<typeof each, ReadonlyArray<Vote<GetReply>>>(true)
-  const info = yield* kv.info(1, {}, { timeoutMs: 10 })
+  const info = yield* kv.info(1, {}, { timeout: 10 })
   is<typeof info, GetReply>(true)
   yield* kv.hint({ key: "a" }, { to: [1] })
   yield* kv.tell(1, { key: "a" })
@@ -87,8 +85,8 @@ export const others = Effect.gen(function* () {
   kv.info({ key: "a" })
   // @ts-expect-error 'policy' does not exist: an RPC has only one reply
   kv.info(1, {}, { policy: Quorum.first() })
-  // @ts-expect-error 'timeoutMs' does not exist: a multicast does not wait for a reply
-  kv.hint({ key: "a" }, { timeoutMs: 1 })
+  // @ts-expect-error 'timeout' does not exist: a multicast does not wait for a reply
+  kv.hint({ key: "a" }, { timeout: 1 })
   // @ts-expect-error 'kee' does not exist in type 'MessageInit<GetRequest>'
   kv.read.perNode(() => ({ kee: "a" }))
 })

@@ -48,6 +48,6 @@ export const client = Feed.use((feed) => {
   const totals = feed.total.correctable({})
   is<typeof totals, Stream.Stream<Correctable<ReadonlyArray<Vote<Event>>>, CallError>>(true)
   // @ts-expect-error a streaming call does not accept a policy
-  feed.watch({}, Quorum.all())
+  feed.watch({}, { policy: Quorum.all() })
   return Effect.void
 })

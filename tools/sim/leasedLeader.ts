@@ -43,10 +43,10 @@ export const LeasedLeader = Paxos.protocol(
 /** If node 2 reports that it is the leader, the client attempts a leased read on node 1. */
 const client = Effect.gen(function* () {
   const paxos = yield* Paxos
-  const { leader } = yield* paxos.status({}, Quorum.first(), { to: [2] })
+  const { leader } = yield* paxos.status({}, { policy: Quorum.first(), to: [2] })
   if (leader !== 2) return
   const query = { ...encodeCommand(REVISION_QUERY), leased: true }
-  yield* operation("read", null, paxos.read(query, Quorum.first(), { to: [1] }))
+  yield* operation("read", null, paxos.read(query, { policy: Quorum.first(), to: [1] }))
 })
 
 /**

@@ -140,7 +140,7 @@ const operator = Effect.gen(function* () {
   for (let i = 0; i < TRANSFERS; i++) {
     yield* Effect.sleep(yield* Random.nextIntBetween(0, TRANSFER_MS_MAX))
     const { node } = yield* Random.choice(yield* Paxos.nodes)
-    yield* Effect.ignore(paxos.transferLeadership(node, {}, { timeoutMs: TRANSFER_MS_MAX }))
+    yield* Effect.ignore(paxos.transferLeadership(node, {}, { timeout: TRANSFER_MS_MAX }))
   }
 })
 

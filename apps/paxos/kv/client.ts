@@ -64,7 +64,7 @@ export const isTransient = (error: { readonly _tag: string }): error is CallErro
 const LEASE_READ_TIMEOUT_MS = 500
 /** Like {@link read}, but served by the leader alone while it holds a lease; see ../lease.ts. */
 export const readLeased = (command: CommandInit) =>
-  readFirst(command, { timeoutMs: LEASE_READ_TIMEOUT_MS }, { latest: true, leased: true }).pipe(
+  readFirst(command, { timeout: LEASE_READ_TIMEOUT_MS }, { latest: true, leased: true }).pipe(
     Effect.flatMap((result) => resubmitIfDenied(result, command)),
     Effect.catchTag("CallError", () => read(command))
   )
@@ -195,7 +195,7 @@ export const watch = (range: MessageInitShape<typeof RangeSchema>, from: Revisio
       const command = makeCommand({ case: "changes", value: { range, after, clusterId } })
       return readFirst(
         { ...command, until: after + WATCH_PROGRESS_REVISIONS },
-        { timeoutMs: WATCH_TIMEOUT_MS }
+        { timeout: WATCH_TIMEOUT_MS }
       ).pipe(Effect.flatMap((result) => resubmitIfDenied(result, command)))
     }).pipe(
       Effect.flatMap(({ revision, clusterId, responses }) => {

@@ -74,7 +74,7 @@ export const acquireKey = Effect.fnUntraced(function* (
       return { key: toBytes(key), revision: result.revision, clusterId: result.clusterId }
     }),
     (owned) =>
-      Effect.ignore(submit({ ...ifOwned(owned), ...del(key) }, { timeoutMs: RELEASE_TIMEOUT_MS }))
+      Effect.ignore(submit({ ...ifOwned(owned), ...del(key) }, { timeout: RELEASE_TIMEOUT_MS }))
   )
   const renewal = { ...ifOwned(owned), ...renew(owned.key) }
   const renewing = Effect.gen(function* () {
@@ -85,7 +85,7 @@ export const acquireKey = Effect.fnUntraced(function* (
       const remainingMs = aliveMs + ttlMs * LOST_AT_FRACTION - sentMs
       if (remainingMs < 1) return yield* new KeyLostError({ message: "timed out renewing the key" })
       const timeoutMs = Math.min(Math.floor(remainingMs), RENEW_TIMEOUT_MS)
-      const result = yield* submit(renewal, { timeoutMs }).pipe(
+      const result = yield* submit(renewal, { timeout: timeoutMs }).pipe(
         Effect.catchIf(isTransient, () => Effect.undefined)
       )
       if (result?.outcome === Result_Outcome.COMPARE_FAILED)

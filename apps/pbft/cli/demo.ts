@@ -104,7 +104,7 @@ class LocalCluster {
   }
 }
 
-const bank = makeClient(ledger, { timeoutMs: 60_000 })
+const bank = makeClient(ledger, { timeout: 60_000 })
 const openAccount = (name: string) => bank.submit({ operation: { case: "open", value: name } })
 
 /** Transfers a token back and forth for `forMs`, at least once, and returns a latency summary. */

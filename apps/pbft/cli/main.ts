@@ -62,7 +62,7 @@ const STATUS = Command.make("status", {}, () =>
     const lines = yield* Effect.forEach(
       members,
       (node) =>
-        pbft.status(node, {}, { timeoutMs: 2_000 }).pipe(
+        pbft.status(node, {}, { timeout: 2_000 }).pipe(
           Effect.map(({ view, primary, active, applied, stable }) => {
             const led = active ? `primary ${primary}` : `waiting for primary ${primary}`
             return `node ${node}: view ${view}, ${led}, slot ${applied}, checkpoint ${stable}`

@@ -196,7 +196,7 @@ export interface ConsensusClient {
 }
 
 /** If no quorum responds in time, the request is submitted without a preflight check. */
-const PREFLIGHT_OPTIONS = { timeoutMs: 1_000 }
+const PREFLIGHT_OPTIONS = { timeout: 1_000 }
 
 /** Selects the consensus protocol for a group file, and creates a client for that protocol. */
 const makeConsensus = (
@@ -241,7 +241,7 @@ const makeConsensus = (
       addresses,
       protocol: pbft(stateMachine),
       calls: makeCalls(runtime, makePbftClient(stateMachine).submit, (operation) =>
-        Pbft.use((it) => it.read(operation, quorum(), PREFLIGHT_OPTIONS))
+        Pbft.use((it) => it.read(operation, { ...PREFLIGHT_OPTIONS, policy: quorum() }))
       )
     }
   }
@@ -250,7 +250,7 @@ const makeConsensus = (
     addresses,
     protocol: hetpaxos(stateMachine),
     calls: makeCalls(runtime, makeHetPaxosClient(stateMachine).submit, (operation) =>
-      HetPaxos.use((it) => it.read(operation, quorum(), PREFLIGHT_OPTIONS))
+      HetPaxos.use((it) => it.read(operation, { ...PREFLIGHT_OPTIONS, policy: quorum() }))
     )
   }
 }

@@ -130,7 +130,7 @@ export class CrashGroupPort implements GroupPort {
       // deposed since then, it responds with `notLeader`, and the callers retry.
       const { node } = requests[0]!
       const run = Replicas.use((it) =>
-        it.execute(node, { ...first, batched }, { timeoutMs: FORWARD_TIMEOUT_MS })
+        it.execute(node, { ...first, batched }, { timeout: FORWARD_TIMEOUT_MS })
       )
       const response = await this.call(run, this.leaderCalls.signal)
       return [response, ...response.batched].map(({ outcome }) => decodeOutcome(outcome))
@@ -144,7 +144,7 @@ export class CrashGroupPort implements GroupPort {
     return new Map(results.flatMap((it) => (it.status === "fulfilled" ? [it.value] : [])))
   }
   private fetchVersion(node: number) {
-    return this.call(Replicas.use((it) => it.version(node, {}, { timeoutMs: CONTROL_TIMEOUT_MS })))
+    return this.call(Replicas.use((it) => it.version(node, {}, { timeout: CONTROL_TIMEOUT_MS })))
   }
 
   /** The offset of cluster time from the monotonic clock, `performance.now()`. */
@@ -175,7 +175,7 @@ export class CrashGroupPort implements GroupPort {
 
   readonly transferLeadership = async (node: number): Promise<void> => {
     await this.call(
-      Paxos.use((it) => it.transferLeadership(node, {}, { timeoutMs: CONTROL_TIMEOUT_MS }))
+      Paxos.use((it) => it.transferLeadership(node, {}, { timeout: CONTROL_TIMEOUT_MS }))
     )
   }
 

@@ -26,7 +26,8 @@ import {
 } from "../../client/effect/quorumCall.ts"
 import { first, matching, type Policy, quorum } from "../../quorum/Policy.ts"
 import type { Codec } from "../../server/types/protocol.ts"
-import type { CallOptions, HedgedCallOptions } from "../protocol/call.ts"
+import { formatDuration, toMillis } from "../duration.ts"
+import type { CallOptions, QuorumCallOptions } from "../protocol/call.ts"
 import { getCodec } from "../protocol/codec.ts"
 import type { ClientCall } from "../protocol/interceptedCall.ts"
 import { getInterceptors, interceptCall } from "../protocol/interceptorChain.ts"
@@ -79,12 +80,13 @@ const equalBytesPolicy: Policy<DecodedReply, object> = {
 }
 
 type AnyPolicy = Policy<any, any>
+type AnyOptions = QuorumCallOptions<any, any>
 const FIRST: AnyPolicy = first()
 const QUORUM: AnyPolicy = quorum()
 
 interface CallArgs {
   readonly request: object | RequestFactory
-  readonly options: HedgedCallOptions | undefined
+  readonly options: AnyOptions | undefined
   readonly observe?: ClientCall["onOutcome"]
 }
 type Spec = Omit<QuorumCallSpec<unknown, unknown>, "decode" | "policy">
@@ -120,11 +122,7 @@ class MethodCaller {
       case "quorum":
         if (this.info.streams) return this.quorumStream
         return Object.assign(this.makeFanOut(QUORUM), {
-          perNode: (
-            requests: RequestFactory,
-            policy: AnyPolicy = QUORUM,
-            options?: HedgedCallOptions
-          ) => this.run({ request: requests, options }, policy),
+          perNode: this.makeFanOut(QUORUM),
           replies: this.replies(),
           correctable: this.correctable(QUORUM)
         })
@@ -137,8 +135,8 @@ class MethodCaller {
   }
 
   private makeFanOut(defaultPolicy: AnyPolicy | undefined) {
-    return (request: object, policy = defaultPolicy, options?: HedgedCallOptions) =>
-      this.run({ request, options }, policy)
+    return (request: object | RequestFactory, options?: AnyOptions) =>
+      this.run({ request, options }, options?.policy ?? defaultPolicy)
   }
 
   /** Returns an Effect that makes the call. The policy defaults to {@link equalBytesPolicy}. */
@@ -147,11 +145,12 @@ class MethodCaller {
       const interceptors = getInterceptors(fiber)
       if (interceptors.length === 0) return this.runOnce(fiber, args, policy)
       const { request, options } = args
-      const { to = this.port.system.members, timeoutMs = LIMITS.callTimeoutMs } = options ?? {}
-      const { metadata = NO_METADATA } = options ?? {}
+      const { to = this.port.system.members, metadata = NO_METADATA } = options ?? {}
+      const timeoutMs = toMillis(options?.timeout ?? LIMITS.callTimeoutMs)
       const call = { method: this.info.fullName, request, metadata, to, timeoutMs }
-      return interceptCall(interceptors, call, ({ request, onOutcome, ...changed }) => {
-        const interceptedArgs = { request, options: { ...options, ...changed }, observe: onOutcome }
+      return interceptCall(interceptors, call, ({ request, onOutcome, timeoutMs, ...changed }) => {
+        const changedOptions = { ...options, ...changed, timeout: timeoutMs }
+        const interceptedArgs = { request, options: changedOptions, observe: onOutcome }
         // An interceptor may run this Effect several times, and each run must be a new call.
         return Effect.suspend(() => this.runOnce(fiber, interceptedArgs, policy))
       })
@@ -189,9 +188,9 @@ class MethodCaller {
   }
 
   private correctable(defaultPolicy: AnyPolicy | undefined) {
-    return (request: object, policy = defaultPolicy, options?: HedgedCallOptions) =>
+    return (request: object, options?: AnyOptions) =>
       this.stream({ request, options }, (spec) =>
-        streamCorrectables(this.port, this.withPolicy(spec, policy))
+        streamCorrectables(this.port, this.withPolicy(spec, options?.policy ?? defaultPolicy))
       )
   }
 
@@ -239,7 +238,7 @@ class MethodCaller {
     const { fullName: name, id: method, call, signed, readOnly } = this.info
     try {
       const targets = this.targets.resolve(options?.to)
-      const timeoutMs = options?.timeoutMs ?? LIMITS.callTimeoutMs
+      const timeoutMs = parseTimeoutMs(options)
       const kind = { name, method, call, signed, readOnly }
       const hedgeMs = parseHedgeMs(options)
       const body = this.encodeBodies(request, targets)
@@ -334,10 +333,24 @@ const toOutcomeHooks = (
   onNodeFailure: (node, code, detail) => observe({ node, code, detail })
 })
 
-/** @throws InvalidCallError if `hedgeMs` is negative or NaN */
-const parseHedgeMs = ({ hedgeMs }: HedgedCallOptions = {}): number | undefined => {
-  if (hedgeMs === undefined || hedgeMs >= 0) return hedgeMs
-  throw new InvalidCallError(`invalid hedgeMs ${hedgeMs}: expected 0 or more milliseconds`)
+/** @throws InvalidCallError if `timeout` is malformed, not positive or above the limit */
+const parseTimeoutMs = ({ timeout = LIMITS.callTimeoutMs }: CallOptions = {}): number => {
+  const timeoutMs = toMillis(timeout)
+  if (timeoutMs > 0 && timeoutMs <= LIMITS.callTimeoutMsMax) return timeoutMs
+  throw new InvalidCallError(
+    `invalid timeout ${formatDuration(timeout)}: expected more than 0 and at most ` +
+      `${LIMITS.callTimeoutMsMax} ms, such as "2 seconds"`
+  )
+}
+
+/** @throws InvalidCallError if `hedge` is malformed or negative */
+const parseHedgeMs = ({ hedge }: AnyOptions = {}): number | undefined => {
+  if (hedge === undefined) return undefined
+  const hedgeMs = toMillis(hedge)
+  if (hedgeMs >= 0) return hedgeMs
+  throw new InvalidCallError(
+    `invalid hedge ${formatDuration(hedge)}: expected 0 or more, such as "20 millis"`
+  )
 }
 
 interface ValidatedTargets {

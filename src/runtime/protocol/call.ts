@@ -5,6 +5,7 @@
  * place of the comment that the user wrote for the method in the `.proto` file.
  */
 import type { Message } from "@bufbuild/protobuf"
+import type * as Duration from "effect/Duration"
 import type * as Effect from "effect/Effect"
 import type * as Stream from "effect/Stream"
 import type { Metadata } from "../../base/metadata.ts"
@@ -20,12 +21,14 @@ import type { Init, KeyOf, Multiparty, OneWay, Streaming, Unary } from "./method
 /** Options for a single call. */
 export interface CallOptions {
   /**
-   * The time until the call fails with `deadline_exceeded`, in milliseconds. The maximum is one
-   * hour. The deadline is propagated to the nodes. A call that timed out may still take effect.
+   * The time until the call fails with `deadline_exceeded`, such as `"2 seconds"` or a number of
+   * milliseconds. It must be positive and at most one hour, or the call fails with
+   * `invalid_argument`. The deadline is propagated to the nodes. A call that timed out may still
+   * take effect. `Effect.timeout` can end a call sooner, but does not extend this timeout.
    *
-   * @defaultValue 5000
+   * @defaultValue `"5 seconds"`
    */
-  readonly timeoutMs?: number
+  readonly timeout?: Duration.Input
   /**
    * The nodes to call. Reuse the same array across calls, because the client caches its validation.
    * The `Configuration` module has set operations for these arrays.
@@ -37,23 +40,37 @@ export interface CallOptions {
   readonly metadata?: Metadata
 }
 
-/** Options for a quorum call or a multiparty call, which support hedged requests. */
-export interface HedgedCallOptions extends CallOptions {
+/**
+ * Options for a quorum call or a multiparty call, which combine several replies into one result.
+ *
+ * @typeParam O the type of a reply
+ * @typeParam A the type of the result
+ */
+export interface QuorumCallOptions<O, A> extends CallOptions {
+  /**
+   * The client-side quorum function, which decides when enough nodes have replied and combines
+   * their replies. The `Quorum` module has the common policies.
+   *
+   * @defaultValue the replies of a quorum for a `QUORUM` method, or the reply that a `oneCorrect`
+   * quorum agrees on for a `MULTIPARTY` method
+   */
+  readonly policy?: Policy<O, A>
   /**
    * Enables hedged requests. The client first calls only as many nodes as the policy needs. It
-   * calls the remaining nodes after this many milliseconds, or as soon as the first nodes can no
-   * longer satisfy the policy. The 95th percentile of the call's latency is a good value.
+   * calls the remaining nodes after this delay, or as soon as the first nodes can no longer satisfy
+   * the policy. The 95th percentile of the call's latency is a good value. With an infinite delay,
+   * only failures cause further requests. A negative delay fails the call with `invalid_argument`.
    *
    * A quorum call starts with the nodes that have the lowest latency. A multiparty call starts with
    * a preferred node, initially the connected node with the lowest ID. When that node fails to
-   * reply within `hedgeMs`, the client prefers the node with the next ID instead. In a protocol
+   * reply within `hedge`, the client prefers the node with the next ID instead. In a protocol
    * such as Paxos, where a call completes promptly only if it reaches the leader, the preference
    * therefore moves on until it reaches the leader, and then stays there.
    *
    * @defaultValue no hedging: all nodes are called immediately
    * @source Dean and Barroso, The Tail at Scale, CACM 2013
    */
-  readonly hedgeMs?: number
+  readonly hedge?: Duration.Input
 }
 
 /** The streaming variants of a call. `Answer` is the result type of its default policy. */
@@ -70,15 +87,14 @@ interface Streams<I extends Message, O extends Message, Answer> {
    */
   readonly correctable: <A = Answer>(
     request: Init<I>,
-    policy?: Policy<O, A>,
-    options?: HedgedCallOptions
+    options?: QuorumCallOptions<O, A>
   ) => Stream.Stream<Correctable<A>, CallError>
 }
 /**
  * The client function for a `MULTIPARTY` method. It sends the request to all nodes, which run the
  * protocol's phases among themselves before they reply.
  *
- * The optional `policy` is the client-side quorum function that combines the replies. By default,
+ * The `policy` option is the client-side quorum function that combines the replies. By default,
  * the call returns a reply once a `oneCorrect` quorum has sent identical bytes: one node in a
  * crash-tolerant group, or f + 1 nodes in a Byzantine group. The call fails with `CallError` if the
  * deadline passes or the policy can no longer be satisfied.
@@ -87,17 +103,13 @@ interface Streams<I extends Message, O extends Message, Answer> {
  * the method sets `(quorate.v1.on_cancel) = ABANDON`.
  */
 export interface MultipartyCall<I extends Message, O extends Message> extends Streams<I, O, O> {
-  <A = O>(
-    request: Init<I>,
-    policy?: Policy<O, A>,
-    options?: HedgedCallOptions
-  ): Effect.Effect<A, CallError>
+  <A = O>(request: Init<I>, options?: QuorumCallOptions<O, A>): Effect.Effect<A, CallError>
 }
 /**
  * The client function for a `QUORUM` method. It sends the request to all nodes, each of which
  * replies independently.
  *
- * The optional `policy` is the client-side quorum function that combines the replies. By default,
+ * The `policy` option is the client-side quorum function that combines the replies. By default,
  * the call returns the replies of a quorum, sorted by node ID. The call fails with `CallError` if
  * the deadline passes or the policy can no longer be satisfied.
  */
@@ -105,8 +117,7 @@ export interface QuorumCall<I extends Message, O extends Message>
   extends Streams<I, O, ReadonlyArray<Vote<O>>> {
   <A = ReadonlyArray<Vote<O>>>(
     request: Init<I>,
-    policy?: Policy<O, A>,
-    options?: HedgedCallOptions
+    options?: QuorumCallOptions<O, A>
   ): Effect.Effect<A, CallError>
   /**
    * Makes a quorum call with a different request for each node. Nodes for which `request` returns
@@ -114,8 +125,7 @@ export interface QuorumCall<I extends Message, O extends Message>
    */
   readonly perNode: <A = ReadonlyArray<Vote<O>>>(
     request: (node: NodeId) => Init<I> | undefined,
-    policy?: Policy<O, A>,
-    options?: HedgedCallOptions
+    options?: QuorumCallOptions<O, A>
   ) => Effect.Effect<A, CallError>
 }
 /**
@@ -126,11 +136,11 @@ export interface RpcCall<I extends Message, O extends Message> {
   (
     node: NodeId,
     request: Init<I>,
-    options?: Pick<CallOptions, "timeoutMs" | "metadata">
+    options?: Pick<CallOptions, "timeout" | "metadata">
   ): Effect.Effect<O, CallError>
 }
 /**
- * Options for a streaming call. Here `timeoutMs` limits how long a node may be unreachable before
+ * Options for a streaming call. Here `timeout` limits how long a node may be unreachable before
  * its stream fails. It does not limit the duration of the stream.
  */
 type StreamOptions = CallOptions
@@ -140,13 +150,13 @@ type StreamOptions = CallOptions
  * stream also stops it on the node.
  *
  * The stream fails with `CallError` if the handler fails or the node is unreachable for
- * `options.timeoutMs`, which does not limit the stream's duration.
+ * `options.timeout`, which does not limit the stream's duration.
  */
 export interface RpcStream<I extends Message, O extends Message> {
   (
     node: NodeId,
     request: Init<I>,
-    options?: Pick<StreamOptions, "timeoutMs" | "metadata">
+    options?: Pick<StreamOptions, "timeout" | "metadata">
   ): Stream.Stream<O, CallError>
 }
 /**
@@ -154,7 +164,7 @@ export interface RpcStream<I extends Message, O extends Message> {
  * nodes. Each node's items arrive in order, without loss or duplication, and a slow consumer
  * applies backpressure to the nodes.
  *
- * If a node fails, or is unreachable for `options.timeoutMs`, the other nodes continue. Once they
+ * If a node fails, or is unreachable for `options.timeout`, the other nodes continue. Once they
  * have all ended, the stream fails with a `CallError` that lists each node's outcome.
  */
 export interface QuorumStream<I extends Message, O extends Message> {

@@ -85,7 +85,9 @@ describe.each(KINDS)("P9: over %s", (kind) => {
       for (const id of [1, 2, 3]) yield* Layer.build(group.node(id, Bracha))
       const other = Layer.orDie(Group.layer({ ...group.config, durable: true }))
       const client = Layer.provide(Kv.layer, Layer.merge(group.client, other))
-      const read = Kv.use((it) => it.read({ key: "a" }, Quorum.majority(), { timeoutMs: 300_000 }))
+      const read = Kv.use((it) =>
+        it.read({ key: "a" }, { policy: Quorum.majority(), timeout: 300_000 })
+      )
       const failed = (yield* Effect.flip(Effect.provide(read, client))) as CallError
       assert.strictEqual(failed.code, "wrong_group")
       assert.deepStrictEqual([failed.needed, failed.received], [2, 0])

@@ -114,7 +114,7 @@ describe.each(KINDS)("P10: over %s", (kind) => {
       )
   })
   const read = (timeoutMs: number) =>
-    Kv.use((it) => it.read({ key: "a" }, Quorum.first(), { to: [1], timeoutMs }))
+    Kv.use((it) => it.read({ key: "a" }, { policy: Quorum.first(), to: [1], timeout: timeoutMs }))
   const until = (what: () => boolean) =>
     Effect.promise(() => eventually(() => assert.isTrue(what())))
 

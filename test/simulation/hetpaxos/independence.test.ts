@@ -37,7 +37,7 @@ const OUTAGE_MS = 10_000
 /** A checkpoint is due after half of the window. */
 const WINDOW = 4
 
-const client = makeClient(application, { timeoutMs: 2 * OUTAGE_MS })
+const client = makeClient(application, { timeout: 2 * OUTAGE_MS })
 const appendAndRead = (appends: number) =>
   client.submit({ operation: { case: "append", value: "entry" } }).pipe(
     Effect.repeat({ times: appends - 1 }),

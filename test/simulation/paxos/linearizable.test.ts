@@ -22,7 +22,7 @@ const move = (from: string, to: string, value: string) => ({
 
 /** Submits a command to the leader, and hedges to the other nodes after 20 ms. */
 const hedged: typeof submitAll = (command) =>
-  recordCommand(command, (message) => submitted(message, { hedgeMs: 20 }))
+  recordCommand(command, (message) => submitted(message, { hedge: 20 }))
 
 const client = (
   name: string,

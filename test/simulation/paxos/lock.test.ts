@@ -106,9 +106,7 @@ const operator = Effect.gen(function* () {
   const { transferLeadership } = yield* Paxos
   for (let i = 0; i < RENEWALS; i++) {
     yield* pause(2_500)
-    yield* Effect.ignore(
-      transferLeadership(yield* Random.choice([1, 2, 3]), {}, { timeoutMs: 500 })
-    )
+    yield* Effect.ignore(transferLeadership(yield* Random.choice([1, 2, 3]), {}, { timeout: 500 }))
   }
 })
 

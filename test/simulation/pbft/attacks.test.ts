@@ -61,14 +61,14 @@ it.effect("PBFT serves no stale reads, even if the Byzantine node withholds comm
 it.effect.each(Object.keys(ATTACKS))(
   "a PBFT node that runs the %s attack handles every method without crashing",
   (name) => {
-    const options = { timeoutMs: 500 }
+    const options = { timeout: 500 }
     const client = Effect.gen(function* () {
       const pbft = yield* Pbft
       // A long value is returned in full by one replica, and as a digest by the others.
       for (let slot = 1; slot <= 4; slot++) yield* put("x", `${slot}`.repeat(1_000))
       yield* get("x")
-      const { slot } = yield* pbft.getSnapshot({}, Quorum.first(), { to: [2] })
-      yield* Effect.ignore(pbft.getSnapshot({}, Quorum.first(), { ...options, to: [1] }))
+      const { slot } = yield* pbft.getSnapshot({}, { policy: Quorum.first(), to: [2] })
+      yield* Effect.ignore(pbft.getSnapshot({}, { policy: Quorum.first(), ...options, to: [1] }))
       yield* Effect.ignore(Effect.timeout(Stream.runDrain(pbft.download(1, { slot })), 500))
       const status = yield* Effect.option(pbft.status(1, {}, options))
       assert.strictEqual(Option.isSome(status), name !== "silent")

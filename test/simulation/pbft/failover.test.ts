@@ -23,7 +23,7 @@ const slowStart = overrideHandlers({
   onTurnEnd: ({ state, wait }, correct) => (state.view < LAST_VIEW ? wait : correct())
 })
 
-const firstCall = makeClient(store, { timeoutMs: 30_000 }).submit({
+const firstCall = makeClient(store, { timeout: 30_000 }).submit({
   operation: { case: "put", value: { key: "first", value: "a" } }
 })
 

@@ -240,7 +240,7 @@ it("simulation detects a client that does not order a read on which replicas dis
   const reader = operation(
     "get",
     { key: "x" },
-    Pbft.use((pbft) => pbft.read(request, same))
+    Pbft.use((pbft) => pbft.read(request, { policy: same }))
   )
   const clients = [writer("a"), writer("b"), startAfter(200, reader)]
   const scenario = { attack: ATTACKS["forge"]!, clients }

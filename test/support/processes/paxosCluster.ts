@@ -31,13 +31,13 @@ export class PaxosCluster extends ProcessGroup {
     const runtime = this.makeRuntime(layer)
     return {
       execute: async (line) => {
-        const call = submit(parseCommand(line), { timeoutMs: CALL_MS_MAX })
+        const call = submit(parseCommand(line), { timeout: CALL_MS_MAX })
         return formatResult(await runtime.runPromise(call))
       },
       everywhere: async (line) => {
         const request = encodeCommand(parseCommand(line))
         const call = Paxos.use((paxos) =>
-          paxos.submit(request, Quorum.all(), { timeoutMs: CALL_MS_MAX })
+          paxos.submit(request, { policy: Quorum.all(), timeout: CALL_MS_MAX })
         )
         const votes = await runtime.runPromise(call)
         return votes.map(({ message }) => formatResult(StateMachine.decodeResult(store, message)))

@@ -18,7 +18,9 @@ export const Nested = Kv.protocol({
     }).pipe(Effect.orDie),
   plain: ({ reply }) =>
     Effect.gen(function* () {
-      const replies = yield* Kv.use((kv) => kv.read({ key: "" }, Quorum.all(), LONG_TIMEOUT))
+      const replies = yield* Kv.use((kv) =>
+        kv.read({ key: "" }, { ...LONG_TIMEOUT, policy: Quorum.all() })
+      )
       const measured = (yield* Kv.nodes).filter(({ latencyMs }) => latencyMs !== undefined)
       const seen = replies.map((it) => it.message.labels["id"]).join()
       return reply({ labels: { seen, measured: `${measured.length}` } })

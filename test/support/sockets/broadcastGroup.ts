@@ -65,8 +65,7 @@ export class BroadcastClient {
     const call = ReliableBroadcast.use((rb) =>
       rb.broadcast(
         { text },
-        Quorum.matching((delivery) => delivery.text),
-        { timeoutMs }
+        { policy: Quorum.matching((delivery) => delivery.text), timeout: timeoutMs }
       )
     )
     return (await this.runtime.runPromise(call)).text

@@ -13,8 +13,8 @@ import { SocketGroup } from "../../support/sockets/socketGroup.ts"
 /** The attack's working directory, and additional fields for its group file. */
 const [folder = "", more = "{}"] = process.argv.slice(2)
 
-/** Long enough for the slowest machine. */
-export const LONG_TIMEOUT = { timeoutMs: 300_000 }
+/** Long enough for the slowest machine. Connect clients read `timeoutMs`. */
+export const LONG_TIMEOUT = { timeout: 300_000, timeoutMs: 300_000 }
 
 export interface Key {
   readonly publicKey: string

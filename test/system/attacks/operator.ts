@@ -19,7 +19,7 @@ await Promise.all([group.start(1, named), group.start(2), group.start(3, named)]
 const grant = (client: Uint8Array, prefix: string) =>
   makeCommand({ case: "grant", value: { client, write: true, prefix: Buffer.from(prefix) } })
 const run = group.client(Paxos.layer, operator)
-await run(Effect.as(transferLeadershipTo(1, LONG_TIMEOUT.timeoutMs), "node 1 leads"))
+await run(Effect.as(transferLeadershipTo(1, LONG_TIMEOUT.timeout), "node 1 leads"))
 // After the first grant, clients without a role have no access.
 await run(submit(grant(Buffer.alloc(32, 1), "app/"), LONG_TIMEOUT))
 

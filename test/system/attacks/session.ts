@@ -19,14 +19,14 @@ const near = group.config.nodes.slice(0, 2)
 const addresses = near.map(({ address }) => address)
 const calls = group.client(Paxos.layer, victim, delayTransport(addresses))
 const anybody = group.client(Paxos.layer)
-const leads = () => anybody(transferLeadershipTo(1, LONG_TIMEOUT.timeoutMs))
+const leads = () => anybody(transferLeadershipTo(1, LONG_TIMEOUT.timeout))
 const writes = async (value: string, by = calls): Promise<string> =>
   formatResult(await by(submit(put("owner", value), LONG_TIMEOUT)))
 const owner = async (): Promise<string> =>
   formatResult(await anybody(submit(get("owner"), LONG_TIMEOUT)))
 
 // Establish the victim's links to all nodes without opening a session with the group.
-await calls(Paxos.use((paxos) => paxos.status({}, Quorum.all(), LONG_TIMEOUT)))
+await calls(Paxos.use((paxos) => paxos.status({}, { ...LONG_TIMEOUT, policy: Quorum.all() })))
 await leads()
 const { called, release } = holdMessages()
 const first = writes("victim")

@@ -99,7 +99,7 @@ const until = (holds: () => boolean) =>
 const getEpochState = ({ reconfigurator }: Running, epoch: number) =>
   reconfigurator.epochs().find((it) => it.epoch === epoch)
 const broadcast = (text: string) =>
-  ReliableBroadcast.use((rb) => rb.broadcast({ text }, undefined, { timeoutMs: 300_000 }))
+  ReliableBroadcast.use((rb) => rb.broadcast({ text }, { timeout: 300_000 }))
 
 const announce = (nodes: ReadonlyArray<Running>, file: GroupConfig) =>
   Effect.all(nodes.map(({ reconfigurator }) => reconfigurator.announce(file)))

@@ -46,7 +46,7 @@ export interface Workload<Client> {
 }
 
 const HETPAXOS_ATTACKER = "tools/nemesis/byzantine/hetpaxosAttacker.ts"
-const CALL = { timeoutMs: 10_000 }
+const CALL = { timeout: 10_000 }
 const READ_BACK = { concurrency: 16, discard: true }
 /** Reads go to the newest entries, because the log application retains only its tail. */
 const RECENT_ENTRIES = 200

@@ -87,7 +87,7 @@ class Store extends Target {
   }
 
   protected override reportedLeaders(): Promise<ReadonlyArray<number>> {
-    return Paxos.use((paxos) => paxos.status({}, undefined, { timeoutMs: 5_000 })).pipe(
+    return Paxos.use((paxos) => paxos.status({}, { timeout: 5_000 })).pipe(
       Effect.map((replies) => replies.map(({ message }) => message.leader)),
       Effect.orElseSucceed(() => []),
       this.asOperator
@@ -128,7 +128,7 @@ const FAULTS: Faults<Store> = {
       for (const { from, proxy } of network.routesOf(leader.id)) if (from > 0) proxy.swallow()
     const moveLeader = () =>
       store.asOperator(
-        Effect.ignore(Paxos.use((it) => it.transferLeadership(id, {}, { timeoutMs: 2_000 })))
+        Effect.ignore(Paxos.use((it) => it.transferLeadership(id, {}, { timeout: 2_000 })))
       )
     await Promise.all([moveLeader(), run.sleep(run.random.below(100)).then(moveLeader)])
     if (isPartitioned) await store.hold()

@@ -19,7 +19,7 @@ import { pickKey } from "../core/keys.ts"
 /** After this timeout, a client moves on and the operation's outcome is unknown. */
 const CALL_MS_MAX = 5_000
 
-const submit = (command: CommandInit) => submitted(command, { timeoutMs: CALL_MS_MAX })
+const submit = (command: CommandInit) => submitted(command, { timeout: CALL_MS_MAX })
 /** The key and value of each acknowledged write, by revision. */
 export type Changes = Map<bigint, string>
 /** Submits a write, and returns true if it changed the store. */

@@ -122,7 +122,7 @@ const runClient = (role: ClientRole) => {
   const step = Math.max(1, Math.floor(calls / PERCENT))
   const byText = Quorum.matching((m: { readonly text: string }) => m.text)
   const makeCall = (rb: ReliableBroadcast["Service"], text: string) =>
-    rb.broadcast({ text }, byText, { timeoutMs: CALL_MS }).pipe(
+    rb.broadcast({ text }, { policy: byText, timeout: CALL_MS }).pipe(
       Effect.map((delivery) => (delivery.text === text ? undefined : "mismatched response")),
       Effect.catch((failure) => Effect.succeed(failure.code as string)),
       Effect.timeoutOption(
@@ -146,7 +146,7 @@ const runClient = (role: ClientRole) => {
     const rb = yield* ReliableBroadcast
     // A node without a write-ahead log rejects a client session that was opened before the node
     // started, since it may have forgotten the session's calls. Retry until all nodes reply.
-    const warm = rb.broadcast({ text: WARMUP_TEXT }, Quorum.all(), { timeoutMs: WARMUP_MS })
+    const warm = rb.broadcast({ text: WARMUP_TEXT }, { policy: Quorum.all(), timeout: WARMUP_MS })
     yield* Effect.retry(warm, Schedule.spaced(WARMUP_MS / 10))
     serve(handlers)
     const callers = Array.from({ length: role.inflight }, () => caller(rb))

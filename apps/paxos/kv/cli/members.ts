@@ -381,7 +381,7 @@ const broadcastStep = Effect.fnUntraced(function* (step: Step) {
 const collectReplies = Effect.fnUntraced(function* (step: Step) {
   const answers = new Map<number, ChangeResponse>()
   const { change } = yield* Members
-  yield* change.replies({ step }, { timeoutMs: REPLY_TIMEOUT_MS }).pipe(
+  yield* change.replies({ step }, { timeout: REPLY_TIMEOUT_MS }).pipe(
     Stream.runForEach(({ from, message }) => Effect.sync(() => answers.set(from, message))),
     Effect.catchTag("CallError", () => Effect.void)
   )

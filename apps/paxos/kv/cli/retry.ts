@@ -21,7 +21,7 @@ export const retryTransient = <A, R>(
   call: (options: CallOptions) => Effect.Effect<A, CallError | AccessDeniedError, R>,
   timeoutMs = TIMEOUT_MS
 ): Effect.Effect<A, CallError | AccessDeniedError, R> =>
-  Effect.catchIf(call({ timeoutMs }), isTransient, ({ message }) =>
+  Effect.catchIf(call({ timeout: timeoutMs }), isTransient, ({ message }) =>
     Console.error(`retrying after error: ${message}`).pipe(
       Effect.andThen(Effect.sleep(RETRY_MS)),
       Effect.andThen(retryTransient(call, Math.min(2 * timeoutMs, TIMEOUT_MS_MAX)))

@@ -24,7 +24,7 @@ export const STATUS = Command.make("status", {}, () =>
     const json = yield* Json
     const stores = new Map<number, Result>()
     yield* read
-      .replies(StateMachine.encodeOperation(store, SIZE_QUERY), { timeoutMs: REPLY_TIMEOUT_MS })
+      .replies(StateMachine.encodeOperation(store, SIZE_QUERY), { timeout: REPLY_TIMEOUT_MS })
       .pipe(
         Stream.runForEach(({ from, message }) =>
           Effect.sync(() => stores.set(from, StateMachine.decodeResult(store, message)))
@@ -34,7 +34,7 @@ export const STATUS = Command.make("status", {}, () =>
       )
     const print = (node: number, reply: NodeStatus) =>
       Console.log(formatStatus(node, reply, stores.get(node), json))
-    yield* status.replies({}, { timeoutMs: REPLY_TIMEOUT_MS }).pipe(
+    yield* status.replies({}, { timeout: REPLY_TIMEOUT_MS }).pipe(
       Stream.runForEach(({ from, message }) => print(from, message)),
       Effect.catchTag("CallError", reportMissingReplies)
     )

@@ -51,7 +51,7 @@ export const transferLeadershipTo = Effect.fnUntraced(function* (node: number, t
   const { transferLeadership, status } = yield* Paxos
   const attempt = transferLeadership(node, {}).pipe(
     Effect.andThen(Effect.sleep(RETRY_MS)),
-    Effect.andThen(status({}, undefined, { timeoutMs: STATUS_TIMEOUT_MS })),
+    Effect.andThen(status({}, { timeout: STATUS_TIMEOUT_MS })),
     Effect.catchIf(isTransient, () => Effect.succeed([]))
   )
   yield* attempt.pipe(
@@ -76,7 +76,7 @@ const STEP_DOWN_TIMEOUT_MS = 2_000
 export const stepDown = (self: number) =>
   Effect.gen(function* () {
     const { status } = yield* Paxos
-    const nodes = yield* status({}, undefined, { timeoutMs: STATUS_TIMEOUT_MS })
+    const nodes = yield* status({}, { timeout: STATUS_TIMEOUT_MS })
     // Check every reply, because the quorum of replies may not include this node's own reply.
     const leads = nodes.some(({ message }) => message.leader === self)
     const followers = nodes.filter(({ from }) => from !== self)
