@@ -354,7 +354,7 @@ export const LIMITS = {
    * host uses {@link idleTickMs} instead.
    */
   tickMs: 50,
-  /** The grace period for connections during shutdown, after which the node closes them. */
+  /** The grace period for connections and for standard clients' calls during shutdown. */
   shutdownMs: 1_000,
 
   // ---------------------------------------------------------------- Log

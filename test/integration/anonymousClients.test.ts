@@ -63,9 +63,11 @@ const bufCurl = (address: string, method: string, data: string, protocol: string
       new Promise<{ readonly stdout: string; readonly stderr: string }>((resolve) => {
         const args = ["curl", "--schema", schema()]
         const url = `http://${address}/kv.v1.Kv/${method}`
+        // Only gRPC needs HTTP/2.
+        if (protocol === "grpc") args.push("--http2-prior-knowledge")
         execFile(
           join(ROOT, "node_modules/.bin/buf"),
-          [...args, "--protocol", protocol, "--http2-prior-knowledge", "-d", data, url],
+          [...args, "--protocol", protocol, "-d", data, url],
           { cwd: ROOT },
           (_, stdout, stderr) => resolve({ stdout, stderr })
         )

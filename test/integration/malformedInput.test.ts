@@ -146,7 +146,7 @@ const raw = (data: Uint8Array): Promise<void> =>
 describe("a node's socket", () => {
   it.each([
     ["random bytes", bytes(1000, 0xa5)],
-    ["HTTP/1.1", Buffer.from("GET / HTTP/1.1\r\nHost: a\r\n\r\n")],
+    ["invalid HTTP/1.1", Buffer.from("GET / HTTP/1.1\r\nno colon\r\n\r\n")],
     [
       "a preface followed by garbage",
       Buffer.from(`PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n${"x".repeat(99)}`)

@@ -218,11 +218,10 @@ describe("a listener", () => {
     assert.match(await garbage(), /did not send an HTTP\/2 preface; .* listenTls on this node/)
   })
 
-  it("reports a peer that does not support TLS 1.3 or HTTP/2", async () => {
+  it("reports a peer that does not support TLS 1.3 or HTTP", async () => {
     const cases: ReadonlyArray<[ConnectionOptions, RegExp]> = [
       [{ maxVersion: "TLSv1.2", ALPNProtocols: ["h2"] }, /does not support TLS 1\.3/],
-      [{ ALPNProtocols: ["http/1.1"] }, /did not offer HTTP\/2/],
-      [{}, /did not offer HTTP\/2/]
+      [{ ALPNProtocols: ["imap"] }, /offered neither HTTP\/2 nor HTTP\/1\.1/]
     ]
     for (const [options, expected] of cases) {
       const { at, garbage } = await listening(certificate.pem)

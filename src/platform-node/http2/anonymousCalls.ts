@@ -1,6 +1,12 @@
 /** Adapts a node's methods to Connect handlers, for standard Connect, gRPC and gRPC-Web clients. */
-import { type DescMethod, fromBinary, toBinary } from "@bufbuild/protobuf"
-import { ConnectError, createContextKey, type HandlerContext } from "@connectrpc/connect"
+import {
+  createRegistry,
+  type DescMethod,
+  type DescService,
+  fromBinary,
+  toBinary
+} from "@bufbuild/protobuf"
+import { Code, ConnectError, createContextKey, type HandlerContext } from "@connectrpc/connect"
 import { codeFromString } from "@connectrpc/connect/protocol-connect"
 import * as Stream from "effect/Stream"
 import type { ErrorCode } from "../../base/errorCode.ts"
@@ -11,6 +17,12 @@ import { readStreams } from "../../runtime/client/streamCalls.ts"
 import type { UnaryHandler, UnaryReply } from "../../runtime/transport/Transport.ts"
 import { parseTraceparent } from "../../wire/traceContext.ts"
 import { HEADER, toConnectCode } from "./connectCode.ts"
+import { collectImports } from "./reflection.ts"
+
+/** Returns the JSON options that let an `Any` hold any message from the services' files. */
+export const makeJsonOptions = (services: ReadonlyArray<DescService>) => ({
+  registry: createRegistry(...services.flatMap(({ file }) => [...collectImports(file)]))
+})
 
 /** Maps a code to the closest Connect code, and includes the exact code in a header. */
 export const toConnectError = (code: ErrorCode, detail = code as string): ConnectError =>
@@ -22,7 +34,7 @@ export const makeUnaryRoute =
     const reply = await new Promise<UnaryReply>((resolve, reject) => {
       const { signal } = context
       const body = toBinary(method.input, request)
-      const deadlineMs = Math.max(0, Math.floor(context.timeoutMs() ?? 0))
+      const deadlineMs = getTimeoutMs(context) ?? 0
       const cancel = calls.unary({ ...toUnaryCall(method, context), body, deadlineMs }, resolve)
       const stop = (): void => {
         cancel()
@@ -42,7 +54,7 @@ const LOCAL_NODE = 0
 export const makeStreamRoute =
   (method: DescMethod, calls: UnaryHandler) =>
   (request: never, context: HandlerContext): AsyncIterable<unknown> => {
-    const call = toUnaryCall(method, context)
+    const call = { ...toUnaryCall(method, context), stream: context.signal }
     const body = toBinary(method.input, request)
     const items = readStreams(makeCallPort(calls, call), {
       name: call.method,
@@ -77,7 +89,8 @@ const makeCallPort = (
 
 /**
  * Ends the iteration when the client disconnects. Connect would not end it, because Connect may be
- * waiting for a write to that client, which will never complete.
+ * waiting for a write to that client, which will never complete. The iteration then fails with the
+ * signal's reason, such as an expired deadline, because Connect reports a normal end as success.
  */
 const untilAborted = <A>(signal: AbortSignal, items: AsyncIterable<A>): AsyncIterable<A> => ({
   [Symbol.asyncIterator]: () => {
@@ -85,9 +98,18 @@ const untilAborted = <A>(signal: AbortSignal, items: AsyncIterable<A>): AsyncIte
     const end = (): void => void iterator.return?.()
     if (signal.aborted) end()
     else signal.addEventListener("abort", end, { once: true })
-    return iterator
+    return {
+      ...iterator,
+      next: () => iterator.next().finally(() => signal.throwIfAborted())
+    }
   }
 })
+
+/** Returns the caller's remaining time, which is at least 1 ms because 0 stands for no timeout. */
+const getTimeoutMs = (context: HandlerContext): number | undefined => {
+  const timeoutMs = context.timeoutMs()
+  return timeoutMs === undefined ? undefined : Math.max(1, Math.floor(timeoutMs))
+}
 
 /** The context key for the caller's address; see `UnaryCall`. */
 export const CALLER_ADDRESS = createContextKey("")
@@ -101,16 +123,26 @@ const toUnaryCall = ({ parent, name }: DescMethod, { requestHeader, values }: Ha
 })
 
 /** Headers that belong to HTTP, Connect, gRPC or tracing rather than to the application. */
-const TRANSPORT_HEADER =
-  /^(:|accept|connect-|connection$|content-|grpc-|host$|te$|trace|user-agent$)/
+const TRANSPORT_HEADER = new RegExp(
+  "^(:.*|connect-.*|grpc-.*|accept|accept-encoding|connection|content-(encoding|length|type)|" +
+    "expect|host|http2-settings|keep-alive|proxy-connection|te|trace(parent|state)|trailer|" +
+    "transfer-encoding|upgrade|user-agent|x-grpc-web|x-user-agent)$"
+)
 /** Credentials are excluded because metadata can reach all members, including Byzantine ones. */
 const CREDENTIAL_HEADER = /^(authorization|cookie|proxy-authorization)$/
-/** Encodes the application's headers as call metadata, or drops all if they exceed the limit. */
+/**
+ * Encodes the application's headers as call metadata.
+ *
+ * @throws ConnectError if they exceed the limit
+ */
 const extractMetadata = (headers: Headers): Uint8Array | undefined => {
   const applicationHeaders = [...headers].filter(
     ([name]) => !TRANSPORT_HEADER.test(name) && !CREDENTIAL_HEADER.test(name)
   )
   const metadata = encodeMetadata(Object.fromEntries(applicationHeaders))
-  const fits = metadata.length > 0 && metadata.length <= LIMITS.metadataBytesMax
-  return fits ? metadata : undefined
+  if (metadata.length <= LIMITS.metadataBytesMax) return metadata.length > 0 ? metadata : undefined
+  throw new ConnectError(
+    `request headers are too large: ${metadata.length} bytes (limit: ${LIMITS.metadataBytesMax})`,
+    Code.ResourceExhausted
+  )
 }

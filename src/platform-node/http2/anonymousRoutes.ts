@@ -2,14 +2,14 @@
  * Routes the requests of standard Connect, gRPC and gRPC-Web clients to a host's services, and to
  * the gRPC health and reflection services.
  */
-import {
-  constants,
-  type Http2ServerRequest,
-  type Http2ServerResponse,
-  type ServerHttp2Stream
-} from "node:http2"
+import type { IncomingHttpHeaders, IncomingMessage, ServerResponse } from "node:http"
+import { constants, type Http2ServerRequest, type Http2ServerResponse } from "node:http2"
+import type { Socket } from "node:net"
+import type { Writable } from "node:stream"
 import type { DescService } from "@bufbuild/protobuf"
 import { Code, ConnectError, createContextValues, type ServiceImpl } from "@connectrpc/connect"
+import { parseTimeout as parseConnectTimeout } from "@connectrpc/connect/protocol-connect"
+import { parseTimeout as parseGrpcTimeout } from "@connectrpc/connect/protocol-grpc"
 import { connectNodeAdapter } from "@connectrpc/connect-node"
 import { Health } from "../../../gen/grpc/health/v1/health_pb.ts"
 import { ServerReflection } from "../../../gen/grpc/reflection/v1/reflection_pb.ts"
@@ -18,15 +18,19 @@ import type { Limits } from "../../base/limits.ts"
 import type { HostServices, UnaryHandler } from "../../runtime/transport/Transport.ts"
 import {
   CALLER_ADDRESS,
+  makeJsonOptions,
   makeStreamRoute,
   makeUnaryRoute,
   toConnectError
 } from "./anonymousCalls.ts"
 import { LINK_CONTENT_TYPE } from "./frameStream.ts"
+import { makeGzip } from "./gzip.ts"
 import { makeHealthService } from "./health.ts"
 import { Reflection } from "./reflection.ts"
 
 type Routes = ReturnType<typeof connectNodeAdapter>
+export type HttpRequest = Http2ServerRequest | IncomingMessage
+export type HttpResponse = Http2ServerResponse | ServerResponse
 
 export class AnonymousServer {
   private readonly host: HostServices
@@ -37,7 +41,8 @@ export class AnonymousServer {
   private services: HostServices["services"] | undefined
   private routes: Routes | undefined
   private readonly calls: UnaryHandler
-  private readonly addressOf: (stream: ServerHttp2Stream) => string
+  private readonly addressOf: (socket: Socket) => string
+  private readonly gzip: ReturnType<typeof makeGzip>
 
   /** @param addressOf returns the caller's address for quotas; see `UnaryCall` */
   constructor(
@@ -46,18 +51,19 @@ export class AnonymousServer {
     {
       calls = host,
       addressOf = () => ""
-    }: { calls?: UnaryHandler; addressOf?: (stream: ServerHttp2Stream) => string } = {}
+    }: { calls?: UnaryHandler; addressOf?: (socket: Socket) => string } = {}
   ) {
     this.calls = calls
     this.host = host
     this.limits = limits
     this.addressOf = addressOf
+    this.gzip = makeGzip(limits)
   }
 
-  serve(request: Http2ServerRequest, response: Http2ServerResponse): void {
-    const [path] = request.url.split("?", 1)
-    if (LONG_LIVED_PATHS.has(path!) && !this.tryAdmitStream(response.stream)) {
-      response.writeHead(constants.HTTP_STATUS_TOO_MANY_REQUESTS).end()
+  serve(request: HttpRequest, response: HttpResponse): void {
+    const [path] = request.url!.split("?", 1)
+    if (LONG_LIVED_PATHS.has(path!) && !this.tryAdmitStream(response)) {
+      sendStatus(response, constants.HTTP_STATUS_TOO_MANY_REQUESTS)
       return
     }
     const { services } = this.host
@@ -66,7 +72,13 @@ export class AnonymousServer {
       this.routes = this.makeRoutes()
     }
     abortOnWriteError(response)
-    this.routes(request, response)
+    clampTimeouts(request.headers)
+    try {
+      this.routes(request, response)
+    } catch {
+      // Connect throws if the request has no authority, or if its URL or a header is invalid.
+      sendStatus(response, constants.HTTP_STATUS_BAD_REQUEST)
+    }
   }
 
   /** Ends the health watch streams, to notify their clients that the node is shutting down. */
@@ -75,7 +87,8 @@ export class AnonymousServer {
   }
 
   /** Returns false if the number of long-lived streams has reached `clientLinksMax`. */
-  private tryAdmitStream(stream: ServerHttp2Stream): boolean {
+  private tryAdmitStream(response: HttpResponse): boolean {
+    const stream: Writable = "stream" in response ? response.stream : response
     if (stream.destroyed || this.streams >= this.limits.clientLinksMax) return false
     this.streams++
     stream.once("close", () => this.streams--)
@@ -116,24 +129,26 @@ export class AnonymousServer {
         for (const method of REFLECTION) router.rpc(method, (it) => reflection.serve(it))
       },
       contextValues: (request) =>
-        createContextValues().set(
-          CALLER_ADDRESS,
-          this.addressOf((request as Http2ServerRequest).stream)
-        ),
+        createContextValues().set(CALLER_ADDRESS, this.addressOf(request.socket)),
       readMaxBytes: limits.batchBytesMax + 16,
       writeMaxBytes: limits.batchBytesMax + 16,
-      acceptCompression: [],
-      maxTimeoutMs: DELAY_MS_MAX
+      acceptCompression: [this.gzip],
+      jsonOptions: makeJsonOptions(host.services)
     })
   }
+}
+
+const sendStatus = (response: HttpResponse, status: number): void => {
+  response.statusCode = status
+  response.end()
 }
 
 /**
  * Reports a failed write as an aborted request, because the client has disconnected. For any other
  * error, Connect prints a stack trace, so a client could flood the log by canceling streams.
  */
-export const abortOnWriteError = (response: Http2ServerResponse): void => {
-  const write = response.write.bind(response)
+export const abortOnWriteError = (response: HttpResponse): void => {
+  const write = (response as Writable).write.bind(response)
   // Connect always calls this overload.
   response.write = ((chunk: Uint8Array, encoding: BufferEncoding, done: (error?: Error) => void) =>
     write(chunk, encoding, (error) =>
@@ -141,8 +156,20 @@ export const abortOnWriteError = (response: Http2ServerResponse): void => {
     )) as typeof response.write
 }
 
-/** The maximum timer delay. Node.js would print a warning for each longer request timeout. */
+/** The maximum timer delay, about 25 days. Node.js fires a longer timer at once, with a warning. */
 const DELAY_MS_MAX = 2 ** 31 - 1
+
+/** Shortens a timeout that is valid but too long for a timer. Connect could only reject it. */
+const clampTimeouts = (headers: IncomingHttpHeaders): void => {
+  const exceedsMax = (name: string, parse: typeof parseGrpcTimeout): boolean => {
+    const { timeoutMs = 0 } = parse(headers[name]?.toString() ?? null, Number.POSITIVE_INFINITY)
+    return timeoutMs > DELAY_MS_MAX
+  }
+  if (exceedsMax("connect-timeout-ms", parseConnectTimeout))
+    headers["connect-timeout-ms"] = `${DELAY_MS_MAX}`
+  if (exceedsMax("grpc-timeout", parseGrpcTimeout))
+    headers["grpc-timeout"] = `${Math.floor(DELAY_MS_MAX / 1_000)}S`
+}
 
 const { serverReflectionInfo } = ServerReflection.method
 /** The reflection method in v1 and v1alpha, which use the same messages. */

@@ -7,16 +7,16 @@
  * - The *unary transport* is for networks that block streaming. Members send link frames as unary
  *   calls (memberCallServer.ts), and clients make one unary call per request (unaryServer.ts).
  * - State transfers fetch ranges of a snapshot (fetches.ts).
- * - All other requests come from standard Connect and gRPC clients (anonymousRoutes.ts).
+ * - All other requests come from standard Connect and gRPC clients (anonymousRoutes.ts), which
+ *   may also use HTTP/1.1 (http1Server.ts).
  *
  * The port is open to unauthenticated clients, so the server limits connections, handshakes and
  * stream resets (src/link/admission.ts), as well as incomplete requests (partialRequests.ts).
  */
+import type { IncomingMessage, ServerResponse } from "node:http"
 import {
   constants,
-  createSecureServer,
   createServer,
-  type Http2Server,
   type Http2ServerRequest,
   type Http2ServerResponse,
   type Http2Session,
@@ -25,6 +25,8 @@ import {
   type ServerHttp2Stream
 } from "node:http2"
 import type { Server, Socket } from "node:net"
+import { hostname } from "node:os"
+import { createServer as createTlsServer } from "node:tls"
 import * as Effect from "effect/Effect"
 import type { ErrorCode } from "../../base/errorCode.ts"
 import { LIMITS, type Limits } from "../../base/limits.ts"
@@ -40,11 +42,18 @@ import type {
 import { getListenHint } from "../files/systemError.ts"
 import { nodeCrypto, nodeSha256 } from "../keys/nodeCrypto.ts"
 import { makeSigner } from "../keys/nodeKeys.ts"
-import type { AnonymousServer } from "./anonymousRoutes.ts"
+import type { AnonymousServer, HttpRequest, HttpResponse } from "./anonymousRoutes.ts"
 import { ClientSessions } from "./clientSessions.ts"
 import { FetchServer, openFetchChannel } from "./fetches.ts"
 import { FETCH_PATH } from "./fetchMessage.ts"
 import { FrameStream, LINK_CONTENT_TYPE, LINK_PATH } from "./frameStream.ts"
+import {
+  checkBrowserRequest,
+  Http1Server,
+  type HttpRejection,
+  NO_REQUEST_MESSAGE,
+  sendRejection
+} from "./http1Server.ts"
 import {
   applySessionLimits,
   formatNetworkError,
@@ -148,6 +157,7 @@ const dial = (
 const formatHttpStatus = (status: number): string => {
   if (status === TOO_MANY_REQUESTS)
     return "the node is limiting links from this address; behind a proxy, set sharedAddress"
+  if (status === NEEDS_HTTP2.status) return NEEDS_HTTP2.message
   const proxy = status === 502 || status === 503 || status === 504
   return proxy
     ? `a proxy returned HTTP status ${status}: check that it can reach the node`
@@ -162,6 +172,7 @@ class NodeServer implements Listener {
   private readonly host: HostServices
   private readonly limits: Limits
   private readonly server: Server
+  private readonly http1: Http1Server
   private readonly admission: Admission
   private readonly sessions = new Set<ServerHttp2Session>()
   private readonly sockets = new Set<Socket>()
@@ -170,6 +181,7 @@ class NodeServer implements Listener {
   private readonly unary: UnaryLinks
   private readonly tls: ListenTls | undefined
   private isDraining = false
+  private drainStartMs = 0
   private anonymousServer: Promise<AnonymousServer> | undefined
 
   constructor(
@@ -193,20 +205,32 @@ class NodeServer implements Listener {
       streamResetBurst: 4 * limits.resetsPerSecond,
       streamResetRate: limits.resetsPerSecond
     }
-    let http: Http2Server
+    const http = createServer(options, serve)
+    const drop = (socket: Socket, problem: string): void => {
+      host.onProtocolError(formatRemote(socket), problem)
+      socket.destroy()
+    }
+    this.http1 = new Http1Server({
+      limits,
+      serve: (request, response) => this.serveHttp1(request, response),
+      drop
+    })
+    const http1 = (socket: Socket): void => this.http1.accept(socket)
+    const http2 = (socket: Socket): void => void http.emit("connection", socket)
     if (tls === undefined) {
-      http = createServer(options, serve)
       const link = (socket: Socket): void => this.serveTcpLink(socket)
-      this.server = makeMuxServer(http, limits, link, (socket) => {
-        host.onProtocolError(formatRemote(socket), NO_REQUEST_MESSAGE)
-        socket.destroy()
-      })
+      const timedOut = (socket: Socket): void => drop(socket, NO_REQUEST_MESSAGE)
+      this.server = makeMuxServer(limits, { link, http1, http2, timedOut })
     } else {
-      const secure = makeTlsServerOptions(tls, limits.helloTimeoutMs)
-      const server = createSecureServer({ ...options, ...secure }, serve)
-      this.server = http = server
+      const secure = { ...makeTlsServerOptions(tls, limits.helloTimeoutMs), noDelay: true }
+      const server = createTlsServer(secure, (socket) =>
+        socket.alpnProtocol === "h2" ? http2(socket) : http1(socket)
+      )
+      this.server = server
       reloadCertificates(server, tls, limits.helloTimeoutMs)
-      reportHandshakeFailures(http, host.onProtocolError)
+      reportHandshakeFailures(server, host.onProtocolError)
+      // Node.js does not close the socket after every failure, for example after a timeout.
+      server.on("tlsClientError", (_, socket) => socket.destroy())
     }
     // The default handler throws, and crashes the process, if the client has reset the request.
     http.on("checkContinue", (request: Http2ServerRequest, response: Http2ServerResponse) => {
@@ -233,9 +257,11 @@ class NodeServer implements Listener {
   }
 
   stopAccepting(): void {
+    if (!this.isDraining) this.drainStartMs = performance.now()
     this.isDraining = true
     void this.anonymousServer?.then((clients) => clients.stop())
     this.server.close()
+    this.http1.stopAccepting()
     // Closing sends GOAWAY, which lets open streams continue but rejects new streams.
     for (const session of this.sessions) session.close()
   }
@@ -243,10 +269,13 @@ class NodeServer implements Listener {
   readonly close: Effect.Effect<void> = Effect.callback((resume) => {
     this.stopAccepting()
     const { sockets } = this
+    const { shutdownMs } = this.limits
+    // The time that the node spent draining its calls counts, but their last replies need some too.
+    const graceMs = Math.max(this.drainStartMs + shutdownMs - performance.now(), shutdownMs / 4)
     const timer = setTimeout(() => {
       // Destroying the session is not enough, because a closing session waits for its peer.
       for (const socket of sockets) socket.destroy()
-    }, this.limits.shutdownMs)
+    }, graceMs)
     const done = (): void => {
       if (sockets.size > 0) return
       clearTimeout(timer)
@@ -319,17 +348,15 @@ class NodeServer implements Listener {
   }
 
   /** Serves a standard client. Few nodes have such clients, so Connect is loaded on first use. */
-  private async serveAnonymous(
-    request: Http2ServerRequest,
-    response: Http2ServerResponse
-  ): Promise<void> {
+  private async serveAnonymous(request: HttpRequest, response: HttpResponse): Promise<void> {
     const { host, limits, calls, getQuotaAddress } = this
     this.anonymousServer ??= import("./anonymousRoutes.ts").then(
       ({ AnonymousServer }) =>
         new AnonymousServer(host, limits, { calls, addressOf: getQuotaAddress })
     )
     const clients = await this.anonymousServer
-    clients.serve(request, response)
+    // The client may have disconnected while Connect was loading.
+    if (!request.socket.destroyed) clients.serve(request, response)
   }
 
   /**
@@ -355,8 +382,29 @@ class NodeServer implements Listener {
   }
 
   /** Returns the address that identifies a client without a link for quota purposes. */
-  private readonly getQuotaAddress = ({ session }: ServerHttp2Stream): string =>
-    this.admission.getAddressKey(formatRemote(session?.socket))
+  private readonly getQuotaAddress = (socket: Socket | undefined): string =>
+    this.admission.getAddressKey(formatRemote(socket))
+
+  private serveHttp1(request: IncomingMessage, response: ServerResponse): void {
+    const { socket } = request
+    if (socket.destroyed) return
+    this.admission.touch(formatRemote(socket))
+    const rejection = this.checkHttp1(request)
+    if (rejection !== undefined) return sendRejection(response, rejection)
+    this.partialRequests.add(request)
+    void this.serveAnonymous(request, response)
+  }
+
+  private checkHttp1(request: IncomingMessage): HttpRejection | undefined {
+    const { socket, url = "", headers } = request
+    if (!isPathAllowed(this.tls, socket, url)) return PATH_DENIED
+    // A Quorate client's call must not be served as a standard call, which is not deduplicated.
+    if (url.startsWith(PEER_PATH) || isMemberCall(headers) || hasCallIds(headers))
+      return NEEDS_HTTP2
+    if (this.isDraining) return SHUTTING_DOWN
+    const names = (this.host.getAddresses?.() ?? []).map((address) => splitHostPort(address).host)
+    return checkBrowserRequest(request, [HOSTNAME, ...names])
+  }
 
   private serve(request: Http2ServerRequest, response: Http2ServerResponse): void {
     const { stream, headers } = request
@@ -372,7 +420,7 @@ class NodeServer implements Listener {
     if (isCallTo(FETCH_PATH, headers)) this.fetches.serve(stream)
     else if (isCallTo(HELLO_PATH, headers)) serveHello(stream, this.host)
     else if (hasCallIds(headers)) {
-      const address = this.getQuotaAddress(stream)
+      const address = this.getQuotaAddress(stream.session?.socket)
       serveWithIds(stream, headers, { calls: this.calls, limits: this.limits, address })
     } else {
       // Some clients send thousands of requests and cancel them in the same packets. Deferring lets
@@ -447,7 +495,24 @@ const REJECTION_CODES: ReadonlySet<ErrorCode> = new Set([
   "session_expired"
 ])
 
-const NO_REQUEST_MESSAGE = "timed out waiting for a request"
+const HOSTNAME = hostname()
+const PEER_PATH = "/quorate.v1.Peer/"
+
+const PATH_DENIED: HttpRejection = {
+  status: constants.HTTP_STATUS_FORBIDDEN,
+  code: "permission_denied",
+  message: "the pre-shared key does not permit this method"
+}
+const NEEDS_HTTP2: HttpRejection = {
+  status: constants.HTTP_STATUS_HTTP_VERSION_NOT_SUPPORTED,
+  code: "unimplemented",
+  message: "a proxy converted the request to HTTP/1.1; configure it to use HTTP/2 to the node"
+}
+const SHUTTING_DOWN: HttpRejection = {
+  status: constants.HTTP_STATUS_SERVICE_UNAVAILABLE,
+  code: "unavailable",
+  message: "node is shutting down"
+}
 
 const formatRemote = (socket: Socket | undefined): string =>
   `${socket?.remoteAddress}:${socket?.remotePort}`

@@ -7,7 +7,7 @@ import { describeTlsFailure } from "./tls.ts"
 /** The maximum number of open streams per session. Further unary calls queue at the client. */
 const STREAMS_MAX = 1024
 /** The maximum size of the headers of a request or response. Quorate's own need under 4 KiB. */
-const HEADER_BYTES_MAX = 16_384
+export const HEADER_BYTES_MAX = 16_384
 
 /**
  * Makes a stream's window large enough that HTTP/2 flow control does not limit it. Several groups

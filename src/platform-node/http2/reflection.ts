@@ -81,7 +81,10 @@ export class Reflection {
 }
 
 /** Returns the file and its transitive imports. */
-const collectImports = (file: DescFile, found = new Set<DescFile>()): ReadonlySet<DescFile> => {
+export const collectImports = (
+  file: DescFile,
+  found = new Set<DescFile>()
+): ReadonlySet<DescFile> => {
   if (found.has(file)) return found
   found.add(file)
   for (const imported of file.dependencies) collectImports(imported, found)

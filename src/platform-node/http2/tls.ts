@@ -4,9 +4,8 @@
  * TLS protects traffic as far as the node or its reverse proxy. It does not establish a host's
  * identity within a group. Quorate's own handshake (src/link/security) does, with or without TLS.
  */
-import type { Http2Server, SecureServerOptions } from "node:http2"
 import { isIP, type Socket } from "node:net"
-import type { ConnectionOptions, Server, TLSSocket } from "node:tls"
+import type { ConnectionOptions, Server, TLSSocket, TlsOptions } from "node:tls"
 
 /** The TLS settings for dialing, with PEM contents. They are reread for each new connection. */
 export interface DialTls {
@@ -94,7 +93,7 @@ export const makeTlsDialOptions = (host: string, port: number, tls: DialTls): Co
 export const makeTlsServerOptions = (
   { cert, key, clientCa, shared }: ListenTls,
   timeoutMs: number
-): SecureServerOptions => ({
+): TlsOptions => ({
   ...(cert !== undefined && { cert, key }),
   ...(shared !== undefined && {
     ciphers: PSK_CIPHER_SUITE,
@@ -105,9 +104,8 @@ export const makeTlsServerOptions = (
     }
   }),
   minVersion: MIN_VERSION,
-  ALPNProtocols: [ALPN],
+  ALPNProtocols: [ALPN, "http/1.1"],
   handshakeTimeout: timeoutMs,
-  unknownProtocolTimeout: timeoutMs,
   ...(clientCa !== undefined && { ca: clientCa, requestCert: true, rejectUnauthorized: true })
 })
 
@@ -125,7 +123,7 @@ export const reloadCertificates = (server: Server, tls: ListenTls, timeoutMs: nu
 
 /** Reports failed handshakes, except when the client simply disconnects, as health checks do. */
 export const reportHandshakeFailures = (
-  server: Http2Server,
+  server: Server,
   report: (remote: string, reason: string) => void
 ): void => {
   server.on("tlsClientError", (error: Error, socket: TLSSocket & { readonly _parent?: Socket }) => {
@@ -138,12 +136,6 @@ export const reportHandshakeFailures = (
     report(
       `${remoteAddress}:${remotePort}`,
       LISTENER_MESSAGES[code] ?? parseOpenSslReason(error.message)
-    )
-  })
-  server.on("unknownProtocol", (socket: TLSSocket) => {
-    report(
-      `${socket.remoteAddress}:${socket.remotePort}`,
-      LISTENER_MESSAGES["ERR_SSL_NO_APPLICATION_PROTOCOL"]!
     )
   })
 }
@@ -247,6 +239,6 @@ const LISTENER_MESSAGES: { readonly [code: string]: string } = {
   ERR_SSL_PEER_DID_NOT_RETURN_A_CERTIFICATE:
     "TLS: the client did not present a certificate; configure a client certificate",
   ERR_SSL_NO_APPLICATION_PROTOCOL:
-    'the client did not offer HTTP/2; enable "h2" (ALPN) on the client',
+    'the client offered neither HTTP/2 nor HTTP/1.1; enable "h2" (ALPN) on the client',
   ERR_TLS_HANDSHAKE_TIMEOUT: "TLS handshake timed out"
 }

@@ -3,8 +3,9 @@
  *
  * Startup validates the protocols and the member, replays the write-ahead logs (WALs), and only
  * then starts listening. A node has one WAL for each live *epoch* (version of the membership), so
- * there are several during a membership change. Shutdown rejects new work, interrupts handlers,
- * waits for pending writes and then disconnects from peers and clients.
+ * there are several during a membership change. Shutdown rejects new work, lets the calls of
+ * standard clients finish, interrupts handlers, waits for pending writes and then disconnects from
+ * peers and clients.
  */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -35,7 +36,8 @@ type ExternalRequirements<P> = Exclude<RequirementsOf<P>, ServiceOf<P>>
 /**
  * Runs a node with the given protocols for as long as the layer's scope is open. The node replays
  * its write-ahead log, starts listening and logs its address. When the scope closes, the node
- * rejects new calls, flushes its log and closes its connections within two seconds.
+ * rejects new calls, gives pending calls from standard clients one second to finish, flushes its
+ * log and closes its connections, all within two seconds.
  *
  * The layer requires `Group`, `Member` and `Transport`, which `NodeGroup.layerMember` provides, and
  * any services that the handlers use. Clients of the node's own services are provided
@@ -218,19 +220,22 @@ const sleepRealTime = (ms: number): Effect.Effect<void> =>
     return Effect.sync(() => clearTimeout(timer))
   })
 
-const stop = Effect.fnUntraced(function* ({ sharedHost }: ReplicaDeps, epochs: ReplicaEpochs) {
-  sharedHost.stopAccepting()
+/** Waits while `isBusy` returns true, but no longer than `timeoutMs`. */
+const waitWhile = Effect.fnUntraced(function* (isBusy: () => boolean, timeoutMs: number) {
+  const untilMs = getPreciseMs() + timeoutMs
+  while (isBusy() && getPreciseMs() < untilMs) yield* sleepRealTime(POLL_MS)
+})
+
+const stop = Effect.fnUntraced(function* (deps: ReplicaDeps, epochs: ReplicaEpochs) {
+  deps.sharedHost.stopAccepting()
+  // Unlike Quorate clients, standard clients cannot safely retry a call, so let their calls finish.
+  const gateways = [...epochs.runtimes.values()].map((run) => run.gateway)
+  for (const gateway of gateways) gateway.startDraining()
+  yield* waitWhile(() => gateways.some((it) => it.hasAnonymousCalls), deps.limits.shutdownMs)
   epochs.stopAccepting()
   const runtimes = [...epochs.runtimes.values()]
   yield* Effect.all(runtimes.map((run) => run.stopHandlers))
-  const isWriting = () => runtimes.some((run) => run.hasPendingWrites)
-  for (
-    let remainingMs = LIMITS.shutdownMs / 2;
-    remainingMs > 0 && isWriting();
-    remainingMs -= POLL_MS
-  ) {
-    yield* sleepRealTime(POLL_MS)
-  }
+  yield* waitWhile(() => runtimes.some((run) => run.hasPendingWrites), LIMITS.shutdownMs / 2)
   // Messages are held until their WAL records are durable. Yield to the event loop once more, so
   // that the node can send the messages that were waiting for the last write.
   yield* sleepRealTime(0)

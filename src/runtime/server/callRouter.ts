@@ -30,8 +30,9 @@ export interface ReplicaServices
   readonly allowsReflection: boolean
   /** Returns true if the node can serve calls. */
   readonly isReady: () => boolean
-  /** The name, epoch and digest of the node's group. */
-  readonly group: Pick<Group["Service"], "name" | "epoch" | "digest">
+  /** The name, epoch, digest and addresses of the node's group. */
+  readonly group: Pick<Group["Service"], "name" | "epoch" | "digest"> &
+    Partial<Pick<Group["Service"], "addresses">>
   /**
    * Returns false while the node's epoch has been announced but not yet activated. If the function
    * is absent, the node accepts calls.
@@ -63,6 +64,9 @@ export class CallRouter implements HostServices {
   readonly onProtocolError = (remote: string, problem: string): void =>
     this.host.onProtocolError(remote, problem)
 
+  readonly getAddresses = (): ReadonlyArray<string> =>
+    [...this.nodes].flatMap(({ group }) => [...(group.addresses?.values() ?? [])])
+
   readonly peer = (endpoints: UnaryEndpoints): UnaryPeer | Goodbye =>
     this.findByName(endpoints.group)?.peer(endpoints) ?? UNKNOWN_GROUP
 
@@ -89,7 +93,9 @@ export class CallRouter implements HostServices {
       "Quorate client to select the group"
     const detail = `cannot route ${call.method}`
     const reason = node === undefined ? "this host does not serve that service" : ambiguity
-    done({ body: NO_BYTES, code: "unimplemented", detail: `${detail}: ${reason}` })
+    // A stream starts only on a service that is being served, so its node has stopped since then.
+    const code = node === undefined && call.stream !== undefined ? "unavailable" : "unimplemented"
+    done({ body: NO_BYTES, code, detail: `${detail}: ${reason}` })
     return () => {}
   }
 

@@ -73,9 +73,9 @@ export class EpochRuntime {
   readonly disk: Disk | undefined
   /** The context of the handlers' Effects, which includes clients of the node's own services. */
   readonly context: Context.Context<never>
+  readonly gateway: Gateway
   private readonly binding: HostBinding
   private readonly options: EpochRuntimeOptions
-  private readonly gateway: Gateway
   /** Makes the calls that handlers start. */
   private readonly client: ReplicaClient
   /** Makes calls on behalf of standard gRPC and Connect clients. */

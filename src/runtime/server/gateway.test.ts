@@ -127,3 +127,17 @@ it("Gateway rejects an unauthenticated hello without revealing the next epoch", 
     detail: expect.any(String)
   })
 })
+
+it("Gateway limits a standard client's missing or excessive timeout to callTimeoutMsMax", () => {
+  const timeouts: Array<number> = []
+  const gateway = new Gateway({
+    client: { start: ({ timeoutMs }: { readonly timeoutMs: number }) => timeouts.push(timeoutMs) },
+    group: { clients: "any", allowAnonymous: true, system: { members: [1] } },
+    observers: {},
+    limits: LIMITS,
+    protocols: [bracha]
+  } as unknown as GatewayOptions)
+  for (const deadlineMs of [0, 7, 2 ** 31])
+    gateway.call({ method: "rb/broadcast", body: NO_BYTES, deadlineMs, ids: undefined }, () => {})
+  expect(timeouts).toEqual([LIMITS.callTimeoutMsMax, 7, LIMITS.callTimeoutMsMax])
+})

@@ -64,6 +64,9 @@ export class Gateway {
   private readonly methods = new Map<string, MethodSpec>()
   private readonly selfTargets: ReadonlyArray<NodeId>
   private closed = false
+  private isDraining = false
+  /** The open streams of anonymous clients. See `UnaryCall.stream`. */
+  private readonly streams = new Set<AbortSignal>()
   /** The number of pending anonymous calls, by the network address of the caller. */
   private readonly anonymousCalls = new Map<string, number>()
   /** The callbacks of the pending calls that have their own IDs, which `close` must fail. */
@@ -104,7 +107,9 @@ export class Gateway {
       const detail = `${call.method} is a PHASE method, which only group members can send`
       return makeUnaryError("unimplemented", detail)
     }
-    if (this.closed) return makeUnaryError("not_ready", "node is shutting down")
+    const isOpenStream = call.stream !== undefined && this.streams.has(call.stream)
+    if (this.closed || (this.isDraining && call.ids === undefined && !isOpenStream))
+      return makeUnaryError("not_ready", "node is shutting down")
     if (method.signed === true && call.ids === undefined) {
       const problem = `${call.method} requires a signed request, but this client has no key`
       return makeUnaryError("unauthenticated", `${problem}; use a Quorate client`)
@@ -123,6 +128,16 @@ export class Gateway {
     const localHello = this.options.node.makeHello()
     if (this.options.group.epoch > 1) return { code: "wrong_group", detail: LATER_EPOCH }
     return checkHello(localHello, peerHello) ?? { ...localHello, version: peerHello.version }
+  }
+
+  /** Rejects new anonymous calls from now on, but lets pending calls and open streams continue. */
+  startDraining(): void {
+    this.isDraining = true
+  }
+
+  /** Whether any anonymous call or stream has yet to end. */
+  get hasAnonymousCalls(): boolean {
+    return !this.closed && this.anonymousCalls.size + this.streams.size > 0
   }
 
   close(): void {
@@ -172,6 +187,12 @@ export class Gateway {
     }
   }
 
+  private trackStream(stream: AbortSignal): void {
+    if (stream.aborted || this.streams.has(stream)) return
+    this.streams.add(stream)
+    stream.addEventListener("abort", () => this.streams.delete(stream), { once: true })
+  }
+
   private callAnonymously(call: UnaryCall, method: MethodSpec, done: ReplyCallback): () => void {
     const { group, client, limits, observers } = this.options
     const { tracer, sampleRate } = observers
@@ -180,6 +201,7 @@ export class Gateway {
     const caller = getAddressIdentity(call.address)
     const pendingCount = this.anonymousCalls.get(caller) ?? 0
     this.anonymousCalls.set(caller, pendingCount + 1)
+    if (call.stream !== undefined) this.trackStream(call.stream)
     let isPending = true
     const releaseQuota = (): void => {
       if (!isPending) return
@@ -205,9 +227,12 @@ export class Gateway {
       targets: isBroadcast ? group.system.members : this.selfTargets,
       decode: (body) => body,
       policy: isBroadcast ? matchingBodies : firstReply,
-      timeoutMs: Math.min(call.deadlineMs || limits.callTimeoutMs, limits.callTimeoutMsMax),
-      done: (result) => {
+      timeoutMs: Math.min(call.deadlineMs || limits.callTimeoutMsMax, limits.callTimeoutMsMax),
+      done: (outcome) => {
         releaseQuota()
+        // Shutdown closes the client, which cancels its calls. That code would blame the caller.
+        const isCutOff = this.closed && !outcome.ok && outcome.code === "canceled"
+        const result = isCutOff ? { ...outcome, ...CUT_OFF } : outcome
         span?.end(result.ok ? Exit.void : Exit.fail(result.code))
         done(toUnaryReply(result))
       }
@@ -221,6 +246,8 @@ export class Gateway {
 
 /** The number of pending calls from one address beyond which its calls use separate sessions. */
 const SHARED_SESSION_CALLS_MAX = 64
+
+const CUT_OFF = { code: "unavailable", detail: "node is shutting down" } as const
 
 const LATER_EPOCH =
   'transport "unary" is not supported after a membership change; use transport "http2"'

@@ -63,6 +63,11 @@ export interface UnaryCall {
   readonly trace?: Uint8Array | undefined
   /** The encoded metadata of the call, if any. */
   readonly metadata?: Uint8Array | undefined
+  /**
+   * Present if the call polls a stream for a standard client. All polls of a stream carry the same
+   * signal, which is aborted when the client's request ends.
+   */
+  readonly stream?: AbortSignal | undefined
 }
 /** A node's response to a {@link UnaryCall}. */
 export interface UnaryReply {
@@ -138,6 +143,8 @@ export interface HostServices extends UnaryHandler {
   readonly services: ReadonlyArray<DescService>
   /** The services that gRPC server reflection describes. If absent, reflection describes none. */
   readonly reflectedServices?: ReadonlyArray<DescService>
+  /** Returns the addresses in the group files, whose names are valid in a `Host` header. */
+  readonly getAddresses?: () => ReadonlyArray<string>
   /**
    * Answers a health check. Returns whether `service` can serve calls, or `undefined` if it does
    * not run on this host. The empty string stands for all services. If absent, no service is ready.

@@ -180,7 +180,7 @@ export class SocketGroup extends GroupFiles {
         await new Promise(setImmediate)
       }
     }
-    const node = { binding: runtime["binding"], gateway: runtime["gateway"], printed, crash }
+    const node = { binding: runtime["binding"], gateway: runtime.gateway, printed, crash }
     this.running.set(id, node)
     return node
   }

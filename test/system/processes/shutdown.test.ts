@@ -33,9 +33,9 @@ const holdOn = async (port: number): Promise<void> => {
   await new Promise((resolve) => open[0]!.once("response", resolve))
 }
 
-/** Makes a node write log lines by sending it invalid HTTP/2 and an invalid link frame. */
+/** Makes a node write log lines by sending it invalid HTTP and an invalid link frame. */
 const disturb = async (port: number): Promise<void> => {
-  const socket = connectSocket(port, "127.0.0.1", () => socket.write("GET / HTTP/1.1\r\n\r\n"))
+  const socket = connectSocket(port, "127.0.0.1", () => socket.write("GET / HTTP/?\r\n\r\n"))
   socket.on("error", () => {}).resume()
   await new Promise((resolve) => socket.once("close", resolve))
   const session = connect(`http://127.0.0.1:${port}`)
