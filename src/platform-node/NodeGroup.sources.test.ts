@@ -54,17 +54,17 @@ describe("Group.nodes", () => {
     [
       "a missing port",
       "a:1,b",
-      /^group: nodes\[1\]: "address": invalid address "b"; expected "host:port"/
+      /^group: nodes\[1\]\.address: invalid address "b"; expected "host:port"/
     ],
     [
       "an invalid ID",
       "x=a:1",
-      /^group: nodes\[0\]: "id": invalid node ID "x"; expected an integer from/
+      /^group: nodes\[0\]\.id: invalid node ID "x"; expected an integer from/
     ],
     [
       "an invalid object key",
       { one: "a:1" } as never,
-      /"id": invalid node ID "one"; expected an integer from/
+      /\.id: invalid node ID "one"; expected an integer from/
     ],
     [
       "a duplicate ID",

@@ -6,8 +6,7 @@ import {
   getFaultsMax,
   getMembersMin,
   getOneCorrectSize,
-  getQuorumSize,
-  isFaultModel
+  getQuorumSize
 } from "./FaultModel.ts"
 
 const models: ReadonlyArray<FaultModel> = ["crash", "byzantine"]
@@ -105,20 +104,12 @@ describe("FaultModel", () => {
     }
   })
 
-  it("rejects invalid group sizes, fault counts and model names", () => {
+  it("rejects invalid group sizes and fault counts", () => {
     for (const n of [0, -1, 1.5, Number.NaN])
       expect(() => getFaultsMax("crash", n)).toThrow(InvariantError)
     expect(() => getQuorumSize("crash", 2, 1)).toThrow(InvariantError)
     expect(() => getQuorumSize("byzantine", 3, 1)).toThrow(InvariantError)
     expect(() => getOneCorrectSize("byzantine", 4, -1)).toThrow(InvariantError)
     expect(() => getBlockingSize("byzantine", 4, 0.5)).toThrow(InvariantError)
-    expect(["crash", "byzantine", "Crash", "", undefined, 1].map(isFaultModel)).toEqual([
-      true,
-      true,
-      false,
-      false,
-      false,
-      false
-    ])
   })
 })

@@ -10,9 +10,6 @@ import { assert } from "../base/assert.ts"
  */
 export type FaultModel = "crash" | "byzantine"
 
-export const isFaultModel = (value: unknown): value is FaultModel =>
-  value === "crash" || value === "byzantine"
-
 /**
  * Returns the smallest group size that tolerates `f` faults: 2f + 1 for crash faults, and 3f + 1
  * for Byzantine faults.

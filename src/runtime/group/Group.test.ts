@@ -106,7 +106,7 @@ const invalidGroups: ReadonlyArray<readonly [string, unknown, RegExp]> = [
   [
     "a non-boolean tls",
     nodes({ id: 1, address: "127.0.0.1:7001", tls: "yes" }),
-    /^g\.json: nodes\[0\]: "tls": invalid value "yes"; expected true or false$/
+    /^g\.json: nodes\[0\]\.tls: invalid value "yes"; expected true or false$/
   ],
   [
     "a state size above the limit",
@@ -126,24 +126,28 @@ const invalidGroups: ReadonlyArray<readonly [string, unknown, RegExp]> = [
   [
     "a quorum of unknown nodes",
     named({ needed: 1, of: [1, { needed: 1, of: [4] }] }),
-    /^g\.json: "quorums"\.read\.of\[1\]\.of\[0\]: unknown node 4; expected a node ID or a nested/
+    /^g\.json: quorums\.read\.of\[1\]\.of\[0\]: unknown node 4; expected a node ID or a nested/
   ],
-  ["a quorum with a non-JSON value", named({ needed: 1, of: [1n] }), /: unknown node a bigint;/],
+  [
+    "a quorum with a non-JSON value",
+    named({ needed: 1, of: [1n] }),
+    /\.of\[0\]: invalid value a bigint; expected a node ID or a/
+  ],
   [
     "a quorum of size 0",
     named({ needed: 0, of: [1] }),
-    /^g\.json: "quorums"\.read: invalid "needed" value 0; expected an integer from 1 to 1, the/
+    /^g\.json: quorums\.read\.needed: invalid threshold 0; expected an integer from 1 to 1, the/
   ],
   [
     "a quorum that is a number",
     named(2),
-    /^g\.json: "quorums"\.read: invalid quorum rule; expected a rule such as \{ "needed": 2, .*$/
+    /^g\.json: quorums\.read: 2 is not an object; expected a rule such as \{ "needed": 2, .*$/
   ],
   ["a value that is not an object", [], /^g\.json: \[\] is not an object; expected \{ "group"/],
   [
     "an unknown key",
     { ...config, fault: 1 },
-    /^g\.json: unknown key "fault"; expected one of group, faults, f, quorums, durable, .*$/
+    /^g\.json: unknown key "fault"; expected one of group, faults, durable, nodes, f, .*$/
   ],
   [
     "a missing field",
@@ -193,7 +197,7 @@ const invalidGroups: ReadonlyArray<readonly [string, unknown, RegExp]> = [
   [
     "an id of 0",
     nodes({ id: 0, address: "localhost:1" }),
-    /^g\.json: nodes\[0\]: "id": invalid node ID 0; expected an integer/
+    /^g\.json: nodes\[0\]\.id: invalid node ID 0; expected an integer/
   ],
   [
     "a duplicate id",
@@ -263,11 +267,11 @@ it("parseGroup requires valid keys for all nodes or none, and includes them in t
     const odd = { ...config, nodes: [{ ...first, key: it }, ...others] }
     assert.match(
       getRejection(odd),
-      /^g\.json: nodes\[0\]: invalid public key .*; expected 64 hexadecimal digits$/
+      /^g\.json: nodes\[0\]\.key: invalid public key .*; expected 64 hexadecimal digits$/
     )
   }
   const hint =
-    /^g\.json: nodes\[0\]: insecure key "0+…: its signatures can be forged; generate a new key/
+    /^g\.json: nodes\[0\]\.key: insecure key "0+…: its signatures can be forged; generate a new/
   assert.match(getRejection(keyed("0", "b", "c")), hint)
 })
 

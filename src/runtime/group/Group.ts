@@ -14,8 +14,9 @@ import { parseGroup } from "./parseGroup.ts"
 
 export { GroupConfigError } from "./errors.ts"
 export type { GroupConfig, ParsedGroup, TransportKind } from "./groupConfig.ts"
+export { isAddress } from "./groupSchema.ts"
 export type { Addresses } from "./nodeLists.ts"
-export { isAddress, parseGroup } from "./parseGroup.ts"
+export { parseGroup } from "./parseGroup.ts"
 
 /**
  * The Effect service that provides the validated configuration of a group to a client or a node.

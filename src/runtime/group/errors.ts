@@ -2,23 +2,28 @@
  * Errors that prevent a process from starting. Each message is one line for the operator, in the
  * form `location: reason; hint`. `runMain` prints it without a stack trace.
  */
-import * as Data from "effect/Data"
+import * as Schema from "effect/Schema"
 
-interface ErrorFields {
+const ERROR_FIELDS = {
   /** Where the problem is, such as a file, a key in that file, or a node. */
-  readonly location: string
+  location: Schema.String,
   /** What is wrong. */
-  readonly reason: string
+  reason: Schema.String,
   /** How to fix the problem. */
-  readonly hint: string
+  hint: Schema.String
 }
+type ErrorFields = Schema.Struct.Type<typeof ERROR_FIELDS>
+
 /** Describes a problem without its hint, for a caller that has a better hint. */
 export const formatCause = ({ location, reason }: ErrorFields): string => `${location}: ${reason}`
 export const formatProblem = (problem: ErrorFields): string =>
   `${formatCause(problem)}; ${problem.hint}`
 
 /** The error for a group configuration that is invalid or cannot be loaded. */
-export class GroupConfigError extends Data.TaggedError("GroupConfigError")<ErrorFields> {
+export class GroupConfigError extends Schema.TaggedError<GroupConfigError>()(
+  "GroupConfigError",
+  ERROR_FIELDS
+) {
   /** A single line in the form `location: reason; hint`. */
   override get message(): string {
     return formatProblem(this)
@@ -27,24 +32,28 @@ export class GroupConfigError extends Data.TaggedError("GroupConfigError")<Error
 export const makeConfigError = (location: string, reason: string, hint: string): GroupConfigError =>
   new GroupConfigError({ location, reason, hint })
 
-interface ReplicaErrorFields extends ErrorFields {
+const REPLICA_ERROR_FIELDS = {
+  ...ERROR_FIELDS,
   /**
    * True if the node's data is corrupt, missing or stale. The node may have forgotten votes that it
    * sent, so it must be replaced instead of restarted.
    */
-  readonly dataLoss?: boolean
+  dataLoss: Schema.optional(Schema.Boolean),
   /**
    * True if the node was removed from the group by a regular membership change. False if it was
    * excluded by disaster recovery (`quorate recover`).
    */
-  readonly removed?: boolean
+  removed: Schema.optional(Schema.Boolean)
 }
 
 /**
  * The error for a node that failed to start, had to halt, or could not perform a membership change.
  * If `dataLoss` is set, replace the node instead of restarting it.
  */
-export class ReplicaError extends Data.TaggedError("ReplicaError")<ReplicaErrorFields> {
+export class ReplicaError extends Schema.TaggedError<ReplicaError>()(
+  "ReplicaError",
+  REPLICA_ERROR_FIELDS
+) {
   /** A single line in the form `location: reason; hint`. */
   override get message(): string {
     return formatProblem(this)
@@ -55,7 +64,10 @@ export class ReplicaError extends Data.TaggedError("ReplicaError")<ReplicaErrorF
  * The error for a data directory that cannot be used, for example because it is locked or corrupt.
  * The directory's contents are left unchanged.
  */
-export class StorageError extends Data.TaggedError("StorageError")<ReplicaErrorFields> {
+export class StorageError extends Schema.TaggedError<StorageError>()(
+  "StorageError",
+  REPLICA_ERROR_FIELDS
+) {
   /** A single line in the form `location: reason; hint`. */
   override get message(): string {
     return formatProblem(this)
@@ -70,7 +82,7 @@ export const isDataLossError = (error: unknown): error is ReplicaError | Storage
  * The error with which `Metrics.layerPrometheus` fails if its address is invalid or cannot be
  * bound, for example because the port is in use.
  */
-export class MetricsError extends Data.TaggedError("MetricsError")<ErrorFields> {
+export class MetricsError extends Schema.TaggedError<MetricsError>()("MetricsError", ERROR_FIELDS) {
   /** A single line in the form `location: reason; hint`. */
   override get message(): string {
     return formatProblem(this)

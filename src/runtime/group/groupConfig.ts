@@ -31,6 +31,8 @@ export type TransportKind = "http2" | "tcp" | "unary"
  * ```
  */
 export interface GroupConfig {
+  /** The path or URL of the JSON Schema that editors validate the file with. Quorate ignores it. */
+  readonly $schema?: string
   /** The group's name: 1 to 64 letters, digits, `.`, `_` or `-`. */
   readonly group: string
   /**

@@ -1,75 +1,128 @@
-/** Parses a group file's custom quorums, which are nested threshold rules. */
+/**
+ * Checks a group file's custom quorums and learners against its members.
+ *
+ * A *learner* is a party that decides values with its own quorums. An *agreement* lists learners
+ * that must decide the same value as long as the correct nodes satisfy its `while` rule.
+ */
 import type { NodeId } from "../../base/NodeId.ts"
+import type { Learners } from "../../quorum/learners.ts"
 import type { QuorumRules } from "../../quorum/QuorumSystem.ts"
-import type { QuorumRule } from "../../quorum/quorumRule.ts"
-import { formatValue, makeConfigError } from "./errors.ts"
-import { isObject } from "./fields.ts"
+import { listRuleMembers, type QuorumRule } from "../../quorum/quorumRule.ts"
+import { makeConfigError } from "./errors.ts"
+import {
+  AGREE_EXAMPLE,
+  describeNeeded,
+  formatPath,
+  type GroupFile,
+  RULE_ENTRY
+} from "./groupSchema.ts"
 
-const QUORUMS_MAX = 64
-const PARTS_MAX = 1_024
-const DEPTH_MAX = 8
-const RULE_EXAMPLE = '{ "needed": 2, "of": [1, 2, 3] }'
-const PART_HINT = 'expected a node ID or a nested { "needed": …, "of": … } rule'
+const ENTRIES_MAX = 1_024
 
-/** @throws GroupConfigError if a rule is invalid or the rules exceed the size limits */
-export const parseQuorums = (
-  value: unknown,
-  members: ReadonlyArray<NodeId>,
-  location: string
-): QuorumRules => {
-  if (value === undefined) return {}
-  const quorumsLocation = `${location}: "quorums"`
-  if (!isObject(value))
-    throw makeConfigError(
-      quorumsLocation,
-      `${formatValue(value)} is not an object`,
-      `expected { "NAME": ${RULE_EXAMPLE} }`
-    )
-  const entries = Object.entries(value)
-  if (entries.length > QUORUMS_MAX)
-    throw makeConfigError(
-      quorumsLocation,
-      `too many quorums: ${entries.length}`,
-      `define at most ${QUORUMS_MAX}`
-    )
-  const parseRule = makeRuleParser(members, quorumsLocation)
-  // Members compare a digest of their configurations, which covers these rules. Sort by name, so
-  // that two files that list the same quorums in a different order have the same digest.
-  const sorted = entries.sort(([a], [b]) => (a < b ? -1 : 1))
-  return Object.fromEntries(
-    sorted.map(([name, rule]) => [name, parseRule(rule, `${quorumsLocation}.${name}`)])
-  )
+/**
+ * Returns a function that checks a rule and returns it with its keys in the order that the group
+ * digest requires. All rules that one function checks may have `ENTRIES_MAX` entries in total.
+ */
+const makeRuleParser = (members: ReadonlyArray<NodeId>, file: string) => {
+  let entries = 0
+  const parseRule = (rule: QuorumRule, ...path: ReadonlyArray<PropertyKey>): QuorumRule => {
+    const { needed, of } = rule
+    const fail = (reason: string, hint: string, ...inner: ReadonlyArray<PropertyKey>) =>
+      makeConfigError(`${file}: ${formatPath([...path, ...inner])}`, reason, hint)
+    entries += of.length
+    if (entries > ENTRIES_MAX)
+      throw fail("quorum rules are too large", `use at most ${ENTRIES_MAX} entries in total`)
+    if (needed > of.length)
+      throw fail(`invalid threshold ${needed}`, `expected ${describeNeeded(rule)}`, "needed")
+    const parseEntry = (entry: NodeId | QuorumRule, i: number) => {
+      if (typeof entry !== "number") return parseRule(entry, ...path, "of", i)
+      if (members.includes(entry)) return entry
+      throw fail(`unknown node ${entry}`, `expected ${RULE_ENTRY}`, "of", i)
+    }
+    return { needed, of: of.map(parseEntry) }
+  }
+  return parseRule
 }
 
 /**
- * Returns a parser for the rules at `location`. All rules that one parser reads may together
- * contain at most `PARTS_MAX` entries.
+ * Returns the custom quorums sorted by name, so that their order does not affect the group digest.
+ *
+ * @throws GroupConfigError if a rule is invalid
  */
-export const makeRuleParser = (members: ReadonlyArray<NodeId>, location: string) => {
-  let parts = 0
-  const parseRule = (rule: unknown, at: string, depth = 1): QuorumRule => {
-    const { needed, of, ...unknownFields } = isObject(rule) ? rule : {}
-    if (!Array.isArray(of) || Object.keys(unknownFields).length > 0)
-      throw makeConfigError(at, "invalid quorum rule", `expected a rule such as ${RULE_EXAMPLE}`)
-    parts += of.length
-    if (parts > PARTS_MAX || depth > DEPTH_MAX) {
-      const limits = `at most ${PARTS_MAX} entries and ${DEPTH_MAX} levels of nesting`
-      throw makeConfigError(location, "quorum rules are too large", `use ${limits}`)
-    }
-    if (!Number.isSafeInteger(needed) || Number(needed) < 1 || Number(needed) > of.length) {
-      const hint =
-        `expected an integer from 1 to ${Math.max(1, of.length)}, ` +
-        `the number of entries in "of"`
-      throw makeConfigError(at, `invalid "needed" value ${formatValue(needed)}`, hint)
-    }
-    const parsePart = (part: unknown, i: number) => {
-      const inner = `${at}.of[${i}]`
-      if (isObject(part)) return parseRule(part, inner, depth + 1)
-      const node = members.find((id) => id === part)
-      if (node !== undefined) return node
-      throw makeConfigError(inner, `unknown node ${formatValue(part)}`, PART_HINT)
-    }
-    return { needed: Number(needed), of: of.map(parsePart) }
+export const parseQuorums = (
+  { quorums = {}, learners = {} }: GroupFile,
+  members: ReadonlyArray<NodeId>,
+  file: string
+): QuorumRules => {
+  const conflict = Object.keys(learners).find((name) => Object.hasOwn(quorums, name))
+  if (conflict !== undefined) {
+    const reason = `quorum name "${conflict}" conflicts with a learner of the same name`
+    throw makeConfigError(`${file}: "quorums"`, reason, "rename the quorum or the learner")
   }
-  return parseRule
+  const parseRule = makeRuleParser(members, file)
+  const names = Object.keys(quorums).sort()
+  return Object.fromEntries(names.map((name) => [name, parseRule(quorums[name]!, "quorums", name)]))
+}
+
+/**
+ * Returns the learners, or `undefined` if the group has none.
+ *
+ * @throws GroupConfigError if the learners or agreements are invalid
+ */
+export const parseLearners = (
+  config: Pick<GroupFile, "faults" | "f" | "learners" | "agree" | "allowStalls">,
+  members: ReadonlyArray<NodeId>,
+  file: string
+): Learners | undefined => {
+  const fail = (reason: string, hint: string, ...path: ReadonlyArray<PropertyKey>) =>
+    makeConfigError(`${file}: ${formatPath(path)}`, reason, hint)
+  if (config.learners === undefined) {
+    const strayKey = (["agree", "allowStalls"] as const).find((key) => config[key] !== undefined)
+    if (strayKey === undefined) return undefined
+    throw fail("the group has no learners", 'define "learners" or remove this key', strayKey)
+  }
+  if (config.faults !== "byzantine")
+    throw fail(
+      "learners require the Byzantine fault model",
+      'set "faults": "byzantine"',
+      "learners"
+    )
+  if (config.f !== undefined) {
+    const reason =
+      'not allowed in a group with learners, where "agree" defines which nodes may be faulty'
+    throw fail(reason, 'remove "f"', "f")
+  }
+  if (config.agree === undefined) throw fail("missing value", `expected ${AGREE_EXAMPLE}`, "agree")
+
+  const parseRule = makeRuleParser(members, file)
+  const names = Object.keys(config.learners)
+  const named = Object.fromEntries(
+    Object.entries(config.learners).map(([name, { quorum }]) => [
+      name,
+      { quorum: parseRule(quorum, "learners", name, "quorum") }
+    ])
+  )
+  const agree = config.agree.map(({ learners, while: rule }, i) => {
+    const unknown = learners.find((name) => !names.includes(name))
+    if (unknown !== undefined) {
+      const hint = `expected names from ${names.map((name) => `"${name}"`).join(", ")}`
+      throw fail(`unknown learner "${unknown}"`, hint, "agree", i, "learners")
+    }
+    if (new Set(learners).size < learners.length)
+      throw fail("duplicate learner", "list each learner once", "agree", i, "learners")
+    return { learners: [...learners], while: parseRule(rule, "agree", i, "while") }
+  })
+  const orphan = names.find((name) => !agree.some(({ learners }) => learners.includes(name)))
+  if (orphan !== undefined) {
+    const reason = `learner "${orphan}" is not in any agreement, so it could decide two values`
+    const hint = `add { "learners": ["${orphan}"], "while": … } with the nodes that it trusts`
+    throw fail(reason, hint, "agree")
+  }
+  const quorumMembers = Object.values(named).flatMap(({ quorum }) => listRuleMembers(quorum))
+  const unusedNode = members.find((node) => !quorumMembers.includes(node))
+  if (unusedNode !== undefined) {
+    const hint = `add the node to a learner's "quorum" or remove it from "nodes"`
+    throw fail(`node ${unusedNode} is not in any learner's quorum`, hint, "learners")
+  }
+  return { named, agree, ...(config.allowStalls && { allowStalls: true }) }
 }

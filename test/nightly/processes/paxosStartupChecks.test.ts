@@ -45,8 +45,8 @@ const ISOLATED = container("--mount-proc")
 const MOUNTING = container("--mount")
 
 const KEYS =
-  "group, faults, f, quorums, durable, security, transport, voteFanOut, stateBytesMax, " +
-  "clients, allowAnonymous, operators, epoch, learners, agree, allowStalls, nodes"
+  "group, faults, durable, nodes, f, epoch, quorums, learners, agree, allowStalls, security, " +
+  "clients, operators, allowAnonymous, transport, voteFanOut, stateBytesMax, $schema"
 const GOOD = {
   group: "kv",
   faults: "crash",

@@ -12,7 +12,8 @@ import type { NodeId } from "../../../base/NodeId.ts"
 import { Prng } from "../../../base/prng.ts"
 import { makeQuorumSystem, type QuorumSystem } from "../../../quorum/QuorumSystem.ts"
 import { applyGroupLimits } from "../../../runtime/group/groupLimits.ts"
-import { parseLearners } from "../../../runtime/group/parseLearners.ts"
+import { decode, LearnerFields } from "../../../runtime/group/groupSchema.ts"
+import { parseLearners } from "../../../runtime/group/parseQuorums.ts"
 import { validateGroup } from "../../../runtime/group/requirements.ts"
 import { isStanding } from "../../../server/lanes.ts"
 import { inheritsState, type ProtocolSpec } from "../../../server/types/protocol.ts"
@@ -41,14 +42,13 @@ export const buildQuorumSystem = (
 ): QuorumSystem => {
   if (options.group !== undefined) return options.group.system
   const { model, f, quorums, learners, agree, allowStalls } = options
-  const config = { faults: model, f, learners, agree, allowStalls }
-  return makeQuorumSystem(
-    members,
-    model,
+  const location = "the simulation"
+  const config = {
+    faults: model,
     f,
-    quorums,
-    parseLearners(config, members, "the simulation")
-  )
+    ...decode(LearnerFields, { learners, agree, allowStalls }, location)
+  }
+  return makeQuorumSystem(members, model, f, quorums, parseLearners(config, members, location))
 }
 
 /** @throws RangeError for a group that cannot be simulated */

@@ -96,27 +96,27 @@ const invalidGroups: ReadonlyArray<readonly [string, object, RegExp]> = [
   [
     "an empty set of learners",
     { learners: {} },
-    /^g\.json: "learners": invalid number of learners: 0; expected 1 to 64$/
+    /^g\.json: "learners" has 0 entries; expected 1 to 64$/
   ],
   [
     "a numeric learner name",
     { learners: { 7: red } },
-    /"learners": invalid learner name "7"; expected/
+    /learners\.7: invalid learner name "7"; expected/
   ],
   [
     "a learner without a quorum",
     { learners: { red: {}, blue } },
-    /^g\.json: "learners"\.red\.quorum: invalid quorum rule; expected a rule such as \{ "needed"/
+    /^g\.json: learners\.red: missing key "quorum"; expected a rule such as \{ "needed"/
   ],
   [
     "an unknown key in a learner",
     { learners: { red: { ...red, trusts: 1 }, blue } },
-    /^g\.json: "learners"\.red: unknown key "trusts"; expected one of quorum$/
+    /^g\.json: learners\.red: unknown key "trusts"; expected one of quorum$/
   ],
   [
     "a quorum of unknown nodes",
     { learners: { red: { quorum: { needed: 1, of: [9] } }, blue } },
-    /^g\.json: "learners"\.red\.quorum\.of\[0\]: unknown node 9; expected a node ID/
+    /^g\.json: learners\.red\.quorum\.of\[0\]: unknown node 9; expected a node ID/
   ],
   [
     "a node that no learner needs",
@@ -126,16 +126,16 @@ const invalidGroups: ReadonlyArray<readonly [string, object, RegExp]> = [
   [
     "an unknown learner",
     { agree: [{ learners: ["green"], while: red.quorum }] },
-    /^g\.json: "agree"\[0\]\.learners: unknown learner "green"; expected names from "red", "blue"$/
+    /^g\.json: agree\[0\]\.learners: unknown learner "green"; expected names from "red", "blue"$/
   ],
   [
     "a string instead of a list",
     { agree: [{ learners: "red" }] },
-    /\.learners: "red" is not a list; expected names from/
+    /\.learners: invalid value "red"; expected a list of names from "learners"$/
   ],
   [
     "a duplicate learner",
-    { agree: [{ learners: ["red", "red"] }] },
+    { agree: [{ learners: ["red", "red"], while: red.quorum }] },
     /\.learners: duplicate learner; list each learner once/
   ],
   [
@@ -146,7 +146,7 @@ const invalidGroups: ReadonlyArray<readonly [string, object, RegExp]> = [
   [
     "an agreement that is not a list",
     { agree: {} },
-    /^g\.json: "agree": \{\} is not a list; expected \[\{ /
+    /^g\.json: "agree": invalid value \{\}; expected \[\{ /
   ],
   [
     "a learner that may decide twice",
