@@ -60,7 +60,7 @@ export type { QuorumRule } from "./quorum/quorumRule.ts"
 export type { VoteValue } from "./quorum/tally.ts"
 export type { Vote } from "./quorum/Vote.ts"
 export { Group, type GroupConfig, GroupConfigError } from "./runtime/group/Group.ts"
-export type { CallIdentity, IncomingCall } from "./runtime/protocol/context.ts"
+export type { CallerIdentity, CallIdentity, IncomingCall } from "./runtime/protocol/context.ts"
 export { HandlerError } from "./runtime/protocol/HandlerError.ts"
 /**
  * Client and server interceptors: middleware that wraps calls.

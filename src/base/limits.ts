@@ -46,6 +46,11 @@ export const LIMITS = {
    * `invalid_argument`, and a node that receives more closes the link.
    */
   metadataBytesMax: 4_096,
+  /**
+   * The maximum encoded size of a caller's identity. A mounted call with a larger identity fails
+   * with `resource_exhausted`, and a node that receives a larger identity closes the link.
+   */
+  identityBytesMax: 1_024,
   /** The default timeout of a call, after which it fails with `deadline_exceeded`. */
   callTimeoutMs: 5_000,
   /** The maximum timeout of a call. A call with a longer timeout fails with `invalid_argument`. */

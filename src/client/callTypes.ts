@@ -12,7 +12,12 @@ import type { Policy } from "../quorum/Policy.ts"
 import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { Sha256 } from "../state/blob.ts"
 import type { LaneKey } from "../wire/messages/laneKey.ts"
-import type { CallKind, ClientMessage, MethodId } from "../wire/messages/message.ts"
+import type {
+  CallKind,
+  ClientMessage,
+  MethodId,
+  RelayedIdentity
+} from "../wire/messages/message.ts"
 
 /** The clock, network and timer through which the call table performs its I/O. */
 export interface CallPorts {
@@ -81,6 +86,8 @@ export interface CallSpec<R, A> {
   readonly metadata?: Uint8Array | undefined
   /** See {@link Request.caller}. */
   readonly caller?: string | undefined
+  /** See {@link Request.identity}. */
+  readonly identity?: RelayedIdentity | undefined
   /** Receives each final reply before the policy does, at most once per node. */
   readonly onReply?: ((from: NodeId, reply: R, metadata?: Uint8Array) => void) | undefined
   /** Called when the call has failed on a node and will not be retried there. */

@@ -243,7 +243,8 @@ export const prepareCall = (
   bodyBytesMax: number
 ): void => {
   const { nodes, ranks, set } = call.targets
-  const metadataBytes = call.spec.metadata?.length ?? 0
+  const { metadata, identity } = call.spec
+  const metadataBytes = (metadata?.length ?? 0) + (identity?.values.length ?? 0)
   let called = set
   for (let slot = 0; slot < nodes.length; slot++) {
     const body = call.spec.body(nodes[slot]!)

@@ -285,8 +285,9 @@ export class RequestSender {
   }
 
   private sendOneWay(call: PendingCall, slot: number): void {
-    const { method, metadata } = call.spec
-    const message = { kind: "oneWay", method, body: call.getBody(slot), metadata } as const
+    const { method, metadata, identity } = call.spec
+    const body = call.getBody(slot)
+    const message = { kind: "oneWay", method, body, metadata, identity } as const
     if (this.ports.send(call.targets.nodes[slot]!, message)) call.end(slot, REPLIED)
   }
 
@@ -305,7 +306,8 @@ export class RequestSender {
       designated: call.designated,
       trace: call.spec.trace,
       metadata: call.spec.metadata,
-      caller: call.spec.caller
+      caller: call.spec.caller,
+      identity: call.spec.identity
     }
   }
 }

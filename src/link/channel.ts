@@ -85,7 +85,7 @@ export const SENDER_ROLE: { readonly [Kind in Message["kind"]]: Role } = {
   reply: "node"
 }
 
-/** The maximum size of an envelope (an encoded message), excluding its body and metadata. */
+/** The maximum size of an encoded message, excluding its body, metadata and identity. */
 const ENVELOPE_BYTES_MAX = 1024
 
 /** Credit is granted in steps of at least `creditBytes / CREDIT_SHARE`, to limit the updates. */
@@ -332,8 +332,8 @@ export class Channel {
     readonly bytes: Uint8Array
     readonly left: number
   }): ReadonlyArray<Message> | string {
-    const { bodyBytesMax, metadataBytesMax } = this.limits
-    const bytesMax = bodyBytesMax + metadataBytesMax + ENVELOPE_BYTES_MAX
+    const { bodyBytesMax, metadataBytesMax, identityBytesMax } = this.limits
+    const bytesMax = bodyBytesMax + metadataBytesMax + identityBytesMax + ENVELOPE_BYTES_MAX
     const envelope = this.reassembly.take(fragment.bytes, fragment.left, bytesMax)
     if (envelope === undefined) return []
     if (typeof envelope === "string") return envelope

@@ -83,8 +83,11 @@ describe("Link closes with a goodbye on receiving", () => {
     ],
     [
       "fragments of an envelope that is too large",
-      makePacket(3, fragment(9, LIMITS.bodyBytesMax + LIMITS.metadataBytesMax + 1024)),
-      "envelope is too large: 1053705 bytes (limit: 1053696)"
+      makePacket(
+        3,
+        fragment(9, LIMITS.bodyBytesMax + LIMITS.metadataBytesMax + LIMITS.identityBytesMax + 1024)
+      ),
+      "envelope is too large: 1054729 bytes (limit: 1054720)"
     ],
     [
       "a client message from a member",

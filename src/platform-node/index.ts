@@ -4,6 +4,7 @@
  * - {@link NodeGroup} provides the Effect layers that load a group file and supply the network
  *   transport, the data directory, keys and TLS.
  * - {@link runMain} runs a program with graceful shutdown and exit codes.
+ * - {@link ConnectRoutes} mounts a service on an application's own Connect router.
  * - {@link Metrics} serves Prometheus metrics and health checks.
  * - {@link Benchmark} measures the throughput and latency of a running group.
  *
@@ -15,6 +16,8 @@ export { runMain } from "../runtime/runMain.ts"
 export { write as writeBackup } from "./Backup.ts"
 /** A load generator that measures the throughput and latency of a running group. */
 export * as Benchmark from "./Benchmark.ts"
+/** Mounts a service on an application's own Connect router. */
+export * as ConnectRoutes from "./ConnectRoutes.ts"
 /** An HTTP endpoint for Prometheus metrics and health checks. */
 export * as Metrics from "./Metrics.ts"
 /** Layers that connect a client or a node to its group, and helpers for keys and discovery. */

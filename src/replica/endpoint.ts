@@ -16,6 +16,8 @@
  * - A peer has at most one open channel. A new channel replaces the old channel.
  * - Until the node has passed the startup barrier, it processes no input, not even a membership
  *   change, and client channels are rejected.
+ * - A message with a caller's identity is accepted only on the *relay channel* of the member that
+ *   it names, which is the channel on which that member makes calls for standard clients.
  * - In a durable group, a peer is rejected if its *store ID*, the random ID of its data directory,
  *   has changed. That peer has lost its write-ahead log (WAL) and could equivocate.
  */
@@ -32,7 +34,7 @@ import type { LinkSession } from "../link/security/handshake.ts"
 import { ClusterClock } from "../quorum/clusterClock.ts"
 import type { Engine } from "../server/engine.ts"
 import { digestProtocols } from "../server/protocolsDigest.ts"
-import { getProxiedIdentity } from "../server/sessions.ts"
+import { ANONYMOUS_CLIENTS, getProxiedIdentity } from "../server/sessions.ts"
 import type { Route } from "../server/types/input.ts"
 import { inheritsState } from "../server/types/protocol.ts"
 import {
@@ -91,6 +93,8 @@ export interface EndpointOptions<C extends EndpointChannel>
     readonly durable: boolean
     /** The members' public keys. The map is empty if the group has no keys. */
     readonly keys: ReadonlyMap<NodeId, Uint8Array>
+    /** With `"mounted"`, every call on a relay channel must come from a mounted route. */
+    readonly allowAnonymous?: boolean | "mounted" | undefined
   }
   /**
    * Returns a goodbye unless the link authenticates the identity that the hello claims. If this is
@@ -121,6 +125,10 @@ const FOREIGN_SESSION = {
   code: "aborted",
   detail: "session belongs to a different client"
 } as const
+
+const NOT_MOUNTED =
+  "rejected a relayed call that did not come from a mounted route; " +
+  'set "allowAnonymous": "mounted" in every group file'
 
 /** The route of messages that get no reply. */
 const NO_ROUTE: Route = 0
@@ -474,12 +482,29 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     this.awaitingCredit.add(channel)
     if (client === "") return this.core.receive(id, message as PeerMessage)
     const clientMessage = message as ClientMessage
+    const problem = this.checkRelay(channel, clientMessage)
+    if (problem !== undefined) return channel.close({ code: "unauthenticated", detail: problem })
     if (clientMessage.kind === "oneWay" || this.ownsSession(channel, clientMessage))
       return this.core.handleClientMessage(id, clientMessage, client)
     mark("node: session belongs to another client")
     if (clientMessage.kind === "cancel") return
     const { session, index } = clientMessage
     channel.send({ kind: "reply", session, index, body: NO_BYTES, ...FOREIGN_SESSION })
+  }
+
+  /** Returns the reason to reject a call because its identity is forged or missing. */
+  private checkRelay({ client, session }: C, message: ClientMessage): string | undefined {
+    if (message.kind === "cancel") return undefined
+    const { identity } = message
+    const { keys, allowAnonymous } = this.options.group
+    if (identity === undefined && allowAnonymous !== "mounted") return undefined
+    // A channel has this name only on an authenticated link; see `hasClientKey`.
+    const isRelay = client.startsWith(ANONYMOUS_CLIENTS)
+    // A member with a different group file may serve standard clients on its own port.
+    if (identity === undefined) return isRelay ? NOT_MOUNTED : undefined
+    if (isRelay && bytesEqual(session!.auth!.peerKey, keys.get(identity.by) ?? NO_BYTES))
+      return undefined
+    return `forged identity: the call did not arrive on the relay channel of node ${identity.by}`
   }
 
   private isAuthenticated(link: LinkSession | undefined): boolean {

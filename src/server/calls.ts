@@ -281,6 +281,7 @@ const openCall = (
     body,
     message,
     metadata,
+    identity: request.identity,
     proof,
     route,
     designated,
@@ -383,7 +384,7 @@ export const handleOneWay = (state: CallDeps, oneWay: OneWay, client = ""): void
   if (!state.effects.canRun(client)) return state.outbox.count("one_way_overloaded")
   const message = tryDecode(method.spec.input, body)
   if (message === undefined) return state.outbox.count("malformed")
-  const context = makeOneWayContext(method, message, oneWay.metadata)
+  const context = makeOneWayContext(method, message, oneWay)
   state.invoke({ method, instance: undefined, call: undefined, client }, context, handleEntryResult)
 }
 

@@ -19,7 +19,7 @@ import { NO_BYTES } from "../base/bytes.ts"
 import type { Limits } from "../base/limits.ts"
 import { RingMap } from "../base/ringMap.ts"
 import { getOpenedMs, type LaneKey } from "../wire/messages/laneKey.ts"
-import type { CallKind } from "../wire/messages/message.ts"
+import type { CallKind, RelayedIdentity } from "../wire/messages/message.ts"
 import { type Instance, type InstanceCall, Lane } from "./lanes.ts"
 import type { NumberedCall } from "./pendingCalls.ts"
 import type { Route } from "./types/input.ts"
@@ -487,8 +487,10 @@ export const getClientIdentity = (name: string): string =>
 /** Returns the number of bytes that a request or reply counts against quotas. */
 export const getQuotaBytes = ({
   body,
-  metadata
+  metadata,
+  identity
 }: {
   readonly body: Uint8Array
   readonly metadata?: Uint8Array | undefined
-}): number => body.length + (metadata?.length ?? 0)
+  readonly identity?: RelayedIdentity | undefined
+}): number => body.length + (metadata?.length ?? 0) + (identity?.values.length ?? 0)

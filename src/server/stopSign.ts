@@ -147,6 +147,7 @@ const openStopSign = (state: EpochDeps, { protocol }: StateMachineRunner, key: L
     body: NO_BYTES,
     message,
     metadata: undefined,
+    identity: undefined,
     proof,
     route: 0,
     designated: undefined,

@@ -167,6 +167,11 @@ describe("decodeMessage rejects an envelope when", () => {
     ["an error code is unknown", makeBytes(0x08, 8, LANE, 0x28, 1, 0x60, 99)],
     ["a redirect has no target", makeBytes(0x08, 8, LANE, 0x28, 1, 0x60, 22)],
     ["a node ID is out of range", makeBytes(0x08, 8, LANE, 0x28, 1, 0x70, 0x80, 0x80, 0x04)],
+    ["an identity has no author", makeBytes(0x08, 6, 0xf2, 1, 1, 0)],
+    [
+      "an identity is too large",
+      makeBytes(0x08, 6, 0x88, 1, 1, 0xf2, 1, 0x81, 0x08, new Array(1025).fill(0))
+    ],
     ["a detail is not valid UTF-8", makeBytes(0x08, 8, LANE, 0x28, 1, 0x6a, 2, 0xc0, 0x80)],
     ["a detail is too long", makeBytes(CANCEL, 0x6a, 0x81, 0x04, new Array(513).fill(0x61))]
   ]

@@ -169,8 +169,8 @@ describe("checkUnaryAccess", () => {
     ])
     expect(
       taken.map((it) => [
-        checkUnaryAccess(it, false) === undefined,
-        checkUnaryAccess(it, true) === undefined
+        checkUnaryAccess(it, "unary transport") === undefined,
+        checkUnaryAccess(it, "own port") === undefined
       ])
     ).toEqual([
       [true, true],

@@ -133,19 +133,28 @@ export const checkIdentity = (
 }
 
 /**
+ * How a call without a link reaches a node: from a Quorate client on the unary transport, or from a
+ * standard client, on the node's own port or through the application's router.
+ */
+export type UnaryEntry = "unary transport" | "own port" | "mounted route"
+
+/**
  * Returns the reason to reject a call that did not arrive over a link and is therefore
  * unauthenticated, or `undefined` to accept it.
  */
-export const checkUnaryAccess = (
-  group: AccessConfig,
-  isStandardClient: boolean
-): string | undefined => {
-  if (isStandardClient) return allowsAnonymous(group) ? undefined : ANONYMOUS_DENIED
+export const checkUnaryAccess = (group: AccessConfig, entry: UnaryEntry): string | undefined => {
+  if (entry === "mounted route") return allowsRelay(group) ? undefined : ANONYMOUS_DENIED
+  if (entry === "own port") {
+    if (allowsAnonymous(group)) return undefined
+    return group.allowAnonymous === "mounted" ? MOUNTED_ONLY : ANONYMOUS_DENIED
+  }
   if (group.security === "plaintext") return undefined
   const hint = 'use transport "http2"'
   return `the group requires ${group.security} links, but this call did not use a link; ${hint}`
 }
 
+const MOUNTED_ONLY =
+  "anonymous clients are not allowed on this port; call the application's own port instead"
 const ANONYMOUS_DENIED =
   "anonymous clients are not allowed; to accept standard gRPC and Connect clients, set " +
   '"clients": "any" and "allowAnonymous": true in every group file'

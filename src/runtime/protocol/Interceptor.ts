@@ -7,6 +7,7 @@ import type { NodeId } from "../../base/NodeId.ts"
 import type { Directive, Step } from "../../server/types/directive.ts"
 import type { HandlerFunction, MethodSpec, ProtocolSpec } from "../../server/types/protocol.ts"
 import type { Class, Protocol } from "../Service.ts"
+import type { CallerIdentity } from "./context.ts"
 import type { HandlerError } from "./HandlerError.ts"
 import type { Call, ClientInterceptor } from "./interceptedCall.ts"
 import { CurrentInterceptors, compose, type Next } from "./interceptorChain.ts"
@@ -27,6 +28,8 @@ export interface ServerCall<Request = any> extends Call<Request> {
    * Identifies the client, like `call.client` in a handler. It is empty if the client is unknown.
    */
   readonly client: string
+  /** The caller that a member authenticated, like `call.identity` in a handler. It is read-only. */
+  readonly identity: CallerIdentity | undefined
 }
 
 /**
@@ -177,7 +180,13 @@ const interceptMethod = (
       return Effect.isEffect(result) ? (result as Effect.Effect<Step>) : Effect.succeed(result)
     }
     const client: string = call?.client ?? ""
-    const serverCall = { method: method.fullName, request: message, metadata, client }
+    const serverCall = {
+      method: method.fullName,
+      request: message,
+      metadata,
+      client,
+      identity: call.identity
+    }
     // `Sequential.perClient` marks an Effect with a property, and the engine looks for that
     // property on the object that the handler returns. Wrapping the first interceptor's Effect, as
     // `compose` does, would hide the marker, so call that interceptor directly.

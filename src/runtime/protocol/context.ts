@@ -326,6 +326,27 @@ export interface IncomingCall extends CallIdentity {
    * are encrypted and the group file has no `operators`.
    */
   readonly isOperator: boolean | undefined
+  /**
+   * The caller that a member authenticated, if the call entered the group through `ConnectRoutes`
+   * and links are encrypted. It is `undefined` for every other call, including the calls that a
+   * handler makes. Unlike `metadata`, it cannot be set by a client.
+   *
+   * Phases do not receive the identity, because a node can run them without having received the
+   * request. Copy the values that a phase needs into its message.
+   */
+  readonly identity: CallerIdentity | undefined
+}
+/**
+ * A member's statement about the standard client on whose behalf the member makes a call.
+ *
+ * In a Byzantine group, a faulty member can state any `values`, and can state different values to
+ * different nodes. It cannot make a statement in the name of another member.
+ */
+export interface CallerIdentity {
+  /** The member whose mounted route accepted the call. The receiving node has verified this ID. */
+  readonly by: NodeId
+  /** The result of that member's `identify` function, or no values if it has no such function. */
+  readonly values: Metadata
 }
 
 /**
@@ -422,6 +443,8 @@ export interface StreamContext<M, K extends keyof M>
 export interface OneWayContext<M, K extends keyof M> extends BaseContext {
   /** The client's message. */
   readonly message: Input<M, K>
+  /** The caller. A one-way message has no session or index. */
+  readonly call: Pick<IncomingCall, "identity">
   /** The key-value pairs that the client attached to the message. */
   readonly metadata: Metadata
 }

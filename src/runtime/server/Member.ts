@@ -53,7 +53,7 @@ export class Member extends Context.Service<
     readonly listen?: string
     /**
      * Overrides the group file's `allowAnonymous` on this node. It cannot admit anonymous clients
-     * to a group that restricts its `clients`.
+     * to a group that restricts its `clients`, so `true` does not override `"mounted"`.
      */
     readonly allowAnonymous?: boolean | undefined
     /** Signs with the node's private key. Encrypted links and signed methods require it. */

@@ -108,7 +108,10 @@ export class EpochRuntime {
   }
 
   private constructor(baseOptions: EpochRuntimeOptions, log: Wal | undefined) {
-    const options = { ...baseOptions, group: withAnonymousPolicy(baseOptions) }
+    const options = {
+      ...baseOptions,
+      group: withAnonymousPolicy(baseOptions.group, baseOptions.deps)
+    }
     this.options = options
     const { deps, group } = options
     const { protocols, member, transport, observers, limits } = deps
@@ -230,7 +233,7 @@ export class EpochRuntime {
       acceptsCalls: () => state() !== "announced",
       peer: (ends) => this.binding.dialer.resolvePeer(ends),
       services: protocols.map(({ descriptor }) => descriptor),
-      allowsReflection: checkUnaryAccess(group, true) === undefined,
+      allowsReflection: checkUnaryAccess(group, "own port") === undefined,
       // An epoch that is over rejects calls, even if its successor has not started yet.
       isReady: () => this.node.isReady && state() !== "over",
       unary: (call, done) => this.gateway.call(call, done),
@@ -320,10 +323,11 @@ export class EpochRuntime {
  * Returns the group with this node's effective `allowAnonymous` setting. It is evaluated for each
  * epoch, because a later group file may restrict access.
  */
-const withAnonymousPolicy = ({
-  group,
-  deps: { member, sharedHost }
-}: EpochRuntimeOptions): Group["Service"] => {
+export const withAnonymousPolicy = (
+  group: Group["Service"],
+  { member, sharedHost }: Pick<ReplicaDeps, "member" | "sharedHost">
+): Group["Service"] => {
+  if (group.allowAnonymous === "mounted" && member.allowAnonymous !== false) return group
   // By default, a plaintext group serves anonymous clients if its file lists only loopback
   // addresses. The `listen` option can still expose this node, so disable that default if it does.
   const defaultPolicy = isLoopback(sharedHost.address) ? undefined : false

@@ -23,7 +23,7 @@ import type { MethodSpec } from "../../server/types/protocol.ts"
 import type { Hello } from "../../wire/channelHello.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import { getMethodId, type Request } from "../../wire/messages/message.ts"
-import { checkUnaryAccess } from "../group/hostIdentity.ts"
+import { checkUnaryAccess, type UnaryEntry } from "../group/hostIdentity.ts"
 import type { Observers } from "../telemetry/attachObservers.ts"
 import { traceIncoming } from "../telemetry/spans.ts"
 import {
@@ -83,7 +83,7 @@ export class Gateway {
   /** See {@link UnaryHandler.unary}. */
   call(call: UnaryCall, done: ReplyCallback): ReturnType<UnaryHandler["unary"]> {
     // Check access first, so that a rejected caller cannot discover which methods exist.
-    const problem = checkUnaryAccess(this.options.group, call.ids === undefined)
+    const problem = checkUnaryAccess(this.options.group, getEntry(call))
     if (problem !== undefined) return replyNow(makeUnaryError("unauthenticated", problem), done)
     const method = this.methods.get(call.method)
     if (method === undefined) {
@@ -120,7 +120,7 @@ export class Gateway {
 
   /** Handles the handshake with which a Quorate client on the unary transport starts. */
   exchangeHello(peerHello: Hello): Hello | Goodbye {
-    const problem = checkUnaryAccess(this.options.group, false)
+    const problem = checkUnaryAccess(this.options.group, "unary transport")
     if (problem !== undefined) return { code: "unauthenticated", detail: problem }
     if (this.closed) return { code: "not_ready", detail: "node is shutting down" }
     const notReady = this.options.node.notReadyReason
@@ -224,6 +224,11 @@ export class Gateway {
       trace: span?.context,
       metadata: call.metadata,
       caller: caller || undefined,
+      // Peers cannot verify the author of an identity on a plaintext link, and would reject it.
+      identity:
+        call.mounted === undefined || group.security === "plaintext"
+          ? undefined
+          : { by: this.options.self, values: call.mounted.identity },
       targets: isBroadcast ? group.system.members : this.selfTargets,
       decode: (body) => body,
       policy: isBroadcast ? matchingBodies : firstReply,
@@ -242,6 +247,11 @@ export class Gateway {
       cancel()
     }
   }
+}
+
+const getEntry = ({ ids, mounted }: UnaryCall): UnaryEntry => {
+  if (ids !== undefined) return "unary transport"
+  return mounted === undefined ? "own port" : "mounted route"
 }
 
 /** The number of pending calls from one address beyond which its calls use separate sessions. */

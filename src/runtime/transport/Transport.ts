@@ -68,6 +68,11 @@ export interface UnaryCall {
    * signal, which is aborted when the client's request ends.
    */
   readonly stream?: AbortSignal | undefined
+  /**
+   * Present if the call passed through the interceptors of an application's router. `identity` is
+   * the encoded result of `identify`. A transport must never set this field.
+   */
+  readonly mounted?: { readonly identity: Uint8Array } | undefined
 }
 /** A node's response to a {@link UnaryCall}. */
 export interface UnaryReply {

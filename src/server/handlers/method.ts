@@ -11,7 +11,13 @@ import type { NodeId } from "../../base/NodeId.ts"
 import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
 import type { Quorum } from "../../quorum/quorumPredicate.ts"
 import type { LaneKey } from "../../wire/messages/laneKey.ts"
-import type { CallKind, MethodId, PhaseMessage, RequestProof } from "../../wire/messages/message.ts"
+import type {
+  CallKind,
+  MethodId,
+  PhaseMessage,
+  RelayedIdentity,
+  RequestProof
+} from "../../wire/messages/message.ts"
 import type { Instance, LaneView } from "../lanes.ts"
 import type { PendingCalls } from "../pendingCalls.ts"
 import type { ProtocolState } from "../protocolState.ts"
@@ -101,6 +107,8 @@ export interface CallState extends SessionCall {
   readonly client: string
   readonly method: Method
   readonly message: object
+  /** The identity from the first attempt. A later attempt cannot change it. */
+  readonly identity: RelayedIdentity | undefined
   /** The client's signature, if the method is signed. */
   readonly proof: RequestProof | undefined
   /** See {@link Request.designated}. */

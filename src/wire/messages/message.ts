@@ -187,6 +187,15 @@ export interface Request {
    * that client so that per-client quotas apply to it. It is not transmitted.
    */
   readonly caller?: string | undefined
+  /** Present if the call entered the group through a mounted route. It is not logged. */
+  readonly identity?: RelayedIdentity | undefined
+}
+/** A member's statement about the standard client on whose behalf the member makes a call. */
+export interface RelayedIdentity {
+  /** The member. The receiver verifies that the message arrived on this member's relay channel. */
+  readonly by: NodeId
+  /** The output of `encodeMetadata`, which may be empty. */
+  readonly values: Uint8Array
 }
 /** Proves that a request comes from the client that owns the session. */
 export interface RequestProof {
@@ -204,6 +213,8 @@ export interface OneWay {
   readonly body: Uint8Array
   /** See {@link Request.metadata}. */
   readonly metadata?: Uint8Array | undefined
+  /** See {@link Request.identity}. */
+  readonly identity?: RelayedIdentity | undefined
   /** Set by the receiver if a proof embedded in the message is invalid. */
   readonly forged?: true
 }
@@ -244,9 +255,10 @@ export interface Reply {
 
 export type Message = PeerMessage | ClientMessage | Reply
 
-/** Returns the size of the parts of a message that its sender controls: body and metadata. */
+/** Returns the size of the variable parts of a message: body, metadata and identity. */
 export const getPayloadBytes = (message: Message): number =>
   ("body" in message ? message.body.length : 0) +
+  ("identity" in message ? (message.identity?.values.length ?? 0) : 0) +
   ("metadata" in message ? (message.metadata?.length ?? 0) : 0)
 
 /**

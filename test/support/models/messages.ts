@@ -69,6 +69,7 @@ const failed = fc.record(
   { requiredKeys: ["code"] }
 )
 const metadata = fc.uint8Array({ minLength: 1, maxLength: 60 })
+const identity = fc.record({ by: node, values: fc.uint8Array({ maxLength: 60 }) })
 const arbSuccessReply = fc.record(
   { node, tentative: fc.constant(true as const), metadata },
   { requiredKeys: [] }
@@ -123,7 +124,8 @@ export const arbMessage: fc.Arbitrary<Message> = fc.oneof(
       designated: node,
       proof,
       trace: arbBytes(25),
-      metadata
+      metadata,
+      identity
     },
     {
       requiredKeys: ["kind", "session", "index", "ackedBelow", "method", "deadlineMs", "body"]
@@ -131,7 +133,7 @@ export const arbMessage: fc.Arbitrary<Message> = fc.oneof(
   ),
   epoch,
   fc.record(
-    { kind: fc.constant("oneWay" as const), method: arbUint32, body, metadata },
+    { kind: fc.constant("oneWay" as const), method: arbUint32, body, metadata, identity },
     { requiredKeys: ["kind", "method", "body"] }
   ),
   fc.record({ kind: fc.constant("cancel" as const), ...call }),
@@ -320,6 +322,7 @@ export const toProtobuf = (m: Message): Envelope => {
         kind: Envelope_Kind.ONE_WAY,
         method: m.method,
         body: m.body,
+        ...(m.identity && { author: m.identity.by, identity: m.identity.values }),
         ...(m.metadata && { metadata: m.metadata })
       })
     default:
@@ -342,6 +345,7 @@ const toCallEnvelope = (m: Extract<Message, { session: string }>): Envelope => {
       body: m.body,
       node: m.designated ?? 0,
       ...m.proof,
+      ...(m.identity && { author: m.identity.by, identity: m.identity.values }),
       ...(m.trace && { trace: m.trace }),
       ...(m.metadata && { metadata: m.metadata })
     })

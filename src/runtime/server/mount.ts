@@ -1,0 +1,102 @@
+/**
+ * Connects a running node to the routes that an application has mounted on its own server.
+ *
+ * The routes outlive the node: the application registers them once, whereas the node's layer can
+ * restart, and the node runs a separate gateway for each *epoch* (version of the membership).
+ */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import { ReplicaError } from "../group/errors.ts"
+import type { Group } from "../group/Group.ts"
+import { allowsAnonymous, allowsRelay } from "../group/linkPolicy.ts"
+import type { LogPrinter } from "../telemetry/operatorLog.ts"
+import { makeUnaryError, type UnaryHandler } from "../transport/Transport.ts"
+import { CallRouter } from "./callRouter.ts"
+import type { SharedHost } from "./SharedHost.ts"
+import type { ReplicaSetup } from "./validateMember.ts"
+
+/** Passes the calls of one mounted service to the node that currently runs it. */
+export class Mount implements UnaryHandler {
+  /** Whether the application supplies the identities of its callers. */
+  readonly identifies: boolean
+  /** The epochs of the attached node, or `undefined` if no node is attached. */
+  epochs: CallRouter | undefined
+
+  constructor(identifies: boolean) {
+    this.identifies = identifies
+  }
+
+  readonly unary: UnaryHandler["unary"] = (call, done) => {
+    const { epochs } = this
+    // A node that is starting, or that has left the group, has no epoch that serves calls.
+    if (epochs !== undefined && epochs.services.length > 0) return epochs.unary(call, done)
+    done(makeUnaryError("not_ready", "node is not running"))
+    return () => {}
+  }
+}
+
+/** Returns the context key of a service's mount. Distinct keys let the mounts' layers be merged. */
+export const getMountKey = (typeName: string): Context.Service<never, Mount> =>
+  Context.Service<never, Mount>(`quorate/Mount/${typeName}`)
+
+/**
+ * Attaches the node to the mounts of its services until the scope closes. Returns a host that also
+ * opens each epoch to those mounts.
+ *
+ * @param group the group, with this node's effective `allowAnonymous`
+ */
+export const attachMounts = Effect.fnUntraced(function* (
+  sharedHost: SharedHost["Service"],
+  { protocols, member }: ReplicaSetup,
+  group: Group["Service"],
+  print: LogPrinter
+) {
+  const epochs = new CallRouter(sharedHost.host)
+  for (const { descriptor } of protocols) {
+    const mount = Option.getOrUndefined(
+      yield* Effect.serviceOption(getMountKey(descriptor.typeName))
+    )
+    if (mount === undefined) continue
+    const location = `node ${member.id}, routes of ${descriptor.typeName}`
+    const problem = checkMount(mount, group)
+    if (problem !== undefined) return yield* new ReplicaError({ location, ...problem })
+    yield* Effect.acquireRelease(
+      Effect.sync(() => (mount.epochs = epochs)),
+      () => Effect.sync(() => (mount.epochs = undefined))
+    )
+    if (allowsAnonymous(group)) {
+      const reason = "clients can bypass the router's interceptors by calling the node's own port"
+      print("Warn", `${location}: ${reason}; ${MOUNTED_HINT}`, { reason: "mount_bypass" })
+    }
+  }
+  const open: SharedHost["Service"]["open"] = (node) =>
+    Effect.map(sharedHost.open(node), (close) => {
+      const remove = epochs.add(node)
+      return () => {
+        remove()
+        close()
+      }
+    })
+  return { ...sharedHost, open }
+})
+
+const MOUNTED_HINT =
+  'set "security": "encrypted" and "allowAnonymous": "mounted" in every group file'
+
+const checkMount = (
+  mount: Mount,
+  group: Group["Service"]
+): { readonly reason: string; readonly hint: string } | undefined => {
+  if (mount.epochs !== undefined) {
+    const hint = "call ConnectRoutes.make once for each node"
+    return { reason: "the routes already belong to a running node", hint }
+  }
+  if (!allowsRelay(group))
+    return { reason: "the group does not accept standard clients", hint: MOUNTED_HINT }
+  if (mount.identifies && group.security === "plaintext") {
+    const reason = '"identify" is set, but any client could forge an identity on plaintext links'
+    return { reason, hint: MOUNTED_HINT }
+  }
+  return undefined
+}
