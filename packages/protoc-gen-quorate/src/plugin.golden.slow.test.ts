@@ -52,6 +52,15 @@ describe("golden output", () => {
       check(target, runEsPlugin(makeRequest(set, files, options)))
     })
   }
+  it("ignores the options of protoc-gen-es, and rejects unknown options", () => {
+    const generate = (options: string) =>
+      Object.values(runQuoratePlugin(makeRequest(set, files, `target=ts${options}`))).map((text) =>
+        text.replace(/with parameter .*/, "")
+      )
+    const copied = ",erasable_syntax=true,json_types=true,valid_types=legacy_required"
+    assert.deepEqual(generate(copied), generate(""))
+    assert.throws(() => generate(`${copied},erasable=true`), /unknown option "erasable"/)
+  })
   it("generates nothing for a file without a Quorate service", () => {
     assert.deepEqual(runQuoratePlugin(makeRequest(set, ["quorate/v1/link.proto"], "target=ts")), {})
   })

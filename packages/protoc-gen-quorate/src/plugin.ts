@@ -49,9 +49,18 @@ const makeEmitter =
     }
   }
 
+/** Options of protoc-gen-es that affect only messages. Users give both plugins the same options. */
+const IGNORED_OPTIONS = ["erasable_syntax", "json_types", "valid_types"]
+
 const generator = createEcmaScriptPlugin({
   name: "protoc-gen-quorate",
   version: `v${VERSION}`,
+  parseOptions: (options) => {
+    // protoplugin passes only the options that it does not handle itself.
+    const unknown = options.find(({ key }) => !IGNORED_OPTIONS.includes(key))
+    if (unknown !== undefined) throw new Error(`unknown option "${unknown.key}"`)
+    return {}
+  },
   generateTs: makeEmitter(".ts", printTs),
   generateJs: makeEmitter(".js", printJs),
   generateDts: makeEmitter(".d.ts", printDts)
