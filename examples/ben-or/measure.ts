@@ -1,13 +1,13 @@
 /** Measures how long agreement takes, by the number of nodes (out of five) that vote yes. */
 import { writeFileSync } from "node:fs"
-import { Effect } from "effect"
+import { Duration, Effect } from "effect"
 import { Benchmark, NodeGroup, runMain } from "quorate/platform-node"
 import { Simulation } from "quorate/testing"
 import { BenOrNode } from "./benOr.ts"
 import { BenOr } from "./gen/benor/v1/benor_quorate.ts"
 
 const seconds = Number(process.argv[2] ?? 10)
-const load = { inflight: 1, warmupSeconds: seconds, seconds }
+const load = { inflight: 1, warmup: Duration.seconds(seconds), duration: Duration.seconds(seconds) }
 const costUs = { turn: 60, frame: 12, message: 1.5 }
 const virtual = { nodes: 5, costUs, inflight: 1, warmupSeconds: 0, seconds: seconds / 10 }
 

@@ -1,16 +1,24 @@
 /** A load generator that measures the throughput and latency of a running group. */
 import { setTimeout as sleep } from "node:timers/promises"
+import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import { formatDuration, toMillis } from "../runtime/duration.ts"
 import { LoadGenerator, type LoopOptions, type Measurement } from "./loadGenerator.ts"
 
 /** The load and the duration of a benchmark. */
-export interface BenchmarkOptions extends Partial<LoopOptions> {
+export interface BenchmarkOptions extends Partial<Omit<LoopOptions, "warmupSeconds">> {
   /**
-   * The duration of the measurement that follows the warm-up, in seconds.
-   * @defaultValue 5
+   * The minimum duration of the warm-up. If the throughput does not stabilize, the warm-up lasts up
+   * to six times as long.
+   * @defaultValue `"10 seconds"`
    */
-  readonly seconds?: number
+  readonly warmup?: Duration.Input
+  /**
+   * The duration of the measurement that follows the warm-up.
+   * @defaultValue `"5 seconds"`
+   */
+  readonly duration?: Duration.Input
 }
 
 /** The result of a benchmark: a flat record that can be written as a CSV row. */
@@ -22,7 +30,7 @@ export interface Result extends Measurement {
    * that run in this process.
    */
   readonly cpuUsPerOp: number
-  /** Whether the throughput stabilized during the warm-up. If not, raise `warmupSeconds`. */
+  /** Whether the throughput stabilized during the warm-up. If not, raise `warmup`. */
   readonly warm: boolean
 }
 
@@ -44,7 +52,7 @@ export interface Result extends Measurement {
  *
  * const call = ReliableBroadcast.use((client) => client.broadcast({ text: "a" }))
  *
- * Benchmark.run(call, { inflight: 16, seconds: 10 }).pipe(
+ * Benchmark.run(call, { inflight: 16, duration: "10 seconds" }).pipe(
  *   Effect.tap(({ opsPerSec, p99Us }) => Console.log({ opsPerSec, p99Us })),
  *   Effect.provide(ReliableBroadcast.layer),
  *   Effect.provide(NodeGroup.layerFile("group.json")),
@@ -54,11 +62,13 @@ export interface Result extends Measurement {
  */
 export const run = <A, E, R>(
   call: Effect.Effect<A, E, R>,
-  { seconds = 5, ...options }: BenchmarkOptions = {}
+  { warmup = "10 seconds", duration = "5 seconds", ...options }: BenchmarkOptions = {}
 ): Effect.Effect<Result, never, R> =>
   Effect.gen(function* () {
+    const warmupSeconds = parseMillis("warmup", warmup) / 1000
+    const durationMs = parseMillis("duration", duration)
     const run = Effect.runForkWith(yield* Effect.context<R>())
-    const loop = new LoadGenerator({ inflight: 64, warmupSeconds: 10, ...options }, (done) => {
+    const loop = new LoadGenerator({ inflight: 64, warmupSeconds, ...options }, (done) => {
       run(call).addObserver((exit) => done(Exit.isFailure(exit)))
     })
     const result = Effect.promise(async () => {
@@ -66,7 +76,7 @@ export const run = <A, E, R>(
       await loop.settle()
       const before = process.cpuUsage()
       loop.startMeasuring()
-      await sleep(seconds * 1000)
+      await sleep(durationMs)
       await loop.waitForSample()
       const measured = await loop.finishMeasuring()
       const { user, system } = process.cpuUsage(before)
@@ -83,3 +93,15 @@ export const run = <A, E, R>(
       Effect.promise(() => loop.stop())
     )
   })
+
+/** A longer delay overflows `setTimeout`, which then fires immediately. */
+const DURATION_MS_MAX = 2 ** 31 - 1
+
+/** @throws RangeError if `duration` is malformed, negative or too long */
+const parseMillis = (option: string, duration: Duration.Input): number => {
+  const millis = toMillis(duration)
+  if (millis >= 0 && millis <= DURATION_MS_MAX) return millis
+  throw new RangeError(
+    `invalid ${option} ${formatDuration(duration)}: expected 0 to ${DURATION_MS_MAX} ms`
+  )
+}

@@ -61,7 +61,6 @@ export interface LoopOptions {
   /**
    * The minimum duration of the warm-up, in seconds. If the throughput does not stabilize, the
    * warm-up lasts up to six times as long.
-   * @defaultValue 10 in `Benchmark.run`
    */
   readonly warmupSeconds: number
 }

@@ -78,11 +78,23 @@ it.live("Benchmark.run counts failed calls separately", () =>
   Effect.gen(function* () {
     let calls = 0
     const call = Effect.suspend(() => (++calls % 2 === 0 ? Effect.fail("no") : Effect.yieldNow))
-    const options = { ratePerSec: 1000, warmupSeconds: 0.05, seconds: 0.2 }
+    const options = { ratePerSec: 1000, warmup: 50, duration: "200 millis" } as const
     const { operations, errors, p50Us, opsPerSec } = yield* Benchmark.run(call, options)
     assert.isAbove(operations, 0)
     assert.isAbove(errors, 0)
     assert.isAbove(p50Us, 0)
     assert.isAbove(opsPerSec, 0)
+  })
+)
+
+it.effect("Benchmark.run rejects a negative or infinite duration", () =>
+  Effect.gen(function* () {
+    const getDefect = (options: Benchmark.BenchmarkOptions) =>
+      Benchmark.run(Effect.void, options).pipe(
+        Effect.catchDefect(Effect.succeed),
+        Effect.map(String)
+      )
+    assert.include(yield* getDefect({ warmup: -1 }), "invalid warmup -1 ms")
+    assert.include(yield* getDefect({ duration: "Infinity" }), 'invalid duration "Infinity"')
   })
 )

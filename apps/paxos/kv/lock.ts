@@ -10,6 +10,7 @@
  */
 import * as Clock from "effect/Clock"
 import * as Data from "effect/Data"
+import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Random from "effect/Random"
@@ -54,15 +55,21 @@ export const ifOwned = ({ key, revision, clusterId }: OwnedKey) => ({
 
 /**
  * Writes a key, renews it until the scope closes, and then deletes it. If the owner crashes, the
- * key expires after `ttlSeconds`.
+ * key expires after `ttl`.
  *
+ * @param ttl is rounded up to whole seconds. A TTL that is not positive and finite causes a defect.
  * @returns the key, and an Effect that fails with `KeyLostError` when the key may be gone
  */
 export const acquireKey = Effect.fnUntraced(function* (
   key: Bytes,
   value: Bytes,
-  ttlSeconds: number
+  ttl: Duration.Input
 ) {
+  const ttlSeconds = Math.ceil(Duration.toSeconds(ttl))
+  if (!(ttlSeconds > 0 && Number.isFinite(ttlSeconds)))
+    throw new RangeError(
+      `invalid ttl of ${ttlSeconds} seconds: expected a positive, finite duration`
+    )
   const ttlMs = 1_000 * ttlSeconds
   /** When the last successful write or renewal was sent. The key lives until `aliveMs + ttlMs`. */
   let aliveMs = 0
@@ -114,8 +121,8 @@ export interface LockOptions {
   readonly name: Bytes
   /** The lock key's value, which shows other clients who holds or is waiting for the lock. */
   readonly owner: Bytes
-  /** The lock is released this many seconds after its holder crashes, or slightly later. */
-  readonly ttlSeconds: number
+  /** The lock is released this long after its holder crashes, or slightly later. */
+  readonly ttl: Duration.Input
 }
 
 /**
@@ -126,7 +133,7 @@ export interface LockOptions {
  * that are guarded with `ifOwned` are rejected once the lock is lost.
  */
 export const withLock = <A, E, R>(
-  { name, owner, ttlSeconds }: LockOptions,
+  { name, owner, ttl }: LockOptions,
   job: (lockKey: OwnedKey) => Effect.Effect<A, E, R>
 ) =>
   Effect.suspend(() => {
@@ -135,7 +142,7 @@ export const withLock = <A, E, R>(
     const attempt = Effect.gen(function* () {
       const id = Math.floor((yield* Random.next) * 2 ** 52).toString(16)
       const key = Buffer.concat([lockPrefix, toBytes(id.padStart(ID_CHARS, "0"))])
-      const { owned, lost } = yield* acquireKey(key, owner, ttlSeconds)
+      const { owned, lost } = yield* acquireKey(key, owner, ttl)
       const turn = Effect.gen(function* () {
         yield* waitForLock(lockPrefix, owned)
         hasBegun = true

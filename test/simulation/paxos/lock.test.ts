@@ -1,7 +1,9 @@
 // biome-ignore-all lint/nursery/noJsRestrictedProperties: these sleeps use virtual time
 /** Simulates locks and keys with a TTL under node crashes, leader changes and client crashes. */
+import { fromBinary } from "@bufbuild/protobuf"
 import { assert, it } from "@effect/vitest"
 import { Effect, Random } from "effect"
+import { HandlerError } from "quorate"
 import { operation, Simulation } from "quorate/testing"
 import type { Property } from "#internal/testing"
 import { read, submit } from "../../../apps/paxos/kv/client.ts"
@@ -18,7 +20,7 @@ import { acquireKey, ifOwned, type OwnedKey, withLock } from "../../../apps/paxo
 import { ReplicatedStore } from "../../../apps/paxos/kv/replicatedStore.ts"
 import { runTtlTicker } from "../../../apps/paxos/kv/ttlTicker.ts"
 import { Paxos } from "../../../gen/paxos/v1/paxos_quorate.ts"
-import { Result_Outcome } from "../../../gen/paxos/v1/store_pb.ts"
+import { CommandSchema, Result_Outcome } from "../../../gen/paxos/v1/store_pb.ts"
 import { scaleSeeds } from "../../support/seeds.ts"
 
 /** Runs the TTL ticker alongside a client, because simulated replicas do not run it. */
@@ -48,7 +50,7 @@ const TURNS = 2
 
 const adder = (fence: Fence) =>
   Effect.gen(function* () {
-    const lock = { name: "adding", owner: "", ttlSeconds: 2 }
+    const lock = { name: "adding", owner: "", ttl: "2 seconds" } as const
     for (let turn = 0; turn < TURNS; turn++)
       yield* Effect.ignore(operation("add", null, withLock(lock, addOne(fence))))
     const range = { prefix: Buffer.from("count") }
@@ -145,7 +147,7 @@ it.effect("a key with a TTL lives while it is renewed and then expires, under al
 
 it.effect("an owner keeps its key across leadership transfers", () => {
   const owner = Effect.gen(function* () {
-    const { lost } = yield* acquireKey("a", "", 2 * TTL_SECONDS)
+    const { lost } = yield* acquireKey("a", "", { seconds: 2 * TTL_SECONDS })
     yield* Effect.raceFirst(lost, Effect.delay(Effect.void, "20 seconds"))
   }).pipe(Effect.scoped, Effect.orDie)
   const options = { nodes: 3, runs: scaleSeeds(2), faults: "none" } as const
@@ -154,4 +156,27 @@ it.effect("an owner keeps its key across leadership transfers", () => {
     { ...options, clients: [withTtlTicker(owner), operator] },
     (run) => run.noPendingCalls()
   )
+})
+
+it.effect("acquireKey rounds its TTL up to whole seconds, and rejects an invalid TTL", () => {
+  const ttls: Array<number> = []
+  const store = Paxos.mock(
+    {
+      submit: ({ content }) => {
+        const { operation: write } = fromBinary(CommandSchema, content).operations[0]!
+        if (write.case === "putWithTtl") ttls.push(write.value.ttlSeconds)
+        return new HandlerError({ code: "unavailable", detail: "down" })
+      }
+    },
+    { nodes: 1, faults: "crash" }
+  )
+  return Effect.gen(function* () {
+    for (const ttl of [1, "1.5 seconds", "1 minute"] as const)
+      yield* Effect.flip(acquireKey("a", "", ttl))
+    for (const ttl of [0, "-1 second", "Infinity"] as const) {
+      const defect = yield* Effect.catchDefect(acquireKey("a", "", ttl), Effect.succeed)
+      assert.instanceOf(defect, RangeError)
+    }
+    assert.deepEqual(ttls, [1, 2, 60])
+  }).pipe(Effect.scoped, Effect.provide(store))
 })

@@ -31,11 +31,11 @@ export const LOCK = Command.make(
   "lock",
   { name: stringArgument("name", "The name of the lock"), command: COMMAND, ttl: TTL },
   Effect.fnUntraced(function* ({ name, command, ttl }) {
-    const ttlSeconds = yield* parseSeconds(ttl)
+    const seconds = yield* parseSeconds(ttl)
     const lock = {
       name: yield* parseBytes(name),
       owner: `${hostname()} ${process.pid}`,
-      ttlSeconds
+      ttl: { seconds }
     }
     yield* withLock(lock, (lockKey) =>
       Effect.flatMap(formatEscaped(lockKey.key), (key) =>
@@ -72,11 +72,9 @@ export const HOLD = Command.make(
     ttl: TTL
   },
   Effect.fnUntraced(function* ({ key, value, command, ttl }) {
-    const owning = acquireKey(
-      yield* parseBytes(key),
-      yield* parseBytes(value),
-      yield* parseSeconds(ttl)
-    )
+    const owning = acquireKey(yield* parseBytes(key), yield* parseBytes(value), {
+      seconds: yield* parseSeconds(ttl)
+    })
     const held = Effect.scoped(Effect.flatMap(owning, ({ lost }) => lost)).pipe(
       Effect.tapError(() => warnIfNoQuorum),
       // The command may be healthy even though its key could not be renewed, so rewrite the key.
