@@ -1,7 +1,7 @@
 import { expect, it } from "vitest"
-import { checkInput, command, type Schema } from "./command.ts"
+import { checkInput, command, type InputSchema } from "./command.ts"
 
-const slow: Schema<string, string> = {
+const slow: InputSchema<string, string> = {
   "~standard": { validate: async (value) => ({ value: String(value) }) }
 }
 

@@ -9,7 +9,7 @@ import { readAll, trackReads } from "./inputFields.ts"
  *
  * @source Standard Schema, version 1: https://standardschema.dev
  */
-export interface Schema<Input, Output> {
+export interface InputSchema<Input, Output> {
   /** The Standard Schema interface, which the schema library implements. */
   readonly "~standard": {
     readonly validate: (
@@ -30,7 +30,7 @@ interface Issue {
 export type CheckedCommand<State, Input, Output, Result> = {
   (state: State, input: Output): Result
   /** The schema that validates the command's input. */
-  readonly schema: Schema<Input, Output>
+  readonly schema: InputSchema<Input, Output>
 }
 
 /**
@@ -55,12 +55,12 @@ export type CheckedCommand<State, Input, Output, Result> = {
  * ```
  */
 export const command = <State, Input, Output, Result>(
-  schema: Schema<Input, Output>,
+  schema: InputSchema<Input, Output>,
   run: (state: State, input: Output) => Result
 ): CheckedCommand<State, Input, Output, Result> =>
   Object.assign((state: State, input: Output) => run(state, input), { schema, wrapped: run })
 
-type WithSchema = { readonly schema: Schema<unknown, unknown> }
+type WithSchema = { readonly schema: InputSchema<unknown, unknown> }
 
 export const hasSchema = (command: object): command is WithSchema => "schema" in command
 

@@ -13,7 +13,7 @@
  */
 
 export { acquire, type EffectReplica } from "./acquire.ts"
-export { type CheckedCommand, command, type Schema } from "./command.ts"
+export { type CheckedCommand, command, type InputSchema } from "./command.ts"
 export { OutcomeUnknownError, RejectedError } from "./errors.ts"
 export type { CallOptions } from "./replica.ts"
 export {

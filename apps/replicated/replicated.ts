@@ -21,7 +21,7 @@ import type { ReadOnly } from "../../src/runtime/protocol/stateful.ts"
 import { layerEnvironment } from "../../src/runtime/telemetry/environment.ts"
 import { decodeState } from "../../src/state/stateCodec.ts"
 import { type ConsensusClient, joinByzantineGroup, makeConsensusClient } from "./byzantine/join.ts"
-import { checkInput, type Schema } from "./command.ts"
+import { checkInput, type InputSchema } from "./command.ts"
 import { canRejoinAfter, RemovedError } from "./crash/departure.ts"
 import { resolveIdentity, restrictToService } from "./crash/identity.ts"
 import { joinCrashGroup } from "./crash/join.ts"
@@ -124,7 +124,7 @@ export interface Definition<State, C extends Commands<State>> {
 }
 
 type Call<Command, Options = CallOptions> = Command extends {
-  readonly schema: Schema<infer Input, any>
+  readonly schema: InputSchema<infer Input, any>
 } & ((...args: never) => infer Result)
   ? (input: Input, options?: Options) => Promise<Awaited<Result>>
   : Command extends (state: never, input: infer Input) => infer Result

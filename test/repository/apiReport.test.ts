@@ -1,5 +1,6 @@
 /** `ACCEPT=1 npx vitest run test/repository/apiReport.test.ts` updates the report. */
 import { readFileSync, writeFileSync } from "node:fs"
+import * as effect from "effect"
 import { describe, expect, it } from "vitest"
 import { formatApiReport } from "./apiReport.ts"
 import { ENTRY_POINTS, ROOT, readSource } from "./sources.ts"
@@ -12,6 +13,15 @@ describe("the API report", () => {
     if (process.env["ACCEPT"] === "1") writeFileSync(REPORT, report)
     const hint = "the public API has changed; if that is intended, rerun with ACCEPT=1"
     expect(report, hint).toBe(readFileSync(REPORT, "utf8"))
+  })
+
+  it("has no top-level name that clashes with an export of effect", () => {
+    const clashes = formatApiReport(ENTRY_POINTS, readSource)
+      .split("\n")
+      // Generated modules take their names from the .proto files.
+      .filter((line) => !line.startsWith("quorate/gen/"))
+      .filter((line) => Object.hasOwn(effect, line.split(" ")[1] ?? ""))
+    expect(clashes).toEqual([])
   })
 
   it("lists namespace members, renamed exports and type-only exports", () => {

@@ -4,7 +4,7 @@ import {
   command,
   type Replica,
   replicated,
-  type Schema as Standard,
+  type InputSchema as Standard,
   type StartOptions
 } from "quorate/replicated"
 import { checkReplicated } from "quorate/replicated/testing"
