@@ -19,8 +19,11 @@ import type { Vote } from "./Vote.ts"
  *
  * @typeParam R the type of a node's reply
  * @typeParam A the type of the call's result
+ * @typeParam Kind set by the policies that work with any reply type; see {@link PolicyResult}
  */
-export interface Policy<in R, out A> {
+export interface Policy<in R, out A, out Kind = unknown> {
+  /** Exists only for the type checker. */
+  readonly "~kind"?: Kind
   /**
    * Creates the collector for one call.
    *
@@ -29,6 +32,17 @@ export interface Policy<in R, out A> {
    */
   readonly start: (system: QuorumSystem, targets: RankSet) => Collector<R, A>
 }
+
+/**
+ * The result of applying a `Policy<R, A, Kind>` to replies of type `R`. It is normally `A`. But
+ * `const policy = Quorum.majority()` is created without a reply type, so its `A` contains
+ * `unknown`. Its `Kind` lets each call derive the result from the call's own reply type.
+ */
+export type PolicyResult<R, A, Kind> = [Kind] extends ["replies"]
+  ? ReadonlyArray<Vote<R>>
+  : [Kind] extends ["reply"]
+    ? R
+    : A
 
 /**
  * Accumulates the replies to one call. It must count at most one final reply from each target, and
@@ -69,19 +83,19 @@ export interface Collector<in R, out A> {
 }
 
 /** Returns the first reply from any node. Do not use it if nodes may be Byzantine. */
-export const first = <R>(): Policy<R, R> =>
+export const first = <R>(): Policy<R, R, "reply"> =>
   fold<R, R>(
     undefined as R,
     (_, reply) => reply,
     () => true
-  )
+  ) as Policy<R, R, "reply">
 
 /**
  * Waits for more than half of the called nodes, and returns their replies sorted by node ID. If the
  * call targets only some members, these replies may not form a quorum of the group, so consider
  * {@link quorum} instead.
  */
-export const majority = <R>(): Policy<R, ReadonlyArray<Vote<R>>> =>
+export const majority = <R>(): Policy<R, ReadonlyArray<Vote<R>>, "replies"> =>
   collect((system, targets) =>
     makeThresholdQuorum("majority", system.size, Math.floor(targets.count / 2) + 1)
   )
@@ -90,13 +104,14 @@ export const majority = <R>(): Policy<R, ReadonlyArray<Vote<R>>> =>
  * Waits for a quorum of the group (`system.quorum`), and returns its replies sorted by node ID.
  * This is the default policy for `QUORUM` methods.
  */
-export const quorum = <R>(): Policy<R, ReadonlyArray<Vote<R>>> => collect((system) => system.quorum)
+export const quorum = <R>(): Policy<R, ReadonlyArray<Vote<R>>, "replies"> =>
+  collect((system) => system.quorum)
 
 /**
  * Waits for a quorum that the group file defines under `name`, and returns its replies sorted by
  * node ID. Falls back to {@link quorum} if the name is not defined.
  */
-export const named = <R>(name: string): Policy<R, ReadonlyArray<Vote<R>>> =>
+export const named = <R>(name: string): Policy<R, ReadonlyArray<Vote<R>>, "replies"> =>
   collect((system) => system.named(name))
 
 /**
@@ -139,7 +154,7 @@ export const readWrite = (rules: {
         'readWrite does not support Byzantine groups; define "quorums" in the group file'
       )
     }
-    return <R>(): Policy<R, ReadonlyArray<Vote<R>>> => collect(choose)
+    return <R>(): Policy<R, ReadonlyArray<Vote<R>>, "replies"> => collect(choose)
   }
   return { read: policy("read"), write: policy("write") }
 }
@@ -158,7 +173,7 @@ export const readWrite = (rules: {
  * )
  * ```
  */
-export const all = <R>(): Policy<R, ReadonlyArray<Vote<R>>> =>
+export const all = <R>(): Policy<R, ReadonlyArray<Vote<R>>, "replies"> =>
   collect((system, targets) => makeThresholdQuorum("all", system.size, targets.count))
 
 /**
@@ -168,7 +183,7 @@ export const all = <R>(): Policy<R, ReadonlyArray<Vote<R>>> =>
  * @param needed the number of replies. A call that targets fewer nodes fails immediately.
  * @throws RangeError if `needed` is not a positive integer
  */
-export const threshold = <R>(needed: number): Policy<R, ReadonlyArray<Vote<R>>> => {
+export const threshold = <R>(needed: number): Policy<R, ReadonlyArray<Vote<R>>, "replies"> => {
   if (!Number.isSafeInteger(needed) || needed < 1) {
     throw new RangeError(`invalid threshold ${needed}: expected a positive integer`)
   }
@@ -213,7 +228,7 @@ export interface MatchingOptions {
  * export const read = Storage.use((storage) =>
  *   storage.read(
  *     { key: "a" },
- *     Quorum.matching((entry) => entry.value, { quorum: (system) => system.quorum })
+ *     { policy: Quorum.matching((entry) => entry.value, { quorum: (system) => system.quorum }) }
  *   )
  * )
  * ```
@@ -323,7 +338,7 @@ const oneCorrect = (system: QuorumSystem): Quorum => system.oneCorrect
 /** Creates a policy that returns all replies so far as soon as their senders form a quorum. */
 const collect = <R>(
   choose: (system: QuorumSystem, targets: RankSet) => Quorum
-): Policy<R, ReadonlyArray<Vote<R>>> => ({
+): Policy<R, ReadonlyArray<Vote<R>>, "replies"> => ({
   start: (system, targets) => {
     const required = choose(system, targets)
     const filter = new ReplyFilter(system, targets)

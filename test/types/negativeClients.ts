@@ -4,6 +4,7 @@ import { Effect, Layer, type Stream } from "effect"
 import {
   type CallError,
   Configuration,
+  type Correctable,
   type Group,
   HandlerError,
   Quorum,
@@ -70,6 +71,34 @@ export const client = Effect.gen(function* () {
   return byDefault.text
 })
 is<typeof client, Effect.Effect<string, CallError, ReliableBroadcast>>(true)
+
+/** Policies that ignore the reply type can be created once and shared by different methods. */
+const [majority, first] = [Quorum.majority(), Quorum.first()]
+declare const flag: boolean
+declare const counting: Quorum.Policy<GetReply, number>
+declare const rules: ReturnType<typeof Quorum.readWrite>
+export const sharedPolicies = Effect.gen(function* () {
+  const [kv, rb] = [yield* Kv, yield* ReliableBroadcast]
+  const replies = yield* kv.read({}, { policy: majority })
+  is<typeof replies, ReadonlyArray<Vote<GetReply>>>(true)
+  const delivery = yield* rb.broadcast({}, { policy: first })
+  is<typeof delivery, Delivery>(true)
+  const perNode = yield* kv.read.perNode(() => ({}), { policy: first })
+  is<typeof perNode, GetReply>(true)
+  const results = rb.broadcast.correctable({}, { policy: majority })
+  is<Stream.Success<typeof results>, Correctable<ReadonlyArray<Vote<Delivery>>>>(true)
+  const policies = [Quorum.quorum(), Quorum.all(), Quorum.named("a"), Quorum.threshold(2)]
+  for (const policy of [...policies, rules.read()]) {
+    const options = { policy, timeout: 1_000 }
+    const replies = yield* kv.read({}, options)
+    is<typeof replies, ReadonlyArray<Vote<GetReply>>>(true)
+  }
+  // A policy that may be a custom one keeps its declared result.
+  const either = yield* kv.read({}, { policy: flag ? first : counting })
+  is<typeof either, unknown>(true)
+})
+export const readWith = <A>(policy: Quorum.Policy<GetReply, A>): Effect.Effect<A, CallError, Kv> =>
+  Kv.use((kv) => kv.read({}, { policy }))
 
 export const others = Effect.gen(function* () {
   const kv = yield* Kv

@@ -13,7 +13,7 @@ import type { NodeId } from "../../base/NodeId.ts"
 import type { CallError } from "../../client/effect/CallError.ts"
 import type { Correctable } from "../../quorum/correctable.ts"
 import type { FaultModel } from "../../quorum/FaultModel.ts"
-import type { Policy } from "../../quorum/Policy.ts"
+import type { Policy, PolicyResult } from "../../quorum/Policy.ts"
 import type { Vote } from "../../quorum/Vote.ts"
 import type { HandlerError } from "./HandlerError.ts"
 import type { Init, KeyOf, Multiparty, OneWay, Streaming, Unary } from "./method.ts"
@@ -45,8 +45,9 @@ export interface CallOptions {
  *
  * @typeParam O the type of a reply
  * @typeParam A the type of the result
+ * @typeParam Kind the kind of policy; see {@link PolicyResult}
  */
-export interface QuorumCallOptions<O, A> extends CallOptions {
+export interface QuorumCallOptions<O, A, Kind = unknown> extends CallOptions {
   /**
    * The client-side quorum function, which decides when enough nodes have replied and combines
    * their replies. The `Quorum` module has the common policies.
@@ -54,7 +55,7 @@ export interface QuorumCallOptions<O, A> extends CallOptions {
    * @defaultValue the replies of a quorum for a `QUORUM` method, or the reply that a `oneCorrect`
    * quorum agrees on for a `MULTIPARTY` method
    */
-  readonly policy?: Policy<O, A>
+  readonly policy?: Policy<O, A, Kind>
   /**
    * Enables hedged requests. The client first calls only as many nodes as the policy needs. It
    * calls the remaining nodes after this delay, or as soon as the first nodes can no longer satisfy
@@ -85,10 +86,10 @@ interface Streams<I extends Message, O extends Message, Answer> {
    * preliminary result is computed from the replies so far, and is backed by more nodes than the
    * previous result. The replies include *tentative* replies, which a node may later replace.
    */
-  readonly correctable: <A = Answer>(
+  readonly correctable: <A = Answer, Kind = unknown>(
     request: Init<I>,
-    options?: QuorumCallOptions<O, A>
-  ) => Stream.Stream<Correctable<A>, CallError>
+    options?: QuorumCallOptions<O, A, Kind>
+  ) => Stream.Stream<Correctable<PolicyResult<O, A, Kind>>, CallError>
 }
 /**
  * The client function for a `MULTIPARTY` method. It sends the request to all nodes, which run the
@@ -103,7 +104,10 @@ interface Streams<I extends Message, O extends Message, Answer> {
  * the method sets `(quorate.v1.on_cancel) = ABANDON`.
  */
 export interface MultipartyCall<I extends Message, O extends Message> extends Streams<I, O, O> {
-  <A = O>(request: Init<I>, options?: QuorumCallOptions<O, A>): Effect.Effect<A, CallError>
+  <A = O, Kind = unknown>(
+    request: Init<I>,
+    options?: QuorumCallOptions<O, A, Kind>
+  ): Effect.Effect<PolicyResult<O, A, Kind>, CallError>
 }
 /**
  * The client function for a `QUORUM` method. It sends the request to all nodes, each of which
@@ -115,18 +119,18 @@ export interface MultipartyCall<I extends Message, O extends Message> extends St
  */
 export interface QuorumCall<I extends Message, O extends Message>
   extends Streams<I, O, ReadonlyArray<Vote<O>>> {
-  <A = ReadonlyArray<Vote<O>>>(
+  <A = ReadonlyArray<Vote<O>>, Kind = unknown>(
     request: Init<I>,
-    options?: QuorumCallOptions<O, A>
-  ): Effect.Effect<A, CallError>
+    options?: QuorumCallOptions<O, A, Kind>
+  ): Effect.Effect<PolicyResult<O, A, Kind>, CallError>
   /**
    * Makes a quorum call with a different request for each node. Nodes for which `request` returns
    * `undefined` are not called.
    */
-  readonly perNode: <A = ReadonlyArray<Vote<O>>>(
+  readonly perNode: <A = ReadonlyArray<Vote<O>>, Kind = unknown>(
     request: (node: NodeId) => Init<I> | undefined,
-    options?: QuorumCallOptions<O, A>
-  ) => Effect.Effect<A, CallError>
+    options?: QuorumCallOptions<O, A, Kind>
+  ) => Effect.Effect<PolicyResult<O, A, Kind>, CallError>
 }
 /**
  * The client function for an `RPC` method. It calls a single node and returns that node's reply, or
