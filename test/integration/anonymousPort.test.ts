@@ -14,6 +14,7 @@ import { LIMITS, type Limits } from "../../src/base/limits.ts"
 import { makeConnectTransport } from "../../src/platform-node/http2/connectTransport.ts"
 import type { ListenTls } from "../../src/platform-node/http2/tls.ts"
 import type { UnaryCall } from "../../src/runtime/transport/Transport.ts"
+import { eventually } from "../support/eventually.ts"
 import { Feed as FeedDescriptor } from "../support/golden/ts/feed/v1/feed_pb.ts"
 import { Feed } from "../support/golden/ts/feed/v1/feed_quorate.ts"
 import { getTestCertificate } from "../support/network/certificates.ts"
@@ -188,13 +189,29 @@ describe("a node's port", () => {
 
   it.each(VERSIONS)("accepts gzip over HTTP/%s", async (version) => {
     const client = makeClient(node.address, version, { sendCompression: compressionGzip })
-    expect(await client.total({ name: "a".repeat(2_000) })).toMatchObject({ number: 2_000 })
+    expect(await client.total({ name: "a".repeat(9_000) })).toMatchObject({ number: 9_000 })
   })
 
   it("limits the size of a request after decompression", async () => {
     const bomb = gzipSync(`{${" ".repeat(2 * LIMITS.batchBytesMax)}}`)
     const response = await post(TOTAL, bomb, { "content-encoding": "gzip" })
     expect(await response.json()).toMatchObject({ code: "resource_exhausted" })
+  })
+
+  it("does not log requests that their clients abandon", async () => {
+    const logged = vi.spyOn(console, "error")
+    onTestFinished(() => logged.mockRestore())
+    const streamType = { "content-type": "application/connect+proto" }
+    const follow = formatRequest(streamType, "/feed.v1.Feed/Follow", "\0".repeat(5))
+    for (const text of [follow, follow.slice(0, -1), formatRequest().slice(0, -1)]) {
+      for (const close of ["destroy", "resetAndDestroy"] as const) {
+        const { socket } = openSocket(node.address, text)
+        expect(await getStatus({})).toBe(200)
+        socket[close]()
+      }
+    }
+    expect(await getStatus({})).toBe(200)
+    expect(logged).not.toHaveBeenCalled()
   })
 
   it.each(VERSIONS)("passes only application headers over HTTP/%s", async (version) => {
@@ -260,10 +277,11 @@ describe.each(VERSIONS)("a node that shuts down during calls over HTTP/%s", (ver
 })
 
 describe("the HTTP/1.1 listener", () => {
-  /** Listens with a host that records its calls and replies with an empty message. */
+  /** Listens with a host that records its calls, and answers those without a `hold` header. */
   const listen = async (limits: Partial<Limits>, tls?: ListenTls) => {
     const address = await findFreeAddress()
     const [calls, problems]: [Array<UnaryCall>, Array<string>] = [[], []]
+    const canceled = Promise.withResolvers<void>()
     const listener = await Effect.runPromise(
       makeConnectTransport({ ...LIMITS, ...limits }, { listen: tls }).listen(address, {
         ...makeHostServices(() => expect.unreachable()),
@@ -272,14 +290,35 @@ describe("the HTTP/1.1 listener", () => {
         onProtocolError: (_, problem) => problems.push(problem),
         unary: (call, done) => {
           calls.push(call)
-          done({ body: new Uint8Array() })
-          return () => {}
+          if (call.metadata === undefined) done({ body: new Uint8Array() })
+          return () => canceled.resolve()
         }
       })
     )
     onTestFinished(() => Effect.runPromise(listener.close))
-    return { address, calls, problems }
+    return { address, calls, problems, canceled: canceled.promise }
   }
+
+  it("cancels a call when its client disconnects", async () => {
+    const { address, calls, canceled } = await listen({})
+    const { socket } = openSocket(address, formatRequest({ hold: "yes" }))
+    await eventually(() => calls.length === 1)
+    socket.destroy()
+    await canceled
+  })
+
+  it.each([TOTAL, "/grpc.health.v1.Health/Check"])(
+    "decompresses little for %s if standard clients are not allowed",
+    async (path) => {
+      const { address } = await listen({})
+      const response = await fetch(`http://${address}${path}`, {
+        method: "POST",
+        headers: { "content-type": "application/json", "content-encoding": "gzip" },
+        body: gzipSync(`{${" ".repeat(5_000)}}`)
+      })
+      expect(await response.json()).toMatchObject({ code: "resource_exhausted" })
+    }
+  )
 
   it("accepts a host name from the group file, and applies the address's quota", async () => {
     const { address, calls } = await listen({})
@@ -304,9 +343,9 @@ describe("the HTTP/1.1 listener", () => {
   it("closes a connection that does not complete its next request's headers", async () => {
     const { address } = await listen({ connectionIdleMsMax: 50 })
     const { socket, closed } = openSocket(address, `${formatRequest()}POST / HTTP/1.1\r\na: `)
-    await vi.waitUntil(() => socket.destroyed || !socket.write("a"), {
-      interval: 10,
-      timeout: 60_000
+    await eventually(() => {
+      socket.write("a")
+      return socket.destroyed
     })
     expect(await closed).toMatch(/^HTTP\/1.1 200/)
   })

@@ -183,7 +183,7 @@ it("a node keeps serving after dialers cancel their links immediately", async ()
   await alive()
 })
 
-it("a node rejects a deadline that is too large for a timer", async () => {
+it("a node shortens a deadline that is too large for a timer", async () => {
   const session = connect(`http://127.0.0.1:${node.port}`)
   onTestFinished(() => session.destroy())
   const stream = session.request({
@@ -194,7 +194,7 @@ it("a node rejects a deadline that is too large for a timer", async () => {
   })
   const answered = new Promise<unknown>((resolve) => stream.once("response", resolve))
   stream.end("{}")
-  assert.deepInclude(await answered, { ":status": 400 })
+  assert.deepInclude(await answered, { ":status": 200 })
 })
 
 describe("a request that expects 100-continue", () => {

@@ -96,7 +96,9 @@ export class AnonymousServer {
   }
 
   private makeRoutes(): Routes {
-    const { host, limits } = this
+    const { host, limits, gzip } = this
+    const decompressSmall: typeof gzip.decompress = (bytes) =>
+      gzip.decompress(bytes, SMALL_REQUEST_BYTES_MAX)
     return connectNodeAdapter({
       routes: (router) => {
         // `Peer.Link` is the stream between Quorate hosts. connectTransport.ts intercepts valid
@@ -116,7 +118,10 @@ export class AnonymousServer {
             const route = method.methodKind === "unary" ? makeUnaryRoute : makeStreamRoute
             methods[method.localName] = route(method, this.calls)
           }
-          router.service(service, methods as Partial<ServiceImpl<DescService>>)
+          // Reflection lists exactly the services that standard clients may call.
+          const isOpen = host.reflectedServices?.some((it) => it.typeName === service.typeName)
+          const options = isOpen === true ? { acceptCompression: [gzip] } : {}
+          router.service(service, methods as Partial<ServiceImpl<DescService>>, options)
         }
         router.service(Health, makeHealthService(host, limits), {
           shutdownSignal: this.stopping.signal
@@ -132,11 +137,17 @@ export class AnonymousServer {
         createContextValues().set(CALLER_ADDRESS, this.addressOf(request.socket)),
       readMaxBytes: limits.batchBytesMax + 16,
       writeMaxBytes: limits.batchBytesMax + 16,
-      acceptCompression: [this.gzip],
+      acceptCompression: [{ ...gzip, decompress: decompressSmall }],
       jsonOptions: makeJsonOptions(host.services)
     })
   }
 }
+
+/**
+ * The decompressed size limit of requests that are small or that will be rejected anyway. Without
+ * it, any host could keep a node of a closed group busy parsing, with a few kilobytes per second.
+ */
+const SMALL_REQUEST_BYTES_MAX = 4_096
 
 const sendStatus = (response: HttpResponse, status: number): void => {
   response.statusCode = status

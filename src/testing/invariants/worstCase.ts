@@ -112,6 +112,7 @@ export const computeMemoryBounds = (l: Limits, group: GroupShape): ReadonlyArray
     ["bytes of client messages awaiting verification", l.unverifiedBytesMax, VERIFY_OVERHEAD],
     ["rate limiters for peers and clients", links, 2 * ENTRY_BYTES],
     ["bytes of partially received requests", l.requestsArrivingBytesMax, 1],
+    ["bytes of requests awaiting decompression", l.requestsArrivingBytesMax, 1],
     ["tracked remote addresses", l.addressesMax, 2 * ENTRY_BYTES],
     ["events of traced calls", l.tracesMax * l.traceEventsMax, ENTRY_BYTES],
     ["equivocations kept as evidence", l.evidenceMax, 2 * l.bodyBytesMax],
