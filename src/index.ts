@@ -18,7 +18,7 @@
  *
  * @packageDocumentation
  */
-export type { ErrorCode, FailCode } from "./base/errorCode.ts"
+export type { Code, ErrorCode as ErrorReason } from "./base/errorCode.ts"
 export type { NodeId } from "./base/NodeId.ts"
 export { VERSION } from "./base/version.ts"
 export type { MemberOutcome, PeerStatus } from "./client/callTypes.ts"
@@ -60,7 +60,12 @@ export type { QuorumRule } from "./quorum/quorumRule.ts"
 export type { VoteValue } from "./quorum/tally.ts"
 export type { Vote } from "./quorum/Vote.ts"
 export { Group, type GroupConfig, GroupConfigError } from "./runtime/group/Group.ts"
-export type { CallerIdentity, CallIdentity, IncomingCall } from "./runtime/protocol/context.ts"
+export type {
+  CallerIdentity,
+  CallIdentity,
+  IncomingCall,
+  IncomingUnaryCall
+} from "./runtime/protocol/context.ts"
 export { HandlerError } from "./runtime/protocol/HandlerError.ts"
 /**
  * Client and server interceptors: middleware that wraps calls.
@@ -113,3 +118,4 @@ export { ProtocolDefinitionError } from "./server/handlers/registry.ts"
 export type { CallId, Directive, Step, Target } from "./server/types/directive.ts"
 export type { GroupProblem } from "./server/types/protocol.ts"
 export { type KeyRange, Table } from "./state/Table.ts"
+export type { CallResponse, ErrorDetail, ErrorDetailInit } from "./wire/status.ts"

@@ -189,6 +189,7 @@ describe("preflight", () => {
       ] as const
       throw new CallError({
         code: "invalid_argument",
+        reason: "handler_failed",
         method: "Read",
         needed: 3,
         received: 1,

@@ -31,7 +31,7 @@ export const StorageNode = Storage.protocol(
     proxyRead: ({ message, reply }) =>
       Storage.use((storage) => storage.read(message)).pipe(
         Effect.map((replies) => reply(newest(replies.map((one) => one.message)))),
-        Effect.mapError(({ message }) => new HandlerError({ code: "unavailable", detail: message }))
+        Effect.mapError(HandlerError.from)
       )
   }
 )

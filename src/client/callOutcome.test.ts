@@ -1,7 +1,8 @@
 /** Tests what a failed call reports about whether it took effect and whether it can be retried. */
 import { describe, expect, it } from "vitest"
 import { TestClient } from "../../test/support/harnesses/callTable.ts"
-import { ERROR_CODES, type ErrorCode, isFailCode } from "../base/errorCode.ts"
+import { CODES, ERROR_CODES, type ErrorCode } from "../base/errorCode.ts"
+import { encodeStatus } from "../wire/status.ts"
 import { describeEffect, isRetryableFailure, tookEffect } from "./callOutcome.ts"
 
 const UNCLEAR = "; the call may have taken effect or may still do so"
@@ -65,7 +66,7 @@ describe("a failed call", () => {
 
   it("adds no remark about its effect to the message if a handler failed it", () => {
     const answered = { tookEffect: "maybe", text: "" }
-    expect(getOutcome(new TestClient().up(1), rejectWith("invalid_argument"))).toEqual(answered)
+    expect(getOutcome(new TestClient().up(1), rejectWith("handler_failed"))).toEqual(answered)
   })
 })
 
@@ -77,7 +78,8 @@ describe("the retryability of a failed call", () => {
     client.pass(5_000)
     if (call.result?.ok !== false) throw new Error("expected the call to fail")
     const { code, outcomes } = call.result
-    return { code, isRetryable: isRetryableFailure(code, outcomes), effect: tookEffect(outcomes) }
+    const nodeCodes = outcomes.map((it) => it.code)
+    return { code, isRetryable: isRetryableFailure(code, nodeCodes), effect: tookEffect(outcomes) }
   }
   const connect = () => new TestClient({ nodes: 3 }).up(1, 2, 3)
   const failAll = (code: ErrorCode) => (client: TestClient) => {
@@ -98,14 +100,13 @@ describe("the retryability of a failed call", () => {
     ])
   })
 
-  it.each((Object.keys(ERROR_CODES) as Array<ErrorCode>).filter(isFailCode))(
-    "is false, and no attempt follows, after handlers fail with %s",
-    (code) => {
-      const client = connect()
-      expect(classify(client, failAll(code))).toMatchObject({ code, isRetryable: false })
-      expect(client.asked()).toEqual([])
-    }
-  )
+  it.each(CODES)("is false, and no attempt follows, after handlers fail with %s", (code) => {
+    const client = connect()
+    const status = encodeStatus({ code })
+    const play = () => client.fail(client.asked()[0]!, "handler_failed", { status })
+    expect(classify(client, play)).toMatchObject({ code: "handler_failed", isRetryable: false })
+    expect(client.asked()).toEqual([])
+  })
 
   it("depends on the outcome at each node when the code is unavailable", () => {
     const failWith = (codes: ReadonlyArray<ErrorCode>) =>

@@ -13,10 +13,12 @@
  *   with `epoch_ended` if the epoch ended before the node executed the call. It responds with
  *   `epoch_gone` if it has deleted the epoch's state and cannot tell whether it executed the call.
  */
-import { type ErrorCode, isFailCode, isRetryable } from "../base/errorCode.ts"
+import { toHex } from "../base/bytes.ts"
+import { type ErrorCode, isRetryable } from "../base/errorCode.ts"
 import { RankSet } from "../base/rankSet.ts"
 import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
-import type { CallSpec, MemberOutcome } from "./callTypes.ts"
+import { encodeStatus, toCode } from "../wire/status.ts"
+import type { CallSpec, Failure, MemberOutcome, TargetOutcome } from "./callTypes.ts"
 import {
   DISAGREED,
   FAILED,
@@ -30,8 +32,8 @@ import {
 export const getOutcomes = (
   call: PendingCall,
   describeWait: (call: PendingCall, slot: number) => string
-): Array<MemberOutcome> => {
-  const outcomes: Array<MemberOutcome> = []
+): Array<TargetOutcome> => {
+  const outcomes: Array<TargetOutcome> = []
   for (const [slot, node] of call.targets.nodes.entries()) {
     const state = call.states[slot]!
     if (state === SKIPPED) continue
@@ -39,8 +41,8 @@ export const getOutcomes = (
     if (state === REPLIED) outcomes.push({ node, outcome: "replied", ran })
     else if (state === DISAGREED) outcomes.push({ node, outcome: "disagreed", ran })
     else if (state === FAILED) {
-      const { code, detail } = call.failures![slot]!
-      const failure = { code, ...(detail === undefined ? {} : { detail }) }
+      const { code, detail, status } = call.failures![slot]!
+      const failure = { code, ...(detail !== undefined && { detail }), ...(status && { status }) }
       outcomes.push({ node, outcome: "failed", ran, ...failure })
     } else
       outcomes.push({ node, outcome: "pending", ran, ...describePending(call, slot, describeWait) })
@@ -52,7 +54,7 @@ const describePending = (
   call: PendingCall,
   slot: number,
   describeWait: (call: PendingCall, slot: number) => string
-): Pick<MemberOutcome, "code" | "detail"> => {
+): Pick<TargetOutcome, "code" | "detail"> => {
   const failure = call.failures?.[slot]
   const waitReason = describeWait(call, slot)
   if (failure === undefined) return { detail: waitReason }
@@ -62,11 +64,13 @@ const describePending = (
   return { code: failure.code, detail: `${rejections}; ${waitReason}` }
 }
 
+type Executions = ReadonlyArray<Pick<MemberOutcome, "ran">>
+
 /**
  * Returns `"no"` only if a failed call has not taken effect and never will, which makes it safe to
  * retry.
  */
-export const tookEffect = (outcomes: ReadonlyArray<MemberOutcome>): "maybe" | "no" =>
+export const tookEffect = (outcomes: Executions): "maybe" | "no" =>
   outcomes.every(({ ran }) => ran === "no") ? "no" : "maybe"
 
 /** The codes that the client never retries automatically, although a new call may succeed. */
@@ -77,24 +81,69 @@ const TRANSIENT_CODES: ReadonlyArray<ErrorCode> = [
 ]
 
 /**
- * Returns whether a new call may succeed where this call failed. The code alone is not enough. For
- * example, `unavailable` is transient if the client reports it because too many nodes failed, but
- * final if a handler returned it.
+ * Returns whether a new call may succeed where this call failed. The overall code alone is not
+ * enough: `unavailable` is not transient if a handler failed the call at one of the nodes.
  */
 export const isRetryableFailure = (
   code: ErrorCode,
-  outcomes: ReadonlyArray<MemberOutcome>
+  nodeCodes: ReadonlyArray<ErrorCode | undefined>
 ): boolean =>
-  (isRetryable(code) || TRANSIENT_CODES.includes(code)) && !outcomes.some(isHandlerFailure)
+  (isRetryable(code) || TRANSIENT_CODES.includes(code)) &&
+  !nodeCodes.some((it) => it === "handler_failed" || it === "handler_threw")
 
-const isHandlerFailure = ({ code }: MemberOutcome): boolean =>
-  code !== undefined && (isFailCode(code) || code === "handler_threw")
+/**
+ * Determines what a call reports, given its overall `code` and the failures of its targets.
+ *
+ * If handlers failed the call, they must have chosen the same Connect code, and the call reports
+ * that code. Among several nodes that may be Byzantine, it reports a text and a status only if
+ * enough nodes to include a correct node sent identical bytes. The same rule applies to the code of
+ * a multiparty call, so that faulty nodes can neither forge nor suppress its failure.
+ */
+export const selectFailure = (
+  code: ErrorCode,
+  outcomes: ReadonlyArray<TargetOutcome>,
+  system: QuorumSystem,
+  isMultiparty: boolean
+): Failure => {
+  const isByzantine = system.model === "byzantine"
+  const needsVotes = isByzantine && isMultiparty
+  if (code !== "handler_failed" && !(needsVotes && code === "unavailable")) {
+    const status = outcomes.length === 1 && !needsVotes ? outcomes[0]!.status : undefined
+    return { code, ...(status && { status }) }
+  }
+  const failures = outcomes.filter((it) => it.code === "handler_failed")
+  const includesCorrect = (group: ReadonlyArray<TargetOutcome>): boolean =>
+    system.oneCorrect.has(
+      RankSet.of(
+        system.size,
+        group.map(({ node }) => system.rank(node))
+      )
+    )
+  const sameCode = groupBy(failures, ({ status }) => toCode("handler_failed", status)).find(
+    (group) => (needsVotes ? includesCorrect(group) : group.length === failures.length)
+  )
+  if (sameCode === undefined) return { code: "unavailable" }
+  const identical =
+    isByzantine && outcomes.length > 1
+      ? groupBy(sameCode, toFailureKey).find(includesCorrect)
+      : sameCode
+  const { detail = "", status } = (identical ?? sameCode)[0]!
+  return identical === undefined
+    ? { code: "handler_failed", status: encodeStatus({ code: toCode("handler_failed", status) }) }
+    : { code: "handler_failed", detail, ...(status && { status }) }
+}
+
+const groupBy = <A>(items: ReadonlyArray<A>, getKey: (item: A) => string): Array<Array<A>> => [
+  ...Map.groupBy(items, getKey).values()
+]
+const toFailureKey = ({ status, detail = "" }: TargetOutcome): string =>
+  `${status && toHex(status)} ${detail}`
 
 /**
  * Returns an error message suffix that states whether the call took effect. The suffix is empty if
  * some node executed the call and no node is in doubt, because the outcomes already show that.
  */
-export const describeEffect = (outcomes: ReadonlyArray<MemberOutcome>): string => {
+export const describeEffect = (outcomes: Executions): string => {
   if (outcomes.some(({ ran }) => ran === "maybe"))
     return "; the call may have taken effect or may still do so"
   return tookEffect(outcomes) === "no" ? "; the call had no effect" : ""
@@ -247,7 +296,7 @@ export const rejectCall = (
   detail: string
 ): 0 => {
   const outcomes = targets.nodes.map(
-    (node): MemberOutcome => ({ node, outcome: "pending", ran: "no", detail: "not sent" })
+    (node): TargetOutcome => ({ node, outcome: "pending", ran: "no", detail: "not sent" })
   )
   spec.done({ ok: false, code, needed: targets.nodes.length, received: 0, outcomes, detail })
   return 0

@@ -177,8 +177,10 @@ describe("a call", () => {
   it("fails with its nodes' error code if they all return the same code", () => {
     const client = new TestClient().up(1, 2, 3)
     const call = client.call({ call: "rpc", targets: [2], policy: first() })
-    client.fail(client.asked()[0]!, "not_found", { detail: "no such key" })
-    expect(formatResult(call.result)).toBe("not_found 0/1; 2 failed (not_found: no such key)")
+    client.fail(client.asked()[0]!, "handler_failed", { detail: "no key" })
+    expect(formatResult(call.result)).toBe(
+      "handler_failed (no key) 0/1; 2 failed (handler_failed: no key)"
+    )
   })
 
   it("fails without sending anything if it has too few targets", () => {

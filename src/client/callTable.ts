@@ -48,10 +48,18 @@ import {
   getProgress,
   hasEpochEnded,
   mayEpochHaveEnded,
-  rejectCall
+  rejectCall,
+  selectFailure
 } from "./callOutcome.ts"
 import { CallSequencer } from "./callSequencer.ts"
-import type { CallPorts, CallResult, CallSpec, CallStatus, PeerStatus } from "./callTypes.ts"
+import type {
+  CallPorts,
+  CallResult,
+  CallSpec,
+  CallStatus,
+  Failure,
+  PeerStatus
+} from "./callTypes.ts"
 import { deferHedgedTargets, releaseHedgedTargets, shouldHedge } from "./hedging.ts"
 import {
   DISAGREED,
@@ -323,7 +331,7 @@ export class CallTable {
     this.counters.repliesDropped++
   }
 
-  private handleSuccess(call: PendingCall, slot: number, { body, metadata }: Reply): void {
+  private handleSuccess(call: PendingCall, slot: number, { body, status }: Reply): void {
     const { spec } = call
     const collector = call.collector!
     const node = call.targets.nodes[slot]!
@@ -332,7 +340,7 @@ export class CallTable {
       reply = spec.decode(body)
     } catch (error) {
       this.counters.malformed++
-      return this.failTarget(call, slot, "malformed", getErrorMessage(error))
+      return this.failTarget(call, slot, { code: "malformed", detail: getErrorMessage(error) })
     }
     call.end(slot, REPLIED)
     if (call.multiparty && call.hedgeAtMs < Number.POSITIVE_INFINITY)
@@ -340,7 +348,7 @@ export class CallTable {
     this.sequencer.releaseTarget(call, slot)
     let completion: { readonly result: unknown } | undefined
     try {
-      spec.onReply?.(node, reply, metadata)
+      spec.onReply?.(node, reply, status)
       if (call.isDone) return
       completion = collector.add(node, reply)
       if (completion === undefined) {
@@ -397,21 +405,18 @@ export class CallTable {
       this.sequencer.handleWatermark(call.targets.ranks[slot]!, reply.expiryWatermarkMs ?? 0)
       if (this.sequencer.renumber(call, slot, this.ports.clock.nowMs())) return
     }
-    this.failTarget(call, slot, code, reply.detail)
+    const { detail, status } = reply
+    this.failTarget(call, slot, { code, ...(detail && { detail }), ...(status && { status }) })
   }
 
-  private failTarget(
-    call: PendingCall,
-    slot: number,
-    code: ErrorCode,
-    detail: string | undefined
-  ): void {
+  private failTarget(call: PendingCall, slot: number, failure: Failure): void {
+    const { code, detail, status } = failure
     call.end(slot, FAILED)
     this.sequencer.releaseTarget(call, slot)
-    call.recordFailure(slot, code, detail)
+    call.recordFailure(slot, code, detail).status = status
     this.sender.recordError(call, slot, code)
     try {
-      call.spec.onNodeFailure?.(call.targets.nodes[slot]!, code, detail)
+      call.spec.onNodeFailure?.(call.targets.nodes[slot]!, failure)
     } catch (error) {
       return this.fail(call, "internal", `observer threw: ${getErrorMessage(error)}`)
     }
@@ -484,10 +489,11 @@ export class CallTable {
     const outcomes = getOutcomes(call, (failed, slot) =>
       this.sender.describeWait(failed, slot, missingHellos)
     )
-    const result = { ok: false, code, ...getProgress(call), outcomes } as const
-    this.end(call, code)
+    const failure = selectFailure(code, outcomes, this.system, call.multiparty)
+    const result = { ok: false, ...failure, ...getProgress(call), outcomes } as const
+    this.end(call, failure.code)
     // Requests carry the deadline, so the nodes need no cancellation after a timeout.
-    if (code !== "deadline_exceeded") this.sender.cancel(call)
+    if (code !== "deadline_exceeded" || call.spec.omitsDeadline === true) this.sender.cancel(call)
     this.sequencer.release(call)
     call.spec.done(detail === undefined ? result : { ...result, detail })
   }

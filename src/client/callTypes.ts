@@ -5,7 +5,7 @@
  * nodes detect retries. An *epoch* is the period during which a group has one membership.
  */
 
-import type { ErrorCode, ExecutionStatus } from "../base/errorCode.ts"
+import type { Code, ErrorCode, ExecutionStatus } from "../base/errorCode.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import type { Clock } from "../base/ports.ts"
 import type { Policy } from "../quorum/Policy.ts"
@@ -71,6 +71,11 @@ export interface CallSpec<R, A> {
   /** The timeout, relative to the call's start. It must be in (0, `callTimeoutMsMax`]. */
   readonly timeoutMs: number
   /**
+   * Whether the caller set no deadline, so that `timeoutMs` is only a safeguard and is not sent to
+   * the nodes. It must not be set if `call` is `"multiparty"`.
+   */
+  readonly omitsDeadline?: boolean | undefined
+  /**
    * Whether nodes may delay their replies deliberately. A long poll never blocks ordinary calls and
    * is excluded from latency estimates. It must not be set if `call` is `"multiparty"`.
    */
@@ -89,25 +94,36 @@ export interface CallSpec<R, A> {
   /** See {@link Request.identity}. */
   readonly identity?: RelayedIdentity | undefined
   /** Receives each final reply before the policy does, at most once per node. */
-  readonly onReply?: ((from: NodeId, reply: R, metadata?: Uint8Array) => void) | undefined
+  readonly onReply?: ((from: NodeId, reply: R, status?: Uint8Array) => void) | undefined
   /** Called when the call has failed on a node and will not be retried there. */
-  readonly onNodeFailure?: ((node: NodeId, code: ErrorCode, detail?: string) => void) | undefined
+  readonly onNodeFailure?: ((node: NodeId, failure: Failure) => void) | undefined
   /** Called once, possibly before `start` returns, but never after `cancel`. Must not throw. */
   readonly done: (result: CallResult<A>) => void
 }
 
-export type CallResult<A> =
-  | { readonly ok: true; readonly value: A }
-  | {
-      readonly ok: false
-      readonly code: ErrorCode
-      readonly needed: number
-      readonly received: number
-      /** The outcome on each target, in rank order. */
-      readonly outcomes: ReadonlyArray<MemberOutcome>
-      /** Explains the code, for example with an error that the policy threw. */
-      readonly detail?: string
-    }
+export type CallResult<A> = { readonly ok: true; readonly value: A } | FailedCall
+
+/** Why a call failed, in the terms of the wire protocol. */
+export interface Failure {
+  readonly code: ErrorCode
+  /** Explains the code, for example with a handler's text or an error that the policy threw. */
+  readonly detail?: string
+  /** See {@link Reply.status}. */
+  readonly status?: Uint8Array
+}
+
+export interface FailedCall extends Failure {
+  readonly ok: false
+  readonly needed: number
+  readonly received: number
+  /** The outcome on each target, in rank order. */
+  readonly outcomes: ReadonlyArray<TargetOutcome>
+}
+
+/** A {@link MemberOutcome} in the terms of the wire protocol. */
+export interface TargetOutcome
+  extends Pick<MemberOutcome, "node" | "outcome" | "ran">,
+    Partial<Failure> {}
 
 /** The outcome of a call on one node, as listed in `CallError.outcomes`. */
 export interface MemberOutcome {
@@ -121,8 +137,10 @@ export interface MemberOutcome {
    * - `"disagreed"`: the node replied, but its reply did not bring the policy closer to a result.
    */
   readonly outcome: "replied" | "pending" | "failed" | "disagreed"
-  /** The error code, if the node reported an error. */
-  readonly code?: ErrorCode
+  /** The Connect error code, if the node reported an error. */
+  readonly code?: Code
+  /** The precise reason for {@link code}. */
+  readonly reason?: ErrorCode
   /** A human-readable explanation of the failure, or of what a pending call was waiting for. */
   readonly detail?: string
   /** Whether the node executed the call: `"yes"`, `"maybe"` or `"no"`. `"no"` is definitive. */

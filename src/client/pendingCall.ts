@@ -19,7 +19,7 @@ import type { DigestMatcher } from "./replyDigests.ts"
 import type { TimerEntry } from "./timerHeap.ts"
 
 /** The number of characters that are retained from a node's error message. */
-const DETAIL_MAX = 256
+const DETAIL_MAX = 512
 
 /** The states of a call on one target. `REPLIED` and all higher states are final. */
 export const WAITING = 0 // waiting for a connection, or for room in a session
@@ -78,6 +78,8 @@ export class TargetsCache {
 export interface TargetFailure {
   code: ErrorCode
   detail: string | undefined
+  /** The status of a final failure. */
+  status?: Uint8Array | undefined
   /** The number of attempts that the target rejected with a retryable error. */
   tries: number
   /** When the next attempt is due. */

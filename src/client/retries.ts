@@ -299,7 +299,7 @@ export class RequestSender {
       index: call.indexes[slot]!,
       ackedBelow: session.ackedBelow,
       method: call.spec.method,
-      deadlineMs: Math.max(1, call.deadlineAtMs - nowMs),
+      deadlineMs: call.spec.omitsDeadline === true ? 0 : Math.max(1, call.deadlineAtMs - nowMs),
       body: call.getBody(slot),
       // Set these fields even if they are undefined, so that all requests have the same shape. V8
       // would deoptimize the code that handles requests if it saw a second shape.

@@ -289,7 +289,8 @@ const openCall = (
     hasTriedRead: false,
     token: 0,
     number: 0,
-    dueMs: computeDueMs(state, request)
+    dueMs: computeDueMs(state, request),
+    response: undefined
   }
   session.beginCall(call)
   if (method.call !== "multiparty") return runEntryHandler(state, call, undefined)
@@ -360,7 +361,7 @@ const runEntryHandler = (
   call.isRejected = false
   const cachedReply = getCachedReply(state, call)
   if (cachedReply === undefined)
-    state.invoke({ method, instance, call }, makeCallContext(call), handleEntryResult)
+    state.invoke({ method, instance, call }, makeCallContext(call, state.atMs), handleEntryResult)
   else completeCall(state, { session: call.session.key, index: call.index }, cachedReply, "decided")
 }
 

@@ -12,14 +12,13 @@
  */
 
 import { bytesEqual, NO_BYTES } from "../base/bytes.ts"
-import { isFailCode } from "../base/errorCode.ts"
 import { formatThrown } from "../base/errorMessage.ts"
 import { DIGEST_BYTES } from "../state/blob.ts"
 import type { LaneKey } from "../wire/messages/laneKey.ts"
 import type { Request } from "../wire/messages/message.ts"
 import { unpackProof } from "../wire/messages/signedMessage.ts"
 import { applyCommands, raiseLowWatermark } from "./execution.ts"
-import { checkBodySize, InvalidStepError } from "./handlers/directives.ts"
+import { checkBodySize, InvalidStepError, toFailureReply } from "./handlers/directives.ts"
 import { getDurability, type Invocation, type Protocol } from "./handlers/method.ts"
 import type { ProtocolLane, WindowListener } from "./lanes.ts"
 import type { Outbox } from "./outbox.ts"
@@ -40,7 +39,6 @@ import {
   checkCombination,
   checkIndex,
   type DirectiveByKind,
-  encodeReplyMetadata,
   getOwnCall,
   getReadCall,
   parseSignedRequest,
@@ -134,15 +132,11 @@ const planDirective = (
     case "reply":
       return planReply(state, invocation, plan, directive)
     case "fail": {
-      const { code, detail } = directive
-      if (!isFailCode(code))
-        throw new InvalidStepError(`failed the call with invalid error code "${code}"`)
-      if (typeof detail !== "string")
-        throw new InvalidStepError("failed the call with a detail that is not a string")
+      const reply = toFailureReply(directive)
       const targetCall = parseCallId(directive.call)
       if (directive.call !== undefined && targetCall === undefined)
         throw new InvalidStepError("failed a call with an invalid call ID")
-      return planCompletion(state, invocation, plan, targetCall, { code, detail, body: NO_BYTES })
+      return planCompletion(state, invocation, plan, targetCall, reply)
     }
     case "refuse":
       return planRefuse(state, invocation, plan, directive)
@@ -220,10 +214,7 @@ const planReply = (
   if (directive.call !== undefined && targetCall === undefined) {
     throw new InvalidStepError("replied with an invalid call ID")
   }
-  if (tentative !== true) {
-    const reply = { body, ...encodeReplyMetadata(state, method, directive.metadata) }
-    return planCompletion(state, invocation, plan, targetCall, reply)
-  }
+  if (tentative !== true) return planCompletion(state, invocation, plan, targetCall, { body })
   if (invocation.instance === undefined)
     throw new InvalidStepError("replied tentatively outside a phase")
   const call = targetCall ?? getOwnCall(invocation)

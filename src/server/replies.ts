@@ -68,7 +68,7 @@ export const acknowledge = (state: AcknowledgeDeps, session: Session, below: num
 export const completeCall = (
   state: ReplyDeps,
   { session: key, index }: CallRef,
-  reply: FinalReply,
+  result: FinalReply,
   durability: ReplyDurability
 ): void => {
   const { sessions } = state
@@ -87,6 +87,8 @@ export const completeCall = (
   // the client's requests never reach.
   acknowledge(state, session, index - session.window + 1)
   const call = session.call(index)
+  const status = call?.response?.addTo(result.status)
+  const reply = status === undefined ? result : { ...result, status }
   session.finish(index, reply)
   sessions.reclaim(0)
   if (durability === "logged") state.outbox.log({ kind: "final", session: key, index, ...reply })

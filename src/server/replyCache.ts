@@ -61,7 +61,7 @@ class Page {
     this.sessions.push(session)
     this.indexes.push(index)
     this.replies.push(isSmall ? this.bytes : reply)
-    this.bytes += ENTRY_BYTES + body.length
+    this.bytes += getEntryBytes(reply)
   }
 
   find(session: LaneKey, index: number): FinalReply | undefined {
@@ -90,8 +90,10 @@ class Page {
 const SMALL_BYTES_MAX = 255
 /** The size at which a page is full. */
 const PAGE_BYTES = 16_384
-/** The overhead that is charged for each reply in addition to its body. */
+/** The overhead that is charged for each reply in addition to its contents. */
 const ENTRY_BYTES = 64
+const getEntryBytes = ({ body, detail, status }: FinalReply): number =>
+  ENTRY_BYTES + body.length + (detail?.length ?? 0) + (status?.length ?? 0)
 
 export class ReplyCache {
   private readonly sessions = new Map<LaneKey, ExecutedCalls>()
@@ -231,7 +233,7 @@ export class ReplyCache {
     let page = this.pages.at(-1)
     if (page === undefined || page.isFull) this.pages.push((page = new Page()))
     page.add(session, index, reply)
-    this.bytes += ENTRY_BYTES + reply.body.length
+    this.bytes += getEntryBytes(reply)
     while (this.bytes > REPLY_CACHE_LIMITS.replyBytesMax) this.bytes -= this.pages.shift()!.bytes
   }
 }
@@ -247,9 +249,10 @@ export const isReplyCacheData = (saved: any): saved is ReplyCacheData =>
   [...saved.sessions.values()].every((ran) => ran?.above instanceof Set) &&
   Array.isArray(saved.answers) &&
   saved.answers.every(
-    (page: unknown) =>
-      Array.isArray(page) && page.every((entry) => entry?.[2]?.body instanceof Uint8Array)
+    (page: unknown) => Array.isArray(page) && page.every((entry) => isReply(entry?.[2]))
   )
+const isReply = (reply: any): boolean =>
+  reply?.body instanceof Uint8Array && (reply.status ?? NO_BYTES) instanceof Uint8Array
 
 /** Returns a call's ID as a string. */
 export const toCallKey = ({ session, index }: Pick<ParsedCallId, "session" | "index">): string =>

@@ -98,8 +98,7 @@ const replayEntry = (state: EngineState, entry: WalEntry): void => {
       return replayMessage(state, entry)
     case "final": {
       if (reopenSession(state, entry.session) === undefined) return
-      const { code, detail, body } = entry
-      const reply = { body, ...(code && { code }), ...(detail !== undefined && { detail }) }
+      const { kind: _kind, session: _session, index: _index, ...reply } = entry
       return completeCall(state, entry, reply, "decided")
     }
     case "stored": {

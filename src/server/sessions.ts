@@ -488,9 +488,12 @@ export const getClientIdentity = (name: string): string =>
 export const getQuotaBytes = ({
   body,
   metadata,
-  identity
+  identity,
+  status
 }: {
   readonly body: Uint8Array
   readonly metadata?: Uint8Array | undefined
   readonly identity?: RelayedIdentity | undefined
-}): number => body.length + (metadata?.length ?? 0) + (identity?.values.length ?? 0)
+  readonly status?: Uint8Array | undefined
+}): number =>
+  body.length + (metadata?.length ?? 0) + (identity?.values.length ?? 0) + (status?.length ?? 0)

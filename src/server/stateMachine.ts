@@ -18,7 +18,7 @@
 
 import { assert } from "../base/assert.ts"
 import { NO_BYTES } from "../base/bytes.ts"
-import { formatThrown } from "../base/errorMessage.ts"
+import { formatThrown, getErrorMessage } from "../base/errorMessage.ts"
 import type { Limits } from "../base/limits.ts"
 import { runToEnd } from "../base/runToEnd.ts"
 import { ManifestBuilder, type Sha256 } from "../state/blob.ts"
@@ -28,6 +28,7 @@ import { getTables, isMadeOfTables, recordChanges, type Table } from "../state/T
 import type { EpochProgress } from "../wire/messages/epochState.ts"
 import { isStopSignSession, type LaneKey } from "../wire/messages/laneKey.ts"
 import type { MethodId } from "../wire/messages/message.ts"
+import { toFailureReply } from "./handlers/directives.ts"
 import type { Protocol } from "./handlers/method.ts"
 import type { Registry } from "./handlers/registry.ts"
 import type { ProtocolLane } from "./lanes.ts"
@@ -631,11 +632,19 @@ export const parseLastEndedEpoch = (pieces: Array<Uint8Array>): number => {
 const isCount = (value: unknown): value is number =>
   Number.isSafeInteger(value) && Number(value) >= 0
 
-export const toRejectionReply = ({ message }: OperationRejectedError): FinalReply => ({
-  code: "invalid_argument",
-  detail: message,
-  body: NO_BYTES
-})
+/** An invalid rejection may depend on a client's input, so it must not halt the node. */
+export const toRejectionReply = ({
+  code,
+  message,
+  details
+}: OperationRejectedError): FinalReply => {
+  try {
+    return toFailureReply({ code, detail: message, details })
+  } catch (thrown) {
+    const detail = `the state machine ${getErrorMessage(thrown)}`
+    return { code: "handler_threw", detail, body: NO_BYTES }
+  }
+}
 
 // ---------------------------------------------------------------- command executions
 

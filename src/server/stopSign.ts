@@ -148,6 +148,7 @@ const openStopSign = (state: EpochDeps, { protocol }: StateMachineRunner, key: L
     message,
     metadata: undefined,
     identity: undefined,
+    response: undefined,
     proof,
     route: 0,
     designated: undefined,

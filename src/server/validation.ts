@@ -8,9 +8,7 @@
  * Invariant: validation changes no engine state, so a step that fails it has no effect.
  */
 
-import { NO_BYTES } from "../base/bytes.ts"
 import type { Limits } from "../base/limits.ts"
-import { encodeMetadata, type Metadata } from "../base/metadata.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import { COUNT_MAX, type LaneKey } from "../wire/messages/laneKey.ts"
@@ -23,7 +21,7 @@ import {
   LaneFullError,
   makeTooLargeError
 } from "./handlers/directives.ts"
-import type { Invocation, Method, Protocol } from "./handlers/method.ts"
+import type { Invocation, Protocol } from "./handlers/method.ts"
 import type { Registry } from "./handlers/registry.ts"
 import { type Lane, ProtocolLane } from "./lanes.ts"
 import { Session } from "./sessions.ts"
@@ -37,7 +35,7 @@ import {
 import type { BatchItem, Directive, Target } from "./types/directive.ts"
 import { collectProofs } from "./types/nestedProofs.ts"
 import type { StateMachineSpec } from "./types/protocol.ts"
-import type { CallRef, FinalReply } from "./types/reply.ts"
+import type { CallRef } from "./types/reply.ts"
 import type { DeliveredEntry, WatermarkEntry } from "./types/walRecord.ts"
 import { decodeMessage, type OutgoingVote } from "./votes.ts"
 
@@ -138,23 +136,6 @@ const resolveTargets = (state: ValidationDeps, to: Target): ReadonlyArray<NodeId
       throw new InvalidStepError(`forwarded to node ${node}, which is not a member`)
   }
   return nodes.length === system.size ? undefined : nodes
-}
-
-export const encodeReplyMetadata = (
-  { limits }: ValidationDeps,
-  { spec }: Method,
-  given: Metadata | undefined
-): Partial<FinalReply> => {
-  const metadata = given === undefined ? NO_BYTES : encodeMetadata(given)
-  if (metadata.length === 0) return {}
-  if (spec.call === "multiparty")
-    throw new InvalidStepError("replied with metadata, which only RPC and QUORUM methods support")
-  if (metadata.length > limits.metadataBytesMax)
-    throw new InvalidStepError(
-      `replied with too much metadata: ${metadata.length} bytes ` +
-        `(limit: ${limits.metadataBytesMax})`
-    )
-  return { metadata }
 }
 
 export const getOwnCall = ({ call, instance }: Invocation): CallRef | undefined => {

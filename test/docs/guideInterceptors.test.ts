@@ -11,8 +11,7 @@ import { SocketGroup } from "../support/sockets/socketGroup.ts"
 
 const Echo = Kv.protocol({
   ...unusedHandlers,
-  plain: ({ message, metadata, reply }) =>
-    reply({ labels: { ...metadata, key: message.key } }, { metadata: { cached: "no" } })
+  plain: ({ message, metadata, reply }) => reply({ labels: { ...metadata, key: message.key } })
 })
 
 const Guarded = Interceptor.protocol(Echo, (call, next) =>

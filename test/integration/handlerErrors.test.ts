@@ -1,9 +1,11 @@
 /** Clients never retry a call that a handler has failed with an error. */
+
 import { ConnectError, createClient } from "@connectrpc/connect"
+import { codeToString } from "@connectrpc/connect/protocol-connect"
 import { createConnectTransport } from "@connectrpc/connect-node"
 import { describe, expect, it } from "@effect/vitest"
 import { Context, Effect, Layer } from "effect"
-import { type FailCode, HandlerError } from "../../src/index.ts"
+import { type Code, HandlerError } from "../../src/index.ts"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { Kv as KvDescriptor } from "../support/golden/ts/kv/v1/kv_pb.ts"
 import { Kv, unusedHandlers } from "../support/protocols/services.ts"
@@ -17,7 +19,7 @@ const start = Effect.fnUntraced(function* (kind: NetworkKind) {
     plain: ({ message: { key }, refuse, reply }) =>
       Effect.suspend(() => {
         executions.push(key)
-        if (key !== "overloaded") return new HandlerError({ code: key as FailCode, detail: key })
+        if (key !== "overloaded") return new HandlerError({ code: key as Code, detail: key })
         return Effect.succeed(executions.length === 1 ? refuse.overloaded() : reply({}))
       })
   })
@@ -33,9 +35,10 @@ const start = Effect.fnUntraced(function* (kind: NetworkKind) {
 const CODES = [
   ["unavailable", "unavailable"],
   ["aborted", "aborted"],
-  // The types forbid these codes, because clients retry them.
-  ["resource_exhausted", "handler_threw"],
-  ["not_ready", "handler_threw"]
+  // Clients retry this code if it comes from Quorate.
+  ["resource_exhausted", "resource_exhausted"],
+  // This is not a Connect code, so the handler throws.
+  ["not_ready", "internal"]
 ] as const
 const KEYS = CODES.map(([key]) => key)
 
@@ -68,7 +71,7 @@ it.live("a node does not retry a handler's error on behalf of a Connect client",
         try: () => connect.plain({ key }),
         catch: ConnectError.from
       })
-      expect((yield* Effect.flip(call)).metadata.get("quorate-code")).toBe(code)
+      expect(codeToString((yield* Effect.flip(call)).code)).toBe(code)
     }
     expect(executions).toEqual(KEYS)
   }).pipe(Effect.scoped)

@@ -12,10 +12,12 @@ let tries = 0
 /** `read` echoes the request's key and metadata, and fails on node 3 if the key is "fail". */
 const Echo = Kv.protocol({
   ...unusedHandlers,
-  read: ({ message, metadata, self, reply, fail }) =>
-    message.key === "fail" && self === 3
+  read: ({ message, metadata, self, response, reply, fail }) => {
+    response.header("node", `${self}`)
+    return message.key === "fail" && self === 3
       ? fail("aborted", "as asked")
-      : reply({ labels: { ...metadata, key: message.key } }, { metadata: { node: `${self}` } }),
+      : reply({ labels: { ...metadata, key: message.key } })
+  },
   tell: ({ metadata, wait }) => {
     received.push(metadata["user"] ?? "nobody")
     return wait
@@ -33,12 +35,12 @@ const Node = Interceptor.protocol(
       ? Effect.fail(new HandlerError({ code: "aborted", detail: "not eve" }))
       : next({ ...call, metadata: { ...call.metadata, outer: "1", both: "outer" } }),
   (call, next) =>
-    Effect.map(next({ ...call, metadata: { ...call.metadata, both: "inner" } }), (step) =>
-      Interceptor.mapReply(step, (reply) => ({
-        ...reply,
-        metadata: { ...reply.metadata, signed: "yes" }
+    Effect.map(next({ ...call, metadata: { ...call.metadata, both: "inner" } }), (step) => {
+      call.response?.trailer("signed", "yes")
+      return Interceptor.mapReply(step, ({ message }) => ({
+        message: { labels: { ...message.labels, mapped: "yes" } }
       }))
-    )
+    })
 )
 
 describe.each<NetworkKind>(["memory", "http2", "tcp", "unary"])("interceptors over %s", (kind) => {
@@ -51,7 +53,7 @@ describe.each<NetworkKind>(["memory", "http2", "tcp", "unary"])("interceptors ov
       const read = (key: string, metadata = {}) =>
         kv.read({ key }, { policy: Quorum.all(), ...LONG_TIMEOUT, metadata })
 
-      const labels = { key: "a", user: "bob", outer: "1", both: "inner" }
+      const labels = { key: "a", user: "bob", outer: "1", both: "inner", mapped: "yes" }
       const plain = yield* read("a", { user: "bob" })
       assert.deepEqual(
         plain.map((it) => it.message.labels),
@@ -70,7 +72,7 @@ describe.each<NetworkKind>(["memory", "http2", "tcp", "unary"])("interceptors ov
             onOutcome: (it) =>
               void seen.push(
                 "reply" in it
-                  ? `${it.metadata["node"]} ${it.metadata["signed"]}`
+                  ? `${it.headers["node"]} ${it.trailers["signed"]}`
                   : `${it.node} ${it.code}`
               )
           }),

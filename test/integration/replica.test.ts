@@ -76,7 +76,7 @@ describe.each(KINDS)("an entry handler's Effect over %s", (kind) => {
         const failed = yield* outcomeOf("fail")
         assert.strictEqual(failed?.code, "aborted")
         assert.strictEqual(failed?.detail, "as it was told")
-        assert.strictEqual((yield* outcomeOf("throw"))?.code, "handler_threw")
+        assert.strictEqual((yield* outcomeOf("throw"))?.reason, "handler_threw")
         assert.deepStrictEqual((yield* read("a")).value, ONE)
       }).pipe(Effect.provide(Layer.provide(Kv.layer, it.client)))
     }).pipe(Effect.scoped)
@@ -110,7 +110,7 @@ describe.each(KINDS)("an entry handler's Effect over %s", (kind) => {
         assert.isUndefined(call.pollUnsafe())
         yield* Layer.build(waitingNode(it, yield* makeLedger))
         const failed = (yield* Effect.flip(Fiber.join(call))) as CallError
-        assert.strictEqual(failed.outcomes[0]?.code, "session_expired")
+        assert.strictEqual(failed.outcomes[0]?.reason, "session_expired")
       }).pipe(Effect.provide(Layer.provide(Kv.layer, it.client)))
     }).pipe(Effect.scoped)
   )

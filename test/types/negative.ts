@@ -60,9 +60,10 @@ protocol({
   broadcast: ({ reply, refuse, fail }) => {
     refuse.redirect(3)
     refuse.overloaded()
-    // @ts-expect-error '"out of paper"' is not assignable to type 'FailCode'
+    // @ts-expect-error '"out of paper"' is not assignable to parameter
     fail("out of paper", "")
-    // @ts-expect-error Argument of type '"resource_exhausted"' is not assignable
+    // @ts-expect-error Argument of type '"not_ready"' is not assignable
+    fail("not_ready", "")
     fail("resource_exhausted", "")
     return [reply({ text: "at once" }), fail("aborted", "why")]
   },

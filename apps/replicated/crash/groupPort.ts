@@ -107,7 +107,7 @@ export class CrashGroupPort implements GroupPort {
         return Math.max(...replies.map(({ index }) => Number(index)))
       } catch (error) {
         // Retry if the epoch has changed, which may also have happened while this node was down.
-        const hasEpochEnded = error instanceof CallError && error.code === "epoch_ended"
+        const hasEpochEnded = error instanceof CallError && error.reason === "epoch_ended"
         if ((!signal.aborted && !hasEpochEnded) || this.stopping.aborted) throw error
         await this.pause()
       }

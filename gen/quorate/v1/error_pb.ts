@@ -10,13 +10,12 @@ import type { UnknownEnum } from "@bufbuild/protobuf";
  * Describes the file quorate/v1/error.proto.
  */
 export const file_quorate_v1_error: GenFile = /*@__PURE__*/
-  fileDesc("ChZxdW9yYXRlL3YxL2Vycm9yLnByb3RvEgpxdW9yYXRlLnYxKrQECglFcnJvckNvZGUSBgoCT0sQABIUChBJTlZBTElEX0FSR1VNRU5UEAESDQoJTk9UX0ZPVU5EEAISCwoHQUJPUlRFRBADEg8KC1VOQVZBSUxBQkxFEAQSDAoISU5URVJOQUwQBRIRCg1IQU5ETEVSX1RIUkVXEAYSGAoUQUxSRUFEWV9BQ0tOT1dMRURHRUQQBxITCg9TRVNTSU9OX0VYUElSRUQQCBIRCg1VTklNUExFTUVOVEVEEAkSDQoJTUFMRk9STUVEEAoSDQoJVE9PX0xBUkdFEAsSFQoRREVBRExJTkVfRVhDRUVERUQQDBIMCghDQU5DRUxFRBANEhMKD09VVENPTUVfVU5LTk9XThAOEhYKElJFU09VUkNFX0VYSEFVU1RFRBAUEg0KCVRPT19FQVJMWRAVEgwKCFJFRElSRUNUEBYSDwoLV0lORE9XX0ZVTEwQFxINCglOT1RfUkVBRFkQGBIPCgtXUk9OR19HUk9VUBAeEhcKE1VOU1VQUE9SVEVEX1ZFUlNJT04QHxITCg9VTkFVVEhFTlRJQ0FURUQQIBIQCgxMSU5LX09WRVJSVU4QIRIMCghSRVBMQUNFRBAiEg8KC1dST05HX1NUT1JFECMSFQoRSU5URUdSSVRZX0ZBSUxVUkUQJRIRCg1FUE9DSF9DTE9TSU5HEC0SDwoLRVBPQ0hfRU5ERUQQLhIOCgpFUE9DSF9HT05FEC8SEQoNQkFEX1NJR05BVFVSRRAyYgZwcm90bzM");
+  fileDesc("ChZxdW9yYXRlL3YxL2Vycm9yLnByb3RvEgpxdW9yYXRlLnYxKrkECglFcnJvckNvZGUSBgoCT0sQABIUChBJTlZBTElEX0FSR1VNRU5UEAESEgoOSEFORExFUl9GQUlMRUQQAhILCgdBQk9SVEVEEAMSDwoLVU5BVkFJTEFCTEUQBBIMCghJTlRFUk5BTBAFEhEKDUhBTkRMRVJfVEhSRVcQBhIYChRBTFJFQURZX0FDS05PV0xFREdFRBAHEhMKD1NFU1NJT05fRVhQSVJFRBAIEhEKDVVOSU1QTEVNRU5URUQQCRINCglNQUxGT1JNRUQQChINCglUT09fTEFSR0UQCxIVChFERUFETElORV9FWENFRURFRBAMEgwKCENBTkNFTEVEEA0SEwoPT1VUQ09NRV9VTktOT1dOEA4SFgoSUkVTT1VSQ0VfRVhIQVVTVEVEEBQSDQoJVE9PX0VBUkxZEBUSDAoIUkVESVJFQ1QQFhIPCgtXSU5ET1dfRlVMTBAXEg0KCU5PVF9SRUFEWRAYEg8KC1dST05HX0dST1VQEB4SFwoTVU5TVVBQT1JURURfVkVSU0lPThAfEhMKD1VOQVVUSEVOVElDQVRFRBAgEhAKDExJTktfT1ZFUlJVThAhEgwKCFJFUExBQ0VEECISDwoLV1JPTkdfU1RPUkUQIxIVChFJTlRFR1JJVFlfRkFJTFVSRRAlEhEKDUVQT0NIX0NMT1NJTkcQLRIPCgtFUE9DSF9FTkRFRBAuEg4KCkVQT0NIX0dPTkUQLxIRCg1CQURfU0lHTkFUVVJFEDJiBnByb3RvMw");
 
 /**
  * The reason why a call failed or a connection was closed.
  *
- * - Codes 1 to 5 are final failures that a handler can return.
- * - Codes 6 to 14 are final failures that Quorate detects.
+ * - Codes 1 to 14 are final failures.
  * - Codes 20 to 24 reject a single attempt, which the client retries.
  * - Codes 30 to 37 reject or close a link (the connection between two hosts) or a channel (one
  *   group's share of a link).
@@ -33,35 +32,35 @@ export const ErrorCode = {
   OK: 0,
 
   /**
-   * The request is invalid.
+   * The client rejected the call's arguments or options.
    *
    * @generated from enum value: INVALID_ARGUMENT = 1;
    */
   INVALID_ARGUMENT: 1,
 
   /**
-   * The requested entity does not exist.
+   * A handler failed the call. The reply's `Status` contains the Connect code that it chose.
    *
-   * @generated from enum value: NOT_FOUND = 2;
+   * @generated from enum value: HANDLER_FAILED = 2;
    */
-  NOT_FOUND: 2,
+  HANDLER_FAILED: 2,
 
   /**
-   * The handler reported a conflict, or two different requests used the same call ID.
+   * Two different requests used the same call ID.
    *
    * @generated from enum value: ABORTED = 3;
    */
   ABORTED: 3,
 
   /**
-   * The handler cannot serve the call, or too many nodes have failed.
+   * Too many nodes have failed.
    *
    * @generated from enum value: UNAVAILABLE = 4;
    */
   UNAVAILABLE: 4,
 
   /**
-   * The handler reported an internal error, or a policy or codec threw an exception.
+   * A policy or codec threw an exception.
    *
    * @generated from enum value: INTERNAL = 5;
    */
@@ -246,8 +245,7 @@ export const ErrorCode = {
 /**
  * The reason why a call failed or a connection was closed.
  *
- * - Codes 1 to 5 are final failures that a handler can return.
- * - Codes 6 to 14 are final failures that Quorate detects.
+ * - Codes 1 to 14 are final failures.
  * - Codes 20 to 24 reject a single attempt, which the client retries.
  * - Codes 30 to 37 reject or close a link (the connection between two hosts) or a channel (one
  *   group's share of a link).

@@ -12,7 +12,7 @@ import type { Message, UnknownEnum } from "@bufbuild/protobuf";
  * Describes the file quorate/v1/link.proto.
  */
 export const file_quorate_v1_link: GenFile = /*@__PURE__*/
-  fileDesc("ChVxdW9yYXRlL3YxL2xpbmsucHJvdG8SCnF1b3JhdGUudjEiJAoGUGFja2V0Eg0KBWZyYW1lGAEgASgMEgsKA3RhZxgCIAEoDCKfAgoFRnJhbWUSEAoIc2VxdWVuY2UYASABKAQSDwoHY2hhbm5lbBgCIAEoBBIOCgZjcmVkaXQYAyABKAQSJwoJZW52ZWxvcGVzGAQgAygLMhQucXVvcmF0ZS52MS5FbnZlbG9wZRIfCgRvcGVuGAUgASgLMhEucXVvcmF0ZS52MS5IZWxsbxIkCgdnb29kYnllGAYgASgLMhMucXVvcmF0ZS52MS5Hb29kYnllEhAKCGZyYWdtZW50GAcgASgMEhUKDWZyYWdtZW50X2xlZnQYCCABKA0SJAoFaGVsbG8YCSABKAsyFS5xdW9yYXRlLnYxLkxpbmtIZWxsbxIkCgVwcm9vZhgKIAEoCzIVLnF1b3JhdGUudjEuTGlua1Byb29mIokCCgVIZWxsbxIPCgd2ZXJzaW9uGAEgASgNEg0KBWdyb3VwGAIgASgJEhQKDGdyb3VwX2RpZ2VzdBgDIAEoDBIMCgRub2RlGAQgASgNEhIKCmNsaWVudF9rZXkYBSABKAwSEAoIc3RvcmVfaWQYBiABKAwSEwoLaW5jYXJuYXRpb24YByABKAwSGwoTZXhwaXJ5X3dhdGVybWFya19tcxgIIAEoBBITCgtmZXRjaF90b2tlbhgJIAEoDBIRCglwcm90b2NvbHMYCiABKAwSGQoRcmVjZWl2ZWRfc2VxdWVuY2UYCyABKAQSEAoIY2xvY2tfbXMYDCABKAQSDwoHYXBwbGllZBgNIAEoBCJlCgdHb29kYnllEiMKBGNvZGUYASABKA4yFS5xdW9yYXRlLnYxLkVycm9yQ29kZRIOCgZkZXRhaWwYAiABKAkSEgoKbmV4dF9lcG9jaBgDIAEoDBIRCglyZWNvdmVyZWQYBCABKAgi7AEKCUxpbmtIZWxsbxIPCgd2ZXJzaW9uGAEgASgNEjUKCHNlY3VyaXR5GAIgASgOMiMucXVvcmF0ZS52MS5MaW5rSGVsbG8uU2VjdXJpdHlMZXZlbBIQCghob3N0X2tleRgDIAEoDBINCgVub25jZRgEIAEoDBIVCg1lcGhlbWVyYWxfa2V5GAUgASgMEhAKCHZlcnNpb25zGAYgAygNIk0KDVNlY3VyaXR5TGV2ZWwSHgoaU0VDVVJJVFlfTEVWRUxfVU5TUEVDSUZJRUQQABINCglQTEFJTlRFWFQQARINCglFTkNSWVBURUQQAiIrCglMaW5rUHJvb2YSEQoJc2lnbmF0dXJlGAEgASgMEgsKA21hYxgCIAEoDCLdBQoIRW52ZWxvcGUSJwoEa2luZBgBIAEoDjIZLnF1b3JhdGUudjEuRW52ZWxvcGUuS2luZBIQCghzZXF1ZW5jZRgCIAEoBBIQCghmaW5pc2hlZBgDIAEoBBIMCgRsYW5lGAQgASgMEg0KBWluZGV4GAUgASgEEhEKCWluZGV4X2VuZBgGIAEoBBIOCgZtZXRob2QYByABKAcSDQoFcm91bmQYCCABKAQSGgoSYWNrbm93bGVkZ2VkX2JlbG93GAkgASgEEhMKC2RlYWRsaW5lX21zGAogASgNEgwKBGJvZHkYCyABKAwSIwoEY29kZRgMIAEoDjIVLnF1b3JhdGUudjEuRXJyb3JDb2RlEg4KBmRldGFpbBgNIAEoCRIMCgRub2RlGA4gASgNEhsKE2V4cGlyeV93YXRlcm1hcmtfbXMYDyABKAQSEQoJdGVudGF0aXZlGBAgASgIEg4KBmF1dGhvchgRIAEoDRIRCglzaWduYXR1cmUYEiABKAwSEgoKY2xpZW50X2tleRgUIAEoDBINCgVub25jZRgVIAEoDBINCgV0cmFjZRgWIAEoDBIQCghtZXRhZGF0YRgXIAEoDBIOCgZ2b3RlcnMYGCABKAwSEQoJYWRkcmVzc2VkGBkgASgIEhAKCGlkZW50aXR5GB4gASgMIuYBCgRLaW5kEhQKEEtJTkRfVU5TUEVDSUZJRUQQABIJCgVQSEFTRRABEg4KClJFVFJBTlNNSVQQAhITCg9SRVRSQU5TTUlUX0xBTkUQAxIMCghQUk9HUkVTUxAEEgsKB1JFUVVFU1QQBRILCgdPTkVfV0FZEAYSCgoGQ0FOQ0VMEAcSCQoFUkVQTFkQCBIKCgZSRVdJTkQQCRINCglUUlVOQ0FURUQQChILCgdMQUdHSU5HEAsSCQoFRVBPQ0gQDBIYChRSRVRSQU5TTUlUX0JZX0RJR0VTVBANEgwKCEZJTklTSEVEEA4ibgoITWV0YWRhdGESMgoHZW50cmllcxgBIAMoCzIhLnF1b3JhdGUudjEuTWV0YWRhdGEuRW50cmllc0VudHJ5Gi4KDEVudHJpZXNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAk6AjgBIoMBCgxGZXRjaFJlcXVlc3QSFAoMZ3JvdXBfZGlnZXN0GAEgASgMEgwKBG5vZGUYAiABKA0SDQoFdG9rZW4YAyABKAwSDgoGZGlnZXN0GAQgASgMEhAKCG1hbmlmZXN0GAUgASgIEg4KBm9mZnNldBgGIAEoBBIOCgZsZW5ndGgYByABKA0iqQEKCkZldGNoUmVwbHkSLwoHb3V0Y29tZRgBIAEoDjIeLnF1b3JhdGUudjEuRmV0Y2hSZXBseS5PdXRjb21lEg0KBWJ5dGVzGAIgASgMEg8KB3dhaXRfbXMYAyABKA0iSgoHT3V0Y29tZRIXChNPVVRDT01FX1VOU1BFQ0lGSUVEEAASBgoCT0sQARIPCgtOT1RfT0ZGRVJFRBACEg0KCVRIUk9UVExFRBADMpECCgRQZWVyEjIKBExpbmsSEi5xdW9yYXRlLnYxLlBhY2tldBoSLnF1b3JhdGUudjEuUGFja2V0KAEwARI1Cg1FeGNoYW5nZUhlbGxvEhEucXVvcmF0ZS52MS5IZWxsbxoRLnF1b3JhdGUudjEuSGVsbG8SMwoJSGFuZHNoYWtlEhIucXVvcmF0ZS52MS5QYWNrZXQaEi5xdW9yYXRlLnYxLlBhY2tldBIuCgRTZW5kEhIucXVvcmF0ZS52MS5QYWNrZXQaEi5xdW9yYXRlLnYxLlBhY2tldBI5CgVGZXRjaBIYLnF1b3JhdGUudjEuRmV0Y2hSZXF1ZXN0GhYucXVvcmF0ZS52MS5GZXRjaFJlcGx5YgZwcm90bzM", [file_quorate_v1_error]);
+  fileDesc("ChVxdW9yYXRlL3YxL2xpbmsucHJvdG8SCnF1b3JhdGUudjEiJAoGUGFja2V0Eg0KBWZyYW1lGAEgASgMEgsKA3RhZxgCIAEoDCKfAgoFRnJhbWUSEAoIc2VxdWVuY2UYASABKAQSDwoHY2hhbm5lbBgCIAEoBBIOCgZjcmVkaXQYAyABKAQSJwoJZW52ZWxvcGVzGAQgAygLMhQucXVvcmF0ZS52MS5FbnZlbG9wZRIfCgRvcGVuGAUgASgLMhEucXVvcmF0ZS52MS5IZWxsbxIkCgdnb29kYnllGAYgASgLMhMucXVvcmF0ZS52MS5Hb29kYnllEhAKCGZyYWdtZW50GAcgASgMEhUKDWZyYWdtZW50X2xlZnQYCCABKA0SJAoFaGVsbG8YCSABKAsyFS5xdW9yYXRlLnYxLkxpbmtIZWxsbxIkCgVwcm9vZhgKIAEoCzIVLnF1b3JhdGUudjEuTGlua1Byb29mIokCCgVIZWxsbxIPCgd2ZXJzaW9uGAEgASgNEg0KBWdyb3VwGAIgASgJEhQKDGdyb3VwX2RpZ2VzdBgDIAEoDBIMCgRub2RlGAQgASgNEhIKCmNsaWVudF9rZXkYBSABKAwSEAoIc3RvcmVfaWQYBiABKAwSEwoLaW5jYXJuYXRpb24YByABKAwSGwoTZXhwaXJ5X3dhdGVybWFya19tcxgIIAEoBBITCgtmZXRjaF90b2tlbhgJIAEoDBIRCglwcm90b2NvbHMYCiABKAwSGQoRcmVjZWl2ZWRfc2VxdWVuY2UYCyABKAQSEAoIY2xvY2tfbXMYDCABKAQSDwoHYXBwbGllZBgNIAEoBCJlCgdHb29kYnllEiMKBGNvZGUYASABKA4yFS5xdW9yYXRlLnYxLkVycm9yQ29kZRIOCgZkZXRhaWwYAiABKAkSEgoKbmV4dF9lcG9jaBgDIAEoDBIRCglyZWNvdmVyZWQYBCABKAgi7AEKCUxpbmtIZWxsbxIPCgd2ZXJzaW9uGAEgASgNEjUKCHNlY3VyaXR5GAIgASgOMiMucXVvcmF0ZS52MS5MaW5rSGVsbG8uU2VjdXJpdHlMZXZlbBIQCghob3N0X2tleRgDIAEoDBINCgVub25jZRgEIAEoDBIVCg1lcGhlbWVyYWxfa2V5GAUgASgMEhAKCHZlcnNpb25zGAYgAygNIk0KDVNlY3VyaXR5TGV2ZWwSHgoaU0VDVVJJVFlfTEVWRUxfVU5TUEVDSUZJRUQQABINCglQTEFJTlRFWFQQARINCglFTkNSWVBURUQQAiIrCglMaW5rUHJvb2YSEQoJc2lnbmF0dXJlGAEgASgMEgsKA21hYxgCIAEoDCLtBQoIRW52ZWxvcGUSJwoEa2luZBgBIAEoDjIZLnF1b3JhdGUudjEuRW52ZWxvcGUuS2luZBIQCghzZXF1ZW5jZRgCIAEoBBIQCghmaW5pc2hlZBgDIAEoBBIMCgRsYW5lGAQgASgMEg0KBWluZGV4GAUgASgEEhEKCWluZGV4X2VuZBgGIAEoBBIOCgZtZXRob2QYByABKAcSDQoFcm91bmQYCCABKAQSGgoSYWNrbm93bGVkZ2VkX2JlbG93GAkgASgEEhMKC2RlYWRsaW5lX21zGAogASgNEgwKBGJvZHkYCyABKAwSIwoEY29kZRgMIAEoDjIVLnF1b3JhdGUudjEuRXJyb3JDb2RlEg4KBmRldGFpbBgNIAEoCRIMCgRub2RlGA4gASgNEhsKE2V4cGlyeV93YXRlcm1hcmtfbXMYDyABKAQSEQoJdGVudGF0aXZlGBAgASgIEg4KBmF1dGhvchgRIAEoDRIRCglzaWduYXR1cmUYEiABKAwSEgoKY2xpZW50X2tleRgUIAEoDBINCgVub25jZRgVIAEoDBINCgV0cmFjZRgWIAEoDBIQCghtZXRhZGF0YRgXIAEoDBIOCgZ2b3RlcnMYGCABKAwSEQoJYWRkcmVzc2VkGBkgASgIEg4KBnN0YXR1cxgaIAEoDBIQCghpZGVudGl0eRgeIAEoDCLmAQoES2luZBIUChBLSU5EX1VOU1BFQ0lGSUVEEAASCQoFUEhBU0UQARIOCgpSRVRSQU5TTUlUEAISEwoPUkVUUkFOU01JVF9MQU5FEAMSDAoIUFJPR1JFU1MQBBILCgdSRVFVRVNUEAUSCwoHT05FX1dBWRAGEgoKBkNBTkNFTBAHEgkKBVJFUExZEAgSCgoGUkVXSU5EEAkSDQoJVFJVTkNBVEVEEAoSCwoHTEFHR0lORxALEgkKBUVQT0NIEAwSGAoUUkVUUkFOU01JVF9CWV9ESUdFU1QQDRIMCghGSU5JU0hFRBAOIm4KCE1ldGFkYXRhEjIKB2VudHJpZXMYASADKAsyIS5xdW9yYXRlLnYxLk1ldGFkYXRhLkVudHJpZXNFbnRyeRouCgxFbnRyaWVzRW50cnkSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgJOgI4ASLpAQoGU3RhdHVzEgwKBGNvZGUYASABKA0SKgoHZGV0YWlscxgCIAMoCzIZLnF1b3JhdGUudjEuU3RhdHVzLkRldGFpbBIqCgdoZWFkZXJzGAMgAygLMhkucXVvcmF0ZS52MS5TdGF0dXMuSGVhZGVyEisKCHRyYWlsZXJzGAQgAygLMhkucXVvcmF0ZS52MS5TdGF0dXMuSGVhZGVyGiUKBkRldGFpbBIMCgR0eXBlGAEgASgJEg0KBXZhbHVlGAIgASgMGiUKBkhlYWRlchIMCgRuYW1lGAEgASgJEg0KBXZhbHVlGAIgASgJIoMBCgxGZXRjaFJlcXVlc3QSFAoMZ3JvdXBfZGlnZXN0GAEgASgMEgwKBG5vZGUYAiABKA0SDQoFdG9rZW4YAyABKAwSDgoGZGlnZXN0GAQgASgMEhAKCG1hbmlmZXN0GAUgASgIEg4KBm9mZnNldBgGIAEoBBIOCgZsZW5ndGgYByABKA0iqQEKCkZldGNoUmVwbHkSLwoHb3V0Y29tZRgBIAEoDjIeLnF1b3JhdGUudjEuRmV0Y2hSZXBseS5PdXRjb21lEg0KBWJ5dGVzGAIgASgMEg8KB3dhaXRfbXMYAyABKA0iSgoHT3V0Y29tZRIXChNPVVRDT01FX1VOU1BFQ0lGSUVEEAASBgoCT0sQARIPCgtOT1RfT0ZGRVJFRBACEg0KCVRIUk9UVExFRBADMpECCgRQZWVyEjIKBExpbmsSEi5xdW9yYXRlLnYxLlBhY2tldBoSLnF1b3JhdGUudjEuUGFja2V0KAEwARI1Cg1FeGNoYW5nZUhlbGxvEhEucXVvcmF0ZS52MS5IZWxsbxoRLnF1b3JhdGUudjEuSGVsbG8SMwoJSGFuZHNoYWtlEhIucXVvcmF0ZS52MS5QYWNrZXQaEi5xdW9yYXRlLnYxLlBhY2tldBIuCgRTZW5kEhIucXVvcmF0ZS52MS5QYWNrZXQaEi5xdW9yYXRlLnYxLlBhY2tldBI5CgVGZXRjaBIYLnF1b3JhdGUudjEuRmV0Y2hSZXF1ZXN0GhYucXVvcmF0ZS52MS5GZXRjaFJlcGx5YgZwcm90bzM", [file_quorate_v1_error]);
 
 /**
  * One message on a link's stream.
@@ -573,7 +573,7 @@ export type Envelope = Message<"quorate.v1.Envelope"> & {
   trace: Uint8Array;
 
   /**
-   * For REQUEST, ONE_WAY and a successful REPLY, an encoded `Metadata` message.
+   * For REQUEST and ONE_WAY, an encoded `Metadata` message.
    *
    * @generated from field: bytes metadata = 23;
    */
@@ -593,6 +593,13 @@ export type Envelope = Message<"quorate.v1.Envelope"> & {
    * @generated from field: bool addressed = 25;
    */
   addressed: boolean;
+
+  /**
+   * For a final REPLY, an encoded `Status` message (at most 8 KiB).
+   *
+   * @generated from field: bytes status = 26;
+   */
+  status: Uint8Array;
 
   /**
    * For REQUEST and ONE_WAY with an `author`, an encoded `Metadata` message of at most 1 KiB that
@@ -736,7 +743,7 @@ export const Envelope_KindSchema: GenEnum<Envelope_Kind> = /*@__PURE__*/
   enumDesc(file_quorate_v1_link, 6, 0);
 
 /**
- * The key-value pairs that accompany a call or a reply.
+ * The key-value pairs that accompany a call.
  *
  * @generated from message quorate.v1.Metadata
  */
@@ -755,6 +762,104 @@ export type Metadata = Message<"quorate.v1.Metadata"> & {
  */
 export const MetadataSchema: GenMessage<Metadata> = /*@__PURE__*/
   messageDesc(file_quorate_v1_link, 7);
+
+/**
+ * What a handler sends besides its message and its error text.
+ *
+ * @generated from message quorate.v1.Status
+ */
+export type Status = Message<"quorate.v1.Status"> & {
+  /**
+   * With HANDLER_FAILED, the number of the Connect error code, from 1 to 16.
+   *
+   * @generated from field: uint32 code = 1;
+   */
+  code: number;
+
+  /**
+   * With HANDLER_FAILED, the error details.
+   *
+   * @generated from field: repeated quorate.v1.Status.Detail details = 2;
+   */
+  details: Status_Detail[];
+
+  /**
+   * The response headers of an RPC or QUORUM method.
+   *
+   * @generated from field: repeated quorate.v1.Status.Header headers = 3;
+   */
+  headers: Status_Header[];
+
+  /**
+   * The response trailers of an RPC or QUORUM method.
+   *
+   * @generated from field: repeated quorate.v1.Status.Header trailers = 4;
+   */
+  trailers: Status_Header[];
+};
+
+/**
+ * Describes the message quorate.v1.Status.
+ * Use `create(StatusSchema)` to create a new message.
+ */
+export const StatusSchema: GenMessage<Status> = /*@__PURE__*/
+  messageDesc(file_quorate_v1_link, 8);
+
+/**
+ * A Protobuf message that describes an error to programs.
+ *
+ * @generated from message quorate.v1.Status.Detail
+ */
+export type Status_Detail = Message<"quorate.v1.Status.Detail"> & {
+  /**
+   * The message's full type name.
+   *
+   * @generated from field: string type = 1;
+   */
+  type: string;
+
+  /**
+   * The encoded message.
+   *
+   * @generated from field: bytes value = 2;
+   */
+  value: Uint8Array;
+};
+
+/**
+ * Describes the message quorate.v1.Status.Detail.
+ * Use `create(Status_DetailSchema)` to create a new message.
+ */
+export const Status_DetailSchema: GenMessage<Status_Detail> = /*@__PURE__*/
+  messageDesc(file_quorate_v1_link, 8, 0);
+
+/**
+ * One value of a response header or trailer.
+ *
+ * @generated from message quorate.v1.Status.Header
+ */
+export type Status_Header = Message<"quorate.v1.Status.Header"> & {
+  /**
+   * The name, in lowercase.
+   *
+   * @generated from field: string name = 1;
+   */
+  name: string;
+
+  /**
+   * The value, in printable ASCII.
+   *
+   * @generated from field: string value = 2;
+   */
+  value: string;
+};
+
+/**
+ * Describes the message quorate.v1.Status.Header.
+ * Use `create(Status_HeaderSchema)` to create a new message.
+ */
+export const Status_HeaderSchema: GenMessage<Status_Header> = /*@__PURE__*/
+  messageDesc(file_quorate_v1_link, 8, 1);
 
 /**
  * Requests a byte range of a blob, or of the blob's manifest (its list of chunk digests).
@@ -818,7 +923,7 @@ export type FetchRequest = Message<"quorate.v1.FetchRequest"> & {
  * Use `create(FetchRequestSchema)` to create a new message.
  */
 export const FetchRequestSchema: GenMessage<FetchRequest> = /*@__PURE__*/
-  messageDesc(file_quorate_v1_link, 8);
+  messageDesc(file_quorate_v1_link, 9);
 
 /**
  * The response to a `FetchRequest`.
@@ -853,7 +958,7 @@ export type FetchReply = Message<"quorate.v1.FetchReply"> & {
  * Use `create(FetchReplySchema)` to create a new message.
  */
 export const FetchReplySchema: GenMessage<FetchReply> = /*@__PURE__*/
-  messageDesc(file_quorate_v1_link, 9);
+  messageDesc(file_quorate_v1_link, 10);
 
 /**
  * Whether the range was served.
@@ -901,7 +1006,7 @@ export type FetchReply_Outcome = (typeof FetchReply_Outcome)[keyof typeof FetchR
  * Describes the enum quorate.v1.FetchReply.Outcome.
  */
 export const FetchReply_OutcomeSchema: GenEnum<FetchReply_Outcome> = /*@__PURE__*/
-  enumDesc(file_quorate_v1_link, 9, 0);
+  enumDesc(file_quorate_v1_link, 10, 0);
 
 /**
  * The internal service that every node exposes to its peers and to Quorate clients.

@@ -10,7 +10,7 @@ import type { Message, UnknownEnum } from "@bufbuild/protobuf";
  * Describes the file quorate/v1/stream.proto.
  */
 export const file_quorate_v1_stream: GenFile = /*@__PURE__*/
-  fileDesc("ChdxdW9yYXRlL3YxL3N0cmVhbS5wcm90bxIKcXVvcmF0ZS52MSLRAQoRUmVhZFN0cmVhbVJlcXVlc3QSDgoGc3RyZWFtGAEgASgMEhAKCHJlY2VpdmVkGAIgASgEEhQKB3JlcXVlc3QYAyABKAxIAIgBARI0CgZhY3Rpb24YBCABKA4yJC5xdW9yYXRlLnYxLlJlYWRTdHJlYW1SZXF1ZXN0LkFjdGlvbiJCCgZBY3Rpb24SDwoLQUNUSU9OX1JFQUQQABIVChFBQ1RJT05fS0VFUF9BTElWRRABEhAKDEFDVElPTl9DTE9TRRACQgoKCF9yZXF1ZXN0IjIKElJlYWRTdHJlYW1SZXNwb25zZRINCgVpdGVtcxgBIAMoDBINCgVlbmRlZBgCIAEoCGIGcHJvdG8z");
+  fileDesc("ChdxdW9yYXRlL3YxL3N0cmVhbS5wcm90bxIKcXVvcmF0ZS52MSLmAQoRUmVhZFN0cmVhbVJlcXVlc3QSDgoGc3RyZWFtGAEgASgMEhAKCHJlY2VpdmVkGAIgASgEEhQKB3JlcXVlc3QYAyABKAxIAIgBARI0CgZhY3Rpb24YBCABKA4yJC5xdW9yYXRlLnYxLlJlYWRTdHJlYW1SZXF1ZXN0LkFjdGlvbhITCgtkZWFkbGluZV9tcxgFIAEoDSJCCgZBY3Rpb24SDwoLQUNUSU9OX1JFQUQQABIVChFBQ1RJT05fS0VFUF9BTElWRRABEhAKDEFDVElPTl9DTE9TRRACQgoKCF9yZXF1ZXN0IjIKElJlYWRTdHJlYW1SZXNwb25zZRINCgVpdGVtcxgBIAMoDBINCgVlbmRlZBgCIAEoCGIGcHJvdG8z");
 
 /**
  * Requests the next items of a server stream. A client consumes a streaming method by polling with
@@ -47,6 +47,13 @@ export type ReadStreamRequest = Message<"quorate.v1.ReadStreamRequest"> & {
    * @generated from field: quorate.v1.ReadStreamRequest.Action action = 4;
    */
   action: ReadStreamRequest_Action;
+
+  /**
+   * With `request`, the milliseconds until the whole stream's deadline, or 0 if it has none.
+   *
+   * @generated from field: uint32 deadline_ms = 5;
+   */
+  deadlineMs: number;
 };
 
 /**

@@ -27,14 +27,14 @@ describe("Configuration", () => {
     expect(nodes).toEqual([2, 1])
   })
 
-  const failed = (code: CallError["code"]) => {
+  const failed = (code: "unavailable" | "deadline_exceeded") => {
     const outcomes: ReadonlyArray<MemberOutcome> = [
       { node: 1, outcome: "replied", ran: "yes" },
       { node: 2, outcome: "failed", code: "internal", ran: "maybe" },
       { node: 3, outcome: "pending", ran: "maybe" },
       { node: 4, outcome: "disagreed", ran: "yes" }
     ]
-    return new CallError({ code, method: "a.B/C", needed: 3, received: 1, outcomes })
+    return new CallError({ code, reason: code, method: "a.B/C", needed: 3, received: 1, outcomes })
   }
   it("withoutFailed removes failed nodes, and also pending nodes after a timeout", () => {
     expect(withoutFailed([5, 4, 3, 2, 1], failed("unavailable"))).toEqual([5, 4, 3, 1])

@@ -171,7 +171,13 @@ describe("quorumCall", () => {
       ran: "no" as const,
       detail: "x".repeat(1_000)
     }))
-    const more = { code: "unavailable", method: NAME, needed: 1, received: 0 } as const
+    const more = {
+      code: "unavailable",
+      reason: "unavailable",
+      method: NAME,
+      needed: 1,
+      received: 0
+    } as const
     const { message } = new CallError({ ...more, outcomes })
     expect(message).toContain("node 16 failed")
     expect(message).not.toContain("node 17")

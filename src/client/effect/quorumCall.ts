@@ -6,8 +6,8 @@ import * as Stream from "effect/Stream"
 import { type Correctable, makeCorrectable } from "../../quorum/correctable.ts"
 import type { Policy } from "../../quorum/Policy.ts"
 import type { Vote } from "../../quorum/Vote.ts"
-import type { CallPort, CallResult, CallSpec } from "../callTypes.ts"
-import { CallError } from "./CallError.ts"
+import type { CallPort, CallSpec } from "../callTypes.ts"
+import { type CallError, toCallError } from "./CallError.ts"
 
 export interface QuorumCallSpec<R, A> extends Omit<CallSpec<R, A>, "done"> {
   /** The method's name for error messages, in the form `package.Service/Method`. */
@@ -30,7 +30,9 @@ export const quorumCall = <R, A>(
       port.start<R, A>({
         ...spec,
         done: (result) =>
-          resume(result.ok ? Effect.succeed(result.value) : Effect.fail(toCallError(spec, result)))
+          resume(
+            result.ok ? Effect.succeed(result.value) : Effect.fail(toCallError(spec.name, result))
+          )
       })
     )
   )
@@ -54,7 +56,7 @@ export const streamReplies = <R>(
           done: (result) => {
             if (result.ok || result.outcomes.every(({ outcome }) => outcome !== "pending")) {
               Queue.endUnsafe(queue)
-            } else Queue.failCauseUnsafe(queue, Cause.fail(toCallError(spec, result)))
+            } else Queue.failCauseUnsafe(queue, Cause.fail(toCallError(spec.name, result)))
           }
         })
       ),
@@ -91,8 +93,3 @@ const allRepliesPolicy: Policy<unknown, void> = {
     }
   }
 }
-
-const toCallError = (
-  { name: method }: { readonly name: string },
-  { ok: _, ...failure }: Extract<CallResult<never>, { ok: false }>
-): CallError => new CallError({ method, ...failure })

@@ -7,26 +7,21 @@ import {
   toBinary
 } from "@bufbuild/protobuf"
 import { Code, ConnectError, createContextKey, type HandlerContext } from "@connectrpc/connect"
-import { codeFromString } from "@connectrpc/connect/protocol-connect"
 import * as Stream from "effect/Stream"
-import type { ErrorCode } from "../../base/errorCode.ts"
+import { UINT32_MAX } from "../../base/binary.ts"
 import { LIMITS } from "../../base/limits.ts"
 import { encodeMetadata } from "../../base/metadata.ts"
 import type { CallPort } from "../../client/callTypes.ts"
 import { readStreams } from "../../runtime/client/streamCalls.ts"
 import type { UnaryHandler, UnaryReply } from "../../runtime/transport/Transport.ts"
 import { parseTraceparent } from "../../wire/traceContext.ts"
-import { HEADER, toConnectCode } from "./connectCode.ts"
+import { copyHeaders, StreamResponse, toConnectError } from "./anonymousReplies.ts"
 import { collectImports } from "./reflection.ts"
 
 /** Returns the JSON options that let an `Any` hold any message from the services' files. */
 export const makeJsonOptions = (services: ReadonlyArray<DescService>) => ({
   registry: createRegistry(...services.flatMap(({ file }) => [...collectImports(file)]))
 })
-
-/** Maps a code to the closest Connect code, and includes the exact code in a header. */
-export const toConnectError = (code: ErrorCode, detail = code as string): ConnectError =>
-  new ConnectError(detail, codeFromString(toConnectCode(code).name), { [HEADER.code]: code })
 
 export const makeUnaryRoute =
   (method: DescMethod, calls: UnaryHandler) =>
@@ -43,7 +38,8 @@ export const makeUnaryRoute =
       if (signal.aborted) stop()
       else signal.addEventListener("abort", stop, { once: true })
     })
-    if (reply.code !== undefined) throw toConnectError(reply.code, reply.detail)
+    copyHeaders(reply, context)
+    if (reply.code !== undefined) throw toConnectError(reply.code, reply.detail, reply)
     return fromBinary(method.output, reply.body)
   }
 
@@ -56,35 +52,37 @@ export const makeStreamRoute =
   (request: never, context: HandlerContext): AsyncIterable<unknown> => {
     const call = { ...toUnaryCall(method, context), stream: context.signal }
     const body = toBinary(method.input, request)
-    const items = readStreams(makeCallPort(calls, call), {
+    const response = new StreamResponse(context)
+    const items = readStreams(makeCallPort(calls, call, response), {
       name: call.method,
       method: LOCAL_NODE,
       call: "rpc",
       targets: [LOCAL_NODE],
       body: () => body,
       decode: (item) => fromBinary(method.output, item),
-      timeoutMs: LIMITS.callTimeoutMs
+      timeoutMs: LIMITS.callTimeoutMs,
+      deadlineMs: Math.min(getTimeoutMs(context) ?? 0, UINT32_MAX)
     })
     const messages = items.pipe(
       Stream.map(({ message }) => message),
-      Stream.mapError(({ code, detail }) => toConnectError(code, detail))
+      Stream.mapError(({ reason, detail }) => response.toError(reason, detail))
     )
     return untilAborted(context.signal, Stream.toAsyncIterable(messages))
   }
 
 const makeCallPort = (
   calls: UnaryHandler,
-  call: ReturnType<typeof toUnaryCall>
+  call: ReturnType<typeof toUnaryCall>,
+  response: StreamResponse
 ): Pick<CallPort, "start"> => ({
   start: ({ body, timeoutMs, decode, done }) =>
-    calls.unary(
-      { ...call, body: body(LOCAL_NODE)!, deadlineMs: timeoutMs },
-      ({ code, detail = "", body: reply }) => {
-        // There is only one target, so its first reply is the result.
-        if (code === undefined) done({ ok: true, value: decode(reply) as never })
-        else done({ ok: false, code, detail, needed: 1, received: 0, outcomes: [] })
-      }
-    )
+    calls.unary({ ...call, body: body(LOCAL_NODE)!, deadlineMs: timeoutMs }, (polled) => {
+      const { code, detail = "", body: reply } = polled
+      response.add(polled)
+      // There is only one target, so its first reply is the result.
+      if (code === undefined) done({ ok: true, value: decode(reply) as never })
+      else done({ ok: false, code, detail, needed: 1, received: 0, outcomes: [] })
+    })
 })
 
 /**

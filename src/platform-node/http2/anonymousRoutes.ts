@@ -20,9 +20,9 @@ import {
   CALLER_ADDRESS,
   makeJsonOptions,
   makeStreamRoute,
-  makeUnaryRoute,
-  toConnectError
+  makeUnaryRoute
 } from "./anonymousCalls.ts"
+import { SEND_HEADERS, toConnectError } from "./anonymousReplies.ts"
 import { LINK_CONTENT_TYPE } from "./frameStream.ts"
 import { makeGzip } from "./gzip.ts"
 import { makeHealthService } from "./health.ts"
@@ -43,6 +43,7 @@ export class AnonymousServer {
   private readonly calls: UnaryHandler
   private readonly addressOf: (socket: Socket) => string
   private readonly gzip: ReturnType<typeof makeGzip>
+  private readonly responses = new WeakMap<HttpRequest, HttpResponse>()
 
   /** @param addressOf returns the caller's address for quotas; see `UnaryCall` */
   constructor(
@@ -73,6 +74,7 @@ export class AnonymousServer {
     }
     abortOnWriteError(response)
     clampTimeouts(request.headers)
+    this.responses.set(request, response)
     try {
       this.routes(request, response)
     } catch {
@@ -134,7 +136,9 @@ export class AnonymousServer {
         for (const method of REFLECTION) router.rpc(method, (it) => reflection.serve(it))
       },
       contextValues: (request) =>
-        createContextValues().set(CALLER_ADDRESS, this.addressOf(request.socket)),
+        createContextValues()
+          .set(CALLER_ADDRESS, this.addressOf(request.socket))
+          .set(SEND_HEADERS, (headers) => sendHeaders(this.responses.get(request)!, headers)),
       readMaxBytes: limits.batchBytesMax + 16,
       writeMaxBytes: limits.batchBytesMax + 16,
       acceptCompression: [{ ...gzip, decompress: decompressSmall }],
@@ -152,6 +156,16 @@ const SMALL_REQUEST_BYTES_MAX = 4_096
 const sendStatus = (response: HttpResponse, status: number): void => {
   response.statusCode = status
   response.end()
+}
+
+/** Sends a stream's headers now, and ignores Connect's attempt to send them with a message. */
+const sendHeaders = (response: HttpResponse, headers: Headers): void => {
+  if (response.headersSent || ("stream" in response && response.stream.destroyed)) return
+  for (const [name, value] of headers) response.appendHeader(name, value)
+  // The HTTP/2 response has this method too, although its type omits it.
+  const outgoing = response as ServerResponse
+  outgoing.flushHeaders()
+  outgoing.writeHead = () => outgoing
 }
 
 /**

@@ -69,7 +69,7 @@ export class FetchServer {
       if (call === undefined) return respond(makeUnaryError("malformed", "malformed FetchRequest"))
       const reply = this.host.fetch?.(call)
       if (reply === undefined)
-        return respond(makeUnaryError("not_found", "this host does not serve fetch requests"))
+        return respond(makeUnaryError("unimplemented", "this host does not serve fetch requests"))
       if ("code" in reply) return respond(makeUnaryError(reply.code, reply.detail))
       respond({ body: encodeFetchReply(this.applyBackpressure(call.node, reply, stream)) })
     })

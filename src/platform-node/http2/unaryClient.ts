@@ -21,12 +21,7 @@ import { encodeLane, type LaneKey } from "../../wire/messages/laneKey.ts"
 import type { Cancel, ClientMessage, OneWay, Reply, Request } from "../../wire/messages/message.ts"
 import { formatTraceparent } from "../../wire/traceContext.ts"
 import { ClientSessions } from "./clientSessions.ts"
-import {
-  decodeMetadataHeader,
-  encodeMetadataHeader,
-  encodeProofHeader,
-  HEADER
-} from "./connectCode.ts"
+import { decodeBytesHeader, encodeBytesHeader, encodeProofHeader, HEADER } from "./connectCode.ts"
 import { formatNetworkError } from "./http2Sessions.ts"
 import type { DialTls } from "./tls.ts"
 import { CONTENT_TYPE, HELLO_PATH, parseIntegerHeader, readBody } from "./unaryServer.ts"
@@ -164,7 +159,7 @@ class UnaryChannel implements ClientChannel {
       [HEADER.acknowledged]: String(ackedBelow),
       ...(message.proof && { [HEADER.proof]: encodeProofHeader(message.proof) }),
       ...(message.trace && { traceparent: formatTraceparent(message.trace) }),
-      ...encodeMetadataHeader(message.metadata)
+      ...encodeBytesHeader("metadata", message.metadata)
     })
     const key = toCallKey(session, index)
     const { callTimeoutMsMax, bodyBytesMax } = this.options.limits
@@ -186,7 +181,7 @@ class UnaryChannel implements ClientChannel {
     const stream = this.sessions.request({
       ...makeRequestHeaders(path, 0),
       [HEADER.call]: "oneWay",
-      ...encodeMetadataHeader(message.metadata)
+      ...encodeBytesHeader("metadata", message.metadata)
     })
     stream.end(message.body)
     readReply(stream, ERROR_BYTES_MAX, () => {})
@@ -236,7 +231,7 @@ export const readReply = (
         code: "too_large",
         detail: `reply is too large (limit: ${bytesMax} bytes)`
       })
-    } else if (headers[":status"] === 200) done({ body, ...decodeMetadataHeader(headers) })
+    } else if (headers[":status"] === 200) done({ body, ...decodeBytesHeader("status", headers) })
     else if (headers[":status"] !== undefined) done(decodeErrorReply(headers, body))
   })
 }
@@ -252,6 +247,7 @@ const decodeErrorReply = (headers: ResponseHeaders, body: Uint8Array): ReplyCont
     body: NO_BYTES,
     code,
     detail: parseErrorMessage(body) ?? `HTTP status ${headers[":status"]}`,
+    ...decodeBytesHeader("status", headers),
     ...(node === undefined ? {} : { node }),
     ...(expiryWatermarkMs === undefined ? {} : { expiryWatermarkMs })
   }

@@ -3,6 +3,7 @@
  * This module implements Connect's unary protocol directly on the HTTP/2 stream, so that it can
  * pass bodies through without decoding them.
  */
+
 import {
   constants,
   type Http2Stream,
@@ -10,6 +11,7 @@ import {
   type ServerHttp2Stream
 } from "node:http2"
 import { ByteAccumulator } from "../../base/byteAccumulator.ts"
+import { HTTP_STATUS } from "../../base/errorCode.ts"
 import type { Limits } from "../../base/limits.ts"
 import {
   type HostServices,
@@ -20,14 +22,9 @@ import {
 } from "../../runtime/transport/Transport.ts"
 import { decodeHello, encodeHello } from "../../wire/channelHello.ts"
 import { decodeLane, isSession } from "../../wire/messages/laneKey.ts"
+import { toCode } from "../../wire/status.ts"
 import { parseTraceparent } from "../../wire/traceContext.ts"
-import {
-  decodeMetadataHeader,
-  decodeProofHeader,
-  encodeReplyHeaders,
-  HEADER,
-  toConnectCode
-} from "./connectCode.ts"
+import { decodeBytesHeader, decodeProofHeader, encodeReplyHeaders, HEADER } from "./connectCode.ts"
 
 export const CONTENT_TYPE = "application/proto"
 export const HELLO_PATH = "/quorate.v1.Peer/ExchangeHello"
@@ -76,7 +73,15 @@ export const serveWithIds = (
     const method = String(headers[":path"]).slice(1)
     const deadlineMs = parseIntegerHeader(headers["connect-timeout-ms"]) ?? 0
     const trace = parseTraceparent(headers["traceparent"])
-    const call = { method, body, address, deadlineMs, ids, trace, ...decodeMetadataHeader(headers) }
+    const call = {
+      method,
+      body,
+      address,
+      deadlineMs,
+      ids,
+      trace,
+      ...decodeBytesHeader("metadata", headers)
+    }
     const { session } = stream
     const end = calls.unary(call, sendReply)
     stream.once("close", () => end(session?.destroyed === true ? "broke" : "canceled"))
@@ -158,9 +163,9 @@ const respond = (stream: ServerHttp2Stream, reply: UnaryReply): void => {
     stream.respond({ ":status": 200, "content-type": CONTENT_TYPE, ...extra })
     stream.end(reply.body)
   } else {
-    const { name, httpStatus } = toConnectCode(reply.code)
-    stream.respond({ ":status": httpStatus, "content-type": "application/json", ...extra })
-    stream.end(JSON.stringify({ code: name, message: reply.detail ?? reply.code }))
+    const code = toCode(reply.code, reply.status)
+    stream.respond({ ":status": HTTP_STATUS[code], "content-type": "application/json", ...extra })
+    stream.end(JSON.stringify({ code, message: reply.detail ?? reply.code }))
   }
   // Close the stream so that the client stops sending the rest of a rejected request.
   if (!stream.readableEnded) stream.once("finish", () => stream.close(constants.NGHTTP2_NO_ERROR))

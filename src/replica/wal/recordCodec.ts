@@ -110,6 +110,13 @@ const detail: Field<string | undefined> = {
   write: (to, value) => text.write(to, value ?? ""),
   read: (from) => text.read(from) || undefined
 }
+const status: Field<Uint8Array | undefined> = {
+  write: (to, value) => block.write(to, value ?? NO_BYTES),
+  read: (from) => {
+    const bytes = block.read(from)
+    return bytes.length === 0 ? undefined : bytes
+  }
+}
 const epochState: Field<EpochState> = {
   write: (to, value) => uint.write(to, EPOCH_STATES.indexOf(value) + 1),
   read: (from) => EPOCH_STATES[from.uint() - 1] ?? failRead(from)
@@ -189,7 +196,7 @@ type Entries = {
 
 const PHASE = 1
 const ENTRIES: Entries = {
-  final: [2, { session, index, code, detail, body: block }],
+  final: [2, { session, index, code, detail, body: block, status }],
   stored: [3, { protocol, body: block }],
   decided: [4, { protocol, lane, index: uint, items }],
   checkpoint: [5, { firstSent: uint, lastSent: uint }],

@@ -9,12 +9,13 @@
  * A call usually goes to several nodes. Its *policy* decides when enough nodes have replied, and
  * combines their replies into the result.
  */
+
 import type { DescService } from "@bufbuild/protobuf"
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import * as Stream from "effect/Stream"
 import { LIMITS } from "../../base/limits.ts"
-import { encodeMetadata, NO_METADATA, readMetadata } from "../../base/metadata.ts"
+import { encodeMetadata, NO_METADATA } from "../../base/metadata.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { CallPort } from "../../client/callTypes.ts"
 import { CallError } from "../../client/effect/CallError.ts"
@@ -26,6 +27,7 @@ import {
 } from "../../client/effect/quorumCall.ts"
 import { first, matching, type Policy, quorum } from "../../quorum/Policy.ts"
 import type { Codec } from "../../server/types/protocol.ts"
+import { joinHeaders, readStatus, toCode } from "../../wire/status.ts"
 import { formatDuration, toMillis } from "../duration.ts"
 import type { CallOptions, QuorumCallOptions } from "../protocol/call.ts"
 import { getCodec } from "../protocol/codec.ts"
@@ -183,7 +185,7 @@ class MethodCaller {
     if (onReply === undefined) return specWithDefaultPolicy
     return {
       ...specWithDefaultPolicy,
-      onReply: (node, { message }, metadata) => onReply(node, message, metadata)
+      onReply: (node, { message }, status) => onReply(node, message, status)
     }
   }
 
@@ -252,6 +254,7 @@ class MethodCaller {
       const { message: detail } = error
       return new CallError({
         code: "invalid_argument",
+        reason: "invalid_argument",
         method: name,
         needed: 1,
         received: 0,
@@ -329,9 +332,15 @@ const encodeCallMetadata = ({ metadata }: CallOptions = {}): Uint8Array | undefi
 const toOutcomeHooks = (
   observe: NonNullable<ClientCall["onOutcome"]>
 ): Pick<Spec, "onReply" | "onNodeFailure"> => ({
-  onReply: (node, reply, bytes) => observe({ node, reply, metadata: readMetadata(bytes) }),
-  onNodeFailure: (node, code, detail) => observe({ node, code, detail })
+  onReply: (node, reply, status) => observe({ node, reply, ...readHeaders(status) }),
+  onNodeFailure: (node, { code: reason, detail, status }) =>
+    observe({ node, code: toCode(reason, status), reason, detail, ...readHeaders(status) })
 })
+
+const readHeaders = (status: Uint8Array | undefined) => {
+  const { headers, trailers } = readStatus(status)
+  return { headers: joinHeaders(headers), trailers: joinHeaders(trailers) }
+}
 
 /** @throws InvalidCallError if `timeout` is malformed, not positive or above the limit */
 const parseTimeoutMs = ({ timeout = LIMITS.callTimeoutMs }: CallOptions = {}): number => {

@@ -1,4 +1,5 @@
 /** Runs calls against mock functions instead of nodes, for testing code that uses a service. */
+
 import type { DescService } from "@bufbuild/protobuf"
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
@@ -8,9 +9,12 @@ import { type ErrorCode, getExecutionStatus } from "../../base/errorCode.ts"
 import { getErrorMessage } from "../../base/errorMessage.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import { RankSet } from "../../base/rankSet.ts"
-import type { CallPort, CallSpec, MemberOutcome } from "../../client/callTypes.ts"
+import { selectFailure } from "../../client/callOutcome.ts"
+import type { CallPort, CallSpec, Failure, TargetOutcome } from "../../client/callTypes.ts"
 import { makeQuorumSystem } from "../../quorum/QuorumSystem.ts"
+import { toFailureReply } from "../../server/handlers/directives.ts"
 import type { HandlerFunction } from "../../server/types/protocol.ts"
+import { ResponseBuilder } from "../../wire/status.ts"
 import type { MockOptions } from "../protocol/call.ts"
 import { getCodec } from "../protocol/codec.ts"
 import { HandlerError } from "../protocol/HandlerError.ts"
@@ -55,7 +59,12 @@ const readMockStream = <R, A>(
   const mock = nodes[info.name] ?? (() => Stream.fail(NOT_MOCKED))
   const method = makeStreamMethod(info.desc, ({ message }) => mock(message, node))
   const message = method.input.decode(body(node)!)
-  const context = { message, call: { client: "" }, reply: method.output.encode }
+  const context = {
+    message,
+    call: { client: "" },
+    response: new ResponseBuilder(),
+    reply: method.output.encode
+  }
   const response = (method.handler as HandlerFunction)(context) as Effect.Effect<
     Uint8Array,
     HandlerError
@@ -65,14 +74,18 @@ const readMockStream = <R, A>(
       if (Exit.isSuccess(exit)) return done({ ok: true, value: decode(exit.value) as never })
       if (Cause.hasInterrupts(exit.cause)) return
       const error = Cause.squash(exit.cause)
-      const { code, detail } =
+      const failure =
         error instanceof HandlerError
-          ? error
+          ? toFailure(error)
           : ({ code: "handler_threw", detail: getErrorMessage(error) } as const)
-      const outcome = { node, outcome: "failed", code, detail, ran: "yes" } as const
-      done({ ok: false, code, needed: 1, received: 0, outcomes: [outcome] })
+      const outcome = { node, outcome: "failed", ...failure, ran: "yes" } as const
+      done({ ok: false, ...failure, needed: 1, received: 0, outcomes: [outcome] })
     }
   })
+}
+const toFailure = (error: HandlerError): Failure => {
+  const { body: _, ...failure } = toFailureReply(error)
+  return { ...failure, code: "handler_failed" }
 }
 const NOT_MOCKED = new HandlerError({ code: "unavailable", detail: "method is not mocked" })
 
@@ -82,7 +95,7 @@ class MockCall<R, A> {
   private readonly spec: CallSpec<R, A>
   private readonly info: MethodInfo
   private readonly nodes: AnyMock
-  private readonly outcomes = new Map<NodeId, MemberOutcome>()
+  private readonly outcomes = new Map<NodeId, TargetOutcome>()
 
   constructor(port: CallPort, spec: CallSpec<R, A>, info: MethodInfo, nodes: AnyMock) {
     this.port = port
@@ -115,7 +128,7 @@ class MockCall<R, A> {
     const outcomes = bodies.map(({ node }) => this.outcomes.get(node)!)
     spec.done({
       ok: false,
-      code: getErrorCode(outcomes),
+      ...selectFailure(getErrorCode(outcomes), outcomes, system, info.call === "multiparty"),
       needed: count.needed,
       received: count.received(),
       outcomes
@@ -125,9 +138,9 @@ class MockCall<R, A> {
   private callNode(node: NodeId, body: Uint8Array): object | undefined {
     const handler = this.nodes[this.info.name]
     if (handler === undefined)
-      return this.recordFailure(node, "unimplemented", "method is not mocked")
+      return this.recordFailure(node, { code: "unimplemented", detail: "method is not mocked" })
     const reply = handler(getCodec(this.info.desc.input).decode(body), node)
-    if (reply instanceof HandlerError) return this.recordFailure(node, reply.code, reply.detail)
+    if (reply instanceof HandlerError) return this.recordFailure(node, toFailure(reply))
     this.outcomes.set(
       node,
       reply === undefined
@@ -137,18 +150,14 @@ class MockCall<R, A> {
     return reply
   }
 
-  private recordFailure(node: NodeId, code: ErrorCode, detail: string): undefined {
-    this.outcomes.set(node, {
-      node,
-      outcome: "failed",
-      code,
-      detail,
-      ran: getExecutionStatus(code)
-    })
+  private recordFailure(node: NodeId, failure: Failure): undefined {
+    const ran = getExecutionStatus(failure.code)
+    this.outcomes.set(node, { node, outcome: "failed", ...failure, ran })
+    this.spec.onNodeFailure?.(node, failure)
   }
 }
 
-const getErrorCode = (outcomes: ReadonlyArray<MemberOutcome>): ErrorCode => {
+const getErrorCode = (outcomes: ReadonlyArray<TargetOutcome>): ErrorCode => {
   if (outcomes.some(({ outcome }) => outcome === "pending")) return "deadline_exceeded"
   const codes = new Set(outcomes.flatMap(({ code }) => (code === undefined ? [] : [code])))
   const [only] = codes

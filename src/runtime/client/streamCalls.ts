@@ -33,7 +33,10 @@ const ITEMS_MAX = 1 + LIMITS.streamBytesMax / ITEM_OVERHEAD_BYTES
  * A streaming call. Its `timeoutMs` limits how long a node may be unreachable, not how long the
  * stream may last.
  */
-export type StreamSpec<R> = Omit<QuorumCallSpec<R, never>, "policy" | "onReply">
+export type StreamSpec<R> = Omit<QuorumCallSpec<R, never>, "policy" | "onReply"> & {
+  /** The time until the whole stream's deadline, of which the handler is informed. */
+  readonly deadlineMs?: number | undefined
+}
 type Port = Pick<CallPort, "start">
 type ItemSink<R> = (items: ReadonlyArray<Vote<R>>) => Effect.Effect<unknown>
 
@@ -95,7 +98,8 @@ class StreamReader<R> {
     // `outcome_unknown` means that the node has evicted the session in which it deduplicates this
     // client's calls. The stream is stored separately and may still exist, so try one more read.
     // The first read is not retried, because it could run the handler a second time.
-    const canRetry = ({ code }: CallError): boolean => this.isStarted && code === "outcome_unknown"
+    const canRetry = ({ reason }: CallError): boolean =>
+      this.isStarted && reason === "outcome_unknown"
     const next = Effect.catchIf(readCall, canRetry, () => readCall)
     return Effect.flatMap(next, ({ items, ended }) => {
       this.isStarted = true
@@ -110,11 +114,11 @@ class StreamReader<R> {
   }
 
   private makeSpec(action: Action) {
-    const { body, decode, timeoutMs, ...spec } = this.spec
+    const { body, decode, timeoutMs, deadlineMs = 0, ...spec } = this.spec
     const from = this.node
     const createsStream = action === Action.READ && !this.isStarted
     const [stream, received] = [this.streamId, BigInt(this.received)]
-    const request = createsStream ? { request: body(from)! } : {}
+    const request = createsStream ? { request: body(from)!, deadlineMs } : {}
     const read = create(ReadStreamRequestSchema, { stream, received, action, ...request })
     const encoded = toBinary(ReadStreamRequestSchema, read)
     return {
@@ -154,12 +158,15 @@ const mergeErrors = (
   errors: ReadonlyArray<CallError | undefined>
 ): CallError => {
   if (targets.length === 1) return errors[0]!
-  const codes = new Set(errors.flatMap((error) => error?.code ?? []))
+  const failures = errors.filter((error) => error !== undefined)
   const outcomes = errors.flatMap(
     (error, i): ReadonlyArray<MemberOutcome> =>
       error?.outcomes ?? [{ node: targets[i]!, outcome: "replied", ran: "yes" }]
   )
-  const [code] = codes.size === 1 ? codes : (["unavailable"] as const)
-  const received = errors.filter((error) => error === undefined).length
-  return new CallError({ code: code!, method, needed: targets.length, received, outcomes })
+  const { code, reason } = failures[0]!
+  const common = failures.every((error) => error.code === code && error.reason === reason)
+    ? { code, reason }
+    : ({ code: "unavailable", reason: "unavailable" } as const)
+  const received = errors.length - failures.length
+  return new CallError({ ...common, method, needed: targets.length, received, outcomes })
 }

@@ -2,10 +2,10 @@
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
-import type { Metadata } from "../../base/metadata.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Directive, Step } from "../../server/types/directive.ts"
 import type { HandlerFunction, MethodSpec, ProtocolSpec } from "../../server/types/protocol.ts"
+import type { CallResponse } from "../../wire/status.ts"
 import type { Class, Protocol } from "../Service.ts"
 import type { CallerIdentity } from "./context.ts"
 import type { HandlerError } from "./HandlerError.ts"
@@ -30,6 +30,8 @@ export interface ServerCall<Request = any> extends Call<Request> {
   readonly client: string
   /** The caller that a member authenticated, like `call.identity` in a handler. It is read-only. */
   readonly identity: CallerIdentity | undefined
+  /** Sets response headers and trailers. It is `undefined` except in `RPC` and `QUORUM` methods. */
+  readonly response: CallResponse | undefined
 }
 
 /**
@@ -174,7 +176,7 @@ const interceptMethod = (
   if (first === undefined || method.call === "phase" || methodKind !== "unary") return method
   const inner = method.handler as HandlerFunction
   const handler: HandlerFunction = (context) => {
-    const { message, metadata, call } = context
+    const { message, metadata, call, response } = context
     const runHandler: Next = ({ request, metadata }: ServerCall) => {
       const result = inner({ ...context, message: request, metadata })
       return Effect.isEffect(result) ? (result as Effect.Effect<Step>) : Effect.succeed(result)
@@ -185,6 +187,7 @@ const interceptMethod = (
       request: message,
       metadata,
       client,
+      response,
       identity: call.identity
     }
     // `Sequential.perClient` marks an Effect with a property, and the engine looks for that
@@ -199,8 +202,6 @@ const interceptMethod = (
 export interface Reply {
   /** The response message. */
   readonly message: any
-  /** The key-value pairs that accompany the reply. */
-  readonly metadata?: Metadata
 }
 /**
  * Transforms the `reply` directives in a handler's result, and leaves other directives unchanged.

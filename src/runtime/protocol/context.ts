@@ -12,6 +12,7 @@
  * - A *round* is one attempt within an instance, such as a Paxos ballot or a PBFT view.
  * - A *session* is a numbered sequence of calls from one client, used to deduplicate retries.
  */
+
 import type { Metadata } from "../../base/metadata.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
@@ -31,6 +32,7 @@ import type {
   SignedMessage,
   SignedRequest
 } from "../../wire/messages/signedMessage.ts"
+import type { CallResponse } from "../../wire/status.ts"
 import type { ForwardKey, Input, InputInit, KeyOf, OutputInit, ReplyKey } from "./method.ts"
 
 /**
@@ -417,25 +419,39 @@ export interface CallContext<M, K extends keyof M> extends EntryContext {
   /** Sends this node's final reply and completes the call on this node. */
   readonly reply: Reply<M, K>
 }
+/** A call to an `RPC` or `QUORUM` method, which also has a deadline. */
+export interface IncomingUnaryCall extends IncomingCall {
+  /**
+   * The time that remained until the client's deadline when the handler started, in milliseconds.
+   * It is `undefined` if the client set no deadline, as is always the case for a Quorate client's
+   * stream.
+   */
+  readonly timeoutMs: number | undefined
+}
 /** The context of an `RPC` or `QUORUM` method's handler, which replies without running phases. */
 export interface UnaryContext<M, K extends keyof M> extends EntryContext {
+  /** The call's identity, caller and deadline. */
+  readonly call: IncomingUnaryCall
   /** The client's request. */
   readonly message: Input<M, K>
-  /**
-   * Sends this node's reply. `options.metadata` attaches up to 4 KiB of key-value pairs, which a
-   * client interceptor can read through `onOutcome`.
-   */
-  readonly reply: (
-    message: OutputInit<M, ReplyKey<M, K>>,
-    options?: ReplyOptions & { readonly metadata?: Metadata }
-  ) => Directive
+  /** Sets response headers and trailers, which are sent whether the call succeeds or fails. */
+  readonly response: CallResponse
+  /** Sends this node's reply. */
+  readonly reply: (message: OutputInit<M, ReplyKey<M, K>>, options?: ReplyOptions) => Directive
 }
 /**
  * The context of a server-streaming `RPC` or `QUORUM` method's handler. The handler returns a
  * `Stream` instead of directives.
  */
 export interface StreamContext<M, K extends keyof M>
-  extends Pick<EntryContext, "self" | "system" | "clock" | "call" | "metadata"> {
+  extends Pick<EntryContext, "self" | "system" | "clock" | "metadata"> {
+  /** The call's identity, caller and deadline. */
+  readonly call: IncomingUnaryCall
+  /**
+   * Sets response headers and trailers. The headers are sent as soon as the handler returns its
+   * Stream. If it has set none by then, they are sent with the first item.
+   */
+  readonly response: CallResponse
   /** The client's request. */
   readonly message: Input<M, K>
 }

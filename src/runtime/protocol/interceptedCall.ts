@@ -1,6 +1,6 @@
 /** The types that `Interceptor` shares with the client code that runs interceptors. */
 import type * as Effect from "effect/Effect"
-import type { ErrorCode } from "../../base/errorCode.ts"
+import type { Code, ErrorCode } from "../../base/errorCode.ts"
 import type { Metadata } from "../../base/metadata.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { CallError } from "../../client/effect/CallError.ts"
@@ -27,26 +27,30 @@ export interface ClientCall<Request = any> extends Call<Request> {
 }
 
 /**
- * One node's response to a call: either its `reply` and reply `metadata`, or an error `code` with
- * an optional `detail`.
+ * One node's response to a call: either its `reply`, or an error `code` with an optional `detail`.
+ * In a Byzantine group, it is only that node's claim.
  */
-export type Outcome =
+export type Outcome = {
+  /** The ID of the node. */
+  readonly node: NodeId
+  /** The node's response headers. The values of a repeated name are joined by ", ". */
+  readonly headers: Metadata
+  /** The node's response trailers, in the same form as the headers. */
+  readonly trailers: Metadata
+} & (
   | {
-      /** The ID of the node. */
-      readonly node: NodeId
       /** The node's decoded reply. */
       readonly reply: any
-      /** The key-value pairs that the node attached to its reply. */
-      readonly metadata: Metadata
     }
   | {
-      /** The ID of the node. */
-      readonly node: NodeId
-      /** The error code with which the call failed on this node. */
-      readonly code: ErrorCode
+      /** The Connect error code with which the call failed on this node. */
+      readonly code: Code
+      /** The precise reason for the code. */
+      readonly reason: ErrorCode
       /** A human-readable explanation of the failure, if there is one. */
       readonly detail?: string | undefined
     }
+)
 
 /**
  * An interceptor for outgoing calls.

@@ -43,5 +43,14 @@ export const interceptCall = (
     error instanceof HandlerError ? toCallError(call.method, error) : error
   )
 
-const toCallError = (method: string, { code, detail }: HandlerError): CallError =>
-  new CallError({ code, method, needed: 0, received: 0, outcomes: [], detail })
+const toCallError = (method: string, { code, detail, details }: HandlerError): CallError =>
+  new CallError({
+    code,
+    reason: "handler_failed",
+    method,
+    needed: 0,
+    received: 0,
+    outcomes: [],
+    detail,
+    details
+  })

@@ -2,6 +2,7 @@
  * Adapts a server-streaming handler to the long-poll calls with which clients read its stream. See
  * ../server/handlerStreams.ts.
  */
+
 import { create, type DescMethod, fromBinary, toBinary } from "@bufbuild/protobuf"
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
@@ -14,6 +15,7 @@ import {
 import { LIMITS } from "../../base/limits.ts"
 import { ITEM_OVERHEAD_BYTES } from "../../replica/streamBuffer.ts"
 import type { Codec, HandlerFunction, MethodSpec } from "../../server/types/protocol.ts"
+import type { CallResponse } from "../../wire/status.ts"
 import { HandlerStreams } from "../server/handlerStreams.ts"
 import { getCodec } from "./codec.ts"
 import type { HandlerError } from "./HandlerError.ts"
@@ -35,22 +37,27 @@ export const makeStreamMethod = (
   input: makeReadCodec(getCodec(input)),
   output: getCodec(ReadStreamResponseSchema),
   handler: (context: any) => {
-    const { stream, received, action, request }: DecodedRead = context.message
-    const { client } = context.call
+    const { stream, received, action, request, deadlineMs }: DecodedRead = context.message
+    const {
+      call: { client },
+      response
+    } = context
     const start =
       request &&
-      ((): Stream.Stream<object, HandlerError> => {
-        const result = handler({ ...context, message: request }) as StreamResult
-        return Stream.isStream(result) ? result : Stream.unwrap(result)
+      ((response: CallResponse) => {
+        // The deadline of this call applies only to the first poll, not to the whole stream.
+        const call = Object.create(context.call, { timeoutMs: { value: deadlineMs || undefined } })
+        const result = handler({ ...context, message: request, call, response }) as StreamResult
+        return Stream.isStream(result) ? Effect.succeed(result) : result
       })
     const encode = encodeItem(getCodec(output))
-    const response = Effect.flatMap(HandlerStreams, (streams) => {
+    const batch = Effect.flatMap(HandlerStreams, (streams) => {
       if (action === ReadStreamRequest_Action.KEEP_ALIVE)
         return Effect.succeed(streams.keepAlive(stream))
       if (action === ReadStreamRequest_Action.CLOSE) return Effect.succeed(streams.end(stream))
-      return streams.read({ stream, client, received: Number(received), start, encode })
+      return streams.read({ stream, client, received: Number(received), start, encode, response })
     })
-    return Effect.map(response, (items) =>
+    return Effect.map(batch, (items) =>
       items === "full" ? context.refuse.overloaded() : context.reply(items)
     )
   }

@@ -13,8 +13,8 @@
 import * as Exit from "effect/Exit"
 import { NO_BYTES } from "../../base/bytes.ts"
 import type { NodeId } from "../../base/NodeId.ts"
-import { describeEffect } from "../../client/callOutcome.ts"
-import type { CallResult } from "../../client/callTypes.ts"
+import { tookEffect } from "../../client/callOutcome.ts"
+import type { FailedCall } from "../../client/callTypes.ts"
 import { checkHello } from "../../link/checkHello.ts"
 import { first, matching, type Policy } from "../../quorum/Policy.ts"
 import type { ReplicaEndpoint } from "../../replica/endpoint.ts"
@@ -210,6 +210,7 @@ export class Gateway {
       if (remaining > 0) this.anonymousCalls.set(caller, remaining)
       else this.anonymousCalls.delete(caller)
     }
+    let status: Uint8Array | undefined
     const cancel = client.start<Uint8Array, Uint8Array>({
       name: method.fullName,
       method: getMethodId(method.fullName),
@@ -232,6 +233,9 @@ export class Gateway {
       targets: isBroadcast ? group.system.members : this.selfTargets,
       decode: (body) => body,
       policy: isBroadcast ? matchingBodies : firstReply,
+      // Only a faulty node would add a status to a successful multiparty reply.
+      onReply: isBroadcast ? undefined : (_node, _body, sent) => (status = sent),
+      omitsDeadline: !isBroadcast && call.deadlineMs === 0,
       timeoutMs: Math.min(call.deadlineMs || limits.callTimeoutMsMax, limits.callTimeoutMsMax),
       done: (outcome) => {
         releaseQuota()
@@ -239,7 +243,7 @@ export class Gateway {
         const isCutOff = this.closed && !outcome.ok && outcome.code === "canceled"
         const result = isCutOff ? { ...outcome, ...CUT_OFF } : outcome
         span?.end(result.ok ? Exit.void : Exit.fail(result.code))
-        done(toUnaryReply(result))
+        done(result.ok ? { body: result.value ?? NO_BYTES, status } : toUnaryError(result))
       }
     })
     return () => {
@@ -265,11 +269,9 @@ const LATER_EPOCH =
 const matchingBodies: Policy<Uint8Array, Uint8Array> = matching((body) => body)
 const firstReply: Policy<Uint8Array, Uint8Array> = first()
 
-const toUnaryReply = (result: CallResult<Uint8Array>): UnaryReply => {
-  if (result.ok) return { body: result.value ?? NO_BYTES }
-  const { code, detail, outcomes, received, needed } = result
+const toUnaryError = (result: FailedCall): UnaryReply => {
+  const { code, detail, status, outcomes, received, needed } = result
   const nodes = outcomes.map((it) => `node ${it.node} ${it.detail ?? it.code ?? it.outcome}`)
-  const message =
-    detail ?? `received ${received} of ${needed} required replies; ${nodes.join("; ")}`
-  return makeUnaryError(code, `${message}${describeEffect(outcomes)}`)
+  const progress = { tookEffect: tookEffect(outcomes), needed, received }
+  return { ...makeUnaryError(code, detail ?? nodes.join("; ")), status, progress }
 }

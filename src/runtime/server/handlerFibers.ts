@@ -1,10 +1,12 @@
 /** Runs the Effects that handlers return as fibers, in the context of the node's layer. */
+
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import { getErrorMessage } from "../../base/errorMessage.ts"
+import { DIRECTIVES } from "../../server/handlers/directives.ts"
 import { type EffectOutcome, type HandlerResult, RELEASED } from "../../server/types/protocol.ts"
 import { HandlerError } from "../protocol/HandlerError.ts"
 import { Release } from "../protocol/release.ts"
@@ -64,6 +66,6 @@ export class HandlerFibers {
 const toEffectResult = (exit: Exit.Exit<unknown, unknown>): EffectOutcome => {
   if (Exit.isSuccess(exit)) return exit.value as HandlerResult
   const error = Cause.squash(exit.cause)
-  if (error instanceof HandlerError) return { kind: "fail", code: error.code, detail: error.detail }
+  if (error instanceof HandlerError) return DIRECTIVES.fail(error.code, error.detail, error.details)
   return { failure: getErrorMessage(error) }
 }

@@ -2,19 +2,28 @@ import { Effect, Stream } from "effect"
 import { afterEach, beforeEach, expect, it, vi } from "vitest"
 import { LIMITS } from "../../../src/base/limits.ts"
 import { OpenStreams } from "../../../src/runtime/server/handlerStreams.ts"
+import { ResponseBuilder } from "../../wire/status.ts"
 
 beforeEach(() => void vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] }))
 afterEach(() => void vi.useRealTimers())
 
 const makeStreamId = (number: number): Uint8Array => new Uint8Array(16).fill(number)
 const encode = () => new Uint8Array(1)
-const quiet = () => Stream.never
+const quiet = () => Effect.succeed(Stream.never)
+const response = new ResponseBuilder()
 
 it("OpenStreams closes an idle stream unless its client sends keep-alives", async () => {
   const streams = new OpenStreams()
   const read = (number: number) =>
     Effect.runPromise(
-      streams.read({ stream: makeStreamId(number), client: "a", received: 0, start: quiet, encode })
+      streams.read({
+        stream: makeStreamId(number),
+        client: "a",
+        received: 0,
+        start: quiet,
+        encode,
+        response
+      })
     )
   const answers = [read(1), read(2)]
   expect(streams.count).toBe(2)
@@ -33,6 +42,7 @@ it("OpenStreams closes an idle stream unless its client sends keep-alives", asyn
     client: "a",
     received: 0,
     encode,
+    response,
     start: undefined
   })
   expect(await Effect.runPromise(Effect.flip(late))).toMatchObject({ code: "unavailable" })
@@ -43,8 +53,8 @@ it("OpenStreams limits each client to half of the free streams", async () => {
   const read = (number: number, client: string) => {
     const stream = new Uint8Array(16)
     new DataView(stream.buffer).setUint32(0, number)
-    const start = () => Stream.concat(Stream.make(stream), Stream.never)
-    return Effect.runPromise(streams.read({ stream, client, received: 0, start, encode }))
+    const start = () => Effect.succeed(Stream.concat(Stream.make(stream), Stream.never))
+    return Effect.runPromise(streams.read({ stream, client, received: 0, start, encode, response }))
   }
   const half = LIMITS.streamsMax / 2
   for (let i = 0; i < half; i++) void read(i, "a")

@@ -10,6 +10,7 @@
  * the handler's stream. A stream is closed if its client sends neither a read nor a keep-alive for
  * `streamIdleMsMax`.
  */
+
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -19,6 +20,7 @@ import { toHex } from "../../base/bytes.ts"
 import { withinFairShare } from "../../base/fairShare.ts"
 import { LIMITS } from "../../base/limits.ts"
 import { StreamBuffer } from "../../replica/streamBuffer.ts"
+import { type CallResponse, ResponseBuilder } from "../../wire/status.ts"
 import { HandlerError } from "../protocol/HandlerError.ts"
 
 /** The encoded items of one response. `ended` is true if no more items follow. */
@@ -37,9 +39,14 @@ export interface StreamRead {
   /** The number of items that the client has received, and thereby acknowledges. */
   readonly received: number
   /** Creates the stream. It is `undefined` if an earlier call has already done so. */
-  readonly start: (() => Stream.Stream<object, HandlerError>) | undefined
+  readonly start: StreamStarter | undefined
   readonly encode: (item: object) => Uint8Array
+  /** This call's response, which carries the stream's headers and trailers. */
+  readonly response: CallResponse
 }
+type StreamStarter = (
+  response: CallResponse
+) => Effect.Effect<Stream.Stream<object, HandlerError>, HandlerError>
 
 const noop = (): void => {}
 
@@ -49,6 +56,9 @@ class OpenStream {
   private readonly encode: StreamRead["encode"]
   private readonly buffer = new StreamBuffer(LIMITS.streamBytesMax)
   private readonly close: () => void
+  private readonly response = new ResponseBuilder()
+  /** Whether a read should return at once to deliver the headers, even without items. */
+  private areHeadersDue = false
   private fiber: Fiber.Fiber<void, HandlerError> | undefined
   /** The outcome of the handler's stream, once it has ended. */
   private exit: Exit.Exit<void, HandlerError> | undefined
@@ -64,7 +74,9 @@ class OpenStream {
     this.close = close
   }
 
-  run(items: Stream.Stream<object, HandlerError>, context: Context.Context<never>): void {
+  run(start: StreamStarter, context: Context.Context<never>): void {
+    const started = Effect.suspend(() => start(this.response))
+    const items = Stream.unwrap(Effect.tap(started, this.sendHeaders))
     const written = Stream.runForEachArray(items, (chunk) => this.write(chunk, 0))
     this.fiber = Effect.runForkWith(context)(written)
     this.fiber.addObserver((exit) => {
@@ -73,6 +85,14 @@ class OpenStream {
     })
   }
 
+  /** Sends the headers that the handler has set, without waiting for the first item. */
+  private readonly sendHeaders = Effect.sync(() => {
+    if (this.response.headers.length === 0) return
+    this.response.hasSentHeaders = true
+    this.areHeadersDue = true
+    this.wakeReader()
+  })
+
   /** Restarts the idle timeout. */
   keepAlive(): void {
     clearTimeout(this.idleTimer)
@@ -80,7 +100,7 @@ class OpenStream {
   }
 
   /** Acknowledges `received` items, and waits up to `streamWaitMs` for further items. */
-  read(received: number): Effect.Effect<StreamBatch, HandlerError> {
+  read({ received, response }: StreamRead): Effect.Effect<StreamBatch, HandlerError> {
     return Effect.callback((resume) => {
       // A new read means that the client has abandoned any earlier read.
       this.wakeReader()
@@ -88,7 +108,8 @@ class OpenStream {
       this.resumeWriter()
       const respond = (): void => {
         stop()
-        resume(this.next())
+        this.addHeaders(response, received)
+        resume(this.next(response))
       }
       const timer = setTimeout(respond, LIMITS.streamWaitMs)
       const stop = (): void => {
@@ -96,7 +117,7 @@ class OpenStream {
         if (this.wakeReader === respond) this.wakeReader = noop
       }
       this.wakeReader = respond
-      if (this.buffer.size > 0 || this.exit !== undefined) respond()
+      if (this.buffer.size > 0 || this.exit !== undefined || this.areHeadersDue) respond()
       return Effect.sync(stop)
     })
   }
@@ -115,7 +136,15 @@ class OpenStream {
     return this.fiber
   }
 
-  private next(): Effect.Effect<StreamBatch, HandlerError> {
+  /** Repeats the headers until an item is acknowledged, because any response may be lost. */
+  private addHeaders(to: CallResponse, received: number): void {
+    const { headers, hasSentHeaders } = this.response
+    this.areHeadersDue = false
+    if (received === 0 && (hasSentHeaders || this.exit !== undefined))
+      for (const header of headers) to.header(...header)
+  }
+
+  private next(response: CallResponse): Effect.Effect<StreamBatch, HandlerError> {
     const items = this.buffer.next()
     const exit = items.length < this.buffer.size ? undefined : this.exit
     const isFailure = exit !== undefined && Exit.isFailure(exit)
@@ -125,11 +154,13 @@ class OpenStream {
     // The stream can close before the client has received this last response. If the response is
     // lost, the client retries the same call, and the node answers from its cache of replies.
     this.close()
+    for (const trailer of this.response.trailers) response.trailer(...trailer)
     return isFailure ? Effect.failCause(exit.cause) : Effect.succeed({ items, ended: true })
   }
 
   private write(items: ReadonlyArray<object>, from: number): Effect.Effect<void> {
     return Effect.suspend(() => {
+      this.response.hasSentHeaders = true
       let i = from
       while (i < items.length && !this.buffer.isFull) this.buffer.add(this.encode(items[i++]!))
       this.wakeReader()
@@ -169,7 +200,7 @@ export class OpenStreams {
   /** Waits for the next items. Returns `"full"` if a new stream would exceed the quota. */
   read(request: StreamRead): Effect.Effect<StreamBatch | "full", HandlerError> {
     return Effect.withFiber((fiber): Effect.Effect<StreamBatch | "full", HandlerError> => {
-      const { stream, client, received, start } = request
+      const { stream, client, start } = request
       const id = toHex(stream)
       let open = this.open.get(id)
       if (open === undefined) {
@@ -177,10 +208,10 @@ export class OpenStreams {
         if (this.stopped || this.isFullFor(client)) return Effect.succeed("full")
         open = new OpenStream(request, () => this.end(stream))
         this.open.set(id, open)
-        open.run(Stream.suspend(start), fiber.context)
+        open.run(start, fiber.context)
       }
       open.keepAlive()
-      return open.read(received)
+      return open.read(request)
     })
   }
 

@@ -78,8 +78,14 @@ export interface UnaryCall {
 export interface UnaryReply {
   /** The encoded reply. */
   readonly body: Uint8Array
-  /** The encoded metadata of the reply, if any. */
-  readonly metadata?: Uint8Array | undefined
+  /** The encoded Connect code, error details, headers and trailers that the handler set, if any. */
+  readonly status?: Uint8Array | undefined
+  /** If the node made a call on behalf of a standard client and it failed, how far the call got. */
+  readonly progress?: {
+    readonly tookEffect: "maybe" | "no"
+    readonly needed: number
+    readonly received: number
+  }
   /** The error code. Absent if the call succeeded. */
   readonly code?: ErrorCode
   /** A human-readable explanation of the error. */

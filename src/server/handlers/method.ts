@@ -18,6 +18,7 @@ import type {
   RelayedIdentity,
   RequestProof
 } from "../../wire/messages/message.ts"
+import type { ResponseBuilder } from "../../wire/status.ts"
 import type { Instance, LaneView } from "../lanes.ts"
 import type { PendingCalls } from "../pendingCalls.ts"
 import type { ProtocolState } from "../protocolState.ts"
@@ -115,6 +116,8 @@ export interface CallState extends SessionCall {
   designated: NodeId | undefined
   /** The local time at which the client stops waiting, or 0 if there is no known deadline. */
   dueMs: number
+  /** The headers and trailers of an `RPC` or `QUORUM` call whose handler has started. */
+  response: ResponseBuilder | undefined
 }
 
 /** One execution of a handler, with the instance and the call, if any, for which it runs. */

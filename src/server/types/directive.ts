@@ -1,11 +1,11 @@
-import type { FailCode } from "../../base/errorCode.ts"
-import type { Metadata } from "../../base/metadata.ts"
+import type { Code } from "../../base/errorCode.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type {
   Certificate,
   SignedMessage,
   SignedRequest
 } from "../../wire/messages/signedMessage.ts"
+import type { ErrorDetail } from "../../wire/status.ts"
 import type { Snapshot, SnapshotMetadata } from "./snapshot.ts"
 
 /**
@@ -134,8 +134,6 @@ export type Directive =
       readonly kind: "reply"
       readonly method?: string
       readonly message: object
-      /** The reply's key-value pairs. Only `RPC` and `QUORUM` methods support them. */
-      readonly metadata?: Metadata
       readonly call?: CallId
       readonly tentative?: true
     }
@@ -144,8 +142,9 @@ export type Directive =
   | { readonly kind: "refuse"; readonly code: "resource_exhausted" }
   | {
       readonly kind: "fail"
-      readonly code: FailCode
+      readonly code: Code
       readonly detail: string
+      readonly details?: ReadonlyArray<ErrorDetail>
       readonly call?: CallId
     }
   /** Passes `record` to `evolve`, and persists it before the step's messages are sent. */

@@ -9,8 +9,8 @@ export interface FinalReply {
   readonly code?: ErrorCode
   readonly detail?: string
   readonly body: Uint8Array
-  /** Only calls without phases have metadata. Their replies are not written to the WAL. */
-  readonly metadata?: Uint8Array
+  /** See {@link Reply.status}. */
+  readonly status?: Uint8Array
 }
 
 /** Identifies the call that a reply answers. */

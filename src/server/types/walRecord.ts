@@ -15,6 +15,7 @@ export interface FinalEntry {
   readonly code?: ErrorCode
   readonly detail?: string
   readonly body: Uint8Array
+  readonly status?: Uint8Array
 }
 /** A record from a `persist` directive. Replay passes it to `evolve` again. */
 export interface PersistedEntry {

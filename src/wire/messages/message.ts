@@ -249,15 +249,16 @@ export interface Reply {
   readonly node?: NodeId
   /** With `session_expired`, the node rejects all sessions that were opened up to this time. */
   readonly expiryWatermarkMs?: number
-  /** The metadata of a successful reply; see {@link Request.metadata}. */
-  readonly metadata?: Uint8Array | undefined
+  /** The output of `encodeStatus`, if a handler failed the call or set headers or trailers. */
+  readonly status?: Uint8Array | undefined
 }
 
 export type Message = PeerMessage | ClientMessage | Reply
 
-/** Returns the size of the variable parts of a message: body, metadata and identity. */
+/** Returns the size of the variable parts of a message: body, metadata, identity and status. */
 export const getPayloadBytes = (message: Message): number =>
   ("body" in message ? message.body.length : 0) +
+  (message.kind === "reply" ? (message.status?.length ?? 0) : 0) +
   ("identity" in message ? (message.identity?.values.length ?? 0) : 0) +
   ("metadata" in message ? (message.metadata?.length ?? 0) : 0)
 

@@ -28,14 +28,14 @@ describe("P9: the call table", () => {
             if (over) break
             const succeeds = ((order >> (attempt.to - 1)) & 1) === 1
             if (succeeds) client.reply(attempt, 1)
-            else client.fail(attempt, "not_found", { detail: `at ${attempt.to}` })
+            else client.fail(attempt, "handler_failed", { detail: `at ${attempt.to}` })
             if (succeeds) received++
             else failed++
           }
           const { result } = call
           if (result === undefined || result.ok) continue
           expect([result.code, result.needed, result.received]).toEqual([
-            "not_found",
+            "handler_failed",
             needed,
             received
           ])
@@ -89,9 +89,9 @@ describe.each(KINDS)("P9: over %s", (kind) => {
         it.read({ key: "a" }, { policy: Quorum.majority(), timeout: 300_000 })
       )
       const failed = (yield* Effect.flip(Effect.provide(read, client))) as CallError
-      assert.strictEqual(failed.code, "wrong_group")
+      assert.strictEqual(failed.reason, "wrong_group")
       assert.deepStrictEqual([failed.needed, failed.received], [2, 0])
-      assert.isAtLeast(failed.outcomes.filter(({ code }) => code === "wrong_group").length, 2)
+      assert.isAtLeast(failed.outcomes.filter(({ reason }) => reason === "wrong_group").length, 2)
     }).pipe(Effect.scoped)
   )
 })

@@ -59,19 +59,20 @@ export const arbEnvelope = fc.record(
 const proof = fc.record({ clientKey: arbBytes(32), nonce: arbBytes(16), signature: arbSignature })
 
 const call = { session, index: arbCounter(1) }
+const metadata = fc.uint8Array({ minLength: 1, maxLength: 60 })
 const failed = fc.record(
   {
     code: code.filter((name) => name !== "redirect"),
     detail,
     node,
-    expiryWatermarkMs: arbCounter(1)
+    expiryWatermarkMs: arbCounter(1),
+    status: metadata
   },
   { requiredKeys: ["code"] }
 )
-const metadata = fc.uint8Array({ minLength: 1, maxLength: 60 })
 const identity = fc.record({ by: node, values: fc.uint8Array({ maxLength: 60 }) })
 const arbSuccessReply = fc.record(
-  { node, tentative: fc.constant(true as const), metadata },
+  { node, tentative: fc.constant(true as const), status: metadata },
   { requiredKeys: [] }
 )
 const redirected = fc.record({ code: fc.constant("redirect" as const), node })
@@ -359,7 +360,7 @@ const toCallEnvelope = (m: Extract<Message, { session: string }>): Envelope => {
     node: m.node ?? 0,
     expiryWatermarkMs: BigInt(m.expiryWatermarkMs ?? 0),
     tentative: m.tentative ?? false,
-    ...(m.metadata && { metadata: m.metadata })
+    ...(m.status && { status: m.status })
   })
 }
 

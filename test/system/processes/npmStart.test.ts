@@ -111,7 +111,7 @@ it("the demo reports lines that fail, continues, and exits with code 1", async (
         "get, put, del, cas, txn, range, status, trace (line 6)",
       'error: Unexpected positional argument: "b"; try --help (line 7)',
       "error: [invalid_argument]",
-      "error: [too_large]",
+      "error: [resource_exhausted]",
       "ok",
       "ok",
       "(nil)",

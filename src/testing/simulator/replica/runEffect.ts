@@ -2,18 +2,12 @@ import * as Cause from "effect/Cause"
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import type { FailCode } from "../../../base/errorCode.ts"
+import { DIRECTIVES, type Failure } from "../../../server/handlers/directives.ts"
 import type { Step } from "../../../server/types/directive.ts"
 import type { HandlerResult } from "../../../server/types/protocol.ts"
 
 /** Runs the Effect of a handler or an application synchronously. */
 type RunEffect = (effect: unknown) => HandlerResult | { readonly failure: string } | "async"
-
-/** The error of a request handler's Effect. It mirrors `HandlerError` in src/runtime. */
-interface Failure {
-  readonly code: FailCode
-  readonly detail: string
-}
 
 /**
  * Returns a function that runs request handlers' Effects synchronously, with the services in
@@ -27,7 +21,7 @@ export const makeEffectRunner = (context: Context.Context<never>): RunEffect => 
     if (Exit.isSuccess(exit)) return exit.value
     for (const reason of exit.cause.reasons) {
       if (Cause.isFailReason(reason)) {
-        return { kind: "fail", code: reason.error.code, detail: reason.error.detail }
+        return DIRECTIVES.fail(reason.error.code, reason.error.detail, reason.error.details)
       }
       if (Cause.isDieReason(reason) && Cause.isAsyncFiberError(reason.defect)) return "async"
     }

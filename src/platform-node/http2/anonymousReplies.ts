@@ -1,0 +1,71 @@
+/** Converts a node's replies to the headers, trailers and errors that standard clients expect. */
+import { ConnectError, createContextKey, type HandlerContext } from "@connectrpc/connect"
+import { CODES, type ErrorCode } from "../../base/errorCode.ts"
+import type { UnaryReply } from "../../runtime/transport/Transport.ts"
+import { readStatus, toCode } from "../../wire/status.ts"
+import { HEADER } from "./connectCode.ts"
+
+/** Converts a failure to a Connect error, whose metadata includes the precise reason. */
+export const toConnectError = (
+  reason: ErrorCode,
+  detail = reason as string,
+  { status, progress }: Pick<UnaryReply, "status" | "progress"> = {}
+): ConnectError => {
+  const error = new ConnectError(detail, CODES.indexOf(toCode(reason, status)) + 1, {
+    [HEADER.code]: reason,
+    ...(progress && {
+      [HEADER.tookEffect]: progress.tookEffect,
+      [HEADER.needed]: String(progress.needed),
+      [HEADER.received]: String(progress.received)
+    })
+  })
+  error.details = [...readStatus(status).details]
+  return error
+}
+
+/** Copies the headers and trailers of a unary call's reply to its response. */
+export const copyHeaders = ({ status }: UnaryReply, context: HandlerContext): void => {
+  const { headers, trailers } = readStatus(status)
+  for (const header of headers) context.responseHeader.append(...header)
+  for (const trailer of trailers) context.responseTrailer.append(...trailer)
+}
+
+/**
+ * The context key for a function that sends a stream's response headers immediately. Without it,
+ * Connect sends them with the first message.
+ */
+export const SEND_HEADERS = createContextKey<((headers: Headers) => void) | undefined>(undefined)
+
+/** Assembles the response to a streaming call from the replies to its polls. */
+export class StreamResponse {
+  private readonly context: HandlerContext
+  private hasStarted = false
+  private hasHeaders = false
+  private failure: Pick<UnaryReply, "status" | "progress"> = {}
+
+  constructor(context: HandlerContext) {
+    this.context = context
+  }
+
+  add({ code, status, progress }: UnaryReply): void {
+    const { responseHeader, responseTrailer, values } = this.context
+    const { headers, trailers } = readStatus(status)
+    // A node repeats the headers until the stream's first item is acknowledged.
+    if (headers.length > 0 && !this.hasHeaders) {
+      this.hasHeaders = true
+      for (const header of headers) responseHeader.append(...header)
+      values.get(SEND_HEADERS)?.(responseHeader)
+    }
+    for (const trailer of trailers) responseTrailer.append(...trailer)
+    if (code === undefined) this.hasStarted = true
+    else {
+      // A later poll may have had no effect, but by then the handler has run.
+      const tookEffect = this.hasStarted ? "maybe" : (progress?.tookEffect ?? "no")
+      this.failure = { status, ...(progress && { progress: { ...progress, tookEffect } }) }
+    }
+  }
+
+  toError(reason: ErrorCode, detail: string | undefined): ConnectError {
+    return toConnectError(reason, detail, this.failure)
+  }
+}
