@@ -24,6 +24,7 @@
  */
 import { existsSync } from "node:fs"
 import { dirname, join, resolve } from "node:path"
+import * as Config from "effect/Config"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
@@ -180,6 +181,41 @@ export const layer = (
   options?: Omit<FileOptions, "watch">
 ): Layer.Layer<Group | Transport, GroupConfigError> =>
   layerClient(INLINE_GROUP, options, loadGroup(config, options?.learner))
+
+/** The settings that {@link layerConfig} reads. */
+export interface ClientSettings extends FileOptions {
+  /** The path of the group file, or its parsed contents. `watch` requires a path. */
+  readonly group: string | GroupConfig
+}
+
+/**
+ * Like {@link layerFile} and {@link layer}, but reads the group and the options with Effect's
+ * `Config`, which uses environment variables by default.
+ *
+ * The layer fails with `ConfigError` if a setting is missing or malformed, and with
+ * `GroupConfigError` if the group, a key or a TLS file is invalid.
+ *
+ * @param config a `Config` for each setting, or one `Config` for all settings
+ * @example
+ * ```ts
+ * import { Config } from "effect"
+ * import { NodeGroup } from "quorate/platform-node"
+ *
+ * const GroupLive = NodeGroup.layerConfig({ group: Config.String("GROUP_FILE") })
+ * ```
+ */
+export const layerConfig = (
+  config: Config.Wrap<ClientSettings>
+): Layer.Layer<Group | Transport, GroupConfigError | Config.ConfigError> =>
+  Layer.unwrap(
+    Effect.map(Config.unwrap<ClientSettings>(config), ({ group, ...options }) => {
+      if (typeof group === "string") return layerFile(group, options)
+      if (options.watch !== true) return layer(group, options)
+      const hint = 'set "group" to a path, or remove "watch"'
+      const error = makeConfigError(INLINE_GROUP, '"watch" requires a group file', hint)
+      return layerClient(INLINE_GROUP, options, Effect.fail(error))
+    })
+  )
 
 /** The location that errors show for a group that has no file. */
 const INLINE_GROUP = "group"
@@ -479,6 +515,41 @@ export const layerMember = (
     )
   )
 }
+
+/** The settings that {@link layerMemberConfig} reads. */
+export interface MemberSettings extends MemberOptions {
+  /** The path of the group file, or its parsed contents. */
+  readonly group: string | GroupConfig
+  /** This node's ID in the group. */
+  readonly id: NodeId
+}
+
+/**
+ * Like {@link layerMember}, but reads the group, the node's ID and the options with Effect's
+ * `Config`, which uses environment variables by default. The layer also fails with `ConfigError` if
+ * a setting is missing or malformed.
+ *
+ * @param config a `Config` for each setting, or one `Config` for all settings
+ * @example
+ * ```ts
+ * import { Config } from "effect"
+ * import { NodeGroup } from "quorate/platform-node"
+ *
+ * const MemberLive = NodeGroup.layerMemberConfig({
+ *   group: Config.succeed("group.json"),
+ *   id: Config.Int("NODE_ID"),
+ *   dataDir: Config.String("DATA_DIR")
+ * })
+ * ```
+ */
+export const layerMemberConfig = (
+  config: Config.Wrap<MemberSettings>
+): Layer.Layer<Group | Transport | Member, GroupConfigError | StorageError | Config.ConfigError> =>
+  Layer.unwrap(
+    Effect.map(Config.unwrap<MemberSettings>(config), ({ group, id, ...options }) =>
+      layerMember(group, id, options)
+    )
+  )
 
 const makeMember = Effect.fnUntraced(function* (
   path: string,
