@@ -2,14 +2,16 @@
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http"
 import type { AddressInfo, Socket } from "node:net"
 import { hostname } from "node:os"
+import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
-import * as Layer from "effect/Layer"
+import type * as Layer from "effect/Layer"
+import { MetricRegistry } from "effect/Metric"
 import { getErrorMessage } from "../base/errorMessage.ts"
 import { VERSION } from "../base/version.ts"
 import { MetricsError } from "../runtime/group/errors.ts"
+import { layerExporter } from "../runtime/telemetry/metricsRegistry.ts"
 import { toSingleLine } from "../runtime/telemetry/rateLimitedLog.ts"
-import { CurrentMetrics } from "../runtime/telemetry/Telemetry.ts"
-import { type Metric, Metrics } from "../telemetry/metrics.ts"
+import type { Metric, Metrics } from "../telemetry/metrics.ts"
 import { formatPrometheus, PROMETHEUS_CONTENT_TYPE } from "../telemetry/prometheusText.ts"
 import { formatDebugReport, isAllowedHostHeader, isLoopback } from "./debugPage.ts"
 import { getListenHint } from "./files/systemError.ts"
@@ -44,7 +46,8 @@ const READY_MS_MAX = 1_000
  * Provide this layer to the nodes and clients that should report metrics. One server per process is
  * enough, because labels distinguish the nodes.
  *
- * - `/metrics` returns the metrics in the Prometheus text format.
+ * - `/metrics` returns Quorate's metrics and the application's `effect/Metric` metrics in the
+ *   Prometheus text format.
  * - `/healthz` is a liveness probe, which succeeds as long as the process responds.
  * - `/readyz` is a readiness probe; see {@link PrometheusOptions.ready}.
  * - `/debug` returns the report that `quorate debug` prints, to clients on the same machine only.
@@ -62,13 +65,12 @@ const READY_MS_MAX = 1_000
  * ```
  */
 export const layerPrometheus = (options: PrometheusOptions): Layer.Layer<never, MetricsError> =>
-  Layer.effect(
-    CurrentMetrics,
-    Effect.gen(function* () {
-      const metrics = new Metrics()
+  layerExporter(
+    Effect.fnUntraced(function* (metrics) {
+      const context = yield* Effect.context<never>()
       metrics.add(readProcessMetrics)
       const { ready = checkReplicasReady(metrics), onListening } = options
-      const scrape = oncePerTurn(() => formatPrometheus(metrics.read()))
+      const scrape = oncePerTurn(() => formatAllMetrics(metrics, context))
       const debug = oncePerTurn(() => formatDebugReport(metrics))
       const pages = new Map<string, PageHandler>([
         ["/metrics", async () => ({ text: await scrape(), type: PROMETHEUS_CONTENT_TYPE })],
@@ -86,15 +88,27 @@ export const layerPrometheus = (options: PrometheusOptions): Layer.Layer<never, 
       const { address, port, family } = server.address() as AddressInfo
       const host = family === "IPv6" ? `[${address}]` : address
       onListening?.(`http://${host}:${port}/metrics`)
-      return metrics
     })
   )
+
+/** Formats Quorate's metrics, followed by the application's metrics from Effect's registry. */
+const formatAllMetrics = async (metrics: Metrics, context: Context.Context<never>) => {
+  const own = metrics.read()
+  const text = formatPrometheus(own)
+  // A name may appear only once, and `Telemetry.layerEffectMetrics` registers copies with Effect.
+  const names = new Set(own.map(({ name }) => name))
+  const others = [...Context.get(context, MetricRegistry)].filter(([, { id }]) => !names.has(id))
+  if (others.length === 0) return text
+  // Import the formatter lazily, because it loads Effect's HTTP server.
+  const { formatUnsafe } = await import("effect/observability/PrometheusMetrics")
+  return text + formatUnsafe(Context.add(context, MetricRegistry, new Map(others)))
+}
 
 /**
  * Shares one rendering among the requests of an event-loop turn. A single packet can carry
  * thousands of pipelined requests, and the application's gauges may be expensive.
  */
-const oncePerTurn = (render: () => string): (() => Promise<string>) => {
+const oncePerTurn = (render: () => string | Promise<string>): (() => Promise<string>) => {
   let next: Promise<string> | undefined
   return () =>
     (next ??= new Promise((turn) => setImmediate(turn)).then(() => {

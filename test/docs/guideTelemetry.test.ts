@@ -2,9 +2,10 @@
 import { readFileSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Layer } from "effect"
+import { Effect, Layer, Metric } from "effect"
 import { FetchHttpClient } from "effect/http"
-import { OtlpSerialization, OtlpTracer } from "effect/observability"
+import { OtlpMetrics, OtlpSerialization, OtlpTracer } from "effect/observability"
+import { TestClock } from "effect/testing"
 import { Quorum, Telemetry } from "quorate"
 import { Metrics, NodeGroup } from "quorate/platform-node"
 import { Replica } from "quorate/server"
@@ -12,11 +13,19 @@ import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
 import { otlpCollector } from "../support/telemetry/otlpCollector.ts"
+import { parseExposition } from "../support/telemetry/prometheusParser.ts"
 
 const scrapedNode = (groupFile: string, id: number, port: number) =>
   Replica.layer(Bracha).pipe(
     Layer.provide(NodeGroup.layerMember(groupFile, id)),
     Layer.provide(Metrics.layerPrometheus({ listen: port }))
+  )
+
+/** Exports the metrics of the application and its nodes to an OpenTelemetry collector. */
+const otlpMetrics = (collector: string, serviceName: string) =>
+  OtlpMetrics.layer({ url: `${collector}/v1/metrics`, resource: { serviceName } }).pipe(
+    Layer.provide(Layer.merge(OtlpSerialization.layerJson, FetchHttpClient.layer)),
+    Layer.provideMerge(Telemetry.layerEffectMetrics())
   )
 
 const eventLog = new Telemetry.EventLog()
@@ -92,5 +101,33 @@ describe("a group with telemetry", () => {
       const services = new Set(spans.map(({ service }) => service))
       assert.isTrue(services.has("client") && services.size >= 4, [...services].join())
     }).pipe(Effect.scoped)
+  )
+})
+
+describe("a program with its own Effect metrics", () => {
+  it.effect("exports them with the node's metrics, to both Prometheus and a collector", () =>
+    Effect.gen(function* () {
+      const { file } = yield* Effect.promise(writeGroup)
+      const [port] = yield* Effect.promise(() => findFreePorts(1))
+      const { url, metrics } = yield* otlpCollector
+      const prometheus = Metrics.layerPrometheus({ listen: port! })
+      const node = Replica.layer(Bracha).pipe(
+        Layer.provide(NodeGroup.layerMember(file, 1)),
+        Layer.provide(Layer.merge(prometheus, otlpMetrics(url, "node 1")))
+      )
+      const page = yield* Effect.gen(function* () {
+        yield* Metric.update(Metric.counter("seats_sold_total", { description: "Seats." }), 3)
+        yield* TestClock.adjust("5 seconds")
+        return yield* Effect.promise(async () =>
+          (await fetch(`http://127.0.0.1:${port}/metrics`)).text()
+        )
+      }).pipe(Effect.provide(node))
+      // The parser rejects a page that contains a metric twice.
+      const families = parseExposition(page)
+      assert.includeMembers([...families.keys()], ["seats_sold_total", "quorate_node_ready"])
+      assert.include(page, "seats_sold_total 3\n")
+      // Closing the exporter's scope sends the metrics.
+      assert.includeMembers([...metrics], ["seats_sold_total", "quorate_node_ready"])
+    }).pipe(Effect.scoped, Effect.provideService(Metric.MetricRegistry, new Map()))
   )
 })

@@ -1,11 +1,14 @@
 /** Opt-in event logging, metrics and trace sampling for nodes and clients. */
 import * as Context from "effect/Context"
+import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Queue from "effect/Queue"
 import * as Stream from "effect/Stream"
 import type { EventLog, LoggedEvent } from "../../telemetry/eventLog.ts"
 import { Metrics } from "../../telemetry/metrics.ts"
+import { EffectMetricCopies } from "./effectMetrics.ts"
+import { CurrentMetrics, layerExporter } from "./metricsRegistry.ts"
 
 export {
   type EventKind,
@@ -15,7 +18,7 @@ export {
 } from "../../telemetry/eventLog.ts"
 export type { Metric } from "../../telemetry/metrics.ts"
 export { type RecordedRun, serializeRun } from "../../telemetry/recordedRun.ts"
-export { Metrics }
+export { CurrentMetrics, Metrics }
 
 /**
  * The context reference for the event log that nodes and clients write to. Set it with
@@ -35,22 +38,49 @@ export const layerEventLog = (eventLog: EventLog): Layer.Layer<never> =>
   Layer.succeed(CurrentEventLog, eventLog)
 
 /**
- * The context reference for the registry in which nodes and clients register their metrics. Set it
- * with {@link layerMetrics}.
- *
- * @defaultValue `undefined`, which disables metrics
- */
-export const CurrentMetrics = Context.Reference<Metrics | undefined>("quorate/Telemetry/Metrics", {
-  defaultValue: () => undefined
-})
-
-/**
  * Registers the metrics of nodes and clients that are built with this layer in `metrics`, so that
  * you can collect them with `metrics.read()`. To serve a Prometheus endpoint, use
  * `Metrics.layerPrometheus` from `quorate/platform-node` instead.
  */
 export const layerMetrics = (metrics: Metrics): Layer.Layer<never> =>
   Layer.succeed(CurrentMetrics, metrics)
+
+/**
+ * Copies the metrics of nodes and clients that are built with this layer to Effect's registry,
+ * where `Metric.snapshot` and exporters such as `OtlpMetrics` find them. A background fiber makes
+ * the copies, so calls do no additional work. A histogram's `min` and `max` are bounds that are
+ * derived from its buckets, not observed values.
+ *
+ * @example
+ * ```ts
+ * import { Layer } from "effect"
+ * import { Telemetry } from "quorate"
+ *
+ * declare const Server: Layer.Layer<never>
+ *
+ * export const Observed = Server.pipe(Layer.provide(Telemetry.layerEffectMetrics()))
+ * ```
+ */
+export const layerEffectMetrics = (options?: {
+  /**
+   * The time between copies, and therefore the maximum age of an exported value.
+   * @defaultValue 5 seconds
+   */
+  readonly interval?: Duration.Input
+}): Layer.Layer<never> =>
+  layerExporter(
+    Effect.fnUntraced(function* (metrics) {
+      const copies = new EffectMetricCopies(yield* Effect.context<never>())
+      yield* Effect.addFinalizer(() => Effect.sync(() => copies.replace([])))
+      yield* Effect.sync(() => copies.replace(metrics.read())).pipe(
+        // An application's gauge may throw, which must not stop later copies.
+        Effect.catchCause((cause) => Effect.logError("failed to read metrics", cause)),
+        Effect.delay(options?.interval ?? "5 seconds"),
+        Effect.forever,
+        Effect.forkScoped({ startImmediately: true })
+      )
+    })
+  )
 
 /**
  * The context reference for the fraction of calls to trace, from 0 to 1. A call within a span

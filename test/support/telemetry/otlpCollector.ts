@@ -10,14 +10,18 @@ interface Exported {
   readonly service: string
 }
 
-/** Starts an HTTP server that records the spans of OTLP/JSON requests. */
+/** Starts an HTTP server that records the spans and metric names of OTLP/JSON requests. */
 export const otlpCollector = Effect.acquireRelease(
   Effect.promise(async () => {
     const spans: Array<Exported> = []
+    const metrics = new Set<string>()
     const server = createServer(async (request, response) => {
       let text = ""
       for await (const chunk of request) text += chunk
-      for (const { resource, scopeSpans } of JSON.parse(text).resourceSpans) {
+      const { resourceSpans = [], resourceMetrics = [] } = JSON.parse(text)
+      for (const { scopeMetrics } of resourceMetrics)
+        for (const { name } of scopeMetrics.flatMap((it: any) => it.metrics)) metrics.add(name)
+      for (const { resource, scopeSpans } of resourceSpans) {
         const named = resource.attributes.find((it: any) => it.key === "service.name")
         const service: string = named.value.stringValue
         for (const { name, traceId } of scopeSpans.flatMap((it: any) => it.spans)) {
@@ -27,7 +31,8 @@ export const otlpCollector = Effect.acquireRelease(
       response.setHeader("content-type", "application/json").end("{}")
     })
     await once(server.listen(0, "127.0.0.1"), "listening")
-    return { server, spans, url: `http://127.0.0.1:${(server.address() as AddressInfo).port}` }
+    const { port } = server.address() as AddressInfo
+    return { server, spans, metrics, url: `http://127.0.0.1:${port}` }
   }),
   ({ server }) => Effect.promise(async () => void server.close())
 )
