@@ -32,6 +32,16 @@ export { CallError } from "./client/effect/CallError.ts"
  * with `invalid_argument`.
  */
 export * as Configuration from "./client/effect/Configuration.ts"
+export { NoQuorumError } from "./client/effect/NoQuorumError.ts"
+/**
+ * Policies for quorum calls and multiparty calls. A *policy* is a client-side quorum function: it
+ * decides when a call has enough replies, and combines them into the call's result. Pass a policy
+ * as the second argument of a call. If the policy can no longer be satisfied, the call fails with
+ * `CallError`.
+ *
+ * {@link Quorum.collect} and {@link Quorum.race} apply the same policies to any Effects.
+ */
+export * as Quorum from "./client/effect/Quorum.ts"
 /**
  * Ballot numbers that are partitioned among the members, so that no two members use the same
  * ballot. A member's *rank* is its zero-based position in the sorted list of node IDs. In a group
@@ -48,13 +58,6 @@ export {
   makeIntersectionBudget
 } from "./quorum/intersection.ts"
 export type { Agreement, Learner, Learners } from "./quorum/learners.ts"
-/**
- * Policies for quorum calls and multiparty calls. A *policy* is a client-side quorum function: it
- * decides when a call has enough replies, and combines them into the call's result. Pass a policy
- * as the second argument of a call. If the policy can no longer be satisfied, the call fails with
- * `CallError`.
- */
-export * as Quorum from "./quorum/Policy.ts"
 export type { QuorumRules, QuorumSystem } from "./quorum/QuorumSystem.ts"
 export type { QuorumRule } from "./quorum/quorumRule.ts"
 export type { VoteValue } from "./quorum/tally.ts"

@@ -20,6 +20,8 @@
  * - Benchmark.ts measures a running group with loadGenerator.ts.
  * - CommandLine.ts and lines.ts parse the input of interactive CLIs.
  *
+ * ConnectQuorum.ts uses none of these parts: it calls ordinary Connect servers as a quorum.
+ *
  * index.ts lists the public API, and internal.ts lists what only this repository imports.
  */
 import { existsSync } from "node:fs"

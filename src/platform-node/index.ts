@@ -5,6 +5,7 @@
  *   transport, the data directory, keys and TLS.
  * - {@link runMain} runs a program with graceful shutdown and exit codes.
  * - {@link ConnectRoutes} mounts a service on an application's own Connect router.
+ * - {@link ConnectQuorum} calls existing gRPC or Connect servers as a quorum.
  * - {@link Metrics} serves Prometheus metrics and health checks.
  * - {@link Benchmark} measures the throughput and latency of a running group.
  *
@@ -16,6 +17,8 @@ export { runMain } from "../runtime/runMain.ts"
 export { write as writeBackup } from "./Backup.ts"
 /** A load generator that measures the throughput and latency of a running group. */
 export * as Benchmark from "./Benchmark.ts"
+/** Quorum calls to ordinary gRPC and Connect servers, which need no knowledge of Quorate. */
+export * as ConnectQuorum from "./ConnectQuorum.ts"
 /** Mounts a service on an application's own Connect router. */
 export * as ConnectRoutes from "./ConnectRoutes.ts"
 /** An HTTP endpoint for Prometheus metrics and health checks. */
