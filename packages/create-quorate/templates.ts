@@ -56,7 +56,13 @@ for (const [kind, { example, files, scripts, tools }] of Object.entries(TEMPLATE
     private: true,
     type: "module",
     scripts,
-    dependencies: pinVersions("quorate", "effect", "@bufbuild/protobuf"),
+    dependencies: pinVersions(
+      "quorate",
+      "effect",
+      "@bufbuild/protobuf",
+      "@connectrpc/connect",
+      "@connectrpc/connect-node"
+    ),
     // main.js removes `node` if the user's Node.js is recent enough.
     devDependencies: pinVersions("node", "typescript", "@types/node", "vite", "vitest", ...tools),
     engines: manifest.engines

@@ -185,9 +185,12 @@ it.each([
 
 it("the package runs with the lowest supported versions of its peer dependencies", async () => {
   const { peerDependencies } = JSON.parse(readSource("package.json").text)
-  const lowest = ["effect", "@bufbuild/protobuf"].map(
-    (name) => `${name}@${peerDependencies[name].replace("^", "")}`
-  )
+  const lowest = [
+    "effect",
+    "@bufbuild/protobuf",
+    "@connectrpc/connect",
+    "@connectrpc/connect-node"
+  ].map((name) => `${name}@${peerDependencies[name].replace("^", "")}`)
   // The installed test library requires the newest version, hence --legacy-peer-deps.
   await inProject(`npm install --legacy-peer-deps ${lowest.join(" ")}`)
   expect(await newcomer.runInNamespace("my-protocol", ["node start.ts"])).toContain("hello\n")
