@@ -19,10 +19,13 @@ export const ROOT = fileURLToPath(new URL("../../", import.meta.url))
 
 const SKIPPED = new Set(["node_modules", ".git", "dist", "tmp"])
 
+/** Third-party code, which does not follow this repository's conventions. */
+const VENDORED = "examples/fastify/vendor/buf"
+
 const walk = (folder: string): ReadonlyArray<string> =>
   readdirSync(ROOT + folder, { withFileTypes: true }).flatMap((entry) => {
     const path = folder + entry.name
-    if (SKIPPED.has(entry.name)) return []
+    if (SKIPPED.has(entry.name) || path === VENDORED) return []
     return entry.isDirectory() ? walk(`${path}/`) : [path]
   })
 

@@ -1,0 +1,48 @@
+/** The Fastify application: authentication, validation, CORS, and both services on one router. */
+import { Code, ConnectError, cors, createContextKey, type Interceptor } from "@connectrpc/connect"
+import { fastifyConnectPlugin } from "@connectrpc/connect-fastify"
+import { createValidateInterceptor } from "@connectrpc/validate"
+import { fastifyCors } from "@fastify/cors"
+import { fastify } from "fastify"
+import { ConnectRoutes } from "quorate/platform-node"
+import { Account } from "./gen/guestbook/v1/guestbook_pb.ts"
+import { GuestbookNode } from "./node.ts"
+
+/** A real application would verify signed tokens, or ask its identity provider. */
+const USERS = new Map([
+  ["Bearer ann-token", "ann"],
+  ["Bearer bob-token", "bob"]
+])
+
+const USER = createContextKey("")
+
+const authenticate: Interceptor = (next) => (request) => {
+  const user = USERS.get(request.header.get("authorization") ?? "")
+  if (user === undefined) throw new ConnectError("missing or invalid token", Code.Unauthenticated)
+  request.contextValues.set(USER, user)
+  return next(request)
+}
+
+/** Creates the application of one node. Pages from `origin` may call it. */
+export const makeApp = (origin: string) => {
+  const guestbook = ConnectRoutes.make(GuestbookNode, {
+    identify: ({ values }) => ({ user: values.get(USER) })
+  })
+  const app = fastify()
+  app.register(fastifyCors, {
+    origin: [origin],
+    methods: [...cors.allowedMethods],
+    allowedHeaders: [...cors.allowedHeaders, "Authorization"],
+    exposedHeaders: [...cors.exposedHeaders]
+  })
+  app.register(fastifyConnectPlugin, {
+    interceptors: [authenticate, createValidateInterceptor()],
+    // Connect reads a request before the interceptors run, so limit its size.
+    readMaxBytes: 65_536,
+    routes: (router) => {
+      guestbook.register(router)
+      router.service(Account, { getUser: (_, { values }) => ({ name: values.get(USER) }) })
+    }
+  })
+  return { app, guestbook }
+}
