@@ -9,12 +9,15 @@ import {
   createContextKey,
   createRouterTransport
 } from "@connectrpc/connect"
-import { createConnectTransport } from "@connectrpc/connect-node"
+import { createAsyncIterable } from "@connectrpc/connect/protocol"
+import { createConnectTransport, createGrpcTransport } from "@connectrpc/connect-node"
 import { Effect, Layer, Logger, Stream } from "effect"
 import { type CallerIdentity, Interceptor, type Protocol } from "quorate"
 import { ConnectRoutes, NodeGroup } from "quorate/platform-node"
 import { type Reconfigurator, Replica } from "quorate/server"
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest"
+import { Health } from "../../gen/grpc/health/v1/health_pb.ts"
+import { ServerReflection } from "../../gen/grpc/reflection/v1/reflection_pb.ts"
 import { NO_BYTES } from "../../src/base/bytes.ts"
 import { encodeMetadata } from "../../src/base/metadata.ts"
 import type { CallPort } from "../../src/client/callTypes.ts"
@@ -207,6 +210,19 @@ describe('a group with "allowAnonymous": "mounted"', () => {
     expect(JSON.stringify(seen)).not.toMatch(/Bearer|secret/)
   })
 
+  it("does not forward a header that an interceptor deletes", async () => {
+    const strip: ConnectInterceptor = (next) => (request) => {
+      request.header.delete("x-api-key")
+      return next(request)
+    }
+    const transport = createRouterTransport(kvRoutes.register, {
+      router: { interceptors: [strip] }
+    })
+    const headers = { "x-api-key": "secret", tenant: "north" }
+    await createClient(KvService, transport).info({}, { ...LONG_TIMEOUT, headers })
+    expect(seen.map(({ metadata }) => metadata)).toEqual([{ tenant: "north" }])
+  })
+
   it("does not pass the identity on to a handler's own calls", async () => {
     await kv.plain({}, as("ann"))
     expect(getIdentities()).toEqual([1, 2].map((id) => [id, undefined]))
@@ -233,6 +249,19 @@ describe('a group with "allowAnonymous": "mounted"', () => {
     const oneWay = connectToPort(1).tell({}, { headers: { "quorate-call": "oneWay" } })
     expect(await getError(oneWay)).toMatch(/^\[unauthenticated\] .* did not use a link/)
     expect(seen).toEqual([])
+  })
+
+  it("answers health checks on a node's own port, but does not describe its services", async () => {
+    const baseUrl = `http://${group.address(1)}`
+    const transport = createGrpcTransport({ baseUrl })
+    await expect(createClient(Health, transport).check({})).resolves.toHaveProperty("status")
+    const request = { messageRequest: { case: "listServices", value: "" } } as const
+    const { serverReflectionInfo } = createClient(ServerReflection, transport)
+    const listed = JSON.stringify(
+      await readAll(serverReflectionInfo(createAsyncIterable([request])))
+    )
+    expect(listed).toContain("grpc.health.v1.Health")
+    expect(listed).not.toContain("kv.v1.Kv")
   })
 
   it("rejects a link from an unlisted key", async () => {
