@@ -15,7 +15,7 @@ import { Effect, Layer, Logger, Stream } from "effect"
 import { type CallerIdentity, Interceptor, type Protocol } from "quorate"
 import { ConnectRoutes, NodeGroup } from "quorate/platform-node"
 import { type Reconfigurator, Replica } from "quorate/server"
-import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest"
+import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished, vi } from "vitest"
 import { Health } from "../../gen/grpc/health/v1/health_pb.ts"
 import { ServerReflection } from "../../gen/grpc/reflection/v1/reflection_pb.ts"
 import { NO_BYTES } from "../../src/base/bytes.ts"
@@ -66,7 +66,7 @@ const KvNode = Kv.protocol({
   learn: { each: () => [] }
 })
 const FeedNode = Feed.protocol({
-  watch: (context) => record(context, Stream.make({}, {})),
+  watch: (context) => record(context, Stream.concat(Stream.make({}), Stream.never)),
   follow: (context) => record(context, Stream.make({}, {})),
   total: ({ reply }) => reply({})
 })
@@ -191,6 +191,18 @@ describe('a group with "allowAnonymous": "mounted"', () => {
   it("passes the identity to a stream's handler", async () => {
     expect(await readAll(feed.follow({}, as("ann")))).toHaveLength(2)
     expect(getIdentities()).toEqual([[1, ANN]])
+  })
+
+  it("sends the identity with every read of a stream", async () => {
+    const call = vi.spyOn((nodes[0] as ReplicaEpochs).runtimes.get(1)!.gateway, "call")
+    onTestFinished(() => call.mockRestore())
+    const controller = new AbortController()
+    const ended = getError(readAll(feed.watch({}, { ...as("ann"), signal: controller.signal })))
+    await eventually(() => call.mock.calls.length >= 2)
+    controller.abort()
+    await ended
+    const identity = encodeMetadata(ANN.values)
+    for (const [read] of call.mock.calls) expect(read.mounted).toEqual({ identity })
   })
 
   it("keeps the identities of concurrent callers apart", async () => {

@@ -212,8 +212,8 @@ export const kv = Kv.protocol({
   hint: ({ wait, ...context }) => {
     // @ts-expect-error Property 'reply' does not exist: a multicast has no reply
     context.reply
-    // @ts-expect-error Property 'call' does not exist: a multicast has no call identity
-    context.call
+    // @ts-expect-error Property 'key' does not exist: a multicast has no call ID
+    context.call.key
     return wait
   },
   tell: ({ message, ignore }) =>

@@ -30,6 +30,8 @@ it("buf curl lists a group's methods, calls one and checks the group's health", 
     "rb.v1.ReliableBroadcast/Echo"
   ])
   assert.deepEqual(JSON.parse(await run(call!)), { text: "hello" })
+  const [curl] = parseCodeBlocks(readSource("docs/guides/connect.md").text)
+  assert.deepEqual(JSON.parse(await run(curl!.code)), { text: "hello" })
 
   const check = call!
     .replace(/-d '.*?'/, `-d '{"service": "rb.v1.ReliableBroadcast"}'`)
