@@ -76,8 +76,7 @@ export { HandlerError } from "./runtime/protocol/HandlerError.ts"
  * An interceptor receives a call and a `next` function that continues it. The interceptor can
  * modify the call or its result, reject the call, retry it, or respond without calling `next`.
  * Install client interceptors with {@link Interceptor.layer} or {@link Interceptor.around}, and
- * server interceptors with {@link Interceptor.protocol}. Streaming calls and phase messages are not
- * intercepted.
+ * server interceptors with {@link Interceptor.protocol}. Phase messages are not intercepted.
  */
 export * as Interceptor from "./runtime/protocol/Interceptor.ts"
 /**

@@ -18,7 +18,7 @@ export interface ReplicaPorts {
    * Runs the Effect that a request handler returned, and reports its outcome to
    * `ReplicaCore.handleEffectResult`.
    */
-  readonly run: (token: number, effect: unknown) => void
+  readonly run: (token: number, effect: unknown, about?: ReportSubject) => void
   readonly interrupt: (token: number) => void
   /**
    * Receives a member's status in the current membership epoch: a peer's status when the peer
@@ -30,14 +30,21 @@ export interface ReplicaPorts {
    * If this is absent, the node cannot download snapshots.
    */
   readonly requestRange?: (ask: PeerFetch) => void
-  readonly report: (type: ReportKind, detail: string, about?: ReportSubject) => void
+  /** @param thrown the exception behind the report, if any */
+  readonly report: (
+    type: ReportKind,
+    detail: string,
+    about?: ReportSubject,
+    thrown?: unknown
+  ) => void
   /** Enforces a penalty. If this is absent, misbehavior is only reported. */
   readonly penalize?: (penalty: Penalty) => void
   /**
    * Reports that the node has stopped and sends nothing more.
    * @param dataLoss true if the node's log lacks messages that the node has sent
+   * @param thrown the exception that stopped the node, if any
    */
-  readonly halt: (reason: string, hint?: string, dataLoss?: boolean) => void
+  readonly halt: (reason: string, hint?: string, dataLoss?: boolean, thrown?: unknown) => void
   /** Schedules one call to `ReplicaCore.drain`, which must not happen synchronously. */
   readonly wake: () => void
   /** Schedules `ReplicaCore.handleTimer` for `atMs` on `clock`, replacing any earlier request. */

@@ -605,7 +605,7 @@ export class ReplicaCore {
         return ports.sendToClient(output.route, output.reply)
       case "deliver": {
         const failure = this.deliveries.deliver(output.delivered)
-        return failure === undefined ? undefined : this.halt(failure)
+        return failure && this.halt(failure.reason, undefined, false, failure.thrown)
       }
       case "offer":
         return this.transfer.offer(output.protocol, output.blob)
@@ -613,8 +613,10 @@ export class ReplicaCore {
         return this.transfer.start(output)
       case "fetchWaiting":
         return this.transfer.failIfStuck(output.protocol)
-      case "run":
-        return ports.run(output.token, this.observers?.traceEffect(output) ?? output.effect)
+      case "run": {
+        const effect = this.observers?.traceEffect(output) ?? output.effect
+        return ports.run(output.token, effect, output.about)
+      }
       case "interrupt":
         return ports.interrupt(output.token)
       case "expiryWatermark":
@@ -622,23 +624,23 @@ export class ReplicaCore {
       case "epoch":
         return ports.epoch?.(output.of, output.status)
       case "report":
-        return ports.report(output.type, output.detail, output.about)
+        return ports.report(output.type, output.detail, output.about, output.thrown)
       case "fault": {
         const { of, fault, evidence } = output
         return this.penalties.recordFault(of, fault, ports.clock.nowMs(), evidence)
       }
       case "halt":
-        return this.halt(output.reason)
+        return this.halt(output.reason, undefined, false, output.thrown)
       case "store":
       case "barrier":
         return
     }
   }
 
-  halt(reason: string, hint?: string, dataLoss?: boolean): void {
+  halt(reason: string, hint?: string, dataLoss?: boolean, thrown?: unknown): void {
     if (this.stopped) return
     this.stopped = true
-    this.ports.halt(reason, hint, dataLoss)
+    this.ports.halt(reason, hint, dataLoss, thrown)
   }
 
   private checkWalSpace(): void {
@@ -674,7 +676,13 @@ export class DeliveryDispatcher {
   }
 
   /** @returns the reason for halting the node, if decoding failed or the callback threw */
-  deliver({ protocol, lane, index, call, body }: DeliveredEntry): string | undefined {
+  deliver({
+    protocol,
+    lane,
+    index,
+    call,
+    body
+  }: DeliveredEntry): { readonly reason: string; readonly thrown: unknown } | undefined {
     const spec = this.specs.get(protocol)
     const target = spec?.stateful?.deliver
     if (spec === undefined || target === undefined) return undefined
@@ -684,7 +692,7 @@ export class DeliveryDispatcher {
       target.to(message, { self: this.self, lane: formatLane(lane), index, call: view })
       return undefined
     } catch (thrown) {
-      return `"deliver" callback of ${spec.name} threw: ${String(thrown)}`
+      return { reason: `"deliver" callback of ${spec.name} threw: ${String(thrown)}`, thrown }
     }
   }
 }

@@ -14,6 +14,7 @@ import type { DescMessage, DescService, MessageInitShape } from "@bufbuild/proto
 import type * as Context from "effect/Context"
 import type * as Effect from "effect/Effect"
 import type * as Layer from "effect/Layer"
+import type { Scope } from "effect/Scope"
 import type * as Stream from "effect/Stream"
 import type { CallPort, PeerStatus } from "../client/callTypes.ts"
 import type { Step } from "../server/types/directive.ts"
@@ -30,6 +31,7 @@ import type {
   Projections,
   Requirements,
   Results,
+  ResultsWithHints,
   StreamResult
 } from "./protocol/handlers.ts"
 import type { Input, KeyOf, Method } from "./protocol/method.ts"
@@ -99,7 +101,7 @@ export interface ProtocolFactory<Self, M> {
    * @param handlers one handler for each method of the service
    */
   <
-    A extends Results<M, A> = Results<M, Partial<M>>,
+    A extends ResultsWithHints<M, A> = Results<M, Partial<M>>,
     P0 extends Value = Value,
     P1 extends Value = Value,
     P2 extends Value = Value,
@@ -131,7 +133,7 @@ export interface ProtocolFactory<Self, M> {
    * @param handlers one handler for each method of the service
    */
   <
-    A extends Results<M, A> = Results<M, Partial<M>>,
+    A extends ResultsWithHints<M, A> = Results<M, Partial<M>>,
     State = undefined,
     Rec extends DescMessage = never,
     L extends string = never,
@@ -167,7 +169,7 @@ export interface ProtocolFactory<Self, M> {
     > &
       AgreeOn<M, Projections<M, [P0, P1, P2, P3, P4, P5, P6, P7, P8, P9, P10, P11]>> &
       LaneKeys<M, L>
-  ): Protocol<Self, Requirements<A>[keyof A] | R>
+  ): Protocol<Self, Requirements<A>[keyof A] | Exclude<R, Scope>>
 }
 
 /**

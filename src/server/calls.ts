@@ -385,7 +385,7 @@ export const handleOneWay = (state: CallDeps, oneWay: OneWay, client = ""): void
   if (!state.effects.canRun(client)) return state.outbox.count("one_way_overloaded")
   const message = tryDecode(method.spec.input, body)
   if (message === undefined) return state.outbox.count("malformed")
-  const context = makeOneWayContext(method, message, oneWay)
+  const context = makeOneWayContext(method, message, oneWay, client)
   state.invoke({ method, instance: undefined, call: undefined, client }, context, handleEntryResult)
 }
 
@@ -426,10 +426,12 @@ export const handleEffectResult = (
   if (invocation === undefined) return
   state.effects.end(token)
   if (invocation.call !== undefined) invocation.call.token = 0
-  if (invocation.instance?.ended === true) return
   const failure = getFailure(result)
-  if (failure !== undefined) state.handleThrow(invocation, new Error(failure))
-  else state.executeStep(invocation, result)
+  if (invocation.instance?.ended !== true) {
+    if (failure === undefined) state.executeStep(invocation, result)
+    else state.handleThrow(invocation, failure)
+  } else if (failure !== undefined)
+    state.outbox.reportException(`${invocation.method.spec.fullName} threw`, failure)
 }
 
 // ---------------------------------------------------------------- cancellation and deadlines

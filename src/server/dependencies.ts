@@ -15,7 +15,6 @@
 
 import { bytesEqual, concatAll } from "../base/bytes.ts"
 import { mark } from "../base/coverageMark.ts"
-import { formatThrown } from "../base/errorMessage.ts"
 import type { Limits } from "../base/limits.ts"
 import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { TallyGroup } from "../quorum/tally.ts"
@@ -244,7 +243,7 @@ const lookupMessage = (
   try {
     return spec.stateful?.lookup?.({ state: protocolState, ...wanted })
   } catch (thrown) {
-    state.outbox.report("handler_threw", `"lookup" of ${spec.name} threw: ${formatThrown(thrown)}`)
+    state.outbox.reportException(`"lookup" of ${spec.name} threw`, thrown)
     return undefined
   }
 }

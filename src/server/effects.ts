@@ -45,16 +45,21 @@ export class HandlerEffects {
    */
   start(invocation: Invocation, effect: unknown, client: string | undefined): number {
     const token = this.outbox.nextToken()
-    if (client === undefined || this.queues.enter(client, token, effect))
-      this.outbox.emit({ kind: "run", token, effect })
     this.byToken.set(token, invocation)
+    if (client === undefined || this.queues.enter(client, token, effect)) this.run(token, effect)
     return token
   }
 
   /** Starts a client's next queued Effect, after the Effect `token` has ended or been released. */
   startNext(token: number): void {
     const next = this.queues.leave(token)
-    if (next !== undefined) this.outbox.emit({ kind: "run", ...next })
+    if (next !== undefined) this.run(next.token, next.effect)
+  }
+
+  private run(token: number, effect: unknown): void {
+    const call = this.byToken.get(token)?.call
+    const about = call && { lane: call.session.key, index: call.index }
+    this.outbox.emit({ kind: "run", token, effect, about })
   }
 
   /** Removes an Effect that has ended or was interrupted. */

@@ -155,7 +155,7 @@ export const handleApplyResult = (
   const machine = [...state.machines.values()].find((one) => one.token === token)
   if (machine === undefined) return false
   machine.guard(() => {
-    if (typeof result !== "function") throw new Error(getFailure(result) ?? INVALID_EFFECT_RESULT)
+    if (typeof result !== "function") throw getFailure(result) ?? new Error(INVALID_EFFECT_RESULT)
     replyToApplied(state, machine.finishEffect(result as EffectFinisher))
   })
   execute(state, machine)
@@ -206,9 +206,5 @@ const executeDecided = (state: ExecutionDeps, machine: StateMachineRunner): void
 
 const replyToApplied = (state: ExecutionDeps, applied: CallOutcome | undefined): void => {
   if (applied === undefined) return
-  const { call, answer } = applied
-  const about = { lane: call.session, index: call.index }
-  if (answer.code === "handler_threw")
-    state.outbox.report("handler_threw", answer.detail ?? "", about)
-  state.completeCall(call, answer, "decided")
+  state.completeCall(applied.call, applied.answer, "decided")
 }

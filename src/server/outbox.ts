@@ -9,16 +9,29 @@
  * - Effects and durability barriers draw their tokens from one increasing sequence.
  */
 
+import { NO_BYTES } from "../base/bytes.ts"
+import { formatThrown } from "../base/errorMessage.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import type { PeerMessage } from "../wire/messages/message.ts"
 import type { Evidence } from "../wire/messages/signedMessage.ts"
 import type { Fault, Output, ReportKind, ReportSubject } from "./types/output.ts"
+import type { FinalReply } from "./types/reply.ts"
 import type { WalEntry } from "./types/walRecord.ts"
 
 // Each reason of an `ignore` directive becomes a metric label. A handler may build the reason from
 // a peer's message, so without these limits a peer could create any number of labels.
 const IGNORE_REASONS_MAX = 64
 const IGNORE_REASON_LENGTH_MAX = 100
+
+/**
+ * The reply to every call that an exception ends. An exception's text may contain secrets, such as
+ * a connection string, so only the node's log receives it; see {@link Outbox.reportException}.
+ */
+export const EXCEPTION_REPLY: FinalReply = {
+  code: "handler_threw",
+  detail: "internal error",
+  body: NO_BYTES
+}
 
 const NO_OUTPUTS: ReadonlyArray<Output> = []
 
@@ -74,14 +87,21 @@ export class Outbox {
     this.emit({ kind: "report", type, detail, ...(about && { about }) })
   }
 
+  /** Reports an exception from application code. `what` precedes its text in the log line. */
+  reportException(what: string, thrown: unknown, about?: ReportSubject): void {
+    const [type, detail] = ["handler_threw", `${what}: ${formatThrown(thrown)}`] as const
+    this.count(type)
+    this.emit({ kind: "report", type, detail, thrown, ...(about && { about }) })
+  }
+
   reportFault(of: NodeId, fault: Fault, evidence?: Evidence): void {
     this.emit({ kind: "fault", of, fault, ...(evidence && { evidence }) })
   }
 
   /** Stops the engine permanently, for example because the state machine or `evolve` threw. */
-  halt(reason: string): void {
+  halt(reason: string, thrown?: unknown): void {
     this.halted = true
-    this.emit({ kind: "halt", reason })
+    this.emit({ kind: "halt", reason, ...(thrown !== undefined && { thrown }) })
   }
 
   /** Returns a new token, which identifies the host's answer to an output. */

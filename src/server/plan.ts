@@ -342,7 +342,7 @@ export const evolve = (outbox: Outbox, protocol: Protocol, body: Uint8Array): vo
   try {
     writeDurable(protocol, (durable) => stateful?.evolve?.(durable, stateful.record?.decode(body)))
   } catch (thrown) {
-    outbox.halt(`"evolve" of ${name} threw: ${formatThrown(thrown)}`)
+    outbox.halt(`"evolve" of ${name} threw: ${formatThrown(thrown)}`, thrown)
   }
 }
 

@@ -10,12 +10,11 @@
  * - A query that throws fails only its own call.
  */
 
-import { NO_BYTES } from "../base/bytes.ts"
-import { formatThrown } from "../base/errorMessage.ts"
 import type { Limits } from "../base/limits.ts"
 import { type CallState, getDurability } from "./handlers/method.ts"
 import type { FinishedLookup } from "./lanes.ts"
 import type { Outbox } from "./outbox.ts"
+import { EXCEPTION_REPLY } from "./outbox.ts"
 import type { PendingRead } from "./readQueue.ts"
 import type { Sessions } from "./sessions.ts"
 import { type StateMachineRunner, type StateMachines, toRejectionReply } from "./stateMachine.ts"
@@ -118,9 +117,8 @@ const tryRead = (state: ReadDeps, machine: StateMachineRunner, read: PendingRead
   } catch (thrown) {
     if (thrown instanceof OperationRejectedError) reply = toRejectionReply(thrown)
     else {
-      const detail = `"read" of ${protocol.spec.name} threw: ${formatThrown(thrown)}`
-      state.outbox.report("handler_threw", detail)
-      reply = { code: "handler_threw", detail, body: NO_BYTES }
+      state.outbox.reportException(`"read" of ${protocol.spec.name} threw`, thrown)
+      reply = EXCEPTION_REPLY
     }
   }
   state.completeCall(read.call, reply, getDurability(protocol.methods.get(read.call.method)))

@@ -77,8 +77,14 @@ describe("a state machine read", () => {
     nodes.call(1, ask(1, { prefix: "" }))
     expect(nodes.replies[0]!.reply).toMatchObject({
       code: "handler_threw",
-      detail: '"read" of ledger threw: Error: no'
+      detail: "internal error"
     })
+    expect(nodes.outputs.map(({ output }) => output)).toContainEqual(
+      expect.objectContaining({
+        detail: '"read" of ledger threw: Error: no',
+        thrown: new Error("no")
+      })
+    )
   })
 
   /** Builds a node whose reads wait for a letter to appear, and records their evaluation order. */

@@ -33,6 +33,7 @@ import type { Protocol } from "./handlers/method.ts"
 import type { Registry } from "./handlers/registry.ts"
 import type { ProtocolLane } from "./lanes.ts"
 import type { Outbox } from "./outbox.ts"
+import { EXCEPTION_REPLY } from "./outbox.ts"
 import { type PendingRead, ReadQueue } from "./readQueue.ts"
 import { isReplyCacheData, ReplyCache, toCallKey } from "./replyCache.ts"
 import { SnapshotDecoder } from "./snapshotDecoder.ts"
@@ -164,7 +165,7 @@ export class StateMachineRunner {
       run()
     } catch (thrown) {
       const where = `${this.lane.key}/${this.lane.applied + 1}`
-      this.node.outbox.halt(`state machine threw at ${where}: ${formatThrown(thrown)}`)
+      this.node.outbox.halt(`state machine threw at ${where}: ${formatThrown(thrown)}`, thrown)
     }
   }
 
@@ -409,11 +410,9 @@ export class StateMachineRunner {
     try {
       return { call, answer: { body: this.encode(call, result) } }
     } catch (thrown) {
-      const detail = `failed to encode the result of ${call.method} in ${this.protocol.spec.name}: `
-      return {
-        call,
-        answer: { code: "handler_threw", detail: detail + formatThrown(thrown), body: NO_BYTES }
-      }
+      const what = `failed to encode the result of ${call.method} in ${this.protocol.spec.name}`
+      this.node.outbox.reportException(what, thrown, { lane: call.session, index: call.index })
+      return { call, answer: EXCEPTION_REPLY }
     }
   }
 

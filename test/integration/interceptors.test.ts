@@ -37,7 +37,7 @@ const Node = Interceptor.protocol(
   (call, next) =>
     Effect.map(next({ ...call, metadata: { ...call.metadata, both: "inner" } }), (step) => {
       call.response?.trailer("signed", "yes")
-      return Interceptor.mapReply(step, ({ message }) => ({
+      return Interceptor.mapReply<{ labels?: object }>(step, ({ message }) => ({
         message: { labels: { ...message.labels, mapped: "yes" } }
       }))
     })

@@ -4,6 +4,7 @@ import { describe, expect, it } from "vitest"
 import { Prng } from "../../src/base/prng.ts"
 import { runToEnd } from "../../src/base/runToEnd.ts"
 import type { Wal, WalListener } from "../../src/replica/wal/wal.ts"
+import { HandlerError } from "../../src/runtime/protocol/HandlerError.ts"
 import { WalChecker } from "../../src/testing/invariants/checkWal.ts"
 import type { Endpoint } from "../../src/testing/simulator/network/endpoints.ts"
 import { SimNetwork } from "../../src/testing/simulator/network/simNetwork.ts"
@@ -369,12 +370,20 @@ describe("makeEffectRunner", () => {
 
   it("runs a handler's Effect synchronously and reports its success, failure or defect", () => {
     expect(run(Effect.succeed({ kind: "wait" }))).toEqual({ kind: "wait" })
-    expect(run(Effect.fail({ code: "aborted", detail: "progress" }))).toEqual({
+    expect(run(Effect.fail(new HandlerError({ code: "aborted", detail: "progress" })))).toEqual({
       kind: "fail",
       code: "aborted",
       detail: "progress"
     })
-    expect(run(Effect.die(new Error("boom")))).toEqual({ failure: "Error: boom" })
+    expect(run(Effect.die(new Error("boom")))).toMatchObject({ failure: "boom" })
+  })
+
+  it("closes the Scope of each Effect when the Effect succeeds or fails", () => {
+    let released = 0
+    const acquire = Effect.addFinalizer(() => Effect.sync(() => released++))
+    run(acquire)
+    run(Effect.andThen(acquire, Effect.die("boom")))
+    expect(released).toBe(2)
   })
 
   it("rejects an Effect that suspends", () => {

@@ -12,7 +12,7 @@ const FILES = {
   "negative.ts": 42,
   "negativeStateful.ts": 27,
   "negativeClients.ts": 27,
-  "negativeStreams.ts": 4,
+  "negativeStreams.ts": 10,
   "negativeDirectives.ts": 11,
   "negativeTimers.ts": 10,
   "negativeStateMachines.ts": 10,

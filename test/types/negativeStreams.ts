@@ -4,11 +4,13 @@ import {
   type CallError,
   type Correctable,
   HandlerError,
+  Interceptor,
   type Protocol,
   Quorum,
   type Vote
 } from "quorate"
 import { type Event, Feed } from "../support/golden/ts/feed/v1/feed_quorate.ts"
+import { ReliableBroadcast } from "../support/protocols/services.ts"
 import { Audit, type DbError, idle, is, Ledger } from "./assertions.ts"
 
 export const Node = Feed.protocol({
@@ -51,3 +53,29 @@ export const client = Feed.use((feed) => {
   feed.watch({}, { policy: Quorum.all() })
   return Effect.void
 })
+
+// The error for an async handler says what to return instead.
+const quiet = { watch: () => Stream.empty, follow: () => Stream.empty, total: idle }
+// @ts-expect-error a handler cannot be async
+Feed.protocol({ ...quiet, total: async ({ reply }) => reply({}) })
+// @ts-expect-error a streaming handler cannot be async either
+Feed.protocol({ ...quiet, follow: async () => Stream.empty })
+// @ts-expect-error a phase handler cannot be async
+ReliableBroadcast.protocol({ broadcast: idle, echo: async ({ wait }) => wait, ready: idle })
+
+// Neither a handler nor an interceptor makes the protocol require a Scope.
+const finalized = Effect.addFinalizer(() => Effect.void)
+const Scoped = Feed.protocol({ ...quiet, total: ({ wait }) => Effect.as(finalized, wait) })
+export const Intercepted: Protocol<Feed, Audit> = Interceptor.protocol(
+  Scoped,
+  Interceptor.forMethod(Feed, "total", (call, next) =>
+    Effect.andThen(Effect.andThen(Audit, finalized), next(call))
+  )
+)
+
+// @ts-expect-error an interceptor cannot replace the result with a value of another type
+Interceptor.forMethod(Feed, "total", (call, next) => Effect.as(next(call), 42))
+// @ts-expect-error an interceptor can fail only with HandlerError
+Interceptor.forMethod(Feed, "total", () => Effect.fail("no"))
+// @ts-expect-error the request of an arbitrary method has no known fields
+Interceptor.around((call, next) => (call.request.name ? next(call) : next(call)))

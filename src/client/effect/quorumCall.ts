@@ -44,7 +44,7 @@ export const quorumCall = <R, A>(
  */
 export const streamReplies = <R>(
   port: CallPort,
-  spec: Omit<QuorumCallSpec<R, never>, "policy" | "onReply">
+  spec: Omit<QuorumCallSpec<R, never>, "policy">
 ): Stream.Stream<Vote<R>, CallError> =>
   Stream.callback<Vote<R>, CallError>((queue) =>
     Effect.acquireRelease(
@@ -52,7 +52,10 @@ export const streamReplies = <R>(
         port.start<R, void>({
           ...spec,
           policy: allRepliesPolicy,
-          onReply: (from, message) => Queue.offerUnsafe(queue, { from, message }),
+          onReply: (from, message, status) => {
+            spec.onReply?.(from, message, status)
+            Queue.offerUnsafe(queue, { from, message })
+          },
           done: (result) => {
             if (result.ok || result.outcomes.every(({ outcome }) => outcome !== "pending")) {
               Queue.endUnsafe(queue)

@@ -13,6 +13,7 @@
 import type { DescService } from "@bufbuild/protobuf"
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
+import * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
 import { LIMITS } from "../../base/limits.ts"
 import { encodeMetadata, NO_METADATA } from "../../base/metadata.ts"
@@ -31,7 +32,7 @@ import { joinHeaders, readStatus, toCode } from "../../wire/status.ts"
 import { formatDuration, toMillis } from "../duration.ts"
 import type { CallOptions, QuorumCallOptions } from "../protocol/call.ts"
 import { getCodec } from "../protocol/codec.ts"
-import type { ClientCall } from "../protocol/interceptedCall.ts"
+import type { ClientCall, ClientInterceptor } from "../protocol/interceptedCall.ts"
 import { getInterceptors, interceptCall } from "../protocol/interceptorChain.ts"
 import { getMethods, type MethodInfo } from "../protocol/methodOptions.ts"
 import { traceCall } from "../telemetry/spans.ts"
@@ -146,16 +147,23 @@ class MethodCaller {
     return Effect.withFiber((fiber) => {
       const interceptors = getInterceptors(fiber)
       if (interceptors.length === 0) return this.runOnce(fiber, args, policy)
-      const { request, options } = args
-      const { to = this.port.system.members, metadata = NO_METADATA } = options ?? {}
-      const timeoutMs = toMillis(options?.timeout ?? LIMITS.callTimeoutMs)
-      const call = { method: this.info.fullName, request, metadata, to, timeoutMs }
-      return interceptCall(interceptors, call, ({ request, onOutcome, timeoutMs, ...changed }) => {
-        const changedOptions = { ...options, ...changed, timeout: timeoutMs }
-        const interceptedArgs = { request, options: changedOptions, observe: onOutcome }
-        // An interceptor may run this Effect several times, and each run must be a new call.
-        return Effect.suspend(() => this.runOnce(fiber, interceptedArgs, policy))
-      })
+      return this.intercept(interceptors, args, (changed) => this.runOnce(fiber, changed, policy))
+    })
+  }
+
+  /** Passes a call through the interceptors, and then calls `start` with the resulting arguments. */
+  private intercept<A>(
+    interceptors: ReadonlyArray<ClientInterceptor>,
+    { request, options }: CallArgs,
+    start: (args: CallArgs) => Effect.Effect<A, CallError>
+  ): Effect.Effect<A, CallError> {
+    const { to = this.port.system.members, metadata = NO_METADATA } = options ?? {}
+    const timeoutMs = toMillis(options?.timeout ?? LIMITS.callTimeoutMs)
+    const call = { method: this.info.fullName, request, metadata, to, timeoutMs }
+    return interceptCall(interceptors, call, ({ request, onOutcome, timeoutMs, ...changed }) => {
+      const changedOptions = { ...options, ...changed, timeout: timeoutMs }
+      // An interceptor may run this Effect several times, and each run must be a new call.
+      return Effect.suspend(() => start({ request, options: changedOptions, observe: onOutcome }))
     })
   }
 
@@ -215,14 +223,29 @@ class MethodCaller {
     args: CallArgs,
     run: (spec: Spec) => Stream.Stream<A, CallError>
   ): Stream.Stream<A, CallError> {
-    return Stream.unwrap(
-      Effect.withFiberSucceed((fiber) => {
-        const spec = this.makeSpec(args)
-        if (spec instanceof CallError) return Stream.fail(spec)
+    const open = (current: CallArgs) =>
+      Effect.withFiber((fiber) => {
+        const spec = this.makeSpec(current)
+        if (spec instanceof CallError) return Effect.fail(spec)
         const span = traceCall(fiber, this.info.fullName)
-        if (span === undefined) return run(spec)
+        if (span === undefined) return Effect.succeed(run(spec))
         const tracedStream = run({ ...spec, trace: span.context })
-        return Stream.onExit(tracedStream, (exit) => Effect.sync(() => span.end(exit)))
+        return Effect.succeed(
+          Stream.onExit(tracedStream, (exit) => Effect.sync(() => span.end(exit)))
+        )
+      })
+    return Stream.unwrap(
+      Effect.withFiber((fiber) => {
+        const interceptors = getInterceptors(fiber)
+        if (interceptors.length === 0) return open(args)
+        // The call starts inside `next`, but belongs to the stream's scope so that it outlives the
+        // interceptors.
+        const pull = Effect.flatMap(Effect.scope, (scope) =>
+          this.intercept(interceptors, args, (changed) =>
+            Scope.provide(Effect.flatMap(open(changed), Stream.toPull), scope)
+          )
+        )
+        return Effect.map(pull, (started) => Stream.fromPull(Effect.succeed(started)))
       })
     )
   }
@@ -332,7 +355,8 @@ const encodeCallMetadata = ({ metadata }: CallOptions = {}): Uint8Array | undefi
 const toOutcomeHooks = (
   observe: NonNullable<ClientCall["onOutcome"]>
 ): Pick<Spec, "onReply" | "onNodeFailure"> => ({
-  onReply: (node, reply, status) => observe({ node, reply, ...readHeaders(status) }),
+  onReply: (node, reply, status) =>
+    observe({ node, reply: reply as object, ...readHeaders(status) }),
   onNodeFailure: (node, { code: reason, detail, status }) =>
     observe({ node, code: toCode(reason, status), reason, detail, ...readHeaders(status) })
 })

@@ -31,9 +31,9 @@ const ITEMS_MAX = 1 + LIMITS.streamBytesMax / ITEM_OVERHEAD_BYTES
 
 /**
  * A streaming call. Its `timeoutMs` limits how long a node may be unreachable, not how long the
- * stream may last.
+ * stream may last. Its `onReply` receives each item.
  */
-export type StreamSpec<R> = Omit<QuorumCallSpec<R, never>, "policy" | "onReply"> & {
+export type StreamSpec<R> = Omit<QuorumCallSpec<R, never>, "policy"> & {
   /** The time until the whole stream's deadline, of which the handler is informed. */
   readonly deadlineMs?: number | undefined
 }
@@ -94,7 +94,16 @@ class StreamReader<R> {
   }
 
   private readAll(emit: ItemSink<R>): Effect.Effect<void, CallError> {
-    const readCall = quorumCall(this.port, this.makeSpec(Action.READ))
+    const { onReply, onNodeFailure } = this.spec
+    const readCall = quorumCall<StreamBatch<R>, StreamBatch<R>>(this.port, {
+      ...this.makeSpec(Action.READ),
+      onNodeFailure,
+      onReply:
+        onReply &&
+        ((from, { items }, status) => {
+          for (const { message } of items) onReply(from, message, status)
+        })
+    })
     // `outcome_unknown` means that the node has evicted the session in which it deduplicates this
     // client's calls. The stream is stored separately and may still exist, so try one more read.
     // The first read is not retried, because it could run the handler a second time.
@@ -114,7 +123,15 @@ class StreamReader<R> {
   }
 
   private makeSpec(action: Action) {
-    const { body, decode, timeoutMs, deadlineMs = 0, ...spec } = this.spec
+    const {
+      body,
+      decode,
+      timeoutMs,
+      deadlineMs = 0,
+      onReply: _,
+      onNodeFailure: __,
+      ...spec
+    } = this.spec
     const from = this.node
     const createsStream = action === Action.READ && !this.isStarted
     const [stream, received] = [this.streamId, BigInt(this.received)]

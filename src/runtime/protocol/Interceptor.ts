@@ -1,7 +1,10 @@
 /** Client and server middleware that wraps calls, for authentication, logging or retries. */
+import type { DescMethod } from "@bufbuild/protobuf"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
+import * as Scope from "effect/Scope"
+import * as Stream from "effect/Stream"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Directive, Step } from "../../server/types/directive.ts"
 import type { HandlerFunction, MethodSpec, ProtocolSpec } from "../../server/types/protocol.ts"
@@ -10,8 +13,9 @@ import type { Class, Protocol } from "../Service.ts"
 import type { CallerIdentity } from "./context.ts"
 import type { HandlerError } from "./HandlerError.ts"
 import type { Call, ClientInterceptor } from "./interceptedCall.ts"
-import { CurrentInterceptors, compose, type Next } from "./interceptorChain.ts"
-import type { Input } from "./method.ts"
+import { CurrentInterceptors, compose } from "./interceptorChain.ts"
+import type { Input, KeyOf } from "./method.ts"
+import { makeStreamMethod, type StreamResult } from "./streamMethod.ts"
 
 export type { Metadata } from "../../base/metadata.ts"
 export type { Call, ClientCall, ClientInterceptor, Outcome } from "./interceptedCall.ts"
@@ -23,7 +27,7 @@ export type { Call, ClientCall, ClientInterceptor, Outcome } from "./intercepted
 export type Request<I> = I | ((node: NodeId) => I | undefined)
 
 /** An incoming call, as a server interceptor receives it. To change it, pass a copy to `next`. */
-export interface ServerCall<Request = any> extends Call<Request> {
+export interface ServerCall<Request = object> extends Call<Request> {
   /**
    * Identifies the client, like `call.client` in a handler. It is empty if the client is unknown.
    */
@@ -56,11 +60,29 @@ export interface ServerInterceptor<R = never> {
    * Intercepts a call. `next` runs the handler and succeeds with the *directives* that the handler
    * returned, which are instructions such as `reply` that the node has not executed yet. Change
    * them with {@link mapReply}, or fail with `HandlerError` to reject the call.
+   *
+   * For a streaming method, `next` succeeds without directives once the stream has opened. The
+   * stream's items and its later errors do not pass through the interceptor.
    */
   (
     call: ServerCall,
     next: (call: ServerCall) => Effect.Effect<Step, HandlerError>
   ): Effect.Effect<Step, HandlerError, R>
+}
+
+/**
+ * An interceptor for the calls to one method. The result of `next` is opaque, because it depends on
+ * the form of the call, on its policy and on whether the interceptor runs on a client or a server.
+ *
+ * @typeParam I the method's request type
+ * @typeParam R the Effect services that the interceptor requires
+ */
+export interface MethodInterceptor<I, R = never> {
+  /** Intercepts a call. Run `next` to continue it, or fail with `HandlerError` to reject it. */
+  <A, E>(
+    call: Call<Request<I>>,
+    next: (call: Call<Request<I>>) => Effect.Effect<A, E>
+  ): Effect.Effect<A, E | HandlerError, R>
 }
 
 /**
@@ -71,17 +93,23 @@ export interface ServerInterceptor<R = never> {
  * @param method the method's local name, such as `"put"`
  * @param one the interceptor for that method
  */
-export const forMethod = <Self, M, C, K extends keyof M & string>(
+export const forMethod = <
+  Self,
+  M,
+  C,
+  K extends Exclude<keyof M, KeyOf<M, "phase">> & string,
+  R = never
+>(
   service: Class<Self, M, C>,
   method: K,
-  one: (
-    call: Call<Request<Input<M, K>>>,
-    next: (call: Call<Request<Input<M, K>>>) => Effect.Effect<any, any>
-  ) => Effect.Effect<any, any>
-): Interceptor => {
+  one: MethodInterceptor<Input<M, K>, R>
+): Interceptor<R> => {
   const { parent, name } = service.descriptor.method[method]!
   const fullName = `${parent.typeName}/${name}`
-  return (call, next) => (call.method === fullName ? one(call as any, next as any) : next(call))
+  return (call, next) =>
+    call.method === fullName
+      ? one(call as Call as Call<never>, (changed) => next({ ...call, ...changed }))
+      : next(call)
 }
 
 /**
@@ -102,8 +130,7 @@ export const mapRequest = <I, C>(call: C & Call<Request<I>>, change: (request: I
 
 /**
  * Installs client interceptors for every call that runs with this layer. The first interceptor is
- * the outermost, and interceptors that are already installed wrap the new interceptors. Streaming
- * calls are not intercepted.
+ * the outermost, and interceptors that are already installed wrap the new interceptors.
  *
  * @example
  * ```ts
@@ -147,20 +174,23 @@ export const around =
 
 /**
  * Returns a protocol whose call handlers are wrapped in server interceptors. The first interceptor
- * is the outermost. Phases, hooks, timers and streaming methods are not intercepted.
+ * is the outermost. They run once for every call, one-way message and stream that a client starts.
+ * Phases, hooks and timers are not intercepted.
  */
 export const protocol = <Self, R, R2 = never>(
   inner: Protocol<Self, R>,
   ...interceptors: ReadonlyArray<ServerInterceptor<R2>>
-): Protocol<Self, R | R2> => {
+): Protocol<Self, R | Exclude<R2, Scope.Scope>> => {
   let spec: ProtocolSpec | undefined
   return {
-    "~quorate/Protocol": inner["~quorate/Protocol"] as Protocol<Self, R | R2>["~quorate/Protocol"],
+    "~quorate/Protocol": inner["~quorate/Protocol"],
     descriptor: inner.descriptor,
     get spec(): ProtocolSpec {
       spec ??= {
         ...inner.spec,
-        methods: inner.spec.methods.map((method) => interceptMethod(inner, method, interceptors))
+        methods: inner.spec.methods.map((method) =>
+          interceptMethod(inner.descriptor.method[method.name]!, method, interceptors)
+        )
       }
       return spec
     }
@@ -168,46 +198,81 @@ export const protocol = <Self, R, R2 = never>(
 }
 
 const interceptMethod = (
-  { descriptor }: Protocol<any, any>,
+  desc: DescMethod,
   method: MethodSpec,
-  [first, ...others]: ReadonlyArray<ServerInterceptor<any>>
+  [first, ...others]: ReadonlyArray<ServerInterceptor<unknown>>
 ): MethodSpec => {
-  const { methodKind } = descriptor.method[method.name]!
-  if (first === undefined || method.call === "phase" || methodKind !== "unary") return method
-  const inner = method.handler as HandlerFunction
-  const handler: HandlerFunction = (context) => {
-    const { message, metadata, call, response } = context
-    const runHandler: Next = ({ request, metadata }: ServerCall) => {
-      const result = inner({ ...context, message: request, metadata })
-      return Effect.isEffect(result) ? (result as Effect.Effect<Step>) : Effect.succeed(result)
-    }
-    const client: string = call?.client ?? ""
+  if (first === undefined || method.call === "phase") return method
+  const intercept = (context: RequestContext, run: (context: RequestContext) => HandlerEffect) => {
+    const { message, metadata, response } = context
+    const { client, identity } = context.call
+    // The handler must not start when an interceptor merely calls `next`. Otherwise it would run
+    // before the check in `Effect.andThen(check, next(call))`.
+    const runHandler = ({ request, metadata }: ServerCall) =>
+      Effect.suspend(() => run({ ...context, message: request, metadata }))
     const serverCall = {
       method: method.fullName,
       request: message,
       metadata,
       client,
-      response,
-      identity: call.identity
+      identity,
+      response
     }
     // `Sequential.perClient` marks an Effect with a property, and the engine looks for that
     // property on the object that the handler returns. Wrapping the first interceptor's Effect, as
     // `compose` does, would hide the marker, so call that interceptor directly.
     return first(serverCall, compose(others, runHandler))
   }
-  return { ...method, handler }
+  const { streamHandler } = method
+  if (streamHandler === undefined) {
+    const runCall = (context: RequestContext): HandlerEffect => {
+      const result = (method.handler as HandlerFunction)(context)
+      return Effect.isEffect(result) ? (result as HandlerEffect) : Effect.succeed(result as Step)
+    }
+    return { ...method, handler: (context: RequestContext) => intercept(context, runCall) }
+  }
+  const openStream = (context: RequestContext) => {
+    let opened: Stream.Stream<object, HandlerError> | undefined
+    const open = Effect.fnUntraced(function* (changed: RequestContext) {
+      const result = streamHandler(changed) as StreamResult
+      const items = Stream.isStream(result) ? result : yield* result
+      // The items are produced after `next` has succeeded, but they may still need the services
+      // that an interceptor provided to `next`. An interceptor's own `Scope` will have closed.
+      const services = Context.omit(Scope.Scope)(yield* Effect.context<never>())
+      opened = Stream.provideContext(items, services)
+      return []
+    })
+    return Effect.map(intercept(context, open), () => opened ?? Stream.die(new Error(NOT_OPENED)))
+  }
+  return { ...method, ...makeStreamMethod(desc, openStream) }
 }
 
+type HandlerEffect = Effect.Effect<Step, HandlerError>
+/** The properties of a handler's context that interceptors see. */
+interface RequestContext extends Pick<ServerCall, "metadata" | "response"> {
+  readonly message: object
+  readonly call: Pick<ServerCall, "client" | "identity">
+}
+
+const NOT_OPENED = "an interceptor succeeded without opening the stream; run next(call) or fail"
+
 /** The reply of an `RPC` or `QUORUM` method, as {@link mapReply} passes it to its callback. */
-export interface Reply {
+export interface Reply<Message = object> {
   /** The response message. */
-  readonly message: any
+  readonly message: Message
 }
 /**
  * Transforms the `reply` directives in a handler's result, and leaves other directives unchanged.
+ *
+ * @typeParam Message the method's response type. It is not checked, so test `call.method` first.
  */
-export const mapReply = (step: Step, change: (reply: Reply) => Reply): Step => {
+export const mapReply = <Message extends object = object>(
+  step: Step,
+  change: (reply: Reply<Message>) => Reply<Message>
+): Step => {
   const mapDirective = (directive: Directive): Directive =>
-    directive.kind === "reply" ? { ...directive, ...change(directive) } : directive
+    directive.kind === "reply"
+      ? { ...directive, ...change(directive as Reply as Reply<Message>) }
+      : directive
   return Array.isArray(step) ? step.map(mapDirective) : mapDirective(step as Directive)
 }

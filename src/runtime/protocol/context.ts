@@ -460,7 +460,7 @@ export interface OneWayContext<M, K extends keyof M> extends BaseContext {
   /** The client's message. */
   readonly message: Input<M, K>
   /** The caller. A one-way message has no session or index. */
-  readonly call: Pick<IncomingCall, "identity">
+  readonly call: Pick<IncomingCall, "client" | "identity">
   /** The key-value pairs that the client attached to the message. */
   readonly metadata: Metadata
 }

@@ -7,6 +7,7 @@
  * {@link Handlers} documents the type parameters that recur throughout this file.
  */
 import type * as Effect from "effect/Effect"
+import type { Scope } from "effect/Scope"
 import type * as Stream from "effect/Stream"
 import type { VoteValue } from "../../quorum/tally.ts"
 import type { Step } from "../../server/types/directive.ts"
@@ -50,6 +51,19 @@ export type Results<M, A> = {
       ? StreamResult<M, K>
       : Result
 }
+/**
+ * Like {@link Results}, but the compiler's error for an `async` handler explains the fix. Used for
+ * type checking.
+ */
+export type ResultsWithHints<M, A> = {
+  readonly [K in keyof A]: Results<M, A>[K] | AsyncHint<M, K, A[K]>
+}
+type AsyncHint<M, K, Returned> =
+  Returned extends Promise<unknown>
+    ? K extends KeyOf<M, "phase">
+      ? "a phase handler cannot be async: perform I/O in a call handler"
+      : "a handler cannot be async: return an Effect, such as Effect.tryPromise"
+    : never
 // If a handler has a type error, TypeScript infers its required services as `any`. That `any` would
 // spread to the protocol and cause a second error wherever the protocol is run. Mapping it to
 // `never` leaves only the original error, in the handler.
@@ -58,8 +72,11 @@ type RequirementsOf<A> =
   | StreamRequirements<A>
 type StreamRequirements<A> = A extends Stream.Stream<any, any, infer R> ? AnyToNever<R> : never
 type AnyToNever<R> = 0 extends 1 & R ? never : R
-/** Maps each handler in `A` to the Effect services that it requires. Used for type inference. */
-export type Requirements<A> = { readonly [K in keyof A]-?: RequirementsOf<A[K]> }
+/**
+ * Maps each handler in `A` to the Effect services that it requires, other than the `Scope` that
+ * every call receives from its node. Used for type inference.
+ */
+export type Requirements<A> = { readonly [K in keyof A]-?: Exclude<RequirementsOf<A[K]>, Scope> }
 
 // A phase's definition has the same shape whether or not the protocol has lanes. Selecting the
 // shape with a conditional type would make TypeScript settle on a return type for `agreeOn` before

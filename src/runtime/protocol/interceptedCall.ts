@@ -7,7 +7,7 @@ import type { CallError } from "../../client/effect/CallError.ts"
 import type { HandlerError } from "./HandlerError.ts"
 
 /** The properties of an intercepted call that are available on both clients and servers. */
-export interface Call<Request = any> {
+export interface Call<Request = object> {
   /** The method's full name, in the form `package.Service/Method`. */
   readonly method: string
   /** The request. On a client, it is a function if the call was made with `perNode`. */
@@ -17,12 +17,12 @@ export interface Call<Request = any> {
 }
 
 /** An outgoing call, as a client interceptor receives it. To change it, pass a copy to `next`. */
-export interface ClientCall<Request = any> extends Call<Request> {
+export interface ClientCall<Request = object> extends Call<Request> {
   /** The nodes to call. */
   readonly to: ReadonlyArray<NodeId>
   /** The call's timeout, in milliseconds. */
   readonly timeoutMs: number
-  /** Receives each node's reply or failure as it arrives, until the call completes. */
+  /** Receives each node's reply, stream item or failure as it arrives, until the call ends. */
   readonly onOutcome?: ((outcome: Outcome) => void) | undefined
 }
 
@@ -40,7 +40,7 @@ export type Outcome = {
 } & (
   | {
       /** The node's decoded reply. */
-      readonly reply: any
+      readonly reply: object
     }
   | {
       /** The Connect error code with which the call failed on this node. */
@@ -61,6 +61,9 @@ export interface ClientInterceptor<R = never> {
   /**
    * Intercepts a call. `next` makes the call and succeeds with the policy's result. Fail with
    * `HandlerError` to reject the call, which the caller sees as a `CallError`.
+   *
+   * For a call that returns a `Stream`, `next` succeeds once the stream has opened, without waiting
+   * for the nodes. Use `onOutcome` to observe the stream's items and errors.
    */
   <A>(
     call: ClientCall,

@@ -6,15 +6,18 @@ import { CallError } from "../../client/effect/CallError.ts"
 import { HandlerError } from "./HandlerError.ts"
 import type { ClientCall, ClientInterceptor } from "./interceptedCall.ts"
 
-export type Next = (call: any) => Effect.Effect<any, any>
-/** Wraps `last` in the interceptors, with the first interceptor outermost. */
-export const compose = (
-  interceptors: ReadonlyArray<(call: any, next: any) => Effect.Effect<any, any, any>>,
-  last: Next
-): Next =>
-  interceptors.reduceRight<Next>(
+type Next<C, A, E> = (call: C) => Effect.Effect<A, E>
+/**
+ * Wraps `last` in the interceptors, with the first interceptor outermost. The caller must ensure
+ * that the context contains the services that the interceptors require.
+ */
+export const compose = <C, A, E>(
+  interceptors: ReadonlyArray<(call: C, next: Next<C, A, E>) => Effect.Effect<A, E, unknown>>,
+  last: Next<C, A, E>
+): Next<C, A, E> =>
+  interceptors.reduceRight<Next<C, A, E>>(
     (next, interceptor) => (call) =>
-      Effect.suspend(() => interceptor(call, next) as Effect.Effect<any, any>),
+      Effect.suspend(() => interceptor(call, next) as Effect.Effect<A, E>),
     last
   )
 
@@ -27,21 +30,29 @@ export const CurrentInterceptors = Context.Reference<ReadonlyArray<ClientInterce
 
 let cachedLookup: { readonly context: object; readonly found: ReadonlyArray<ClientInterceptor> }
 /** Caches the last lookup, because consecutive calls usually have the same context. */
-export const getInterceptors = (fiber: Fiber.Fiber<any, any>): typeof cachedLookup.found => {
+export const getInterceptors = (
+  fiber: Fiber.Fiber<unknown, unknown>
+): typeof cachedLookup.found => {
   const { context } = fiber
   if (cachedLookup?.context !== context)
     cachedLookup = { context, found: fiber.getRef(CurrentInterceptors) }
   return cachedLookup.found
 }
 
-export const interceptCall = (
+/** Runs a call through the interceptors, each of which sees a rejection as a `CallError`. */
+export const interceptCall = <A>(
   interceptors: ReadonlyArray<ClientInterceptor>,
   call: ClientCall,
-  last: (call: ClientCall) => Effect.Effect<unknown, CallError>
-): Effect.Effect<unknown, CallError> =>
-  Effect.mapError(compose(interceptors, last)(call), (error: CallError | HandlerError) =>
-    error instanceof HandlerError ? toCallError(call.method, error) : error
+  last: Next<ClientCall, A, CallError>
+): Effect.Effect<A, CallError> => {
+  const chain = interceptors.map(
+    (interceptor) => (current: ClientCall, next: typeof last) =>
+      Effect.mapError(interceptor(current, next), (error) =>
+        error instanceof HandlerError ? toCallError(call.method, error) : error
+      )
   )
+  return compose(chain, last)(call)
+}
 
 const toCallError = (method: string, { code, detail, details }: HandlerError): CallError =>
   new CallError({

@@ -24,7 +24,7 @@ import type { HandlerError } from "./HandlerError.ts"
 interface DecodedRead extends Omit<ReadStreamRequest, "request"> {
   readonly request: object | undefined
 }
-type StreamResult =
+export type StreamResult =
   | Stream.Stream<object, HandlerError>
   | Effect.Effect<Stream.Stream<object, HandlerError>, HandlerError>
 
@@ -32,8 +32,9 @@ type StreamResult =
 export const makeStreamMethod = (
   { input, output }: DescMethod,
   handler: HandlerFunction
-): Pick<MethodSpec, "input" | "output" | "handler" | "isLongPoll"> => ({
+): Pick<MethodSpec, "input" | "output" | "handler" | "isLongPoll" | "streamHandler"> => ({
   isLongPoll: true,
+  streamHandler: handler,
   input: makeReadCodec(getCodec(input)),
   output: getCodec(ReadStreamResponseSchema),
   handler: (context: any) => {
@@ -53,8 +54,9 @@ export const makeStreamMethod = (
     const encode = encodeItem(getCodec(output))
     const batch = Effect.flatMap(HandlerStreams, (streams) => {
       if (action === ReadStreamRequest_Action.KEEP_ALIVE)
-        return Effect.succeed(streams.keepAlive(stream))
-      if (action === ReadStreamRequest_Action.CLOSE) return Effect.succeed(streams.end(stream))
+        return Effect.succeed(streams.keepAlive({ stream, client }))
+      if (action === ReadStreamRequest_Action.CLOSE)
+        return Effect.succeed(streams.end({ stream, client }))
       return streams.read({ stream, client, received: Number(received), start, encode, response })
     })
     return Effect.map(batch, (items) =>

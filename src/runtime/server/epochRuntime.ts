@@ -140,7 +140,14 @@ export class EpochRuntime {
       name: ANONYMOUS_CLIENTS
     })
     this.context = makeHandlerContext(protocols, this.client, deps.context)
-    this.fibers = new HandlerFibers(this.context)
+    const annotations = { group: group.name, node: member.id }
+    this.fibers = new HandlerFibers(this.context, {
+      annotations,
+      onLateDefect: (thrown) => {
+        const detail = `a handler threw after its call had ended: ${thrown.message}`
+        deps.sharedHost.host.reporter.report("handler_threw", detail, { ...annotations, thrown })
+      }
+    })
     this.gateway = new Gateway({
       ...common,
       node: this.node,
@@ -306,8 +313,8 @@ export class EpochRuntime {
         getCaller: (name) => getCaller(group, name, signer?.publicKey),
         ports: {
           ...ports,
-          run: (token, effect) =>
-            this.fibers.start(token, effect, (outcome) =>
+          run: (token, effect, about) =>
+            this.fibers.start(token, effect, about, (outcome) =>
               this.node.core.handleEffectResult(token, outcome)
             ),
           interrupt: (token) => this.fibers.interrupt(token)

@@ -141,3 +141,18 @@ it("Gateway limits a standard client's missing or excessive timeout to callTimeo
     gateway.call({ method: "rb/broadcast", body: NO_BYTES, deadlineMs, ids: undefined }, () => {})
   expect(timeouts).toEqual([LIMITS.callTimeoutMsMax, 7, LIMITS.callTimeoutMsMax])
 })
+
+it("Gateway rejects every kind of call whose metadata is too large", () => {
+  const gateway = new Gateway({
+    group: { security: "plaintext", clients: "any", allowAnonymous: true, epoch: 1 },
+    limits: LIMITS,
+    protocols: [bracha]
+  } as unknown as GatewayOptions)
+  const metadata = new Uint8Array(LIMITS.metadataBytesMax + 1)
+  const call = { method: "rb/broadcast", body: NO_BYTES, deadlineMs: 0, metadata }
+  const details: Array<string | undefined> = []
+  const callIds = { session: makeSession(1), index: 1, ackedBelow: 1 }
+  for (const ids of [callIds, "oneWay", undefined] as const)
+    gateway.call({ ...call, ids }, ({ detail }) => details.push(detail))
+  expect(details).toEqual(Array(3).fill("metadata is too large: 4097 bytes (limit: 4096)"))
+})

@@ -114,6 +114,11 @@ export class Gateway {
       const problem = `${call.method} requires a signed request, but this client has no key`
       return makeUnaryError("unauthenticated", `${problem}; use a Quorate client`)
     }
+    const [metadataBytes, { metadataBytesMax }] = [call.metadata?.length ?? 0, this.options.limits]
+    if (metadataBytes > metadataBytesMax) {
+      const detail = `metadata is too large: ${metadataBytes} bytes (limit: ${metadataBytesMax})`
+      return makeUnaryError("invalid_argument", detail)
+    }
     const hasCallIds = call.ids !== undefined && call.ids !== "oneWay"
     return hasCallIds && group.epoch > 1 ? makeUnaryError("wrong_group", LATER_EPOCH) : undefined
   }

@@ -1,26 +1,44 @@
-/** Runs the Effects that handlers return as fibers, in the context of the node's layer. */
-
+/**
+ * Runs the Effects that handlers return as fibers, in the context of the node's layer. Each Effect
+ * has its own `Scope`, which closes before the engine learns the Effect's outcome.
+ */
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
+import * as References from "effect/References"
 import { getErrorMessage } from "../../base/errorMessage.ts"
-import { DIRECTIVES } from "../../server/handlers/directives.ts"
-import { type EffectOutcome, type HandlerResult, RELEASED } from "../../server/types/protocol.ts"
-import { HandlerError } from "../protocol/HandlerError.ts"
+import type { ReportSubject } from "../../server/types/output.ts"
+import { type EffectOutcome, RELEASED } from "../../server/types/protocol.ts"
 import { Release } from "../protocol/release.ts"
+import { formatCall } from "../telemetry/rateLimitedLog.ts"
+import { toEffectOutcome } from "./effectOutcome.ts"
 import { HandlerStreams, OpenStreams } from "./handlerStreams.ts"
+
+export interface HandlerFibersOptions {
+  /** The annotations to add to everything that handlers log. */
+  readonly annotations: { readonly [name: string]: unknown }
+  /** Logs a defect that cannot fail a call, because the call or stream has already ended. */
+  readonly onLateDefect: (error: Error) => void
+}
 
 export class HandlerFibers {
   private readonly context: Context.Context<never>
   private readonly fibers = new Map<number, Fiber.Fiber<unknown, unknown>>()
-  private readonly streams = new OpenStreams()
+  private readonly streams = new OpenStreams((exit) => this.reportLateDefect(exit))
+  private readonly annotations: HandlerFibersOptions["annotations"]
+  private readonly onLateDefect: HandlerFibersOptions["onLateDefect"]
   private stopped = false
 
-  constructor(context: Context.Context<never>) {
+  constructor(
+    context: Context.Context<never>,
+    { annotations, onLateDefect }: HandlerFibersOptions
+  ) {
+    this.annotations = { ...Context.get(context, References.CurrentLogAnnotations), ...annotations }
+    this.onLateDefect = onLateDefect
     const withStreams = Context.add(context, HandlerStreams, this.streams)
-    // `start` adds a service for every Effect, which is ten times faster on a flattened context.
+    // `start` adds services for every Effect, which is ten times faster on a flattened context.
     this.context = Context.makeUnsafe(new Map(withStreams.mapUnsafe))
   }
 
@@ -29,19 +47,35 @@ export class HandlerFibers {
    * ended by {@link interrupt} or {@link stop}.
    *
    * @param token the number by which the engine identifies the Effect
+   * @param about the call that the Effect serves, if there is one
    */
-  start(token: number, effect: unknown, onOutcome: (outcome: EffectOutcome) => void): void {
+  start(
+    token: number,
+    effect: unknown,
+    about: ReportSubject | undefined,
+    onOutcome: (outcome: EffectOutcome) => void
+  ): void {
     if (this.stopped) return
-    const run = Effect.runForkWith(Context.add(this.context, Release, () => onOutcome(RELEASED)))
-    const fiber = run(effect as Effect.Effect<HandlerResult, unknown>)
+    const annotations = about ? { ...this.annotations, call: formatCall(about) } : this.annotations
+    const annotated = Context.add(this.context, References.CurrentLogAnnotations, annotations)
+    const run = Effect.runForkWith(Context.add(annotated, Release, () => onOutcome(RELEASED)))
+    const fiber = run(Effect.scoped(effect as Effect.Effect<unknown, unknown>))
     this.fibers.set(token, fiber)
     fiber.addObserver((exit) => {
-      if (!this.fibers.delete(token)) return
-      onOutcome(toEffectResult(exit))
+      if (this.fibers.delete(token)) onOutcome(toEffectOutcome(exit))
+      else this.reportLateDefect(exit)
     })
     // The Effect started synchronously inside `run`. If it stopped the node there, `stop` ran
     // before the fiber was in `fibers` and missed it, so interrupt the fiber now.
     if (this.stopped) this.interrupt(token)
+  }
+
+  private reportLateDefect(exit: Exit.Exit<unknown, unknown>): void {
+    if (Exit.isSuccess(exit)) return
+    const { cause } = exit
+    const reason = cause.reasons.find(Cause.isDieReason)
+    if (reason !== undefined)
+      this.onLateDefect(new Error(getErrorMessage(reason.defect), { cause }))
   }
 
   interrupt(token: number): void {
@@ -61,11 +95,4 @@ export class HandlerFibers {
   get count(): number {
     return this.fibers.size
   }
-}
-
-const toEffectResult = (exit: Exit.Exit<unknown, unknown>): EffectOutcome => {
-  if (Exit.isSuccess(exit)) return exit.value as HandlerResult
-  const error = Cause.squash(exit.cause)
-  if (error instanceof HandlerError) return DIRECTIVES.fail(error.code, error.detail, error.details)
-  return { failure: getErrorMessage(error) }
 }

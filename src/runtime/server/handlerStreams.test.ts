@@ -31,7 +31,7 @@ it("OpenStreams closes an idle stream unless its client sends keep-alives", asyn
   expect(await Promise.all(answers)).toEqual(Array(2).fill({ items: [], ended: false }))
   // A client that is too busy to read sends keep-alives instead.
   vi.advanceTimersByTime(LIMITS.streamIdleMsMax / 2)
-  streams.keepAlive(makeStreamId(2))
+  streams.keepAlive({ stream: makeStreamId(2), client: "a" })
   vi.advanceTimersByTime(LIMITS.streamIdleMsMax / 2)
   expect(streams.count).toBe(1)
   vi.advanceTimersByTime(LIMITS.streamIdleMsMax)
@@ -46,6 +46,26 @@ it("OpenStreams closes an idle stream unless its client sends keep-alives", asyn
     start: undefined
   })
   expect(await Effect.runPromise(Effect.flip(late))).toMatchObject({ code: "unavailable" })
+})
+
+it("OpenStreams does not let another client read or close a stream whose ID it knows", async () => {
+  const streams = new OpenStreams()
+  const owner = {
+    stream: makeStreamId(1),
+    client: "a",
+    received: 0,
+    encode,
+    start: undefined,
+    response
+  }
+  const start = () => Effect.succeed(Stream.concat(Stream.make({}), Stream.never))
+  const batch = await Effect.runPromise(streams.read({ ...owner, start }))
+  const other = { ...owner, client: "b" }
+  const error = await Effect.runPromise(Effect.flip(streams.read(other)))
+  expect(error.detail).toMatch(/^stream no longer exists/)
+  streams.end(other)
+  expect(await Effect.runPromise(streams.read(owner))).toEqual(batch)
+  await Effect.runPromise(streams.stop)
 })
 
 it("OpenStreams limits each client to half of the free streams", async () => {

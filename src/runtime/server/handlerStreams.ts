@@ -9,6 +9,9 @@
  * Items stay in a bounded buffer until a later read acknowledges them, and a full buffer suspends
  * the handler's stream. A stream is closed if its client sends neither a read nor a keep-alive for
  * `streamIdleMsMax`.
+ *
+ * Interceptors authorize only the call that opens a stream. Later calls are safe because they can
+ * reach only their own client's streams, and must know the stream's random ID.
  */
 
 import * as Context from "effect/Context"
@@ -34,7 +37,7 @@ const EMPTY_BATCH: StreamBatch = { items: [], ended: false }
 export interface StreamRead {
   /** The stream's ID, which the client chooses at random. */
   readonly stream: Uint8Array
-  /** The identity of the client, to which the stream quota applies. */
+  /** The identity of the client, which owns the stream and to which the stream quota applies. */
   readonly client: string
   /** The number of items that the client has received, and thereby acknowledges. */
   readonly received: number
@@ -47,6 +50,13 @@ export interface StreamRead {
 type StreamStarter = (
   response: CallResponse
 ) => Effect.Effect<Stream.Stream<object, HandlerError>, HandlerError>
+
+type StreamName = Pick<StreamRead, "stream" | "client">
+/** The ID has a fixed length, so different names never have the same key. */
+const toKey = ({ stream, client }: StreamName): string => toHex(stream) + client
+
+/** Receives the outcome of a stream that was closed before a read could return that outcome. */
+type UnreadExitHandler = (exit: Exit.Exit<void, HandlerError>) => void
 
 const noop = (): void => {}
 
@@ -62,23 +72,26 @@ class OpenStream {
   private fiber: Fiber.Fiber<void, HandlerError> | undefined
   /** The outcome of the handler's stream, once it has ended. */
   private exit: Exit.Exit<void, HandlerError> | undefined
+  private onUnreadExit: UnreadExitHandler
   /** Completes the pending read. */
   private wakeReader = noop
   /** Resumes the handler's stream if it is waiting for buffer space. */
   private resumeWriter = noop
   private idleTimer: ReturnType<typeof setTimeout> | undefined
 
-  constructor({ client, encode }: StreamRead, close: () => void) {
+  constructor({ client, encode }: StreamRead, close: () => void, onUnreadExit: UnreadExitHandler) {
     this.client = client
     this.encode = encode
     this.close = close
+    this.onUnreadExit = onUnreadExit
   }
 
   run(start: StreamStarter, context: Context.Context<never>): void {
     const started = Effect.suspend(() => start(this.response))
     const items = Stream.unwrap(Effect.tap(started, this.sendHeaders))
     const written = Stream.runForEachArray(items, (chunk) => this.write(chunk, 0))
-    this.fiber = Effect.runForkWith(context)(written)
+    // The `Scope` in `context` closes when the first read returns, so the stream needs its own.
+    this.fiber = Effect.runForkWith(context)(Effect.scoped(written))
     this.fiber.addObserver((exit) => {
       this.exit ??= exit
       this.wakeReader()
@@ -132,6 +145,7 @@ class OpenStream {
   /** Interrupts the handler's stream, and returns its fiber. */
   stop(): Fiber.Fiber<void, HandlerError> | undefined {
     clearTimeout(this.idleTimer)
+    this.fiber?.addObserver(this.onUnreadExit)
     this.fiber?.interruptUnsafe()
     return this.fiber
   }
@@ -153,6 +167,7 @@ class OpenStream {
       return Effect.succeed({ items, ended: false })
     // The stream can close before the client has received this last response. If the response is
     // lost, the client retries the same call, and the node answers from its cache of replies.
+    if (isFailure) this.onUnreadExit = noop
     this.close()
     for (const trailer of this.response.trailers) response.trailer(...trailer)
     return isFailure ? Effect.failCause(exit.cause) : Effect.succeed({ items, ended: true })
@@ -188,10 +203,15 @@ const STREAM_LOST = Effect.fail(
   })
 )
 
-/** The open streams of one node, by stream ID. */
+/** The open streams of one node, by stream ID and client. */
 export class OpenStreams {
   private readonly open = new Map<string, OpenStream>()
+  private readonly onUnreadExit: UnreadExitHandler
   private stopped = false
+
+  constructor(onUnreadExit: UnreadExitHandler = noop) {
+    this.onUnreadExit = onUnreadExit
+  }
 
   get count(): number {
     return this.open.size
@@ -200,13 +220,13 @@ export class OpenStreams {
   /** Waits for the next items. Returns `"full"` if a new stream would exceed the quota. */
   read(request: StreamRead): Effect.Effect<StreamBatch | "full", HandlerError> {
     return Effect.withFiber((fiber): Effect.Effect<StreamBatch | "full", HandlerError> => {
-      const { stream, client, start } = request
-      const id = toHex(stream)
+      const { client, start } = request
+      const id = toKey(request)
       let open = this.open.get(id)
       if (open === undefined) {
         if (start === undefined) return STREAM_LOST
         if (this.stopped || this.isFullFor(client)) return Effect.succeed("full")
-        open = new OpenStream(request, () => this.end(stream))
+        open = new OpenStream(request, () => this.end(request), this.onUnreadExit)
         this.open.set(id, open)
         open.run(start, fiber.context)
       }
@@ -222,13 +242,13 @@ export class OpenStreams {
   }
 
   /** Keeps a stream open while its client is still processing earlier items. */
-  keepAlive(stream: Uint8Array): StreamBatch {
-    this.open.get(toHex(stream))?.keepAlive()
+  keepAlive(name: StreamName): StreamBatch {
+    this.open.get(toKey(name))?.keepAlive()
     return EMPTY_BATCH
   }
 
-  end(stream: Uint8Array): StreamBatch {
-    const id = toHex(stream)
+  end(name: StreamName): StreamBatch {
+    const id = toKey(name)
     const open = this.open.get(id)
     this.open.delete(id)
     open?.end()

@@ -171,12 +171,13 @@ export class HostBinding {
       clock: this.clock,
       randomBytes,
       requestRange: this.fetches.request,
-      report: (type, detail, subject = {}) => {
+      report: (type, detail, subject = {}, thrown) => {
         const event = type === "equivocation" ? type : subject.event
         if (event !== undefined)
           this.incidents.report(event, detail, { peer: subject.peer, call: formatCall(subject) })
         else if (type === "ignored") this.ignored++
-        else host.reporter.report(type, detail, { ...subject, group: group.name, node: self })
+        else
+          host.reporter.report(type, detail, { ...subject, group: group.name, node: self, thrown })
       },
       wake: () => host.wake(this),
       wakeAt: (atMs) => this.wakeAt(atMs),

@@ -373,7 +373,7 @@ export class ReplicaEpochs implements Reconfigurator {
       disk: store === undefined ? parts.member.disk : this.getDisk(number, store),
       state: () => this.core.getState(number),
       ports: {
-        halt: (reason, hint, dataLoss) => this.halt(reason, hint, dataLoss),
+        halt: (...args) => this.halt(...args),
         epoch: (member, status) => this.handleStatus(number, member, status),
         onEpochEnded: (member, goodbye) => {
           const { nextEpoch } = goodbye
@@ -475,7 +475,7 @@ export class ReplicaEpochs implements Reconfigurator {
     )
   }
 
-  private halt(reason: string, hint = "fix the cause", dataLoss = false): void {
+  private halt(reason: string, hint = "fix the cause", dataLoss = false, thrown?: unknown): void {
     const { print, member, sharedHost } = this.parts
     const failure = new ReplicaError({
       location: this.location,
@@ -483,9 +483,10 @@ export class ReplicaEpochs implements Reconfigurator {
       hint: `${hint}, then restart the node`,
       dataLoss
     })
-    print("Error", failure.message, { reason: "halted" })
+    print("Error", failure.message, { reason: "halted", thrown })
     // On a shared host, stop only this node, so that the nodes of other groups keep running.
-    if (sharedHost.host.size > 1) this.stop({ code: "not_ready", detail: failure.reason })
+    // Clients receive the detail, so it omits the reason, which may quote an exception.
+    if (sharedHost.host.size > 1) this.stop({ code: "not_ready", detail: "node has halted" })
     else member.onHalt?.(failure)
   }
 

@@ -32,6 +32,17 @@ describe("makeLogPrinter", () => {
     })
   )
 
+  it("prints an exception's stack as indented lines, which cannot pass for log entries", () => {
+    const err: Array<string> = []
+    const console = { ...globalThis.console, error: (line: string) => err.push(line) }
+    const print = makeLogPrinter(Context.make(Console.Console, console), LABELS)
+    print("Warn", "it threw", { reason: "handler_threw", thrown: new Error("a\r\nINFO forged") })
+    const [first, ...stack] = err[0]!.split("\n")
+    assert.strictEqual(afterTime(first!), "WARN it threw")
+    assert.deepStrictEqual(stack.slice(0, 2), ["  Error: a", "  INFO forged"])
+    assert.match(stack[2]!, /^ +at .*operatorLog\.test\.ts/)
+  })
+
   it.effect("drops lines while more than 1 MiB of output is buffered", () =>
     Effect.sync(() => {
       const err: Array<string> = []

@@ -3,6 +3,7 @@
  * lines with annotations. Otherwise Info lines go to standard output as plain text, and all other
  * levels go to standard error.
  */
+import * as Cause from "effect/Cause"
 import * as Console from "effect/Console"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -25,6 +26,8 @@ export interface LogAnnotations {
    * `lane/index`. A session is a client's sequence of calls, and a lane is a sequence of instances.
    */
   readonly call?: string | undefined
+  /** The exception behind the line. Loggers receive it as the entry's `Cause`. */
+  readonly thrown?: unknown
 }
 export type LogLevel = "Info" | "Warn" | "Error"
 export type LogPrinter = (level: LogLevel, text: string, annotations: LogAnnotations) => void
@@ -41,10 +44,32 @@ export const recordLine = (level: LogLevel, text: string): void => {
   if (recentLines.length > RECENT_MAX) recentLines.shift()
 }
 
-/** A logger that prints the timestamp, level and message, without annotations. */
-export const TEXT_LOGGER = Logger.make<unknown, void>(({ date, message, logLevel, fiber }) => {
+/** The maximum number of characters of a `Cause` that {@link TEXT_LOGGER} prints. */
+const CAUSE_LENGTH_MAX = 8_192
+
+/**
+ * Formats a `Cause` as indented lines. An exception may quote a request, so without the indentation
+ * a client could forge log entries.
+ */
+const formatCause = (cause: Cause.Cause<unknown>): string =>
+  cause.reasons.length === 0
+    ? ""
+    : `\n${Cause.pretty(cause).slice(0, CAUSE_LENGTH_MAX)}`.replaceAll(
+        /[\p{Cc}\u2028\u2029]+/gu,
+        "\n  "
+      )
+
+/** Returns the `Cause` of a failed Effect, which the engine wraps in an `Error`, or a defect. */
+const toCause = (thrown: unknown): Cause.Cause<unknown> => {
+  const inner = thrown instanceof Error ? thrown.cause : undefined
+  return Cause.isCause(inner) ? inner : Cause.die(thrown)
+}
+
+/** A logger that prints the timestamp, level, message and `Cause`, without annotations. */
+export const TEXT_LOGGER = Logger.make<unknown, void>((entry) => {
+  const { date, message, logLevel, cause, fiber } = entry
   const text = Array.isArray(message) ? message.join(" ") : String(message)
-  const line = formatLine(date, logLevel, text)
+  const line = formatLine(date, logLevel, text) + formatCause(cause)
   const console = fiber.getRef(Console.Console)
   if (logLevel === "Info") console.log(line)
   else console.error(line)
@@ -60,11 +85,12 @@ export const makeLogPrinter = (
     hasCustomLoggers ? context : Context.add(context, Logger.CurrentLoggers, new Set([TEXT_LOGGER]))
   )
   ignoreStdioErrors()
-  return (level, text, annotations) => {
+  return (level, text, { thrown, ...annotations }) => {
     recordLine(level, text)
     if (isStdioBlocked()) return
     const defined = Object.entries(annotations).filter(([, value]) => value !== undefined)
     const merged = { ...labels, ...Object.fromEntries(defined) }
-    run(Effect.annotateLogs(Effect.logWithLevel(level)(text), merged))
+    const cause = thrown === undefined ? Cause.empty : toCause(thrown)
+    run(Effect.annotateLogs(Effect.logWithLevel(level)(text, cause), merged))
   }
 }

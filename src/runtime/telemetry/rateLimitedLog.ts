@@ -65,10 +65,11 @@ export class RateLimitedLogger {
   report(
     type: ReportKind,
     detail: string,
-    subject: ReportSubject & Pick<LogAnnotations, "group" | "node">
+    subject: ReportSubject & Pick<LogAnnotations, "group" | "node" | "thrown">
   ): void {
-    const { peer, group, node } = subject
-    this.log(`${type}: ${detail}`, { reason: type, group, node, peer, call: formatCall(subject) })
+    const { peer, group, node, thrown } = subject
+    const call = formatCall(subject)
+    this.log(`${type}: ${detail}`, { reason: type, group, node, peer, call, thrown })
   }
 
   private remember(cause: string, printedMs: number): void {

@@ -23,7 +23,13 @@ export type Output =
   /** Passes a message to the protocol's `deliver.to` callback. */
   | { readonly kind: "deliver"; readonly delivered: DeliveredEntry }
   /** Runs an Effect, whose outcome returns as an `effectResult` input unless it is interrupted. */
-  | { readonly kind: "run"; readonly token: number; readonly effect: unknown }
+  | {
+      readonly kind: "run"
+      readonly token: number
+      readonly effect: unknown
+      /** The call that the Effect serves, if there is one. */
+      readonly about?: ReportSubject | undefined
+    }
   | { readonly kind: "interrupt"; readonly token: number }
   /** Makes a snapshot available for state transfer until members stop requesting it. */
   | { readonly kind: "offer"; readonly protocol: MethodId; readonly blob: Blob }
@@ -50,6 +56,8 @@ export type Output =
       readonly type: ReportKind
       readonly detail: string
       readonly about?: ReportSubject
+      /** The exception behind the event, whose stack belongs in the log. */
+      readonly thrown?: unknown
     }
   /** A member has violated the protocol in a way that no correct member would. */
   | {
@@ -59,7 +67,7 @@ export type Output =
       readonly evidence?: Evidence
     }
   /** The node must shut down, for example because the state machine or `evolve` threw. */
-  | { readonly kind: "halt"; readonly reason: string }
+  | { readonly kind: "halt"; readonly reason: string; readonly thrown?: unknown }
 
 /** The kinds of protocol violation. */
 export type Fault =

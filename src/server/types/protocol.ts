@@ -154,6 +154,8 @@ export interface MethodSpec {
   readonly readOnly?: boolean
   /** Whether the method returns a stream, and may therefore delay its reply deliberately. */
   readonly isLongPoll?: boolean
+  /** The application's handler of a streaming method, which `handler` runs to open a stream. */
+  readonly streamHandler?: HandlerFunction
   /** Returns the proofs in a decoded input, for verification. Absent if the type has no proofs. */
   readonly proofs?: (message: object) => ReadonlyArray<Proof>
 }
@@ -519,5 +521,13 @@ export const PER_CLIENT = Symbol("per client")
 /** Signals that an Effect is still running, but that its client's next Effect may start. */
 export const RELEASED = Symbol("released")
 
+/** An Effect that ended with an unexpected error. */
+export interface EffectFailure {
+  /** The error's message. */
+  readonly failure: string
+  /** The Effect's `Cause`, which the engine passes back to the host for the log. */
+  readonly cause?: unknown
+}
+
 /** What the host reports about an Effect: its result, its failure or {@link RELEASED}. */
-export type EffectOutcome = HandlerResult | { readonly failure: string } | typeof RELEASED
+export type EffectOutcome = HandlerResult | EffectFailure | typeof RELEASED

@@ -64,7 +64,8 @@ describe("P12: contained failures", () => {
       const codes = group.clientReplies.map(({ index, code = "answer" }) => `${index} ${code}`)
       expect([...new Set(codes)].sort()).toEqual(["1 handler_threw", "2 answer"])
       const { detail } = group.clientReplies.find(({ code }) => code === "handler_threw")!
-      expect(detail).toMatch(/^rb\/(broadcast|echo|ready) /)
+      expect(detail).toBe("internal error")
+      expect(group.reports(1)[0]).toMatch(/^handler_threw rb\/(broadcast|echo|ready) threw: /)
       expect(group.hasHalted).toBe(false)
     }
   )

@@ -1,0 +1,23 @@
+/** Converts the exit of a handler's Effect to an engine input, on real and simulated nodes. */
+import * as Cause from "effect/Cause"
+import * as Exit from "effect/Exit"
+import { getErrorMessage } from "../../base/errorMessage.ts"
+import { DIRECTIVES } from "../../server/handlers/directives.ts"
+import type { EffectFailure, HandlerResult } from "../../server/types/protocol.ts"
+import { HandlerError } from "../protocol/HandlerError.ts"
+
+/**
+ * Returns the Effect's result, a `fail` directive for a `HandlerError`, or an unexpected failure. A
+ * defect takes precedence over a `HandlerError`, which would otherwise hide it from the log.
+ */
+export const toEffectOutcome = (
+  exit: Exit.Exit<unknown, unknown>
+): HandlerResult | EffectFailure => {
+  if (Exit.isSuccess(exit)) return exit.value as HandlerResult
+  const { cause } = exit
+  const defects = cause.reasons.filter(Cause.isDieReason).map(({ defect }) => defect)
+  const unexpected = defects.filter((defect) => !(defect instanceof HandlerError))
+  const error = unexpected.length > 0 ? unexpected[0] : Cause.squash(cause)
+  if (error instanceof HandlerError) return DIRECTIVES.fail(error.code, error.detail, error.details)
+  return { failure: getErrorMessage(error), cause }
+}
