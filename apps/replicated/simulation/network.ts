@@ -14,6 +14,7 @@ import type { Connection, ConnectionEvents, Packet } from "../../../src/base/por
 import type { Prng } from "../../../src/base/prng.ts"
 import type { FetchResult } from "../../../src/replica/transfer/download.ts"
 import type { HostServices, Transport } from "../../../src/runtime/transport/Transport.ts"
+import { NODE_TASKS } from "../../../src/runtime/transport/turn.ts"
 import {
   BOOTSTRAP_TIMEOUT_MS,
   type BootstrapHandler,
@@ -74,6 +75,8 @@ export class SimNetwork {
 
   transport(local: Endpoint): Transport["Service"] {
     return {
+      // The simulation controls the task queues of Node.js, but not `MessageChannel`.
+      tasks: NODE_TASKS,
       dial: (address, events) => this.dial(local, address, events),
       listen: (_, host) =>
         Effect.sync(() => {

@@ -39,6 +39,7 @@ import type {
   Transport,
   UnaryHandler
 } from "../../runtime/transport/Transport.ts"
+import { NODE_TASKS } from "../../runtime/transport/turn.ts"
 import { getListenHint } from "../files/systemError.ts"
 import { nodeCrypto, nodeSha256 } from "../keys/nodeCrypto.ts"
 import { makeSigner } from "../keys/nodeKeys.ts"
@@ -109,7 +110,8 @@ export const makeConnectTransport = (
     openFetchChannel: (address, limits) => openFetchChannel(address, limits, options.dial),
     makeKey: makeSigner,
     sha256: nodeSha256,
-    crypto: nodeCrypto
+    crypto: nodeCrypto,
+    tasks: NODE_TASKS
   }
 }
 

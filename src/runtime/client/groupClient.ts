@@ -29,7 +29,7 @@ import { NO_OBSERVERS, type Observers } from "../telemetry/attachObservers.ts"
 import { makeClock, randomBytes, randomInt } from "../transport/clocks.ts"
 import type { Transport } from "../transport/Transport.ts"
 import { Ticker } from "../transport/ticker.ts"
-import { TurnScheduler } from "../transport/turn.ts"
+import { PORTABLE_TASKS, TurnScheduler } from "../transport/turn.ts"
 import { type ChannelOpener, type ClientDeps, EpochClient } from "./epochClient.ts"
 import { CLIENT_CLOSING, LinkChannel } from "./linkChannel.ts"
 
@@ -52,11 +52,7 @@ export interface GroupClientOptions {
 }
 
 export class GroupClient implements CallPort {
-  private readonly turn = new TurnScheduler(() => {
-    for (const epochClient of this.live.values()) epochClient.flush()
-    this.links.flush()
-    this.ticker.checkIdle()
-  })
+  private readonly turn: TurnScheduler
   private readonly links: LinkPool
   private readonly deps: ClientDeps
   private readonly epochs: ClientEpochs
@@ -67,6 +63,7 @@ export class GroupClient implements CallPort {
   /** The full name (`package.Service/Method`) of each method that the client has called. */
   private readonly names = new Map<MethodId, string>()
   private readonly ticker: Ticker
+  private readonly unsubscribeTicks: (() => void) | undefined
   /**
    * Makes a later epoch's group use the quorums of the client's current *learner* (a named set of
    * trust assumptions), so that a membership change does not alter whom the client trusts.
@@ -84,6 +81,7 @@ export class GroupClient implements CallPort {
     const explicitKey = options.publicKey
     const signer = explicitKey === undefined ? (options.signer ?? transport.makeKey?.()) : undefined
     const clock = makeClock()
+    this.turn = new TurnScheduler(() => this.runTurn(), transport.tasks ?? PORTABLE_TASKS)
     this.links = new LinkPool({
       limits,
       clock,
@@ -123,6 +121,7 @@ export class GroupClient implements CallPort {
       () => this.isIdle
     )
     this.ticker.start()
+    this.unsubscribeTicks = transport.subscribeTicks?.(() => this.tick())
   }
 
   /** The quorum system of the newest epoch. */
@@ -166,6 +165,7 @@ export class GroupClient implements CallPort {
   /** Fails pending calls with `canceled` and closes all links. */
   close(): void {
     this.ticker.stop()
+    this.unsubscribeTicks?.()
     for (const [number, { core }] of this.live) {
       core.close()
       this.closeEpoch(number)
@@ -199,6 +199,12 @@ export class GroupClient implements CallPort {
       firstEpoch?.isFullyConnected === true &&
       this.deps.transport.openUnaryChannel === undefined
     )
+  }
+
+  private runTurn(): void {
+    for (const epochClient of this.live.values()) epochClient.flush()
+    this.links.flush()
+    this.ticker.checkIdle()
   }
 
   private tick(): void {

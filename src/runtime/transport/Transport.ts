@@ -32,6 +32,7 @@ import type { Hello } from "../../wire/channelHello.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import type { LaneKey } from "../../wire/messages/laneKey.ts"
 import type { ClientMessage, MethodId, Reply, RequestProof } from "../../wire/messages/message.ts"
+import type { TaskQueues } from "./turn.ts"
 
 /** The identity of a call on the unary transport, which is sent in request headers. */
 export interface UnaryIds {
@@ -291,5 +292,19 @@ export class Transport extends Context.Service<
     readonly sha256?: Sha256
     /** The cryptographic primitives for encrypted links. If absent, only plaintext links work. */
     readonly crypto?: Crypto
+    /**
+     * The task queues with which a client batches its outgoing messages.
+     *
+     * @defaultValue `queueMicrotask` and `MessageChannel`, which exist on every platform
+     */
+    readonly tasks?: TaskQueues
+    /**
+     * Registers a client's periodic work, such as sending keepalives and reconnecting. A transport
+     * provides this function if its platform throttles interval timers, and then calls `tick` on
+     * network events as well.
+     *
+     * @returns a function that cancels the registration
+     */
+    readonly subscribeTicks?: (tick: () => void) => () => void
   }
 >()("quorate/Transport") {}

@@ -3,6 +3,7 @@ import * as Effect from "effect/Effect"
 import { LIMITS } from "../../base/limits.ts"
 import type { Connection, ConnectionEvents, Packet } from "../../base/ports.ts"
 import type { FetchChannel, HostServices, Listener, ListenFailure, Transport } from "./Transport.ts"
+import { NODE_TASKS } from "./turn.ts"
 
 export interface MemoryNetwork {
   readonly transport: Transport["Service"]
@@ -174,7 +175,8 @@ export const makeMemoryNetwork = (): MemoryNetwork => {
           const listener = network.listen(address, host)
           return "reason" in listener ? Effect.fail(listener) : Effect.succeed(listener)
         }),
-      openFetchChannel: (address) => network.fetches(address)
+      openFetchChannel: (address) => network.fetches(address),
+      tasks: NODE_TASKS
     },
     cut: (address) => network.cut(address),
     goAway: (address, reason) => network.goAway(address, reason),
