@@ -20,8 +20,8 @@ const LEARNER_QUORUM = Quorum.matching(({ content }: Result) => content, {
  * @param stateMachine the state machine, whose schemas encode operations and decode results
  * @param options `timeout` is the timeout of each call, 5 seconds by default
  */
-export const makeClient = <State, Op extends DescMessage, Res extends DescMessage>(
-  stateMachine: StateMachine.StateMachine<State, Op, Res>,
+export const makeClient = <Op extends DescMessage, Res extends DescMessage>(
+  stateMachine: Pick<StateMachine.StateMachine<never, Op, Res>, "operation" | "result">,
   options?: { readonly timeout: Duration.Input }
 ) => {
   const call = (method: "submit" | "read") => (operation: MessageInitShape<Op>) =>

@@ -55,8 +55,8 @@ export interface CallOptions {
  * )
  * ```
  */
-export const makeClient = <State, Op extends DescMessage, Res extends DescMessage>(
-  stateMachine: StateMachine.StateMachine<State, Op, Res>
+export const makeClient = <Op extends DescMessage, Res extends DescMessage>(
+  stateMachine: Pick<StateMachine.StateMachine<never, Op, Res>, "operation" | "result">
 ) => {
   const submit = (operation: MessageInitShape<Op>, options?: CallOptions) =>
     Paxos.use((paxos) =>

@@ -45,8 +45,8 @@ const READ_OPTIONS = { timeout: 1_000 }
  * )
  * ```
  */
-export const makeClient = <State, Op extends DescMessage, Res extends DescMessage>(
-  stateMachine: StateMachine.StateMachine<State, Op, Res>,
+export const makeClient = <Op extends DescMessage, Res extends DescMessage>(
+  stateMachine: Pick<StateMachine.StateMachine<never, Op, Res>, "operation" | "result">,
   options?: { readonly timeout: Duration.Input }
 ) => {
   const decoded = Effect.map((result: Result) => StateMachine.decodeResult(stateMachine, result))
