@@ -1,7 +1,9 @@
 /** Tests the Ed25519 key and signature edge cases on which libraries disagree. */
 import { createHash, createPrivateKey } from "node:crypto"
+import { ED25519_TORSION_SUBGROUP, ed25519 } from "@noble/curves/ed25519.js"
 import { describe, expect, it } from "vitest"
 import { generateKey, parseSigner, verify } from "../platform-node/keys/nodeKeys.ts"
+import { webCrypto } from "../platform-web/webCrypto.ts"
 import { encodeLane, makeSessionKey } from "../wire/messages/laneKey.ts"
 import { computeSessionDigest, makePhaseJob, makeProofJobs } from "../wire/signedBytes.ts"
 import { isSmallOrder } from "./ed25519.ts"
@@ -37,17 +39,16 @@ const hasSmallOrder = (of: bigint): boolean => {
   return y === 1n
 }
 
-/** Signs as in RFC 8032, but with the identity point as R. */
-const signedWithoutNonce = (seed: Uint8Array, message: Uint8Array) => {
+/** Signs as in RFC 8032, but with a given R, which is the identity point by default. */
+const signWithR = (seed: Uint8Array, message: Uint8Array, r = makeBytes(1n), nonce = 0n) => {
   const pkcs8 = Buffer.concat([Buffer.from("302e020100300506032b657004220420", "hex"), seed])
   const key = createPrivateKey({ key: pkcs8, format: "der", type: "pkcs8" })
   const signer = parseSigner(key.export({ type: "pkcs8", format: "pem" }).toString())!
   const secret = sha512(seed).slice(0, 32)
   secret[0]! &= 248
   secret[31] = (secret[31]! & 127) | 64
-  const r = makeBytes(1n)
   const k = toBigInt(sha512(r, signer.publicKey, message)) % L
-  const s = makeBytes((k * toBigInt(secret)) % L)
+  const s = makeBytes((nonce + k * toBigInt(secret)) % L)
   return { signer, signature: new Uint8Array([...r, ...s]) }
 }
 
@@ -70,12 +71,12 @@ describe("small-order points", () => {
   })
 
   it("are rejected as a signature's R, although some OpenSSL versions accept them", () => {
-    const { signer } = signedWithoutNonce(seed, scope.digest)
+    const { signer } = signWithR(seed, scope.digest)
     const keys = new Map([[3, signer.publicKey]])
     const word = { lane: "slots", index: 1, method: 1, round: 0, author: 3, body: scope.digest }
     const proofs = { scope, keys }
     const { message } = makePhaseJob(proofs, { ...word, signature: new Uint8Array(64).fill(9) })!
-    const { signature } = signedWithoutNonce(seed, message)
+    const { signature } = signWithR(seed, message)
     expect(makePhaseJob(proofs, { ...word, signature })).toBeUndefined()
     const good = makePhaseJob(proofs, { ...word, signature: signer.sign(message) })!
     expect(verify(good.key, good.message, good.signature)).toBe(true)
@@ -94,15 +95,65 @@ describe("small-order points", () => {
   })
 })
 
-it("verify rejects a signature with an unreduced S or a flipped sign bit in R", () => {
-  const { signer } = signedWithoutNonce(seed, scope.digest)
-  const signature = signer.sign(scope.digest)
-  const s = toBigInt(signature.subarray(32))
-  for (const times of [1n, 2n, 7n]) {
-    const longer = new Uint8Array([...signature.subarray(0, 32), ...makeBytes(s + times * L)])
-    expect(verify(signer.publicKey, scope.digest, longer)).toBe(false)
-  }
-  const other = signature.slice()
-  other[31]! ^= 0x80
-  expect(verify(signer.publicKey, scope.digest, other)).toBe(false)
+describe.each([
+  ["node:crypto", verify],
+  ["noble", webCrypto.verifySync]
+])("verification with %s", (_, verify) => {
+  const message = scope.digest
+  const { signer } = signWithR(seed, message)
+  const signature = signer.sign(message)
+
+  it("accepts a signature only for its own message and key", () => {
+    expect(verify(signer.publicKey, message, signature)).toBe(true)
+    expect(verify(signer.publicKey, seed, signature)).toBe(false)
+    expect(verify(ed25519.getPublicKey(message), message, signature)).toBe(false)
+  })
+
+  it("rejects a signature with an unreduced S or a flipped sign bit in R", () => {
+    const s = toBigInt(signature.subarray(32))
+    for (const times of [1n, 2n, 7n]) {
+      const longer = new Uint8Array([...signature.subarray(0, 32), ...makeBytes(s + times * L)])
+      expect(verify(signer.publicKey, message, longer)).toBe(false)
+    }
+    const other = signature.slice()
+    other[31]! ^= 0x80
+    expect(verify(signer.publicKey, message, other)).toBe(false)
+  })
+
+  it("rejects non-canonical encodings of R", () => {
+    for (const r of [P + 1n, 1n + (1n << 255n)]) {
+      const signed = signWithR(seed, message, makeBytes(r))
+      expect(verify(signer.publicKey, message, signed.signature)).toBe(false)
+    }
+  })
+
+  it("rejects a key that is not on the curve, and inputs of the wrong length", () => {
+    for (const key of [makeBytes(2n), signer.publicKey.subarray(1), new Uint8Array()])
+      expect(verify(key, message, signature)).toBe(false)
+    for (const wrong of [signature.subarray(1), new Uint8Array([...signature, 0])])
+      expect(verify(signer.publicKey, message, wrong)).toBe(false)
+  })
+})
+
+describe("noble, unlike node:crypto,", () => {
+  const torsion = ED25519_TORSION_SUBGROUP.map((hex) => ed25519.Point.fromHex(hex))
+
+  // Only the key's owner can create such a signature, so it proves the owner's identity in a
+  // handshake. Nodes must agree on every verdict, and therefore must not verify with noble.
+  it("accepts an R with a small-order component", () => {
+    for (const point of torsion.filter((it) => !it.is0())) {
+      const r = ed25519.Point.BASE.multiply(7n).add(point).toBytes()
+      const { signer, signature } = signWithR(seed, scope.digest, r, 7n)
+      expect(verify(signer.publicKey, scope.digest, signature)).toBe(false)
+      expect(webCrypto.verifySync(signer.publicKey, scope.digest, signature)).toBe(true)
+    }
+  })
+
+  it("rejects every small-order key without relying on isSmallOrder", () => {
+    const forged = new Uint8Array([...ed25519.Point.BASE.toBytes(), ...makeBytes(1n)])
+    for (const key of torsion.map((point) => point.toBytes())) {
+      expect(isSmallOrder(key)).toBe(true)
+      expect(webCrypto.verifySync(key, scope.digest, forged)).toBe(false)
+    }
+  })
 })

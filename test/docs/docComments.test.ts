@@ -58,6 +58,8 @@ const MOST_USED: { readonly [entry: string]: ReadonlyArray<string> } = {
     "NodeGroup.layerMember",
     "runMain"
   ],
+  "quorate/platform-node/bridge": ["WebBridge.layer"],
+  "quorate/platform-web": ["WebGroup.layer"],
   "quorate/replicated": [
     "OutcomeUnknownError",
     "RejectedError",

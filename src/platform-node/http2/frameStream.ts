@@ -105,6 +105,11 @@ export class FrameStream implements Connection {
     this.reader.bytesMax = this.options.limits.batchBytesMax + PACKET_EXTRA_BYTES_MAX
   }
 
+  setPaused(isPaused: boolean): void {
+    if (isPaused) this.stream.pause()
+    else this.stream.resume()
+  }
+
   close(): void {
     if (this.closing) return
     this.closing = true

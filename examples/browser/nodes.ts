@@ -1,0 +1,63 @@
+/** Runs the PBFT ledger on four nodes in this process. One of the nodes forges its replies. */
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs"
+import { tmpdir } from "node:os"
+import { join } from "node:path"
+import { fromBinary, toBinary } from "@bufbuild/protobuf"
+import { Effect, Layer } from "effect"
+import { type GroupConfig, StateMachine } from "quorate"
+import { pbft } from "quorate/consensus"
+import { ResultSchema } from "quorate/gen/quorate/v1/application_pb.js"
+import { NodeGroup } from "quorate/platform-node"
+import { Replica } from "quorate/server"
+import { Attack } from "quorate/testing"
+// biome-ignore lint/style/noRestrictedImports: this example is a page for the PBFT app's ledger
+import { ledger } from "../../apps/pbft/ledger.ts"
+
+export const BYZANTINE_NODE = 3
+
+/** Reports 1,000 more tokens than the ledger holds. Replies of other types pass unchanged. */
+const inflate = (body: Uint8Array): Uint8Array => {
+  try {
+    const reply = fromBinary(ResultSchema, body)
+    const result = StateMachine.decodeResult(ledger, reply)
+    const content = toBinary(ledger.result, { ...result, tokens: result.tokens + 1_000 })
+    return toBinary(ResultSchema, { ...reply, content })
+  } catch {
+    return body
+  }
+}
+
+/** Starts one node per address, and returns the group. Closing the scope deletes all data. */
+export const startNodes = Effect.fnUntraced(function* (addresses: ReadonlyArray<string>) {
+  const folder = yield* Effect.acquireRelease(
+    Effect.sync(() => mkdtempSync(join(tmpdir(), "quorate-browser-"))),
+    (path) => Effect.sync(() => rmSync(path, { recursive: true }))
+  )
+  const keyFile = (id: number): string => join(folder, `node-${id}.pem`)
+  const nodes = addresses.map((address, i) => {
+    const { privateKey, publicKey } = NodeGroup.generateKey()
+    writeFileSync(keyFile(i + 1), privateKey, { mode: 0o600 })
+    return { id: i + 1, address, key: publicKey }
+  })
+  const group: GroupConfig = {
+    group: "ledger",
+    faults: "byzantine",
+    durable: true,
+    clients: "any",
+    nodes
+  }
+  const startNode = ({ id }: { readonly id: number }) => {
+    const member = NodeGroup.layerMember(group, id, {
+      key: keyFile(id),
+      dataDir: join(folder, `data-${id}`),
+      init: true,
+      // Every page connects from the bridge's address.
+      sharedAddress: true
+    })
+    const attacker = Layer.provideMerge(Attack.layer({ toClient: inflate }), member)
+    const node = Replica.layer(pbft(ledger))
+    return Layer.build(Layer.provide(node, id === BYZANTINE_NODE ? attacker : member))
+  }
+  yield* Effect.forEach(nodes, startNode, { concurrency: "unbounded" })
+  return group
+})

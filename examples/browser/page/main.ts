@@ -1,0 +1,144 @@
+/** A ledger client that shows every node's reply, and marks a node whose reply is wrong. */
+import type { MessageInitShape } from "@bufbuild/protobuf"
+import { Deferred, Effect, Stream } from "effect"
+import { Group, type NodeId, StateMachine } from "quorate"
+import { makePbftClient, Pbft } from "quorate/consensus/client"
+import {
+  LedgerOperationSchema,
+  type LedgerResult,
+  LedgerResult_Outcome,
+  LedgerResultSchema
+  // biome-ignore lint/style/noRestrictedImports: this example is a page for the PBFT app's ledger
+} from "../../../gen/pbft/v1/applications_pb.ts"
+import { group, runtime } from "./connect.ts"
+
+const ledger = { operation: LedgerOperationSchema, result: LedgerResultSchema }
+const OPTIONS = { timeout: "60 seconds" } as const
+type Operation = MessageInitShape<typeof LedgerOperationSchema>
+
+const find = (selector: string): HTMLElement => document.querySelector(selector)!
+const append = (parent: Element, tag: string, fields: Partial<HTMLElement> = {}): HTMLElement =>
+  parent.appendChild(Object.assign(document.createElement(tag), fields))
+
+const { OK, NOT_OPENED, NOT_OWNER, OVERDRAFT, UNKNOWN_ACCOUNT } = LedgerResult_Outcome
+const REFUSALS: Partial<Record<number, string>> = {
+  [NOT_OPENED]: "Not opened",
+  [NOT_OWNER]: "Not the owner",
+  [OVERDRAFT]: "Overdraft",
+  [UNKNOWN_ACCOUNT]: "Unknown account"
+}
+
+const describe = ({ outcome, tokens }: LedgerResult): string => {
+  if (outcome === OK) return `${tokens} tokens`
+  const refusal = REFUSALS[outcome] ?? `Outcome ${outcome}`
+  return tokens === 0 ? refusal : `${refusal} (${tokens})`
+}
+
+const ids = group.nodes.map(({ id }) => id)
+for (const id of ids) {
+  const card = append(find("#nodes"), "li", { id: `node-${id}` })
+  append(card, "strong", { textContent: `Node ${id}` })
+  append(card, "span", { className: "verdict" })
+  append(card, "small", { textContent: "Connecting" })
+  append(find("thead tr"), "th", { textContent: `Node ${id}` })
+}
+
+const markByzantine = (node: NodeId): void => {
+  find(`#node-${node}`).classList.add("byzantine")
+  find(`#node-${node} .verdict`).textContent = "Byzantine"
+}
+
+/**
+ * Submits an operation and shows each reply. `makePbftClient(ledger).submit` would return only the
+ * accepted result, so this function counts the replies itself. All correct nodes send the same
+ * final reply, which means that a node with a different reply is faulty. The Effect succeeds once
+ * the result is known, and later replies continue to appear.
+ */
+const submit = Effect.fnUntraced(function* (title: string, operation: Operation) {
+  const { system } = yield* Group
+  const pbft = yield* Pbft
+  const row = document.querySelector("tbody")!.insertRow(0)
+  append(row, "td", { textContent: title })
+  const result = append(row, "td", { className: "result", textContent: "Waiting" })
+  const cells = new Map(ids.map((id) => [id, append(row, "td", { textContent: "No reply" })]))
+  const replies = new Map<NodeId, string>()
+  let accepted: string | undefined
+  const settled = yield* Deferred.make<void>()
+  const settle = (text: string): void => {
+    result.textContent = text
+    Deferred.doneUnsafe(settled, Effect.void)
+  }
+  const onReply = (from: NodeId, text: string): void => {
+    replies.set(from, text)
+    cells.get(from)!.textContent = text
+    const matches = [...replies.values()].filter((other) => other === text)
+    // Any f + 1 nodes include a correct node.
+    if (matches.length >= system.oneCorrect.needed) accepted ??= text
+    if (accepted === undefined) return
+    settle(accepted)
+    for (const [node, reply] of replies) {
+      cells.get(node)!.className = reply === accepted ? "matching" : "forged"
+      if (reply !== accepted) markByzantine(node)
+    }
+  }
+  const decode = (message: { readonly content: Uint8Array }) =>
+    Effect.try(() => describe(StateMachine.decodeResult(ledger, message))).pipe(
+      Effect.orElseSucceed(() => "Malformed reply")
+    )
+  yield* pbft.submit.replies(StateMachine.encodeOperation(ledger, operation), OPTIONS).pipe(
+    Stream.runForEach(({ from, message }) =>
+      Effect.map(decode(message), (it) => onReply(from, it))
+    ),
+    // A silent or unreachable node fails the stream, but does not affect an accepted result.
+    Effect.ignore,
+    Effect.map(() => settle(accepted ?? "No trusted result")),
+    Effect.forkDetach
+  )
+  yield* Deferred.await(settled)
+})
+
+// Each visit has a new key, so it needs accounts of its own.
+const visit = crypto.getRandomValues(new Uint32Array(1))[0]
+const [mine, savings] = [`checking-${visit}`, `savings-${visit}`]
+
+const showBalance = makePbftClient(ledger, OPTIONS)
+  .read({ operation: { case: "balance", value: mine } })
+  .pipe(
+    Effect.match({ onSuccess: describe, onFailure: () => "Unavailable" }),
+    Effect.map((text) => {
+      find("#balance").textContent = text
+    })
+  )
+
+const transfer = (title: string, from: string, to: string): void => {
+  const tokens = document.querySelector("input")!.valueAsNumber
+  const operation = { case: "transfer", value: { from, to, tokens } } as const
+  runtime.runFork(Effect.andThen(submit(`${title} ${tokens} tokens`, { operation }), showBalance))
+}
+
+document.querySelector("form")!.onsubmit = (event) => {
+  event.preventDefault()
+  // The treasury's account has an empty name, and the page's key does not own it.
+  if (event.submitter?.id === "steal") transfer("Steal", "", mine)
+  else transfer("Transfer", mine, savings)
+}
+
+runtime.runFork(
+  Stream.runForEach(Stream.tick("250 millis"), () =>
+    Effect.map(Pbft.nodes, (nodes) => {
+      for (const { node, isUp, detail = "Connecting" } of nodes) {
+        find(`#node-${node}`).classList.toggle("up", isUp)
+        find(`#node-${node} small`).textContent = isUp ? "Authenticated" : detail
+      }
+    })
+  )
+)
+
+await runtime.runPromise(
+  Effect.all([
+    submit("Open checking", { operation: { case: "open", value: mine } }),
+    submit("Open savings", { operation: { case: "open", value: savings } }),
+    showBalance
+  ])
+)
+document.querySelector("fieldset")!.disabled = false

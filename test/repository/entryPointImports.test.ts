@@ -1,0 +1,42 @@
+import { build } from "rolldown"
+import { expect, it } from "vitest"
+import manifest from "../../package.json" with { type: "json" }
+
+it("optional peer dependencies and Node.js modules load only where they are needed", async () => {
+  const input = Object.fromEntries(
+    Object.entries(manifest.exports).flatMap(([name, target]) =>
+      typeof target === "string" ? [] : [[`quorate${name.slice(1)}`, target["quorate-source"]]]
+    )
+  )
+  const imports = new Map<string, ReadonlyArray<string>>()
+  const entries = new Map<string, string>()
+  await build({
+    input,
+    write: false,
+    logLevel: "silent",
+    external: /^(node:|@|effect|ws$|multicast-dns)/,
+    resolve: { conditionNames: ["quorate-source"] },
+    plugins: [
+      {
+        name: "imports",
+        moduleParsed: ({ id, importedIds, dynamicallyImportedIds }) => {
+          imports.set(id, [...importedIds, ...dynamicallyImportedIds])
+          for (const [name, path] of Object.entries(input))
+            if (id.endsWith(path.slice(1))) entries.set(name, id)
+        }
+      }
+    ]
+  })
+  const listImporters = (pattern: RegExp): ReadonlyArray<string> =>
+    Object.keys(input).filter((name) => {
+      const reached = new Set([entries.get(name)!])
+      for (const id of reached) for (const next of imports.get(id) ?? []) reached.add(next)
+      return [...reached].some((id) => pattern.test(id))
+    })
+  expect(listImporters(/^ws$/)).toEqual(["quorate/platform-node/bridge"])
+  expect(listImporters(/^@noble\/(curves|ciphers)/)).toEqual(["quorate/platform-web"])
+  const needNode = listImporters(/^node:/)
+  expect(needNode).toContain("quorate/consensus")
+  for (const name of ["quorate", "quorate/platform-web", "quorate/consensus/client"])
+    expect(needNode).not.toContain(name)
+})
