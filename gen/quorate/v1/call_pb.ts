@@ -10,7 +10,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file quorate/v1/call.proto.
  */
 export const file_quorate_v1_call: GenFile = /*@__PURE__*/
-  fileDesc("ChVxdW9yYXRlL3YxL2NhbGwucHJvdG8SCnF1b3JhdGUudjEiOAoGQ2FsbElkEg8KB3Nlc3Npb24YASABKAwSDQoFaW5kZXgYAiABKA0SDgoGbWV0aG9kGAMgASgJYgZwcm90bzM");
+  fileDesc("ChVxdW9yYXRlL3YxL2NhbGwucHJvdG8SCnF1b3JhdGUudjEiOAoGQ2FsbElkEg8KB3Nlc3Npb24YASABKAwSDQoFaW5kZXgYAiABKA0SDgoGbWV0aG9kGAMgASgJQiJaIHF1b3JhdGUvZ2VuL3F1b3JhdGUvdjE7cXVvcmF0ZXYxYgZwcm90bzM");
 
 /**
  * Identifies a client's call by its position in a session, which is a numbered sequence of that
