@@ -5,8 +5,10 @@
 import { spawnSync } from "node:child_process"
 import { globSync, readFileSync } from "node:fs"
 
-const FILES =
-  "{gen,src/telemetry/gen,packages/*/src/gen,{examples,apps}/*/gen,bench/gen,test/**/gen}/**/*.ts"
+const FILES = [
+  "{gen,src/telemetry/gen,packages/*/src/gen,{examples,apps}/*/gen,bench/gen,test/**/gen}/**/*.ts",
+  "gen/group.schema.json"
+]
 
 const readGenerated = (): ReadonlyMap<string, string> =>
   new Map(globSync(FILES).map((path) => [path, readFileSync(path, "utf8")]))

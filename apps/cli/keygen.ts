@@ -4,8 +4,9 @@
  * - A group file for the next epoch (the next membership), in which a new node replaces an old one.
  * - A single key.
  */
-import { mkdirSync, rmSync, writeFileSync } from "node:fs"
-import { join } from "node:path"
+import { existsSync, mkdirSync, rmSync, writeFileSync } from "node:fs"
+import { createRequire } from "node:module"
+import { dirname, join, relative, resolve, sep } from "node:path"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import { isObject } from "effect/Predicate"
@@ -148,7 +149,7 @@ const createGroup = (options: Options): Output => {
   if (group instanceof GroupConfigError) throw new CommandError(group.message)
   createOutputDir(out)
   writeFiles([
-    { file, text: formatJson(config), mode: PUBLIC_MODE },
+    { file, text: formatGroupFile(config, file), mode: PUBLIC_MODE },
     ...keys.map((key, i) => ({ file: key.file, text: pairs[i]!.privateKey, mode: PRIVATE_MODE }))
   ])
   if (options.json) return { stdout: formatJson({ group: file, keys }) }
@@ -216,7 +217,7 @@ const replaceMember = (options: Options, file: string): Output => {
   const key = join(out!, `node-${id}.pem`)
   createOutputDir(out!)
   writeFiles([
-    { file, text: formatJson(config), mode: PUBLIC_MODE },
+    { file, text: formatGroupFile(config, file), mode: PUBLIC_MODE },
     { file: key, text: privateKey, mode: PRIVATE_MODE }
   ])
   if (options.json) return { stdout: formatJson({ group: file, keys: [{ id, file: key }] }) }
@@ -279,6 +280,21 @@ const readGroupFile = (path: string): unknown => {
 
 const getDefaultAddress = (id: number): string => `127.0.0.1:${7000 + id}`
 const formatJson = (value: unknown): string => `${JSON.stringify(value, undefined, 2)}\n`
+
+/**
+ * Formats a group file, with a `$schema` for editors if quorate is installed above the file. A path
+ * that was copied from another file may not resolve here, so only a URL is kept.
+ */
+const formatGroupFile = ({ $schema, ...config }: Record<string, unknown>, file: string): string => {
+  if (/^https?:/.test(String($schema))) return formatJson({ $schema, ...config })
+  // `require.resolve` would follow pnpm's link to a directory that changes with every version.
+  const path = createRequire(resolve(file))
+    .resolve.paths("quorate")
+    ?.map((modules) => join(modules, "quorate/gen/group.schema.json"))
+    .find((path) => existsSync(path))
+  const reference = path && relative(dirname(file), path).replaceAll(sep, "/")
+  return formatJson({ $schema: reference, ...config })
+}
 
 const PRIVATE_MODE = 0o600
 const PUBLIC_MODE = 0o644

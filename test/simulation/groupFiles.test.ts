@@ -15,7 +15,7 @@ describe("the shipped group files", () => {
     const isGroupFile = (path: string): boolean =>
       ["group", "nodes"].every((key) => readSource(path).text.includes(`"${key}":`))
     const files = PATHS.filter(
-      (path) => /^(?!test\/|.*\/testdata\/).*\.json$/.test(path) && isGroupFile(path)
+      (path) => /^(?!test\/|gen\/|.*\/testdata\/).*\.json$/.test(path) && isGroupFile(path)
     )
     const entries = Object.keys(GROUP_FILES).filter((name) => !GROUP_FILES[name]!.generated)
     expect(entries.toSorted()).toEqual(files)

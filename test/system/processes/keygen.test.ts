@@ -10,7 +10,7 @@ import {
   writeFileSync
 } from "node:fs"
 import { tmpdir } from "node:os"
-import { join } from "node:path"
+import { dirname, join } from "node:path"
 import { afterAll, beforeEach, describe, expect, it } from "vitest"
 import { toHex } from "../../../src/base/bytes.ts"
 import { generateKey, parseSigner } from "../../../src/platform-node/keys/nodeKeys.ts"
@@ -178,6 +178,26 @@ describe("quorate keygen --from", () => {
     const group = { group: "kv", faults: "crash", durable: true, operators, nodes: config.nodes }
     expect(from(group)).toMatchObject({ code: 0, stderr: "" })
     expect(readGroup(out).operators).toEqual(new Set(operators))
+  })
+
+  it.each([
+    [
+      "a path to the installed package",
+      true,
+      "old.json",
+      "../node_modules/quorate/gen/group.schema.json"
+    ],
+    ["nothing if the package is not installed", false, "old.json", undefined],
+    ["the URL that it had", true, "https://example.com/s.json", "https://example.com/s.json"]
+  ])("sets the schema reference to %s", (_what, isInstalled, $schema, expected) => {
+    if (isInstalled) {
+      mkdirSync(join(out, "node_modules/quorate/gen"), { recursive: true })
+      writeFileSync(join(out, "node_modules/quorate/gen/group.schema.json"), "{}")
+    }
+    out = join(out, "keys")
+    mkdirSync(dirname(out), { recursive: true })
+    expect(from({ ...config, $schema })).toMatchObject({ code: 0, stderr: "" })
+    expect(JSON.parse(readFileSync(join(out, "group.json"), "utf8")).$schema).toBe(expected)
   })
 
   it("writes the next epoch's group file, with a new node, for --replace", () => {
