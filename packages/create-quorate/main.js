@@ -11,7 +11,7 @@ import {
   statSync,
   writeFileSync
 } from "node:fs"
-import { basename, join, resolve } from "node:path"
+import { basename, dirname, join, relative, resolve, sep } from "node:path"
 import { createInterface } from "node:readline"
 import { fileURLToPath } from "node:url"
 import { parseArgs } from "node:util"
@@ -84,13 +84,27 @@ const isEmpty = (folder) =>
 /** The package manager that runs this program. */
 const MANAGER = /^(pnpm|yarn)\//.exec(process.env.npm_config_user_agent ?? "")?.[1] ?? "npm"
 
+/** Returns the path of `file` in `folder` or in its nearest ancestor that contains the file. */
+const findUp = (file, folder) => {
+  const path = resolve(folder, file)
+  if (existsSync(path)) return path
+  const parent = dirname(resolve(folder))
+  return parent === resolve(folder) ? undefined : findUp(file, parent)
+}
+
 /** Allows the install scripts that provide `node` and `buf`. Each package manager differs. */
 const allowInstallScripts = (project, folder) => {
   const programs = ["node", "@bufbuild/buf"].filter((name) => name in project.devDependencies)
   const allowed = Object.fromEntries(programs.map((name) => [name, true]))
   if (MANAGER === "npm") project.allowScripts = allowed
-  if (MANAGER === "pnpm")
-    writeFileSync(join(folder, "pnpm-workspace.yaml"), `allowBuilds: ${JSON.stringify(allowed)}\n`)
+  if (MANAGER === "pnpm") {
+    const setting = `allowBuilds: ${JSON.stringify(allowed)}\n`
+    // A second workspace file would separate the project from the workspace that contains it.
+    const workspace = findUp("pnpm-workspace.yaml", folder)
+    if (workspace === undefined) writeFileSync(join(folder, "pnpm-workspace.yaml"), setting)
+    else if (programs.length > 0)
+      console.log(`The project requires this in ${workspace}:\n${setting}`)
+  }
   if (MANAGER === "yarn") {
     project.dependenciesMeta = Object.fromEntries(programs.map((name) => [name, { built: true }]))
     // buf reads Quorate's .proto files in node_modules.
@@ -138,6 +152,20 @@ const writeProject = (kind, folder, archives) => {
   writeFileSync(manifest, `${JSON.stringify(project, undefined, 2)}\n`)
 }
 
+/** Points the group file's `$schema` at the package, which a workspace may install elsewhere. */
+const linkSchema = (folder) => {
+  const file = join(folder, "group.json")
+  if (!existsSync(file)) return
+  const schema = "node_modules/quorate/gen/group.schema.json"
+  const installed = findUp(schema, folder)
+  const path = installed === undefined ? schema : relative(folder, installed).replaceAll(sep, "/")
+  const text = readFileSync(file, "utf8")
+  writeFileSync(
+    file,
+    text.replace(/"\$schema": ".*"/, () => `"$schema": "${path}"`)
+  )
+}
+
 const runScript = (script, folder) => {
   console.log(`\n${MANAGER} ${script}`)
   const options = { cwd: folder, stdio: "inherit", shell: process.platform === "win32" }
@@ -152,8 +180,13 @@ else {
   const { kind, folder } = await promptForProject(positionals)
   if (!isEmpty(folder)) fail(`${folder} is not an empty directory: choose a new or empty directory`)
   writeProject(kind, folder, values.archives)
+  linkSchema(folder)
   const nextScripts = values["no-install"] ? ["install", "test", "start"] : ["start"]
-  if (!values["no-install"]) for (const script of ["install", "test"]) runScript(script, folder)
+  if (!values["no-install"]) {
+    runScript("install", folder)
+    linkSchema(folder)
+    runScript("test", folder)
+  }
   const commands = nextScripts.map((script) => `  ${MANAGER} ${script}\n`).join("")
   console.log(
     `\nCreated a ${kind} project in ${folder}. See its README.md for details. ` +

@@ -16,6 +16,8 @@ const VERSIONS: Record<string, string> = {
 const pinVersions = (...names: ReadonlyArray<string>) =>
   Object.fromEntries(names.toSorted().map((name) => [name, VERSIONS[name]]))
 
+const GENERATE = "node copyProtos.js && buf generate"
+
 const TEMPLATES = {
   service: {
     example: "booking",
@@ -35,9 +37,9 @@ const TEMPLATES = {
       "group.json"
     ],
     scripts: {
-      generate: "buf generate",
-      start: "buf generate && node start.ts",
-      test: "buf generate && tsc && vitest run"
+      generate: GENERATE,
+      start: `${GENERATE} && node start.ts`,
+      test: `${GENERATE} && tsc && vitest run`
     },
     tools: ["@bufbuild/buf", "@bufbuild/protoc-gen-es", "protoc-gen-quorate", "@effect/vitest"]
   }

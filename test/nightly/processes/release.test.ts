@@ -5,6 +5,7 @@
 import {
   existsSync,
   globSync,
+  mkdirSync,
   mkdtempSync,
   readFileSync,
   rmSync,
@@ -21,6 +22,7 @@ import { serializeRun } from "../../../src/telemetry/recordedRun.ts"
 import { FreshInstall } from "../../../tools/release/quickstart.ts"
 import { pack, publish } from "../../../tools/release/registry.ts"
 import { sh } from "../../../tools/release/shell.ts"
+import { parseCodeBlocks } from "../../docs/pages.ts"
 import { checkLinks } from "../../repository/checkTidy.ts"
 import { ENTRY_POINTS, readSource } from "../../repository/sources.ts"
 import { execute } from "../../support/processes/program.ts"
@@ -49,6 +51,41 @@ it("a generated protocol project passes its tests and starts its nodes", async (
   await newcomer.protocol()
   await inProject("npx buf lint")
 })
+
+it.each([
+  ["npm", "package.json", "../../node_modules"],
+  ["pnpm", "pnpm-workspace.yaml", "node_modules"]
+] as const)(
+  "a protocol project works in an existing %s workspace",
+  async (manager, file, modules) => {
+    const { shell } = new FreshInstall({ node: 22, manager, registry, home: join(folder, manager) })
+    const blocks = parseCodeBlocks(readSource("docs/guides/code-generation.md").text)
+    const shown = (start: string) => blocks.find(({ code }) => code.startsWith(start))!.code
+    const root = { ...shell, cwd: join(shell.cwd, "monorepo") }
+    mkdirSync(root.cwd)
+    writeFileSync(join(root.cwd, "package.json"), "{}")
+    writeFileSync(join(root.cwd, file), shown(manager === "npm" ? '{ "private"' : `# ${file}`))
+    const created = await sh(shown(`${manager} create quorate protocol packages/`), root)
+    expect(created).toMatch(/Tests +\d+ passed/)
+
+    const member = { ...shell, cwd: join(root.cwd, "packages/votes") }
+    expect(globSync("**/*lock*", { cwd: root.cwd, exclude: ["**/node_modules"] })).toEqual([
+      manager === "npm" ? "package-lock.json" : "pnpm-lock.yaml"
+    ])
+    await sh(
+      `${manager} exec buf lint && ${manager} exec -- quorate keygen --from group.json --out keys`,
+      member
+    )
+    const schema = `${modules}/quorate/gen/group.schema.json`
+    const readJson = (path: string) => JSON.parse(readFileSync(join(member.cwd, path), "utf8"))
+    expect(readJson("group.json").$schema).toBe(schema)
+    expect(readJson("keys/group.json").$schema).toBe(`../${schema}`)
+    expect(readJson(schema).title).toBe("Quorate group file")
+    await sh(`node -e 'require("quorate/gen/group.schema.json")'`, member)
+  },
+  // Each case downloads all dependencies into an empty cache.
+  360_000
+)
 
 it("create-quorate prompts for missing arguments and rejects a non-empty directory", async () => {
   const create = (answers: string) =>
@@ -83,7 +120,13 @@ it("the package contains only the build, Quorate's protos and its top-level page
     statSync(join(installed, path)).isFile()
   )
   const others = files.filter((path) => !/^(dist|proto\/quorate\/v1)\//.test(path))
-  expect(others.toSorted()).toEqual(["CHANGELOG.md", "LICENSE", "README.md", "package.json"])
+  expect(others.toSorted()).toEqual([
+    "CHANGELOG.md",
+    "LICENSE",
+    "README.md",
+    "gen/group.schema.json",
+    "package.json"
+  ])
   const built = files.filter((path) => path.startsWith("dist/"))
   expect(built.filter((path) => /\.test\./.test(path) || !/\.(c?js|d\.ts)$/.test(path))).toEqual([])
 })

@@ -1,12 +1,13 @@
 version: v2
 modules:
   - path: proto
-  - path: node_modules/quorate/proto
+  # `npm run generate` copies Quorate's .proto files here.
+  - path: node_modules/.quorate-proto
 lint:
   use: [STANDARD]
   ignore:
     # Quorate's own .proto files use different lint rules.
-    - node_modules/quorate/proto
+    - node_modules/.quorate-proto
   except:
     # Phases share message types, and a phase's return type is unused.
     - RPC_REQUEST_RESPONSE_UNIQUE
