@@ -4,6 +4,7 @@ import { CODES, ERROR_CODES, type ErrorCode } from "../../base/errorCode.ts"
 import { findDetails, joinHeaders, readStatus, toCode } from "../../wire/status.ts"
 import { describeEffect, isRetryableFailure, tookEffect } from "../callOutcome.ts"
 import type { FailedCall, MemberOutcome, TargetOutcome } from "../callTypes.ts"
+import { listNodes, toSingleLine } from "./errorText.ts"
 
 const Code = Schema.Literals(CODES)
 const Reason = Schema.Literals(Object.keys(ERROR_CODES) as ReadonlyArray<ErrorCode>)
@@ -19,10 +20,6 @@ const Outcome: Schema.Codec<MemberOutcome> = Schema.Struct({
   reason: Schema.optionalKey(Reason),
   detail: Schema.optionalKey(Schema.String)
 })
-
-/** The maximum number of nodes that {@link CallError.message} lists. `outcomes` is complete. */
-const NODES_SHOWN_MAX = 16
-const DETAIL_SHOWN_MAX = 200
 
 /**
  * The error with which a client's call fails. It reports the outcome on every node that was called.
@@ -116,9 +113,7 @@ export class CallError extends Schema.TaggedError<CallError>()("CallError", {
     // The list of nodes already shows a handler's text.
     const isListed = this.reason === "handler_failed" && this.outcomes.length > 0
     const cause = toSingleLine((isListed ? undefined : this.detail) ?? fallback)
-    const nodes = this.outcomes.slice(0, NODES_SHOWN_MAX).map(formatOutcome)
-    const omitted = this.outcomes.length - nodes.length
-    if (omitted > 0) nodes.push(`and ${omitted} more`)
+    const nodes = listNodes(this.outcomes, formatOutcome)
     const list = nodes.length === 0 ? "no node was called" : nodes.join("; ")
     const effect = describeEffect(this.outcomes)
     const counts =
@@ -154,10 +149,4 @@ const formatOutcome = ({ node, outcome, code, reason, detail }: MemberOutcome): 
     (w) => w !== undefined
   )
   return `node ${node} ${outcome}${reasons.length === 0 ? "" : ` (${reasons.join(": ")})`}`
-}
-
-/** Truncates a peer's untrusted string and replaces its line breaks and control characters. */
-const toSingleLine = (text: string): string => {
-  const truncated = text.length > DETAIL_SHOWN_MAX ? `${text.slice(0, DETAIL_SHOWN_MAX)}…` : text
-  return truncated.replaceAll(/[\u0000-\u001f\u007f-\u009f\u2028\u2029]+/g, " ")
 }
