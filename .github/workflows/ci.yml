@@ -22,6 +22,10 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: test/support/connectConformance/go.mod
+          cache-dependency-path: test/support/connectConformance/go.sum
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: apt-get -qq update && apt-get -qq install -y python3-pip
       # Scheduled runs and releases also run the nightly suite.
