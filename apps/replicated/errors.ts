@@ -1,36 +1,71 @@
+import * as Schema from "effect/Schema"
+import { CODES, type Code, HTTP_STATUS } from "../../src/base/errorCode.ts"
+
 /**
  * The error for a call that was rejected and did not change the state. Throw it from a command to
- * reject the call; the caller receives the same message and status code. Quorate also uses it, for
- * example for invalid input (status 400) and for a full state (status 507).
+ * reject the call; the caller receives the same message, code and status code. Quorate also uses
+ * it, for example for invalid input (`invalid_argument`) and for a full state
+ * (`resource_exhausted`).
  *
  * @example
  * ```ts
  * import { RejectedError } from "quorate/replicated"
  *
  * const withdraw = (account: { balance: number }, amount: number) => {
- *   if (amount > account.balance) throw new RejectedError("insufficient funds", 402)
+ *   if (amount > account.balance) {
+ *     throw new RejectedError("insufficient funds", "failed_precondition")
+ *   }
  *   account.balance -= amount
  * }
  * ```
  */
-export class RejectedError extends Error {
-  /** The name of the error class. */
-  override readonly name = "RejectedError"
-  /** The tag that `Effect.catchTag` matches. */
-  readonly _tag = "RejectedError"
+export class RejectedError extends Schema.TaggedError<RejectedError>()("RejectedError", {
+  /** The reason for the rejection. */
+  message: Schema.String,
+  /** The Connect error code. */
+  code: Schema.Literals(CODES),
   /** The HTTP status code for this error. Fastify and Express use it automatically. */
-  readonly statusCode: number
-
+  statusCode: Schema.Number
+}) {
   /**
    * Creates a rejection.
    *
-   * @param message the reason, which the caller receives
-   * @param statusCode the HTTP status code; 409 (Conflict) by default
+   * @param message the reason, which the caller receives, or else all of the error's fields
+   * @param code a Connect error code or an HTTP status code, from which the error derives the
+   * other; `"aborted"` (409) by default
    */
-  constructor(message: string, statusCode = 409) {
-    super(message)
-    this.statusCode = statusCode
+  constructor(message: string | Rejection, code: Code | number = "aborted") {
+    super(typeof message === "object" ? message : { message: `${message}`, ...getCodes(code) })
   }
+}
+/** The fields of a {@link RejectedError}. */
+interface Rejection {
+  readonly message: string
+  readonly code: Code
+  readonly statusCode: number
+}
+
+const getCodes = (code: Code | number): Omit<Rejection, "message"> =>
+  typeof code === "number"
+    ? { code: fromHttpStatus(code), statusCode: code }
+    : { code, statusCode: HTTP_STATUS[code] }
+
+const fromHttpStatus = (status: number): Code =>
+  CODE_BY_HTTP_STATUS[status] ?? (status < 500 ? "failed_precondition" : "internal")
+const CODE_BY_HTTP_STATUS: { readonly [status: number]: Code } = {
+  400: "invalid_argument",
+  401: "unauthenticated",
+  403: "permission_denied",
+  404: "not_found",
+  409: "aborted",
+  413: "resource_exhausted",
+  422: "invalid_argument",
+  429: "resource_exhausted",
+  499: "canceled",
+  501: "unimplemented",
+  503: "unavailable",
+  504: "deadline_exceeded",
+  507: "resource_exhausted"
 }
 
 /**
@@ -44,13 +79,19 @@ export interface Failure {
   readonly message: string
   /** The status code of a `RejectedError`, or 0 for any other error. */
   readonly statusCode: number
+  /** The code of a `RejectedError`, unless it follows from the status code. */
+  readonly code?: string
 }
-export const toFailure = (error: unknown): Failure => ({
-  message: error instanceof Error ? error.message : String(error),
-  statusCode: error instanceof RejectedError ? error.statusCode : 0
-})
-export const toError = ({ message, statusCode }: Failure): Error =>
-  statusCode > 0 ? new RejectedError(message, statusCode) : new Error(message)
+export const toFailure = (error: unknown): Failure => {
+  if (!(error instanceof RejectedError))
+    return { message: error instanceof Error ? error.message : String(error), statusCode: 0 }
+  const { message, code, statusCode } = error
+  return { message, statusCode, ...(code !== fromHttpStatus(statusCode) && { code }) }
+}
+export const toError = ({ message, statusCode, code }: Failure): Error =>
+  statusCode > 0
+    ? new RejectedError(message, CODES.find((it) => it === code) ?? statusCode)
+    : new Error(message)
 
 /**
  * The error for a call that timed out or was cut short before its result arrived. The command may
@@ -70,11 +111,20 @@ export const toError = ({ message, statusCode }: Failure): Error =>
  * })
  * ```
  */
-export class OutcomeUnknownError extends Error {
-  /** The name of the error class. */
-  override readonly name = "OutcomeUnknownError"
-  /** The tag that `Effect.catchTag` matches. */
-  readonly _tag = "OutcomeUnknownError"
-  /** The HTTP status code for this error: 504 (Gateway Timeout). */
-  readonly statusCode = 504
+export class OutcomeUnknownError extends Schema.TaggedError<OutcomeUnknownError>()(
+  "OutcomeUnknownError",
+  {
+    /** What happened to the call. */
+    message: Schema.String,
+    /** The Connect error code, which is always `unknown`. */
+    code: Schema.Literal("unknown"),
+    /** The HTTP status code for this error: 504 (Gateway Timeout). */
+    statusCode: Schema.Literal(504)
+  }
+) {
+  /** Creates the error from its message. */
+  constructor(message: string | { readonly message: string }) {
+    const text = typeof message === "string" ? message : message.message
+    super({ message: text, code: "unknown", statusCode: 504 })
+  }
 }

@@ -48,7 +48,7 @@ const ENTRY_FIELDS: Record<keyof Entry, Check> = {
   part: optional(struct({ index: isNumber, bytes: (value) => value instanceof Uint8Array })),
   name: optional(isString),
   result: isAnything,
-  failure: optional(struct({ message: isString, statusCode: isNumber })),
+  failure: optional(struct({ message: isString, statusCode: isNumber, code: optional(isString) })),
   termVersion: optional(isNumber)
 }
 
