@@ -22,7 +22,7 @@ it("the leader rejects an operation that is too large to propose, without delayi
     group.put(1)
     expect(group.applied(1), `${length} characters`).toBeGreaterThan(before)
   }
-  expect(codes).toEqual(new Set([undefined, "invalid_argument"]))
+  expect(codes).toEqual(new Set([undefined, "handler_failed"]))
 })
 
 it("a client cannot forge the clientKey and version fields of its command", () => {

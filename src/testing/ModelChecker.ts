@@ -6,8 +6,8 @@
  * @source Lamport, Specifying Systems, 2002 (explicit-state model checking with message sets)
  */
 import type * as Context from "effect/Context"
-import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
+import * as Schema from "effect/Schema"
 import type { Scope } from "effect/Scope"
 import { formatCount } from "../base/formatCount.ts"
 import type { NodeId } from "../base/NodeId.ts"
@@ -143,14 +143,17 @@ export interface CheckResult {
 }
 
 /** The error with which {@link check} fails when some interleaving violates a property. */
-export class CounterexampleError extends Data.TaggedError("CounterexampleError")<{
-  /** A description of the violation. */
-  readonly reason: string
-  /** A shortest counterexample, with one line per step. */
-  readonly trace: ReadonlyArray<string>
-  /** The full report, with the reason, the trace and the options that reproduce it. */
-  readonly message: string
-}> {}
+export class CounterexampleError extends Schema.TaggedError<CounterexampleError>()(
+  "CounterexampleError",
+  {
+    /** A description of the violation. */
+    reason: Schema.String,
+    /** A shortest counterexample, with one line per step. */
+    trace: Schema.Array(Schema.String),
+    /** The full report, with the reason, the trace and the options that reproduce it. */
+    message: Schema.String
+  }
+) {}
 
 const PROGRESS_MS = 1_000
 

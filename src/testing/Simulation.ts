@@ -6,8 +6,8 @@
  * This file is the public API. For an overview of src/testing, see simulator/run/simulate.ts.
  */
 import type * as Context from "effect/Context"
-import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
+import * as Schema from "effect/Schema"
 import type { MethodsOf, Protocol } from "../runtime/Service.ts"
 import type { Verdict } from "./linearizability/properties.ts"
 import { explain } from "./report/explain.ts"
@@ -33,14 +33,14 @@ export type { Run } from "./simulator/run/run.ts"
  * The error with which {@link check} fails when a run violates a property, or when the runs were
  * vacuous, which means that they passed without testing anything.
  */
-export class SimulationError extends Data.TaggedError("SimulationError")<{
+export class SimulationError extends Schema.TaggedError<SimulationError>()("SimulationError", {
   /** The seed of the failed run. To reproduce the failure, pass `{ seed, runs: 1 }`. */
-  readonly seed: number
+  seed: Schema.Number,
   /** A description of the violation. */
-  readonly reason: string
+  reason: Schema.String,
   /** The full failure report, which explains how to reproduce the run. */
-  readonly message: string
-}> {}
+  message: Schema.String
+}) {}
 
 /**
  * Tests a protocol in the deterministic simulator, under random schedules and faults. Besides

@@ -49,6 +49,10 @@ export const STATUS_BYTES_MAX = 2 * LIMITS.metadataBytesMax
 export const toCode = (reason: ErrorCode, status?: Uint8Array): Code =>
   (reason === "handler_failed" ? readStatus(status).code : undefined) ?? ERROR_CODES[reason].code
 
+/** Names a failure in a report: by the handler's Connect code, or else by the precise reason. */
+export const formatCode = (reason: ErrorCode, status?: Uint8Array): string =>
+  reason === "handler_failed" ? toCode(reason, status) : reason
+
 export const encodeDetail = (detail: ErrorDetailInit): ErrorDetail =>
   "desc" in detail
     ? {

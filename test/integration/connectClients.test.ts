@@ -59,7 +59,10 @@ describe.each(["http2", "all unary"] as const)("a group over %s", (kind) => {
       assert.strictEqual(text(yield* Effect.promise(() => client.get({ key: "c" }))), "c")
       assert.isTrue((yield* Effect.promise(() => client.put({ key: "d" }))).ok)
       yield* Effect.promise(() => client.tell({ key: "e" }))
-      assert.strictEqual(yield* getOutcome(client.read({ key: "missing" })), "NotFound not_found")
+      assert.strictEqual(
+        yield* getOutcome(client.read({ key: "missing" })),
+        "NotFound handler_failed"
+      )
       const phase = client.accept({ command: new Uint8Array(1) })
       assert.strictEqual(yield* getOutcome(phase), "Unimplemented unimplemented")
       const late = yield* getOutcome(client.read({ key: "never" }, { timeoutMs: 150 }))

@@ -94,7 +94,7 @@ it.live("interceptors run once for every form of call that a Quorate client make
     for (const [form, call] of forms) {
       const outcomes: Array<string> = []
       const observed = Interceptor.around((it, next) =>
-        next({ ...it, onOutcome: (one) => outcomes.push("reply" in one ? "reply" : one.code) })
+        next({ ...it, onOutcome: (one) => outcomes.push("code" in one ? one.code : "reply") })
       )(call)
       const isOneWay = form.endsWith("cast")
       yield* asAnn(observed)

@@ -71,7 +71,7 @@ describe.each<NetworkKind>(["memory", "http2", "tcp", "unary"])("interceptors ov
             metadata: { user: "ann" },
             onOutcome: (it) =>
               void seen.push(
-                "reply" in it
+                !("code" in it)
                   ? `${it.headers["node"]} ${it.trailers["signed"]}`
                   : `${it.node} ${it.code}`
               )

@@ -50,7 +50,7 @@ export class StreamResponse {
   add({ code, status, progress }: UnaryReply): void {
     const { responseHeader, responseTrailer, values } = this.context
     const { headers, trailers } = readStatus(status)
-    // A node repeats the headers until the stream's first item is acknowledged.
+    // A node repeats the headers in several replies.
     if (headers.length > 0 && !this.hasHeaders) {
       this.hasHeaders = true
       for (const header of headers) responseHeader.append(...header)

@@ -356,7 +356,11 @@ const toOutcomeHooks = (
   observe: NonNullable<ClientCall["onOutcome"]>
 ): Pick<Spec, "onReply" | "onNodeFailure"> => ({
   onReply: (node, reply, status) =>
-    observe({ node, reply: reply as object, ...readHeaders(status) }),
+    observe({
+      node,
+      ...(reply === undefined ? { ended: true } : { reply: reply as object }),
+      ...readHeaders(status)
+    }),
   onNodeFailure: (node, { code: reason, detail, status }) =>
     observe({ node, code: toCode(reason, status), reason, detail, ...readHeaders(status) })
 })

@@ -31,9 +31,11 @@ const ITEMS_MAX = 1 + LIMITS.streamBytesMax / ITEM_OVERHEAD_BYTES
 
 /**
  * A streaming call. Its `timeoutMs` limits how long a node may be unreachable, not how long the
- * stream may last. Its `onReply` receives each item.
+ * stream may last. Its `onReply` receives each item, and then `undefined` if the stream ends with
+ * headers or trailers.
  */
-export type StreamSpec<R> = Omit<QuorumCallSpec<R, never>, "policy"> & {
+export type StreamSpec<R> = Omit<QuorumCallSpec<R, never>, "policy" | "onReply"> & {
+  readonly onReply?: ((from: NodeId, item: R | undefined, status?: Uint8Array) => void) | undefined
   /** The time until the whole stream's deadline, of which the handler is informed. */
   readonly deadlineMs?: number | undefined
 }
@@ -100,8 +102,9 @@ class StreamReader<R> {
       onNodeFailure,
       onReply:
         onReply &&
-        ((from, { items }, status) => {
+        ((from, { items, ended }, status) => {
           for (const { message } of items) onReply(from, message, status)
+          if (ended && status !== undefined) onReply(from, undefined, status)
         })
     })
     // `outcome_unknown` means that the node has evicted the session in which it deduplicates this

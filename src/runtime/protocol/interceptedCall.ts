@@ -43,6 +43,10 @@ export type Outcome = {
       readonly reply: object
     }
   | {
+      /** Marks the successful end of a stream that has headers or trailers, and carries them. */
+      readonly ended: true
+    }
+  | {
       /** The Connect error code with which the call failed on this node. */
       readonly code: Code
       /** The precise reason for the code. */

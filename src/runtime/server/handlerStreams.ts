@@ -121,8 +121,8 @@ class OpenStream {
       this.resumeWriter()
       const respond = (): void => {
         stop()
-        this.addHeaders(response, received)
-        resume(this.next(response))
+        this.areHeadersDue = false
+        resume(this.next(response, received))
       }
       const timer = setTimeout(respond, LIMITS.streamWaitMs)
       const stop = (): void => {
@@ -150,21 +150,17 @@ class OpenStream {
     return this.fiber
   }
 
-  /** Repeats the headers until an item is acknowledged, because any response may be lost. */
-  private addHeaders(to: CallResponse, received: number): void {
-    const { headers, hasSentHeaders } = this.response
-    this.areHeadersDue = false
-    if (received === 0 && (hasSentHeaders || this.exit !== undefined))
-      for (const header of headers) to.header(...header)
-  }
-
-  private next(response: CallResponse): Effect.Effect<StreamBatch, HandlerError> {
+  private next(response: CallResponse, received: number): Effect.Effect<StreamBatch, HandlerError> {
     const items = this.buffer.next()
     const exit = items.length < this.buffer.size ? undefined : this.exit
     const isFailure = exit !== undefined && Exit.isFailure(exit)
     // Deliver the remaining items first. The next read then receives the error.
-    if (exit === undefined || (isFailure && items.length > 0))
-      return Effect.succeed({ items, ended: false })
+    const isLast = exit !== undefined && !(isFailure && items.length > 0)
+    // Repeat the headers until an item is acknowledged, because any response may be lost. The last
+    // response also has them, so that the stream's error includes them.
+    if (isLast || (received === 0 && this.response.hasSentHeaders))
+      for (const header of this.response.headers) response.header(...header)
+    if (!isLast) return Effect.succeed({ items, ended: false })
     // The stream can close before the client has received this last response. If the response is
     // lost, the client retries the same call, and the node answers from its cache of replies.
     if (isFailure) this.onUnreadExit = noop

@@ -1,4 +1,4 @@
-import { bytesEqual } from "../../base/bytes.ts"
+import { bytesEqual, NO_BYTES } from "../../base/bytes.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { FinalEntry } from "../../server/types/walRecord.ts"
 import type { Reply } from "../../wire/messages/message.ts"
@@ -50,6 +50,7 @@ export class ReplyChecker {
   /** Checks a sent reply. Returns true if it was legitimately sent before it was durable. */
   onReplied(node: NodeId, reply: Reply): boolean {
     const key = toCallKey(reply.session, reply.index)
+    if (reply.code === "handler_failed") this.checkFailure(node, key, reply)
     if (reply.code !== undefined || reply.tentative || !this.run.isMultiparty(key)) return false
     this.recordReply(node, key, reply.body)
     if (!this.run.options.durable || this.decisions.hasDecided(node, key)) return false
@@ -69,6 +70,14 @@ export class ReplyChecker {
       )
     }
     return false
+  }
+
+  private checkFailure(node: NodeId, key: CallKey, { status = NO_BYTES }: Reply): void {
+    const logged = this.finals.get(key)?.get(node)?.status
+    if (logged === undefined || bytesEqual(logged, status)) return
+    this.run.fail(
+      `P7: node ${node} logged and sent different errors to ${this.run.formatCall(key)}`
+    )
   }
 
   hasFinished(node: NodeId, key: CallKey): boolean {

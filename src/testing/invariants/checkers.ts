@@ -17,6 +17,7 @@
  *
  * To add a checker, create a file in this directory and call it from the events that it needs.
  */
+
 import { bytesEqual } from "../../base/bytes.ts"
 import type { Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
@@ -25,6 +26,7 @@ import { type ProtocolSpec, tryDecode } from "../../server/types/protocol.ts"
 import type { WalRecord } from "../../server/types/walRecord.ts"
 import { formatLane, isSession, type LaneKey } from "../../wire/messages/laneKey.ts"
 import type { PeerMessage, Reply } from "../../wire/messages/message.ts"
+import { formatCode } from "../../wire/status.ts"
 import type { Endpoint } from "../simulator/network/endpoints.ts"
 import { type CallFormatter, type CallKey, formatCallKey, toCallKey } from "./callKey.ts"
 import { AgreementChecker } from "./checkAgreement.ts"
@@ -340,10 +342,9 @@ export class Checkers implements CheckerContext {
     call.result = result
     call.endedMs = this.options.nowMs()
     if (!result.ok) {
-      if (call.mustComplete && !this.canFail(call, result.code))
-        this.fail(
-          `liveness: call ${call.number} failed: ${result.code} ${formatCallFailure(result)}`
-        )
+      if (!call.mustComplete || this.canFail(call, result.code)) return
+      const code = formatCode(result.code, result.status)
+      this.fail(`liveness: call ${call.number} failed: ${code} ${formatCallFailure(result)}`)
       return
     }
     if (call.method.call !== "multiparty" || !call.consistent) return

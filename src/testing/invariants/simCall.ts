@@ -1,5 +1,6 @@
 import type { CallResult } from "../../client/callTypes.ts"
 import type { MethodSpec } from "../../server/types/protocol.ts"
+import { formatCode } from "../../wire/status.ts"
 import type { Endpoint } from "../simulator/network/endpoints.ts"
 import type { CallKey } from "./callKey.ts"
 
@@ -22,9 +23,10 @@ export interface SimCall {
 
 /** Formats the reply counts of a failed call, and its outcome on each node. */
 export const formatCallFailure = (result: Extract<CallResult<never>, { ok: false }>): string => {
-  const outcomes = result.outcomes.map(
-    ({ node, outcome, code, detail }) =>
-      `node ${node} ${outcome}${code ? ` ${code}` : ""}${detail ? ` (${detail})` : ""}`
+  const outcomes = result.outcomes.map(({ node, outcome, code, detail, status }) =>
+    [`node ${node} ${outcome}`, code && formatCode(code, status), detail && `(${detail})`]
+      .filter(Boolean)
+      .join(" ")
   )
   return `(${result.received} of ${result.needed} replies; ${outcomes.join(", ")})`
 }

@@ -2,6 +2,7 @@
  * Models a client as an automaton. A running program cannot be copied, so each new transition
  * reruns the program from the start and replays the replies that led to the source state.
  */
+
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -9,7 +10,8 @@ import * as Exit from "effect/Exit"
 import type { NodeId } from "../../base/NodeId.ts"
 import { Prng } from "../../base/prng.ts"
 import { RankSet } from "../../base/rankSet.ts"
-import type { CallPort, CallResult, CallSpec } from "../../client/callTypes.ts"
+import { selectFailure } from "../../client/callOutcome.ts"
+import type { CallPort, CallResult, CallSpec, TargetOutcome } from "../../client/callTypes.ts"
 import type { Collector } from "../../quorum/Policy.ts"
 import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
 import type { Reply } from "../../wire/messages/message.ts"
@@ -207,6 +209,8 @@ class PendingCall {
   private readonly system: QuorumSystem
   private readonly spec: CallSpec<any, any>
   private readonly pending: RankSet
+  /** The failures that nodes have reported. */
+  private readonly failures: Array<TargetOutcome> = []
   private readonly collector: Collector<any, any>
   private hasEnded = false
 
@@ -223,23 +227,26 @@ class PendingCall {
     this.collector = spec.policy.start(system, this.pending.clone())
   }
 
-  handleReply(from: NodeId, { code, body }: Reply): void {
-    const { spec, collector, pending } = this
+  handleReply(from: NodeId, { code, detail, status, body }: Reply): void {
+    const { spec, collector, pending, failures } = this
     if (this.hasEnded || !pending.remove(this.system.rank(from))) return
-    const reply = code ?? spec.decode(body)
-    this.fingerprint += `${from} ${formatCanonical(reply)} `
-    if (code === undefined) spec.onReply?.(from, reply)
-    const found = code === undefined ? collector.add(from, reply) : undefined
-    if (found !== undefined) return this.done({ ok: true, value: found.result })
+    if (code === undefined) {
+      const reply = spec.decode(body)
+      this.fingerprint += `${from} ${formatCanonical(reply)} `
+      spec.onReply?.(from, reply, status)
+      const found = collector.add(from, reply)
+      if (found !== undefined) return this.done({ ok: true, value: found.result })
+    } else {
+      const failure = { code, ...(detail && { detail }), ...(status && { status }) }
+      this.fingerprint += `${from} ${formatCanonical(failure)} `
+      failures.push({ node: from, outcome: "failed", ran: "maybe", ...failure })
+      spec.onNodeFailure?.(from, failure)
+    }
     if (collector.canSucceed(pending)) return
-    const received = collector.received()
-    this.done({
-      ok: false,
-      code: code ?? "unavailable",
-      needed: collector.needed,
-      received,
-      outcomes: []
-    })
+    const isMultiparty = spec.call === "multiparty"
+    const failure = selectFailure(code ?? "unavailable", failures, this.system, isMultiparty)
+    const { needed } = collector
+    this.done({ ok: false, ...failure, needed, received: collector.received(), outcomes: [] })
   }
 
   end(): void {
@@ -249,7 +256,9 @@ class PendingCall {
   private done(result: CallResult<unknown>): void {
     this.hasEnded = true
     // From now on only the result matters, so states that differ only in their replies can merge.
-    this.fingerprint = formatCanonical(result.ok ? result.value : result.code)
+    this.fingerprint = formatCanonical(
+      result.ok ? result.value : [result.code, result.detail, result.status]
+    )
     this.spec.done(result)
   }
 }

@@ -1,4 +1,5 @@
 /** Formats the events and values of the model checker for counterexamples and the stepper. */
+
 import { toHex } from "../../base/bytes.ts"
 import { type MethodSpec, type ProtocolSpec, tryDecode } from "../../server/types/protocol.ts"
 import { decodeLane, formatLane, isSession, type LaneKey } from "../../wire/messages/laneKey.ts"
@@ -8,6 +9,7 @@ import type {
   SignedMessage,
   SignedRequest
 } from "../../wire/messages/signedMessage.ts"
+import { formatCode } from "../../wire/status.ts"
 import { formatCallKey, toCallKey } from "../invariants/callKey.ts"
 import { formatCanonical } from "../linearizability/formatValue.ts"
 import type { Event, EventTable, HistoryEvent, Observation, ProcessId } from "./automaton.ts"
@@ -64,9 +66,10 @@ export class TraceFormatter {
         return `${this.formatMessage(method, body)}${name === undefined ? "" : ` (${name})`}`
       }
       case "reply": {
-        const { code, body } = event.reply
+        const { code, status, body } = event.reply
         const { name, output } = this.getCalledMethod(event.reply)
-        return `${name} replies ${code ?? this.formatValue(output.decode(body))}`
+        if (code !== undefined) return `${name} replies ${formatCode(code, status)}`
+        return `${name} replies ${this.formatValue(output.decode(body))}`
       }
       case "phase": {
         const { lane, index, method, body } = event.message

@@ -6,6 +6,7 @@
  * The client has one `CallTable`, which sends and retries calls, for each epoch that it is
  * connected to. An epoch is a period in which the group has a fixed membership.
  */
+
 import type { Limits } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
@@ -22,6 +23,7 @@ import { encodeMessage } from "../../../wire/envelope.ts"
 import type { EpochPlan } from "../../../wire/messages/epochState.ts"
 import { makeSessionKey } from "../../../wire/messages/laneKey.ts"
 import type { ClientMessage } from "../../../wire/messages/message.ts"
+import { formatCode } from "../../../wire/status.ts"
 import type { History } from "../../History.ts"
 import { toCallKey } from "../../invariants/callKey.ts"
 import type { SimCall } from "../../invariants/simCall.ts"
@@ -319,7 +321,7 @@ export class SimClient {
 const toOutcome = (method: MethodSpec, result: CallResult<unknown>): Outcome => {
   if (result.ok) return { kind: "ok", output: decodeResult(method, result.value) }
   const kind = tookEffect(result.outcomes) === "no" ? "failed" : "unknown"
-  return { kind, error: result.code }
+  return { kind, error: formatCode(result.code, result.status) }
 }
 
 /** Decodes the result of a call whose policy worked on encoded replies. */
