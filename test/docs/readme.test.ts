@@ -66,10 +66,16 @@ it("docs/README.md links to every guide", () => {
 
 it("the error reference lists every error code with its retry behavior and resolution", () => {
   const rows = readSource("docs/reference/errors.md").text.matchAll(
-    /^\| `(\w+)` \| (Yes|No) \| .+ \| .+ \|$/gm
+    /^\| `(\w+)` \| (\S+) \| (Yes|No) \| .+ \| .+ \|$/gm
   )
-  expect(Array.from(rows, ([, code, retried]) => [code, retried === "Yes"])).toEqual(
-    Object.entries(ERROR_CODES).map(([code, { retry }]) => [code, retry])
+  expect(
+    Array.from(rows, ([, reason, code, retried]) => [reason, code, retried === "Yes"])
+  ).toEqual(
+    Object.entries(ERROR_CODES).map(([reason, { code, retry }]) => [
+      reason,
+      reason === "handler_failed" ? "Any" : `\`${code}\``,
+      retry
+    ])
   )
 })
 
