@@ -151,7 +151,7 @@ class MethodCaller {
     })
   }
 
-  /** Passes a call through the interceptors, and then calls `start` with the resulting arguments. */
+  /** Passes a call through the interceptors, then calls `start` with the resulting arguments. */
   private intercept<A>(
     interceptors: ReadonlyArray<ClientInterceptor>,
     { request, options }: CallArgs,
