@@ -111,7 +111,10 @@ const start = async (
 ): Promise<Reconfigurator> => {
   const { promise, resolve: onStart } = Promise.withResolvers<Reconfigurator>()
   const key = group.config.nodes[0]!.key && group.keyFile(id)
-  const protocols = [Interceptor.protocol(KvNode, observe), FeedNode] as Array<Protocol<any, never>>
+  const protocols = [
+    Interceptor.protocol(KvNode, observe),
+    Interceptor.protocol(FeedNode, observe)
+  ] as Array<Protocol<any, never>>
   const member = NodeGroup.layerMember(file, id, { key, onStart, ...options })
   const layers = [member, logger, ...routes.map(({ layer }) => layer)] as const
   await group.run(id, Layer.provide(Replica.layer(...protocols), [...layers]))
@@ -188,8 +191,9 @@ describe('a group with "allowAnonymous": "mounted"', () => {
     expect(intercepted).toEqual(ids.map(() => ANN))
   })
 
-  it("passes the identity to a stream's handler", async () => {
+  it("passes the identity to a stream's interceptor and handler", async () => {
     expect(await readAll(feed.follow({}, as("ann")))).toHaveLength(2)
+    expect(intercepted).toEqual([ANN])
     expect(getIdentities()).toEqual([[1, ANN]])
   })
 
@@ -336,6 +340,28 @@ describe("ConnectRoutes", () => {
     await Effect.runPromise(node.activate(3))
     await eventually(() => node.epochs().at(-1)!.state === "active")
     for (const error of await call()) expect(error).toMatch(/anonymous clients are not allowed/)
+  })
+
+  it("returns unavailable on a removed member, and keeps serving on the others", async () => {
+    const group = await SocketGroup.make({ ...MOUNTED, size: 2, f: 0, durable: true })
+    // The removed member serves calls until its epoch ends, which takes a minute by default.
+    const limits: object = { epochLingerMs: 1_600 }
+    const routes = group.ids.map(() => ConnectRoutes.make(Kv, { identify }))
+    const nodes = await Promise.all(
+      group.ids.map((id) =>
+        start(group, id, [routes[id - 1]!], {
+          dataDir: group.dataDir(id),
+          init: true,
+          limits
+        })
+      )
+    )
+    const next = { ...group.config, epoch: 2, nodes: group.config.nodes.slice(0, 1) }
+    for (const node of nodes) await Effect.runPromise(node.announce(next))
+    for (const node of nodes) await Effect.runPromise(node.activate(2))
+    const put = (id: number) => getError(connect(KvService, routes[id - 1]!).put({}, as("ann")))
+    await eventually(async () => expect(await put(2)).toMatch(/^\[unavailable\]/))
+    await eventually(async () => expect(await put(1)).toBe("no error"))
   })
 
   it("warns if the node's own port is open, and sets no identity on plaintext links", async () => {
