@@ -96,8 +96,8 @@ export const isRetryableFailure = (
  *
  * If handlers failed the call, they must have chosen the same Connect code, and the call reports
  * that code. Among several nodes that may be Byzantine, it reports a detail and a status only
- * if enough nodes to include a correct node sent identical bytes. The same rule applies to the code of
- * a multiparty call, so that faulty nodes can neither forge nor suppress its failure.
+ * if enough nodes to include a correct node sent identical bytes. The same rule applies to the code
+ * of a multiparty call, so that faulty nodes can neither forge nor suppress its failure.
  */
 export const selectFailure = (
   code: ErrorCode,
