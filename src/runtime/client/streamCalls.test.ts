@@ -5,8 +5,10 @@ import {
   ReadStreamRequestSchema,
   ReadStreamResponseSchema
 } from "../../../gen/quorate/v1/stream_pb.ts"
-import type { CallPort } from "../../../src/client/callTypes.ts"
+import type { CallPort, FailedCall } from "../../../src/client/callTypes.ts"
+import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
 import { readStreams } from "../../../src/runtime/client/streamCalls.ts"
+import { encodeStatus } from "../../../src/wire/status.ts"
 
 /** Reads a stream from a fake node that responds with `answer`, and counts the items. */
 const read = (answer: (request: Uint8Array) => { items?: Array<Uint8Array>; ended: boolean }) => {
@@ -45,4 +47,48 @@ it("readStreams rejects a response with more items than a correct node sends", a
   await expect(read(many(20_000))).rejects.toThrow(
     "too many stream items in one response: 20000 (limit: 16385)"
   )
+})
+
+type Failure = Pick<FailedCall, "code" | "detail" | "status">
+
+/** Reads from nodes of a Byzantine group that fail after the given number of successful reads. */
+const getError = (failures: ReadonlyArray<Failure>, reads = 0) => {
+  const start: CallPort["start"] = ({ targets, decode, done }) => {
+    const node = targets[0]!
+    const failure = failures[node - 1]!
+    const outcomes = [{ ...failure, node, outcome: "failed", ran: "no" }] as const
+    if (reads-- > 0) done({ ok: true, value: decode(new Uint8Array()) as never })
+    else done({ ok: false, ...failure, needed: 1, received: 0, outcomes })
+    return () => {}
+  }
+  const items = readStreams(
+    { start, system: makeQuorumSystem([1, 2, 3, 4], "byzantine") },
+    {
+      name: "a.A/Watch",
+      method: 7,
+      call: "quorum",
+      targets: failures.map((_, i) => i + 1),
+      timeoutMs: 5_000,
+      body: () => new Uint8Array(),
+      decode: () => 1
+    }
+  )
+  return Effect.runPromise(Effect.flip(Stream.runDrain(items)))
+}
+
+it("readStreams reports an error's text only if a correct node must have sent it", async () => {
+  const status = encodeStatus({ code: "not_found" })
+  const failWith = (...details: ReadonlyArray<string>) =>
+    getError(details.map((detail) => ({ code: "handler_failed", detail, status })))
+  expect(await failWith("forged", "true", "true")).toMatchObject({
+    code: "not_found",
+    detail: "true"
+  })
+  const { code, detail } = await failWith("forged", "one", "two")
+  expect([code, detail]).toEqual(["not_found", undefined])
+})
+
+it("readStreams reports that a stream may have taken effect once its handler has run", async () => {
+  expect((await getError([{ code: "unavailable" }], 0)).tookEffect).toBe("no")
+  expect((await getError([{ code: "unavailable" }], 1)).tookEffect).toBe("maybe")
 })

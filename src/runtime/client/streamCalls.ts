@@ -17,9 +17,16 @@ import {
 } from "../../../gen/quorate/v1/stream_pb.ts"
 import { LIMITS } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
-import type { CallPort, MemberOutcome } from "../../client/callTypes.ts"
-import { CallError } from "../../client/effect/CallError.ts"
-import { type QuorumCallSpec, quorumCall } from "../../client/effect/quorumCall.ts"
+import { selectFailure } from "../../client/callOutcome.ts"
+import type {
+  CallPort,
+  CallResult,
+  CallSpec,
+  FailedCall,
+  TargetOutcome
+} from "../../client/callTypes.ts"
+import { type CallError, toCallError } from "../../client/effect/CallError.ts"
+import type { QuorumCallSpec } from "../../client/effect/quorumCall.ts"
 import { first } from "../../quorum/Policy.ts"
 import type { Vote } from "../../quorum/Vote.ts"
 import { ITEM_OVERHEAD_BYTES } from "../../replica/streamBuffer.ts"
@@ -39,7 +46,8 @@ export type StreamSpec<R> = Omit<QuorumCallSpec<R, never>, "policy" | "onReply">
   /** The time until the whole stream's deadline, of which the handler is informed. */
   readonly deadlineMs?: number | undefined
 }
-type Port = Pick<CallPort, "start">
+/** Only a stream from several nodes needs the quorum system. */
+type Port = Pick<CallPort, "start"> & Partial<Pick<CallPort, "system">>
 type ItemSink<R> = (items: ReadonlyArray<Vote<R>>) => Effect.Effect<unknown>
 
 /**
@@ -55,8 +63,9 @@ export const readStreams = <R>(
     Effect.fnUntraced(function* (queue) {
       const emit: ItemSink<R> = (items) => Queue.offer(queue, items)
       const readers = spec.targets.map((node) => new StreamReader(port, spec, node).read(emit))
-      const errors = yield* Effect.all(readers.map(captureError), { concurrency: "unbounded" })
-      if (errors.some((error) => error !== undefined)) return yield* mergeErrors(spec, errors)
+      const failures = yield* Effect.all(readers.map(captureError), { concurrency: "unbounded" })
+      if (failures.some((failure) => failure !== undefined))
+        return yield* toCallError(spec.name, mergeFailures(port, spec.targets, failures))
       yield* Queue.end(queue)
     }),
     { bufferSize: 1 }
@@ -80,7 +89,7 @@ class StreamReader<R> {
     this.targets = [node]
   }
 
-  read(emit: ItemSink<R>): Effect.Effect<void, CallError> {
+  read(emit: ItemSink<R>): Effect.Effect<void, FailedCall> {
     // Keep-alives stop the node from expiring the stream while `emit` waits for a slow consumer.
     const startKeepAlive = () =>
       setInterval(() => this.sendControl(Action.KEEP_ALIVE), LIMITS.streamIdleMsMax / 3)
@@ -95,9 +104,9 @@ class StreamReader<R> {
     )
   }
 
-  private readAll(emit: ItemSink<R>): Effect.Effect<void, CallError> {
+  private readAll(emit: ItemSink<R>): Effect.Effect<void, FailedCall> {
     const { onReply, onNodeFailure } = this.spec
-    const readCall = quorumCall<StreamBatch<R>, StreamBatch<R>>(this.port, {
+    const spec: Omit<CallSpec<StreamBatch<R>, StreamBatch<R>>, "done"> = {
       ...this.makeSpec(Action.READ),
       onNodeFailure,
       onReply:
@@ -106,12 +115,16 @@ class StreamReader<R> {
           for (const { message } of items) onReply(from, message, status)
           if (ended && status !== undefined) onReply(from, undefined, status)
         })
+    }
+    const readCall = Effect.callback<StreamBatch<R>, FailedCall>((resume) => {
+      const done = (result: CallResult<StreamBatch<R>>): void =>
+        resume(result.ok ? Effect.succeed(result.value) : Effect.fail(this.toFailure(result)))
+      return Effect.sync(this.port.start({ ...spec, done }))
     })
     // `outcome_unknown` means that the node has evicted the session in which it deduplicates this
     // client's calls. The stream is stored separately and may still exist, so try one more read.
     // The first read is not retried, because it could run the handler a second time.
-    const canRetry = ({ reason }: CallError): boolean =>
-      this.isStarted && reason === "outcome_unknown"
+    const canRetry = ({ code }: FailedCall): boolean => this.isStarted && code === "outcome_unknown"
     const next = Effect.catchIf(readCall, canRetry, () => readCall)
     return Effect.flatMap(next, ({ items, ended }) => {
       this.isStarted = true
@@ -119,6 +132,12 @@ class StreamReader<R> {
       const emitted = items.length === 0 ? Effect.void : emit(items)
       return ended ? Effect.asVoid(emitted) : Effect.andThen(emitted, this.readAll(emit))
     })
+  }
+
+  /** A later read may have had no effect itself, but by then the stream's handler has run. */
+  private toFailure(read: FailedCall): FailedCall {
+    if (!this.isStarted) return read
+    return { ...read, outcomes: read.outcomes.map((outcome) => ({ ...outcome, ran: "yes" })) }
   }
 
   private sendControl(action: Action): void {
@@ -172,21 +191,23 @@ const FIRST = first<StreamBatch<any>>()
 const captureError = <E>(effect: Effect.Effect<void, E>): Effect.Effect<E | undefined> =>
   Effect.match(effect, { onSuccess: () => undefined, onFailure: (error) => error })
 
-/** @param errors each target's error, or `undefined` if its stream ended normally */
-const mergeErrors = (
-  { name: method, targets }: Pick<StreamSpec<unknown>, "name" | "targets">,
-  errors: ReadonlyArray<CallError | undefined>
-): CallError => {
-  if (targets.length === 1) return errors[0]!
-  const failures = errors.filter((error) => error !== undefined)
-  const outcomes = errors.flatMap(
-    (error, i): ReadonlyArray<MemberOutcome> =>
-      error?.outcomes ?? [{ node: targets[i]!, outcome: "replied", ran: "yes" }]
+/**
+ * Combines the failures of the nodes' streams by the same rules as the failures of a quorum call.
+ *
+ * @param failures each target's failure, or `undefined` if its stream ended normally
+ */
+const mergeFailures = (
+  { system }: Port,
+  targets: ReadonlyArray<NodeId>,
+  failures: ReadonlyArray<FailedCall | undefined>
+): Omit<FailedCall, "ok"> => {
+  if (targets.length === 1) return failures[0]!
+  const codes = failures.flatMap((failure) => failure?.code ?? [])
+  const outcomes = failures.flatMap(
+    (failure, i): ReadonlyArray<TargetOutcome> =>
+      failure?.outcomes ?? [{ node: targets[i]!, outcome: "replied", ran: "yes" }]
   )
-  const { code, reason } = failures[0]!
-  const common = failures.every((error) => error.code === code && error.reason === reason)
-    ? { code, reason }
-    : ({ code: "unavailable", reason: "unavailable" } as const)
-  const received = errors.length - failures.length
-  return new CallError({ ...common, method, needed: targets.length, received, outcomes })
+  const code = new Set(codes).size === 1 ? codes[0]! : "unavailable"
+  const progress = { needed: targets.length, received: targets.length - codes.length }
+  return { ...selectFailure(code, outcomes, system!, false), ...progress, outcomes }
 }
