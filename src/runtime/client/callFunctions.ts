@@ -113,12 +113,10 @@ class MethodCaller {
   makeFunction(): unknown {
     switch (this.info.call) {
       case "rpc":
+      case "unicast":
         if (this.info.streams) return this.rpcStream
         return (node: NodeId, request: object, options?: CallOptions) =>
           this.run({ request, options: { ...options, to: this.targets.resolveOne(node) } }, FIRST)
-      case "unicast":
-        return (node: NodeId, message: object) =>
-          this.run({ request: message, options: { to: this.targets.resolveOne(node) } }, FIRST)
       case "multicast":
         return (message: object, options?: CallOptions) =>
           this.run({ request: message, options }, FIRST)

@@ -100,8 +100,9 @@ interface Streams<I extends Message, O extends Message, Answer> {
  * crash-tolerant group, or f + 1 nodes in a Byzantine group. The call fails with `CallError` if the
  * deadline passes or the policy can no longer be satisfied.
  *
- * Interrupting the Effect stops the client from waiting. The nodes still complete the call, unless
- * the method sets `(quorate.v1.on_cancel) = ABANDON`.
+ * Interrupting the Effect stops the client from waiting, and interrupts any Effect that the request
+ * handler is still running. The nodes still complete the phases that have started, unless the
+ * method sets `(quorate.v1.on_cancel) = ABANDON`.
  */
 export interface MultipartyCall<I extends Message, O extends Message> extends Streams<I, O, O> {
   <A = O, Kind = unknown>(
@@ -180,7 +181,11 @@ export interface QuorumStream<I extends Message, O extends Message> {
  * down after 5 seconds. Delivery is best effort: the message is neither acknowledged nor retried.
  */
 export interface Unicast<I extends Message> {
-  (node: NodeId, message: Init<I>): Effect.Effect<void, CallError>
+  (
+    node: NodeId,
+    message: Init<I>,
+    options?: Pick<CallOptions, "metadata">
+  ): Effect.Effect<void, CallError>
 }
 /**
  * The client function for a `MULTICAST` method, which sends a one-way message to all nodes. It
