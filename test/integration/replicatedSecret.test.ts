@@ -107,6 +107,12 @@ it("replicas reject clients and peers that do not have the shared secret", async
     for (const request of REQUESTS)
       for (const at of nodes)
         assert.isFalse(await isAnswered(at, request, stranger), `a stranger ${request[0]}`)
+  // Standard clients and web pages may also use HTTP/1.1.
+  for (const [what, path, type, body] of REQUESTS) {
+    const init = { method: "POST", headers: { "content-type": type }, body: JSON.stringify(body) }
+    const outcome = await fetch(`http://${nodes[0]}${path}`, init).then(() => "answered", String)
+    assert.match(outcome, /fetch failed/, `a stranger ${what} over HTTP/1.1`)
+  }
   assert.deepEqual({ ...(await first!.read(({ owners }) => owners)) }, {})
   // As a control, the same requests are served when the client has the secret.
   for (const request of REQUESTS)

@@ -1,11 +1,28 @@
 /** Verifies the access table in SECURITY.md: what each caller can do in each kind of group. */
 
+import { once } from "node:events"
 import { readFileSync } from "node:fs"
+import { request as requestHttp1 } from "node:http"
+import { connect as connectHttp2, type OutgoingHttpHeaders } from "node:http2"
 import type { DescService } from "@bufbuild/protobuf"
-import { createClient } from "@connectrpc/connect"
+import {
+  Code,
+  ConnectError,
+  type Transport as ConnectTransport,
+  createClient,
+  createRouterTransport,
+  type Interceptor
+} from "@connectrpc/connect"
 import { createConnectTransport } from "@connectrpc/connect-node"
 import { Effect, Layer, ManagedRuntime, Stream } from "effect"
-import { type Group, Quorum, StateMachine, type Transport } from "quorate"
+import {
+  type Group,
+  type GroupConfig,
+  type Protocol,
+  Quorum,
+  StateMachine,
+  type Transport
+} from "quorate"
 import {
   hetpaxos,
   makeHetPaxosClient,
@@ -15,8 +32,11 @@ import {
   pbft,
   pbftBackup
 } from "quorate/consensus"
-import { NodeGroup } from "quorate/platform-node"
+import { ConnectRoutes, NodeGroup } from "quorate/platform-node"
+import { WebGroup } from "quorate/platform-web"
+import { Replica } from "quorate/server"
 import { assert, expect, it, onTestFinished } from "vitest"
+import { WebSocket } from "ws"
 import { makeMembership } from "../../apps/paxos/members.ts"
 import { HetPaxos as HetPaxosService } from "../../gen/hetpaxos/v1/hetpaxos_pb.ts"
 import { HetPaxos } from "../../gen/hetpaxos/v1/hetpaxos_quorate.ts"
@@ -27,8 +47,10 @@ import { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { AmountSchema, SumSchema } from "../../gen/pbft/v1/normal_pb.ts"
 import { Pbft as PbftService } from "../../gen/pbft/v1/pbft_pb.ts"
 import { Pbft } from "../../gen/pbft/v1/pbft_quorate.ts"
+import type { Connection, Packet } from "../../src/base/ports.ts"
 import { readSource } from "../repository/sources.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
+import { type BridgeOptions, startBridge } from "../support/network/bridge.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"
 
 const sum: StateMachine.StateMachine<{ sum: number }, typeof AmountSchema, typeof SumSchema> = {
@@ -41,34 +63,37 @@ const sum: StateMachine.StateMachine<{ sum: number }, typeof AmountSchema, typeo
 
 /** Returns the cells of one column of the table, keyed by caller. */
 const readColumn = (column: string): Readonly<Record<string, string>> => {
-  const lines = readSource("SECURITY.md").text.split("\n")
-  const rows = lines
-    .filter((line) => line.startsWith("| "))
+  const [table] = readSource("SECURITY.md").text.match(/^\| Caller .*(\n\|.*)+/m)!
+  const [heading, _, ...rows] = table
+    .split("\n")
     .map((line) => line.split("|").map((cell) => cell.trim()))
-  const at = rows.find((cells) => cells[1] === "Caller")!.indexOf(column)
+  const at = heading!.indexOf(column)
   return Object.fromEntries(rows.map((cells) => [cells[1], cells[at]!]))
 }
 
+/** An invalid group file, which is distinctive enough to be found in recorded traffic. */
+const PROPOSAL = '{"group": "a confidential proposal"}'
+
 type Action = "read" | "write" | "reconfigure"
 type Try = () => Promise<unknown>
-/** Creates an in-process client, optionally with a key. Each action throws if it is denied. */
+type Tries = Readonly<Record<Action, Try>>
+/** Creates an in-process client on the given links. Each action throws if it is denied. */
 const clientWith =
   <S>(service: Layer.Layer<S, never, Group | Transport>, calls: Calls<S>) =>
-  (file: string, key: string | undefined): Readonly<Record<Action, Try>> => {
-    const links = NodeGroup.layerFile(file, { key })
+  (links: Layer.Layer<Group | Transport, unknown>): Tries => {
     const runtime = ManagedRuntime.make(
       Layer.merge(service, Members.layer).pipe(Layer.provide(links))
     )
     onTestFinished(() => runtime.dispose())
     const announce = Members.use((members) =>
       members.change(
-        { step: { case: "announce", value: "{}" } },
+        { step: { case: "announce", value: PROPOSAL } },
         { ...LONG_TIMEOUT, policy: Quorum.first() }
       )
     )
     return {
-      read: () => runtime.runPromise(calls.read({})),
-      write: () => runtime.runPromise(calls.submit({ amount: 1 })),
+      read: () => runtime.runPromise(calls.read({}, LONG_TIMEOUT)),
+      write: () => runtime.runPromise(calls.submit({ amount: 1 }, LONG_TIMEOUT)),
       reconfigure: async () => {
         const { error } = await runtime.runPromise(announce)
         // An operator passes authorization, and gets only an error about the invalid group file.
@@ -77,8 +102,11 @@ const clientWith =
     }
   }
 interface Calls<S> {
-  readonly submit: (it: { amount: number }) => Effect.Effect<unknown, unknown, S>
-  readonly read: (it: {}) => Effect.Effect<unknown, unknown, S>
+  readonly submit: (
+    it: { amount: number },
+    options: typeof LONG_TIMEOUT
+  ) => Effect.Effect<unknown, unknown, S>
+  readonly read: (it: {}, options: typeof LONG_TIMEOUT) => Effect.Effect<unknown, unknown, S>
 }
 
 const THREE_OF_FOUR = { needed: 3, of: [1, 2, 3, 4] }
@@ -113,30 +141,62 @@ const KINDS = [
   }
 ] as const
 
-/** Starts a group with keys and an operator. Returns the paths of its group file and key files. */
+type Kind = (typeof KINDS)[number]
+
+/** Starts a group with keys and an operator. If it allows mounts, node 1 serves `routes`. */
 const start = async (
-  { config, size, protocol }: (typeof KINDS)[number],
-  { allowAnonymous, nodes: count }: { readonly allowAnonymous: boolean; readonly nodes: number }
+  { config, size, protocol }: Kind,
+  allowAnonymous: NonNullable<GroupConfig["allowAnonymous"]>
 ) => {
   const group = await SocketGroup.make({ size, keys: true, durable: true, ...config })
   group.update({
     operators: [group.makeKey("operator")],
-    ...(allowAnonymous
-      ? { clients: "any", allowAnonymous }
-      : { clients: [group.makeKey("listed")] })
+    clients: allowAnonymous === true ? "any" : [group.makeKey("listed")],
+    ...(allowAnonymous && { allowAnonymous })
   })
-  const nodes = group.ids.slice(0, count).map((id) => {
+  const routes = [protocol, Members].map((it) => ConnectRoutes.make(it))
+  const nodes = group.ids.map((id) => {
     const { changes, onStart } = makeMembership()
-    return group.deploy(id, [protocol, changes], { onStart })
+    const options = { key: group.keyFile(id), dataDir: group.dataDir(id), init: true, onStart }
+    const member = NodeGroup.layerMember(group.groupFile, id, options)
+    const mounts = id === 1 && allowAnonymous === "mounted" ? routes.map(({ layer }) => layer) : []
+    const node = Replica.layer(...([protocol, changes] as Array<Protocol<any, never>>))
+    return group.run(id, Layer.provide(node, [member, ...mounts]))
   })
   await Promise.all(nodes)
   const keyOf = (name: string) => group.keyFile(name)
-  return { file: group.groupFile, address: group.address(1), keyOf }
+  return { group, routes, file: group.groupFile, address: group.address(1), keyOf }
+}
+type Started = Awaited<ReturnType<typeof start>>
+
+/** Returns the links of a client with the named key, or with a new and therefore unlisted key. */
+const linksAs = ({ file, keyOf }: Started, name?: string) =>
+  NodeGroup.layerFile(file, { key: name && keyOf(name) })
+
+/** Returns the same for a browser client, which connects through a new bridge. */
+const webLinksAs = async ({ group, keyOf }: Started, name?: string, bridge?: BridgeOptions) => {
+  const { url } = await startBridge(group, bridge)
+  return WebGroup.layer(group.config, { url, key: name && readFileSync(keyOf(name), "utf8") })
+}
+
+const authenticate: Interceptor = (next) => (request) => {
+  if (request.header.get("authorization") === "Bearer valid") return next(request)
+  throw new ConnectError("invalid token", Code.Unauthenticated)
+}
+
+const connectToRouter = ({ routes }: Started, token: string): ConnectTransport => {
+  const addToken: Interceptor = (next) => (request) => {
+    request.header.set("authorization", `Bearer ${token}`)
+    return next(request)
+  }
+  return createRouterTransport((router) => routes.map(({ register }) => register(router)), {
+    router: { interceptors: [authenticate] },
+    transport: { interceptors: [addToken] }
+  })
 }
 
 /** Creates the same actions for a standard Connect client that has no key. */
-const makeAnonymousClient = (address: string, service: DescService) => {
-  const transport = createConnectTransport({ baseUrl: `http://${address}`, httpVersion: "2" })
+const makeStandardClient = (transport: ConnectTransport, service: DescService): Tries => {
   const calls = createClient(service, transport) as unknown as Readonly<
     Record<"submit" | "read", (it: object) => Promise<unknown>>
   >
@@ -180,32 +240,177 @@ const connected = async (file: string, key: string) => {
   }
 }
 
+/** Returns a cell on which several variants of a caller must agree. */
+const agree = async (variants: ReadonlyArray<Promise<string>>): Promise<string> =>
+  [...new Set(await Promise.all(variants))].join(" or ")
+
+/** Returns what a standard client can do on node 1's own port, with either version of HTTP. */
+const listAllowedOnPort = ({ address }: Started, service: DescService): Promise<string> =>
+  agree(
+    (["1.1", "2"] as const).map((httpVersion) => {
+      const transport = createConnectTransport({ baseUrl: `http://${address}`, httpVersion })
+      return listAllowed(makeStandardClient(transport, service))
+    })
+  )
+
+const OTHER_ORIGIN = "https://evil.example"
+
+/**
+ * Returns the ways in which a page from another origin gets through to a node. A browser lets the
+ * page send GET requests and simple POST requests. For any other request, and to read a response,
+ * the page needs a CORS header from the server.
+ */
+const listAllowedForPage = async ({ group, address }: Started, service: DescService) => {
+  const session = connectHttp2(`http://${address}`)
+  onTestFinished(() => session.destroy())
+  const senders = {
+    "HTTP/1.1": async (method: string, path: string, headers: OutgoingHttpHeaders) => {
+      const request = requestHttp1(`http://${address}${path}`, { method, headers, agent: false })
+      const [response] = await once(request.end(), "response")
+      return { ...response.resume().headers, ":status": response.statusCode }
+    },
+    "HTTP/2": async (method: string, path: string, headers: OutgoingHttpHeaders) => {
+      const stream = session.request({ ":method": method, ":path": path, ...headers })
+      return (await once(stream.end().resume(), "response"))[0]
+    }
+  }
+  const [read, write] = ["Read", "Submit"].map((name) => `/${service.typeName}/${name}`)
+  const [query, origin] = ["?connect=v1&encoding=json&message=%7B%7D", OTHER_ORIGIN]
+  const allowed: Array<string> = []
+  for (const [version, send] of Object.entries(senders)) {
+    const simple = { origin, "content-type": "text/plain" }
+    const preflight = { origin, "access-control-request-method": "POST" }
+    for (const path of [read!, write!, `/${MembersService.typeName}/Change`]) {
+      const responses = {
+        GET: await send("GET", path + query, { origin }),
+        POST: await send("POST", path, simple),
+        OPTIONS: await send("OPTIONS", path, preflight)
+      }
+      for (const [method, headers] of Object.entries(responses)) {
+        const hasEffect = headers[":status"] === 200 && path !== read
+        if (hasEffect || "access-control-allow-origin" in headers)
+          allowed.push(`${version} ${method} ${path}`)
+      }
+    }
+  }
+  const { url } = await startBridge(group)
+  const socket = new WebSocket(`${url}?node=${group.config.nodes[0]!.key}`, { origin })
+  const outcome = await once(socket, "open").then(() => "open", String)
+  if (!outcome.includes("403")) allowed.push("bridge")
+  return allowed.join(", ") || "nothing"
+}
+
+/**
+ * Returns what a bridge, like any other on-path attacker, gains from relaying an operator's calls.
+ * It searches the packets for plaintext, replays them, and modifies the packets of another page.
+ */
+const listAllowedForBridge = async (started: Started, { client }: Kind): Promise<string> => {
+  type Dial = Transport["Service"]["dial"]
+  const recorded: Array<{ dial: Dial; address: string; sent: Array<Packet> }> = []
+  const frames: Array<Uint8Array> = []
+  const record = (packet: Packet): Packet => {
+    const copy = structuredClone(packet)
+    frames.push(copy.frame)
+    return copy
+  }
+  const wrapDial =
+    (dial: Dial): Dial =>
+    (address, events) => {
+      const sent: Array<Packet> = []
+      recorded.push({ dial, address, sent })
+      const onPacket = (packet: Packet) => events.onPacket(record(packet))
+      const connection = dial(address, { ...events, onPacket })
+      return onSend(connection, (packet) => {
+        sent.push(record(packet))
+        return packet
+      })
+    }
+  const victim = client(await webLinksAs(started, "operator", { wrapDial }))
+  assert.equal(await listAllowed(victim), "read, write, reconfigure")
+  const before = await victim.read()
+  const canRead = Buffer.concat(frames).includes(PROPOSAL)
+
+  // Each attack must end with the node closing the connection.
+  const replays = recorded.map(({ dial, address, sent }) => {
+    const { promise, resolve } = Promise.withResolvers<unknown>()
+    const ignore = () => {}
+    const events = { onPacket: ignore, onDrain: ignore, onGoAway: ignore, onClose: resolve }
+    const connection = dial(address, events)
+    for (const packet of sent) connection.send(packet)
+    return promise
+  })
+  await Promise.all(replays)
+  const closed = new Set<string>()
+  const tamper =
+    (dial: Dial): Dial =>
+    (address, events) => {
+      const onClose: typeof events.onClose = (...args) => {
+        closed.add(address)
+        events.onClose(...args)
+      }
+      return onSend(dial(address, { ...events, onClose }), ({ frame, tag }) =>
+        tag ? { frame: frame.map((byte) => byte ^ 1), tag } : { frame }
+      )
+    }
+  const forger = client(await webLinksAs(started, "operator", { wrapDial: tamper }))
+  const forged: Array<string> = []
+  for (const [name, attempt] of Object.entries(forger)) {
+    attempt().then(
+      () => forged.push(name),
+      () => {}
+    )
+  }
+  await eventually(() => closed.size === started.group.ids.length)
+  assert.deepEqual(await victim.read(), before)
+  return [...(canRead ? ["read"] : []), ...forged].join(", ") || "nothing"
+}
+
+/** Makes a connection send the result of `change` instead of each packet. */
+const onSend = (connection: Connection, change: (packet: Packet) => Packet): Connection => {
+  const send = connection.send.bind(connection)
+  return Object.assign(connection, { send: (packet: Packet) => send(change(packet)) })
+}
+
 it.each(KINDS)("$kind enforces the access table in SECURITY.md", async (kind) => {
   const { client, service } = kind
-  const cells = readColumn(kind.kind)
-  const closed = await start(kind, { allowAnonymous: false, nodes: kind.size })
-  const open = await start(kind, { allowAnonymous: true, nodes: kind.size })
+  const closed = await start(kind, false)
+  const open = await start(kind, true)
+  const mounted = await start(kind, "mounted")
+  const throughRouter = (token: string) =>
+    listAllowed(makeStandardClient(connectToRouter(mounted, token), service))
   const found = {
-    "Anyone with network access, without a key": await listAllowed(
-      makeAnonymousClient(closed.address, service)
+    "Anyone with network access, without a key": await listAllowedOnPort(closed, service),
+    "Anyone with network access, with an unlisted key": await agree(
+      [closed, mounted].map((it) => listAllowed(client(linksAs(it))))
     ),
-    "Anyone with network access, with an unlisted key": await listAllowed(
-      client(closed.file, undefined)
+    "An on-path attacker, such as a proxy or a malicious bridge": await listAllowedForBridge(
+      closed,
+      kind
     ),
-    "A listed client": await listAllowed(client(closed.file, closed.keyOf("listed"))),
-    "An operator": await listAllowed(client(closed.file, closed.keyOf("operator"))),
-    "A member or replica": await listAllowed(client(closed.file, closed.keyOf("node-2"))),
-    'Any client with a key, if the file has `"clients": "any"`': await listAllowed(
-      client(open.file, undefined)
-    ),
+    "A listed client": await listAllowed(client(linksAs(closed, "listed"))),
+    "An operator": await listAllowed(client(linksAs(closed, "operator"))),
+    "A member or replica": await listAllowed(client(linksAs(closed, "node-2"))),
+    'Any client with a key, if the file has `"clients": "any"`': await agree([
+      listAllowed(client(linksAs(open))),
+      listAllowed(client(await webLinksAs(open)))
+    ]),
     'A standard gRPC or Connect client, if the file also has `"allowAnonymous": true`':
-      await listAllowed(makeAnonymousClient(open.address, service))
+      await listAllowedOnPort(open, service),
+    'A standard client on a node\'s port, if the file has `"allowAnonymous": "mounted"`':
+      await listAllowedOnPort(mounted, service),
+    "A caller that a mounted router's interceptors accept": await throughRouter("valid"),
+    "A caller that a mounted router's interceptors reject": await throughRouter("invalid"),
+    "A browser client with a listed key": await listAllowed(
+      client(await webLinksAs(closed, "listed"))
+    ),
+    "A browser client with an unlisted key": await listAllowed(client(await webLinksAs(closed))),
+    "A web page from another origin, even in an open group": await listAllowedForPage(open, service)
   }
-  assert.deepEqual(found, Object.fromEntries(Object.keys(found).map((who) => [who, cells[who]])))
+  assert.deepEqual(found, readColumn(kind.kind))
 })
 
 it("only operators can back up the state, which may contain restricted data", async () => {
-  const { file, address, keyOf } = await start(KINDS[1], { allowAnonymous: true, nodes: 4 })
+  const { file, address, keyOf } = await start(KINDS[1], true)
   const backUp = (key?: string) => {
     const links = NodeGroup.layerFile(file, { key })
     return Effect.runPromise(Effect.provide(pbftBackup, Layer.provideMerge(Pbft.layer, links)))
@@ -219,7 +424,7 @@ it("only operators can back up the state, which may contain restricted data", as
 })
 
 it("a former operator cannot reconfigure a group that has removed their key", async () => {
-  const { file, keyOf } = await start(KINDS[0], { allowAnonymous: true, nodes: 3 })
+  const { file, keyOf } = await start(KINDS[0], true)
   const group = JSON.parse(readFileSync(file, "utf8"))
   const olga = await connected(file, keyOf("operator"))
   const former = await connected(file, keyOf("operator"))
