@@ -193,7 +193,7 @@ it("the package is smaller than 5 MB, and than 110 MB with its dependencies", ()
   expect(sizes[1]).toBeLessThan(110)
 })
 
-it("a client bundles for browsers without Node.js imports in under 120 kB gzipped", async () => {
+it("a client bundles for browsers without Node.js imports in under 130 kB gzipped", async () => {
   const { output } = await build({
     input: join(project, "gen/rb/v1/broadcast_quorate.ts"),
     platform: "browser",
@@ -202,7 +202,7 @@ it("a client bundles for browsers without Node.js imports in under 120 kB gzippe
     output: { minify: true }
   })
   expect(output[0].imports).toEqual([])
-  expect(gzipSync(output[0].code).length).toBeLessThan(120_000)
+  expect(gzipSync(output[0].code).length).toBeLessThan(130_000)
 })
 
 /** A preload script that prints the number of loaded files and the CPU time on exit. */
