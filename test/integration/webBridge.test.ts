@@ -85,7 +85,7 @@ describe("WebBridge", () => {
     await connect()
     expect(await request()).toBe(status)
     page.close()
-    await once(node.resume(), "close")
+    await eventually(() => node.resume().closed)
     expect(await request()).toBeInstanceOf(WebSocket)
   })
 
@@ -97,7 +97,7 @@ describe("WebBridge", () => {
     const { page, node } = await (await start()).connect()
     page.send(message)
     expect(await closeCode(page)).toBe(code)
-    await once(node.resume(), "close")
+    await eventually(() => node.resume().closed)
     expect(node.bytesRead).toBe(0)
   })
 
@@ -170,7 +170,7 @@ describe("WebBridge", () => {
       return accepted.length > 0
     }, 100)
     await bridge.stop()
-    await once(accepted[0]!.resume(), "close")
+    await eventually(() => accepted[0]!.resume().closed)
     await eventually(() => bridge.sockets.size === 0)
     expect(bridge.server.listenerCount("upgrade")).toBe(0)
   })

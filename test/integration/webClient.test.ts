@@ -12,6 +12,7 @@ import { ledger } from "../../apps/pbft/ledger.ts"
 import { LedgerResult_Outcome } from "../../gen/pbft/v1/applications_pb.ts"
 import { LIMITS } from "../../src/base/limits.ts"
 import type { ConnectionEvents } from "../../src/base/ports.ts"
+import { GroupClient } from "../../src/runtime/client/groupClient.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { BYZANTINE } from "../support/groupFiles.ts"
 import { type BridgeOptions, startBridge } from "../support/network/bridge.ts"
@@ -113,12 +114,17 @@ describe("a WebGroup client", () => {
   })
 
   it("reconnects while interval timers are suspended, as in a background tab", async () => {
-    vi.useFakeTimers({ toFake: ["setInterval"] })
-    onTestFinished(() => void vi.useRealTimers())
-    const { bridge, page } = await connect()
-    await page.runPromise(open("foreground"))
-    for (const socket of bridge.sockets) socket.destroy()
-    expect(await page.runPromise(open("background"))).toMatchObject({ outcome: OK })
+    const { url, sockets } = await startBridge(group)
+    const layer = WebGroup.layer(group.config, { url, key: ann.privateKey })
+    const transport = await group.makeRuntime(layer).runPromise(Transport)
+    const limits = { ...LIMITS, tickMs: 3_600_000 }
+    const client = new GroupClient({ group: group.parsed, transport, limits })
+    onTestFinished(() => client.close())
+    const countUp = (): number => client.nodes().filter(({ isUp }) => isUp).length
+    await eventually(() => countUp() === 4)
+    const dropped = [...sockets].map((socket) => socket.destroy())
+    await eventually(() => [...sockets].filter((it) => !dropped.includes(it)).length === 4)
+    await eventually(() => countUp() === 4)
   })
 
   it.each([
