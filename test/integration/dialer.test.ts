@@ -60,7 +60,8 @@ describe("src and apps", () => {
   })
 
   it("create Connect transports only with makeDialOptions", () => {
-    const transports = matching(/\bcreate(Connect|Grpc|GrpcWeb)Transport\(/)
+    // The pattern skips doc comments, whose examples create the user's own transports.
+    const transports = matching(/^(?! *\*).*\bcreate(Connect|Grpc|GrpcWeb)Transport\(/m)
     expect(transports.filter((path) => !/\bmakeDialOptions\(/.test(readSource(path).text))).toEqual(
       []
     )
