@@ -3,7 +3,8 @@
  * repository to the protocol and the clients that run on it, for `npm run sim -- --group`. The
  * simulator reads the files themselves, so it always tests the settings that users get.
  *
- * Invariant: every group file outside test/ has an entry (test/simulation/groupFiles.test.ts).
+ * Invariant: every group file outside test/ has an entry, unless it admits only mounted routes,
+ * which the simulator lacks (test/simulation/groupFiles.test.ts).
  */
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
