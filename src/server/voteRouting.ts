@@ -155,7 +155,10 @@ const bufferEarlyVote = (
 /** The maximum number of times that a node requests an instance's dropped votes. */
 const REQUESTS_MAX = 3
 
-/** Records an instance in which `rank` has voted, and for which other votes may be missing. */
+/**
+ * Records that the member with this `rank` has voted in an unopened instance. Other votes for that
+ * instance may have been dropped, so the node requests them again later.
+ */
 const trackMissing = ({ missingVotes }: RoutingDeps, rank: number, ref: InstanceRef): void => {
   const { lane: name, index } = ref
   if (missingVotes.at(name, index).some((entry) => entry.rank === rank)) return

@@ -75,7 +75,8 @@ export const quorumOfEffects = <A, E, R, B>(
         fibers.push(fiber)
       }
       const exit = yield* Effect.exit(restore(Deferred.await(decision.result)))
-      // If the caller was interrupted, there is no decision yet, and no later exit may count.
+      // If the caller was interrupted before the policy decided, record the interruption as the
+      // result, so that Effects which finish later cannot run the policy again.
       Deferred.doneUnsafe(decision.result, exit)
       const isDecided = Exit.isSuccess(exit) || isExpectedFailure(exit.cause)
       if (finishIn === undefined || !isDecided) yield* Fiber.interruptAll(fibers)
