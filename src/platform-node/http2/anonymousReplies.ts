@@ -3,7 +3,7 @@ import { ConnectError, createContextKey, type HandlerContext } from "@connectrpc
 import { CODES, type ErrorCode } from "../../base/errorCode.ts"
 import type { UnaryReply } from "../../runtime/transport/Transport.ts"
 import { readStatus, toCode } from "../../wire/status.ts"
-import { HEADER } from "./connectCode.ts"
+import { HEADER } from "./callHeaders.ts"
 
 /** Converts a failure to a Connect error, whose metadata includes the precise reason. */
 export const toConnectError = (

@@ -24,7 +24,7 @@ import { decodeHello, encodeHello } from "../../wire/channelHello.ts"
 import { decodeLane, isSession } from "../../wire/messages/laneKey.ts"
 import { toCode } from "../../wire/status.ts"
 import { parseTraceparent } from "../../wire/traceContext.ts"
-import { decodeBytesHeader, decodeProofHeader, encodeReplyHeaders, HEADER } from "./connectCode.ts"
+import { decodeBytesHeader, decodeProofHeader, encodeReplyHeaders, HEADER } from "./callHeaders.ts"
 
 export const CONTENT_TYPE = "application/proto"
 export const HELLO_PATH = "/quorate.v1.Peer/ExchangeHello"
