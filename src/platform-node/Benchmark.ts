@@ -3,7 +3,7 @@ import { setTimeout as sleep } from "node:timers/promises"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import { formatDuration, toMillis } from "../runtime/duration.ts"
+import { DELAY_MS_MAX, formatDuration, toMillis } from "../runtime/duration.ts"
 import { LoadGenerator, type LoopOptions, type Measurement } from "./loadGenerator.ts"
 
 /** The load and the duration of a benchmark. */
@@ -94,14 +94,11 @@ export const run = <A, E, R>(
     )
   })
 
-/** A longer delay overflows `setTimeout`, which then fires immediately. */
-const DURATION_MS_MAX = 2 ** 31 - 1
-
 /** @throws RangeError if `duration` is malformed, negative or too long */
 const parseMillis = (option: string, duration: Duration.Input): number => {
   const millis = toMillis(duration)
-  if (millis >= 0 && millis <= DURATION_MS_MAX) return millis
+  if (millis >= 0 && millis <= DELAY_MS_MAX) return millis
   throw new RangeError(
-    `invalid ${option} ${formatDuration(duration)}: expected 0 to ${DURATION_MS_MAX} ms`
+    `invalid ${option} ${formatDuration(duration)}: expected 0 to ${DELAY_MS_MAX} ms`
   )
 }

@@ -1,6 +1,9 @@
 /** Converts the durations of the Effect API to milliseconds, the unit of all other code. */
 import * as Duration from "effect/Duration"
 
+/** The longest delay of `setTimeout`, about 25 days. A timer with a longer delay fires at once. */
+export const DELAY_MS_MAX = 2 ** 31 - 1
+
 /** Programs use a few literal strings. One that computes its strings only refills the cache. */
 const PARSED_STRINGS_MAX = 64
 const parsedStrings = new Map<string, number>()

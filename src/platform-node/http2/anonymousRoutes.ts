@@ -15,6 +15,7 @@ import { Health } from "../../../gen/grpc/health/v1/health_pb.ts"
 import { ServerReflection } from "../../../gen/grpc/reflection/v1/reflection_pb.ts"
 import { Peer } from "../../../gen/quorate/v1/link_pb.ts"
 import type { Limits } from "../../base/limits.ts"
+import { DELAY_MS_MAX } from "../../runtime/duration.ts"
 import type { HostServices, UnaryHandler } from "../../runtime/transport/Transport.ts"
 import {
   CALLER_ADDRESS,
@@ -180,9 +181,6 @@ export const abortOnWriteError = (response: HttpResponse): void => {
       done(error ? ConnectError.from(error, Code.Aborted) : undefined)
     )) as typeof response.write
 }
-
-/** The maximum timer delay, about 25 days. Node.js fires a longer timer at once, with a warning. */
-const DELAY_MS_MAX = 2 ** 31 - 1
 
 /** Shortens a timeout that is valid but too long for a timer. Connect could only reject it. */
 const clampTimeouts = (headers: IncomingHttpHeaders): void => {

@@ -18,6 +18,7 @@ import {
   STOPPING
 } from "../../replica/endpoint.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
+import { DELAY_MS_MAX } from "../duration.ts"
 import type { Group } from "../group/Group.ts"
 import { checkAdmitted, checkIdentity, makeDialHandshake } from "../group/hostIdentity.ts"
 import { IncidentReporter } from "../telemetry/incidents.ts"
@@ -38,9 +39,6 @@ export interface HostBindingOptions
   /** The ports that the caller implements. The binding supplies the remaining ports. */
   readonly ports: Pick<EndpointPorts, "run" | "interrupt" | "halt" | "epoch" | "onEpochEnded">
 }
-
-/** The maximum delay that `setTimeout` accepts. A node that wakes early sets another timer. */
-const DELAY_MS_MAX = 2 ** 31 - 1
 
 export class HostBinding {
   readonly node: ReplicaEndpoint<Channel>
@@ -188,6 +186,7 @@ export class HostBinding {
   private wakeAt(atMs: number): void {
     clearTimeout(this.wakeTimer)
     // Clamp a time in the past, because Node.js warns about negative delays.
+    // A node that wakes early sets another timer.
     const delayMs = Math.max(0, Math.min(atMs - this.clock.nowMs(), DELAY_MS_MAX))
     this.wakeTimer = setTimeout(() => this.node.core.handleTimer(), delayMs)
   }
