@@ -1,11 +1,5 @@
 /** Adapts a node's methods to Connect handlers, for standard Connect, gRPC and gRPC-Web clients. */
-import {
-  createRegistry,
-  type DescMethod,
-  type DescService,
-  fromBinary,
-  toBinary
-} from "@bufbuild/protobuf"
+import { type DescMethod, fromBinary, toBinary } from "@bufbuild/protobuf"
 import { Code, ConnectError, createContextKey, type HandlerContext } from "@connectrpc/connect"
 import * as Stream from "effect/Stream"
 import { UINT32_MAX } from "../../base/binary.ts"
@@ -16,12 +10,6 @@ import { readStreams } from "../../runtime/client/streamCalls.ts"
 import type { UnaryHandler, UnaryReply } from "../../runtime/transport/Transport.ts"
 import { parseTraceparent } from "../../wire/traceContext.ts"
 import { copyHeaders, StreamResponse, toConnectError } from "./anonymousReplies.ts"
-import { collectImports } from "./reflection.ts"
-
-/** Returns the JSON options that let an `Any` hold any message from the services' files. */
-export const makeJsonOptions = (services: ReadonlyArray<DescService>) => ({
-  registry: createRegistry(...services.flatMap(({ file }) => [...collectImports(file)]))
-})
 
 export const makeUnaryRoute =
   (method: DescMethod, calls: UnaryHandler) =>
@@ -55,7 +43,8 @@ export const makeStreamRoute =
     const response = new StreamResponse(context)
     const items = readStreams(makeCallPort(calls, call, response), {
       name: call.method,
-      method: LOCAL_NODE,
+      // The port ignores the method ID, because `call` names the method.
+      method: 0,
       call: "rpc",
       targets: [LOCAL_NODE],
       body: () => body,

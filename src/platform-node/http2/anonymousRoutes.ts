@@ -6,7 +6,7 @@ import type { IncomingHttpHeaders, IncomingMessage, ServerResponse } from "node:
 import { constants, type Http2ServerRequest, type Http2ServerResponse } from "node:http2"
 import type { Socket } from "node:net"
 import type { Writable } from "node:stream"
-import type { DescService } from "@bufbuild/protobuf"
+import { createRegistry, type DescService } from "@bufbuild/protobuf"
 import { Code, ConnectError, createContextValues, type ServiceImpl } from "@connectrpc/connect"
 import { parseTimeout as parseConnectTimeout } from "@connectrpc/connect/protocol-connect"
 import { parseTimeout as parseGrpcTimeout } from "@connectrpc/connect/protocol-grpc"
@@ -17,17 +17,12 @@ import { Peer } from "../../../gen/quorate/v1/link_pb.ts"
 import type { Limits } from "../../base/limits.ts"
 import { DELAY_MS_MAX } from "../../runtime/duration.ts"
 import type { HostServices, UnaryHandler } from "../../runtime/transport/Transport.ts"
-import {
-  CALLER_ADDRESS,
-  makeJsonOptions,
-  makeStreamRoute,
-  makeUnaryRoute
-} from "./anonymousCalls.ts"
+import { CALLER_ADDRESS, makeStreamRoute, makeUnaryRoute } from "./anonymousCalls.ts"
 import { SEND_HEADERS, toConnectError } from "./anonymousReplies.ts"
 import { LINK_CONTENT_TYPE } from "./frameStream.ts"
 import { makeGzip } from "./gzip.ts"
 import { makeHealthService } from "./health.ts"
-import { Reflection } from "./reflection.ts"
+import { collectImports, Reflection } from "./reflection.ts"
 
 type Routes = ReturnType<typeof connectNodeAdapter>
 export type HttpRequest = Http2ServerRequest | IncomingMessage
@@ -149,10 +144,16 @@ export class AnonymousServer {
 }
 
 /**
- * The decompressed size limit of requests that are small or that will be rejected anyway. Without
- * it, any host could keep a node of a closed group busy parsing, with a few kilobytes per second.
+ * The maximum decompressed size of a request for health, for reflection, or for a service that
+ * rejects standard clients. Without this limit, any host could keep a node of a closed group busy
+ * by sending a few kilobytes of highly compressed data per second.
  */
 const SMALL_REQUEST_BYTES_MAX = 4_096
+
+/** Returns the JSON options that let an `Any` hold any message from the services' files. */
+const makeJsonOptions = (services: ReadonlyArray<DescService>) => ({
+  registry: createRegistry(...services.flatMap(({ file }) => [...collectImports(file)]))
+})
 
 const sendStatus = (response: HttpResponse, status: number): void => {
   response.statusCode = status
