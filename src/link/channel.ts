@@ -85,7 +85,7 @@ export const SENDER_ROLE: { readonly [Kind in Message["kind"]]: Role } = {
   reply: "node"
 }
 
-/** The maximum size of an encoded message, excluding its body, metadata and identity. */
+/** The maximum size of an encoded message, excluding its body, metadata, identity and status. */
 const ENVELOPE_BYTES_MAX = 1024
 
 /** Credit is granted in steps of at least `creditBytes / CREDIT_SHARE`, to limit the updates. */
@@ -333,6 +333,7 @@ export class Channel {
     readonly left: number
   }): ReadonlyArray<Message> | string {
     const { bodyBytesMax, metadataBytesMax, identityBytesMax } = this.limits
+    // A reply's status needs no term, because one that accompanies a body fits the metadata limit.
     const bytesMax = bodyBytesMax + metadataBytesMax + identityBytesMax + ENVELOPE_BYTES_MAX
     const envelope = this.reassembly.take(fragment.bytes, fragment.left, bytesMax)
     if (envelope === undefined) return []

@@ -12,7 +12,7 @@
  * - discovery/ wraps a transport so that it dials addresses found through mDNS or DNS SRV.
  * - hostPorts.ts is the seam between the layers and their I/O, which a simulator can replace.
  *
- * The other modules are independent tools for operators and CLIs:
+ * These modules are independent tools for operators and CLIs:
  *
  * - Metrics.ts serves metrics, health checks and the debug report (debugPage.ts), which
  *   readDebug.ts fetches.
@@ -20,7 +20,11 @@
  * - Benchmark.ts measures a running group with loadGenerator.ts.
  * - CommandLine.ts and lines.ts parse the input of interactive CLIs.
  *
- * ConnectQuorum.ts uses none of these parts: it calls ordinary Connect servers as a quorum.
+ * Three modules integrate Quorate with other servers:
+ *
+ * - ConnectRoutes.ts mounts a service on an application's Connect router.
+ * - ConnectQuorum.ts calls ordinary Connect servers as a quorum.
+ * - bridge/ relays the WebSockets of browser clients to the nodes.
  *
  * index.ts lists the public API, and internal.ts lists what only this repository imports.
  */

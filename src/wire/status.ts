@@ -42,7 +42,7 @@ export interface Status {
 }
 const NO_STATUS: Status = { details: [], headers: [], trailers: [] }
 
-/** The code and details have one limit, and the headers and trailers have another. */
+/** The code and details may take up `metadataBytesMax`, and so may the headers and trailers. */
 export const STATUS_BYTES_MAX = 2 * LIMITS.metadataBytesMax
 
 /** Returns the Connect code of a reply that failed with `reason`. */
@@ -156,7 +156,7 @@ export class ResponseBuilder implements CallResponse {
   }
 }
 
-/** The most that an entry's three tags and three lengths can take up. */
+/** The maximum size of the Protobuf tags and length prefixes of one header or trailer. */
 const ENTRY_OVERHEAD_BYTES = 9
 
 const RESERVED_PREFIX = /^(accept-|connect-|content-|grpc-|proxy-|quorate-|trailer-)/

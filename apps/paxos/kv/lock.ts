@@ -57,7 +57,8 @@ export const ifOwned = ({ key, revision, clusterId }: OwnedKey) => ({
  * Writes a key, renews it until the scope closes, and then deletes it. If the owner crashes, the
  * key expires after `ttl`.
  *
- * @param ttl is rounded up to whole seconds. A TTL that is not positive and finite causes a defect.
+ * @param ttl the time to live, which is rounded up to whole seconds. The Effect dies with a
+ * `RangeError` unless it is positive and finite.
  * @returns the key, and an Effect that fails with `KeyLostError` when the key may be gone
  */
 export const acquireKey = Effect.fnUntraced(function* (

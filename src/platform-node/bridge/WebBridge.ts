@@ -100,7 +100,7 @@ export const layer = (
 
 const DEFAULTS = {
   path: "/quorate",
-  socketsMax: LIMITS.clientLinksMax as number,
+  socketsMax: LIMITS.clientLinksMax,
   socketsPerAddressMax: 128
 }
 
@@ -130,11 +130,11 @@ class Bridge {
   constructor(
     group: Group["Service"],
     transport: Transport["Service"],
-    options: Required<Options>
+    settings: Required<Options>
   ) {
     this.group = group
     this.transport = transport
-    this.settings = options
+    this.settings = settings
   }
 
   /** Routes new connections according to a new version of the group file. */

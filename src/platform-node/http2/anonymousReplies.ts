@@ -8,7 +8,7 @@ import { HEADER } from "./callHeaders.ts"
 /** Converts a failure to a Connect error, whose metadata includes the precise reason. */
 export const toConnectError = (
   reason: ErrorCode,
-  detail = reason as string,
+  detail: string = reason,
   { status, progress }: Pick<UnaryReply, "status" | "progress"> = {}
 ): ConnectError => {
   const error = new ConnectError(detail, CODES.indexOf(toCode(reason, status)) + 1, {

@@ -1,6 +1,6 @@
 /**
- * Maps error codes and call IDs to headers. This is for calls that are sent as individual HTTP
- * requests, instead of over a long-lived stream.
+ * Encodes the fields of requests and replies as headers, for calls that are sent as individual HTTP
+ * requests instead of over a long-lived stream.
  */
 import { concatBytes, fromHex, toHex } from "../../base/bytes.ts"
 import type { UnaryReply } from "../../runtime/transport/Transport.ts"
