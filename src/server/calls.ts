@@ -427,11 +427,11 @@ export const handleEffectResult = (
   state.effects.end(token)
   if (invocation.call !== undefined) invocation.call.token = 0
   const failure = getFailure(result)
-  if (invocation.instance?.ended !== true) {
-    if (failure === undefined) state.executeStep(invocation, result)
-    else state.handleThrow(invocation, failure)
-  } else if (failure !== undefined)
-    state.outbox.reportException(`${invocation.method.spec.fullName} threw`, failure)
+  if (invocation.instance?.ended === true) {
+    // The result is no longer needed, but the operator must still learn of a failure.
+    if (failure !== undefined) state.outbox.reportThrow(invocation.method.spec.fullName, failure)
+  } else if (failure !== undefined) state.handleThrow(invocation, failure)
+  else state.executeStep(invocation, result)
 }
 
 // ---------------------------------------------------------------- cancellation and deadlines

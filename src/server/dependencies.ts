@@ -243,7 +243,7 @@ const lookupMessage = (
   try {
     return spec.stateful?.lookup?.({ state: protocolState, ...wanted })
   } catch (thrown) {
-    state.outbox.reportException(`"lookup" of ${spec.name} threw`, thrown)
+    state.outbox.reportThrow(`"lookup" of ${spec.name}`, thrown)
     return undefined
   }
 }

@@ -14,6 +14,7 @@ import { formatThrown } from "../base/errorMessage.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import type { PeerMessage } from "../wire/messages/message.ts"
 import type { Evidence } from "../wire/messages/signedMessage.ts"
+import { InvalidStepError } from "./handlers/directives.ts"
 import type { Fault, Output, ReportKind, ReportSubject } from "./types/output.ts"
 import type { FinalReply } from "./types/reply.ts"
 import type { WalEntry } from "./types/walRecord.ts"
@@ -22,16 +23,6 @@ import type { WalEntry } from "./types/walRecord.ts"
 // a peer's message, so without these limits a peer could create any number of labels.
 const IGNORE_REASONS_MAX = 64
 const IGNORE_REASON_LENGTH_MAX = 100
-
-/**
- * The reply to every call that an exception ends. An exception's text may contain secrets, such as
- * a connection string, so only the node's log receives it; see {@link Outbox.reportException}.
- */
-export const EXCEPTION_REPLY: FinalReply = {
-  code: "handler_threw",
-  detail: "internal error",
-  body: NO_BYTES
-}
 
 const NO_OUTPUTS: ReadonlyArray<Output> = []
 
@@ -87,11 +78,24 @@ export class Outbox {
     this.emit({ kind: "report", type, detail, ...(about && { about }) })
   }
 
-  /** Reports an exception from application code. `what` precedes its text in the log line. */
-  reportException(what: string, thrown: unknown, about?: ReportSubject): void {
-    const [type, detail] = ["handler_threw", `${what}: ${formatThrown(thrown)}`] as const
-    this.count(type)
-    this.emit({ kind: "report", type, detail, thrown, ...(about && { about }) })
+  /**
+   * Reports an exception from application code, and returns the reply for the call that it ends.
+   * An exception's text may contain secrets, such as a connection string, so only the log receives
+   * it. The caller does receive the text of an `InvalidStepError`, which the engine wrote.
+   *
+   * @param source the name of the handler or function that threw
+   */
+  reportThrow(source: string, thrown: unknown, about?: ReportSubject): FinalReply {
+    const code = "handler_threw"
+    if (thrown instanceof InvalidStepError) {
+      const detail = `${source} ${thrown.message}`
+      this.report(code, detail, about)
+      return { code, detail, body: NO_BYTES }
+    }
+    const detail = `${source} threw: ${formatThrown(thrown)}`
+    this.count(code)
+    this.emit({ kind: "report", type: code, detail, thrown, ...(about && { about }) })
+    return { code, detail: "internal error", body: NO_BYTES }
   }
 
   reportFault(of: NodeId, fault: Fault, evidence?: Evidence): void {

@@ -14,11 +14,9 @@ import type { Limits } from "../base/limits.ts"
 import { type CallState, getDurability } from "./handlers/method.ts"
 import type { FinishedLookup } from "./lanes.ts"
 import type { Outbox } from "./outbox.ts"
-import { EXCEPTION_REPLY } from "./outbox.ts"
 import type { PendingRead } from "./readQueue.ts"
 import type { Sessions } from "./sessions.ts"
-import { type StateMachineRunner, type StateMachines, toRejectionReply } from "./stateMachine.ts"
-import { OperationRejectedError } from "./types/operationRejectedError.ts"
+import type { StateMachineRunner, StateMachines } from "./stateMachine.ts"
 import type { CallCompleter, FinalReply } from "./types/reply.ts"
 
 export interface ReadDeps extends StateMachines, FinishedLookup, CallCompleter {
@@ -115,11 +113,7 @@ const tryRead = (state: ReadDeps, machine: StateMachineRunner, read: PendingRead
     if (body === undefined) return false
     reply = { body }
   } catch (thrown) {
-    if (thrown instanceof OperationRejectedError) reply = toRejectionReply(thrown)
-    else {
-      state.outbox.reportException(`"read" of ${protocol.spec.name} threw`, thrown)
-      reply = EXCEPTION_REPLY
-    }
+    reply = machine.toErrorReply("read", read.call, thrown)
   }
   state.completeCall(read.call, reply, getDurability(protocol.methods.get(read.call.method)))
   return true

@@ -1,11 +1,11 @@
 /** Every attempt of a call receives the same status, whatever happens to the node in between. */
-import { StringValueSchema } from "@bufbuild/protobuf/wkt"
+import { Int32ValueSchema, StringValueSchema } from "@bufbuild/protobuf/wkt"
 import { describe, expect, it } from "vitest"
 import { ask, makeLedger, put } from "../../test/support/protocols/ledger.ts"
 import { makeProtocol, makeRequest } from "../../test/support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
 import type { Request } from "../wire/messages/message.ts"
-import { encodeDetail, encodeStatus, readStatus } from "../wire/status.ts"
+import { type ErrorDetailInit, encodeDetail, encodeStatus, readStatus } from "../wire/status.ts"
 import { OperationRejectedError } from "./types/operationRejectedError.ts"
 
 const makeDetails = (value: string) => [encodeDetail({ desc: StringValueSchema, value: { value } })]
@@ -84,12 +84,37 @@ describe("a state machine's rejection", () => {
     expect(attempt(group, 4, request)).toMatchObject(FAILURE)
     expect(group.decided(4)).toEqual([])
   })
+})
 
-  it("fails only its own call if its details are too large", () => {
-    const group = new SteppedGroup(ledger, 1, "crash")
-    const request = put(1, { slot: 1, value: "A".repeat(5_000) })
-    expect(attempt(group, 1, request)?.code).toBe("handler_threw")
-    expect(group.hasHalted).toBe(false)
+describe("a state machine's invalid result fails only its own call, and is logged", () => {
+  const reject = (details: ReadonlyArray<ErrorDetailInit>) => (): never => {
+    throw new OperationRejectedError("taken", { details })
+  }
+  const unencodable = { desc: Int32ValueSchema, value: { value: "secret" as never } }
+  const hugeDetails = /details that are too large: 5\d+ bytes \(limit: 4096\)/
+  const hugeResult = /returned a result that is too large: \d+ bytes/
+  const cases = [
+    ["oversized details", reject(makeDetails("A".repeat(5_000))), hugeDetails, hugeDetails],
+    ["details that fail to encode", reject([unencodable]), /^internal error$/, /cannot encode/],
+    ["an oversized result", () => ({ text: "A".repeat(500) }), hugeResult, hugeResult]
+  ] as const
+  const script = ({ message, apply, read }: any) =>
+    message.slot === undefined
+      ? read({}, { after: 0 })
+      : apply({}, { call: { session: message.session, index: message.call, method: "put" } })
+
+  describe.each([
+    ["apply", put(1, { slot: 1 })],
+    ["read", ask(1, {})]
+  ])("%s", (name, request) => {
+    it.each(cases)("%s", (_, run, sent, logged) => {
+      const ledger = makeLedger(script, { [name]: run })
+      const group = new SteppedGroup(ledger, 1, "crash", { bodyBytesMax: 500 })
+      const reply = attempt(group, 1, request)
+      expect(reply).toMatchObject({ code: "handler_threw", detail: expect.stringMatching(sent) })
+      expect(group.reports(1)).toEqual([expect.stringMatching(logged)])
+      expect(group.hasHalted).toBe(false)
+    })
   })
 })
 

@@ -18,7 +18,7 @@
 
 import { assert } from "../base/assert.ts"
 import { NO_BYTES } from "../base/bytes.ts"
-import { formatThrown, getErrorMessage } from "../base/errorMessage.ts"
+import { formatThrown } from "../base/errorMessage.ts"
 import type { Limits } from "../base/limits.ts"
 import { runToEnd } from "../base/runToEnd.ts"
 import { ManifestBuilder, type Sha256 } from "../state/blob.ts"
@@ -28,12 +28,11 @@ import { getTables, isMadeOfTables, recordChanges, type Table } from "../state/T
 import type { EpochProgress } from "../wire/messages/epochState.ts"
 import { isStopSignSession, type LaneKey } from "../wire/messages/laneKey.ts"
 import type { MethodId } from "../wire/messages/message.ts"
-import { toFailureReply } from "./handlers/directives.ts"
+import { InvalidStepError, toFailureReply } from "./handlers/directives.ts"
 import type { Protocol } from "./handlers/method.ts"
 import type { Registry } from "./handlers/registry.ts"
 import type { ProtocolLane } from "./lanes.ts"
 import type { Outbox } from "./outbox.ts"
-import { EXCEPTION_REPLY } from "./outbox.ts"
 import { type PendingRead, ReadQueue } from "./readQueue.ts"
 import { isReplyCacheData, ReplyCache, toCallKey } from "./replyCache.ts"
 import { SnapshotDecoder } from "./snapshotDecoder.ts"
@@ -403,24 +402,42 @@ export class StateMachineRunner {
   private toOutcome(call: ParsedCallId, result: unknown): CallOutcome | undefined {
     if (result === undefined) return undefined
     if (result === MALFORMED) return { call, answer: { code: "malformed", body: NO_BYTES } }
-    if (result instanceof OperationRejectedError) return { call, answer: toRejectionReply(result) }
+    if (result instanceof OperationRejectedError)
+      return { call, answer: this.toErrorReply("apply", call, result) }
     if (!this.protocol.methods.has(call.method)) return undefined
     // The method name and the result depend on other members' messages, so an encoding error must
     // not halt the node. It fails only the call, and does so identically on every replica.
     try {
       return { call, answer: { body: this.encode(call, result) } }
     } catch (thrown) {
-      const what = `failed to encode the result of ${call.method} in ${this.protocol.spec.name}`
-      this.node.outbox.reportException(what, thrown, { lane: call.session, index: call.index })
-      return { call, answer: EXCEPTION_REPLY }
+      return { call, answer: this.toErrorReply("apply", call, thrown) }
+    }
+  }
+
+  /**
+   * Returns the reply to a call that `apply` or `read` has failed, and reports anything other than
+   * a valid rejection. An invalid rejection may depend on a client's input, so it must not halt the
+   * node.
+   */
+  toErrorReply(source: "apply" | "read", call: ParsedCallId, thrown: unknown): FinalReply {
+    const report = (error: unknown): FinalReply => {
+      const about = { lane: call.session, index: call.index }
+      return this.node.outbox.reportThrow(`"${source}" of ${this.protocol.spec.name}`, error, about)
+    }
+    if (!(thrown instanceof OperationRejectedError)) return report(thrown)
+    try {
+      return toFailureReply({ code: thrown.code, detail: thrown.message, details: thrown.details })
+    } catch (error) {
+      return report(error)
     }
   }
 
   private encode(call: ParsedCallId, result: unknown): Uint8Array {
     const body = this.protocol.methods.get(call.method)!.spec.output.encode(result as object)
-    if (body.length <= this.node.limits.bodyBytesMax) return body
-    throw new Error(
-      `result is too large: ${body.length} bytes (limit: ${this.node.limits.bodyBytesMax})`
+    const { bodyBytesMax } = this.node.limits
+    if (body.length <= bodyBytesMax) return body
+    throw new InvalidStepError(
+      `returned a result that is too large: ${body.length} bytes (limit: ${bodyBytesMax})`
     )
   }
 
@@ -630,20 +647,6 @@ export const parseLastEndedEpoch = (pieces: Array<Uint8Array>): number => {
 
 const isCount = (value: unknown): value is number =>
   Number.isSafeInteger(value) && Number(value) >= 0
-
-/** An invalid rejection may depend on a client's input, so it must not halt the node. */
-export const toRejectionReply = ({
-  code,
-  message,
-  details
-}: OperationRejectedError): FinalReply => {
-  try {
-    return toFailureReply({ code, detail: message, details })
-  } catch (thrown) {
-    const detail = `the state machine ${getErrorMessage(thrown)}`
-    return { code: "handler_threw", detail, body: NO_BYTES }
-  }
-}
 
 // ---------------------------------------------------------------- command executions
 
