@@ -411,9 +411,12 @@ describe("ReplicaCore deliveries", () => {
     expect(got).toBe(2)
   })
 
-  it("halts the node without replying if the deliver callback throws", () => {
+  it.each([
+    ["Error: full", new Error("full")],
+    ["unprintable value", Object.create(null)]
+  ])("halts the node without replying if the deliver callback throws (%s)", (text, thrown) => {
     const to = () => {
-      throw new Error("full")
+      throw thrown
     }
     const disk = new SlowDisk()
     const { node, take } = nodeOn(openLog(disk), { protocols: [shout(to)] })
@@ -422,7 +425,7 @@ describe("ReplicaCore deliveries", () => {
     node.drain()
     disk.writes.shift()!()
     node.drain()
-    expect(take()).toEqual(['halt: "deliver" callback of shout threw: Error: full'])
+    expect(take()).toEqual([`halt: "deliver" callback of shout threw: ${text}`])
   })
 })
 

@@ -37,6 +37,7 @@
  */
 import { NO_BYTES } from "../base/bytes.ts"
 import { mark } from "../base/coverageMark.ts"
+import { formatThrown } from "../base/errorMessage.ts"
 import { Fifo } from "../base/fifo.ts"
 import type { Limits } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
@@ -692,7 +693,7 @@ export class DeliveryDispatcher {
       target.to(message, { self: this.self, lane: formatLane(lane), index, call: view })
       return undefined
     } catch (thrown) {
-      return { reason: `"deliver" callback of ${spec.name} threw: ${String(thrown)}`, thrown }
+      return { reason: `"deliver" callback of ${spec.name} threw: ${formatThrown(thrown)}`, thrown }
     }
   }
 }
