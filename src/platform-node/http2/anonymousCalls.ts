@@ -14,8 +14,10 @@ import { copyHeaders, StreamResponse, toConnectError } from "./anonymousReplies.
 export const makeUnaryRoute =
   (method: DescMethod, calls: UnaryHandler) =>
   async (request: never, context: HandlerContext): Promise<unknown> => {
+    const { signal } = context
+    // The client may have given up while the router's interceptors were running.
+    signal.throwIfAborted()
     const reply = await new Promise<UnaryReply>((resolve, reject) => {
-      const { signal } = context
       const body = toBinary(method.input, request)
       const deadlineMs = getTimeoutMs(context) ?? 0
       const cancel = calls.unary({ ...toUnaryCall(method, context), body, deadlineMs }, resolve)
@@ -23,8 +25,7 @@ export const makeUnaryRoute =
         cancel()
         reject(signal.reason)
       }
-      if (signal.aborted) stop()
-      else signal.addEventListener("abort", stop, { once: true })
+      signal.addEventListener("abort", stop, { once: true })
     })
     copyHeaders(reply, context)
     if (reply.code !== undefined) throw toConnectError(reply.code, reply.detail, reply)
