@@ -10,14 +10,12 @@ import * as NodeGroup from "./NodeGroup.ts"
 
 const KEYS = ["1", "2", "3"].map((digit) => digit.repeat(64))
 
-/** Combines the addresses with the fixed group settings and each node's public key. */
 const makeGroup = (nodes: GroupConfig["nodes"]): GroupConfig => ({
   group: "kv",
   faults: "crash",
   durable: true,
   nodes: nodes.map((node) => ({ ...node, key: KEYS[node.id - 1]! }))
 })
-// KV_NODES is a list such as "10.0.0.1:7001, 10.0.0.2:7001, 10.0.0.3:7001".
 const group = Config.map(Config.String("KV_NODES"), (nodes) => makeGroup(Group.nodes(nodes)))
 const ClientLive = NodeGroup.layerConfig({ group })
 const MemberLive = NodeGroup.layerMemberConfig({
