@@ -26,6 +26,8 @@ export interface HandlerFibersOptions {
 export class HandlerFibers {
   private readonly context: Context.Context<never>
   private readonly fibers = new Map<number, Fiber.Fiber<unknown, unknown>>()
+  /** The fibers that {@link interrupt} has removed from `fibers` but that have not yet exited. */
+  private readonly interrupted = new Set<Fiber.Fiber<unknown, unknown>>()
   private readonly streams = new OpenStreams((exit) => this.reportLateDefect(exit))
   private readonly annotations: HandlerFibersOptions["annotations"]
   private readonly onLateDefect: HandlerFibersOptions["onLateDefect"]
@@ -62,8 +64,9 @@ export class HandlerFibers {
     const fiber = run(Effect.scoped(effect as Effect.Effect<unknown, unknown>))
     this.fibers.set(token, fiber)
     fiber.addObserver((exit) => {
-      if (this.fibers.delete(token)) onOutcome(toEffectOutcome(exit))
-      else this.reportLateDefect(exit)
+      if (this.fibers.delete(token)) return onOutcome(toEffectOutcome(exit))
+      this.interrupted.delete(fiber)
+      this.reportLateDefect(exit)
     })
     // The Effect started synchronously inside `run`. If it stopped the node there, `stop` ran
     // before the fiber was in `fibers` and missed it, so interrupt the fiber now.
@@ -80,19 +83,20 @@ export class HandlerFibers {
 
   interrupt(token: number): void {
     const fiber = this.fibers.get(token)
+    if (fiber === undefined) return
     this.fibers.delete(token)
-    fiber?.interruptUnsafe()
+    this.interrupted.add(fiber)
+    fiber.interruptUnsafe()
   }
 
-  /** Interrupts all Effects and streams, and waits for them to finish. */
+  /**
+   * Interrupts all Effects and streams, and waits for them to finish. It also waits for those that
+   * were interrupted earlier, because their finalizers may still need the node's services.
+   */
   readonly stop: Effect.Effect<void> = Effect.suspend(() => {
     this.stopped = true
-    const fibers = [...this.fibers.values()]
+    const fibers = [...this.fibers.values(), ...this.interrupted]
     this.fibers.clear()
     return Effect.andThen(Fiber.interruptAll(fibers), this.streams.stop)
   })
-
-  get count(): number {
-    return this.fibers.size
-  }
 }

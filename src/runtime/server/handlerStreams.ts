@@ -72,6 +72,7 @@ class OpenStream {
   private fiber: Fiber.Fiber<void, HandlerError> | undefined
   /** The outcome of the handler's stream, once it has ended. */
   private exit: Exit.Exit<void, HandlerError> | undefined
+  /** Replaced with `noop` once a read has returned the failure. */
   private onUnreadExit: UnreadExitHandler
   /** Completes the pending read. */
   private wakeReader = noop
@@ -86,7 +87,8 @@ class OpenStream {
     this.onUnreadExit = onUnreadExit
   }
 
-  run(start: StreamStarter, context: Context.Context<never>): void {
+  /** Starts the handler's stream, and returns its fiber. */
+  run(start: StreamStarter, context: Context.Context<never>): Fiber.Fiber<void, HandlerError> {
     const started = Effect.suspend(() => start(this.response))
     const items = Stream.unwrap(Effect.tap(started, this.sendHeaders))
     const written = Stream.runForEachArray(items, (chunk) => this.write(chunk, 0))
@@ -96,6 +98,7 @@ class OpenStream {
       this.exit ??= exit
       this.wakeReader()
     })
+    return this.fiber
   }
 
   /** Sends the headers that the handler has set, without waiting for the first item. */
@@ -142,12 +145,11 @@ class OpenStream {
     this.stop()
   }
 
-  /** Interrupts the handler's stream, and returns its fiber. */
-  stop(): Fiber.Fiber<void, HandlerError> | undefined {
+  /** Interrupts the handler's stream. */
+  stop(): void {
     clearTimeout(this.idleTimer)
     this.fiber?.addObserver(this.onUnreadExit)
     this.fiber?.interruptUnsafe()
-    return this.fiber
   }
 
   private next(response: CallResponse, received: number): Effect.Effect<StreamBatch, HandlerError> {
@@ -202,6 +204,8 @@ const STREAM_LOST = Effect.fail(
 /** The open streams of one node, by stream ID and client. */
 export class OpenStreams {
   private readonly open = new Map<string, OpenStream>()
+  /** The running fibers, including those of closed streams whose finalizers have not finished. */
+  private readonly fibers = new Set<Fiber.Fiber<void, HandlerError>>()
   private readonly onUnreadExit: UnreadExitHandler
   private stopped = false
 
@@ -224,7 +228,9 @@ export class OpenStreams {
         if (this.stopped || this.isFullFor(client)) return Effect.succeed("full")
         open = new OpenStream(request, () => this.end(request), this.onUnreadExit)
         this.open.set(id, open)
-        open.run(start, fiber.context)
+        const running = open.run(start, fiber.context)
+        this.fibers.add(running)
+        running.addObserver(() => this.fibers.delete(running))
       }
       open.keepAlive()
       return open.read(request)
@@ -254,9 +260,9 @@ export class OpenStreams {
   /** Interrupts all streams and waits for them to finish. */
   readonly stop: Effect.Effect<void> = Effect.suspend(() => {
     this.stopped = true
-    const fibers = [...this.open.values()].flatMap((open) => open.stop() ?? [])
+    for (const open of [...this.open.values()]) open.stop()
     this.open.clear()
-    return Fiber.awaitAll(fibers)
+    return Fiber.awaitAll([...this.fibers])
   })
 }
 

@@ -1,0 +1,39 @@
+import { expect, it } from "@effect/vitest"
+import { Context, Effect, Stream } from "effect"
+import { ResponseBuilder } from "../../wire/status.ts"
+import { HandlerFibers } from "./handlerFibers.ts"
+import { HandlerStreams } from "./handlerStreams.ts"
+
+const name = { stream: new Uint8Array(16), client: "a" }
+
+/** Each case starts a handler that acquires `resource`, and then ends it as a client would. */
+const cases = {
+  "canceled call": (fibers: HandlerFibers, resource: Effect.Effect<void, never, unknown>) => {
+    fibers.start(1, Effect.andThen(resource, Effect.never), undefined, () => {})
+    fibers.interrupt(1)
+  },
+  "closed stream": (fibers: HandlerFibers, resource: Effect.Effect<void, never, unknown>) => {
+    const start = () => Effect.as(resource as Effect.Effect<void>, Stream.never)
+    const encode = () => new Uint8Array()
+    const read = { ...name, received: 0, start, encode, response: new ResponseBuilder() }
+    const open = HandlerStreams.use((streams) => streams.read(read))
+    const close = HandlerStreams.useSync((streams) => streams.end(name))
+    fibers.start(1, open, undefined, () => {})
+    fibers.start(2, close, undefined, () => {})
+  }
+}
+
+it.effect.each(Object.entries(cases))(
+  "HandlerFibers.stop waits for the finalizers of a %s",
+  ([, startAndEnd]) =>
+    Effect.gen(function* () {
+      const fibers = new HandlerFibers(Context.empty(), { annotations: {}, onLateDefect: () => {} })
+      let isReleased = false
+      const release = Effect.map(Effect.yieldNow, () => (isReleased = true))
+      const resource = Effect.addFinalizer(() => release)
+      startAndEnd(fibers, resource)
+      expect(isReleased).toBe(false)
+      yield* fibers.stop
+      expect(isReleased).toBe(true)
+    })
+)
