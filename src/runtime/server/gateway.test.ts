@@ -1,5 +1,6 @@
 /** Tests the gateway for standard clients, which have no link and are limited per address. */
 
+import { Exit, Tracer } from "effect"
 import { expect, it } from "vitest"
 import { NO_BYTES } from "../../../src/base/bytes.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
@@ -155,4 +156,32 @@ it("Gateway rejects every kind of call whose metadata is too large", () => {
   for (const ids of [callIds, "oneWay", undefined] as const)
     gateway.call({ ...call, ids }, ({ detail }) => details.push(detail))
   expect(details).toEqual(Array(3).fill("metadata is too large: 4097 bytes (limit: 4096)"))
+})
+
+it("Gateway ends the span of a standard client's call once, even if the client cancels", () => {
+  const exits: Array<Exit.Exit<unknown, unknown>> = []
+  const tracer = Tracer.make({
+    span: (options) =>
+      Object.assign(new Tracer.NativeSpan(options), {
+        end: (_: bigint, exit: Exit.Exit<unknown, unknown>) => void exits.push(exit)
+      })
+  })
+  const gateway = new Gateway({
+    client: { start: () => () => {} },
+    group: {
+      security: "plaintext",
+      clients: "any",
+      allowAnonymous: true,
+      system: { members: [1] }
+    },
+    observers: { tracer, sampleRate: 1 },
+    self: 1,
+    limits: LIMITS,
+    protocols: [bracha]
+  } as unknown as GatewayOptions)
+  const call = { method: "rb/broadcast", address: "", body: NO_BYTES, deadlineMs: 0 }
+  const cancel = gateway.call({ ...call, ids: undefined }, () => {})
+  cancel()
+  cancel()
+  expect(exits).toEqual([Exit.fail("canceled")])
 })

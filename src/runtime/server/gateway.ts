@@ -12,6 +12,7 @@
  */
 import * as Exit from "effect/Exit"
 import { NO_BYTES } from "../../base/bytes.ts"
+import type { ErrorCode } from "../../base/errorCode.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import { tookEffect } from "../../client/callOutcome.ts"
 import type { FailedCall } from "../../client/callTypes.ts"
@@ -208,9 +209,10 @@ export class Gateway {
     this.anonymousCalls.set(caller, pendingCount + 1)
     if (call.stream !== undefined) this.trackStream(call.stream)
     let isPending = true
-    const releaseQuota = (): void => {
+    const finish = (exit: Exit.Exit<void, ErrorCode>): void => {
       if (!isPending) return
       isPending = false
+      span?.end(exit)
       const remaining = this.anonymousCalls.get(caller)! - 1
       if (remaining > 0) this.anonymousCalls.set(caller, remaining)
       else this.anonymousCalls.delete(caller)
@@ -243,16 +245,15 @@ export class Gateway {
       omitsDeadline: !isBroadcast && call.deadlineMs === 0,
       timeoutMs: Math.min(call.deadlineMs || limits.callTimeoutMsMax, limits.callTimeoutMsMax),
       done: (outcome) => {
-        releaseQuota()
         // Shutdown closes the client, which cancels its calls. That code would blame the caller.
         const isCutOff = this.closed && !outcome.ok && outcome.code === "canceled"
         const result = isCutOff ? { ...outcome, ...CUT_OFF } : outcome
-        span?.end(result.ok ? Exit.void : Exit.fail(result.code))
+        finish(result.ok ? Exit.void : Exit.fail(result.code))
         done(result.ok ? { body: result.value ?? NO_BYTES, status } : toUnaryError(result))
       }
     })
     return () => {
-      releaseQuota()
+      finish(CANCELED)
       cancel()
     }
   }
@@ -266,6 +267,7 @@ const getEntry = ({ ids, mounted }: UnaryCall): UnaryEntry => {
 /** The number of pending calls from one address beyond which its calls use separate sessions. */
 const SHARED_SESSION_CALLS_MAX = 64
 
+const CANCELED = Exit.fail<ErrorCode>("canceled")
 const CUT_OFF = { code: "unavailable", detail: "node is shutting down" } as const
 
 const LATER_EPOCH =
