@@ -15,11 +15,12 @@ import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
+import { getErrorMessage } from "../../base/errorMessage.ts"
 import { LIMITS } from "../../base/limits.ts"
 import { encodeMetadata, NO_METADATA } from "../../base/metadata.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { CallPort } from "../../client/callTypes.ts"
-import { CallError } from "../../client/effect/CallError.ts"
+import { CallError, toCallError } from "../../client/effect/CallError.ts"
 import {
   type QuorumCallSpec,
   quorumCall,
@@ -159,7 +160,14 @@ class MethodCaller {
     const timeoutMs = toMillis(options?.timeout ?? LIMITS.callTimeoutMs)
     const call = { method: this.info.fullName, request, metadata, to, timeoutMs }
     return interceptCall(interceptors, call, ({ request, onOutcome, timeoutMs, ...changed }) => {
-      const changedOptions = { ...options, ...changed, timeout: timeoutMs }
+      // Restore the options that no interceptor changed. An omitted `to` follows a membership
+      // change between two attempts, and an error can quote a malformed `timeout`.
+      const changedOptions = {
+        ...options,
+        metadata: changed.metadata,
+        ...(changed.to !== call.to && { to: changed.to }),
+        ...(!Object.is(timeoutMs, call.timeoutMs) && { timeout: timeoutMs })
+      }
       // An interceptor may run this Effect several times, and each run must be a new call.
       return Effect.suspend(() => start({ request, options: changedOptions, observe: onOutcome }))
     })
@@ -272,16 +280,8 @@ class MethodCaller {
       return observe === undefined ? spec : { ...spec, ...toOutcomeHooks(observe) }
     } catch (error) {
       if (!(error instanceof InvalidCallError)) throw error
-      const { message: detail } = error
-      return new CallError({
-        code: "invalid_argument",
-        reason: "invalid_argument",
-        method: name,
-        needed: 1,
-        received: 0,
-        outcomes: [],
-        detail
-      })
+      const progress = { needed: 1, received: 0, outcomes: [] }
+      return toCallError(name, { code: "invalid_argument", detail: error.message, ...progress })
     }
   }
 
@@ -307,7 +307,7 @@ class MethodCaller {
     try {
       bytes = this.input.encode(request)
     } catch (cause) {
-      throw new InvalidCallError(cause instanceof Error ? cause.message : String(cause))
+      throw new InvalidCallError(getErrorMessage(cause))
     }
     const invalidField = bytes.includes(REPLACEMENT_FIRST_BYTE)
       ? findLoneSurrogate(request)
