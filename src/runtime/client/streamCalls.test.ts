@@ -92,3 +92,9 @@ it("readStreams reports that a stream may have taken effect once its handler has
   expect((await getError([{ code: "unavailable" }], 0)).tookEffect).toBe("no")
   expect((await getError([{ code: "unavailable" }], 1)).tookEffect).toBe("maybe")
 })
+
+it("readStreams reports the client's own explanation if it applies to every node", async () => {
+  const closed = { code: "canceled", detail: "client is closed" } as const
+  expect(await getError([closed, closed])).toMatchObject(closed)
+  expect((await getError([closed, { ...closed, detail: "other" }])).detail).toBeUndefined()
+})

@@ -134,7 +134,7 @@ class StreamReader<R> {
     })
   }
 
-  /** A later read may have had no effect itself, but by then the stream's handler has run. */
+  /** Once the node has responded, the handler has run, even if the failed read had no effect. */
   private toFailure(read: FailedCall): FailedCall {
     if (!this.isStarted) return read
     return { ...read, outcomes: read.outcomes.map((outcome) => ({ ...outcome, ran: "yes" })) }
@@ -202,12 +202,18 @@ const mergeFailures = (
   failures: ReadonlyArray<FailedCall | undefined>
 ): Omit<FailedCall, "ok"> => {
   if (targets.length === 1) return failures[0]!
-  const codes = failures.flatMap((failure) => failure?.code ?? [])
+  const failed = failures.filter((failure) => failure !== undefined)
   const outcomes = failures.flatMap(
     (failure, i): ReadonlyArray<TargetOutcome> =>
       failure?.outcomes ?? [{ node: targets[i]!, outcome: "replied", ran: "yes" }]
   )
-  const code = new Set(codes).size === 1 ? codes[0]! : "unavailable"
-  const progress = { needed: targets.length, received: targets.length - codes.length }
-  return { ...selectFailure(code, outcomes, system!, false), ...progress, outcomes }
+  const code = getCommon(failed.map((it) => it.code)) ?? "unavailable"
+  // A handler's text is a node's claim, which `selectFailure` checks. Other text is the client's.
+  const detail = getCommon(failed.map((it) => (it.code === "handler_failed" ? "" : it.detail)))
+  const failure = { ...(detail && { detail }), ...selectFailure(code, outcomes, system!, false) }
+  return { ...failure, needed: targets.length, received: targets.length - failed.length, outcomes }
 }
+
+/** Returns the value that all elements have, or `undefined` if they differ. */
+const getCommon = <A>(values: ReadonlyArray<A>): A | undefined =>
+  new Set(values).size === 1 ? values[0] : undefined
