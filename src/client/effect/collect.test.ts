@@ -276,6 +276,11 @@ describe("Quorum.collect", () => {
 
   it.effect.each([
     { ids: [], options: {}, message: "invalid number of nodes 0: expected 1 to 1024" },
+    {
+      ids: [],
+      options: { system: makeQuorumSystem([1, 2], "crash") },
+      message: "invalid number of nodes 0: expected 1 to 1024"
+    },
     { ids: [0], options: {}, message: "invalid node ID 0: expected an integer from 1 to 65535" },
     {
       ids: [3],

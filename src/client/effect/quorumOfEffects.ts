@@ -28,6 +28,9 @@ export const resolveSystem = (
   nodes: ReadonlyArray<NodeId>,
   { system, faults = "crash" }: { readonly system?: QuorumSystem; readonly faults?: FaultModel }
 ): QuorumSystem => {
+  const { membersMax } = LIMITS
+  if (nodes.length === 0 || nodes.length > membersMax)
+    throw new RangeError(`invalid number of nodes ${nodes.length}: expected 1 to ${membersMax}`)
   if (system !== undefined) {
     for (const node of nodes) {
       if (system.rank(node) >= 0) continue
@@ -35,9 +38,6 @@ export const resolveSystem = (
     }
     return system
   }
-  const { membersMax } = LIMITS
-  if (nodes.length === 0 || nodes.length > membersMax)
-    throw new RangeError(`invalid number of nodes ${nodes.length}: expected 1 to ${membersMax}`)
   for (const node of nodes) {
     if (isNodeId(node)) continue
     throw new RangeError(`invalid node ID ${node}: expected an integer from 1 to ${NODE_ID_MAX}`)
