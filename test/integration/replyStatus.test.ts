@@ -10,6 +10,7 @@ import {
 import { describe, expect, it } from "@effect/vitest"
 import { Context, Deferred, Effect, Layer, Schema, Stream } from "effect"
 import { CODES } from "../../src/base/errorCode.ts"
+import { toCallError } from "../../src/client/effect/CallError.ts"
 import {
   CallError,
   type CallResponse,
@@ -238,6 +239,12 @@ describe("HandlerError", () => {
       })
     })
   )
+
+  it("does not pass on the text of an exception that a nested call's policy threw", () => {
+    const failure = { code: "internal", needed: 1, received: 0, outcomes: [] } as const
+    const nested = toCallError("a.A/Get", { ...failure, detail: "policy threw: secret" })
+    expect(HandlerError.from(nested).message).toBe("[internal] nested call to a.A/Get failed")
+  })
 
   it.effect("and CallError round-trip through their schemas", () =>
     Effect.gen(function* () {

@@ -57,6 +57,7 @@ export class HandlerError extends Schema.TaggedError<HandlerError>()("HandlerErr
   /**
    * Converts the `CallError` or `ConnectError` of a nested call, so that a handler can pass it on
    * to its own client. The result has the same code, text and details, but no headers or trailers.
+   * If the nested call failed because a policy or a codec threw, the exception's text is omitted.
    *
    * @example
    * ```ts
@@ -74,6 +75,8 @@ export class HandlerError extends Schema.TaggedError<HandlerError>()("HandlerErr
       const code = CODES[error.code - 1] ?? "unknown"
       return new HandlerError({ code, detail: error.rawMessage, details })
     }
+    if (error.reason === "internal")
+      return new HandlerError({ code: error.code, detail: `nested call to ${error.method} failed` })
     const handlerDetail = error.reason === "handler_failed" ? error.detail : undefined
     return new HandlerError({ code: error.code, detail: handlerDetail ?? error.message, details })
   }
