@@ -7,6 +7,7 @@ import * as Queue from "effect/Queue"
 import * as Stream from "effect/Stream"
 import type { EventLog, LoggedEvent } from "../../telemetry/eventLog.ts"
 import { Metrics } from "../../telemetry/metrics.ts"
+import { formatDuration, toMillis } from "../duration.ts"
 import { EffectMetricCopies } from "./effectMetrics.ts"
 import { CurrentMetrics, layerExporter } from "./metricsRegistry.ts"
 
@@ -63,19 +64,23 @@ export const layerMetrics = (metrics: Metrics): Layer.Layer<never> =>
  */
 export const layerEffectMetrics = (options?: {
   /**
-   * The time between copies, and therefore the maximum age of an exported value.
+   * The time between copies, and therefore the maximum age of an exported value. The layer dies
+   * with a `RangeError` unless it is positive.
    * @defaultValue 5 seconds
    */
   readonly interval?: Duration.Input
 }): Layer.Layer<never> =>
   layerExporter(
     Effect.fnUntraced(function* (metrics) {
+      const interval = options?.interval ?? "5 seconds"
+      if (!(toMillis(interval) > 0))
+        throw new RangeError(`invalid interval ${formatDuration(interval)}: expected more than 0`)
       const copies = new EffectMetricCopies(yield* Effect.context<never>())
       yield* Effect.addFinalizer(() => Effect.sync(() => copies.replace([])))
       yield* Effect.sync(() => copies.replace(metrics.read())).pipe(
         // An application's gauge may throw, which must not stop later copies.
         Effect.catchCause((cause) => Effect.logError("failed to read metrics", cause)),
-        Effect.delay(options?.interval ?? "5 seconds"),
+        Effect.delay(interval),
         Effect.forever,
         Effect.forkScoped({ startImmediately: true })
       )

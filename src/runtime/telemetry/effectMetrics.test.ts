@@ -60,6 +60,14 @@ describe("Telemetry.layerEffectMetrics", () => {
     }).pipe(isolated)
   )
 
+  it.effect.each([0, "1 sec" as never])("dies at startup if the interval is %j", (interval) =>
+    Effect.gen(function* () {
+      const started = Effect.provide(Effect.void, layerEffectMetrics({ interval }))
+      const defect = yield* Effect.catchDefect(started, Effect.succeed)
+      assert.match(String(defect), /^RangeError: invalid interval (0 ms|"1 sec"): expected more/)
+    })
+  )
+
   it.effect("logs a source that throws, and continues to copy", () => {
     const metrics = new Metrics()
     const lines: Array<string> = []
