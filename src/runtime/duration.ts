@@ -4,7 +4,7 @@ import * as Duration from "effect/Duration"
 /** The longest delay of `setTimeout`, about 25 days. A timer with a longer delay fires at once. */
 export const DELAY_MS_MAX = 2 ** 31 - 1
 
-/** Programs use a few literal strings. One that computes its strings only refills the cache. */
+/** Most programs use a few literal strings. The limit is for programs that compute new strings. */
 const PARSED_STRINGS_MAX = 64
 const parsedStrings = new Map<string, number>()
 

@@ -48,13 +48,13 @@ export const interceptCall = <A>(
   const chain = interceptors.map(
     (interceptor) => (current: ClientCall, next: typeof last) =>
       Effect.mapError(interceptor(current, next), (error) =>
-        error instanceof HandlerError ? toCallError(call.method, error) : error
+        error instanceof HandlerError ? toRejection(call.method, error) : error
       )
   )
   return compose(chain, last)(call)
 }
 
-const toCallError = (method: string, { code, detail, details }: HandlerError): CallError =>
+const toRejection = (method: string, { code, detail, details }: HandlerError): CallError =>
   new CallError({
     code,
     reason: "handler_failed",
@@ -63,5 +63,5 @@ const toCallError = (method: string, { code, detail, details }: HandlerError): C
     received: 0,
     outcomes: [],
     detail,
-    details
+    ...(details.length > 0 && { details })
   })
