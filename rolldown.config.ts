@@ -43,6 +43,8 @@ export default defineConfig({
     entryFileNames: "[name].cjs",
     chunkFileNames: "[name].cjs",
     minify: true,
+    // Annotations such as `@__PURE__` help only a bundler, and nobody bundles these files again.
+    comments: { annotation: false },
     intro: NODE_VERSION_CHECK,
     postFooter: LICENSES
   }
