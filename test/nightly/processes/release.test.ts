@@ -182,8 +182,11 @@ it("the CLIs run from a local and from a global installation", async () => {
   expect(printed).toContain(`quorate-kv v${VERSION}\nok\n1\n`)
 })
 
+/** Counts only files, as npm does, because the size of a directory depends on the file system. */
 const measureMegabytes = (cwd: string): number =>
-  globSync("**/*", { cwd }).reduce((sum, path) => sum + statSync(join(cwd, path)).size, 0) / 1e6
+  globSync("**/*", { cwd })
+    .map((path) => statSync(join(cwd, path)))
+    .reduce((sum, entry) => sum + (entry.isFile() ? entry.size : 0), 0) / 1e6
 
 // These limits are documented in docs/reference/limits.md.
 it("the package is smaller than 5 MB, and than 110 MB with its dependencies", () => {
@@ -199,7 +202,7 @@ it("a client bundles for browsers without Node.js imports in under 130 kB gzippe
     platform: "browser",
     checks: { emptyImportMeta: false },
     write: false,
-    output: { minify: true }
+    output: { minify: true, comments: { annotation: false } }
   })
   expect(output[0].imports).toEqual([])
   expect(gzipSync(output[0].code).length).toBeLessThan(130_000)
