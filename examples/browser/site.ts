@@ -18,7 +18,7 @@ const bundlePage = async (): Promise<string> => {
     // This condition selects Quorate's sources. Omit it if you install the package.
     resolve: { conditionNames: ["quorate-source", "browser"] },
     write: false,
-    output: { minify: true, codeSplitting: false }
+    output: { minify: true, comments: { annotation: false }, codeSplitting: false }
   })
   return output[0].code
 }
