@@ -86,6 +86,29 @@ describe("WebBridge", () => {
     expect(await request()).toBe(status)
     page.close()
     await eventually(() => node.resume().closed)
+    await eventually(async () => expect(await request()).toBeInstanceOf(WebSocket))
+  })
+
+  it("counts a connection to a node that outlives its page", async () => {
+    const { bridge, request, connect } = await start({ socketsMax: 1 })
+    const { page } = await connect()
+    // The bridge waits for the node to close its end, which this node never does.
+    page.send(PACKET)
+    vi.useFakeTimers({ toFake: ["setTimeout"] })
+    onTestFinished(() => void vi.useRealTimers())
+    page.close()
+    await once([...bridge.sockets][0]!, "close")
+    expect(await request()).toBe(503)
+  })
+
+  it("counts all IPv6 addresses in a /64 network as one address", async () => {
+    const { bridge, request } = await start({ socketsPerAddressMax: 1 })
+    const addresses = ["2001:db8::1", "2001:db8::2", "2001:db8:1::1"]
+    bridge.server.on("connection", (socket) =>
+      Object.defineProperty(socket, "remoteAddress", { value: addresses.shift() })
+    )
+    expect(await request()).toBeInstanceOf(WebSocket)
+    expect(await request()).toBe(429)
     expect(await request()).toBeInstanceOf(WebSocket)
   })
 
@@ -142,6 +165,19 @@ describe("WebBridge", () => {
     page.resume()
     await eventually(() => received === FLOOD)
     expect(bufferedMax).toBeLessThan(BUFFERED_MAX)
+  })
+
+  it("queues at most one pong for a page that does not read", async () => {
+    const { bridge, connect } = await start()
+    const { page, node } = await connect()
+    const socket = [...bridge.sockets][0]!
+    // A corked socket queues its writes, as if the kernel's buffers were full.
+    socket.cork()
+    for (let i = 0; i < 100; i++) page.ping()
+    page.send(PACKET)
+    await eventually(() => node.resume().bytesRead === FRAMED.length)
+    const pongBytes = 2
+    expect(socket.writableLength).toBe(pongBytes)
   })
 
   it("disconnects a page that sends no packets, even if it sends pings", async () => {

@@ -9,6 +9,8 @@ import * as Layer from "effect/Layer"
 import { WebSocketServer } from "ws"
 import { toHex } from "../../base/bytes.ts"
 import { LIMITS } from "../../base/limits.ts"
+import type { Connection, ConnectionEvents } from "../../base/ports.ts"
+import { toAddressKey } from "../../link/admission.ts"
 import { type GroupConfigError, makeConfigError } from "../../runtime/group/errors.ts"
 import { Group } from "../../runtime/group/Group.ts"
 import { getLinkTarget } from "../../runtime/group/hostIdentity.ts"
@@ -35,8 +37,9 @@ export interface Options {
    */
   readonly socketsMax?: number
   /**
-   * The maximum number of WebSockets from one IP address. Further requests receive HTTP status 429.
-   * Behind a reverse proxy, set it to `socketsMax` and limit each client in the proxy.
+   * The maximum number of WebSockets from one IPv4 address or IPv6 /64 network. Further requests
+   * receive HTTP status 429. Behind a reverse proxy, set it to `socketsMax` and limit each client
+   * in the proxy.
    * @defaultValue 128
    */
   readonly socketsPerAddressMax?: number
@@ -124,8 +127,8 @@ class Bridge {
   private readonly transport: Transport["Service"]
   private readonly settings: Required<Options>
   private readonly webSockets = new WebSocketServer({ noServer: true, ...SOCKET_OPTIONS })
-  /** The accepted sockets, with the IP address of each. */
-  private readonly sockets = new Map<Duplex, string | undefined>()
+  /** The sockets that count against the limits, with the address key of each. */
+  private readonly sockets = new Map<Duplex, string>()
 
   constructor(
     group: Group["Service"],
@@ -149,16 +152,28 @@ class Bridge {
     const target = this.findTarget(new URLSearchParams(request.url!.slice(path.length)).get("node"))
     if (target === undefined) return reject(socket, 404)
     if (this.sockets.size >= socketsMax) return reject(socket, 503)
-    const { remoteAddress } = request.socket
-    const fromAddress = [...this.sockets.values()].filter((it) => it === remoteAddress)
+    const address = toAddressKey(`${request.socket.remoteAddress}:${request.socket.remotePort}`)
+    const fromAddress = [...this.sockets.values()].filter((it) => it === address)
     if (fromAddress.length >= socketsPerAddressMax) return reject(socket, 429)
     // Another listener may have closed the socket, in which case its entry would never be deleted.
     if (socket.destroyed) return
-    this.sockets.set(socket, remoteAddress)
-    socket.once("close", () => this.sockets.delete(socket))
-    this.webSockets.handleUpgrade(request, socket, head, (page) =>
-      relay(page, (events) => this.transport.dial(target.address, events, target.key))
-    )
+    this.sockets.set(socket, address)
+    // A connection to an unresponsive node outlives its page, so the entry remains until both ends
+    // have closed. Otherwise, a page that reconnects rapidly could exhaust the file descriptors.
+    let openEnds = 1
+    const onEndClosed = (): void => {
+      if (--openEnds === 0) this.sockets.delete(socket)
+    }
+    socket.once("close", onEndClosed)
+    const dial = (events: ConnectionEvents): Connection => {
+      openEnds++
+      const onClose = (reason: string): void => {
+        onEndClosed()
+        events.onClose(reason)
+      }
+      return this.transport.dial(target.address, { ...events, onClose }, target.key)
+    }
+    this.webSockets.handleUpgrade(request, socket, head, (page) => relay(page, dial))
   }
 
   close(): void {

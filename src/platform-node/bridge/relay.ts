@@ -26,7 +26,6 @@ const BAD_GATEWAY = 1014
 
 export const relay = (page: WebSocket, dial: (events: ConnectionEvents) => Connection): void => {
   const { backlogBytesMax, silenceMsMax } = LIMITS
-  const isPageFull = (): boolean => page.bufferedAmount >= backlogBytesMax
   const onWritten = (): void => {
     if (page.bufferedAmount === 0) node.setPaused?.(false)
   }
@@ -34,7 +33,7 @@ export const relay = (page: WebSocket, dial: (events: ConnectionEvents) => Conne
     onPacket: (packet) => {
       if (page.readyState !== page.OPEN) return
       page.send(encodePacket(packet), onWritten)
-      if (!isPageFull()) return
+      if (page.bufferedAmount < backlogBytesMax) return
       if (node.setPaused === undefined) page.terminate()
       else node.setPaused(true)
     },
@@ -58,7 +57,8 @@ export const relay = (page: WebSocket, dial: (events: ConnectionEvents) => Conne
     if (node.backlogBytes >= backlogBytesMax) page.pause()
   })
   page.on("ping", (bytes) => {
-    if (!isPageFull()) page.pong(bytes, false, onWritten)
+    // A queued pong counts as two bytes but occupies hundreds, so `backlogBytesMax` is too lax.
+    if (page.bufferedAmount === 0) page.pong(bytes, false, onWritten)
   })
   // After an error, `ws` sends the reason to the page and closes the socket.
   page.on("error", () => {})
