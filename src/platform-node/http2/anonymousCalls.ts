@@ -69,9 +69,18 @@ const makeCallPort = (
     calls.unary({ ...call, body: body(LOCAL_NODE)!, deadlineMs: timeoutMs }, (polled) => {
       const { code, detail = "", body: reply } = polled
       response.add(polled)
+      const failure = { ok: false, needed: 1, received: 0, outcomes: [] } as const
+      if (code !== undefined) return done({ ...failure, code, detail })
+      // A handler can encode an item that exceeds the decoder's nesting limit, for example by
+      // wrapping a caller's request. An exception here would escape into the node.
+      let value: unknown
+      try {
+        value = decode(reply)
+      } catch {
+        return done({ ...failure, code: "internal", detail: "failed to decode a stream item" })
+      }
       // There is only one target, so its first reply is the result.
-      if (code === undefined) done({ ok: true, value: decode(reply) as never })
-      else done({ ok: false, code, detail, needed: 1, received: 0, outcomes: [] })
+      done({ ok: true, value: value as never })
     })
 })
 
