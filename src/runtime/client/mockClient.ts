@@ -61,7 +61,7 @@ const readMockStream = <R, A>(
   const message = method.input.decode(body(node)!)
   const context = {
     message,
-    call: { client: "" },
+    call: { client: "", quotaName: "" },
     response: new ResponseBuilder(),
     reply: method.output.encode
   }

@@ -40,7 +40,7 @@ export const makeStreamMethod = (
   handler: (context: any) => {
     const { stream, received, action, request, deadlineMs }: DecodedRead = context.message
     const {
-      call: { client },
+      call: { client, quotaName },
       response
     } = context
     const start =
@@ -57,7 +57,8 @@ export const makeStreamMethod = (
         return Effect.succeed(streams.keepAlive({ stream, client }))
       if (action === ReadStreamRequest_Action.CLOSE)
         return Effect.succeed(streams.end({ stream, client }))
-      return streams.read({ stream, client, received: Number(received), start, encode, response })
+      const read = { stream, client, quotaName, start, encode, response }
+      return streams.read({ ...read, received: Number(received) })
     })
     return Effect.map(batch, (items) =>
       items === "full" ? context.refuse.overloaded() : context.reply(items)

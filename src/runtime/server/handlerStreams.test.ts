@@ -19,6 +19,7 @@ it("OpenStreams closes an idle stream unless its client sends keep-alives", asyn
       streams.read({
         stream: makeStreamId(number),
         client: "a",
+        quotaName: "a",
         received: 0,
         start: quiet,
         encode,
@@ -40,6 +41,7 @@ it("OpenStreams closes an idle stream unless its client sends keep-alives", asyn
   const late = streams.read({
     stream: makeStreamId(1),
     client: "a",
+    quotaName: "a",
     received: 0,
     encode,
     response,
@@ -53,6 +55,7 @@ it("OpenStreams does not let another client read or close a stream whose ID it k
   const owner = {
     stream: makeStreamId(1),
     client: "a",
+    quotaName: "a",
     received: 0,
     encode,
     start: undefined,
@@ -70,11 +73,12 @@ it("OpenStreams does not let another client read or close a stream whose ID it k
 
 it("OpenStreams limits each client to half of the free streams", async () => {
   const streams = new OpenStreams()
-  const read = (number: number, client: string) => {
+  const read = (number: number, quotaName: string) => {
     const stream = new Uint8Array(16)
     new DataView(stream.buffer).setUint32(0, number)
     const start = () => Effect.succeed(Stream.concat(Stream.make(stream), Stream.never))
-    return Effect.runPromise(streams.read({ stream, client, received: 0, start, encode, response }))
+    const request = { stream, client: "", quotaName, received: 0, start, encode, response }
+    return Effect.runPromise(streams.read(request))
   }
   const half = LIMITS.streamsMax / 2
   for (let i = 0; i < half; i++) void read(i, "a")

@@ -37,8 +37,13 @@ const EMPTY_BATCH: StreamBatch = { items: [], ended: false }
 export interface StreamRead {
   /** The stream's ID, which the client chooses at random. */
   readonly stream: Uint8Array
-  /** The identity of the client, which owns the stream and to which the stream quota applies. */
+  /** The identity of the client, which owns the stream. */
   readonly client: string
+  /**
+   * The name to which the stream quota applies. All standard clients share one `client`, but this
+   * name distinguishes them by address, or by identity on a mounted route.
+   */
+  readonly quotaName: string
   /** The number of items that the client has received, and thereby acknowledges. */
   readonly received: number
   /** Creates the stream. It is `undefined` if an earlier call has already done so. */
@@ -62,7 +67,7 @@ const noop = (): void => {}
 
 /** A running stream, its buffer, and at most one pending read. */
 class OpenStream {
-  readonly client: string
+  readonly quotaName: string
   private readonly encode: StreamRead["encode"]
   private readonly buffer = new StreamBuffer(LIMITS.streamBytesMax)
   private readonly close: () => void
@@ -80,8 +85,12 @@ class OpenStream {
   private resumeWriter = noop
   private idleTimer: ReturnType<typeof setTimeout> | undefined
 
-  constructor({ client, encode }: StreamRead, close: () => void, onUnreadExit: UnreadExitHandler) {
-    this.client = client
+  constructor(
+    { quotaName, encode }: StreamRead,
+    close: () => void,
+    onUnreadExit: UnreadExitHandler
+  ) {
+    this.quotaName = quotaName
     this.encode = encode
     this.close = close
     this.onUnreadExit = onUnreadExit
@@ -220,12 +229,12 @@ export class OpenStreams {
   /** Waits for the next items. Returns `"full"` if a new stream would exceed the quota. */
   read(request: StreamRead): Effect.Effect<StreamBatch | "full", HandlerError> {
     return Effect.withFiber((fiber): Effect.Effect<StreamBatch | "full", HandlerError> => {
-      const { client, start } = request
+      const { quotaName, start } = request
       const id = toKey(request)
       let open = this.open.get(id)
       if (open === undefined) {
         if (start === undefined) return STREAM_LOST
-        if (this.stopped || this.isFullFor(client)) return Effect.succeed("full")
+        if (this.stopped || this.isFullFor(quotaName)) return Effect.succeed("full")
         open = new OpenStream(request, () => this.end(request), this.onUnreadExit)
         this.open.set(id, open)
         const running = open.run(start, fiber.context)
@@ -237,9 +246,9 @@ export class OpenStreams {
     })
   }
 
-  private isFullFor(client: string): boolean {
+  private isFullFor(quotaName: string): boolean {
     const countClientStreams = () =>
-      [...this.open.values()].filter((open) => open.client === client).length
+      [...this.open.values()].filter((open) => open.quotaName === quotaName).length
     return !withinFairShare(this.open.size, LIMITS.streamsMax, countClientStreams)
   }
 
