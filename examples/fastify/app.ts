@@ -28,7 +28,8 @@ export const makeApp = (origin: string) => {
   const guestbook = ConnectRoutes.make(GuestbookNode, {
     identify: ({ values }) => ({ user: values.get(USER) })
   })
-  const app = fastify()
+  // By default, Fastify lets an unauthenticated client take forever to send a request.
+  const app = fastify({ requestTimeout: 30_000 })
   app.register(fastifyCors, {
     origin: [origin],
     methods: [...cors.allowedMethods],
