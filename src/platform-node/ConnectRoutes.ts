@@ -23,7 +23,7 @@ export interface Options {
    *
    * The values reach every node that the call reaches, so do not return credentials. If their
    * encoded size exceeds 1 KiB, the call fails with `resource_exhausted`. Calls with equal values
-   * share the quotas of one client. This option requires encrypted links.
+   * share the quotas of one client.
    *
    * @defaultValue no values, so all callers share the quotas of one client
    */
@@ -39,8 +39,8 @@ export interface Routes {
   readonly register: (router: ConnectRouter) => ConnectRouter
   /**
    * Provide this layer to `Replica.layer` to make that node serve the routes. The node fails to
-   * start with `ReplicaError` if its group does not accept standard clients, or if another running
-   * node already serves these routes.
+   * start with `ReplicaError` if its group file lacks `"allowAnonymous": "mounted"`, or if another
+   * running node already serves these routes.
    */
   readonly layer: Layer.Layer<never>
 }
@@ -49,8 +49,9 @@ export interface Routes {
  * Creates Connect routes for a service. The routes keep working across membership changes and
  * restarts of the node's layer.
  *
- * Set `"allowAnonymous": "mounted"` in the group file. With `true`, clients can bypass the router's
- * interceptors by calling the node's own port, and the node logs a warning.
+ * The group file must set `"allowAnonymous": "mounted"`, so that clients cannot bypass the router's
+ * interceptors by calling a node's own port. Also set the router's `readMaxBytes`: by default,
+ * Connect decompresses up to 4 GiB of a request before the interceptors authenticate its sender.
  *
  * @param service a protocol, or the generated service class
  * @example
@@ -72,7 +73,11 @@ export interface Routes {
  * const routes = ConnectRoutes.make(Bracha, {
  *   identify: ({ values }) => ({ user: values.get(USER) })
  * })
- * const adapter = connectNodeAdapter({ interceptors: [authenticate], routes: routes.register })
+ * const adapter = connectNodeAdapter({
+ *   interceptors: [authenticate],
+ *   readMaxBytes: 65_536,
+ *   routes: routes.register
+ * })
  * createServer(adapter).listen(8080, "127.0.0.1")
  *
  * Replica.layer(Bracha).pipe(
@@ -86,7 +91,7 @@ export const make = (
   { descriptor }: { readonly descriptor: DescService },
   { identify }: Options = {}
 ): Routes => {
-  const mount = new Mount(identify !== undefined)
+  const mount = new Mount()
   /** Returns the handler for one request. A stream uses that handler for each of its reads. */
   const makeHandler = (context: HandlerContext): UnaryHandler => {
     const identity = identify === undefined ? NO_BYTES : encodeIdentity(identify(context))

@@ -1,4 +1,5 @@
 /** A service that is mounted on an application's router, and the identity of its callers. */
+import { setMaxListeners } from "node:events"
 import { readFileSync } from "node:fs"
 import type { DescService } from "@bufbuild/protobuf"
 import {
@@ -19,6 +20,7 @@ import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished, 
 import { Health } from "../../gen/grpc/health/v1/health_pb.ts"
 import { ServerReflection } from "../../gen/grpc/reflection/v1/reflection_pb.ts"
 import { NO_BYTES } from "../../src/base/bytes.ts"
+import { LIMITS } from "../../src/base/limits.ts"
 import { encodeMetadata } from "../../src/base/metadata.ts"
 import type { CallPort } from "../../src/client/callTypes.ts"
 import { parseSigner } from "../../src/platform-node/keys/nodeKeys.ts"
@@ -99,9 +101,6 @@ const getError = (call: Promise<unknown>): Promise<string> =>
     (error: Error) => error.message
   )
 
-const logged: Array<string> = []
-const logger = Logger.layer([Logger.make(({ message }) => void logged.push(String(message)))])
-
 /** Starts a node from the group's files, with the given routes. */
 const start = async (
   group: SocketGroup,
@@ -116,7 +115,7 @@ const start = async (
     Interceptor.protocol(FeedNode, observe)
   ] as Array<Protocol<any, never>>
   const member = NodeGroup.layerMember(file, id, { key, onStart, ...options })
-  const layers = [member, logger, ...routes.map(({ layer }) => layer)] as const
+  const layers = [member, Logger.layer([]), ...routes.map(({ layer }) => layer)] as const
   await group.run(id, Layer.provide(Replica.layer(...protocols), [...layers]))
   return await promise
 }
@@ -143,6 +142,22 @@ const claim = (client: CallPort, to: number, by: number | undefined): Promise<st
     })
   })
 
+const dialAs = (group: SocketGroup, owner: string | number): CallPort => {
+  const signer = parseSigner(readFileSync(group.keyFile(owner), "utf8"))!
+  return group.makeGroupClient({ transport: { makeKey: () => signer } })
+}
+
+const itRejectsForgedIdentities = (getGroup: () => SocketGroup, nodes: Array<Reconfigurator>) =>
+  it.each([
+    ["a listed client", () => dialAs(getGroup(), "client"), 1],
+    ["a client with a member's key", () => dialAs(getGroup(), 3), 3],
+    ["a member's handler", () => getClient(nodes[2]!, "client"), 3],
+    ["the relay of a different member", () => getClient(nodes[1]!, "anonymousClient"), 3]
+  ])("rejects an identity from %s", async (_, getSender, by) => {
+    expect(await claim(getSender(), 1, by)).toMatch(/forged identity/)
+    expect(seen).toEqual([])
+  })
+
 describe('a group with "allowAnonymous": "mounted"', () => {
   const kvRoutes = ConnectRoutes.make(Kv, { identify })
   const feedRoutes = ConnectRoutes.make(Feed, { identify })
@@ -155,10 +170,6 @@ describe('a group with "allowAnonymous": "mounted"', () => {
       KvService,
       createConnectTransport({ baseUrl: `http://${group.address(id)}`, httpVersion: "2" })
     )
-  const dialAs = (owner: string | number): CallPort => {
-    const signer = parseSigner(readFileSync(group.keyFile(owner), "utf8"))!
-    return group.makeGroupClient({ transport: { makeKey: () => signer } })
-  }
 
   beforeAll(async () => {
     group = await SocketGroup.make({ ...MOUNTED, autoClose: false })
@@ -282,29 +293,62 @@ describe('a group with "allowAnonymous": "mounted"', () => {
 
   it("rejects a link from an unlisted key", async () => {
     group.makeKey("stranger")
-    expect(await claim(dialAs("stranger"), 1, undefined)).toMatch(/unauthorized key/)
+    expect(await claim(dialAs(group, "stranger"), 1, undefined)).toMatch(/unauthorized key/)
   })
 
   it("serves a listed client, without an identity", async () => {
-    expect(await claim(dialAs("client"), 1, undefined)).toBe("ok")
+    expect(await claim(dialAs(group, "client"), 1, undefined)).toBe("ok")
     expect(getIdentities()).toEqual([[1, undefined]])
   })
 
-  it.each([
-    ["a listed client", () => dialAs("client"), 1],
-    ["a client with a member's key", () => dialAs(3), 3],
-    ["a member's handler", () => getClient(nodes[2]!, "client"), 3],
-    ["the relay of a different member", () => getClient(nodes[1]!, "anonymousClient"), 3]
-  ])("rejects an identity from %s", async (_, getSender, by) => {
-    expect(await claim(getSender(), 1, by)).toMatch(/forged identity/)
-    expect(seen).toEqual([])
-  })
+  itRejectsForgedIdentities(() => group, nodes)
 
   it("rejects the calls that a misconfigured member relays from its own port", async () => {
     const relay = getClient(nodes[2]!, "anonymousClient")
     expect(await claim(relay, 1, undefined)).toMatch(/did not come from a mounted route/)
     expect(seen).toEqual([])
   })
+
+  it("gives each identity its own quota of streams", async () => {
+    const controller = new AbortController()
+    onTestFinished(() => controller.abort())
+    setMaxListeners(0, controller.signal)
+    const open = (user: string) => {
+      const items = feed.watch({}, { ...as(user), signal: controller.signal })
+      return getError(items[Symbol.asyncIterator]().next())
+    }
+    const share = Array.from({ length: LIMITS.streamsMax / 2 }, () => open("ann"))
+    expect(new Set(await Promise.all(share))).toEqual(new Set(["no error"]))
+    expect(await open("bob")).toBe("no error")
+  })
+})
+
+describe("a Byzantine group with mounted routes", () => {
+  const routes = ConnectRoutes.make(Kv, { identify })
+  const nodes: Array<Reconfigurator> = []
+  let group: SocketGroup
+
+  beforeAll(async () => {
+    group = await SocketGroup.make({ ...MOUNTED, faults: "byzantine", size: 4, autoClose: false })
+    group.update({ clients: [group.makeKey("client")] })
+    const started = group.ids.map((id) => start(group, id, id === 1 ? [routes] : []))
+    nodes.push(...(await Promise.all(started)))
+    for (const id of group.ids)
+      expect(await claim(getClient(nodes[0]!, "anonymousClient"), id, 1)).toBe("ok")
+  })
+  afterAll(() => group.close())
+
+  it("passes the identity to every node", async () => {
+    await connect(KvService, routes).put({}, as("ann"))
+    await eventually(() => expect(getIdentities()).toEqual(group.ids.map((id) => [id, ANN])))
+  })
+
+  it("attributes an identity that a faulty member invents to that member", async () => {
+    expect(await claim(getClient(nodes[3]!, "anonymousClient"), 1, 4)).toBe("ok")
+    expect(getIdentities()).toEqual([[1, { ...ANN, by: 4 }]])
+  })
+
+  itRejectsForgedIdentities(() => group, nodes)
 })
 
 describe("ConnectRoutes", () => {
@@ -335,11 +379,14 @@ describe("ConnectRoutes", () => {
     const identities = seen.map(({ identity }) => identity)
     expect(identities).toEqual(expect.arrayContaining([ANN, { by: 1, values: {} }]))
 
-    const closed = { ...group.config, epoch: 3, allowAnonymous: false }
-    await Effect.runPromise(node.announce(closed))
-    await Effect.runPromise(node.activate(3))
-    await eventually(() => node.epochs().at(-1)!.state === "active")
-    for (const error of await call()) expect(error).toMatch(/anonymous clients are not allowed/)
+    // The routes must not suggest that they protect a service whose own port is open.
+    const changes = [{ clients: "any", allowAnonymous: true }, { allowAnonymous: false }] as const
+    for (const [i, change] of changes.entries()) {
+      await Effect.runPromise(node.announce({ ...group.config, epoch: 3 + i, ...change }))
+      await Effect.runPromise(node.activate(3 + i))
+      await eventually(() => node.epochs().at(-1)!.state === "active")
+      for (const error of await call()) expect(error).toMatch(/mounted routes are disabled/)
+    }
   })
 
   it("returns unavailable on a removed member, and keeps serving on the others", async () => {
@@ -364,20 +411,22 @@ describe("ConnectRoutes", () => {
     await eventually(async () => expect(await put(1)).toBe("no error"))
   })
 
-  it("warns if the node's own port is open, and sets no identity on plaintext links", async () => {
-    const routes = ConnectRoutes.make(Kv)
-    await start(await SocketGroup.make({ size: 1, f: 0 }), 1, [routes])
-    expect(logged.join()).toContain("clients can bypass the router's interceptors")
-    await connect(KvService, routes).put({}, as("ann"))
-    expect(getIdentities()).toEqual([[1, undefined]])
+  it.each([
+    ["a closed group", { ...MOUNTED, allowAnonymous: false }, /does not accept standard clients/],
+    ["an open port", { ...MOUNTED, clients: "any", allowAnonymous: true }, /could bypass/],
+    ["open links", { ...MOUNTED, clients: "any", allowAnonymous: false }, /could bypass/],
+    ["plaintext links", {}, /could bypass/]
+  ] as const)("refuses to start a node with %s, and names the fix", async (_, options, reason) => {
+    const group = await SocketGroup.make({ size: 1, f: 0, ...options })
+    const error = await getError(start(group, 1, [ConnectRoutes.make(Kv)]))
+    expect(error).toMatch(reason)
+    expect(error).toContain('"allowAnonymous": "mounted"')
   })
 
-  it.each([
-    ["a closed group", { keys: true, security: "encrypted" }, /does not accept standard clients/],
-    ["identities on plaintext links", {}, /could forge an identity on plaintext links/]
-  ] as const)("refuses to start a node with %s", async (_, options, error) => {
-    const group = await SocketGroup.make({ size: 1, f: 0, ...options })
-    expect(await getError(start(group, 1, [ConnectRoutes.make(Kv, { identify })]))).toMatch(error)
+  it("refuses to start a node whose own option disables the routes", async () => {
+    const group = await SocketGroup.make({ ...MOUNTED, size: 1, f: 0 })
+    const started = start(group, 1, [ConnectRoutes.make(Kv)], { allowAnonymous: false })
+    expect(await getError(started)).toMatch(/option disables mounted routes/)
   })
 
   it("refuses to start a second node with the same routes", async () => {

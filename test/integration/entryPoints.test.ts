@@ -3,6 +3,7 @@
  * deadlines and cancellation in each cell. docs/reference/entry-points.md describes the results.
  */
 import { once } from "node:events"
+import { readFileSync } from "node:fs"
 import { createServer } from "node:http"
 import type { AddressInfo } from "node:net"
 import { inspect } from "node:util"
@@ -315,22 +316,30 @@ const router = createServer(
 )
 
 beforeAll(async () => {
-  const open = { clients: "any", allowAnonymous: true, autoClose: false } as const
-  const group = await SocketGroup.make({ ...open, keys: true, security: "encrypted" })
-  // The unary transport works only with plaintext links, which the bridge rejects.
-  const plaintext = await SocketGroup.make(open)
+  const mounted = { keys: true, security: "encrypted", allowAnonymous: "mounted" } as const
+  const group = await SocketGroup.make({ ...mounted, autoClose: false })
+  group.update({ clients: [group.makeKey("client"), group.makeKey("page")] })
+  // The unary transport needs plaintext links, and mounted routes close the nodes' own ports.
+  const plaintext = await SocketGroup.make({ allowAnonymous: true, autoClose: false })
   groups.push(group, plaintext)
   await Promise.all([startNodes(group, routes), startNodes(plaintext, [])])
   await once(router.listen(0, "127.0.0.1"), "listening")
   const { url } = await startBridge(group)
   const unary = NodeGroup.layerFile(plaintext.groupFile, { transport: "unary" })
+  const link = NodeGroup.layerFile(group.groupFile, { key: group.keyFile("client") })
+  const page = WebGroup.layer(group.config, {
+    url,
+    key: readFileSync(group.keyFile("page"), "utf8")
+  })
   const { port } = router.address() as AddressInfo
   clients = {
-    "a link": await makeQuorateClient(group, NodeGroup.layerFile(group.groupFile)),
+    "a link": await makeQuorateClient(group, link),
     "the unary transport": await makeQuorateClient(plaintext, unary),
-    "the bridge": await makeQuorateClient(group, WebGroup.layer(group.config, { url })),
-    "a node's port with HTTP/2": makeStandardClient(group.address(1), "2", [atConnectEntry]),
-    "a node's port with HTTP/1.1": makeStandardClient(group.address(1), "1.1", [atConnectEntry]),
+    "the bridge": await makeQuorateClient(group, page),
+    "a node's port with HTTP/2": makeStandardClient(plaintext.address(1), "2", [atConnectEntry]),
+    "a node's port with HTTP/1.1": makeStandardClient(plaintext.address(1), "1.1", [
+      atConnectEntry
+    ]),
     "a mounted router": makeStandardClient(`127.0.0.1:${port}`, "1.1", [])
   }
 })

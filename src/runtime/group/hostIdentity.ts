@@ -143,7 +143,9 @@ export type UnaryEntry = "unary transport" | "own port" | "mounted route"
  * unauthenticated, or `undefined` to accept it.
  */
 export const checkUnaryAccess = (group: AccessConfig, entry: UnaryEntry): string | undefined => {
-  if (entry === "mounted route") return allowsRelay(group) ? undefined : ANONYMOUS_DENIED
+  // A node checks this setting at startup, but a later epoch can change it.
+  if (entry === "mounted route")
+    return group.allowAnonymous === "mounted" ? undefined : MOUNTS_DISABLED
   if (entry === "own port") {
     if (allowsAnonymous(group)) return undefined
     return group.allowAnonymous === "mounted" ? MOUNTED_ONLY : ANONYMOUS_DENIED
@@ -153,6 +155,10 @@ export const checkUnaryAccess = (group: AccessConfig, entry: UnaryEntry): string
   return `the group requires ${group.security} links, but this call did not use a link; ${hint}`
 }
 
+export const MOUNTED_HINT =
+  'set "security": "encrypted" and "allowAnonymous": "mounted" in every group file, ' +
+  'and remove "clients": "any"'
+const MOUNTS_DISABLED = `mounted routes are disabled in this group; ${MOUNTED_HINT}`
 const MOUNTED_ONLY =
   "anonymous clients are not allowed on this port; call the application's own port instead"
 const ANONYMOUS_DENIED =

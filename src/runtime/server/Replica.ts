@@ -19,12 +19,7 @@ import type { Protocol } from "../Service.ts"
 import { currentObservers, getPreciseMs } from "../telemetry/attachObservers.ts"
 import { type LogPrinter, makeLogPrinter } from "../telemetry/operatorLog.ts"
 import { Transport } from "../transport/Transport.ts"
-import {
-  type EpochRuntime,
-  type ReplicaDeps,
-  toReplicaError,
-  withAnonymousPolicy
-} from "./epochRuntime.ts"
+import { type EpochRuntime, type ReplicaDeps, toReplicaError } from "./epochRuntime.ts"
 import { EpochStore } from "./epochStore.ts"
 import { Member } from "./Member.ts"
 import { attachMounts } from "./mount.ts"
@@ -86,13 +81,12 @@ const start = Effect.fnUntraced(function* (protocols: ReadonlyArray<Protocol<any
   if (invalid !== undefined) return yield* invalid
   const store = yield* openStore(member, group)
   const sharedHost = yield* acquireHost(setup, getListenGroup(group, store), print)
-  const access = withAnonymousPolicy(group, { member, sharedHost })
   const deps: ReplicaDeps = {
     ...setup,
     context,
     observers: yield* currentObservers,
     limits: { ...LIMITS, ...member.limits },
-    sharedHost: yield* attachMounts(sharedHost, setup, access, print),
+    sharedHost: yield* attachMounts(sharedHost, setup, group),
     print
   }
   const epochs = new ReplicaEpochs(deps, group, store)

@@ -330,7 +330,7 @@ export class EpochRuntime {
  * Returns the group with this node's effective `allowAnonymous` setting. It is evaluated for each
  * epoch, because a later group file may restrict access.
  */
-export const withAnonymousPolicy = (
+const withAnonymousPolicy = (
   group: Group["Service"],
   { member, sharedHost }: Pick<ReplicaDeps, "member" | "sharedHost">
 ): Group["Service"] => {

@@ -232,11 +232,7 @@ export class Gateway {
       trace: span?.context,
       metadata: call.metadata,
       caller: caller || undefined,
-      // Peers cannot verify the author of an identity on a plaintext link, and would reject it.
-      identity:
-        call.mounted === undefined || group.security === "plaintext"
-          ? undefined
-          : { by: this.options.self, values: call.mounted.identity },
+      identity: call.mounted && { by: this.options.self, values: call.mounted.identity },
       targets: isBroadcast ? group.system.members : this.selfTargets,
       decode: (body) => body,
       policy: isBroadcast ? matchingBodies : firstReply,

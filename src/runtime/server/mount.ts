@@ -9,8 +9,7 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import { ReplicaError } from "../group/errors.ts"
 import type { Group } from "../group/Group.ts"
-import { allowsAnonymous, allowsRelay } from "../group/linkPolicy.ts"
-import type { LogPrinter } from "../telemetry/operatorLog.ts"
+import { MOUNTED_HINT } from "../group/hostIdentity.ts"
 import { makeUnaryError, type UnaryHandler } from "../transport/Transport.ts"
 import { CallRouter } from "./callRouter.ts"
 import type { SharedHost } from "./SharedHost.ts"
@@ -18,14 +17,8 @@ import type { ReplicaSetup } from "./validateMember.ts"
 
 /** Passes the calls of one mounted service to the node that currently runs it. */
 export class Mount implements UnaryHandler {
-  /** Whether the application supplies the identities of its callers. */
-  readonly identifies: boolean
   /** The epochs of the attached node, or `undefined` if no node is attached. */
   epochs: CallRouter | undefined
-
-  constructor(identifies: boolean) {
-    this.identifies = identifies
-  }
 
   readonly unary: UnaryHandler["unary"] = (call, done) => {
     const { epochs } = this
@@ -43,14 +36,11 @@ export const getMountKey = (typeName: string): Context.Service<never, Mount> =>
 /**
  * Attaches the node to the mounts of its services until the scope closes. Returns a host that also
  * opens each epoch to those mounts.
- *
- * @param group the group, with this node's effective `allowAnonymous`
  */
 export const attachMounts = Effect.fnUntraced(function* (
   sharedHost: SharedHost["Service"],
   { protocols, member }: ReplicaSetup,
-  group: Group["Service"],
-  print: LogPrinter
+  group: Group["Service"]
 ) {
   const epochs = new CallRouter(sharedHost.host)
   for (const { descriptor } of protocols) {
@@ -59,16 +49,12 @@ export const attachMounts = Effect.fnUntraced(function* (
     )
     if (mount === undefined) continue
     const location = `node ${member.id}, routes of ${descriptor.typeName}`
-    const problem = checkMount(mount, group)
+    const problem = checkMount(mount, group, member)
     if (problem !== undefined) return yield* new ReplicaError({ location, ...problem })
     yield* Effect.acquireRelease(
       Effect.sync(() => (mount.epochs = epochs)),
       () => Effect.sync(() => (mount.epochs = undefined))
     )
-    if (allowsAnonymous(group)) {
-      const reason = "clients can bypass the router's interceptors by calling the node's own port"
-      print("Warn", `${location}: ${reason}; ${MOUNTED_HINT}`, { reason: "mount_bypass" })
-    }
   }
   const open: SharedHost["Service"]["open"] = (node) =>
     Effect.map(sharedHost.open(node), (close) => {
@@ -81,22 +67,25 @@ export const attachMounts = Effect.fnUntraced(function* (
   return { ...sharedHost, open }
 })
 
-const MOUNTED_HINT =
-  'set "security": "encrypted" and "allowAnonymous": "mounted" in every group file'
-
 const checkMount = (
   mount: Mount,
-  group: Group["Service"]
+  group: Group["Service"],
+  member: ReplicaSetup["member"]
 ): { readonly reason: string; readonly hint: string } | undefined => {
   if (mount.epochs !== undefined) {
     const hint = "call ConnectRoutes.make once for each node"
     return { reason: "the routes already belong to a running node", hint }
   }
-  if (!allowsRelay(group))
-    return { reason: "the group does not accept standard clients", hint: MOUNTED_HINT }
-  if (mount.identifies && group.security === "plaintext") {
-    const reason = '"identify" is set, but any client could forge an identity on plaintext links'
+  if (group.allowAnonymous !== "mounted") {
+    const reason =
+      group.clients === "any"
+        ? "any client could bypass the router's interceptors by calling a node's own port"
+        : "the group does not accept standard clients"
     return { reason, hint: MOUNTED_HINT }
+  }
+  if (member.allowAnonymous === false) {
+    const reason = `the node's "allowAnonymous" option disables mounted routes`
+    return { reason, hint: "remove the option" }
   }
   return undefined
 }
