@@ -1,10 +1,11 @@
 /** Reads and validates TLS keys and certificates, so that errors surface before any connection. */
-import { createPrivateKey, X509Certificate } from "node:crypto"
+import { X509Certificate } from "node:crypto"
 import { resolve } from "node:path"
 import { createSecureContext, type SecureContextOptions } from "node:tls"
 import { getErrorMessage } from "../../base/errorMessage.ts"
 import { makeConfigError } from "../../runtime/group/errors.ts"
 import type { DialTls, ListenTls } from "../http2/tls.ts"
+import { parsePrivateKey } from "../keys/nodeKeys.ts"
 import { checkKeyPermissions, readText } from "./readText.ts"
 
 /** The TLS settings for outgoing connections to nodes that have `"tls": true` in the group file. */
@@ -138,7 +139,7 @@ const checkKeyPair = (
 ): void => {
   let matches: boolean
   try {
-    matches = leaf.checkPrivateKey(createPrivateKey(key))
+    matches = leaf.checkPrivateKey(parsePrivateKey(key))
   } catch {
     throw makeConfigError(
       resolve(keyPath),

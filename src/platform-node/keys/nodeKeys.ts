@@ -48,10 +48,22 @@ export const generateKey = (): GeneratedKey => {
 /** Generates an ephemeral key for a client that signs its requests. The key is never stored. */
 export const makeSigner = (): Signer => toSigner(generateKeyPairSync("ed25519").privateKey)
 
+/**
+ * Like `createPrivateKey`, but tries twice. A corrupt TLS record on any connection leaves an error
+ * in OpenSSL's queue, which makes the next call fail even for a valid key. That call clears it.
+ */
+export const parsePrivateKey = (pem: string): KeyObject => {
+  try {
+    return createPrivateKey(pem)
+  } catch {
+    return createPrivateKey(pem)
+  }
+}
+
 /** Parses a private key. Returns `undefined` unless it is an Ed25519 key in PEM format. */
 export const parseSigner = (pem: string): Signer | undefined => {
   try {
-    const key = createPrivateKey(pem)
+    const key = parsePrivateKey(pem)
     return key.asymmetricKeyType === "ed25519" ? toSigner(key) : undefined
   } catch {
     return undefined
