@@ -48,7 +48,7 @@ import { AmountSchema, SumSchema } from "../../gen/pbft/v1/normal_pb.ts"
 import { Pbft as PbftService } from "../../gen/pbft/v1/pbft_pb.ts"
 import { Pbft } from "../../gen/pbft/v1/pbft_quorate.ts"
 import type { Connection, Packet } from "../../src/base/ports.ts"
-import { readSource } from "../repository/sources.ts"
+import { readColumn } from "../support/accessTable.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { type BridgeOptions, startBridge } from "../support/network/bridge.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"
@@ -59,16 +59,6 @@ const sum: StateMachine.StateMachine<{ sum: number }, typeof AmountSchema, typeo
   initial: () => ({ sum: 0 }),
   apply: (state, { amount }) => ({ sum: (state.sum += amount) }),
   read: ({ sum }) => ({ sum })
-}
-
-/** Returns the cells of one column of the table, keyed by caller. */
-const readColumn = (column: string): Readonly<Record<string, string>> => {
-  const [table] = readSource("SECURITY.md").text.match(/^\| Caller .*(\n\|.*)+/m)!
-  const [heading, _, ...rows] = table
-    .split("\n")
-    .map((line) => line.split("|").map((cell) => cell.trim()))
-  const at = heading!.indexOf(column)
-  return Object.fromEntries(rows.map((cells) => [cells[1], cells[at]!]))
 }
 
 /** An invalid group file, which is distinctive enough to be found in recorded traffic. */
