@@ -5,8 +5,12 @@ import { expect, it } from "@effect/vitest"
 import { Cause, Context, Deferred, Effect, Fiber, Layer, Logger, References, Stream } from "effect"
 import { makePaxosClient, Paxos, paxos } from "quorate/consensus"
 import { vi } from "vitest"
+import * as KvStore from "../../apps/paxos/kv/client.ts"
+import { get, put } from "../../apps/paxos/kv/commands.ts"
+import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
+import { Paxos as PaxosDescriptor } from "../../gen/paxos/v1/paxos_pb.ts"
 import { AmountSchema, SumSchema } from "../../gen/pbft/v1/normal_pb.ts"
-import { HandlerError, Interceptor } from "../../src/index.ts"
+import { HandlerError, Interceptor, Table } from "../../src/index.ts"
 import { Host } from "../../src/runtime/server/host.ts"
 import { HostBinding } from "../../src/runtime/server/hostBinding.ts"
 import * as Replica from "../../src/runtime/server/Replica.ts"
@@ -140,6 +144,46 @@ it.live("a node hides its state machine's exceptions from clients and logs their
       yield* Effect.promise(() => eventually(() => expect(stop).toHaveBeenCalled()))
       expect(stop.mock.calls[0]).toEqual([{ code: "not_ready", detail: "node has halted" }])
       expect(logged.join()).toMatch(/in apply\n\s+at queryDatabase/)
+    }).pipe(Effect.provide(Layer.provide(Paxos.layer, group.client)))
+  }).pipe(Effect.scoped)
+)
+
+it.live("the key-value store hides its exceptions from clients and logs their stacks", () =>
+  Effect.gen(function* () {
+    const logged: Array<string> = []
+    const logger = Logger.make(({ cause }) => logged.push(Cause.pretty(cause)))
+    const group = yield* SocketGroup.effect({ network: "http2", size: 1, f: 0, durable: true })
+    const getItem = Table.prototype.get
+    const stop = vi.spyOn(HostBinding.prototype, "stop")
+    const spies = [
+      stop,
+      vi.spyOn(Host.prototype, "size", "get").mockReturnValue(2),
+      vi.spyOn(Table.prototype, "get").mockImplementation(function (this: Table<unknown>, key) {
+        return key.startsWith("broken") ? queryDatabase(key) : getItem.call(this, key)
+      })
+    ]
+    yield* Effect.addFinalizer(() => Effect.sync(() => spies.map((it) => it.mockRestore())))
+    const member = group.member(1, { disk: new MemoryDisk({ later: setImmediate }), init: true })
+    yield* Layer.build(
+      Layer.provide(Replica.layer(ReplicatedStore), [member, Logger.layer([logger])])
+    )
+    const baseUrl = `http://${group.address(1)}`
+    const transport = createConnectTransport({ baseUrl, httpVersion: "2" })
+    const standard = createClient(PaxosDescriptor, transport)
+    yield* Effect.gen(function* () {
+      const error = yield* Effect.flip(KvStore.read(get("broken read"), LONG_TIMEOUT))
+      const standardError = yield* Effect.promise(() =>
+        standard.read(encodeCommand(get("broken read"))).then(String, String)
+      )
+      for (const text of [error.message + JSON.stringify(error), standardError]) {
+        expect(text).toContain("internal error")
+        expect(text).not.toContain(SECRET)
+      }
+      expect(logged.join()).toMatch(/in broken read\n\s+at queryDatabase/)
+      yield* Effect.forkScoped(KvStore.submit(put("broken write", ""), LONG_TIMEOUT))
+      yield* Effect.promise(() => eventually(() => expect(stop).toHaveBeenCalled()))
+      expect(stop.mock.calls[0]).toEqual([{ code: "not_ready", detail: "node has halted" }])
+      expect(logged.join()).toMatch(/in broken write\n\s+at queryDatabase/)
     }).pipe(Effect.provide(Layer.provide(Paxos.layer, group.client)))
   }).pipe(Effect.scoped)
 )
