@@ -5,7 +5,8 @@ import { CODES, type Code, HTTP_STATUS } from "../../src/base/errorCode.ts"
  * The error for a call that was rejected and did not change the state. Throw it from a command to
  * reject the call; the caller receives the same message, code and status code. Quorate also uses
  * it, for example for invalid input (`invalid_argument`) and for a full state
- * (`resource_exhausted`).
+ * (`resource_exhausted`). If a command throws anything else, the caller receives a generic `Error`,
+ * and the exception goes to `onWarning`.
  *
  * @example
  * ```ts
@@ -82,9 +83,9 @@ export interface Failure {
   /** The code of a `RejectedError`, unless it follows from the status code. */
   readonly code?: string
 }
-export const toFailure = (error: unknown): Failure => {
-  if (!(error instanceof RejectedError))
-    return { message: error instanceof Error ? error.message : String(error), statusCode: 0 }
+/** Serializes an error. Pass exceptions through {@link hideException} first. */
+export const toFailure = (error: Error): Failure => {
+  if (!(error instanceof RejectedError)) return { message: error.message, statusCode: 0 }
   const { message, code, statusCode } = error
   return { message, statusCode, ...(code !== fromHttpStatus(statusCode) && { code }) }
 }
@@ -92,6 +93,30 @@ export const toError = ({ message, statusCode, code }: Failure): Error =>
   statusCode > 0
     ? new RejectedError(message, CODES.find((it) => it === code) ?? statusCode)
     : new Error(message)
+
+/** Receives an exception of the service's code, and a line that says where it occurred. */
+export type ExceptionHandler = (line: string, thrown: unknown) => void
+
+/**
+ * Returns the error that a caller may see when the service's code has thrown. A `RejectedError` is
+ * deliberate and passes unchanged. Any other value goes to `warn`, and the caller receives a fixed
+ * message. This also applies to a caller in the same process, because web frameworks send an
+ * error's message to the end user, and because the result must not depend on who is the leader.
+ */
+export const hideException = (
+  kind: "command" | "schema" | "migration",
+  name: string,
+  thrown: unknown,
+  warn: ExceptionHandler
+): Error => {
+  if (thrown instanceof RejectedError) return thrown
+  // A faulty client can choose the name, and must not be able to forge or flood log entries.
+  const escaped = JSON.stringify(name.slice(0, NAME_LENGTH_MAX)).slice(1, -1)
+  warn(`${kind} ${UNEXPECTED_ERROR}: ${escaped}`, thrown)
+  return new Error(`${kind} "${name}" failed with an internal error; see the replicas' warnings`)
+}
+const NAME_LENGTH_MAX = 200
+export const UNEXPECTED_ERROR = "threw an unexpected error"
 
 /**
  * The error for a call that timed out or was cut short before its result arrived. The command may

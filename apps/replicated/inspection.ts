@@ -16,12 +16,12 @@ import {
   type StateInfoSchema
 } from "../../gen/replicated/v1/inspection_quorate.ts"
 import { bytesEqual, concatAll } from "../../src/base/bytes.ts"
-import { formatThrown } from "../../src/base/errorMessage.ts"
 import type { GroupConfig } from "../../src/runtime/group/Group.ts"
 import { HandlerError } from "../../src/runtime/protocol/HandlerError.ts"
 import type { Protocol } from "../../src/runtime/Service.ts"
 import { encodeState, encodeSteps } from "../../src/state/stateCodec.ts"
 import { Table } from "../../src/state/Table.ts"
+import { RejectedError } from "./errors.ts"
 import { type Export, Exports, makeThrottle } from "./inspectionLimits.ts"
 import { type ServiceReplica, STALENESS_MS_MAX } from "./replica.ts"
 import { isRecord } from "./state/patches.ts"
@@ -59,18 +59,28 @@ export const makeInspection = <State>(
   const [show, follow] = [makeShow(replica, options), makeFollow(replica)]
   const protocol = Inspection.protocol({
     getState: ({ call, message }) => authorize(call, show(message)),
-    watch: ({ call }) => authorize(call, Stream.fromAsyncIterable(follow(), toHandlerError))
+    watch: ({ call }) =>
+      authorize(
+        call,
+        Stream.fromAsyncIterable(follow(), (error) => error).pipe(
+          Stream.catch((error) => Stream.fromEffect(failOrDie(error)))
+        )
+      )
   })
   return { ...protocol, spec: { ...protocol.spec, isForClients: true } }
 }
 
 export const NOT_OWNER =
   "permission denied: inspecting a replica requires that replica's key or an operator key"
-const toHandlerError = (error: unknown): HandlerError =>
-  new HandlerError({ code: "unavailable", detail: formatThrown(error) })
+
+/** Passes a rejection to the client. Any other error is a defect, which the node hides and logs. */
+const failOrDie = (error: unknown): Effect.Effect<never, HandlerError> =>
+  error instanceof RejectedError
+    ? Effect.fail(new HandlerError({ code: error.code, detail: error.message }))
+    : Effect.die(error)
 
 const attempt = <A>(run: () => A): Effect.Effect<A, HandlerError> =>
-  Effect.try({ try: run, catch: toHandlerError })
+  Effect.catchDefect(Effect.sync(run), failOrDie)
 
 type StateChunk = MessageInitShape<typeof StateChunkSchema>
 
@@ -188,7 +198,10 @@ const makeFollow = <State>(replica: ServiceReplica<State>) => {
   let subscribers = 0
   return async function* (): AsyncGenerator<MessageInitShape<typeof ExecutedCommandSchema>, void> {
     if (subscribers === SUBSCRIBERS_MAX)
-      throw new Error(`too many clients are following (limit: ${SUBSCRIBERS_MAX}): retry later`)
+      throw new RejectedError(
+        `too many clients are following (limit: ${SUBSCRIBERS_MAX}): retry later`,
+        "unavailable"
+      )
     subscribers++
     try {
       for await (const change of replica.changes(replica.position))

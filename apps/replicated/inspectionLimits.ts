@@ -8,6 +8,7 @@
  */
 import * as Effect from "effect/Effect"
 import * as Semaphore from "effect/Semaphore"
+import { RejectedError } from "./errors.ts"
 
 /** Runs one synchronous step of an inspection request. */
 export type Throttle = <A, E>(step: Effect.Effect<A, E>) => Effect.Effect<A, E>
@@ -41,13 +42,14 @@ export type Export = Generator<Uint8Array, void>
 export class Exports {
   private readonly lastReadMs = new Map<Export, number>()
 
-  /** @throws Error if every slot holds an export that is being read */
+  /** @throws RejectedError if every slot holds an export that is being read */
   add(added: Export, nowMs: number): void {
     if (this.lastReadMs.size === EXPORTS_MAX) {
       const [stalest, readMs] = [...this.lastReadMs].reduce((a, b) => (b[1] < a[1] ? b : a))
       if (nowMs - readMs < EXPORT_STALL_MS)
-        throw new Error(
-          `too many exports and backups in progress (limit: ${EXPORTS_MAX}): retry later`
+        throw new RejectedError(
+          `too many exports and backups in progress (limit: ${EXPORTS_MAX}): retry later`,
+          "unavailable"
         )
       this.delete(stalest)
     }
@@ -56,11 +58,14 @@ export class Exports {
 
   /**
    * Returns the next bytes, or `undefined` at the end.
-   * @throws Error if the export lost its slot, so that it cannot be mistaken for a complete export
+   * @throws RejectedError if the export lost its slot, so that it does not appear to be complete
    */
   read(from: Export, nowMs: number): Uint8Array | undefined {
     if (!this.lastReadMs.has(from))
-      throw new Error(`export canceled after stalling for ${EXPORT_STALL_MS} ms: read it faster`)
+      throw new RejectedError(
+        `export canceled after stalling for ${EXPORT_STALL_MS} ms: read it faster`,
+        "unavailable"
+      )
     this.lastReadMs.set(from, nowMs)
     return from.next().value ?? undefined
   }

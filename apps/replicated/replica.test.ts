@@ -9,7 +9,7 @@ const program = { version: 1, initial: () => ({ bookings: 0 }), migrate: {}, com
 /** Creates a replica whose port has stubs for all functions that the test does not provide. */
 const makeReplica = (port: Partial<GroupPort>) => {
   const never = (): never => expect.unreachable()
-  return new ServiceReplica(program, {
+  const stubs: GroupPort = {
     self: 1,
     leader: never,
     submit: never,
@@ -24,9 +24,9 @@ const makeReplica = (port: Partial<GroupPort>) => {
     runWithCpuLimit: never,
     makeCallId: (id) => id,
     pause: never,
-    startTimer: () => () => {},
-    ...port
-  })
+    startTimer: () => () => {}
+  }
+  return new ServiceReplica(program, { ...stubs, ...port }, never)
 }
 
 it("states() yields the initial state once, before any command is applied", async () => {

@@ -17,10 +17,16 @@
  * - A call resolves only after this replica has applied it, which gives read-your-writes
  *   consistency.
  */
-import { getErrorMessage } from "../../src/base/errorMessage.ts"
 import { decodeState } from "../../src/state/stateCodec.ts"
 import type { Entry } from "./entry.ts"
-import { HistoryExpiredError, OutcomeUnknownError, RejectedError, toError } from "./errors.ts"
+import {
+  type ExceptionHandler,
+  HistoryExpiredError,
+  hideException,
+  OutcomeUnknownError,
+  RejectedError,
+  toError
+} from "./errors.ts"
 import { KEY_TTL_MS_DEFAULT, makeKeyedCallId } from "./idempotency.ts"
 import { digestSource } from "./inputFields.ts"
 import { formatPosition, parsePosition } from "./position.ts"
@@ -74,8 +80,8 @@ export interface CommandRequest {
 /** The outcome of one attempt to execute a command. */
 export type Outcome =
   | { readonly kind: "executed"; readonly index: number }
-  /** The command threw, and changed nothing. */
-  | { readonly kind: "failed"; readonly error: unknown }
+  /** The command threw, and changed nothing. The error is safe to show to the caller. */
+  | { readonly kind: "failed"; readonly error: Error }
   /** The replica cannot execute the command now, usually because it is not the leader. Retry. */
   | { readonly kind: "notLeader" }
   /** The history no longer reaches back to `sinceIndex`, so the command may have been executed. */
@@ -168,6 +174,7 @@ interface IndexWaiter {
 export class ServiceReplica<State> {
   private readonly group: GroupPort
   private readonly program: Program<State>
+  private readonly warn: ExceptionHandler
   private machine: Machine<State> = makeMachine()
   /** Caches the machine's immutable state (`of`), migrated to this program's version. */
   private view: { readonly of: State; readonly state: State } | undefined
@@ -182,9 +189,11 @@ export class ServiceReplica<State> {
   /** The reason for which this replica has closed, if it has. */
   private closed: Error | undefined
 
-  constructor(program: Program<State>, group: GroupPort) {
+  /** @param warn receives the exceptions that are hidden from callers */
+  constructor(program: Program<State>, group: GroupPort, warn: ExceptionHandler) {
     this.program = program
     this.group = group
+    this.warn = warn
   }
 
   /** The index of the last entry that this replica has applied. */
@@ -446,8 +455,12 @@ export class ServiceReplica<State> {
     try {
       term = this.getOrStartTerm()
     } catch (error) {
-      const problem = `failed to migrate the state to version ${this.program.version}`
-      return { kind: "failed", error: new Error(`${problem}: ${getErrorMessage(error)}`) }
+      const name = `version ${this.program.version}`
+      const shown = hideException("migration", name, error, this.warn)
+      if (!(shown instanceof RejectedError)) return { kind: "failed", error: shown }
+      // The migration was rejected, not the command, so the status code must not reach the caller.
+      const problem = `failed to migrate the state to ${name}: ${shown.message}`
+      return { kind: "failed", error: new Error(problem) }
     }
     return new Promise((resolve) => {
       this.addOutcomeListener(request.call, resolve)
@@ -664,10 +677,12 @@ export class ServiceReplica<State> {
           if (isDone) return term.confirm(failureNumber)
         }
       },
-      onFailed: (call, error) =>
+      onFailed: (call, thrown, name) =>
         this.settle(
           call,
-          error instanceof HistoryExpiredError ? { kind: "expired" } : { kind: "failed", error }
+          thrown instanceof HistoryExpiredError
+            ? { kind: "expired" }
+            : { kind: "failed", error: hideException("command", name, thrown, this.warn) }
         ),
       onEnded: (calls) => {
         for (const call of calls) this.settle(call, { kind: "notLeader" })

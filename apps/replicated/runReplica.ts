@@ -2,6 +2,7 @@
  * Manages the lifecycle of a replica's node in both modes: startup, graceful shutdown and halting.
  * This is the bridge between the promise-based API and the Effect layers that run the node.
  */
+import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -14,6 +15,7 @@ import * as NodeGroup from "../../src/platform-node/NodeGroup.ts"
 import type { Protocol } from "../../src/runtime/Service.ts"
 import { Member } from "../../src/runtime/server/Member.ts"
 import * as Replica from "../../src/runtime/server/Replica.ts"
+import { formatLogCause } from "../../src/runtime/telemetry/operatorLog.ts"
 import { CurrentMetrics } from "../../src/runtime/telemetry/Telemetry.ts"
 import { Transport } from "../../src/runtime/transport/Transport.ts"
 import { StalenessTracker } from "./crash/staleness.ts"
@@ -57,11 +59,12 @@ interface RunOptions<State> {
   readonly onClosed?: () => Promise<void>
 }
 
-/** Forwards the warning that the state is nearly full from the node's log. */
-const makeStateFullLogger = (report: (line: string) => void) =>
-  Logger.make(({ message, fiber }) => {
+/** Forwards exceptions, and the warning that the state is nearly full, from the node's log. */
+const makeForwardingLogger = (report: (line: string) => void) =>
+  Logger.make(({ message, cause, fiber }) => {
     const { reason } = fiber.getRef(References.CurrentLogAnnotations)
     if (reason === "state_nearly_full") report(String(message))
+    else if (Cause.hasDies(cause)) report(`${message}${formatLogCause(cause)}`)
   })
 
 export const runReplica = async <State>({
@@ -131,7 +134,7 @@ export const runReplica = async <State>({
     startup.waitFor(what, Promise.race([promise, stopped]))
   const building = Layer.buildWithScope(node, scope).pipe(
     Effect.provideContext(context),
-    Effect.provide(Logger.layer([startup.logger, makeStateFullLogger(report)])),
+    Effect.provide(Logger.layer([startup.logger, makeForwardingLogger(report)])),
     (effect) => Effect.runPromise(effect, { signal: startup.signal })
   )
   const catchUp = async (): Promise<void> => {

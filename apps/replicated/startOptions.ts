@@ -51,8 +51,8 @@ interface CommonOptions {
   /**
    * Receives operational warnings: the replica is waiting for peers, found corrupt data, truncated
    * its log, was contacted by replicas that `quorate recover` left behind, or has an expiring or
-   * rejected certificate. It also receives leader and view changes, evidence of equivocation, and
-   * reports of throttled peers.
+   * rejected certificate. It also receives leader and view changes, evidence of equivocation,
+   * reports of throttled peers, and the exceptions of commands with their stacks.
    * @defaultValue `process.emitWarning`
    */
   readonly onWarning?: ((line: string) => void) | undefined

@@ -67,6 +67,15 @@ describe("checkReplicated", () => {
     }
   })
 
+  it("reports why a command failed if it stored a value that is not plain data", async () => {
+    const dated = replicated({
+      name: "dated",
+      state: () => ({ at: undefined as unknown }),
+      commands: { touch: (state, _: null) => void (state.at = new Date()) }
+    })
+    assert.match(await message(checkReplicated(dated, { touch: () => null })), /at is .*Date/)
+  })
+
   it("detects a nondeterministic command, but allows Date and Math.random", async () => {
     let calls = 0
     const ticketsWith = (ticket: () => object | string | number) =>

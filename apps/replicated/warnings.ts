@@ -1,5 +1,8 @@
 /** Delivers a replica's warnings without endangering the process that hosts it. */
+import * as Cause from "effect/Cause"
 import { getErrorMessage } from "../../src/base/errorMessage.ts"
+import { formatLogCause } from "../../src/runtime/telemetry/operatorLog.ts"
+import type { ExceptionHandler } from "./errors.ts"
 
 type WarningHandler = (line: string) => void
 
@@ -19,6 +22,21 @@ export const makeWarningEmitter = (service: string): WarningHandler => {
     if (emittedAtMs.size === REMEMBERED_MAX) emittedAtMs.delete(emittedAtMs.keys().next().value!)
     emittedAtMs.set(line, nowMs)
     process.emitWarning(`${service}: ${line}`)
+  }
+}
+
+/** Returns a handler that reports each exception with its stack and its causes. */
+export const makeExceptionHandler =
+  (report: WarningHandler): ExceptionHandler =>
+  (line, thrown) =>
+    report(line + formatException(thrown))
+
+const formatException = (thrown: unknown): string => {
+  try {
+    return formatLogCause(Cause.die(thrown))
+  } catch {
+    // A command can throw any value, including an object whose getters throw.
+    return ": unprintable value"
   }
 }
 

@@ -172,7 +172,7 @@ describe("a replicated service", () => {
     // commands.
     assert.match(
       String(await getRejection(second.fail(null, { idempotencyKey: "request 7" }))),
-      /it broke/
+      /"fail" failed with an internal error/
     )
   })
 
@@ -517,7 +517,10 @@ describe("a replicated service", () => {
 
   it("rolls back a command that throws or changes too much state", async () => {
     const [node] = await startAll(1)
-    assert.match(String(await getRejection(node!.fail(null))), /it broke/)
+    assert.match(
+      String(await getRejection(node!.fail(null))),
+      /"fail" failed with an internal error/
+    )
     assert.match(
       String(await getRejection(node!.fill(1_100_000))),
       /changes too much state: 1100\d+ bytes \(limit/

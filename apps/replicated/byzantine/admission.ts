@@ -10,11 +10,11 @@
  * also passes at all replicas with the same code. No client can therefore make those replicas halt.
  */
 import type { CommandRequest } from "../../../gen/replicated/v1/replicated_pb.ts"
-import { getErrorMessage } from "../../../src/base/errorMessage.ts"
 import { CallError } from "../../../src/client/effect/CallError.ts"
-import { decodeState, encodeState } from "../../../src/state/stateCodec.ts"
+import { decodeState, encodeState, NotSerializableError } from "../../../src/state/stateCodec.ts"
 import { hasSchema, validateSync } from "../command.ts"
 import { runDeterministic } from "../deterministic.ts"
+import { type ExceptionHandler, hideException } from "../errors.ts"
 import { digestCall } from "../idempotency.ts"
 import { getFieldNames, mentionsField } from "../inputFields.ts"
 import { findCommand, type Program } from "../versions.ts"
@@ -38,12 +38,13 @@ export const describeCaller = (program: Program<any>, name: string, input: Uint8
  */
 export const findMismatch = (
   program: Program<any>,
-  request: CheckedRequest
+  request: CheckedRequest,
+  warn: ExceptionHandler
 ): string | undefined => {
   const { name, version } = request
   if (name === "") return undefined
   if (program.version !== version)
-    return program.previous && findMismatch(program.previous, request)
+    return program.previous && findMismatch(program.previous, request, warn)
   const command = findCommand(program, name)
   if (command === undefined) return `unknown command ${quote(name)}`
   const field = request.fields.find((field) => !mentionsField(command, field))
@@ -54,7 +55,9 @@ export const findMismatch = (
     runDeterministic(request.timeMs, "", () => validateSync(command, decodeState(request.input)))
     return undefined
   } catch (error) {
-    return `invalid input of "${name}": ${getErrorMessage(error).slice(0, TEXT_MAX)}`
+    const isMalformed = error instanceof NotSerializableError
+    const { message } = isMalformed ? error : hideException("schema", name, error, warn)
+    return `invalid input of "${name}": ${message.slice(0, TEXT_MAX)}`
   }
 }
 

@@ -6,6 +6,7 @@ import { runDeterministic } from "../../../apps/replicated/deterministic.ts"
 import { digestCall } from "../../../apps/replicated/idempotency.ts"
 import { RejectedError, replicated } from "../../../apps/replicated/index.ts"
 import { findResult, getState, type Machine } from "../../../apps/replicated/stateMachine.ts"
+import { makeExceptionHandler } from "../../../apps/replicated/warnings.ts"
 import { CommandRequestSchema } from "../../../gen/replicated/v1/replicated_pb.ts"
 import { encodeState } from "../../../src/state/stateCodec.ts"
 
@@ -39,7 +40,7 @@ class Node {
   private readonly application
   private readonly machine: Machine<unknown>
   constructor({ program }: { readonly program: object }, machine?: Machine<unknown>) {
-    const warn = (message: string) => void this.warnings.push(message)
+    const warn = makeExceptionHandler((line) => this.warnings.push(line))
     this.application = executeByzantine<unknown>(program as never, () => {}, warn)
     this.machine = machine ?? this.application.initial()
   }
@@ -95,7 +96,10 @@ it("an unexpected error's message is logged but not stored, as it may vary by ho
     failure?.message,
     `command "book" failed with an internal error; see the replicas' warnings`
   )
-  assert.match(node.warnings[0]!, /^command threw an unexpected error: book: TypeError: a message/)
+  assert.match(
+    node.warnings[0]!,
+    /^command threw an unexpected error: book\n +TypeError: a message/
+  )
   assert.strictEqual(node.book("1A", 0).result, 1)
   assert.strictEqual(node.book("1A", 1).result, 1)
 })
@@ -157,7 +161,11 @@ describe("an upgrade in Byzantine mode", () => {
     )
     assert.strictEqual(node.book("1A", SINCE_MS).result, 1)
     assert.deepEqual(node.state, { sold: ["1A"] })
-    assert.deepEqual(node.warnings, ["state migration failed: version 2: no seat map"])
+    assert.lengthOf(node.warnings, 1)
+    assert.match(
+      node.warnings[0]!,
+      /^state migration failed: version 2\n +Error: no seat map\n +at /
+    )
   })
 })
 

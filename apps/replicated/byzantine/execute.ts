@@ -10,14 +10,13 @@ import {
   ExecutionResultSchema,
   type CommandRequest as Sent
 } from "../../../gen/replicated/v1/replicated_pb.ts"
-import { formatThrown, getErrorMessage } from "../../../src/base/errorMessage.ts"
 import type { StateMachine } from "../../../src/runtime/protocol/StateMachine.ts"
 import { decodeState, EncodedValue } from "../../../src/state/stateCodec.ts"
 import { hasSchema, InvalidInputError, validateSync } from "../command.ts"
 import { formatUnknownEntry } from "../crash/entries.ts"
 import { runDeterministic } from "../deterministic.ts"
 import type { Entry } from "../entry.ts"
-import { type Failure, RejectedError, toFailure } from "../errors.ts"
+import { type ExceptionHandler, hideException, RejectedError, toFailure } from "../errors.ts"
 import { checkKey, computeExpiry, digestCall, isKeyed } from "../idempotency.ts"
 import { type Box, makeBox, runInBox } from "../state/draft.ts"
 import { diffStates } from "../state/patches.ts"
@@ -53,12 +52,12 @@ export type ByzantineMachine<State> = StateMachine<
  * Creates the state machine that PBFT or Heterogeneous Paxos replicates.
  *
  * @param onApplied called after each operation and each read
- * @param warn called if a command throws an unexpected error, or if a migration fails
+ * @param warn called if a command or a schema throws an unexpected error, or if a migration fails
  */
 export const executeByzantine = <State>(
   program: Program<State>,
   onApplied: (machine: Machine<State>) => void,
-  warn: (message: string) => void
+  warn: ExceptionHandler
 ): ByzantineMachine<State> => {
   const respond = (machine: Machine<State>, call = "") => {
     onApplied(machine)
@@ -74,7 +73,7 @@ export const executeByzantine = <State>(
     result: ExecutionResultSchema,
     version: (timeMs) => getVersionAt(program, timeMs),
     validate: (request) => {
-      const problem = findMismatch(program, request)
+      const problem = findMismatch(program, request, warn)
       return problem && `${problem}; upgrade every replica first`
     },
     initial: () => {
@@ -99,7 +98,7 @@ export const executeByzantine = <State>(
           machine.version = version
         } catch (error) {
           // Every replica stays on the old version, and retries the migration at the next command.
-          warn(`state migration failed: version ${version}: ${getErrorMessage(error)}`)
+          warn(`state migration failed: version ${version}`, error)
         }
       }
       const { call, name, input } = request
@@ -108,7 +107,7 @@ export const executeByzantine = <State>(
       if (isCommand && findCallIndex(machine, call) === undefined) {
         if (!hasHistoryAfter(machine, Number(request.sinceIndex)))
           return { ...respond(machine), expired: true }
-        const problem = request.version === machine.version && findMismatch(program, request)
+        const problem = request.version === machine.version && findMismatch(program, request, warn)
         if (problem) throw new Error(formatUnknownEntry(problem))
         try {
           const execute = () => executeCommand(program, machine, request, stateBytesMax, warn)
@@ -161,7 +160,7 @@ const executeCommand = <State>(
   machine: Machine<State>,
   { call, name, input, keyTtlMs, version }: Sent,
   stateBytesMax: number,
-  warn: (message: string) => void
+  warn: ExceptionHandler
 ): Entry => {
   const { timeMs } = machine
   if (isKeyed(call)) checkKey(machine, call, { timeMs, stateBytesMax })
@@ -193,32 +192,14 @@ const executeCommand = <State>(
       ...header,
       patches: [],
       result: undefined,
-      failure: toDeterministicFailure(name, error, warn)
+      // Hiding also keeps replicas identical, because messages vary between Node.js versions.
+      failure: toFailure(hideException("command", name, error, warn))
     }
   }
   watch?.check()
   const changes = diffStates(before.state, after)
   const stateBytes = checkNewSize(before, after, changes, stateBytesMax)
   return { ...header, name, patches: changes, stateBytes, result }
-}
-
-/** The errors that the JavaScript engine throws, whose messages vary between Node.js versions. */
-const BUILT_IN_ERRORS = [TypeError, RangeError, SyntaxError, ReferenceError, URIError]
-
-/** Converts an error to a failure whose message is the same at every replica. */
-const toDeterministicFailure = (
-  name: string,
-  error: unknown,
-  warn: (message: string) => void
-): Failure => {
-  const isApplicationError =
-    error instanceof Error && !BUILT_IN_ERRORS.some((kind) => error instanceof kind)
-  if (isApplicationError) return toFailure(error)
-  warn(`command threw an unexpected error: ${name}: ${formatThrown(error)}`)
-  return {
-    message: `command "${name}" failed with an internal error; see the replicas' warnings`,
-    statusCode: 0
-  }
 }
 
 /** Validates the input again, because a Byzantine caller may have skipped validation. */

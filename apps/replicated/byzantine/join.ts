@@ -45,6 +45,7 @@ import {
 import { type RunningReplica, runReplica } from "../runReplica.ts"
 import type { Machine } from "../stateMachine.ts"
 import type { Program } from "../versions.ts"
+import { makeExceptionHandler } from "../warnings.ts"
 import { describeCaller, getRejection, makePreflight } from "./admission.ts"
 import { detectDivergence } from "./divergence.ts"
 import { type ByzantineMachine, executeByzantine } from "./execute.ts"
@@ -100,15 +101,16 @@ export const joinByzantineGroup = async <State>(
       `replica state diverged after ${commands.join(", ")}: commands must be deterministic; ` +
         'test them with checkReplicated and faults: "byzantine"'
     )
+  const warn = makeExceptionHandler(report)
   const stateMachine = executeByzantine(
     program,
     (machine) => {
       latest = machine
       replica.onApplied(machine)
     },
-    (message) => {
+    (line, thrown) => {
       // Until it is ready, the replica is replaying old commands, whose warnings are not new.
-      if (isReady) report(message)
+      if (isReady) warn(line, thrown)
     }
   )
   const { protocol, calls, addresses } = makeConsensus(
@@ -122,7 +124,8 @@ export const joinByzantineGroup = async <State>(
   const init = canInit(options, addresses)
   const replica: ServiceReplica<State> = new ServiceReplica(
     program,
-    new ByzantineGroupPort(self, stopping.signal, calls)
+    new ByzantineGroupPort(self, stopping.signal, calls),
+    warn
   )
   const inspection = makeInspection(replica, {
     name: config().group,

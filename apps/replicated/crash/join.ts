@@ -13,6 +13,7 @@ import { ServiceReplica } from "../replica.ts"
 import { type RunningReplica, runReplica } from "../runReplica.ts"
 import { CurrentStartup } from "../startup.ts"
 import { type Program, readGauges } from "../versions.ts"
+import { makeExceptionHandler } from "../warnings.ts"
 import { Bootstrapper, resumeBootstrap } from "./bootstrap.ts"
 import type { ControlPlane } from "./controlPlane.ts"
 import { canRejoinAfter, watchForRemoval, withdraw } from "./departure.ts"
@@ -49,7 +50,7 @@ export const joinCrashGroup = <State>(
   const { id, group, hasJoined } = identity
   const stopping = new AbortController()
   const port = new CrashGroupPort(id, group, stopping.signal)
-  const replica = new ServiceReplica(program, port)
+  const replica = new ServiceReplica(program, port, makeExceptionHandler(report))
   const protocols = makeProtocols<State>({
     version: program.version,
     onApplied: (machine) => replica.onApplied(machine),

@@ -149,8 +149,10 @@ export class Clients {
         return error.statusCode === 503 ? RETRY : { kind: "failed", error: String(error) }
       // A replica that halts rejects its open calls with the reason. The supervisor handles that.
       await cluster.scheduler.sleep(0)
+      const { hiddenException } = cluster.scheduler
+      const cause = hiddenException === undefined ? "" : `\nLast warning: ${hiddenException}`
       if (process.isAlive)
-        cluster.scheduler.fail(`${name}(${formatValue(input)}) threw ${String(error)}`)
+        cluster.scheduler.fail(`${name}(${formatValue(input)}) threw ${String(error)}${cause}`)
       return RETRY
     }
   }

@@ -4,10 +4,12 @@
  * The supervisor restarts the replica whenever no fault and no operator holds it down. A replica
  * that halts, or whose `start()` is rejected, fails the run unless the operator expects that.
  */
+
 import { getErrorMessage } from "../../../src/base/errorMessage.ts"
 import type { Crypto } from "../../../src/base/ports.ts"
 import { nodeSha256 } from "../../../src/platform-node/keys/nodeCrypto.ts"
 import type { SimKeys } from "../../../src/testing/simulator/network/simKeys.ts"
+import { UNEXPECTED_ERROR } from "../errors.ts"
 import type { Platform } from "../platform.ts"
 import type { Replica, ReplicatedService } from "../replicated.ts"
 import type { InternalStartOptions, StartOptions } from "../startOptions.ts"
@@ -146,7 +148,12 @@ export class SimReplica {
     const halt = (error: unknown): void => ended("halted", error, this.mayFail)
     const options: InternalStartOptions = {
       ...optionsFor(this),
-      onWarning: (line) => scheduler.trace(`${name}: ${line}`),
+      onWarning: (warning) => {
+        // Stacks contain file paths, which would make the trace depend on the machine.
+        const line = warning.split("\n  ", 2).join(": ")
+        if (line.includes(UNEXPECTED_ERROR)) scheduler.hiddenException = line
+        scheduler.trace(`${name}: ${line}`)
+      },
       platform: this.makePlatform(process)
     }
     process.dispatch(() =>

@@ -39,6 +39,8 @@ export class Scheduler {
   readonly driver: SimProcess
   /** The first violation, which ends the run. */
   failure: string | undefined
+  /** The latest warning about an exception that was hidden from a caller, without the stack. */
+  hiddenException: string | undefined
   /** Called with every log line and warning, for debugging. */
   readonly trace: (line: string) => void
   private skippedMs = 0

@@ -51,7 +51,7 @@ const CAUSE_LENGTH_MAX = 8_192
  * Formats a `Cause` as indented lines. An exception may quote a request, so without the indentation
  * a client could forge log entries.
  */
-const formatCause = (cause: Cause.Cause<unknown>): string =>
+export const formatLogCause = (cause: Cause.Cause<unknown>): string =>
   cause.reasons.length === 0
     ? ""
     : `\n${Cause.pretty(cause).slice(0, CAUSE_LENGTH_MAX)}`.replaceAll(
@@ -69,7 +69,7 @@ const toCause = (thrown: unknown): Cause.Cause<unknown> => {
 export const TEXT_LOGGER = Logger.make<unknown, void>((entry) => {
   const { date, message, logLevel, cause, fiber } = entry
   const text = Array.isArray(message) ? message.join(" ") : String(message)
-  const line = formatLine(date, logLevel, text) + formatCause(cause)
+  const line = formatLine(date, logLevel, text) + formatLogCause(cause)
   const console = fiber.getRef(Console.Console)
   if (logLevel === "Info") console.log(line)
   else console.error(line)

@@ -15,6 +15,7 @@ import {
 } from "../../../apps/replicated/replica.ts"
 import type { Machine } from "../../../apps/replicated/stateMachine.ts"
 import type { Program } from "../../../apps/replicated/versions.ts"
+import { makeExceptionHandler } from "../../../apps/replicated/warnings.ts"
 import {
   CommandRequestSchema,
   EntriesSchema,
@@ -45,6 +46,8 @@ export class FakeConsensus<State> {
   leader = 1
   /** The last command request that a replica forwarded. */
   lastOrder: CommandRequest | undefined
+  /** The warnings of all replicas. */
+  readonly warnings: Array<string> = []
   private readonly mode: Mode
   private readonly stateBytesMax: number
   private readonly replicas: Array<Replica<State>>
@@ -92,10 +95,11 @@ export class FakeConsensus<State> {
     const base = this.mode === "crash" ? this.crashPort(id) : this.byzantinePort(id)
     const forward: GroupPort["forward"] = (to, order) => base.forward(to, (this.lastOrder = order))
     const port = { ...base, forward }
-    const instance = new ServiceReplica(program, port)
+    const warn = makeExceptionHandler((line) => this.warnings.push(line))
+    const instance = new ServiceReplica(program, port, warn)
     const follow = (machine: Machine<State>) => instance.onApplied(machine)
     const application =
-      this.mode === "crash" ? makeLogMachine(follow) : executeByzantine(program, follow, () => {})
+      this.mode === "crash" ? makeLogMachine(follow) : executeByzantine(program, follow, warn)
     const machine = snapshot ? (decodeState(snapshot) as Machine<State>) : application.initial()
     if (recovery !== undefined) application.onRecovered?.(machine, recovery)
     follow(machine)
