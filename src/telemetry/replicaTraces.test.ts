@@ -1,8 +1,10 @@
 /** Tests which messages carry a traced call's context, and the limits on tracing. */
+
 import { describe, expect, it } from "vitest"
 import { makeProtocol } from "../../test/support/stepped/jsonProtocol.ts"
 import { LIMITS, type Limits } from "../base/limits.ts"
 import type { Output } from "../server/types/output.ts"
+import { RELEASED } from "../server/types/protocol.ts"
 import type { WalEntry } from "../server/types/walRecord.ts"
 import { makeSessionKey } from "../wire/messages/laneKey.ts"
 import { getMethodId, type PhaseMessage, type Request } from "../wire/messages/message.ts"
@@ -175,6 +177,7 @@ describe("ReplicaTracer", () => {
     asked(request(1), [{ kind: "run", token: 4, effect: "effect" }])
     expect(all.effect(4, "effect")).toEqual(["effect"])
     expect(all.effect(5, "effect")).toBe("effect")
+    step({ kind: "effectResult", atMs: 0, token: 4, result: RELEASED }, [])
     step(
       { kind: "effectResult", atMs: 0, token: 4, result: { kind: "wait" } },
       stored(envelope("log", 9, NOTHING))

@@ -19,7 +19,7 @@ import type { Limits } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import type { Input } from "../server/types/input.ts"
 import type { Output } from "../server/types/output.ts"
-import type { ProtocolSpec } from "../server/types/protocol.ts"
+import { type ProtocolSpec, RELEASED } from "../server/types/protocol.ts"
 import type { WalEntry } from "../server/types/walRecord.ts"
 import { isSession, type LaneKey } from "../wire/messages/laneKey.ts"
 import {
@@ -143,7 +143,8 @@ export class ReplicaTracer {
         return
       case "effectResult":
         this.current = this.running.get(input.token)
-        this.running.delete(input.token)
+        // A released Effect is still running, and its result belongs to the same trace.
+        if (input.result !== RELEASED) this.running.delete(input.token)
         return
       case "tick":
         if (this.open.size > 0) this.sweep()
