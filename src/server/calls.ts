@@ -45,7 +45,7 @@ import { ANONYMOUS_CLIENTS, getClientIdentity, LOCAL_CLIENT, Session } from "./s
 import type { StateMachines } from "./stateMachine.ts"
 import { completeAfterEpoch, usesStopSign } from "./stopSign.ts"
 import type { Input, Route } from "./types/input.ts"
-import { type IsEffect, PER_CLIENT, tryDecode } from "./types/protocol.ts"
+import { type IsEffect, MAYBE_PER_CLIENT, PER_CLIENT, tryDecode } from "./types/protocol.ts"
 import type { CallCompleter, CallRef, FinalReply } from "./types/reply.ts"
 
 export interface CallDeps extends ReplyDeps, StateMachines, CallCompleter {
@@ -395,7 +395,7 @@ const handleEntryResult = (state: CallDeps, invocation: Invocation, result: unkn
   const { call, client = "" } = invocation
   if (!state.effects.canRun(call?.client ?? client))
     return rejectAttempt(state, call, "resource_exhausted")
-  const isQueued = PER_CLIENT in (result as object)
+  const isQueued = PER_CLIENT in (result as object) || MAYBE_PER_CLIENT in (result as object)
   const token = state.effects.start(
     invocation,
     result,

@@ -6,12 +6,14 @@
  *
  * Invariants:
  * - At most `handlerRunsMax` Effects are running or queued, and no client can take all of them.
- * - Of the Effects in one client's queue, only the oldest is running.
+ * - Of the Effects in one client's queue, only the oldest is running. The exception is an Effect
+ *   marked with `MAYBE_PER_CLIENT`, which runs its interceptors and then waits until it is oldest.
  */
 
 import { withinFairShare } from "../base/fairShare.ts"
 import type { Invocation } from "./handlers/method.ts"
 import type { Outbox } from "./outbox.ts"
+import { MAYBE_PER_CLIENT, type MaybePerClient } from "./types/protocol.ts"
 
 export class HandlerEffects {
   /** The invocations whose Effects are running or queued. */
@@ -46,14 +48,19 @@ export class HandlerEffects {
   start(invocation: Invocation, effect: unknown, client: string | undefined): number {
     const token = this.outbox.nextToken()
     this.byToken.set(token, invocation)
-    if (client === undefined || this.queues.enter(client, token, effect)) this.run(token, effect)
+    if (client === undefined) this.run(token, effect)
+    else if (this.queues.has(client) && MAYBE_PER_CLIENT in (effect as object)) {
+      const gated = (effect as MaybePerClient)[MAYBE_PER_CLIENT]()
+      // The signal has its own token, so the engine ignores its result.
+      this.queues.enter(client, token, () => this.outbox.runEffect(gated.signal))
+      this.run(token, gated.effect)
+    } else this.queues.enter(client, token, () => this.run(token, effect))
     return token
   }
 
   /** Starts a client's next queued Effect, after the Effect `token` has ended or been released. */
   startNext(token: number): void {
-    const next = this.queues.leave(token)
-    if (next !== undefined) this.run(next.token, next.effect)
+    this.queues.leave(token)
   }
 
   private run(token: number, effect: unknown): void {
@@ -77,35 +84,38 @@ class ClientQueues {
   private readonly byClient = new Map<string, EffectQueue>()
   private readonly byToken = new Map<number, EffectQueue>()
 
-  /** Enqueues an Effect, and returns true if it can start immediately. */
-  enter(client: string, token: number, effect: unknown): boolean {
-    let queue = this.byClient.get(client)
-    if (queue === undefined) {
-      queue = { client, effects: new Map() }
-      this.byClient.set(client, queue)
-    }
-    queue.effects.set(token, effect)
-    this.byToken.set(token, queue)
-    return queue.effects.size === 1
+  has(client: string): boolean {
+    return this.byClient.has(client)
   }
 
-  /** Dequeues an Effect. If that Effect was running, returns the next Effect to start. */
-  leave(token: number): { readonly token: number; readonly effect: unknown } | undefined {
+  /** Enqueues an Effect, and calls `onTurn` as soon as that Effect is the first in its queue. */
+  enter(client: string, token: number, onTurn: () => void): void {
+    let queue = this.byClient.get(client)
+    if (queue === undefined) {
+      queue = { client, turns: new Map() }
+      this.byClient.set(client, queue)
+    }
+    queue.turns.set(token, onTurn)
+    this.byToken.set(token, queue)
+    if (queue.turns.size === 1) onTurn()
+  }
+
+  /** Dequeues an Effect. If that Effect was the first, the turn passes to the next Effect. */
+  leave(token: number): void {
     const queue = this.byToken.get(token)
-    if (queue === undefined) return undefined
-    const { client, effects } = queue
-    const [first] = effects.keys()
-    effects.delete(token)
+    if (queue === undefined) return
+    const { client, turns } = queue
+    const [first] = turns.keys()
+    turns.delete(token)
     this.byToken.delete(token)
-    if (effects.size === 0) this.byClient.delete(client)
-    if (first !== token) return undefined
-    for (const [next, effect] of effects) return { token: next, effect }
-    return undefined
+    const [onTurn] = turns.values()
+    if (onTurn === undefined) this.byClient.delete(client)
+    else if (first === token) onTurn()
   }
 }
 
 interface EffectQueue {
   readonly client: string
-  /** The Effects by token, in arrival order. Only the first is running. */
-  readonly effects: Map<number, unknown>
+  /** The `onTurn` callbacks by token, in arrival order. Only the first has been called. */
+  readonly turns: Map<number, () => void>
 }

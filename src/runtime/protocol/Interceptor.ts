@@ -15,6 +15,7 @@ import type { HandlerError } from "./HandlerError.ts"
 import type { Call, ClientInterceptor } from "./interceptedCall.ts"
 import { CurrentInterceptors, compose } from "./interceptorChain.ts"
 import type { Input, KeyOf } from "./method.ts"
+import { releaseUnusedTurn, reserveTurn } from "./release.ts"
 import { makeStreamMethod, type StreamResult } from "./streamMethod.ts"
 
 export type { Metadata } from "../../base/metadata.ts"
@@ -227,9 +228,12 @@ const interceptMethod = (
   if (streamHandler === undefined) {
     const runCall = (context: RequestContext): HandlerEffect => {
       const result = (method.handler as HandlerFunction)(context)
-      return Effect.isEffect(result) ? (result as HandlerEffect) : Effect.succeed(result as Step)
+      return releaseUnusedTurn(
+        Effect.isEffect(result) ? (result as HandlerEffect) : Effect.succeed(result as Step)
+      )
     }
-    return { ...method, handler: (context: RequestContext) => intercept(context, runCall) }
+    const handler = (context: RequestContext) => reserveTurn(intercept(context, runCall))
+    return { ...method, handler }
   }
   const openStream = (context: RequestContext) => {
     let opened: Stream.Stream<object, HandlerError> | undefined

@@ -518,6 +518,21 @@ export type HandlerResult = Step
 /** The property that marks an Effect to run sequentially with the same client's other Effects. */
 export const PER_CLIENT = Symbol("per client")
 
+/**
+ * The property that marks an Effect whose handler has not run yet, because interceptors precede it.
+ * The Effect starts at once, but reserves a place in its client's queue for that handler.
+ */
+export const MAYBE_PER_CLIENT = Symbol("maybe per client")
+
+/** An Effect that is marked with {@link MAYBE_PER_CLIENT}. */
+export interface MaybePerClient {
+  /**
+   * Returns the `effect` to run instead if the client has earlier Effects in its queue. The ordered
+   * part of that `effect` waits until the Effect `signal` has run.
+   */
+  readonly [MAYBE_PER_CLIENT]: () => { readonly effect: unknown; readonly signal: unknown }
+}
+
 /** Signals that an Effect is still running, but that its client's next Effect may start. */
 export const RELEASED = Symbol("released")
 
