@@ -383,12 +383,8 @@ describe.concurrent.each(CELLS)("the %s call through %s", (_, entry, form, isSta
   /** Checks how the caller learns that the nodes have failed its call. */
   const expectFailure = ({ error, nodeFailures }: Result, { details, ...failure }: Failure) => {
     if (kind === "one-way") expect([error, nodeFailures]).toEqual([undefined, []])
-    else if (variant !== "replies")
-      expect(error).toMatchObject({ ...failure, details: details ?? [] })
-    else {
-      expect(error).toBeUndefined()
-      expect(nodeFailures).toMatchObject(nodes.map(() => failure))
-    }
+    else expect(error).toMatchObject({ ...failure, details: details ?? [] })
+    if (variant === "replies") expect(nodeFailures).toMatchObject(nodes.map(() => failure))
   }
 
   it("passes through interceptors, which can modify or reject it", async () => {

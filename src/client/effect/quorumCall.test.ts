@@ -225,6 +225,16 @@ describe("streamReplies", () => {
     })
   )
 
+  it.effect("fails if every node fails", () =>
+    Effect.gen(function* () {
+      const replies = (client: TestClient) =>
+        Stream.runCollect(streamReplies(client.port, makeSpec(client)))
+      const { code, outcomes } = yield* Effect.flip(run(replies, () => "invalid_argument"))
+      expect(code).toBe("invalid_argument")
+      expect(outcomes.map(({ outcome }) => outcome)).toEqual(["failed", "failed", "failed"])
+    })
+  )
+
   it.effect("cancels the call if the consumer stops early", () =>
     Effect.gen(function* () {
       const client = makeConnectedClient({ nodes: 3 })

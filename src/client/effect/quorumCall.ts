@@ -6,7 +6,7 @@ import * as Stream from "effect/Stream"
 import { type Correctable, makeCorrectable } from "../../quorum/correctable.ts"
 import type { Policy } from "../../quorum/Policy.ts"
 import type { Vote } from "../../quorum/Vote.ts"
-import type { CallPort, CallSpec } from "../callTypes.ts"
+import type { CallPort, CallSpec, FailedCall } from "../callTypes.ts"
 import { type CallError, toCallError } from "./CallError.ts"
 
 export interface QuorumCallSpec<R, A> extends Omit<CallSpec<R, A>, "done"> {
@@ -39,8 +39,9 @@ export const quorumCall = <R, A>(
 
 /**
  * Calls `spec.targets` and emits each node's reply as it arrives. The stream ends when every node
- * has replied or failed permanently, and fails with {@link CallError} at the deadline. Ending or
- * interrupting it early cancels the call. Each node replies at most once, which bounds the buffer.
+ * has replied or failed permanently. It fails with {@link CallError} at the deadline, or if every
+ * node fails. Ending or interrupting it early cancels the call. Each node replies at most once,
+ * which bounds the buffer.
  */
 export const streamReplies = <R>(
   port: CallPort,
@@ -57,9 +58,8 @@ export const streamReplies = <R>(
             Queue.offerUnsafe(queue, { from, message })
           },
           done: (result) => {
-            if (result.ok || result.outcomes.every(({ outcome }) => outcome !== "pending")) {
-              Queue.endUnsafe(queue)
-            } else Queue.failCauseUnsafe(queue, Cause.fail(toCallError(spec.name, result)))
+            if (result.ok || endsNormally(result)) Queue.endUnsafe(queue)
+            else Queue.failCauseUnsafe(queue, Cause.fail(toCallError(spec.name, result)))
           }
         })
       ),
@@ -83,6 +83,10 @@ export const streamCorrectables = <R, A>(
       return Queue.end(queue)
     })
   })
+
+/** An empty stream would hide a total failure, such as a request that every node has rejected. */
+const endsNormally = ({ outcomes, received }: FailedCall): boolean =>
+  outcomes.length === 0 || (received > 0 && outcomes.every(({ outcome }) => outcome !== "pending"))
 
 /** Succeeds once every target has replied. Unlike `Quorum.all`, it keeps waiting on failure. */
 const allRepliesPolicy: Policy<unknown, void> = {

@@ -78,7 +78,7 @@ export interface QuorumCallOptions<O, A, Kind = unknown> extends CallOptions {
 interface Streams<I extends Message, O extends Message, Answer> {
   /**
    * Makes the call and emits each node's reply as it arrives. The stream ends when every node has
-   * replied or failed.
+   * replied or failed. It fails with `CallError` if every node fails, or at the deadline.
    */
   readonly replies: (request: Init<I>, options?: CallOptions) => Stream.Stream<Vote<O>, CallError>
   /**
