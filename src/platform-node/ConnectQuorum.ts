@@ -14,6 +14,7 @@ import { LIMITS } from "../base/limits.ts"
 import type { Metadata } from "../base/metadata.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import type { CollectOptions } from "../client/effect/collect.ts"
+import { isPolicy, MISPLACED_POLICY } from "../client/effect/misplacedPolicy.ts"
 import type { NoQuorumError } from "../client/effect/NoQuorumError.ts"
 import { byNode, quorumOfEffects, resolveSystem } from "../client/effect/quorumOfEffects.ts"
 import { type Policy, type PolicyResult, quorum } from "../quorum/Policy.ts"
@@ -132,6 +133,7 @@ const makeCall = (
     options: CallOptions<unknown, unknown> = {}
   ) =>
     Effect.suspend(() => {
+      if (isPolicy(options)) throw new RangeError(MISPLACED_POLICY)
       const { policy = quorum(), to = servers.keys(), metadata } = options
       const timeoutMs = parseTimeout(options.timeout ?? LIMITS.callTimeoutMs)
       const requests = new Map<NodeId, Effect.Effect<unknown, ConnectError>>()

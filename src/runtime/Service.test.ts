@@ -5,6 +5,7 @@ import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/b
 import { Kv, type KvClient } from "../../test/support/golden/ts/kv/v1/kv_quorate.ts"
 import type { CallPort, CallSpec } from "../client/callTypes.ts"
 import type { CallError } from "../client/effect/CallError.ts"
+import * as Quorum from "../quorum/Policy.ts"
 import { makeQuorumSystem } from "../quorum/QuorumSystem.ts"
 import { makeClient } from "./client/callFunctions.ts"
 import { Group } from "./group/Group.ts"
@@ -242,6 +243,29 @@ describe("service client durations", () => {
         specs.map(({ hedgeMs }) => hedgeMs),
         [0, Number.POSITIVE_INFINITY]
       )
+    })
+  )
+})
+
+describe("service client options", () => {
+  it.effect.each([Quorum.all(), Quorum.all])("rejects a policy in place of the options", (policy) =>
+    Effect.gen(function* () {
+      const { specs, kv } = recorder()
+      const options = policy as {}
+      const calls: ReadonlyArray<Effect.Effect<unknown, CallError>> = [
+        kv.put({}, options),
+        kv.read({}, options),
+        kv.read({}, options).pipe(Interceptor.around((call, next) => next(call))),
+        kv.read.perNode(() => ({}), options),
+        Stream.runDrain(kv.read.replies({}, options)),
+        Stream.runDrain(kv.read.correctable({}, options))
+      ]
+      for (const call of calls) {
+        const { code, message } = yield* Effect.flip(call)
+        assert.equal(code, "invalid_argument")
+        assert.include(message, "{ policy: Quorum.majority() }")
+      }
+      assert.lengthOf(specs, 0)
     })
   )
 })

@@ -138,6 +138,7 @@ describe("ConnectQuorum, with three healthy servers, a failing server and a slow
   )
 
   it.live.each([
+    { options: Quorum.all() as {}, message: "invalid options: expected an object such as" },
     { options: { to: [9] }, message: "unknown node 9: expected one of 1, 2, 3, 4, 5" },
     { options: { timeout: 0 }, message: "invalid timeout 0 ms: expected a positive duration" }
   ])("dies with $message", ({ options, message }) =>

@@ -50,9 +50,8 @@ const KvNode = Kv.protocol({
   }
 })
 
-/** The stream emits `from` items, then fails if `name` is a code. If held, it awaits `release`. */
+/** The stream awaits `release`, emits `from` items, and then fails if `name` is a code. */
 let release = () => {}
-let isHeld = true
 const FeedNode = Feed.protocol({
   watch: () => Stream.empty,
   total: ({ wait }) => wait,
@@ -61,7 +60,6 @@ const FeedNode = Feed.protocol({
       yield* Effect.yieldNow
       const released = yield* Deferred.make<void>()
       release = () => void Deferred.doneUnsafe(released, Effect.void)
-      if (!isHeld) release()
       setHeaders(response)
       const items = Array(from).fill({ text: `${call.timeoutMs}` })
       const end = name === "" ? Stream.empty : Stream.fail(makeError(name))
@@ -160,7 +158,6 @@ it.live("a standard client receives a handler's error verbatim, and headers and 
 it.live("a standard client receives a stream's headers before its first message exists", () =>
   Effect.gen(function* () {
     const { transports } = yield* start("http2", FeedNode)
-    isHeld = true
     const cases = [0, 2].flatMap((from) => ["", "out_of_range"].map((name) => ({ name, from })))
     yield* Effect.promise(async () => {
       for (const transport of transports) {
@@ -201,16 +198,23 @@ it.live("a Quorate client receives a stream's headers and trailers", () =>
     const feed = Context.get(yield* Layer.build(Layer.provide(Feed.layer, group.client)), Feed)
     const sent = { headers: { "x-many": "1, 2" }, trailers: { "x-data-bin": "AP8" } }
     const outcomes: Array<unknown> = []
-    const onOutcome = (outcome: unknown) => void outcomes.push(outcome)
+    // The stream is held until its headers have been observed.
+    const onOutcome = (outcome: unknown) => {
+      outcomes.push(outcome)
+      release()
+    }
     const observed = Interceptor.around((call, next) => next({ ...call, onOutcome }))
-    const follow = (name: string) =>
-      observed(Stream.runDrain(feed.follow(1, { name, from: 1 }, LONG_TIMEOUT)))
-    isHeld = false
-    yield* follow("")
-    const first = { reply: { text: "undefined" }, headers: sent.headers }
-    expect(outcomes).toMatchObject([first, { ended: true, ...sent }])
-    const error = yield* Effect.flip(follow("data_loss"))
-    expect([error, getSeats(error)]).toMatchObject([{ code: "data_loss", ...sent }, ["A1"]])
+    const follow = (name: string, from: number) =>
+      observed(Stream.runDrain(feed.follow(1, { name, from }, LONG_TIMEOUT)))
+    for (const from of [0, 1]) {
+      const items = Array(from).fill({ reply: { text: "undefined" }, headers: sent.headers })
+      const before = [{ opened: true, headers: sent.headers }, ...items]
+      yield* follow("", from)
+      expect(outcomes.splice(0)).toMatchObject([...before, { ended: true, ...sent }])
+      const error = yield* Effect.flip(follow("data_loss", from))
+      expect([error, getSeats(error)]).toMatchObject([{ code: "data_loss", ...sent }, ["A1"]])
+      expect(outcomes.splice(0)).toMatchObject([...before, { code: "data_loss", ...sent }])
+    }
   }).pipe(Effect.scoped)
 )
 

@@ -21,6 +21,7 @@ import { encodeMetadata, NO_METADATA } from "../../base/metadata.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { CallPort } from "../../client/callTypes.ts"
 import { CallError, toCallError } from "../../client/effect/CallError.ts"
+import { isPolicy, MISPLACED_POLICY } from "../../client/effect/misplacedPolicy.ts"
 import {
   type QuorumCallSpec,
   quorumCall,
@@ -37,7 +38,7 @@ import type { ClientCall, ClientInterceptor } from "../protocol/interceptedCall.
 import { getInterceptors, interceptCall } from "../protocol/interceptorChain.ts"
 import { getMethods, type MethodInfo } from "../protocol/methodOptions.ts"
 import { traceCall } from "../telemetry/spans.ts"
-import { readStreams } from "./streamCalls.ts"
+import { readStreams, type StreamSpec } from "./streamCalls.ts"
 
 /**
  * Maps each client to its port. The port is not stored as a property of the client, because the
@@ -143,6 +144,7 @@ class MethodCaller {
 
   /** Returns an Effect that makes the call. The policy defaults to {@link equalBytesPolicy}. */
   private run(args: CallArgs, policy: AnyPolicy | undefined): Effect.Effect<unknown, CallError> {
+    if (isPolicy(args.options)) return Effect.fail(this.toInvalidArgument(MISPLACED_POLICY))
     return Effect.withFiber((fiber) => {
       const interceptors = getInterceptors(fiber)
       if (interceptors.length === 0) return this.runOnce(fiber, args, policy)
@@ -229,6 +231,7 @@ class MethodCaller {
     args: CallArgs,
     run: (spec: Spec) => Stream.Stream<A, CallError>
   ): Stream.Stream<A, CallError> {
+    if (isPolicy(args.options)) return Stream.fail(this.toInvalidArgument(MISPLACED_POLICY))
     const open = (current: CallArgs) =>
       Effect.withFiber((fiber) => {
         const spec = this.makeSpec(current)
@@ -280,9 +283,13 @@ class MethodCaller {
       return observe === undefined ? spec : { ...spec, ...toOutcomeHooks(observe) }
     } catch (error) {
       if (!(error instanceof InvalidCallError)) throw error
-      const progress = { needed: 1, received: 0, outcomes: [] }
-      return toCallError(name, { code: "invalid_argument", detail: error.message, ...progress })
+      return this.toInvalidArgument(error.message)
     }
+  }
+
+  private toInvalidArgument(detail: string): CallError {
+    const progress = { needed: 1, received: 0, outcomes: [] }
+    return toCallError(this.info.fullName, { code: "invalid_argument", detail, ...progress })
   }
 
   /** Encodes the requests eagerly, so that modifying them cannot affect a call in flight. */
@@ -352,13 +359,11 @@ const encodeCallMetadata = ({ metadata }: CallOptions = {}): Uint8Array | undefi
 /** Creates the hooks that report each node's outcome to an interceptor. */
 const toOutcomeHooks = (
   observe: NonNullable<ClientCall["onOutcome"]>
-): Pick<Spec, "onReply" | "onNodeFailure"> => ({
+): Pick<StreamSpec<unknown>, "onReply" | "onNodeFailure" | "onOpened" | "onEnded"> => ({
   onReply: (node, reply, status) =>
-    observe({
-      node,
-      ...(reply === undefined ? { ended: true } : { reply: reply as object }),
-      ...readHeaders(status)
-    }),
+    observe({ node, reply: reply as object, ...readHeaders(status) }),
+  onOpened: (node, status) => observe({ node, opened: true, ...readHeaders(status) }),
+  onEnded: (node, status) => observe({ node, ended: true, ...readHeaders(status) }),
   onNodeFailure: (node, { code: reason, detail, status }) =>
     observe({ node, code: toCode(reason, status), reason, detail, ...readHeaders(status) })
 })

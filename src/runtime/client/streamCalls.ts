@@ -30,6 +30,7 @@ import type { QuorumCallSpec } from "../../client/effect/quorumCall.ts"
 import { first } from "../../quorum/Policy.ts"
 import type { Vote } from "../../quorum/Vote.ts"
 import { ITEM_OVERHEAD_BYTES } from "../../replica/streamBuffer.ts"
+import { readStatus } from "../../wire/status.ts"
 import { STREAM_ID_BYTES } from "../protocol/streamMethod.ts"
 import { randomBytes } from "../transport/clocks.ts"
 
@@ -38,11 +39,13 @@ const ITEMS_MAX = 1 + LIMITS.streamBytesMax / ITEM_OVERHEAD_BYTES
 
 /**
  * A streaming call. Its `timeoutMs` limits how long a node may be unreachable, not how long the
- * stream may last. Its `onReply` receives each item, and then `undefined` if the stream ends with
- * headers or trailers.
+ * stream may last. Its `onReply` receives each item.
  */
-export type StreamSpec<R> = Omit<QuorumCallSpec<R, never>, "policy" | "onReply"> & {
-  readonly onReply?: ((from: NodeId, item: R | undefined, status?: Uint8Array) => void) | undefined
+export type StreamSpec<R> = Omit<QuorumCallSpec<R, never>, "policy"> & {
+  /** Receives a node's headers, if there are any, once and before that node's first item. */
+  readonly onOpened?: ((from: NodeId, status: Uint8Array) => void) | undefined
+  /** Called when a node's stream ends successfully with headers or trailers. */
+  readonly onEnded?: ((from: NodeId, status: Uint8Array) => void) | undefined
   /** The time until the whole stream's deadline, of which the handler is informed. */
   readonly deadlineMs?: number | undefined
 }
@@ -81,6 +84,8 @@ class StreamReader<R> {
   private received = 0
   /** Whether the node has responded, which proves that it has created the stream. */
   private isStarted = false
+  /** Whether the headers have arrived. A node repeats them until an item is acknowledged. */
+  private hasHeaders = false
 
   constructor(port: Port, spec: StreamSpec<R>, node: NodeId) {
     this.port = port
@@ -105,15 +110,19 @@ class StreamReader<R> {
   }
 
   private readAll(emit: ItemSink<R>): Effect.Effect<void, FailedCall> {
-    const { onReply, onNodeFailure } = this.spec
+    const { onReply, onNodeFailure, onOpened, onEnded } = this.spec
     const spec: Omit<CallSpec<StreamBatch<R>, StreamBatch<R>>, "done"> = {
       ...this.makeSpec(Action.READ),
       onNodeFailure,
       onReply:
         onReply &&
         ((from, { items, ended }, status) => {
+          if (!this.hasHeaders && status !== undefined && readStatus(status).headers.length > 0) {
+            this.hasHeaders = true
+            onOpened?.(from, status)
+          }
           for (const { message } of items) onReply(from, message, status)
-          if (ended && status !== undefined) onReply(from, undefined, status)
+          if (ended && status !== undefined) onEnded?.(from, status)
         })
     }
     const readCall = Effect.callback<StreamBatch<R>, FailedCall>((resume) => {

@@ -28,7 +28,8 @@ export interface ClientCall<Request = object> extends Call<Request> {
 
 /**
  * One node's response to a call: either its `reply`, or an error `code` with an optional `detail`.
- * In a Byzantine group, it is only that node's claim.
+ * A stream also has `opened` and `ended` outcomes. In a Byzantine group, an outcome is only that
+ * node's claim.
  */
 export type Outcome = {
   /** The ID of the node. */
@@ -41,6 +42,10 @@ export type Outcome = {
   | {
       /** The node's decoded reply. */
       readonly reply: object
+    }
+  | {
+      /** Marks the start of a stream that has headers, and carries them before the first item. */
+      readonly opened: true
     }
   | {
       /** Marks the successful end of a stream that has headers or trailers, and carries them. */
