@@ -47,7 +47,8 @@ export interface Routes {
 
 /**
  * Creates Connect routes for a service. The routes keep working across membership changes and
- * restarts of the node's layer.
+ * restarts of the node's layer. Connect sends a stream's response headers only with its first
+ * message, or when the stream ends.
  *
  * The group file must set `"allowAnonymous": "mounted"`, so that clients cannot bypass the router's
  * interceptors by calling a node's own port. Also set the router's `readMaxBytes`: by default,
