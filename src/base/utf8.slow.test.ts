@@ -43,17 +43,16 @@ describe("UTF-8", () => {
     )
   })
 
-  it("truncation keeps the longest prefix of whole characters that fits", () => {
+  it("truncation keeps the longest prefix of whole characters that fits with an ellipsis", () => {
     fc.assert(
-      fc.property(text, fc.nat(40), (value, bytesMax) => {
+      fc.property(text, fc.integer({ min: 3, max: 40 }), (value, bytesMax) => {
         const cut = truncateUtf8(value, bytesMax)
-        expect(value.startsWith(cut)).toBe(true)
+        if (getUtf8Length(value) <= bytesMax) return void expect(cut).toBe(value)
+        const { length } = cut.slice(0, -1)
+        expect(cut).toBe(`${value.slice(0, length)}…`)
         expect(getUtf8Length(cut)).toBeLessThanOrEqual(bytesMax)
-        const longer = value.slice(
-          0,
-          cut.length + ((value.codePointAt(cut.length) ?? 0) > 0xffff ? 2 : 1)
-        )
-        if (cut !== value) expect(getUtf8Length(longer)).toBeGreaterThan(bytesMax)
+        const longer = value.slice(0, length + (value.codePointAt(length)! > 0xffff ? 2 : 1))
+        expect(getUtf8Length(`${longer}…`)).toBeGreaterThan(bytesMax)
       })
     )
   })

@@ -18,9 +18,17 @@ export const SHORT_STRING_LENGTH = 256
 
 export const getUtf8Length = (text: string): number => encoder.encode(text).length
 
-/** Returns the longest prefix of `text` whose UTF-8 encoding fits in `bytesMax` bytes. */
-export const truncateUtf8 = (text: string, bytesMax: number): string =>
-  text.slice(0, encoder.encodeInto(text, new Uint8Array(bytesMax)).read)
+const ELLIPSIS_BYTES = 3
+
+/**
+ * Shortens `text` if its UTF-8 encoding exceeds `bytesMax` bytes. A shortened text ends with an
+ * ellipsis, which counts toward the limit, so truncating it again changes nothing.
+ */
+export const truncateUtf8 = (text: string, bytesMax: number): string => {
+  const countFitting = (bytes: number) => encoder.encodeInto(text, new Uint8Array(bytes)).read
+  if (countFitting(bytesMax) === text.length) return text
+  return `${text.slice(0, countFitting(bytesMax - ELLIPSIS_BYTES))}…`
+}
 
 /** Decodes a range of bytes. Returns `undefined` if they are not valid UTF-8. */
 export const decodeUtf8 = (bytes: Uint8Array, start: number, end: number): string | undefined => {

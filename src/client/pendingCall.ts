@@ -11,15 +11,14 @@ import { assert } from "../base/assert.ts"
 import type { ErrorCode, ExecutionStatus } from "../base/errorCode.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import { RankSet } from "../base/rankSet.ts"
+import { truncateUtf8 } from "../base/utf8.ts"
 import type { Collector } from "../quorum/Policy.ts"
 import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
+import { DETAIL_BYTES_MAX } from "../wire/envelope.ts"
 import type { CallSpec } from "./callTypes.ts"
 import type { ClientSession } from "./clientSession.ts"
 import type { DigestMatcher } from "./replyDigests.ts"
 import type { TimerEntry } from "./timerHeap.ts"
-
-/** The number of characters that are retained from a node's error message. */
-const DETAIL_MAX = 512
 
 /** The states of a call on one target. `REPLIED` and all higher states are final. */
 export const WAITING = 0 // waiting for a connection, or for room in a session
@@ -226,7 +225,8 @@ export class PendingCall implements TimerEntry {
   /** Records a target's latest error, whether or not it is retryable. */
   recordFailure(slot: number, code: ErrorCode, detail: string | undefined): TargetFailure {
     this.failures ??= this.states.map(() => undefined)
-    const text = detail === undefined || detail === "" ? undefined : detail.slice(0, DETAIL_MAX)
+    const text =
+      detail === undefined || detail === "" ? undefined : truncateUtf8(detail, DETAIL_BYTES_MAX)
     let failure = this.failures[slot]
     if (failure === undefined) {
       failure = { code, detail: text, tries: 0, retryMs: 0, retriedEarly: false }

@@ -94,7 +94,8 @@ describe("envelope codec", () => {
       detail: `a${"é€😀".repeat(200)}\ud800`
     }
     const read = decode(encodeMessage(reply)) as Reply
-    expect(reply.detail).toContain(read.detail)
+    expect(read.detail).toMatch(/…$/)
+    expect(reply.detail).toContain(read.detail!.slice(0, -1))
     expect(new TextEncoder().encode(read.detail).length).toBeGreaterThan(DETAIL_BYTES_MAX - 4)
     expect(new TextEncoder().encode(read.detail).length).toBeLessThanOrEqual(DETAIL_BYTES_MAX)
   })

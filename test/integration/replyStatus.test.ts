@@ -31,6 +31,9 @@ const makeError = (code: string) =>
 const getSeats = (error: CallError | HandlerError | ConnectError) =>
   (error as CallError).findDetails(StringValueSchema).map(({ value }) => value)
 
+/** What remains of a long `detail`: 512 bytes, including the three bytes of the ellipsis. */
+const TRUNCATED = `${"a".repeat(509)}…`
+
 const setHeaders = (response: CallResponse): void => {
   response.header("x-many", "1")
   response.header("x-many", "2")
@@ -45,6 +48,7 @@ const KvNode = Kv.protocol({
     setHeaders(response)
     if (key === "") return reply({ labels: { timeoutMs: `${call.timeoutMs}` } })
     if (key === "no text") return fail("aborted", "")
+    if (key === "long text") return fail("aborted", "a".repeat(513))
     if (key === "large") response.header("x-large", "a".repeat(5_000))
     return Effect.fail(makeError(key))
   }
@@ -104,6 +108,8 @@ describe.each<NetworkKind>(["http2", "unary"])("a Quorate client over %s", (netw
       expect([multiparty.code, getSeats(multiparty)]).toEqual(["already_exists", ["A1"]])
       const large = yield* Effect.flip(kv.plain(1, { key: "large" }, LONG_TIMEOUT))
       expect(large).toMatchObject({ code: "internal", reason: "handler_threw", ...sent })
+      const long = yield* Effect.flip(kv.plain(1, { key: "long text" }, LONG_TIMEOUT))
+      expect(long.detail).toBe(TRUNCATED)
 
       const outcomes: Array<unknown> = []
       const onOutcome = (outcome: unknown) => void outcomes.push(outcome)
@@ -140,6 +146,7 @@ it.live("a standard client receives a handler's error verbatim, and headers and 
           })
         }
         expect((await flip(kv.plain({ key: "no text" }))).rawMessage).toBe("")
+        expect((await flip(kv.plain({ key: "long text" }))).rawMessage).toBe(TRUNCATED)
         const multiparty = await flip(kv.put({}))
         expect([multiparty.rawMessage, getSeats(multiparty)]).toEqual(["no seat", ["A1"]])
 

@@ -37,7 +37,7 @@ interface ConnectFailure {
 export class HandlerError extends Schema.TaggedError<HandlerError>()("HandlerError", {
   /** The Connect error code that the client receives. */
   code: Schema.Literals(CODES),
-  /** A human-readable explanation. The client receives its first 512 bytes. */
+  /** A human-readable explanation. Beyond 512 bytes of UTF-8, it is truncated and ends in "…". */
   detail: Schema.String,
   /** The encoded error details, which may take up 4 KiB. */
   details: ErrorDetails
