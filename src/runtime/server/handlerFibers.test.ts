@@ -15,7 +15,8 @@ const cases = {
   "closed stream": (fibers: HandlerFibers, resource: Effect.Effect<void, never, unknown>) => {
     const start = () => Effect.as(resource as Effect.Effect<void>, Stream.never)
     const encode = () => new Uint8Array()
-    const read = { ...name, received: 0, start, encode, response: new ResponseBuilder() }
+    const response = new ResponseBuilder()
+    const read = { ...name, quotaName: name.client, received: 0, start, encode, response }
     const open = HandlerStreams.use((streams) => streams.read(read))
     const close = HandlerStreams.useSync((streams) => streams.end(name))
     fibers.start(1, open, undefined, () => {})
