@@ -156,8 +156,9 @@ it("the declarations compile without skipLibCheck on the current TypeScript", as
 it("the declarations compile on TypeScript 5.6, except for those of the peers", async () => {
   await inProject("npm install --prefix ../typescript-5.6 typescript@5.6.3")
   const errors = await checkDeclarations("../typescript-5.6/node_modules/.bin/tsc")
-  // Both peers give Uint8Array a type argument, which requires TypeScript 5.7.
-  const peerError = /^node_modules\/(effect|@bufbuild\/protobuf)\/.* 'Uint8Array' is not generic/
+  // These peers give Uint8Array a type argument, which requires TypeScript 5.7.
+  const peers = "effect|@bufbuild/protobuf|@connectrpc/connect"
+  const peerError = new RegExp(`^node_modules/(${peers})/.* 'Uint8Array' is not generic`)
   expect(errors.filter((line) => !peerError.test(line))).toEqual([])
 })
 
