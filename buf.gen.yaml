@@ -11,7 +11,12 @@ plugins:
   - local: protoc-gen-es
     out: packages/protoc-gen-quorate/src/gen
     opt: [target=ts, import_extension=ts, erasable_syntax=true]
-    types: [quorate.v1.call, quorate.v1.forwards, quorate.v1.signed, quorate.v1.on_cancel]
+    types:
+      - quorate.v1.call
+      - quorate.v1.forwards
+      - quorate.v1.signed
+      - quorate.v1.on_cancel
+      - quorate.v1.scheme
   - local: protoc-gen-quorate
     out: gen
     opt: [target=ts, import_extension=ts]

@@ -152,13 +152,13 @@ export interface Signer {
   readonly sign: (message: Uint8Array) => Uint8Array
 }
 
-/** An Ed25519 signature to verify. */
+/** A signature to verify. It is an Ed25519 signature, except in a {@link ThresholdScheme}. */
 export interface VerifyJob {
-  /** The signer's public key (32 bytes). */
+  /** The signer's public key. */
   readonly key: Uint8Array
   /** The signed bytes. Read this property once, because it may be recomputed on each access. */
   readonly message: Uint8Array
-  /** The signature (64 bytes). */
+  /** The signature. */
   readonly signature: Uint8Array
 }
 /** Verifies Ed25519 signatures in batches. */
@@ -170,6 +170,39 @@ export interface Verifier {
   readonly verify: (
     jobs: ReadonlyArray<VerifyJob>,
     done: (valid: ReadonlyArray<boolean>) => void
+  ) => void
+}
+
+/** One member's share of a threshold signature. */
+export interface SignatureShare {
+  /** The member that signed. Its ID is the point at which the dealer evaluated its polynomial. */
+  readonly author: NodeId
+  /** The member's signature under its key share (48 bytes). */
+  readonly signature: Uint8Array
+}
+
+/**
+ * Threshold BLS signatures on the curve BLS12-381, with 32-byte key shares, 48-byte signatures and
+ * 96-byte public keys. `quorate/bls` implements this interface in a worker thread. Each function
+ * may call `done` synchronously or later, and does not modify or retain its arguments afterward.
+ */
+export interface ThresholdScheme {
+  /** Signs a message with a member's secret key share. The result is deterministic. */
+  readonly sign: (
+    keyShare: Uint8Array,
+    message: Uint8Array,
+    done: (signature: Uint8Array) => void
+  ) => void
+  /**
+   * Verifies a signature share under a member's public share, or a combined signature under the
+   * group's public key. A point is invalid if it is malformed, not canonically encoded, the
+   * identity, or outside the prime-order subgroup, so each message has only one valid signature.
+   */
+  readonly verify: (job: VerifyJob, done: (isValid: boolean) => void) => void
+  /** Interpolates the group's signature from a threshold of valid shares by distinct authors. */
+  readonly combine: (
+    shares: ReadonlyArray<SignatureShare>,
+    done: (signature: Uint8Array) => void
   ) => void
 }
 

@@ -11,7 +11,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file quorate/v1/proof.proto.
  */
 export const file_quorate_v1_proof: GenFile = /*@__PURE__*/
-  fileDesc("ChZxdW9yYXRlL3YxL3Byb29mLnByb3RvEgpxdW9yYXRlLnYxIogBCg1TaWduZWRNZXNzYWdlEgwKBGxhbmUYASABKAwSEwoFaW5kZXgYAiABKAFCBJjkGAESDgoGbWV0aG9kGAMgASgHEhMKBXJvdW5kGAQgASgBQgSY5BgBEg4KBmF1dGhvchgFIAEoDRIMCgRib2R5GAYgASgMEhEKCXNpZ25hdHVyZRgHIAEoDCLXAQoLQ2VydGlmaWNhdGUSDAoEbGFuZRgBIAEoDBITCgVpbmRleBgCIAEoAUIEmOQYARIOCgZtZXRob2QYAyABKAcSEwoFcm91bmQYBCABKAFCBJjkGAESDAoEYm9keRgFIAEoDBIrCgV2b3RlcxgGIAMoCzIcLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUuVm90ZRpFCgRWb3RlEg4KBmF1dGhvchgBIAEoDRIRCgRib2R5GAIgASgMSACIAQESEQoJc2lnbmF0dXJlGAMgASgMQgcKBV9ib2R5IoMBCg1TaWduZWRSZXF1ZXN0Eg8KB3Nlc3Npb24YASABKAwSDQoFaW5kZXgYAiABKA0SDgoGbWV0aG9kGAMgASgHEgwKBGJvZHkYBCABKAwSEgoKY2xpZW50X2tleRgFIAEoDBINCgVub25jZRgGIAEoDBIRCglzaWduYXR1cmUYByABKAxCIlogcXVvcmF0ZS9nZW4vcXVvcmF0ZS92MTtxdW9yYXRldjFiBnByb3RvMw", [file_quorate_v1_options]);
+  fileDesc("ChZxdW9yYXRlL3YxL3Byb29mLnByb3RvEgpxdW9yYXRlLnYxIogBCg1TaWduZWRNZXNzYWdlEgwKBGxhbmUYASABKAwSEwoFaW5kZXgYAiABKAFCBJjkGAESDgoGbWV0aG9kGAMgASgHEhMKBXJvdW5kGAQgASgBQgSY5BgBEg4KBmF1dGhvchgFIAEoDRIMCgRib2R5GAYgASgMEhEKCXNpZ25hdHVyZRgHIAEoDCKRAgoLQ2VydGlmaWNhdGUSDAoEbGFuZRgBIAEoDBITCgVpbmRleBgCIAEoAUIEmOQYARIOCgZtZXRob2QYAyABKAcSEwoFcm91bmQYBCABKAFCBJjkGAESDAoEYm9keRgFIAEoDBIrCgV2b3RlcxgGIAMoCzIcLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUuVm90ZRIgChN0aHJlc2hvbGRfc2lnbmF0dXJlGAcgASgMSACIAQEaRQoEVm90ZRIOCgZhdXRob3IYASABKA0SEQoEYm9keRgCIAEoDEgAiAEBEhEKCXNpZ25hdHVyZRgDIAEoDEIHCgVfYm9keUIWChRfdGhyZXNob2xkX3NpZ25hdHVyZSKDAQoNU2lnbmVkUmVxdWVzdBIPCgdzZXNzaW9uGAEgASgMEg0KBWluZGV4GAIgASgNEg4KBm1ldGhvZBgDIAEoBxIMCgRib2R5GAQgASgMEhIKCmNsaWVudF9rZXkYBSABKAwSDQoFbm9uY2UYBiABKAwSEQoJc2lnbmF0dXJlGAcgASgMQiJaIHF1b3JhdGUvZ2VuL3F1b3JhdGUvdjE7cXVvcmF0ZXYxYgZwcm90bzM", [file_quorate_v1_options]);
 
 /**
  * A phase message with its author's signature. A node verifies every field of this type before a
@@ -126,6 +126,14 @@ export type Certificate = Message<"quorate.v1.Certificate"> & {
    * @generated from field: repeated quorate.v1.Certificate.Vote votes = 6;
    */
   votes: Certificate_Vote[];
+
+  /**
+   * The group's threshold signature (48 bytes), if the phase sets `scheme = THRESHOLD`. It proves
+   * that a quorum signed `body`, and replaces `votes`.
+   *
+   * @generated from field: optional bytes threshold_signature = 7;
+   */
+  thresholdSignature?: Uint8Array | undefined;
 };
 
 /**

@@ -12,7 +12,7 @@ import type { UnknownEnum } from "@bufbuild/protobuf";
  * Describes the file quorate/v1/options.proto.
  */
 export const file_quorate_v1_options: GenFile = /*@__PURE__*/
-  fileDesc("ChhxdW9yYXRlL3YxL29wdGlvbnMucHJvdG8SCnF1b3JhdGUudjEqaAoEQ2FsbBIUChBDQUxMX1VOU1BFQ0lGSUVEEAASBwoDUlBDEAESCwoHVU5JQ0FTVBACEg0KCU1VTFRJQ0FTVBADEgoKBlFVT1JVTRAEEg4KCk1VTFRJUEFSVFkQBRIJCgVQSEFTRRAGKjIKCE9uQ2FuY2VsEhkKFU9OX0NBTkNFTF9VTlNQRUNJRklFRBAAEgsKB0FCQU5ET04QATpGCgRjYWxsEh4uZ29vZ2xlLnByb3RvYnVmLk1ldGhvZE9wdGlvbnMYv4wDIAEoDjIQLnF1b3JhdGUudjEuQ2FsbFIEY2FsbDo8Cghmb3J3YXJkcxIeLmdvb2dsZS5wcm90b2J1Zi5NZXRob2RPcHRpb25zGMCMAyADKAlSCGZvcndhcmRzOjgKBnNpZ25lZBIeLmdvb2dsZS5wcm90b2J1Zi5NZXRob2RPcHRpb25zGMGMAyABKAhSBnNpZ25lZDpTCglvbl9jYW5jZWwSHi5nb29nbGUucHJvdG9idWYuTWV0aG9kT3B0aW9ucxjCjAMgASgOMhQucXVvcmF0ZS52MS5PbkNhbmNlbFIIb25DYW5jZWxCIlogcXVvcmF0ZS9nZW4vcXVvcmF0ZS92MTtxdW9yYXRldjFiBnByb3RvMw", [file_google_protobuf_descriptor]);
+  fileDesc("ChhxdW9yYXRlL3YxL29wdGlvbnMucHJvdG8SCnF1b3JhdGUudjEqaAoEQ2FsbBIUChBDQUxMX1VOU1BFQ0lGSUVEEAASBwoDUlBDEAESCwoHVU5JQ0FTVBACEg0KCU1VTFRJQ0FTVBADEgoKBlFVT1JVTRAEEg4KCk1VTFRJUEFSVFkQBRIJCgVQSEFTRRAGKjIKCE9uQ2FuY2VsEhkKFU9OX0NBTkNFTF9VTlNQRUNJRklFRBAAEgsKB0FCQU5ET04QASovCgZTY2hlbWUSFgoSU0NIRU1FX1VOU1BFQ0lGSUVEEAASDQoJVEhSRVNIT0xEEAE6RgoEY2FsbBIeLmdvb2dsZS5wcm90b2J1Zi5NZXRob2RPcHRpb25zGL+MAyABKA4yEC5xdW9yYXRlLnYxLkNhbGxSBGNhbGw6PAoIZm9yd2FyZHMSHi5nb29nbGUucHJvdG9idWYuTWV0aG9kT3B0aW9ucxjAjAMgAygJUghmb3J3YXJkczo4CgZzaWduZWQSHi5nb29nbGUucHJvdG9idWYuTWV0aG9kT3B0aW9ucxjBjAMgASgIUgZzaWduZWQ6UwoJb25fY2FuY2VsEh4uZ29vZ2xlLnByb3RvYnVmLk1ldGhvZE9wdGlvbnMYwowDIAEoDjIULnF1b3JhdGUudjEuT25DYW5jZWxSCG9uQ2FuY2VsOkwKBnNjaGVtZRIeLmdvb2dsZS5wcm90b2J1Zi5NZXRob2RPcHRpb25zGMSMAyABKA4yEi5xdW9yYXRlLnYxLlNjaGVtZVIGc2NoZW1lQiJaIHF1b3JhdGUvZ2VuL3F1b3JhdGUvdjE7cXVvcmF0ZXYxYgZwcm90bzM", [file_google_protobuf_descriptor]);
 
 /**
  * The communication pattern of a method.
@@ -120,6 +120,41 @@ export const OnCancelSchema: GenEnum<OnCancel> = /*@__PURE__*/
   enumDesc(file_quorate_v1_options, 1);
 
 /**
+ * The signature scheme of a signed phase.
+ *
+ * @generated from enum quorate.v1.Scheme
+ */
+export const Scheme = {
+  /**
+   * The default: each node signs its messages with its own Ed25519 key.
+   *
+   * @generated from enum value: SCHEME_UNSPECIFIED = 0;
+   */
+  SCHEME_UNSPECIFIED: 0,
+
+  /**
+   * Threshold BLS: each node signs with its share of the group's key. The shares of a quorum
+   * combine into one unique signature, which yields a common coin and a constant-size certificate.
+   *
+   * @generated from enum value: THRESHOLD = 1;
+   */
+  THRESHOLD: 1,
+} as const;
+
+/**
+ * The signature scheme of a signed phase.
+ *
+ * @generated from enum quorate.v1.Scheme
+ */
+export type Scheme = (typeof Scheme)[keyof typeof Scheme] | UnknownEnum;
+
+/**
+ * Describes the enum quorate.v1.Scheme.
+ */
+export const SchemeSchema: GenEnum<Scheme> = /*@__PURE__*/
+  enumDesc(file_quorate_v1_options, 2);
+
+/**
  * The method's communication pattern. Defaults to RPC.
  *
  * @generated from extension: quorate.v1.Call call = 50751;
@@ -153,4 +188,12 @@ export const signed: GenExtension<MethodOptions, boolean> = /*@__PURE__*/
  */
 export const on_cancel: GenExtension<MethodOptions, OnCancel> = /*@__PURE__*/
   extDesc(file_quorate_v1_options, 3);
+
+/**
+ * The signature scheme of a PHASE method that sets `signed`. Defaults to Ed25519.
+ *
+ * @generated from extension: quorate.v1.Scheme scheme = 50756;
+ */
+export const scheme: GenExtension<MethodOptions, Scheme> = /*@__PURE__*/
+  extDesc(file_quorate_v1_options, 4);
 
