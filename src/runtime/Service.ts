@@ -134,7 +134,9 @@ export interface ProtocolFactory<Self, M> {
    */
   <
     A extends ResultsWithHints<M, A> = Results<M, Partial<M>>,
-    State = undefined,
+    // TypeScript first checks the arguments without `state: ({ system }) => …`, whose parameter has
+    // no annotation, and uses this default. Only `never` suits every reducer and handler then.
+    State = never,
     Rec extends DescMessage = never,
     L extends string = never,
     T extends string = never,

@@ -17,7 +17,7 @@ const FILES = {
   "negativeTimers.ts": 10,
   "negativeStateMachines.ts": 10,
   "negativeReplicated.ts": 14,
-  "negativeRecords.ts": 7
+  "negativeRecords.ts": 8
 }
 const EXPECTED = /^\s*\/\/ @ts-expect-error (?<reason>.+)$/
 

@@ -47,3 +47,28 @@ Decree.protocol(
 )
 // @ts-expect-error 'chosn' does not exist
 Decree.protocol({ ...base, evolve: { ...evolve, chosn: idle } }, { propose: idle, ...rest })
+
+// The state is also inferred from a function with a parameter, whichever form the reducers have.
+Decree.protocol(
+  {
+    ...base,
+    state: ({ system }) => ({ promised: system.size }),
+    volatile: ({ self }) => ({ asked: self }),
+    evolve: { accepted: (state, { ballot }) => void (state.promised = ballot), chosen: change }
+  },
+  { propose: ({ state, update }) => update.asked(state.promised + state.asked), ...rest }
+)
+const annotated = (state: { promised: number }) => void state.promised++
+Decree.protocol(
+  {
+    ...base,
+    state: ({ system }) => ({ promised: system.size }),
+    evolve: { accepted: annotated, chosen: annotated }
+  },
+  { propose: ({ state, persist }) => persist.promised(state.promised), ...rest }
+)
+Decree.protocol(
+  // @ts-expect-error Property 'chosen' is missing: the state has no field of that name
+  { ...base, state: ({ self }) => ({ promised: self }), evolve: { accepted: change } },
+  { propose: idle, ...rest }
+)

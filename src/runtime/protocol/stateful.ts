@@ -289,10 +289,15 @@ type ValueOf<Rec extends DescMessage, Name> = Extract<
   CasesOf<Rec>,
   { readonly case: Name }
 >["value"]
-/** The cases that need a reducer, because the state has no field of the same name and type. */
+/**
+ * The cases that need a reducer, because the state has no field of the same name and type. `State`
+ * is `never` until TypeScript has inferred it, and no case may be required before then.
+ */
 type CasesWithoutField<State, Rec extends DescMessage> = [CasesOf<Rec>] extends [never]
   ? ExpectedFunction
-  : Exclude<CasesOf<Rec>, FieldCases<State>>["case"]
+  : [State] extends [never]
+    ? never
+    : Exclude<CasesOf<Rec>, FieldCases<State>>["case"]
 type FieldCases<State> = {
   [Name in keyof State & string]: { readonly case: Name; readonly value: State[Name] }
 }[keyof State & string]
