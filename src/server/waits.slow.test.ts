@@ -146,7 +146,13 @@ describe("a rule that waits", () => {
       ({ calls }) => calls.hasSeen({ session: encodeLane(makeSession(1)), index: 7 }),
       makeRequest("views", "refuse", {}, { index: 7 })
     ],
-    ["another phase", ({ seen }) => seen("other").message, call("tell", { slot: 1 })]
+    ["another phase", ({ seen }) => seen("other").message, call("tell", { slot: 1 })],
+    ["another phase's list", ({ seen }) => seen("other").all.length > 0, call("tell", { slot: 1 })],
+    [
+      "another phase's votes for a value",
+      ({ seen }) => seen("other").for({ slot: 1 }).matching.length > 0,
+      call("tell", { slot: 1 })
+    ]
   ])("reruns after a change to %s", (_, isReady, news) => {
     const nodes = makeGroup({
       each: (it) => (it.message.view === 0 && isReady(it) ? it.deliver(it.message) : it.wait)

@@ -200,7 +200,7 @@ export declare abstract class Votes<V, P> {
    */
   readonly agreed: (quorum: Quorum) => boolean
   /** Returns the tally for any value, which may differ from that of the current vote. */
-  get for(): (value: [WholeMessage] extends [P] ? V : P) => ValueVotes
+  get for(): (value: [WholeMessage] extends [P] ? V : P) => ValueVotes<V>
   /**
    * Returns the highest round r such that the members that have sent this phase's message in round
    * r or later form the given quorum. Returns 0 if there is no such round, or if the lane does not
@@ -220,7 +220,9 @@ export declare abstract class Votes<V, P> {
 }
 
 /** The tally for one value, as returned by `votes.for(value)` and `seen(phase).for(value)`. */
-export interface ValueVotes {
+export interface ValueVotes<V> {
+  /** The votes for the value, each with its author and message, sorted by node ID. */
+  readonly matching: ReadonlyArray<Vote<V>>
   /** The number of members that have voted for the value. */
   readonly count: number
   /** Returns true if the members that have voted for the value form the given quorum. */
@@ -518,13 +520,19 @@ export interface SeenMessages<V> {
    * a single author, such as a leader's proposal.
    */
   readonly message: V | undefined
+  /**
+   * All votes, whatever their value, each with its author and message, sorted by node ID. Votes are
+   * not durable: a restarted node receives the other members' votes again, so the list can be
+   * shorter for a while. A handler that needs more votes returns `wait`.
+   */
+  readonly all: ReadonlyArray<Vote<V>>
   /** Returns true if the members that have sent any message form the given quorum. */
   readonly heard: (quorum: Quorum) => boolean
   /**
    * Returns the tally for a value: a result of the phase's `agreeOn`, or a whole message if the
    * phase has no `agreeOn`.
    */
-  readonly for: (value: V | VoteValue) => ValueVotes
+  readonly for: (value: V | VoteValue) => ValueVotes<V>
 }
 /**
  * The identity of the call that a phase belongs to. It omits `method` if several client methods

@@ -117,3 +117,42 @@ describe("forwarding one message to members individually", () => {
     expect(nodes.engines.get(1)!.size()["sent"]).toBe(2)
   })
 })
+
+describe("the messages that `seen` lists", () => {
+  const protocol = makeProtocol("lists", {
+    tell: ["multiparty", ({ self, forward }) => forward.first({ odd: self % 2, self })],
+    first: [
+      "phase",
+      { agreeOn: (m) => m.odd, each: ({ self, forward }) => (self === 1 ? forward.second({}) : []) }
+    ],
+    second: [
+      "phase",
+      {
+        each: ({ self, seen, reply, wait }) => {
+          if (self !== 1) return []
+          const { all, for: votesFor } = seen("first")
+          if (all.length < 3) return wait
+          const [odd, none] = [votesFor(1).matching, votesFor(7).matching]
+          return reply({ all, odd, none, unused: seen("first", 1).all })
+        }
+      }
+    ]
+  })
+  const all = [1, 2, 3].map((from) => ({ from, message: { odd: from % 2, self: from } }))
+  const expected = { all, odd: [all[0], all[2]], none: [], unused: [] }
+
+  it.each([false, true])("have their authors and are sorted by ID (restart: %s)", (restarts) => {
+    const nodes = new SteppedGroup(protocol, 3, "crash")
+    for (const id of [3, 1]) nodes.call(id, "tell", {})
+    nodes.settle()
+    expect(nodes.answers()).toEqual([])
+    if (restarts) {
+      nodes.restart(1)
+      nodes.reconnect(1)
+      nodes.call(1, "tell", {})
+    }
+    nodes.call(2, "tell", {})
+    nodes.settle()
+    expect(nodes.answers()).toEqual([`1: ${JSON.stringify(expected)}`])
+  })
+})
