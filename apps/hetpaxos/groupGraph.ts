@@ -1,5 +1,5 @@
 /** Reads the learner graph of a group from its file, and decides whether a node may run it. */
-import type { GroupProblem, QuorumRule, QuorumSystem } from "quorate"
+import { type GroupProblem, type QuorumRule, type QuorumSystem, rejectWeights } from "quorate"
 import { findProblem } from "./describe.ts"
 import {
   ACCEPTORS_MAX,
@@ -20,7 +20,7 @@ export const buildGraph = (system: QuorumSystem): LearnerGraph => {
   const { members, rank, size, faults, quorum } = system
   const everybody = "everybody"
   const {
-    named = { [everybody]: { quorum: { needed: quorum.needed, of: members } } },
+    named = { [everybody]: { quorum: { needed: quorum.sizeMin, of: members } } },
     agree = [{ learners: [everybody], while: { needed: size - faults, of: members } }],
     allowStalls = false
   } = system.learners ?? {}
@@ -58,7 +58,7 @@ export const buildGraph = (system: QuorumSystem): LearnerGraph => {
  */
 export const checkGroup = (system: QuorumSystem): GroupProblem | undefined => {
   try {
-    return findProblem(buildGraph(system))
+    return rejectWeights(system, "Heterogeneous Paxos") ?? findProblem(buildGraph(system))
   } catch (error) {
     if (error instanceof LearnerGraphError) return error
     throw error

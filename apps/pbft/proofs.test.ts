@@ -130,7 +130,7 @@ const VIEW = 4
 const generateNewView = (random: Prng): NewViewModel => {
   const members = random.pick([4, 5, 6, 7])
   const all = Array.from({ length: members }, (_, at) => at + 1)
-  const { needed } = makeQuorumSystem(all, "byzantine").quorum
+  const { sizeMin: needed } = makeQuorumSystem(all, "byzantine").quorum
   const isCorrupted = () => random.chance(15)
   const signed = <Phase extends Signed["phase"]>(phase: Phase) => {
     const least = isCorrupted() ? needed - 1 : needed

@@ -50,7 +50,7 @@ export const trimCertificate = (certificate: Proof.Certificate, { quorum }: Quor
   const votes = certificate.votes
     .map((vote) => ({ ...vote, body: vote.body ?? certificate.body }))
     .sort((a, b) => a.body.length - b.body.length)
-    .slice(0, quorum.needed)
+    .slice(0, quorum.sizeMin)
   const bytes = votes.reduce(
     (sum, { body }) => sum + body.length + VOTE_OVERHEAD_BYTES,
     VOTE_OVERHEAD_BYTES

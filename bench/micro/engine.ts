@@ -274,7 +274,7 @@ const stepAll = (stepped: Engine, inputs: ReadonlyArray<Input>): number => {
 /** Measures the heap usage per instance. Each instance stays open, one echo short of a quorum. */
 const measureMemory = (settings: Settings): { readonly [name: string]: number } => {
   const group = new Group(settings)
-  const authors = group.system.quorum.needed - 2
+  const authors = group.system.quorum.sizeMin - 2
   const before = measureHeapBytes()
   let instances = 0
   while (instances < INSTANCES) {

@@ -15,6 +15,11 @@ export const LIMITS = {
   // ---------------------------------------------------------------- Groups
   /** The maximum number of members in a group. A larger group is rejected. */
   membersMax: 1024,
+  /**
+   * The maximum weight of a member, which keeps all sums of weights exact. A group file with a
+   * larger weight is rejected.
+   */
+  weightMax: 2 ** 42,
   /** The maximum number of clients that a group file may list. Each takes about 150 bytes. */
   clientsListedMax: 65_536,
   /**

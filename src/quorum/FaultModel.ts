@@ -1,4 +1,7 @@
-/** The quorum sizes of a group with n members, of which at most f are faulty. */
+/**
+ * The quorum sizes of a group with n members, of which at most f are faulty. The same formulas
+ * apply to a weighted group, where n is the total weight, and f and all sizes are weights.
+ */
 import { assert } from "../base/assert.ts"
 
 /**

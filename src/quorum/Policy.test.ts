@@ -43,7 +43,7 @@ const agreed =
 /** A quorum that is not a threshold: rank 0 plus any other rank, or every rank except 0. */
 const lopsided = (system: QuorumSystem): Quorum => ({
   name: "lopsided",
-  needed: Math.min(2, system.size - 1),
+  sizeMin: Math.min(2, system.size - 1),
   has: (set) => (set.has(0) ? set.count >= 2 : set.size > 1 && set.count === set.size - 1)
 })
 
@@ -54,7 +54,7 @@ const cases: ReadonlyArray<Case> = [
     policy: Policy.majority(),
     answered: atLeast((_, targets) => Math.floor(targets.count / 2) + 1)
   },
-  { name: "quorum", policy: Policy.quorum(), answered: atLeast((system) => system.quorum.needed) },
+  { name: "quorum", policy: Policy.quorum(), answered: atLeast((system) => system.quorum.sizeMin) },
   { name: "all", policy: Policy.all(), answered: atLeast((_, targets) => targets.count) },
   { name: "threshold(2)", policy: Policy.threshold(2), answered: atLeast(() => 2) },
   {

@@ -283,8 +283,8 @@ export const matching = <R>(
         if (finalQuorum.has(rest)) return true
         return tally.groups.some((group) => finalQuorum.has(group.voters.clone().unionWith(rest)))
       },
-      needed: finalQuorum.needed,
-      expectsEqualReplies: finalQuorum.needed > 1,
+      needed: finalQuorum.sizeMin,
+      expectsEqualReplies: finalQuorum.sizeMin > 1,
       received: () => Math.max(tentativeCount, findLargestGroup(tally)?.count ?? 0),
       partial: () => {
         const [vote] = findLargestGroup(tally)?.votes() ?? []
@@ -352,7 +352,7 @@ const collect = <R>(
       },
       canSucceed: (pending) =>
         filter.canReceive(pending) && required.has(filter.seen.clone().unionWith(pending)),
-      needed: required.needed,
+      needed: required.sizeMin,
       received: () => filter.seen.count,
       partial: () => ({ result: votes.values })
     }

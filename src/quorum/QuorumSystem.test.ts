@@ -35,13 +35,13 @@ describe("QuorumSystem", () => {
 
   it("exposes the name and size of each quorum", () => {
     const system = makeQuorumSystem(upTo(7), "byzantine")
-    const row = (q: Quorum) => [q.name, q.needed]
+    const row = (q: Quorum) => [q.name, q.sizeMin]
     expect(row(system.quorum)).toEqual(["quorum", 5])
     expect(row(system.oneCorrect)).toEqual(["oneCorrect", 3])
     expect(row(system.blocking)).toEqual(["blocking", 3])
     expect(row(system.all)).toEqual(["all", 7])
-    expect(makeQuorumSystem(upTo(7), "byzantine", 1).quorum.needed).toBe(5)
-    expect(makeQuorumSystem(upTo(7), "byzantine", 0).quorum.needed).toBe(4)
+    expect(makeQuorumSystem(upTo(7), "byzantine", 1).quorum.sizeMin).toBe(5)
+    expect(makeQuorumSystem(upTo(7), "byzantine", 0).quorum.sizeMin).toBe(4)
     expect(makeQuorumSystem(upTo(7), "crash", 1).faults).toBe(1)
   })
 
@@ -52,7 +52,7 @@ describe("QuorumSystem", () => {
         const sets = subsets(n)
         for (const q of [system.quorum, system.oneCorrect, system.blocking, system.all]) {
           const having = sets.filter((set) => q.has(set))
-          expect(Math.min(...having.map((set) => set.count))).toBe(q.needed)
+          expect(Math.min(...having.map((set) => set.count))).toBe(q.sizeMin)
           for (const set of having) {
             for (let rank = 0; rank < n; rank++) {
               expect(q.has(set.clone().unionWith(RankSet.of(n, [rank])))).toBe(true)
@@ -78,7 +78,7 @@ describe("QuorumSystem", () => {
       fc.property(cases, ({ n, ranks, model }) => {
         const system = makeQuorumSystem(upTo(n), model)
         const set = RankSet.of(n, ranks)
-        expect(system.quorum.has(set)).toBe(ranks.length >= system.quorum.needed)
+        expect(system.quorum.has(set)).toBe(ranks.length >= system.quorum.sizeMin)
         expect(system.oneCorrect.has(set)).toBe(
           ranks.length > (model === "crash" ? 0 : system.faults)
         )

@@ -42,7 +42,9 @@ export interface QuorumRules {
 
 /**
  * A group's members, and the quorums that follow from its fault model. Handlers read it from
- * `context.system`. In the formulas for its properties, n is `size` and f is `faults`.
+ * `context.system`. In the formulas for its properties, n is `totalWeight` and f is `faults`.
+ * Every member has a weight of 1 unless the group file assigns weights, such as stakes. A number of
+ * members in these formulas then stands for the sum of their weights.
  *
  * The formulas do not apply to a group with *learners*, which are parties with their own trust
  * assumptions. Such a group has one *view* of the quorum system for each learner, with quorums that
@@ -63,8 +65,31 @@ export interface QuorumSystem {
   readonly members: ReadonlyArray<NodeId>
   /** The number of members. */
   readonly size: number
-  /** The number of faulty members that the group tolerates. */
+  /**
+   * The total weight of the faulty members that the group tolerates. It is a number of members only
+   * if the group has no weights, so use {@link oneCorrect} instead of counting to f + 1.
+   */
   readonly faults: number
+  /** The sum of all members' weights. Without weights, it equals {@link size}. */
+  readonly totalWeight: number
+  /** Whether some member has a weight other than 1. */
+  readonly isWeighted: boolean
+  /** Returns a member's weight, which is 1 by default, or 0 if the node is not a member. */
+  readonly weightOf: (node: NodeId) => number
+  /**
+   * Returns true if the nodes are, or contain, a quorum. Duplicates and non-members are ignored.
+   *
+   * @param quorum the quorum to test for, by default {@link quorum}
+   * @example
+   * ```ts
+   * import type { NodeId, QuorumSystem } from "quorate"
+   *
+   * // Accepts a claim if at least one of its authors must be correct.
+   * export const isCredible = (authors: ReadonlyArray<NodeId>, system: QuorumSystem): boolean =>
+   *   system.isQuorum(authors, system.oneCorrect)
+   * ```
+   */
+  readonly isQuorum: (nodes: Iterable<NodeId>, quorum?: Quorum) => boolean
   /** Whether the group tolerates crash faults or Byzantine faults. */
   readonly model: FaultModel
   /**
@@ -133,17 +158,19 @@ type LearnerView = Pick<QuorumSystem, "quorum" | "oneCorrect" | "blocking" | "fa
 /**
  * Creates a group's quorum system.
  *
- * @param members distinct node IDs, of which there must be at least `getMembersMin(model, f)`
- * @param f the number of faults to tolerate, by default as many as the group size allows
+ * @param members distinct node IDs, whose total weight must be at least `getMembersMin(model, f)`
+ * @param f the faulty weight to tolerate, by default as much as the total weight allows
  * @param learners if present, their rules replace the thresholds that follow from `f`, and the
  * result is the first learner's view
+ * @param getWeight returns a member's weight, which must be 1 in a group with learners
  */
 export const makeQuorumSystem = (
   members: ReadonlyArray<NodeId>,
   model: FaultModel,
-  f: number = getFaultsMax(model, members.length),
+  f?: number,
   rules: QuorumRules = {},
-  learners?: Learners
+  learners?: Learners,
+  getWeight: (member: NodeId) => number = () => 1
 ): QuorumSystem => {
   const sorted = members.toSorted((a, b) => a - b)
   const size = sorted.length
@@ -152,6 +179,11 @@ export const makeQuorumSystem = (
   const ranks = new Map(sorted.map((node, rank) => [node, rank]))
   assert(ranks.size === size, "duplicate member")
   const rank = (node: NodeId) => ranks.get(node) ?? -1
+  const weights = sorted.map(getWeight)
+  assert(weights.every(isWeight), "every weight must be an integer from 1 to weightMax")
+  const totalWeight = weights.reduce((sum, weight) => sum + weight, 0)
+  const isWeighted = totalWeight > size
+  assert(!isWeighted || learners === undefined, "a group with learners must not have weights")
   const toQuorum = (name: string, rule: QuorumRule) => new RuleQuorum(name, rule, rank)
   const named = new Map(
     Array.from(getNamedRules({ rules, learners }), ([name, rule]) => [name, toQuorum(name, rule)])
@@ -166,6 +198,17 @@ export const makeQuorumSystem = (
       model,
       rules,
       rank,
+      totalWeight,
+      isWeighted,
+      weightOf: (node: NodeId) => weights[rank(node)] ?? 0,
+      isQuorum: (nodes: Iterable<NodeId>, quorum = view.quorum) => {
+        const set = new RankSet(size)
+        for (const node of nodes) {
+          const at = rank(node)
+          if (at >= 0) set.add(at)
+        }
+        return quorum.has(set)
+      },
       ...view,
       all: makeThresholdQuorum("all", size, size),
       named: (name: string) => named.get(name) ?? view.quorum,
@@ -189,7 +232,7 @@ export const makeQuorumSystem = (
       quorum: toQuorum("quorum", rule),
       oneCorrect,
       blocking: toQuorum("blocking", toBlockingRule(rule)),
-      faults: oneCorrect.needed - 1,
+      faults: oneCorrect.sizeMin - 1,
       ...(learner !== undefined && { learner })
     })
   }
@@ -208,14 +251,27 @@ export const makeQuorumSystem = (
     ])
   )
   const [first] = views.values()
-  return first ?? withView(makeUniformView(model, size, f))
+  return first ?? withView(makeUniformView(model, weights, totalWeight, f))
 }
 
+/** Returns true for a valid weight of a member. */
+export const isWeight = (weight: number): boolean =>
+  Number.isInteger(weight) && weight >= 1 && weight <= LIMITS.weightMax
+
+/** Returns the total weight of distinct nodes. */
+export const sumWeights = (system: QuorumSystem, nodes: Iterable<NodeId>): number =>
+  [...nodes].reduce((sum, node) => sum + system.weightOf(node), 0)
+
 /** Returns the threshold quorums of a group without learners. */
-const makeUniformView = (model: FaultModel, size: number, f: number): LearnerView => ({
-  quorum: makeThresholdQuorum("quorum", size, getQuorumSize(model, size, f)),
-  oneCorrect: makeThresholdQuorum("oneCorrect", size, getOneCorrectSize(model, size, f)),
-  blocking: makeThresholdQuorum("blocking", size, getBlockingSize(model, size, f)),
+const makeUniformView = (
+  model: FaultModel,
+  weights: ReadonlyArray<number>,
+  n: number,
+  f = getFaultsMax(model, n)
+): LearnerView => ({
+  quorum: makeWeightedQuorum("quorum", weights, getQuorumSize(model, n, f)),
+  oneCorrect: makeWeightedQuorum("oneCorrect", weights, getOneCorrectSize(model, n, f)),
+  blocking: makeWeightedQuorum("blocking", weights, getBlockingSize(model, n, f)),
   faults: f
 })
 
@@ -240,17 +296,22 @@ export const listQuorums = (system: QuorumSystem): ReadonlyArray<Quorum> => {
  * counterexample or states that the rules are too complex to check.
  */
 export const checkIntersection = (
-  { members, quorum, oneCorrect, rules, learners, learner }: QuorumSystem,
+  system: QuorumSystem,
   names: ReadonlyArray<string>
 ): string | undefined => {
+  const { members, model, faults, totalWeight, isWeighted, rules, learners, learner } = system
+  const weights = isWeighted ? members.map(system.weightOf) : undefined
   const defaultRule = learners
     ? getQuorumRule(learners, learner)
-    : { needed: quorum.needed, of: members }
+    : { needed: getQuorumSize(model, totalWeight, faults), of: members, weights }
   const namedRules = getNamedRules({ rules, learners })
+  // Two standard quorums intersect by construction, and a search over many weights could be slow.
+  if (isWeighted && names.length <= 2 && !names.some((name) => namedRules.has(name)))
+    return undefined
   const ruleOf = (name: string) => namedRules.get(name) ?? defaultRule
   const common =
     learners === undefined
-      ? { needed: oneCorrect.needed, of: members }
+      ? { needed: getOneCorrectSize(model, totalWeight, faults), of: members, weights }
       : getOneCorrectRule(learners, learner)
   const counterexample = findDisjointQuorums(members, names.map(ruleOf), common)
   if (counterexample === undefined) return undefined
@@ -260,9 +321,10 @@ export const checkIntersection = (
       `"${names.join('" and "')}" are too complex`
     )
   let gap = "do not intersect"
-  if (learners !== undefined) gap += " in a node that is guaranteed to be correct"
-  else if (oneCorrect.needed > 1)
-    gap = `intersect in at most ${oneCorrect.needed - 1} of the required ${oneCorrect.needed} nodes`
+  if (learners !== undefined || (isWeighted && common.needed > 1))
+    gap += " in a node that is guaranteed to be correct"
+  else if (common.needed > 1)
+    gap = `intersect in at most ${common.needed - 1} of the required ${common.needed} nodes`
   const sets = names.map((name, i) => `the "${name}" quorum {${counterexample[i]!.join(", ")}}`)
   return `${sets.join(" and ")} ${gap}`
 }
@@ -292,7 +354,7 @@ export const makeThresholdQuorum = (name: string, size: number, needed: number):
 
 class ThresholdQuorum implements Quorum {
   readonly name: string
-  readonly needed: number
+  readonly sizeMin: number
   private readonly size: number
 
   constructor(name: string, size: number, needed: number) {
@@ -301,12 +363,39 @@ class ThresholdQuorum implements Quorum {
       "quorum size must be a non-negative integer"
     )
     this.name = name
-    this.needed = needed
+    this.sizeMin = needed
     this.size = size
   }
 
   has(set: RankSet): boolean {
     assert(set.size === this.size, "set and quorum must have the same group size")
-    return set.count >= this.needed
+    return set.count >= this.sizeMin
+  }
+}
+
+/**
+ * Creates a quorum of any members whose weights add up to `needed`.
+ *
+ * @param weights the members' weights, by rank
+ */
+export const makeWeightedQuorum = (
+  name: string,
+  weights: ReadonlyArray<number>,
+  needed: number
+): Quorum => {
+  if (weights.every((weight) => weight === 1))
+    return new ThresholdQuorum(name, weights.length, needed)
+  let missing = needed
+  const sizeMin =
+    1 + weights.toSorted((a, b) => b - a).filter((weight) => (missing -= weight) > 0).length
+  return {
+    name,
+    sizeMin,
+    has: (set) => {
+      assert(set.size === weights.length, "set and quorum must have the same group size")
+      return (
+        set.count >= sizeMin && set.ranks().reduce((sum, rank) => sum + weights[rank]!, 0) >= needed
+      )
+    }
   }
 }

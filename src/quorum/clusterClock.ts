@@ -59,7 +59,7 @@ export class ClusterClock implements Clock {
   countMissing(counts = (_rank: number): boolean => true): number {
     const { quorum, size } = this.system
     const reported = RankSet.of(size, [...this.offsets.keys()].filter(counts))
-    return quorum.has(reported) ? 0 : Math.max(1, quorum.needed - reported.count)
+    return quorum.has(reported) ? 0 : Math.max(1, quorum.sizeMin - reported.count)
   }
 
   nowMs(): number {

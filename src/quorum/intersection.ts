@@ -26,6 +26,14 @@ export interface IntersectionBudget {
 /** Creates a budget that allows about one second of CPU time. */
 export const makeIntersectionBudget = (): IntersectionBudget => ({ remaining: 12_000_000 })
 
+/** A rule in which each entry of `of` counts with the weight at the same index, or else once. */
+export interface WeightedRule extends QuorumRule {
+  readonly weights?: ReadonlyArray<number> | undefined
+}
+
+const sumWeights = ({ of, weights }: WeightedRule): number =>
+  weights?.reduce((sum, weight) => sum + weight, 0) ?? of.length
+
 /** The fixed cost of visiting a rule or a combination of residuals. */
 const STEP_COST = 16
 
@@ -33,19 +41,25 @@ const SATISFIED: QuorumRule = { needed: 0, of: [] }
 const UNSATISFIABLE: QuorumRule = { needed: 1, of: [] }
 
 /** Returns what `rule` still requires once `node` is known to be inside or outside the set. */
-const assign = (rule: QuorumRule, node: NodeId, isIn: boolean, budget: IntersectionBudget) => {
+const assign = (rule: WeightedRule, node: NodeId, isIn: boolean, budget: IntersectionBudget) => {
   budget.remaining -= STEP_COST + rule.of.length
   let { needed } = rule
   const of: Array<NodeId | QuorumRule> = []
-  for (const part of rule.of) {
+  const weights: Array<number> | undefined = rule.weights && []
+  for (let i = 0; i < rule.of.length; i++) {
+    const part = rule.of[i]!
+    const weight = rule.weights?.[i] ?? 1
     let rest: NodeId | QuorumRule = part
     if (typeof part !== "number") rest = assign(part, node, isIn, budget)
     else if (part === node) rest = isIn ? SATISFIED : UNSATISFIABLE
-    if (rest === SATISFIED) needed--
-    else if (rest !== UNSATISFIABLE) of.push(rest)
+    if (rest === SATISFIED) needed -= weight
+    else if (rest !== UNSATISFIABLE) {
+      of.push(rest)
+      weights?.push(weight)
+    }
   }
-  const residual: QuorumRule = { needed, of }
-  return needed <= 0 ? SATISFIED : needed > of.length ? UNSATISFIABLE : residual
+  const residual: WeightedRule = { needed, of, weights }
+  return needed <= 0 ? SATISFIED : needed > sumWeights(residual) ? UNSATISFIABLE : residual
 }
 
 /** What a rule still requires after the first few members in the search order are assigned. */
@@ -123,10 +137,10 @@ const listPaths = ({ of }: QuorumRule, node: NodeId, path = ""): string =>
  * @returns the counterexample, whose quorums need not be minimal; `undefined` if the quorums always
  * intersect; or `"unknown"` if the budget ran out
  */
-export const findDisjointQuorums = <Rules extends ReadonlyArray<QuorumRule>>(
+export const findDisjointQuorums = <Rules extends ReadonlyArray<WeightedRule>>(
   members: ReadonlyArray<NodeId>,
   rules: readonly [...Rules],
-  common: QuorumRule,
+  common: WeightedRule,
   budget: IntersectionBudget = makeIntersectionBudget()
 ): { readonly [Rule in keyof Rules]: ReadonlyArray<NodeId> } | undefined | "unknown" => {
   // Assigning the members of one nested rule together keeps the number of residuals small.
@@ -140,7 +154,9 @@ export const findDisjointQuorums = <Rules extends ReadonlyArray<QuorumRule>>(
   // The shared members fail to satisfy `common` exactly when the remaining members form a blocking
   // set for `common`. With the blocking rule as one more rule, a counterexample is therefore a
   // choice of quorums that have no member in common, which is what `findExclusions` searches for.
-  const found = findExclusions(order, [...rules.toReversed(), toBlockingRule(common)], budget)
+  const needed = sumWeights(common) - common.needed + 1
+  const blocking: WeightedRule = { ...toBlockingRule(common), needed, weights: common.weights }
+  const found = findExclusions(order, [...rules.toReversed(), blocking], budget)
   if (found === undefined) return budget.remaining < 0 ? "unknown" : undefined
   const quorums = rules.map((_, i) =>
     order.filter((_, at) => found[at] !== rules.length - 1 - i).sort((a, b) => a - b)

@@ -103,8 +103,8 @@ describe.each(Object.entries(GRAPHS))("%s", (_, [size, learners]) => {
         expect(view.quorum.has(set)).toBe(system.named(name).has(set))
       }
       const sizes = sets.filter((set) => view.oneCorrect.has(set)).map((set) => set.count)
-      expect(view.oneCorrect.needed).toBe(Math.min(...sizes))
-      expect(view.faults).toBe(view.oneCorrect.needed - 1)
+      expect(view.oneCorrect.sizeMin).toBe(Math.min(...sizes))
+      expect(view.faults).toBe(view.oneCorrect.sizeMin - 1)
     }
   })
 })

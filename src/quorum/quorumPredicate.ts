@@ -5,8 +5,12 @@ import type { RankSet } from "../base/rankSet.ts"
 export interface Quorum {
   /** The quorum's name, for diagnostics. */
   readonly name: string
-  /** The minimum number of members. For a rule that lists a member twice, it is a lower bound. */
-  readonly needed: number
+  /**
+   * A lower bound on the number of members in a quorum, for diagnostics and capacity estimates.
+   * Never compare a count with it to detect a quorum: with weights or custom rules, a set of this
+   * size need not be a quorum. Use `system.isQuorum` instead.
+   */
+  readonly sizeMin: number
   /** Returns true if the set is, or contains, a quorum. */
   readonly has: (set: RankSet) => boolean
 }

@@ -40,7 +40,7 @@ describe("a quorum rule", () => {
   it("expresses a list of sets and reports the smallest size as `needed`", () => {
     const sets = some(1, every(1, 2, 3), every(3, 4))
     expect([holds(sets, 3, 4), holds(sets, 1, 2, 4)]).toEqual([true, false])
-    expect(new RuleQuorum("", sets, (node) => node - 1).needed).toBe(2)
+    expect(new RuleQuorum("", sets, (node) => node - 1).sizeMin).toBe(2)
   })
 })
 

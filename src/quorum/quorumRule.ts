@@ -60,13 +60,13 @@ type RankLookup = (node: NodeId) => number
 
 export class RuleQuorum implements Quorum {
   readonly name: string
-  readonly needed: number
+  readonly sizeMin: number
   private readonly rule: QuorumRule
   private readonly rank: RankLookup
 
   constructor(name: string, rule: QuorumRule, rank: RankLookup) {
     this.name = name
-    this.needed = computeSizeMin(rule)
+    this.sizeMin = computeSizeMin(rule)
     this.rule = rule
     this.rank = rank
   }

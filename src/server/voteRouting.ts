@@ -109,7 +109,7 @@ const learnAcknowledged = (
   const { oneCorrect, size } = state.system
   const ahead = session.ackedByPeer.filter((below) => below > session.ackedBelow)
   // This cheap check spares most messages the quorum computation below.
-  if (ahead.length < oneCorrect.needed) return
+  if (ahead.length < oneCorrect.sizeMin) return
   const confirmed = getQuorumValue(oneCorrect, size, session.ackedByPeer.entries()) ?? 0
   if (confirmed > session.ackedBelow) acknowledge(state, session, confirmed)
 }

@@ -26,7 +26,7 @@ type CallName<M> = KeyOf<M, "multiparty"> | KeyOf<M, "unary">
  */
 export interface Options<Self, R = never, M = MethodsOf<Self>>
   extends LearnerOptions,
-    Pick<SimulateOptions, "allowBlocking" | "sites" | "windows" | "highIndexes"> {
+    Pick<SimulateOptions, "allowBlocking" | "sites" | "windows" | "highIndexes" | "weights"> {
   /** The number of nodes. Required unless `group` is set. */
   readonly nodes?: number
   /**

@@ -28,11 +28,12 @@ export const toSimulateOptions = <Self, R, RC>(
       : (scripted.nodes ?? 1)
   const programs = toPrograms(protocol, clients, context)
   const file = readFileOptions(options)
-  const tolerated = file?.model === "byzantine" ? file.f : undefined
+  const tolerated = file?.model === "byzantine" ? Math.min(file.f ?? 0, file.nodes) : undefined
   return {
     spec,
     nodes,
     f,
+    weights: options.weights,
     quorums,
     faults,
     epochs,
@@ -67,6 +68,7 @@ export const toSimulateOptions = <Self, R, RC>(
 const FILE_OPTIONS = [
   "nodes",
   "f",
+  "weights",
   "quorums",
   "durable",
   "learners",

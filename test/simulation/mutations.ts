@@ -33,8 +33,8 @@ export const wrapStep = (change: (step: Step) => Step): NonNullable<ReplicaDecor
 
 const oneShort = (quorum: Quorum): Quorum => ({
   name: quorum.name,
-  needed: quorum.needed - 1,
-  has: (set) => set.count >= quorum.needed - 1
+  sizeMin: quorum.sizeMin - 1,
+  has: (set) => set.count >= quorum.sizeMin - 1
 })
 
 /** A node whose quorums are one member short. */

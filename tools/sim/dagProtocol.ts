@@ -120,7 +120,7 @@ export const Graph: Spec = {
     lanes: { slots: { window: SLOTS, rounds: LAYERS, manualWatermark: true } },
     onTurnEnd: ({ state, self, system, forward }) =>
       [...(state as Graph).slots].flatMap(([slot, vertices]) => {
-        const message = nextVertex(slot, [...vertices.values()], self, system.quorum.needed)
+        const message = nextVertex(slot, [...vertices.values()], self, system.quorum.sizeMin)
         return message === undefined ? [] : [forward.tell(message)]
       })
   }

@@ -38,7 +38,7 @@ export const Waiting: Spec = {
           if (votes === undefined) return wait
           const record = persist({ key, author })
           const others = votes.size - (votes.has(author) ? 1 : 0)
-          return others + 1 < system.quorum.needed ? record : [record, reply(message)]
+          return others + 1 < system.quorum.sizeMin ? record : [record, reply(message)]
         }
       }
     }

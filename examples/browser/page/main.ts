@@ -73,7 +73,7 @@ const submit = Effect.fnUntraced(function* (title: string, operation: Operation)
     cells.get(from)!.textContent = text
     const matches = [...replies.values()].filter((other) => other === text)
     // Any f + 1 nodes include a correct node.
-    if (matches.length >= system.oneCorrect.needed) accepted ??= text
+    if (matches.length >= system.oneCorrect.sizeMin) accepted ??= text
     if (accepted === undefined) return
     settle(accepted)
     for (const [node, reply] of replies) {

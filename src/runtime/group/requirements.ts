@@ -9,6 +9,26 @@ import type { GroupProblem, ProtocolSpec } from "../../server/types/protocol.ts"
 /** The fix for quorums that may not intersect. */
 export const INTERSECTION_HINT = 'increase "needed" for one of these quorums in the group file'
 
+/**
+ * Rejects a group whose members have weights. Use it as, or call it from, the `checkGroup` option
+ * of a protocol that depends on the number of members, for example because of an erasure code.
+ *
+ * @param subject names what cannot support weights, for the error message
+ * @example
+ * ```ts
+ * import { type QuorumSystem, rejectWeights } from "quorate"
+ *
+ * export const checkGroup = (system: QuorumSystem) => rejectWeights(system, "erasure coding")
+ * ```
+ */
+export const rejectWeights = (
+  system: QuorumSystem,
+  subject = "the protocol"
+): GroupProblem | undefined =>
+  system.isWeighted
+    ? { reason: `${subject} does not support weights`, hint: "remove the weights of the nodes" }
+    : undefined
+
 /** Returns the first requirement that the group violates. */
 export const validateGroup = (
   specs: ReadonlyArray<ProtocolSpec>,

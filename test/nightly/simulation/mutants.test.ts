@@ -86,8 +86,8 @@ const logging = (change: (entries: ReadonlyArray<WalEntry>) => ReadonlyArray<Wal
 
 const oneFewer = (quorum: Quorum): Quorum => ({
   name: quorum.name,
-  needed: quorum.needed - 1,
-  has: (set) => set.count >= quorum.needed - 1
+  sizeMin: quorum.sizeMin - 1,
+  has: (set) => set.count >= quorum.sizeMin - 1
 })
 
 /** Drops a session's phase messages until the session's first request arrives. */

@@ -229,7 +229,7 @@ const SIZES = Array.from({ length: MEMBERS_MAX - 3 }, (_, at) => at + 4)
 it.each(SIZES)("a new view of %i nodes fits in a message with every slot prepared", (size) => {
   const system = group(size)
   const window = getWindow(system)
-  const { needed } = system.quorum
+  const { sizeMin: needed } = system.quorum
   const [lane, digest] = [new Uint8Array(22), new Uint8Array(32)]
   // A signature is longest when the node prepares every slot in a single turn.
   const tree = buildMerkleBatch(

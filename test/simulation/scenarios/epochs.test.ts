@@ -90,7 +90,7 @@ describe("reliable broadcast in a group of 4, then 7, then 4 members", () => {
 
   it("ends old epochs that lose their quorum when removed members are shut down", () => {
     const lostQuorum = ({ epochs }: SimulationRun): boolean =>
-      epochs.some(({ plan, checkers }) => checkers.live.length < plan.system.quorum.needed)
+      epochs.some(({ plan, checkers }) => checkers.live.length < plan.system.quorum.sizeMin)
     const more = { decommissions: true, callsPerClient: 3 }
     runSeeds(HASTY, (runs) => runs.filter(lostQuorum).length >= 5, more)
   })

@@ -72,8 +72,8 @@ export class CallOracle {
     const pending = call.targets.length - call.replied.size - call.failed.size
     if (call.replied.size + pending < call.needed) return "failed"
     const { size, quorum, oneCorrect } = this.client.system
-    const forgotten = call.kind === "multiparty" && call.expired.size >= oneCorrect.needed
-    if (forgotten && size - call.expired.size < quorum.needed) return "outcome_unknown"
+    const forgotten = call.kind === "multiparty" && call.expired.size >= oneCorrect.sizeMin
+    if (forgotten && size - call.expired.size < quorum.sizeMin) return "outcome_unknown"
     if (this.client.nowMs < call.dueMs) return "open"
     return forgotten ? "outcome_unknown" : "deadline_exceeded"
   }

@@ -365,7 +365,7 @@ export const ServeCommand = Context.Reference("quorate-kv/Serve", {
  * The smallest number of members that is certain to include a correct one: f + 1 with Byzantine
  * faults, and 1 with crash faults.
  */
-const oneCorrectSize = Effect.map(Group, ({ system }) => system.oneCorrect.needed)
+const oneCorrectSize = Effect.map(Group, ({ system }) => system.oneCorrect.sizeMin)
 
 /** Sends a step to all members and returns their replies. Fails if a correct member rejects it. */
 const broadcastStep = Effect.fnUntraced(function* (step: Step) {

@@ -20,8 +20,8 @@ export const describeNoQuorum = (
   if (missing === undefined) return undefined
   // A quorum rule such as "one node in each zone" can fail with any number of nodes.
   const needed =
-    reachable.count < missing.needed
-      ? `${missing.needed} required`
+    reachable.count < missing.sizeMin
+      ? `${missing.sizeMin} required`
       : `but they do not form an "${missing.name}" quorum`
   const unreachable = nodes
     .filter(({ isUp }) => !isUp)

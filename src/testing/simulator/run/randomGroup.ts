@@ -10,7 +10,12 @@ import { formatCount } from "../../../base/formatCount.ts"
 import { LIMITS, type Limits } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import { Prng } from "../../../base/prng.ts"
-import { makeQuorumSystem, type QuorumSystem } from "../../../quorum/QuorumSystem.ts"
+import {
+  isWeight,
+  makeQuorumSystem,
+  type QuorumSystem,
+  sumWeights
+} from "../../../quorum/QuorumSystem.ts"
 import { applyGroupLimits } from "../../../runtime/group/groupLimits.ts"
 import { decode, LearnerFields } from "../../../runtime/group/groupSchema.ts"
 import { parseLearners } from "../../../runtime/group/parseQuorums.ts"
@@ -28,7 +33,7 @@ const EXTRA_MEMBERS = 3
 
 type QuorumOptions = Pick<
   SimulateOptions,
-  "group" | "model" | "f" | "quorums" | keyof LearnerOptions
+  "group" | "model" | "f" | "weights" | "quorums" | keyof LearnerOptions
 >
 
 /**
@@ -41,14 +46,22 @@ export const buildQuorumSystem = (
   members: ReadonlyArray<NodeId>
 ): QuorumSystem => {
   if (options.group !== undefined) return options.group.system
-  const { model, f, quorums, learners, agree, allowStalls } = options
+  const { model, f, weights = [1], quorums, learners, agree, allowStalls } = options
+  const getWeight = (node: NodeId) => weights[(node - 1) % weights.length]!
   const location = "the simulation"
   const config = {
     faults: model,
     f,
     ...decode(LearnerFields, { learners, agree, allowStalls }, location)
   }
-  return makeQuorumSystem(members, model, f, quorums, parseLearners(config, members, location))
+  return makeQuorumSystem(
+    members,
+    model,
+    f,
+    quorums,
+    parseLearners(config, members, location),
+    getWeight
+  )
 }
 
 /** @throws RangeError for a group that cannot be simulated */
@@ -102,6 +115,14 @@ export const buildInitialSystem = (
   options: QuorumOptions,
   nodes: number
 ): QuorumSystem => {
+  const { weights, learners } = options
+  if (weights !== undefined && (weights.length !== nodes || !weights.every(isWeight)))
+    throw new RangeError(
+      `invalid weights [${weights.join(", ")}]: expected an integer from 1 to ` +
+        `${LIMITS.weightMax} for each of the ${nodes} nodes`
+    )
+  if (weights !== undefined && learners !== undefined)
+    throw new RangeError("conflicting options: a group with `learners` cannot have `weights`")
   const system = buildQuorumSystem(
     options,
     Array.from({ length: nodes }, (_, i) => i + 1)
@@ -184,22 +205,36 @@ const changeOneByOne = (
 
 /**
  * Draws the Byzantine nodes and the nodes that may lose their disk. Both kinds count toward the
- * fault budget, which is the number of faulty nodes that the group tolerates.
+ * fault budget, which is the number of faulty nodes that the group tolerates. In a weighted group,
+ * the budget is the size of a random maximal set whose weight every epoch tolerates.
  */
 export const drawFaulty = (
   random: Prng,
-  { byzantine, model, f, durable = true, leader, faults, recovery, seed }: SimulateOptions,
+  options: SimulateOptions,
   epochs: ReadonlyArray<ReadonlyArray<NodeId>>
 ): { readonly byzantineNodes: ReadonlySet<NodeId>; readonly losingDisk: ReadonlyArray<NodeId> } => {
+  const { byzantine, model, f, durable = true, leader, faults, recovery, seed } = options
   const first = epochs[0]!
   const named = typeof byzantine === "number" ? [] : byzantine
-  const order =
+  let order =
     faults !== "none" ? random.shuffled(first.filter((node) => !named.includes(node))) : []
-  const { faults: faultBudget } = makeQuorumSystem(first, model, f)
+  const systems = epochs.map((members) => buildQuorumSystem(options, members))
+  const { isWeighted } = systems[0]!
+  const fits = (nodes: ReadonlyArray<NodeId>) =>
+    systems.every((system) => sumWeights(system, nodes) <= system.faults)
+  if (isWeighted) {
+    const candidates = order
+    order = []
+    for (const node of candidates) if (fits([...named, ...order, node])) order.push(node)
+  }
+  const faultBudget = isWeighted
+    ? named.length + order.length
+    : makeQuorumSystem(first, model, f).faults
   // The recovery check can crash a correct leader only if the budget is not used up, so one run in
   // three reserves a fault for it.
   const reserved = recovery !== undefined && faultBudget > 0 && seed % 3 === 0 ? 1 : 0
-  const wanted = typeof byzantine === "number" ? byzantine : 0
+  const wanted =
+    typeof byzantine === "number" ? Math.min(byzantine, isWeighted ? faultBudget : byzantine) : 0
   const drawn = wanted === faultBudget ? wanted - reserved : wanted
   // In one run in five, some nodes lose their disk instead of being Byzantine.
   const spared = random.chance(200) ? random.below(drawn + 1) : 0
@@ -213,21 +248,20 @@ export const drawFaulty = (
     typeof faults === "object" &&
     faults.diskLoss === false &&
     faults.diskRollback === false
-  const losingDisk = keepsDisks ? [] : order.filter((node) => node !== leader)
+  const losingDisk = (keepsDisks ? [] : order.filter((node) => node !== leader)).slice(
+    0,
+    Math.max(0, Math.min(remainingBudget, forgetfulMax))
+  )
   // A node that belongs only to the larger epochs may also be Byzantine, because those epochs
   // tolerate an additional fault.
   const visitors = (epochs[1] ?? []).filter((node) =>
-    epochs.every(
-      (members) =>
-        !members.includes(node) || makeQuorumSystem(members, model, f).faults > faultBudget
-    )
+    isWeighted
+      ? !first.includes(node) && fits([...byzantineNodes, ...losingDisk, node])
+      : systems.every((system) => system.rank(node) < 0 || system.faults > faultBudget)
   )
   if (byzantineNodes.size > 0 && visitors.length > 0 && random.chance(500))
     byzantineNodes.add(random.pick(visitors))
-  return {
-    byzantineNodes,
-    losingDisk: losingDisk.slice(0, Math.max(0, Math.min(remainingBudget, forgetfulMax)))
-  }
+  return { byzantineNodes, losingDisk }
 }
 
 export const drawBehavior = (random: Prng, options: SimulateOptions): ClientBehavior => {

@@ -57,7 +57,7 @@ export class SimOperator {
     const { random, epochs, faultsEndMs } = this.options
     const [previous, { plan, world }] = [this.getPrevious(number), epochs[number - 1]!]
     const { time } = world
-    const count = previous.plan.system.oneCorrect.needed + random.below(2)
+    const count = previous.plan.system.oneCorrect.sizeMin + random.below(2)
     const early = random.shuffled(previous.checkers.live).slice(0, count)
     let mustDecommission = this.options.decommissions
     const act = (): void => {

@@ -42,7 +42,7 @@ import { LIMITS, type Limits } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import { Prng } from "../../../base/prng.ts"
 import { RankSet } from "../../../base/rankSet.ts"
-import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
+import { type QuorumSystem, sumWeights } from "../../../quorum/QuorumSystem.ts"
 import { inheritsState } from "../../../server/types/protocol.ts"
 import { History } from "../../History.ts"
 import type { EpochOptions } from "../../invariants/checkEpochs.ts"
@@ -157,7 +157,7 @@ class Simulator {
       ...members.map((epochMembers) => buildQuorumSystem(options, epochMembers).faults)
     )
     const changes = options.abandonsChanges
-      ? drawAbandoned(random, members, faultBudget > this.faulty.size)
+      ? drawAbandoned(random, members, !options.weights && faultBudget > this.faulty.size)
       : members.map((epochMembers) => ({ members: epochMembers, isAbandoned: false }))
     this.epochs = changes.map(({ members, isAbandoned }, i) => {
       const { epochLingerMs, epochsMax } = this.limits
@@ -249,7 +249,8 @@ class Simulator {
     const trust = this.trust
     const learners = Object.keys(system.learners?.named ?? {})
     const views = learners.length === 0 ? [system] : learners.map(system.forLearner)
-    const hasCustomQuorums = learners.length > 0 || Object.keys(system.rules).length > 0
+    const hasCustomQuorums =
+      system.isWeighted || learners.length > 0 || Object.keys(system.rules).length > 0
     const checkers = new Checkers({
       spec,
       guarantees,
@@ -269,7 +270,7 @@ class Simulator {
       resolveEffect: (result) => (isEffect(result) ? runEffect(result) : result),
       // The quorum check only counts voters, so it is valid only for the default threshold quorums.
       ...(hasCustomQuorums && { guarantees: { ...guarantees, quorums: false } }),
-      unreachableMax: Math.max(...views.map(({ quorum }) => system.size - quorum.needed)),
+      unreachableMax: Math.max(...views.map(({ quorum }) => system.size - quorum.sizeMin)),
       ...(epochs > 1 && { epoch })
     })
     const network = this.makeNetwork(checkers)
@@ -577,7 +578,7 @@ class Simulator {
     const running = system.members.filter((node) => !failed.has(node))
     const set = RankSet.of(system.size, running.map(system.rank))
     const named = (spec.stateful?.intersecting ?? []).flat().map(system.named)
-    return failed.size <= system.faults && named.every((quorum) => quorum.has(set))
+    return sumWeights(system, failed) <= system.faults && named.every((quorum) => quorum.has(set))
   }
 
   /** Runs the checks that need the finished run, such as the comparison of final states. */

@@ -88,6 +88,13 @@ export interface SimulateOptions extends LearnerOptions {
   readonly model: FaultModel
   /** The number of faulty nodes that the group tolerates. Defaults to the maximum for its size. */
   readonly f?: number | undefined
+  /**
+   * The weights of nodes 1, 2 and so on, like `weight` in a group file. Nodes that join in later
+   * epochs reuse the weights in rotation. With weights, `f` is a weight, and a number of
+   * `byzantine` nodes is an upper bound, because the faulty nodes must not weigh more than `f`.
+   * @defaultValue a weight of 1 for every node
+   */
+  readonly weights?: ReadonlyArray<number> | undefined
   /** Named quorum rules. Any node that they mention must be a member of every epoch. */
   readonly quorums?: QuorumRules | undefined
   /**
