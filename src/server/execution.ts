@@ -82,6 +82,10 @@ export const applyCommands = (
   // crash could still undo the decision. The state machine is user code and can publish what it
   // sees. Hold the decision until the host confirms that everything before the barrier is durable.
   if (state.hasWal) machine.guard(() => machine.hold(index, items, state.outbox.barrier()))
+  // Without a WAL, `applyDurable` does not run, and `onTurnEnd` may have made this decision itself.
+  else if (protocol.hooks.has("onTurnEnd")) state.activeProtocols.add(protocol)
+  // The index may have no instance yet. Open it, so that it ends and late votes run no handlers.
+  if (!lane.hasManualWatermark && !lane.isFinished(index)) lane.instance(index)
   queueDecided(state, entry)
   // Log the pending snapshot, because after a restart the group may still need this node's vote.
   if (machine.snapshotsAt.has(index))

@@ -68,6 +68,8 @@ class Plan {
    */
   readonly votes: Array<() => void> = []
   private readonly sent: Array<OutgoingVote> = []
+  /** Allocated lazily, because most steps decide nothing. */
+  private decided: Array<number> | undefined = undefined
 
   /** Adds a message. Two values for one position are an error, as the second would be dropped. */
   send(state: PlanDeps, outgoing: OutgoingVote): void {
@@ -86,6 +88,18 @@ class Plan {
     }
     this.sent.push(outgoing)
     this.messages.push(() => recordMessage(state, outgoing))
+  }
+
+  /** Records that the step decides `index`. A second decision there is an error. */
+  decide(index: number): void {
+    this.decided ??= []
+    if (this.decided.includes(index)) {
+      throw new InvalidStepError(
+        `decided index ${index} twice in one step; to apply several commands, pass a list to one ` +
+          "apply"
+      )
+    }
+    this.decided.push(index)
   }
 
   execute(outbox: Outbox): void {
@@ -260,9 +274,10 @@ const planRefuse = (
 const planStateMachine = (
   state: PlanDeps,
   invocation: Invocation,
-  { actions }: Plan,
+  plan: Plan,
   directive: DirectiveByKind<"apply" | "read" | "install" | "offer" | "fetch">
 ): void => {
+  const { actions } = plan
   const { protocol } = invocation.method
   const spec = protocol.spec.stateful?.stateMachine
   if (spec === undefined)
@@ -271,6 +286,7 @@ const planStateMachine = (
   switch (directive.kind) {
     case "apply": {
       const decision = planDecision(state, invocation, spec, directive)
+      if (!decision.tentative) plan.decide(decision.index)
       return void actions.push(() => applyCommands(state, machine, decision))
     }
     case "read": {

@@ -179,7 +179,8 @@ describe("deliver in a lane", () => {
     nodes.call(1, post(3, "apply"))
     expect(poisoned(nodes)).toEqual([
       "ntc/notify finished its instance twice; to apply several commands, pass a list to one apply",
-      `ntc/notify returned apply outside the state machine's lane "slots"`
+      `ntc/notify returned apply without an index outside the state machine's lane "slots"; ` +
+        "pass { index }"
     ])
     expect(delivered(nodes, 1)).toEqual(["2 n2"])
     // A poisoned index counts as finished, even after a restart, so the window moves past it.

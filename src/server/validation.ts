@@ -67,7 +67,8 @@ const completesOwnCall = (directive: Directive): boolean =>
   (directive?.kind === "reply" && directive.call === undefined && directive.tentative !== true)
 
 const endsInstance = (directive: Directive): boolean =>
-  directive?.kind === "deliver" || (directive?.kind === "apply" && directive.tentative !== true)
+  directive?.kind === "deliver" ||
+  (directive?.kind === "apply" && directive.tentative !== true && directive.index === undefined)
 
 export const planForward = (
   state: ValidationDeps,
@@ -230,13 +231,18 @@ export const planDecision = (
   { limits, machines }: ValidationDeps,
   { instance, method }: Invocation,
   spec: StateMachineSpec,
-  { items, tentative = false, snapshot = false }: DirectiveByKind<"apply">
+  { items, tentative = false, snapshot = false, index }: DirectiveByKind<"apply">
 ): Decision => {
-  const { lane } = method.protocol
-  if (instance === undefined || instance.lane.key !== lane) {
-    throw new InvalidStepError(`returned apply outside the state machine's lane "${lane}"`)
+  const machine = machines.get(method.protocol.id)!
+  const { lane } = machine
+  if (index !== undefined) checkDecisionIndex(lane, index)
+  else if (instance?.lane !== lane) {
+    throw new InvalidStepError(
+      `returned apply without an index outside the state machine's lane "${lane.key}"; ` +
+        "pass { index }"
+    )
   }
-  if (tentative && !machines.get(method.protocol.id)!.allowsTentative) {
+  if (tentative && !machine.allowsTentative) {
     throw new InvalidStepError(
       'applied tentatively, which requires "tentative: true" and a state made of tables'
     )
@@ -250,7 +256,21 @@ export const planDecision = (
   encodedBatches.set(items, encoded)
   const bytes = encoded.reduce((sum, { command }) => sum + command.length, 0)
   if (bytes > limits.bodyBytesMax) throw makeTooLargeError(limits, bytes)
-  return { index: instance.index, items: encoded, tentative, snapshot }
+  return { index: index ?? instance!.index, items: encoded, tentative, snapshot }
+}
+
+/** The window bounds the decisions that a node holds while it waits for a lower index. */
+const checkDecisionIndex = (lane: Lane, index: number): void => {
+  if (!Number.isSafeInteger(index) || index < 1) {
+    throw new InvalidStepError(
+      `applied at invalid index ${index}: expected an integer of at least 1`
+    )
+  }
+  if (lane.inWindow(index) || lane.open.has(index)) return
+  throw new LaneFullError(
+    `applied at index ${index}, which is beyond the window of lane "${lane.key}" ` +
+      `(last: ${lane.lowWatermark + lane.window - 1})`
+  )
 }
 
 export const getReadCall = (

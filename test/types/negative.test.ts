@@ -15,7 +15,7 @@ const FILES = {
   "negativeStreams.ts": 10,
   "negativeDirectives.ts": 11,
   "negativeTimers.ts": 10,
-  "negativeStateMachines.ts": 10,
+  "negativeStateMachines.ts": 12,
   "negativeReplicated.ts": 14,
   "negativeRecords.ts": 8
 }

@@ -68,6 +68,21 @@ const slow = Slots.protocol(
 is<typeof slow, Service.Protocol<Slots, Audit>>(true)
 
 Slots.protocol(
+  {
+    lanes,
+    stateMachine,
+    onTurnEnd: ({ apply }) => [1, 2].map((index) => apply([{ command: { text: "" } }], { index })),
+    // @ts-expect-error Property 'index' is missing: a hook has no index of its own
+    onStart: ({ apply }) => apply([], { snapshot: true })
+  },
+  { submit: idle, accept, learn }
+)
+Slots.protocol(
+  // @ts-expect-error Property 'apply' does not exist: the protocol has no state machine
+  { lanes, onStart: ({ apply }) => apply([], { index: 1 }) },
+  { submit: idle, accept, learn }
+)
+Slots.protocol(
   // @ts-expect-error Type '"slot"' is not assignable to type '"slots" | "views"'
   { lanes, stateMachine: { ...stateMachine, lane: "slot" } },
   { submit: idle, accept, learn }

@@ -109,8 +109,9 @@ export const keyed = Slots.protocol(
     submit: ({ message, call, state, lanes, refuse, persist, forward, wait, ...context }) => {
       // @ts-expect-error Property 'slot' does not exist on type '{ readonly slots: LaneView, … }'
       lanes.slot
-      // @ts-expect-error Property 'apply' does not exist: an entry handler cannot apply
-      context.apply
+      // @ts-expect-error Expected 2 arguments, but got 1: a request handler must name the index
+      context.apply({ text: "" })
+      context.apply({ text: "" }, { index: 1 })
       if (state.pending.has(call.key)) return wait
       if (state.next > lanes.slots.last) return refuse.overloaded()
       const proposal = { ballot: state.leading, slot: state.next, command: message, call }

@@ -569,7 +569,8 @@ export interface LanePhaseContext<M, K extends keyof M, Command>
   /** Sends this node's final reply to the call that `options.call` identifies. */
   readonly reply: LaneReply<M, K>
   /**
-   * Decides this index. The state machine executes decided commands in index order, and each result
+   * Decides this index, or `options.index`, which is required if the phase is not in the state
+   * machine's lane. The state machine executes decided commands in index order, and each result
    * becomes the reply to the command's call. A durable node executes a command only after the
    * records that led to the decision are persisted.
    *
@@ -578,11 +579,33 @@ export interface LanePhaseContext<M, K extends keyof M, Command>
    *
    * @param command a command, or a batch of `{ command, call }` items. An empty batch is a no-op
    * that fills a gap in the log. Do not modify a batch after passing it.
-   * @param options the call to reply to, and whether to execute tentatively or take a snapshot
+   * @param options the index, the call to reply to, and whether to execute tentatively or take a
+   * snapshot
    */
   readonly apply: (
     command: Command | ReadonlyArray<BatchItem<Command>>,
     options?: ApplyOptions
+  ) => Directive
+}
+/**
+ * The additional context of request handlers, hooks and timers in a protocol that declares a
+ * `stateMachine`. They have no index of their own, so their `apply` requires one.
+ */
+export interface HasApplyDirective<Command> {
+  /**
+   * Decides `options.index` in the state machine's lane. A step may decide several indexes, such as
+   * a block and its ancestors: `chain.map((block) => apply(block.batch, { index: block.height }))`.
+   *
+   * The step is invalid if the index is above `lanes.NAME.last`, or if the step decides it twice.
+   * Repeating an earlier step's decision has no effect, and contradicting it halts the node.
+   *
+   * @param command a command, or a batch of `{ command, call }` items. An empty batch is a no-op.
+   * @param options the index, the call to reply to, and whether to execute tentatively or take a
+   * snapshot
+   */
+  readonly apply: (
+    command: Command | ReadonlyArray<BatchItem<Command>>,
+    options: ApplyOptions & { readonly index: number }
   ) => Directive
 }
 /** The additional context of a phase handler in a protocol that declares `deliver`. */

@@ -15,6 +15,7 @@ import type { PhaseSpec } from "../../server/types/protocol.ts"
 import type {
   CallContext,
   CallPhaseContext,
+  HasApplyDirective,
   HasDeliverDirective,
   LanePhaseContext,
   MessageContext,
@@ -92,6 +93,12 @@ type DeliversOf<E> =
       ? unknown
       : HasDeliverDirective<D>
     : unknown
+type AppliesOf<E> =
+  E extends StateMachineInputs<infer C, any>
+    ? [C] extends [never]
+      ? unknown
+      : HasApplyDirective<C>
+    : unknown
 
 type MessageRule<M, K extends keyof M, S, L extends string, E, A, P> = (
   context: MessageContext<M, K, P> & PhaseScope<M, K, L, E> & S
@@ -145,12 +152,12 @@ export type Handler<M, K extends keyof M, S, L extends string, E, A, P> = M[K] e
 }
   ? PhaseHandler<M, K, S, L, E, A, P>
   : M[K] extends { readonly call: "oneway" }
-    ? (context: OneWayContext<M, K> & S) => A
+    ? (context: OneWayContext<M, K> & S & AppliesOf<E>) => A
     : M[K] extends { readonly call: "unary" }
-      ? (context: UnaryContext<M, K> & S) => A
+      ? (context: UnaryContext<M, K> & S & AppliesOf<E>) => A
       : M[K] extends { readonly call: "stream" }
         ? (context: StreamContext<M, K> & StreamState<S>) => A
-        : (context: CallContext<M, K> & S) => A
+        : (context: CallContext<M, K> & S & AppliesOf<E>) => A
 /** A streaming handler has no directives. It can read the state, which may change while it runs. */
 type StreamState<S> = Pick<S, keyof S & ("state" | "offeredSnapshot")>
 

@@ -18,7 +18,13 @@ import type { Directive, ReadOptions, Step } from "../../server/types/directive.
 import type * as Spec from "../../server/types/protocol.ts"
 import type { Snapshot } from "../../server/types/snapshot.ts"
 import type { Table } from "../../state/Table.ts"
-import type { BaseContext, CallIdentity, ForwardOptions, PendingCalls } from "./context.ts"
+import type {
+  BaseContext,
+  CallIdentity,
+  ForwardOptions,
+  HasApplyDirective,
+  PendingCalls
+} from "./context.ts"
 import type { InputInit, KeyOf, OutputInit } from "./method.ts"
 
 /**
@@ -123,7 +129,8 @@ export type HookContext<
   Q,
   Vol = never
 > = BaseContext &
-  StatefulContext<M, State, Rec, L, T, Cmd, Q, Vol> & {
+  StatefulContext<M, State, Rec, L, T, Cmd, Q, Vol> &
+  ([Cmd] extends [never] ? unknown : HasApplyDirective<MessageInitShape<Cmd>>) & {
     /**
      * Sends a message in any phase, by default to all members: `forward.PHASE(message, { to })`.
      * Available only in a protocol with lanes.

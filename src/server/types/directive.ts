@@ -24,6 +24,14 @@ export interface CallId {
 /** Options for the `apply` directive. */
 export interface ApplyOptions {
   /**
+   * The index to decide in the state machine's lane, from 1 to `lanes.NAME.last`. It is required
+   * everywhere except in the phase handlers of that lane. One step may decide several different
+   * indexes, in any order.
+   *
+   * @defaultValue the index of the instance for which the handler is running
+   */
+  readonly index?: number
+  /**
    * The call that receives the command's result. An encoded command needs this option, because the
    * node does not look inside it for a call.
    *
@@ -152,14 +160,15 @@ export type Directive =
   /** Replaces a field of the volatile state. A restart resets the field to its initial value. */
   | { readonly kind: "update"; readonly field: string; readonly value: unknown }
   /**
-   * Decides the instance's index. The state machine executes the commands in index order, and each
-   * result becomes the reply to the command's call.
+   * Decides `index`, or else the instance's index. The state machine executes the commands in index
+   * order, and each result becomes the reply to the command's call.
    */
   | {
       readonly kind: "apply"
       readonly items: ReadonlyArray<BatchItem>
       readonly tentative?: boolean
       readonly snapshot?: boolean
+      readonly index?: number
     }
   /** Replies to `call` from the state machine's state, once `index` has been applied. */
   | ({ readonly kind: "read"; readonly query: unknown } & ReadOptions)
