@@ -6,11 +6,12 @@ import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedSt
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { LIMITS } from "../../src/base/limits.ts"
 import { Prng } from "../../src/base/prng.ts"
+import { DIRECTIVES } from "../../src/server/handlers/directives.ts"
 import { SimLinks } from "../../src/testing/simulator/network/simLinks.ts"
 import { SimNetwork } from "../../src/testing/simulator/network/simNetwork.ts"
 import { diffTraffic, sumTrafficByKind } from "../../src/testing/simulator/network/traffic.ts"
 import { SimDisk } from "../../src/testing/simulator/replica/simDisk.ts"
-import { planFaults } from "../../src/testing/simulator/run/faults.ts"
+import { formatFault, planFaults } from "../../src/testing/simulator/run/faults.ts"
 import { drawFaulty } from "../../src/testing/simulator/run/randomGroup.ts"
 import { VirtualTime } from "../../src/testing/simulator/time/virtualTime.ts"
 import { encodeNumbered, ignoresRetransmits, makeRecordingPort } from "./mutations.ts"
@@ -148,6 +149,50 @@ describe("planned faults", () => {
     expect(run.faults.length - drop.size).toBeLessThan(4)
     expect(simulate({ ...options, seed, drop }).failure).toBe(run.failure)
     expect(shrink({ ...RB, seed: 1 })).toBeUndefined()
+  })
+})
+
+describe("early timers", () => {
+  const PERIOD_MS = 1000
+  /** Runs a protocol with a periodic timer, and returns the firings that came early. */
+  const runClock = (faults: SimulateOptions["faults"], seed: number, drop = new Set<number>()) => {
+    const early: Array<number> = []
+    let nowMs = () => 0
+    const arm = () => DIRECTIVES.setTimer("tick", PERIOD_MS, nowMs())
+    const tick = ({ argument: armedMs }: { argument: number }) => {
+      if (nowMs() < armedMs + PERIOD_MS) early.push(nowMs())
+      return arm()
+    }
+    const spec = { ...RB.spec, stateful: { onStart: arm, timers: { tick } } }
+    const script: SimulateOptions["script"] = ({ world }) => {
+      nowMs = () => world.time.nowMs
+    }
+    const run = simulate({ ...RB, spec, seed, faults, drop, script, clients: 1 })
+    expect(run.failure).toBeUndefined()
+    return { run, early, position: run.faults.findIndex(({ kind }) => kind === "earlyTimers") + 1 }
+  }
+
+  it("fire until the faults end, unless the fault is dropped", () => {
+    const { run, early, position } = runClock({ earlyTimers: true }, 1)
+    expect(early.length).toBeGreaterThan(10)
+    // A timer may fire up to 5 ms after its deadline.
+    expect(Math.max(...early)).toBeLessThan(run.faultsEndMs + 5)
+    expect(formatFault(run.faults[position - 1]!)).toMatch(/timers run up to \d+ times too fast/)
+    expect(runClock({ earlyTimers: true }, 1, new Set([position])).early).toEqual([])
+  })
+
+  it("occur in some runs, and leave the other runs and faults unchanged", () => {
+    const affected = [1, 2, 3, 4, 5, 6].filter((seed) => {
+      const [all, without] = [runClock("all", seed), runClock({ earlyTimers: false }, seed)]
+      expect(without.early).toEqual([])
+      expect(all.run.faults.filter(({ kind }) => kind !== "earlyTimers")).toEqual(
+        without.run.faults
+      )
+      expect(all.run.hash === without.run.hash).toBe(all.position === 0)
+      return all.early.length > 0
+    })
+    expect(affected.length).toBeGreaterThan(0)
+    expect(affected.length).toBeLessThan(5)
   })
 })
 

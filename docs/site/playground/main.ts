@@ -31,7 +31,8 @@ const NO_OTHER_FAULTS = {
   diskStall: false,
   diskLoss: false,
   diskRollback: false,
-  clockJump: false
+  clockJump: false,
+  earlyTimers: false
 }
 const FAULTS: { readonly [name: string]: Overrides["faults"] } = {
   all: "all",

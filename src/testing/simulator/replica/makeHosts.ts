@@ -14,6 +14,7 @@ import type { SimulateOptions } from "../run/simulateOptions.ts"
 import { drawDiskTiming, drawSkewMs } from "../time/randomTimings.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
 import { Adversary } from "./byzantine.ts"
+import type { EarlyTimers } from "./earlyTimers.ts"
 import { SimDisk } from "./simDisk.ts"
 import { type SimEpoch, SimHost, type SimHostPorts } from "./simHost.ts"
 import type { SimProofs } from "./simProofs.ts"
@@ -30,6 +31,7 @@ interface HostContext {
   readonly epochs: ReadonlyArray<SimEpoch>
   readonly signs: SimProofs | undefined
   readonly byzantine: ReadonlySet<NodeId>
+  readonly timers: EarlyTimers
   /** Receives a description of the strategy of each Byzantine node. */
   readonly strategies: Map<NodeId, string>
   /** The number of indexes that the run skips at its start. See {@link skipAhead}. */
@@ -109,7 +111,7 @@ const makeHost = (
 
 const makeNode = (
   node: NodeId,
-  { options, time, limits, signs, byzantine, skipped }: HostContext,
+  { options, time, limits, signs, byzantine, skipped, timers }: HostContext,
   { plan, world, checkers }: SimEpoch,
   host: SimHostPorts,
   replicaOptions: Pick<
@@ -132,9 +134,8 @@ const makeNode = (
   const spec: typeof decorate.spec = (current, ...rest) => {
     const plain = upgrade?.selectVersion(current) ?? current
     const changed = decorate.spec?.(plain, ...rest) ?? plain
-    return options.seed % STRICT_EVERY === 1
-      ? withDeterminismCheck(withMutationCheck(changed))
-      : changed
+    const isStrict = options.seed % STRICT_EVERY === 1
+    return timers.wrap(isStrict ? withDeterminismCheck(withMutationCheck(changed)) : changed)
   }
   const ports: typeof decorate.ports = (original) => {
     const ports = decorate.ports?.(original, node) ?? original

@@ -8,13 +8,14 @@
  * The behaviors of Byzantine nodes are listed separately, in `ATTACKS`.
  */
 import type { NodeId } from "../../../base/NodeId.ts"
-import type { Prng } from "../../../base/prng.ts"
+import { Prng } from "../../../base/prng.ts"
 import type { SimClient } from "../client/simClient.ts"
 import { type Endpoint, formatEndpoint, formatPair } from "../network/endpoints.ts"
 import { drawLinkFault, formatLinkFault } from "../network/linkFaults.ts"
 import type { SimLinks } from "../network/simLinks.ts"
 import type { Network } from "../network/simNetwork.ts"
 import type { World } from "../network/world.ts"
+import type { EarlyTimers } from "../replica/earlyTimers.ts"
 import type { SimHost } from "../replica/simHost.ts"
 import { drawSkewMs } from "../time/randomTimings.ts"
 
@@ -59,6 +60,7 @@ export interface FaultTargets {
   >
   readonly hosts: ReadonlyArray<SimHost>
   readonly clients: ReadonlyArray<SimClient>
+  readonly timers: EarlyTimers
 }
 
 interface FaultKind<Drawn> {
@@ -203,6 +205,15 @@ const FAULTS = {
         host.forEachNode((replica) => replica.jumpClock(byMs))
     }
   }),
+  /** The protocol's timers fire early on all nodes. See earlyTimers.ts. */
+  earlyTimers: defineFault({
+    // This fault lasts until all faults end, so `planEarlyTimers` schedules it separately.
+    weight: () => 0,
+    draw: (random, { untilMs }) => ({ factor: random.pick([4, 8, 16, 32, 64]), untilMs }),
+    describe: ({ factor, untilMs }) =>
+      `protocol timers run up to ${factor} times too fast, until ${untilMs} ms`,
+    inject: (drawn, { timers, random }) => timers.start({ ...drawn, random: random.fork() })
+  }),
   /** A client's process is killed, or its program is interrupted. */
   clientCrash: defineFault({
     weight: () => 3,
@@ -293,6 +304,18 @@ export const planFaults = (random: Prng, run: FaultOptions): ReadonlyArray<Plann
     planned.push(plan(atMs, "delay", { ...run, fromMs: atMs }))
   }
   return planned
+}
+
+/** Plans early timers for one run in three, or for every run if `isForced` is true. */
+export const planEarlyTimers = (
+  seed: number,
+  run: FaultOptions,
+  isForced: boolean
+): ReadonlyArray<PlannedFault> => {
+  // A separate generator keeps the schedules of all other runs unchanged.
+  const random = new Prng(-seed).fork()
+  if (!random.chance(333) && !isForced) return []
+  return [{ atMs: 0, kind: "earlyTimers", drawn: FAULTS.earlyTimers.draw(random, run) }]
 }
 
 /**

@@ -57,6 +57,7 @@ import { drawLinkPlan } from "../network/linkFaults.ts"
 import { SimLinks } from "../network/simLinks.ts"
 import { type Network, type NetworkTiming, SimNetwork } from "../network/simNetwork.ts"
 import { makeWorld, START_MS } from "../network/world.ts"
+import { EarlyTimers, hasTimers } from "../replica/earlyTimers.ts"
 import { makeHosts } from "../replica/makeHosts.ts"
 import { isEffect, makeEffectRunner } from "../replica/runEffect.ts"
 import type { SimEpoch, SimHost } from "../replica/simHost.ts"
@@ -66,7 +67,14 @@ import { makeSimServices } from "../time/effectServices.ts"
 import { EventHash } from "../time/eventHash.ts"
 import { drawNetworkTiming } from "../time/randomTimings.ts"
 import { VirtualTime } from "../time/virtualTime.ts"
-import { type PlannedFault, planFaults, RESTORED_MS, startFaults } from "./faults.ts"
+import {
+  type FaultOptions,
+  type PlannedFault,
+  planEarlyTimers,
+  planFaults,
+  RESTORED_MS,
+  startFaults
+} from "./faults.ts"
 import { drawSkipped } from "./highIndexes.ts"
 import {
   buildQuorumSystem,
@@ -107,6 +115,7 @@ class Simulator {
   private readonly options: SimulateOptions
   private readonly random: Prng
   private readonly time = new VirtualTime()
+  private readonly timers = new EarlyTimers(this.time)
   private readonly hash = new EventHash()
   private readonly limits: Limits
   /** The number of log indexes that the run skips at its start. See highIndexes.ts. */
@@ -181,6 +190,7 @@ class Simulator {
         skipped: this.skipped,
         byzantine: byzantineNodes,
         strategies: this.strategies,
+        timers: this.timers,
         epochs: this.getEpochViews(node)
       })
     )
@@ -296,7 +306,7 @@ class Simulator {
   }
 
   private planFaults(nodes: ReadonlyArray<NodeId>): ReadonlyArray<PlannedFault> {
-    const { crash, durable = true, model, network, faults, script } = this.options
+    const { crash, durable = true, model, network, faults, script, seed, spec } = this.options
     const random = this.random.fork()
     const restores = crash && durable && model === "crash" && random.chance(700)
     // A node detects that its disk is stale only if it hears from a peer that has received the lost
@@ -307,7 +317,7 @@ class Simulator {
     const restored = restores && reachesAllMembers ? [random.pick(nodes)] : []
     // Without disks, a crash loses the node's state, so only nodes that count as faulty may crash.
     const crashing = durable ? nodes : [...this.byzantine, ...this.losingDisk]
-    const planned = planFaults(random, {
+    const run: FaultOptions = {
       nodes,
       durable,
       clients: this.clients.map((client) => client.endpoint),
@@ -321,7 +331,12 @@ class Simulator {
       downMsMax: 100 + random.below(2000),
       links: network === "links",
       delays: typeof faults === "object" && faults.delay === true
-    })
+    }
+    const forcesTimers = typeof faults === "object" && faults.earlyTimers === true
+    const planned = [
+      ...planFaults(random, run),
+      ...(hasTimers(spec) ? planEarlyTimers(seed, run, forcesTimers) : [])
+    ]
     return planned.filter(({ kind }) => typeof faults === "string" || faults[kind] !== false)
   }
 
@@ -400,7 +415,7 @@ class Simulator {
       client.start(random.below(i < programs.length ? FAULTS_FROM_MS : CLIENTS_UNTIL_MS))
     }
     if (faults !== "none") {
-      const run = { world, random: random.fork(), networks, hosts, clients }
+      const run = { world, random: random.fork(), networks, hosts, clients, timers: this.timers }
       startFaults(run, this.planned, this.faultsEndMs, drop)
     }
     const hasByzantineClient = faults !== "none" && random.chance(300) && choices.length > 0

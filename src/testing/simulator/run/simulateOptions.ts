@@ -42,6 +42,9 @@ import type { Recovery, RecoveryBound } from "./recovery.ts"
  * - `diskLoss`: a node restarts with an empty disk.
  * - `diskRollback`: a node restarts from an older copy of its disk.
  * - `clockJump`: a machine's clock is set forward or back.
+ * - `earlyTimers`: the protocol's timers of up to 5 s run up to 64 times too fast, in one run in
+ *   three, or in every run with `earlyTimers: true`. Clocks are not affected. Disable this fault if
+ *   safety depends on a timer, as in a lease that is not measured with `clock`.
  * - `clientCrash`: a client is killed or interrupted.
  * - `link`: a fault below the message level, which only the `"links"` transport simulates.
  */
