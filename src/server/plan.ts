@@ -11,7 +11,7 @@
  * - A plan sends its messages first, then runs its other actions in order, and counts proofs last.
  */
 
-import { bytesEqual, NO_BYTES } from "../base/bytes.ts"
+import { NO_BYTES } from "../base/bytes.ts"
 import { formatThrown } from "../base/errorMessage.ts"
 import { DIGEST_BYTES } from "../state/blob.ts"
 import type { LaneKey } from "../wire/messages/laneKey.ts"
@@ -48,7 +48,14 @@ import {
   planLowWatermark,
   type ValidationDeps
 } from "./validation.ts"
-import { countSignedVote, type OutgoingVote, recordMessage, type VoteDeps } from "./votes.ts"
+import {
+  countSignedVote,
+  getConflictHint,
+  isConflict,
+  type OutgoingVote,
+  recordMessage,
+  type VoteDeps
+} from "./votes.ts"
 
 /** Directives reach most of the engine, so this interface is wide by nature. */
 export interface PlanDeps extends ValidationDeps, VoteDeps, ReplyDeps, TransferDeps {
@@ -71,9 +78,9 @@ class Plan {
   /** Allocated lazily, because most steps decide nothing. */
   private decided: Array<number> | undefined = undefined
 
-  /** Adds a message. Two values for one position are an error, as the second would be dropped. */
+  /** Adds a message. Two conflicting values are an error, as the second would be dropped. */
   send(state: PlanDeps, outgoing: OutgoingVote): void {
-    const { method, lane, index, round, body } = outgoing
+    const { method, lane, index, round } = outgoing
     for (const earlier of this.sent) {
       if (
         earlier.method !== method ||
@@ -82,9 +89,12 @@ class Plan {
         earlier.round !== round
       )
         continue
-      if (bytesEqual(earlier.body, body)) continue
-      const { name } = state.handlers.byId.get(method)!.spec
-      throw new InvalidStepError(`forwarded two different values to ${name} in the same round`)
+      const phase = state.handlers.byId.get(method)!
+      if (!isConflict(phase, earlier, outgoing)) continue
+      const hint = getConflictHint(earlier, outgoing)
+      throw new InvalidStepError(
+        `forwarded two different values to ${phase.spec.name} in the same round; ${hint}`
+      )
     }
     this.sent.push(outgoing)
     this.messages.push(() => recordMessage(state, outgoing))

@@ -17,9 +17,9 @@ describe("digestProtocols", () => {
   it("hashes the canonical text that the wire protocol specifies", () => {
     const text =
       '["quorate-protocols/1",["rb.v1.ReliableBroadcast",' +
-      '[["rb.v1.ReliableBroadcast/Broadcast","multiparty",false,["echo"],1],' +
-      '["rb.v1.ReliableBroadcast/Echo","phase",false,["ready"],1],' +
-      '["rb.v1.ReliableBroadcast/Ready","phase",false,["ready"],1]],[]]]'
+      '[["rb.v1.ReliableBroadcast/Broadcast","multiparty",false,["echo"],1,false],' +
+      '["rb.v1.ReliableBroadcast/Echo","phase",false,["ready"],1,false],' +
+      '["rb.v1.ReliableBroadcast/Ready","phase",false,["ready"],1,false]],[]]]'
     expect(digest(Bracha.spec)).toBe(toHex(sha256(new TextEncoder().encode(text))))
   })
 
@@ -35,6 +35,7 @@ describe("digestProtocols", () => {
       digest(laned),
       digest({ ...bracha, stateful: { lanes: { slots: { window: 9 } } } }),
       digest(change({ signed: true })),
+      digest(change({ handler: { perNode: true, each: () => [] } })),
       digest(change({ forwards: [] })),
       digest(change({ handler: { rounds: 2, each: () => [] } })),
       digest(change({ fullName: "rb.v1.ReliableBroadcast/Ecco" }))

@@ -21,8 +21,8 @@ const describeProtocol = ({ name, methods, stateful }: ProtocolSpec): Part => [
   name,
   methods
     .map((m): Part => {
-      const { rounds = 1 } = typeof m.handler === "function" ? {} : m.handler
-      return [m.fullName, m.call, m.signed === true, [...m.forwards].sort(), rounds]
+      const { rounds = 1, perNode = false } = typeof m.handler === "function" ? {} : m.handler
+      return [m.fullName, m.call, m.signed === true, [...m.forwards].sort(), rounds, perNode]
     })
     .sort(compareByName),
   Object.entries(stateful?.lanes ?? {})

@@ -20,6 +20,8 @@ export class SentLog {
   replacements = 0
   /** The sequence number of the newest message, or 0 before the first. */
   last = 0
+  /** The messages up to this sequence number were created before the node last started. */
+  lastReplayed = 0
   /** The log has no gaps from here on. Any earlier messages are those that `truncate` kept. */
   first = 1
   /** Sorted by sequence number. */

@@ -84,8 +84,9 @@ export interface LaneReplyOptions {
  * retransmitted.
  *
  * A node sends at most one value for each phase, instance and round, so a correct node never
- * equivocates. Forwarding the same value again sends it only to new recipients. A different value
- * is dropped.
+ * equivocates. In a phase with `perNode: true`, that limit applies to each recipient separately.
+ * Forwarding the same value again sends it only to new recipients. A conflicting value is dropped,
+ * which logs a warning and fails a simulation unless the first value was sent before a restart.
  *
  * The node treats the following as if the handler had thrown, and executes none of its directives:
  * - The encoded message is larger than `bodyBytesMax`, or fails the phase's `isValid` check.
@@ -93,7 +94,7 @@ export interface LaneReplyOptions {
  * - The index is above the lane's window. If the handler is serving a client's request, the node
  *   instead rejects the attempt with `resource_exhausted`, and the client retries.
  * - A recipient is not a member of the group.
- * - The handler returns two different values for the same phase, instance and round.
+ * - The handler returns two conflicting values for the same phase, instance and round.
  *
  * @example
  * ```ts

@@ -100,7 +100,8 @@ describe("forwarding one message to members individually", () => {
     const nodes = new SteppedGroup(two, 1, "crash")
     nodes.call(1, makeRequest("two", "ask", {}))
     expect(nodes.replies[0]!.reply.detail).toBe(
-      "two/ask forwarded two different values to echo in the same round"
+      "two/ask forwarded two different values to echo in the same round; " +
+        "forward only once, or use a new round for each value"
     )
   })
 

@@ -126,7 +126,7 @@ export type Directive =
     }
   /**
    * Sends `message` in the phase `method`. A node sends at most one value for each phase, instance
-   * and round, and drops a different value.
+   * and round (and recipient, in a `perNode` phase), and drops a different value.
    */
   | {
       readonly kind: "forward"

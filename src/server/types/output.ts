@@ -98,6 +98,8 @@ export type ReportKind =
   /** An incident that a protocol or a penalty reports. */
   | "event"
   | "handler_threw"
+  /** A handler forwarded a value that conflicts with a message that this node has already sent. */
+  | "other_value"
   | "lost"
   | "stuck"
   | "truncated"

@@ -84,6 +84,14 @@ export interface PhaseSpec<
    */
   readonly sendBeforeSync?: boolean
   /**
+   * Lets a node send a different message to each recipient, such as an erasure-coded fragment or a
+   * secret share: `forward.share(share, { to: node })`. The node then sends at most one value per
+   * recipient, instance and round. The phase cannot be signed.
+   *
+   * @defaultValue false
+   */
+  readonly perNode?: boolean
+  /**
    * Validates a message before it is counted. If the function returns false or throws, the node
    * drops the message and reports its author as faulty. It must therefore be a pure function of its
    * argument.
@@ -163,6 +171,10 @@ export interface MethodSpec {
 /** See {@link PhaseSpec.sendBeforeSync}. */
 export const sendsBeforeSync = ({ handler }: Pick<MethodSpec, "handler">): boolean =>
   typeof handler === "object" && handler.sendBeforeSync === true
+
+/** See {@link PhaseSpec.perNode}. */
+export const isPerNode = ({ handler }: Pick<MethodSpec, "handler">): boolean =>
+  typeof handler === "object" && handler.perNode === true
 
 /** Decodes untrusted bytes. Returns `undefined` if they are malformed. */
 export const tryDecode = (codec: Codec, body: Uint8Array): object | undefined => {

@@ -1,6 +1,11 @@
 import { bytesEqual } from "../../base/bytes.ts"
 import type { NodeId } from "../../base/NodeId.ts"
-import { type MethodSpec, sendsBeforeSync, tryDecode } from "../../server/types/protocol.ts"
+import {
+  isPerNode,
+  type MethodSpec,
+  sendsBeforeSync,
+  tryDecode
+} from "../../server/types/protocol.ts"
 import type { LaneKey } from "../../wire/messages/laneKey.ts"
 import { getMethodId, type MethodId, type PhaseMessage } from "../../wire/messages/message.ts"
 import type { CheckerContext } from "./checkerContext.ts"
@@ -10,13 +15,16 @@ interface PhaseMessageContext extends CheckerContext {
   readonly order: { readonly getTruncationPoint: (node: NodeId, author: NodeId) => number }
 }
 
+/** An author's first message at each position, or in a `perNode` phase, all of its messages. */
+type ValuesByPosition = Map<string, Array<PhaseMessage>>
+
 /**
  * Checks three guarantees about the phase messages of correct nodes. Each message belongs to a
  * protocol instance, which is identified by a lane (a numbered sequence of instances) and an index.
  * The labels refer to docs/concepts/guarantees.md.
  *
  * - Non-equivocation (P4): a node sends one value per lane, index, phase and round, even across
- *   restarts.
+ *   restarts. In a `perNode` phase, this applies to each recipient separately.
  * - Persist before send (P11): a message is durable before it is sent, unless its phase is marked
  *   `sendBeforeSync`.
  * - Reliable delivery (P5): every message eventually reaches the recipients that need it.
@@ -27,8 +35,8 @@ export class PhaseMessageChecker {
   private readonly phases: ReadonlyMap<MethodId, MethodSpec>
   /** The lanes that keep only the latest round, in which a node's rounds must never decrease. */
   private readonly latestOnly: ReadonlySet<LaneKey>
-  private readonly loggedMessages = new Map<string, Uint8Array>()
-  private readonly sentMessages = new Map<string, Uint8Array>()
+  private readonly loggedMessages: ValuesByPosition = new Map()
+  private readonly sentMessages: ValuesByPosition = new Map()
   /**
    * The durable messages of each correct node, with sequence number i at position i - 1. In a
    * non-durable group, these are the messages that the node has sent since it last started.
@@ -199,12 +207,12 @@ export class PhaseMessageChecker {
       if (message.sequence > (this.messages.get(node)?.length ?? 0)) this.add(node, message)
       return false
     }
-    const logged = this.loggedMessages.get(key)
+    const logged = this.loggedMessages.get(key)?.find((it) => this.mustMatch(it, message))
     if (logged === undefined) {
       const phase = this.phases.get(message.method)
       if (phase !== undefined && sendsBeforeSync(phase)) return true
       this.run.fail(`P11: node ${node} sent ${this.formatMessage(message)} before it was durable`)
-    } else if (!bytesEqual(logged, message.body)) {
+    } else if (!bytesEqual(logged.body, message.body)) {
       this.run.fail(
         `P4: node ${node} sent ${this.formatMessage(message)} but had logged a different value`
       )
@@ -214,23 +222,38 @@ export class PhaseMessageChecker {
   }
 
   private recordValue(
-    known: Map<string, Uint8Array>,
+    known: ValuesByPosition,
     node: NodeId,
     message: PhaseMessage,
     verb: string
   ): string {
     const key = `${node} ${message.method}/${message.round}/${message.index}/${message.lane}`
-    const previous = known.get(key)
-    if (previous === undefined) known.set(key, message.body)
-    else if (!bytesEqual(previous, message.body)) {
+    const earlier = known.get(key) ?? []
+    const previous = earlier.find(
+      (it) => this.mustMatch(it, message) && !bytesEqual(it.body, message.body)
+    )
+    if (earlier.length === 0) known.set(key, [message])
+    else if (this.isPerNode(message) && !earlier.includes(message)) earlier.push(message)
+    if (previous !== undefined) {
       const codec = this.phases.get(message.method)?.input
-      const [first, second] = [previous, message.body].map(
+      const [first, second] = [previous.body, message.body].map(
         (it) => (codec && tryDecode(codec, it)) ?? it
       )
       const detail = `P4: node ${node} ${verb} two values for ${this.formatMessage(message)}`
       this.run.fail(`${detail}: ${formatDiff("first", first, "then", second)}`)
     }
     return key
+  }
+
+  private isPerNode({ method }: PhaseMessage): boolean {
+    const phase = this.phases.get(method)
+    return phase !== undefined && isPerNode(phase)
+  }
+
+  /** Returns true if an author's two messages at one position must have the same value. */
+  private mustMatch(a: PhaseMessage, b: PhaseMessage): boolean {
+    if (a.to === undefined || b.to === undefined || !this.isPerNode(a)) return true
+    return a.to.some((node) => b.to!.includes(node))
   }
 
   private formatMessage({ lane, index, method, round }: PhaseMessage): string {
