@@ -14,9 +14,6 @@ import { AllReduce } from "./gen/allreduce/v1/allreduce_quorate.ts"
 import { backpropagate, descend, initialWeights, type Model } from "./model.ts"
 import { concat, getPart, sum, toBytes, toFloats } from "./vectors.ts"
 
-/** The most rounds that a phase can have. `scatter` uses one round per worker. */
-const WORKERS_MAX = 64
-
 /** Returns the handlers of a worker. All workers must use the same model. */
 export const makeWorker = (model: Model) => {
   const chunkOf = (bytes: Uint8Array, chunk: number) =>
@@ -53,14 +50,12 @@ export const makeWorker = (model: Model) => {
         const gradient = chunkOf(training.gradient, chunk)
         return system.members.map((to, owner) => {
           const values = toBytes(getPart(gradient, owner, system.size))
-          return forward.scatter({ step, chunk, owner, values }, { to })
+          return forward.scatter({ step, chunk, values }, { to })
         })
       },
 
       scatter: {
-        // A node sends only one value per round of a phase, so each owner has its own round.
-        round: (shard) => shard.owner,
-        rounds: WORKERS_MAX,
+        perNode: true,
         heard: {
           all: ({ votes, forward }) => {
             const total = sum(votes.all.map(({ message }) => toFloats(message.values)))
