@@ -34,6 +34,8 @@ if (major < 22 || (major === 22 && minor < 19)) {
 export default defineConfig({
   ...BUNDLE_OPTIONS,
   input: { quorate: "apps/cli/main.ts", "quorate-kv": "apps/paxos/kv/cli/main.ts" },
+  // Only threshold keys need this optional peer dependency, which is loaded on demand.
+  external: ["mcl-wasm"],
   // Effect probes `import.meta` for variables set by browser bundlers, so an empty value is fine.
   checks: { emptyImportMeta: false },
   output: {

@@ -60,6 +60,7 @@ const MOST_USED: { readonly [entry: string]: ReadonlyArray<string> } = {
   ],
   "quorate/platform-node/bridge": ["WebBridge.layer"],
   "quorate/platform-web": ["WebGroup.layer"],
+  "quorate/bls": ["Bls.deal", "Bls.layer"],
   "quorate/replicated": [
     "OutcomeUnknownError",
     "RejectedError",

@@ -14,7 +14,7 @@ it("optional peer dependencies and Node.js modules load only where they are need
     input,
     write: false,
     logLevel: "silent",
-    external: /^(node:|@|effect|ws$|multicast-dns)/,
+    external: /^(node:|@|effect|ws$|mcl-wasm|multicast-dns)/,
     resolve: { conditionNames: ["quorate-source"] },
     plugins: [
       {
@@ -35,6 +35,7 @@ it("optional peer dependencies and Node.js modules load only where they are need
     })
   expect(listImporters(/^ws$/)).toEqual(["quorate/platform-node/bridge"])
   expect(listImporters(/^@noble\/(curves|ciphers)/)).toEqual(["quorate/platform-web"])
+  expect(listImporters(/^mcl-wasm$/)).toEqual(["quorate/bls"])
   const needNode = listImporters(/^node:/)
   expect(needNode).toContain("quorate/consensus")
   for (const name of ["quorate", "quorate/platform-web", "quorate/consensus/client"])
