@@ -28,10 +28,14 @@ const graph = (handler: PhaseSpec = tell, rounds: number | "latest" = 8, named =
     "graph",
     {
       say: ["multiparty", ({ message, forward }) => forward.tell(message)],
+      finish: [
+        "multiparty",
+        ({ message, setLowWatermark }) => setLowWatermark("slots", message.below)
+      ],
       tell: ["phase", handler]
     },
     {
-      lanes: { slots: { window: 4, rounds } },
+      lanes: { slots: { window: 256, rounds, manualWatermark: true } },
       state: () => ({ messages: new Map() }),
       record: jsonCodec,
       evolve: ({ messages }: { messages: Messages }, signed: SignedMessage) => {
@@ -163,6 +167,106 @@ describe("a message with parents", () => {
   })
 })
 
+describe("a message with parents at earlier indexes", () => {
+  const refer = (parent: AuthoredMessage) => ({
+    index: parent.index,
+    digest: digestMessage(parent)
+  })
+  const block = (author: number, slot: number, refs: ReadonlyArray<object> = [], round = 0) => ({
+    ...signedBy(author, round, ""),
+    sequence: slot + round,
+    index: slot,
+    body: jsonCodec.encode({ slot, round, text: `${author}@${slot}`, refs })
+  })
+  const finishBelow = (nodes: SteppedGroup, below: number) =>
+    nodes.call(1, makeRequest("graph", "finish", { below }, { index: below }))
+
+  it("fetches them, and does so again after a restart", () => {
+    const nodes = makeGroup({}, 4)
+    const parent = block(4, 1)
+    receiveAll(nodes, 2, parent)
+    const child = { slot: 3, round: 0, text: "child", refs: [refer(parent)] }
+    nodes.call(2, makeRequest("graph", "say", child))
+    nodes.settle()
+    expect([texts(nodes, 3), waiting(nodes, 1)]).toEqual([[], 1])
+    nodes.boot(1)
+    for (const id of [2, 3]) nodes.link(1, id)
+    advanceTicks(nodes, 2)
+    for (const id of [1, 3]) expect(texts(nodes, id)).toEqual(["4@1", "child"])
+  })
+
+  it("runs once the low watermark passes its missing parents", () => {
+    const nodes = makeGroup()
+    const child = block(2, 3, [refer(block(4, 1)), refer(block(4, 2))])
+    receiveAll(nodes, 1, block(3, 4, [refer(child)]), child)
+    finishBelow(nodes, 2)
+    expect([texts(nodes, 1), waiting(nodes, 1)]).toEqual([[], 2])
+    finishBelow(nodes, 3)
+    expect([texts(nodes, 1), waiting(nodes, 1)]).toEqual([["2@3", "3@4"], 0])
+    receiveAll(nodes, 1, block(4, 3, [refer(block(4, 2))]))
+    expect(texts(nodes, 1)).toContain("4@3")
+  })
+
+  it.each([3, 1.5, -1])("is malformed at index 2 if a parent has the index %d", (index) => {
+    const nodes = makeGroup()
+    receiveAll(nodes, 1, block(2, 2, [{ index, digest: new Uint8Array(32) }]))
+    expect([nodes.engines.get(1)!.counters["malformed"], waiting(nodes, 1)]).toEqual([1, 0])
+  })
+
+  it("stays an orphan if it states a false index, and does not delay other requests", () => {
+    const nodes = makeGroup({}, 4)
+    const parent = block(4, 1)
+    receiveAll(nodes, 3, parent)
+    const liar = block(2, 3, [{ ...refer(parent), index: 2 }])
+    receiveAll(nodes, 1, liar, block(3, 3, [refer(parent)]))
+    advanceTicks(nodes)
+    expect(texts(nodes, 1)).toEqual(["4@1", "3@3"])
+    receiveAll(nodes, 1, block(2, 4, [{ ...refer(parent), index: 2 }]))
+    expect(waiting(nodes, 1)).toBe(2)
+  })
+
+  it("fetches a silent author's blocks for 100 rounds in 2 ticks", () => {
+    const nodes = makeGroup({}, 3, 4)
+    let refs: ReadonlyArray<object> = []
+    for (let slot = 1; slot <= 100; slot++) {
+      const blocks = [block(3, slot, refs), block(4, slot, refs.slice(0, 1))] as const
+      receiveAll(nodes, 2, ...blocks)
+      receiveAll(nodes, 1, blocks[0])
+      refs = blocks.map(refer)
+    }
+    advanceTicks(nodes, 2)
+    expect([texts(nodes, 1).length, waiting(nodes, 1)]).toEqual([199, 0])
+  })
+
+  it("fetches a second value at an earlier index", () => {
+    const nodes = makeGroup({}, 4)
+    const second = signedBy(4, 0, "second")
+    receiveAll(nodes, 2, second)
+    receiveAll(nodes, 1, signedBy(4, 0, "first"), block(2, 2, [refer(second)]))
+    advanceTicks(nodes)
+    expect(texts(nodes, 1)).toEqual(["first", "second", "2@2"])
+  })
+
+  it.each([4, 1])("fetches a parent that node %d has superseded in a later round", (author) => {
+    const nodes = new SteppedGroup(graph(tell, "latest"), 4, "byzantine")
+    const parent = block(author, 1)
+    receiveAll(nodes, 2, parent)
+    receiveAll(nodes, 1, block(4, 1, [], 5))
+    receive(nodes, 1, 2, { ...parent, sequence: 0 })
+    expect(texts(nodes, 1)).toEqual(["4@1"])
+    receiveAll(nodes, 1, block(2, 2, [refer(parent)]))
+    advanceTicks(nodes)
+    expect(texts(nodes, 1)).toEqual(["4@1", `${author}@1`, "2@2"])
+  })
+
+  it("P8: is discarded when its author supersedes it", () => {
+    const nodes = new SteppedGroup(graph(tell, "latest"), 4, "byzantine")
+    for (let round = 0; round < 20; round++)
+      receiveAll(nodes, 1, block(4, 2, [refer(block(3, 1))], round))
+    expect(waiting(nodes, 1)).toBe(1)
+  })
+})
+
 describe("an equivocation among parents", () => {
   const [first, second, third] = [
     signedBy(4, 0, "first"),
@@ -237,8 +341,7 @@ describe("a request for messages by digest", () => {
 describe("invalid use of parents", () => {
   const { lane: _, ...elsewhere } = tell
   it.each([
-    ['requires a lane whose "rounds" is not "latest"', graph(elsewhere)],
-    ['requires a lane whose "rounds" is not "latest"', graph(tell, "latest")],
+    ["requires a lane", graph(elsewhere)],
     ['requires an "each" handler', graph({ ...tell, each: [], agreed: ({ wait }) => wait })],
     ['requires a "lookup" function in the protocol', graph(tell, 8, false)]
   ])("%s", (why, spec) => {

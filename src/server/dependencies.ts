@@ -1,37 +1,40 @@
 /**
- * Causal delivery for protocols whose messages form a DAG, such as Heterogeneous Paxos.
+ * Causal delivery for protocols whose messages form a chain or a DAG.
  *
- * A message references its *parents*, which belong to the same instance, by digest. A message with
- * a missing parent is an *orphan*. Its vote counts, but its handler is deferred until the
- * protocol's `lookup` finds every parent. Meanwhile the node requests the missing parents, first
- * from the orphan's author and then from each other member in turn.
+ * A message references its *parents* by digest. They belong to the same index of its lane or to an
+ * earlier index. A message with a missing parent is an *orphan*. Its vote counts, but its handler
+ * is deferred until every parent is *present*: either the protocol's `lookup` finds the parent, or
+ * the parent's instance has finished, so that the parent can no longer be received. Meanwhile the
+ * node requests the missing parents, first from the orphan's author and then from each other member
+ * in turn.
  *
- * A Byzantine author can send two values for one position (the same instance, phase and round).
- * This node counts only the *first value* that it receives, but a correct member may have received
- * the *second value* and referenced it. That member's message would stay an orphan forever, so the
- * second value's handler runs too, but only if an orphan references it.
- * See docs/decisions/0031-causal-dependencies.md.
+ * A parent may be a message that does not count as a vote on this node. Its handler then runs only
+ * if an orphan references it, because that orphan would otherwise wait forever:
+ * - A Byzantine author can send two values for one position (the same instance, phase and round).
+ *   This node counts the *first value*, but a correct member may have referenced a *second value*.
+ * - In a lane with `rounds: "latest"`, the author may have voted in a higher round since. Such a
+ *   parent is *detached*: it is the only vote in a tally of its own.
+ *
+ * See docs/decisions/0031-causal-dependencies.md and 0069-parents-across-indexes.md.
  */
 
 import { bytesEqual, concatAll } from "../base/bytes.ts"
 import { mark } from "../base/coverageMark.ts"
 import type { Limits } from "../base/limits.ts"
-import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { TallyGroup } from "../quorum/tally.ts"
 import { decodeLane } from "../wire/messages/laneKey.ts"
 import type { PhaseMessage } from "../wire/messages/message.ts"
 import { digestMessage, type SignedMessage, unpackProof } from "../wire/messages/signedMessage.ts"
 import { type BufferedMessage, MessageBuffer } from "./earlyVotes.ts"
-import type { Protocol, ReceivedVote } from "./handlers/method.ts"
+import type { Method, Protocol, ReceivedVote } from "./handlers/method.ts"
 import type { Registry } from "./handlers/registry.ts"
-import type { Instance, StoredVote } from "./lanes.ts"
-import type { Outbox } from "./outbox.ts"
+import { type Instance, type Lane, makeVoteSet, ProtocolLane, type StoredVote } from "./lanes.ts"
 import type { MessageRef, PeerProgress, Peers } from "./peerProgress.ts"
+import type { ParentRef } from "./types/protocol.ts"
+import { countVote, getParents, parseVote, type TallyDeps } from "./votes.ts"
 
-export interface OrphanDeps extends Peers {
-  readonly system: QuorumSystem
+export interface OrphanDeps extends Peers, TallyDeps {
   readonly limits: Limits
-  readonly outbox: Outbox
   readonly atMs: number
   readonly handlers: Registry
   readonly orphans: OrphanPool
@@ -39,59 +42,65 @@ export interface OrphanDeps extends Peers {
   readonly readyVotes: Array<ReceivedVote>
 }
 
-/** The maximum number of digests in one request. */
-const DIGESTS_MAX = 64
+/** The maximum number of one author's orphans that a tick examines. */
+const ORPHANS_PER_TICK = 64
+/** The maximum number of parents that a tick requests for one author's orphans. */
+const DIGESTS_MAX = 128
 /** A node asks one peer per tick. Once it has tried them all, it waits this many ticks per try. */
 const BACKOFF_TICKS = 8
 
 /** A message with missing parents. The pool files it under its first missing parent. */
 interface Orphan {
   readonly received: ReceivedVote
-  /** The digests of the message's parents, starting at the first missing parent. */
-  readonly parents: ReadonlyArray<Uint8Array>
-  /** The message's own digest, or `undefined` if its phase cannot be referenced. */
-  readonly digest: string | undefined
+  /** The message's parents, starting at the first missing parent. */
+  readonly parents: ReadonlyArray<ParentRef>
+  /** The result of `toKey` for the message itself, or `undefined` if it cannot be referenced. */
+  readonly key: string | undefined
   readonly attempts: number
   readonly retryAtMs: number
 }
 
-/** The buffered orphans. Each member has one quota for first values and one for second values. */
+/** The buffered orphans. Each member has one quota for its counted votes and one for the rest. */
 export class OrphanPool extends MessageBuffer<Orphan> {
-  /** Digests not to request: those of orphans, and those already requested since the last tick. */
+  /** Keys not to request: those of orphans, and those already requested since the last tick. */
   readonly expected = new Set<string>()
+  /** The quota whose orphans had the first choice of peers in the last tick. */
+  firstQuota = 0
 }
 
 /** Buffers the message and returns true if any of its parents is missing. */
 export const deferIfOrphan = (state: OrphanDeps, received: ReceivedVote): boolean => {
   const { orphans, system, limits, atMs } = state
   const { method, instance, rank, envelope } = received
-  const parents = skipKnownParents(state, received, method.phaseSpec.parents!(received.message))
+  const all = getParents(method, received.message, instance.index)
+  const parents = skipPresentParents(state, received, all)
   if (parents.length === 0) return false
-  const [name, index] = [decodeLane(parents[0]!), instance.index]
-  const isSecond = method.isReferable && received.voteSet.tally.getVote(rank)?.envelope !== envelope
-  if (
-    isSecond &&
-    orphans.at(name, index).some(({ message }) => isSameVote(message.received, received))
-  )
+  const slot = toSlot(parents[0]!)
+  const key = method.isReferable ? toKey(instance.lane, toReference(received)) : undefined
+  const isCounted =
+    !method.isReferable ||
+    (received.isDetached !== true && received.voteSet.tally.getVote(rank)?.envelope === envelope)
+  if (!isCounted && orphans.at(slot.name, slot.index).some(({ message }) => message.key === key))
     return true
-  const digest = method.isReferable ? toDigestKey(received) : undefined
-  if (digest !== undefined) orphans.expected.add(digest)
-  // Votes count only in a bounded window of instances, which already bounds the first values. Only
-  // the quota for second values is therefore enforced.
-  const quota = isSecond ? rank + system.size : rank
-  const message = { received, parents, digest, attempts: 0, retryAtMs: atMs + limits.tickMs }
-  orphans.add({ name, index, rank: quota, bytes: envelope.body.length, message })
-  if (isSecond) state.outbox.count("second_value_dropped", orphans.evictOverflow(quota).length)
+  if (key !== undefined) orphans.expected.add(key)
+  // The lane's window and rounds already bound the counted votes, provided that superseded votes
+  // are removed. Only the quota for the other messages is therefore enforced.
+  const quota = isCounted ? rank : rank + system.size
+  if (instance.lane.isLatestOnly) orphans.purge(quota, isObsolete)
+  const message = { received, parents, key, attempts: 0, retryAtMs: atMs + limits.tickMs }
+  orphans.add({ ...slot, rank: quota, bytes: envelope.body.length, message })
+  if (!isCounted) state.outbox.count("second_value_dropped", orphans.evictOverflow(quota).length)
   // The parents of a directly sent message are probably in flight, so they are requested only after
   // a tick. A message with sequence number 0 was relayed, so its parents were sent some time ago
   // and may have been lost. Request those immediately.
-  if (envelope.sequence === 0) {
-    const digests: Array<Uint8Array> = []
-    addMissing(state, message, digests)
-    sendRequest(state, state.peer(envelope.relayedBy ?? system.member(rank)), instance, digests)
-  }
+  if (envelope.sequence === 0)
+    requestMissing(state, state.peer(envelope.relayedBy ?? system.member(rank)), message)
   return true
 }
+
+/** Returns true if the orphan's instance has ended or a higher round has superseded its vote. */
+const isObsolete = ({ received: { instance, voteSet, rank } }: Orphan): boolean =>
+  instance.ended || voteSet.tally.getVote(rank) === undefined
 
 /**
  * Decides whether to run the handler for an author's second value at one position. The value never
@@ -102,67 +111,107 @@ export const admitSecondValue = (
   state: OrphanDeps,
   received: ReceivedVote
 ): TallyGroup<StoredVote> | undefined => {
-  const { voteSet, rank, instance, envelope } = received
+  const { voteSet, rank, envelope } = received
   const first = voteSet.tally.getVote(rank)
-  if (state.orphans.isEmpty || first === undefined || bytesEqual(first.body, envelope.body))
+  if (first === undefined || bytesEqual(first.body, envelope.body) || !isAwaited(state, received))
     return undefined
-  if (state.orphans.at(toDigestKey(received), instance.index).length === 0) return undefined
   mark("dependencies: conflicting value")
   // Report each occurrence, so that an author that keeps equivocating is disconnected.
   state.outbox.reportFault(state.system.member(rank), "equivocation")
   return voteSet.tally.groups.find(({ voters }) => voters.has(rank))
 }
 
+/** Returns a message that cannot count as a detached vote, if an orphan references it. */
+export const admitDetached = (
+  state: OrphanDeps,
+  instance: Instance,
+  method: Method,
+  rank: number,
+  envelope: PhaseMessage
+): ReceivedVote | undefined => {
+  if (state.orphans.isEmpty || !method.isReferable) return undefined
+  const voteSet = makeVoteSet(method.number, envelope.round, state.system.size)
+  const vote = parseVote(state, method, instance, rank, envelope, voteSet)
+  if (typeof vote === "string" || !isAwaited(state, vote)) return undefined
+  return countVote(state, vote) && { ...vote, isDetached: true }
+}
+
+const isAwaited = ({ orphans }: OrphanDeps, received: ReceivedVote): boolean => {
+  if (orphans.isEmpty) return false
+  const { name, index } = toSlot(toReference(received))
+  return orphans.at(name, index).length > 0
+}
+
 /** After a message's handler has run, queues the orphans for which it was the last parent. */
 export const resumeOrphans = (state: OrphanDeps, received: ReceivedVote): void => {
-  const { orphans, readyVotes } = state
-  if (orphans.isEmpty) return
-  for (const entry of orphans.takeAt(toDigestKey(received), received.instance.index)) {
-    const { message } = entry
-    const parents = skipKnownParents(state, message.received, message.parents)
-    if (parents.length === 0) readyVotes.push(message.received)
-    else orphans.add({ ...entry, name: decodeLane(parents[0]!), message: { ...message, parents } })
+  if (state.orphans.isEmpty) return
+  const { name, index } = toSlot(toReference(received))
+  for (const entry of state.orphans.takeAt(name, index)) resume(state, entry)
+}
+
+/** After a lane's window has moved, queues the orphans whose missing parents have all finished. */
+export const resumeOrphansIn = (state: OrphanDeps, lane: Lane): void => {
+  const { orphans } = state
+  if (orphans.isEmpty || !(lane instanceof ProtocolLane)) return
+  const due = orphans
+    .all()
+    .filter(
+      (entry) => entry.message.received.instance.lane === lane && lane.isFinished(entry.index)
+    )
+  for (const entry of due) {
+    orphans.remove(entry)
+    resume(state, entry)
   }
 }
 
-/** Requests missing parents, from one peer for each author of orphans. Runs on every tick. */
+/** Queues an orphan that has left the pool, or files it under its next missing parent. */
+const resume = (state: OrphanDeps, entry: BufferedMessage<Orphan>): void => {
+  const { message } = entry
+  const parents = skipPresentParents(state, message.received, message.parents)
+  if (parents.length === 0) state.readyVotes.push(message.received)
+  else state.orphans.add({ ...entry, ...toSlot(parents[0]!), message: { ...message, parents } })
+}
+
+/** Requests missing parents. Runs on every tick. */
 export const requestParents = (state: OrphanDeps): void => {
-  const { orphans, system } = state
+  const { orphans } = state
   if (orphans.expected.size > 0) orphans.expected.clear()
   if (orphans.isEmpty) return
-  const orphansByQuota = Array.from({ length: 2 * system.size }, (_, quota) => {
-    orphans.purge(quota, ({ received }) => received.instance.ended)
+  // A tick requests each parent once. Authors take turns to go first, because a Byzantine author
+  // could otherwise direct every request for a parent to itself, and never respond.
+  const quotas = 2 * state.system.size
+  orphans.firstQuota = (orphans.firstQuota + 1) % quotas
+  const orphansByQuota = Array.from({ length: quotas }, (_, offset) => {
+    const quota = (orphans.firstQuota + offset) % quotas
+    orphans.purge(quota, isObsolete)
     return orphans.byMember(quota)
   })
   for (const { message } of orphansByQuota.flat())
-    if (message.digest !== undefined) orphans.expected.add(message.digest)
+    if (message.key !== undefined) orphans.expected.add(message.key)
   for (const entries of orphansByQuota) requestForAuthor(state, entries)
 }
 
-/** Requests the parents that one author's orphans are missing in a single instance. */
+/** Requests the parents that one author's orphans are missing, for many indexes at once. */
 const requestForAuthor = (
   state: OrphanDeps,
   entries: ReadonlyArray<BufferedMessage<Orphan>>
 ): void => {
   const { orphans, atMs, limits, peers } = state
-  const due = entries.filter(
-    ({ name, message }) => message.retryAtMs <= atMs && !orphans.expected.has(name)
-  )
-  if (due.length === 0) return
-  const { attempts, received } = due[0]!.message
-  const digests: Array<Uint8Array> = []
-  for (const entry of due) {
+  const due = entries.filter(({ message }) => message.retryAtMs <= atMs)
+  let left = DIGESTS_MAX
+  for (const entry of due.slice(0, ORPHANS_PER_TICK)) {
+    if (left === 0) return
     const { message } = entry
-    if (message.received.instance !== received.instance) continue
-    if (digests.length === DIGESTS_MAX) break
-    addMissing(state, message, digests)
-    const times = message.attempts + 1
-    const retryAtMs = atMs + limits.tickMs * (times < peers.length ? 1 : BACKOFF_TICKS)
+    const peer = pickPeer(state, message.received.rank, message.attempts)
+    const requested = requestMissing(state, peer, message, left)
+    left -= requested
+    const attempts = message.attempts + Math.min(requested, 1)
+    const isBackingOff = requested > 0 && attempts >= peers.length
+    const retryAtMs = atMs + limits.tickMs * (isBackingOff ? BACKOFF_TICKS : 1)
     // Move the orphan to the back of the queue, behind those that were skipped this time.
     orphans.remove(entry)
-    orphans.add({ ...entry, message: { ...message, attempts: times, retryAtMs } })
+    orphans.add({ ...entry, message: { ...message, attempts, retryAtMs } })
   }
-  sendRequest(state, pickPeer(state, received.rank, attempts), received.instance, digests)
 }
 
 /** Picks the author for the first attempt, then cycles through the other connected peers. */
@@ -176,30 +225,29 @@ const pickPeer = (
   return up[(Math.max(author, 0) + attempt) % up.length]
 }
 
-/** Appends the digests of an orphan's missing parents, unless they are already expected. */
-const addMissing = (
-  state: OrphanDeps,
-  { received, parents }: Orphan,
-  digests: Array<Uint8Array>
-): void => {
-  const { expected } = state.orphans
-  for (const name of parents) {
-    if (digests.length === DIGESTS_MAX) return
-    if (expected.has(decodeLane(name)) || hasMessage(state, received, name)) continue
-    digests.push(name)
-    expected.add(decodeLane(name))
-  }
-}
-
-const sendRequest = (
+/** Requests an orphan's missing parents that are not already expected, and returns their number. */
+const requestMissing = (
   state: OrphanDeps,
   peer: PeerProgress | undefined,
-  { lane, index }: Instance,
-  digests: ReadonlyArray<Uint8Array>
-): void => {
-  if (peer?.up !== true || digests.length === 0) return
-  const body = concatAll(digests)
-  state.outbox.send(peer, { kind: "retransmitByDigest", lane: lane.key, index, body })
+  { received, parents }: Orphan,
+  countMax = DIGESTS_MAX
+): number => {
+  if (peer?.up !== true) return 0
+  const { expected } = state.orphans
+  const { lane } = received.instance
+  const missing: Array<ParentRef> = []
+  for (const parent of parents) {
+    if (missing.length === countMax) break
+    const key = toKey(lane, parent)
+    if (expected.has(key) || isPresent(state, received, parent)) continue
+    missing.push(parent)
+    expected.add(key)
+  }
+  for (const index of new Set(missing.map(({ index }) => index))) {
+    const body = concatAll(missing.flatMap((it) => (it.index === index ? [it.digest] : [])))
+    state.outbox.send(peer, { kind: "retransmitByDigest", lane: lane.key, index, body })
+  }
+  return missing.length
 }
 
 /** Looks up a message that a peer has requested by digest, and returns it in relayable form. */
@@ -214,26 +262,23 @@ export const findRequestedMessage = (
   return signed && { ...signed, kind: "phase", sequence: 0, ackedBelow: 0 }
 }
 
-/** Returns the digests starting at the first parent that the protocol cannot find. */
-const skipKnownParents = (
+/** Returns the parents starting at the first that is missing. */
+const skipPresentParents = (
   state: OrphanDeps,
   received: ReceivedVote,
-  refs: ReadonlyArray<Uint8Array>
-): ReadonlyArray<Uint8Array> => {
-  const first = refs.findIndex((name) => !hasMessage(state, received, name))
-  return first < 0 ? [] : first === 0 ? refs : refs.slice(first)
+  parents: ReadonlyArray<ParentRef>
+): ReadonlyArray<ParentRef> => {
+  const first = parents.findIndex((parent) => !isPresent(state, received, parent))
+  return first < 0 ? [] : first === 0 ? parents : parents.slice(first)
 }
 
-const hasMessage = (
+const isPresent = (
   state: OrphanDeps,
-  { method, instance }: ReceivedVote,
-  name: Uint8Array
+  { method, instance: { lane } }: ReceivedVote,
+  { index, digest: name }: ParentRef
 ): boolean =>
-  lookupMessage(state, method.protocol, {
-    lane: instance.lane.key,
-    index: instance.index,
-    name
-  }) !== undefined
+  lane.isFinished(index) ||
+  lookupMessage(state, method.protocol, { lane: lane.key, index, name }) !== undefined
 
 const lookupMessage = (
   state: OrphanDeps,
@@ -241,15 +286,24 @@ const lookupMessage = (
   wanted: MessageRef
 ): SignedMessage | undefined => {
   try {
-    return spec.stateful?.lookup?.({ state: protocolState, ...wanted })
+    const found = spec.stateful?.lookup?.({ state: protocolState, ...wanted })
+    // A `lookup` may search by digest alone, and a Byzantine author may state a false index.
+    return found?.index === wanted.index ? found : undefined
   } catch (thrown) {
     state.outbox.reportThrow(`"lookup" of ${spec.name}`, thrown)
     return undefined
   }
 }
 
-const toDigestKey = ({ method, envelope, rank }: ReceivedVote): string =>
-  decodeLane(digestMessage({ ...envelope, author: method.shared.system.member(rank) }))
+/** Returns the reference by which other messages name this message. */
+const toReference = ({ method, envelope, rank }: ReceivedVote): ParentRef => ({
+  index: envelope.index,
+  digest: digestMessage({ ...envelope, author: method.shared.system.member(rank) })
+})
 
-const isSameVote = (a: ReceivedVote, b: ReceivedVote): boolean =>
-  a.voteSet === b.voteSet && a.rank === b.rank && bytesEqual(a.envelope.body, b.envelope.body)
+/** Returns the place in the pool at which orphans wait for a parent. */
+const toSlot = ({ index, digest }: ParentRef) => ({ name: decodeLane(digest), index })
+
+/** The key includes the position, so that a false reference cannot suppress a true one. */
+const toKey = (lane: Lane, { index, digest }: ParentRef): string =>
+  `${lane.key}/${index}/${decodeLane(digest)}`

@@ -22,7 +22,7 @@ import type { Sha256 } from "../state/blob.ts"
 import { EpochProgress, isKnownStopSign } from "../wire/messages/epochState.ts"
 import { encodeLane, isStopSignSession, type LaneKey } from "../wire/messages/laneKey.ts"
 import type { InstanceRef, MethodId, PhaseMessage, Request } from "../wire/messages/message.ts"
-import { findRequestedMessage, OrphanPool } from "./dependencies.ts"
+import { findRequestedMessage, OrphanPool, resumeOrphansIn } from "./dependencies.ts"
 import { type BufferedMessage, MessageBuffer } from "./earlyVotes.ts"
 import { HandlerEffects } from "./effects.ts"
 import { EvidenceStore } from "./evidence.ts"
@@ -48,6 +48,7 @@ import type { StateDigest } from "./stateDigests.ts"
 import { StateMachineRunner } from "./stateMachine.ts"
 import {
   executeStep,
+  handleDetached,
   handleThrow,
   handleVote,
   invoke,
@@ -203,6 +204,7 @@ export class EngineState {
   }
   requestDroppedIn(lane: Lane): void {
     requestDroppedIn(this, lane)
+    resumeOrphansIn(this, lane)
   }
   runLaneHook(name: LaneHookName, lane: LaneKey, event: object): void {
     runLaneHook(this, name, lane, event)
@@ -221,6 +223,9 @@ export class EngineState {
   }
   handleVote(vote: ReceivedVote): void {
     handleVote(this, vote)
+  }
+  handleDetached(instance: Instance, method: Method, rank: number, message: PhaseMessage): boolean {
+    return handleDetached(this, instance, method, rank, message)
   }
   handleEarlyVotes(instance: Instance, votes: ReadonlyArray<BufferedMessage<PhaseMessage>>): void {
     handleEarlyVotes(this, instance, votes)

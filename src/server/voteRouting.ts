@@ -35,6 +35,8 @@ export interface RoutingDeps extends ReceiverDeps, TallyDeps, AcknowledgeDeps, P
   readonly deferred: Map<string, InstanceRef>
   /** Counts a vote, and runs the rules of its phase. */
   handleVote(vote: ReceivedVote): void
+  /** Runs the rules for a message that cannot count. Returns false if no orphan references it. */
+  handleDetached(instance: Instance, method: Method, rank: number, message: PhaseMessage): boolean
 }
 
 /**
@@ -79,8 +81,8 @@ export const acceptVote = (
   if (instance.ended) return state.outbox.count("late_message")
   const vote = parseVote(state, method, instance, rank, envelope)
   if (typeof vote !== "string") return state.handleVote(vote)
-  if (vote === "old_round") return state.outbox.count(vote)
-  reportFault(state, getPeer(state, rank), vote)
+  if (vote !== "old_round") return reportFault(state, getPeer(state, rank), vote)
+  if (!state.handleDetached(instance, method, rank, envelope)) state.outbox.count(vote)
 }
 
 /** @param rank the rank of a member other than this node */

@@ -97,6 +97,8 @@ export interface ReceivedVote extends CountedVote {
   readonly method: Method
   readonly message: object
   readonly envelope: PhaseMessage
+  /** Whether the message is a parent whose vote set is not its instance's. See dependencies.ts. */
+  readonly isDetached?: boolean
 }
 
 export type PhaseRuleRun = RuleRun<PhaseRule, ReceivedVote>

@@ -131,12 +131,26 @@ export interface PhaseSpec<
    */
   readonly heard?: RulesByQuorum<UponVotes>
   /**
-   * Returns the digests (`Proof.digestOf`) of the messages that this message references, for
-   * protocols whose messages form a DAG. The referenced messages must belong to the same lane and
-   * index. The node fetches any that are missing, and runs `each` once the protocol's `lookup`
-   * finds them all. The phase must be in a lane that does not use `rounds: "latest"`.
+   * Returns the messages that this message references, for protocols whose messages form a chain or
+   * a DAG. A bare digest (`Proof.digestOf`) refers to the same index, and `{ index, digest }` to
+   * the same or an earlier index of the lane. The node fetches any parents that are missing, and
+   * runs the phase's handlers once the protocol's `lookup` finds them all. A parent below the
+   * lane's low watermark counts as present, even though `lookup` may not find it.
+   *
+   * @example
+   * ```ts
+   * const parents = (block: { round: number; parents: Array<Uint8Array> }) =>
+   *   block.parents.map((digest) => ({ index: block.round - 1, digest }))
+   * ```
    */
-  readonly parents?: (message: Message) => ReadonlyArray<Uint8Array>
+  readonly parents?: (message: Message) => ReadonlyArray<Uint8Array | ParentRef>
+}
+/** A reference to a signed message in the same lane. */
+export interface ParentRef {
+  /** The index of the referenced message. A message with a parent above itself is malformed. */
+  readonly index: number
+  /** The digest of the referenced message (32 bytes). */
+  readonly digest: Uint8Array
 }
 /** In a phase, a bare function is shorthand for `{ each: handler }`. */
 export type AnyHandler = HandlerFunction | PhaseSpec
@@ -313,7 +327,7 @@ export interface Declarations<
     readonly state: View
     /** The name of the message's lane. */
     readonly lane: NoInfer<L>
-    /** The index of the message's instance. */
+    /** The index of the requested message. */
     readonly index: number
     /** The message's digest (32 bytes). */
     readonly name: Uint8Array

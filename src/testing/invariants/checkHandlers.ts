@@ -2,6 +2,7 @@ import type { NodeId } from "../../base/NodeId.ts"
 import { DIRECTIVES } from "../../server/handlers/directives.ts"
 import { wrapHandlers } from "../../server/handlers/wrapHandlers.ts"
 import type { ProtocolSpec } from "../../server/types/protocol.ts"
+import { digestMessage, type SignedMessage } from "../../wire/messages/signedMessage.ts"
 
 /** The fields of a phase handler's context that identify its message. */
 interface MessageContext {
@@ -10,7 +11,8 @@ interface MessageContext {
   readonly author?: NodeId
   readonly votes?: { readonly author: NodeId }
   readonly call?: { readonly key: string } | undefined
-  readonly proof?: { readonly body: Uint8Array }
+  readonly state: unknown
+  readonly proof?: SignedMessage
 }
 
 /**
@@ -18,9 +20,10 @@ interface MessageContext {
  * protocol instance, phase, round and author (guarantee P1). The wrapper lasts until the node
  * restarts, because a restarted node receives its messages again.
  *
- * There are two exceptions. A handler that returned `wait` is rerun with the same message. In a
+ * There are exceptions. A handler that returned `wait` is rerun with the same message. In a
  * protocol whose messages reference each other, as in a DAG, a handler may also receive a second
- * value from an equivocating author, because another message references that value.
+ * value from an equivocating author, because another message references that value. It may receive
+ * a referenced message again for as long as `lookup` does not find it.
  */
 export const withDuplicateCheck = (
   fail: (reason: string) => void,
@@ -38,7 +41,7 @@ export const withDuplicateCheck = (
       const instance = lane === undefined ? context.call?.key : `${lane}/${context.index}`
       const value = isReferable ? `${context.proof?.body}` : ""
       const key = `${info.rule} ${name} ${instance} ${context.round} ${author} ${value}`
-      if (seen.has(key)) {
+      if (seen.has(key) && !(isReferable && isMissing(spec, lane, context))) {
         const detail = `${name} of ${instance} round ${context.round}`
         fail(
           `P1: a handler on node ${node} received the same message ` +
@@ -51,4 +54,15 @@ export const withDuplicateCheck = (
       return result
     }
   })
+}
+
+/** Returns true if the protocol has not stored the signed message that a handler is receiving. */
+const isMissing = (
+  { stateful }: ProtocolSpec,
+  lane: string | undefined,
+  { state, proof }: MessageContext
+): boolean => {
+  if (lane === undefined || proof === undefined) return false
+  const name = digestMessage({ ...proof, lane })
+  return stateful?.lookup?.({ state, lane, index: proof.index, name }) === undefined
 }
