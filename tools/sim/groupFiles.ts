@@ -119,6 +119,7 @@ export const GROUP_FILES: { readonly [name: string]: ShippedGroup } = {
   "examples/ben-or/group.json": { workload: benOr },
   "examples/bus/group.json": { workload: bus },
   "examples/deploy/kubernetes/group.json": { workload: RUNS["paxos"]! },
+  "examples/mysticeti/group.json": { workload: RUNS["mysticeti"]! },
   "examples/register/group.json": { workload: register },
   // `npm create quorate` copies this file into new protocol projects.
   "examples/reliable-broadcast/group.json": { workload: RUNS["reliable-broadcast"]! },

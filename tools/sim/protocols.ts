@@ -17,6 +17,8 @@ import { pbft } from "../../apps/pbft/protocol.ts"
 import { store } from "../../apps/pbft/store.ts"
 import { CounterNode } from "../../examples/counter/counter.ts"
 import { HotStuffNode } from "../../examples/hotstuff/hotstuff.ts"
+import { counter } from "../../examples/mysticeti/counter.ts"
+import { mysticeti } from "../../examples/mysticeti/mysticeti.ts"
 import { RaftNode } from "../../examples/raft/raft.ts"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { TendermintNode } from "../../examples/tendermint/tendermint.ts"
@@ -237,6 +239,18 @@ export const RUNS: typeof PROTOCOLS = {
     nodes: 4,
     calls: { submit: amounts },
     // Proposals include certificates.
+    limits: { bodyBytesMax: 1_048_576 }
+  },
+  mysticeti: {
+    // With a short history, a few calls trigger garbage collection and state transfer.
+    spec: mysticeti(counter, { depth: 4, interval: 8 }).spec,
+    startsAtOne: true,
+    model: "byzantine",
+    // A node that fell behind installs a snapshot, and blocks replace votes.
+    guarantees: { totality: false, quorums: false },
+    nodes: 4,
+    calls: { submit: amounts.map((amount) => StateMachine.encodeOperation(counter, amount)) },
+    // The protocol sizes its blocks for the default limit.
     limits: { bodyBytesMax: 1_048_576 }
   },
   hetpaxos,

@@ -1,0 +1,13 @@
+/** Run this benchmark with `npm run bench -- examples/mysticeti/bench.ts`. */
+import { add, counter } from "./counter.ts"
+import { equivocating } from "./faulty.ts"
+import { Mysticeti } from "./gen/mysticeti/v1/mysticeti_quorate.ts"
+import { mysticeti } from "./mysticeti.ts"
+
+export default {
+  service: Mysticeti,
+  protocol: mysticeti(counter),
+  faults: "byzantine",
+  call: add(1),
+  attack: equivocating
+}

@@ -1,0 +1,349 @@
+/**
+ * Mysticeti-C, a Byzantine fault-tolerant consensus protocol on an uncertified DAG.
+ *
+ * Every node broadcasts one block per round, which carries requests and references earlier blocks.
+ * There are no votes: each node derives the same total order from its own copy of the DAG (dag.ts).
+ * The engine fetches missing parents. Checkpoints, which the paper leaves out, let nodes discard
+ * old rounds and let a lagging node catch up by state transfer.
+ *
+ * @source Babel et al., Mysticeti: Reaching the Latency Limits with Uncertified DAGs, NDSS 2025
+ */
+import { create, type DescMessage } from "@bufbuild/protobuf"
+import { type Directive, Proof, type Service, type StateMachine } from "quorate"
+import { Batches, Replication } from "quorate/consensus"
+import type { CommandSchema } from "quorate/gen/quorate/v1/application_pb.js"
+import {
+  type Decision,
+  decide,
+  findPatterns,
+  getAgreed,
+  getAgreedTimeMs,
+  getBlocks,
+  getLeader,
+  isQuorum,
+  linearize,
+  selectParents,
+  toBlockRef,
+  toEdge,
+  toId,
+  type Vertex
+} from "./dag.ts"
+import {
+  Mysticeti,
+  type Position,
+  PositionSchema,
+  RecordSchema,
+  type Snapshot
+} from "./gen/mysticeti/v1/mysticeti_quorate.ts"
+import {
+  BLOCK_BYTES_MAX,
+  BLOCK_REQUESTS_MAX,
+  BLOCKS_PER_INDEX,
+  REQUEST_BYTES_MAX,
+  type Schedule,
+  selectRequests
+} from "./requests.ts"
+
+/** The settings of {@link mysticeti}. All nodes must use the same `depth` and `interval`. */
+export interface Options {
+  /** The number of rounds of history that a committed leader orders. */
+  readonly depth: number
+  /** The number of rounds between checkpoints. */
+  readonly interval: number
+  /** How long a node waits for a leader's block or for its supporters, in milliseconds. */
+  readonly timeoutMs: number
+}
+const DEFAULTS: Options = { depth: 16, interval: 32, timeoutMs: 500 }
+
+/** The maximum number of rounds that a node stores. */
+const WINDOW = 512
+const MEMBERS_MAX = 128
+/** A node that has produced no block for this many rounds owns no requests. */
+const ACTIVE_ROUNDS = 4
+/** A leader defers its requests if their timestamp would be older than this. */
+const STALE_MS = 1000
+
+interface State {
+  readonly dag: Map<number, Map<string, Vertex>>
+  decided: Position
+  /** The positions of this node's recent snapshots, by index. */
+  readonly checkpoints: Map<number, Position>
+}
+interface Volatile {
+  schedule: Schedule
+  /** The round for which the leader timer was last set, and the round for which it last expired. */
+  awaited: number
+  expired: number
+  /** The latest snapshot that a correct node has announced, and the nodes that hold it. */
+  offered: { snapshot: Snapshot; from: Array<number> } | undefined
+  /** The position of the snapshot that this node is fetching. */
+  fetching: Position | undefined
+}
+interface Declared {
+  readonly state: State
+  readonly volatile: Volatile
+  readonly record: typeof RecordSchema
+  readonly lanes: "log" | "dag" | "checkpoints"
+  readonly timers: "leader" | "catchUp"
+  readonly command: typeof CommandSchema
+  readonly query: Replication.Query
+}
+type Hook = Parameters<Service.HookOf<Mysticeti, Declared>>[0]
+type Application<Op extends DescMessage> = Replication.OperationValidator<Op> &
+  Replication.VersionSchedule
+
+const readBlock = (proof: Proof.SignedMessage) => Proof.read(Mysticeti, "propose", proof)!.message
+
+/** Decodes the requests of ordered blocks. It drops invalid operations from Byzantine authors. */
+const toCommands = <Op extends DescMessage>(
+  application: Application<Op>,
+  blocks: ReadonlyArray<Vertex>,
+  timeMs: number
+) => {
+  const requests = blocks.flatMap(({ proof }) => readBlock(proof).requests)
+  const version = Replication.getVersionAt(application, timeMs)
+  return Batches.toCommands({ requests, timeMs, version }, (signed) =>
+    Proof.readRequest(Mysticeti, "submit", signed)
+  ).filter(({ command }) => Replication.validateOperation(application, command) === undefined)
+}
+
+/** Returns the position after the next round, and the blocks for each index that the round fills. */
+const advance = ({ state, system }: Hook, before: Position, leader: Decision, depth: number) => {
+  const next = { ...before, round: before.round + 1, index: before.index + 1 }
+  if (leader === "skip") return { position: next, batches: [[]] }
+  const { blocks, ordered } = linearize(state.dag, leader, before.ordered, depth, system)
+  const loaded = blocks.filter(({ hasRequests }) => hasRequests)
+  const length = Math.max(1, Math.ceil(loaded.length / BLOCKS_PER_INDEX))
+  const batches = Array.from({ length }, () => loaded.splice(0, BLOCKS_PER_INDEX))
+  const timeMs = Math.max(before.timeMs, getAgreedTimeMs(state.dag, leader, system))
+  const index = before.index + length
+  return { position: { ...next, index, committed: leader.round, timeMs, ordered }, batches }
+}
+
+/** Applies the rounds that have been decided since the last turn. */
+const commit = <Op extends DescMessage>(
+  context: Hook,
+  application: Application<Op>,
+  { depth, interval }: Options
+) => {
+  const { state, system, lanes, persist, apply } = context
+  const directives: Array<Directive> = []
+  let before: Position = state.decided
+  for (const decision of decide(state.dag, before.round, system)) {
+    const { position, batches } = advance(context, before, decision, depth)
+    const isCheckpoint = position.round % interval === 0
+    for (const [offset, blocks] of batches.entries()) {
+      const index = before.index + 1 + offset
+      // If the log's window is full, a later turn computes the same batches and applies the rest.
+      if (index > lanes.log.last) return directives
+      if (index < lanes.log.lowWatermark) continue
+      const snapshot = isCheckpoint && index === position.index
+      if (snapshot) directives.push(persist.checkpoint(position))
+      directives.push(apply(toCommands(application, blocks, position.timeMs), { index, snapshot }))
+    }
+    directives.push(persist.decided(position))
+    before = position
+  }
+  return directives
+}
+
+/** Returns true if a block in `round` would omit a leader's block or its supporters. */
+const isEarly = ({ state: { dag }, system, isConnected }: Hook, round: number): boolean => {
+  if (round === 1 || isQuorum(getBlocks(dag, round), system)) return false
+  const below = getBlocks(dag, round - 1).filter(({ hasQuorum }) => hasQuorum)
+  const isAwaited = (node: number) =>
+    isConnected(node) && !below.some(({ author }) => author === node)
+  return (
+    isAwaited(getLeader(round - 1, system)) ||
+    (getAgreed(below, "supports", system) === undefined && system.members.some(isAwaited))
+  )
+}
+
+/** Proposes this node's next block, once a quorum has completed the previous round. */
+const propose = (context: Hook, { depth, timeoutMs }: Options) => {
+  const { state, self, system, lanes, calls, clock, update, forward, setTimer } = context
+  const { dag, decided } = state
+  // A node jumps over decided rounds only, because other rounds may still need its certificate.
+  const round = Math.max(lanes.dag.next, decided.round + 1)
+  const isIdle = calls.count === 0 && !getBlocks(dag, round).some(({ hasQuorum }) => hasQuorum)
+  if (isIdle || round > lanes.dag.last) return []
+  const below = getBlocks(dag, round - 1).filter(({ hasQuorum }) => hasQuorum)
+  if (round > 1 && !isQuorum(below, system)) return []
+  if (state.expired < round && isEarly(context, round)) {
+    // The timeout doubles after every 16 rounds without a commit, up to 128 times its base.
+    const backoff = 2 ** Math.min(7, Math.floor((round - decided.committed) / 16))
+    return state.awaited === round
+      ? []
+      : [update.awaited(round), setTimer("leader", timeoutMs * backoff, round)]
+  }
+  const parents = selectParents(dag, round, depth, system)
+  const timeMs = Math.max(0, Math.floor(clock.nowMs))
+  const block = { round, parents: parents.map(toBlockRef), timeMs }
+  // A commit takes its time from the leader's parents, which are old if the group has been idle.
+  const isLeader = getLeader(round, system) === self
+  if (isLeader && timeMs - getAgreedTimeMs(dag, { round, parents }, system) > STALE_MS)
+    return [forward.propose(block)]
+  const recent = parents.filter((parent) => parent.round >= round - ACTIVE_ROUNDS)
+  const active = system.members.filter(
+    (node) => node === self || round <= ACTIVE_ROUNDS || recent.some((it) => it.author === node)
+  )
+  const selected = selectRequests(calls.after(0), state.schedule, round, { self, active, depth })
+  return [
+    update.schedule(selected.schedule),
+    forward.propose({ ...block, requests: selected.requests })
+  ]
+}
+
+/** Discards the rounds that no leader after the checkpoint can order. */
+const prune = (
+  { persist, setLowWatermark }: Pick<Hook, "persist" | "setLowWatermark">,
+  checkpoint: Position,
+  depth: number
+) => {
+  const first = Math.max(1, checkpoint.round + 1 - depth)
+  return [persist.pruned(first), setLowWatermark("dag", first)]
+}
+
+/**
+ * Returns a Mysticeti node that replicates `stateMachine`.
+ *
+ * @param options overrides the defaults: `depth` 16, `interval` 32 and `timeoutMs` 500
+ */
+export const mysticeti = <App, Op extends DescMessage, Res extends DescMessage>(
+  stateMachine: StateMachine.StateMachine<App, Op, Res>,
+  options: Partial<Options> = {}
+) => {
+  const settings = { ...DEFAULTS, ...options }
+  const { depth, interval, timeoutMs } = settings
+  return Mysticeti.protocol(
+    {
+      state: ({ system }): State => ({
+        dag: new Map(),
+        decided: create(PositionSchema, { ordered: system.members.map(() => 0) }),
+        checkpoints: new Map()
+      }),
+      volatile: (): Volatile => ({
+        schedule: new Map(),
+        awaited: 0,
+        expired: 0,
+        offered: undefined,
+        fetching: undefined
+      }),
+      record: RecordSchema,
+      evolve: {
+        block: ({ dag }, { proof, hasQuorum, supports, certifies }) => {
+          const { round, timeMs, parents, requests } = readBlock(proof!)
+          const id = toId(Proof.digestOf(proof!))
+          if (!dag.has(round)) dag.set(round, new Map())
+          dag.get(round)!.set(id, {
+            id,
+            author: proof!.author,
+            round,
+            timeMs,
+            parents: parents.map(toEdge),
+            hasRequests: requests.length > 0,
+            proof: proof!,
+            hasQuorum,
+            supports,
+            certifies
+          })
+        },
+        checkpoint: ({ checkpoints }, position) => void checkpoints.set(position.index, position),
+        pruned: ({ dag, checkpoints }, first) => {
+          for (const round of dag.keys()) if (round < first) dag.delete(round)
+          for (const [index, { round }] of checkpoints) if (round < first) checkpoints.delete(index)
+        }
+      },
+      lookup: ({ state, index, name }) => state.dag.get(index)?.get(toId(name))?.proof,
+      checkGroup: ({ size }) =>
+        size <= MEMBERS_MAX
+          ? undefined
+          : {
+              reason: `the group has ${size} members, but Mysticeti supports ${MEMBERS_MAX}`,
+              hint: "remove members from the group file"
+            },
+      lanes: {
+        log: { window: 256 },
+        dag: { window: WINDOW, manualWatermark: true },
+        checkpoints: { window: 2, rounds: "latest" }
+      },
+      stateMachine: { ...Replication.toSpec(stateMachine), reconfigurable: false },
+      timers: {
+        leader: ({ update }, round: number) => update.expired(round),
+        // Fetches the latest snapshot if this node has not reached `round` through the DAG in time.
+        catchUp: ({ state, lanes, update, fetch, setTimer }, round: number) => {
+          const { snapshot, from } = state.offered!
+          const { position, digest, length } = snapshot
+          if (state.decided.round >= position!.round) return []
+          const again = setTimer("catchUp", timeoutMs, position!.round)
+          if (state.decided.round >= round) return again
+          return [
+            again,
+            ...(lanes.log.fetching === 0 ? [update.fetching(position)] : []),
+            fetch({ index: position!.index, digest, length, from })
+          ]
+        }
+      },
+      onTurnEnd: (context) => [
+        ...commit(context, stateMachine, settings),
+        ...propose(context, settings)
+      ],
+      onSnapshotTaken: ({ index, digest, length, state, forward }) => {
+        const position = state.checkpoints.get(index)
+        return position === undefined ? [] : forward.checkpoint({ position, digest, length })
+      },
+      // The position tells this node which blocks the snapshot already includes.
+      onSnapshotInstalled: ({ state, snapshot, offer, forward, ...context }) => {
+        const [installed, position] = [snapshot(), state.fetching!]
+        return [
+          ...(position.round > state.decided.round ? [context.persist.decided(position)] : []),
+          ...prune(context, position, depth),
+          offer(installed),
+          forward.checkpoint({ position, digest: installed.digest, length: installed.length })
+        ]
+      }
+    },
+    {
+      submit: ({ message, proof, fail, wait }) => {
+        const problem = Batches.validateRequest(stateMachine, { message, proof }, REQUEST_BYTES_MAX)
+        return problem === undefined ? wait : fail("invalid_argument", problem)
+      },
+      propose: {
+        lane: "dag",
+        index: (m) => m.round,
+        parents: (m) => m.parents.map(({ round, digest }) => ({ index: round, digest })),
+        isValid: ({ message: { round, parents, requests }, system, bytes }) =>
+          bytes <= BLOCK_BYTES_MAX &&
+          requests.length <= BLOCK_REQUESTS_MAX &&
+          parents.length <= system.size &&
+          parents.every((parent) => parent.round < round),
+        // A block without a quorum of parents is stored too, although this node never references
+        // it. A node that has discarded those parents cannot check them, so rejecting the block
+        // would make correct nodes disagree on whether its descendants exist.
+        each: ({ message: { round, parents }, proof, state: { dag }, system, persist }) => {
+          if (dag.get(round)?.has(toId(Proof.digestOf(proof)))) return []
+          const patterns = findPatterns(dag, { round, parents: parents.map(toEdge) }, system)
+          return persist.block({ proof, ...patterns })
+        }
+      },
+      checkpoint: {
+        lane: "checkpoints",
+        // Checkpoints alternate between two indexes, so each node's last two announcements count.
+        // Correct nodes that are one checkpoint apart can then still vouch for the same snapshot.
+        index: (m) => 1 + ((m.position!.round / interval) % 2),
+        round: (m) => m.position!.round,
+        agreed: {
+          oneCorrect: ({ votes, round, state: { decided, offered }, update, setTimer }) => {
+            const previous = offered?.snapshot.position?.round ?? 0
+            if (round <= Math.max(decided.round, previous)) return []
+            const from = votes.matching.map((vote) => vote.from)
+            const noted = update.offered({ snapshot: votes.value, from })
+            return previous > decided.round ? noted : [noted, setTimer("catchUp", timeoutMs, round)]
+          },
+          quorum: ({ votes, round, state, wait, ...context }) =>
+            round > state.decided.round ? wait : prune(context, votes.value.position!, depth)
+        }
+      }
+    }
+  )
+}
