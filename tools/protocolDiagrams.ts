@@ -13,6 +13,8 @@ import { log } from "../apps/hetpaxos/log.ts"
 import { hetpaxos } from "../apps/hetpaxos/protocol.ts"
 import { paxos } from "../apps/paxos/protocol.ts"
 import { NormalCase } from "../apps/pbft/normalCase.ts"
+import { AvidNode } from "../examples/avid/avid.ts"
+import { Avid } from "../examples/avid/gen/avid/v1/avid_quorate.ts"
 import { BenOrNode } from "../examples/ben-or/benOr.ts"
 import { BenOr } from "../examples/ben-or/gen/benor/v1/benor_quorate.ts"
 import { FastPaxosNode } from "../examples/fast-paxos/fastPaxos.ts"
@@ -55,6 +57,7 @@ const quorums = { fast: { needed: 3, of }, classic: { needed: 3, of } }
 
 const RUNS: { readonly [page: string]: Run } = {
   bracha: [Bracha, ReliableBroadcast.use((it) => it.broadcast({ text })), BYZANTINE],
+  avid: [AvidNode, Avid.use((it) => it.disperse({ data: Uint8Array.of(1) })), BYZANTINE],
   abd: [RegisterNode, read, CRASH],
   "ben-or": [BenOrNode, BenOr.use((it) => it.agree({ yes: [1, 2, 3] })), CRASH],
   paxos: [DecreeNode, Decree.use((it) => it.propose({ text })), CRASH],

@@ -49,6 +49,8 @@ describe("npm run sim", () => {
       "hetpaxos-homogeneous",
       "hetpaxos-organizations",
       "two-organizations",
+      "avid",
+      "avid-faulty-dealer",
       "graph",
       "paxos-upgrade",
       "pbft-upgrade",

@@ -116,6 +116,7 @@ export const GROUP_FILES: { readonly [name: string]: ShippedGroup } = {
   "apps/paxos/flexible.json": { workload: RUNS["paxos"]! },
   "apps/paxos/group.json": { workload: RUNS["paxos"]! },
   "examples/allreduce/group.json": { workload: allReduce },
+  "examples/avid/group.json": { workload: RUNS["avid"]! },
   "examples/ben-or/group.json": { workload: benOr },
   "examples/bus/group.json": { workload: bus },
   "examples/deploy/kubernetes/group.json": { workload: RUNS["paxos"]! },

@@ -15,6 +15,7 @@ import { compareAndSet, del, get, put } from "../../apps/paxos/kv/commands.ts"
 import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
 import { pbft } from "../../apps/pbft/protocol.ts"
 import { store } from "../../apps/pbft/store.ts"
+import { AvidNode } from "../../examples/avid/avid.ts"
 import { CounterNode } from "../../examples/counter/counter.ts"
 import { HotStuffNode } from "../../examples/hotstuff/hotstuff.ts"
 import { counter } from "../../examples/mysticeti/counter.ts"
@@ -181,6 +182,17 @@ const pbftStore: SimulatedProtocol = {
   limits: { bodyBytesMax: 1_048_576 }
 }
 
+const avid: SimulatedProtocol = {
+  spec: AvidNode.spec,
+  model: "byzantine",
+  guarantees,
+  nodes: 4,
+  // Node 1 is the dealer, and only a correct dealer guarantees that calls complete.
+  leader: 1,
+  byzantine: [2],
+  calls: { disperse: [0, 5, 100].map((length) => ({ data: new Uint8Array(length).fill(length) })) }
+}
+
 const RECONFIGURATION = { epochs: 3, decommissions: true }
 
 /** A rolling upgrade in which a client uses new fields too early. */
@@ -267,6 +279,8 @@ export const RUNS: typeof PROTOCOLS = {
     nodes: 6,
     byzantine: [4, 5, 6]
   },
+  avid,
+  "avid-faulty-dealer": { ...avid, byzantine: [1], allowBlocking: true },
   graph: {
     spec: Graph,
     model: "byzantine",

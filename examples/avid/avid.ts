@@ -1,0 +1,58 @@
+/**
+ * Erasure-coded reliable broadcast. The member with the lowest ID is the dealer.
+ * @source Cachin and Tessaro, Asynchronous verifiable information dispersal, SRDS 2005
+ */
+import { type GroupProblem, type QuorumSystem, rejectWeights } from "quorate"
+import { getThreshold, isConsistent, isFragmentOf, reconstruct, toFragments } from "./fragments.ts"
+import { Avid } from "./gen/avid/v1/avid_quorate.ts"
+import { HASH_BYTES } from "./merkle.ts"
+import { SHARDS_MAX } from "./reedSolomon.ts"
+
+/** Each node holds one fragment, so every quorum must contain enough correct nodes to decode. */
+const checkGroup = (system: QuorumSystem): GroupProblem | undefined => {
+  if (system.model !== "byzantine")
+    return { reason: "AVID requires Byzantine quorums", hint: 'set "faults" to "byzantine"' }
+  if (system.learners !== undefined)
+    return { reason: "AVID does not support learners", hint: "remove the learners" }
+  if (system.size > SHARDS_MAX)
+    return { reason: `AVID supports at most ${SHARDS_MAX} nodes`, hint: "use a smaller group" }
+  return rejectWeights(system, "AVID")
+}
+
+export const AvidNode = Avid.protocol(
+  { checkGroup },
+  {
+    disperse: ({ message, self, system, forward, wait }) => {
+      if (self !== system.member(0)) return wait
+      return toFragments(message.data, system).map((fragment, rank) =>
+        forward.send(fragment, { to: system.member(rank) })
+      )
+    },
+    send: {
+      perNode: true,
+      isValid: ({ author, system }) => author === system.member(0),
+      each: ({ message, self, system, forward, ignore }) =>
+        isFragmentOf(self, message, system) ? forward.echo(message) : ignore("invalid fragment")
+    },
+    echo: {
+      isValid: ({ message, author, system }) => isFragmentOf(author, message, system),
+      agreeOn: (fragment) => fragment.root,
+      agreed: ({ votes, system, forward, ignore }) =>
+        isConsistent(votes.matching, system)
+          ? forward.ready({ root: votes.value })
+          : ignore("inconsistent fragments")
+    },
+    ready: {
+      isValid: ({ message }) => message.root.length === HASH_BYTES,
+      agreeOn: (commitment) => commitment.root,
+      agreed: {
+        oneCorrect: ({ votes, forward }) => forward.ready({ root: votes.value }),
+        quorum: ({ votes, seen, system, reply, wait }) => {
+          const echoes = seen("echo").for(votes.value).matching
+          if (echoes.length < getThreshold(system)) return wait
+          return reply({ data: reconstruct(echoes, system) })
+        }
+      }
+    }
+  }
+)

@@ -1,0 +1,42 @@
+/** Converts between a value and its fragments: erasure-coded shards with Merkle proofs. */
+import type { NodeId, QuorumSystem, Vote } from "quorate"
+import type { Fragment } from "./gen/avid/v1/avid_quorate.ts"
+import { commit, isEqual, verify } from "./merkle.ts"
+import { decode, encode, getShardBytes } from "./reedSolomon.ts"
+
+type Echoes = ReadonlyArray<Vote<Fragment>>
+
+/** The largest value that fits in a request or a reply, which are limited to 1 MiB. */
+const VALUE_BYTES_MAX = 1_048_572
+
+/**
+ * Returns the number of fragments that reconstruct a value, which is f + 1 for 3f + 1 nodes. Every
+ * quorum contains at least this many correct nodes.
+ */
+export const getThreshold = ({ size }: QuorumSystem): number => Math.ceil(size / 3)
+
+/** Returns one fragment for each member, in the order of `system.members`. */
+export const toFragments = (value: Uint8Array, system: QuorumSystem) =>
+  commit(encode(value, getThreshold(system), system.size))
+
+/** Returns true if the fragment is the owner's part of the value that its root commits to. */
+export const isFragmentOf = (owner: NodeId, fragment: Fragment, system: QuorumSystem): boolean =>
+  fragment.data.length <= getShardBytes(VALUE_BYTES_MAX, getThreshold(system)) &&
+  verify(fragment, system.rank(owner), system.size)
+
+/** Decodes the value from at least `getThreshold(system)` echoes that have the same root. */
+export const reconstruct = (echoes: Echoes, system: QuorumSystem): Uint8Array =>
+  decode(
+    echoes.map(({ from, message }) => ({ position: system.rank(from), data: message.data })),
+    getThreshold(system)
+  )
+
+/**
+ * Returns true if all fragments under the echoes' root, including those that this node has not
+ * received, encode the same value. Otherwise, different subsets could decode to different values.
+ */
+export const isConsistent = (echoes: Echoes, system: QuorumSystem): boolean => {
+  const value = reconstruct(echoes, system)
+  if (value.length > VALUE_BYTES_MAX) return false
+  return isEqual(toFragments(value, system)[0]!.root, echoes[0]!.message.root)
+}
