@@ -34,11 +34,13 @@ export const withDuplicateCheck = (
   return wrapHandlers(spec, (run, info) => {
     if (info.kind !== "method" || info.method.call !== "phase") return run
     const { name, handler } = info.method
-    const isReferable = info.method.signed === true && spec.stateful?.lookup !== undefined
+    const canBeReferenced = info.method.signed === true && spec.stateful?.lookup !== undefined
     const lane = typeof handler === "function" ? undefined : handler.lane
     return (context: MessageContext) => {
       const author = context.author ?? context.votes?.author
       const instance = lane === undefined ? context.call?.key : `${lane}/${context.index}`
+      // Only `each` handlers, which receive `author`, may read `proof`.
+      const isReferable = canBeReferenced && context.author !== undefined
       const value = isReferable ? `${context.proof?.body}` : ""
       const key = `${info.rule} ${name} ${instance} ${context.round} ${author} ${value}`
       if (seen.has(key) && !(isReferable && isMissing(spec, lane, context))) {
