@@ -124,6 +124,7 @@ export const GROUP_FILES: { readonly [name: string]: ShippedGroup } = {
   "examples/register/group.json": { workload: register },
   // `npm create quorate` copies this file into new protocol projects.
   "examples/reliable-broadcast/group.json": { workload: RUNS["reliable-broadcast"]! },
+  "examples/simplex/group.json": { workload: RUNS["simplex"]! },
   "examples/storage/group.json": { workload: storage },
   "examples/tendermint/group.json": { workload: RUNS["tendermint"]! },
   "generated:pbft": { workload: RUNS["pbft"]!, generated: pbftFile },

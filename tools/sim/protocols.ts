@@ -22,6 +22,8 @@ import { counter } from "../../examples/mysticeti/counter.ts"
 import { mysticeti } from "../../examples/mysticeti/mysticeti.ts"
 import { RaftNode } from "../../examples/raft/raft.ts"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
+import { counter as simplexCounter, toAddition } from "../../examples/simplex/counter.ts"
+import { simplex } from "../../examples/simplex/simplex.ts"
 import { TendermintNode } from "../../examples/tendermint/tendermint.ts"
 import { Graph } from "./dagProtocol.ts"
 import { makePrematureClient, newPayments, oldPayments, type Payments } from "./payments.ts"
@@ -230,6 +232,18 @@ export const RUNS: typeof PROTOCOLS = {
     nodes: 4,
     calls: { submit: amounts },
     // Proposals include certificates.
+    limits: { bodyBytesMax: 1_048_576 }
+  },
+  simplex: {
+    // Frequent checkpoints make a few calls exercise garbage collection and state transfer.
+    spec: simplex(simplexCounter, { checkpointInterval: 4 }).spec,
+    startsAtOne: true,
+    model: "byzantine",
+    // A node that fell behind installs a snapshot, and a block also decides its ancestors.
+    guarantees: { totality: false, quorums: false },
+    nodes: 4,
+    calls: { submit: amounts.map(({ amount }) => toAddition(amount)) },
+    // Notarizations include certificates.
     limits: { bodyBytesMax: 1_048_576 }
   },
   raft: {

@@ -7,6 +7,7 @@ import {
 } from "@bufbuild/protobuf/wkt"
 import { protocGenEs } from "@bufbuild/protoc-gen-es/dist/cjs/src/protoc-gen-es-plugin.js"
 import type { Plugin } from "@bufbuild/protoplugin"
+import { file_quorate_v1_application } from "../../../../gen/quorate/v1/application_pb.ts"
 import { file_quorate_v1_call } from "../../../../gen/quorate/v1/call_pb.ts"
 import { file_quorate_v1_options } from "../../../../gen/quorate/v1/options_pb.ts"
 import { file_quorate_v1_proof } from "../../../../gen/quorate/v1/proof_pb.ts"
@@ -20,12 +21,13 @@ const IMPORTABLE: ReadonlyArray<DescFile> = [
   file_google_protobuf_empty,
   file_quorate_v1_options,
   file_quorate_v1_call,
+  file_quorate_v1_application,
   file_quorate_v1_proof
 ]
 
-const OPTIONS = "target=ts,import_extension=ts"
+const OPTIONS = "target=ts,import_extension=ts,map_imports=quorate/v1/:quorate/gen"
 const PLUGINS: ReadonlyArray<readonly [Pick<Plugin, "run">, string]> = [
-  [protocGenEs as never, `${OPTIONS},erasable_syntax=true,map_imports=quorate/v1/:quorate/gen`],
+  [protocGenEs as never, `${OPTIONS},erasable_syntax=true`],
   [plugin, OPTIONS]
 ]
 

@@ -1,0 +1,109 @@
+/** A Simplex node's durable state: the blocks that it holds, and the outcome of each view. */
+import { Proof, type ReadOnly, type Service } from "quorate"
+import {
+  type Block,
+  type RecordSchema,
+  Simplex,
+  type StoredBlock
+} from "./gen/simplex/v1/simplex_quorate.ts"
+
+export interface State {
+  /** The current view, which is the first that is neither notarized nor nullified. */
+  view: number
+  /** The last views in which this node sent `propose`, `vote` and `nullify`. */
+  proposed: number
+  voted: number
+  timedOut: number
+  /** The last view that this node has decided. */
+  finalized: number
+  /** The last view that a snapshot replaces. The collections below contain only later views. */
+  floor: number
+  /** The proposals, by the result of `toKey`. */
+  readonly blocks: Map<string, StoredBlock>
+  /** The key of each view's notarized block. The block's ancestors are notarized too. */
+  readonly notarized: Map<number, string>
+  readonly nullified: Set<number>
+}
+
+export const initialState = (): State => ({
+  view: 1,
+  proposed: 0,
+  voted: 0,
+  timedOut: 0,
+  finalized: 0,
+  floor: 0,
+  blocks: new Map(),
+  notarized: new Map(),
+  nullified: new Set()
+})
+
+export const toKey = (digest: Uint8Array): string => String.fromCharCode(...digest)
+
+const advance = (state: State): void => {
+  while (state.notarized.has(state.view) || state.nullified.has(state.view)) state.view++
+}
+
+export const evolve: Service.EvolveOf<State, typeof RecordSchema> = {
+  block: ({ blocks }, block) => void blocks.set(toKey(block.digest), block),
+  notarized: (state, { view, digest }) => {
+    state.notarized.set(view, toKey(digest))
+    advance(state)
+  },
+  nullified: (state, view) => {
+    state.nullified.add(view)
+    advance(state)
+  },
+  floor: (state, floor) => {
+    const { blocks, notarized, nullified } = state
+    for (const [key, { proof }] of blocks) if (proof!.index <= floor) blocks.delete(key)
+    for (const views of [notarized, nullified])
+      for (const view of views.keys()) if (view <= floor) views.delete(view)
+    state.floor = floor
+    state.finalized = Math.max(state.finalized, floor)
+    state.view = Math.max(state.view, floor + 1)
+    advance(state)
+  }
+}
+
+/**
+ * Returns true if a block extends a notarized chain and skips only nullified views.
+ *
+ * The floor counts as notarized, although a snapshot does not show whether its last view had a
+ * block. If it had none, a later block is already final. That block's view cannot be nullified, so
+ * no block above it can extend the floor.
+ */
+export const extendsChain = (state: ReadOnly<State>, { view, parent }: Block): boolean => {
+  if (parent !== state.floor && !state.notarized.has(parent)) return false
+  for (let skipped = parent + 1; skipped < view; skipped++)
+    if (!state.nullified.has(skipped)) return false
+  return true
+}
+
+/** Returns the view that a block in the current view should extend. */
+export const getTip = ({ view, floor, notarized }: ReadOnly<State>): number => {
+  let tip = view - 1
+  while (tip > floor && !notarized.has(tip)) tip--
+  return tip
+}
+
+/** Returns the notarized block of view `tip` and its ancestors above view `base`, by view. */
+export const getChain = (state: ReadOnly<State>, tip: number, base: number): Map<number, Block> => {
+  const chain = new Map<number, Block>()
+  for (let view = tip; view > base; ) {
+    const { proof, parent } = state.blocks.get(state.notarized.get(view)!)!
+    chain.set(view, Proof.read(Simplex, "propose", proof!)!.message)
+    view = parent
+  }
+  return chain
+}
+
+const toCallKey = ({ session, index }: Proof.SignedRequest): string => `${toKey(session)}${index}`
+
+/** Yields the calls that none of the blocks contains. */
+export function* excludeProposed<Call extends { readonly proof: Proof.SignedRequest }>(
+  calls: Iterable<Call>,
+  blocks: Iterable<Block>
+): Generator<Call> {
+  const proposed = new Set([...blocks].flatMap(({ requests }) => requests.map(toCallKey)))
+  for (const call of calls) if (!proposed.has(toCallKey(call.proof))) yield call
+}
