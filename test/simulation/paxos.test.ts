@@ -47,7 +47,8 @@ describe("simulated Paxos", () => {
   })
 
   it.each([366, 397])("passes regression seed %i", (seed) => {
-    expect(simulate({ ...OPTIONS, seed }).failure).toBeUndefined()
+    // The seeds were found in runs without early timers.
+    expect(simulate({ ...OPTIONS, seed, faults: { earlyTimers: false } }).failure).toBeUndefined()
   })
 
   it("preserves every guarantee with 5 nodes", () => {

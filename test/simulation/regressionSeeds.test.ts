@@ -15,8 +15,9 @@ it.each([
 ])("%s passes regression seed %i: %s", (name, seed) => {
   const { spec, model, guarantees, nodes, epochs = 1, calls, limits = {} } = RUNS[name]!
   const choices = encodeCalls(spec, calls)
-  // The seeds were found in runs without long link delays.
-  const faults = { byzantine: 1, faults: { delay: false }, crash: true, limits } as const
+  // The seeds were found in runs without long link delays or early timers.
+  const kinds = { delay: false, earlyTimers: false }
+  const faults = { byzantine: 1, faults: kinds, crash: true, limits } as const
   const run = simulate({ spec, model, guarantees, nodes, epochs, seed, choices, ...faults })
   expect(run.failure).toBeUndefined()
 })
