@@ -14,6 +14,7 @@ import { createInterface } from "node:readline"
 import type { Readable } from "node:stream"
 import { setTimeout as sleep } from "node:timers/promises"
 import { fileURLToPath } from "node:url"
+import { makeUplinks } from "#internal/testing"
 import { findFreeAddresses } from "../../tools/lib/freePorts.ts"
 import { type Host, type Hosts, quoteForShell, spawnOnHost, withHosts } from "./hosts.ts"
 import { getHeadCommit } from "./report.ts"
@@ -241,12 +242,17 @@ const runPoints = async (
   const [first] = points
   // The warm-up has its own limit, which is shorter than this timeout.
   const msMax = first.warmupSeconds * 10_000 + START_MS_MAX
+  const uplinks = makeUplinks(first.sites)
   const begin = async (
     [worker, directory]: ReturnType<StartWorker>,
     id: number,
     point: Settings
   ) => {
-    const settings = { ...point, directory, addresses: await routeAddresses(point, addresses, id) }
+    const settings = {
+      ...point,
+      directory,
+      addresses: await routeAddresses(point, addresses, id, uplinks)
+    }
     await worker.request({ kind: "begin", id, settings, files }, "ready", msMax)
     return worker
   }

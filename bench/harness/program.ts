@@ -97,11 +97,11 @@ const measureSimulated = async <Self>(
         limits: { voteFanOut },
         ...(ratePerSec !== undefined && { ratePerSec }),
         ...(sites && { sites, site: sites.names[sites.client]! }),
-        ...(settings.fault && { fault: { node: 1, afterSeconds: seconds / 3, ...attack } })
+        ...(settings.fault && { faults: [{ node: 1, afterSeconds: seconds / 3, ...attack }] })
       }
     )
   )
-  const { operations, controlMessagesPerSec } = measured
+  const { operations, controlMessagesPerSec, bytesPerOp, busiestBytesPerOp } = measured
   if (operations === 0)
     throw new Error("no call completed during the measurement: increase --seconds")
   return {
@@ -109,7 +109,7 @@ const measureSimulated = async <Self>(
     elapsedUs: (1e6 * operations) / opsPerSec,
     cpuUs: { client: 0, nodes: nodesUsPerOp * operations },
     rssBytes: process.memoryUsage.rss(),
-    extraMetrics: { messagesPerOp, controlMessagesPerSec }
+    extraMetrics: { messagesPerOp, controlMessagesPerSec, bytesPerOp, busiestBytesPerOp }
   }
 }
 

@@ -3,7 +3,7 @@ import { once } from "node:events"
 import { readFileSync } from "node:fs"
 import { type AddressInfo, connect, createServer, type Socket } from "node:net"
 import type { Sites } from "quorate/testing"
-import { checkSites, findSiteIndex, getNodeSite, WanPath } from "#internal/testing"
+import { checkSites, findSiteIndex, getNodeSite, type Uplinks, WanPath } from "#internal/testing"
 import type { Settings } from "./types.ts"
 
 /** @throws if the file is invalid or does not contain the client's site */
@@ -21,30 +21,42 @@ export const readSites = (file: string, client?: string) => {
  * Returns the addresses that a process must dial to reach the nodes, opening proxies as needed.
  *
  * @param from the ID of the dialing node, or 0 for the client
+ * @param uplinks the uplinks that all proxies of the cluster share
  */
 export const routeAddresses = async (
   { sites }: Pick<Settings, "sites">,
   addresses: ReadonlyArray<string>,
-  from: number
+  from: number,
+  uplinks: Uplinks
 ): Promise<ReadonlyArray<string>> => {
   if (sites === undefined) return addresses
   const near = from === 0 ? sites.client : getNodeSite(sites, from)
   return Promise.all(
     addresses.map((address, i) => {
-      const far = getNodeSite(sites, i + 1)
-      const isDirect = from === i + 1 || sites.roundTripMs[near]![far] === 0
-      return isDirect ? address : openDelayProxy(address, sites, near, far)
+      const to = i + 1
+      const far = getNodeSite(sites, to)
+      const isLocal = sites.roundTripMs[near]![far] === 0 && sites.nodeMbitPerSec === undefined
+      if (from === to || isLocal) return address
+      return openDelayProxy(
+        address,
+        () => new WanPath(sites, near, far, from === 0 ? undefined : uplinks(from)),
+        () => new WanPath(sites, far, near, uplinks(to))
+      )
     })
   )
 }
 
-/** Opens a proxy from site `near` to `address` at site `far`. It runs until the process exits. */
-const openDelayProxy = async (address: string, sites: Sites, near: number, far: number) => {
+/** Opens a proxy to `address` with two new paths per connection. It runs until the process exits. */
+const openDelayProxy = async (
+  address: string,
+  makeOutbound: () => WanPath,
+  makeInbound: () => WanPath
+) => {
   const [host, port] = address.split(":")
   const server = createServer((from) => {
     const to = connect({ host: host!, port: Number(port), noDelay: true })
-    pipeWithDelay(from, to, new WanPath(sites, near, far))
-    pipeWithDelay(to, from, new WanPath(sites, far, near))
+    pipeWithDelay(from, to, makeOutbound())
+    pipeWithDelay(to, from, makeInbound())
   })
   server.listen(0, "127.0.0.1").unref()
   await once(server, "listening")

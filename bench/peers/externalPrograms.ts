@@ -75,6 +75,8 @@ const makeSwiftPaxosBench = (protocol: string, about: string): LocalBench =>
     const [{ sites, payloadBytes }] = points as [Settings]
     if (sites?.names.length !== nodes.length || points.some(({ inflight }) => inflight > 1))
       throw new Error(`${protocol} requires --inflight 1 and --sites with one site per node`)
+    if (sites.nodeMbitPerSec !== undefined)
+      throw new Error(`${protocol} does not support nodeMbitPerSec: remove it from the sites file`)
     const ips = nodes.map(({ address }) => address.split(":")[0]!)
     const each = (line: (ip: string, i: number) => string) => ips.map(line).join("\n")
     const files = {

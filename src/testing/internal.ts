@@ -10,6 +10,8 @@ export {
   checkSites,
   findSiteIndex,
   getNodeSite,
+  makeUplinks,
+  type Uplinks,
   WanPath
 } from "./simulator/network/sites.ts"
 export { sumTrafficByKind, type Traffic } from "./simulator/network/traffic.ts"

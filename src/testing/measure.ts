@@ -13,7 +13,7 @@ import { RankSet } from "../base/rankSet.ts"
 import { CallTable } from "../client/callTable.ts"
 import type { CallSpec } from "../client/callTypes.ts"
 import type { FaultModel } from "../quorum/FaultModel.ts"
-import { makeQuorumSystem, type QuorumSystem } from "../quorum/QuorumSystem.ts"
+import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import { ReplicaCore, type ReplicaCoreOptions } from "../replica/replicaCore.ts"
 import type { Protocol } from "../runtime/Service.ts"
 import type { Attack } from "../runtime/server/Attack.ts"
@@ -23,16 +23,20 @@ import { encodeMessage } from "../wire/envelope.ts"
 import { makeSessionKey } from "../wire/messages/laneKey.ts"
 import type { ClientMessage, Message, PeerMessage, Reply } from "../wire/messages/message.ts"
 import type { Keyring } from "../wire/signedBytes.ts"
+import type { Options } from "./simulationOptions.ts"
 import {
   checkSites,
   findSiteIndex,
   getNodeSite,
+  makeUplinks,
   type Sites,
+  type Uplinks,
   WanPath
 } from "./simulator/network/sites.ts"
 import { START_MS } from "./simulator/network/world.ts"
 import { isEffect, makeEffectRunner } from "./simulator/replica/runEffect.ts"
 import { SimProofs } from "./simulator/replica/simProofs.ts"
+import { buildInitialSystem } from "./simulator/run/randomGroup.ts"
 import { makeProgramServices, makeSimServices } from "./simulator/time/effectServices.ts"
 import { VirtualTime } from "./simulator/time/virtualTime.ts"
 
@@ -54,6 +58,11 @@ export interface Costs {
    */
   readonly frame?: number
   /**
+   * The cost of each byte that a node sends or receives, for example for hashing or erasure coding.
+   * @defaultValue 0
+   */
+  readonly byte?: number
+  /**
    * The cost of each vote in a message that aggregates the votes of several members.
    * @defaultValue 0
    */
@@ -66,7 +75,7 @@ export interface Costs {
 }
 
 /** The group, cost model and load of {@link measure}. All durations are in virtual time. */
-export interface MeasureOptions {
+export interface MeasureOptions extends Pick<Options<never>, "f" | "quorums" | "weights"> {
   /** The number of nodes. */
   readonly nodes: number
   /**
@@ -106,10 +115,10 @@ export interface MeasureOptions {
    */
   readonly seconds?: number
   /**
-   * A node failure to inject during the measurement.
+   * The node failures to inject during the measurement, at most one per node.
    * @defaultValue none
    */
-  readonly fault?: Fault
+  readonly faults?: ReadonlyArray<Fault>
 }
 
 /** A node failure that {@link measure} injects. */
@@ -153,6 +162,13 @@ export interface Measurement {
   readonly messagesPerOp: number
   /** The number of other messages per second, such as the nodes' periodic progress reports. */
   readonly controlMessagesPerSec: number
+  /**
+   * The bytes that all nodes together sent per call. This counts every encoded message, including
+   * replies and control messages, but neither the client's requests nor the framing of links.
+   */
+  readonly bytesPerOp: number
+  /** The part of `bytesPerOp` that the node with the most outgoing bytes sent. */
+  readonly busiestBytesPerOp: number
   /** The CPU time per call, summed over all nodes, in microseconds. */
   readonly nodesUsPerOp: number
 }
@@ -222,19 +238,20 @@ class MeasuredGroup {
   readonly nodes: ReadonlyArray<MeasuredReplica>
   readonly proofs: SimProofs | undefined
   private readonly paths = new Map<number, WanPath>()
+  private readonly uplinks: Uplinks
   /** Running totals over all nodes. `timedMessages` counts control messages. */
   readonly work = { messages: 0, timedMessages: 0, busyMs: 0 }
 
   constructor(spec: ProtocolSpec, options: MeasureOptions, services: Context.Context<never>) {
-    const { nodes, model = "crash", sites, fault } = options
+    const { nodes, model = "crash", sites, faults = [] } = options
     if (sites !== undefined) checkSites(sites)
-    if (fault !== undefined && !(fault.node >= 1 && fault.node <= nodes))
-      throw new RangeError(`invalid fault.node ${fault.node}: expected a node from 1 to ${nodes}`)
+    checkFaults(faults, nodes)
+    this.uplinks = makeUplinks(sites)
     this.options = options
     this.limits = { ...LIMITS, ...options.limits }
     const { time, random, limits } = this
-    const ids = Array.from({ length: nodes }, (_, i) => i + 1)
-    this.system = makeQuorumSystem(ids, model)
+    this.system = buildInitialSystem(spec, { ...options, model }, nodes)
+    const ids = this.system.members
     const nowMs = this.clock.nowMs
     this.effectServices = makeProgramServices(random, nowMs, (run, delayMs = 0) => {
       let isCancelled = false
@@ -260,7 +277,7 @@ class MeasuredGroup {
         wake: (atMs) => time.at(Math.max(atMs - START_MS, time.nowMs), () => this.calls.tick()),
         send: (node, message) => {
           const signed = key === undefined ? message : this.proofs!.signRequest(key, message)
-          this.transmit(CLIENT, node, [signed], time.nowMs)
+          this.transmit(CLIENT, node, [signed], getFrameSize([signed]), time.nowMs)
           return true
         }
       }
@@ -278,30 +295,30 @@ class MeasuredGroup {
   readonly clock = { nowMs: () => START_MS + Math.floor(this.time.nowMs) }
 
   /** Delivers a frame after the network delay, in FIFO order with earlier frames on its path. */
-  transmit(from: NodeId, to: NodeId, frame: Frame, leavesMs: number): void {
-    const arrivesMs = this.drawArrivalMs(from, to, frame, leavesMs)
+  transmit(from: NodeId, to: NodeId, frame: Frame, bytes: number, leavesMs: number): void {
+    const arrivesMs = this.drawArrivalMs(from, to, bytes, leavesMs)
     this.time.at(arrivesMs, () => {
-      if (to !== CLIENT) return this.nodes[to - 1]!.receive(from, frame)
+      if (to !== CLIENT) return this.nodes[to - 1]!.receive(from, frame, bytes)
       for (const reply of frame) this.calls.onReply(from, reply as Reply)
     })
   }
 
-  private drawArrivalMs(from: NodeId, to: NodeId, frame: Frame, leavesMs: number): number {
+  private drawArrivalMs(from: NodeId, to: NodeId, bytes: number, leavesMs: number): number {
     const { sites, site } = this.options
     if (sites === undefined) return leavesMs
     const key = from * (this.nodes.length + 1) + to
     const getSite = (end: NodeId) =>
       end === CLIENT ? findSiteIndex(sites, site) : getNodeSite(sites, end)
-    const path = this.paths.get(key) ?? new WanPath(sites, getSite(from), getSite(to))
+    const uplink = from === CLIENT ? undefined : this.uplinks(from)
+    const path = this.paths.get(key) ?? new WanPath(sites, getSite(from), getSite(to), uplink)
     this.paths.set(key, path)
-    const bytes = sites.mbitPerSec || sites.loss ? getFrameSize(frame) : 0
     return path.send(bytes, leavesMs, (below) => this.random.below(below))
   }
 
   /** @param start starts one call, and later passes `done` whether the call succeeded */
   measure(start: (done: (isAnswered: boolean) => void) => void): Measurement {
     const { time } = this
-    const { inflight = 64, ratePerSec, warmupSeconds = 1, seconds = 5, fault } = this.options
+    const { inflight = 64, ratePerSec, warmupSeconds = 1, seconds = 5, faults = [] } = this.options
     const fromMs = warmupSeconds * 1000
     const toMs = fromMs + seconds * 1000
     const latenciesMs: Array<number> = []
@@ -319,10 +336,10 @@ class MeasuredGroup {
       })
     }
     for (let i = ratePerSec === undefined ? inflight : 1; i > 0; i--) time.at(0, next)
-    if (fault) time.at(fromMs + fault.afterSeconds * 1000, () => this.fail(fault))
+    for (const fault of faults) time.at(fromMs + fault.afterSeconds * 1000, () => this.fail(fault))
     const workUntil = (ms: number) => {
       while (time.nowMs < ms && time.next());
-      return { ...this.work }
+      return { ...this.work, bytes: this.nodes.map(({ sentBytes }) => sentBytes) }
     }
     const [before, after] = [workUntil(fromMs), workUntil(toMs)]
     while (pending > 0 && time.nowMs < toMs + DRAIN_MS_MAX && time.next());
@@ -331,8 +348,8 @@ class MeasuredGroup {
     const sumMs = latenciesMs.reduce((sum, ms) => sum + ms, 0)
     const isClosed = ratePerSec === undefined && sumMs > 0
     const opsPerSec = operations / (isClosed ? sumMs / inflight / 1000 : seconds)
-    const perSec = (part: keyof typeof before) => (after[part] - before[part]) / seconds
-    const perOp = (part: keyof typeof before) => (operations === 0 ? 0 : perSec(part) / opsPerSec)
+    const perOp = (total: number) => (operations === 0 ? 0 : total / seconds / opsPerSec)
+    const bytes = after.bytes.map((total, i) => total - before.bytes[i]!)
     latenciesMs.sort((a, b) => a - b)
     const us = (rank: number) => Math.round(1000 * (latenciesMs[Math.floor(rank)] ?? 0))
     return {
@@ -344,9 +361,11 @@ class MeasuredGroup {
       p99Us: us(0.99 * operations),
       p999Us: us(0.999 * operations),
       maxUs: us(operations - 1),
-      messagesPerOp: perOp("messages"),
-      controlMessagesPerSec: perSec("timedMessages"),
-      nodesUsPerOp: 1000 * perOp("busyMs")
+      messagesPerOp: perOp(after.messages - before.messages),
+      controlMessagesPerSec: (after.timedMessages - before.timedMessages) / seconds,
+      bytesPerOp: perOp(bytes.reduce((sum, sent) => sum + sent)),
+      busiestBytesPerOp: perOp(Math.max(...bytes)),
+      nodesUsPerOp: 1000 * perOp(after.busyMs - before.busyMs)
     }
   }
 
@@ -358,12 +377,22 @@ class MeasuredGroup {
     // Each peer notices the crash only after the frames that the node had already sent arrive.
     const onceClosed = (to: NodeId, then: () => void) =>
       this.time.at(
-        this.drawArrivalMs(node, to, [], Math.max(faulty.busyUntilMs, this.time.nowMs)),
+        this.drawArrivalMs(node, to, 0, Math.max(faulty.busyUntilMs, this.time.nowMs)),
         then
       )
     onceClosed(CLIENT, () => this.calls.linkDown(node, "its process has exited"))
     for (const { id, core } of this.nodes)
       if (id !== node) onceClosed(id, () => core.peerDown(node))
+  }
+}
+
+/** @throws RangeError unless each fault names a different member */
+const checkFaults = (faults: ReadonlyArray<Fault>, nodes: number): void => {
+  for (const [i, { node }] of faults.entries()) {
+    if (!(Number.isInteger(node) && node >= 1 && node <= nodes))
+      throw new RangeError(`invalid faults[${i}].node ${node}: expected a node from 1 to ${nodes}`)
+    if (faults.findIndex((other) => other.node === node) < i)
+      throw new RangeError(`invalid faults[${i}].node ${node}: expected one fault per node`)
   }
 }
 
@@ -381,6 +410,7 @@ class MeasuredReplica {
   private pendingCostMs = 0
   /** The time at which the node's last turn ends. */
   busyUntilMs = 0
+  sentBytes = 0
   hasFailed = false
 
   constructor(
@@ -434,8 +464,8 @@ class MeasuredReplica {
 
   private makePorts(options: ReplicaCoreOptions): ReplicaCoreOptions["ports"] {
     const { time } = this.group
-    const { node, attack } = this.group.options.fault ?? {}
-    if (node !== this.id || attack === undefined) return options.ports
+    const attack = this.group.options.faults?.find(({ node }) => node === this.id)?.attack
+    if (attack === undefined) return options.ports
     return makeAttackPorts(
       { ...attack, isActive: () => this.hasFailed },
       options,
@@ -471,8 +501,8 @@ class MeasuredReplica {
     }
   }
 
-  receive(from: NodeId, frame: Frame): void {
-    this.pendingCostMs += this.computeCostMs(frame)
+  receive(from: NodeId, frame: Frame, bytes: number): void {
+    this.pendingCostMs += this.computeCostMs(frame, bytes)
     for (const message of frame) {
       if (from === CLIENT) this.core.handleClientMessage(1, message as ClientMessage, "client")
       else this.core.receive(from, message as PeerMessage)
@@ -498,20 +528,22 @@ class MeasuredReplica {
     let atMs = time.nowMs + this.pendingCostMs + (isIdle ? 0 : turn / 1000)
     this.pendingCostMs = 0
     for (const [to, frame] of this.frames) {
-      atMs += this.computeCostMs(frame)
+      const bytes = getFrameSize(frame)
+      this.sentBytes += bytes
+      atMs += this.computeCostMs(frame, bytes)
       for (const { kind } of frame)
         work[to === CLIENT || kind === "phase" ? "messages" : "timedMessages"]++
-      this.group.transmit(this.id, to, frame, atMs)
+      this.group.transmit(this.id, to, frame, bytes, atMs)
     }
     this.frames.clear()
     work.busyMs += atMs - time.nowMs
     this.busyUntilMs = atMs
   }
 
-  private computeCostMs(messages: Frame): number {
-    const { message, frame = 0, vote = 0 } = this.group.options.costUs
+  private computeCostMs(messages: Frame, bytes: number): number {
+    const { message, frame = 0, vote = 0, byte = 0 } = this.group.options.costUs
     const votes = vote === 0 ? 0 : this.countVotes(messages)
-    return (frame + messages.length * message + votes * vote) / 1000
+    return (frame + messages.length * message + votes * vote + bytes * byte) / 1000
   }
 
   private countVotes(messages: Frame): number {

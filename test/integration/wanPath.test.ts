@@ -1,6 +1,8 @@
+import { once } from "node:events"
+import { type AddressInfo, connect, createServer } from "node:net"
 import { expect, it } from "vitest"
-import { readSites } from "../../bench/harness/sites.ts"
-import { checkSites, WanPath } from "../../src/testing/simulator/network/sites.ts"
+import { readSites, routeAddresses } from "../../bench/harness/sites.ts"
+import { checkSites, makeUplinks, WanPath } from "../../src/testing/simulator/network/sites.ts"
 
 const world = readSites("bench/world.json")
 
@@ -20,6 +22,36 @@ it("WanPath delays bytes by half a round trip plus their transmission time", () 
   expect(slow.send(1250, 7, arrives)).toBe(67)
   expect(slow.send(1250, 7, arrives)).toBe(77)
   expect(slow.send(0, 100, arrives)).toBe(150)
+})
+
+it("WanPath shares a node's uplink, which a path that is held by a fault does not block", () => {
+  const sites = { ...near, nodeMbitPerSec: 1 }
+  const uplinks = makeUplinks(sites)
+  const from = (node: number, site: number) => new WanPath(sites, 0, site, uplinks(node))
+  expect(from(1, 1).send(1250, 0, arrives, 1000)).toBe(1050)
+  expect(from(1, 1).send(1250, 0, arrives)).toBe(70)
+  expect(from(1, 0).send(1250, 0, arrives)).toBe(30)
+  expect(from(2, 1).send(1250, 0, arrives)).toBe(60)
+})
+
+it("the benchmark proxies share a node's uplink among all of its connections", async () => {
+  const sites = { names: ["one"], roundTripMs: [[0]], nodeMbitPerSec: 1, client: 0 }
+  const uplinks = makeUplinks(sites)
+  const server = createServer((socket) => socket.pipe(socket)).listen(0, "127.0.0.1")
+  await once(server, "listening")
+  const address = `127.0.0.1:${(server.address() as AddressInfo).port}`
+  const echo = async (from: number, to: number) => {
+    const routes = await routeAddresses({ sites }, [address, address], from, uplinks)
+    const socket = connect(Number(routes[to - 1]!.split(":")[1]), "127.0.0.1")
+    socket.write(new Uint8Array(6250))
+    await once(socket, "data")
+    socket.destroy()
+  }
+  const startMs = performance.now()
+  await Promise.all([echo(1, 2), echo(0, 1), echo(0, 1), echo(0, 1)])
+  server.close()
+  // Node 1 sends four times for 50 ms each. Separate uplinks would finish after 100 ms.
+  expect(performance.now() - startMs).toBeGreaterThan(180)
 })
 
 it("WanPath delays a lost packet by one round trip, with head-of-line blocking", () => {
@@ -42,4 +74,5 @@ it("checkSites rejects invalid round-trip times, loss rates and bandwidths", () 
   expect(() => checkSites({ names: ["Ireland"] } as never)).toThrow("roundTripMs")
   expect(() => checkSites({ ...world, loss: 1 })).toThrow("loss")
   expect(() => checkSites({ ...world, mbitPerSec: 0 })).toThrow("mbitPerSec")
+  expect(() => checkSites({ ...world, nodeMbitPerSec: 0 })).toThrow("nodeMbitPerSec")
 })

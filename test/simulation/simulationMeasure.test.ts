@@ -50,6 +50,78 @@ it.effect("Simulation.measure starts calls at a fixed rate if ratePerSec is set"
   })
 )
 
+const BYTES = 50_000
+/** Node 1 sends a large message to all nodes, which acknowledge it with small messages. */
+const OneSender = ReliableBroadcast.protocol({
+  broadcast: ({ self, forward, wait }) =>
+    self === 1 ? forward.echo({ text: "x".repeat(BYTES) }) : wait,
+  echo: ({ forward }) => forward.ready({}),
+  ready: { agreed: ({ reply }) => reply({}) }
+})
+const brief = { ...group, inflight: 1, warmupSeconds: 0, seconds: 0.1, costUs: { message: 10 } }
+const sendLarge = (options: Partial<Simulation.MeasureOptions>) =>
+  Simulation.measure(OneSender, broadcast, { ...brief, ...options })
+
+it.effect("Simulation.measure shares a node's uplink among its connections, and counts bytes", () =>
+  Effect.gen(function* () {
+    const sites = { names: ["one"], roundTripMs: [[0]], nodeMbitPerSec: 100 }
+    for (const nodes of [4, 7]) {
+      const measured = yield* sendLarge({ nodes, sites, seconds: 0.5 })
+      const bytes = (nodes - 1) * BYTES
+      expect((measured.opsPerSec * bytes) / 12.5e6).toBeCloseTo(1, 1)
+      expect(measured.busiestBytesPerOp / bytes).toBeCloseTo(1, 1)
+      // The other nodes send only votes and replies.
+      const others = measured.bytesPerOp - measured.busiestBytesPerOp
+      expect(others).toBeGreaterThan(10 * (nodes - 1) ** 2)
+      expect(others).toBeLessThan(BYTES / 10)
+    }
+  })
+)
+
+it.effect("Simulation.measure charges costUs.byte to the sender and to the receiver", () =>
+  Effect.gen(function* () {
+    const { nodesUsPerOp, bytesPerOp } = yield* sendLarge({ costUs: { message: 0, byte: 0.01 } })
+    expect(nodesUsPerOp / (2 * 0.01 * bytesPerOp)).toBeCloseTo(1, 1)
+  })
+)
+
+it.effect("Simulation.measure passes f, quorums and weights to the handlers", () =>
+  Effect.gen(function* () {
+    const seen = new Set<string>()
+    const protocol = ReliableBroadcast.protocol({
+      broadcast: ({ system, reply }) => {
+        seen.add(`${system.faults} ${system.named("large").sizeMin} ${system.totalWeight}`)
+        return reply({})
+      },
+      echo: () => [],
+      ready: () => []
+    })
+    const quorums = { large: { needed: 7, of: [1, 2, 3, 4, 5, 6, 7] } }
+    const options = { ...brief, seconds: 0.001 }
+    yield* Simulation.measure(protocol, broadcast, { ...options, nodes: 7, f: 1, quorums })
+    yield* Simulation.measure(protocol, broadcast, { ...options, weights: [3, 3, 2, 2] })
+    expect([...seen]).toEqual(["1 7 7", "3 3 10"])
+  })
+)
+
+it.effect("Simulation.measure injects every fault of a list, and rejects invalid lists", () =>
+  Effect.gen(function* () {
+    const crash = (...nodes: ReadonlyArray<number>) =>
+      Simulation.measure(Bracha, broadcast, {
+        ...brief,
+        seconds: 0.01,
+        costUs: { message: 100 },
+        nodes: 7,
+        faults: nodes.map((node) => ({ node, afterSeconds: 0 }))
+      })
+    const [one, two] = [yield* crash(1), yield* crash(1, 2)]
+    expect([one.errors, two.errors]).toEqual([0, 0])
+    expect(two.messagesPerOp).toBeLessThan(0.8 * one.messagesPerOp)
+    expect(() => Effect.runSync(crash(1, 8))).toThrow("faults[1].node 8: expected a node from 1")
+    expect(() => Effect.runSync(crash(1, 1))).toThrow("expected one fault per node")
+  })
+)
+
 const fromTokyo = Simulation.measure(
   ReplicatedStore,
   Paxos.use((paxos) => paxos.submit(encodeCommand(put("key", "value")))),
@@ -95,7 +167,7 @@ it.effect("a crashed or equivocating PBFT primary delays calls by two to three t
     expect((yield* ordered({})).maxUs).toBeLessThan(100_000)
     for (const fault of [dies, { ...dies, attack: ATTACKS["equivocate"]! }])
       for (const tickMs of [250, 1_000]) {
-        const { maxUs, errors } = yield* ordered({ fault }, tickMs)
+        const { maxUs, errors } = yield* ordered({ faults: [fault] }, tickMs)
         expect(errors).toBe(0)
         expect(maxUs / 1000).toBeGreaterThan(2 * tickMs)
         // The view change takes two round trips.
@@ -108,7 +180,7 @@ it.effect("Simulation.measure does not start a delay attack before afterSeconds"
   Effect.gen(function* () {
     const attack = ATTACKS["delay"]!
     const longestAfter = (afterSeconds: number) =>
-      Effect.map(ordered({ fault: { node: 1, afterSeconds, attack } }), ({ maxUs }) => maxUs)
+      Effect.map(ordered({ faults: [{ node: 1, afterSeconds, attack }] }), ({ maxUs }) => maxUs)
     expect(yield* longestAfter(60)).toBeLessThan(100_000)
     expect(yield* longestAfter(0.5)).toBeGreaterThan(500_000)
   })
@@ -116,8 +188,8 @@ it.effect("Simulation.measure does not start a delay attack before afterSeconds"
 
 it.effect("PBFT with 31 nodes takes checkpoints and replaces a crashed primary", () =>
   Effect.gen(function* () {
-    const fault = { node: 1, afterSeconds: 1.5 }
-    const { operations, errors, maxUs } = yield* ordered({ nodes: 31, fault, seconds: 2.5 })
+    const faults = [{ node: 1, afterSeconds: 1.5 }]
+    const { operations, errors, maxUs } = yield* ordered({ nodes: 31, faults, seconds: 2.5 })
     expect(errors).toBe(0)
     // With 31 nodes, the watermarks are 14 slots apart.
     expect(operations).toBeGreaterThan(7)

@@ -23,10 +23,30 @@ it.effect.each(["envelopes", "links"] as const)("site delays apply over %s", (tr
   })
 )
 
+it.effect.each(["envelopes", "links"] as const)("uplinks are shared over %s", (transport) =>
+  Simulation.check(
+    Bracha,
+    {
+      ...options,
+      transport,
+      sites: { names: ["a"], roundTripMs: [[2]], nodeMbitPerSec: 0.8 },
+      calls: { broadcast: [{ text: "a".repeat(2000) }] },
+      faults: "none",
+      runs: 1
+    },
+    ({ calls }) => {
+      // One copy takes 20 ms. A node sends three echoes before its first ready message.
+      const fastestMs = Math.min(...calls.map(({ beganMs, endedMs }) => endedMs - beganMs))
+      expect(fastestMs).toBeGreaterThan(100)
+      return { holds: true }
+    }
+  )
+)
+
 it.effect("a multi-site group preserves agreement under packet loss and all faults", () =>
   Simulation.check(
     Bracha,
-    { ...options, sites: { ...sites, loss: 0.01, mbitPerSec: 1 }, runs: 10 },
+    { ...options, sites: { ...sites, loss: 0.01, mbitPerSec: 1, nodeMbitPerSec: 2 }, runs: 10 },
     (run) => run.agreement("broadcast", ({ text }) => text)
   )
 )

@@ -21,9 +21,9 @@ import { decodeMessage, encodeMessage } from "../../../wire/envelope.ts"
 import type { Goodbye } from "../../../wire/goodbye.ts"
 import type { Message } from "../../../wire/messages/message.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
-import { canSend, type Endpoint, type PortFactory, type SimPort } from "./endpoints.ts"
+import { canSend, type Endpoint, isNode, type PortFactory, type SimPort } from "./endpoints.ts"
 import { computeDepartureMs, type LinkDelay, NO_DELAY } from "./linkDelay.ts"
-import { getNodeSite, type Sites, WanPath } from "./sites.ts"
+import { getNodeSite, type Sites, type Uplinks, WanPath } from "./sites.ts"
 import { type Traffic, TrafficCounter } from "./traffic.ts"
 
 /** Delays in integer milliseconds. */
@@ -39,28 +39,38 @@ export interface NetworkTiming {
   readonly noticeMsMax: number
   /** A topology that determines the message delays, replacing the random delays above. */
   readonly sites?: Sites | undefined
+  /** The nodes' uplinks, which the networks of all epochs share. */
+  readonly uplinks?: Uplinks
 }
 
-/** Draws the arrival time of bytes that are sent at `nowMs`. */
+/** Draws the arrival time of bytes that are sent at `nowMs` and held until `departureMs`. */
 export const drawArrivalMs = (
   path: WanPath | undefined,
   bytes: number,
   nowMs: number,
+  departureMs: number,
   random: Prng,
   { delayMsMax, slowPerMille, slowMsMax }: NetworkTiming
 ): number => {
-  if (path !== undefined) return Math.ceil(path.send(bytes, nowMs, (below) => random.below(below)))
+  if (path !== undefined)
+    return Math.ceil(path.send(bytes, nowMs, (below) => random.below(below), departureMs))
   const slow = random.chance(slowPerMille)
-  return nowMs + 1 + random.below(slow ? slowMsMax : delayMsMax)
+  return departureMs + 1 + random.below(slow ? slowMsMax : delayMsMax)
 }
 
 /** Returns the WAN path between two endpoints. Like nodes, clients are placed round-robin. */
 export const makePath = (
-  { sites }: NetworkTiming,
+  { sites, uplinks }: NetworkTiming,
   from: Endpoint,
   to: Endpoint
 ): WanPath | undefined =>
-  sites && new WanPath(sites, getNodeSite(sites, from), getNodeSite(sites, to))
+  sites &&
+  new WanPath(
+    sites,
+    getNodeSite(sites, from),
+    getNodeSite(sites, to),
+    isNode(from) ? uplinks?.(from) : undefined
+  )
 
 /** A simulated network: either `envelopes` ({@link SimNetwork}) or `links` (`SimLinks`). */
 export interface Network {
@@ -326,7 +336,7 @@ export class SimNetwork implements Network {
     const departureMs = computeDepartureMs(end.pair.delays[end.side], now)
     end.lastMs = Math.max(
       end.lastMs,
-      drawArrivalMs(end.path, bytes, departureMs, this.random, this.timing)
+      drawArrivalMs(end.path, bytes, now, departureMs, this.random, this.timing)
     )
     this.time.after(end.lastMs - now, arrive)
     return true

@@ -282,7 +282,7 @@ export class SimStream {
     const mutedMs = Math.max(time.nowMs, mutedUntilMs(from))
     if (mutedMs > time.nowMs && !random.chance(RETRANSMIT_PER_MILLE)) direction.dead = true
     const departureMs = computeDepartureMs(delay(from), mutedMs)
-    const arrivesMs = drawArrivalMs(paths[from], bytes, departureMs, random, timing)
+    const arrivesMs = drawArrivalMs(paths[from], bytes, time.nowMs, departureMs, random, timing)
     return (direction.lastMs = Math.max(direction.lastMs, arrivesMs))
   }
 

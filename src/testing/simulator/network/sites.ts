@@ -9,7 +9,7 @@ export interface Sites {
   readonly names: ReadonlyArray<string>
   /**
    * The round-trip times in milliseconds, with one row and one column per site:
-   * `[[0, 70], [70, 0]]`. An entry of 0 means a local network without delay or bandwidth limit.
+   * `[[0, 70], [70, 0]]`. An entry of 0 means a local network, to which `mbitPerSec` does not apply.
    */
   readonly roundTripMs: ReadonlyArray<ReadonlyArray<number>>
   /**
@@ -22,10 +22,17 @@ export interface Sites {
    * @defaultValue unlimited
    */
   readonly mbitPerSec?: number
+  /**
+   * The bandwidth of each node's uplink, in megabits per second. All of a node's connections share
+   * it in FIFO order, even within a site. Downlinks and the uplinks of clients are unlimited.
+   * @defaultValue unlimited
+   */
+  readonly nodeMbitPerSec?: number
 }
 
 /** @throws RangeError if the topology is incomplete or contains an out-of-range value */
-export const checkSites = ({ names, roundTripMs, loss = 0, mbitPerSec = 1 }: Sites): void => {
+export const checkSites = (sites: Sites): void => {
+  const { names, roundTripMs, loss = 0, mbitPerSec = 1, nodeMbitPerSec = 1 } = sites
   const isSquare = [roundTripMs, ...(roundTripMs ?? [])].every(
     (row) => row?.length === names.length
   )
@@ -37,8 +44,9 @@ export const checkSites = ({ names, roundTripMs, loss = 0, mbitPerSec = 1 }: Sit
     throw new RangeError(
       `invalid loss ${loss}: expected a fraction of packets below 1, such as 0.001`
     )
-  if (!(mbitPerSec > 0))
-    throw new RangeError(`invalid mbitPerSec ${mbitPerSec}: expected a positive number`)
+  for (const [name, value] of Object.entries({ mbitPerSec, nodeMbitPerSec })) {
+    if (!(value > 0)) throw new RangeError(`invalid ${name} ${value}: expected a positive number`)
+  }
 }
 
 /**
@@ -58,20 +66,47 @@ export const getNodeSite = ({ names }: Sites, node: number): number => (node - 1
 const PACKET_BYTES = 1460
 const LOSS_RESOLUTION = 1_000_000_000
 
+/** A FIFO queue that transmits bytes at a fixed rate. */
+class Transmitter {
+  private readonly bytesPerMs: number
+  private busyUntilMs = 0
+
+  constructor(mbitPerSec = Number.POSITIVE_INFINITY) {
+    this.bytesPerMs = 125 * mbitPerSec
+  }
+
+  /** Queues bytes, and returns the time at which the last of them is transmitted. */
+  send(bytes: number, nowMs: number): number {
+    return (this.busyUntilMs = Math.max(this.busyUntilMs, nowMs) + bytes / this.bytesPerMs)
+  }
+}
+
+/** Returns the uplink that all paths from a node share, or `undefined` if it is unlimited. */
+export type Uplinks = (node: number) => Transmitter | undefined
+
+export const makeUplinks = (sites: Sites | undefined): Uplinks => {
+  const uplinks = new Map<number, Transmitter>()
+  return (node) => {
+    if (sites?.nodeMbitPerSec === undefined) return undefined
+    if (!uplinks.has(node)) uplinks.set(node, new Transmitter(sites.nodeMbitPerSec))
+    return uplinks.get(node)
+  }
+}
+
 /** One direction of a TCP connection between two sites. */
 export class WanPath {
   readonly roundTripMs: number
   private readonly loss: number
-  private readonly bytesPerMs: number
-  /** The time at which the last queued byte is transmitted. */
-  private busyUntilMs = 0
+  private readonly connection: Transmitter
+  private readonly uplink: Transmitter | undefined
   private lastMs = 0
 
-  constructor(sites: Sites, from: number, to: number) {
-    const { roundTripMs, loss = 0, mbitPerSec = Number.POSITIVE_INFINITY } = sites
+  constructor(sites: Sites, from: number, to: number, uplink?: Transmitter) {
+    const { roundTripMs, loss = 0, mbitPerSec } = sites
     this.roundTripMs = roundTripMs[from]![to]!
     this.loss = loss
-    this.bytesPerMs = this.roundTripMs === 0 ? Number.POSITIVE_INFINITY : 125 * mbitPerSec
+    this.connection = new Transmitter(this.roundTripMs === 0 ? undefined : mbitPerSec)
+    this.uplink = uplink
   }
 
   /**
@@ -79,13 +114,19 @@ export class WanPath {
    * trip, and also delays all later bytes (head-of-line blocking).
    *
    * @param random returns an integer from 0 to `below` - 1
+   * @param heldUntilMs the time until which a fault holds the bytes, without blocking the uplink
    */
-  send(bytes: number, nowMs: number, random: (below: number) => number): number {
-    const { roundTripMs, loss, bytesPerMs } = this
-    this.busyUntilMs = Math.max(this.busyUntilMs, nowMs) + bytes / bytesPerMs
+  send(
+    bytes: number,
+    nowMs: number,
+    random: (below: number) => number,
+    heldUntilMs = nowMs
+  ): number {
+    const { roundTripMs, loss, connection, uplink } = this
+    const sentMs = Math.max(connection.send(bytes, heldUntilMs), uplink?.send(bytes, nowMs) ?? 0)
     const deliveryProbability = (1 - loss) ** Math.ceil(bytes / PACKET_BYTES)
     const isLost = loss > 0 && random(LOSS_RESOLUTION) >= deliveryProbability * LOSS_RESOLUTION
     const travelMs = roundTripMs * (isLost ? 1.5 : 0.5)
-    return (this.lastMs = Math.max(this.lastMs, this.busyUntilMs + travelMs))
+    return (this.lastMs = Math.max(this.lastMs, sentMs + travelMs))
   }
 }

@@ -56,6 +56,7 @@ import { type Endpoint, isNode } from "../network/endpoints.ts"
 import { drawLinkPlan } from "../network/linkFaults.ts"
 import { SimLinks } from "../network/simLinks.ts"
 import { type Network, type NetworkTiming, SimNetwork } from "../network/simNetwork.ts"
+import { makeUplinks, type Uplinks } from "../network/sites.ts"
 import { makeWorld, START_MS } from "../network/world.ts"
 import { EarlyTimers, hasTimers } from "../replica/earlyTimers.ts"
 import { makeHosts } from "../replica/makeHosts.ts"
@@ -118,6 +119,7 @@ class Simulator {
   private readonly timers = new EarlyTimers(this.time)
   private readonly hash = new EventHash()
   private readonly limits: Limits
+  private readonly uplinks: Uplinks
   /** The number of log indexes that the run skips at its start. See highIndexes.ts. */
   private readonly skipped: number
   private readonly epochs: ReadonlyArray<SimEpoch>
@@ -151,6 +153,7 @@ class Simulator {
     this.random = new Prng(seed)
     const random = this.random
     this.limits = drawLimits(random, options)
+    this.uplinks = makeUplinks(options.sites)
     this.skipped = drawSkipped(options)
     this.faultsEndMs = faults === "none" ? 0 : 2750 + 750 * epochs
     this.decommissions = drawDecommissions(options)
@@ -292,7 +295,11 @@ class Simulator {
 
   private makeNetwork(checkers: Checkers): Network {
     const random = this.random.fork()
-    const timing = { ...drawNetworkTiming(this.random), sites: this.options.sites }
+    const timing = {
+      ...drawNetworkTiming(this.random),
+      sites: this.options.sites,
+      uplinks: this.uplinks
+    }
     this.timings.push(timing)
     const parts = { time: this.time, random, timing }
     if (this.options.network !== "links") return new SimNetwork(parts.time, random, parts.timing)
