@@ -19,10 +19,13 @@ export const WINDOW = 128
  * Returns the distance between the water marks, which shrinks as the group grows. A `NewView`
  * contains a quorum of `ViewChange` messages, each with a prepared certificate for every slot in
  * the window. With 128 slots and 11 replicas, the signatures would exceed the message size limit
- * and no view change could complete.
+ * and no view change could complete. With weights, a quorum may need almost every replica, so the
+ * group gets the window of an unweighted group whose quorums are that large.
  */
-export const getWindow = ({ size }: QuorumSystem): number =>
-  size <= 10 ? WINDOW : size <= 16 ? 48 : size <= 22 ? 24 : 14
+export const getWindow = (system: QuorumSystem): number => {
+  const size = system.isWeighted ? Math.floor((3 * system.size - 1) / 2) : system.size
+  return size <= 10 ? WINDOW : size <= 16 ? 48 : size <= 22 ? 24 : 14
+}
 
 /**
  * Returns the low and high water marks (section 4.3). The engine always allows {@link WINDOW}

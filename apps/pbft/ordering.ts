@@ -363,11 +363,16 @@ const hasValidTimestamp = (
  * Returns true if the replica must skip the timestamp check to preserve liveness. The replicas'
  * estimates can drift apart, because the first timestamp may come from a wrong clock and clocks may
  * jump when machines restart. A quorum might then reject every primary's timestamp. A replica
- * therefore accepts any timestamp once f + 1 consecutive views have committed no requests, since
- * one of those views had a correct primary.
+ * therefore accepts any timestamp once so many consecutive views have committed no requests that
+ * one of them had a correct primary: f + 1 views in a group without weights.
  */
-const acceptsAnyTime = ({ time, view }: ReadOnly<State>, { faults }: QuorumSystem): boolean =>
-  time === undefined ? view > 0 : view > time.view + 1 + faults
+const acceptsAnyTime = ({ time, view }: ReadOnly<State>, system: QuorumSystem): boolean => {
+  if (time === undefined) return view > 0
+  const length = Math.min(view - time.view - 1, system.size)
+  if (length <= 0) return false
+  const primaries = Array.from({ length }, (_, i) => getPrimary(view - 1 - i, system))
+  return system.isQuorum(primaries, system.oneCorrect)
+}
 
 /**
  * Returns a new sample of cluster time after a batch commits, or `undefined` to keep the current

@@ -46,11 +46,12 @@ const verifyCertificate = (
  * its size. A Byzantine replica can pad its vote, so keeping all votes could make the certificate
  * too large to send.
  */
-export const trimCertificate = (certificate: Proof.Certificate, { quorum }: QuorumSystem) => {
-  const votes = certificate.votes
+export const trimCertificate = (certificate: Proof.Certificate, system: QuorumSystem) => {
+  const sorted = certificate.votes
     .map((vote) => ({ ...vote, body: vote.body ?? certificate.body }))
     .sort((a, b) => a.body.length - b.body.length)
-    .slice(0, quorum.sizeMin)
+  const authors = sorted.map(({ author }) => author)
+  const votes = sorted.filter((_, i) => !system.isQuorum(authors.slice(0, i)))
   const bytes = votes.reduce(
     (sum, { body }) => sum + body.length + VOTE_OVERHEAD_BYTES,
     VOTE_OVERHEAD_BYTES

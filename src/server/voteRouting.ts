@@ -110,7 +110,7 @@ const learnAcknowledged = (
   if (ackedBelow <= session.ackedBelow) return
   const { oneCorrect, size } = state.system
   const ahead = session.ackedByPeer.filter((below) => below > session.ackedBelow)
-  // This cheap check spares most messages the quorum computation below.
+  // This cheap lower bound spares most messages the quorum computation below.
   if (ahead.length < oneCorrect.sizeMin) return
   const confirmed = getQuorumValue(oneCorrect, size, session.ackedByPeer.entries()) ?? 0
   if (confirmed > session.ackedBelow) acknowledge(state, session, confirmed)

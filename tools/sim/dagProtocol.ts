@@ -3,6 +3,7 @@
  * dependencies in the simulator. In each slot, every node sends one message per layer, which
  * references all messages that the node has received from the previous layer.
  */
+import type { QuorumSystem } from "quorate"
 import { Proof } from "quorate"
 import type { SimulateOptions } from "#internal/testing"
 import { jsonCodec } from "./sumProtocol.ts"
@@ -57,12 +58,12 @@ const nextVertex = (
   slot: number,
   vertices: ReadonlyArray<SignedVertex>,
   self: number,
-  quorum: number
+  system: QuorumSystem
 ): Vertex | undefined => {
   const layer = vertices.filter(({ author }) => author === self).length
   const below = vertices.filter((it) => it.layer === layer - 1)
-  const authors = new Set(below.map(({ author }) => author))
-  if (layer === LAYERS || (layer > 0 && authors.size < quorum)) return undefined
+  const authors = below.map(({ author }) => author)
+  if (layer === LAYERS || (layer > 0 && !system.isQuorum(authors))) return undefined
   return { slot, layer, refs: below.map(({ name }) => name), text: "" }
 }
 
@@ -120,7 +121,7 @@ export const Graph: Spec = {
     lanes: { slots: { window: SLOTS, rounds: LAYERS, manualWatermark: true } },
     onTurnEnd: ({ state, self, system, forward }) =>
       [...(state as Graph).slots].flatMap(([slot, vertices]) => {
-        const message = nextVertex(slot, [...vertices.values()], self, system.quorum.sizeMin)
+        const message = nextVertex(slot, [...vertices.values()], self, system)
         return message === undefined ? [] : [forward.tell(message)]
       })
   }

@@ -37,8 +37,7 @@ export const Waiting: Spec = {
           const votes = state.votes.get(key)
           if (votes === undefined) return wait
           const record = persist({ key, author })
-          const others = votes.size - (votes.has(author) ? 1 : 0)
-          return others + 1 < system.quorum.sizeMin ? record : [record, reply(message)]
+          return system.isQuorum([...votes, author]) ? [record, reply(message)] : record
         }
       }
     }

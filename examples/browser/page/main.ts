@@ -71,9 +71,9 @@ const submit = Effect.fnUntraced(function* (title: string, operation: Operation)
   const onReply = (from: NodeId, text: string): void => {
     replies.set(from, text)
     cells.get(from)!.textContent = text
-    const matches = [...replies.values()].filter((other) => other === text)
+    const matches = [...replies.keys()].filter((node) => replies.get(node) === text)
     // Any f + 1 nodes include a correct node.
-    if (matches.length >= system.oneCorrect.sizeMin) accepted ??= text
+    if (system.isQuorum(matches, system.oneCorrect)) accepted ??= text
     if (accepted === undefined) return
     settle(accepted)
     for (const [node, reply] of replies) {
