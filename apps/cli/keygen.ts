@@ -154,10 +154,11 @@ const createGroup = (options: Options): Output => {
   ])
   if (options.json) return { stdout: formatJson({ group: file, keys }) }
   const lines = keys.map(({ owner, file: keyPath }) => `${keyPath}: private key of ${owner}\n`)
-  const { faults, learners } = group.system
+  const { faults, learners, isWeighted, totalWeight } = group.system
+  const tolerated = isWeighted ? `a weight of ${faults} of ${totalWeight}` : faults
   const trust = learners
     ? `with learners ${Object.keys(learners.named).join(", ")}`
-    : `(up to ${faults} faulty)`
+    : `(up to ${tolerated} faulty)`
   const size = formatCount(nodes.length, "node")
   const summary = `group ${group.name}, ${size} ${trust}, ${group.security} links`
   const access = group.clients === "any" ? "open to any client" : "closed to unlisted clients"

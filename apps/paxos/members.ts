@@ -6,6 +6,7 @@
 import * as Effect from "effect/Effect"
 import type { GroupConfig } from "quorate"
 import type { Reconfigurator } from "quorate/server"
+import { getTotalWeight } from "#internal/runtime"
 import type { ChangeResponse, Epoch } from "../../gen/paxos/v1/members_pb.ts"
 import { type ChangeRequest, Members } from "../../gen/paxos/v1/members_quorate.ts"
 import { formatClient, formatNotOperator } from "./kv/roles.ts"
@@ -68,9 +69,16 @@ const applyStep = (node: Reconfigurator, { step }: ChangeRequest): Effect.Effect
  */
 export const withNodes = (group: GroupConfig, nodes: GroupConfig["nodes"]): GroupConfig => {
   const { f, ...withoutF } = group
-  const canTolerateFault = nodes.length > (group.faults === "crash" ? 2 : 3)
+  const lightest = Math.min(...nodes.map(({ weight = 1 }) => weight))
+  const canTolerateFault = getTotalWeight(nodes) > (group.faults === "crash" ? 2 : 3) * lightest
   return { ...(f === 0 && canTolerateFault ? withoutF : group), nodes }
 }
+
+/** Returns true if the nodes hold more than half of the group's total weight. */
+export const isMajority = (
+  nodes: ReadonlyArray<Pick<GroupConfig["nodes"][number], "id" | "weight">>,
+  ids: ReadonlyArray<number>
+): boolean => 2 * getTotalWeight(nodes.filter(({ id }) => ids.includes(id))) > getTotalWeight(nodes)
 
 /** An epoch, as merged from the reports of several members. */
 export interface EpochView extends Omit<Epoch, "group" | "starting" | "$typeName"> {
@@ -82,26 +90,30 @@ export interface EpochView extends Omit<Epoch, "group" | "starting" | "$typeName
 /**
  * Merges the members' reports into one list, in epoch order.
  *
- * @param needed the number of members that must report a value before it is trusted: f + 1 with
- * Byzantine faults, and 1 with crash faults
+ * @param isTrusted whether a value is trusted if these responses report it. With Byzantine faults,
+ * they must include the response of a correct member. By default, one response is enough.
  */
 export const mergeEpochs = (
   responses: Iterable<ChangeResponse>,
-  needed = 1
+  isTrusted: (reporters: ReadonlyArray<ChangeResponse>) => boolean = () => true
 ): ReadonlyArray<EpochView> => {
   // Index by epoch number, so that a Byzantine member cannot vote twice by repeating an epoch.
-  const reports = Array.from(
-    responses,
-    ({ epochs }) => new Map(epochs.map((it) => [it.number, it]))
-  )
-  const numbers = new Set(reports.flatMap((epochs) => [...epochs.keys()]))
+  const reports = Array.from(responses, (response) => ({
+    response,
+    epochs: new Map(response.epochs.map((it) => [it.number, it]))
+  }))
+  const numbers = new Set(reports.flatMap(({ epochs }) => [...epochs.keys()]))
   return [...numbers]
     .sort((a, b) => a - b)
     .flatMap((number): ReadonlyArray<EpochView> => {
-      const epochs = reports.flatMap((it) => it.get(number) ?? [])
       const agreed = <A>(valuesOf: (epoch: Epoch) => ReadonlyArray<A>): Array<A> => {
-        const values = epochs.flatMap((epoch) => [...new Set(valuesOf(epoch))])
-        return [...new Set(values)].filter((value) => countEqual(values, value) >= needed)
+        const claims = reports.flatMap(({ response, epochs }) => {
+          const epoch = epochs.get(number)
+          return [...new Set(epoch && valuesOf(epoch))].map((value) => ({ value, response }))
+        })
+        return [...Map.groupBy(claims, ({ value }) => value)]
+          .filter(([, same]) => isTrusted(same.map(({ response }) => response)))
+          .map(([value]) => value)
       }
       const group = agreed((epoch) => [epoch.group]).at(-1)
       // A report of one state also counts as a report of every earlier state.
@@ -117,8 +129,6 @@ export const mergeEpochs = (
       return [{ number, state, connected, seen, caughtUp, group: JSON.parse(group) }]
     })
 }
-const countEqual = <A>(values: ReadonlyArray<A>, value: A): number =>
-  values.filter((it) => it === value).length
 
 /** The states of an epoch, in the reverse of the order in which members reach them. */
 const STATES_LATEST_FIRST = ["over", "closing", "active", "canceled", "announced"]

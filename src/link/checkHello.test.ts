@@ -31,7 +31,7 @@ describe("checkHello", () => {
       makeHello(2, { groupDigest: ab }),
       "wrong_group",
       'group file mismatch: "g" has digest abababababababab at node 2 but 0101010101010101 ' +
-        "at node 1 (the epoch, faults, f, durable, node IDs or keys differ); " +
+        "at node 1 (the epoch, faults, f, durable, node IDs, keys or weights differ); " +
         "use the same group file everywhere"
     ],
     [

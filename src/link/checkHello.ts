@@ -31,7 +31,7 @@ export const checkHello = (local: Hello, peer: Hello): Goodbye | undefined => {
     const reason =
       `group file mismatch: "${local.group}" has digest ${peerDigest} ` +
       `at ${peerName} but ${localDigest} at ${self}`
-    const differs = "the epoch, faults, f, durable, node IDs or keys differ"
+    const differs = "the epoch, faults, f, durable, node IDs, keys or weights differ"
     return {
       code: "wrong_group",
       detail: `${reason} (${differs}); use the same group file everywhere`

@@ -6,7 +6,9 @@ import {
   checkIntersection,
   makeQuorumSystem,
   makeThresholdQuorum,
-  type QuorumSystem
+  makeWeightedQuorum,
+  type QuorumSystem,
+  sumWeights
 } from "./QuorumSystem.ts"
 import type { Quorum } from "./quorumPredicate.ts"
 import { isValidRule, listRuleMembers, type QuorumRule, RuleQuorum } from "./quorumRule.ts"
@@ -93,12 +95,18 @@ export const first = <R>(): Policy<R, R, "reply"> =>
 /**
  * Waits for more than half of the called nodes, and returns their replies sorted by node ID. If the
  * call targets only some members, these replies may not form a quorum of the group, so consider
- * {@link quorum} instead.
+ * {@link quorum} instead. In a weighted group, it waits for more than half of their total weight.
  */
 export const majority = <R>(): Policy<R, ReadonlyArray<Vote<R>>, "replies"> =>
-  collect((system, targets) =>
-    makeThresholdQuorum("majority", system.size, Math.floor(targets.count / 2) + 1)
-  )
+  collect((system, targets) => {
+    if (!system.isWeighted)
+      return makeThresholdQuorum("majority", system.size, Math.floor(targets.count / 2) + 1)
+    const total = sumWeights(system, targets.ranks().map(system.member))
+    const weights = system.members.map((node, rank) =>
+      targets.has(rank) ? system.weightOf(node) : 0
+    )
+    return makeWeightedQuorum("majority", weights, Math.floor(total / 2) + 1)
+  })
 
 /**
  * Waits for a quorum of the group (`system.quorum`), and returns its replies sorted by node ID.
@@ -178,7 +186,7 @@ export const all = <R>(): Policy<R, ReadonlyArray<Vote<R>>, "replies"> =>
 
 /**
  * Waits for a fixed number of nodes, and returns their replies sorted by node ID. Prefer
- * {@link quorum} or {@link named}, which adapt when the membership changes.
+ * {@link quorum} or {@link named}, which respect weights and adapt to membership changes.
  *
  * @param needed the number of replies. A call that targets fewer nodes fails immediately.
  * @throws RangeError if `needed` is not a positive integer
@@ -211,7 +219,8 @@ export interface MatchingOptions {
 
 /**
  * Waits until enough nodes have sent replies with the same key, and returns one of these replies.
- * By default, it requires one node in a crash-tolerant group and f + 1 nodes in a Byzantine group.
+ * By default, it requires one node in a crash-tolerant group and f + 1 nodes in a Byzantine group,
+ * or nodes with a total weight of f + 1 if the group has weights.
  *
  * Only the keys are compared, so any field of the result that is not part of the key is the
  * unverified claim of a single node. Large replies are cheapest if they are identical, because only

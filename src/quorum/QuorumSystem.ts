@@ -254,9 +254,17 @@ export const makeQuorumSystem = (
   return first ?? withView(makeUniformView(model, weights, totalWeight, f))
 }
 
-/** Returns true for a valid weight of a member. */
-export const isWeight = (weight: number): boolean =>
+const isWeight = (weight: number): boolean =>
   Number.isInteger(weight) && weight >= 1 && weight <= LIMITS.weightMax
+
+/** @throws RangeError unless a `weights` option has one valid weight for each node */
+export const checkWeights = (weights: ReadonlyArray<number>, nodes: number): void => {
+  if (weights.length === nodes && weights.every(isWeight)) return
+  throw new RangeError(
+    `invalid weights [${weights.join(", ")}]: expected an integer from 1 to ` +
+      `${LIMITS.weightMax} for each of the ${nodes} nodes`
+  )
+}
 
 /** Returns the total weight of distinct nodes. */
 export const sumWeights = (system: QuorumSystem, nodes: Iterable<NodeId>): number =>

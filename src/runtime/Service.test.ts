@@ -50,6 +50,15 @@ describe("service client default policies", () => {
       assert.deepEqual([needed, received], [2, 1])
     }).pipe(Effect.provide(mockReplies("a", "b", "c", "d")))
   )
+  it.effect("a multiparty call does not trust many matching replies of little weight", () =>
+    Effect.gen(function* () {
+      const nodes = ReliableBroadcast.mock(
+        { broadcast: (_, node) => ({ text: node <= 3 ? "forged" : "a" }) },
+        { weights: [1, 1, 1, 3, 4] }
+      )
+      assert.equal((yield* Effect.provide(broadcast, nodes)).text, "a")
+    })
+  )
   it.effect("a quorum call returns the replies of a quorum", () =>
     Effect.gen(function* () {
       const kv = yield* Kv

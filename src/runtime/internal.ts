@@ -8,6 +8,7 @@
 export { formatCount } from "../base/formatCount.ts"
 export { RankSet } from "../base/rankSet.ts"
 export { satisfiesRule, toBlockingRule } from "../quorum/quorumRule.ts"
+export { getTotalWeight } from "./group/groupSchema.ts"
 export * as Batches from "./protocol/Batches.ts"
 export * as Replication from "./protocol/Replication.ts"
 export { formatFatalError } from "./telemetry/environment.ts"

@@ -43,6 +43,8 @@ export { replay } from "./model-checker/replay.ts"
 export interface Options<Self, R = never, M = MethodsOf<Self>> extends LearnerOptions {
   /** The number of nodes. Their IDs are 1 to `nodes`. */
   readonly nodes: number
+  /** The weights of nodes 1, 2 and so on, like `weight` in a group file. The default is 1 each. */
+  readonly weights?: ReadonlyArray<number>
   /** Named quorum rules, in the same form as `quorums` in a group file. */
   readonly quorums?: QuorumRules
   /**
@@ -335,10 +337,10 @@ const prepare = <Self, R>(
     const { spec } = protocol
     const { nodes, byzantine, crashes = 0, clock = { stepMs: 0, steps: 0 } } = options
     const { timers = clock.steps === 0 ? 1 : 0 } = options
-    const { quorums, learners, agree, allowStalls } = options
+    const { weights, quorums, learners, agree, allowStalls } = options
     const { statesMax = 20_000_000 } = options
     const model = byzantine === undefined && learners === undefined ? "crash" : "byzantine"
-    const group = { model, quorums, learners, agree, allowStalls } as const
+    const group = { model, weights, quorums, learners, agree, allowStalls } as const
     const system = buildInitialSystem(spec, group, nodes)
     const ids = system.members
     const identities = new Identities(spec, ids)

@@ -28,6 +28,16 @@ const TEXT_BANS: ReadonlyArray<TextBan> = [
     except: /^$/,
     instead: "fix the test or delete it"
   },
+  {
+    // With weights, no count of nodes identifies a quorum. The exempt files define or test quorums,
+    // print them, use the size as a lower bound only, or belong to a protocol that rejects weights.
+    names: /\.sizeMin\b|\bsystem\.faults\b|\b(faults|sizeMin)\b[\w, ]*}( = \S*system|: Quorum)/,
+    except: new RegExp(
+      "^(test|bench|docs/(concepts|decisions)|src/(quorum|testing|runtime/group))/|\\.test\\.ts$|" +
+        "/(voteRouting|noQuorum|keygen|hetpaxos/groupGraph)\\.ts$"
+    ),
+    instead: "system.isQuorum(nodes), because a count ignores weights"
+  },
   { names: /@ts-(ignore|nocheck)\b/, except: /^$/, instead: "fix the type" },
   {
     names: /@ts-expect-error\b/,

@@ -143,3 +143,12 @@ describe("the file checks", () => {
     ])
   })
 })
+
+it.each([
+  "votes.length >= system.quorum.sizeMin",
+  "count > 2 * system.faults",
+  "const { faults, size } = context.system",
+  "({ faults }: QuorumSystem) => faults + 1"
+])("checkText rejects a quorum that a protocol decides by a count: %s", (text) => {
+  expect(checkText({ path: "examples/a/a.ts", text })).toHaveLength(1)
+})

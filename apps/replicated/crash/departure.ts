@@ -99,7 +99,8 @@ const isActiveAtMajority = (
   { number, group }: EpochView,
   responses: ReadonlyArray<ChangeResponse>
 ): boolean =>
-  findActive(mergeEpochs(responses, Math.floor(group.nodes.length / 2) + 1))?.number === number
+  findActive(mergeEpochs(responses, (same) => 2 * same.length > group.nodes.length))?.number ===
+  number
 
 /** The group has continued without the member in this data directory. */
 export class RemovedError extends Error {

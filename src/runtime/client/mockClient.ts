@@ -11,7 +11,7 @@ import type { NodeId } from "../../base/NodeId.ts"
 import { RankSet } from "../../base/rankSet.ts"
 import { selectFailure } from "../../client/callOutcome.ts"
 import type { CallPort, CallSpec, Failure, TargetOutcome } from "../../client/callTypes.ts"
-import { makeQuorumSystem } from "../../quorum/QuorumSystem.ts"
+import { checkWeights, makeQuorumSystem } from "../../quorum/QuorumSystem.ts"
 import { toFailureReply } from "../../server/handlers/directives.ts"
 import type { HandlerFunction } from "../../server/types/protocol.ts"
 import { ResponseBuilder } from "../../wire/status.ts"
@@ -31,8 +31,11 @@ export const makeMockPort = (
   nodes: AnyMock,
   options: MockOptions = {}
 ): CallPort => {
-  const members = Array.from({ length: options.nodes ?? 4 }, (_, i) => i + 1)
-  const system = makeQuorumSystem(members, options.faults ?? "byzantine")
+  const { faults = "byzantine", weights, nodes: size = weights?.length ?? 4 } = options
+  const members = Array.from({ length: size }, (_, i) => i + 1)
+  if (weights !== undefined) checkWeights(weights, size)
+  const getWeight = (node: NodeId) => weights?.[node - 1] ?? 1
+  const system = makeQuorumSystem(members, faults, undefined, {}, undefined, getWeight)
   const methods = new Map(getMethods(service).map((info) => [info.id, info]))
   const streams = new OpenStreams()
   const port: CallPort = {

@@ -3,6 +3,7 @@ import { Effect } from "effect"
 import { assert, it } from "vitest"
 import { GroupConfigError } from "../../../src/runtime/group/errors.ts"
 import { Group, type GroupConfig, parseGroup } from "../../../src/runtime/group/Group.ts"
+import { decodePlan, toEpochPlan, toGroupConfig } from "../../../src/runtime/group/groupPlan.ts"
 import {
   allowsAnonymous,
   canConnect,
@@ -100,9 +101,46 @@ it("the group digest covers the epoch, which defaults to 1 and must be a positiv
   }
 })
 
+const weighted = (...weights: ReadonlyArray<number>) => ({
+  ...config,
+  nodes: weights.map((weight, i) => ({ id: i + 1, address: `127.0.0.1:700${i + 1}`, weight }))
+})
+
+it("weights determine f, and are part of the group digest and of an epoch's configuration", () => {
+  const group = parsed(weighted(3_000, 1, 4_000))
+  assert.equal(group.system.faults, 3_500)
+  const text = '["quorate-group/1","demo",1,"crash",3500,false,[1,2,3],[],{},null,117440512,'
+  const digest = createHash("sha256").update(`${text}[3000,1,4000]]`).digest()
+  assert.deepEqual([...group.digest], [...digest])
+  const plan = toEpochPlan(group)
+  assert.deepEqual(decodePlan(plan.encodedConfig, "demo")?.group.digest, group.digest)
+  assert.notProperty(toGroupConfig(plan), "f")
+  assert.deepEqual(parsed(weighted(1, 1, 1)).digest, parsed(config).digest)
+  const fragile = toEpochPlan(parsed({ ...weighted(5, 5), f: 4 }))
+  assert.equal(parsed(toGroupConfig(fragile)).system.faults, 4)
+})
+
+const all = { needed: 2, of: [1, 2] }
 const nodes = (...entries: ReadonlyArray<unknown>) => ({ ...config, nodes: entries })
 const named = (rule: unknown) => ({ ...config, quorums: { read: rule } })
 const invalidGroups: ReadonlyArray<readonly [string, unknown, RegExp]> = [
+  ["a weight of 0", weighted(1, 0, 1), /nodes\[1\]\.weight: invalid weight 0; expected an integer/],
+  ["a weight above the limit", weighted(2 ** 42 + 1), /invalid weight 4398046511105/],
+  [
+    "weights that tolerate no faulty node",
+    weighted(5, 5),
+    /too little total weight \(10\) to tolerate crash faults of weight 5; add nodes or set "f": 4$/
+  ],
+  [
+    "weights together with learners",
+    {
+      ...weighted(2, 1),
+      faults: "byzantine",
+      learners: { a: { quorum: all } },
+      agree: [{ learners: ["a"], while: all }]
+    },
+    /a group with learners cannot have weights/
+  ],
   [
     "a non-boolean tls",
     nodes({ id: 1, address: "127.0.0.1:7001", tls: "yes" }),
@@ -187,7 +225,7 @@ const invalidGroups: ReadonlyArray<readonly [string, unknown, RegExp]> = [
   [
     "an unknown key in a node",
     nodes({ id: 1, adress: "x" }),
-    /^g\.json: nodes\[0\]: unknown key "adress"; expected one of id, address, tls, key$/
+    /^g\.json: nodes\[0\]: unknown key "adress"; expected one of id, address, tls, key, weight$/
   ],
   [
     "a node without an address",

@@ -35,7 +35,7 @@ export { parseGroup } from "./parseGroup.ts"
  *   nodes: Group.nodes("127.0.0.1:7001, 127.0.0.1:7002, 127.0.0.1:7003")
  * })
  *
- * export const quorumSize = Effect.map(Group, ({ system }) => system.quorum.sizeMin).pipe(
+ * export const members = Effect.map(Group, ({ system }) => system.members).pipe(
  *   Effect.provide(Local)
  * )
  * ```

@@ -11,8 +11,8 @@ export type TransportKind = "http2" | "tcp" | "unary"
 
 /**
  * The configuration of a group (a cluster of nodes), as stored in a *group file* such as
- * `group.json`. All members and clients must agree on the name, epoch, members, keys, fault model,
- * quorums, durability and state limit.
+ * `group.json`. All members and clients must agree on the name, epoch, members, keys, weights,
+ * fault model, quorums, durability and state limit.
  *
  * @example
  * ```ts
@@ -48,9 +48,9 @@ export interface GroupConfig {
   readonly faults: FaultModel
   /**
    * The number of faulty members to tolerate. A group that is too small to tolerate any fault must
-   * set it to 0 explicitly.
+   * set it to 0 explicitly. If the nodes have weights, it is the faulty members' total weight.
    *
-   * @defaultValue the maximum that the number of nodes allows
+   * @defaultValue the maximum that the number of nodes, or their total weight, allows
    */
   readonly f?: number
   /**
@@ -154,6 +154,13 @@ export interface GroupConfig {
      * require it.
      */
     readonly key?: string
+    /**
+     * The member's voting weight, such as its stake: an integer from 1 to 2^42. Quorums and `f` are
+     * measured in weight. A group with `learners` cannot have weights.
+     *
+     * @defaultValue 1
+     */
+    readonly weight?: number
   }>
 }
 

@@ -58,7 +58,8 @@ export const toEpochPlan = (group: Group["Service"]): GroupPlan => {
         id,
         address: address.replace(HTTPS_PREFIX, ""),
         tls: HTTPS_PREFIX.test(address),
-        ...(key && { key: toHex(key) })
+        ...(key && { key: toHex(key) }),
+        ...(system.weightOf(id) > 1 && { weight: system.weightOf(id) })
       }
     })
   })
@@ -68,7 +69,8 @@ export const toEpochPlan = (group: Group["Service"]): GroupPlan => {
 /** Returns an epoch's group file as an operator would write it, with common defaults omitted. */
 export const toGroupConfig = ({ system, encodedConfig }: EpochPlan): GroupConfig => {
   const { f, transport, nodes, ...config } = JSON.parse(new TextDecoder().decode(encodedConfig))
-  const isDefault = f > 0 && f === getFaultsMax(config.faults, system.size)
+  const toleratesFault = system.members.some((node) => system.weightOf(node) <= f)
+  const isDefault = toleratesFault && f === getFaultsMax(config.faults, system.totalWeight)
   const nodeConfigs = nodes.map(({ tls, ...node }: GroupConfig["nodes"][number]) => {
     return { ...node, ...(tls && { tls }) }
   })

@@ -111,11 +111,17 @@ const Node = Schema.Struct({
     Schema.makeFilter(isAddress)
   ),
   tls: Schema.optional(Flag),
-  key: Schema.optional(PublicKey)
+  key: Schema.optional(PublicKey),
+  weight: Schema.optional(integer("weight", 1, LIMITS.weightMax))
 })
 
+/** Returns the sum of the nodes' weights, which is their number if they have no weights. */
+export const getTotalWeight = (
+  nodes: ReadonlyArray<{ readonly weight?: number | undefined }>
+): number => nodes.reduce((sum, { weight = 1 }) => sum + weight, 0)
+
 const describeFaults = ({ faults, nodes }: GroupConfig): string => {
-  const faultsMax = getFaultsMax(faults, nodes.length)
+  const faultsMax = getFaultsMax(faults, getTotalWeight(nodes))
   return `an integer from 0 to ${faultsMax} (default: ${faultsMax})`
 }
 
@@ -132,7 +138,7 @@ export const GroupFile = Schema.Struct({
     Schema.isBetweenLength(1, LIMITS.membersMax, { expected: `1 to ${LIMITS.membersMax}` })
   ),
   f: Schema.optional(
-    integer("number of faults", 0, LIMITS.membersMax, { expectedIn: describeFaults })
+    integer("number of faults", 0, Number.MAX_SAFE_INTEGER, { expectedIn: describeFaults })
   ),
   epoch: Schema.optional(integer("epoch", 1, 2 ** 32 - 1)),
   quorums: Schema.optional(byName(Rule, RULE_EXAMPLE, 0)),

@@ -20,7 +20,7 @@ import { makeQuorumSystem, type QuorumSystem } from "../../quorum/QuorumSystem.t
 import type { SecurityLevel } from "../../wire/linkHello.ts"
 import { formatValue, GroupConfigError, makeConfigError } from "./errors.ts"
 import type { ParsedGroup } from "./groupConfig.ts"
-import { decode, GroupFile } from "./groupSchema.ts"
+import { decode, GroupFile, getTotalWeight } from "./groupSchema.ts"
 import { isLoopback } from "./linkPolicy.ts"
 import { parseLearners, parseQuorums } from "./parseQuorums.ts"
 
@@ -121,7 +121,7 @@ const parseKey = (key: string, location: string): Uint8Array => {
   )
 }
 
-/** Builds the quorum system. A group too small to tolerate a fault must set `"f": 0` explicitly. */
+/** Builds the quorum system. A group too small to tolerate a fault must set `f` explicitly. */
 const parseQuorumSystem = (
   config: GroupFile,
   members: ReadonlyArray<NodeId>,
@@ -130,10 +130,31 @@ const parseQuorumSystem = (
   const { faults } = config
   const quorums = parseQuorums(config, members, location)
   const learners = parseLearners(config, members, location)
-  if (learners !== undefined) return makeQuorumSystem(members, faults, 0, quorums, learners)
-  const faultsMax = getFaultsMax(faults, members.length)
-  const faultCount = config.f ?? Math.max(1, faultsMax)
-  if (faultCount <= faultsMax) return makeQuorumSystem(members, faults, faultCount, quorums)
+  const weights = new Map(config.nodes.map(({ id, weight = 1 }) => [id, weight]))
+  const totalWeight = getTotalWeight(config.nodes)
+  const isWeighted = totalWeight > members.length
+  if (learners !== undefined) {
+    if (!isWeighted) return makeQuorumSystem(members, faults, 0, quorums, learners)
+    const hint = 'remove "weight", and list a node several times in a rule instead'
+    throw makeConfigError(location, "a group with learners cannot have weights", hint)
+  }
+  const faultsMax = getFaultsMax(faults, totalWeight)
+  const faultCount = config.f ?? Math.max(Math.min(...weights.values()), faultsMax)
+  if (faultCount <= faultsMax)
+    return makeQuorumSystem(
+      members,
+      faults,
+      faultCount,
+      quorums,
+      undefined,
+      (id) => weights.get(id)!
+    )
+  if (isWeighted) {
+    const reason =
+      `too little total weight (${totalWeight}) ` +
+      `to tolerate ${faults} faults of weight ${faultCount}`
+    throw makeConfigError(location, reason, `add nodes or set "f": ${faultsMax}`)
+  }
   const faultsText = faultCount === 1 ? `1 ${faults} fault` : `${faultCount} ${faults} faults`
   const reason = `too few nodes (${members.length}) to tolerate ${faultsText}`
   const hint = `list at least ${getMembersMin(faults, faultCount)} nodes or set "f": ${faultsMax}`
@@ -242,7 +263,8 @@ const computeGroupDigest = (group: DigestFields): Uint8Array => {
     keys.size === 0 ? [] : members.map((node) => toHex(keys.get(node)!)),
     system.rules,
     system.learners ?? null,
-    stateBytesMax
+    stateBytesMax,
+    ...(system.isWeighted ? [members.map(system.weightOf)] : [])
   ])
   return sha256(new TextEncoder().encode(text))
 }

@@ -232,9 +232,15 @@ export interface MockOptions {
   /**
    * The number of nodes. Their IDs start at 1.
    *
-   * @defaultValue 4
+   * @defaultValue the number of `weights`, or 4
    */
   readonly nodes?: number
+  /**
+   * The weights of nodes 1, 2 and so on, like `weight` in a group file.
+   *
+   * @defaultValue a weight of 1 for every node
+   */
+  readonly weights?: ReadonlyArray<number>
   /**
    * The fault model, which determines the quorum sizes.
    *

@@ -147,10 +147,10 @@ export class PhaseMessageChecker {
     )
   }
 
-  /** The number of correct nodes that have sent messages in this instance. */
-  countSenders(lane: LaneKey, index: number): number {
+  /** Returns the correct nodes that have sent messages in this instance. */
+  listSenders(lane: LaneKey, index: number): ReadonlyArray<NodeId> {
     const sent = this.byInstance.get(`${lane}/${index}`) ?? []
-    return this.run.live.filter((sender) => sent.some(({ node }) => node === sender)).length
+    return this.run.live.filter((sender) => sent.some(({ node }) => node === sender))
   }
 
   /**

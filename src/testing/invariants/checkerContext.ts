@@ -28,10 +28,14 @@ export interface CheckersOptions {
   readonly correct: ReadonlyArray<NodeId>
   /** By default, all nodes and clients have the same trust assumptions. */
   readonly trust?: Trust
-  /** The number of members that the smallest quorum omits. Defaults to the tolerated faults. */
+  /** The largest weight that a quorum can omit. Defaults to the tolerated faults. */
   readonly unreachableMax?: number
   readonly durable: boolean
   readonly members: number
+  /** Defaults to the number of members. */
+  readonly totalWeight?: number
+  /** Defaults to a weight of 1 for every member. */
+  readonly weightOf?: (node: NodeId) => number
   readonly model: FaultModel
   readonly guarantees: Guarantees
   readonly windowCalls: number

@@ -294,13 +294,15 @@ export class Checkers implements CheckerContext {
    * are assumed to have voted.
    */
   private checkQuorum(node: NodeId, lane: LaneKey, index: number): void {
-    const { guarantees, members, model } = this.options
+    const { guarantees, members, totalWeight = members, model } = this.options
     if (!guarantees.quorums) return
-    const faults = model === "crash" ? 0 : Math.floor((members - 1) / 3)
-    const senders = this.messages.countSenders(lane, index) + members - this.correct.size
-    if (2 * senders > members + faults) return
+    const faults = model === "crash" ? 0 : Math.floor((totalWeight - 1) / 3)
+    const unchecked = totalWeight - this.weigh([...this.correct])
+    const senders = this.weigh(this.messages.listSenders(lane, index)) + unchecked
+    if (2 * senders > totalWeight + faults) return
     const detail = `finished ${this.formatInstance(lane, index)} with votes`
-    this.fail(`quorum: node ${node} ${detail} from only ${senders} of ${members} members`)
+    const unit = totalWeight === members ? "members" : "units of weight"
+    this.fail(`quorum: node ${node} ${detail} from only ${senders} of ${totalWeight} ${unit}`)
   }
 
   /**
@@ -313,6 +315,10 @@ export class Checkers implements CheckerContext {
     return message.kind === "phase" && this.messages.onSent(node, message)
   }
 
+  private weigh(nodes: ReadonlyArray<NodeId>): number {
+    return nodes.reduce((sum, node) => sum + (this.options.weightOf?.(node) ?? 1), 0)
+  }
+
   /** Checks that a quorum has received the messages that `node` is truncating. */
   private checkReceived(node: NodeId, sequence: number): void {
     const { members, model, unreachableMax } = this.options
@@ -320,7 +326,7 @@ export class Checkers implements CheckerContext {
     const lagging = [...this.correct].filter(
       (other) => other !== node && !this.order.hasReceivedBelow(other, node, sequence)
     )
-    if (lagging.length <= faults) return
+    if (this.weigh(lagging) <= faults) return
     const detail = `truncated its messages below sequence number ${sequence}`
     this.fail(`P5: node ${node} ${detail}, but nodes ${lagging} have not received them`)
   }

@@ -2,7 +2,7 @@
 import { create } from "@bufbuild/protobuf"
 import { assert, it } from "vitest"
 import { ChangeResponseSchema } from "../../../../gen/paxos/v1/members_pb.ts"
-import { mergeEpochs } from "../../members.ts"
+import { isMajority, mergeEpochs } from "../../members.ts"
 
 const epoch = (number: number, state: string, group = "old", connected = [1]) => ({
   number,
@@ -12,6 +12,7 @@ const epoch = (number: number, state: string, group = "old", connected = [1]) =>
 })
 const report = (...epochs: Array<ReturnType<typeof epoch>>) =>
   create(ChangeResponseSchema, { epochs })
+const isTwo = (reporters: ReadonlyArray<unknown>) => reporters.length >= 2
 const summarize = (known: ReturnType<typeof mergeEpochs>) =>
   known.map(({ number, state, group, connected }) => [number, state, group.group, connected])
 
@@ -29,13 +30,18 @@ it("mergeEpochs lists a member as caught up only if enough reports agree", () =>
   const begunIn = (...answers: Parameters<typeof mergeEpochs>) =>
     mergeEpochs(...answers)[0]!.caughtUp
   assert.deepStrictEqual(begunIn([report(starting)]), [3])
-  assert.deepStrictEqual(begunIn([report(starting), report(connected)], 2), [3])
-  assert.deepStrictEqual(begunIn([report(connected), report(connected)], 2), [3, 4])
+  assert.deepStrictEqual(begunIn([report(starting), report(connected)], isTwo), [3])
+  assert.deepStrictEqual(begunIn([report(connected), report(connected)], isTwo), [3, 4])
 })
 
 it("mergeEpochs ignores a single Byzantine member, even if it repeats its report", () => {
   const forged = epoch(9, "active", "mine", [4])
   const byzantine = report(forged, forged, epoch(1, "over", "mine", [4, 4]))
   const answers = [byzantine, report(epoch(1, "active")), report(epoch(1, "active"))]
-  assert.deepStrictEqual(summarize(mergeEpochs(answers, 2)), [[1, "active", "old", [1]]])
+  assert.deepStrictEqual(summarize(mergeEpochs(answers, isTwo)), [[1, "active", "old", [1]]])
+})
+
+it("isMajority weighs the members that have replied, and ignores other nodes", () => {
+  const nodes = [{ id: 1, weight: 3 }, { id: 2 }, { id: 3 }]
+  assert.deepStrictEqual([isMajority(nodes, [1]), isMajority(nodes, [2, 3, 4])], [true, false])
 })

@@ -15,15 +15,14 @@ import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
-import * as Stream from "effect/Stream"
-import { Group, type GroupConfig } from "quorate"
+import { Group, type GroupConfig, Quorum } from "quorate"
 import { formatCount } from "#internal/runtime"
-import type { ChangeResponse, Epoch } from "../../../../gen/paxos/v1/members_pb.ts"
+import type { ChangeResponse } from "../../../../gen/paxos/v1/members_pb.ts"
 import { Members } from "../../../../gen/paxos/v1/members_quorate.ts"
 import { ReportedError } from "../../../lib/errors.ts"
 import { stringArgument, stringFlag } from "../../../lib/flags.ts"
 import { withHelp } from "../../../lib/help.ts"
-import { type EpochView, mergeEpochs, withNodes } from "../../members.ts"
+import { type EpochView, isMajority, mergeEpochs, withNodes } from "../../members.ts"
 import { GroupFile, GroupLayer } from "./connect.ts"
 import { makeUsageError, parseSeconds } from "./encoding.ts"
 import { NO_QUORUM_HINT } from "./noQuorum.ts"
@@ -41,43 +40,51 @@ const PUBLIC_KEY = stringFlag(
   "KEY",
   "The new member's public key; required if the group lists keys"
 ).pipe(Flag.optional)
+const WEIGHT = stringFlag(
+  "weight",
+  "N",
+  "The new member's voting weight (default: the replaced member's, or 1)"
+).pipe(Flag.optional)
 export const TIMEOUT = stringFlag(
   "timeout",
   "DURATION",
   "Cancel the change if the member does not join in time (default: 1h)"
 ).pipe(Flag.withDefault("1h"))
 
-const parseMember = (text: string, key: Option.Option<string>) => {
+const parseMember = (text: string, key = Option.none<string>(), weight = Option.none<string>()) => {
   const [, id, address] = /^(\d+)=(.+)$/.exec(text) ?? []
   if (id === undefined || address === undefined)
     return makeUsageError(`invalid member "${text}": expected ID=HOST:PORT`)
+  if (Option.isSome(weight) && !/^[1-9]\d*$/.test(weight.value))
+    return makeUsageError(`invalid weight "${weight.value}": expected a positive integer`)
   const node: MemberConfig = {
     id: Number(id),
     address,
-    ...(Option.isSome(key) && { key: key.value })
+    ...(Option.isSome(key) && { key: key.value }),
+    ...(Option.isSome(weight) && { weight: Number(weight.value) })
   }
   return Effect.succeed(node)
 }
 
 const ADD = Command.make(
   "add",
-  { node: NODE, key: PUBLIC_KEY, wait: TIMEOUT },
-  ({ node, key, wait }) =>
-    Effect.flatMap(parseMember(node, key), (added) => changeMembers(undefined, added, wait))
+  { node: NODE, key: PUBLIC_KEY, weight: WEIGHT, wait: TIMEOUT },
+  ({ node, key, weight, wait }) =>
+    Effect.flatMap(parseMember(node, key, weight), (added) => changeMembers(undefined, added, wait))
 )
 
 const REMOVE = Command.make("remove", { id: ID }, ({ id }) => changeMembers(id))
 
 const REPLACE = Command.make(
   "replace",
-  { id: ID, node: NODE, key: PUBLIC_KEY, wait: TIMEOUT },
-  ({ id, node, key, wait }) =>
-    Effect.flatMap(parseMember(node, key), (added) => changeMembers(id, added, wait))
+  { id: ID, node: NODE, key: PUBLIC_KEY, weight: WEIGHT, wait: TIMEOUT },
+  ({ id, node, key, weight, wait }) =>
+    Effect.flatMap(parseMember(node, key, weight), (added) => changeMembers(id, added, wait))
 )
 
 const UPDATE = Command.make("update", { node: NODE, wait: TIMEOUT }, ({ node, wait }) =>
   Effect.gen(function* () {
-    const { id, address } = yield* parseMember(node, Option.none())
+    const { id, address } = yield* parseMember(node)
     const { known, newest } = yield* currentMembers
     const member = newest.group.nodes.find((it) => it.id === id)
     if (member === undefined) return yield* makeNotMemberError(id, newest)
@@ -150,7 +157,11 @@ const changeMembers = Effect.fnUntraced(function* (
   const staying = nodes.filter(({ id }) => id !== removed && id !== added?.id)
   // A new member uses TLS if all existing members do.
   const tls = nodes.every((node) => node.tls) && { tls: true }
-  const joining = added === undefined ? [] : [{ ...former, ...added, ...tls }]
+  const weight = added?.weight ?? nodes.find(({ id }) => id === removed)?.weight ?? 1
+  const { weight: _, ...unweighted } = { ...former, ...added! }
+  // Groups are compared in their canonical form, which omits the default weight.
+  const joining =
+    added === undefined ? [] : [{ ...unweighted, ...(weight > 1 && { weight }), ...tls }]
   const members = [...staying, ...joining].sort((a, b) => a.id - b.id)
   const next: GroupConfig = {
     ...withNodes(newest.group, members),
@@ -173,15 +184,15 @@ export const makeNotMemberError = (id: number, { group }: EpochView) =>
 /** Sends a step that changes nothing, and returns the known epochs once a majority has replied. */
 const readMembers = Effect.fnUntraced(function* (step: Step) {
   for (let tries = 1; ; tries++) {
-    const answers = yield* broadcastStep(step)
-    const known = mergeEpochs(answers.values(), yield* oneCorrectSize)
+    const { answers, known } = yield* broadcastStep(step)
     const newest = known.findLast(({ state }) => state === "active")
     // No epoch is active between the end of one epoch and the start of the next, so retry then.
-    if (newest !== undefined && answers.size * 2 > newest.group.nodes.length)
+    if (newest !== undefined && isMajority(newest.group.nodes, [...answers.keys()]))
       return { known, newest }
     if (tries === ATTEMPTS_MAX) {
-      const members = newest?.group.nodes.map(({ id }) => id) ?? (yield* Group).system.members
-      yield* Console.error(describeNoMajority(members, answers))
+      const { members, weightOf } = (yield* Group).system
+      const nodes = newest?.group.nodes ?? members.map((id) => ({ id, weight: weightOf(id) }))
+      yield* Console.error(describeNoMajority(nodes, [...answers.keys()]))
       return yield* new ReportedError()
     }
     yield* Effect.sleep(POLL_MS)
@@ -199,12 +210,15 @@ export const currentMembers = readMembers({ case: undefined })
 export const currentMembersAsOperator = readMembers({ case: "cancel", value: 0 })
 
 const describeNoMajority = (
-  members: ReadonlyArray<number>,
-  answers: ReadonlyMap<number, ChangeResponse>
+  members: Parameters<typeof isMajority>[0],
+  answering: ReadonlyArray<number>
 ): string => {
-  const silent = members.filter((id) => !answers.has(id))
-  const [replied, needed] = [members.length - silent.length, Math.floor(members.length / 2) + 1]
-  if (replied >= needed) return "no active epoch: a membership change is in progress; retry shortly"
+  const silent = members.map(({ id }) => id).filter((id) => !answering.includes(id))
+  const isWeighted = members.some(({ weight = 1 }) => weight > 1)
+  const replied = members.length - silent.length
+  const needed = isWeighted ? "more than half of the weight" : Math.floor(members.length / 2) + 1
+  if (isMajority(members, answering))
+    return "no active epoch: a membership change is in progress; retry shortly"
   const count = `${replied} of ${formatCount(members.length, "node")} replied, ${needed} required`
   const nodes = silent.map((id) => `node ${id}`).join(", ")
   return `no quorum: ${count}; no reply from ${nodes}; ${NO_QUORUM_HINT}`
@@ -240,16 +254,15 @@ export const reconfigure = Effect.fnUntraced(function* (
   const resumable = known.find((it) => !isLocal && isAnnounced(it) && isSameGroup(it.group, next))
   const epoch = resumable?.number ?? known.at(-1)!.number + 1
   const text = formatGroupFile({ ...next, epoch })
-  const needed = yield* oneCorrectSize
-  const agree = (epochs: ReadonlyArray<Epoch>): boolean => epochs.length >= needed
   let [isReady, lastPrinted] = [false, ""]
   let waiting: string | undefined
   for (;;) {
-    const answers = yield* broadcastStep({ case: "announce", value: text })
+    const { answers, hasCorrect } = yield* broadcastStep({ case: "announce", value: text })
+    const agree = (some: ReadonlyArray<{ id: number }>) => hasCorrect(some.map(({ id }) => id))
     if (isReady) yield* broadcastStep({ case: "activate", value: epoch })
     const reports = next.nodes.flatMap(({ id }) => {
       const known = answers.get(id)?.epochs.find(({ number }) => number === epoch)
-      return known === undefined || id === awaited?.id ? [] : [known]
+      return known === undefined || id === awaited?.id ? [] : [{ ...known, id }]
     })
     const [active, others] = [true, false].map((is) =>
       reports.filter(({ state }) => (state === "active") === is)
@@ -307,10 +320,7 @@ const cancelChange = Effect.fnUntraced(function* (epoch: number, { id, wait }: J
 const waitForCatchUp = Effect.fnUntraced(function* (id: number, epoch: number) {
   let lastPrinted = ""
   for (;;) {
-    const known = mergeEpochs(
-      (yield* broadcastStep({ case: undefined })).values(),
-      yield* oneCorrectSize
-    )
+    const { known } = yield* broadcastStep({ case: undefined })
     const newest = known.findLast(({ number, state }) => number >= epoch && state === "active")
     if (newest?.caughtUp.includes(id) === true) return
     if (newest !== undefined && !newest.group.nodes.some((node) => node.id === id))
@@ -330,7 +340,9 @@ const isSameGroup = (one: GroupConfig, other: GroupConfig): boolean =>
   JSON.stringify({ ...one, epoch: 0 }) === JSON.stringify({ ...other, epoch: 0 })
 
 const formatMembers = ({ nodes }: GroupConfig): string =>
-  nodes.map(({ id, address }) => `${id}=${address}`).join(" ")
+  nodes
+    .map(({ id, address, weight }) => `${id}=${address}${weight ? ` (weight ${weight})` : ""}`)
+    .join(" ")
 
 const formatEpoch = ({ number, state, connected, caughtUp, group }: EpochView): string => {
   const missing = group.nodes.filter(({ id }) => !connected.includes(id)).map(({ id }) => id)
@@ -362,30 +374,45 @@ export const ServeCommand = Context.Reference("quorate-kv/Serve", {
 })
 
 /**
- * The smallest number of members that is certain to include a correct one: f + 1 with Byzantine
- * faults, and 1 with crash faults.
+ * Sends a step to all members, and returns their replies and the epochs that a correct member
+ * reports. Fails if a correct member rejects the step.
  */
-const oneCorrectSize = Effect.map(Group, ({ system }) => system.oneCorrect.sizeMin)
-
-/** Sends a step to all members and returns their replies. Fails if a correct member rejects it. */
 const broadcastStep = Effect.fnUntraced(function* (step: Step) {
-  const answers = yield* collectReplies(step)
-  const problems = [...answers].filter(([, { error }]) => error !== "")
-  const needed = yield* oneCorrectSize
-  if (problems.length < needed) return answers
-  for (const [node, { error }] of problems.slice(0, needed))
-    yield* Console.error(`node ${node}: ${error}`)
-  return yield* new ReportedError()
+  const { answers, system } = yield* collectReplies(step)
+  const hasCorrect = (nodes: ReadonlyArray<number>) => system.isQuorum(nodes, system.oneCorrect)
+  const rejecting: Array<number> = []
+  for (const [node, { error }] of answers) {
+    if (error !== "") rejecting.push(node)
+    if (!hasCorrect(rejecting)) continue
+    for (const it of rejecting) yield* Console.error(`node ${it}: ${answers.get(it)!.error}`)
+    return yield* new ReportedError()
+  }
+  const known = mergeEpochs(answers.values(), (reporters) =>
+    hasCorrect([...answers.keys()].filter((node) => reporters.includes(answers.get(node)!)))
+  )
+  return { answers, known, hasCorrect }
 })
 
+/** Returns the replies, and the quorums of their epoch, which may be newer than the group file. */
 const collectReplies = Effect.fnUntraced(function* (step: Step) {
   const answers = new Map<number, ChangeResponse>()
+  let { system } = yield* Group
+  const record = Quorum.fold<ChangeResponse, unknown>(
+    undefined,
+    (_, reply, from) => answers.set(from, reply),
+    () => false
+  )
+  const policy: typeof record = {
+    start: (current, targets) => {
+      system = current
+      return record.start(current, targets)
+    }
+  }
   const { change } = yield* Members
-  yield* change.replies({ step }, { timeout: REPLY_TIMEOUT_MS }).pipe(
-    Stream.runForEach(({ from, message }) => Effect.sync(() => answers.set(from, message))),
+  yield* change({ step }, { policy, timeout: REPLY_TIMEOUT_MS }).pipe(
     Effect.catchTag("CallError", () => Effect.void)
   )
-  return answers
+  return { answers, system }
 })
 
 /** The client of the membership service, which reaches members in any epoch. */

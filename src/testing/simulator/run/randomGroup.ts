@@ -11,7 +11,7 @@ import { LIMITS, type Limits } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import { Prng } from "../../../base/prng.ts"
 import {
-  isWeight,
+  checkWeights,
   makeQuorumSystem,
   type QuorumSystem,
   sumWeights
@@ -116,11 +116,7 @@ export const buildInitialSystem = (
   nodes: number
 ): QuorumSystem => {
   const { weights, learners } = options
-  if (weights !== undefined && (weights.length !== nodes || !weights.every(isWeight)))
-    throw new RangeError(
-      `invalid weights [${weights.join(", ")}]: expected an integer from 1 to ` +
-        `${LIMITS.weightMax} for each of the ${nodes} nodes`
-    )
+  if (weights !== undefined) checkWeights(weights, nodes)
   if (weights !== undefined && learners !== undefined)
     throw new RangeError("conflicting options: a group with `learners` cannot have `weights`")
   const system = buildQuorumSystem(

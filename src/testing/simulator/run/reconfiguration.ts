@@ -57,8 +57,11 @@ export class SimOperator {
     const { random, epochs, faultsEndMs } = this.options
     const [previous, { plan, world }] = [this.getPrevious(number), epochs[number - 1]!]
     const { time } = world
-    const count = previous.plan.system.oneCorrect.sizeMin + random.below(2)
-    const early = random.shuffled(previous.checkers.live).slice(0, count)
+    const { isQuorum, oneCorrect } = previous.plan.system
+    const extra = random.below(2)
+    const early = random
+      .shuffled(previous.checkers.live)
+      .filter((_, i, live) => !isQuorum(live.slice(0, Math.max(0, i - extra)), oneCorrect))
     let mustDecommission = this.options.decommissions
     const act = (): void => {
       const hasHealed = time.nowMs > faultsEndMs

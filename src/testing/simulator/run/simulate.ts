@@ -42,6 +42,7 @@ import { LIMITS, type Limits } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import { Prng } from "../../../base/prng.ts"
 import { RankSet } from "../../../base/rankSet.ts"
+import { getBlockingSize } from "../../../quorum/FaultModel.ts"
 import { type QuorumSystem, sumWeights } from "../../../quorum/QuorumSystem.ts"
 import { inheritsState } from "../../../server/types/protocol.ts"
 import { History } from "../../History.ts"
@@ -262,8 +263,7 @@ class Simulator {
     const trust = this.trust
     const learners = Object.keys(system.learners?.named ?? {})
     const views = learners.length === 0 ? [system] : learners.map(system.forLearner)
-    const hasCustomQuorums =
-      system.isWeighted || learners.length > 0 || Object.keys(system.rules).length > 0
+    const hasCustomQuorums = learners.length > 0 || Object.keys(system.rules).length > 0
     const checkers = new Checkers({
       spec,
       guarantees,
@@ -275,6 +275,8 @@ class Simulator {
       voteTree: voteFanOut > 0,
       trust,
       members: members.length,
+      totalWeight: system.totalWeight,
+      weightOf: system.weightOf,
       correct: members.filter(
         (node) =>
           !this.byzantine.has(node) && !isGhost(this.options, node) && trust.getClass(node) >= 0
@@ -283,7 +285,9 @@ class Simulator {
       resolveEffect: (result) => (isEffect(result) ? runEffect(result) : result),
       // The quorum check only counts voters, so it is valid only for the default threshold quorums.
       ...(hasCustomQuorums && { guarantees: { ...guarantees, quorums: false } }),
-      unreachableMax: Math.max(...views.map(({ quorum }) => system.size - quorum.sizeMin)),
+      unreachableMax: system.isWeighted
+        ? getBlockingSize(model, system.totalWeight, system.faults) - 1
+        : Math.max(...views.map(({ quorum }) => system.size - quorum.sizeMin)),
       ...(epochs > 1 && { epoch })
     })
     const network = this.makeNetwork(checkers)
