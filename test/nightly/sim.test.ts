@@ -42,6 +42,7 @@ describe("npm run sim", () => {
       "waiting",
       "paxos",
       "pbft",
+      "pbft-weighted",
       "tendermint",
       "raft",
       "hotstuff",

@@ -52,6 +52,8 @@ export interface SimulatedProtocol
   readonly nodes: number
   /** The Byzantine nodes, or their number. Default: as many as the group tolerates. */
   readonly byzantine?: SimulateOptions["byzantine"]
+  /** Set to draw weights for the nodes in every run, instead of in one run in four. */
+  readonly alwaysWeighted?: boolean
   /**
    * Set if the protocol assumes that its first slot is 1. The simulator then never starts a run
    * near 2^31 or 2^32, as it otherwise does to find counter overflows (`highIndexes`).
@@ -223,6 +225,7 @@ export const RUNS: typeof PROTOCOLS = {
     }
   },
   pbft: pbftStore,
+  "pbft-weighted": { ...pbftStore, nodes: 5, alwaysWeighted: true },
   tendermint: {
     spec: TendermintNode.spec,
     recoveryBound: RECOVERY_BOUNDS.tendermint,

@@ -19,6 +19,7 @@ import { loadSimulation } from "./groupFiles.ts"
 import { RUNS, type SimulatedProtocol } from "./protocols.ts"
 import { REPLICATED_MODES, runReplicatedSeeds } from "./replicatedSeeds.ts"
 import type { BatchResult, SeedBatch } from "./seedBatch.ts"
+import { drawWeights } from "./weights.ts"
 
 export const runSeeds = async (seeds: SeedBatch): Promise<BatchResult> =>
   seeds.protocol !== undefined && seeds.protocol in REPLICATED_MODES
@@ -45,7 +46,8 @@ const runProtocolSeeds = (seeds: SeedBatch): BatchResult => {
     hashes.push(run.hash)
     traffic.push(run.traffic)
     if (run.recovery?.wasLeader === true) recoveries.push(run.recovery)
-    const title = `${group ?? protocol}, ${options.nodes} nodes, seed ${seed}`
+    const weights = options.weights ? ` with weights ${options.weights.join(":")}` : ""
+    const title = `${group ?? protocol}, ${options.nodes} nodes${weights}, seed ${seed}`
     const failed = reason === undefined ? undefined : describeFailure(seeds, options, title, check)
     if (failed !== undefined) failures.push(failed.failure)
     if (seeds.record) recorded = failed ?? recordRun(options, { title }, check)
@@ -87,9 +89,13 @@ const buildOptions = (
   const { calls, startsAtOne = false, recoveryBound, ...group } = entry
   const choices = Object.keys(calls).length === 0 ? [] : encodeCalls(group.spec, calls)
   const trace = seeds.trace && { trace: (line: string) => void process.stderr.write(`${line}\n`) }
+  const weights = drawWeights(entry, nodes, seed)
+  const byzantine = selectByzantine(entry, seeds, seed)
   return {
     ...group,
-    byzantine: selectByzantine(entry, seeds, seed),
+    weights,
+    // With weights, the simulator makes as many nodes Byzantine as the group tolerates.
+    byzantine: weights !== undefined && byzantine !== 0 ? nodes : byzantine,
     nodes,
     seed,
     choices,
