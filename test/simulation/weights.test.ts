@@ -25,7 +25,7 @@ it.effect.each([
   ["weights", { weights: [1, 2, 1, 1, 1, 1] }],
   ["weights that need every correct node", { weights: [3, 3, 1, 1, 1, 1] }],
   ["a rule that lists a node twice", { learners, agree }]
-] as const)("PBFT replaces a silent primary in a group with %s", ([, group]) =>
+] as const)("PBFT replaces an unresponsive primary in a group with %s", ([, group]) =>
   Simulation.check(
     pbft(store),
     {
