@@ -2,6 +2,7 @@
  * The `quorate keygen` command. It never overwrites a file, and generates one of the following:
  * - A group file, with private keys for its nodes and clients.
  * - A group file for the next epoch (the next membership), in which a new node replaces an old one.
+ * - Threshold keys: their public parts in the group file, and a secret share for each node.
  * - A single key.
  */
 import { existsSync, mkdirSync, rmSync, writeFileSync } from "node:fs"
@@ -10,17 +11,21 @@ import { dirname, join, relative, resolve, sep } from "node:path"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import { isObject } from "effect/Predicate"
+import { getErrorMessage } from "../../src/base/errorMessage.ts"
 import { formatCount } from "../../src/base/formatCount.ts"
 import { LIMITS } from "../../src/base/limits.ts"
+import { Bls } from "../../src/bls/index.ts"
 import { readJson } from "../../src/platform-node/files/readText.ts"
 import {
   formatSystemError,
   getSystemErrorCode,
   getSystemErrorHint
 } from "../../src/platform-node/files/systemError.ts"
+import { formatKeyShare } from "../../src/platform-node/keys/keyShares.ts"
 import { CLIENT_KEY_FILE, generateKey } from "../../src/platform-node/keys/nodeKeys.ts"
 import { GroupConfigError } from "../../src/runtime/group/errors.ts"
-import { type GroupConfig, parseGroup } from "../../src/runtime/group/Group.ts"
+import { type GroupConfig, type ParsedGroup, parseGroup } from "../../src/runtime/group/Group.ts"
+import { formatThresholdKeys, getThreshold } from "../../src/runtime/group/thresholdKeys.ts"
 import { CommandError, UsageError } from "../lib/errors.ts"
 import { booleanFlag, integerFlag, optional, stringFlag } from "../lib/flags.ts"
 import { withHelp } from "../lib/help.ts"
@@ -66,6 +71,7 @@ const FLAGS = {
     1,
     "With --from, the ID of a node to replace with a new node and key"
   ),
+  "threshold-keys": booleanFlag("threshold-keys", "Deal key shares for threshold-signed phases"),
   key: optional(stringFlag("key", "FILE", "Generate one private key and print its public key")),
   json: booleanFlag("json", "Print the result as JSON")
 }
@@ -83,6 +89,7 @@ export const KEYGEN = Command.make(
     details: `Writes these files to the output directory, and never overwrites a file:
   group.json   the group file, which every node and client needs
   node-N.pem   node N's private key (mode 600); copy it only to that node's machine
+  node-N.share node N's key share, with --threshold-keys; keep it next to node-N.pem
   client.pem   the default client's key, or client-N.pem with --clients N
 
 In a crash-tolerant group, each node's key is also an operator key, which can change the
@@ -90,10 +97,14 @@ membership. In a Byzantine group, add a separate key to "operators" in the group
 
 --from adds keys to a group file that has none. If that file already sets "clients", no client
 key is generated. With --replace, the command instead writes the next epoch's group file, in which
-a new node replaces a node that has lost its disk or its key.`,
+a new node replaces a node that has lost its disk or its key.
+
+If the nodes in the --from file already have keys, --threshold-keys deals only new shares. Every
+membership needs its own shares, so --replace also deals new shares if the group has any.`,
     examples: [
       "quorate keygen --group bank --nodes 4 --durable --out keys",
       "quorate keygen --from group.json --out keys",
+      "quorate keygen --from group.json --threshold-keys --out keys",
       "quorate keygen --from keys/group.json --replace 2 --out next",
       "quorate keygen --key ann.pem"
     ]
@@ -121,11 +132,14 @@ interface KeyFile {
   readonly publicKey: string
 }
 
-const createGroup = (options: Options): Output => {
+const createGroup = (options: Options): Output | Promise<Output> => {
   const { out, from } = options
   if (out === undefined) throw new UsageError(USAGE)
   const file = join(out, "group.json")
-  if (options.replace !== undefined) return replaceMember(options, file)
+  if (options.replace !== undefined) return replaceMember(options)
+  const isDealing = options["threshold-keys"]
+  if (isDealing && from !== undefined && hasNodeKeys(readGroupFile(from)))
+    return redeal(options, from)
   const { nodes, ...rest } =
     from === undefined ? makeKeylessGroup(options) : readKeylessGroup(options, from)
   const clients = listClients(options, rest)
@@ -145,14 +159,10 @@ const createGroup = (options: Options): Output => {
     ...(needsOperatorList(rest) && { operators: [] }),
     nodes: nodes.map((node, i) => ({ ...node, key: keys[i]!.publicKey }))
   }
-  const group = parseGroup(config, from ?? file)
-  if (group instanceof GroupConfigError) throw new CommandError(group.message)
-  createOutputDir(out)
-  writeFiles([
-    { file, text: formatGroupFile(config, file), mode: PUBLIC_MODE },
-    ...keys.map((key, i) => ({ file: key.file, text: pairs[i]!.privateKey, mode: PRIVATE_MODE }))
-  ])
-  if (options.json) return { stdout: formatJson({ group: file, keys }) }
+  const group = parseOrThrow(
+    isDealing ? { ...config, thresholdKeys: undefined } : config,
+    from ?? file
+  )
   const lines = keys.map(({ owner, file: keyPath }) => `${keyPath}: private key of ${owner}\n`)
   const { faults, learners, isWeighted, totalWeight } = group.system
   const tolerated = isWeighted ? `a weight of ${faults} of ${totalWeight}` : faults
@@ -162,7 +172,86 @@ const createGroup = (options: Options): Output => {
   const size = formatCount(nodes.length, "node")
   const summary = `group ${group.name}, ${size} ${trust}, ${group.security} links`
   const access = group.clients === "any" ? "open to any client" : "closed to unlisted clients"
-  return { stdout: `${file}: ${summary}, ${access}\n${lines.join("")}` }
+  return writeGroup(options, {
+    config,
+    dealFor: isDealing ? group : undefined,
+    keys: keys.map((key, i) => ({
+      file: key.file,
+      text: pairs[i]!.privateKey,
+      mode: PRIVATE_MODE
+    })),
+    json: { keys },
+    text: `${summary}, ${access}\n${lines.join("")}`
+  })
+}
+
+/** The files of a group, and the command's report on them. */
+interface GroupOutput {
+  readonly config: object
+  /** The group for which to deal threshold keys, which replace any keys in `config`. */
+  readonly dealFor: ParsedGroup | undefined
+  readonly keys: ReadonlyArray<OutputFile>
+  readonly json: object
+  /** The text that follows the name of the group file. */
+  readonly text: string
+}
+
+const writeGroup = (options: Options, output: GroupOutput): Output | Promise<Output> => {
+  const { config, dealFor, keys, json, text } = output
+  const out = options.out!
+  if (dealFor !== undefined)
+    return withShares(output, dealFor, out).then((dealt) => writeGroup(options, dealt))
+  const file = join(out, "group.json")
+  createOutputDir(out)
+  writeFiles([{ file, text: formatGroupFile({ ...config }, file), mode: PUBLIC_MODE }, ...keys])
+  return { stdout: options.json ? formatJson({ group: file, ...json }) : `${file}: ${text}` }
+}
+
+/** Deals threshold keys, and adds them to the group file, the key files and the report. */
+const withShares = async (
+  { config, keys, json, text }: GroupOutput,
+  { system }: ParsedGroup,
+  out: string
+): Promise<GroupOutput> => {
+  const threshold = getThreshold(system)
+  if (typeof threshold !== "number")
+    throw new CommandError(`${threshold.reason}; ${threshold.hint}`)
+  const { publicKey, shares } = await Bls.deal(threshold, system.members).catch((error) => {
+    throw new CommandError(getErrorMessage(error))
+  })
+  const dealt = Array.from(shares, ([id, share]) => ({
+    id,
+    file: join(out, `node-${id}.share`),
+    ...share
+  }))
+  const publicShares = new Map(dealt.map(({ id, publicShare }) => [id, publicShare]))
+  const files = dealt.map(({ file, publicShare, keyShare }) => {
+    return { file, text: formatKeyShare(publicShare, keyShare), mode: PRIVATE_MODE }
+  })
+  return {
+    config: {
+      ...config,
+      thresholdKeys: formatThresholdKeys({ threshold, publicKey, publicShares })
+    },
+    dealFor: undefined,
+    keys: [...keys, ...files],
+    json: { ...json, shares: dealt.map(({ id, file }) => ({ id, file })) },
+    text: text + dealt.map(({ id, file }) => `${file}: key share of node ${id}\n`).join("")
+  }
+}
+
+/** Deals threshold keys for a group whose nodes keep their private keys. */
+const redeal = (options: Options, from: string): Output | Promise<Output> => {
+  allowOnly(options, "from", "out", "json", "threshold-keys")
+  const config = { ...(readGroupFile(from) as object), thresholdKeys: undefined }
+  const dealFor = parseOrThrow(config, from)
+  return writeGroup(options, { config, dealFor, keys: [], json: {}, text: "new threshold keys\n" })
+}
+
+const parseOrThrow = (config: unknown, location: string): ParsedGroup => {
+  const group = parseGroup(config, location)
+  if (group instanceof GroupConfigError) throw new CommandError(group.message)
+  return group
 }
 
 const DEFAULT_CLIENT = "the default client"
@@ -191,12 +280,11 @@ const needsOperatorList = ({ faults, security, operators }: Omit<KeylessGroup, "
 const USAGE = "expected --group, --nodes and --out; or --from and --out; or --key"
 
 /** Writes the next epoch's group file. The new node inherits the replaced node's address. */
-const replaceMember = (options: Options, file: string): Output => {
+const replaceMember = (options: Options): Output | Promise<Output> => {
   const { from, out, replace } = options
   allowOnly(options, "replace", "from", "out", "json")
   if (from === undefined) throw new UsageError("--replace requires --from")
-  const group = parseGroup(readGroupFile(from), from)
-  if (group instanceof GroupConfigError) throw new CommandError(group.message)
+  const group = parseOrThrow(readGroupFile(from), from)
   const { nodes, ...rest } = readGroupFile(from) as GroupConfig
   const lost = nodes.find(({ id }) => id === replace)
   if (lost === undefined)
@@ -216,14 +304,13 @@ const replaceMember = (options: Options, file: string): Output => {
     nodes: [...remaining, { ...lost, id, key: publicKey }]
   }
   const key = join(out!, `node-${id}.pem`)
-  createOutputDir(out!)
-  writeFiles([
-    { file, text: formatGroupFile(config, file), mode: PUBLIC_MODE },
-    { file: key, text: privateKey, mode: PRIVATE_MODE }
-  ])
-  if (options.json) return { stdout: formatJson({ group: file, keys: [{ id, file: key }] }) }
-  const summary = `node ${id} replaces node ${lost.id}`
-  return { stdout: `${file}: ${summary}\n${key}: private key of node ${id}\n` }
+  return writeGroup(options, {
+    config,
+    dealFor: group.thresholdKeys && parseOrThrow({ ...config, thresholdKeys: undefined }, from),
+    keys: [{ file: key, text: privateKey, mode: PRIVATE_MODE }],
+    json: { keys: [{ id, file: key }] },
+    text: `node ${id} replaces node ${lost.id}\n${key}: private key of node ${id}\n`
+  })
 }
 
 /** A group file whose nodes have no keys. */
@@ -256,20 +343,25 @@ const makeKeylessGroup = (options: Options): KeylessGroup => {
 }
 
 const readKeylessGroup = (options: Options, file: string): KeylessGroup => {
-  allowOnly(options, "from", "out", "json")
+  allowOnly(options, "from", "out", "json", "threshold-keys")
   const config = readGroupFile(file)
   const nodes = isObject(config) ? config["nodes"] : undefined
   if (!Array.isArray(nodes) || !nodes.every(isObject)) {
     // Parsing must fail without a list of nodes, so reuse the parser's error message.
     throw new CommandError((parseGroup(config, file) as GroupConfigError).message)
   }
-  if (nodes.some((node) => node["key"] !== undefined)) {
+  if (hasNodeKeys(config)) {
     throw new CommandError(
       `${file}: the nodes already have keys; remove each "key" field to generate new keys`
     )
   }
   return { ...(config as object), nodes }
 }
+
+const hasNodeKeys = (config: unknown): boolean =>
+  isObject(config) &&
+  Array.isArray(config["nodes"]) &&
+  config["nodes"].some((node) => isObject(node) && node["key"] !== undefined)
 
 const readGroupFile = (path: string): unknown => {
   try {

@@ -71,6 +71,7 @@ import { splitHostPort } from "./http2/http2Sessions.ts"
 import { forceHttp2 } from "./http2/tcpLinks.ts"
 import { isTlsAddress } from "./http2/tls.ts"
 import { openUnaryChannel } from "./http2/unaryClient.ts"
+import { getSharePath, readKeyShares } from "./keys/keyShares.ts"
 import { nodeSha256 } from "./keys/nodeCrypto.ts"
 import { CLIENT_KEY_FILE } from "./keys/nodeKeys.ts"
 
@@ -344,6 +345,12 @@ export interface MemberOptions
    */
   readonly key?: string | undefined
   /**
+   * The path of the file with the node's secret key share, which phases with `scheme = THRESHOLD`
+   * require.
+   * @defaultValue the path of `key` with the extension `.share`, if the group has `thresholdKeys`
+   */
+  readonly keyShare?: string | undefined
+  /**
    * The `host:port` address to listen on, if it differs from the address that peers dial, as behind
    * a reverse proxy or in a container.
    * @defaultValue the node's address in the group file
@@ -557,6 +564,12 @@ export const layerMemberConfig = (
     )
   )
 
+const findDefaultShare = (key: string | undefined, group: Group["Service"]): string | undefined => {
+  if (key === undefined || group.thresholdKeys === undefined) return undefined
+  const file = getSharePath(key)
+  return existsSync(file) ? file : undefined
+}
+
 const makeMember = Effect.fnUntraced(function* (
   path: string,
   id: NodeId,
@@ -601,6 +614,7 @@ const makeMember = Effect.fnUntraced(function* (
   const problem = penalties && validatePenalties(penalties)
   if (problem !== undefined) return yield* new GroupConfigError({ location: path, ...problem })
   const ports = yield* HostPorts
+  const sharePath = options?.keyShare ?? findDefaultShare(options?.key, group)
   const common = {
     id,
     init,
@@ -610,6 +624,8 @@ const makeMember = Effect.fnUntraced(function* (
     ...listen,
     development: process.env["NODE_ENV"] === "development",
     signer,
+    keyShares:
+      sharePath === undefined ? undefined : yield* tryConfig(() => readKeyShares(sharePath)),
     allowAnonymous,
     learner,
     penalties,

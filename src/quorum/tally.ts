@@ -37,6 +37,11 @@ export interface TallyGroup<V> {
    * sets these bits, so that each handler runs only once when a quorum agrees on the value.
    */
   firedRules: number
+  /**
+   * In a threshold-signed phase, the group's signature of this value, which the engine sets. It is
+   * `"pending"` while the host is combining the votes' shares.
+   */
+  thresholdSignature?: Uint8Array | "pending"
   /** Returns the votes in rank order. */
   votes(): ReadonlyArray<RankedVote<V>>
 }

@@ -16,7 +16,7 @@
  * 4. This file passes it to the engine, and observers.ts reports the step to telemetry.
  * 5. wal/ persists the resulting records with group commit.
  * 6. signing/batchSigner.ts signs the messages that the barrier releases, and endpoint.ts sends
- *    them.
+ *    them. signing/thresholdSigner.ts creates and combines the shares of threshold signatures.
  *
  * The other modules support the node's lifecycle and its streams:
  * - startupBarrier.ts keeps a starting node out of the protocol until its peers have checked in.
@@ -47,7 +47,7 @@ import type { EngineOptions } from "../server/engineState.ts"
 import { getClientIdentity } from "../server/sessions.ts"
 import { CallView } from "../server/types/batch.ts"
 import type { Input, Route } from "../server/types/input.ts"
-import type { Output } from "../server/types/output.ts"
+import type { Output, ThresholdVote } from "../server/types/output.ts"
 import { type EffectOutcome, type ProtocolSpec, sendsBeforeSync } from "../server/types/protocol.ts"
 import type { DeliveredEntry, WalEntry, WalRecord } from "../server/types/walRecord.ts"
 import type { EpochStatus } from "../wire/messages/epochStatus.ts"
@@ -68,9 +68,10 @@ import {
   BatchSigner,
   indexMethods,
   type OutgoingMessage,
-  requireUnsigned
+  requireKeys
 } from "./signing/batchSigner.ts"
 import { BatchVerifier, type IncomingInput, toIncomingInput } from "./signing/batchVerifier.ts"
+import { ThresholdSigner } from "./signing/thresholdSigner.ts"
 import { StateTransfer } from "./transfer/stateTransfer.ts"
 import { Dedup } from "./wal/dedup.ts"
 import { decodeRecord, encodeParts, encodeRecord } from "./wal/recordCodec.ts"
@@ -138,6 +139,7 @@ export class ReplicaCore {
   /** The signer and the verifier are both absent if the node has no keyring. */
   private readonly signer: BatchSigner | undefined
   private readonly verifier: BatchVerifier | undefined
+  private readonly thresholdSigner: ThresholdSigner | undefined
   private readonly inbox = new Fifo<Input>()
   private readonly held = new Fifo<HeldOutput>()
   /** The number of messages for each peer that are waiting at the durability barrier. */
@@ -193,7 +195,7 @@ export class ReplicaCore {
       (it) => it.stateful?.stateMachine?.sendBeforeSync === true
     )
     this.sentBeforeSync = new Set([...phases, ...decided.map(({ name }) => name)].map(getMethodId))
-    if (keyring === undefined) requireUnsigned(methods)
+    requireKeys(methods, keyring)
     const { clock, requestRange } = ports
     const deliver = (input: Input): void => this.push(input)
     const withStateMachine = options.protocols.filter(
@@ -218,7 +220,12 @@ export class ReplicaCore {
     })
     if (keyring !== undefined) {
       const send = (message: OutgoingMessage): void => this.send(message)
-      this.signer = new BatchSigner({ self, keyring, methods, send })
+      const { scope, threshold } = keyring
+      const shares = threshold && new ThresholdSigner(scope, threshold)
+      const signShare =
+        shares && ((message: PhaseMessage) => shares.sign(message, () => this.wake()))
+      this.thresholdSigner = shares
+      this.signer = new BatchSigner({ self, keyring, methods, send, signShare })
       this.verifier = new BatchVerifier({ limits, keyring, methods, deliver })
     }
     const sign = (envelope: PhaseMessage): Uint8Array => this.signer!.signNow(envelope)
@@ -608,6 +615,8 @@ export class ReplicaCore {
         const failure = this.deliveries.deliver(output.delivered)
         return failure && this.halt(failure.reason, undefined, false, failure.thrown)
       }
+      case "combine":
+        return this.combine(output.votes)
       case "offer":
         return this.transfer.offer(output.protocol, output.blob)
       case "fetch":
@@ -636,6 +645,19 @@ export class ReplicaCore {
       case "barrier":
         return
     }
+  }
+
+  private combine(votes: ReadonlyArray<ThresholdVote>): void {
+    this.thresholdSigner!.combine(votes, (signature) => {
+      if (signature === undefined) {
+        return this.halt(
+          "failed to combine signature shares: the result does not match the group's public key",
+          'use the "thresholdKeys" and the share files from a single run of quorate keygen'
+        )
+      }
+      const { message } = votes[0]!
+      this.push({ kind: "combined", atMs: this.ports.clock.nowMs(), message, signature })
+    })
   }
 
   halt(reason: string, hint?: string, dataLoss?: boolean, thrown?: unknown): void {

@@ -22,7 +22,8 @@ const describeProtocol = ({ name, methods, stateful }: ProtocolSpec): Part => [
   methods
     .map((m): Part => {
       const { rounds = 1, perNode = false } = typeof m.handler === "function" ? {} : m.handler
-      return [m.fullName, m.call, m.signed === true, [...m.forwards].sort(), rounds, perNode]
+      const signed = m.isThreshold === true ? "threshold" : m.signed === true
+      return [m.fullName, m.call, signed, [...m.forwards].sort(), rounds, perNode]
     })
     .sort(compareByName),
   Object.entries(stateful?.lanes ?? {})

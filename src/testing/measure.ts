@@ -8,6 +8,7 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import { LIMITS, type Limits } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
+import type { ThresholdScheme } from "../base/ports.ts"
 import { Prng } from "../base/prng.ts"
 import { RankSet } from "../base/rankSet.ts"
 import { CallTable } from "../client/callTable.ts"
@@ -42,7 +43,7 @@ import { VirtualTime } from "./simulator/time/virtualTime.ts"
 
 /**
  * The CPU cost model of {@link measure}, in microseconds. Each node is single-threaded, so messages
- * queue while it is busy.
+ * queue while it is busy. Only `share`, `verifyShare` and `combine` occupy a second thread.
  */
 export interface Costs {
   /** The cost of sending or receiving one message. */
@@ -72,6 +73,21 @@ export interface Costs {
    * @defaultValue 0
    */
   readonly signature?: number
+  /**
+   * The cost of creating one share in a phase that sets `scheme = THRESHOLD`.
+   * @defaultValue 0
+   */
+  readonly share?: number
+  /**
+   * The cost of verifying one share or one threshold signature.
+   * @defaultValue 0
+   */
+  readonly verifyShare?: number
+  /**
+   * The cost of combining a quorum of shares into a threshold signature.
+   * @defaultValue 0
+   */
+  readonly combine?: number
 }
 
 /** The group, cost model and load of {@link measure}. All durations are in virtual time. */
@@ -422,7 +438,7 @@ class MeasuredReplica {
     this.id = id
     this.group = group
     const { time, clock, system, random, limits } = group
-    const keyring = group.proofs?.makeKeyring(id, (then) => time.at(time.nowMs, then))
+    const keyring = group.proofs?.makeMemberKeyring(id, system, (then) => time.at(time.nowMs, then))
     const options: ReplicaCoreOptions = {
       self: id,
       system,
@@ -478,13 +494,14 @@ class MeasuredReplica {
   }
 
   /** Wraps a keyring so that creating or verifying a signature costs CPU time. */
-  private withSignatureCost({ signer, verifier, ...keyring }: Keyring): Keyring {
+  private withSignatureCost({ signer, verifier, threshold, ...keyring }: Keyring): Keyring {
     const { signature: us = 0 } = this.group.options.costUs
     const charge = (signatures: number): void => {
       this.pendingCostMs += (signatures * us) / 1000
     }
     return {
       ...keyring,
+      threshold: threshold && { ...threshold, scheme: this.withWorkerCost(threshold.scheme) },
       signer: {
         publicKey: signer.publicKey,
         sign: (message) => {
@@ -498,6 +515,22 @@ class MeasuredReplica {
           verifier.verify(jobs, done)
         }
       }
+    }
+  }
+
+  /** Runs threshold operations one at a time on a second thread, as `quorate/bls` does. */
+  private withWorkerCost(scheme: ThresholdScheme): ThresholdScheme {
+    const { time, options } = this.group
+    const { share = 0, verifyShare = 0, combine = 0 } = options.costUs
+    let idleAtMs = 0
+    const enqueue = (us: number, run: () => void): void => {
+      idleAtMs = Math.max(idleAtMs, time.nowMs) + us / 1000
+      time.at(idleAtMs, run)
+    }
+    return {
+      sign: (...args) => enqueue(share, () => scheme.sign(...args)),
+      verify: (...args) => enqueue(verifyShare, () => scheme.verify(...args)),
+      combine: (...args) => enqueue(combine, () => scheme.combine(...args))
     }
   }
 

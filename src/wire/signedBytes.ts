@@ -11,7 +11,7 @@
 import { bytesEqual, concatBytes, encodeAscii, toBigEndian } from "../base/bytes.ts"
 import { isSmallOrder } from "../base/ed25519.ts"
 import type { NodeId } from "../base/NodeId.ts"
-import type { Signer, Verifier, VerifyJob } from "../base/ports.ts"
+import type { Signer, ThresholdScheme, Verifier, VerifyJob } from "../base/ports.ts"
 import { sha256 } from "../base/sha256.ts"
 import { encoder } from "../base/utf8.ts"
 import { isSignature } from "./merkleBatch.ts"
@@ -29,12 +29,22 @@ import {
   encodeSignedFields,
   type Proof,
   type SignedFields,
+  type ThresholdFields,
   unpackProof
 } from "./messages/signedMessage.ts"
 
 export const KEY_BYTES = 32
 export const NONCE_BYTES = 16
 const SESSION_DIGEST_BYTES = 16
+/** The size of a threshold signature and of each share. No Ed25519 signature has this size. */
+export const THRESHOLD_SIGNATURE_BYTES = 48
+
+export const isThresholdSignature = ({ length }: Uint8Array): boolean =>
+  length === THRESHOLD_SIGNATURE_BYTES
+
+/** Checks only the length of a phase message's signature, which may be of either scheme. */
+export const isPhaseSignature = (bytes: Uint8Array): boolean =>
+  isSignature(bytes) || isThresholdSignature(bytes)
 
 /** The group and epoch in which a signature is valid. */
 export interface SigningScope {
@@ -49,10 +59,30 @@ export interface Keyring {
   readonly keys: ReadonlyMap<NodeId, Uint8Array>
   readonly signer: Signer
   readonly verifier: Verifier
+  /** Required if a phase sets `scheme = THRESHOLD`. */
+  readonly threshold?: ThresholdKeyring | undefined
+}
+
+/** The public keys that verify a group's threshold signatures. */
+export interface ThresholdKeys {
+  /** The number of shares that form a signature, which is the size of `system.quorum`. */
+  readonly threshold: number
+  /** The group's BLS12-381 public key (96 bytes). */
+  readonly publicKey: Uint8Array
+  /** The public key (96 bytes) of each member's key share. */
+  readonly publicShares: ReadonlyMap<NodeId, Uint8Array>
+}
+
+export interface ThresholdKeyring {
+  readonly keys: ThresholdKeys
+  /** This node's secret share of the group's key. */
+  readonly keyShare: Uint8Array
+  readonly scheme: ThresholdScheme
 }
 
 /** No tag is a prefix of another tag, so no signature is valid for two kinds of message. */
 const PHASE_MESSAGE = encodeAscii("quorate-phase-message/1")
+const THRESHOLD_MESSAGE = encodeAscii("quorate-threshold-message/1")
 const REQUEST = encodeAscii("quorate-request/1")
 const ANNOUNCEMENT = encodeAscii("quorate-announcement/1")
 
@@ -68,6 +98,18 @@ export const encodePhasePreimage = (
   message: Omit<SignedFields, "signature">
 ): Uint8Array =>
   concatBytes(PHASE_MESSAGE, scope.digest, toBigEndian(scope.epoch, 8), encodeSignedFields(message))
+
+/** The author is always 0, because shares combine only if they cover the same bytes. */
+export const encodeThresholdPreimage = (
+  scope: SigningScope,
+  message: ThresholdFields
+): Uint8Array =>
+  concatBytes(
+    THRESHOLD_MESSAGE,
+    scope.digest,
+    toBigEndian(scope.epoch, 8),
+    encodeSignedFields({ ...message, author: 0 })
+  )
 
 export const encodeRequestPreimage = (
   scope: SigningScope,
@@ -124,6 +166,7 @@ export const ownsSession = (
 export interface GroupKeys extends Pick<Keyring, "scope" | "keys"> {
   /** An optional, faster replacement for {@link ownsSession}. */
   readonly ownsSession?: typeof ownsSession
+  readonly thresholdKeys?: ThresholdKeys | undefined
 }
 /** The signatures that must all be valid, or `undefined` if the proof is known to be invalid. */
 type Jobs = ReadonlyArray<VerifyJob> | undefined
@@ -143,6 +186,13 @@ export const makeProofJobs = (group: GroupKeys, proof: Proof): Jobs => {
     return job && [job]
   }
   const messages = unpackProof(proof)
+  if (proof.kind === "certificate" && proof.thresholdSignature !== undefined) {
+    // Votes would go unverified, so a threshold certificate must not contain any.
+    if (messages?.length !== 0) return undefined
+    const signed = { ...proof, lane: decodeLane(proof.lane), signature: proof.thresholdSignature }
+    const job = makeThresholdJob(group.scope, group.thresholdKeys?.publicKey, signed)
+    return job && [job]
+  }
   const authors = new Set(messages?.map(({ author }) => author))
   return authors.size === messages?.length ? makePhaseJobs(group, messages) : undefined
 }
@@ -172,6 +222,16 @@ export const makePhaseJob = (
   if (key === undefined || message.lane.length > 255) return undefined
   return makeJob(key, message.signature, () => encodePhasePreimage(scope, message))
 }
+
+/** @param key a member's public share, or the group's public key for a combined signature */
+export const makeThresholdJob = (
+  scope: SigningScope,
+  key: Uint8Array | undefined,
+  { signature, ...fields }: Omit<SignedFields, "author">
+): VerifyJob | undefined =>
+  key === undefined || fields.lane.length > 255 || !isThresholdSignature(signature)
+    ? undefined
+    : { key, signature, message: encodeThresholdPreimage(scope, fields) }
 
 const makeJob = (
   key: Uint8Array,

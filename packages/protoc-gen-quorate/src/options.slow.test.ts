@@ -148,6 +148,17 @@ message Flat { map<int32, string> names = 7; }`,
     ]
   },
   {
+    why: "scheme on a method that is not a signed phase",
+    methods: [signed("MULTIPARTY"), rpc("P", "PHASE")].map((method) =>
+      method.replace(" }", " option (quorate.v1.scheme) = THRESHOLD; }")
+    ),
+    expected: [
+      "6: S.M1 sets scheme but has call type MULTIPARTY; " +
+        "remove the option, which applies only to PHASE methods",
+      "7: S.P sets scheme but is not signed; add option (quorate.v1.signed) = true"
+    ]
+  },
+  {
     why: "on_cancel on methods that are not MULTIPARTY",
     methods: ["QUORUM", "PHASE"].map(abandoned),
     expected: ["QUORUM", "PHASE"].map(

@@ -16,7 +16,7 @@ import {
   hasOption
 } from "@bufbuild/protobuf"
 import { nestedTypes } from "@bufbuild/protobuf/reflect"
-import { call, forwards, on_cancel, signed } from "./gen/quorate/v1/options_pb.ts"
+import { call, forwards, on_cancel, Scheme, scheme, signed } from "./gen/quorate/v1/options_pb.ts"
 
 export type Kind = "rpc" | "unicast" | "multicast" | "quorum" | "multiparty" | "phase"
 // Indexed by the value of quorate.v1.Call. Zero means that the option is not set.
@@ -29,7 +29,7 @@ const KINDS: ReadonlyArray<Kind> = [
   "multiparty",
   "phase"
 ]
-const OPTIONS = [call, forwards, signed, on_cancel]
+const OPTIONS = [call, forwards, signed, on_cancel, scheme]
 /** The `forwards` value which declares that a method forwards to no phase. */
 const NONE = "none"
 
@@ -96,6 +96,7 @@ export const readService = (service: DescService, problems: Diagnostics): Readon
     const kind = kinds.get(desc)!
     if (kind === "phase") checkPhase(desc, problems)
     checkSigned(desc, kind, problems)
+    checkScheme(desc, kind, problems)
     if (hasOption(desc, on_cancel) && kind !== "multiparty") {
       const problem = `sets on_cancel but has call type ${kind.toUpperCase()}`
       problems.add(desc, `${problem}; remove the option, which applies only to MULTIPARTY methods`)
@@ -144,6 +145,19 @@ const checkSigned = (method: DescMethod, kind: Kind, problems: Diagnostics): voi
     )
   }
   checkMaps(method, "signed requests", problems)
+}
+
+const checkScheme = (method: DescMethod, kind: Kind, problems: Diagnostics): void => {
+  const number: number = getOption(method, scheme)
+  if (number === Scheme.SCHEME_UNSPECIFIED) return
+  if (number !== Scheme.THRESHOLD) {
+    problems.add(method, `has unknown scheme ${number}; upgrade protoc-gen-quorate`)
+  } else if (kind !== "phase") {
+    const problem = `sets scheme but has call type ${kind.toUpperCase()}`
+    problems.add(method, `${problem}; remove the option, which applies only to PHASE methods`)
+  } else if (!getOption(method, signed)) {
+    problems.add(method, "sets scheme but is not signed; add option (quorate.v1.signed) = true")
+  }
 }
 
 const checkPhase = (phase: DescMethod, problems: Diagnostics): void => {

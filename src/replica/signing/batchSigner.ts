@@ -2,6 +2,9 @@
  * Signs outgoing phase messages in batches, to amortize the cost of signing. Each batch forms a
  * Merkle tree whose root is signed once. A message carries that signature together with its Merkle
  * path, so it can be verified without the rest of the batch.
+ *
+ * A message of a threshold-signed phase carries a share instead. Shares are created asynchronously,
+ * and later messages wait behind such a message, so that the order is preserved.
  */
 import type { NodeId } from "../../base/NodeId.ts"
 import { ProtocolDefinitionError } from "../../server/handlers/registry.ts"
@@ -30,6 +33,8 @@ export interface BatchSignerOptions {
   readonly keyring: Keyring
   readonly methods: ReadonlyMap<MethodId, MethodSpec>
   readonly send: (message: OutgoingMessage) => void
+  /** Starts to create a message's share. Call {@link BatchSigner.flush} once the share is set. */
+  readonly signShare?: ((message: PhaseMessage) => void) | undefined
 }
 
 export class BatchSigner {
@@ -43,13 +48,19 @@ export class BatchSigner {
   /** Queues a message until {@link flush}. Unsigned messages also queue, to preserve the order. */
   enqueue(outgoing: OutgoingMessage): void {
     this.pending.push(outgoing)
+    const { signShare } = this.options
+    if (signShare !== undefined && this.lacksShare(outgoing.message)) signShare(outgoing.message)
   }
 
   /** Signs the queued messages that need a signature, and sends all of them in order. */
   flush(): void {
     const { pending } = this
     if (pending.length === 0) return
-    this.pending = []
+    const firstWaiting =
+      this.options.signShare === undefined
+        ? -1
+        : pending.findIndex(({ message }) => this.lacksShare(message))
+    this.pending = firstWaiting < 0 ? [] : pending.splice(firstWaiting)
     const unsigned = new Set<PhaseMessage>()
     for (const { message } of pending) if (this.isUnsigned(message)) unsigned.add(message)
     this.sign([...unsigned])
@@ -77,6 +88,11 @@ export class BatchSigner {
     }
   }
 
+  private lacksShare(message: PeerMessage): message is PhaseMessage {
+    if (message.kind !== "phase" || message.signature !== undefined) return false
+    return this.options.methods.get(message.method)?.isThreshold === true
+  }
+
   private isUnsigned(message: PeerMessage): message is PhaseMessage {
     if (message.kind !== "phase" || message.signature !== undefined) return false
     return this.options.methods.get(message.method)?.signed === true
@@ -88,9 +104,14 @@ export const indexMethods = (
 ): ReadonlyMap<MethodId, MethodSpec> =>
   new Map(protocols.flatMap((p) => p.methods.map((m) => [getMethodId(m.fullName), m] as const)))
 
-export const requireUnsigned = (methods: ReadonlyMap<MethodId, MethodSpec>): void => {
-  for (const { fullName, signed, proofs } of methods.values()) {
+/** @throws ProtocolDefinitionError if a method needs keys that the keyring lacks */
+export const requireKeys = (
+  methods: ReadonlyMap<MethodId, MethodSpec>,
+  keyring: Keyring | undefined
+): void => {
+  for (const { fullName, signed, proofs, isThreshold } of methods.values()) {
     if (signed !== true && proofs === undefined) continue
+    if ((isThreshold === true ? keyring?.threshold : keyring) !== undefined) continue
     throw new ProtocolDefinitionError(`${fullName} requires signatures, but this node has no keys`)
   }
 }

@@ -6,6 +6,9 @@
  * messages. Each sender's signatures form a separate batch, so that one sender cannot hold up
  * another. A message with an invalid signature is still delivered, but is marked `forged` so that
  * the engine can reject it.
+ *
+ * A threshold signature or share takes about 50 times as long to verify as an Ed25519 signature.
+ * Each sender therefore has only one in flight, so that the senders take turns.
  */
 
 import { Fifo } from "../../base/fifo.ts"
@@ -19,9 +22,11 @@ import { encodeLane } from "../../wire/messages/laneKey.ts"
 import { type ClientMessage, getPayloadBytes, type MethodId } from "../../wire/messages/message.ts"
 import {
   type GroupKeys,
+  isThresholdSignature,
   type Keyring,
   makePhaseJob,
-  makeProofJobs
+  makeProofJobs,
+  makeThresholdJob
 } from "../../wire/signedBytes.ts"
 import { isSameJob, SessionOwnerCache, VerifiedCache } from "./verifiedCache.ts"
 
@@ -44,6 +49,8 @@ interface Sender {
   bytes: number
   /** The signatures to verify in the next batch. */
   due: Array<PendingJob>
+  /** The threshold signatures to verify. The first is in flight. */
+  thresholdJobs: Fifo<PendingJob> | undefined
 }
 
 /** The estimated memory overhead of a queued message. */
@@ -73,8 +80,9 @@ export class BatchVerifier {
   constructor(options: BatchVerifierOptions) {
     this.options = options
     this.verified = new VerifiedCache(options.limits.verifiedBytesMax)
-    const { scope, keys } = options.keyring
-    this.keys = { scope, keys, ownsSession: new SessionOwnerCache(scope).ownsSession }
+    const { scope, keys, threshold } = options.keyring
+    const { ownsSession } = new SessionOwnerCache(scope)
+    this.keys = { scope, keys, ownsSession, thresholdKeys: threshold?.keys }
   }
 
   /**
@@ -95,15 +103,43 @@ export class BatchVerifier {
     const bytes = estimateBytes(input)
     if (!this.hasCapacity(from, sender?.bytes ?? 0, bytes)) return false
     if (sender === undefined) {
-      sender = { queue: new Fifo(), bytes: 0, due: [] }
+      sender = { queue: new Fifo(), bytes: 0, due: [], thresholdJobs: undefined }
       this.senders.set(from, sender)
     }
     const waiting = { input, bytes, remaining: jobs?.length ?? 0, forged }
     sender.queue.push(waiting)
     this.charge(from, sender, bytes)
     this.waiting++
-    for (const job of jobs ?? NO_JOBS) sender.due.push({ waiting, job })
+    for (const job of jobs ?? NO_JOBS) {
+      if (isThresholdSignature(job.signature)) {
+        sender.thresholdJobs ??= new Fifo()
+        sender.thresholdJobs.push({ waiting, job })
+        if (sender.thresholdJobs.length === 1) this.verifyThreshold(from, sender)
+      } else sender.due.push({ waiting, job })
+    }
     return true
+  }
+
+  /** Verifies a sender's threshold signatures one at a time, until none is left. */
+  private verifyThreshold(from: number, sender: Sender): void {
+    const jobs = sender.thresholdJobs!
+    // A scheme may complete synchronously. Looping instead of recursing keeps the stack shallow.
+    for (let isNextDue = true; isNextDue; ) {
+      isNextDue = false
+      let hasReturned = false
+      const { waiting, job } = jobs.peek()!
+      this.options.keyring.threshold!.scheme.verify(job, (isValid) => {
+        if (this.senders.get(from) !== sender) return
+        jobs.shift()
+        waiting.remaining--
+        if (isValid) this.verified.add(job)
+        else waiting.forged = true
+        this.release(from, sender)
+        isNextDue = jobs.length > 0
+        if (isNextDue && hasReturned) this.verifyThreshold(from, sender)
+      })
+      hasReturned = true
+    }
   }
 
   /** Drops the waiting messages of a sender whose connection has ended. */
@@ -171,17 +207,22 @@ export class BatchVerifier {
     const message = input.kind === "request" ? input.request : input.message
     const method = "method" in message ? this.options.methods.get(message.method) : undefined
     if (method === undefined || !("body" in message)) return NO_JOBS
-    const outer = method.signed === true ? this.ownJobs(input) : NO_JOBS
+    const outer = method.signed === true ? this.ownJobs(method, input) : NO_JOBS
     const nested = outer && this.nestedJobs(method, message.body)
     return nested && (outer.length === 0 ? nested : [...outer, ...nested])
   }
 
   /** Returns the jobs that verify the message's own signature. */
-  private ownJobs(input: IncomingInput): ReadonlyArray<VerifyJob> | undefined {
+  private ownJobs(method: MethodSpec, input: IncomingInput): ReadonlyArray<VerifyJob> | undefined {
     const { keys } = this
     if (input.kind === "message" && input.message.kind === "phase") {
       const { author = input.from, signature } = input.message
-      const job = signature && makePhaseJob(keys, { ...input.message, author, signature })
+      if (signature === undefined) return undefined
+      const signed = { ...input.message, author, signature }
+      const job =
+        method.isThreshold === true
+          ? makeThresholdJob(keys.scope, keys.thresholdKeys?.publicShares.get(author), signed)
+          : makePhaseJob(keys, signed)
       return job && [job]
     }
     if (input.kind !== "request" || input.request.proof === undefined) return undefined

@@ -5,6 +5,7 @@ import type { FaultModel } from "../../quorum/FaultModel.ts"
 import type { Agreement, Learner } from "../../quorum/learners.ts"
 import type { QuorumRules, QuorumSystem } from "../../quorum/QuorumSystem.ts"
 import type { SecurityLevel } from "../../wire/linkHello.ts"
+import type { ThresholdKeys } from "../../wire/signedBytes.ts"
 
 /** How members connect to each other; see {@link GroupConfig.transport}. */
 export type TransportKind = "http2" | "tcp" | "unary"
@@ -137,6 +138,18 @@ export interface GroupConfig {
    * changes. In a crash-tolerant group, members are operators too. Requires encrypted links.
    */
   readonly operators?: ReadonlyArray<string>
+  /**
+   * The public keys for phases that set `scheme = THRESHOLD`. Generate them, together with each
+   * node's secret share, with `quorate keygen --threshold-keys`.
+   */
+  readonly thresholdKeys?: {
+    /** The number of shares that form a signature. It must equal the size of a quorum. */
+    readonly threshold: number
+    /** The group's BLS12-381 public key, as 192 hexadecimal digits. */
+    readonly publicKey: string
+    /** The public key of each member's share, by node ID, as 192 hexadecimal digits. */
+    readonly publicShares: { readonly [id: string]: string }
+  }
   /** The members of the group, at most 1,024. */
   readonly nodes: ReadonlyArray<{
     /** The member's ID: a unique integer from 1 to 65,535. */
@@ -183,6 +196,8 @@ export interface ParsedGroup {
   readonly durable: boolean
   /** The members' Ed25519 public keys (32 bytes each). Empty if the group has no keys. */
   readonly keys: ReadonlyMap<NodeId, Uint8Array>
+  /** The keys that verify threshold signatures, or `undefined` if the group has none. */
+  readonly thresholdKeys: ThresholdKeys | undefined
   /** How links are protected. */
   readonly security: SecurityLevel
   /** Whether the configuration set `security` explicitly. */

@@ -12,6 +12,7 @@ import { getFaultsMax } from "../../quorum/FaultModel.ts"
 import type { EpochPlan } from "../../wire/messages/epochState.ts"
 import { GroupConfigError } from "./errors.ts"
 import { type Group, type GroupConfig, parseGroup } from "./Group.ts"
+import { formatThresholdKeys } from "./thresholdKeys.ts"
 
 export interface GroupPlan extends EpochPlan {
   readonly group: Group["Service"]
@@ -32,6 +33,7 @@ export const toEpochPlan = (group: Group["Service"]): GroupPlan => {
     clients,
     allowAnonymous,
     operators,
+    thresholdKeys,
     system
   } = group
   const { learners } = system
@@ -51,6 +53,7 @@ export const toEpochPlan = (group: Group["Service"]): GroupPlan => {
     ...(security === "encrypted" && { clients: clients === "any" ? clients : [...clients].sort() }),
     ...(allowAnonymous !== undefined && { allowAnonymous }),
     ...(operators && { operators: [...operators].sort() }),
+    ...(thresholdKeys && { thresholdKeys: formatThresholdKeys(thresholdKeys) }),
     nodes: system.members.map((id) => {
       const address = group.addresses.get(id)!
       const key = group.keys.get(id)

@@ -120,6 +120,13 @@ export const getTotalWeight = (
   nodes: ReadonlyArray<{ readonly weight?: number | undefined }>
 ): number => nodes.reduce((sum, { weight = 1 }) => sum + weight, 0)
 
+const BlsKey = text("public key", /^[0-9a-fA-F]{192}$/u, "192 hexadecimal digits")
+const ThresholdKeys = Schema.Struct({
+  threshold: integer("threshold", 1, LIMITS.membersMax),
+  publicKey: BlsKey,
+  publicShares: Schema.Record(Schema.String, BlsKey).annotate({ expected: '{ "ID": "KEY" }' })
+})
+
 const describeFaults = ({ faults, nodes }: GroupConfig): string => {
   const faultsMax = getFaultsMax(faults, getTotalWeight(nodes))
   return `an integer from 0 to ${faultsMax} (default: ${faultsMax})`
@@ -150,6 +157,7 @@ export const GroupFile = Schema.Struct({
     })
   ),
   operators: Schema.optional(PublicKeys),
+  thresholdKeys: Schema.optional(ThresholdKeys),
   allowAnonymous: Schema.optional(choice("value", true, false, "mounted")),
   transport: Schema.optional(choice("transport", "http2", "tcp", "unary")),
   voteFanOut: Schema.optional(integer("fan-out", 0, LIMITS.membersMax)),

@@ -23,6 +23,7 @@ import type { ParsedGroup } from "./groupConfig.ts"
 import { decode, GroupFile, getTotalWeight } from "./groupSchema.ts"
 import { isLoopback } from "./linkPolicy.ts"
 import { parseLearners, parseQuorums } from "./parseQuorums.ts"
+import { formatThresholdKeys, parseThresholdKeys } from "./thresholdKeys.ts"
 
 /**
  * Validates an untrusted value, such as a parsed JSON file, and returns the group or the first
@@ -57,24 +58,20 @@ const toParsedGroup = (config: GroupFile, location: string): ParsedGroup => {
   const clients = parseClients(config, security, location)
   const operators = parseKeyList(config, "operators", security, location)
   const allowAnonymous = parseAllowAnonymous(config, clients, location)
-  const digest = computeGroupDigest({ name, epoch, faults, durable, system, keys, stateBytesMax })
+  const thresholdKeys =
+    config.thresholdKeys && parseThresholdKeys(config.thresholdKeys, system, location)
+  const shared = { name, epoch, faults, durable, system, keys, thresholdKeys, stateBytesMax }
   return {
-    name,
-    epoch,
-    system,
+    ...shared,
     addresses,
-    faults,
-    durable,
-    keys,
     security,
     hasExplicitSecurity,
     transport,
     voteFanOut,
-    stateBytesMax,
     clients,
     allowAnonymous,
     operators,
-    digest
+    digest: computeGroupDigest(shared)
   }
 }
 
@@ -242,7 +239,7 @@ const parseAllowAnonymous = (
 
 type DigestFields = Pick<
   ParsedGroup,
-  "name" | "epoch" | "faults" | "durable" | "system" | "keys" | "stateBytesMax"
+  "name" | "epoch" | "faults" | "durable" | "system" | "keys" | "thresholdKeys" | "stateBytesMax"
 >
 
 /**
@@ -250,7 +247,7 @@ type DigestFields = Pick<
  * before they exchange any of the group's messages. See `ParsedGroup.digest`.
  */
 const computeGroupDigest = (group: DigestFields): Uint8Array => {
-  const { name, epoch, faults, durable, system, keys, stateBytesMax } = group
+  const { name, epoch, faults, durable, system, keys, thresholdKeys, stateBytesMax } = group
   const { members } = system
   const text = JSON.stringify([
     "quorate-group/1",
@@ -264,7 +261,8 @@ const computeGroupDigest = (group: DigestFields): Uint8Array => {
     system.rules,
     system.learners ?? null,
     stateBytesMax,
-    ...(system.isWeighted ? [members.map(system.weightOf)] : [])
+    ...(system.isWeighted ? [members.map(system.weightOf)] : []),
+    ...(thresholdKeys === undefined ? [] : [formatThresholdKeys(thresholdKeys)])
   ])
   return sha256(new TextEncoder().encode(text))
 }

@@ -4,7 +4,12 @@
  * groups.
  */
 import { checkIntersection, type QuorumSystem } from "../../quorum/QuorumSystem.ts"
-import type { GroupProblem, ProtocolSpec } from "../../server/types/protocol.ts"
+import {
+  findThresholdPhase,
+  type GroupProblem,
+  type ProtocolSpec
+} from "../../server/types/protocol.ts"
+import { getThreshold } from "./thresholdKeys.ts"
 
 /** The fix for quorums that may not intersect. */
 export const INTERSECTION_HINT = 'increase "needed" for one of these quorums in the group file'
@@ -34,6 +39,8 @@ export const validateGroup = (
   specs: ReadonlyArray<ProtocolSpec>,
   system: QuorumSystem
 ): GroupProblem | undefined => {
+  const threshold = findThresholdPhase(specs) && getThreshold(system)
+  if (typeof threshold === "object") return threshold
   for (const { stateful } of specs) {
     for (const names of stateful?.intersecting ?? []) {
       const reason = checkIntersection(system, names)

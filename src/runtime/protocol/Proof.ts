@@ -92,7 +92,10 @@ export const digestOf = ({ lane, ...message }: Omit<SignedMessage, "signature">)
  * messages that differ from `message` in the other parts. `votes` contains what each one signed.
  */
 export interface CertifiedContent<Message> extends SignedContent<Message> {
-  /** Each signer's message, sorted by node ID. The messages differ only if `agreeOn` allows it. */
+  /**
+   * Each signer's message, sorted by node ID. The messages differ only if `agreeOn` allows it. The
+   * list is empty for a threshold certificate, which does not name its signers.
+   */
   readonly votes: ReadonlyArray<Vote<Message>>
 }
 
@@ -103,7 +106,8 @@ export interface CertifiedContent<Message> extends SignedContent<Message> {
  *
  * @param service the generated service class
  * @param phase the local name of the expected phase
- * @param quorum the quorum that the signers must form, such as `system.quorum`
+ * @param quorum the quorum that the signers must form, such as `system.quorum`. A threshold
+ * certificate satisfies only `system.quorum`.
  * @param agreeOn extracts the agreed value from an encoded message. By default, all votes must have
  * identical bytes.
  * @returns the content, or `undefined` if a check fails or a vote fails to decode
@@ -178,7 +182,10 @@ export type Verify = (key: Uint8Array, message: Uint8Array, signature: Uint8Arra
 
 /** Options for {@link verifyCertificate}. */
 export interface CertificateOptions {
-  /** The function that verifies signatures, such as `NodeGroup.verify`. */
+  /**
+   * The function that verifies signatures: `NodeGroup.verify`, or for a threshold-signed phase, the
+   * BLS verifier from `quorate/bls`.
+   */
   readonly verify: Verify
   /** The full name of the phase that the votes must belong to: `package.Service/Method`. */
   readonly method: string
@@ -205,7 +212,7 @@ export type CertificateVerdict =
   | {
       /** Whether the certificate is valid. */
       readonly isValid: true
-      /** The members that signed the certificate. */
+      /** The members that signed the certificate. Empty for a threshold certificate. */
       readonly authors: ReadonlyArray<NodeId>
     }
   | {
@@ -227,12 +234,24 @@ export const verifyCertificate = (
   certificate: Certificate,
   { verify, method, quorum = (system) => system.quorum, agreeOn }: CertificateOptions
 ): CertificateVerdict => {
-  const { digest, keys, system } = group
+  const { digest, keys, thresholdKeys, system } = group
   if (keys.size === 0) return makeRejection("the group file has no keys")
   if (certificate.method !== getMethodId(method))
     return makeRejection(`certificate is not for phase ${method}`)
   const scope = { digest, epoch: 0 }
-  const jobs = makeProofJobs({ scope, keys }, { kind: "certificate", ...certificate })
+  const jobs = makeProofJobs(
+    { scope, keys, thresholdKeys },
+    { ...certificate, kind: "certificate" }
+  )
+  if (certificate.thresholdSignature !== undefined) {
+    const job = jobs?.[0]
+    if (thresholdKeys === undefined) return makeRejection("the group file has no threshold keys")
+    if (job === undefined || !verify(job.key, job.message, job.signature))
+      return makeRejection("invalid threshold signature")
+    return isQuorumCertificate(system, certificate, quorum(system))
+      ? { isValid: true, authors: [] }
+      : makeRejection("a threshold signature proves only the default quorum")
+  }
   if (jobs === undefined)
     return makeRejection("certificate contains a duplicate vote or a vote from a non-member")
   const invalidIndex = jobs.findIndex((job) => !isValid(job, verify))

@@ -23,6 +23,8 @@ export const isQuorumCertificate = (
   quorum: Quorum,
   agreeOn?: (body: Uint8Array) => VoteValue
 ): boolean => {
+  // A threshold signature does not name its signers, so it proves only the quorum it was dealt for.
+  if (certificate.thresholdSignature !== undefined) return quorum === system.quorum
   if (!votesAgree(certificate, agreeOn)) return false
   const ranks = certificate.votes.map(({ author }) => system.rank(author))
   return ranks.every((rank) => rank >= 0) && quorum.has(RankSet.of(system.size, ranks))

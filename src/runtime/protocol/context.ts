@@ -213,9 +213,21 @@ export declare abstract class Votes<V, P> {
   /**
    * A quorum certificate: the votes for {@link value} with their signatures. Send it in a field of
    * type `quorate.v1.Certificate` to prove the votes to a node that has not received them.
-   * Available only in signed phases.
+   * Available only in signed phases. If the phase sets `scheme = THRESHOLD`, the certificate has
+   * one 48-byte signature instead of the votes, whatever the size of the group.
    */
   get certificate(): Certificate
+  /**
+   * A common coin: 32 pseudorandom bytes that are the same on every node, and that cannot be
+   * predicted without the shares of a quorum. It differs for each instance, phase, round and
+   * message. Available only in phases that set `scheme = THRESHOLD`.
+   *
+   * @example
+   * ```text
+   * toss: { agreed: ({ votes, reply }) => reply({ isHeads: (votes.coin[0]! & 1) === 1 }) }
+   * ```
+   */
+  get coin(): Uint8Array
   /** All votes, whatever their value, sorted by node ID. */
   get all(): ReadonlyArray<Vote<V>>
 }

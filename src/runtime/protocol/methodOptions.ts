@@ -15,6 +15,8 @@ import {
   forwards,
   OnCancel,
   on_cancel,
+  Scheme,
+  scheme,
   signed
 } from "../../../gen/quorate/v1/options_pb.ts"
 import { ProtocolDefinitionError } from "../../server/handlers/registry.ts"
@@ -37,6 +39,8 @@ export interface MethodInfo {
   readonly abandon: boolean
   /** Whether authors sign the messages of a phase, or clients sign the requests of a call. */
   readonly signed: boolean
+  /** Whether the phase sets `scheme = THRESHOLD`. */
+  readonly isThreshold: boolean
   /** Whether the method sets `idempotency_level = NO_SIDE_EFFECTS`. */
   readonly readOnly: boolean
   /** Whether the method is server-streaming, which only `RPC` and `QUORUM` methods can be. */
@@ -84,6 +88,7 @@ const parseMethods = (service: DescService): ReadonlyArray<MethodInfo> => {
       replies: kind === "phase" ? findReplyTargets(desc, calls, reach) : [],
       abandon: parseAbandon(desc, kind),
       signed: parseSigned(desc, kind),
+      isThreshold: parseIsThreshold(desc, kind),
       readOnly: desc.idempotency === MethodOptions_IdempotencyLevel.NO_SIDE_EFFECTS,
       streams: desc.methodKind !== "unary"
     }
@@ -115,6 +120,15 @@ const parseSigned = (method: DescMethod, kind: CallKind): boolean => {
   const isSigned = getOption(method, signed)
   if (!isSigned || kind === "phase" || kind === "multiparty") return isSigned
   throw makeMethodError(method, "sets signed, which applies only to MULTIPARTY and PHASE methods")
+}
+
+const parseIsThreshold = (method: DescMethod, kind: CallKind): boolean => {
+  const value = getOption(method, scheme)
+  if (value === Scheme.SCHEME_UNSPECIFIED) return false
+  if (value !== Scheme.THRESHOLD)
+    throw makeMethodError(method, "has an unknown scheme; upgrade Quorate")
+  if (kind === "phase" && getOption(method, signed)) return true
+  throw makeMethodError(method, "sets scheme, which applies only to signed PHASE methods")
 }
 
 const parseForwards = (

@@ -60,6 +60,11 @@ export class Member extends Context.Service<
     readonly signer?: Signer | undefined
     /** Verifies the signatures of other nodes and of clients. Signed methods require it. */
     readonly verifier?: Verifier
+    /**
+     * The node's secret key shares (32 bytes each), keyed by their public shares in lowercase
+     * hexadecimal. A phase with `scheme = THRESHOLD` requires the share that the group file lists.
+     */
+    readonly keyShares?: ReadonlyMap<string, Uint8Array> | undefined
     /** Rate limiting and peer banning for members that send too much or violate the protocol. */
     readonly penalties?: PenaltyConfig | undefined
     /**

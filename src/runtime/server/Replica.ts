@@ -25,6 +25,7 @@ import { Member } from "./Member.ts"
 import { attachMounts } from "./mount.ts"
 import { ReplicaEpochs } from "./replicaEpochs.ts"
 import { makeSharedHost, SharedHost } from "./SharedHost.ts"
+import { ThresholdCrypto } from "./ThresholdCrypto.ts"
 import { type ReplicaSetup, validateMember } from "./validateMember.ts"
 
 export { ReplicaError } from "../group/errors.ts"
@@ -42,7 +43,8 @@ type ExternalRequirements<P> = Exclude<RequirementsOf<P>, ServiceOf<P>>
  *
  * The layer requires `Group`, `Member` and `Transport`, which `NodeGroup.layerMember` provides, and
  * any services that the handlers use. Clients of the node's own services are provided
- * automatically, so a handler's Effect can call its own group.
+ * automatically, so a handler's Effect can call its own group. If a phase sets
+ * `scheme = THRESHOLD`, also provide `Bls.layer` from `quorate/bls`.
  *
  * The layer fails with `ReplicaError` if the node cannot start, for example because a protocol
  * definition is invalid, the address is in use or the log is corrupt.
@@ -71,7 +73,8 @@ const start = Effect.fnUntraced(function* (protocols: ReadonlyArray<Protocol<any
   const group = withMemberView(configuredGroup, member)
   const context = yield* Effect.context<never>()
   const print = makeLogPrinter(context, { group: group.name, node: member.id })
-  const setup = { protocols, member, transport }
+  const thresholdScheme = Option.getOrUndefined(yield* Effect.serviceOption(ThresholdCrypto))
+  const setup = { protocols, member, transport, thresholdScheme }
   yield* checkProtocols(setup, group)
   const learnerProblem = validateLearner(group, member.learner)
   if (learnerProblem !== undefined) {

@@ -5,7 +5,7 @@ import type { ReplicaPorts } from "../../replica/ports.ts"
 import type { ReplicaCoreOptions } from "../../replica/replicaCore.ts"
 import type { ProtocolSpec } from "../../server/types/protocol.ts"
 import { getMethodId, type MethodId } from "../../wire/messages/message.ts"
-import { encodePhasePreimage } from "../../wire/signedBytes.ts"
+import { encodePhasePreimage, isThresholdSignature } from "../../wire/signedBytes.ts"
 
 /** Maps the method IDs on the wire to local names. */
 const getPhaseNames = (protocols: ReadonlyArray<ProtocolSpec>): ReadonlyMap<MethodId, string> =>
@@ -18,7 +18,8 @@ const getPhaseNames = (protocols: ReadonlyArray<ProtocolSpec>): ReadonlyMap<Meth
 export interface Attack {
   /**
    * Returns the encoded body that a member receives in place of a phase message, or `undefined` to
-   * drop the message.
+   * drop the message. The replacement is signed again, except in a threshold-signed phase, where it
+   * carries the original share and is therefore rejected.
    * @defaultValue messages are sent unchanged
    */
   readonly toMember?: (message: AttackedMessage) => Uint8Array | undefined
@@ -93,9 +94,11 @@ export const makeAttackPorts = (
           ? changed
           : {
               ...changed,
-              signature: keyring.signer.sign(
-                encodePhasePreimage(keyring.scope, { ...changed, author: self })
-              )
+              signature: isThresholdSignature(signature)
+                ? signature
+                : keyring.signer.sign(
+                    encodePhasePreimage(keyring.scope, { ...changed, author: self })
+                  )
             }
       const send = (): void => {
         for (let i = 0; i < copies; i++) ports.sendToPeer(to, signed)

@@ -44,7 +44,7 @@ import { HostBinding } from "./hostBinding.ts"
 import { toPenaltyOptions } from "./penaltyOptions.ts"
 import { ReplicaClient } from "./replicaClient.ts"
 import type { SharedHost } from "./SharedHost.ts"
-import type { ReplicaSetup } from "./validateMember.ts"
+import { type ReplicaSetup, resolveThresholdKeyring } from "./validateMember.ts"
 
 /** The dependencies that all epochs of a node share. */
 export interface ReplicaDeps extends ReplicaSetup {
@@ -294,7 +294,11 @@ export class EpochRuntime {
     const location = `node ${member.id} of group "${group.name}"`
     const { signer, verifier, makeCore } = member
     const { digest, keys } = group
-    const keyring = signer && verifier && { scope: { digest, epoch: 0 }, keys, signer, verifier }
+    const threshold = resolveThresholdKeyring(deps, group)
+    if (threshold !== undefined && "reason" in threshold)
+      throw new ReplicaError({ location, ...threshold })
+    const scope = { digest, epoch: 0 }
+    const keyring = signer && verifier && { scope, keys, signer, verifier, threshold }
     try {
       return new HostBinding({
         host: sharedHost.host,

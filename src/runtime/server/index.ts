@@ -19,3 +19,4 @@ export type { EpochInfo, Reconfigurator } from "./Reconfigurator.ts"
 /** Runs a node of a group as an Effect layer. */
 export * as Replica from "./Replica.ts"
 export { SharedHost } from "./SharedHost.ts"
+export { ThresholdCrypto } from "./ThresholdCrypto.ts"

@@ -1,8 +1,13 @@
 /** Checks that a node has the keys, disk and transport that its group and protocols require. */
+import { toHex } from "../../base/bytes.ts"
+import type { ThresholdScheme } from "../../base/ports.ts"
 import { checkIntersection } from "../../quorum/QuorumSystem.ts"
+import { findThresholdPhase, type GroupProblem } from "../../server/types/protocol.ts"
+import type { ThresholdKeyring } from "../../wire/signedBytes.ts"
 import { ReplicaError } from "../group/errors.ts"
 import type { Group } from "../group/Group.ts"
 import { INTERSECTION_HINT, validateGroup } from "../group/requirements.ts"
+import { DEAL_HINT } from "../group/thresholdKeys.ts"
 import type { Protocol } from "../Service.ts"
 import type { Transport } from "../transport/Transport.ts"
 import type { Member } from "./Member.ts"
@@ -12,13 +17,39 @@ export interface ReplicaSetup {
   readonly protocols: ReadonlyArray<Protocol<any, any>>
   readonly member: Member["Service"]
   readonly transport: Transport["Service"]
+  readonly thresholdScheme?: ThresholdScheme | undefined
+}
+
+/**
+ * Returns what the node needs for its threshold-signed phases, or the reason why it cannot run
+ * them. Returns `undefined` if it has no such phase.
+ */
+export const resolveThresholdKeyring = (
+  { protocols, member, thresholdScheme: scheme }: ReplicaSetup,
+  { thresholdKeys: keys, epoch }: Group["Service"]
+): ThresholdKeyring | GroupProblem | undefined => {
+  const phase = findThresholdPhase(protocols.map(({ spec }) => spec))
+  if (phase === undefined) return undefined
+  const fail = (missing: string, hint: string) => ({
+    reason: `${phase.fullName} is threshold-signed, but ${missing}`,
+    hint
+  })
+  if (keys === undefined) return fail('the group file has no "thresholdKeys"', DEAL_HINT)
+  const keyShare = member.keyShares?.get(toHex(keys.publicShares.get(member.id)!))
+  if (keyShare === undefined) {
+    const hint = `put node-${member.id}.share from quorate keygen next to its key file, and restart`
+    return fail(`this node has no key share for epoch ${epoch}`, hint)
+  }
+  if (scheme !== undefined) return { keys, keyShare, scheme }
+  return fail("no BLS implementation is provided", 'provide Bls.layer from "quorate/bls"')
 }
 
 /** Returns the first reason why the node cannot run in this group, or `undefined` if it can. */
 export const validateMember = (
-  { protocols, member, transport }: ReplicaSetup,
+  setup: ReplicaSetup,
   group: Group["Service"]
 ): ReplicaError | undefined => {
+  const { protocols, member, transport } = setup
   const fail = (reason: string, hint: string) =>
     new ReplicaError({ location: `node ${member.id} of group "${group.name}"`, reason, hint })
   if (group.system.rank(member.id) < 0) {
@@ -83,6 +114,8 @@ export const validateMember = (
     .find((reason) => reason !== undefined)
   if (intersectionProblem !== undefined) return fail(intersectionProblem, INTERSECTION_HINT)
   const specs = protocols.map(({ spec }) => spec)
-  const problem = validateGroup(specs, system)
-  return problem && fail(problem.reason, problem.hint)
+  const problem = validateGroup(specs, system) ?? resolveThresholdKeyring(setup, group)
+  return problem !== undefined && "reason" in problem
+    ? fail(problem.reason, problem.hint)
+    : undefined
 }

@@ -47,6 +47,8 @@ export interface Method {
   readonly rules: ReadonlyArray<PhaseRule>
   /** Whether the method is a phase that has only quorum functions, and no `each` handler. */
   readonly isTallyOnly: boolean
+  /** Whether the method is a phase whose signatures are shares of a threshold signature. */
+  readonly isThreshold: boolean
   readonly phaseSpec: PhaseSpec
   /** Whether other messages may reference this phase's messages as parents. */
   readonly isReferable: boolean

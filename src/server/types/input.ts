@@ -2,7 +2,13 @@
 import type { NodeId } from "../../base/NodeId.ts"
 import type { EpochStatus } from "../../wire/messages/epochStatus.ts"
 import type { LaneKey } from "../../wire/messages/laneKey.ts"
-import type { MethodId, OneWay, PeerMessage, Request } from "../../wire/messages/message.ts"
+import type {
+  MethodId,
+  OneWay,
+  PeerMessage,
+  PhaseMessage,
+  Request
+} from "../../wire/messages/message.ts"
 import type { EffectOutcome } from "./protocol.ts"
 import type { WalRecord } from "./walRecord.ts"
 
@@ -81,6 +87,13 @@ export type Input =
       readonly protocol: MethodId
       readonly digest: Uint8Array
       readonly result: Uint8Array | string
+    }
+  /** The threshold signature of `message`, which a `combine` output requested. */
+  | {
+      readonly kind: "combined"
+      readonly atMs: number
+      readonly message: PhaseMessage
+      readonly signature: Uint8Array
     }
   /** While the WAL is full, new multiparty calls are rejected with `resource_exhausted`. */
   | { readonly kind: "logFull"; readonly atMs: number; readonly full: boolean }

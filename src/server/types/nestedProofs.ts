@@ -23,7 +23,8 @@ export const collectProofs = (
     if (outerSpec.proofs === undefined) return true
     if (depth > DEPTH_MAX) return false
     for (const proof of outerSpec.proofs(outer)) {
-      left -= proof.kind === "certificate" ? proof.votes.length : 1
+      const hasVotes = proof.kind === "certificate" && proof.thresholdSignature === undefined
+      left -= hasVotes ? proof.votes.length : 1
       if (left < 0) return false
       found.push(proof)
       const inner = methods(proof.method)

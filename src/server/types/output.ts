@@ -8,7 +8,7 @@ import type { NodeId } from "../../base/NodeId.ts"
 import type { Blob } from "../../state/blob.ts"
 import type { EpochStatus } from "../../wire/messages/epochStatus.ts"
 import type { LaneKey } from "../../wire/messages/laneKey.ts"
-import type { MethodId, PeerMessage, Reply } from "../../wire/messages/message.ts"
+import type { MethodId, PeerMessage, PhaseMessage, Reply } from "../../wire/messages/message.ts"
 import type { Evidence } from "../../wire/messages/signedMessage.ts"
 import type { Route } from "./input.ts"
 import type { DeliveredEntry, WalRecord } from "./walRecord.ts"
@@ -31,6 +31,11 @@ export type Output =
       readonly about?: ReportSubject | undefined
     }
   | { readonly kind: "interrupt"; readonly token: number }
+  /**
+   * Combines the shares in a quorum of matching votes, and ends with a `combined` input. This
+   * node's own vote may not have a share yet, in which case the host creates the share first.
+   */
+  | { readonly kind: "combine"; readonly votes: ReadonlyArray<ThresholdVote> }
   /** Makes a snapshot available for state transfer until members stop requesting it. */
   | { readonly kind: "offer"; readonly protocol: MethodId; readonly blob: Blob }
   /**
@@ -68,6 +73,12 @@ export type Output =
     }
   /** The node must shut down, for example because the state machine or `evolve` threw. */
   | { readonly kind: "halt"; readonly reason: string; readonly thrown?: unknown }
+
+/** A vote in a threshold-signed phase. The message's `signature` is its author's share. */
+export interface ThresholdVote {
+  readonly author: NodeId
+  readonly message: PhaseMessage
+}
 
 /** The kinds of protocol violation. */
 export type Fault =

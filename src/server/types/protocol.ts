@@ -172,6 +172,8 @@ export interface MethodSpec {
   readonly abandon?: boolean
   /** Whether authors sign a phase's messages, or clients sign a multiparty method's requests. */
   readonly signed?: boolean
+  /** Whether the signatures of this signed phase are shares of a threshold signature. */
+  readonly isThreshold?: boolean
   /** Whether the method has no side effects, so that a client may retry it in another epoch. */
   readonly readOnly?: boolean
   /** Whether the method returns a stream, and may therefore delay its reply deliberately. */
@@ -189,6 +191,10 @@ export const sendsBeforeSync = ({ handler }: Pick<MethodSpec, "handler">): boole
 /** See {@link PhaseSpec.perNode}. */
 export const isPerNode = ({ handler }: Pick<MethodSpec, "handler">): boolean =>
   typeof handler === "object" && handler.perNode === true
+
+/** Returns the first phase that sets `scheme = THRESHOLD`, if there is one. */
+export const findThresholdPhase = (specs: ReadonlyArray<ProtocolSpec>): MethodSpec | undefined =>
+  specs.flatMap(({ methods }) => methods).find(({ isThreshold }) => isThreshold === true)
 
 /** Decodes untrusted bytes. Returns `undefined` if they are malformed. */
 export const tryDecode = (codec: Codec, body: Uint8Array): object | undefined => {

@@ -3,7 +3,7 @@ import type { NodeId } from "../../base/NodeId.ts"
 import { collectProofs } from "../../server/types/nestedProofs.ts"
 import type { MethodSpec } from "../../server/types/protocol.ts"
 import { getMethodId, type MethodId, type PhaseMessage } from "../../wire/messages/message.ts"
-import { unpackProof } from "../../wire/messages/signedMessage.ts"
+import { type Proof, unpackProof } from "../../wire/messages/signedMessage.ts"
 import type { Event, EventTable } from "./automaton.ts"
 import type { StateSpaceOptions } from "./stateSpaceOptions.ts"
 
@@ -67,6 +67,14 @@ export class ByzantineMessages {
     const method = this.options.spec.methods.find(
       (it) => getMethodId(it.fullName) === message.method
     )!
+    // A threshold signature does not name its signers. The adversary learns it from the first
+    // message that contains it.
+    for (const proof of method.proofs
+      ? this.findProofs(method, method.input.decode(message.body))
+      : []) {
+      const key = proof.kind === "certificate" && proof.thresholdSignature
+      if (key && !this.signed.has(toHex(key))) this.signed.set(toHex(key), eventId)
+    }
     const bodies = this.bodies.get(getTypeName(method)) ?? new Map<string, Uint8Array>()
     this.bodies.set(getTypeName(method), bodies.set(`${message.body}`, message.body))
   }
@@ -96,13 +104,18 @@ export class ByzantineMessages {
 
   /** Returns the correct nodes' messages whose signatures appear in the proofs in `message`. */
   private findDependencies(method: MethodSpec, message: object): ReadonlyArray<number> {
-    const { methods } = this.options.spec
-    const specOf = (id: MethodId) => methods.find(({ fullName }) => getMethodId(fullName) === id)
-    const proofs = collectProofs(specOf, method, message, Number.POSITIVE_INFINITY) ?? []
-    return proofs.flatMap((proof) => {
+    return this.findProofs(method, message).flatMap((proof) => {
+      if (proof.kind === "certificate" && proof.thresholdSignature !== undefined)
+        return this.signed.get(toHex(proof.thresholdSignature)) ?? []
       const votes = proof.kind === "request" ? [] : unpackProof(proof)!
       return votes.flatMap(({ signature }) => this.signed.get(toHex(signature)) ?? [])
     })
+  }
+
+  private findProofs(method: MethodSpec, message: object): ReadonlyArray<Proof> {
+    const { methods } = this.options.spec
+    const specOf = (id: MethodId) => methods.find(({ fullName }) => getMethodId(fullName) === id)
+    return collectProofs(specOf, method, message, Number.POSITIVE_INFINITY) ?? []
   }
 }
 

@@ -11,7 +11,7 @@ import type { ClientKey } from "../../client/clientKey.ts"
 import type { Sign } from "../../server/handlers/method.ts"
 import type { ProtocolSpec } from "../../server/types/protocol.ts"
 import { type LaneKey, makeSessionKey } from "../../wire/messages/laneKey.ts"
-import type { CallKind, Request } from "../../wire/messages/message.ts"
+import type { CallKind, PhaseMessage, Request } from "../../wire/messages/message.ts"
 import { encodePhasePreimage } from "../../wire/signedBytes.ts"
 import { SimProofs } from "../simulator/replica/simProofs.ts"
 import type { ProcessId } from "./automaton.ts"
@@ -26,8 +26,14 @@ export class Identities {
   /** The numbers and names of a simulation run's calls, by session and index. */
   private readonly calls = new Map<string, { readonly number: number; readonly name: string }>()
 
-  constructor(spec: ProtocolSpec, members: ReadonlyArray<NodeId>) {
-    this.proofs = SimProofs.of(spec, members)
+  /** @param seed determines the values of common coins */
+  constructor(spec: ProtocolSpec, members: ReadonlyArray<NodeId>, seed?: number) {
+    this.proofs = SimProofs.of(spec, members, seed)
+  }
+
+  /** Returns the group's signature of a message in a threshold-signed phase. */
+  signAsGroup(message: PhaseMessage): Uint8Array {
+    return this.proofs!.signAsGroup(message)
   }
 
   /** Returns a node's signing function, or `undefined` if the protocol uses no signatures. */

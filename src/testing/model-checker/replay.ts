@@ -173,7 +173,7 @@ const makeExplorer = <M>(
   const { spec } = drawWindows(options)
   const { system } = run.epochs[0]!.plan
   const { byzantine, limits } = run
-  const identities = new Identities(spec, system.members)
+  const identities = new Identities(spec, system.members, run.seed)
   const received = extractCalls(run, spec, recorded)
   for (const {
     number,

@@ -7,7 +7,8 @@
  * 2. Runs one turn, in which the engine handles the event and then does its end-of-batch work.
  * 3. Identifies the resulting state by the engine's fingerprint, a canonical encoding of its state.
  *
- * The disk is not modeled: WAL records count as durable as soon as the engine emits them.
+ * The disk is not modeled: WAL records count as durable as soon as the engine emits them. The
+ * shares of a threshold signature are combined within the transition that completes their quorum.
  */
 import { bytesEqual, toHex } from "../../base/bytes.ts"
 import { LIMITS, type Limits } from "../../base/limits.ts"
@@ -82,6 +83,8 @@ export class ReplicaAutomaton extends Automaton {
   /** Objects that the engines of this node never change. */
   private readonly fixed: Set<object>
   private readonly objects: MementoStore
+  /** The messages whose shares the engine has asked to combine. Empty between transitions. */
+  private readonly combining: Array<PhaseMessage> = []
 
   constructor(options: ReplicaAutomatonOptions) {
     super(options.events)
@@ -261,6 +264,8 @@ export class ReplicaAutomaton extends Automaton {
         running.engine.step(isEarly ? { ...input, atMs: dueMs - 1 } : input)
       )
     }
+    // The recording contains the `combined` inputs.
+    this.combining.length = 0
     this.recordFinals(running)
   }
 
@@ -273,7 +278,13 @@ export class ReplicaAutomaton extends Automaton {
   private endTurn(running: RunningReplica): void {
     const { engine } = running
     const atMs = this.getTimeMs(running)
-    this.recordOutputs(running, engine.step({ kind: "turnEnd", atMs }))
+    do {
+      for (const message of this.combining.splice(0)) {
+        const signature = this.options.identities.signAsGroup(message)
+        this.recordOutputs(running, engine.step({ kind: "combined", atMs, message, signature }))
+      }
+      this.recordOutputs(running, engine.step({ kind: "turnEnd", atMs }))
+    } while (this.combining.length > 0)
     while (engine.readsDue) this.recordOutputs(running, engine.step({ kind: "retryReads", atMs }))
     this.recordFinals(running)
   }
@@ -306,6 +317,7 @@ export class ReplicaAutomaton extends Automaton {
         const to = identities.getOwner(reply.session, reply.index)
         if (to < 0) sent.add(events.intern({ kind: "reply", from: self, to, reply }))
       }
+      if (output.kind === "combine") this.combining.push(output.votes[0]!.message)
       if (output.kind !== "store") continue
       log.push(output.record)
       for (const entry of output.record.entries) {

@@ -68,6 +68,11 @@ export interface Certificate {
     /** The author's Ed25519 signature (64 bytes), plus a Merkle path if it signed a batch. */
     readonly signature: Uint8Array
   }>
+  /**
+   * The group's threshold signature (48 bytes), if the phase sets `scheme = THRESHOLD`. It proves
+   * that `system.quorum` signed `body`, without naming the signers, so `votes` is empty.
+   */
+  readonly thresholdSignature?: Uint8Array | undefined
 }
 
 /**
@@ -103,6 +108,9 @@ export type SignedFields = Pick<PhaseMessage, "lane" | "index" | "method" | "rou
   readonly author: NodeId
   readonly signature: Uint8Array
 }
+
+/** What the shares of a threshold signature cover. Every member signs the same fields. */
+export type ThresholdFields = Omit<SignedFields, "author" | "signature">
 
 /** Canonically encodes the fields that a phase message's signature covers, including the author. */
 export const encodeSignedFields = (message: Omit<SignedFields, "signature">): Uint8Array => {
@@ -174,6 +182,19 @@ export const makeCertificate = (messages: ReadonlyArray<SignedFields>): Certific
     }))
   }
 }
+
+export const makeThresholdCertificate = (
+  { lane, index, method, round, body }: ThresholdFields,
+  thresholdSignature: Uint8Array
+): Certificate => ({
+  lane: encodeLane(lane),
+  index,
+  method,
+  round,
+  body,
+  votes: [],
+  thresholdSignature
+})
 
 /** Evidence of equivocation: two values from one author for the same instance, phase and round. */
 export interface Evidence {

@@ -1,9 +1,9 @@
 /** Simulated keys, and a node whose asynchronous cryptography runs when the test calls `work`. */
 import { LIMITS } from "../../../src/base/limits.ts"
 import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
-import { ReplicaCore } from "../../../src/replica/replicaCore.ts"
+import { ReplicaCore, type ReplicaCoreOptions } from "../../../src/replica/replicaCore.ts"
 import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
-import { SimKeys } from "../../../src/testing/simulator/network/simKeys.ts"
+import { type Defer, SimKeys } from "../../../src/testing/simulator/network/simKeys.ts"
 import type { PeerMessage, PhaseMessage } from "../../../src/wire/messages/message.ts"
 import { encodePhasePreimage, type Keyring } from "../../../src/wire/signedBytes.ts"
 
@@ -44,7 +44,10 @@ export const withAllSigned = (spec: ProtocolSpec, ...but: ReadonlyArray<string>)
 })
 
 /** Creates node 1's core with its links up. `later` holds the pending cryptographic jobs. */
-export const makeSigningHost = (protocol: ProtocolSpec) => {
+export const makeSigningHost = (
+  protocol: ProtocolSpec,
+  override?: (later: Defer) => Partial<ReplicaCoreOptions>
+) => {
   const sent: Array<{ readonly to: number; readonly message: PeerMessage }> = []
   const out: Array<string> = []
   const later: Array<() => void> = []
@@ -67,7 +70,8 @@ export const makeSigningHost = (protocol: ProtocolSpec) => {
       halt: (reason) => out.push(`halt: ${reason}`),
       wake: () => {},
       wakeAt: () => {}
-    }
+    },
+    ...override?.((then) => later.push(then))
   })
   host.boot()
   // A node without a WAL does not take part in sessions that may predate its start.

@@ -8,7 +8,13 @@ import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
 import { sha256 } from "../../../base/sha256.ts"
 import { ClientKey } from "../../../client/clientKey.ts"
-import type { MethodSpec, ProtocolSpec } from "../../../server/types/protocol.ts"
+import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
+import { getThreshold } from "../../../runtime/group/thresholdKeys.ts"
+import {
+  findThresholdPhase,
+  type MethodSpec,
+  type ProtocolSpec
+} from "../../../server/types/protocol.ts"
 import { decodeLane } from "../../../wire/messages/laneKey.ts"
 import {
   type ClientMessage,
@@ -16,14 +22,15 @@ import {
   type MethodId,
   type PhaseMessage
 } from "../../../wire/messages/message.ts"
-import type { Proof } from "../../../wire/messages/signedMessage.ts"
+import type { Proof, ThresholdFields } from "../../../wire/messages/signedMessage.ts"
 import {
   encodePhasePreimage,
   encodeRequestPreimage,
+  encodeThresholdPreimage,
   type Keyring,
   type SigningScope
 } from "../../../wire/signedBytes.ts"
-import { type Defer, SimKeys } from "../network/simKeys.ts"
+import { type Defer, SimKeys, SimThreshold } from "../network/simKeys.ts"
 
 /** The number of signed messages that a Byzantine node remembers. */
 const SEEN_MAX = 16
@@ -33,19 +40,25 @@ const makeScope = (epoch = 1): SigningScope => ({ digest: sha256(Uint8Array.of(e
 
 export class SimProofs {
   private readonly simulated = new SimKeys()
+  /** Absent if no phase is threshold-signed. */
+  private readonly threshold: SimThreshold | undefined
   private readonly members: ReadonlyArray<NodeId>
   private readonly keys: ReadonlyMap<NodeId, Uint8Array>
   private readonly methods: ReadonlyMap<MethodId, MethodSpec>
   /** Signed messages that each Byzantine node has received. */
   private readonly seen = new Map<NodeId, Array<PhaseMessage>>()
 
-  /** Returns `undefined` if the protocol has neither signed methods nor proofs. */
-  static of(spec: ProtocolSpec, members: ReadonlyArray<NodeId>): SimProofs | undefined {
+  /**
+   * Returns `undefined` if the protocol has neither signed methods nor proofs.
+   * @param seed determines the values of common coins
+   */
+  static of(spec: ProtocolSpec, members: ReadonlyArray<NodeId>, seed = 0): SimProofs | undefined {
     const needed = spec.methods.some(({ signed, proofs }) => signed === true || proofs)
-    return needed ? new SimProofs(spec, members) : undefined
+    return needed ? new SimProofs(spec, members, seed) : undefined
   }
 
-  private constructor(spec: ProtocolSpec, members: ReadonlyArray<NodeId>) {
+  private constructor(spec: ProtocolSpec, members: ReadonlyArray<NodeId>, seed: number) {
+    this.threshold = findThresholdPhase([spec]) && new SimThreshold(seed)
     this.members = members
     this.keys = new Map(members.map((node) => [node, this.signer(node).publicKey]))
     this.methods = new Map(spec.methods.map((method) => [getMethodId(method.fullName), method]))
@@ -58,6 +71,20 @@ export class SimProofs {
   makeKeyring(node: NodeId, later: Defer, epoch?: number): Keyring {
     const verifier = this.simulated.verifier(later)
     return { scope: makeScope(epoch), keys: this.keys, signer: this.signer(node), verifier }
+  }
+
+  /** Like {@link makeKeyring}, but includes a key share if a phase is threshold-signed. */
+  makeMemberKeyring(node: NodeId, system: QuorumSystem, later: Defer, epoch?: number): Keyring {
+    const keyring = this.makeKeyring(node, later, epoch)
+    if (this.threshold === undefined) return keyring
+    const size = getThreshold(system)
+    if (typeof size !== "number") throw new RangeError(`${size.reason}; ${size.hint}`)
+    return { ...keyring, threshold: this.threshold.makeKeyring(node, system.members, size, later) }
+  }
+
+  /** Returns the threshold signature that any quorum's shares of this message combine into. */
+  signAsGroup(message: ThresholdFields): Uint8Array {
+    return this.threshold!.sign(encodeThresholdPreimage(makeScope(), message))
   }
 
   makeClientKey(name: string, random: Prng, epoch?: number): ClientKey {
@@ -88,18 +115,24 @@ export class SimProofs {
 
   /**
    * Signs a Byzantine node's message. Usually the signature is valid, but sometimes it is missing,
-   * attributed to another author, or taken from another message, possibly of an earlier epoch.
+   * attributed to another author, or taken from another message, possibly of an earlier epoch. The
+   * share in a threshold-signed phase may also be corrupt.
    */
   signForged(node: NodeId, sent: PhaseMessage, random: Prng, epoch?: number): PhaseMessage {
     const scope = makeScope(epoch)
     const message = random.chance(300) ? this.withForgedProof(node, sent, random, scope) : sent
     const { wire: _, signature: __, ...bare } = message
     const other = random.pick(this.members)
-    if (this.methods.get(message.method)?.signed !== true) {
+    const method = this.methods.get(message.method)
+    if (method?.signed !== true) {
       return random.chance(50) ? { ...bare, author: other } : message
     }
     const own = { ...bare, author: node }
-    const signature = this.signer(node).sign(encodePhasePreimage(scope, own))
+    const signature =
+      method.isThreshold === true
+        ? this.threshold!.sign(encodeThresholdPreimage(scope, bare), node)
+        : this.signer(node).sign(encodePhasePreimage(scope, own))
+    if (method.isThreshold === true && random.chance(250)) flipBit(signature, random)
     const seen = this.seen.get(node)?.at(random.below(SEEN_MAX))
     switch (random.below(16)) {
       case 0:
@@ -155,6 +188,9 @@ export class SimProofs {
    */
   private forge(node: NodeId, proof: Proof, random: Prng, scope: SigningScope): void {
     if (proof.kind === "certificate") {
+      const { thresholdSignature, body } = proof
+      if (thresholdSignature !== undefined)
+        return flipBit(random.pick([thresholdSignature, body]), random)
       const signatures = proof.votes.map(({ signature }) => signature)
       if (signatures.length < 2) return flipBit(proof.body, random)
       return overwrite(random.pick(signatures), random.pick(signatures))

@@ -233,7 +233,7 @@ export class SimReplica {
       if (delayMs === 0) then()
       else later(delayMs, then)
     }
-    const keyring = proofs?.makeKeyring(this.node, verifyLater, epoch)
+    const keyring = proofs?.makeMemberKeyring(this.node, system, verifyLater, epoch)
     const makeEngine = this.wrapEngine()
     return new ReplicaEndpoint({
       self: this.node,

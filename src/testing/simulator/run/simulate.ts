@@ -160,7 +160,7 @@ class Simulator {
     this.decommissions = drawDecommissions(options)
     const members = drawMembers(random, options)
     const allNodes = [...new Set(members.flat())]
-    this.proofs = SimProofs.of(spec, allNodes)
+    this.proofs = SimProofs.of(spec, allNodes, seed)
     const { byzantineNodes, losingDisk } = drawFaulty(random, options, members)
     this.byzantine = byzantineNodes
     this.losingDisk = losingDisk
