@@ -5,6 +5,7 @@
 import { describe, expect, it } from "vitest"
 import { concatBytes } from "../../src/base/bytes.ts"
 import { LIMITS } from "../../src/base/limits.ts"
+import { sha256 } from "../../src/base/sha256.ts"
 import type { PhaseSpec } from "../../src/server/types/protocol.ts"
 import { decodeLane } from "../../src/wire/messages/laneKey.ts"
 import { getMethodId, type PhaseMessage } from "../../src/wire/messages/message.ts"
@@ -264,6 +265,76 @@ describe("a message with parents at earlier indexes", () => {
     for (let round = 0; round < 20; round++)
       receiveAll(nodes, 1, block(4, 2, [refer(block(3, 1))], round))
     expect(waiting(nodes, 1)).toBe(1)
+  })
+})
+
+describe("a parent in an unsigned phase with a digest function", () => {
+  type Block = { slot: number; text: string; refs: ReadonlyArray<object> }
+  const digest = (block: Block) => sha256(jsonCodec.encode(block))
+  const handler: PhaseSpec = {
+    lane: "slots",
+    index: (m) => m.slot,
+    isValid: ({ author }) => author === 4,
+    parents: (m) => m.refs,
+    digest,
+    each: ({ message, persist }) => persist({ block: message, by: "each" }),
+    fetched: ({ message, persist }) => persist({ block: message, by: "fetched" })
+  }
+  const chain = (tell = handler) =>
+    makeProtocol(
+      "graph",
+      { tell: ["phase", tell] },
+      {
+        lanes: { slots: { window: 8 } },
+        state: () => new Map(),
+        record: jsonCodec,
+        evolve: (stored, record) => void stored.set(decodeLane(digest(record.block)), record),
+        lookup: ({ state, name }) => {
+          const content = state.get(decodeLane(name))?.block
+          return content && { content }
+        }
+      }
+    )
+  const extend = (parent: Block, text: string): Block => ({
+    slot: parent.slot + 1,
+    text,
+    refs: [{ index: parent.slot, digest: digest(parent) }]
+  })
+  const toMessage = (block: Block, sequence = block.slot): PhaseMessage => {
+    const { author: _author, signature: _signature, ...message } = signedBy(4, 0, "")
+    return { ...message, sequence, index: block.slot, body: jsonCodec.encode(block) }
+  }
+  const handled = (nodes: SteppedGroup) => {
+    const [protocol] = nodes.engines.get(1)!.state.handlers.protocols.values()
+    const stored = protocol!.state as Map<string, { block: Block; by: string }>
+    return [...stored.values()].map(({ block, by }) => `${by} ${block.text}`)
+  }
+  const a: Block = { slot: 1, text: "a", refs: [] }
+  const b = extend(a, "b")
+
+  it("is fetched with its ancestors from any member, and runs only `fetched`", () => {
+    const nodes = new SteppedGroup(chain(), 4, "byzantine")
+    for (const block of [a, b]) receive(nodes, 2, 4, toMessage(block))
+    for (const block of [{ ...a, text: "other" }, extend(b, "c")])
+      receive(nodes, 1, 4, toMessage(block))
+    advanceTicks(nodes, 2)
+    expect(handled(nodes)).toEqual(["each other", "fetched a", "fetched b", "each c"])
+  })
+
+  it("is dropped unless an orphan references its digest", () => {
+    const nodes = new SteppedGroup(chain(), 4, "byzantine")
+    receive(nodes, 1, 2, toMessage(a, 0))
+    receive(nodes, 1, 4, toMessage(b))
+    receive(nodes, 1, 2, toMessage({ ...a, text: "forged" }, 0))
+    expect([handled(nodes), nodes.engines.get(1)!.counters["relayed_dropped"]]).toEqual([[], 2])
+  })
+
+  it("requires a `fetched` handler and an unsigned phase", () => {
+    const { fetched: _, ...incomplete } = handler
+    expect(() => new SteppedGroup(chain(incomplete), 1, "crash")).toThrow(
+      'graph/tell must set "digest" and "fetched" together'
+    )
+    expect(() => new SteppedGroup(graph(handler), 1, "crash")).toThrow("only one unsigned phase")
   })
 })
 

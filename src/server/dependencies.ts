@@ -14,23 +14,25 @@
  *   This node counts the *first value*, but a correct member may have referenced a *second value*.
  * - In a lane with `rounds: "latest"`, the author may have voted in a higher round since. Such a
  *   parent is *detached*: it is the only vote in a tally of its own.
+ * - In a phase with a `digest` function, a peer supplies an unsigned copy of the parent. The copy
+ *   is detached too. It proves nothing about its author, so only the `fetched` handler runs.
  *
  * See docs/decisions/0031-causal-dependencies.md and 0069-parents-across-indexes.md.
  */
 
-import { bytesEqual, concatAll } from "../base/bytes.ts"
+import { bytesEqual, concatAll, NO_BYTES } from "../base/bytes.ts"
 import { mark } from "../base/coverageMark.ts"
 import type { Limits } from "../base/limits.ts"
 import type { TallyGroup } from "../quorum/tally.ts"
 import { decodeLane } from "../wire/messages/laneKey.ts"
 import type { PhaseMessage } from "../wire/messages/message.ts"
-import { digestMessage, type SignedMessage, unpackProof } from "../wire/messages/signedMessage.ts"
+import { digestMessage, type SignedFields, unpackProof } from "../wire/messages/signedMessage.ts"
 import { type BufferedMessage, MessageBuffer } from "./earlyVotes.ts"
 import type { Method, Protocol, ReceivedVote } from "./handlers/method.ts"
 import type { Registry } from "./handlers/registry.ts"
 import { type Instance, type Lane, makeVoteSet, ProtocolLane, type StoredVote } from "./lanes.ts"
 import type { MessageRef, PeerProgress, Peers } from "./peerProgress.ts"
-import type { ParentRef } from "./types/protocol.ts"
+import type { LookupResult, ParentRef } from "./types/protocol.ts"
 import { countVote, getParents, parseVote, type TallyDeps } from "./votes.ts"
 
 export interface OrphanDeps extends Peers, TallyDeps {
@@ -75,11 +77,11 @@ export const deferIfOrphan = (state: OrphanDeps, received: ReceivedVote): boolea
   const all = getParents(method, received.message, instance.index)
   const parents = skipPresentParents(state, received, all)
   if (parents.length === 0) return false
-  const slot = toSlot(parents[0]!)
-  const key = method.isReferable ? toKey(instance.lane, toReference(received)) : undefined
-  const isCounted =
-    !method.isReferable ||
-    (received.isDetached !== true && received.voteSet.tally.getVote(rank)?.envelope === envelope)
+  const slot = toSlot(instance.lane, parents[0]!)
+  const key = method.isReferable ? toKey(instance.lane, toReference(state, received)) : undefined
+  // A tally retains envelopes only in signed phases, and only those admit second values.
+  const first = received.voteSet.tally.getVote(rank)?.envelope ?? envelope
+  const isCounted = received.isDetached !== true && (key === undefined || first === envelope)
   if (!isCounted && orphans.at(slot.name, slot.index).some(({ message }) => message.key === key))
     return true
   if (key !== undefined) orphans.expected.add(key)
@@ -111,7 +113,8 @@ export const admitSecondValue = (
   state: OrphanDeps,
   received: ReceivedVote
 ): TallyGroup<StoredVote> | undefined => {
-  const { voteSet, rank, envelope } = received
+  const { method, voteSet, rank, envelope } = received
+  if (method.phaseSpec.digest !== undefined) return undefined
   const first = voteSet.tally.getVote(rank)
   if (first === undefined || bytesEqual(first.body, envelope.body) || !isAwaited(state, received))
     return undefined
@@ -136,16 +139,17 @@ export const admitDetached = (
   return countVote(state, vote) && { ...vote, isDetached: true }
 }
 
-const isAwaited = ({ orphans }: OrphanDeps, received: ReceivedVote): boolean => {
+const isAwaited = (state: OrphanDeps, received: ReceivedVote): boolean => {
+  const { orphans } = state
   if (orphans.isEmpty) return false
-  const { name, index } = toSlot(toReference(received))
+  const { name, index } = toSlot(received.instance.lane, toReference(state, received))
   return orphans.at(name, index).length > 0
 }
 
 /** After a message's handler has run, queues the orphans for which it was the last parent. */
 export const resumeOrphans = (state: OrphanDeps, received: ReceivedVote): void => {
   if (state.orphans.isEmpty) return
-  const { name, index } = toSlot(toReference(received))
+  const { name, index } = toSlot(received.instance.lane, toReference(state, received))
   for (const entry of state.orphans.takeAt(name, index)) resume(state, entry)
 }
 
@@ -169,7 +173,10 @@ const resume = (state: OrphanDeps, entry: BufferedMessage<Orphan>): void => {
   const { message } = entry
   const parents = skipPresentParents(state, message.received, message.parents)
   if (parents.length === 0) state.readyVotes.push(message.received)
-  else state.orphans.add({ ...entry, ...toSlot(parents[0]!), message: { ...message, parents } })
+  else {
+    const slot = toSlot(message.received.instance.lane, parents[0]!)
+    state.orphans.add({ ...entry, ...slot, message: { ...message, parents } })
+  }
 }
 
 /** Requests missing parents. Runs on every tick. */
@@ -257,9 +264,35 @@ export const findRequestedMessage = (
 ): PhaseMessage | undefined => {
   const { protocols } = state.handlers
   const protocol = [...protocols.values()].find(({ lanes }) => wanted.lane in lanes)
-  const found = protocol && lookupMessage(state, protocol, wanted)
-  const signed = found && unpackProof(found)?.[0]
-  return signed && { ...signed, kind: "phase", sequence: 0, ackedBelow: 0 }
+  if (protocol === undefined) return undefined
+  const found = lookupMessage(state, protocol, wanted)
+  if (found === undefined) return undefined
+  const fields =
+    "content" in found
+      ? packContent(state, protocol, wanted, found.content)
+      : unpackProof(found)?.[0]
+  return fields && { ...fields, kind: "phase", sequence: 0, ackedBelow: 0 }
+}
+
+/** Encodes the result of `lookup` as a message of the lane's phase that has a `digest` function. */
+const packContent = (
+  state: OrphanDeps,
+  { spec, methods }: Protocol,
+  { lane, index }: MessageRef,
+  content: object
+): Omit<SignedFields, "signature"> | undefined => {
+  const method = [...methods.values()].find(
+    ({ phaseSpec }) => phaseSpec.lane === lane && phaseSpec.digest !== undefined
+  )
+  if (method === undefined) return undefined
+  try {
+    const round = method.phaseSpec.round?.(content) ?? 0
+    const body = method.spec.input.encode(content)
+    return { lane, index, method: method.id, round, author: state.self, body }
+  } catch (thrown) {
+    state.outbox.reportThrow(`"lookup" of ${spec.name}`, thrown)
+    return undefined
+  }
 }
 
 /** Returns the parents starting at the first that is missing. */
@@ -284,11 +317,11 @@ const lookupMessage = (
   state: OrphanDeps,
   { spec, state: protocolState }: Protocol,
   wanted: MessageRef
-): SignedMessage | undefined => {
+): LookupResult | undefined => {
   try {
     const found = spec.stateful?.lookup?.({ state: protocolState, ...wanted })
     // A `lookup` may search by digest alone, and a Byzantine author may state a false index.
-    return found?.index === wanted.index ? found : undefined
+    return found && ("content" in found || found.index === wanted.index) ? found : undefined
   } catch (thrown) {
     state.outbox.reportThrow(`"lookup" of ${spec.name}`, thrown)
     return undefined
@@ -296,14 +329,27 @@ const lookupMessage = (
 }
 
 /** Returns the reference by which other messages name this message. */
-const toReference = ({ method, envelope, rank }: ReceivedVote): ParentRef => ({
-  index: envelope.index,
-  digest: digestMessage({ ...envelope, author: method.shared.system.member(rank) })
+const toReference = (state: OrphanDeps, received: ReceivedVote): ParentRef => {
+  const { method, message, envelope, rank } = received
+  const { index } = envelope
+  const author = state.system.member(rank)
+  try {
+    const digest = method.phaseSpec.digest?.(message) ?? digestMessage({ ...envelope, author })
+    return { index, digest }
+  } catch (thrown) {
+    state.outbox.reportThrow(`"digest" of ${method.spec.fullName}`, thrown)
+    return { index, digest: NO_BYTES }
+  }
+}
+
+/**
+ * Returns the place in the pool at which orphans wait for a parent. It includes the lane and the
+ * index, so that a false reference from a Byzantine author cannot pass for a true one.
+ */
+const toSlot = (lane: Lane, { index, digest }: ParentRef) => ({
+  name: `${lane.key}/${decodeLane(digest)}`,
+  index
 })
 
-/** Returns the place in the pool at which orphans wait for a parent. */
-const toSlot = ({ index, digest }: ParentRef) => ({ name: decodeLane(digest), index })
-
-/** The key includes the position, so that a false reference cannot suppress a true one. */
-const toKey = (lane: Lane, { index, digest }: ParentRef): string =>
-  `${lane.key}/${index}/${decodeLane(digest)}`
+const toKey = (lane: Lane, parent: ParentRef): string =>
+  `${parent.index}/${toSlot(lane, parent).name}`

@@ -11,13 +11,13 @@ import type {
  * again whenever something that it read has changed.
  */
 export interface Rule {
-  readonly trigger: "each" | "agreed" | "heard"
+  readonly trigger: "each" | "agreed" | "heard" | "fetched"
   readonly quorum: string
   readonly run: HandlerFunction
 }
-const TRIGGERS = ["each", "agreed", "heard"] as const
+const TRIGGERS = ["each", "agreed", "heard", "fetched"] as const
 
-/** Flattens a phase's `each`, `agreed` and `heard` options into a list of rules. */
+/** Flattens a phase's `each`, `agreed`, `heard` and `fetched` options into a list of rules. */
 export const getRules = (handler: AnyHandler): ReadonlyArray<Rule> => {
   const phaseSpec: PhaseSpec = typeof handler === "function" ? { each: handler } : handler
   return TRIGGERS.flatMap((trigger) => {

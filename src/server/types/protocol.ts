@@ -144,8 +144,28 @@ export interface PhaseSpec<
    * ```
    */
   readonly parents?: (message: Message) => ReadonlyArray<Uint8Array | ParentRef>
+  /**
+   * Returns a collision-resistant hash (32 bytes) of a message's content, so that `parents` can
+   * reference the messages of an unsigned phase. Messages with equal digests must have the same
+   * parents. The protocol's `lookup` returns `{ content }` for such a message. The option requires
+   * `fetched`, and only one phase in a lane may set it.
+   */
+  readonly digest?: (message: Message) => Uint8Array
+  /**
+   * Stores a missing parent that a peer has supplied, in a phase that sets `digest`. The copy has a
+   * digest that some message references, but it is not a vote and has not passed `isValid`. Its
+   * `author` is the peer that supplied it. The handler runs once the copy's parents are present.
+   */
+  readonly fetched?: UponMessage
 }
-/** A reference to a signed message in the same lane. */
+/** The result of `lookup`: a signed message, or a message of the phase that sets `digest`. */
+export type LookupResult =
+  | SignedMessage
+  | {
+      /** The decoded message, which must belong to the requested index. */
+      readonly content: object
+    }
+/** A reference to a message in the same lane. */
 export interface ParentRef {
   /** The index of the referenced message. A message with a parent above itself is malformed. */
   readonly index: number
@@ -183,6 +203,15 @@ export interface MethodSpec {
   /** Returns the proofs in a decoded input, for verification. Absent if the type has no proofs. */
   readonly proofs?: (message: object) => ReadonlyArray<Proof>
 }
+
+/** Returns true if other messages may reference the method's messages as parents. */
+export const isReferable = ({ signed, handler }: MethodSpec, { methods }: ProtocolSpec): boolean =>
+  typeof handler === "object" &&
+  (handler.digest !== undefined || (signed === true && [handler.each ?? []].flat().length > 0)) &&
+  methods.some(
+    ({ handler: other }) =>
+      typeof other === "object" && other.lane === handler.lane && other.parents !== undefined
+  )
 
 /** See {@link PhaseSpec.sendBeforeSync}. */
 export const sendsBeforeSync = ({ handler }: Pick<MethodSpec, "handler">): boolean =>
@@ -324,9 +353,9 @@ export interface Declarations<
    */
   readonly lanes?: { readonly [Name in L]: LaneSpec }
   /**
-   * Looks up a signed message in the state by its digest (`Proof.digestOf`). Required for phases
-   * with `parents`. The node also uses it to serve peers that request the message. It must be pure,
-   * and must find a message as soon as that message's handler has run.
+   * Looks up a message in the state by its digest (`Proof.digestOf`, or the phase's `digest`).
+   * Required for phases with `parents`. The node also uses it to serve peers that request the
+   * message. It must be pure, and must find a message as soon as that message's handler has run.
    */
   readonly lookup?: (wanted: {
     /** The protocol's current state. */
@@ -337,7 +366,7 @@ export interface Declarations<
     readonly index: number
     /** The message's digest (32 bytes). */
     readonly name: Uint8Array
-  }) => SignedMessage | undefined
+  }) => LookupResult | undefined
   /**
    * Timer handlers, by name. The `setTimer` directive schedules a timer, and its `argument` becomes
    * the handler's second parameter, whose type you must annotate. Timers do not survive a restart.

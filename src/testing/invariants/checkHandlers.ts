@@ -1,7 +1,7 @@
 import type { NodeId } from "../../base/NodeId.ts"
 import { DIRECTIVES } from "../../server/handlers/directives.ts"
 import { wrapHandlers } from "../../server/handlers/wrapHandlers.ts"
-import type { ProtocolSpec } from "../../server/types/protocol.ts"
+import { isReferable, type ProtocolSpec } from "../../server/types/protocol.ts"
 import { digestMessage, type SignedMessage } from "../../wire/messages/signedMessage.ts"
 
 /** The fields of a phase handler's context that identify its message. */
@@ -34,16 +34,18 @@ export const withDuplicateCheck = (
   return wrapHandlers(spec, (run, info) => {
     if (info.kind !== "method" || info.method.call !== "phase") return run
     const { name, handler } = info.method
-    const canBeReferenced = info.method.signed === true && spec.stateful?.lookup !== undefined
+    // A copy is fetched again for as long as the protocol declines to store it.
+    if (info.rule === "fetched") return run
+    const canBeParent = info.method.signed === true && isReferable(info.method, spec)
     const lane = typeof handler === "function" ? undefined : handler.lane
     return (context: MessageContext) => {
       const author = context.author ?? context.votes?.author
       const instance = lane === undefined ? context.call?.key : `${lane}/${context.index}`
       // Only `each` handlers, which receive `author`, may read `proof`.
-      const isReferable = canBeReferenced && context.author !== undefined
-      const value = isReferable ? `${context.proof?.body}` : ""
+      const isParent = canBeParent && context.author !== undefined
+      const value = isParent ? `${context.proof?.body}` : ""
       const key = `${info.rule} ${name} ${instance} ${context.round} ${author} ${value}`
-      if (seen.has(key) && !(isReferable && isMissing(spec, lane, context))) {
+      if (seen.has(key) && !(isParent && isMissing(spec, lane, context))) {
         const detail = `${name} of ${instance} round ${context.round}`
         fail(
           `P1: a handler on node ${node} received the same message ` +
