@@ -9,7 +9,7 @@
  */
 import { createHash } from "node:crypto"
 import { create, toBinary } from "@bufbuild/protobuf"
-import { Proof, type QuorumSystem, type Service } from "quorate"
+import { Proof, type QuorumSystem, type ReadOnly, type Service } from "quorate"
 import { Batches } from "quorate/consensus"
 import {
   type Block,
@@ -23,8 +23,7 @@ import {
   CommandSchema,
   HotStuff,
   RecordSchema,
-  type Snapshot,
-  type StoredBlock
+  type Snapshot
 } from "./gen/hotstuff/v1/hotstuff_quorate.ts"
 
 /** The maximum number of commands in a block. */
@@ -40,8 +39,8 @@ interface State {
   voted: BlockRef
   locked: BlockRef
   high: CertifiedChain
-  /** The proposed blocks, and placeholders for blocks that are being fetched, by block ID. */
-  readonly blocks: Map<string, StoredBlock>
+  /** The blocks by ID. A block is stored only after its ancestors, down to the low watermark. */
+  readonly blocks: Map<string, Block>
 }
 interface Volatile {
   /** The highest view that this node has requested. */
@@ -84,6 +83,9 @@ const getCertified = (certificate: Proof.Certificate | undefined, system: Quorum
   certificate === undefined
     ? create(ChainSchema)
     : Proof.agreed(HotStuff, "vote", certificate, system, system.quorum)?.message
+/** Returns the chain that a valid block extends. */
+const getAncestors = ({ justify }: ReadOnly<Block>) =>
+  justify === undefined ? create(ChainSchema) : Proof.read(HotStuff, "vote", justify)!.message
 
 /** The paper's `updateQCHigh`: keeps the QC if it certifies a higher block than `qc_high`. */
 const updateHighQc = (
@@ -99,21 +101,25 @@ const updateHighQc = (
   return endsBackoff ? [stored, setTimer("tick", VIEW_TIMEOUT_MS, NO_PROGRESS)] : [stored]
 }
 
+/** The paper's `onCommit`: decides a block and its ancestors that have not been applied. */
+const commit = ({ state, lanes, apply }: Context<"state" | "lanes" | "apply">, top: BlockRef) => {
+  const decisions = []
+  for (let ref = top; ref.height > lanes.blocks.applied; ) {
+    const block = state.blocks.get(toKey(ref))!
+    const snapshot = Batches.isCheckpoint(ref.height, lanes.blocks)
+    decisions.push(apply(decodeCommands(block), { index: ref.height, snapshot }))
+    ref = getTip(getAncestors(block))
+  }
+  return decisions
+}
+
 /** The paper's `update`: given a QC for b'', locks b', and commits b if all three share a view. */
 const update = (
-  {
-    state,
-    self,
-    lanes,
-    persist,
-    forward
-  }: Context<"state" | "self" | "lanes" | "persist" | "forward">,
+  { persist, ...context }: Context<"state" | "lanes" | "persist" | "apply">,
   { blocks: [top, parent, block] }: Chain
 ) => [
-  ...(parent !== undefined && isAbove(parent, state.locked) ? [persist.locked(parent)] : []),
-  ...(block !== undefined && block.view === top!.view && block.height > lanes.blocks.applied
-    ? [forward.decide(block, { to: self })]
-    : [])
+  ...(parent && isAbove(parent, context.state.locked) ? [persist.locked(parent)] : []),
+  ...(block && block.view === top!.view ? commit(context, block) : [])
 ]
 
 /** The paper's `onNextSyncView`: requests a view and sends `qc_high` with the request. */
@@ -137,7 +143,7 @@ interface Progress {
 }
 const NO_PROGRESS: Progress = { applied: 0, call: 0, ended: 0, due: 0 }
 
-const decodeCommands = ({ requests }: Block) =>
+const decodeCommands = ({ requests }: ReadOnly<Block>) =>
   requests.flatMap((signed) => {
     const request = Proof.readRequest(HotStuff, "submit", signed)
     return request === undefined ? [] : [{ command: request.message, call: request.call }]
@@ -165,11 +171,15 @@ export const HotStuffNode = HotStuff.protocol(
     }),
     record: RecordSchema,
     evolve: {
-      block: ({ blocks }, stored) => {
-        const { height } = stored.ref!
-        blocks.set(toKey(stored.ref!), stored)
-        for (const [id, { ref }] of blocks) if (ref!.height <= height - WINDOW) blocks.delete(id)
+      block: ({ blocks }, { id, block }) => {
+        blocks.set(toKey({ id }), block!)
+        for (const [key, old] of blocks)
+          if (old.height <= block!.height - WINDOW) blocks.delete(key)
       }
+    },
+    lookup: ({ state, index, name }) => {
+      const block = state.blocks.get(toKey({ id: name }))
+      return block?.height === index ? { content: block } : undefined
     },
     lanes: {
       blocks: { window: WINDOW, rounds: "latest", manualWatermark: true },
@@ -212,8 +222,9 @@ export const HotStuffNode = HotStuff.protocol(
     // onBeat: propose once the previous block has a QC. Empty blocks commit the blocks below them.
     onTurnEnd: ({ state, self, system, lanes, calls, bodyBytesMax, update, forward, wait }) => {
       const { view, high, proposed } = state
-      const height = getTip(high.chain!).height + 1
-      if (getLeader(view, system) !== self || calls.count === 0) return wait
+      const parent = getTip(high.chain!)
+      const height = parent.height + 1
+      if (getLeader(view, system) !== self || calls.count === 0 || parent.view > view) return wait
       if (!isAbove({ view, height }, proposed) || height > lanes.blocks.last) return wait
       const before = view === proposed.view ? proposed.call : 0
       const room = { bytes: bodyBytesMax / 2, countMax: BATCH }
@@ -235,28 +246,38 @@ export const HotStuffNode = HotStuff.protocol(
     submit: ({ wait }) => wait,
     propose: {
       ...blocks,
-      isValid: ({ message: { view }, author, system }) => author === getLeader(view, system),
-      // onReceiveProposal
-      each: ({ message, author, system, wait, ignore, ...context }) => {
-        const { state, persist, forward } = context
-        const { height, view, justify } = message
-        if (view > state.view) return wait
+      isValid: ({ message: { height, view, justify }, author, system }) => {
         const chain = getCertified(justify, system)
         const parent = chain && getTip(chain)
-        if (parent?.height !== height - 1 || parent.view > view)
-          return ignore("block does not extend a certified block")
+        const extendsParent = parent?.height === height - 1 && parent.view <= view
+        return extendsParent && author === getLeader(view, system)
+      },
+      // A faulty leader may send a block to only a quorum. The other nodes then fetch it.
+      parents: (block) => {
+        const { height, id } = getTip(getAncestors(block))
+        return height === 0 ? [] : [{ index: height, digest: id }]
+      },
+      digest: (block) => toBlockRef(block).id,
+      fetched: ({ message, persist }) =>
+        persist.block({ id: toBlockRef(message).id, block: message }),
+      // onReceiveProposal
+      each: ({ message, author, wait, ...context }) => {
+        const { state, persist, forward } = context
+        const { view, justify } = message
+        if (view > state.view) return wait
+        const chain = getAncestors(message)
         const ref = toBlockRef(message)
         const learned = [
-          persist.block({ ref, block: message }),
-          ...updateHighQc(context, chain!, justify),
-          ...update(context, chain!)
+          persist.block({ id: ref.id, block: message }),
+          ...updateHighQc(context, chain, justify),
+          ...update(context, chain)
         ]
-        const isSafe = isAbove(message, state.voted) && !isAbove(state.locked, parent)
+        const isSafe = isAbove(message, state.voted) && !isAbove(state.locked, getTip(chain))
         return view === state.view && isSafe
           ? [
               ...learned,
               persist.voted(ref),
-              forward.vote({ blocks: [ref, ...chain!.blocks.slice(0, 2)] }, { to: author })
+              forward.vote({ blocks: [ref, ...chain.blocks.slice(0, 2)] }, { to: author })
             ]
           : learned
       }
@@ -291,44 +312,6 @@ export const HotStuffNode = HotStuff.protocol(
             : []
         }
       ]
-    },
-    decide: {
-      ...blocks,
-      each: [
-        ({ message, author, self, index, state, lanes, persist, forward }) =>
-          author !== self || index <= lanes.blocks.applied || state.blocks.has(toKey(message))
-            ? []
-            : [persist.block({ ref: message }), forward.fetchBlock(message, { to: "others" })],
-        // onCommit
-        ({ message, author, self, index, state, lanes, forward, apply, wait }) => {
-          const { applied } = lanes.blocks
-          if (author !== self || index <= applied) return []
-          const block = state.blocks.get(toKey(message))?.block
-          if (block === undefined) return wait
-          const chain = block.justify && Proof.read(HotStuff, "vote", block.justify)?.message
-          return [
-            chain && index - 1 > applied ? forward.decide(getTip(chain), { to: self }) : wait,
-            apply(decodeCommands(block), { snapshot: Batches.isCheckpoint(index, lanes.blocks) })
-          ]
-        }
-      ]
-    },
-    fetchBlock: {
-      ...blocks,
-      each: ({ message, author, state, forward, wait }) => {
-        const block = state.blocks.get(toKey(message))?.block
-        return block === undefined ? wait : forward.blockReply(block, { to: author })
-      }
-    },
-    blockReply: {
-      ...blocks,
-      each: ({ message, state, persist, ignore }) => {
-        const ref = toBlockRef(message)
-        const stored = state.blocks.get(toKey(ref))
-        return stored !== undefined && stored.block === undefined
-          ? persist.block({ ref, block: message })
-          : ignore("unsolicited block")
-      }
     },
     checkpoint: {
       lane: "checkpoints",

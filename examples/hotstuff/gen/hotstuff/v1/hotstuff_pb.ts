@@ -15,7 +15,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file hotstuff/v1/hotstuff.proto.
  */
 export const file_hotstuff_v1_hotstuff: GenFile = /*@__PURE__*/
-  fileDesc("Chpob3RzdHVmZi92MS9ob3RzdHVmZi5wcm90bxILaG90c3R1ZmYudjEiGQoHQ29tbWFuZBIOCgZhbW91bnQYASABKAUiFQoGUmVzdWx0EgsKA3N1bRgBIAEoBSKIAQoFQmxvY2sSFAoGaGVpZ2h0GAEgASgBQgSY5BgBEhIKBHZpZXcYAiABKAFCBJjkGAESKAoHanVzdGlmeRgDIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUSKwoIcmVxdWVzdHMYBCADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QiQAoIQmxvY2tSZWYSFAoGaGVpZ2h0GAEgASgBQgSY5BgBEhIKBHZpZXcYAiABKAFCBJjkGAESCgoCaWQYAyABKAwiLgoFQ2hhaW4SJQoGYmxvY2tzGAEgAygLMhUuaG90c3R1ZmYudjEuQmxvY2tSZWYiRAoEVmlldxISCgR2aWV3GAEgASgBQgSY5BgBEigKB2p1c3RpZnkYAiABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlIj8KCFNuYXBzaG90EhMKBWluZGV4GAEgASgBQgSY5BgBEg4KBmRpZ2VzdBgCIAEoDBIOCgZsZW5ndGgYAyABKA0i0QEKBlJlY29yZBIUCgR2aWV3GAEgASgBQgSY5BgBSAASJgoFdm90ZWQYAyABKAsyFS5ob3RzdHVmZi52MS5CbG9ja1JlZkgAEicKBmxvY2tlZBgEIAEoCzIVLmhvdHN0dWZmLnYxLkJsb2NrUmVmSAASKwoEaGlnaBgFIAEoCzIbLmhvdHN0dWZmLnYxLkNlcnRpZmllZENoYWluSAASKQoFYmxvY2sYBiABKAsyGC5ob3RzdHVmZi52MS5TdG9yZWRCbG9ja0gAQggKBnJlY29yZCJhCg5DZXJ0aWZpZWRDaGFpbhIhCgVjaGFpbhgBIAEoCzISLmhvdHN0dWZmLnYxLkNoYWluEiwKC2NlcnRpZmljYXRlGAIgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSJUCgtTdG9yZWRCbG9jaxIiCgNyZWYYASABKAsyFS5ob3RzdHVmZi52MS5CbG9ja1JlZhIhCgVibG9jaxgCIAEoCzISLmhvdHN0dWZmLnYxLkJsb2NrMo0ECghIb3RTdHVmZhJFCgZTdWJtaXQSFC5ob3RzdHVmZi52MS5Db21tYW5kGhMuaG90c3R1ZmYudjEuUmVzdWx0IhD44xgFguQYBG5vbmWI5BgBEjsKB1Byb3Bvc2USEi5ob3RzdHVmZi52MS5CbG9jaxoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhI8CgRWb3RlEhIuaG90c3R1ZmYudjEuQ2hhaW4aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiCPjjGAaI5BgBEjoKB05ld1ZpZXcSES5ob3RzdHVmZi52MS5WaWV3GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGEj0KBkRlY2lkZRIVLmhvdHN0dWZmLnYxLkJsb2NrUmVmGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGEkEKCkZldGNoQmxvY2sSFS5ob3RzdHVmZi52MS5CbG9ja1JlZhoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhI+CgpCbG9ja1JlcGx5EhIuaG90c3R1ZmYudjEuQmxvY2saFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSQQoKQ2hlY2twb2ludBIVLmhvdHN0dWZmLnYxLlNuYXBzaG90GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("Chpob3RzdHVmZi92MS9ob3RzdHVmZi5wcm90bxILaG90c3R1ZmYudjEiGQoHQ29tbWFuZBIOCgZhbW91bnQYASABKAUiFQoGUmVzdWx0EgsKA3N1bRgBIAEoBSKIAQoFQmxvY2sSFAoGaGVpZ2h0GAEgASgBQgSY5BgBEhIKBHZpZXcYAiABKAFCBJjkGAESKAoHanVzdGlmeRgDIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUSKwoIcmVxdWVzdHMYBCADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QiQAoIQmxvY2tSZWYSFAoGaGVpZ2h0GAEgASgBQgSY5BgBEhIKBHZpZXcYAiABKAFCBJjkGAESCgoCaWQYAyABKAwiLgoFQ2hhaW4SJQoGYmxvY2tzGAEgAygLMhUuaG90c3R1ZmYudjEuQmxvY2tSZWYiRAoEVmlldxISCgR2aWV3GAEgASgBQgSY5BgBEigKB2p1c3RpZnkYAiABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlIj8KCFNuYXBzaG90EhMKBWluZGV4GAEgASgBQgSY5BgBEg4KBmRpZ2VzdBgCIAEoDBIOCgZsZW5ndGgYAyABKA0i0QEKBlJlY29yZBIUCgR2aWV3GAEgASgBQgSY5BgBSAASJgoFdm90ZWQYAyABKAsyFS5ob3RzdHVmZi52MS5CbG9ja1JlZkgAEicKBmxvY2tlZBgEIAEoCzIVLmhvdHN0dWZmLnYxLkJsb2NrUmVmSAASKwoEaGlnaBgFIAEoCzIbLmhvdHN0dWZmLnYxLkNlcnRpZmllZENoYWluSAASKQoFYmxvY2sYBiABKAsyGC5ob3RzdHVmZi52MS5TdG9yZWRCbG9ja0gAQggKBnJlY29yZCJhCg5DZXJ0aWZpZWRDaGFpbhIhCgVjaGFpbhgBIAEoCzISLmhvdHN0dWZmLnYxLkNoYWluEiwKC2NlcnRpZmljYXRlGAIgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSI8CgtTdG9yZWRCbG9jaxIKCgJpZBgBIAEoDBIhCgVibG9jaxgCIAEoCzISLmhvdHN0dWZmLnYxLkJsb2NrMssCCghIb3RTdHVmZhJFCgZTdWJtaXQSFC5ob3RzdHVmZi52MS5Db21tYW5kGhMuaG90c3R1ZmYudjEuUmVzdWx0IhD44xgFguQYBG5vbmWI5BgBEjsKB1Byb3Bvc2USEi5ob3RzdHVmZi52MS5CbG9jaxoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhI8CgRWb3RlEhIuaG90c3R1ZmYudjEuQ2hhaW4aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiCPjjGAaI5BgBEjoKB05ld1ZpZXcSES5ob3RzdHVmZi52MS5WaWV3GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGEkEKCkNoZWNrcG9pbnQSFS5ob3RzdHVmZi52MS5TbmFwc2hvdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBmIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * @generated from message hotstuff.v1.Command
@@ -259,15 +259,15 @@ export const CertifiedChainSchema: GenMessage<CertifiedChain> = /*@__PURE__*/
   messageDesc(file_hotstuff_v1_hotstuff, 8);
 
 /**
- * A known block. `block` is unset while the node is fetching it.
- *
  * @generated from message hotstuff.v1.StoredBlock
  */
 export type StoredBlock = Message<"hotstuff.v1.StoredBlock"> & {
   /**
-   * @generated from field: hotstuff.v1.BlockRef ref = 1;
+   * SHA-256 of the block.
+   *
+   * @generated from field: bytes id = 1;
    */
-  ref?: BlockRef | undefined;
+  id: Uint8Array;
 
   /**
    * @generated from field: hotstuff.v1.Block block = 2;
@@ -324,35 +324,6 @@ export const HotStuff: GenService<{
   newView: {
     methodKind: "unary";
     input: typeof ViewSchema;
-    output: typeof EmptySchema;
-  },
-  /**
-   * A node commits a block by sending this message to itself. The detour is needed because only the
-   * handler of a message at a given height may apply that height.
-   *
-   * @generated from rpc hotstuff.v1.HotStuff.Decide
-   */
-  decide: {
-    methodKind: "unary";
-    input: typeof BlockRefSchema;
-    output: typeof EmptySchema;
-  },
-  /**
-   * Requests a committed block. A faulty leader may have sent the block to only a quorum.
-   *
-   * @generated from rpc hotstuff.v1.HotStuff.FetchBlock
-   */
-  fetchBlock: {
-    methodKind: "unary";
-    input: typeof BlockRefSchema;
-    output: typeof EmptySchema;
-  },
-  /**
-   * @generated from rpc hotstuff.v1.HotStuff.BlockReply
-   */
-  blockReply: {
-    methodKind: "unary";
-    input: typeof BlockSchema;
     output: typeof EmptySchema;
   },
   /**

@@ -3,7 +3,7 @@
 /* eslint-disable */
 
 import { Service } from "quorate";
-import type { Block, BlockRef, Chain, Command, Result, Snapshot, View } from "./hotstuff_pb.ts";
+import type { Block, Chain, Command, Result, Snapshot, View } from "./hotstuff_pb.ts";
 import { HotStuff as HotStuff$1 } from "./hotstuff_pb.ts";
 
 export * from "./hotstuff_pb.ts";
@@ -40,40 +40,23 @@ export interface HotStuffMethods {
    *
    * @generated from rpc hotstuff.v1.HotStuff.Propose
    */
-  readonly propose: Service.Phase<Block, "propose" | "vote" | "newView" | "decide" | "fetchBlock" | "blockReply" | "checkpoint", "submit">;
+  readonly propose: Service.Phase<Block, "propose" | "vote" | "newView" | "checkpoint", "submit">;
   /**
    * A signed vote for a block, which is sent only to the leader that proposed it.
    *
    * @generated from rpc hotstuff.v1.HotStuff.Vote
    */
-  readonly vote: Service.Phase<Chain, "propose" | "vote" | "newView" | "decide" | "fetchBlock" | "blockReply" | "checkpoint", "submit">;
+  readonly vote: Service.Phase<Chain, "propose" | "vote" | "newView" | "checkpoint", "submit">;
   /**
    * The sender requests this view, because the current leader is not serving its calls.
    *
    * @generated from rpc hotstuff.v1.HotStuff.NewView
    */
-  readonly newView: Service.Phase<View, "propose" | "vote" | "newView" | "decide" | "fetchBlock" | "blockReply" | "checkpoint", "submit">;
-  /**
-   * A node commits a block by sending this message to itself. The detour is needed because only the
-   * handler of a message at a given height may apply that height.
-   *
-   * @generated from rpc hotstuff.v1.HotStuff.Decide
-   */
-  readonly decide: Service.Phase<BlockRef, "propose" | "vote" | "newView" | "decide" | "fetchBlock" | "blockReply" | "checkpoint", "submit">;
-  /**
-   * Requests a committed block. A faulty leader may have sent the block to only a quorum.
-   *
-   * @generated from rpc hotstuff.v1.HotStuff.FetchBlock
-   */
-  readonly fetchBlock: Service.Phase<BlockRef, "propose" | "vote" | "newView" | "decide" | "fetchBlock" | "blockReply" | "checkpoint", "submit">;
-  /**
-   * @generated from rpc hotstuff.v1.HotStuff.BlockReply
-   */
-  readonly blockReply: Service.Phase<Block, "propose" | "vote" | "newView" | "decide" | "fetchBlock" | "blockReply" | "checkpoint", "submit">;
+  readonly newView: Service.Phase<View, "propose" | "vote" | "newView" | "checkpoint", "submit">;
   /**
    * Announces the sender's snapshot. Once a quorum has it, earlier blocks can be discarded.
    *
    * @generated from rpc hotstuff.v1.HotStuff.Checkpoint
    */
-  readonly checkpoint: Service.Phase<Snapshot, "propose" | "vote" | "newView" | "decide" | "fetchBlock" | "blockReply" | "checkpoint", "submit">;
+  readonly checkpoint: Service.Phase<Snapshot, "propose" | "vote" | "newView" | "checkpoint", "submit">;
 }
