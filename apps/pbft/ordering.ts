@@ -8,6 +8,8 @@
  * - A replica persists its prepared certificate before it sends its commit, so that the certificate
  *   appears in its later view changes.
  * - In a slot that the `NewView` message covers, a replica accepts only the batch specified there.
+ * - A replica stores a batch before it prepares it. Every digest in a `NewView` message can
+ *   therefore be fetched from f + 1 correct replicas, until their checkpoints cover the slot.
  *
  * @source Castro and Liskov, OSDI 1999, sections 4.1, 4.2, 4.6 and 5
  */
@@ -112,13 +114,7 @@ export const propose =
     for (; slot <= last; slot++) {
       const digest = getNewViewDigest(state, slot)
       if (digest === undefined) break
-      const batch = getBatch(state, { slot, digest })
-      if (batch === undefined) {
-        const missing = { view, slot, digest }
-        const recordRequest = update.requestedBatch(getBatchKey(missing))
-        return [...steps, recordRequest, forward.fetchBatch(missing, { to: "others" })]
-      }
-      steps.push(forward.prePrepare({ view, slot, batch }))
+      steps.push(forward.prePrepare({ view, slot, digest }))
     }
     // The primary of a new view proposes all pending calls again.
     const { lastCall: previousCall, atMs: previousMs } =
@@ -146,13 +142,22 @@ export const relay: On<"relay"> = {
     message.requests.filter((request) => !calls.hasSeen(request)).map(admit)
 }
 
+/** In a slot that the `NewView` message covers, a pre-prepare names its batch by digest. */
+const isByDigest = ({ batch, digest }: PrePrepare): boolean =>
+  batch === undefined && digest.length > 0
+
+/** Returns a pre-prepare's batch. The engine defers the handlers until the replica holds it. */
+const getProposedBatch = (state: ReadOnly<State>, message: PrePrepare): Batch =>
+  isByDigest(message) ? getBatch(state, message)! : (message.batch ?? NULL_BATCH)
+
 /**
  * Returns the reason for a backup to reject a pre-prepare, if there is one (section 4.2). The
  * framework has already checked the sender, the client signatures, and that the primary has sent no
  * other batch for this view and slot.
  */
 const validatePrePrepare = (
-  { view, slot, batch }: PrePrepare,
+  { view, slot }: PrePrepare,
+  batch: Batch,
   state: ReadOnly<State>,
   bodyBytesMax: number
 ): string | undefined => {
@@ -160,11 +165,9 @@ const validatePrePrepare = (
   // A quorum has executed these slots. A replica that is missing them uses state transfer.
   if (slot <= state.viewStart.stableSlot) return "slot precedes the view's stable checkpoint"
   const { digest, length } = digestBatch(batch)
-  // Leave room for a later primary to propose the batch again with a longer view number.
+  // Leave room for the other fields of the message in which a peer fetches the batch.
   if (length + Batches.REQUEST_OVERHEAD_BYTES > bodyBytesMax) return "batch too large"
-  const requiredDigest = getNewViewDigest(state, slot)
-  return requiredDigest === undefined ||
-    getBatchKey({ slot, digest: requiredDigest }) === getBatchKey({ slot, digest })
+  return getNewViewDigest(state, slot) === undefined || isInNewView(state, slot, digest)
     ? undefined
     : "batch conflicts with the NewView message"
 }
@@ -172,6 +175,11 @@ const validatePrePrepare = (
 /** Returns the digest that the current view's `NewView` message assigned to a slot, if any. */
 const getNewViewDigest = ({ viewStart }: ReadOnly<State>, slot: number): Uint8Array | undefined =>
   viewStart.digests[slot - viewStart.stableSlot - 1]
+
+const isInNewView = (state: ReadOnly<State>, slot: number, digest: Uint8Array): boolean => {
+  const assigned = getNewViewDigest(state, slot)
+  return assigned !== undefined && Buffer.compare(assigned, digest) === 0
+}
 
 /** Handles a pre-prepare in two steps: the first stores the batch, and the second votes on it. */
 export const prePrepare = <Op extends DescMessage>(
@@ -181,12 +189,22 @@ export const prePrepare = <Op extends DescMessage>(
   // The number of commands that a replica can apply in one slot is bounded.
   isValid: ({ message: { view, batch = NULL_BATCH }, author, system }) =>
     author === getPrimary(view, system) && batch.requests.length <= BATCH_MAX,
+  parents: (message) => (isByDigest(message) ? [message.digest] : []),
+  digest: ({ batch }) => digestBatch(batch).digest,
+  // A Byzantine primary can reference any batch, so store only those that the view must order.
+  fetched: ({ message: proposal, state, persist, ignore }) => {
+    const { digest } = digestBatch(proposal.batch)
+    return isInNewView(state, proposal.slot, digest)
+      ? persist.fetched({ proposal, digest })
+      : ignore("batch is not part of the NewView message")
+  },
   each: [
     (context) => {
       const { message, state, bodyBytesMax, persist, admit, wait, ignore } = context
-      const { view, slot, batch = NULL_BATCH } = message
+      const { view, slot } = message
       if (isFutureView(state, view) || slot > getWatermarks(context).last) return wait
-      const rejection = validatePrePrepare(message, state, bodyBytesMax)
+      const batch = getProposedBatch(state, message)
+      const rejection = validatePrePrepare(message, batch, state, bodyBytesMax)
       if (rejection !== undefined) return ignore(rejection)
       const { digest } = digestBatch(batch)
       // The message is delivered again after a restart.
@@ -201,9 +219,10 @@ export const prePrepare = <Op extends DescMessage>(
     },
     (context) => {
       const { message, state, bodyBytesMax, forward, wait } = context
-      const { view, slot, batch = NULL_BATCH } = message
+      const { view, slot } = message
       if (isFutureView(state, view) || slot > getWatermarks(context).last) return wait
-      if (validatePrePrepare(message, state, bodyBytesMax) !== undefined) return []
+      const batch = getProposedBatch(state, message)
+      if (validatePrePrepare(message, batch, state, bodyBytesMax) !== undefined) return []
       const vote = { view, slot, digest: digestBatch(batch).digest }
       const prepares = forward.prepare(vote)
       if (getNewViewDigest(state, slot) !== undefined) return prepares
@@ -277,7 +296,7 @@ export const prepare = <Op extends DescMessage>(
       ({ votes, round: view, index: slot, system, seen, report, wait }) => {
         const proposal = seen("prePrepare").message
         if (proposal === undefined) return wait
-        const { digest } = digestBatch(proposal.batch ?? NULL_BATCH)
+        const { digest } = isByDigest(proposal) ? proposal : digestBatch(proposal.batch)
         if (getBatchKey({ slot, digest }) === getBatchKey(votes.value)) return []
         const peer = getPrimary(view, system)
         const detail = `node ${peer} proposed different batches for slot ${slot} in view ${view}`
@@ -313,31 +332,6 @@ export const commit: On<"commit"> = {
     const isLast = batch.requests.some(isStopSign)
     const snapshot = isBackup || isLast || Batches.isCheckpoint(slot, getWatermarks(context))
     return [apply(commands, { snapshot }), recordTime ?? wait]
-  }
-}
-
-/** Serves a batch to a new primary, which learns only its digest from the view change. */
-export const fetchBatch: On<"fetchBatch"> = {
-  ...slots,
-  each: ({ message, author, state, forward, wait, ignore }) => {
-    const { view, slot } = message
-    if (isFutureView(state, view)) return wait
-    if (view < state.view) return ignore("stale view")
-    const batch = getBatch(state, message)
-    return batch === undefined
-      ? ignore("requested batch not found")
-      : forward.batchReply({ view, slot, batch }, { to: author })
-  }
-}
-
-export const batchReply: On<"batchReply"> = {
-  ...slots,
-  each: ({ message: proposal, state, persist, ignore }) => {
-    const { slot, batch } = proposal
-    const { digest } = digestBatch(batch)
-    const key = getBatchKey({ slot, digest })
-    if (state.requestedBatch !== key || state.batches.has(key)) return ignore("unsolicited batch")
-    return persist.fetched({ proposal, digest })
   }
 }
 

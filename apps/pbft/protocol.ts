@@ -17,19 +17,8 @@ import {
   onSnapshotTaken,
   WINDOW
 } from "./checkpoints.ts"
-import {
-  batchReply,
-  commit,
-  decline,
-  fetchBatch,
-  prePrepare,
-  prepare,
-  propose,
-  read,
-  relay,
-  submit
-} from "./ordering.ts"
-import { checkGroup, evolve, getPrimary, initialState, initialVolatile } from "./state.ts"
+import { commit, decline, prePrepare, prepare, propose, read, relay, submit } from "./ordering.ts"
+import { checkGroup, evolve, getPrimary, initialState, initialVolatile, lookup } from "./state.ts"
 import { newView, onStart, suspect, tick, viewChange } from "./viewChange.ts"
 
 export { Pbft }
@@ -89,6 +78,7 @@ export const pbft = <State, Op extends DescMessage, Res extends DescMessage>(
       volatile: initialVolatile,
       record: RecordSchema,
       evolve,
+      lookup,
       checkGroup,
       lanes: {
         slots: { window: WINDOW, rounds: "latest", manualWatermark: true },
@@ -122,8 +112,6 @@ export const pbft = <State, Op extends DescMessage, Res extends DescMessage>(
       prepare: prepare(stateMachine),
       decline,
       commit,
-      fetchBatch,
-      batchReply,
       checkpoint,
       relay,
       suspect,

@@ -12,6 +12,7 @@ import {
   type ClockSample,
   type Pbft,
   type Proposal,
+  ProposalSchema,
   type RecordSchema,
   type View,
   type Vote
@@ -49,8 +50,6 @@ export interface Durable {
 export interface Volatile {
   /** The primary's last proposal: its view, its last call, and when it was sent. */
   proposed: { readonly view: number; readonly lastCall: number; readonly atMs: number }
-  /** The key of the batch that the primary last requested from other replicas. */
-  requestedBatch: string
   /**
    * The latest checkpoint that was ahead of this replica when a correct replica vouched for it,
    * with the replicas from which its snapshot can be fetched.
@@ -109,7 +108,6 @@ export const NO_PROPOSAL = { view: 0, lastCall: 0, atMs: 0 }
 
 export const initialVolatile = (): Volatile => ({
   proposed: NO_PROPOSAL,
-  requestedBatch: "",
   offered: undefined,
   lastApplied: 0,
   timer: startTimer(0, true),
@@ -121,9 +119,9 @@ export const evolve: Service.EvolveOf<Durable, typeof RecordSchema> = {
   accepted: (state, { proposal, digest }) => {
     const { view, slot } = proposal!
     storeBatch(state, proposal!, digest)
-    if (view === state.view) state.next = slot + 1
+    // A pre-prepare whose batch had to be fetched is accepted after those of later slots.
+    if (view === state.view) state.next = Math.max(state.next, slot + 1)
   },
-  // `next` does not advance, because the primary has yet to propose the fetched batch.
   fetched: (state, { proposal, digest }) => storeBatch(state, proposal!, digest),
   prepared: ({ prepared }, certificate) => void prepared.set(certificate.index, certificate),
   stable: (state, certificate) => {
@@ -143,7 +141,9 @@ export const evolve: Service.EvolveOf<Durable, typeof RecordSchema> = {
 }
 
 const storeBatch = (state: Durable, { slot, batch }: Proposal, digest: Uint8Array): void => {
-  state.batches.set(getBatchKey({ slot, digest }), { slot, batch: batch ?? NULL_BATCH })
+  const key = getBatchKey({ slot, digest })
+  // A pre-prepare that names a stored batch by digest does not contain the batch.
+  if (!state.batches.has(key)) state.batches.set(key, { slot, batch: batch ?? NULL_BATCH })
 }
 
 /** Discards the log through a stable checkpoint (section 4.3). */
@@ -179,6 +179,13 @@ export const getBatch = (state: ReadOnly<State>, id: BatchId): Batch | undefined
   const key = getBatchKey(id)
   const isEmpty = (): boolean => key === getBatchKey({ ...id, digest: NULL_DIGEST })
   return state.batches.get(key)?.batch ?? (isEmpty() ? NULL_BATCH : undefined)
+}
+
+/** Finds a batch by its slot and digest, whichever view first proposed it. */
+export const lookup = (wanted: { state: ReadOnly<State>; index: number; name: Uint8Array }) => {
+  const { state, index: slot, name: digest } = wanted
+  const batch = getBatch(state, { slot, digest })
+  return batch && { content: create(ProposalSchema, { slot, batch }) }
 }
 
 export const getPrimary = (view: number, system: QuorumSystem): NodeId =>

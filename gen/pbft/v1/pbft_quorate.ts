@@ -121,18 +121,6 @@ export interface PbftMethods {
    */
   readonly commit: Service.Phase<Vote, never, "submit">;
   /**
-   * The new primary requests a batch that it must propose again, but knows only by digest.
-   *
-   * @generated from rpc pbft.v1.Pbft.FetchBatch
-   */
-  readonly fetchBatch: Service.Phase<Vote, "batchReply", "submit">;
-  /**
-   * Supplies the batch that the new primary requested.
-   *
-   * @generated from rpc pbft.v1.Pbft.BatchReply
-   */
-  readonly batchReply: Service.Phase<Proposal, never, "submit">;
-  /**
    * The digest of a node's state after this slot.
    *
    * @generated from rpc pbft.v1.Pbft.Checkpoint
@@ -156,5 +144,5 @@ export interface PbftMethods {
    *
    * @generated from rpc pbft.v1.Pbft.NewView
    */
-  readonly newView: Service.Phase<NewViewMessage, "fetchBatch", "submit">;
+  readonly newView: Service.Phase<NewViewMessage, never, "submit">;
 }

@@ -131,7 +131,7 @@ it.effect("PBFT starts a new view even if one node's view change fills a message
 const toMember = ({ phase, to, body }: { phase: string; to: number; body: Uint8Array }) =>
   phase === "commit" || (phase === "prePrepare" && to === 2) ? undefined : body
 
-it.effect("a new PBFT primary proposes a batch that it had to obtain from another node", () => {
+it.effect("a new PBFT primary fetches a batch that it knows only by digest", () => {
   const client = Effect.all([put("x", "a"), get("x"), expectView(1)])
   return expectTolerated({ attack: { toMember }, clients: [client] })
 })

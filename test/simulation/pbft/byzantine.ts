@@ -110,7 +110,7 @@ export const mutateProposals = (
     {
       onTurnEnd: ({ state, forward }, correct) =>
         [correct()].flat().map((step) => {
-          if (step.method !== "prePrepare") return step
+          if (step.method !== "prePrepare" || step.message.batch === undefined) return step
           return forward.prePrepare({ ...step.message, batch: change(step.message.batch, state) })
         })
     },

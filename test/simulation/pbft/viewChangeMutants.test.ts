@@ -2,6 +2,7 @@
 import { fromBinary } from "@bufbuild/protobuf"
 import * as Effect from "effect/Effect"
 import { ATTACKS } from "../../../apps/pbft/cli/attacks.ts"
+import { NULL_DIGEST } from "../../../apps/pbft/state.ts"
 import { ProposalSchema } from "../../../gen/pbft/v1/pbft_pb.ts"
 import {
   CHECKPOINT_EVERY,
@@ -24,6 +25,7 @@ import {
   withContext
 } from "./mutate.ts"
 
+const isNull = (digest = new Uint8Array()) => Buffer.compare(digest, NULL_DIGEST) === 0
 const showingNothing = withContext(({ state }) => ({ state: { ...state, prepared: new Map() } }))
 /** Makes a node act as if it were still active in the message's view. */
 const inItsView = withContext(({ state, round: view }) => ({
@@ -133,7 +135,7 @@ testMutants({
       onTurnEnd: (_, correct) =>
         [correct()]
           .flat()
-          .filter(({ method, message }) => method !== "prePrepare" || message.batch.timeMs > 0)
+          .filter(({ method, message }) => method !== "prePrepare" || !isNull(message.digest))
     },
     attack: {
       toMember: ({ phase, body }) => {
