@@ -2,6 +2,7 @@
 import { Proof, type ReadOnly, type Service } from "quorate"
 import {
   type Block,
+  type ClockSample,
   type RecordSchema,
   Simplex,
   type StoredBlock
@@ -18,6 +19,8 @@ export interface State {
   finalized: number
   /** The last view that a snapshot replaces. The collections below contain only later views. */
   floor: number
+  /** Relates the local clock to the timestamps of finalized blocks. */
+  time: ClockSample | undefined
   /** The proposals, by the result of `toKey`. */
   readonly blocks: Map<string, StoredBlock>
   /** The key of each view's notarized block. The block's ancestors are notarized too. */
@@ -32,6 +35,7 @@ export const initialState = (): State => ({
   timedOut: 0,
   finalized: 0,
   floor: 0,
+  time: undefined,
   blocks: new Map(),
   notarized: new Map(),
   nullified: new Set()

@@ -17,7 +17,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file simplex/v1/simplex.proto.
  */
 export const file_simplex_v1_simplex: GenFile = /*@__PURE__*/
-  fileDesc("ChhzaW1wbGV4L3YxL3NpbXBsZXgucHJvdG8SCnNpbXBsZXgudjEigAEKBUJsb2NrEhIKBHZpZXcYASABKAFCBJjkGAESFAoGcGFyZW50GAIgASgBQgSY5BgBEisKCHJlcXVlc3RzGAMgAygLMhkucXVvcmF0ZS52MS5TaWduZWRSZXF1ZXN0Eg8KB3RpbWVfbXMYBCABKAESDwoHdmVyc2lvbhgFIAEoDSIuCghCbG9ja1JlZhISCgR2aWV3GAEgASgBQgSY5BgBEg4KBmRpZ2VzdBgCIAEoDCIaCgRWaWV3EhIKBHZpZXcYASABKAFCBJjkGAEiWgoMTm90YXJpemF0aW9uEhIKBHZpZXcYASABKAFCBJjkGAESDgoGZGlnZXN0GAIgASgMEiYKBXZvdGVzGAMgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSJLCg1OdWxsaWZpY2F0aW9uEhIKBHZpZXcYASABKAFCBJjkGAESJgoFdm90ZXMYAiABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlIj4KCFNuYXBzaG90EhIKBHNsb3QYASABKAFCBJjkGAESDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSKAAgoGUmVjb3JkEigKBWJsb2NrGAEgASgLMhcuc2ltcGxleC52MS5TdG9yZWRCbG9ja0gAEikKCW5vdGFyaXplZBgCIAEoCzIULnNpbXBsZXgudjEuQmxvY2tSZWZIABIZCgludWxsaWZpZWQYAyABKAFCBJjkGAFIABIZCglmaW5hbGl6ZWQYBCABKAFCBJjkGAFIABIVCgVmbG9vchgFIAEoAUIEmOQYAUgAEhgKCHByb3Bvc2VkGAYgASgBQgSY5BgBSAASFQoFdm90ZWQYByABKAFCBJjkGAFIABIZCgl0aW1lZF9vdXQYCCABKAFCBJjkGAFIAEIICgZyZWNvcmQiXQoLU3RvcmVkQmxvY2sSDgoGZGlnZXN0GAEgASgMEhQKBnBhcmVudBgCIAEoAUIEmOQYARIoCgVwcm9vZhgDIAEoCzIZLnF1b3JhdGUudjEuU2lnbmVkTWVzc2FnZSIVCgNBZGQSDgoGYW1vdW50GAEgASgFIhQKBVRvdGFsEgsKA3N1bRgBIAEoBTKYBAoHU2ltcGxleBJFCgZTdWJtaXQSFS5xdW9yYXRlLnYxLk9wZXJhdGlvbhoSLnF1b3JhdGUudjEuUmVzdWx0IhD44xgFguQYBG5vbmWI5BgBEj4KB1Byb3Bvc2USES5zaW1wbGV4LnYxLkJsb2NrGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igj44xgGiOQYARI+CgRWb3RlEhQuc2ltcGxleC52MS5CbG9ja1JlZhoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSII+OMYBojkGAESPQoHTnVsbGlmeRIQLnNpbXBsZXgudjEuVmlldxoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSII+OMYBojkGAESOgoIRmluYWxpemUSEC5zaW1wbGV4LnYxLlZpZXcaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSQwoJTm90YXJpemVkEhguc2ltcGxleC52MS5Ob3Rhcml6YXRpb24aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSRAoJTnVsbGlmaWVkEhkuc2ltcGxleC52MS5OdWxsaWZpY2F0aW9uGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGEkAKCkNoZWNrcG9pbnQSFC5zaW1wbGV4LnYxLlNuYXBzaG90GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("ChhzaW1wbGV4L3YxL3NpbXBsZXgucHJvdG8SCnNpbXBsZXgudjEigAEKBUJsb2NrEhIKBHZpZXcYASABKAFCBJjkGAESFAoGcGFyZW50GAIgASgBQgSY5BgBEisKCHJlcXVlc3RzGAMgAygLMhkucXVvcmF0ZS52MS5TaWduZWRSZXF1ZXN0Eg8KB3RpbWVfbXMYBCABKAESDwoHdmVyc2lvbhgFIAEoDSIuCghCbG9ja1JlZhISCgR2aWV3GAEgASgBQgSY5BgBEg4KBmRpZ2VzdBgCIAEoDCIaCgRWaWV3EhIKBHZpZXcYASABKAFCBJjkGAEiWgoMTm90YXJpemF0aW9uEhIKBHZpZXcYASABKAFCBJjkGAESDgoGZGlnZXN0GAIgASgMEiYKBXZvdGVzGAMgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSJLCg1OdWxsaWZpY2F0aW9uEhIKBHZpZXcYASABKAFCBJjkGAESJgoFdm90ZXMYAiABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlIj4KCFNuYXBzaG90EhIKBHNsb3QYASABKAFCBJjkGAESDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSKpAgoGUmVjb3JkEigKBWJsb2NrGAEgASgLMhcuc2ltcGxleC52MS5TdG9yZWRCbG9ja0gAEikKCW5vdGFyaXplZBgCIAEoCzIULnNpbXBsZXgudjEuQmxvY2tSZWZIABIZCgludWxsaWZpZWQYAyABKAFCBJjkGAFIABIZCglmaW5hbGl6ZWQYBCABKAFCBJjkGAFIABIVCgVmbG9vchgFIAEoAUIEmOQYAUgAEhgKCHByb3Bvc2VkGAYgASgBQgSY5BgBSAASFQoFdm90ZWQYByABKAFCBJjkGAFIABIZCgl0aW1lZF9vdXQYCCABKAFCBJjkGAFIABInCgR0aW1lGAkgASgLMhcuc2ltcGxleC52MS5DbG9ja1NhbXBsZUgAQggKBnJlY29yZCItCgtDbG9ja1NhbXBsZRIPCgd0aW1lX21zGAEgASgBEg0KBWF0X21zGAIgASgBIl0KC1N0b3JlZEJsb2NrEg4KBmRpZ2VzdBgBIAEoDBIUCgZwYXJlbnQYAiABKAFCBJjkGAESKAoFcHJvb2YYAyABKAsyGS5xdW9yYXRlLnYxLlNpZ25lZE1lc3NhZ2UiFQoDQWRkEg4KBmFtb3VudBgBIAEoBSIUCgVUb3RhbBILCgNzdW0YASABKAUymAQKB1NpbXBsZXgSRQoGU3VibWl0EhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIQ+OMYBYLkGARub25liOQYARI+CgdQcm9wb3NlEhEuc2ltcGxleC52MS5CbG9jaxoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSII+OMYBojkGAESPgoEVm90ZRIULnNpbXBsZXgudjEuQmxvY2tSZWYaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiCPjjGAaI5BgBEj0KB051bGxpZnkSEC5zaW1wbGV4LnYxLlZpZXcaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiCPjjGAaI5BgBEjoKCEZpbmFsaXplEhAuc2ltcGxleC52MS5WaWV3GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGEkMKCU5vdGFyaXplZBIYLnNpbXBsZXgudjEuTm90YXJpemF0aW9uGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGEkQKCU51bGxpZmllZBIZLnNpbXBsZXgudjEuTnVsbGlmaWNhdGlvbhoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhJACgpDaGVja3BvaW50EhQuc2ltcGxleC52MS5TbmFwc2hvdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBmIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * @generated from message simplex.v1.Block
@@ -182,7 +182,7 @@ export const SnapshotSchema: GenMessage<Snapshot> = /*@__PURE__*/
   messageDesc(file_simplex_v1_simplex, 5);
 
 /**
- * A write-ahead log record. Every number is a view; chain.ts describes the state.
+ * A write-ahead log record. Each counter is a view; chain.ts describes the state.
  *
  * @generated from message simplex.v1.Record
  */
@@ -238,6 +238,12 @@ export type Record = Message<"simplex.v1.Record"> & {
      */
     value: number;
     case: "timedOut";
+  } | {
+    /**
+     * @generated from field: simplex.v1.ClockSample time = 9;
+     */
+    value: ClockSample;
+    case: "time";
   } | { case: undefined; value?: undefined };
 };
 
@@ -247,6 +253,30 @@ export type Record = Message<"simplex.v1.Record"> & {
  */
 export const RecordSchema: GenMessage<Record> = /*@__PURE__*/
   messageDesc(file_simplex_v1_simplex, 6);
+
+/**
+ * A finalized block's timestamp, and the local clock when the node finalized the block.
+ *
+ * @generated from message simplex.v1.ClockSample
+ */
+export type ClockSample = Message<"simplex.v1.ClockSample"> & {
+  /**
+   * @generated from field: double time_ms = 1;
+   */
+  timeMs: number;
+
+  /**
+   * @generated from field: double at_ms = 2;
+   */
+  atMs: number;
+};
+
+/**
+ * Describes the message simplex.v1.ClockSample.
+ * Use `create(ClockSampleSchema)` to create a new message.
+ */
+export const ClockSampleSchema: GenMessage<ClockSample> = /*@__PURE__*/
+  messageDesc(file_simplex_v1_simplex, 7);
 
 /**
  * @generated from message simplex.v1.StoredBlock
@@ -275,7 +305,7 @@ export type StoredBlock = Message<"simplex.v1.StoredBlock"> & {
  * Use `create(StoredBlockSchema)` to create a new message.
  */
 export const StoredBlockSchema: GenMessage<StoredBlock> = /*@__PURE__*/
-  messageDesc(file_simplex_v1_simplex, 7);
+  messageDesc(file_simplex_v1_simplex, 8);
 
 /**
  * The operation of the sample state machine in counter.ts.
@@ -294,7 +324,7 @@ export type Add = Message<"simplex.v1.Add"> & {
  * Use `create(AddSchema)` to create a new message.
  */
 export const AddSchema: GenMessage<Add> = /*@__PURE__*/
-  messageDesc(file_simplex_v1_simplex, 8);
+  messageDesc(file_simplex_v1_simplex, 9);
 
 /**
  * The result of the sample state machine.
@@ -313,7 +343,7 @@ export type Total = Message<"simplex.v1.Total"> & {
  * Use `create(TotalSchema)` to create a new message.
  */
 export const TotalSchema: GenMessage<Total> = /*@__PURE__*/
-  messageDesc(file_simplex_v1_simplex, 9);
+  messageDesc(file_simplex_v1_simplex, 10);
 
 /**
  * Simplex (Chan and Pass, TCC 2023).

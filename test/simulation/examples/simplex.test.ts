@@ -1,0 +1,74 @@
+import { describe, expect, it } from "@effect/vitest"
+import { encodeCalls, type SimulateOptions, simulate } from "#internal/testing"
+import { RUNS } from "../../../tools/sim/protocols.ts"
+import { mutateHandlers } from "../../support/protocols/mutateHandlers.ts"
+
+const { calls, ...group } = RUNS["simplex"]!
+
+/** Runs the protocol without random faults, and shows every run of the named handlers to `spy`. */
+const observe = (
+  names: ReadonlyArray<string>,
+  spy: (context: any, step: any) => void,
+  options: Partial<SimulateOptions>
+) => {
+  const spec = mutateHandlers(group.spec, names, (context, run) => {
+    const step = run(context)
+    spy(context, step)
+    return step
+  })
+  const faultFree = { faults: "none", crash: false, byzantine: 0, seed: 1 } as const
+  const choices = encodeCalls(spec, calls)
+  const { failure } = simulate({ ...group, ...faultFree, spec, choices, ...options })
+  expect(failure).toBeUndefined()
+}
+
+describe("Simplex", () => {
+  it("orders each request once, although a leader proposes before its parent is final", () => {
+    const decided = new Map<number, ReadonlyArray<any>>()
+    const record = (_: unknown, step: any) => {
+      for (const { kind, index, items } of [step].flat())
+        if (kind === "apply") decided.set(index, items)
+    }
+    observe(["finalize"], record, { clients: 4, callsPerClient: 4, behavior: { gapMsMax: 5 } })
+    const requests = [...decided.values()].flat().map(({ call }) => `${call.session}/${call.index}`)
+    expect(requests.length).toBeGreaterThan(8)
+    expect(requests).toEqual([...new Set(requests)])
+  })
+
+  it("discards old views, and a node that missed them catches up by state transfer", () => {
+    const nodes = new Map<number, any>()
+    const installed = new Set<number>()
+    const record = ({ self, state, lanes, index }: any) => {
+      if (index !== undefined) installed.add(self)
+      const size = state.blocks.size + state.notarized.size + state.nullified.size
+      nodes.set(self, { applied: lanes.views.applied, size })
+    }
+    observe(["onTurnEnd", "onSnapshotInstalled"], record, {
+      clients: 2,
+      callsPerClient: 12,
+      // A small limit makes the other nodes delete the messages that node 4 has missed.
+      limits: { bodyBytesMax: 4_096, sentLogBytesMax: 8_192 },
+      scriptMs: 20_000,
+      script: ({ world: { time }, nodes }) => {
+        time.after(100, () => nodes[3]!.crash())
+        time.after(15_000, () => nodes[3]!.boot())
+      }
+    })
+    expect([...installed]).toEqual([4])
+    const { applied } = nodes.get(1)
+    expect(applied).toBeGreaterThan(12)
+    for (const node of nodes.values()) {
+      expect(node.applied).toBe(applied)
+      // The checkpoint interval is 4, and each view has a block and an outcome.
+      expect(node.size).toBeLessThanOrEqual(2 * 4)
+    }
+  })
+
+  it("tolerates three Byzantine nodes of five if they hold less than a third of the weight", () => {
+    let applied = 0
+    const record = ({ lanes }: any) => (applied = Math.max(applied, lanes.views.applied))
+    const weighted = { nodes: 5, weights: [40, 30, 10, 10, 10], byzantine: [3, 4, 5] }
+    observe(["onTurnEnd"], record, { ...weighted, clients: 2, callsPerClient: 3 })
+    expect(applied).toBeGreaterThan(2)
+  })
+})

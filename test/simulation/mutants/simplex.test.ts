@@ -1,0 +1,28 @@
+/** A mutation test that removes Simplex's safety rule. Only early timers can expose the bug. */
+import { expect, it } from "@effect/vitest"
+import * as Context from "effect/Context"
+import { simulate, toSimulateOptions } from "#internal/testing"
+import { counter, toAddition } from "../../../examples/simplex/counter.ts"
+import { simplex } from "../../../examples/simplex/simplex.ts"
+import { mutateContext } from "../../support/protocols/mutateHandlers.ts"
+
+const correct = simplex(counter, { timeoutMs: 1_000 })
+const forgetsTimeouts = mutateContext(correct, ["vote", "notarized"], ({ state }) => ({
+  state: { ...state, timedOut: 0 }
+}))
+
+/** Runs with the defaults of `Simulation.check`: nothing steers the run toward the bug. */
+const getFailure = (protocol: typeof correct, seed: number) => {
+  const options = { nodes: 4, mayLag: true, calls: { submit: [1, 10, -3].map(toAddition) } }
+  return simulate({ ...toSimulateOptions(protocol, options, Context.empty()), seed }).failure
+}
+
+it("random runs find that Simplex must not finalize a nullified view, with a 1 s timeout", () => {
+  for (let seed = 1; seed <= 100; seed++) {
+    const failure = getFailure(forgetsTimeouts, seed)
+    if (failure === undefined) continue
+    expect(failure).toMatch(/agreement: node \d decided views\/\d+ as/)
+    return expect(getFailure(correct, seed)).toBeUndefined()
+  }
+  expect.fail("no run has found it")
+})
