@@ -7,7 +7,9 @@ import type { Declarations } from "./playground/editor.ts"
 
 const ENTRY_POINTS = [
   "quorate",
+  "quorate/consensus",
   "quorate/testing",
+  "quorate/gen/quorate/v1/application_pb.js",
   "quorate/gen/quorate/v1/call_pb.js",
   "quorate/gen/quorate/v1/options_pb.js",
   "quorate/gen/quorate/v1/proof_pb.js",

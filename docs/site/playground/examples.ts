@@ -120,6 +120,23 @@ export const PROTOCOLS: ReadonlyArray<Example> = [
     explanation:
       "A node executes a request after a single commit message, which may come from the " +
       "Byzantine node. It must wait for a quorum of matching commits."
+  },
+  {
+    name: "simplex",
+    title: "Simplex",
+    files: toExamplePaths(
+      "simplex",
+      "simplex.ts",
+      "proto/simplex/v1/simplex.proto",
+      "simplex.test.ts",
+      "chain.ts",
+      "counter.ts",
+      "faulty.ts"
+    ),
+    bug: [["const mayFinalize = state.timedOut < view", "const mayFinalize = true"]],
+    explanation:
+      "A node finalizes a view that it has nullified. One quorum can then commit the view's " +
+      "block while another quorum lets the next leader skip that block."
   }
 ]
 

@@ -5,9 +5,12 @@ import * as wkt from "@bufbuild/protobuf/wkt"
 import * as Effect from "effect/Effect"
 import * as quorate from "quorate"
 import * as testing from "quorate/testing"
+import * as application from "../../../../gen/quorate/v1/application_pb.ts"
 import * as call from "../../../../gen/quorate/v1/call_pb.ts"
 import * as options from "../../../../gen/quorate/v1/options_pb.ts"
 import * as proof from "../../../../gen/quorate/v1/proof_pb.ts"
+import * as Batches from "../../../../src/runtime/protocol/Batches.ts"
+import * as Replication from "../../../../src/runtime/protocol/Replication.ts"
 import type { Files } from "../examples.ts"
 import * as effect from "./effect.ts"
 import * as vitest from "./vitest.ts"
@@ -36,6 +39,9 @@ export const collectChecks = (program: Files): Checks => {
       "@effect/vitest": vitest,
       effect,
       quorate,
+      // The playground offers the building blocks, but not the built-in protocols.
+      "quorate/consensus": { Batches, Replication },
+      "quorate/gen/quorate/v1/application_pb.js": application,
       "quorate/gen/quorate/v1/call_pb.js": call,
       "quorate/gen/quorate/v1/options_pb.js": options,
       "quorate/gen/quorate/v1/proof_pb.js": proof,
