@@ -26,6 +26,7 @@ import { RegisterNode } from "../examples/register/node.ts"
 import { read } from "../examples/register/register.ts"
 import { Bracha } from "../examples/reliable-broadcast/bracha.ts"
 import { ReliableBroadcast } from "../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
+import simplex from "../examples/simplex/bench.ts"
 import { DecreeNode } from "../examples/single-decree/decree.ts"
 import { Decree } from "../examples/single-decree/gen/decree/v1/decree_quorate.ts"
 import tendermint from "../examples/tendermint/bench.ts"
@@ -67,6 +68,7 @@ const RUNS: { readonly [page: string]: Run } = {
   pbft: [NormalCase, Normal.use((it) => it.add({ amount })), BYZANTINE],
   tendermint: [tendermint.protocol, tendermint.call, BYZANTINE],
   hotstuff: [hotstuff.protocol, hotstuff.call, BYZANTINE],
+  simplex: [simplex.protocol, simplex.call, BYZANTINE],
   hetpaxos: [hetpaxos(log), makeHetPaxosClient(log).submit(append), BYZANTINE]
 }
 

@@ -44,6 +44,7 @@ describe("npm run sim", () => {
       "pbft",
       "pbft-weighted",
       "tendermint",
+      "simplex",
       "raft",
       "hotstuff",
       "hetpaxos",
