@@ -58,7 +58,7 @@ export const DecreeNode = Decree.protocol(
       // Promises need not match: any quorum completes phase 1.
       agreeOn: () => true,
       agreed: ({ votes, round: ballot, calls, forward, wait }) => {
-        // Only the value with the highest ballot may have been chosen. A late promise triggers this
+        // Only the value with the highest ballot may have been chosen. A restart can trigger this
         // handler again, but Quorate sends at most one proposal per ballot.
         const accepted = votes.matching.flatMap(({ message }) => message.accepted ?? [])
         const [last] = accepted.sort((a, b) => b.ballot - a.ballot)

@@ -56,7 +56,9 @@ describe("a perNode phase", () => {
     deal([["b", "all"]])
     expect(deliver()).toEqual(["1: b", "2: a", "3: b"])
     expect(group.reports(1)).toEqual([
-      expect.stringMatching(/^other_value dropped a second value for node 2 in parts\/part/)
+      expect.stringMatching(
+        /^other_value dropped a second value for node 2 in round 0 of parts\/part/
+      )
     ])
   })
 

@@ -32,8 +32,9 @@ const KvNode = Kv.protocol({
   // MULTICAST and UNICAST: one-way messages have no reply.
   hint: ({ wait }) => wait,
   tell: ({ ignore }) => ignore("hints are not supported"),
-  // PHASE: a function alone runs for each message. This handler forwards to a single node.
-  accept: ({ message, system, forward }) => forward.learn(message, { to: system.member(0) }),
+  // PHASE: a function alone runs for each message. This handler forwards the first to one node.
+  accept: ({ message, votes, system, forward }) =>
+    votes.all.length === 1 ? forward.learn(message, { to: system.member(0) }) : [],
   // PHASE with a quorum function. Put and Get share this phase, and a node may reach it before
   // the client's request arrives, so the message itself must identify the method.
   learn: {

@@ -5,6 +5,8 @@ import { Effect } from "effect"
 import { Attack, Simulation } from "quorate/testing"
 import { NormalCase } from "../../apps/pbft/normalCase.ts"
 import { Normal, OrderedSchema } from "../../gen/pbft/v1/normal_quorate.ts"
+import { hasVoted } from "../support/protocols/buggyBroadcast.ts"
+import { mutateHandlers } from "../support/protocols/mutateHandlers.ts"
 import { withQuorum } from "../support/protocols/withQuorum.ts"
 
 const attack = Attack.equivocate(Normal, {
@@ -29,7 +31,10 @@ const check = (protocol: typeof NormalCase) =>
 
 it.effect("Attack.equivocate breaks agreement with quorums of f + 1, but not of 2f + 1", () =>
   Effect.gen(function* () {
-    const spec = withQuorum(NormalCase.spec, ["prepare", "commit"], "oneCorrect")
+    const weak = withQuorum(NormalCase.spec, ["prepare", "commit"], "oneCorrect")
+    const spec = mutateHandlers(weak, ["prepare"], (context, run) =>
+      hasVoted(context.self, context.seen("commit")) ? [] : run(context)
+    )
     const { reason } = yield* Effect.flip(check({ ...NormalCase, spec }))
     expect(reason).toMatch(/agreement|conflicting commands were decided/)
     yield* check(NormalCase)

@@ -189,6 +189,15 @@ export class Checkers implements CheckerContext {
     if (this.isCorrect(node) && this.isCorrect(from)) this.order.onReceived(node, from, message)
   }
 
+  /**
+   * Fails the run because a node dropped its own conflicting message. A node whose learner's trust
+   * assumptions do not hold is exempt, because it may see quorums for several values.
+   */
+  onConflict(node: NodeId, lane: LaneKey, index: number, detail: string): void {
+    if (!this.isCorrect(node) || this.trust.getClass(node) < 0) return
+    this.fail(`conflicting message: in ${this.formatInstance(lane, index)}, node ${node} ${detail}`)
+  }
+
   /** Compares the sizes of a node's tables with their limits. */
   checkSizes(node: NodeId, size: { readonly [table: string]: number }, limits: Limits): void {
     const { members, spec } = this.options

@@ -17,7 +17,7 @@ import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
 import { Engine } from "../../server/engine.ts"
 import type { Sign } from "../../server/handlers/method.ts"
 import type { Input } from "../../server/types/input.ts"
-import type { Output } from "../../server/types/output.ts"
+import type { Output, ReportKind } from "../../server/types/output.ts"
 import type { ProtocolSpec } from "../../server/types/protocol.ts"
 import type { DecidedEntry, FinalEntry, WalRecord } from "../../server/types/walRecord.ts"
 import { getMethodId, type PhaseMessage } from "../../wire/messages/message.ts"
@@ -64,6 +64,7 @@ export interface ReplicaAutomatonOptions {
 
 /** Converts bytes to a compact map key. Different bytes produce different strings. */
 const latin1 = new TextDecoder("latin1")
+const PROTOCOL_BUGS: ReadonlySet<ReportKind> = new Set(["handler_threw", "other_value"])
 const CLOCK_START_MS = 2_000
 /** Every engine allocates a buffer for one snapshot chunk, so small chunks save memory. */
 const SMALL_LIMITS = { ...LIMITS, fetchChunkBytes: 1_024 }
@@ -309,7 +310,7 @@ export class ReplicaAutomaton extends Automaton {
     const { log, sent, decided, violations } = running
     for (const output of outputs) {
       if (output.kind === "halt") violations.add(`halted: ${output.reason}`)
-      if (output.kind === "report" && output.type === "handler_threw") violations.add(output.detail)
+      if (output.kind === "report" && PROTOCOL_BUGS.has(output.type)) violations.add(output.detail)
       if (output.kind === "fault" && isCorrect(output.of))
         violations.add(`reported correct node ${output.of} as faulty: ${output.fault}`)
       if (output.kind === "reply" && output.reply.tentative !== true) {

@@ -27,6 +27,7 @@ const PROPERTIES = new Map([
   ["sequential", "equivalence to a sequential execution"],
   ["two epochs", "isolation of epochs"],
   ["handler error", "handlers do not throw"],
+  ["conflicting message", "handlers do not forward conflicting values"],
   ["client defect", "client programs do not throw"],
   ["P1", "deduplication of votes (guarantee P1)"],
   ["P4", "no equivocation by correct nodes (guarantee P4)"],

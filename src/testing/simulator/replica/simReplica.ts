@@ -308,9 +308,11 @@ export class SimReplica {
         world.fetches.request(this.node, ask, random, (result) =>
           later(0, () => this.core?.transfer.handleResult(ask.id, result))
         ),
-      report: (type, detail) => {
+      report: (type, detail, about) => {
         world.record(`${type} ${detail}`, this.node, 0)
         if (type === "stuck") checkers.stuck.set(this.node, detail)
+        if (type === "other_value")
+          checkers.onConflict(this.node, about!.lane!, about!.index!, detail)
         if (type === "handler_threw" && !allowHandlerThrows && correct()) {
           checkers.fail(`handler error: node ${this.node}: ${detail}`)
         }
