@@ -14,7 +14,7 @@
  * @source Castro and Liskov, OSDI 1999, sections 4.1, 4.2, 4.6 and 5
  */
 import type { DescMessage } from "@bufbuild/protobuf"
-import { Proof, type QuorumSystem, type ReadOnly } from "quorate"
+import { type NodeId, Proof, type QuorumSystem, type ReadOnly, type Vote } from "quorate"
 import { Batches, Replication } from "#internal/runtime"
 import { type Batch, Pbft, type Proposal as PrePrepare } from "../../gen/pbft/v1/pbft_quorate.ts"
 import { getLastProvableSlot, getWatermarks } from "./checkpoints.ts"
@@ -231,7 +231,9 @@ export const prePrepare = <Op extends DescMessage>(
       const positions = decodeCached(batch).commands.flatMap((command, position) =>
         Batches.isValid(stateMachine, [command]) ? [] : [position]
       )
-      return positions.length === 0 ? prepares : forward.decline({ ...vote, positions })
+      if (positions.length > 0) return forward.decline({ ...vote, positions })
+      // While this step was waiting, the replica may have followed its peers' prepares.
+      return hasPrepared(context.self, context.seen("prepare").all) ? [] : prepares
     }
   ]
 })
@@ -263,6 +265,10 @@ const isCurrentBatch = (
   hasValidTimestamp(state, system, batch, clock.nowMs) &&
   Batches.hasCurrentVersion(stateMachine, batch)
 
+/** A replica prepares at most one batch per view and slot, even if the primary equivocates. */
+const hasPrepared = (self: NodeId, prepares: ReadonlyArray<Vote<unknown>>): boolean =>
+  prepares.some(({ from }) => from === self)
+
 const getUnknownRequests = ({ requests }: Batch, { calls }: ValidationContext) =>
   requests.filter((request) => !calls.hasSeen(request))
 
@@ -280,8 +286,8 @@ export const prepare = <Op extends DescMessage>(
       // One of these prepares comes from a correct replica, which has admitted every request in the
       // batch. This replica can therefore prepare the batch even if it has not admitted them all
       // itself, provided that it has received the pre-prepare.
-      ({ votes, round: view, index: slot, state, forward, wait }) => {
-        if (view < state.view || votes.includesSelf) return []
+      ({ votes, round: view, index: slot, state, self, forward, wait }) => {
+        if (view < state.view || votes.includesSelf || hasPrepared(self, votes.all)) return []
         const batch = isFutureView(state, view) ? undefined : getBatch(state, votes.value)
         if (batch === undefined || slot >= state.next) return wait
         // The correct sender may run a newer version, whose operations would halt this replica.
