@@ -47,7 +47,7 @@ export const buildQuorumSystem = (
 ): QuorumSystem => {
   if (options.group !== undefined) return options.group.system
   const { model, f, weights = [1], quorums, learners, agree, allowStalls } = options
-  const getWeight = (node: NodeId) => weights[(node - 1) % weights.length]!
+  const getWeight = (node: NodeId) => weights[node - 1] ?? Math.min(...weights)
   const location = "the simulation"
   const config = {
     faults: model,
@@ -132,14 +132,15 @@ export const buildInitialSystem = (
 /**
  * Draws the members of each epoch. The first epoch has the members 1 to `nodes`, and later epochs
  * alternate between a larger group and a random subset of the original size. If the protocol
- * carries its state from one epoch to the next, half of the runs change one member at a time.
+ * carries its state from one epoch to the next, half of the runs change one member at a time. With
+ * weights, all runs do, because a heavy new member could outweigh the members that have the state.
  */
 export const drawMembers = (
   random: Prng,
-  { nodes, group, epochs = 1, spec }: SimulateOptions
+  { nodes, group, weights, epochs = 1, spec }: SimulateOptions
 ): ReadonlyArray<ReadonlyArray<NodeId>> => {
   if (group !== undefined) return [group.system.members]
-  if (epochs > 1 && inheritsState([spec]) && random.chance(500))
+  if (epochs > 1 && inheritsState([spec]) && (weights !== undefined || random.chance(500)))
     return changeOneByOne(random, nodes, epochs)
   const all = Array.from({ length: nodes + EXTRA_MEMBERS }, (_, i) => i + 1)
   return Array.from({ length: epochs }, (_, i) => {

@@ -93,7 +93,7 @@ export interface SimulateOptions extends LearnerOptions {
   readonly f?: number | undefined
   /**
    * The weights of nodes 1, 2 and so on, like `weight` in a group file. Nodes that join in later
-   * epochs reuse the weights in rotation. With weights, `f` is a weight, and a number of
+   * epochs have the smallest weight. With weights, `f` is a weight, and a number of
    * `byzantine` nodes is an upper bound, because the faulty nodes must not weigh more than `f`.
    * @defaultValue a weight of 1 for every node
    */
