@@ -2,7 +2,7 @@
  * Tests causal dependencies. A message that references other messages by digest waits for these
  * parents, and the node fetches any that are missing.
  */
-import { describe, expect, it } from "vitest"
+import { describe, expect, it, vi } from "vitest"
 import { concatBytes } from "../../src/base/bytes.ts"
 import { LIMITS } from "../../src/base/limits.ts"
 import { sha256 } from "../../src/base/sha256.ts"
@@ -393,6 +393,19 @@ describe("a request for messages by digest", () => {
     receive(nodes, 2, 1, { kind: "progress", received: 0, finished: 0 })
     nodes.input(2, { kind: "turnEnd" })
     expect(answers(nodes)).toEqual([first, second])
+  })
+
+  it("causes no lookup while the peer's in-flight limit is reached", () => {
+    const spec = graph()
+    const lookup = vi.fn(spec.stateful!.lookup!)
+    const counted = { ...spec, stateful: { ...spec.stateful, lookup } }
+    const nodes = new SteppedGroup(counted, 4, "byzantine", { peerInFlightBytesMax: 100 })
+    nodes.settle()
+    const a = signedBy(4, 0, "a")
+    receiveAll(nodes, 2, a)
+    receive(nodes, 2, 1, wanted(concatBytes(digestMessage(a), digestMessage(a))))
+    for (let turn = 0; turn < 5; turn++) nodes.input(2, { kind: "turnEnd" })
+    expect(lookup).toHaveBeenCalledTimes(1)
   })
 
   it("is ignored if the digests are unknown or malformed, or the lane is unknown", () => {
