@@ -339,8 +339,15 @@ class MeasuredGroup {
     const toMs = fromMs + seconds * 1000
     const latenciesMs: Array<number> = []
     let [errors, pending] = [0, 0]
+    // Bytes are counted from the first measured call to the first call after the measurement. A
+    // protocol with large batches sends in bursts, of which a fixed period would cut off a part.
+    let bytesBefore: ReadonlyArray<number> | undefined
+    let bytesAfter: ReadonlyArray<number> | undefined
+    const readBytes = () => this.nodes.map(({ sentBytes }) => sentBytes)
     const next = (): void => {
       const beganMs = time.nowMs
+      if (beganMs >= fromMs) bytesBefore ??= readBytes()
+      if (beganMs >= toMs) bytesAfter ??= readBytes()
       const isMeasured = beganMs >= fromMs && beganMs < toMs
       if (isMeasured) pending++
       if (ratePerSec !== undefined) time.at(beganMs + 1000 / ratePerSec, next)
@@ -355,7 +362,7 @@ class MeasuredGroup {
     for (const fault of faults) time.at(fromMs + fault.afterSeconds * 1000, () => this.fail(fault))
     const workUntil = (ms: number) => {
       while (time.nowMs < ms && time.next());
-      return { ...this.work, bytes: this.nodes.map(({ sentBytes }) => sentBytes) }
+      return { ...this.work }
     }
     const [before, after] = [workUntil(fromMs), workUntil(toMs)]
     while (pending > 0 && time.nowMs < toMs + DRAIN_MS_MAX && time.next());
@@ -365,7 +372,9 @@ class MeasuredGroup {
     const isClosed = ratePerSec === undefined && sumMs > 0
     const opsPerSec = operations / (isClosed ? sumMs / inflight / 1000 : seconds)
     const perOp = (total: number) => (operations === 0 ? 0 : total / seconds / opsPerSec)
-    const bytes = after.bytes.map((total, i) => total - before.bytes[i]!)
+    const bytesPerOp = (bytesAfter ?? readBytes()).map((total, i) =>
+      operations === 0 ? 0 : (total - bytesBefore![i]!) / operations
+    )
     latenciesMs.sort((a, b) => a - b)
     const us = (rank: number) => Math.round(1000 * (latenciesMs[Math.floor(rank)] ?? 0))
     return {
@@ -379,8 +388,8 @@ class MeasuredGroup {
       maxUs: us(operations - 1),
       messagesPerOp: perOp(after.messages - before.messages),
       controlMessagesPerSec: (after.timedMessages - before.timedMessages) / seconds,
-      bytesPerOp: perOp(bytes.reduce((sum, sent) => sum + sent)),
-      busiestBytesPerOp: perOp(Math.max(...bytes)),
+      bytesPerOp: bytesPerOp.reduce((sum, bytes) => sum + bytes),
+      busiestBytesPerOp: Math.max(...bytesPerOp),
       nodesUsPerOp: 1000 * perOp(after.busyMs - before.busyMs)
     }
   }

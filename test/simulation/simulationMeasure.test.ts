@@ -66,10 +66,11 @@ it.effect("Simulation.measure shares a node's uplink among its connections, and 
   Effect.gen(function* () {
     const sites = { names: ["one"], roundTripMs: [[0]], nodeMbitPerSec: 100 }
     for (const nodes of [4, 7]) {
-      const measured = yield* sendLarge({ nodes, sites, seconds: 0.5 })
+      const measured = yield* sendLarge({ nodes, sites })
       const bytes = (nodes - 1) * BYTES
       expect((measured.opsPerSec * bytes) / 12.5e6).toBeCloseTo(1, 1)
-      expect(measured.busiestBytesPerOp / bytes).toBeCloseTo(1, 1)
+      // The count is exact although the measurement ends in the middle of a call.
+      expect(measured.busiestBytesPerOp / bytes).toBeCloseTo(1, 1.7)
       // The other nodes send only votes and replies.
       const others = measured.bytesPerOp - measured.busiestBytesPerOp
       expect(others).toBeGreaterThan(10 * (nodes - 1) ** 2)
