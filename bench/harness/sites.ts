@@ -46,7 +46,7 @@ export const routeAddresses = async (
   )
 }
 
-/** Opens a proxy to `address` with two new paths per connection. It runs until the process exits. */
+/** Opens a proxy to `address` with two paths per connection. It runs until the process exits. */
 const openDelayProxy = async (
   address: string,
   makeOutbound: () => WanPath,

@@ -9,7 +9,7 @@ export interface Sites {
   readonly names: ReadonlyArray<string>
   /**
    * The round-trip times in milliseconds, with one row and one column per site:
-   * `[[0, 70], [70, 0]]`. An entry of 0 means a local network, to which `mbitPerSec` does not apply.
+   * `[[0, 70], [70, 0]]`. An entry of 0 means a local network, which `mbitPerSec` does not limit.
    */
   readonly roundTripMs: ReadonlyArray<ReadonlyArray<number>>
   /**
