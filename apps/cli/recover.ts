@@ -287,6 +287,8 @@ const planSoloEpoch = (
     return fail(
       "its fault model does not allow trusting a single member; use --backup to start a new group"
     )
+  if (config.thresholdKeys !== undefined)
+    return fail("its threshold keys need a quorum; use --backup to start a new group")
   if (!durable) return fail("the group is not durable, so it has no data on disk")
   if (transport === "unary") return fail('"transport": "unary" does not support membership changes')
   const node = plans.flatMap((plan) => toGroupConfig(plan).nodes).findLast((it) => it.id === id)

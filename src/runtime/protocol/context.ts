@@ -220,12 +220,8 @@ export declare abstract class Votes<V, P> {
   /**
    * A common coin: 32 pseudorandom bytes that are the same on every node, and that cannot be
    * predicted without the shares of a quorum. It differs for each instance, phase, round and
-   * message. Available only in phases that set `scheme = THRESHOLD`.
-   *
-   * @example
-   * ```text
-   * toss: { agreed: ({ votes, reply }) => reply({ isHeads: (votes.coin[0]! & 1) === 1 }) }
-   * ```
+   * message. For one bit, use `votes.coin[0] & 1`. Available only in phases that set
+   * `scheme = THRESHOLD`.
    */
   get coin(): Uint8Array
   /** All votes, whatever their value, sorted by node ID. */

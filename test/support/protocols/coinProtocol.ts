@@ -17,12 +17,15 @@ export const CoinNode = Coin.protocol({
     agreed: ({ votes, forward }) =>
       forward.announce({ coin: votes.coin, certificate: votes.certificate })
   },
-  announce: ({ message: { coin, certificate }, call, system, reply, ignore }) => {
+  announce: ({ message: { coin, certificate }, call, system, forward, reply, ignore }) => {
     const isValid =
       certificate?.thresholdSignature !== undefined &&
       Proof.agreed(Coin, "toss", certificate, system, system.quorum)?.index === call.index &&
       bytesEqual(certificate.lane, call.session) &&
       bytesEqual(coin, sha256(certificate.thresholdSignature))
-    return isValid ? reply({ coin, certificate }) : ignore("invalid announcement")
+    if (!isValid) return ignore("invalid announcement")
+    // The reply ends this node's instance, perhaps before it has sent its share. Relaying the
+    // certificate lets the other nodes finish without that share.
+    return [forward.announce({ coin, certificate }), reply({ coin, certificate })]
   }
 })
