@@ -39,7 +39,7 @@ describe("a perNode phase", () => {
     Effect.gen(function* () {
       const result = yield* ModelChecker.check(
         makeAnswers(true),
-        { ...small, restarts: 1 },
+        { ...small, crashes: 1 },
         (group) => group.agreement("broadcast", ({ text }) => text)
       )
       expect(result.isComplete).toBe(true)

@@ -19,10 +19,11 @@ export const makeProofProtocol = (committed: Array<Committed> = []) =>
   Proofs.protocol({
     submit: ({ proof, forward }) => forward.propose({ request: proof }),
     // The client's signature proves that the proposed request is authentic.
-    propose: ({ message, forward, ignore }) =>
-      message.request === undefined
-        ? ignore("no request")
-        : forward.prepare({ digest: message.request.body }),
+    propose: ({ message, self, seen, forward, ignore }) => {
+      if (message.request === undefined) return ignore("no request")
+      const hasPrepared = seen("prepare").all.some(({ from }) => from === self)
+      return hasPrepared ? [] : forward.prepare({ digest: message.request.body })
+    },
     prepare: {
       agreeOn: (m) => m.digest,
       agreed: ({ votes, forward }) =>
