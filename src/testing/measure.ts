@@ -179,8 +179,9 @@ export interface Measurement {
   /** The number of other messages per second, such as the nodes' periodic progress reports. */
   readonly controlMessagesPerSec: number
   /**
-   * The bytes that all nodes together sent per call. This counts every encoded message, including
-   * replies and control messages, but neither the client's requests nor the framing of links.
+   * The bytes that all nodes together sent per successful call, over the whole run including the
+   * warm-up. This counts every encoded message, including replies and control messages, but neither
+   * the client's requests nor the framing of links.
    */
   readonly bytesPerOp: number
   /** The part of `bytesPerOp` that the node with the most outgoing bytes sent. */
@@ -339,19 +340,17 @@ class MeasuredGroup {
     const toMs = fromMs + seconds * 1000
     const latenciesMs: Array<number> = []
     let [errors, pending] = [0, 0]
-    // Bytes are counted from the first measured call to the first call after the measurement. A
-    // protocol with large batches sends in bursts, of which a fixed period would cut off a part.
-    let bytesBefore: ReadonlyArray<number> | undefined
-    let bytesAfter: ReadonlyArray<number> | undefined
-    const readBytes = () => this.nodes.map(({ sentBytes }) => sentBytes)
+    const all = { pending: 0, succeeded: 0, isStarting: true }
     const next = (): void => {
+      if (!all.isStarting) return
+      all.pending++
       const beganMs = time.nowMs
-      if (beganMs >= fromMs) bytesBefore ??= readBytes()
-      if (beganMs >= toMs) bytesAfter ??= readBytes()
       const isMeasured = beganMs >= fromMs && beganMs < toMs
       if (isMeasured) pending++
       if (ratePerSec !== undefined) time.at(beganMs + 1000 / ratePerSec, next)
       start((isAnswered) => {
+        all.pending--
+        if (isAnswered) all.succeeded++
         if (isMeasured) pending--
         if (!isAnswered) errors++
         else if (isMeasured) latenciesMs.push(time.nowMs - beganMs)
@@ -366,15 +365,17 @@ class MeasuredGroup {
     }
     const [before, after] = [workUntil(fromMs), workUntil(toMs)]
     while (pending > 0 && time.nowMs < toMs + DRAIN_MS_MAX && time.next());
+    // Large batches are sent in bursts, so any period would include the bytes of calls that it
+    // does not count. Bytes are therefore counted over the whole run, until all calls have ended.
+    all.isStarting = false
+    while (all.pending > 0 && time.nowMs < toMs + DRAIN_MS_MAX && time.next());
     const operations = latenciesMs.length
     // As in `Benchmark.run`, closed-loop throughput is derived from the latencies (Little's law).
     const sumMs = latenciesMs.reduce((sum, ms) => sum + ms, 0)
     const isClosed = ratePerSec === undefined && sumMs > 0
     const opsPerSec = operations / (isClosed ? sumMs / inflight / 1000 : seconds)
     const perOp = (total: number) => (operations === 0 ? 0 : total / seconds / opsPerSec)
-    const bytesPerOp = (bytesAfter ?? readBytes()).map((total, i) =>
-      operations === 0 ? 0 : (total - bytesBefore![i]!) / operations
-    )
+    const bytesPerOp = this.nodes.map(({ sentBytes }) => all.succeeded && sentBytes / all.succeeded)
     latenciesMs.sort((a, b) => a - b)
     const us = (rank: number) => Math.round(1000 * (latenciesMs[Math.floor(rank)] ?? 0))
     return {
