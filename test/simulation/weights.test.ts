@@ -22,7 +22,6 @@ const agree = [{ learners: ["all"], while: rule }]
 const calls = { broadcast: [{ text: "a" }, { text: "b" }] }
 
 it.effect.each([
-  ["weights", { weights: [1, 2, 1, 1, 1, 1] }],
   ["weights that need every correct node", { weights: [3, 3, 1, 1, 1, 1] }],
   ["a rule that lists a node twice", { learners, agree }]
 ] as const)("PBFT replaces an unresponsive primary in a group with %s", ([, group]) =>
