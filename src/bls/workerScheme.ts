@@ -35,7 +35,8 @@ export const startWorkerScheme = async (jobsMax = JOBS_MAX): Promise<WorkerSchem
   const curve = await loadCurve()
   // The file is worker.ts in the repository and worker.js in the published package.
   const self = new URL(import.meta.url)
-  const worker = new Worker(new URL(`worker${extname(self.pathname)}`, self))
+  // The worker needs none of the process's flags, and some, such as --input-type, would break it.
+  const worker = new Worker(new URL(`worker${extname(self.pathname)}`, self), { execArgv: [] })
   await once(worker, "message")
   const callbacks = new Fifo<(result: unknown) => void>()
   worker.on("message", (result) => callbacks.shift()!(result))
