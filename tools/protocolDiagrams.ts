@@ -17,6 +17,8 @@ import { AvidNode } from "../examples/avid/avid.ts"
 import { Avid } from "../examples/avid/gen/avid/v1/avid_quorate.ts"
 import { BenOrNode } from "../examples/ben-or/benOr.ts"
 import { BenOr } from "../examples/ben-or/gen/benor/v1/benor_quorate.ts"
+import { AgreementNode } from "../examples/binary-agreement/agreement.ts"
+import { BinaryAgreement } from "../examples/binary-agreement/gen/agreement/v1/agreement_quorate.ts"
 import { FastPaxosNode } from "../examples/fast-paxos/fastPaxos.ts"
 import { FastPaxos } from "../examples/fast-paxos/gen/fastpaxos/v1/fastpaxos_quorate.ts"
 import hotstuff from "../examples/hotstuff/bench.ts"
@@ -61,6 +63,7 @@ const RUNS: { readonly [page: string]: Run } = {
   avid: [AvidNode, Avid.use((it) => it.disperse({ data: Uint8Array.of(1) })), BYZANTINE],
   abd: [RegisterNode, read, CRASH],
   "ben-or": [BenOrNode, BenOr.use((it) => it.agree({ yes: [1, 2, 3] })), CRASH],
+  "binary-agreement": [AgreementNode, BinaryAgreement.use((it) => it.agree({})), BYZANTINE],
   paxos: [DecreeNode, Decree.use((it) => it.propose({ text })), CRASH],
   "fast-paxos": [FastPaxosNode, FastPaxos.use((it) => it.propose({ text })), { nodes: 4, quorums }],
   "multi-paxos": [paxos(log), makePaxosClient(log).submit(append), CRASH],

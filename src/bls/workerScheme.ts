@@ -17,7 +17,7 @@ import type { ThresholdScheme } from "../base/ports.ts"
 import { loadCurve } from "./curve.ts"
 import { type Job, runJob } from "./job.ts"
 
-/** The limit on queued jobs. It leaves room for one verification per member of the largest group. */
+/** The limit on queued jobs, which exceeds one verification per member of the largest group. */
 const JOBS_MAX = 4096
 
 export interface WorkerScheme extends ThresholdScheme {

@@ -118,6 +118,7 @@ export const GROUP_FILES: { readonly [name: string]: ShippedGroup } = {
   "examples/allreduce/group.json": { workload: allReduce },
   "examples/avid/group.json": { workload: RUNS["avid"]! },
   "examples/ben-or/group.json": { workload: benOr },
+  "examples/binary-agreement/group.json": { workload: RUNS["binary-agreement"]! },
   "examples/bus/group.json": { workload: bus },
   "examples/deploy/kubernetes/group.json": { workload: RUNS["paxos"]! },
   "examples/mysticeti/group.json": { workload: RUNS["mysticeti"]! },

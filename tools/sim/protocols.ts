@@ -16,6 +16,7 @@ import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedSt
 import { pbft } from "../../apps/pbft/protocol.ts"
 import { store } from "../../apps/pbft/store.ts"
 import { AvidNode } from "../../examples/avid/avid.ts"
+import { AgreementNode } from "../../examples/binary-agreement/agreement.ts"
 import { CounterNode } from "../../examples/counter/counter.ts"
 import { HotStuffNode } from "../../examples/hotstuff/hotstuff.ts"
 import { counter } from "../../examples/mysticeti/counter.ts"
@@ -248,6 +249,13 @@ export const RUNS: typeof PROTOCOLS = {
     calls: { submit: amounts.map(({ amount }) => toAddition(amount)) },
     // Notarizations include certificates.
     limits: { bodyBytesMax: 1_048_576 }
+  },
+  "binary-agreement": {
+    spec: AgreementNode.spec,
+    model: "byzantine",
+    guarantees,
+    nodes: 4,
+    calls: { agree: [{ yes: [1, 2] }, { yes: [2, 3, 4, 5] }, { yes: [] }] }
   },
   raft: {
     spec: RaftNode.spec,

@@ -1,0 +1,100 @@
+/**
+ * Asynchronous Byzantine agreement on one bit. It needs neither a leader nor timeouts, and a common
+ * coin makes it decide in a constant expected number of rounds.
+ * @source Mostéfaoui, Moumen and Raynal, Signature-free asynchronous Byzantine consensus, PODC 2014
+ * @source MacBrough, Cobalt: BFT governance in open networks, 2018, for `conf` and `term`
+ */
+import type { NodeId, Service } from "quorate"
+import { BinaryAgreement } from "./gen/agreement/v1/agreement_quorate.ts"
+
+type Context = Pick<
+  Service.VotesContext<Service.MethodsOf<BinaryAgreement>, "aux", boolean>,
+  "seen" | "system"
+>
+
+/** The round limit. A call exceeds it with a probability of about 2^-57. */
+const ROUNDS = 64
+const VALUES = [false, true]
+const inRounds = { rounds: ROUNDS, round: (m: { round: number }) => m.round }
+
+/** A node may send both values in `bval`, so each value is tallied as a round of its own. */
+const toBvalRound = (round: number, yes: boolean): number => 2 * round + Number(yes)
+
+/** Returns true if the value is in the paper's `bin_values`, so a correct node has proposed it. */
+const isAccepted = ({ seen, system }: Context, round: number, yes: boolean): boolean =>
+  seen("bval", toBvalRound(round, yes)).heard(system.quorum)
+
+/** Returns the values of the votes that contain only accepted values, once they form a quorum. */
+const collectValues = (
+  context: Context,
+  round: number,
+  votes: ReadonlyArray<{ from: NodeId; values: ReadonlyArray<boolean> }>
+): Array<boolean> | undefined => {
+  const accepted = VALUES.filter((yes) => isAccepted(context, round, yes))
+  const counted = votes.filter(({ values }) => values.every((yes) => accepted.includes(yes)))
+  if (!context.system.isQuorum(counted.map(({ from }) => from))) return undefined
+  return accepted.filter((yes) => counted.some(({ values }) => values.includes(yes)))
+}
+
+const getConfirmedValues = (context: Context, round: number): Array<boolean> | undefined => {
+  const { all } = context.seen("conf", round)
+  const votes = all.map(({ from, message }) => ({ from, values: message.values }))
+  return collectValues(context, round, votes)
+}
+
+export const AgreementNode = BinaryAgreement.protocol({
+  agree: ({ message, self, forward }) =>
+    forward.bval({ round: 0, yes: message.yes.includes(self) }),
+  bval: {
+    rounds: 2 * ROUNDS,
+    round: (m) => toBvalRound(m.round, m.yes),
+    heard: {
+      oneCorrect: ({ votes, forward }) => {
+        const { round, yes } = votes.message
+        return forward.bval({ round, yes })
+      },
+      quorum: ({ votes, forward, ...context }) => {
+        const { round, yes } = votes.message
+        const isFirst = !isAccepted(context, round, !yes)
+        return isFirst ? forward.aux({ round, yes }) : []
+      }
+    }
+  },
+  aux: {
+    ...inRounds,
+    heard: ({ votes, round, forward, wait, ...context }) => {
+      const all = votes.all.map(({ from, message }) => ({ from, values: [message.yes] }))
+      const values = collectValues(context, round, all)
+      return values === undefined ? wait : forward.conf({ round, values })
+    }
+  },
+  conf: {
+    ...inRounds,
+    isValid: ({ message: { values } }) => values.length === 1 || values.length === 2,
+    // A node reveals its share only when it is too late for an attacker to steer this round.
+    heard: ({ round, forward, wait, ...context }) =>
+      getConfirmedValues(context, round) === undefined ? wait : forward.toss({ round })
+  },
+  toss: {
+    ...inRounds,
+    agreed: ({ votes, round, forward, fail, wait, ...context }) => {
+      const values = getConfirmedValues(context, round)
+      if (values === undefined) return wait
+      const next = round + 1
+      if (next === ROUNDS) return fail("unavailable", `no agreement after ${ROUNDS} rounds`)
+      const coin = votes.coin[0]! % 2 === 1
+      if (values.length === 2) return forward.bval({ round: next, yes: coin })
+      const yes = values[0]!
+      const estimate = forward.bval({ round: next, yes })
+      // A node that decides continues, because the other nodes may need it for further rounds.
+      return yes === coin ? [forward.term({ yes }), estimate] : estimate
+    }
+  },
+  term: {
+    agreeOn: (m) => m.yes,
+    agreed: {
+      oneCorrect: ({ votes, forward }) => forward.term({ yes: votes.value }),
+      quorum: ({ votes, reply }) => reply({ yes: votes.value })
+    }
+  }
+})
