@@ -132,6 +132,32 @@ const clean = (checkers: Checkers, call: SimCall): void => {
   completeCall(checkers, call, 1)
 }
 
+describe("Checkers in a perNode phase", () => {
+  const handler = { perNode: true, each: () => [] }
+  const echo: MethodSpec = { ...method, fullName: "test.Sum/Echo", call: "phase", handler }
+  const spec = { ...SPEC, methods: [method, echo] }
+  const parts = [2, 3].map((to, i) => ({ ...envelope(to, 0, i + 1), to: [to] }))
+  const checkParts = (more: (checkers: Checkers) => void) =>
+    check((checkers, call) => {
+      log(checkers, 1, ...parts)
+      for (const part of parts) checkers.onSent(1, part)
+      checkers.onStart(2)
+      checkers.onReceived(2, 1, parts[0]!)
+      call.mustComplete = false
+      more(checkers)
+    }, spec)
+
+  it("accepts different values for different recipients", () => {
+    expect(checkParts(() => {})).toBeUndefined()
+  })
+
+  it.each([{ to: [1, 3] }, {}])("reports a second value for one recipient: %j", (address) => {
+    const second = { ...envelope(9, 0, 3), ...address }
+    expect(checkParts((c) => log(c, 1, second))).toContain("P4: node 1 logged two values")
+    expect(checkParts((c) => c.onSent(1, second))).toContain("P4: node 1 sent two values")
+  })
+})
+
 describe("Checkers", () => {
   it("accepts a correct history, regardless of what a Byzantine node does", () => {
     expect(check(clean)).toBeUndefined()
