@@ -18,7 +18,7 @@ export interface State {
   /** The last view that this node has decided. */
   finalized: number
   /** The last view that a snapshot replaces. The collections below contain only later views. */
-  floor: number
+  compacted: number
   /** Relates the local clock to the timestamps of finalized blocks. */
   time: ClockSample | undefined
   /** The proposals, by the result of `toKey`. */
@@ -34,7 +34,7 @@ export const initialState = (): State => ({
   voted: 0,
   timedOut: 0,
   finalized: 0,
-  floor: 0,
+  compacted: 0,
   time: undefined,
   blocks: new Map(),
   notarized: new Map(),
@@ -57,14 +57,14 @@ export const evolve: Service.EvolveOf<State, typeof RecordSchema> = {
     state.nullified.add(view)
     advance(state)
   },
-  floor: (state, floor) => {
+  compacted: (state, compacted) => {
     const { blocks, notarized, nullified } = state
-    for (const [key, { proof }] of blocks) if (proof!.index <= floor) blocks.delete(key)
+    for (const [key, { proof }] of blocks) if (proof!.index <= compacted) blocks.delete(key)
     for (const views of [notarized, nullified])
-      for (const view of views.keys()) if (view <= floor) views.delete(view)
-    state.floor = floor
-    state.finalized = Math.max(state.finalized, floor)
-    state.view = Math.max(state.view, floor + 1)
+      for (const view of views.keys()) if (view <= compacted) views.delete(view)
+    state.compacted = compacted
+    state.finalized = Math.max(state.finalized, compacted)
+    state.view = Math.max(state.view, compacted + 1)
     advance(state)
   }
 }
@@ -72,21 +72,21 @@ export const evolve: Service.EvolveOf<State, typeof RecordSchema> = {
 /**
  * Returns true if a block extends a notarized chain and skips only nullified views.
  *
- * The floor counts as notarized, although a snapshot does not show whether its last view had a
+ * The last compacted view counts as notarized, although a snapshot does not show whether it had a
  * block. If it had none, a later block is already final. That block's view cannot be nullified, so
- * no block above it can extend the floor.
+ * no block above it can extend the compacted view.
  */
 export const extendsChain = (state: ReadOnly<State>, { view, parent }: Block): boolean => {
-  if (parent !== state.floor && !state.notarized.has(parent)) return false
+  if (parent !== state.compacted && !state.notarized.has(parent)) return false
   for (let skipped = parent + 1; skipped < view; skipped++)
     if (!state.nullified.has(skipped)) return false
   return true
 }
 
 /** Returns the view that a block in the current view should extend. */
-export const getTip = ({ view, floor, notarized }: ReadOnly<State>): number => {
+export const getTip = ({ view, compacted, notarized }: ReadOnly<State>): number => {
   let tip = view - 1
-  while (tip > floor && !notarized.has(tip)) tip--
+  while (tip > compacted && !notarized.has(tip)) tip--
   return tip
 }
 

@@ -167,7 +167,11 @@ const readDiagram = async (page: Page): Promise<string> => {
 const example = (file: string): string => readSource(`examples/reliable-broadcast/${file}`).text
 
 /** Skips seeds that are known to pass. A stale entry only makes the search take longer. */
-const FIRST_SEEDS: { readonly [example: string]: number } = { paxos: 58, "multi-paxos": 45 }
+const FIRST_SEEDS: { readonly [example: string]: number } = {
+  paxos: 58,
+  "multi-paxos": 45,
+  simplex: 14
+}
 
 describe("the playground", () => {
   it("type-checks and draws every example, and finds its bug", async () => {
