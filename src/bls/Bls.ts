@@ -10,6 +10,7 @@ import { hashMessage, startWorkerScheme } from "./workerScheme.ts"
  * the layer is released. The layer dies if `mcl-wasm` is not installed.
  *
  * The worker loads a file of this package, so a bundler must treat `quorate/bls` as external.
+ * Signing is not guaranteed to take constant time, so do not share a CPU with untrusted code.
  *
  * @example
  * ```ts
