@@ -35,14 +35,7 @@ import {
   RecordSchema,
   type Snapshot
 } from "./gen/mysticeti/v1/mysticeti_quorate.ts"
-import {
-  BLOCK_BYTES_MAX,
-  BLOCK_REQUESTS_MAX,
-  BLOCKS_PER_INDEX,
-  REQUEST_BYTES_MAX,
-  type Schedule,
-  selectRequests
-} from "./requests.ts"
+import { type Schedule, selectRequests, splitRequests } from "./requests.ts"
 
 /** The settings of {@link mysticeti}. All nodes must use the same `depth` and `interval`. */
 export interface Options {
@@ -94,29 +87,28 @@ type Application<Op extends DescMessage> = Replication.OperationValidator<Op> &
 
 const readBlock = (proof: Proof.SignedMessage) => Proof.read(Mysticeti, "propose", proof)!.message
 
-/** Decodes the requests of ordered blocks. It drops invalid operations from Byzantine authors. */
+/** Decodes ordered requests. It drops invalid operations from Byzantine authors. */
 const toCommands = <Op extends DescMessage>(
   application: Application<Op>,
-  blocks: ReadonlyArray<Vertex>,
+  requests: ReadonlyArray<Proof.SignedRequest>,
   timeMs: number
 ) => {
-  const requests = blocks.flatMap(({ proof }) => readBlock(proof).requests)
   const version = Replication.getVersionAt(application, timeMs)
   return Batches.toCommands({ requests, timeMs, version }, (signed) =>
     Proof.readRequest(Mysticeti, "submit", signed)
   ).filter(({ command }) => Replication.validateOperation(application, command) === undefined)
 }
 
-/** Returns the position after the next round, and the blocks for each index that the round fills. */
-const advance = ({ state, system }: Hook, before: Position, leader: Decision, depth: number) => {
+/** Returns the position after the next round, and the requests for each index that it fills. */
+const advance = (context: Hook, before: Position, leader: Decision, depth: number) => {
+  const { state, system, bodyBytesMax } = context
   const next = { ...before, round: before.round + 1, index: before.index + 1 }
   if (leader === "skip") return { position: next, batches: [[]] }
   const { blocks, ordered } = linearize(state.dag, leader, before.ordered, depth, system)
-  const loaded = blocks.filter(({ hasRequests }) => hasRequests)
-  const length = Math.max(1, Math.ceil(loaded.length / BLOCKS_PER_INDEX))
-  const batches = Array.from({ length }, () => loaded.splice(0, BLOCKS_PER_INDEX))
+  const requests = blocks.flatMap((it) => (it.hasRequests ? readBlock(it.proof).requests : []))
+  const batches = splitRequests(requests, bodyBytesMax)
   const timeMs = Math.max(before.timeMs, getAgreedTimeMs(state.dag, leader, system))
-  const index = before.index + length
+  const index = before.index + batches.length
   return { position: { ...next, index, committed: leader.round, timeMs, ordered }, batches }
 }
 
@@ -132,14 +124,16 @@ const commit = <Op extends DescMessage>(
   for (const decision of decide(state.dag, before.round, system)) {
     const { position, batches } = advance(context, before, decision, depth)
     const isCheckpoint = position.round % interval === 0
-    for (const [offset, blocks] of batches.entries()) {
+    for (const [offset, requests] of batches.entries()) {
       const index = before.index + 1 + offset
       // If the log's window is full, a later turn computes the same batches and applies the rest.
       if (index > lanes.log.last) return directives
       if (index < lanes.log.lowWatermark) continue
       const snapshot = isCheckpoint && index === position.index
       if (snapshot) directives.push(persist.checkpoint(position))
-      directives.push(apply(toCommands(application, blocks, position.timeMs), { index, snapshot }))
+      directives.push(
+        apply(toCommands(application, requests, position.timeMs), { index, snapshot })
+      )
     }
     directives.push(persist.decided(position))
     before = position
@@ -187,7 +181,8 @@ const propose = (context: Hook, { depth, timeoutMs }: Options) => {
   const active = system.members.filter(
     (node) => node === self || round <= ACTIVE_ROUNDS || recent.some((it) => it.author === node)
   )
-  const selected = selectRequests(calls.after(0), state.schedule, round, { self, active, depth })
+  const proposer = { self, active, depth, bytes: context.bodyBytesMax / 2 }
+  const selected = selectRequests(calls.after(0), state.schedule, round, proposer)
   return [
     update.schedule(selected.schedule),
     forward.propose({ ...block, requests: selected.requests })
@@ -231,9 +226,8 @@ export const mysticeti = <App, Op extends DescMessage, Res extends DescMessage>(
       }),
       record: RecordSchema,
       evolve: {
-        block: ({ dag }, { proof, hasQuorum, supports, certifies }) => {
+        block: ({ dag }, { id, proof, hasQuorum, supports, certifies }) => {
           const { round, timeMs, parents, requests } = readBlock(proof!)
-          const id = toId(Proof.digestOf(proof!))
           if (!dag.has(round)) dag.set(round, new Map())
           dag.get(round)!.set(id, {
             id,
@@ -304,26 +298,24 @@ export const mysticeti = <App, Op extends DescMessage, Res extends DescMessage>(
       }
     },
     {
-      submit: ({ message, proof, fail, wait }) => {
-        const problem = Batches.validateRequest(stateMachine, { message, proof }, REQUEST_BYTES_MAX)
+      submit: ({ message, proof, bodyBytesMax, fail, wait }) => {
+        const problem = Batches.validateRequest(stateMachine, { message, proof }, bodyBytesMax / 2)
         return problem === undefined ? wait : fail("invalid_argument", problem)
       },
       propose: {
         lane: "dag",
         index: (m) => m.round,
         parents: (m) => m.parents.map(({ round, digest }) => ({ index: round, digest })),
-        isValid: ({ message: { round, parents, requests }, system, bytes }) =>
-          bytes <= BLOCK_BYTES_MAX &&
-          requests.length <= BLOCK_REQUESTS_MAX &&
-          parents.length <= system.size &&
-          parents.every((parent) => parent.round < round),
+        isValid: ({ message: { round, parents }, system }) =>
+          parents.length <= system.size && parents.every((parent) => parent.round < round),
         // A block without a quorum of parents is stored too, although this node never references
         // it. A node that has discarded those parents cannot check them, so rejecting the block
         // would make correct nodes disagree on whether its descendants exist.
         each: ({ message: { round, parents }, proof, state: { dag }, system, persist }) => {
-          if (dag.get(round)?.has(toId(Proof.digestOf(proof)))) return []
+          const id = toId(Proof.digestOf(proof))
+          if (dag.get(round)?.has(id)) return []
           const patterns = findPatterns(dag, { round, parents: parents.map(toEdge) }, system)
-          return persist.block({ proof, ...patterns })
+          return persist.block({ id, proof, ...patterns })
         }
       },
       checkpoint: {

@@ -9,13 +9,10 @@
 import type { NodeId, Proof } from "quorate"
 import { Batches } from "quorate/consensus"
 
-/** A quarter of the bytes and commands that fit in one index of the state machine's log. */
-export const [BLOCK_BYTES_MAX, BLOCK_REQUESTS_MAX, BLOCKS_PER_INDEX] = [262_144, 1024, 4]
-/** The space for requests, which leaves room for the references to 128 parents. */
-export const REQUEST_BYTES_MAX = BLOCK_BYTES_MAX - 8192
-
 /** How long each node waits for the previous one. A request normally commits within five rounds. */
 const TAKEOVER_ROUNDS = 8
+/** The maximum number of requests in a block, and at one index of the state machine's log. */
+const REQUESTS_MAX = 4096
 
 interface Call {
   readonly number: number
@@ -24,6 +21,16 @@ interface Call {
 /** The round from which this node includes each pending call in a block, by call number. */
 export type Schedule = ReadonlyMap<number, number>
 
+interface Proposer {
+  readonly self: NodeId
+  /** The nodes that are producing blocks, including `self`, in ascending order. */
+  readonly active: ReadonlyArray<NodeId>
+  /** The number of rounds after which a block can no longer be ordered. */
+  readonly depth: number
+  /** The space for requests in a block. */
+  readonly bytes: number
+}
+
 /** Returns 0 for the call's owner, 1 for the first node to take over, and so on. */
 const getTurn = ({ proof }: Call, self: NodeId, active: ReadonlyArray<NodeId>): number =>
   proof.session.reduce((sum, byte) => sum + byte, proof.index + active.indexOf(self)) %
@@ -31,16 +38,13 @@ const getTurn = ({ proof }: Call, self: NodeId, active: ReadonlyArray<NodeId>): 
 
 /**
  * Selects the requests for this node's block in `round`, and returns them with the new schedule.
- *
- * @param active the nodes that are producing blocks, including `self`, in ascending order
- * @param depth the number of rounds after which a block can no longer be ordered. A call that is
- * still pending by then is proposed again.
+ * A call that is still pending when its block can no longer be ordered is proposed again.
  */
 export const selectRequests = (
   calls: Iterable<Call>,
   before: Schedule,
   round: number,
-  { self, active, depth }: { self: NodeId; active: ReadonlyArray<NodeId>; depth: number }
+  { self, active, depth, bytes }: Proposer
 ) => {
   const schedule = new Map<number, number>()
   const due: Array<Call> = []
@@ -49,9 +53,20 @@ export const selectRequests = (
     schedule.set(call.number, from)
     if (from <= round) due.push(call)
   }
-  const room = { bytes: REQUEST_BYTES_MAX, countMax: BLOCK_REQUESTS_MAX }
-  const { requests } = Batches.takeBatch(due, room)
+  const { requests } = Batches.takeBatch(due, { bytes, countMax: REQUESTS_MAX })
   for (const { number } of due.slice(0, requests.length))
     schedule.set(number, round + depth + TAKEOVER_ROUNDS)
   return { requests, schedule }
+}
+
+/** Splits the requests of a commit into one or more batches, each of which fits in one index. */
+export const splitRequests = (requests: ReadonlyArray<Proof.SignedRequest>, bytes: number) => {
+  const rest = requests.map((proof) => ({ number: 0, proof }))
+  const batches: Array<ReadonlyArray<Proof.SignedRequest>> = []
+  do {
+    const batch = Batches.takeBatch(rest, { bytes, countMax: REQUESTS_MAX }).requests
+    batches.push(batch)
+    rest.splice(0, batch.length)
+  } while (rest.length > 0)
+  return batches
 }

@@ -287,8 +287,8 @@ export const RUNS: typeof PROTOCOLS = {
     guarantees: { totality: false, quorums: false },
     nodes: 4,
     calls: { submit: amounts.map((amount) => StateMachine.encodeOperation(counter, amount)) },
-    // The protocol sizes its blocks for the default limit.
-    limits: { bodyBytesMax: 1_048_576 }
+    // The WAL's limits scale with this limit, so the nodes compact their WALs in most runs.
+    limits: { bodyBytesMax: 16_384 }
   },
   hetpaxos,
   "hetpaxos-homogeneous": {

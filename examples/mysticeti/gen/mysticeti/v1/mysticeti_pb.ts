@@ -17,7 +17,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file mysticeti/v1/mysticeti.proto.
  */
 export const file_mysticeti_v1_mysticeti: GenFile = /*@__PURE__*/
-  fileDesc("ChxteXN0aWNldGkvdjEvbXlzdGljZXRpLnByb3RvEgxteXN0aWNldGkudjEiiQEKBUJsb2NrEhMKBXJvdW5kGAEgASgBQgSY5BgBEicKB3BhcmVudHMYAiADKAsyFi5teXN0aWNldGkudjEuQmxvY2tSZWYSKwoIcmVxdWVzdHMYAyADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSFQoHdGltZV9tcxgEIAEoAUIEmOQYASIvCghCbG9ja1JlZhITCgVyb3VuZBgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwiewoIUG9zaXRpb24SEwoFcm91bmQYASABKAFCBJjkGAESEwoFaW5kZXgYAiABKAFCBJjkGAESFwoJY29tbWl0dGVkGAMgASgBQgSY5BgBEhUKB3RpbWVfbXMYBCABKAFCBJjkGAESFQoHb3JkZXJlZBgFIAMoAUIEmOQYASJUCghTbmFwc2hvdBIoCghwb3NpdGlvbhgBIAEoCzIWLm15c3RpY2V0aS52MS5Qb3NpdGlvbhIOCgZkaWdlc3QYAiABKAwSDgoGbGVuZ3RoGAMgASgNIq8BCgZSZWNvcmQSKgoFYmxvY2sYASABKAsyGS5teXN0aWNldGkudjEuU3RvcmVkQmxvY2tIABIpCgdkZWNpZGVkGAIgASgLMhYubXlzdGljZXRpLnYxLlBvc2l0aW9uSAASLAoKY2hlY2twb2ludBgDIAEoCzIWLm15c3RpY2V0aS52MS5Qb3NpdGlvbkgAEhYKBnBydW5lZBgEIAEoAUIEmOQYAUgAQggKBnJlY29yZCJwCgtTdG9yZWRCbG9jaxIoCgVwcm9vZhgBIAEoCzIZLnF1b3JhdGUudjEuU2lnbmVkTWVzc2FnZRISCgpoYXNfcXVvcnVtGAIgASgIEhAKCHN1cHBvcnRzGAMgASgJEhEKCWNlcnRpZmllcxgEIAEoCSIVCgNBZGQSDgoGYW1vdW50GAEgASgFIhIKA1N1bRILCgNzdW0YASABKAUy6AEKCU15c3RpY2V0aRJFCgZTdWJtaXQSFS5xdW9yYXRlLnYxLk9wZXJhdGlvbhoSLnF1b3JhdGUudjEuUmVzdWx0IhD44xgFguQYBG5vbmWI5BgBEkgKB1Byb3Bvc2USEy5teXN0aWNldGkudjEuQmxvY2saFi5nb29nbGUucHJvdG9idWYuRW1wdHkiEPjjGAaC5BgEbm9uZYjkGAESSgoKQ2hlY2twb2ludBIWLm15c3RpY2V0aS52MS5TbmFwc2hvdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("ChxteXN0aWNldGkvdjEvbXlzdGljZXRpLnByb3RvEgxteXN0aWNldGkudjEiiQEKBUJsb2NrEhMKBXJvdW5kGAEgASgBQgSY5BgBEicKB3BhcmVudHMYAiADKAsyFi5teXN0aWNldGkudjEuQmxvY2tSZWYSKwoIcmVxdWVzdHMYAyADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSFQoHdGltZV9tcxgEIAEoAUIEmOQYASIvCghCbG9ja1JlZhITCgVyb3VuZBgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwiewoIUG9zaXRpb24SEwoFcm91bmQYASABKAFCBJjkGAESEwoFaW5kZXgYAiABKAFCBJjkGAESFwoJY29tbWl0dGVkGAMgASgBQgSY5BgBEhUKB3RpbWVfbXMYBCABKAFCBJjkGAESFQoHb3JkZXJlZBgFIAMoAUIEmOQYASJUCghTbmFwc2hvdBIoCghwb3NpdGlvbhgBIAEoCzIWLm15c3RpY2V0aS52MS5Qb3NpdGlvbhIOCgZkaWdlc3QYAiABKAwSDgoGbGVuZ3RoGAMgASgNIq8BCgZSZWNvcmQSKgoFYmxvY2sYASABKAsyGS5teXN0aWNldGkudjEuU3RvcmVkQmxvY2tIABIpCgdkZWNpZGVkGAIgASgLMhYubXlzdGljZXRpLnYxLlBvc2l0aW9uSAASLAoKY2hlY2twb2ludBgDIAEoCzIWLm15c3RpY2V0aS52MS5Qb3NpdGlvbkgAEhYKBnBydW5lZBgEIAEoAUIEmOQYAUgAQggKBnJlY29yZCJ8CgtTdG9yZWRCbG9jaxIKCgJpZBgBIAEoCRIoCgVwcm9vZhgCIAEoCzIZLnF1b3JhdGUudjEuU2lnbmVkTWVzc2FnZRISCgpoYXNfcXVvcnVtGAMgASgIEhAKCHN1cHBvcnRzGAQgASgJEhEKCWNlcnRpZmllcxgFIAEoCSIVCgNBZGQSDgoGYW1vdW50GAEgASgFIhIKA1N1bRILCgNzdW0YASABKAUy6AEKCU15c3RpY2V0aRJFCgZTdWJtaXQSFS5xdW9yYXRlLnYxLk9wZXJhdGlvbhoSLnF1b3JhdGUudjEuUmVzdWx0IhD44xgFguQYBG5vbmWI5BgBEkgKB1Byb3Bvc2USEy5teXN0aWNldGkudjEuQmxvY2saFi5nb29nbGUucHJvdG9idWYuRW1wdHkiEPjjGAaC5BgEbm9uZYjkGAESSgoKQ2hlY2twb2ludBIWLm15c3RpY2V0aS52MS5TbmFwc2hvdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * @generated from message mysticeti.v1.Block
@@ -206,22 +206,27 @@ export const RecordSchema: GenMessage<Record> = /*@__PURE__*/
  */
 export type StoredBlock = Message<"mysticeti.v1.StoredBlock"> & {
   /**
-   * @generated from field: quorate.v1.SignedMessage proof = 1;
+   * @generated from field: string id = 1;
+   */
+  id: string;
+
+  /**
+   * @generated from field: quorate.v1.SignedMessage proof = 2;
    */
   proof?: SignedMessage | undefined;
 
   /**
-   * @generated from field: bool has_quorum = 2;
+   * @generated from field: bool has_quorum = 3;
    */
   hasQuorum: boolean;
 
   /**
-   * @generated from field: string supports = 3;
+   * @generated from field: string supports = 4;
    */
   supports: string;
 
   /**
-   * @generated from field: string certifies = 4;
+   * @generated from field: string certifies = 5;
    */
   certifies: string;
 };
