@@ -1,0 +1,29 @@
+import { it } from "@effect/vitest"
+import { StateMachine } from "quorate"
+import { Simulation } from "quorate/testing"
+import { counter } from "./counter.ts"
+import { equivocating } from "./faulty.ts"
+import { mysticeti } from "./mysticeti.ts"
+
+it.effect.each([
+  { group: "one of four nodes equivocates", nodes: 4, faulty: [4] },
+  {
+    group: "two of four nodes, with 2 of 7 votes, equivocate",
+    nodes: 4,
+    faulty: [1, 4],
+    weights: [1, 3, 2, 1]
+  }
+])("correct nodes agree on the order when $group", ({ nodes, faulty, weights }) =>
+  Simulation.check(
+    mysticeti(counter, { depth: 4, interval: 8 }),
+    {
+      nodes,
+      weights,
+      byzantine: { nodes: faulty, attack: equivocating },
+      mayLag: true,
+      runs: 2,
+      calls: { submit: [1, 10].map((amount) => StateMachine.encodeOperation(counter, { amount })) }
+    },
+    (run) => run.agreement("submit", (result) => StateMachine.decodeResult(counter, result).sum)
+  )
+)

@@ -1,0 +1,98 @@
+import { Effect } from "effect"
+import { StateMachine } from "quorate"
+import { describe, expect, it } from "vitest"
+import { type SimulateOptions, simulate, toPrograms } from "#internal/testing"
+import { add, counter } from "../../../examples/mysticeti/counter.ts"
+import {
+  Mysticeti,
+  SumSchema
+} from "../../../examples/mysticeti/gen/mysticeti/v1/mysticeti_quorate.ts"
+import { mysticeti } from "../../../examples/mysticeti/mysticeti.ts"
+import { OperationSchema } from "../../../gen/quorate/v1/application_pb.ts"
+import { RUNS } from "../../../tools/sim/protocols.ts"
+import { runWithOutages } from "../../support/mysticeti/longRun.ts"
+import { mutateHandlers } from "../../support/protocols/mutateHandlers.ts"
+
+const node = mysticeti(counter)
+const addAll = (count: number) =>
+  Effect.forEach(new Array<number>(count).fill(1), add, { concurrency: "unbounded" })
+
+/** Runs one client on a timely network, and counts the proposed requests and the indexes. */
+const observe = (
+  protocol: typeof node,
+  client: Effect.Effect<unknown, unknown, Mysticeti>,
+  options: Partial<SimulateOptions> = {}
+) => {
+  const requests = new Map<string, number>()
+  const positions = new Map<number, number>()
+  const spec = mutateHandlers(protocol.spec, ["propose"], (context, run) => {
+    const { author, message, state } = context
+    requests.set(`${author}/${message.round}`, message.requests.length)
+    positions.set(state.decided.round, state.decided.index)
+    return run(context)
+  })
+  const { model, guarantees, nodes, limits } = RUNS["mysticeti"]!
+  const { failure, errors, completed } = simulate({
+    ...{ spec, model, guarantees, nodes, seed: 1, faults: "none", crash: false, byzantine: 0 },
+    ...{
+      limits: limits!,
+      choices: [],
+      programs: toPrograms(protocol, [client])
+    },
+    sites: { names: ["here"], roundTripMs: [[10]] },
+    script: ({ nodes }) => {
+      for (const replica of nodes) replica.limitDiskLatency(1)
+    },
+    ...options
+  })
+  expect([failure, ...errors]).toEqual([undefined])
+  const [round, index] = [...positions].at(-1)!
+  const proposed = [...requests.values()].reduce((sum, count) => sum + count, 0)
+  return { completed, proposed, extraIndexes: index - round }
+}
+
+describe("Mysticeti", () => {
+  it("includes each request in one block only", () => {
+    expect(observe(node, addAll(12))).toMatchObject({ completed: 12, proposed: 12 })
+  })
+
+  it("orders the requests that their Byzantine owner censors", () => {
+    const byzantineSpec = mutateHandlers(node.spec, ["onTurnEnd"], (context, run) =>
+      run({ ...context, calls: { count: context.calls.count, after: () => [] } })
+    )
+    expect(observe(node, addAll(4), { byzantine: [2], byzantineSpec }).completed).toBe(4)
+  })
+
+  it("splits a large commit across indexes, even if only one index is open at a time", () => {
+    const sink: StateMachine.StateMachine<object, typeof OperationSchema, typeof SumSchema> = {
+      ...{ operation: OperationSchema, result: SumSchema },
+      ...{ initial: () => ({}), apply: () => ({}), read: () => ({}) }
+    }
+    const { spec, ...protocol } = mysticeti(sink)
+    const lanes = { ...spec.stateful!.lanes, log: { window: 1 } }
+    const narrow = { ...protocol, spec: { ...spec, stateful: { ...spec.stateful, lanes } } }
+    // Each block holds one of these requests, and each index holds two.
+    const large = StateMachine.encodeOperation(sink, { content: new Uint8Array(7_000) })
+    const submit = Mysticeti.use((client) => client.submit(large))
+    const run = observe(
+      narrow,
+      Effect.all(
+        Array.from({ length: 8 }, () => submit),
+        { concurrency: 8 }
+      )
+    )
+    expect(run.completed).toBe(8)
+    expect(run.extraIndexes).toBeGreaterThan(0)
+  })
+
+  // test/nightly/simulation/mysticeti.test.ts runs 100,000 rounds, and also measures the heap.
+  it("discards old rounds, and a node that was down catches up by state transfer", () => {
+    const samples = [...runWithOutages(300, 8_192)]
+    for (const { stateBytes, walBytes, callsBehind } of samples) {
+      expect(stateBytes).toBeLessThan(262_144)
+      expect(walBytes).toBeLessThan(524_288)
+      expect(callsBehind).toBeLessThanOrEqual(1)
+    }
+    expect(samples.at(-1)!.fetchers).toContain(4)
+  })
+})
