@@ -22,6 +22,7 @@ import { BinaryAgreement } from "../examples/binary-agreement/gen/agreement/v1/a
 import { FastPaxosNode } from "../examples/fast-paxos/fastPaxos.ts"
 import { FastPaxos } from "../examples/fast-paxos/gen/fastpaxos/v1/fastpaxos_quorate.ts"
 import hotstuff from "../examples/hotstuff/bench.ts"
+import mysticeti from "../examples/mysticeti/bench.ts"
 import { Raft } from "../examples/raft/gen/raft/v1/raft_quorate.ts"
 import { RaftNode } from "../examples/raft/raft.ts"
 import { RegisterNode } from "../examples/register/node.ts"
@@ -72,6 +73,7 @@ const RUNS: { readonly [page: string]: Run } = {
   tendermint: [tendermint.protocol, tendermint.call, BYZANTINE],
   hotstuff: [hotstuff.protocol, hotstuff.call, BYZANTINE],
   simplex: [simplex.protocol, simplex.call, BYZANTINE],
+  mysticeti: [mysticeti.protocol, mysticeti.call, BYZANTINE],
   hetpaxos: [hetpaxos(log), makeHetPaxosClient(log).submit(append), BYZANTINE]
 }
 
