@@ -166,6 +166,12 @@ describe("compileProtocol", () => {
         "expected one of broadcast, echo, ready"
     )
   })
+  it("explains where a misplaced hook belongs", () => {
+    assert.include(
+      getRejection(() => compileProtocol(rb, all(rb, { onTurnEnd: wait }), undefined)),
+      "timers and hooks belong in the first argument"
+    )
+  })
   it("rejects a quorum function for a method that is not a phase", () => {
     assert.equal(
       getRejection(() => compileProtocol(rb, all(rb, { broadcast: { agreed: wait } }), undefined)),
