@@ -11,6 +11,7 @@ import type { NodeId } from "../base/NodeId.ts"
 import type { ThresholdScheme } from "../base/ports.ts"
 import { Prng } from "../base/prng.ts"
 import { RankSet } from "../base/rankSet.ts"
+import { sha256 } from "../base/sha256.ts"
 import { CallTable } from "../client/callTable.ts"
 import type { CallSpec } from "../client/callTypes.ts"
 import type { FaultModel } from "../quorum/FaultModel.ts"
@@ -422,6 +423,12 @@ const checkFaults = (faults: ReadonlyArray<Fault>, nodes: number): void => {
   }
 }
 
+/** Like `ReplicaEndpoint`, sends only a digest if another node is designated to reply in full. */
+const toDigestReply = (reply: Reply): Reply =>
+  reply.code !== undefined || reply.node === undefined
+    ? reply
+    : { ...reply, body: sha256(reply.body) }
+
 const getFrameSize = (frame: Frame): number =>
   frame.reduce((bytes, message) => bytes + encodeMessage(message).length, 0)
 
@@ -461,7 +468,7 @@ class MeasuredReplica {
       ports: {
         clock,
         sendToPeer: (peer, message) => this.send(peer, message),
-        sendToClient: (_, reply) => this.send(CLIENT, reply),
+        sendToClient: (_, reply) => this.send(CLIENT, toDigestReply(reply)),
         run: (token, effect) => {
           const result = runEffect(effect)
           if (result === "async")

@@ -66,7 +66,7 @@ it.effect("Simulation.measure shares a node's uplink among its connections, and 
   Effect.gen(function* () {
     const sites = { names: ["one"], roundTripMs: [[0]], nodeMbitPerSec: 100 }
     for (const nodes of [4, 7]) {
-      const measured = yield* sendLarge({ nodes, sites })
+      const measured = yield* sendLarge({ nodes, sites, seconds: 0.5 })
       const bytes = (nodes - 1) * BYTES
       expect((measured.opsPerSec * bytes) / 12.5e6).toBeCloseTo(1, 1)
       // The count is exact although the measurement ends in the middle of a call.
@@ -76,6 +76,19 @@ it.effect("Simulation.measure shares a node's uplink among its connections, and 
       expect(others).toBeGreaterThan(10 * (nodes - 1) ** 2)
       expect(others).toBeLessThan(BYTES / 10)
     }
+  })
+)
+
+it.effect("Simulation.measure sends a large reply in full from one node only", () =>
+  Effect.gen(function* () {
+    const protocol = ReliableBroadcast.protocol({
+      broadcast: ({ reply }) => reply({ text: "x".repeat(BYTES) }),
+      echo: () => [],
+      ready: () => []
+    })
+    const measured = yield* Simulation.measure(protocol, broadcast, { ...brief, seconds: 0.0001 })
+    expect(measured.errors).toBe(0)
+    expect(measured.bytesPerOp / BYTES).toBeCloseTo(1, 1)
   })
 )
 
