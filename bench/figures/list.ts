@@ -24,6 +24,8 @@ export interface Figure {
   readonly curves: { readonly [name: string]: Args }
   /** The arguments for each network in which to measure. Defaults to one unnamed network. */
   readonly networks?: { readonly [name: string]: Args }
+  /** Returns further arguments for a single point. */
+  readonly argsAt?: (point: { curve: string; x: XValue }) => Args
   /** Returns false for points that should not be measured. */
   readonly includesPoint?: (point: { network: string; curve: string; x: XValue }) => boolean
   /** The pairs of curves to show as ratios. Defaults to the first curve over each other curve. */
@@ -92,6 +94,29 @@ const UNBATCHED = "Paxos: TCP without batching"
 const pairAdjacent = (ladder: object) =>
   Object.keys(ladder).flatMap((name, i, all) => (i === 0 ? [] : [[name, all[i - 1]!] as const]))
 
+/** The settings that the figures about uplinks share. PBFT supports at most 31 nodes. */
+const BEHIND_UPLINKS = {
+  x: { label: "Nodes", option: "nodes", values: [4, 8, 16, 31, 64] },
+  measures: ["opsPerSec", "busiestBytesPerOp", "bytesPerOp"],
+  args: ["--virtual", "--sites=bench/uplinks.json"]
+}
+const UPLINK_BYTES_PER_SEC = 12_500_000
+const [COMMAND_BYTES, VALUE_BYTES] = [4096, 65_536]
+
+/**
+ * Returns a closed loop that lasts for a few call latencies, because large groups are slow to
+ * simulate. The latency is estimated from the copies of a payload that one uplink must carry.
+ */
+const saturate = (inflight: number, payload: number, copies: number, nodes: number): Args => {
+  const seconds = (inflight * payload * copies) / UPLINK_BYTES_PER_SEC
+  return [
+    `--inflight=${inflight}`,
+    `--payload=${payload}`,
+    `--warmup=${(seconds).toFixed(3)}`,
+    `--seconds=${((nodes > 16 ? 2 : 4) * seconds).toFixed(3)}`
+  ]
+}
+
 export const FIGURES: ReadonlyArray<Figure> = [
   {
     ...FIVE_PROTOCOLS,
@@ -139,6 +164,34 @@ export const FIGURES: ReadonlyArray<Figure> = [
     networks: WAN_NETWORKS,
     includesPoint: ({ curve, x }) =>
       x === "crash" || !["Paxos", "Leader-based Paxos"].includes(curve)
+  },
+  {
+    ...BEHIND_UPLINKS,
+    name: "uplinks",
+    title: "Throughput and bytes sent by four BFT protocols behind equal uplinks, in virtual time",
+    curves: {
+      Mysticeti: ["mysticeti"],
+      Simplex: ["simplex"],
+      HotStuff: ["hotstuff"],
+      PBFT: ["pbft", "--timeout=1000"]
+    },
+    argsAt: ({ curve, x }) => {
+      const nodes = Number(x)
+      // Every node of a DAG needs requests for its blocks. A leader needs only enough requests to
+      // fill its uplink, and more would queue for longer than the view timeout.
+      return curve === "Mysticeti"
+        ? saturate(Math.min(384, 64 + 12 * nodes), COMMAND_BYTES, 1, nodes)
+        : saturate(Math.min(96, Math.round(1500 / nodes)), COMMAND_BYTES, nodes - 1, nodes)
+    },
+    includesPoint: ({ curve, x }) => curve !== "PBFT" || Number(x) <= 31
+  },
+  {
+    ...BEHIND_UPLINKS,
+    name: "uplinks-broadcast",
+    title: "Throughput and bytes sent by AVID and Bracha's broadcast, in virtual time",
+    curves: { AVID: ["avid"], Bracha: ["all-to-all"] },
+    argsAt: ({ curve, x }) =>
+      saturate(2, VALUE_BYTES, curve === "AVID" ? 6 : 2 * (Number(x) - 1), Number(x))
   },
   {
     name: "regions",

@@ -94,6 +94,8 @@ const COLUMNS = [
   ...KEY_COLUMNS,
   ...METRIC_COLUMNS,
   "messagesPerOp",
+  "bytesPerOp",
+  "busiestBytesPerOp",
   "operations",
   "errors",
   "notWarm"
@@ -129,12 +131,13 @@ interface Invocation {
 }
 
 const buildArgs = (figure: Figure, { network, curve, xs }: Invocation): ReadonlyArray<string> => {
-  const { x, args = [], curves, networks } = figure
+  const { x, args = [], curves, networks, argsAt } = figure
   const given = ["--seconds=3", ...args, ...curves[curve]!, ...(networks?.[network] ?? [])]
   const hasHosts = values.hosts !== undefined && given.some((arg) => arg.startsWith("--hosts"))
   // If an option is repeated, the benchmark uses its last value.
   return [
     ...given,
+    ...(argsAt?.({ curve, x: xs[0]! }) ?? []),
     ...(x === undefined ? [] : [`--${x.option}=${xs}`]),
     ...(hasHosts ? [`--hosts=${values.hosts}`] : []),
     ...(quick ? ["--warmup=0.5", "--seconds=0.5"] : [])

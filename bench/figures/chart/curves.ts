@@ -38,6 +38,8 @@ const KNOWN_AXES: { readonly [field: string]: Omit<Axis, "field"> } = {
   cpuUsPerOp: { label: "CPU per operation (µs)" },
   nodesUsPerOp: { label: "Node CPU per operation (µs)" },
   messagesPerOp: { label: "Messages per operation" },
+  bytesPerOp: { label: "All nodes: kB sent per operation", scale: 1e-3 },
+  busiestBytesPerOp: { label: "Busiest node: kB sent per operation", scale: 1e-3 },
   inflight: { label: "Operations in flight" },
   ratePerSec: { label: "Offered load (ops/s)" }
 }
