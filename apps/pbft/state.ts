@@ -82,14 +82,17 @@ export type When<Event = unknown> = Service.HookOf<Pbft, Declarations, Event>
 
 /** A larger group would have too few slots between its water marks; see `getWindow`. */
 export const MEMBERS_MAX = 31
+/** A weighted quorum may need every member, and a quorum of the largest group has this size. */
+const WEIGHTED_MEMBERS_MAX = 21
 
-export const checkGroup = ({ size }: QuorumSystem) =>
-  size <= MEMBERS_MAX
-    ? undefined
-    : {
-        reason: `the group has ${size} members, but PBFT supports at most ${MEMBERS_MAX}`,
-        hint: "remove members from the group file"
-      }
+export const checkGroup = ({ size, isWeighted }: QuorumSystem) => {
+  if (size <= (isWeighted ? WEIGHTED_MEMBERS_MAX : MEMBERS_MAX)) return undefined
+  const limit = isWeighted ? `${WEIGHTED_MEMBERS_MAX} with weights` : MEMBERS_MAX
+  return {
+    reason: `the group has ${size} members, but PBFT supports at most ${limit}`,
+    hint: "remove members from the group file"
+  }
+}
 
 export const initialState = (): Durable => ({
   view: 0,

@@ -228,8 +228,19 @@ const SIZES = Array.from({ length: MEMBERS_MAX - 3 }, (_, at) => at + 4)
 
 it.each(SIZES)("a new view of %i nodes fits in a message with every slot prepared", (size) => {
   const system = group(size)
-  const window = getWindow(system)
-  const { sizeMin: needed } = system.quorum
+  expectNewViewFits(getWindow(system), system.quorum.sizeMin)
+})
+
+it("checkGroup accepts a weighted group only if a new view from all of its members fits", () => {
+  const accepted = SIZES.map((size) =>
+    makeQuorumSystem(group(size).members, "byzantine", undefined, {}, undefined, (node) => node)
+  ).filter((system) => checkGroup(system) === undefined)
+  for (const system of accepted) expectNewViewFits(getWindow(system), system.size)
+  assert.strictEqual(accepted.at(-1)!.size, 21)
+})
+
+/** Builds the largest `NewView` message for a group whose quorums have `needed` members. */
+const expectNewViewFits = (window: number, needed: number): void => {
   const [lane, digest] = [new Uint8Array(22), new Uint8Array(32)]
   // A signature is longest when the node prepares every slot in a single turn.
   const tree = buildMerkleBatch(
@@ -261,4 +272,4 @@ it.each(SIZES)("a new view of %i nodes fits in a message with every slot prepare
   ).length
   assert.isAtMost(bytes, bodyBytesMax)
   assert.isAtMost(needed * (1 + needed * (1 + window)), LIMITS.signaturesPerMessageMax)
-})
+}
