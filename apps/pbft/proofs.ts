@@ -5,7 +5,7 @@
  * @source Castro and Liskov, OSDI 1999, section 4.4
  */
 import { fromBinary } from "@bufbuild/protobuf"
-import { Proof, type QuorumSystem } from "quorate"
+import { type NodeId, Proof, type QuorumSystem } from "quorate"
 import {
   type NewViewMessage,
   Pbft,
@@ -41,6 +41,24 @@ const verifyCertificate = (
   certificate: Proof.Certificate
 ) => Proof.agreed(Pbft, phase, certificate, system, system.quorum)
 
+/** Returns the shortest prefix of the votes that forms a quorum. */
+const takeQuorum = <Vote extends { readonly author: NodeId }>(
+  votes: ReadonlyArray<Vote>,
+  system: QuorumSystem
+): Array<Vote> => {
+  const authors = votes.map(({ author }) => author)
+  return votes.filter((_, i) => !system.isQuorum(authors.slice(0, i)))
+}
+
+/**
+ * Removes the votes that a certificate does not need. A replica that had to wait for a batch may
+ * hold a vote from every member, but `getWindow` leaves room for only a quorum in each slot.
+ */
+export const dropSurplusVotes = (certificate: Proof.Certificate, system: QuorumSystem) => ({
+  ...certificate,
+  votes: takeQuorum(certificate.votes, system)
+})
+
 /**
  * Reduces a certificate to a quorum of its smallest votes, and returns it with an upper bound on
  * its size. A Byzantine replica can pad its vote, so keeping all votes could make the certificate
@@ -50,8 +68,7 @@ export const trimCertificate = (certificate: Proof.Certificate, system: QuorumSy
   const sorted = certificate.votes
     .map((vote) => ({ ...vote, body: vote.body ?? certificate.body }))
     .sort((a, b) => a.body.length - b.body.length)
-  const authors = sorted.map(({ author }) => author)
-  const votes = sorted.filter((_, i) => !system.isQuorum(authors.slice(0, i)))
+  const votes = takeQuorum(sorted, system)
   const bytes = votes.reduce(
     (sum, { body }) => sum + body.length + VOTE_OVERHEAD_BYTES,
     VOTE_OVERHEAD_BYTES

@@ -2,8 +2,10 @@
 import { create, type MessageInitShape } from "@bufbuild/protobuf"
 import { assert, describe, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
-import { RecordSchema } from "../../gen/pbft/v1/pbft_pb.ts"
+import { RecordSchema, type ViewChangeMessage } from "../../gen/pbft/v1/pbft_pb.ts"
 import { makeQuorumSystem } from "../../src/quorum/QuorumSystem.ts"
+import { getRules } from "../../src/server/handlers/rules.ts"
+import type { AnyHandler } from "../../src/server/types/protocol.ts"
 import {
   expectTolerated,
   expectView,
@@ -13,7 +15,7 @@ import {
 import { getWindow } from "./checkpoints.ts"
 import { ATTACKS } from "./cli/attacks.ts"
 import { type Durable, evolve, initialState, initialVolatile } from "./state.ts"
-import { onStart, tick } from "./viewChange.ts"
+import { onStart, suspect, tick } from "./viewChange.ts"
 
 const client = Effect.andThen(put("x", "a"), expectView(1))
 
@@ -42,6 +44,24 @@ it("4.3: a stable checkpoint discards earlier slots, and a new view starts above
   )
   add(state, { record: { case: "viewInstalled", value: { view: 1, stableSlot: 4 } } })
   assert.strictEqual(state.next, 5)
+})
+
+it("4.4: a ViewChange message omits the votes that a certificate does not need", () => {
+  const members = [1, 2, 3, 4]
+  const state = { ...initialState(), ...initialVolatile() }
+  const votes = members.map((author) => ({ author }))
+  add(state, { record: { case: "stable", value: { round: 4, votes } } })
+  add(state, { record: { case: "prepared", value: { index: 5, votes } } })
+  const steps = getRules(suspect as AnyHandler)[1]!.run({
+    state,
+    system: makeQuorumSystem(members, "byzantine"),
+    votes: { highestRound: () => 1 },
+    persist: { viewChangeStarted: () => undefined },
+    report: () => undefined,
+    forward: { viewChange: (sent: ViewChangeMessage) => sent }
+  }) as ReadonlyArray<ViewChangeMessage | undefined>
+  const { stable, prepared } = steps.find(Boolean)!
+  assert.deepStrictEqual([stable!.votes.length, prepared[0]!.votes.length], [3, 3])
 })
 
 it("onStart checkpoints a state inherited from the previous epoch, but no later state", () => {

@@ -15,10 +15,10 @@
  * @source Bravo, Chockler and Gotsman, Liveness and Latency of Byzantine State-Machine Replication,
  * DISC 2022 (view synchronization)
  */
-import type { ReadOnly } from "quorate"
+import type { QuorumSystem, ReadOnly } from "quorate"
 import { getWindow, markStable, onSnapshotInstalled, toSnapshotOffer } from "./checkpoints.ts"
 import { takeBatch } from "./ordering.ts"
-import { computeNewView, isValidViewChange, trimCertificate } from "./proofs.ts"
+import { computeNewView, dropSurplusVotes, isValidViewChange, trimCertificate } from "./proofs.ts"
 import { getPrimary, isFutureView, type On, type State, type When } from "./state.ts"
 import { lowerExpectation, sampleThroughput } from "./throughputMonitor.ts"
 import { advanceTimer, hasExpired, startTimer } from "./viewTimer.ts"
@@ -43,10 +43,16 @@ export const onStart =
   }
 
 /** Builds a `ViewChange` message from the stable checkpoint and the prepared certificates. */
-const makeViewChange = (view: number, { prepared, stable }: ReadOnly<State>) => ({
+const makeViewChange = (
+  view: number,
+  { prepared, stable }: ReadOnly<State>,
+  system: QuorumSystem
+) => ({
   view,
-  prepared: [...prepared].sort(([a], [b]) => a - b).map(([, certificate]) => certificate),
-  ...(stable && { stable })
+  prepared: [...prepared]
+    .sort(([a], [b]) => a - b)
+    .map(([, certificate]) => dropSurplusVotes(certificate, system)),
+  ...(stable && { stable: dropSurplusVotes(stable, system) })
 })
 
 /**
@@ -122,7 +128,7 @@ export const suspect: On<"suspect"> = {
       return [
         persist.viewChangeStarted(view),
         report("view change", `${leaving}; ${describeSuspicion(state)}`, { peer }),
-        forward.viewChange(makeViewChange(view, state))
+        forward.viewChange(makeViewChange(view, state, system))
       ]
     }
   ]
