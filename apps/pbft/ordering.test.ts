@@ -1,8 +1,14 @@
-import { fromBinary, toBinary } from "@bufbuild/protobuf"
-import { it } from "@effect/vitest"
+import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
+import { expect, it } from "@effect/vitest"
 import type { Attack } from "quorate/testing"
 import { ProposalSchema } from "../../gen/pbft/v1/pbft_pb.ts"
+import { makeQuorumSystem } from "../../src/quorum/QuorumSystem.ts"
+import { getRules } from "../../src/server/handlers/rules.ts"
+import type { AnyHandler } from "../../src/server/types/protocol.ts"
 import { expectTolerated, writer } from "../../test/simulation/pbft/byzantine.ts"
+import { prePrepare } from "./ordering.ts"
+import { initialState, NULL_DIGEST } from "./state.ts"
+import { store } from "./store.ts"
 
 /** Proposes the null batch, which every replica knows, to all backups except node 2. */
 const attack: Attack.Attack = {
@@ -16,3 +22,18 @@ const attack: Attack.Attack = {
 it.effect("4.2: a backup prepares only one batch, even if f + 1 replicas prepare another", () =>
   expectTolerated({ attack, seed: 4, clients: [writer("a", 1)] })
 )
+
+it("4.4: a backup prepares only one batch in a slot that the NewView message covers", () => {
+  const vote = (prepares: ReadonlyArray<{ from: number }>) =>
+    getRules(prePrepare(store) as AnyHandler)[1]!.run({
+      message: create(ProposalSchema, { view: 1, slot: 1, digest: NULL_DIGEST }),
+      state: { ...initialState(), view: 1, viewStart: { stableSlot: 0, digests: [NULL_DIGEST] } },
+      self: 3,
+      system: makeQuorumSystem([1, 2, 3, 4], "byzantine"),
+      lanes: { slots: { lowWatermark: 1, last: 8 } },
+      bodyBytesMax: 1_024,
+      seen: () => ({ all: prepares }),
+      forward: { prepare: () => "prepares" }
+    })
+  expect([vote([{ from: 4 }]), vote([{ from: 3 }])]).toEqual(["prepares", []])
+})

@@ -224,16 +224,16 @@ export const prePrepare = <Op extends DescMessage>(
       const batch = getProposedBatch(state, message)
       if (validatePrePrepare(message, batch, state, bodyBytesMax) !== undefined) return []
       const vote = { view, slot, digest: digestBatch(batch).digest }
-      const prepares = forward.prepare(vote)
-      if (getNewViewDigest(state, slot) !== undefined) return prepares
+      // The replica may already have followed its peers' prepares, possibly for another batch.
+      const prepareOnce = () =>
+        hasPrepared(context.self, context.seen("prepare").all) ? [] : forward.prepare(vote)
+      if (getNewViewDigest(state, slot) !== undefined) return prepareOnce()
       if (!isCurrentBatch(stateMachine, batch, context)) return []
       if (getUnknownRequests(batch, context).length > 0) return wait
       const positions = decodeCached(batch).commands.flatMap((command, position) =>
         Batches.isValid(stateMachine, [command]) ? [] : [position]
       )
-      if (positions.length > 0) return forward.decline({ ...vote, positions })
-      // While this step was waiting, the replica may have followed its peers' prepares.
-      return hasPrepared(context.self, context.seen("prepare").all) ? [] : prepares
+      return positions.length > 0 ? forward.decline({ ...vote, positions }) : prepareOnce()
     }
   ]
 })
