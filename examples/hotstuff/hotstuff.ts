@@ -246,7 +246,9 @@ export const HotStuffNode = HotStuff.protocol(
     submit: ({ wait }) => wait,
     propose: {
       ...blocks,
-      isValid: ({ message: { height, view, justify }, author, system }) => {
+      isValid: ({ message: { height, view, justify, requests }, author, system }) => {
+        // A certified block that is too large to apply would stop the chain permanently.
+        if (requests.length > BATCH) return false
         const chain = getCertified(justify, system)
         const parent = chain && getTip(chain)
         const extendsParent = parent?.height === height - 1 && parent.view <= view
