@@ -260,6 +260,20 @@ describe("a message with parents at earlier indexes", () => {
     expect(texts(nodes, 1)).toEqual(["4@1", `${author}@1`, "2@2"])
   })
 
+  it("runs no quorum function for a superseded parent, which is not a vote", () => {
+    const agreed = vi.fn(({ wait }) => wait)
+    const spec = graph({ ...tell, agreed: { oneCorrect: agreed } }, "latest")
+    const nodes = new SteppedGroup(spec, 4, "crash")
+    const parent = block(4, 1)
+    receiveAll(nodes, 1, block(4, 1, [], 5), block(2, 2, [refer(parent)]))
+    receive(nodes, 1, 2, { ...parent, sequence: 0 })
+    expect(texts(nodes, 1)).toEqual(["4@1", "4@1", "2@2"])
+    expect(agreed.mock.calls.map(([{ index, round }]) => [index, round])).toEqual([
+      [1, 5],
+      [2, 0]
+    ])
+  })
+
   it("P8: is discarded when its author supersedes it", () => {
     const nodes = new SteppedGroup(graph(tell, "latest"), 4, "byzantine")
     for (let round = 0; round < 20; round++)
