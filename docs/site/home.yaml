@@ -3,8 +3,8 @@ title: All-to-all multiparty RPC for TypeScript
 hero:
   text: All-to-all multiparty RPC for TypeScript
   tagline: >-
-    Write Paxos, PBFT and your own protocols as server-side quorum functions, and test them in a
-    deterministic simulator.
+    Write Paxos, PBFT, Simplex, Mysticeti and your own protocols as server-side quorum functions,
+    and test them in a deterministic simulator.
   actions:
     - { theme: brand, text: Get started, link: /getting-started/introduction }
     - { theme: alt, text: Open the playground, link: /playground }

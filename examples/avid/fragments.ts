@@ -19,7 +19,7 @@ export const getThreshold = ({ size }: QuorumSystem): number => Math.ceil(size /
 export const toFragments = (value: Uint8Array, system: QuorumSystem) =>
   commit(encode(value, getThreshold(system), system.size))
 
-/** Returns true if the fragment is the owner's part of the value that its root commits to. */
+/** Returns true if the fragment's Merkle proof places it at `owner`'s position under its root. */
 export const isFragmentOf = (owner: NodeId, fragment: Fragment, system: QuorumSystem): boolean =>
   fragment.data.length <= getShardBytes(VALUE_BYTES_MAX, getThreshold(system)) &&
   verify(fragment, system.rank(owner), system.size)

@@ -5,7 +5,7 @@ import type { Fragment } from "./gen/avid/v1/avid_quorate.ts"
 type ProvenLeaf = Pick<Fragment, "root" | "data" | "path">
 
 export const HASH_BYTES = 32
-/** Fills the tree to a power of two. No leaf is known to have this hash. */
+/** Completes a level with an odd number of hashes. No input is known to hash to this value. */
 const PADDING = new Uint8Array(HASH_BYTES)
 
 /** Returns each leaf together with the root and the path that proves the leaf's position. */

@@ -9,6 +9,7 @@ export const counter: Counter = {
   operation: AddSchema,
   result: SumSchema,
   initial: () => ({ sum: 0 }),
+  // The sum wraps around, so that it always fits in the result's int32 field.
   apply: (state, { amount }) => ({ sum: (state.sum = (state.sum + amount) | 0) }),
   read: ({ sum }) => ({ sum })
 }

@@ -64,7 +64,7 @@ const getParents = (dag: Dag, { parents }: Child): Array<Vertex> =>
 const getDirectParents = (dag: Dag, block: Child): Array<Vertex> =>
   getParents(dag, block).filter(({ round }) => round === block.round - 1)
 
-/** Returns the value of `field` that a quorum of the blocks share. "" counts as a value. */
+/** Returns the value of `field` that a quorum of the blocks share, even the empty string. */
 export const getAgreed = (
   blocks: ReadonlyArray<Vertex>,
   field: "supports" | "certifies",
@@ -164,7 +164,7 @@ export const linearize = (
 }
 
 /**
- * Returns the latest timestamp that a correct author among the block's direct parents has reached.
+ * Returns the (f + 1)th latest timestamp among the block's direct parents, counting by weight.
  * Byzantine authors cannot move it outside the range of the correct authors' timestamps.
  */
 export const getAgreedTimeMs = (dag: Dag, block: Child, system: QuorumSystem): number => {

@@ -39,9 +39,9 @@ import { type Schedule, selectRequests, splitRequests } from "./requests.ts"
 
 /** The settings of {@link mysticeti}. All nodes must use the same `depth` and `interval`. */
 export interface Options {
-  /** The number of rounds of history that a committed leader orders. */
+  /** The number of rounds of history that a committed leader orders, at least 2. */
   readonly depth: number
-  /** The number of rounds between checkpoints. */
+  /** The number of rounds between checkpoints. `depth + interval` must stay well below 512. */
   readonly interval: number
   /** How long a node waits for a leader's block or for its supporters, in milliseconds. */
   readonly timeoutMs: number
@@ -53,7 +53,7 @@ const WINDOW = 512
 const MEMBERS_MAX = 128
 /** A node that has produced no block for this many rounds owns no requests. */
 const ACTIVE_ROUNDS = 4
-/** A leader defers its requests if their timestamp would be older than this. */
+/** A leader postpones its requests if their commit would get a timestamp older than this. */
 const STALE_MS = 1000
 
 interface State {
@@ -87,7 +87,7 @@ type Application<Op extends DescMessage> = Replication.OperationValidator<Op> &
 
 const readBlock = (proof: Proof.SignedMessage) => Proof.read(Mysticeti, "propose", proof)!.message
 
-/** Decodes ordered requests. It drops invalid operations from Byzantine authors. */
+/** Decodes ordered requests, and drops the invalid ones that Byzantine authors have included. */
 const toCommands = <Op extends DescMessage>(
   application: Application<Op>,
   requests: ReadonlyArray<Proof.SignedRequest>,
@@ -99,7 +99,7 @@ const toCommands = <Op extends DescMessage>(
   ).filter(({ command }) => Replication.validateOperation(application, command) === undefined)
 }
 
-/** Returns the position after the next round, and the requests for each index that it fills. */
+/** Orders the round after `before`. Returns the new position, and one batch for each log index. */
 const advance = (context: Hook, before: Position, leader: Decision, depth: number) => {
   const { state, system, bodyBytesMax } = context
   const next = { ...before, round: before.round + 1, index: before.index + 1 }
@@ -141,7 +141,10 @@ const commit = <Op extends DescMessage>(
   return directives
 }
 
-/** Returns true if a block in `round` would omit a leader's block or its supporters. */
+/**
+ * Returns true if this node should wait before it proposes in `round`, because it still expects the
+ * previous leader's block, or more blocks that support the leader before that.
+ */
 const isEarly = ({ state: { dag }, system, isConnected }: Hook, round: number): boolean => {
   if (round === 1 || isQuorum(getBlocks(dag, round), system)) return false
   const below = getBlocks(dag, round - 1).filter(({ hasQuorum }) => hasQuorum)

@@ -18,7 +18,7 @@ interface Call {
   readonly number: number
   readonly proof: Proof.SignedRequest
 }
-/** The round from which this node includes each pending call in a block, by call number. */
+/** For each pending call's number, the first round in which this node may propose the call. */
 export type Schedule = ReadonlyMap<number, number>
 
 interface Proposer {
