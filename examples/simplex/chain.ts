@@ -72,9 +72,9 @@ export const evolve: Service.EvolveOf<State, typeof RecordSchema> = {
 /**
  * Returns true if a block extends a notarized chain and skips only nullified views.
  *
- * The last compacted view counts as notarized, although a snapshot does not show whether it had a
- * block. If it had none, a later block is already final. That block's view cannot be nullified, so
- * no block above it can extend the compacted view.
+ * The last compacted view counts as notarized, although a snapshot does not show whether that view
+ * had a block. This is safe: if the finalized chain skips the view, then a later view is already
+ * final. A final view is never nullified, so no new block can skip it to extend the compacted view.
  */
 export const extendsChain = (state: ReadOnly<State>, { view, parent }: Block): boolean => {
   if (parent !== state.compacted && !state.notarized.has(parent)) return false

@@ -4,6 +4,7 @@ import { RUNS } from "../../../tools/sim/protocols.ts"
 import { mutateHandlers } from "../../support/protocols/mutateHandlers.ts"
 
 const { calls, ...group } = RUNS["simplex"]!
+const FAULT_FREE = { faults: "none", crash: false, byzantine: 0, seed: 1 } as const
 
 /** Runs the protocol without random faults, and shows every run of the named handlers to `spy`. */
 const observe = (
@@ -16,9 +17,8 @@ const observe = (
     spy(context, step)
     return step
   })
-  const faultFree = { faults: "none", crash: false, byzantine: 0, seed: 1 } as const
   const choices = encodeCalls(spec, calls)
-  const { failure } = simulate({ ...group, ...faultFree, spec, choices, ...options })
+  const { failure } = simulate({ ...group, ...FAULT_FREE, spec, choices, ...options })
   expect(failure).toBeUndefined()
 }
 
@@ -62,6 +62,42 @@ describe("Simplex", () => {
       // The checkpoint interval is 4, and each view has a block and an outcome.
       expect(node.size).toBeLessThanOrEqual(2 * 4)
     }
+  })
+
+  it.each([
+    { name: "a wrong timestamp before the first block is final", timeMs: 86_400_000, parent: 1 },
+    { name: "NaN as a timestamp after the first leader has failed", timeMs: Number.NaN, parent: 0 }
+  ])("rejects $name", ({ timeMs, parent }) => {
+    const voted = new Set<number>()
+    // Node 2 leads view 1, and the Byzantine node 3 leads view 2. All correct clocks read 0.
+    const handlers = ["onTurnEnd", "propose", "finalize"]
+    const spec = mutateHandlers(group.spec, handlers, (context, run) => {
+      const { self, index, state, forward, wait } = context
+      const propose = (block: { view: number }) => {
+        if (block.view === 1 && parent === 0) return wait
+        return forward.propose(self === 3 ? { ...block, timeMs } : block)
+      }
+      const vote = (ref: object) => {
+        if (self !== 3) voted.add(index)
+        return forward.vote(ref)
+      }
+      // Nodes postpone their first decision, so they have no finalized timestamp in view 2.
+      if (index === 1 && context.message === undefined && state.view < 3) return wait
+      return run({ ...context, clock: { nowMs: 0 }, forward: { ...forward, propose, vote } })
+    })
+    const { failure } = simulate({
+      ...group,
+      ...FAULT_FREE,
+      spec,
+      choices: encodeCalls(spec, calls),
+      clients: 1,
+      callsPerClient: 2,
+      byzantine: [3],
+      byzantineSpec: spec,
+      sites: { names: ["here"], roundTripMs: [[10]] }
+    })
+    expect(failure).toBeUndefined()
+    expect([1, 2, 3].filter((view) => voted.has(view))).toEqual(parent === 1 ? [1, 3] : [3])
   })
 
   it("tolerates three Byzantine nodes of five if they hold less than a third of the weight", () => {
