@@ -12,7 +12,10 @@ type Context = Pick<
   "seen" | "system"
 >
 
-/** The round limit. A call exceeds it with a probability of about 2^-57. */
+/**
+ * The round limit. The nodes decide within it, except with a probability of about 2^-57. Reaching
+ * it is not an error, because rounds continue for as long as a slow node's `term` is missing.
+ */
 const ROUNDS = 64
 const VALUES = [false, true]
 const inRounds = { rounds: ROUNDS, round: (m: { round: number }) => m.round }
@@ -20,11 +23,14 @@ const inRounds = { rounds: ROUNDS, round: (m: { round: number }) => m.round }
 /** A node may send both values in `bval`, so each value is tallied as a round of its own. */
 const toBvalRound = (round: number, yes: boolean): number => 2 * round + Number(yes)
 
-/** Returns true if the value is in the paper's `bin_values`, so a correct node has proposed it. */
+/** Returns true if the value is *accepted*, which means that it is in the paper's `bin_values`. */
 const isAccepted = ({ seen, system }: Context, round: number, yes: boolean): boolean =>
   seen("bval", toBvalRound(round, yes)).heard(system.quorum)
 
-/** Returns the values of the votes that contain only accepted values, once they form a quorum. */
+/**
+ * Returns the values that a quorum has voted for, or `undefined` if there is no quorum yet. A vote
+ * counts only once this node has accepted all of its values.
+ */
 const collectValues = (
   context: Context,
   round: number,
@@ -77,17 +83,14 @@ export const AgreementNode = BinaryAgreement.protocol({
   },
   toss: {
     ...inRounds,
-    agreed: ({ votes, round, forward, fail, wait, ...context }) => {
+    agreed: ({ votes, round, forward, wait, ...context }) => {
       const values = getConfirmedValues(context, round)
       if (values === undefined) return wait
-      const next = round + 1
-      if (next === ROUNDS) return fail("unavailable", `no agreement after ${ROUNDS} rounds`)
       const coin = votes.coin[0]! % 2 === 1
-      if (values.length === 2) return forward.bval({ round: next, yes: coin })
-      const yes = values[0]!
-      const estimate = forward.bval({ round: next, yes })
+      const yes = values.length === 1 ? values[0]! : coin
+      const estimate = round + 1 < ROUNDS ? [forward.bval({ round: round + 1, yes })] : []
       // A node that decides continues, because the other nodes may need it for further rounds.
-      return yes === coin ? [forward.term({ yes }), estimate] : estimate
+      return values.length === 1 && yes === coin ? [forward.term({ yes }), ...estimate] : estimate
     }
   },
   term: {

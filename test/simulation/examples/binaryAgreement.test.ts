@@ -1,0 +1,44 @@
+import { Effect } from "effect"
+import { expect, it } from "vitest"
+import { simulate, toPrograms } from "#internal/testing"
+import { AgreementNode } from "../../../examples/binary-agreement/agreement.ts"
+import { BinaryAgreement } from "../../../examples/binary-agreement/gen/agreement/v1/agreement_quorate.ts"
+import { RUNS } from "../../../tools/sim/protocols.ts"
+import { mutateContext } from "../../support/protocols/mutateHandlers.ts"
+
+it("binary agreement decides although a Byzantine node drives it to the round limit", () => {
+  // While node 3 is down, nodes 1 and 2 can finish rounds but cannot collect a quorum of `term`.
+  const WithholdsTerm = mutateContext(AgreementNode, ["toss", "term"], ({ forward, wait }) => ({
+    forward: { ...forward, term: () => wait }
+  }))
+  let lastRound = 0
+  const Observed = mutateContext(AgreementNode, ["toss"], ({ round }) => {
+    lastRound = Math.max(lastRound, round)
+    return {}
+  })
+  const client = BinaryAgreement.use((group) => group.agree({ yes: [1, 2, 3, 4] }))
+  const { model, guarantees } = RUNS["binary-agreement"]!
+  const { failure, errors, completed } = simulate({
+    spec: Observed.spec,
+    model,
+    guarantees,
+    nodes: 4,
+    seed: 1,
+    faults: "none",
+    crash: false,
+    byzantine: [4],
+    byzantineSpec: WithholdsTerm.spec,
+    choices: [],
+    programs: toPrograms(AgreementNode, [Effect.delay(client, 1_000)]),
+    sites: { names: ["here"], roundTripMs: [[2]] },
+    scriptMs: 4_000,
+    script: ({ world, nodes }) => {
+      for (const node of nodes) node.limitDiskLatency(1)
+      world.time.after(500, () => nodes[2]!.crash())
+      world.time.after(4_000, () => nodes[2]!.boot())
+    }
+  })
+  expect(lastRound).toBe(63)
+  expect([failure, ...errors]).toEqual([undefined])
+  expect(completed).toBe(1)
+})
