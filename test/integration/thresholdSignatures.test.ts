@@ -1,5 +1,5 @@
 /** Threshold-signed phases with real keys: `quorate keygen`, `quorate/bls` and sockets. */
-import { appendFileSync, readFileSync, statSync } from "node:fs"
+import { appendFileSync, readFileSync, statSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { Effect, Layer } from "effect"
 import { Bls } from "quorate/bls"
@@ -67,6 +67,16 @@ it("a group tosses a verifiable coin, across a restart and a change of keys", as
       )
     )
   }
+  const shareFile = join(group.folder, "node-1.share")
+  const intact = readFileSync(shareFile, "utf8")
+  const corrupt = intact.replace(/.\n$/, (end) => (end === "0\n" ? "1\n" : "0\n"))
+  // The share of a later epoch must also be rejected now, before the node depends on it.
+  const forLaterEpoch = corrupt.replace(/^\w+/, first.config.thresholdKeys!.publicKey)
+  for (const text of [corrupt, intact + forLaterEpoch]) {
+    writeFileSync(shareFile, text)
+    await expect(start(1)).rejects.toThrow(/corrupt key share: .* public share [0-9a-f]{16}/)
+  }
+  writeFileSync(shareFile, intact)
   await Promise.all(group.ids.map(start))
   const before = await flip()
 

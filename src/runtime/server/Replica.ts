@@ -26,7 +26,7 @@ import { attachMounts } from "./mount.ts"
 import { ReplicaEpochs } from "./replicaEpochs.ts"
 import { makeSharedHost, SharedHost } from "./SharedHost.ts"
 import { ThresholdCrypto } from "./ThresholdCrypto.ts"
-import { type ReplicaSetup, validateMember } from "./validateMember.ts"
+import { checkKeyShares, type ReplicaSetup, validateMember } from "./validateMember.ts"
 
 export { ReplicaError } from "../group/errors.ts"
 
@@ -82,6 +82,7 @@ const start = Effect.fnUntraced(function* (protocols: ReadonlyArray<Protocol<any
   }
   const invalid = validateMember(setup, group)
   if (invalid !== undefined) return yield* invalid
+  yield* checkKeyShares(setup)
   const store = yield* openStore(member, group)
   const sharedHost = yield* acquireHost(setup, getListenGroup(group, store), print)
   const deps: ReplicaDeps = {

@@ -1,5 +1,6 @@
 /** Checks that a node has the keys, disk and transport that its group and protocols require. */
-import { toHex } from "../../base/bytes.ts"
+import * as Effect from "effect/Effect"
+import { encodeAscii, fromHex, NO_BYTES, toHex } from "../../base/bytes.ts"
 import type { ThresholdScheme } from "../../base/ports.ts"
 import { checkIntersection } from "../../quorum/QuorumSystem.ts"
 import { findThresholdPhase, type GroupProblem } from "../../server/types/protocol.ts"
@@ -43,6 +44,36 @@ export const resolveThresholdKeyring = (
   if (scheme !== undefined) return { keys, keyShare, scheme }
   return fail("no BLS implementation is provided", 'provide Bls.layer from "quorate/bls"')
 }
+
+/** No message of a phase has these bytes, and their signature never leaves the process. */
+const SHARE_PROBE = encodeAscii("quorate-key-share-check/1")
+
+/**
+ * Checks that each secret key share matches its public share. With a corrupt share, the node would
+ * look Byzantine to its peers, and would halt at its first coin. The shares of later epochs are
+ * checked too, so that a node never agrees to a membership in which it cannot sign.
+ */
+export const checkKeyShares = Effect.fnUntraced(function* (setup: ReplicaSetup) {
+  const { member, thresholdScheme: scheme } = setup
+  if (scheme === undefined) return
+  for (const [publicShare, keyShare] of member.keyShares ?? []) {
+    const key = fromHex(publicShare) ?? NO_BYTES
+    const matches = yield* Effect.callback<boolean>((resume) =>
+      scheme.sign(keyShare, SHARE_PROBE, (signature) =>
+        scheme.verify({ key, message: SHARE_PROBE, signature }, (isValid) =>
+          resume(Effect.succeed(isValid))
+        )
+      )
+    )
+    if (matches) continue
+    const prefix = publicShare.slice(0, 16)
+    return yield* new ReplicaError({
+      location: `node ${member.id}`,
+      reason: `corrupt key share: the secret does not match the public share ${prefix}...`,
+      hint: `restore node-${member.id}.share, or deal new keys for the next epoch`
+    })
+  }
+})
 
 /** Returns the first reason why the node cannot run in this group, or `undefined` if it can. */
 export const validateMember = (
