@@ -76,6 +76,19 @@ const start = ({
   return { ...node, coins, settle }
 }
 
+/** Opens a WAL on a disk that completes its writes when `sync` is called. */
+const makeStorage = () => {
+  const writes: Array<() => void> = []
+  const disk = new MemoryDisk({ later: (run) => writes.push(run) })
+  const options = { disk, limits: LIMITS, storeId: new Uint8Array(16), owner: "node 1" }
+  return {
+    open: (init: boolean) => Wal.open({ ...options, init }) as Wal,
+    sync: (settle: () => void): void => {
+      for (settle(); writes.length > 0; settle()) writes.shift()!()
+    }
+  }
+}
+
 describe("a threshold-signed phase", () => {
   it("runs agreed once, with the same coin from any quorum", () => {
     const [first, second] = [start(), start()]
@@ -91,18 +104,40 @@ describe("a threshold-signed phase", () => {
   })
 
   it("does not create the node's own share until its vote is durable", () => {
-    const writes: Array<() => void> = []
-    const disk = new MemoryDisk({ later: (run) => writes.push(run) })
-    const storeId = new Uint8Array(16)
-    const wal = Wal.open({ disk, limits: LIMITS, init: true, storeId, owner: "node 1" }) as Wal
-    const { host, later, settle, coins } = start({ wal })
+    const { open, sync } = makeStorage()
+    const { host, later, settle, coins } = start({ wal: open(true) })
     for (const author of [2, 3]) host.receive(author, shareOf(author))
     settle()
     host.receive(4, makeMessage("begin"))
     host.drain()
     expect(later).toEqual([])
-    for (; writes.length > 0; settle()) writes.shift()!()
+    sync(settle)
     expect(coins).toHaveLength(1)
+  })
+
+  it.each([
+    { when: "before", authors: [2] },
+    { when: "after", authors: [2, 3] }
+  ])("derives the coin after a restart from a checkpoint $when the quorum", ({ authors }) => {
+    const coin = sha256(keys.sign(preimage))
+    const { open, sync } = makeStorage()
+    const first = start({ wal: open(true) })
+    first.host.receive(4, makeMessage("begin"))
+    for (const author of authors) first.host.receive(author, shareOf(author))
+    sync(first.settle)
+    expect(first.coins).toEqual(authors.length === 2 ? [coin] : [])
+    expect(first.host.ensureCheckpoint()).toBe(false)
+    sync(first.settle)
+    expect(first.host.ensureCheckpoint()).toBe(true)
+
+    // Nobody repeats `begin`, so the node's own vote can come only from the checkpoint.
+    const { host, take, settle, coins } = start({ wal: open(false) })
+    for (const author of [2, 3]) host.receive(author, shareOf(author))
+    host.receive(2, { kind: "retransmit", sequence: 0 })
+    sync(settle)
+    expect(coins).toEqual([coin])
+    const { signature } = shareOf(1)
+    expect(take()).toContainEqual({ to: 2, message: expect.objectContaining({ signature }) })
   })
 
   it("holds later messages until the share of an earlier message exists", () => {
