@@ -4,8 +4,13 @@ import { LIMITS } from "../../../src/base/limits.ts"
 import type { VerifyJob } from "../../../src/base/ports.ts"
 import { BatchVerifier } from "../../../src/replica/signing/batchVerifier.ts"
 import type { Input } from "../../../src/server/types/input.ts"
+import { SimThreshold } from "../../../src/testing/simulator/network/simKeys.ts"
 import { getMethodId, type Request } from "../../../src/wire/messages/message.ts"
-import { toSignedMessage } from "../../../src/wire/messages/signedMessage.ts"
+import {
+  makeThresholdCertificate,
+  toSignedMessage
+} from "../../../src/wire/messages/signedMessage.ts"
+import { encodeThresholdPreimage } from "../../../src/wire/signedBytes.ts"
 import { MEMBERS, makeKeyring, signAs } from "../../../test/support/harnesses/signingNode.ts"
 import { echo } from "../../../test/support/stepped/engineHelpers.ts"
 import {
@@ -93,4 +98,28 @@ describe("P8: BatchVerifier memory limits", () => {
       expect(queue.enqueue(from, { kind: "message", atMs: 0, from, message })).toBe(true)
     }
   })
+})
+
+it.each([
+  { name: "copies of one valid threshold certificate", rounds: [0, 0, 0], forged: undefined },
+  { name: "invalid threshold certificates", rounds: [1, 2, 3], forged: true }
+])("BatchVerifier verifies only the first of several $name", ({ rounds, forged }) => {
+  const [keys, keyring] = [new SimThreshold(0), makeKeyring(1)]
+  const vote = echo(1, { round: 0 })
+  const signature = keys.sign(encodeThresholdPreimage(keyring.scope, vote))
+  const certificate = { kind: "certificate" as const, ...makeThresholdCertificate(vote, signature) }
+  const proofs = () => rounds.map((round) => ({ ...certificate, round }))
+  const jobs: Array<() => void> = []
+  const delivered: Array<Input> = []
+  const queue = new BatchVerifier({
+    limits,
+    methods: new Map(Array.from(methods, ([id, method]) => [id, { ...method, proofs }])),
+    keyring: { ...keyring, threshold: keys.makeKeyring(1, MEMBERS, 3, (job) => jobs.push(job)) },
+    deliver: (input) => delivered.push(input)
+  })
+  const request = makeRequest("v", "ask", {})
+  queue.enqueue(-1, { kind: "request", atMs: 0, route: 1, request, client: "" })
+  for (const job of jobs) job()
+  expect(jobs).toHaveLength(1)
+  expect(delivered.map((it) => it.kind === "request" && it.request.forged)).toEqual([forged])
 })

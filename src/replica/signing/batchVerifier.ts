@@ -128,7 +128,7 @@ export class BatchVerifier {
       isNextDue = false
       let hasReturned = false
       const { waiting, job } = jobs.peek()!
-      this.options.keyring.threshold!.scheme.verify(job, (isValid) => {
+      const done = (isValid: boolean): void => {
         if (this.senders.get(from) !== sender) return
         jobs.shift()
         waiting.remaining--
@@ -137,7 +137,10 @@ export class BatchVerifier {
         this.release(from, sender)
         isNextDue = jobs.length > 0
         if (isNextDue && hasReturned) this.verifyThreshold(from, sender)
-      })
+      }
+      // A message can hold thousands of certificates, so skip those that cannot change the result.
+      if (waiting.forged || this.verified.has(job)) done(!waiting.forged)
+      else this.options.keyring.threshold!.scheme.verify(job, done)
       hasReturned = true
     }
   }
