@@ -96,6 +96,14 @@ it("a run fails if a learner never decides, unless allowBlocking is set", () => 
   expect([failure, completed]).toEqual([undefined, 1])
 })
 
+it.effect("run.totality rejects allowBlocking in a group with learners", () =>
+  Effect.gen(function* () {
+    const options = { ...redAndBlue, allowBlocking: true }
+    const check = Simulation.check(Chosen, options, (run) => run.totality("broadcast"))
+    expect(String(yield* Effect.exit(check))).toContain("run.totality cannot check a group")
+  })
+)
+
 const quorum = all(two(1, 2, 3), two(4, 5, 6))
 const organizations = {
   nodes: 6,

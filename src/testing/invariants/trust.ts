@@ -38,7 +38,7 @@ export interface Trust {
 
 /** The run options that affect which guarantees are checked. */
 export interface LivenessOptions {
-  /** Whether every node and client may block indefinitely. */
+  /** Whether calls may block indefinitely. In a group with learners, so may the nodes. */
   readonly allowBlocking?: boolean | undefined
   /**
    * Whether the protocol has a replicated log. A lagging node may then install a snapshot from the
@@ -47,12 +47,15 @@ export interface LivenessOptions {
   readonly hasLog?: boolean
 }
 
-/** Returns the trust of a group without learners, in which all endpoints form one class. */
+/**
+ * Returns the trust of a group without learners, in which all endpoints form one class. Even if
+ * calls may block, the nodes must receive each other's messages, and finish what one has finished.
+ */
 export const makeUniformTrust = ({ allowBlocking = false }: LivenessOptions = {}): Trust => ({
-  classes: [{ learners: [], mustProgress: !allowBlocking }],
+  classes: [{ learners: [], mustProgress: true }],
   getLearner: () => undefined,
   getClass: () => 0,
-  mustProgress: () => !allowBlocking
+  mustProgress: (end) => isNode(end) || !allowBlocking
 })
 
 /** @param faulty the Byzantine nodes, and the nodes that lose their disk */

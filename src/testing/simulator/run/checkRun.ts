@@ -27,7 +27,7 @@ export const checkRun = (options: SimulateOptions, property: Property | undefine
         resultsSeen += answers
       }
       const verdicts = run.trust.classes.flatMap(({ mustProgress }, classIndex) =>
-        [property(toRunView(run, options.spec, classIndex, onInspected))]
+        [property(toRunView(run, options, classIndex, onInspected))]
           .flat()
           // Ignore a failed liveness verdict if these nodes are not guaranteed to make progress.
           .filter((verdict) => verdict.holds || mustProgress || verdict.mayHoldLater !== true)

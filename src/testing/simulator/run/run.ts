@@ -10,7 +10,7 @@ import type { SimCall } from "../../invariants/simCall.ts"
 import type { Operation } from "../../linearizability/operation.ts"
 import { HOLDS, type Verdict } from "../../linearizability/properties.ts"
 import type { Endpoint } from "../network/endpoints.ts"
-import type { SimulationRun } from "./simulateOptions.ts"
+import type { SimulateOptions, SimulationRun } from "./simulateOptions.ts"
 
 /** A correct node's reply to a multiparty call. */
 export interface SimulatedReply<A> {
@@ -83,11 +83,18 @@ export interface Run<M> {
  */
 export const toRunView = <M>(
   run: SimulationRun,
-  spec: ProtocolSpec,
+  { spec, allowBlocking }: SimulateOptions,
   classIndex: number,
   onInspected: (answers: number) => void
 ): Run<M> => {
   const { learners } = run.trust.classes[classIndex]!
+  /** Rejects a liveness check that could not fail, because no node has to make progress. */
+  const requireProgress = (check: string): void => {
+    if (allowBlocking !== true || learners.length === 0) return
+    throw new RangeError(
+      `run.${check} cannot check a group with learners if "allowBlocking" is set; remove either`
+    )
+  }
   const isShown = (end: Endpoint): boolean => run.trust.getClass(end) === classIndex
   const callsOf = (name: string): ReadonlyArray<VisibleCall> =>
     run.epochs.flatMap(({ checkers }) =>
@@ -127,6 +134,7 @@ export const toRunView = <M>(
     replies: (method) => replies(String(method)),
     agreement: (method, key) => checkAgreement(replies(String(method)), key),
     totality: (method) => {
+      requireProgress("totality")
       onInspected(replies(String(method)).length)
       for (const { checkers } of run.epochs) {
         const reason = checkers.findUnfinished(String(method), [checkers.agreements[classIndex]!])
@@ -135,6 +143,7 @@ export const toRunView = <M>(
       return HOLDS
     },
     replied: (method, needed) => {
+      requireProgress("replied")
       const calls = callsOf(String(method))
       for (const { answers } of calls) onInspected(answers.size)
       const visibleCalls = calls.filter(({ call }) => isShown(call.client))
@@ -146,6 +155,7 @@ export const toRunView = <M>(
       )
     },
     noPendingCalls: () => {
+      requireProgress("noPendingCalls")
       onInspected(run.completed)
       return checkNoPendingCalls(run, isShown)
     }

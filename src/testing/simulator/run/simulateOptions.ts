@@ -101,8 +101,9 @@ export interface SimulateOptions extends LearnerOptions {
   /** Named quorum rules. Any node that they mention must be a member of every epoch. */
   readonly quorums?: QuorumRules | undefined
   /**
-   * Allows calls to remain incomplete, for example because the group's learners can block each
-   * other. Replies and decisions must still agree.
+   * Allows calls to remain incomplete, for example because a broadcast has a faulty sender. Replies
+   * and decisions must still agree, and totality is still checked. In a group with learners, which
+   * can block each other, only safety is checked, and the liveness checks of `run` throw.
    * @defaultValue false
    */
   readonly allowBlocking?: boolean | undefined
