@@ -260,6 +260,18 @@ describe("a message with parents at earlier indexes", () => {
     expect(texts(nodes, 1)).toEqual(["4@1", `${author}@1`, "2@2"])
   })
 
+  it.each([4, 1])("P1: does not handle node %d's counted vote again when fetched", (author) => {
+    const each = vi.fn(tell.each as (context: { author: number }) => never)
+    const nodes = new SteppedGroup(graph({ ...tell, each }), 4, "byzantine")
+    // The handler ignores this message, so `lookup` never finds it.
+    const parent = signedBy(author, 0, "wrong")
+    if (author === 1) nodes.call(1, makeRequest("graph", "say", jsonCodec.decode(parent.body)))
+    else receiveAll(nodes, 1, parent)
+    receiveAll(nodes, 1, block(2, 2, [refer(parent)]))
+    receive(nodes, 1, 2, { ...parent, sequence: 0 })
+    expect(each.mock.calls.map(([context]) => context.author)).toEqual([author])
+  })
+
   it("runs no quorum function for a superseded parent, which is not a vote", () => {
     const agreed = vi.fn(({ wait }) => wait)
     const spec = graph({ ...tell, agreed: { oneCorrect: agreed } }, "latest")

@@ -17,6 +17,9 @@
  * - In a phase with a `digest` function, a peer supplies an unsigned copy of the parent. The copy
  *   is detached too. It proves nothing about its author, so only the `fetched` handler runs.
  *
+ * Invariant: while a vote counts, no copy of it runs `each` again, even if `lookup` does not find
+ * it and even if this node is its author (guarantee P1).
+ *
  * See docs/decisions/0031-causal-dependencies.md and 0069-parents-across-indexes.md.
  */
 
@@ -133,6 +136,10 @@ export const admitDetached = (
   envelope: PhaseMessage
 ): ReceivedVote | undefined => {
   if (state.orphans.isEmpty || !method.isReferable) return undefined
+  // An unsigned copy runs `fetched`, which the counted vote did not.
+  const counted = instance.getTally(method.number, envelope.round)?.getVote(rank)
+  if (method.phaseSpec.digest === undefined && counted && bytesEqual(counted.body, envelope.body))
+    return undefined
   const voteSet = makeVoteSet(method.number, envelope.round, state.system.size)
   const vote = parseVote(state, method, instance, rank, envelope, voteSet)
   if (typeof vote === "string" || !isAwaited(state, vote)) return undefined
