@@ -7,6 +7,7 @@ import { getRules } from "../../src/server/handlers/rules.ts"
 import type { AnyHandler } from "../../src/server/types/protocol.ts"
 import { expectTolerated, writer } from "../../test/simulation/pbft/byzantine.ts"
 import { prePrepare } from "./ordering.ts"
+import { pbft } from "./protocol.ts"
 import { initialState, NULL_DIGEST } from "./state.ts"
 import { store } from "./store.ts"
 
@@ -36,4 +37,12 @@ it("4.4: a backup prepares only one batch in a slot that the NewView message cov
       forward: { prepare: () => "prepares" }
     })
   expect([vote([{ from: 4 }]), vote([{ from: 3 }])]).toEqual(["prepares", []])
+})
+
+it("a replica fetches only the batches that the installed NewView message assigns", () => {
+  const name = new Uint8Array(32)
+  const state = { ...initialState(), viewStart: { stableSlot: 0, digests: [name, NULL_DIGEST] } }
+  const { shouldFetch } = pbft(store).spec.stateful!
+  const answers = [1, 2, 3].map((index) => shouldFetch!({ state, lane: "slots", index, name }))
+  expect(answers).toEqual([true, false, false])
 })

@@ -176,7 +176,8 @@ const validatePrePrepare = (
 const getNewViewDigest = ({ viewStart }: ReadOnly<State>, slot: number): Uint8Array | undefined =>
   viewStart.digests[slot - viewStart.stableSlot - 1]
 
-const isInNewView = (state: ReadOnly<State>, slot: number, digest: Uint8Array): boolean => {
+/** Returns true if the current view's `NewView` message assigned this digest to the slot. */
+export const isInNewView = (state: ReadOnly<State>, slot: number, digest: Uint8Array): boolean => {
   const assigned = getNewViewDigest(state, slot)
   return assigned !== undefined && Buffer.compare(assigned, digest) === 0
 }

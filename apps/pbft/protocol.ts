@@ -17,7 +17,17 @@ import {
   onSnapshotTaken,
   WINDOW
 } from "./checkpoints.ts"
-import { commit, decline, prePrepare, prepare, propose, read, relay, submit } from "./ordering.ts"
+import {
+  commit,
+  decline,
+  isInNewView,
+  prePrepare,
+  prepare,
+  propose,
+  read,
+  relay,
+  submit
+} from "./ordering.ts"
 import { checkGroup, evolve, getPrimary, initialState, initialVolatile, lookup } from "./state.ts"
 import { newView, onStart, suspect, tick, viewChange } from "./viewChange.ts"
 
@@ -79,6 +89,7 @@ export const pbft = <State, Op extends DescMessage, Res extends DescMessage>(
       record: RecordSchema,
       evolve,
       lookup,
+      shouldFetch: ({ state, index, name }) => isInNewView(state, index, name),
       checkGroup,
       lanes: {
         slots: { window: WINDOW, rounds: "latest", manualWatermark: true },

@@ -158,6 +158,21 @@ describe("a message with parents", () => {
     expect(texts(nodes, 1)).toEqual(["a", "b"])
   })
 
+  it("requests a parent only while the protocol's `shouldFetch` allows it", () => {
+    const spec = graph()
+    const shouldFetch = vi.fn(() => false)
+    const stateful = { ...spec.stateful, shouldFetch }
+    const nodes = new SteppedGroup({ ...spec, stateful }, 4, "byzantine")
+    const a = signedBy(4, 0, "a")
+    receiveAll(nodes, 2, a)
+    receiveAll(nodes, 1, signedBy(2, 0, "b", a))
+    advanceTicks(nodes, 16)
+    expect([texts(nodes, 1), listDigestRequests(nodes, 1)]).toEqual([[], []])
+    shouldFetch.mockReturnValue(true)
+    advanceTicks(nodes)
+    expect(texts(nodes, 1)).toEqual(["a", "b"])
+  })
+
   it("P14: blocks only its descendants and backs off requests if a parent does not exist", () => {
     const nodes = makeGroup()
     const lie = signedBy(4, 0, "lie", signedBy(4, 7, "no message"))

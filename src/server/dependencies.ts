@@ -254,6 +254,7 @@ const requestMissing = (
     if (missing.length === countMax) break
     const key = toKey(lane, parent)
     if (expected.has(key) || isPresent(state, received, parent)) continue
+    if (!shouldFetch(state, received, parent)) continue
     missing.push(parent)
     expected.add(key)
   }
@@ -319,6 +320,20 @@ const isPresent = (
 ): boolean =>
   lane.isFinished(index) ||
   lookupMessage(state, method.protocol, { lane: lane.key, index, name }) !== undefined
+
+const shouldFetch = (
+  state: OrphanDeps,
+  { method: { protocol }, instance: { lane } }: ReceivedVote,
+  { index, digest: name }: ParentRef
+): boolean => {
+  const wanted = { state: protocol.state, lane: lane.key, index, name }
+  try {
+    return protocol.spec.stateful?.shouldFetch?.(wanted) ?? true
+  } catch (thrown) {
+    state.outbox.reportThrow(`"shouldFetch" of ${protocol.spec.name}`, thrown)
+    return true
+  }
+}
 
 const lookupMessage = (
   state: OrphanDeps,

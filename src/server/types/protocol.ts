@@ -368,6 +368,20 @@ export interface Declarations<
     readonly name: Uint8Array
   }) => LookupResult | undefined
   /**
+   * Returns false to postpone the request for a missing parent that the protocol would not store.
+   * The node asks again on later ticks. It must be pure. By default, every parent is requested.
+   */
+  readonly shouldFetch?: (wanted: {
+    /** The protocol's current state. */
+    readonly state: View
+    /** The name of the parent's lane. */
+    readonly lane: NoInfer<L>
+    /** The parent's index. */
+    readonly index: number
+    /** The parent's digest (32 bytes). */
+    readonly name: Uint8Array
+  }) => boolean
+  /**
    * Timer handlers, by name. The `setTimer` directive schedules a timer, and its `argument` becomes
    * the handler's second parameter, whose type you must annotate. Timers do not survive a restart.
    */
