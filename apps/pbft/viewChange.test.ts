@@ -104,6 +104,7 @@ describe.each([4, 16])("tick of a replica that is behind a checkpoint (%d replic
       calls: { after: () => [], count: 0, endedCount: 0 },
       bodyBytesMax: 1_024,
       update: { timer: () => [], throughput: () => [], lastApplied: () => [] },
+      isConnected: () => true,
       setTimer: () => [],
       fetch: ({ index }: { index: number }) => index
     } as unknown as Parameters<ReturnType<typeof tick>>[0])

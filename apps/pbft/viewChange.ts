@@ -72,6 +72,7 @@ export const tick =
     const observation = {
       view,
       active,
+      isLastPrimaryConnected: directives.isConnected(getPrimary(state.timer.view, system)),
       oldestCall: calls.oldest?.number,
       lastCall: isBehind ? 0 : last
     }

@@ -1,9 +1,12 @@
 import { describe, expect, it } from "vitest"
 import { advanceTimer, hasExpired, STABLE_TICKS, startTimer, type ViewTimer } from "./viewTimer.ts"
 
+const IDLE = { active: true, isLastPrimaryConnected: true, oldestCall: undefined, lastCall: 0 }
+
 /** Advances the timer by `ticks` in its current view, with `call` as the only open call. */
 const advanced = (timer: ViewTimer, ticks: number, call?: number): ViewTimer => {
-  const seen = { view: timer.view, active: timer.active, oldestCall: call, lastCall: call ?? 0 }
+  const { view, active } = timer
+  const seen = { ...IDLE, view, active, oldestCall: call, lastCall: call ?? 0 }
   return Array.from({ length: ticks }).reduce<ViewTimer>((it) => advanceTimer(it, seen), timer)
 }
 const SLOWEST = startTimer(9, true, 6)
@@ -25,7 +28,7 @@ describe("the view-change timer", () => {
   })
 
   it("doubles once when a replica skips many views, up to its limit", () => {
-    const seen = { view: 50, active: true, oldestCall: undefined, lastCall: 0 }
+    const seen = { ...IDLE, view: 50 }
     expect(advanceTimer(startTimer(0, true), seen).backoff).toBe(1)
     expect(advanceTimer(SLOWEST, seen).backoff).toBe(6)
   })
@@ -41,12 +44,22 @@ describe("the view-change timer", () => {
     expect(advanced(served, STABLE_TICKS).backoff).toBe(0)
   })
 
+  it("drops the backoff of a primary only if it has served calls and then disconnected", () => {
+    const served = advanced(advanced(SLOWEST, 4, 1), STABLE_TICKS - 4)
+    const neverServed = advanced(startTimer(9, true, 2), 2 * STABLE_TICKS, 1)
+    const nextBackoff = (timer: ViewTimer, isLastPrimaryConnected: boolean): number =>
+      advanceTimer(timer, { ...IDLE, view: 10, isLastPrimaryConnected }).backoff
+    expect(nextBackoff(served, false)).toBe(1)
+    expect(nextBackoff(served, true)).toBe(3)
+    expect(nextBackoff(neverServed, false)).toBe(3)
+  })
+
   it("keeps its backoff until the view has begun", () => {
     expect(advanced(startTimer(9, false, 6), 100).backoff).toBe(6)
   })
 
   it("stops counting while the primary is not to blame", () => {
-    const seen = { view: 9, active: true, oldestCall: 1, lastCall: 0 }
+    const seen = { ...IDLE, view: 9, oldestCall: 1 }
     expect(advanceTimer(advanced(SLOWEST, 100, 1), seen).waited).toBe(0)
   })
 })

@@ -7,9 +7,11 @@
  *
  * Invariants:
  * - The timeout doubles once per view change, however many views the replica skips.
- * - The backoff never shrinks while the replica is waiting for a call or for a new view.
+ * - Within a view, the backoff never shrinks while the replica is waiting for a call or for the
+ *   view to begin.
  * - After {@link STABLE_TICKS} ticks in one view, the timeout depends only on how long calls waited
  *   during those ticks. If none was late, or there were no calls, it returns to the base timeout.
+ * - A primary that has served for that long and then disconnects does not pass its backoff on.
  * - The timer is volatile, so a replica restarts with the base timeout.
  *
  * @source Castro and Liskov, OSDI 1999, section 4.5.2
@@ -31,12 +33,16 @@ export interface ViewTimer {
   /** The ticks since `reviewBackoff` last reconsidered the backoff, and the longest wait since. */
   readonly stableTicks: number
   readonly longestWait: number
+  /** Whether `reviewBackoff` has reconsidered the backoff in this view. */
+  readonly isReviewed: boolean
 }
 
 /** What a replica observes at one tick. */
 export interface Observation {
   readonly view: number
   readonly active: boolean
+  /** Whether the node that was the primary at the last tick is connected. */
+  readonly isLastPrimaryConnected: boolean
   /** The number of the oldest open call, if there is one. */
   readonly oldestCall: number | undefined
   /**
@@ -63,7 +69,8 @@ export const startTimer = (view: number, active: boolean, backoff = 0): ViewTime
   lastCall: 0,
   waited: 0,
   stableTicks: 0,
-  longestWait: 0
+  longestWait: 0,
+  isReviewed: false
 })
 
 /** Returns the timer after one more tick. */
@@ -84,9 +91,15 @@ export const hasExpired = ({ waited, backoff }: ViewTimer, isPrimaryConnected: b
   waited >= BASE_TICKS * 2 ** (isPrimaryConnected ? backoff : 0)
 
 /** A primary has one full timeout to begin its view, and another to serve the first calls. */
-const syncView = (timer: ViewTimer, { view, active }: Observation): ViewTimer => {
-  if (view > timer.view) return startTimer(view, active, Math.min(timer.backoff + 1, BACKOFF_MAX))
-  return active === timer.active ? timer : startTimer(view, active, timer.backoff)
+const syncView = (timer: ViewTimer, observation: Observation): ViewTimer => {
+  const { view, active, isLastPrimaryConnected } = observation
+  if (view <= timer.view)
+    return active === timer.active ? timer : startTimer(view, active, timer.backoff)
+  // A backoff that has outlasted a review may only reflect a faulty primary that served slowly, and
+  // a disconnection does not show that the timeout was too short. Dropping the backoff preserves
+  // liveness, because a review happens only after the late calls have completed.
+  const backoff = timer.isReviewed && !isLastPrimaryConnected ? 0 : timer.backoff
+  return startTimer(view, active, Math.min(backoff + 1, BACKOFF_MAX))
 }
 
 /** Lowers the timeout to the smallest one that is more than twice the longest recent wait. */
@@ -96,5 +109,6 @@ const reviewBackoff = (timer: ViewTimer): ViewTimer => {
   const longestWait = Math.max(timer.longestWait, timer.waited)
   if (stableTicks < STABLE_TICKS || timer.waited > 0) return { ...timer, stableTicks, longestWait }
   const needed = Math.ceil(Math.log2(longestWait + 1))
-  return { ...timer, backoff: Math.min(timer.backoff, needed), stableTicks: 0, longestWait: 0 }
+  const backoff = Math.min(timer.backoff, needed)
+  return { ...timer, backoff, stableTicks: 0, longestWait: 0, isReviewed: true }
 }

@@ -43,6 +43,21 @@ describe("bounded recovery", () => {
     }
   )
 
+  it("holds for PBFT if a slow primary crashes and its successor is faulty too", () => {
+    const options = quiet("pbft")
+    // Node 2 replaces node 1 and then proposes only late calls, so the backoff stays up. Node 3
+    // proposes nothing.
+    const spec = mutateHandlers(options.spec, ["onTurnEnd"], (context, run) => {
+      const { view, timer } = context.state
+      return view > 2 || (view === 1 && timer.waited > 0) ? run(context) : []
+    })
+    const faulty = { weights: [5, 1, 1, 5], byzantine: [2, 3], byzantineSpec: spec }
+    // With this seed, the stable period has calls.
+    const { failure, recovery } = simulate({ ...options, ...faulty, spec, seed: 1 })
+    expect(failure).toBeUndefined()
+    expect(recovery).toMatchObject({ node: 2, wasLeader: true })
+  })
+
   it("detects a PBFT replica that restores its backoff after a restart", () => {
     /** Models a replica that persists each increase of its backoff, but no decrease. */
     const restoringBackoff = (spec: ProtocolSpec): ProtocolSpec => {
