@@ -189,7 +189,7 @@ export const prePrepare = <Op extends DescMessage>(
   ...slots,
   // The number of commands that a replica can apply in one slot is bounded.
   isValid: ({ message: { view, batch = NULL_BATCH }, author, system }) =>
-    author === getPrimary(view, system) && batch.requests.length <= BATCH_MAX,
+    author === getPrimary(view, system) && Batches.isWellFormed(batch, BATCH_MAX),
   parents: (message) => (isByDigest(message) ? [message.digest] : []),
   digest: ({ batch }) => digestBatch(batch).digest,
   // A Byzantine primary can reference any batch, so store only those that the view must order.
