@@ -1,3 +1,4 @@
+// biome-ignore-all lint/nursery/noJsRestrictedProperties: the delay uses virtual time
 import { Effect } from "effect"
 import { expect, it } from "vitest"
 import { simulate, toPrograms } from "#internal/testing"
