@@ -177,7 +177,8 @@ export const LIMITS = {
   voteFanOut: 0,
   /**
    * The maximum size of the phase messages in flight to one member. Further messages wait in the
-   * sent log (see `sentLogBytesMax`).
+   * sent log (see `sentLogBytesMax`). A member is granted no credit (see `creditBytes`) while more
+   * than this size of its messages is waiting for signature verification.
    */
   peerInFlightBytesMax: 4_194_304,
   /**

@@ -1,5 +1,7 @@
 import { describe, expect, it } from "vitest"
 import { makeHello } from "../../test/support/harnesses/link.ts"
+import { MEMBERS, makeKeyring, signAs } from "../../test/support/harnesses/signingNode.ts"
+import { echo } from "../../test/support/stepped/engineHelpers.ts"
 import {
   bracha,
   makeProtocol,
@@ -74,6 +76,36 @@ it("ReplicaEndpoint becomes ready only after peers have had time to report their
   expect(node.isReady).toBe(false)
   nowMs += 1_500
   expect(node.isReady).toBe(true)
+})
+
+it("ReplicaEndpoint withholds credit, and drops nothing, while verification lags", () => {
+  const batches: Array<() => void> = []
+  const verify = (jobs: ReadonlyArray<unknown>, done: (valid: Array<boolean>) => void): void =>
+    void batches.push(() => done(jobs.map(() => true)))
+  const node = makeEndpoint(() => OPENED_MS, {
+    system: makeQuorumSystem(MEMBERS, "byzantine"),
+    protocols: [{ ...bracha, methods: bracha.methods.map((it) => ({ ...it, signed: true })) }],
+    limits: { ...LIMITS, peerInFlightBytesMax: 200 },
+    keyring: { ...makeKeyring(1), verifier: { verify } }
+  })
+  node.boot()
+  const port = node.makePort()
+  const released: Array<number> = []
+  const channels = [2, 3, 4].map((peer) => {
+    const channel = { client: "", send: () => {}, release: () => released.push(peer) }
+    port.onOpen(channel as never, makeHello(peer))
+    return channel as never
+  })
+  for (let index = 1; index <= 20; index++)
+    port.receive(channels[0]!, signAs(2, echo(index, { sequence: index })))
+  port.receive(channels[1]!, signAs(3, echo(1)))
+  node.drain()
+  expect(node.core.queues()["verifying"]).toBe(21)
+  expect(released).toEqual([3])
+  for (const finish of batches) finish()
+  expect(node.core.queues()["inbox"]).toBe(21)
+  node.drain()
+  expect(released).toEqual([3, 2])
 })
 
 it("ReplicaEndpoint raises its expiry watermark if it started alone with a slow clock", () => {

@@ -283,6 +283,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     if (!this.core.isCaughtUp) return
     for (const channel of this.awaitingCredit) {
       if (this.isThrottled(channel)) continue
+      if (channel.client === "" && this.core.isBacklogged(channel.id)) continue
       this.awaitingCredit.delete(channel)
       channel.release()
     }

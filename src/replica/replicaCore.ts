@@ -330,9 +330,7 @@ export class ReplicaCore {
       this.rejectOverloaded(route, message)
   }
 
-  /**
-   * Queues an input, after verifying any signatures. Returns false if the verifier is at capacity.
-   */
+  /** Queues an input, after verifying any signatures. Returns false if a client is over quota. */
   private verify(from: number, input: IncomingInput): boolean {
     if (this.verifier === undefined || this.stopped) {
       this.push(input)
@@ -366,6 +364,11 @@ export class ReplicaCore {
   /** Whether the inbox is empty and few outputs are held, so that senders may be granted credit. */
   get isCaughtUp(): boolean {
     return this.inbox.length === 0 && this.held.length < this.limits.drainInputsMax
+  }
+
+  /** Whether so many of the peer's messages await verification that it must get no more credit. */
+  isBacklogged(peer: NodeId): boolean {
+    return this.verifier?.isBacklogged(peer) === true
   }
 
   /**

@@ -9,10 +9,14 @@
  *
  * A threshold signature or share takes about 50 times as long to verify as an Ed25519 signature.
  * Each sender therefore has only one in flight, so that the senders take turns.
+ *
+ * Invariant: a member's message is never dropped while its link is open, because the member would
+ * not send it again. The queue is instead bounded by withholding flow-control credit.
  */
 
 import { Fifo } from "../../base/fifo.ts"
 import type { Limits } from "../../base/limits.ts"
+import type { NodeId } from "../../base/NodeId.ts"
 import type { VerifyJob } from "../../base/ports.ts"
 import type { Input, Route } from "../../server/types/input.ts"
 import { collectProofs } from "../../server/types/nestedProofs.ts"
@@ -90,7 +94,7 @@ export class BatchVerifier {
    * message from the same sender is queued.
    *
    * @param from a member's node ID, or the negated number (route) of a client's connection
-   * @returns false if the sender's queue is at capacity
+   * @returns false if the sender is a client whose queue is at capacity
    */
   enqueue(from: number, input: IncomingInput): boolean {
     const jobs = this.collectJobs(input)?.filter((job) => !this.verified.has(job))
@@ -101,7 +105,7 @@ export class BatchVerifier {
       return true
     }
     const bytes = estimateBytes(input)
-    if (!this.hasCapacity(from, sender?.bytes ?? 0, bytes)) return false
+    if (from < 0 && !this.hasClientCapacity(sender?.bytes ?? 0, bytes)) return false
     if (sender === undefined) {
       sender = { queue: new Fifo(), bytes: 0, due: [], thresholdJobs: undefined }
       this.senders.set(from, sender)
@@ -145,6 +149,11 @@ export class BatchVerifier {
     }
   }
 
+  /** Whether the member has queued so much that it must be granted no further credit. */
+  isBacklogged(member: NodeId): boolean {
+    return (this.senders.get(member)?.bytes ?? 0) > this.options.limits.peerInFlightBytesMax
+  }
+
   /** Drops the waiting messages of a sender whose connection has ended. */
   dropSender(from: number): void {
     const sender = this.senders.get(from)
@@ -175,17 +184,16 @@ export class BatchVerifier {
   }
 
   /**
-   * A member may queue everything that flow control allows it to send, and always at least one
-   * message. Clients share one budget under a dynamic threshold: a client's queue may not grow
-   * beyond the unused part of the budget, so some space is always left for the next client.
+   * Clients share one budget under a dynamic threshold: a client's queue may not grow beyond the
+   * unused part of the budget, so some space is always left for the next client.
    *
    * @source Choudhury and Hahne, Dynamic queue length thresholds for shared-memory packet switches,
    * IEEE/ACM Transactions on Networking, 1998
    */
-  private hasCapacity(from: number, held: number, bytes: number): boolean {
+  private hasClientCapacity(held: number, bytes: number): boolean {
     const { peerInFlightBytesMax, unverifiedBytesMax } = this.options.limits
     if (held > 0 && held + bytes > 2 * peerInFlightBytesMax) return false
-    return from > 0 || held + bytes <= unverifiedBytesMax - this.clientsBytes
+    return held + bytes <= unverifiedBytesMax - this.clientsBytes
   }
 
   private charge(from: number, sender: Sender, bytes: number): void {

@@ -58,7 +58,7 @@ export const computeMemoryBounds = (l: Limits, group: GroupShape): ReadonlyArray
   // be waiting for a missing index. Tentative execution can hold as many again, hence the factor 2.
   const unapplied = 2 * (group.applications * l.applyAheadMax + group.laneInstances)
   const applies = Math.min(1, group.applications)
-  const waiting = 2 * l.peerInFlightBytesMax
+  const waiting = l.peerInFlightBytesMax + l.creditBytes
   const offered = applies * Math.max(l.fetchOffersMax * l.fetchBytesMax, l.fetchSmallBytes)
   const rows: ReadonlyArray<Row> = [
     ["sessions", l.sessionsMax, session, "sessions"],
