@@ -88,8 +88,11 @@ describe("the wire protocol page", () => {
     const optional = { security: "encrypted", voteFanOut: 2, stateBytesMax: 9e6 }
     const file = { group: "all", faults: "crash", durable: true, nodes, ...optional }
     const rule = { needed: 4, of: [1, 2, 3, 4, 5] }
+    const publicKey = key(7).repeat(3)
+    const publicShares = Object.fromEntries(nodes.map(({ id }) => [id, publicKey]))
     const groups = [
       { ...file, clients: [key(6)], operators: [key(6)], quorums: { fast: rule } },
+      { ...file, thresholdKeys: { threshold: 3, publicKey, publicShares } },
       {
         ...RED_AND_BLUE,
         ...file,
