@@ -85,7 +85,7 @@ it("ReplicaEndpoint withholds credit, and drops nothing, while verification lags
   const node = makeEndpoint(() => OPENED_MS, {
     system: makeQuorumSystem(MEMBERS, "byzantine"),
     protocols: [{ ...bracha, methods: bracha.methods.map((it) => ({ ...it, signed: true })) }],
-    limits: { ...LIMITS, peerInFlightBytesMax: 200 },
+    limits: { ...LIMITS, peerInFlightBytesMax: 200, inboxMax: 10 },
     keyring: { ...makeKeyring(1), verifier: { verify } }
   })
   node.boot()
@@ -102,8 +102,13 @@ it("ReplicaEndpoint withholds credit, and drops nothing, while verification lags
   node.drain()
   expect(node.core.queues()["verifying"]).toBe(21)
   expect(released).toEqual([3])
+  // A member's backlog must not cause the node to reject clients.
+  const replies: Array<Reply> = []
+  const route = node.openRoute({ send: (reply) => replies.push(reply) })
+  node.handleClientMessage(route, makeRequest("p", "ask", {}))
+  expect(replies).toEqual([])
   for (const finish of batches) finish()
-  expect(node.core.queues()["inbox"]).toBe(21)
+  expect(node.core.queues()["inbox"]).toBe(22)
   node.drain()
   expect(released).toEqual([3, 2])
 })

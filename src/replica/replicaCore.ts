@@ -324,7 +324,9 @@ export class ReplicaCore {
     if (!this.penalties.admitClient(sender, name, getMeteredBytes(message), atMs))
       return this.rejectOverloaded(route, message)
     // Count held outputs too, so that a stalled disk cannot make the barrier grow without bound.
-    const waiting = Math.max(this.inbox.length, this.held.length, this.verifier?.waiting ?? 0)
+    // Ignore members' unverified messages, or one Byzantine member could lock out every client.
+    const unverified = this.verifier?.clientsWaiting ?? 0
+    const waiting = Math.max(this.inbox.length, this.held.length, unverified)
     if (waiting >= this.limits.inboxMax) return this.rejectOverloaded(route, message)
     if (!this.verify(-route, toIncomingInput(atMs, route, message, client)))
       this.rejectOverloaded(route, message)

@@ -74,6 +74,8 @@ export interface BatchVerifierOptions {
 export class BatchVerifier {
   /** The number of queued messages. */
   waiting = 0
+  /** The number of queued messages that come from clients. */
+  clientsWaiting = 0
   private readonly options: BatchVerifierOptions
   private readonly senders = new Map<number, Sender>()
   private readonly verified: VerifiedCache
@@ -112,8 +114,7 @@ export class BatchVerifier {
     }
     const waiting = { input, bytes, remaining: jobs?.length ?? 0, forged }
     sender.queue.push(waiting)
-    this.charge(from, sender, bytes)
-    this.waiting++
+    this.charge(from, sender, 1, bytes)
     for (const job of jobs ?? NO_JOBS) {
       if (isThresholdSignature(job.signature)) {
         sender.thresholdJobs ??= new Fifo()
@@ -158,8 +159,7 @@ export class BatchVerifier {
   dropSender(from: number): void {
     const sender = this.senders.get(from)
     if (sender === undefined) return
-    this.waiting -= sender.queue.length
-    this.charge(from, sender, -sender.bytes)
+    this.charge(from, sender, -sender.queue.length, -sender.bytes)
     this.senders.delete(from)
   }
 
@@ -196,17 +196,19 @@ export class BatchVerifier {
     return held + bytes <= unverifiedBytesMax - this.clientsBytes
   }
 
-  private charge(from: number, sender: Sender, bytes: number): void {
+  private charge(from: number, sender: Sender, count: number, bytes: number): void {
     sender.bytes += bytes
-    if (from < 0) this.clientsBytes += bytes
+    this.waiting += count
+    if (from >= 0) return
+    this.clientsBytes += bytes
+    this.clientsWaiting += count
   }
 
   private release(from: number, sender: Sender): void {
     const { queue } = sender
     for (let next = queue.peek(); next?.remaining === 0; next = queue.peek()) {
       queue.shift()
-      this.charge(from, sender, -next.bytes)
-      this.waiting--
+      this.charge(from, sender, -1, -next.bytes)
       this.options.deliver(next.forged ? markForged(next.input) : next.input)
     }
     if (queue.length === 0) this.senders.delete(from)
