@@ -46,8 +46,21 @@ export const toBlockRef = ({ round, id }: Edge) => ({ round, digest: Buffer.from
  * nodes, round-robin order contains such a run. With weights, every third node may be Byzantine, so
  * each node leads three rounds in a row.
  */
+const getRoundsPerLeader = (system: QuorumSystem): number => (system.isWeighted ? 3 : 1)
+
 export const getLeader = (round: number, system: QuorumSystem): NodeId =>
-  system.member((system.isWeighted ? Math.floor(round / 3) : round) % system.size)
+  system.member(Math.floor(round / getRoundsPerLeader(system)) % system.size)
+
+/** Returns the maximum number of consecutive rounds whose leaders can all be faulty. */
+export const getFaultyRoundsMax = (system: QuorumSystem): number => {
+  const { members } = system
+  let leaders = 0
+  for (const first of members.keys()) {
+    const rotation = [...members.slice(first), ...members.slice(0, first)]
+    while (system.isQuorum(rotation.slice(leaders + 1))) leaders++
+  }
+  return leaders * getRoundsPerLeader(system)
+}
 
 export const getBlocks = (dag: Dag, round: number): Array<Vertex> => [
   ...(dag.get(round)?.values() ?? [])

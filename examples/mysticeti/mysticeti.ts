@@ -9,7 +9,7 @@
  * @source Babel et al., Mysticeti: Reaching the Latency Limits with Uncertified DAGs, NDSS 2025
  */
 import { create, type DescMessage } from "@bufbuild/protobuf"
-import { type Directive, Proof, type Service, type StateMachine } from "quorate"
+import { type Directive, Proof, type QuorumSystem, type Service, type StateMachine } from "quorate"
 import { Batches, Replication } from "quorate/consensus"
 import type { CommandSchema } from "quorate/gen/quorate/v1/application_pb.js"
 import {
@@ -19,6 +19,7 @@ import {
   getAgreed,
   getAgreedTimeMs,
   getBlocks,
+  getFaultyRoundsMax,
   getLeader,
   isQuorum,
   linearize,
@@ -39,7 +40,10 @@ import { type Schedule, selectRequests, splitRequests } from "./requests.ts"
 
 /** The settings of {@link mysticeti}. All nodes must use the same `depth` and `interval`. */
 export interface Options {
-  /** The number of rounds of history that a committed leader orders, at least 2. */
+  /**
+   * The number of rounds of history that a committed leader orders, at least 2. Nodes add the
+   * longest run of rounds that faulty nodes can lead.
+   */
   readonly depth: number
   /** The number of rounds between checkpoints. `depth + interval` must stay well below 512. */
   readonly interval: number
@@ -57,6 +61,11 @@ const ACTIVE_ROUNDS = 4
 const STALE_MS = 1000
 
 interface State {
+  /**
+   * The number of rounds of history that a committed leader orders. It spans the longest run of
+   * faulty leaders, because the blocks of those rounds must wait for the next correct leader.
+   */
+  readonly depth: number
   readonly dag: Map<number, Map<string, Vertex>>
   decided: Position
   /** The positions of this node's recent snapshots, by index. */
@@ -100,11 +109,11 @@ const toCommands = <Op extends DescMessage>(
 }
 
 /** Orders the round after `before`. Returns the new position, and one batch for each log index. */
-const advance = (context: Hook, before: Position, leader: Decision, depth: number) => {
+const advance = (context: Hook, before: Position, leader: Decision) => {
   const { state, system, bodyBytesMax } = context
   const next = { ...before, round: before.round + 1, index: before.index + 1 }
   if (leader === "skip") return { position: next, batches: [[]] }
-  const { blocks, ordered } = linearize(state.dag, leader, before.ordered, depth, system)
+  const { blocks, ordered } = linearize(state.dag, leader, before.ordered, state.depth, system)
   const requests = blocks.flatMap((it) => (it.hasRequests ? readBlock(it.proof).requests : []))
   const batches = splitRequests(requests, bodyBytesMax)
   const timeMs = Math.max(before.timeMs, getAgreedTimeMs(state.dag, leader, system))
@@ -116,13 +125,13 @@ const advance = (context: Hook, before: Position, leader: Decision, depth: numbe
 const commit = <Op extends DescMessage>(
   context: Hook,
   application: Application<Op>,
-  { depth, interval }: Options
+  { interval }: Options
 ) => {
   const { state, system, lanes, persist, apply } = context
   const directives: Array<Directive> = []
   let before: Position = state.decided
   for (const decision of decide(state.dag, before.round, system)) {
-    const { position, batches } = advance(context, before, decision, depth)
+    const { position, batches } = advance(context, before, decision)
     const isCheckpoint = position.round % interval === 0
     for (const [offset, requests] of batches.entries()) {
       const index = before.index + 1 + offset
@@ -157,9 +166,9 @@ const isEarly = ({ state: { dag }, system, isConnected }: Hook, round: number): 
 }
 
 /** Proposes this node's next block, once a quorum has completed the previous round. */
-const propose = (context: Hook, { depth, timeoutMs }: Options) => {
+const propose = (context: Hook, { timeoutMs }: Options) => {
   const { state, self, system, lanes, calls, clock, update, forward, setTimer } = context
-  const { dag, decided } = state
+  const { dag, decided, depth } = state
   // A node jumps over decided rounds only, because other rounds may still need its certificate.
   const round = Math.max(lanes.dag.next, decided.round + 1)
   const isIdle = calls.count === 0 && !getBlocks(dag, round).some(({ hasQuorum }) => hasQuorum)
@@ -202,6 +211,23 @@ const prune = (
   return [persist.pruned(first), setLowWatermark("dag", first)]
 }
 
+/** Rejects a group that is too large, or in which faulty leaders could exhaust the window. */
+const checkGroup = (system: QuorumSystem, { depth, interval }: Options) => {
+  if (system.size > MEMBERS_MAX)
+    return {
+      reason: `the group has ${system.size} members, but Mysticeti supports ${MEMBERS_MAX}`,
+      hint: "remove members from the group file"
+    }
+  // The window holds a checkpoint's history and the rounds up to the next checkpoint. A run of
+  // faulty leaders extends the history, and another delays the commit, which takes five rounds.
+  const rounds = depth + interval + 2 * getFaultyRoundsMax(system) + 5
+  if (rounds <= WINDOW) return undefined
+  return {
+    reason: `the group may need ${rounds} rounds in memory, but Mysticeti stores ${WINDOW}`,
+    hint: "remove light members from the group file, or reduce `depth` or `interval`"
+  }
+}
+
 /**
  * Returns a Mysticeti node that replicates `stateMachine`.
  *
@@ -216,6 +242,7 @@ export const mysticeti = <App, Op extends DescMessage, Res extends DescMessage>(
   return Mysticeti.protocol(
     {
       state: ({ system }): State => ({
+        depth: depth + getFaultyRoundsMax(system),
         dag: new Map(),
         decided: create(PositionSchema, { ordered: system.members.map(() => 0) }),
         checkpoints: new Map()
@@ -252,13 +279,7 @@ export const mysticeti = <App, Op extends DescMessage, Res extends DescMessage>(
         }
       },
       lookup: ({ state, index, name }) => state.dag.get(index)?.get(toId(name))?.proof,
-      checkGroup: ({ size }) =>
-        size <= MEMBERS_MAX
-          ? undefined
-          : {
-              reason: `the group has ${size} members, but Mysticeti supports ${MEMBERS_MAX}`,
-              hint: "remove members from the group file"
-            },
+      checkGroup: (system) => checkGroup(system, settings),
       lanes: {
         log: { window: 256 },
         dag: { window: WINDOW, manualWatermark: true },
@@ -294,7 +315,7 @@ export const mysticeti = <App, Op extends DescMessage, Res extends DescMessage>(
         const [installed, position] = [snapshot(), state.fetching!]
         return [
           ...(position.round > state.decided.round ? [context.persist.decided(position)] : []),
-          ...prune(context, position, depth),
+          ...prune(context, position, state.depth),
           offer(installed),
           forward.checkpoint({ position, digest: installed.digest, length: installed.length })
         ]
@@ -336,7 +357,7 @@ export const mysticeti = <App, Op extends DescMessage, Res extends DescMessage>(
             return previous > decided.round ? noted : [noted, setTimer("catchUp", timeoutMs, round)]
           },
           quorum: ({ votes, round, state, wait, ...context }) =>
-            round > state.decided.round ? wait : prune(context, votes.value.position!, depth)
+            round > state.decided.round ? wait : prune(context, votes.value.position!, state.depth)
         }
       }
     }

@@ -9,6 +9,7 @@ import {
 } from "../../../examples/mysticeti/gen/mysticeti/v1/mysticeti_quorate.ts"
 import { mysticeti } from "../../../examples/mysticeti/mysticeti.ts"
 import { OperationSchema } from "../../../gen/quorate/v1/application_pb.ts"
+import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
 import { RUNS } from "../../../tools/sim/protocols.ts"
 import { runWithOutages } from "../../support/mysticeti/longRun.ts"
 import { mutateHandlers } from "../../support/protocols/mutateHandlers.ts"
@@ -61,6 +62,26 @@ describe("Mysticeti", () => {
       run({ ...context, calls: { count: context.calls.count, after: () => [] } })
     )
     expect(observe(node, addAll(4), { byzantine: [2], byzantineSpec }).completed).toBe(4)
+  })
+
+  it("orders a request whose block is followed by the longest run of faulty leaders", () => {
+    // The three silent nodes lead 9 of every 12 rounds, which is more than `depth`.
+    const shallow = mysticeti(counter, { depth: 4, interval: 8, timeoutMs: 50 })
+    const byzantineSpec = mutateHandlers(shallow.spec, ["onTurnEnd"], () => [])
+    const options = { weights: [32, 1, 1, 1], byzantine: [2, 3, 4], byzantineSpec }
+    const calls = Effect.forEach([1, 1, 1], add)
+    expect(observe(shallow, calls, options)).toMatchObject({ completed: 3, proposed: 3 })
+  })
+
+  it("rejects a group whose faulty leaders could exhaust the window", () => {
+    const check = (light: number) => {
+      const members = Array.from({ length: light + 1 }, (_, rank) => rank + 1)
+      const getWeight = (member: number) => (member === 2 ? 1000 : 1)
+      const system = makeQuorumSystem(members, "byzantine", undefined, {}, undefined, getWeight)
+      return node.spec.stateful!.checkGroup!(system)?.reason
+    }
+    expect(check(76)).toBeUndefined()
+    expect(check(77)).toMatch(/may need 515 rounds/)
   })
 
   it("splits a large commit across indexes, even if only one index is open at a time", () => {
