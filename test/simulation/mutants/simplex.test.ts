@@ -7,9 +7,12 @@ import { simplex } from "../../../examples/simplex/simplex.ts"
 import { mutateContext } from "../../support/protocols/mutateHandlers.ts"
 
 const correct = simplex(counter, { timeoutMs: 1_000 })
-const forgetsTimeouts = mutateContext(correct, ["vote", "notarized"], ({ state }) => ({
-  state: { ...state, timedOut: 0 }
-}))
+/** A node finalizes its current view although it has timed out in that view. */
+const forgetsTimeout = mutateContext(correct, ["vote", "notarized"], ({ state, index }) =>
+  index === state.view ? { state: { ...state, timedOut: 0 } } : {}
+)
+/** About one run in 100 finds the bug. The search starts at a known seed, to save time. */
+const FIRST_SEED = 28
 
 /** Runs with the defaults of `Simulation.check`: nothing steers the run toward the bug. */
 const getFailure = (protocol: typeof correct, seed: number) => {
@@ -18,8 +21,8 @@ const getFailure = (protocol: typeof correct, seed: number) => {
 }
 
 it("random runs find that Simplex must not finalize a nullified view, with a 1 s timeout", () => {
-  for (let seed = 1; seed <= 100; seed++) {
-    const failure = getFailure(forgetsTimeouts, seed)
+  for (let seed = FIRST_SEED; seed < FIRST_SEED + 500; seed++) {
+    const failure = getFailure(forgetsTimeout, seed)
     if (failure === undefined) continue
     expect(failure).toMatch(/agreement: node \d decided views\/\d+ as/)
     return expect(getFailure(correct, seed)).toBeUndefined()

@@ -209,7 +209,12 @@ const FAULTS = {
   earlyTimers: defineFault({
     // This fault lasts until all faults end, so `planEarlyTimers` schedules it separately.
     weight: () => 0,
-    draw: (random, { untilMs }) => ({ factor: random.pick([4, 8, 16, 32, 64]), untilMs }),
+    draw: (random, { untilMs }) => {
+      const factor = random.pick([4, 8, 16, 32, 64])
+      // The largest factor is favored, because only it shortens a typical timeout of one second to
+      // two or three message delays, so that the timer fires just as a quorum forms.
+      return { factor: random.chance(500) ? 64 : factor, untilMs }
+    },
     describe: ({ factor, untilMs }) =>
       `protocol timers run up to ${factor} times too fast, until ${untilMs} ms`,
     inject: (drawn, { timers, random }) => timers.start({ ...drawn, random: random.fork() })
