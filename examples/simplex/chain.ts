@@ -101,6 +101,21 @@ export const getChain = (state: ReadOnly<State>, tip: number, base: number): Map
   return chain
 }
 
+/**
+ * Returns the blocks that the finalization of view `tip` decides.
+ *
+ * @throws Error if those blocks skip the last finalized block. The paper's consistency theorem
+ * rules that out, but a node that continued would silently diverge from its peers.
+ */
+export const getFinalChain = (state: ReadOnly<State>, tip: number): Map<number, Block> => {
+  const { finalized, compacted } = state
+  const chain = getChain(state, tip, finalized)
+  const { parent } = chain.get(Math.min(...chain.keys()))!
+  // The last compacted view may have had no block.
+  if (parent === finalized || finalized === compacted) return chain
+  throw new Error(`agreement violated: finalized view ${tip} skips finalized view ${finalized}`)
+}
+
 const toCallKey = ({ session, index }: Proof.SignedRequest): string => `${toKey(session)}${index}`
 
 /** Yields the calls that none of the blocks contains. */

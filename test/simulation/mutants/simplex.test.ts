@@ -11,7 +11,7 @@ const correct = simplex(counter, { timeoutMs: 1_000 })
 const forgetsTimeout = mutateContext(correct, ["vote", "notarized"], ({ state, index }) =>
   index === state.view ? { state: { ...state, timedOut: 0 } } : {}
 )
-/** About one run in 100 finds the bug. The search starts at a known seed, to save time. */
+/** About one run in 50 finds the bug. The search starts at a known seed, to save time. */
 const FIRST_SEED = 28
 
 /** Runs with the defaults of `Simulation.check`: nothing steers the run toward the bug. */
@@ -24,7 +24,7 @@ it("random runs find that Simplex must not finalize a nullified view, with a 1 s
   for (let seed = FIRST_SEED; seed < FIRST_SEED + 500; seed++) {
     const failure = getFailure(forgetsTimeout, seed)
     if (failure === undefined) continue
-    expect(failure).toMatch(/agreement: node \d decided views\/\d+ as/)
+    expect(failure).toMatch(/agreement violated: finalized view \d+ skips finalized view/)
     return expect(getFailure(correct, seed)).toBeUndefined()
   }
   expect.fail("no run has found it")
