@@ -1,5 +1,6 @@
 import { describe, expect, it } from "vitest"
 import type { DecidedEntry } from "../../src/server/types/walRecord.ts"
+import { toCallKey } from "../../src/testing/invariants/callKey.ts"
 import { DecisionChecker } from "../../src/testing/invariants/checkDecisions.ts"
 import { makeLedger } from "../support/protocols/ledger.ts"
 import { jsonCodec } from "../support/stepped/jsonProtocol.ts"
@@ -32,6 +33,18 @@ describe("DecisionChecker", () => {
     checker.onApplied(1, { value: "a" }, CONTEXT)
     if (when === "before") checker.onLogged(2, decided("b"))
     expect(failures).toEqual([expect.stringContaining("durability: at slots/1, node 1 applied")])
+  })
+
+  it("counts a call as executed by a snapshot that covers the lower of its two indexes", () => {
+    const { checker } = makeChecker()
+    const call = { session: "s", index: 1, method: "submit" }
+    const items = decided("a").items.map((item) => ({ ...item, call }))
+    for (const index of [5, 3]) checker.onLogged(2, { ...decided("a"), index, items })
+    const state = { kind: "installed", protocol: 1, lane: "slots", body: new Uint8Array() } as const
+    checker.onInstalled(1, { ...state, index: 2 })
+    expect(checker.hasExecuted(1, toCallKey("s", 1))).toBe(false)
+    checker.onInstalled(1, { ...state, index: 4 })
+    expect(checker.hasExecuted(1, toCallKey("s", 1))).toBe(true)
   })
 
   it("reports a command applied at an index that the group never decides", () => {

@@ -60,7 +60,7 @@ export class DecisionChecker {
    * `sendBeforeSync` permits. Each of these calls must be decided by the end of the run.
    */
   private readonly undecided = new Set<CallKey>()
-  /** The lane and index of the first logged decision that contains each call. */
+  /** The lane and the lowest index of the logged decisions that contain each call. */
   private readonly firstDecisions = new Map<CallKey, Pick<DecidedEntry, "lane" | "index">>()
   /** Executions that await comparison with their index's decision, which is not in any WAL yet. */
   private readonly unconfirmed = new Map<string, Array<Execution>>()
@@ -109,7 +109,9 @@ export class DecisionChecker {
       if (call === undefined) continue
       const callKey = toCallKey(call.session, call.index)
       getOrCreateSet(this.calls, node).add(callKey)
-      if (!this.firstDecisions.has(callKey)) this.firstDecisions.set(callKey, decided)
+      // A view change can order a call twice, and nodes may decide the higher index first.
+      const first = this.firstDecisions.get(callKey)
+      if (first === undefined || index < first.index) this.firstDecisions.set(callKey, decided)
     }
     let indexes = this.lanes.get(lane)
     if (indexes === undefined) this.lanes.set(lane, (indexes = new Map()))
