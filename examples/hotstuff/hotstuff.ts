@@ -45,8 +45,8 @@ interface State {
 interface Volatile {
   /** The highest view that this node has requested. */
   requestedView: number
-  /** The position of this node's last proposal, and the last call that it proposed in that view. */
-  proposed: { height: number; view: number; call: number }
+  /** The position of this node's last proposal, and the last proposed call and its height. */
+  proposed: { height: number; view: number; call: number; callHeight: number }
   /** A checkpoint that was ahead of this node when peers announced it, and those peers. */
   offered: { state: Snapshot; from: Array<number> } | undefined
 }
@@ -166,7 +166,7 @@ export const HotStuffNode = HotStuff.protocol(
     }),
     volatile: (): Volatile => ({
       requestedView: 0,
-      proposed: { height: 0, view: 0, call: 0 },
+      proposed: { height: 0, view: 0, call: 0, callHeight: 0 },
       offered: undefined
     }),
     record: RecordSchema,
@@ -226,11 +226,15 @@ export const HotStuffNode = HotStuff.protocol(
       const height = parent.height + 1
       if (getLeader(view, system) !== self || calls.count === 0 || parent.view > view) return wait
       if (!isAbove({ view, height }, proposed) || height > lanes.blocks.last) return wait
-      const before = view === proposed.view ? proposed.call : 0
+      // A call that outlives its block's height is proposed again. A late QC has abandoned that
+      // block, or the engine has dropped it in favor of the block from before a restart.
+      const isInFlight = view === proposed.view && proposed.callHeight > lanes.blocks.applied
+      const before = isInFlight ? proposed.call : 0
       const room = { bytes: bodyBytesMax / 2, countMax: BATCH }
       const { requests, last } = Batches.takeBatch(calls.after(before), room)
+      const callHeight = requests.length > 0 ? height : proposed.callHeight
       return [
-        update.proposed({ height, view, call: Math.max(before, last) }),
+        update.proposed({ height, view, call: Math.max(before, last), callHeight }),
         forward.propose({ height, view, justify: high.certificate, requests })
       ]
     },

@@ -43,6 +43,20 @@ describe("bounded recovery", () => {
     }
   )
 
+  it("needs no HotStuff view change for a call whose block was replaced", () => {
+    const { recovery: _, ...options } = quiet("hotstuff")
+    const views = new Set<number>()
+    // The certified first block lacks the call, like a block from before the leader's restart.
+    const spec = mutateHandlers(options.spec, ["onTurnEnd"], ({ forward, ...context }, run) => {
+      views.add(context.state.view)
+      const propose = (block: { height: number }) =>
+        forward.propose(block.height === 1 ? { ...block, requests: [] } : block)
+      return run({ ...context, forward: { ...forward, propose } })
+    })
+    expect(simulate({ ...options, spec }).failure).toBeUndefined()
+    expect([...views]).toEqual([0])
+  })
+
   it("holds for PBFT if a slow primary crashes and its successor is faulty too", () => {
     const options = quiet("pbft")
     // Node 2 replaces node 1 and then proposes only late calls, so the backoff stays up. Node 3
