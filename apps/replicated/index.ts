@@ -1,18 +1,10 @@
 /**
- * Replicates the state of a Node.js service across several machines, for high availability. This
- * entry point uses promises, and requires no knowledge of Effect or of consensus protocols.
- *
- * Define the state and its commands with {@link replicated}, then call `start` on each machine. By
- * default, the replicas run Multi-Paxos and tolerate the crash of a minority. In Byzantine mode
- * they run PBFT, and fewer than a third of them may be malicious.
- *
- * {@link command} adds input validation, {@link indexBy} adds secondary indexes, and
- * {@link acquire} adapts a service to Effect.
- *
- * @packageDocumentation
+ * The exports that `quorate/replicated` shares with the package `quorate-replicated`. Their types
+ * must not mention Effect, Protobuf or Connect, because that package has no dependencies.
  */
 
-export { acquire, type EffectReplica } from "./acquire.ts"
+export type { ReadOnly } from "../../src/runtime/protocol/stateful.ts"
+export { type KeyRange, Table } from "../../src/state/Table.ts"
 export { type CheckedCommand, command, type InputSchema } from "./command.ts"
 export { OutcomeUnknownError, RejectedError } from "./errors.ts"
 export type { CallOptions } from "./replica.ts"

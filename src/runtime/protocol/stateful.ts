@@ -239,7 +239,7 @@ type Combined<State, Vol> = [Vol] extends [never]
  *   state.accepted.get(slot)?.ballot ?? 0
  * ```
  */
-export type ReadOnly<T> = T extends Message
+export type ReadOnly<T> = T extends { readonly $typeName: string }
   ? Readonly<T>
   : T extends Table<infer Value>
     ? Pick<Table<ReadOnly<Value>>, "size" | "get" | "has" | "entries">

@@ -1,0 +1,2 @@
+/** Resolves `quorate-replicated/testing` in this repository. */
+export * from "../../apps/replicated/testing.ts"
