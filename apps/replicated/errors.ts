@@ -6,7 +6,7 @@ import { CODES, type Code, HTTP_STATUS } from "../../src/base/errorCode.ts"
  * reject the call; the caller receives the same message, code and status code. Quorate also uses
  * it, for example for invalid input (`invalid_argument`) and for a full state
  * (`resource_exhausted`). If a command throws anything else, the caller receives a generic `Error`,
- * and the exception goes to `onWarning`.
+ * and the exception goes to the replica's `logger`.
  *
  * @example
  * ```ts

@@ -7,6 +7,7 @@ export type { ReadOnly } from "../../src/runtime/protocol/stateful.ts"
 export { type KeyRange, Table } from "../../src/state/Table.ts"
 export { type CheckedCommand, command, type InputSchema } from "./command.ts"
 export { OutcomeUnknownError, RejectedError } from "./errors.ts"
+export type { Logger } from "./log.ts"
 export type { CallOptions } from "./replica.ts"
 export {
   type ConnectOptions,

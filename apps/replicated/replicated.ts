@@ -18,7 +18,6 @@ import { formatCause, isDataLossError } from "../../src/runtime/group/errors.ts"
 import type { GroupConfig } from "../../src/runtime/group/Group.ts"
 import { isLoopback } from "../../src/runtime/group/linkPolicy.ts"
 import type { ReadOnly } from "../../src/runtime/protocol/stateful.ts"
-import { layerEnvironment } from "../../src/runtime/telemetry/environment.ts"
 import { decodeState } from "../../src/state/stateCodec.ts"
 import { type ConsensusClient, joinByzantineGroup, makeConsensusClient } from "./byzantine/join.ts"
 import { checkInput, type InputSchema } from "./command.ts"
@@ -27,6 +26,8 @@ import { resolveIdentity, restrictToService } from "./crash/identity.ts"
 import { joinCrashGroup } from "./crash/join.ts"
 import { OutcomeUnknownError, toError } from "./errors.ts"
 import { digestCall, KEY_TTL_MS_DEFAULT, KEY_TTL_MS_MAX, makeKeyedCallId } from "./idempotency.ts"
+import { type Log, makeLog } from "./log.ts"
+import { makeNodeLogger } from "./nodeLog.ts"
 import { makeNodePlatform, type Platform } from "./platform.ts"
 import { FIRST_POSITION } from "./position.ts"
 import type { CallOptions } from "./replica.ts"
@@ -36,7 +37,6 @@ import type { ByzantineStartOptions, InternalStartOptions, StartOptions } from "
 import { CurrentStartup, Startup } from "./startup.ts"
 import { layerSecret, layerTls, ReplicaTls } from "./tls.ts"
 import type { DueTime, Schedules, TypedProgram } from "./versions.ts"
-import { guardWarningHandler, makeWarningEmitter } from "./warnings.ts"
 
 /** The commands of a service, by name. Each command declares its own input type. */
 export type Commands<State> = {
@@ -367,20 +367,19 @@ export const replicated = <State, C extends Commands<State>>(
     commands: guardScheduled(commands, scheduled) as C,
     ...(previous && { previous: previous.program, activeFromMs: activeFrom!.getTime() })
   }
-  const warn = makeWarningEmitter(name)
   const join = async (
-    options: StartOptions & { readonly onWarning: (line: string) => void },
+    options: StartOptions,
+    log: Log,
     platform: Platform,
     context: Context.Context<never>
   ): Promise<RunningReplica<State>> => {
-    const { onWarning } = options
     const guarded = { ...program, guard: platform.guard }
     if (options.group !== undefined) {
       const byzantineOptions = {
         ...toByzantineOptions(name, options),
         context,
         platform,
-        report: onWarning
+        log
       }
       return joinByzantineGroup(guarded, byzantineOptions)
     }
@@ -392,13 +391,14 @@ export const replicated = <State, C extends Commands<State>>(
     if (isExposed && tls === undefined && security !== "plaintext")
       throw new TypeError(INSECURE_MESSAGE)
     const data = platform.openDirectory(options.dataDir)
-    const control = restrictToService(platform.controlPlane(tls), name, onWarning)
-    const joinOptions = { data, control, listen, canBootstrap, report: onWarning }
+    const control = restrictToService(platform.controlPlane(tls), name, log.warn)
+    const joinOptions = { data, control, listen, canBootstrap }
     let dataLoss: string | undefined
     let isRemoved = false
     for (;;) {
       const identity = await resolveIdentity({
         ...joinOptions,
+        report: log.warn,
         initialGroup: group,
         self,
         tls,
@@ -406,9 +406,9 @@ export const replicated = <State, C extends Commands<State>>(
         dataLoss,
         isRemoved
       })
-      checkStateLimit(options, identity.group)
+      checkStateLimit(options, identity.group, log)
       try {
-        return await joinCrashGroup(guarded, identity, { ...joinOptions, context })
+        return await joinCrashGroup(guarded, identity, { ...joinOptions, context, log })
       } catch (error) {
         if (!canRejoinAfter(error)) throw error
         const removal = error instanceof RemovedError ? error : undefined
@@ -421,12 +421,7 @@ export const replicated = <State, C extends Commands<State>>(
     definition,
     program,
     start: async ({ platform = makeNodePlatform(), ...userOptions }: InternalStartOptions) => {
-      const onWarning = guardWarningHandler(userOptions.onWarning ?? warn, warn)
-      const options = {
-        ...userOptions,
-        onWarning,
-        listen: await resolveListenPort(userOptions.listen)
-      }
+      const options = { ...userOptions, listen: await resolveListenPort(userOptions.listen) }
       if (typeof options.dataDir !== "string")
         throw new TypeError(
           'missing "dataDir": set it to the directory where this replica stores its state'
@@ -435,11 +430,12 @@ export const replicated = <State, C extends Commands<State>>(
       const secret = resolveSecret(options, platform)
       // Start the metrics server first, so that a replica answers health checks while it waits.
       const { metrics, tls, id = 1, signal } = options
+      const log = makeLog(options.logger, { service: name, replica: Number(id) })
       signal?.throwIfAborted()
+      const startup = new Startup(log.warn, signal)
       const observers = Layer.mergeAll(
         Layer.succeed(HostPorts, platform),
-        Layer.succeed(CurrentStartup, new Startup(onWarning, signal)),
-        layerEnvironment(platform.environment),
+        Layer.succeed(CurrentStartup, startup),
         metrics === undefined ? Layer.empty : layerPrometheus({ listen: metrics })
       )
       const logName = `replica ${id}`
@@ -447,12 +443,12 @@ export const replicated = <State, C extends Commands<State>>(
       const securityLayer = tls === undefined ? secretLayer : layerTls(tls, logName)
       const runtime = ManagedRuntime.make(
         Layer.provideMerge(securityLayer, observers).pipe(
-          Layer.provide(Logger.layer([makeWarningLogger(onWarning)]))
+          Layer.provideMerge(Logger.layer([startup.logger, makeNodeLogger(log)]))
         )
       )
       const running = await runtime
         .context()
-        .then((context) => join(options, platform, context))
+        .then((context) => join(options, log, platform, context))
         .catch(async (error) => {
           await runtime.dispose()
           signal?.throwIfAborted()
@@ -461,7 +457,7 @@ export const replicated = <State, C extends Commands<State>>(
       running.stopped.catch(() => {}).then(() => runtime.dispose())
       const { replica, stopping } = running
       if (definition.scheduled !== undefined)
-        void runScheduler(replica, scheduled, stopping, onWarning)
+        void runScheduler(replica, scheduled, stopping, log.error)
       return makeReplica(commands, running, options.group !== undefined)
     },
     connect: ({ group, ...client }) =>
@@ -484,11 +480,11 @@ const resolveListenPort = async (listen: string | undefined): Promise<string | u
 }
 
 /** Warns if `stateBytesMax` differs from the limit that the group fixed at its bootstrap. */
-const checkStateLimit = ({ stateBytesMax, onWarning }: StartOptions, group: GroupConfig): void => {
+const checkStateLimit = ({ stateBytesMax }: StartOptions, group: GroupConfig, log: Log): void => {
   const actual = group.stateBytesMax ?? LIMITS.stateBytesMax
   if (stateBytesMax === undefined || stateBytesMax === actual) return
   const hint = "to change it, take a backup and run quorate restore --state-bytes-max"
-  onWarning?.(`ignoring stateBytesMax ${stateBytesMax}: the group's limit is ${actual}; ${hint}`)
+  log.warn(`ignoring stateBytesMax ${stateBytesMax}: the group's limit is ${actual}; ${hint}`)
 }
 
 const checkTls = ({ tls, group }: StartOptions): void => {
@@ -523,12 +519,6 @@ const resolveSecret = (
   if (conflicting.length < 2) return resolved
   throw new TypeError(`${conflicting.join(" and ")} are mutually exclusive: set only one of them`)
 }
-
-/** Forwards logged warnings, such as an expiring or rejected certificate, to `onWarning`. */
-const makeWarningLogger = (report: (line: string) => void) =>
-  Logger.make(({ logLevel, message }) => {
-    if (logLevel === "Warn") report(String(message))
-  })
 
 /**
  * A `sinceIndex` that disables the check that the group's history is long enough to deduplicate the

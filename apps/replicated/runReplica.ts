@@ -2,24 +2,22 @@
  * Manages the lifecycle of a replica's node in both modes: startup, graceful shutdown and halting.
  * This is the bridge between the promise-based API and the Effect layers that run the node.
  */
-import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Layer from "effect/Layer"
-import * as Logger from "effect/Logger"
-import * as References from "effect/References"
 import * as Scope from "effect/Scope"
 import { HostPorts } from "../../src/platform-node/hostPorts.ts"
 import * as NodeGroup from "../../src/platform-node/NodeGroup.ts"
 import type { Protocol } from "../../src/runtime/Service.ts"
 import { Member } from "../../src/runtime/server/Member.ts"
 import * as Replica from "../../src/runtime/server/Replica.ts"
-import { formatLogCause } from "../../src/runtime/telemetry/operatorLog.ts"
 import { CurrentMetrics } from "../../src/runtime/telemetry/Telemetry.ts"
 import { Transport } from "../../src/runtime/transport/Transport.ts"
 import { StalenessTracker } from "./crash/staleness.ts"
 import { OutcomeUnknownError } from "./errors.ts"
+import type { Log } from "./log.ts"
+import { makeStatusReporter } from "./nodeLog.ts"
 import type { ServiceReplica } from "./replica.ts"
 import { CurrentStartup } from "./startup.ts"
 import { makeSecureTransport, ReplicaTls } from "./tls.ts"
@@ -36,13 +34,12 @@ export interface RunningReplica<State> {
 
 interface RunOptions<State> {
   readonly replica: ServiceReplica<State>
-  /** The observers, TLS files and host ports of the node. */
+  /** The loggers, metrics, TLS files and host ports of the node. */
   readonly context: Context.Context<never>
   readonly stopping: AbortController
   readonly protocols: ReadonlyArray<Protocol<any, never>>
   readonly member: Parameters<typeof NodeGroup.layerMember>
-  /** Receives warnings about the replica's stored data. */
-  readonly report: (line: string) => void
+  readonly log: Log
   /** Runs once the node is listening. */
   readonly onListening?: () => Promise<void>
   /** Runs once the replica has caught up with the group. */
@@ -59,21 +56,13 @@ interface RunOptions<State> {
   readonly onClosed?: () => Promise<void>
 }
 
-/** Forwards exceptions, and the warning that the state is nearly full, from the node's log. */
-const makeForwardingLogger = (report: (line: string) => void) =>
-  Logger.make(({ message, cause, fiber }) => {
-    const { reason } = fiber.getRef(References.CurrentLogAnnotations)
-    if (reason === "state_nearly_full") report(String(message))
-    else if (Cause.hasDies(cause)) report(`${message}${formatLogCause(cause)}`)
-  })
-
 export const runReplica = async <State>({
   replica,
   context,
   stopping,
   protocols,
   member: options,
-  report,
+  log,
   onListening,
   onCaughtUp,
   watch,
@@ -112,7 +101,7 @@ export const runReplica = async <State>({
         ...it,
         onHalt: halt,
         onLeave: halt,
-        onWarning: report
+        onStatus: makeStatusReporter(log)
       }))
     ),
     Layer.effect(
@@ -134,7 +123,6 @@ export const runReplica = async <State>({
     startup.waitFor(what, Promise.race([promise, stopped]))
   const building = Layer.buildWithScope(node, scope).pipe(
     Effect.provideContext(context),
-    Effect.provide(Logger.layer([startup.logger, makeForwardingLogger(report)])),
     (effect) => Effect.runPromise(effect, { signal: startup.signal })
   )
   const catchUp = async (): Promise<void> => {

@@ -1,3 +1,4 @@
+import type { Logger } from "./log.ts"
 import type { Platform } from "./platform.ts"
 import type { ReplicaTlsFiles } from "./tls.ts"
 
@@ -49,13 +50,12 @@ interface CommonOptions {
    */
   readonly metrics?: string | number | undefined
   /**
-   * Receives operational warnings: the replica is waiting for peers, found corrupt data, truncated
-   * its log, was contacted by replicas that `quorate recover` left behind, or has an expiring or
-   * rejected certificate. It also receives leader and view changes, evidence of equivocation,
-   * reports of throttled peers, and the exceptions of commands with their stacks.
-   * @defaultValue `process.emitWarning`
+   * Receives everything that the replica logs. Pass a pino logger or `console`. Leader changes and
+   * membership changes have the level `info`, problems such as an unreachable peer have the level
+   * `warn`, and the exceptions of commands have the level `error`.
+   * @defaultValue warnings and errors go to `process.emitWarning`
    */
-  readonly onWarning?: ((line: string) => void) | undefined
+  readonly logger?: Logger | undefined
   /**
    * Cancels the start. `start` then releases the address and the data directory, and rejects with
    * the signal's reason. The signal has no effect once `start` has resolved.

@@ -649,8 +649,9 @@ const followGroupFile = Effect.fnUntraced(function* (path: string, { onStart }: 
     Effect.sync(() => new AbortController()),
     (acquired) => Effect.sync(() => acquired.abort())
   )
+  const print = makeLogPrinter(yield* Effect.context<never>(), {})
   return (running: Reconfigurator) => {
-    const warn = (message: string) => void process.emitWarning(message)
+    const warn = (message: string) => print("Warn", message, { reason: "group_file" })
     void followGroup(() => readJson(path), running, controller.signal, warn)
     onStart?.(running)
   }

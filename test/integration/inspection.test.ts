@@ -14,6 +14,7 @@ import { runQuorate, runRecover } from "../support/cli.ts"
 import { eventually } from "../support/eventually.ts"
 import { awaitStatus } from "../support/harnesses/fakeConsensus.ts"
 import { findFreePorts, makeTempDir, runSource } from "../support/processes/program.ts"
+import { logTo } from "../support/telemetry/logLines.ts"
 
 /** Starts a replica of examples/booking as a child process. */
 const startProgram = async () => {
@@ -108,7 +109,7 @@ it("quorate restore starts a new cluster from a backup", async () => {
   const options = {
     nodes,
     stateBytesMax: 2 ** 30,
-    onWarning: (line: string) => void lines.push(line)
+    logger: logTo(lines)
   }
   const started = await Promise.all(
     folders.map((dataDir, i) => seats.start({ ...options, id: i + 1, dataDir }))

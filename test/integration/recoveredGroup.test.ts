@@ -10,6 +10,7 @@ import { encodeMetadataFile } from "../../src/replica/wal/metadataFile.ts"
 import { runRecover } from "../support/cli.ts"
 import { eventually } from "../support/eventually.ts"
 import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
+import { logTo } from "../support/telemetry/logLines.ts"
 
 const shop = replicated({
   name: "shop",
@@ -53,8 +54,8 @@ class SplitCluster {
     assert.strictEqual(code, 0, stderr)
   }
   async start(id: number, dataDir = this.data(id), nodes = this.nodes): Promise<Shop> {
-    const onWarning = (line: string) => void this.lines.push(line)
-    const one = await shop.start({ nodes, id, dataDir, onWarning })
+    const logger = logTo(this.lines)
+    const one = await shop.start({ nodes, id, dataDir, logger })
     onTestFinished(() => one.stop())
     return one
   }

@@ -238,21 +238,22 @@ describe("a durable node", () => {
       const client = Layer.provide(ReliableBroadcast.layer, socketGroup.client)
       const disk = new MemoryDisk({ later: setImmediate })
       const warnings: Array<string> = []
-      const onWarning = (line: string) => void warnings.push(line)
+      const logger = Logger.make(({ logLevel, message }) => {
+        if (logLevel === "Warn") warnings.push(String(message))
+      })
       const scrubbed = socketGroup.member(1, {
         disk,
         init: true,
-        onWarning,
         limits: { scrubPauseMs: 0 }
       })
-      const node = Replica.layer(Bracha).pipe(Layer.provide(scrubbed))
+      const node = Replica.layer(Bracha).pipe(Layer.provide([scrubbed, Logger.layer([logger])]))
       yield* Effect.gen(function* () {
         yield* call
         const name = "wal-0000000001"
         disk.create(name, disk.read(name).with(0, 0))
         yield* Effect.promise(() => eventually(() => assert.notInclude(disk.list(), name)))
       }).pipe(Effect.provide(Layer.fresh(node)), Effect.provide(client))
-      assert.match(warnings.join(), /^log corruption detected: memory\/wal-0000000001: /)
+      assert.match(warnings.join(), /^node 1: log corruption detected: memory\/wal-0000000001: /)
       const reply = yield* call.pipe(Effect.provide(Layer.fresh(node)), Effect.provide(client))
       assert.strictEqual(reply.text, "a")
     }).pipe(Effect.scoped)

@@ -22,6 +22,7 @@ import { runQuorate } from "../support/cli.ts"
 import { eventually } from "../support/eventually.ts"
 import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
 import { findExposedPaths } from "../support/storage/filePermissions.ts"
+import { logTo, SILENT } from "../support/telemetry/logLines.ts"
 import { parseExposition } from "../support/telemetry/prometheusParser.ts"
 
 const Seat = Schema.String.check(Schema.isPattern(/^\d+[A-F]$/))
@@ -107,7 +108,7 @@ it("a replica can listen behind a proxy or on an automatically chosen port", asy
 
 it("a replica warns when the state is nearly full, and then rejects growth", async () => {
   const lines: Array<string> = []
-  const options = { stateBytesMax: 2 ** 20, onWarning: (line: string) => void lines.push(line) }
+  const options = { stateBytesMax: 2 ** 20, logger: logTo(lines) }
   const node = await seats.start({ ...options, listen: "127.0.0.1:0", dataDir: makeTempDir() })
   onTestFinished(() => node.stop())
   await node.fill(900_000)
@@ -233,14 +234,14 @@ describe("a replicated service", () => {
     assert.strictEqual((await nodes[second]!.book(order, { fencingToken: later })).number, 1)
   })
 
-  it("reports a leader change to onWarning", async () => {
+  it("logs a leader change", async () => {
     const ports = await findFreePorts(6)
     const nodes = ports.slice(3).map((port) => `127.0.0.1:${port}`)
     const lines: Array<string> = []
-    const onWarning = (line: string) => void lines.push(line)
+    const logger = { ...SILENT, info: (_: object, line: string) => void lines.push(line) }
     const started = await Promise.all(
       nodes.map((_, i) =>
-        seats.start({ nodes, id: i + 1, dataDir: makeTempDir(), metrics: ports[i], onWarning })
+        seats.start({ nodes, id: i + 1, dataDir: makeTempDir(), metrics: ports[i], logger })
       )
     )
     onTestFinished(() => Promise.all(started.map((node) => node.stop())).then(() => {}))
@@ -255,7 +256,7 @@ describe("a replicated service", () => {
       return leader > 0 && leaders.every((it) => it === leader)
     })
     await started[leader - 1]!.stop()
-    const expected = new RegExp(`^leader change: node \\d replaced node ${leader}`, "m")
+    const expected = new RegExp(`^leader change: node \\d \\S+ replaced node ${leader}`, "m")
     await eventually(() => assert.match(lines.join("\n"), expected))
   })
 
@@ -349,9 +350,8 @@ describe("a replicated service", () => {
     const ports = await findFreePorts(3)
     const nodes = ports.map((port) => `127.0.0.1:${port}`).join(",")
     const reported: Array<string> = []
-    const onWarning = (line: string) => void reported.push(line)
-    const start = (i: number) =>
-      seats.start({ nodes, id: i + 1, dataDir: makeTempDir(), onWarning })
+    const logger = logTo(reported)
+    const start = (i: number) => seats.start({ nodes, id: i + 1, dataDir: makeTempDir(), logger })
     const first = start(0)
     await eventually(() => reported.length === 1)
     assert.match(
@@ -372,9 +372,8 @@ describe("a replicated service", () => {
     vi.stubEnv("QUORATE_SECRET", "a long and unguessable secret")
     onTestFinished(() => void vi.unstubAllEnvs())
     const reported: Array<string> = []
-    const onWarning = (line: string) => void reported.push(line)
-    const start = (i: number) =>
-      seats.start({ nodes, id: i + 1, dataDir: makeTempDir(), onWarning })
+    const logger = logTo(reported)
+    const start = (i: number) => seats.start({ nodes, id: i + 1, dataDir: makeTempDir(), logger })
     const first = start(0)
     await eventually(() => reported.length === 1)
     const command = `set QUORATE_SECRET and run: npx quorate bootstrap ${addresses[0]}`

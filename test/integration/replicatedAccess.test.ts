@@ -24,6 +24,7 @@ import { startBridge } from "../support/network/bridge.ts"
 import { getTestCertificate, makeAuthority } from "../support/network/certificates.ts"
 import { makeTempDir } from "../support/processes/program.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"
+import { SILENT } from "../support/telemetry/logLines.ts"
 
 const HOST = "127.0.0.1"
 const SECRET = "a long and unguessable secret"
@@ -148,7 +149,7 @@ it.each(["secret", "tls"] as const)(
     group.update({ clients: [group.makeKey("listed")], operators: [group.makeKey("operator")] })
     const address = group.address(1)
     const dataDir = makeTempDir()
-    const node = await notes.start({ nodes: address, dataDir, onWarning: () => {}, ...options })
+    const node = await notes.start({ nodes: address, dataDir, logger: SILENT, ...options })
     onTestFinished(() => node.stop())
     const withoutCredentials = (headers = {}) =>
       agree(
@@ -204,7 +205,7 @@ it.each(["secret", "tls"] as const)(
 
     // As a control, the same clients reach a service that has no credentials.
     await node.stop()
-    const open = await notes.start({ nodes: address, dataDir, onWarning: () => {} })
+    const open = await notes.start({ nodes: address, dataDir, logger: SILENT })
     onTestFinished(() => open.stop())
     assert.deepEqual([await overLink(), await inBrowser()], ["handshake", "handshake"])
   }

@@ -1,4 +1,4 @@
-/** A service's exceptions reach `onWarning` with their stacks, and never reach a caller. */
+/** A service's exceptions reach the logger with their stacks, and never reach a caller. */
 import { join } from "node:path"
 import { create } from "@bufbuild/protobuf"
 import { createClient } from "@connectrpc/connect"
@@ -13,6 +13,7 @@ import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { FakeConsensus } from "../support/harnesses/fakeConsensus.ts"
 import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"
+import { logTo } from "../support/telemetry/logLines.ts"
 
 const SECRET = "hunter2"
 function queryDatabase(): never {
@@ -34,8 +35,8 @@ const vault = replicated(definition)
 
 const start = async (options: ReadonlyArray<StartOptions>) => {
   const warnings: Array<string> = []
-  const onWarning = (line: string) => void warnings.push(line)
-  const nodes = await Promise.all(options.map((it) => vault.start({ ...it, onWarning })))
+  const logger = logTo(warnings)
+  const nodes = await Promise.all(options.map((it) => vault.start({ ...it, logger })))
   onTestFinished(async () => void (await Promise.all(nodes.map((node) => node.stop()))))
   return { nodes, warnings }
 }

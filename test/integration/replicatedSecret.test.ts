@@ -22,6 +22,7 @@ import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { getTestCertificate } from "../support/network/certificates.ts"
 import { ConnectionRecorder, findFreeAddress, listen } from "../support/network/connections.ts"
 import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
+import { logTo } from "../support/telemetry/logLines.ts"
 
 const [SECRET, OTHER] = ["a long and unguessable secret", "a different secret of an attacker"]
 const proving = (secret: string): DialTls => ({ shared: deriveKeys(secret)[0] })
@@ -40,8 +41,8 @@ const makeGroup = async (host = "127.1") => {
   const lines: Array<string> = []
   const started = new Set<{ readonly stop: () => Promise<void> }>()
   const start = async (id: number, dataDir: string, options: Partial<CrashStartOptions>) => {
-    const onWarning = (line: string): void => void lines.push(line)
-    const node = await seats.start({ nodes, id, dataDir, onWarning, ...options })
+    const logger = logTo(lines)
+    const node = await seats.start({ nodes, id, dataDir, logger, ...options })
     started.add(node)
     return node
   }

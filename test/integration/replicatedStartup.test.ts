@@ -9,6 +9,7 @@ import { acquire, replicated, type StartOptions } from "../../apps/replicated/wi
 import { runKeygen } from "../support/cli.ts"
 import { eventually } from "../support/eventually.ts"
 import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
+import { SILENT } from "../support/telemetry/logLines.ts"
 
 const serviceNamed = (name: string) =>
   replicated({ name, state: () => ({ count: 0 }), commands: { add: (state) => ++state.count } })
@@ -20,12 +21,13 @@ const addresses = async (count: number) =>
 const expectWait = async (options: StartOptions, pattern: RegExp, service = carts) => {
   const lines: Array<string> = []
   const abort = new AbortController()
-  const onWarning = (line: string) => {
+  const fail = (_: object, line: string) => {
     lines.push(line)
     // An exception in a timer would surface as an unhandled error and fail the test run.
     throw new Error("the logger is broken")
   }
-  const outcome = service.start({ ...options, onWarning, signal: abort.signal }).catch((it) => it)
+  const logger = { ...SILENT, warn: fail }
+  const outcome = service.start({ ...options, logger, signal: abort.signal }).catch((it) => it)
   await eventually(() => expect(lines).toContainEqual(expect.stringMatching(pattern)))
   const reason = new Error("the caller gave up")
   abort.abort(reason)
@@ -51,7 +53,7 @@ describe("start", () => {
   it("reports a missing quorum after a restart, and releases its data when aborted", async () => {
     const nodes = await addresses(3)
     const options = [1, 2, 3].map((id) => ({ nodes, id, dataDir: makeTempDir() }))
-    const startAll = () => Promise.all(options.map((it) => carts.start({ ...it, onWarning() {} })))
+    const startAll = () => Promise.all(options.map((it) => carts.start({ ...it, logger: SILENT })))
     const first = await startAll()
     await Promise.all(first.map((node) => node.stop()))
     await expectWait(options[0]!, QUORUM)
@@ -75,7 +77,7 @@ describe("start", () => {
   it("reports a peer that is waiting to bootstrap a different service", async () => {
     const nodes = await addresses(2)
     const abort = new AbortController()
-    const other = { nodes, id: 2, dataDir: makeTempDir(), signal: abort.signal, onWarning() {} }
+    const other = { nodes, id: 2, dataDir: makeTempDir(), signal: abort.signal, logger: SILENT }
     const users = serviceNamed("users")
       .start(other)
       .catch(() => {})

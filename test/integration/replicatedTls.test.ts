@@ -9,6 +9,7 @@ import { runQuorate } from "../support/cli.ts"
 import { eventually } from "../support/eventually.ts"
 import { makeAuthority } from "../support/network/certificates.ts"
 import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
+import { logTo, SILENT } from "../support/telemetry/logLines.ts"
 
 const authority = makeAuthority()
 const HOST = "127.0.0.1"
@@ -30,8 +31,8 @@ const makeGroup = async () => {
   const lines: Array<string> = []
   const started: Array<{ readonly stop: () => Promise<void> }> = []
   const start = async (id: number, dataDir: string, options: Partial<CrashStartOptions>) => {
-    const onWarning = (line: string): void => void lines.push(line)
-    const node = await seats.start({ nodes, id, dataDir, onWarning, ...options })
+    const logger = logTo(lines)
+    const node = await seats.start({ nodes, id, dataDir, logger, ...options })
     started.push(node)
     return node
   }
@@ -101,7 +102,7 @@ it("a replica keeps its state when TLS is enabled and then disabled again", asyn
   const [port] = await findFreePorts(1)
   const options = { nodes: `${HOST}:${port}`, dataDir: makeTempDir() }
   for (const tls of [undefined, makeTlsFiles(), undefined]) {
-    const node = await seats.start({ ...options, tls, onWarning: () => {} })
+    const node = await seats.start({ ...options, tls, logger: SILENT })
     assert.strictEqual(await node.book({ seat: "1A", user: `${tls?.cert}` }), "undefined")
     await node.stop()
   }

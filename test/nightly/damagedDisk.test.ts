@@ -9,6 +9,7 @@ import type { ChangeRequest } from "../../gen/paxos/v1/members_pb.ts"
 import { runRecover } from "../support/cli.ts"
 import { eventually } from "../support/eventually.ts"
 import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
+import { logTo } from "../support/telemetry/logLines.ts"
 
 const shop = replicated({
   name: "shop",
@@ -81,8 +82,8 @@ class Cluster {
   }
 
   async start(id: number, dataDir = this.path(id), signal?: AbortSignal) {
-    const onWarning = (line: string) => void this.warnings.push(line)
-    const replica = await shop.start({ nodes: this.nodes, id, dataDir, onWarning, signal })
+    const logger = logTo(this.warnings)
+    const replica = await shop.start({ nodes: this.nodes, id, dataDir, logger, signal })
     onTestFinished(() => replica.stop())
     return replica
   }

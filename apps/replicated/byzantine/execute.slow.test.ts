@@ -5,8 +5,8 @@ import { executeByzantine } from "../../../apps/replicated/byzantine/execute.ts"
 import { runDeterministic } from "../../../apps/replicated/deterministic.ts"
 import { digestCall } from "../../../apps/replicated/idempotency.ts"
 import { RejectedError, replicated } from "../../../apps/replicated/index.ts"
+import { formatEntry } from "../../../apps/replicated/log.ts"
 import { findResult, getState, type Machine } from "../../../apps/replicated/stateMachine.ts"
-import { makeExceptionHandler } from "../../../apps/replicated/warnings.ts"
 import { CommandRequestSchema } from "../../../gen/replicated/v1/replicated_pb.ts"
 import { encodeState } from "../../../src/state/stateCodec.ts"
 
@@ -40,7 +40,7 @@ class Node {
   private readonly application
   private readonly machine: Machine<unknown>
   constructor({ program }: { readonly program: object }, machine?: Machine<unknown>) {
-    const warn = makeExceptionHandler((line) => this.warnings.push(line))
+    const warn = (line: string, err: unknown) => this.warnings.push(formatEntry({ err }, line))
     this.application = executeByzantine<unknown>(program as never, () => {}, warn)
     this.machine = machine ?? this.application.initial()
   }

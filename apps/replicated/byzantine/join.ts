@@ -10,6 +10,7 @@ import { create } from "@bufbuild/protobuf"
 import type * as Context from "effect/Context"
 import type * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
+import * as Logger from "effect/Logger"
 import * as ManagedRuntime from "effect/ManagedRuntime"
 import {
   type ExecutionResult,
@@ -34,6 +35,8 @@ import { pause, startTimer } from "../clock.ts"
 import { OutcomeUnknownError, toError } from "../errors.ts"
 import { digestCall } from "../idempotency.ts"
 import { makeInspection } from "../inspection.ts"
+import type { Log } from "../log.ts"
+import { makeNodeLogger } from "../nodeLog.ts"
 import type { Platform } from "../platform.ts"
 import {
   ALL_REPLICAS,
@@ -45,7 +48,6 @@ import {
 import { type RunningReplica, runReplica } from "../runReplica.ts"
 import type { Machine } from "../stateMachine.ts"
 import type { Program } from "../versions.ts"
-import { makeExceptionHandler } from "../warnings.ts"
 import { describeCaller, getRejection, makePreflight } from "./admission.ts"
 import { detectDivergence } from "./divergence.ts"
 import { type ByzantineMachine, executeByzantine } from "./execute.ts"
@@ -63,8 +65,7 @@ interface ByzantineOptions {
   readonly bootstrap: boolean | undefined
   readonly context: Context.Context<never>
   readonly platform: Platform
-  /** Receives warnings about the replica's stored data. */
-  readonly report: (line: string) => void
+  readonly log: Log
 }
 
 const formatReplaceCommand = (group: string, self: number): string =>
@@ -92,16 +93,15 @@ export const joinByzantineGroup = async <State>(
   program: Program<State>,
   options: ByzantineOptions
 ): Promise<RunningReplica<State>> => {
-  const { group, id: self, dataDir, key, context, platform, report } = options
+  const { group, id: self, dataDir, key, context, platform, log } = options
   const stopping = new AbortController()
   let isReady = false
   let latest: Machine<State> | undefined
   const reportDivergence = (commands: ReadonlyArray<string>): void =>
-    report(
+    log.error(
       `replica state diverged after ${commands.join(", ")}: commands must be deterministic; ` +
         'test them with checkReplicated and faults: "byzantine"'
     )
-  const warn = makeExceptionHandler(report)
   const stateMachine = executeByzantine(
     program,
     (machine) => {
@@ -110,14 +110,14 @@ export const joinByzantineGroup = async <State>(
     },
     (line, thrown) => {
       // Until it is ready, the replica is replaying old commands, whose warnings are not new.
-      if (isReady) warn(line, thrown)
+      if (isReady) log.exception(line, thrown)
     }
   )
   const { protocol, calls, addresses } = makeConsensus(
     program,
     stateMachine,
     group,
-    { key, self },
+    { key, self, log },
     platform
   )
   const config = (): GroupConfig => platform.readJson(group) as GroupConfig
@@ -125,7 +125,7 @@ export const joinByzantineGroup = async <State>(
   const replica: ServiceReplica<State> = new ServiceReplica(
     program,
     new ByzantineGroupPort(self, stopping.signal, calls),
-    warn
+    log.exception
   )
   const inspection = makeInspection(replica, {
     name: config().group,
@@ -137,7 +137,7 @@ export const joinByzantineGroup = async <State>(
   return runReplica({
     replica,
     context,
-    report,
+    log,
     stopping,
     protocols: [
       detectDivergence(
@@ -216,7 +216,8 @@ const makeConsensus = (
   const addresses = [...parsed.addresses.values()]
   const { key, self = 0, learner = learners && findLearner(learners, self) } = client
   const links = NodeGroup.layerFile(group, { key, learner, watch: true }).pipe(
-    Layer.provide(Layer.succeed(HostPorts, ports))
+    Layer.provide(Layer.succeed(HostPorts, ports)),
+    Layer.provideMerge(client.log ? Logger.layer([makeNodeLogger(client.log)]) : Layer.empty)
   )
   const makeCalls = <R>(
     runtime: ManagedRuntime.ManagedRuntime<R, unknown>,
@@ -259,6 +260,7 @@ const makeConsensus = (
 }
 
 interface ClientOptions {
+  readonly log?: Log
   readonly key?: string | undefined
   /** The ID of the replica that the client belongs to, if any. */
   readonly self?: number

@@ -9,11 +9,11 @@ import type { Disk } from "../../../src/base/ports.ts"
 import { formatCause, isDataLossError } from "../../../src/runtime/group/errors.ts"
 import { makeMembership } from "../../paxos/members.ts"
 import { makeInspection } from "../inspection.ts"
+import type { Log } from "../log.ts"
 import { ServiceReplica } from "../replica.ts"
 import { type RunningReplica, runReplica } from "../runReplica.ts"
 import { CurrentStartup } from "../startup.ts"
 import { type Program, readGauges } from "../versions.ts"
-import { makeExceptionHandler } from "../warnings.ts"
 import { Bootstrapper, resumeBootstrap } from "./bootstrap.ts"
 import type { ControlPlane } from "./controlPlane.ts"
 import { canRejoinAfter, watchForRemoval, withdraw } from "./departure.ts"
@@ -36,7 +36,7 @@ export const joinCrashGroup = <State>(
     listen,
     canBootstrap,
     context,
-    report
+    log
   }: {
     readonly data: Disk
     readonly control: ControlPlane
@@ -44,13 +44,13 @@ export const joinCrashGroup = <State>(
     /** Whether a new group may be bootstrapped without `quorate bootstrap`. */
     readonly canBootstrap: boolean
     readonly context: Context.Context<never>
-    readonly report: (line: string) => void
+    readonly log: Log
   }
 ): Promise<RunningReplica<State>> => {
   const { id, group, hasJoined } = identity
   const stopping = new AbortController()
   const port = new CrashGroupPort(id, group, stopping.signal)
-  const replica = new ServiceReplica(program, port, makeExceptionHandler(report))
+  const replica = new ServiceReplica(program, port, log.exception)
   const protocols = makeProtocols<State>({
     version: program.version,
     onApplied: (machine) => replica.onApplied(machine),
@@ -92,7 +92,7 @@ export const joinCrashGroup = <State>(
   return runReplica({
     replica,
     context,
-    report,
+    log,
     stopping,
     protocols: [...protocols, changes, inspection],
     member: [
@@ -123,10 +123,12 @@ export const joinCrashGroup = <State>(
     onStartFailed: async (error) => {
       if (!isJoining || canRejoinAfter(error)) return
       const startup = Context.get(context, CurrentStartup)
-      report(`withdrawing from the group after a failed start: ${getErrorMessage(error)}`)
+      log.warn(`withdrawing from the group after a failed start: ${getErrorMessage(error)}`)
       if (await withdraw(identity, control, startup.signal)) return
       const hint = `restart it, or run: npx quorate remove ${address} --endpoint HOST:PORT`
-      report(`failed to withdraw from the group: ${address} may count as a failed member; ${hint}`)
+      log.warn(
+        `failed to withdraw from the group: ${address} may count as a failed member; ${hint}`
+      )
     },
     onHalt: (failure) => {
       if (!isDataLossError(failure)) return
@@ -135,7 +137,7 @@ export const joinCrashGroup = <State>(
       try {
         saveIdentity(data, { ...identity, dataLoss: formatCause(failure) })
       } catch (error) {
-        report(`failed to quarantine stale data: ${getErrorMessage(error)}; replace the disk`)
+        log.warn(`failed to quarantine stale data: ${getErrorMessage(error)}; replace the disk`)
       }
     },
     onStopping: () => port.stepDown()

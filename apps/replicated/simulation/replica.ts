@@ -10,6 +10,7 @@ import type { Crypto } from "../../../src/base/ports.ts"
 import { nodeSha256 } from "../../../src/platform-node/keys/nodeCrypto.ts"
 import type { SimKeys } from "../../../src/testing/simulator/network/simKeys.ts"
 import { UNEXPECTED_ERROR } from "../errors.ts"
+import { formatEntry, type Logger } from "../log.ts"
 import type { Platform } from "../platform.ts"
 import type { Replica, ReplicatedService } from "../replicated.ts"
 import type { InternalStartOptions, StartOptions } from "../startOptions.ts"
@@ -146,14 +147,15 @@ export class SimReplica {
       scheduler.driver.after(RESTART_DELAY_MS, this.kill())
     }
     const halt = (error: unknown): void => ended("halted", error, this.mayFail)
+    const trace: Logger["info"] = (fields, message) => {
+      // Stacks contain file paths, which would make the trace depend on the machine.
+      const line = formatEntry(fields, message).split("\n  ", 2).join(": ")
+      if (line.includes(UNEXPECTED_ERROR)) scheduler.hiddenException = line
+      scheduler.trace(`${name}: ${line}`)
+    }
     const options: InternalStartOptions = {
       ...optionsFor(this),
-      onWarning: (warning) => {
-        // Stacks contain file paths, which would make the trace depend on the machine.
-        const line = warning.split("\n  ", 2).join(": ")
-        if (line.includes(UNEXPECTED_ERROR)) scheduler.hiddenException = line
-        scheduler.trace(`${name}: ${line}`)
-      },
+      logger: { info: trace, warn: trace, error: trace },
       platform: this.makePlatform(process)
     }
     process.dispatch(() =>

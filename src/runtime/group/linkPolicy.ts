@@ -94,18 +94,11 @@ export const checkListenAddress = (
   }
 }
 
-/**
- * Returns the warning that a node logs at startup if its links are plaintext.
- *
- * @param isSecure whether every link runs over TLS
- */
-export const getPlaintextWarning = (
-  { addresses, security }: AccessConfig,
-  isSecure = [...addresses.values()].every((address) => address.startsWith("https://"))
-): string | undefined => {
+/** Returns the warning that a node logs at startup if its links are plaintext. */
+export const getPlaintextWarning = ({ addresses, security }: AccessConfig): string | undefined => {
   if (security !== "plaintext") return undefined
   // TLS certificates can restrict who connects, but do not identify the caller as a given member.
-  if (isSecure) {
+  if ([...addresses.values()].every((address) => address.startsWith("https://"))) {
     const risk = "any client that can connect can impersonate any member or client"
     return `links are protected only by TLS, up to where it terminates: ${risk}`
   }

@@ -8,6 +8,16 @@ import type { ReplicaError } from "../group/errors.ts"
 import type { PenaltyConfig } from "./penaltyOptions.ts"
 import type { Reconfigurator } from "./Reconfigurator.ts"
 
+/** The membership and the leader of one epoch, as a node sees them. */
+export interface MemberStatus {
+  /** The number of the epoch, starting at 1. */
+  readonly epoch: number
+  /** The address of each member, by node ID. */
+  readonly addresses: ReadonlyMap<NodeId, string>
+  /** The leader's ID, 0 if there is no leader, or `undefined` in a leaderless protocol. */
+  readonly leader: NodeId | 0 | undefined
+}
+
 /**
  * The Effect service that describes the node that this process runs: its ID, disk, keys and
  * options. `Replica.layer` requires it. On Node.js, create it with `NodeGroup.layerMember` from
@@ -91,12 +101,10 @@ export class Member extends Context.Service<
      */
     readonly onHalt?: (failure: ReplicaError) => void
     /**
-     * Receives important warnings in addition to the logger, so that an application can display
-     * them. They cover equivocation, penalties, leader changes, events that handlers `report`, and
-     * a truncated or corrupt log. They also cover a member that `quorate recover` excluded making
-     * contact with the recovered group.
+     * Called when an epoch (version of the membership) becomes active on this node, and whenever
+     * that epoch's leader changes. During a membership change, two epochs can report their status.
      */
-    readonly onWarning?: (line: string) => void
+    readonly onStatus?: (status: MemberStatus) => void
     /**
      * Called when the node is no longer a member of the group, because the last epoch (version of
      * the membership) that included the node has ended.

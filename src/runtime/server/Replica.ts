@@ -103,7 +103,7 @@ const start = Effect.fnUntraced(function* (protocols: ReadonlyArray<Protocol<any
   for (const runtime of epochs.runtimes.values()) {
     print("Info", formatStartMessage(runtime, deps), { reason: "listening" })
   }
-  const notice = getPlaintextWarning(group, transport.isSecure)
+  const notice = transport.isSecure ? undefined : getPlaintextWarning(group)
   if (notice !== undefined) {
     print("Info", `node ${member.id}: ${notice}`, { reason: "plaintext" })
   }

@@ -41,6 +41,7 @@ import { randomBytes } from "../transport/clocks.ts"
 import { Gateway } from "./gateway.ts"
 import { HandlerFibers } from "./handlerFibers.ts"
 import { HostBinding } from "./hostBinding.ts"
+import type { MemberStatus } from "./Member.ts"
 import { toPenaltyOptions } from "./penaltyOptions.ts"
 import { ReplicaClient } from "./replicaClient.ts"
 import type { SharedHost } from "./SharedHost.ts"
@@ -187,8 +188,14 @@ export class EpochRuntime {
       }
     })
     const { log } = this
+    let reported: MemberStatus | undefined
     const tick = (): void => {
       monitor.tick(getPreciseMs())
+      const isNews = reported === undefined || reported.leader !== monitor.leader
+      if (isNews && ["active", "closing"].includes(this.options.state() ?? "")) {
+        reported = { epoch: group.epoch, addresses: group.addresses, leader: monitor.leader }
+        member.onStatus?.(reported)
+      }
       const warning = checkCheckpointSize(log?.stateBytes ?? 0, limits.fetchBytesMax)
       if (warning !== undefined)
         host.reporter.log(warning, { ...annotations, reason: "state_nearly_full" })
@@ -228,7 +235,6 @@ export class EpochRuntime {
   private warn(reason: string, line: string): void {
     const { print, member } = this.options.deps
     print("Warn", `node ${member.id}: ${line}`, { reason })
-    member.onWarning?.(line)
   }
 
   /** Serves the node at its host's address, and connects it to the other members. */
@@ -312,7 +318,6 @@ export class EpochRuntime {
         wal: this.log,
         keyring,
         makeCore,
-        warn: member.onWarning,
         penalties: toPenaltyOptions(member.penalties ?? {}, group.security !== "plaintext"),
         getCaller: (name) => getCaller(group, name, signer?.publicKey),
         ports: {

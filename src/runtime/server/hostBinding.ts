@@ -34,8 +34,6 @@ export interface HostBindingOptions
   readonly host: Host
   readonly group: Group["Service"]
   readonly transport: Transport["Service"]
-  /** Receives the log lines of incidents, in addition to the host's logger. */
-  readonly warn?: ((line: string) => void) | undefined
   /** The ports that the caller implements. The binding supplies the remaining ports. */
   readonly ports: Pick<EndpointPorts, "run" | "interrupt" | "halt" | "epoch" | "onEpochEnded">
 }
@@ -60,15 +58,12 @@ export class HostBinding {
   /** @throws ProtocolDefinitionError if a protocol is invalid */
   constructor(options: HostBindingOptions) {
     this.options = options
-    const { group, self, host, warn } = options
+    const { group, self, host } = options
     this.group = group
     this.incidents = new IncidentReporter({
       members: group.system.members,
       nowMs: this.clock.nowMs,
-      print: (line, about) => {
-        host.warn(line, { ...about, group: group.name, node: self })
-        warn?.(line)
-      }
+      print: (line, about) => host.warn(line, { ...about, group: group.name, node: self })
     })
     this.dialer = new PeerDialer(options)
     this.fetches = new PeerFetcher(options, () => this.node)

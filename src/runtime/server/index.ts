@@ -14,7 +14,7 @@
 export type { Connection, ConnectionEvents, Packet } from "../../base/ports.ts"
 export { ReplicaError, StorageError } from "../group/errors.ts"
 export type { HostServices, Listener } from "../transport/Transport.ts"
-export { Member } from "./Member.ts"
+export { Member, type MemberStatus } from "./Member.ts"
 export type { EpochInfo, Reconfigurator } from "./Reconfigurator.ts"
 /** Runs a node of a group as an Effect layer. */
 export * as Replica from "./Replica.ts"

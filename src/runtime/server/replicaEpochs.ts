@@ -490,9 +490,11 @@ export class ReplicaEpochs implements Reconfigurator {
     else member.onHalt?.(failure)
   }
 
+  /** Logs a warning about possibly lost writes, which the rate limit must never suppress. */
   private warnExcluded(line: string): void {
-    this.report(line)
-    this.parts.member.onWarning?.(line)
+    const { parts, group, self } = this
+    const annotations = { reason: "epoch", group: group.name, node: self }
+    parts.sharedHost.host.warn(`group ${group.name}: ${line}`, annotations)
   }
 
   /** Calls `onLeave` if this node no longer participates in any epoch. */

@@ -10,8 +10,8 @@ const LOGGERS = new Map<string | undefined, Logger.Logger<unknown, void>>([
 ])
 
 /**
- * `QUORATE_LOG=json` prints each log line as JSON. `QUORATE_LOG=text` prints plain text, including
- * the logs of `quorate/replicated` replicas. `OTEL_EXPORTER_OTLP_ENDPOINT` enables trace export.
+ * `QUORATE_LOG=json` prints each log line as JSON. `QUORATE_LOG=text` prints plain text.
+ * `OTEL_EXPORTER_OTLP_ENDPOINT` enables trace export.
  */
 export const layerEnvironment = (env: NodeJS.ProcessEnv): Layer.Layer<never> => {
   const { QUORATE_LOG: log, OTEL_EXPORTER_OTLP_ENDPOINT, OTEL_EXPORTER_OTLP_TRACES_ENDPOINT } = env

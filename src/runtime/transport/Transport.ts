@@ -264,7 +264,8 @@ export class Transport extends Context.Service<
      */
     readonly dial: (address: string, events: ConnectionEvents, key?: Uint8Array) => Connection
     /**
-     * Whether every connection uses TLS, even to addresses that do not request it.
+     * Whether the transport itself encrypts every connection and authenticates both ends, even to
+     * addresses that do not request TLS. A node then logs no warning about plaintext links.
      *
      * @defaultValue false
      */

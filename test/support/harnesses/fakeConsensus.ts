@@ -6,6 +6,7 @@ import { create, type Message } from "@bufbuild/protobuf"
 import { executeByzantine } from "../../../apps/replicated/byzantine/execute.ts"
 import { ByzantineGroupPort } from "../../../apps/replicated/byzantine/join.ts"
 import { makeLogMachine } from "../../../apps/replicated/crash/protocol.ts"
+import { formatEntry } from "../../../apps/replicated/log.ts"
 import {
   type CallOptions,
   type CommandRequest,
@@ -15,7 +16,6 @@ import {
 } from "../../../apps/replicated/replica.ts"
 import type { Machine } from "../../../apps/replicated/stateMachine.ts"
 import type { Program } from "../../../apps/replicated/versions.ts"
-import { makeExceptionHandler } from "../../../apps/replicated/warnings.ts"
 import {
   CommandRequestSchema,
   EntriesSchema,
@@ -95,7 +95,7 @@ export class FakeConsensus<State> {
     const base = this.mode === "crash" ? this.crashPort(id) : this.byzantinePort(id)
     const forward: GroupPort["forward"] = (to, order) => base.forward(to, (this.lastOrder = order))
     const port = { ...base, forward }
-    const warn = makeExceptionHandler((line) => this.warnings.push(line))
+    const warn = (line: string, err: unknown) => this.warnings.push(formatEntry({ err }, line))
     const instance = new ServiceReplica(program, port, warn)
     const follow = (machine: Machine<State>) => instance.onApplied(machine)
     const application =

@@ -1,4 +1,6 @@
 /** The program of a bank replica. */
+
+import { Console } from "node:console"
 import { OutcomeUnknownError, RejectedError } from "quorate/replicated"
 import { publish, serve } from "../core/workerApi.ts"
 import { makeBank, type ObservedOperation, summarize } from "./bank.ts"
@@ -41,8 +43,8 @@ setInterval(async () => {
   publish<Status>({ isReady: response?.status === 200, ticks })
 }, PROBE_MS).unref()
 
-const onWarning = (line: string): void => console.error(line)
-const node = await makeBank(version).start({ ...options, metrics, onWarning })
+const logger = new Console(process.stderr)
+const node = await makeBank(version).start({ ...options, metrics, logger })
 node.stopped.catch(({ message }) => {
   console.error(message)
   process.exit(1)
