@@ -20,7 +20,7 @@ type EffectCommand<Call> = Call extends (
 export interface EffectReplica<State, C> {
   /**
    * The service's commands. They fail with `RejectedError` or `OutcomeUnknownError`; any other
-   * error becomes a defect.
+   * error becomes a defect. Interrupting a command stops its retries, but it may still execute.
    */
   readonly run: { readonly [Name in keyof C]: EffectCommand<Replica<State, C>[Name]> }
   /** The underlying promise-based replica, for reads, the change feed and leader election. */
@@ -79,7 +79,10 @@ const toEffectCommands = <State, C extends Commands<State>>(
     name,
     (input: unknown, options?: CallOptions) =>
       Effect.tryPromise({
-        try: () => calls[name]!(input, options),
+        try: (interrupted) => {
+          const signal = AbortSignal.any([interrupted, options?.signal ?? interrupted])
+          return calls[name]!(input, { ...options, signal })
+        },
         catch: (error) => error
       }).pipe(
         Effect.catch((error) =>

@@ -1,6 +1,6 @@
 /** Validates the input of commands against their schemas and the size limit. */
 import { encodeState, NotSerializableError } from "../../src/state/stateCodec.ts"
-import { RejectedError } from "./errors.ts"
+import { RejectedError, type ValidationIssue } from "./errors.ts"
 import { readAll, trackReads } from "./inputFields.ts"
 
 /**
@@ -36,7 +36,8 @@ export type CheckedCommand<State, Input, Output, Result> = {
 /**
  * Adds input validation to a command. Both the caller's replica and the replica that executes the
  * command validate the input, which must be plain data. A call fails with `RejectedError` (status
- * 400) if the input is invalid or has a field that the schema would drop.
+ * 400) if the input is invalid or has a field that the schema would drop. The error's `issues`
+ * list the path and the message of each violation.
  *
  * @param schema a Standard Schema. In Byzantine mode, it must validate synchronously.
  * @param run the command, which receives the schema's output
@@ -67,25 +68,30 @@ export const hasSchema = (command: object): command is WithSchema => "schema" in
 /**
  * Returns the schema's output, or a promise of it if the schema is asynchronous.
  *
- * @throws InvalidInputError if the schema reports issues
- * @throws RejectedError if the schema ignores a field of the input
+ * @throws RejectedError with `issues` if the schema rejects the input or ignores one of its fields
  */
 export const validate = ({ schema }: WithSchema, rawInput: unknown): unknown => {
   const { input, unread } = trackReads(rawInput)
   const outputOf = (checked: ValidationResult<unknown>): unknown => {
     if (checked.issues !== undefined)
-      throw new InvalidInputError(checked.issues.map(formatIssue).join("; "), 400)
+      throw makeInputError(checked.issues.slice(0, ISSUES_MAX).map(normalizeIssue))
     readAll(checked.value)
     const field = unread()
     if (field === undefined) return checked.value
-    throw new RejectedError(`unknown field "${field}": remove it, or add it to the schema`, 400)
+    const message = `unknown field "${field}": remove it, or add it to the schema`
+    throw makeInputError([{ path: field.split("."), message }], message)
   }
   const checked = schema["~standard"].validate(input)
   return checked instanceof Promise ? checked.then(outputOf) : outputOf(checked)
 }
 
-/** A schema violation. Its message comes from the schema library, and can vary between versions. */
-export class InvalidInputError extends RejectedError {}
+const ISSUES_MAX = 100
+
+/** Creates the error for input that violates a command's schema. */
+export const makeInputError = (
+  issues: ReadonlyArray<ValidationIssue>,
+  message = issues.map(formatIssue).join("; ")
+): RejectedError => Object.assign(new RejectedError(message, 400), { issues })
 
 /** Like {@link validate}, but for Byzantine mode, where validation is part of consensus. */
 export const validateSync = (command: WithSchema, input: unknown): unknown => {
@@ -133,7 +139,14 @@ const encodeInput = (input: unknown): Uint8Array => {
   }
 }
 
-const formatIssue = ({ message, path = [] }: Issue): string => {
-  const location = path.map((part) => String(typeof part === "object" ? part.key : part)).join(".")
-  return location === "" ? message : `${location}: ${message}`
-}
+/** Drops what is specific to a schema library, such as the invalid values themselves. */
+const normalizeIssue = ({ message, path = [] }: Issue): ValidationIssue => ({
+  path: Array.from(path, (part) => {
+    const key = typeof part === "object" ? part.key : part
+    return typeof key === "number" ? key : String(key)
+  }),
+  message
+})
+
+const formatIssue = ({ message, path }: ValidationIssue): string =>
+  path.length === 0 ? message : `${path.join(".")}: ${message}`

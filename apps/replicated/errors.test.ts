@@ -1,9 +1,8 @@
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
-import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
 import { FailureSchema } from "../../gen/replicated/v1/replicated_pb.ts"
 import { CODES } from "../../src/base/errorCode.ts"
-import { OutcomeUnknownError, RejectedError, toError, toFailure } from "./errors.ts"
+import { declareErrors, OutcomeUnknownError, RejectedError, toError, toFailure } from "./errors.ts"
 
 it.each([
   [undefined, "aborted", 409],
@@ -28,16 +27,37 @@ it("RejectedError keeps its code and status on the way to another replica", () =
     const sent = new RejectedError("no", given)
     const bytes = toBinary(FailureSchema, create(FailureSchema, toFailure(sent)))
     const { code, statusCode } = sent
-    expect(toError(fromBinary(FailureSchema, bytes))).toMatchObject({ code, statusCode })
+    expect(toError(fromBinary(FailureSchema, bytes), {})).toMatchObject({ code, statusCode })
   }
 })
 
-it("the errors of a replicated service round-trip through their schemas", () => {
-  const codec = Schema.toCodecJson(Schema.Union([RejectedError, OutcomeUnknownError]))
-  for (const error of [new RejectedError("no", 402), new OutcomeUnknownError("timed out")]) {
-    const decoded = Schema.decodeSync(codec)(Schema.encodeSync(codec)(error))
-    const { constructor: type, message, code, statusCode } = error
-    expect(decoded).toBeInstanceOf(type)
-    expect(decoded).toMatchObject({ message, code, statusCode })
-  }
+it("instanceof recognizes the errors of another copy of the library and the service", async () => {
+  const copy: typeof import("./errors.ts") = await import(`${"./errors.ts"}?copy`)
+  expect(copy.RejectedError).not.toBe(RejectedError)
+  class Full extends RejectedError {}
+  class Reloaded extends copy.RejectedError {}
+  class Foreign extends RejectedError {}
+  class Undeclared extends RejectedError {}
+  declareErrors("rooms", { Full })
+  copy.declareErrors("rooms", { Full: Reloaded })
+  declareErrors("seats", { Full: Foreign })
+  const types = [RejectedError, Full, Foreign, Undeclared, OutcomeUnknownError]
+  const typesOf = (value: unknown) => types.filter((type) => value instanceof type)
+  expect(typesOf(new Reloaded("no"))).toEqual([RejectedError, Full])
+  expect(typesOf(new copy.RejectedError("no"))).toEqual([RejectedError])
+  expect(typesOf(new copy.OutcomeUnknownError("late"))).toEqual([OutcomeUnknownError])
+  expect([null, "no", new Error("no")].flatMap(typesOf)).toEqual([])
+})
+
+it("a caller that lacks the error's class receives a RejectedError with its name", () => {
+  class Full extends RejectedError {}
+  const error = toError(toFailure(new Full("no", 409, [1]), { Full }), {})
+  expect(error.constructor).toBe(RejectedError)
+  expect(error).toMatchObject({ name: "Full", data: [1] })
+})
+
+it("declareErrors rejects a class that does not extend RejectedError", () => {
+  expect(() => declareErrors("rooms", { Full: RangeError as never })).toThrow(
+    'invalid "errors.Full": expected a subclass of RejectedError'
+  )
 })

@@ -6,7 +6,7 @@
 export type { ReadOnly } from "../../src/runtime/protocol/stateful.ts"
 export { type KeyRange, Table } from "../../src/state/Table.ts"
 export { type CheckedCommand, command, type InputSchema } from "./command.ts"
-export { OutcomeUnknownError, RejectedError } from "./errors.ts"
+export { OutcomeUnknownError, RejectedError, type ValidationIssue } from "./errors.ts"
 export type { Logger } from "./log.ts"
 export type { CallOptions } from "./replica.ts"
 export {
@@ -17,5 +17,6 @@ export {
   replicated,
   type ServiceClient
 } from "./replicated.ts"
+export type { ChangesOptions, ReadOptions, WaitOptions } from "./signals.ts"
 export type { ByzantineStartOptions, CrashStartOptions, StartOptions } from "./startOptions.ts"
 export { type Index, type IndexKey, type IndexRange, indexBy } from "./state/secondaryIndex.ts"

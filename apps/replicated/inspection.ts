@@ -24,6 +24,7 @@ import { Table } from "../../src/state/Table.ts"
 import { RejectedError } from "./errors.ts"
 import { type Export, Exports, makeThrottle } from "./inspectionLimits.ts"
 import { type ServiceReplica, STALENESS_MS_MAX } from "./replica.ts"
+import { makeCancelable } from "./signals.ts"
 import { isRecord } from "./state/patches.ts"
 
 /** The information about its group that a replica reports to inspection clients. */
@@ -196,7 +197,9 @@ const takeEntries = (part: Record<string, unknown>, count: number) =>
 
 const makeFollow = <State>(replica: ServiceReplica<State>) => {
   let subscribers = 0
-  return async function* (): AsyncGenerator<MessageInitShape<typeof ExecutedCommandSchema>, void> {
+  async function* follow(
+    signal: AbortSignal
+  ): AsyncGenerator<MessageInitShape<typeof ExecutedCommandSchema>, void> {
     if (subscribers === SUBSCRIBERS_MAX)
       throw new RejectedError(
         `too many clients are following (limit: ${SUBSCRIBERS_MAX}): retry later`,
@@ -204,7 +207,7 @@ const makeFollow = <State>(replica: ServiceReplica<State>) => {
       )
     subscribers++
     try {
-      for await (const change of replica.changes(replica.position))
+      for await (const change of replica.changes(replica.position, signal))
         yield "reset" in change
           ? { index: BigInt(change.index) }
           : {
@@ -213,8 +216,8 @@ const makeFollow = <State>(replica: ServiceReplica<State>) => {
               result: encodeState(change.result)
             }
     } finally {
-      // A canceled request gets here only after the next command, and holds memory until then.
       subscribers--
     }
   }
+  return () => makeCancelable(undefined, follow)
 }

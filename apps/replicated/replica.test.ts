@@ -1,6 +1,6 @@
 import { expect, it } from "vitest"
 import { encodeState } from "../../src/state/stateCodec.ts"
-import { OutcomeUnknownError, RejectedError } from "./errors.ts"
+import { OutcomeUnknownError, RejectedError, toFailure } from "./errors.ts"
 import { type GroupPort, ServiceReplica } from "./replica.ts"
 import { applyEntry, makeMachine } from "./stateMachine.ts"
 
@@ -94,10 +94,10 @@ it.each([429, 503])(
       pause: async () => {},
       forward: async () => {
         if (++attempts === 1) throw new Error("connection lost")
-        return attempts === 2 ? { kind: "failed", error } : { kind: "expired" }
+        return attempts === 2 ? { kind: "failed", failure: toFailure(error) } : { kind: "expired" }
       }
     })
-    await expect(replica.call("book", encodeState(null), {}, "1")).rejects.toBe(error)
+    await expect(replica.call("book", encodeState(null), {}, "1")).rejects.toEqual(error)
     expect(attempts).toBe(2)
   }
 )

@@ -21,15 +21,18 @@ import { decodeState } from "../../src/state/stateCodec.ts"
 import type { Entry } from "./entry.ts"
 import {
   type ExceptionHandler,
+  type Failure,
   HistoryExpiredError,
   hideException,
   OutcomeUnknownError,
   RejectedError,
-  toError
+  toError,
+  toFailure
 } from "./errors.ts"
 import { KEY_TTL_MS_DEFAULT, makeKeyedCallId } from "./idempotency.ts"
 import { digestSource } from "./inputFields.ts"
 import { formatPosition, parsePosition } from "./position.ts"
+import { makeCancelable, type ReadOptions, raceSignal, shareNextCall, Waiters } from "./signals.ts"
 import {
   ENTRY_BYTES_MAX,
   findCallIndex,
@@ -81,7 +84,9 @@ export interface CommandRequest {
 export type Outcome =
   | { readonly kind: "executed"; readonly index: number }
   /** The command threw, and changed nothing. The error is safe to show to the caller. */
-  | { readonly kind: "failed"; readonly error: Error }
+  | { readonly kind: "failed"; readonly failure: Failure }
+  /** The command may have been executed, and a retry would not show whether it was. */
+  | { readonly kind: "unknown"; readonly message: string }
   /** The replica cannot execute the command now, usually because it is not the leader. Retry. */
   | { readonly kind: "notLeader" }
   /** The history no longer reaches back to `sinceIndex`, so the command may have been executed. */
@@ -145,6 +150,11 @@ export interface CallOptions {
    * `RejectedError` if leadership has moved since the job started.
    */
   readonly fencingToken?: number | undefined
+  /**
+   * Cancels the call, which then rejects with the signal's reason. A command that has already been
+   * sent may still execute, as it may after `OutcomeUnknownError`.
+   */
+  readonly signal?: AbortSignal | undefined
 }
 const TIMEOUT_MS = 10_000
 /** The maximum time for which a replica that is shutting down waits for calls in flight. */
@@ -183,7 +193,9 @@ export class ServiceReplica<State> {
   private readonly outcomeListeners = new Map<string, Array<(outcome: Outcome) => void>>()
   /** The callers that are waiting for this replica to apply an index. */
   private indexWaiters: Array<IndexWaiter> = []
-  private nextApply: PromiseWithResolvers<void> | undefined
+  /** The callers that are waiting for this replica to apply any entry, or to close. */
+  private readonly applyWaiters = new Waiters()
+  private readonly readIndex = shareNextCall(() => this.group.readIndex())
   /** For each call in flight, a function that fails the call. */
   private readonly pendingCalls = new Set<(reason: Error) => void>()
   /** The reason for which this replica has closed, if it has. */
@@ -231,7 +243,7 @@ export class ServiceReplica<State> {
       if (executedAt !== undefined) this.settle(call, { kind: "executed", index: executedAt })
     }
     this.term?.onApplied()
-    this.notifyApplied()
+    this.applyWaiters.resolve()
   }
 
   /** Resolves when this replica has applied the entry at `index`. */
@@ -258,47 +270,40 @@ export class ServiceReplica<State> {
   }
 
   /** Resolves when this replica has applied every entry that was committed before the call. */
-  async catchUp(): Promise<void> {
-    await this.waitForIndex(await this.readIndex())
+  async catchUp(signal?: AbortSignal): Promise<void> {
+    await raceSignal(this.waitForIndex(await this.readIndex(signal)), signal)
   }
 
   /**
    * Resolves once the local state may be used for a linearizable read.
    * @throws OutcomeUnknownError if no quorum responds in time, or if the replica has stopped
    */
-  async confirmRead(): Promise<void> {
-    if (await this.catchUpWithin(TIMEOUT_MS)) return
+  async confirmRead({ timeoutMs = TIMEOUT_MS, signal }: ReadOptions = {}): Promise<void> {
+    if (await this.catchUpWithin(timeoutMs, signal)) return
     if (this.closed instanceof OutcomeUnknownError) throw this.closed
     const reason = this.closed?.message ?? "timed out waiting for a quorum of replicas"
     throw new OutcomeUnknownError(`read failed: ${reason}`)
   }
 
-  /** Like {@link catchUp}, but returns false if it fails or takes more than `ms` milliseconds. */
-  async catchUpWithin(ms: number): Promise<boolean> {
-    const { promise, resolve } = Promise.withResolvers<boolean>()
-    const cancel = this.group.startTimer(ms, () => resolve(false))
-    this.catchUp().then(
-      () => resolve(true),
-      () => resolve(false)
-    )
-    return promise.finally(cancel)
-  }
-
-  /**
-   * Batches read-index requests. Callers share the next request rather than the one in flight,
-   * which may miss entries that were committed before they called.
-   */
-  private readIndex(): Promise<number> {
-    const startRead = (): Promise<number> => {
-      this.currentRead = this.nextRead
-      this.nextRead = undefined
-      return this.group.readIndex()
+  /** Like {@link catchUp}, but retries. Returns false after `ms` milliseconds, or once closed. */
+  async catchUpWithin(ms: number, signal?: AbortSignal): Promise<boolean> {
+    const over = new AbortController()
+    const cancel = this.group.startTimer(ms, () => over.abort())
+    const isOver = () => over.signal.aborted || this.closed !== undefined
+    try {
+      while (!isOver()) {
+        const attempt = this.catchUp(over.signal).then(
+          () => true,
+          () => (isOver() ? undefined : this.group.pause())
+        )
+        if (await raceSignal(attempt, signal)) return true
+      }
+      return false
+    } finally {
+      cancel()
+      if (signal?.aborted) over.abort()
     }
-    this.nextRead ??= Promise.resolve(this.currentRead).then(startRead, startRead)
-    return this.nextRead
   }
-  private currentRead: Promise<number> | undefined
-  private nextRead: Promise<number> | undefined
 
   /** Resolves once the group has a state. Rejects if this program cannot migrate that state. */
   async ready(): Promise<void> {
@@ -323,7 +328,8 @@ export class ServiceReplica<State> {
     options: CallOptions = {},
     id?: string
   ): Promise<unknown> {
-    const { idempotencyKey, timeoutMs = TIMEOUT_MS, fencingToken = 0 } = options
+    const { idempotencyKey, timeoutMs = TIMEOUT_MS, fencingToken = 0, signal } = options
+    signal?.throwIfAborted()
     if (this.closed !== undefined || this.isDraining)
       throw new RejectedError(
         `replica has stopped or is shutting down: command "${name}" was not executed`,
@@ -359,7 +365,8 @@ export class ServiceReplica<State> {
       sourceDigest: digestSource(findCommand(this.program, name))
     }
     this.callWithRetry(request, retries.signal).then(resolve, reject)
-    return promise.finally(() => {
+    return raceSignal(promise, signal).finally(() => {
+      if (signal?.aborted) abortCall(signal.reason)
       cancel()
       this.pendingCalls.delete(abortCall)
     })
@@ -382,7 +389,7 @@ export class ServiceReplica<State> {
     for (const abortCall of this.pendingCalls) abortCall(reason)
     for (const { reject } of this.indexWaiters.splice(0)) reject(reason)
     for (const call of this.outcomeListeners.keys()) this.settle(call, { kind: "notLeader" })
-    this.notifyApplied()
+    this.applyWaiters.resolve()
   }
 
   private async callWithRetry(first: CommandRequest, signal: AbortSignal): Promise<unknown> {
@@ -405,7 +412,8 @@ export class ServiceReplica<State> {
       const outcome = await this.dispatch(request).catch(() => {
         request = { ...request, isRetry: true }
       })
-      if (outcome?.kind === "failed") throw outcome.error
+      if (outcome?.kind === "failed") throw toError(outcome.failure, this.program.errors)
+      if (outcome?.kind === "unknown") throw new OutcomeUnknownError(outcome.message)
       if (outcome === undefined || outcome.kind === "notLeader") {
         await this.group.pause()
         continue
@@ -417,7 +425,7 @@ export class ServiceReplica<State> {
         throw new OutcomeUnknownError(
           `outcome of command "${request.name}" is unknown: its deduplication record has expired`
         )
-      if (recorded.failure !== undefined) throw toError(recorded.failure)
+      if (recorded.failure !== undefined) throw toError(recorded.failure, this.program.errors)
       return recorded.result
     }
     return undefined
@@ -457,10 +465,10 @@ export class ServiceReplica<State> {
     } catch (error) {
       const name = `version ${this.program.version}`
       const shown = hideException("migration", name, error, this.warn)
-      if (!(shown instanceof RejectedError)) return { kind: "failed", error: shown }
+      if (!(shown instanceof RejectedError)) return { kind: "failed", failure: toFailure(shown) }
       // The migration was rejected, not the command, so the status code must not reach the caller.
       const problem = `failed to migrate the state to ${name}: ${shown.message}`
-      return { kind: "failed", error: new Error(problem) }
+      return { kind: "failed", failure: toFailure(new Error(problem)) }
     }
     return new Promise((resolve) => {
       this.addOutcomeListener(request.call, resolve)
@@ -520,7 +528,9 @@ export class ServiceReplica<State> {
       }
       if (fencingToken > 1 && waitedForToken !== fencingToken) {
         // The previous leader may be partitioned, and takes this long to notice and abort its job.
-        await new Promise<void>((resolve) => void this.group.startTimer(STALENESS_MS_MAX, resolve))
+        const { promise, resolve } = Promise.withResolvers<void>()
+        const cancel = this.group.startTimer(STALENESS_MS_MAX, resolve)
+        await raceSignal(promise, stopping).catch(cancel)
         waitedForToken = fencingToken
         continue
       }
@@ -578,23 +588,29 @@ export class ServiceReplica<State> {
   }
 
   /** Yields the current state and each later state. A slow consumer skips to the latest state. */
-  async *states(): AsyncGenerator<State, void> {
+  states(signal?: AbortSignal): AsyncGenerator<State, void> {
+    return makeCancelable(signal, (ended) => this.generateStates(ended))
+  }
+  private async *generateStates(signal: AbortSignal): AsyncGenerator<State, void> {
     while (this.closed === undefined) {
       const { state } = this
       yield state
-      while (state === this.state && this.closed === undefined) await this.waitForApply()
+      while (state === this.state && this.closed === undefined) await this.applyWaiters.wait(signal)
     }
   }
 
   /** Yields the commands after a position, or a reset if this group cannot continue from there. */
-  async *changes(after: string): AsyncGenerator<ChangeEvent<State>, void> {
+  changes(after: string, signal?: AbortSignal): AsyncGenerator<ChangeEvent<State>, void> {
+    return makeCancelable(signal, (ended) => this.generateChanges(after, ended))
+  }
+  private async *generateChanges(after: string, signal: AbortSignal) {
     const known = parsePosition(this.machine.lineage, after)
     // The position may come from a replica that is ahead of this replica.
-    if (known === undefined || known > this.machine.index) await this.catchUp()
+    if (known === undefined || known > this.machine.index) await this.catchUp(signal)
     for (let position = after; this.closed === undefined; ) {
       const { machine } = this
       const seen = parsePosition(machine.lineage, position)
-      if (seen === machine.index) await this.waitForApply()
+      if (seen === machine.index) await this.applyWaiters.wait(signal)
       else if (seen === undefined || seen > machine.index || !hasHistoryAfter(machine, seen)) {
         position = this.position
         yield { index: machine.index, position, reset: this.state }
@@ -626,20 +642,9 @@ export class ServiceReplica<State> {
   }
   /** Resolves when this replica next applies entries, or after `ms` milliseconds. */
   async waitForApplyWithin(ms: number): Promise<void> {
-    const { promise, resolve } = Promise.withResolvers<void>()
-    const cancel = this.group.startTimer(ms, resolve)
-    await Promise.race([promise, this.waitForApply()])
-    cancel()
-  }
-
-  /** Resolves when this replica next applies entries, or when it closes. */
-  private waitForApply(): Promise<void> {
-    this.nextApply ??= Promise.withResolvers()
-    return this.nextApply.promise
-  }
-  private notifyApplied(): void {
-    this.nextApply?.resolve()
-    this.nextApply = undefined
+    const timeout = new AbortController()
+    const cancel = this.group.startTimer(ms, () => timeout.abort())
+    await this.applyWaiters.wait(timeout.signal).then(cancel, () => {})
   }
 
   private settle(call: string, outcome: Outcome): void {
@@ -682,7 +687,10 @@ export class ServiceReplica<State> {
           call,
           thrown instanceof HistoryExpiredError
             ? { kind: "expired" }
-            : { kind: "failed", error: hideException("command", name, thrown, this.warn) }
+            : {
+                kind: "failed",
+                failure: toFailure(hideException("command", name, thrown, this.warn))
+              }
         ),
       onEnded: (calls) => {
         for (const call of calls) this.settle(call, { kind: "notLeader" })

@@ -24,7 +24,7 @@ import { checkInput, type InputSchema } from "./command.ts"
 import { canRejoinAfter, RemovedError } from "./crash/departure.ts"
 import { resolveIdentity, restrictToService } from "./crash/identity.ts"
 import { joinCrashGroup } from "./crash/join.ts"
-import { OutcomeUnknownError, toError } from "./errors.ts"
+import { declareErrors, type ErrorClasses, OutcomeUnknownError, toError } from "./errors.ts"
 import { digestCall, KEY_TTL_MS_DEFAULT, KEY_TTL_MS_MAX, makeKeyedCallId } from "./idempotency.ts"
 import { type Log, makeLog } from "./log.ts"
 import { makeNodeLogger } from "./nodeLog.ts"
@@ -33,6 +33,7 @@ import { FIRST_POSITION } from "./position.ts"
 import type { CallOptions } from "./replica.ts"
 import type { RunningReplica } from "./runReplica.ts"
 import { guardScheduled, runScheduler } from "./scheduled.ts"
+import type { ChangesOptions, ReadOptions, WaitOptions } from "./signals.ts"
 import type { ByzantineStartOptions, InternalStartOptions, StartOptions } from "./startOptions.ts"
 import { CurrentStartup, Startup } from "./startup.ts"
 import { layerSecret, layerTls, ReplicaTls } from "./tls.ts"
@@ -73,6 +74,12 @@ export interface Definition<State, C extends Commands<State>> {
    * `Math.random` are made deterministic for you.
    */
   readonly commands: C
+  /**
+   * The subclasses of `RejectedError` that the commands throw, such as `{ RoomFull }`. Every caller
+   * then receives an instance of the same class. Its constructor does not run again, so it must
+   * not have private fields.
+   */
+  readonly errors?: ErrorClasses
   /**
    * The version of the state's schema, a positive integer. When the shape of the state changes,
    * increment it and add a migration to `migrate`. In crash mode, the old version executes all
@@ -188,16 +195,16 @@ export type Replica<State, C> = { readonly [Name in keyof C]: Call<C[Name]> } & 
    * replica, before this call. For a local read that may be stale, use `state`.
    *
    * @param of selects the result from the state
-   * @throws OutcomeUnknownError if no quorum responds within 10 seconds, or if the replica has
-   * stopped
+   * @throws OutcomeUnknownError if no quorum responds in time, or if the replica has stopped
+   * @throws the signal's reason if `signal` aborts
    */
-  readonly read: <A>(of: (state: State) => A) => Promise<A>
+  readonly read: <A>(of: (state: State) => A, options?: ReadOptions) => Promise<A>
   /**
    * Yields the current state, then the new state after each change. A slow consumer skips
    * intermediate states, but always receives the latest one. Use `changes` to see every
-   * command.
+   * command. The iteration ends when `signal` aborts or the replica stops.
    */
-  readonly states: () => AsyncGenerator<State, void>
+  readonly states: (options?: WaitOptions) => AsyncGenerator<State, void>
   /**
    * Yields each committed command and its result, in log order.
    *
@@ -206,10 +213,9 @@ export type Replica<State, C> = { readonly [Name in keyof C]: Call<C[Name]> } & 
    * last 65,536 commands, up to 32 MiB), or when this group did not issue the position, for example
    * because the group has since been bootstrapped again, recovered or restored from a backup.
    *
-   * @param after the `position` of the last event that you processed, or 0 to start with the first
-   * command. By default the feed starts after the current `position`.
+   * The iteration ends when `signal` aborts or the replica stops.
    */
-  readonly changes: (after?: string | 0) => AsyncGenerator<CommandEvent<State, C>, void>
+  readonly changes: (options?: ChangesOptions) => AsyncGenerator<CommandEvent<State, C>, void>
   /**
    * Runs a job on the leader only, for leader election in your application. `job` starts whenever
    * this replica becomes the leader, and must return when its signal aborts. The signal also aborts
@@ -220,10 +226,12 @@ export type Replica<State, C> = { readonly [Name in keyof C]: Call<C[Name]> } & 
    * fencing token to its commands: `node.book(input, { fencingToken })`. They are rejected once
    * leadership has moved.
    *
-   * @returns a promise that resolves after `stop`, or rejects with the job's error
+   * @returns a promise that resolves once the job has returned after `stop` or after
+   * `options.signal` has aborted, or rejects with the job's error
    */
   readonly whileLeader: (
-    job: (signal: AbortSignal, fencingToken: number) => Promise<unknown>
+    job: (signal: AbortSignal, fencingToken: number) => Promise<unknown>,
+    options?: WaitOptions
   ) => Promise<void>
   /**
    * Shuts this replica down gracefully. It rejects new calls and waits up to five seconds for calls
@@ -364,6 +372,7 @@ export const replicated = <State, C extends Commands<State>>(
     scheduled,
     gauges,
     keyTtlMs,
+    errors: declareErrors(name, definition.errors),
     commands: guardScheduled(commands, scheduled) as C,
     ...(previous && { previous: previous.program, activeFromMs: activeFrom!.getTime() })
   }
@@ -461,7 +470,12 @@ export const replicated = <State, C extends Commands<State>>(
       return makeReplica(commands, running, options.group !== undefined)
     },
     connect: ({ group, ...client }) =>
-      makeServiceClient(commands, keyTtlMs, makeConsensusClient(program, group, client))
+      makeServiceClient(
+        commands,
+        keyTtlMs,
+        program.errors,
+        makeConsensusClient(program, group, client)
+      )
   }
 }
 
@@ -529,6 +543,7 @@ const NEVER_RETRIED = BigInt(Number.MAX_SAFE_INTEGER)
 const makeServiceClient = <C extends Commands<any>>(
   commands: C,
   keyTtlMs: number,
+  errors: ErrorClasses,
   { run, close }: ConsensusClient
 ): ServiceClient<C> => {
   const calls = Object.entries(commands).map(([name, command]) => [
@@ -544,7 +559,7 @@ const makeServiceClient = <C extends Commands<any>>(
         throw new OutcomeUnknownError(`${name}: ${error.message}`)
       })
       const failed = rejection ?? failure
-      if (failed !== undefined) throw toError(failed)
+      if (failed !== undefined) throw toError(failed, errors)
       return decodeState(result)
     }
   ])
@@ -599,13 +614,25 @@ const makeReplica = <State, C extends Commands<State>>(
     ...Object.fromEntries(calls),
     stop,
     stopped,
-    states: () => replica.states(),
-    changes: (after: string | 0 = replica.position) =>
-      replica.changes(after === 0 ? FIRST_POSITION : String(after)),
-    whileLeader: (job: (signal: AbortSignal, fencingToken: number) => Promise<unknown>) =>
-      replica.whileLeader(job, stopping, () => staleness?.isStale() === true),
-    read: async <A>(select: (state: State) => A) => {
-      await replica.confirmRead()
+    states: ({ signal }: WaitOptions = {}) => replica.states(signal),
+    changes: (options: ChangesOptions = {}) => {
+      // Ignoring a position that is passed directly would silently skip events.
+      if (typeof options !== "object")
+        throw new TypeError("invalid argument of changes(): expected { after, signal }")
+      const { after = replica.position, signal } = options
+      return replica.changes(after === 0 ? FIRST_POSITION : String(after), signal)
+    },
+    whileLeader: (
+      job: (signal: AbortSignal, fencingToken: number) => Promise<unknown>,
+      { signal = stopping }: WaitOptions = {}
+    ) =>
+      replica.whileLeader(
+        job,
+        AbortSignal.any([stopping, signal]),
+        () => staleness?.isStale() === true
+      ),
+    read: async <A>(select: (state: State) => A, options?: ReadOptions) => {
+      await replica.confirmRead(options)
       return select(replica.state)
     }
   }

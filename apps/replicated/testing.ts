@@ -14,6 +14,7 @@ import { encodeState } from "../../src/state/stateCodec.ts"
 import { formatReproduction } from "../../src/testing/report/reproduction.ts"
 import { CpuLimitError, runWithCpuLimit } from "./cpuLimit.ts"
 import { runDeterministic } from "./deterministic.ts"
+import { RejectedError, toError, toFailure } from "./errors.ts"
 import type { Definition } from "./replicated.ts"
 import type { Draw, Inputs as Draws } from "./simulation/clients.ts"
 import { formatValue } from "./simulation/observer.ts"
@@ -194,7 +195,8 @@ const checkDeterminism = (
         return runDeterministic(i, "", () => runWithCpuLimit(name, again, budget.guarded-- > 0))
       } catch (error) {
         if (error instanceof CpuLimitError) throw error
-        return { state, result: String(error) }
+        const shown = error instanceof RejectedError ? toError(toFailure(error), {}) : undefined
+        return { state, result: shown ? { error: String(shown), ...shown } : String(error) }
       }
     })
     if (!bytesEqual(encodeState(first), encodeState(second))) {

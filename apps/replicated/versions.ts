@@ -7,7 +7,7 @@
  */
 import { decodeState, encodeState } from "../../src/state/stateCodec.ts"
 import { hasSchema, validate } from "./command.ts"
-import { RejectedError } from "./errors.ts"
+import { type ErrorClasses, RejectedError, serializeRejection } from "./errors.ts"
 import { digestSource, trackReads } from "./inputFields.ts"
 import { type Box, makeBox, runInBox } from "./state/draft.ts"
 import { flushPatches, type Machine } from "./stateMachine.ts"
@@ -34,6 +34,8 @@ export interface Program<State> {
   readonly migrate: { readonly [version: number]: (old: any) => unknown }
   /** The commands, by name. */
   readonly commands: { readonly [name: string]: (state: State, input: any) => unknown }
+  /** The subclasses of `RejectedError` that callers can recognize. */
+  readonly errors?: ErrorClasses
   /** For each scheduled command, a function that returns when the command is due. */
   readonly scheduled?: Schedules<State>
   /** The retention time that this program requests for its callers' idempotency keys. */
@@ -67,7 +69,13 @@ export const bindCommand = <State>(
 ): ((draft: State) => unknown) => {
   const command = findCommand(program, name)
   if (command === undefined) throw unsupportedError(`has no command "${name}"`)
-  return (draft) => command(draft, input)
+  return (draft) => {
+    try {
+      return command(draft, input)
+    } catch (error) {
+      throw error instanceof RejectedError ? serializeRejection(error, program.errors) : error
+    }
+  }
 }
 
 /** Returns a function that decodes a fresh copy of the input, or throws if it is invalid. */

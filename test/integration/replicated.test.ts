@@ -199,14 +199,16 @@ describe("a replicated service", () => {
   it("streams changes from a past position, and resets on an unknown position", async () => {
     const [first, second] = (await startAll(3)) as [Seats, Seats]
     await first.book({ seat: "1A", user: "ann" })
-    const known = second.changes(0)
+    const known = second.changes({ after: 0 })
     const { value: booked } = await known.next()
     assert.deepInclude(booked, { command: "book", result: { seat: "1A", number: 1 } })
     const next = known.next()
     await first.book({ seat: "1B", user: "bob" })
     assert.deepInclude((await next).value, { command: "book", result: { seat: "1B", number: 2 } })
     // A position beyond the end of the log must come from a different group.
-    const { value: reset } = await first.changes(first.position.replace(/^\d+/, "99")).next()
+    const { value: reset } = await first
+      .changes({ after: first.position.replace(/^\d+/, "99") })
+      .next()
     assert.deepInclude(reset, { reset: first.state })
   })
 

@@ -121,8 +121,12 @@ it("the history's size limit counts call IDs and errors, which clients control",
   const node = new Node(first)
   for (let i = 0; i < 18; i++) node.run(`${i}`.padEnd(1_000_000), "book", i)
   assert.strictEqual(node.remembered, 16)
-  for (let i = 0; i < 34; i++) node.run(`${i}`, "?".repeat(1_000_000), i)
-  assert.strictEqual(node.remembered, 33)
+  const refuse = (_: object, text: string) => {
+    throw new RejectedError("no", 409, text)
+  }
+  const other = new Node(replicated({ name: "seats", state: () => ({}), commands: { refuse } }))
+  for (let i = 0; i < 2_100; i++) other.run(`${i}`, "refuse", "?".repeat(16_000))
+  assert.isAtMost(other.remembered, 2 ** 25 / 16_000)
 })
 
 describe("an upgrade in Byzantine mode", () => {

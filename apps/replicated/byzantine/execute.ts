@@ -12,7 +12,7 @@ import {
 } from "../../../gen/replicated/v1/replicated_pb.ts"
 import type { StateMachine } from "../../../src/runtime/protocol/StateMachine.ts"
 import { decodeState, EncodedValue } from "../../../src/state/stateCodec.ts"
-import { hasSchema, InvalidInputError, validateSync } from "../command.ts"
+import { hasSchema, makeInputError, validateSync } from "../command.ts"
 import { formatUnknownEntry } from "../crash/entries.ts"
 import { runDeterministic } from "../deterministic.ts"
 import type { Entry } from "../entry.ts"
@@ -208,8 +208,9 @@ const revalidateInput = (program: Program<any>, name: string, input: unknown): u
   try {
     return command !== undefined && hasSchema(command) ? validateSync(command, input) : input
   } catch (error) {
-    throw error instanceof InvalidInputError
-      ? new RejectedError("invalid input: it does not match the command's schema", 400)
-      : error
+    if (!(error instanceof RejectedError) || error.issues === undefined) throw error
+    // The issues vary between versions of the schema library, so replicas must not store them.
+    const message = "invalid input: it does not match the command's schema"
+    throw makeInputError([{ path: [], message }])
   }
 }

@@ -32,7 +32,6 @@ import { HetPaxos, hetpaxos } from "../../hetpaxos/protocol.ts"
 import { makeClient as makePbftClient } from "../../pbft/client.ts"
 import { Pbft, pbft } from "../../pbft/protocol.ts"
 import { pause, startTimer } from "../clock.ts"
-import { OutcomeUnknownError, toError } from "../errors.ts"
 import { digestCall } from "../idempotency.ts"
 import { makeInspection } from "../inspection.ts"
 import type { Log } from "../log.ts"
@@ -304,18 +303,16 @@ export class ByzantineGroupPort implements GroupPort {
       const reason = getRejection(error)
       if (reason === undefined) throw error
       const problem = `replicas rejected "${name}", but it may still execute after their upgrade`
-      return { kind: "failed", error: new OutcomeUnknownError(`${problem}: ${reason}`) }
+      return { kind: "unknown", message: `${problem}: ${reason}` }
     }
     const { index, rejection, expired } = response
     if (expired) return { kind: "expired" }
     if (rejection === undefined) return { kind: "executed", index: Number(index) }
-    if (!isRetry) return { kind: "failed", error: toError(rejection) }
+    if (!isRetry) return { kind: "failed", failure: rejection }
     // The group does not record rejections. An earlier attempt that timed out may still be in
     // flight, and nothing stops it from executing later, so this rejection is not final.
-    const error = new OutcomeUnknownError(
-      `command "${name}" timed out, and its retry failed: ${rejection.message}`
-    )
-    return { kind: "failed", error }
+    const message = `command "${name}" timed out, and its retry failed: ${rejection.message}`
+    return { kind: "unknown", message }
   }
   readonly makeCallId = (id: string, name: string, input: Uint8Array): string =>
     id + digestCall(name, input)

@@ -37,6 +37,14 @@ const PATCH_SHAPES = [
 ]
 const isPatchList = array((change) => PATCH_SHAPES.some((check) => check(change)))
 
+const isFailure = struct({
+  message: isString,
+  statusCode: isNumber,
+  code: optional(isString),
+  type: optional(isString),
+  fields: optional((value) => value instanceof Uint8Array)
+})
+
 const ENTRY_FIELDS: Record<keyof Entry, Check> = {
   id: isString,
   parent: isString,
@@ -48,7 +56,7 @@ const ENTRY_FIELDS: Record<keyof Entry, Check> = {
   part: optional(struct({ index: isNumber, bytes: (value) => value instanceof Uint8Array })),
   name: optional(isString),
   result: isAnything,
-  failure: optional(struct({ message: isString, statusCode: isNumber, code: optional(isString) })),
+  failure: optional(isFailure),
   termVersion: optional(isNumber)
 }
 

@@ -16,6 +16,7 @@ import { getLeader } from "../../paxos/state.ts"
 import { applyEntry, flushPatches, type Machine, makeMachine, recover } from "../stateMachine.ts"
 import type { Gauges } from "../versions.ts"
 import { decodeEntry, formatUnknownEntry } from "./entries.ts"
+import { fitResponse } from "./outcomes.ts"
 
 /** The callbacks through which a node reaches its replica. */
 export interface ReplicaPort<State> {
@@ -96,7 +97,9 @@ export const makeProtocols = <State>(port: ReplicaPort<State>) => {
       version: ({ reply }) => reply({ version: port.version, timeMs: Date.now() }),
       execute: ({ message, reply }) =>
         Effect.map(
-          Effect.promise(() => Promise.all([message, ...message.batched].map(port.run))),
+          Effect.promise(() =>
+            Promise.all([message, ...message.batched].map(port.run)).then(fitResponse)
+          ),
           ([outcome, ...others]) =>
             reply({ outcome: outcome!, batched: others.map((outcome) => ({ outcome })) })
         )

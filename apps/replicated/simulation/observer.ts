@@ -122,7 +122,7 @@ export class Observer {
   private async followChanges(running: ReplicaProcess): Promise<void> {
     const feed = { seen: new Set<number>(), resetAt: 0 }
     this.feeds.set(running, feed)
-    for await (const change of running.node.changes(0)) {
+    for await (const change of running.node.changes({ after: 0 })) {
       if (!running.process.isAlive) return
       const { index } = change
       if ("command" in change) {

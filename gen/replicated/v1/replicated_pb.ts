@@ -13,7 +13,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file replicated/v1/replicated.proto.
  */
 export const file_replicated_v1_replicated: GenFile = /*@__PURE__*/
-  fileDesc("Ch5yZXBsaWNhdGVkL3YxL3JlcGxpY2F0ZWQucHJvdG8SDXJlcGxpY2F0ZWQudjEiGgoHRW50cmllcxIPCgdlbnRyaWVzGAEgAygMIh0KDEFwcGxpZWRJbmRleBINCgVpbmRleBgBIAEoBCIyCg5Qcm9ncmFtVmVyc2lvbhIPCgd2ZXJzaW9uGAEgASgNEg8KB3RpbWVfbXMYAiABKAEihgIKDkNvbW1hbmRSZXF1ZXN0EgwKBGNhbGwYASABKAkSDAoEbmFtZRgCIAEoCRINCgVpbnB1dBgDIAEoDBIVCg1mZW5jaW5nX3Rva2VuGAQgASgEEhAKCGlzX3JldHJ5GAUgASgIEhMKC3NpbmNlX2luZGV4GAYgASgEEg8KB3ZlcnNpb24YByABKA0SLgoHYmF0Y2hlZBgIIAMoCzIdLnJlcGxpY2F0ZWQudjEuQ29tbWFuZFJlcXVlc3QSEgoKa2V5X3R0bF9tcxgJIAEoDRIVCg1zb3VyY2VfZGlnZXN0GAogASgHEg4KBmZpZWxkcxgLIAMoCRIPCgd0aW1lX21zGAwgASgBIrIBCg9Db21tYW5kUmVzcG9uc2USDwoFaW5kZXgYASABKARIABIpCgdmYWlsdXJlGAIgASgLMhYucmVwbGljYXRlZC52MS5GYWlsdXJlSAASFAoKbm90X2xlYWRlchgDIAEoCEgAEhEKB2V4cGlyZWQYBCABKAhIABIvCgdiYXRjaGVkGAUgAygLMh4ucmVwbGljYXRlZC52MS5Db21tYW5kUmVzcG9uc2VCCQoHb3V0Y29tZSKVAQoPRXhlY3V0aW9uUmVzdWx0Eg0KBWluZGV4GAEgASgEEg4KBnJlc3VsdBgCIAEoDBInCgdmYWlsdXJlGAMgASgLMhYucmVwbGljYXRlZC52MS5GYWlsdXJlEikKCXJlamVjdGlvbhgEIAEoCzIWLnJlcGxpY2F0ZWQudjEuRmFpbHVyZRIPCgdleHBpcmVkGAUgASgIIj0KB0ZhaWx1cmUSDwoHbWVzc2FnZRgBIAEoCRITCgtzdGF0dXNfY29kZRgCIAEoDRIMCgRjb2RlGAMgASgJMqIBCghSZXBsaWNhcxJOCgdFeGVjdXRlEh0ucmVwbGljYXRlZC52MS5Db21tYW5kUmVxdWVzdBoeLnJlcGxpY2F0ZWQudjEuQ29tbWFuZFJlc3BvbnNlIgT44xgBEkYKB1ZlcnNpb24SFi5nb29nbGUucHJvdG9idWYuRW1wdHkaHS5yZXBsaWNhdGVkLnYxLlByb2dyYW1WZXJzaW9uIgT44xgBYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_options]);
+  fileDesc("Ch5yZXBsaWNhdGVkL3YxL3JlcGxpY2F0ZWQucHJvdG8SDXJlcGxpY2F0ZWQudjEiGgoHRW50cmllcxIPCgdlbnRyaWVzGAEgAygMIh0KDEFwcGxpZWRJbmRleBINCgVpbmRleBgBIAEoBCIyCg5Qcm9ncmFtVmVyc2lvbhIPCgd2ZXJzaW9uGAEgASgNEg8KB3RpbWVfbXMYAiABKAEihgIKDkNvbW1hbmRSZXF1ZXN0EgwKBGNhbGwYASABKAkSDAoEbmFtZRgCIAEoCRINCgVpbnB1dBgDIAEoDBIVCg1mZW5jaW5nX3Rva2VuGAQgASgEEhAKCGlzX3JldHJ5GAUgASgIEhMKC3NpbmNlX2luZGV4GAYgASgEEg8KB3ZlcnNpb24YByABKA0SLgoHYmF0Y2hlZBgIIAMoCzIdLnJlcGxpY2F0ZWQudjEuQ29tbWFuZFJlcXVlc3QSEgoKa2V5X3R0bF9tcxgJIAEoDRIVCg1zb3VyY2VfZGlnZXN0GAogASgHEg4KBmZpZWxkcxgLIAMoCRIPCgd0aW1lX21zGAwgASgBIrIBCg9Db21tYW5kUmVzcG9uc2USDwoFaW5kZXgYASABKARIABIpCgdmYWlsdXJlGAIgASgLMhYucmVwbGljYXRlZC52MS5GYWlsdXJlSAASFAoKbm90X2xlYWRlchgDIAEoCEgAEhEKB2V4cGlyZWQYBCABKAhIABIvCgdiYXRjaGVkGAUgAygLMh4ucmVwbGljYXRlZC52MS5Db21tYW5kUmVzcG9uc2VCCQoHb3V0Y29tZSKVAQoPRXhlY3V0aW9uUmVzdWx0Eg0KBWluZGV4GAEgASgEEg4KBnJlc3VsdBgCIAEoDBInCgdmYWlsdXJlGAMgASgLMhYucmVwbGljYXRlZC52MS5GYWlsdXJlEikKCXJlamVjdGlvbhgEIAEoCzIWLnJlcGxpY2F0ZWQudjEuRmFpbHVyZRIPCgdleHBpcmVkGAUgASgIIlsKB0ZhaWx1cmUSDwoHbWVzc2FnZRgBIAEoCRITCgtzdGF0dXNfY29kZRgCIAEoDRIMCgRjb2RlGAMgASgJEgwKBHR5cGUYBCABKAkSDgoGZmllbGRzGAUgASgMMqIBCghSZXBsaWNhcxJOCgdFeGVjdXRlEh0ucmVwbGljYXRlZC52MS5Db21tYW5kUmVxdWVzdBoeLnJlcGxpY2F0ZWQudjEuQ29tbWFuZFJlc3BvbnNlIgT44xgBEkYKB1ZlcnNpb24SFi5nb29nbGUucHJvdG9idWYuRW1wdHkaHS5yZXBsaWNhdGVkLnYxLlByb2dyYW1WZXJzaW9uIgT44xgBYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_options]);
 
 /**
  * The changes that commands made, in order. Each entry is encoded as plain data; see
@@ -293,11 +293,25 @@ export type Failure = Message<"replicated.v1.Failure"> & {
   statusCode: number;
 
   /**
-   * The Connect code of a `RejectedError`, unless it follows from the status code.
+   * The Connect code of a `RejectedError`.
    *
    * @generated from field: string code = 3;
    */
   code: string;
+
+  /**
+   * The name under which the service declares the error's class, if it does.
+   *
+   * @generated from field: string type = 4;
+   */
+  type: string;
+
+  /**
+   * The error's other properties, such as `data`, encoded as one object of plain data.
+   *
+   * @generated from field: bytes fields = 5;
+   */
+  fields: Uint8Array;
 };
 
 /**
