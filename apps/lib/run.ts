@@ -16,6 +16,7 @@ import { VERSION } from "quorate"
 import { runMain } from "quorate/platform-node"
 import { CommandLine } from "#internal/platform-node"
 import { formatFatalError } from "#internal/runtime"
+import { isError } from "../../src/base/realm.ts"
 import { ReportedError, UsageError } from "./errors.ts"
 
 const EXIT_FAILED = 1
@@ -55,7 +56,7 @@ export const toExitCode = <E>(program: Effect.Effect<void, E>): Effect.Effect<nu
     onSuccess: () => Effect.succeed(0),
     onFailure: (error) => {
       if (error instanceof ReportedError) return Effect.succeed(EXIT_FAILED)
-      if (!(error instanceof Error) || error.message === "") return Effect.die(error)
+      if (!isError(error) || error.message === "") return Effect.die(error)
       const isUsage = error instanceof UsageError || CliError.isCliError(error)
       const line = formatFatalError(error.message, process.env)
       return Effect.as(Console.error(line), isUsage ? EXIT_USAGE : EXIT_FAILED)

@@ -1,5 +1,5 @@
 /** A seat booking service. Any replica accepts bookings, and no seat is sold twice. */
-import { RejectedError, replicated } from "quorate/replicated"
+import { RejectedError, replicated } from "quorate-replicated"
 
 export const seats = replicated({
   name: "seats",

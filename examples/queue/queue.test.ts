@@ -1,5 +1,5 @@
 import { assert, it } from "@effect/vitest"
-import { checkReplicated } from "quorate/replicated/testing"
+import { checkReplicated } from "quorate-replicated/testing"
 import { byTime, queue } from "./queue.ts"
 
 it("the queue loses no jobs and issues unique leases under faults", { timeout: 600_000 }, () =>

@@ -1,6 +1,5 @@
 /** A replicated job queue with leases, delays, retries and dead letters. */
-import { Table } from "quorate"
-import { indexBy, RejectedError, replicated } from "quorate/replicated"
+import { indexBy, RejectedError, replicated, Table } from "quorate-replicated"
 
 export interface Job {
   readonly payload: unknown

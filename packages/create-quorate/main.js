@@ -143,7 +143,7 @@ const writeProject = (kind, folder, archives) => {
     )
 
   for (const list of archives === undefined ? [] : [project.dependencies, project.devDependencies])
-    for (const name of Object.keys(list).filter((name) => name.endsWith("quorate"))) {
+    for (const name of Object.keys(list).filter((name) => name.includes("quorate"))) {
       const file = `${name}-${list[name]}.tgz`
       cpSync(join(archives, file), join(folder, "archives", file))
       list[name] = `file:archives/${file}`

@@ -11,6 +11,7 @@ const resolvePath = (...parts: ReadonlyArray<string>): string => join(import.met
 const VERSIONS: Record<string, string> = {
   ...manifest.devDependencies,
   quorate: manifest.version,
+  "quorate-replicated": manifest.version,
   "protoc-gen-quorate": manifest.version
 }
 const pinVersions = (...names: ReadonlyArray<string>) =>
@@ -23,6 +24,7 @@ const TEMPLATES = {
     example: "booking",
     files: ["seats.ts", "booking.test.ts", "server.ts", "page.html", "demo.ts"],
     scripts: { start: "node demo.ts", test: "tsc && vitest run" },
+    dependencies: ["quorate-replicated"],
     tools: []
   },
   protocol: {
@@ -41,12 +43,19 @@ const TEMPLATES = {
       start: `${GENERATE} && node start.ts`,
       test: `${GENERATE} && tsc && vitest run`
     },
+    dependencies: [
+      "quorate",
+      "effect",
+      "@bufbuild/protobuf",
+      "@connectrpc/connect",
+      "@connectrpc/connect-node"
+    ],
     tools: ["@bufbuild/buf", "@bufbuild/protoc-gen-es", "protoc-gen-quorate", "@effect/vitest"]
   }
 }
 
 rmSync(resolvePath("dist"), { recursive: true, force: true })
-for (const [kind, { example, files, scripts, tools }] of Object.entries(TEMPLATES)) {
+for (const [kind, { example, files, scripts, dependencies, tools }] of Object.entries(TEMPLATES)) {
   const recursive = true
   for (const directory of ["common", kind])
     cpSync(resolvePath("files", directory), resolvePath("dist", kind), { recursive })
@@ -58,13 +67,7 @@ for (const [kind, { example, files, scripts, tools }] of Object.entries(TEMPLATE
     private: true,
     type: "module",
     scripts,
-    dependencies: pinVersions(
-      "quorate",
-      "effect",
-      "@bufbuild/protobuf",
-      "@connectrpc/connect",
-      "@connectrpc/connect-node"
-    ),
+    dependencies: pinVersions(...dependencies),
     // main.js removes `node` if the user's Node.js is recent enough.
     devDependencies: pinVersions("node", "typescript", "@types/node", "vite", "vitest", ...tools),
     engines: manifest.engines

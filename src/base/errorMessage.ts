@@ -1,3 +1,5 @@
+import { isError } from "./realm.ts"
+
 /** Converts any thrown value to a string, even if the value's own `toString` throws. */
 export const formatThrown = (thrown: unknown): string => {
   try {
@@ -9,12 +11,12 @@ export const formatThrown = (thrown: unknown): string => {
 
 /** Like {@link formatThrown}, but omits the name of an `Error`. */
 export const getErrorMessage = (thrown: unknown): string =>
-  formatThrown(thrown instanceof Error ? thrown.message : thrown)
+  formatThrown(isError(thrown) ? thrown.message : thrown)
 
 /** Returns a disk error's advice for the operator, or `otherwise` if the error has none. */
 export const getErrorHint = (thrown: unknown, otherwise: string): string =>
-  thrown instanceof Error && "hint" in thrown ? String(thrown.hint) : otherwise
+  isError(thrown) && "hint" in thrown ? String(thrown.hint) : otherwise
 
 /** Returns true if a disk error indicates that stored data is unreadable or missing. */
 export const isDataLoss = (thrown: unknown): boolean =>
-  thrown instanceof Error && "dataLoss" in thrown && thrown.dataLoss === true
+  isError(thrown) && "dataLoss" in thrown && thrown.dataLoss === true

@@ -18,7 +18,7 @@ import { ROOT, sh } from "./shell.ts"
 
 const repoShell = { cwd: ROOT, env: process.env }
 
-/** Packs the three packages, and returns the paths of their archives. */
+/** Packs the four packages, and returns the paths of their archives. */
 export const pack = async (folder: string): Promise<ReadonlyArray<string>> => {
   mkdirSync(folder, { recursive: true })
   await sh(
@@ -66,7 +66,7 @@ export const publish = async (
       npm: { url: (await sh("npm config get registry", repoShell)).trim(), maxage: "1h" }
     },
     packages: {
-      "*quorate": { access: "$all", publish: "$all" },
+      "*quorate*": { access: "$all", publish: "$all" },
       "**": { access: "$all", proxy: "npm" }
     },
     web: { enable: false },

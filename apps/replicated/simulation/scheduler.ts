@@ -12,6 +12,7 @@
  */
 import { AsyncLocalStorage } from "node:async_hooks"
 import { Prng } from "../../../src/base/prng.ts"
+import { isError } from "../../../src/base/realm.ts"
 import { EventHash } from "../../../src/testing/simulator/time/eventHash.ts"
 import { VirtualTime } from "../../../src/testing/simulator/time/virtualTime.ts"
 
@@ -153,7 +154,7 @@ export class SimProcess {
 
   /** Reports an exception or a rejection that would have ended a real process. */
   readonly crashed = (error: unknown): void => {
-    const text = (error instanceof Error && error.stack) || String(error)
+    const text = (isError(error) && error.stack) || String(error)
     if (this.isAlive) this.scheduler.fail(`unhandled error in ${this.name}: ${text}`)
   }
 }

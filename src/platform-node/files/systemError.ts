@@ -1,15 +1,16 @@
 /** Converts system call errors into messages and hints for the operator. */
+import { isError } from "../../base/realm.ts"
 
 /** Formats a Node.js system error, for example as `no space left on device (ENOSPC)`. */
 export const formatSystemError = (thrown: unknown): string => {
-  if (!(thrown instanceof Error)) return String(thrown)
+  if (!isError(thrown)) return String(thrown)
   const parts = /^(E[A-Z0-9]+): (.*?)(, \w+.*)?$/.exec(thrown.message)
   return parts === null ? thrown.message : `${parts[2]} (${parts[1]})`
 }
 
 /** Returns the error code of a failed system call, or "" for any other error. */
 export const getSystemErrorCode = (thrown: unknown): string =>
-  thrown instanceof Error && "code" in thrown ? String(thrown.code) : ""
+  isError(thrown) && "code" in thrown ? String(thrown.code) : ""
 
 /** Suggests a fix for a file system error. Returns `wrongPathHint` if the path is at fault. */
 export const getSystemErrorHint = (thrown: unknown, wrongPathHint = "check the path"): string => {

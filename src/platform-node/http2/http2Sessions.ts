@@ -2,6 +2,7 @@
 import type { Http2Session } from "node:http2"
 import { getErrorMessage } from "../../base/errorMessage.ts"
 import type { Limits } from "../../base/limits.ts"
+import { isError } from "../../base/realm.ts"
 import { describeTlsFailure } from "./tls.ts"
 
 /** The maximum number of open streams per session. Further unary calls queue at the client. */
@@ -53,8 +54,8 @@ export const formatGoaway = (code: number): string =>
 
 /** Describes an error briefly. For a stream canceled by its session, it describes the cause. */
 export const formatNetworkError = (error: unknown): string => {
-  const code = error instanceof Error && "code" in error ? String(error.code) : ""
-  if (code === "ERR_HTTP2_STREAM_CANCEL" && error instanceof Error && error.cause !== undefined) {
+  const code = isError(error) && "code" in error ? String(error.code) : ""
+  if (code === "ERR_HTTP2_STREAM_CANCEL" && isError(error) && error.cause !== undefined) {
     return formatNetworkError(error.cause)
   }
   const text = getErrorMessage(error)
@@ -66,7 +67,7 @@ export const formatNetworkError = (error: unknown): string => {
 }
 /** Returns true for a network error, which does not indicate misbehavior by the peer. */
 export const isNetworkError = (error: unknown): boolean =>
-  error instanceof Error && "code" in error && String(error.code) in NETWORK_ERROR_MESSAGES
+  isError(error) && "code" in error && String(error.code) in NETWORK_ERROR_MESSAGES
 
 /** Returns the name of an RST_STREAM or GOAWAY error code. */
 export const formatHttp2Code = (code: number): string => CODES[code] ?? String(code)

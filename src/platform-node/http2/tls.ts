@@ -6,6 +6,7 @@
  */
 import { isIP, type Socket } from "node:net"
 import type { ConnectionOptions, Server, TLSSocket, TlsOptions } from "node:tls"
+import { isError } from "../../base/realm.ts"
 
 /** The TLS settings for dialing, with PEM contents. They are reread for each new connection. */
 export interface DialTls {
@@ -171,7 +172,7 @@ export const describeEarlyClose = (secure: boolean): string =>
 export const NO_HTTP2 = 'the server supports TLS but not HTTP/2; enable "h2" (ALPN) on the server'
 
 const getErrorCode = (error: unknown): string =>
-  error instanceof Error && "code" in error ? String(error.code) : ""
+  isError(error) && "code" in error ? String(error.code) : ""
 
 /** Extracts the reason from an OpenSSL error: `405D…:error:0A00010B:SSL routines:f:REASON:…`. */
 const parseOpenSslReason = (message: string): string =>

@@ -13,6 +13,7 @@
 import { crc32c } from "../../base/crc32c.ts"
 import { getErrorMessage, isDataLoss } from "../../base/errorMessage.ts"
 import type { Disk } from "../../base/ports.ts"
+import { isError } from "../../base/realm.ts"
 import {
   BLOCK_HEADER_BYTES,
   computeBlockSeed,
@@ -120,8 +121,8 @@ function* findCorruption(
   function* bytesAt(offset: number, least: number): ReadSteps<Uint8Array> {
     if (offset + least > chunkOffset + chunk.length) {
       const result = yield { segment, offset }
-      failure = result instanceof Error ? result : undefined
-      chunk = result instanceof Error ? new Uint8Array(0) : result
+      failure = isError(result) ? result : undefined
+      chunk = isError(result) ? new Uint8Array(0) : result
       chunkOffset = offset
     }
     return chunk.subarray(offset - chunkOffset)

@@ -9,6 +9,7 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Logger from "effect/Logger"
 import type { NodeId } from "../../base/NodeId.ts"
+import { isError } from "../../base/realm.ts"
 import { ignoreStdioErrors, isStdioBlocked } from "./stdio.ts"
 
 /** The structured fields of a log line. */
@@ -61,7 +62,7 @@ export const formatLogCause = (cause: Cause.Cause<unknown>): string =>
 
 /** Returns the `Cause` of a failed Effect, which the engine wraps in an `Error`, or a defect. */
 const toCause = (thrown: unknown): Cause.Cause<unknown> => {
-  const inner = thrown instanceof Error ? thrown.cause : undefined
+  const inner = isError(thrown) ? thrown.cause : undefined
   return Cause.isCause(inner) ? inner : Cause.die(thrown)
 }
 

@@ -47,6 +47,21 @@ const inProject = (commands: string) => sh(commands, { ...newcomer.shell, cwd: p
 
 it("a generated service project passes its tests and books a seat", () => newcomer.service())
 
+it("a service project installs quorate-replicated alone, in less than 5 MB", async () => {
+  const cwd = join(newcomer.shell.cwd, "my-seats")
+  const inService = (commands: string) => sh(commands, { ...newcomer.shell, cwd })
+  const bundled = join(cwd, "node_modules/quorate-replicated")
+  expect((await inService("npm ls --omit=dev --all --parseable")).trim().split("\n")).toEqual([
+    cwd,
+    bundled
+  ])
+  expect(measureMegabytes(bundled)).toBeLessThan(5)
+  expect(await inService("npx --no quorate -- --version")).toContain(VERSION)
+  const notices = readFileSync(join(bundled, "dist/THIRD_PARTY_LICENSES.txt"), "utf8")
+  for (const holder of ["Effectful Technologies", "Buf Technologies", "Google", "Connect Authors"])
+    expect(notices).toContain(holder)
+})
+
 it("a generated protocol project passes its tests and starts its nodes", async () => {
   await newcomer.protocol()
   await inProject("npx buf lint")
@@ -112,7 +127,9 @@ it.each([
 
 it("the packages pass publint and attw", async () => {
   for (const archive of archives) await execute("npx", ["publint", archive, "--strict"])
-  await execute("npx", ["attw", archives.at(-1)!, "--profile", "esm-only"])
+  const findArchive = (name: string) => join(folder, "archives", `${name}-${VERSION}.tgz`)
+  await execute("npx", ["attw", findArchive("quorate"), "--profile", "esm-only"])
+  await execute("npx", ["attw", findArchive("quorate-replicated")])
 })
 
 it("the package contains only the build, Quorate's protos and its top-level pages", () => {
@@ -128,7 +145,9 @@ it("the package contains only the build, Quorate's protos and its top-level page
     "package.json"
   ])
   const built = files.filter((path) => path.startsWith("dist/"))
-  expect(built.filter((path) => /\.test\./.test(path) || !/\.(c?js|d\.ts)$/.test(path))).toEqual([])
+  expect(built.filter((path) => /\.test\./.test(path) || !/\.(c?js|d\.ts)$/.test(path))).toEqual([
+    "dist/bin/THIRD_PARTY_LICENSES.txt"
+  ])
 })
 
 it("#internal imports resolve inside the package, but not from a user's project", async () => {

@@ -42,6 +42,7 @@ import { LIMITS, type Limits } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import { Prng } from "../../../base/prng.ts"
 import { RankSet } from "../../../base/rankSet.ts"
+import { isError } from "../../../base/realm.ts"
 import { getBlockingSize } from "../../../quorum/FaultModel.ts"
 import { type QuorumSystem, sumWeights } from "../../../quorum/QuorumSystem.ts"
 import { inheritsState } from "../../../server/types/protocol.ts"
@@ -358,7 +359,7 @@ class Simulator {
       if (this.failure === undefined && this.livenessFailure === undefined) this.checkRecovery()
       if (this.failure === undefined) this.conclude()
     } catch (thrown) {
-      const detail = thrown instanceof Error ? thrown.stack : String(thrown)
+      const detail = isError(thrown) ? thrown.stack : String(thrown)
       this.epochs[0]!.checkers.fail(`uncaught exception: ${detail}`)
     }
     return this.result()
