@@ -23,6 +23,14 @@ describe("the documentation", () => {
     expect(formatViolations(readmes.flatMap((source) => checkCodeBlocks(source, read)))).toEqual([])
   })
 
+  it("marks only recipes that the nightly suite runs", () => {
+    const { text } = readSource("test/nightly/recipes/recipes.test.ts")
+    const names = readmes
+      .flatMap((source) => parseCodeBlocks(source.text))
+      .flatMap(({ recipe }) => recipe?.split("/")[0] ?? [])
+    expect(names.filter((name) => !text.includes(`"${name}"`))).toEqual([])
+  })
+
   it("mentions only npm scripts and tools that exist", () => {
     const tools = Object.keys(JSON.parse(readSource("tools/tools.json").text))
     const known = new Set([...Object.keys(scripts), ...tools.map((name) => `tool -- ${name}`)])
