@@ -12,27 +12,38 @@ let atMs = 0
 let savedZone: { readonly zone: string | undefined } | undefined
 /** Whether every replica executes the current command, which must then use the same time zone. */
 let isDeterministic = false
-class ClusterDate extends RealDate {
-  constructor(...args: ReadonlyArray<never>) {
-    // Switch lazily, because changing the time zone costs 0.1 ms and few commands create a `Date`.
-    if (isDeterministic && savedZone === undefined) {
-      savedZone = { zone: process.env["TZ"] }
-      process.env["TZ"] = "UTC"
-    }
-    super(...((args.length === 0 ? [atMs] : args) as [number]))
-  }
-  static override now(): number {
-    return atMs
-  }
+
+/** Switches lazily, because changing the time zone costs 0.1 ms and many commands use no date. */
+const switchToUtc = (): void => {
+  if (!isDeterministic || savedZone !== undefined) return
+  savedZone = { zone: process.env["TZ"] }
+  process.env["TZ"] = "UTC"
 }
-// Error messages include the class name, and should refer to `Date`.
-Object.defineProperty(ClusterDate, "name", { value: "Date" })
+
+const getClusterTime = (): number => atMs
+
+/**
+ * Stands in for `Date`. It is a proxy rather than a subclass, so that it creates ordinary dates,
+ * and so that `instanceof Date` in a command also holds for dates that were created elsewhere.
+ */
+const ClusterDate: DateConstructor = new Proxy(RealDate, {
+  construct: (target, args, newTarget) => {
+    switchToUtc()
+    const dateClass = newTarget === ClusterDate ? target : newTarget
+    return Reflect.construct(target, args.length === 0 ? [atMs] : args, dateClass)
+  },
+  apply: () => String(new ClusterDate()),
+  get: (target, key) => {
+    if (key === "parse") switchToUtc()
+    return key === "now" ? getClusterTime : Reflect.get(target, key)
+  }
+})
 
 /** Runs a command with `Date` frozen at `timeMs`, the time that its log entry records. */
 export const runAtTime = <A>(timeMs: number, run: () => A): A => {
   const { Date: before } = globalThis
   atMs = timeMs
-  globalThis.Date = ClusterDate as DateConstructor
+  globalThis.Date = ClusterDate
   try {
     return run()
   } finally {

@@ -20,3 +20,4 @@ export {
 export type { ChangesOptions, ReadOptions, WaitOptions } from "./signals.ts"
 export type { ByzantineStartOptions, CrashStartOptions, StartOptions } from "./startOptions.ts"
 export { type Index, type IndexKey, type IndexRange, indexBy } from "./state/secondaryIndex.ts"
+export { snapshot } from "./state/snapshot.ts"

@@ -98,9 +98,9 @@ export interface Definition<State, C extends Commands<State>> {
   readonly migrate?: { readonly [version: number]: (old: any) => unknown }
   /**
    * Schedules commands to run automatically. Each function returns the time or times at which its
-   * command is due, in milliseconds since the Unix epoch. It is reevaluated after every state
-   * change, so it should be cheap. The command runs at the earliest time, and does nothing if it is
-   * called before then.
+   * command is due, as dates or in milliseconds since the Unix epoch. It is reevaluated after every
+   * state change, so it should be cheap. The command runs at the earliest time, and does nothing if
+   * it is called before then.
    */
   readonly scheduled?: { readonly [Name in keyof C]?: (state: State) => DueTime }
   /**

@@ -7,10 +7,12 @@ import { encodeState } from "../../src/state/stateCodec.ts"
 import type { ServiceReplica } from "./replica.ts"
 import type { DueTime, Program, Schedules } from "./versions.ts"
 
+/** Ignores invalid dates, so that one of them cannot hide the other times. */
 const getEarliest = (due: DueTime): number =>
-  typeof due === "number"
-    ? due
-    : due.reduce((first, atMs) => Math.min(first, atMs), Number.POSITIVE_INFINITY)
+  (Array.isArray(due) ? due : [due]).reduce(
+    (first: number, at) => (Number.isNaN(Number(at)) ? first : Math.min(first, Number(at))),
+    Number.POSITIVE_INFINITY
+  )
 
 /**
  * Makes scheduled commands no-ops unless they are due. Several replicas may call a command for the

@@ -68,12 +68,12 @@ describe("checkReplicated", () => {
   })
 
   it("reports why a command failed if it stored a value that is not plain data", async () => {
-    const dated = replicated({
-      name: "dated",
+    const invalid = replicated({
+      name: "invalid",
       state: () => ({ at: undefined as unknown }),
-      commands: { touch: (state, _: null) => void (state.at = new Date()) }
+      commands: { touch: (state, _: null) => void (state.at = /a/) }
     })
-    assert.match(await message(checkReplicated(dated, { touch: () => null })), /at is .*Date/)
+    assert.match(await message(checkReplicated(invalid, { touch: () => null })), /at is .*RegExp/)
   })
 
   it("detects a nondeterministic command, but allows Date and Math.random", async () => {

@@ -13,10 +13,10 @@ import { type Box, makeBox, runInBox } from "./state/draft.ts"
 import { flushPatches, type Machine } from "./stateMachine.ts"
 
 /**
- * The time at which a scheduled command is due, in milliseconds since the Unix epoch. In an array,
- * the earliest time applies. Return `Infinity` or `[]` if the command is not due at any time.
+ * The time at which a scheduled command is due, as a date or in milliseconds since the Unix epoch.
+ * In an array, the earliest time applies. Return `Infinity` or `[]` if the command is never due.
  */
-export type DueTime = number | ReadonlyArray<number>
+export type DueTime = number | Date | ReadonlyArray<number | Date>
 
 /** For each scheduled command, a function that returns when the command is due. */
 export type Schedules<State> = { readonly [name: string]: (state: State) => DueTime }

@@ -25,6 +25,7 @@
  * - The tree's shape never influences the encoding. Underfull nodes are not merged, so two tables
  *   with equal entries can have different shapes, yet they must encode to the same bytes.
  */
+import { INSPECT, toPrintable } from "./printable.ts"
 
 /**
  * A sorted map with string keys, for large replicated state. It is a copy-on-write B+ tree: `copy`
@@ -262,6 +263,28 @@ export class Table<Value> {
         if (step < 0 || page?.keyAt(at) === key) at += step
       }
     }
+  }
+
+  /** Returns the entries as an object, which is what `JSON.stringify` writes for a table. */
+  toJSON(): Record<string, Value> {
+    return Object.fromEntries(this.entries())
+  }
+
+  /**
+   * Prints the table like a `Map`. A table can be huge, so only the printed entries are read.
+   * @internal
+   */
+  [INSPECT](
+    depth: number | null,
+    options: { readonly maxArrayLength?: number | null },
+    inspect: (value: unknown, options: object) => string
+  ): string {
+    if (depth !== null && depth < 0) return "[Table]"
+    const entries = this.entries({ limit: options.maxArrayLength ?? undefined })
+    const shown = new Map(Array.from(entries, ([key, value]) => [key, toPrintable(value)]))
+    const text = inspect(shown, { ...options, depth }).replace(/^Map\S*/, `Table(${this.size})`)
+    const omitted = this.size - shown.size
+    return omitted === 0 ? text : text.replace(/(\s*)}$/, `,$1  ... ${omitted} more$1}`)
   }
 
   /** Finds the first key that is at least `key`. The index may be one past the end of the page. */

@@ -10,6 +10,7 @@ const make = () => ({
   nothing: undefined,
   none: null,
   bytes: Uint8Array.of(1, 2),
+  at: new Date(1),
   list: [{ a: 1 }],
   map: new Map([["k", new Set([1])]]),
   table: new Table<object>().set("k", { value: 1 }).set("l", { value: 2 })
@@ -20,6 +21,7 @@ it("cloneState returns an equal copy that is independent of the original", () =>
   const copy = cloneState(state) as ReturnType<typeof make>
   expect(encodeState(copy)).toEqual(encodeState(state))
   state.bytes[0] = 9
+  state.at.setTime(9)
   state.list[0]!.a = 9
   state.map.get("k")!.add(9)
   state.table.set("k", { value: 9 }).delete("l")

@@ -1,3 +1,5 @@
+import { makeDate } from "../base/dates.ts"
+import { isDate } from "../base/realm.ts"
 import { EncodedValue } from "./stateCodec.ts"
 import { Table } from "./Table.ts"
 
@@ -14,5 +16,6 @@ export const cloneState = (value: unknown): unknown => {
   if (value instanceof Map) {
     return new Map([...value].map(([key, item]) => [cloneState(key), cloneState(item)]))
   }
+  if (isDate(value)) return makeDate(value.getTime())
   return Object.fromEntries(Object.entries(value).map(([key, item]) => [key, cloneState(item)]))
 }

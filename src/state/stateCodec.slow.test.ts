@@ -22,6 +22,7 @@ const scalar = fc.oneof(
   fc.integer(),
   fc.double(),
   fc.bigInt(),
+  fc.date(),
   units,
   fc.constantFrom("__proto__", "constructor", "", "7"),
   fc.uint8Array()
@@ -172,7 +173,7 @@ describe("the state codec", () => {
     expect(getRejection({ a: new Map([["x", new Slot()]]) })).toBe(
       "$.a.get(x) is an instance of Slot"
     )
-    expect(getRejection(new Map([[new Date(0), 1]]))).toBe("$.keys()[0] is an instance of Date")
+    expect(getRejection(new Map([[/a/, 1]]))).toBe("$.keys()[0] is an instance of RegExp")
     expect(getRejection(new Set([Symbol("s")]))).toBe("$.values()[0] is a symbol")
     expect(getRejection([new Float64Array(1)])).toBe("$[0] is an instance of Float64Array")
     // biome-ignore lint/suspicious/noSparseArray: this tests that holes are rejected

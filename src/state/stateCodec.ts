@@ -3,9 +3,9 @@
  * own snapshot code.
  *
  * *Plain data* consists of `undefined`, `null`, booleans, numbers, bigints, strings, `Uint8Array`,
- * arrays, `Map`, `Set`, `Table` and plain objects. protobuf-es messages qualify, except for proto2
- * and editions messages, which keep their defaults in a prototype. Each value is encoded as a tag
- * byte and a payload. An object that is referenced twice is encoded twice.
+ * `Date`, arrays, `Map`, `Set`, `Table` and plain objects. protobuf-es messages qualify, except for
+ * proto2 and editions messages, which keep their defaults in a prototype. Each value is encoded as
+ * a tag byte and a payload. An object that is referenced twice is encoded twice.
  *
  * Encoding or decoding a large state at once would stall the node, so both operations have
  * incremental variants. These work on *pieces*: byte arrays whose concatenation is the encoding.
@@ -23,6 +23,8 @@
 
 import { Reader, SHARED_BYTES_MAX, Writer } from "../base/binary.ts"
 import { concatAll, concatBytes, NO_BYTES, sumLengths } from "../base/bytes.ts"
+import { makeDate } from "../base/dates.ts"
+import { isDate } from "../base/realm.ts"
 import { runToEnd } from "../base/runToEnd.ts"
 import { PACKED_SIZE_MIN, type PackedEntries, type Page, Table } from "./Table.ts"
 
@@ -47,7 +49,9 @@ const TAG = {
   map: 13,
   set: 14,
   object: 15,
-  table: 16
+  table: 16,
+  /** Milliseconds since the Unix epoch, as a double. NaN represents an invalid date. */
+  date: 17
 } as const
 
 /** The tags of the collections whose elements are key-value pairs. */
@@ -280,7 +284,11 @@ const writeNumber = (to: Writer, value: number): void => {
     to.byte(value < 0 ? TAG.negative : TAG.uint)
     return to.uint(value < 0 ? -1 - value : value)
   }
-  to.byte(TAG.float)
+  writeFloat(to, TAG.float, value)
+}
+
+const writeFloat = (to: Writer, tag: number, value: number): void => {
+  to.byte(tag)
   // NaN has many bit patterns, so write a fixed one to keep the encoding canonical.
   if (Number.isNaN(value)) floats.setBigUint64(0, 0x7ff8_0000_0000_0000n)
   else floats.setFloat64(0, value)
@@ -346,7 +354,7 @@ const writeObject = (to: Writer, value: object, path: Path, sink: CaptureSink): 
   }
   if (value instanceof Table) return writeTable(to, value, path, sink)
   if (value instanceof EncodedValue) return writePart(to, value.bytes, sink)
-  writePlainObject(to, value, path, sink)
+  writeRecordOrDate(to, value, path, sink)
 }
 
 /** Page boundaries are not encoded, because they depend on the history of writes. */
@@ -514,6 +522,7 @@ const skipValue = (from: Reader, depth = 0): void => {
     case TAG.negative:
       return void from.uint()
     case TAG.float:
+    case TAG.date:
       return from.advance(8)
     case TAG.units:
       return from.advance(2 * from.uint())
@@ -537,8 +546,9 @@ const writePart = (to: Writer, part: CapturedPart, sink: CaptureSink): void => {
   }
 }
 
-const writePlainObject = (to: Writer, value: object, path: Path, sink: CaptureSink): void => {
+const writeRecordOrDate = (to: Writer, value: object, path: Path, sink: CaptureSink): void => {
   if (!isPlainObject(value)) {
+    if (isDate(value)) return writeFloat(to, TAG.date, value.getTime())
     const instance = value as { readonly constructor?: { readonly name?: unknown } }
     return throwNotSerializable(path, `an instance of ${String(instance.constructor?.name)}`)
   }
@@ -707,7 +717,7 @@ const skipValueOrHeader = (
   from: Reader
 ): { left: number; readonly isTable: boolean } | undefined => {
   const tag = from.bytes[from.at]
-  if (tag === undefined || tag < TAG.array) return skipValue(from) as undefined
+  if (tag === undefined || tag < TAG.array || tag > TAG.table) return skipValue(from) as undefined
   from.byte()
   const count = from.uint()
   const isTable = tag === TAG.table
@@ -799,6 +809,8 @@ const readTagged = (from: Reader, tag: number, depth: number): unknown => {
       return -1 - from.uint()
     case TAG.float:
       return readFloat(from)
+    case TAG.date:
+      return makeDate(readFloat(from))
     case TAG.bigint:
       return readBigint(from)
     case TAG.negativeBigint:

@@ -5,6 +5,7 @@ describe("toBoundedJson", () => {
   it("converts values that JSON cannot represent", () => {
     const value = {
       $typeName: "a.B",
+      at: new Date(0),
       big: 12n,
       bytes: Uint8Array.of(1, 255),
       map: new Map([["a", new Set([1])]]),
@@ -12,6 +13,7 @@ describe("toBoundedJson", () => {
       number: Number.NaN
     }
     expect(toBoundedJson(value)).toEqual({
+      at: "1970-01-01T00:00:00.000Z",
       big: "12",
       bytes: "0x01ff",
       map: { a: [1] },

@@ -1,5 +1,7 @@
 /** Converts messages and protocol states to abbreviated JSON for display. */
 import { toHex } from "../base/bytes.ts"
+import { formatIsoDate } from "../base/dates.ts"
+import { isDate } from "../base/realm.ts"
 
 export type Json =
   | null
@@ -45,6 +47,7 @@ const convertObject = (value: object, budget: Budget): Json => {
   if (value instanceof Uint8Array) {
     return `0x${toHex(value.subarray(0, BYTES_MAX))}${value.length > BYTES_MAX ? ELLIPSIS : ""}`
   }
+  if (isDate(value)) return formatIsoDate(value)
   if (value instanceof Map) return convertFields(value, budget)
   const items = Array.isArray(value) || value instanceof Set ? value : undefined
   return items === undefined

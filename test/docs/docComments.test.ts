@@ -67,7 +67,8 @@ const MOST_USED: { readonly [entry: string]: ReadonlyArray<string> } = {
     "acquire",
     "command",
     "indexBy",
-    "replicated"
+    "replicated",
+    "snapshot"
   ],
   "quorate/replicated/testing": ["checkReplicated"],
   "quorate/consensus": ["hetpaxos", "makePaxosClient", "makePbftClient", "paxos", "pbft"],

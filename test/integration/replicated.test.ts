@@ -538,10 +538,10 @@ describe("a replicated service", () => {
     const refused = await getRejection(node.swap({ seats: ["1A", "B1"] }))
     assert.instanceOf(refused, RejectedError)
     assert.match(String(refused), /seats\.1: Expected/)
-    const date = new Date() as unknown as string
+    const pattern = /a/ as unknown as string
     assert.match(
-      String(await getRejection(node.book({ seat: "1C", user: date }))),
-      /user is .*Date/
+      String(await getRejection(node.book({ seat: "1C", user: pattern }))),
+      /user is .*RegExp/
     )
   })
 

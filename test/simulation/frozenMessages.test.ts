@@ -22,6 +22,7 @@ it("withMutationCheck leaves the byte fields of a message unchanged", () => {
 describe("withMutationCheck on protocol state", () => {
   const initial = () => ({
     left: 0,
+    at: new Date(7),
     list: [1],
     seen: new Map([["a", { n: 1 }]]),
     all: new Set([1])
@@ -41,6 +42,7 @@ describe("withMutationCheck on protocol state", () => {
   it.each<[string, (state: any) => unknown]>([
     ["assigns", (it) => (it.left = 1)],
     ["assigns to a nested element", (it) => (it.list[0] = 2)],
+    ["changes a date", (it) => it.at.setTime(8)],
     ["pushes", (it) => it.list.push(2)],
     ["deletes", (it) => delete it.left],
     ["sets", (it) => it.seen.set("b", {})],
@@ -59,6 +61,7 @@ describe("withMutationCheck on protocol state", () => {
   })
 
   it("lets a handler read the state", () => {
+    expect(runs((it) => [it.at.getTime(), +it.at])).toEqual([7, 7])
     expect(
       runs((it) => [it.left, ...it.list, ...it.seen.keys(), it.seen.size, [...it.all]])
     ).toEqual([0, 1, "a", 1, [1]])

@@ -353,6 +353,7 @@ const tryAll = (space: StateSpace, property: Property): void => {
 
 it("MementoStore restores everything that is reachable from an object", () => {
   const make = () => ({
+    at: new Date(1),
     byName: new Map([["a", { tags: new Set([1, 2]) }]]),
     list: [1, 2, 3],
     bytes: Uint8Array.of(1, 2),
@@ -367,6 +368,7 @@ it("MementoStore restores everything that is reachable from an object", () => {
   byName.clear()
   a.tags.delete(1)
   bytes[0] = 9
+  root.at.setTime(9)
   open.b = "c"
   root.open = {}
   mementos.restore(second)

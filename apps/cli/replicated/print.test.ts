@@ -6,6 +6,7 @@ import {
   formatTable,
   toRow
 } from "../../../apps/cli/replicated/print.ts"
+import { Table } from "../../../src/state/Table.ts"
 
 describe("output of quorate state", () => {
   it("quotes CSV fields that contain separators", () => {
@@ -30,6 +31,15 @@ describe("output of quorate state", () => {
       `{"key":"a","value":["${2n ** 70n}","NaN","-Infinity","AQI=","a\\nb"]}\n` +
         `{"key":1,"value":null}\n`
     )
+  })
+
+  it("prints dates in ISO 8601, and invalid dates as such, in every format", () => {
+    const iso = "1970-01-01T00:00:00.000Z"
+    const rows = [toRow("a", new Date(0)), toRow("b", new Date(Number.NaN))]
+    assert.strictEqual(formatCsv(["value"], rows), `value\r\n${iso}\r\nInvalid Date\r\n`)
+    assert.strictEqual(formatTable(["value"], rows), `value\n${iso}\nInvalid Date\n`)
+    const table = new Table().set("a", new Date(0)).set("b", [new Date(Number.NaN)])
+    assert.strictEqual(formatJson(table), `{"a":"${iso}","b":["Invalid Date"]}`)
   })
 
   it("keeps a field named key apart from the key of its entry", () => {

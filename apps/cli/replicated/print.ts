@@ -1,8 +1,8 @@
 /** Formats the output of `quorate state` as a table, CSV, JSON or JSON Lines. */
 
+import { formatIsoDate } from "../../../src/base/dates.ts"
 import { formatValue } from "../../../src/platform-node/CommandLine.ts"
 import type { CollectionEntry } from "../../../src/state/stateCodec.ts"
-import { Table } from "../../../src/state/Table.ts"
 import { isRecord } from "../../replicated/state/patches.ts"
 
 type Row = Readonly<Record<string, unknown>>
@@ -24,13 +24,15 @@ const CONTROL_CHARS = /[\p{Cc}\p{Zl}\p{Zp}\p{Bidi_C}\uFEFF]/gu
 const escapeControls = (text: string): string =>
   text.replaceAll(CONTROL_CHARS, (char) => `\\u${char.charCodeAt(0).toString(16).padStart(4, "0")}`)
 
-/** Formats plain data as JSON: bytes as base64, tables as objects, bigints and NaN as strings. */
+/** Formats plain data as JSON, with bytes as base64, and dates, bigints and NaN as strings. */
 export const formatJson = (value: unknown, indent = 0): string => {
-  const replacer = (_: string, part: unknown) => {
+  function replacer(this: Row, key: string, part: unknown) {
+    // `part` is the result of `toJSON`, which is null for an invalid date.
+    if (this[key] instanceof Date) return formatIsoDate(this[key])
     if (part instanceof Uint8Array) return Buffer.from(part).toString("base64")
     if (typeof part === "bigint") return String(part)
     if (typeof part === "number" && !Number.isFinite(part)) return String(part)
-    return part instanceof Table ? Object.fromEntries(part.entries()) : part
+    return part
   }
   // `JSON.stringify` escapes newlines in strings, so the remaining newlines are formatting.
   return (JSON.stringify(value, replacer, indent) ?? "null")
@@ -47,6 +49,7 @@ const CELL_CHARS_MAX = 40
 
 const formatCell = (value: unknown): string => {
   if (value === undefined || value === null) return ""
+  if (value instanceof Date) return formatIsoDate(value)
   const text = typeof value === "string" ? escapeControls(formatValue(value)) : formatJson(value)
   return text.length > CELL_CHARS_MAX ? `${text.slice(0, CELL_CHARS_MAX - 1)}…` : text
 }
@@ -68,6 +71,7 @@ export const formatTable = (columns: ReadonlyArray<string>, rows: ReadonlyArray<
 /** @source RFC 4180 */
 export const formatCsv = (columns: ReadonlyArray<string>, rows: ReadonlyArray<Row>): string => {
   const field = (value: unknown): string => {
+    if (value instanceof Date) return formatIsoDate(value)
     const text = typeof value === "string" ? value : formatJson(value ?? "").replace(/^""$/, "")
     return /[",\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text
   }

@@ -60,7 +60,7 @@ export const STATE = Command.make(
     const snapshot = await source.show(path, isWhole ? undefined : ENTRIES_SHOWN)
     const part = decodeState(snapshot.state)
     const stderr = formatSummary(snapshot.info)
-    if (path.length > 1 || typeof part !== "object" || part === null)
+    if (path.length > 1 || typeof part !== "object" || part === null || part instanceof Date)
       return { stderr, stdout: `${formatJson(part, 2)}\n` }
     const rows = Array.from(getEntries(part), ([key, value]) => toRow(key, value))
     const columns = getColumns(rows)

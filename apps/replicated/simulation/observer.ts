@@ -13,16 +13,13 @@
  */
 import { once } from "node:events"
 import { formatCount } from "../../../src/base/formatCount.ts"
-import { Table } from "../../../src/state/Table.ts"
 import type { AnyService, ReplicaProcess } from "./replica.ts"
 import type { Scheduler } from "./scheduler.ts"
 
 export const formatValue = (value: unknown): string =>
   JSON.stringify(value, replaceForJson) ?? "undefined"
-const replaceForJson = (_: string, part: unknown): unknown => {
-  if (part instanceof Table) return Object.fromEntries(part.entries())
-  return typeof part === "bigint" ? `${part}n` : part
-}
+const replaceForJson = (_: string, part: unknown): unknown =>
+  typeof part === "bigint" ? `${part}n` : part
 
 interface Observation {
   readonly text: string

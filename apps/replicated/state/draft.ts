@@ -9,11 +9,21 @@
  * - A command never modifies the state that it started from, even if it throws.
  * - A state contains only plain data.
  * - Objects in a state have no prototype, so keys such as `constructor` are ordinary keys.
+ * - A command sees copies of the state's dates, which it creates while it runs. In Byzantine mode,
+ *   creating a date selects the time zone that all replicas share (see deterministic.ts).
  */
 import { bytesEqual } from "../../../src/base/bytes.ts"
+import { isDate } from "../../../src/base/realm.ts"
+import { copyFields, INSPECT } from "../../../src/state/printable.ts"
 import { decodeState, encodeState, NotSerializableError } from "../../../src/state/stateCodec.ts"
 import { Table } from "../../../src/state/Table.ts"
-import { hasBytes, isInState, markInState, markWithBytes } from "./frozen.ts"
+import {
+  freezeDate,
+  hasUnfreezable,
+  isInState,
+  markInState,
+  markWithUnfreezable
+} from "./frozen.ts"
 import {
   applyWrites,
   DELETED,
@@ -29,12 +39,13 @@ const DEPTH_MAX = 100
 /**
  * Protects a table entry from in-place mutation by a command. A packed entry, which the table
  * stores as bytes, is decoded anew on each read. A write to the decoded value would be silently
- * lost, so the value is frozen to make the write fail. Byte arrays cannot be frozen, so an entry
- * that contains any is copied.
+ * lost, so the value is frozen to make the write fail. An entry that contains byte arrays or dates
+ * is copied, because freezing does not fully protect them.
  */
 const protectEntry = (table: Table<unknown>, key: string, value: unknown): unknown => {
   if (typeof value !== "object" || value === null) return value
-  if (isInState(value)) return hasBytes(value) ? freeze(decodeState(encodeState(value))) : value
+  if (isInState(value))
+    return hasUnfreezable(value) ? freeze(decodeState(encodeState(value))) : value
   return table.isPacked(key) ? freeze(value) : value
 }
 
@@ -46,7 +57,7 @@ interface Draft {
   finalized?: object | undefined
   readonly revoke?: () => void
 }
-/** One command's array, byte array and table drafts, keyed by the object that the command sees. */
+/** One command's drafts other than object drafts, keyed by the object that the command sees. */
 class Drafts extends Map<object, Draft> {
   /** Whether the command has ended. */
   isRevoked = false
@@ -122,41 +133,54 @@ export const runOnDraft = <State, Result>(
 export const freeze = <Value>(value: Value, name = "state"): Value =>
   materialize(finalize(value, new Drafts(), [name])) as Value
 
+/**
+ * The target of every object draft's proxy. The traps ignore it, but `console.log` bypasses the
+ * traps: it looks up this method on the target, and calls it on the proxy.
+ */
+const PROXY_TARGET: object = Object.assign(Object.create(null), {
+  [INSPECT](this: { readonly [DRAFT]?: ObjectDraft }) {
+    return this[DRAFT]?.drafts.isRevoked ? "[expired draft: see snapshot()]" : copyFields(this)
+  }
+})
+
 /** @param parent the object draft that contains this draft, and the key within it */
 const createDraft = (base: object, drafts: Drafts, parent?: ParentRef): object => {
-  if (!(base instanceof Table || base instanceof Uint8Array || Array.isArray(base)))
-    return new Proxy(Object.create(null), new ObjectDraft(base as FrozenRecord, drafts, parent))
-  // Arrays, byte arrays and tables do not report writes, so assume that they will be modified.
+  const isLeaf = base instanceof Uint8Array || base instanceof Date
+  if (!(isLeaf || base instanceof Table || Array.isArray(base)))
+    return new Proxy(PROXY_TARGET, new ObjectDraft(base as FrozenRecord, drafts, parent))
+  // The other kinds of draft do not report writes, so assume that they will be modified.
   parent?.draft.markDirty(parent.key)
-  if (base instanceof Table) {
-    const copy = base.copy()
-    copy.get = (key) => protectEntry(copy, key, Table.prototype.get.call(copy, key))
-    copy.entries = function* (range) {
-      for (const [key, value] of Table.prototype.entries.call(copy, range))
-        yield [key, protectEntry(copy, key, value)]
-    }
-    const revoke = (): void => {
-      Reflect.deleteProperty(copy, "get")
-      Reflect.deleteProperty(copy, "entries")
-      copy.freeze()
-    }
-    drafts.set(copy, { base, current: () => copy, revoke })
-    return copy
-  }
-  if (base instanceof Uint8Array) {
-    const copy = new Uint8Array(base)
-    drafts.set(copy, { base, current: () => copy, revoke: () => {} })
-    return copy
-  }
-  return createArrayDraft(base, drafts)
+  if (base instanceof Table) return createTableDraft(base, base, drafts)
+  if (Array.isArray(base)) return createArrayDraft(base, drafts)
+  const copy = base instanceof Uint8Array ? new Uint8Array(base) : new Date(base)
+  drafts.set(copy, { base, current: () => copy })
+  return copy
 }
 
 /** Converts a {@link LargeObject} to a plain frozen object. Other values are returned unchanged. */
 export const materialize = (value: unknown): unknown => {
   if (!(value instanceof LargeObject)) return value
   const record = value.materialized
-  if (hasBytes(value)) markWithBytes(record)
+  if (hasUnfreezable(value)) markWithUnfreezable(record)
   return record
+}
+
+/** @param from the state's table `base`, or a draft of it that the command is copying */
+const createTableDraft = (base: Table<unknown>, from: Table<unknown>, drafts: Drafts) => {
+  const copy: Table<unknown> = Table.prototype.copy.call(from)
+  copy.get = (key) => protectEntry(copy, key, Table.prototype.get.call(copy, key))
+  copy.entries = function* (range) {
+    for (const [key, value] of Table.prototype.entries.call(copy, range))
+      yield [key, protectEntry(copy, key, value)]
+  }
+  copy.copy = () => createTableDraft(base, copy, drafts)
+  const revoke = (): void => {
+    for (const method of ["copy", "entries", "get"]) Reflect.deleteProperty(copy, method)
+    // A copy that the command made, such as a snapshot, stays writable.
+    if (from === base) copy.freeze()
+  }
+  drafts.set(copy, { base, current: () => copy, revoke })
+  return copy
 }
 
 const createArrayDraft = (base: ReadonlyArray<unknown>, drafts: Drafts): object => {
@@ -182,7 +206,7 @@ const createArrayDraft = (base: ReadonlyArray<unknown>, drafts: Drafts): object 
 class ObjectDraft implements Draft, ProxyHandler<object> {
   readonly base: FrozenRecord | LargeObject
   finalized: object | undefined
-  private readonly drafts: Drafts
+  readonly drafts: Drafts
   private readonly parent: ParentRef | undefined
   /** False while the command has only read this object and its descendants. */
   private isDirty = false
@@ -216,7 +240,9 @@ class ObjectDraft implements Draft, ProxyHandler<object> {
   get(_: object, key: PropertyKey): unknown {
     if (key === DRAFT) return this
     if (this.drafts.isRevoked)
-      throw new TypeError("cannot read the state draft after its command has returned")
+      throw new TypeError(
+        "cannot read the state draft after its command has returned; copy it with snapshot()"
+      )
     const known = this.children?.get(key)
     if (known !== undefined) return known
     const isWritten = this.written?.has(key) === true
@@ -246,7 +272,7 @@ class ObjectDraft implements Draft, ProxyHandler<object> {
     return this.written?.has(key) ? this.written.get(key) !== DELETED : hasProperty(this.base, key)
   }
   ownKeys(): Array<string | symbol> {
-    const keys = Reflect.ownKeys(materialize(this.base) as object)
+    const keys = Object.keys(materialize(this.base) as object)
     if (this.written === undefined) return keys
     const unmovedKeys = keys.filter((key) => this.moved?.has(key) !== true)
     // Insert the keys into an object to get JavaScript's order, in which integer keys come first.
@@ -266,6 +292,9 @@ class ObjectDraft implements Draft, ProxyHandler<object> {
     return this.set(target, key, DELETED)
   }
   preventExtensions(): boolean {
+    return false
+  }
+  setPrototypeOf(): boolean {
     return false
   }
 
@@ -345,10 +374,11 @@ const finalize = (value: unknown, drafts: Drafts, path: Path): unknown => {
     return throwNotSerializable(path.slice(0, 3), `more than ${DEPTH_MAX} levels deep`)
   const draft = drafts.find(value)
   if (draft?.finalized !== undefined) return draft.finalized
-  let holdsBytes = value instanceof Uint8Array || (draft !== undefined && hasBytes(draft.base))
+  let holdsUnfreezable =
+    value instanceof Uint8Array || (draft !== undefined && hasUnfreezable(draft.base))
   const finalizeChild = (item: unknown, at: string) => {
     const part = finalize(item, drafts, [...path, at])
-    holdsBytes ||= typeof part === "object" && part !== null && hasBytes(part)
+    holdsUnfreezable ||= typeof part === "object" && part !== null && hasUnfreezable(part)
     return part
   }
   let next: object
@@ -356,8 +386,9 @@ const finalize = (value: unknown, drafts: Drafts, path: Path): unknown => {
   else {
     next = finalizeChildren(draft?.current() ?? value, finalizeChild, path)
     if (draft !== undefined && isShallowEqual(draft.base, next)) next = draft.base
+    holdsUnfreezable ||= next instanceof Date
   }
-  if (holdsBytes) markWithBytes(next)
+  if (holdsUnfreezable) markWithUnfreezable(next)
   else markInState(next)
   if (draft !== undefined) draft.finalized = next
   return next
@@ -387,11 +418,12 @@ const finalizeChildren = (
   }
   const prototype: unknown = Object.getPrototypeOf(value)
   if (prototype !== null && prototype !== Object.prototype) {
+    if (isDate(value)) return freezeDate(value)
     const instance = value as { readonly constructor?: { readonly name?: unknown } }
     const name = String(instance.constructor?.name)
     return throwNotSerializable(
       path,
-      `an instance of ${name}: use plain objects, arrays, strings, numbers or Uint8Array`
+      `an instance of ${name}: use plain objects, arrays, strings, numbers, Date or Uint8Array`
     )
   }
   const entries = Object.entries(value).map(
@@ -402,6 +434,7 @@ const finalizeChildren = (
 
 const isShallowEqual = (a: object, b: object): boolean => {
   if (a instanceof Uint8Array) return bytesEqual(a, b as Uint8Array)
+  if (a instanceof Date) return Object.is(a.getTime(), (b as Date).getTime())
   if (a instanceof Table) return a.isCopyOf(b as Table<unknown>)
   const [left, right] = [a, b] as ReadonlyArray<ReadonlyArray<unknown>>
   return left!.length === right!.length && left!.every((item, i) => Object.is(item, right![i]))

@@ -1,5 +1,5 @@
 /**
- * Marks the objects, arrays, byte arrays and tables that belong to an immutable state.
+ * Marks the objects, arrays, byte arrays, dates and tables that belong to an immutable state.
  *
  * The mark is a private field. A `WeakSet` would be simpler, but once it has held a million
  * objects, the first insertion after a garbage collection pauses the process for seconds.
@@ -14,17 +14,17 @@ class Passthrough {
 }
 
 class Marked extends Passthrough {
-  /** Whether the value contains a byte array, at any depth. */
-  #hasBytes = false
+  /** Whether the value contains a byte array or a date, at any depth. */
+  #hasUnfreezable = false
 
   static has(value: object): value is Marked {
-    return #hasBytes in value
+    return #hasUnfreezable in value
   }
-  static hasBytes(value: object): boolean {
-    return #hasBytes in value && value.#hasBytes
+  static hasUnfreezable(value: object): boolean {
+    return #hasUnfreezable in value && value.#hasUnfreezable
   }
-  static addBytes(value: Marked): void {
-    value.#hasBytes = true
+  static addUnfreezable(value: Marked): void {
+    value.#hasUnfreezable = true
   }
 }
 
@@ -36,10 +36,39 @@ export const markInState = (value: object): void => {
   if (!Marked.has(value)) new Marked(value)
 }
 
-export const hasBytes = Marked.hasBytes
+export const hasUnfreezable = Marked.hasUnfreezable
 
-/** Marks a value that contains byte arrays. They cannot be frozen, so commands receive a copy. */
-export const markWithBytes = (value: object): void => {
+/**
+ * Marks a value that contains byte arrays or dates. `Object.freeze` does not protect their
+ * contents, so commands receive a copy.
+ */
+export const markWithUnfreezable = (value: object): void => {
   markInState(value)
-  Marked.addBytes(value as Marked)
+  Marked.addUnfreezable(value as Marked)
+}
+
+const throwFrozenDate = (): never => {
+  throw new TypeError(
+    "cannot modify a frozen Date: copy it with new Date(date), and store the copy in a command"
+  )
+}
+
+/**
+ * Overrides every setter of `Date`. It is not a subclass, because libraries such as date-fns copy a
+ * date with `new date.constructor(date)`, and expect to be able to modify the copy.
+ */
+const FROZEN_DATE_PROTOTYPE: object = Object.create(
+  Date.prototype,
+  Object.fromEntries(
+    Object.getOwnPropertyNames(Date.prototype)
+      .filter((name) => name.startsWith("set"))
+      .map((name) => [name, { value: throwFrozenDate }])
+  )
+)
+
+/** Returns a copy of a date whose setters throw. */
+export const freezeDate = (date: Date): Date => {
+  const copy: Date = Object.setPrototypeOf(new Date(date), FROZEN_DATE_PROTOTYPE)
+  markInState(copy)
+  return Object.freeze(copy)
 }

@@ -5,6 +5,7 @@
  * large object is therefore stored as a shared base plus an overlay, a linked list of later writes.
  * It is flattened into a plain object when a reader needs one or when the overlay grows too long.
  */
+import { copyFields, INSPECT } from "../../../src/state/printable.ts"
 import { markInState } from "./frozen.ts"
 
 export type FrozenRecord = Readonly<Record<string, unknown>>
@@ -118,7 +119,11 @@ const copyWith = (base: FrozenRecord, written: Writes) => {
   }
   for (const [key, value] of largeByKey)
     Object.defineProperty(made, key, { get: () => value.materialized, enumerable: true })
-  if (largeByKey.size > 0) largeChildren.set(made, largeByKey)
+  if (largeByKey.size > 0) {
+    largeChildren.set(made, largeByKey)
+    // Without this method, `console.log` would print each large child as `[Getter]`.
+    Object.defineProperty(made, INSPECT, { value: () => copyFields(made) })
+  }
   markInState(made)
   return { made: Object.freeze(made), size }
 }

@@ -7,7 +7,13 @@ import { Table } from "../../../src/state/Table.ts"
 
 const KEYS = ["a", "b", "constructor", "__proto__", "toString"]
 const key = fc.constantFrom(...KEYS)
-const leaf = fc.oneof(fc.integer(), fc.string(), fc.constant(null), fc.uint8Array({ maxLength: 3 }))
+const leaf = fc.oneof(
+  fc.integer(),
+  fc.string(),
+  fc.constant(null),
+  fc.date(),
+  fc.uint8Array({ maxLength: 3 })
+)
 const value = fc.letrec((tie) => ({
   any: fc.oneof({ maxDepth: 3 }, leaf, tie("object"), tie("list"), tie("table")),
   object: fc.dictionary(key, tie("any"), { noNullPrototype: false }),
@@ -36,6 +42,7 @@ const act = (draft: any, { path, how, key, ...write }: Write): void => {
     if (typeof inner !== "object" || inner === null || inner instanceof Uint8Array) break
     place = inner
   }
+  if (place instanceof Date) return void place.setTime(key.length)
   if (place instanceof Table)
     return void (how === "delete" ? place.delete(key) : place.set(key, value))
   if (Array.isArray(place)) {
@@ -259,7 +266,7 @@ describe("a draft", () => {
   })
 
   it.each([
-    ["state.at", (draft: any) => (draft.at = new Date(0)), "an instance of Date"],
+    ["state.at", (draft: any) => (draft.at = /a/), "an instance of RegExp"],
     ["state.list[0].f", (draft: any) => (draft.list[0].f = () => 1), "a function"],
     ["result", () => new Map(), "an instance of Map"],
     ["state.list", (draft: any) => (draft.list[2] = draft), "levels deep"]

@@ -58,6 +58,7 @@ function* diff(before: unknown, after: unknown, path: Path): Generator<Patch> {
   }
   if (before instanceof Uint8Array && after instanceof Uint8Array && bytesEqual(before, after))
     return
+  if (before instanceof Date && after instanceof Date && Object.is(+before, +after)) return
   yield { set: path, value: materialize(after) }
 }
 
@@ -76,7 +77,8 @@ export const isRecord = (value: unknown): value is Record<string, unknown> =>
   value !== null &&
   !Array.isArray(value) &&
   !(value instanceof Table) &&
-  !(value instanceof Uint8Array)
+  !(value instanceof Uint8Array) &&
+  !(value instanceof Date)
 
 /** Trims the common prefix and suffix, because most commands append or change a single item. */
 function* diffArrays(

@@ -9,10 +9,10 @@ import { Table } from "../../../src/state/Table.ts"
 import { diffStates } from "./patches.ts"
 
 /**
- * The sort key of a secondary index. Numbers sort before strings, and an array is a compound key
- * that is compared element by element.
+ * The sort key of a secondary index. Numbers sort before strings, and a date sorts as its time in
+ * milliseconds. An array is a compound key that is compared element by element.
  */
-export type IndexKey = number | string | ReadonlyArray<number | string>
+export type IndexKey = number | string | Date | ReadonlyArray<number | string | Date>
 
 /** The range, direction and size of an index scan. Without bounds, it covers the whole index. */
 export interface IndexRange<Value> {
@@ -68,7 +68,7 @@ interface IndexCache<Value> {
  * builds it in memory on first use, and then updates it incrementally.
  *
  * @param sortKey a pure function that returns an entry's sort key, or `undefined` to exclude the
- * entry from the index
+ * entry from the index. It must not depend on the time zone, as `getHours` does.
  * @example
  * ```ts
  * import type { Table } from "quorate"
@@ -170,13 +170,15 @@ const SEPARATOR = "\u0001"
 /** Appended to an encoded prefix, it sorts after every key that starts with the same parts. */
 const PREFIX_END = "\u0002"
 
-const encodeKey = (key: IndexKey): string =>
-  typeof key === "object" ? key.map(encodePart).join(SEPARATOR) : encodePart(key)
+type KeyPart = number | string | Date
 
-const encodePart = (part: number | string): string =>
+const encodeKey = (key: IndexKey): string =>
+  Array.isArray(key) ? key.map(encodePart).join(SEPARATOR) : encodePart(key as KeyPart)
+
+const encodePart = (part: KeyPart): string =>
   typeof part === "string"
     ? `t${part.replace(/\p{Cc}/gu, escapeControl)}`
-    : `n${encodeNumber(part)}`
+    : `n${encodeNumber(Number(part))}`
 
 /** Escapes the characters up to {@link PREFIX_END}, so that a string cannot contain a separator. */
 const escapeControl = (control: string): string =>
@@ -184,8 +186,8 @@ const escapeControl = (control: string): string =>
 
 const float = new DataView(new ArrayBuffer(8))
 const encodeNumber = (value: number): string => {
-  // Adding 0 normalizes -0 to 0.
-  float.setFloat64(0, value + 0)
+  // Adding 0 normalizes -0 to 0. NaN, the time of an invalid date, has no portable bit pattern.
+  float.setFloat64(0, Number.isNaN(value) ? Number.POSITIVE_INFINITY : value + 0)
   const bits = float.getBigUint64(0)
   // Invert negative numbers and set the sign bit of all other numbers, so that the bits sort in
   // numeric order.

@@ -34,6 +34,7 @@ describe("checkNewSize", () => {
     fc.jsonValue({ maxDepth: 2 }),
     fc.uint8Array({ maxLength: 200, size: "max" }),
     fc.bigInt(),
+    fc.date(),
     fc.constantFrom(undefined, "ä€😀", "a\ud800")
   )
   const edit = fc.tuple(fc.constantFrom(...EDITS), fc.constantFrom("k1", "k2", "ü"), value)

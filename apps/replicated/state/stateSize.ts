@@ -21,12 +21,12 @@ import type { Patch } from "./patches.ts"
 const HEADER_BYTES = 6
 /** The encoded header of an array with two items. */
 const PAIR_HEADER_BYTES = 2
-/** All numbers have the same size, so that a counter can be incremented in a full state. */
+/** Numbers and dates have a fixed size, so that a counter can be incremented in a full state. */
 const NUMBER_BYTES = 9
 
 /** Returns the size of a value in bytes. */
 export const measure = (value: unknown): number => {
-  if (typeof value === "number") return NUMBER_BYTES
+  if (typeof value === "number" || value instanceof Date) return NUMBER_BYTES
   if (typeof value === "bigint") return encodeState(value).length
   if (typeof value === "string")
     return HEADER_BYTES + (value.isWellFormed() ? Buffer.byteLength(value) : 2 * value.length)

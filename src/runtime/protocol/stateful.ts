@@ -247,7 +247,7 @@ export type ReadOnly<T> = T extends { readonly $typeName: string }
       ? ReadonlyMap<Key, ReadOnly<Value>>
       : T extends ReadonlySet<infer Value>
         ? ReadonlySet<ReadOnly<Value>>
-        : T extends ArrayBufferView | ((...args: never) => unknown)
+        : T extends ArrayBufferView | Date | ((...args: never) => unknown)
           ? T
           : { readonly [Key in keyof T]: ReadOnly<T[Key]> }
 // If a record consists of a single `oneof`, `evolve` and `persist` have one function per case.

@@ -1,5 +1,6 @@
 /** Wraps a protocol's handlers, for example to check that they are deterministic and pure. */
 import { bytesEqual } from "../../base/bytes.ts"
+import { isDate } from "../../base/realm.ts"
 import {
   type Codec,
   type HandlerFunction,
@@ -66,6 +67,7 @@ const isDeepEqual = (a: unknown, b: unknown): boolean => {
   if (typeof a !== "object" || typeof b !== "object" || a === null || b === null) return false
   if (Object.getPrototypeOf(a) !== Object.getPrototypeOf(b)) return false
   if (a instanceof Uint8Array) return bytesEqual(a, b as Uint8Array)
+  if (isDate(a)) return Object.is(a.getTime(), (b as typeof a).getTime())
   if (a instanceof Map || a instanceof Set) {
     return isDeepEqual([...a], [...(b as Iterable<unknown>)])
   }
@@ -139,6 +141,7 @@ const READ_ONLY: ProxyHandler<object> = {
         ? part
         : toReadOnly(part)
     }
+    if (isDate(target)) return String(key).startsWith("set") ? throwOnWrite : part.bind(target)
     if (!(target instanceof Map || target instanceof Set)) return part
     if (key === "set" || key === "add" || key === "delete" || key === "clear") return throwOnWrite
     if (target instanceof Set || key === "has" || key === "keys") return part.bind(target)

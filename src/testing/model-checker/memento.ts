@@ -5,6 +5,7 @@
  * instead records the shallow contents of every reachable object, and restoring it writes those
  * contents back into the same objects.
  */
+import { isDate } from "../../base/realm.ts"
 
 /** The shallow contents of one object at the time of capture. */
 interface ObjectSnapshot {
@@ -83,6 +84,7 @@ const getContainerOps = (target: object): ContainerOps => {
   if (target instanceof Map) return MAP
   if (target instanceof Set) return SET
   if (target instanceof Uint8Array) return BYTES
+  if (isDate(target)) return DATE
   return Array.isArray(target) ? LIST : FIELDS
 }
 
@@ -126,6 +128,12 @@ const BYTES: ContainerOps = {
     return true
   },
   restore: (it: Uint8Array, contents) => it.set(contents)
+}
+
+const DATE: ContainerOps = {
+  contents: (it) => [it.getTime()],
+  matches: (it, contents) => Object.is(it.getTime(), contents[0]),
+  restore: (it, contents) => it.setTime(contents[0])
 }
 
 const LIST: ContainerOps = {
