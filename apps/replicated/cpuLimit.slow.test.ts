@@ -1,6 +1,9 @@
 import { spawnSync } from "node:child_process"
 import { expect, it } from "vitest"
-import { CpuLimitError, runWithCpuLimit } from "./cpuLimit.ts"
+import { Table } from "../../src/state/Table.ts"
+import { type Attempt, CpuLimitError, CpuLimiter, runWithCpuLimit } from "./cpuLimit.ts"
+import { runOnDraft } from "./state/draft.ts"
+import { indexBy } from "./state/secondaryIndex.ts"
 
 /** Consumes `ms` milliseconds of CPU time. */
 const work = (ms: number) => {
@@ -43,4 +46,22 @@ it("terminates a command that loops forever", () => {
   expect(() => runWithCpuLimit("loop", endless, true)).toThrow(
     'command "loop" exceeded its CPU time limit of 300 ms'
   )
+})
+
+it.each([false, true])("excludes the index that a new leader builds (watchdog: %s)", (watched) => {
+  const slowIndex = indexBy((_: number) => work(360))
+  const state = { jobs: new Table<number>().set("a", 1) }
+  const take = () => runOnDraft(state, ({ jobs }) => [...slowIndex(jobs)].length).result
+  expect(runWithCpuLimit("take", take, watched)).toBe(1)
+})
+
+it("CpuLimiter watches retries, offenders, and all calls while a peer may be blocked", () => {
+  const limiter = new CpuLimiter(() => false)
+  const isWatched = (name: string, attempt: Attempt) =>
+    limiter.run(name, () => new Error().stack!.includes("runInThisContext"), attempt)
+  expect([isWatched("add", "first"), isWatched("add", "again")]).toEqual([true, false])
+  limiter.mayHaveBlockedPeer = false
+  expect([isWatched("add", "first"), isWatched("add", "retry")]).toEqual([false, true])
+  expect(() => limiter.run("slow", () => work(310), "first")).toThrow(CpuLimitError)
+  expect([isWatched("add", "first"), isWatched("slow", "first")]).toEqual([false, true])
 })

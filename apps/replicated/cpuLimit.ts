@@ -3,6 +3,9 @@
  *
  * A command is normally measured after it returns, which costs almost nothing. A command that may
  * never return runs under a watchdog instead, which can terminate it.
+ *
+ * Invariant: the limit counts only the command's own work. It is the same with and without the
+ * watchdog, and it excludes the indexes that a new leader must build first.
  */
 import { Script } from "node:vm"
 import { RejectedError } from "./errors.ts"
@@ -28,6 +31,28 @@ export class CpuLimitError extends RejectedError {
   }
 }
 
+/** The most CPU time that {@link excludeFromLimit} can add to one execution of a command. */
+const EXCLUDED_MS_MAX = 10_000
+/** The excluded CPU time of the running command, and the start of any excluded work in progress. */
+let excluded: { ms: number; sinceMs?: number | undefined } | undefined
+
+const getCpuMs = (): number => {
+  const { user, system } = process.threadCpuUsage()
+  return (user + system) / 1_000
+}
+
+/** Runs work that fills a local cache, whose cost depends on the replica and not on the command. */
+export const excludeFromLimit = <A>(work: () => A): A => {
+  if (excluded === undefined || excluded.sinceMs !== undefined) return work()
+  excluded.sinceMs = getCpuMs()
+  try {
+    return work()
+  } finally {
+    excluded.ms += getCpuMs() - excluded.sinceMs
+    excluded.sinceMs = undefined
+  }
+}
+
 /** The global property through which the command is passed to the script. */
 const COMMAND_KEY = Symbol.for("quorate/replicated: current command")
 const globals = globalThis as { [COMMAND_KEY]?: (() => unknown) | undefined }
@@ -49,10 +74,19 @@ export const runWithCpuLimit = <A>(
   isAlone: () => boolean = () => false
 ): A => {
   for (let ms = WATCHDOG_MS; ; ms *= 2) {
-    const before = process.threadCpuUsage()
-    const result = mayBeEndless ? runWithTimeout(ms, run) : { answer: run() }
-    const { user, system } = process.threadCpuUsage(before)
-    const usedMs = (user + system) / 1_000
+    const startMs = getCpuMs()
+    const own: NonNullable<typeof excluded> = { ms: 0 }
+    let result: { readonly answer: A } | undefined
+    try {
+      excluded = own
+      result = mayBeEndless ? runWithTimeout(ms, run) : { answer: run() }
+    } finally {
+      excluded = undefined
+    }
+    const endMs = getCpuMs()
+    // The watchdog may have terminated the command during excluded work.
+    const excludedMs = own.ms + endMs - (own.sinceMs ?? endMs)
+    const usedMs = endMs - startMs - Math.min(excludedMs, EXCLUDED_MS_MAX)
     if (usedMs > COMMAND_MS_MAX) {
       const limitMs = isAlone() ? SINGLE_REPLICA_MS_MAX : COMMAND_MS_MAX
       if (usedMs > limitMs) throw new CpuLimitError(name, limitMs)
@@ -73,5 +107,43 @@ const runWithTimeout = <A>(ms: number, run: () => A): { readonly answer: A } | u
     return undefined
   } finally {
     globals[COMMAND_KEY] = undefined
+  }
+}
+
+/**
+ * Why the leader is executing a call: as its first attempt, as the retry of an attempt that got no
+ * response, or again because its log entry was lost.
+ */
+export type Attempt = "first" | "retry" | "again"
+
+/**
+ * Enforces the limit at a leader, and decides which commands run under the watchdog.
+ *
+ * An endless command can block the leader of a healthy group, which the group tolerates. Later
+ * leaders watch every command until that replica responds again, so retries cannot block them too.
+ */
+export class CpuLimiter {
+  /** False once every member has responded since this replica became the leader. */
+  mayHaveBlockedPeer = true
+  /** The names of the commands that have exceeded the limit at this replica. */
+  private readonly offenders = new Set<string>()
+  private readonly isAlone: () => boolean
+
+  constructor(isAlone: () => boolean) {
+    this.isAlone = isAlone
+  }
+
+  readonly run = <A>(name: string, run: () => A, attempt: Attempt): A => {
+    // After a lost entry, all pending commands run again. They have terminated before, and
+    // watching all of them could stall the leader until it is deposed.
+    const mayBeEndless =
+      attempt === "retry" ||
+      (attempt === "first" && (this.mayHaveBlockedPeer || this.offenders.has(name)))
+    try {
+      return runWithCpuLimit(name, run, mayBeEndless, this.isAlone)
+    } catch (error) {
+      if (error instanceof CpuLimitError) this.offenders.add(name)
+      throw error
+    }
   }
 }

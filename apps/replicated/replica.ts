@@ -18,6 +18,7 @@
  *   consistency.
  */
 import { decodeState } from "../../src/state/stateCodec.ts"
+import type { Attempt } from "./cpuLimit.ts"
 import type { Entry } from "./entry.ts"
 import {
   type ExceptionHandler,
@@ -113,7 +114,7 @@ export interface GroupPort {
   /** Asks another replica to become the leader. */
   readonly transferLeadership: (replica: number) => Promise<void>
   /** Runs a command, and throws `CpuLimitError` if it exceeds the CPU time limit. */
-  readonly runWithCpuLimit: <A>(name: string, run: () => A, mayBeEndless: boolean) => A
+  readonly runWithCpuLimit: <A>(name: string, run: () => A, attempt: Attempt) => A
   /** Returns this replica's estimate of cluster time. */
   readonly now: () => number
   /** Synchronizes {@link now} with the peers' clocks, so that one wrong clock is outvoted. */
@@ -472,7 +473,7 @@ export class ServiceReplica<State> {
     }
     return new Promise((resolve) => {
       this.addOutcomeListener(request.call, resolve)
-      let needsWatchdog = request.isRetry
+      let nextAttempt: Attempt = request.isRetry ? "retry" : "first"
       let check = () => {}
       const run = (draft: State) => {
         if (request.fencingToken !== 0 && request.fencingToken !== term.fencingToken)
@@ -484,12 +485,9 @@ export class ServiceReplica<State> {
         return bindCommand(this.program, { name: request.name, input })(draft)
       }
       const withCpuLimit = <A>(run: () => A): A => {
-        // Only the first execution of a retried call runs under the watchdog, which shows
-        // whether the command terminates. The watchdog is slow, and after a lost entry all pending
-        // commands run again, so using it each time could stall the leader until it is deposed.
-        const mayBeEndless = needsWatchdog
-        needsWatchdog = false
-        return (this.program.guard ?? this.group.runWithCpuLimit)(request.name, run, mayBeEndless)
+        const attempt = nextAttempt
+        nextAttempt = "again"
+        return (this.program.guard ?? this.group.runWithCpuLimit)(request.name, run, attempt)
       }
       const { call, name, sinceIndex, keyTtlMs } = request
       term.run({ call, name, sinceIndex, keyTtlMs, run, withCpuLimit, check: () => check() })

@@ -19,7 +19,7 @@ import { encodeState } from "../../../src/state/stateCodec.ts"
 import { makeClient } from "../../paxos/client.ts"
 import { Paxos } from "../../paxos/protocol.ts"
 import { pause, startTimer } from "../clock.ts"
-import { runWithCpuLimit } from "../cpuLimit.ts"
+import { CpuLimiter } from "../cpuLimit.ts"
 import type { Entry } from "../entry.ts"
 import { RejectedError } from "../errors.ts"
 import type { CommandRequest, GroupPort, Outcome } from "../replica.ts"
@@ -78,6 +78,7 @@ export class CrashGroupPort implements GroupPort {
   setLeader(leader: number): void {
     if (leader === this.leaderId) return
     this.leaderId = leader
+    this.cpuLimiter.mayHaveBlockedPeer = true
     this.leaderCalls.abort()
     this.leaderCalls = new AbortController()
     if (leader === this.self) void this.runClockSync(this.leaderCalls.signal)
@@ -154,8 +155,10 @@ export class CrashGroupPort implements GroupPort {
   /**
    * Adopts the median of the local clock and the peers' clocks. With an even count, the earlier of
    * the middle two wins, because pausing time is less harmful than expiring deadlines early.
+   * The responses also show that no endless command is blocking a former leader.
    */
   readonly syncClock = async (): Promise<void> => {
+    const leaderChanged = this.leaderCalls.signal
     const offsetsMs = [Date.now() - performance.now()]
     const clocks = this.peers.map(async (node) => {
       const sentMs = performance.now()
@@ -163,6 +166,8 @@ export class CrashGroupPort implements GroupPort {
       offsetsMs.push(timeMs - (sentMs + performance.now()) / 2)
     })
     await Promise.allSettled(clocks)
+    if (!leaderChanged.aborted && offsetsMs.length === this.group?.nodes.length)
+      this.cpuLimiter.mayHaveBlockedPeer = false
     this.clockOffsetMs = offsetsMs.sort((a, b) => a - b)[(offsetsMs.length - 1) >> 1]!
   }
 
@@ -196,11 +201,8 @@ export class CrashGroupPort implements GroupPort {
     }
   }
 
-  readonly runWithCpuLimit = <A>(name: string, run: () => A, mayBeEndless: boolean): A =>
-    runWithCpuLimit(name, run, mayBeEndless, () => this.isAlone)
-  private get isAlone(): boolean {
-    return this.group?.nodes.length === 1
-  }
+  private readonly cpuLimiter = new CpuLimiter(() => this.group?.nodes.length === 1)
+  readonly runWithCpuLimit = this.cpuLimiter.run
   readonly makeId = (): string => randomUUID()
   readonly makeCallId = (id: string): string => id
   readonly pause = pause

@@ -6,6 +6,7 @@
  * replica builds it on first use, and updates it by diffing successive versions of the table.
  */
 import { Table } from "../../../src/state/Table.ts"
+import { excludeFromLimit } from "../cpuLimit.ts"
 import { diffStates } from "./patches.ts"
 
 /**
@@ -100,8 +101,12 @@ export const indexBy = <Value>(
 
   const keysOf = (table: Table<Value>, cacheName: keyof typeof caches = "read"): Table<string> => {
     // A command's draft of the table can still change, so only the draft's base is cached.
-    if (table.base !== undefined)
-      return keysAfter(keysOf(table.base, "commands"), table.base, table)
+    const { base } = table
+    if (base !== undefined) {
+      // A new leader must first build the index, which says nothing about the command's cost.
+      const baseKeys = excludeFromLimit(() => keysOf(base, "commands"))
+      return keysAfter(baseKeys, base, table)
+    }
     const keys = keysAfter(caches[cacheName].keys, caches[cacheName].table, table)
     if (table.isFrozen) caches[cacheName] = { table, keys }
     return keys

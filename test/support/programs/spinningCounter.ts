@@ -1,15 +1,17 @@
-/** One replica of a counter service whose `spin` command never terminates. */
+/** One replica of a counter service whose commands `spin` and `loop` never terminate. */
 import { createServer } from "node:http"
 import { replicated } from "quorate/replicated"
 
+const spin = (state: { count: number }, _: null): void => {
+  for (;;) state.count++
+}
 const counter = replicated({
   name: "counter",
   state: () => ({ count: 0 }),
   commands: {
     add: (state, _: null) => ++state.count,
-    spin: (state, _: null): void => {
-      for (;;) state.count++
-    }
+    spin,
+    loop: spin
   }
 })
 const { PORT, ID, NODES, DATA_DIR = "" } = process.env
@@ -17,8 +19,8 @@ const node = await counter.start({ nodes: NODES, id: ID, dataDir: DATA_DIR })
 /** A spinning replica occupies a CPU core, which can slow down the other replicas' election. */
 const LONG_TIMEOUT = { timeoutMs: 300_000 }
 createServer((request, response) => {
-  const call =
-    request.url === "/spin" ? node.spin(null, LONG_TIMEOUT) : node.add(null, LONG_TIMEOUT)
+  const [, name, idempotencyKey] = request.url!.split("/")
+  const call = node[name as "add" | "spin" | "loop"](null, { ...LONG_TIMEOUT, idempotencyKey })
   call.then(
     (count) => response.end(`${count}`),
     (error) => response.writeHead(500).end(`${error}`)

@@ -6,13 +6,14 @@ import { ServiceCluster } from "../../support/processes/serviceCluster.ts"
 it("two replicas remain available and reject a command that hangs the leader", async () => {
   const cluster = await ServiceCluster.make({ program: "test/support/programs/spinningCounter.ts" })
   await cluster.startAll()
-  const ask = async (id: number, path: string): Promise<string> =>
-    (await fetch(cluster.url(id) + path)).text()
-  assert.strictEqual(await ask(1, "/add"), "1")
+  // A call goes to every replica, because the test does not know which replica is blocked.
+  const ask = (path: string): Promise<string> =>
+    Promise.any(cluster.ids.map(async (id) => (await fetch(cluster.url(id) + path)).text()))
+  assert.strictEqual(await ask("/add/first"), "1")
 
   // The leader never responds. The other replicas retry at the next leader, which limits CPU time.
-  const ends = cluster.ids.map(async (id) => [id, await ask(id, "/spin")] as const)
-  const [one, end] = await Promise.race(ends)
-  assert.match(end, /exceeded its CPU time limit of 300 ms/)
-  assert.match(await ask(one, "/add"), /^2$/)
+  assert.match(await ask("/spin"), /"spin" exceeded its CPU time limit of 300 ms/)
+  // The next leader also survives the first attempt of a command that it has never executed.
+  assert.match(await ask("/loop"), /"loop" exceeded its CPU time limit of 300 ms/)
+  assert.strictEqual(await ask("/add/second"), "2")
 })
