@@ -92,6 +92,11 @@ describe("checkReplicated", () => {
       return [new Date().toISOString(), Date.now(), random()]
     })
     assert.match(await message(check(() => ++calls)), /requires deterministic commands/)
+    // Replicas store a rejection's data too.
+    const reject = () => {
+      throw new RejectedError("sold out", 409, ++calls)
+    }
+    assert.match(await message(check(reject)), /"data":\d+.*requires deterministic commands/)
   })
 
   it("upgrades the replicas, and detects a migration that breaks an invariant", async () => {

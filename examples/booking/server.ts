@@ -3,7 +3,7 @@
  * Replicas on different machines must share the same QUORATE_SECRET.
  */
 import { readFileSync } from "node:fs"
-import { createServer, type ServerResponse } from "node:http"
+import { createServer } from "node:http"
 import { seats } from "./seats.ts"
 
 const { PORT = "8001", ID = "1", NODES, DATA_DIR = `data-${ID}` } = process.env
@@ -14,7 +14,7 @@ node.stopped.catch(({ message }) => {
   process.exit(1)
 })
 const page = readFileSync(new URL("page.html", import.meta.url))
-const streams = new Set<ServerResponse>()
+const stopping = new AbortController()
 
 const server = createServer(async ({ method, url = "/" }, response) => {
   const { pathname, searchParams } = new URL(url, "http://localhost")
@@ -31,16 +31,17 @@ const server = createServer(async ({ method, url = "/" }, response) => {
   } else if (pathname === "/seats") {
     // Stream the seat map: once immediately, and again after a booking on any replica.
     response.writeHead(200, { "content-type": "text/event-stream" })
-    streams.add(response.once("close", () => streams.delete(response)))
-    for await (const { owners } of node.states()) {
-      if (response.destroyed) break
+    const closed = new AbortController()
+    response.once("close", () => closed.abort())
+    const signal = AbortSignal.any([closed.signal, stopping.signal])
+    for await (const { owners } of node.states({ signal }))
       response.write(`data: ${JSON.stringify(owners)}\n\n`)
-    }
+    response.end()
   } else response.writeHead(200, { "content-type": "text/html" }).end(page)
 }).listen(Number(PORT), "127.0.0.1", () => console.log(`http://127.0.0.1:${PORT}`))
 
 process.once("SIGTERM", () => {
   // Drain the requests in flight before stopping the replica, which transfers leadership.
   server.close(() => node.stop().finally(() => process.exit()))
-  for (const stream of streams) stream.end()
+  stopping.abort()
 })

@@ -4,21 +4,20 @@
  */
 import { randomUUID } from "node:crypto"
 import { getEventListeners } from "node:events"
-import { Schema } from "effect"
-import { command, RejectedError, replicated } from "quorate/replicated"
+import { Effect, Schema } from "effect"
+import { acquire, command, RejectedError, replicated } from "quorate/replicated"
 import { afterAll, beforeAll, describe, expect, it } from "vitest"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { BYZANTINE } from "../support/groupFiles.ts"
+import { makeTempDir } from "../support/processes/program.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"
+import { SILENT } from "../support/telemetry/logLines.ts"
 
 class RoomFull extends RejectedError<{ readonly players: ReadonlyArray<string> }> {
   readonly room: string
   constructor(room: string, players: ReadonlyArray<string>) {
     super(`room ${room} is full`, "resource_exhausted", { players })
     this.room = room
-  }
-  get capacity(): number {
-    return this.data.players.length
   }
 }
 class Undeclared extends RejectedError {}
@@ -67,13 +66,19 @@ beforeAll(async () => {
   const keys = { keys: true, durable: true, autoClose: false }
   byzantineGroup = await SocketGroup.make({ ...BYZANTINE, ...keys })
   const startCrash = (id: number) =>
-    rooms.start({ nodes: crashGroup.addresses, id, dataDir: crashGroup.dataDir(id) })
+    rooms.start({
+      nodes: crashGroup.addresses,
+      id,
+      dataDir: crashGroup.dataDir(id),
+      logger: SILENT
+    })
   const startByzantine = (id: number) =>
     rooms.start({
       group: byzantineGroup.groupFile,
       id,
       key: byzantineGroup.keyFile(id),
-      dataDir: byzantineGroup.dataDir(id)
+      dataDir: byzantineGroup.dataDir(id),
+      logger: SILENT
     })
   ;[crashNodes, byzantineNodes] = await Promise.all([
     Promise.all(crashGroup.ids.map(startCrash)),
@@ -139,7 +144,7 @@ describe.each(CALLERS)("a call through %s", (_, getCaller) => {
     for (let attempt = 0; attempt < 2; attempt++) {
       const error = await getError(join(room, "eve", { idempotencyKey }))
       expect(error.constructor).toBe(RoomFull)
-      expect([String(error), error.capacity]).toEqual([`RoomFull: room ${room} is full`, 2])
+      expect(String(error)).toBe(`RoomFull: room ${room} is full`)
       expect({ ...error }).toEqual({
         _tag: "RejectedError",
         code: "resource_exhausted",
@@ -164,6 +169,13 @@ describe.each(CALLERS)("a call through %s", (_, getCaller) => {
     const replaced = await getError(caller.reject({ data: "x".repeat(16_384) }, LONG_TIMEOUT))
     expect(replaced.message).toMatch(/^error data is too large: 16\d+ bytes \(limit: 16384\)/)
     expect(replaced.statusCode).toBe(413)
+  })
+
+  it("delivers concurrent errors that do not fit in one message", async () => {
+    const room = randomUUID()
+    await caller.seat({ room, players: ["ann", "x".repeat(16_000)] }, LONG_TIMEOUT)
+    const errors = await Promise.all(Array.from({ length: 70 }, () => getError(join(room, "eve"))))
+    expect(errors.filter((error) => error instanceof RoomFull)).toHaveLength(70)
   })
 
   it("hides an exception, and a rejection that cannot be sent", async () => {
@@ -252,4 +264,15 @@ describe.each(REPLICAS)("a wait at %s", (_, getNode) => {
     controller.abort()
     expect(await ended).toBeUndefined()
   })
+})
+
+it("acquire fails with the declared class and its data", async () => {
+  const error = await Effect.gen(function* () {
+    const { run } = yield* acquire(rooms, { listen: "127.0.0.1:0", dataDir: makeTempDir() })
+    yield* run.seat({ room: "a", players: ["ann", "bob"] }, LONG_TIMEOUT)
+    const join = run.join({ room: "a", player: "eve" }, LONG_TIMEOUT)
+    return yield* Effect.catchTag(join, "RejectedError", Effect.succeed)
+  }).pipe(Effect.scoped, Effect.runPromise)
+  expect(error).toBeInstanceOf(RoomFull)
+  expect(error).toMatchObject({ statusCode: 429, data: { players: ["ann", "bob"] } })
 })
