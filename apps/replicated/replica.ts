@@ -79,6 +79,8 @@ export interface CommandRequest {
   readonly version: number
   /** A checksum of the caller's command, which reveals changed code under the same version. */
   readonly sourceDigest: number
+  /** The context of the caller's span, if the call is traced. */
+  readonly traceparent?: string
 }
 
 /** The outcome of one attempt to execute a command. */
@@ -326,7 +328,7 @@ export class ServiceReplica<State> {
   async call(
     name: string,
     input: Uint8Array,
-    options: CallOptions = {},
+    options: CallOptions & Pick<CommandRequest, "traceparent"> = {},
     id?: string
   ): Promise<unknown> {
     const { idempotencyKey, timeoutMs = TIMEOUT_MS, fencingToken = 0, signal } = options
@@ -360,6 +362,7 @@ export class ServiceReplica<State> {
       input,
       fencingToken,
       isRetry: false,
+      traceparent: options.traceparent ?? "",
       sinceIndex: this.machine.index,
       keyTtlMs: this.program.keyTtlMs ?? KEY_TTL_MS_DEFAULT,
       version: this.program.version,
@@ -490,7 +493,9 @@ export class ServiceReplica<State> {
         return (this.program.guard ?? this.group.runWithCpuLimit)(request.name, run, attempt)
       }
       const { call, name, sinceIndex, keyTtlMs } = request
-      term.run({ call, name, sinceIndex, keyTtlMs, run, withCpuLimit, check: () => check() })
+      const observe = <A>(run: () => A): A => this.program.observe?.(request, run) ?? run()
+      const hooks = { withCpuLimit, observe, check: () => check() }
+      term.run({ call, name, sinceIndex, keyTtlMs, run, ...hooks })
     })
   }
 

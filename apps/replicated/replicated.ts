@@ -18,9 +18,12 @@ import { formatCause, isDataLossError } from "../../src/runtime/group/errors.ts"
 import type { GroupConfig } from "../../src/runtime/group/Group.ts"
 import { isLoopback } from "../../src/runtime/group/linkPolicy.ts"
 import type { ReadOnly } from "../../src/runtime/protocol/stateful.ts"
+import { CurrentMetrics } from "../../src/runtime/telemetry/metricsRegistry.ts"
 import { decodeState } from "../../src/state/stateCodec.ts"
+import { Metrics } from "../../src/telemetry/metrics.ts"
 import { type ConsensusClient, joinByzantineGroup, makeConsensusClient } from "./byzantine/join.ts"
 import { checkInput, type InputSchema } from "./command.ts"
+import { CommandTelemetry, formatMetrics, listCommands } from "./commandTelemetry.ts"
 import { canRejoinAfter, RemovedError } from "./crash/departure.ts"
 import { resolveIdentity, restrictToService } from "./crash/identity.ts"
 import { joinCrashGroup } from "./crash/join.ts"
@@ -234,6 +237,11 @@ export type Replica<State, C> = { readonly [Name in keyof C]: Call<C[Name]> } & 
     options?: WaitOptions
   ) => Promise<void>
   /**
+   * Returns the metrics of this replica and its commands in the Prometheus text format, for your
+   * application's metrics endpoint. They include the service's `gauges`, but no process metrics.
+   */
+  readonly metrics: () => string
+  /**
    * Shuts this replica down gracefully. It rejects new calls and waits up to five seconds for calls
    * in flight. In crash mode, a leader transfers leadership before it stops.
    */
@@ -253,6 +261,7 @@ const RESERVED_NAMES: ReadonlyArray<string> = [
   "changes",
   "read",
   "whileLeader",
+  "metrics",
   "stop",
   "stopped"
 ]
@@ -379,10 +388,11 @@ export const replicated = <State, C extends Commands<State>>(
   const join = async (
     options: StartOptions,
     log: Log,
+    { observe }: CommandTelemetry,
     platform: Platform,
     context: Context.Context<never>
   ): Promise<RunningReplica<State>> => {
-    const guarded = { ...program, guard: platform.guard }
+    const guarded = { ...program, guard: platform.guard, observe }
     if (options.group !== undefined) {
       const byzantineOptions = {
         ...toByzantineOptions(name, options),
@@ -439,14 +449,19 @@ export const replicated = <State, C extends Commands<State>>(
       const secret = resolveSecret(options, platform)
       // Start the metrics server first, so that a replica answers health checks while it waits.
       const { metrics, tls, id = 1, signal } = options
-      const log = makeLog(options.logger, { service: name, replica: Number(id) })
+      const source = { service: name, replica: Number(id) }
+      const log = makeLog(options.logger, source)
+      const telemetry = new CommandTelemetry(source, listCommands(program), platform.loadTracer?.())
+      await telemetry.loading
+      const registry = new Metrics()
+      registry.add(telemetry.readMetrics)
       signal?.throwIfAborted()
       const startup = new Startup(log.warn, signal)
       const observers = Layer.mergeAll(
         Layer.succeed(HostPorts, platform),
         Layer.succeed(CurrentStartup, startup),
         metrics === undefined ? Layer.empty : layerPrometheus({ listen: metrics })
-      )
+      ).pipe(Layer.provideMerge(Layer.succeed(CurrentMetrics, registry)))
       const logName = `replica ${id}`
       const secretLayer = secret === undefined ? Layer.empty : layerSecret(secret, logName)
       const securityLayer = tls === undefined ? secretLayer : layerTls(tls, logName)
@@ -457,7 +472,7 @@ export const replicated = <State, C extends Commands<State>>(
       )
       const running = await runtime
         .context()
-        .then((context) => join(options, log, platform, context))
+        .then((context) => join(options, log, telemetry, platform, context))
         .catch(async (error) => {
           await runtime.dispose()
           signal?.throwIfAborted()
@@ -467,7 +482,7 @@ export const replicated = <State, C extends Commands<State>>(
       const { replica, stopping } = running
       if (definition.scheduled !== undefined)
         void runScheduler(replica, scheduled, stopping, log.error)
-      return makeReplica(commands, running, options.group !== undefined)
+      return makeReplica(commands, running, telemetry, registry, options.group !== undefined)
     },
     connect: ({ group, ...client }) =>
       makeServiceClient(
@@ -603,17 +618,23 @@ const makeCrashGroup = (
 const makeReplica = <State, C extends Commands<State>>(
   commands: C,
   { replica, staleness, stopping, stop, stopped }: RunningReplica<State>,
+  telemetry: CommandTelemetry,
+  registry: Metrics,
   isByzantine = false
 ): Replica<State, C> => {
   const calls = Object.entries(commands).map(([name, command]) => [
     name,
-    async (input: unknown, options?: CallOptions) =>
-      replica.call(name, await checkInput(command, input, isByzantine), options)
+    (input: unknown, options?: CallOptions) =>
+      telemetry.call(name, options?.signal, async (traceparent) => {
+        const bytes = await checkInput(command, input, isByzantine)
+        return replica.call(name, bytes, { ...options, traceparent })
+      })
   ])
   const node = {
     ...Object.fromEntries(calls),
     stop,
     stopped,
+    metrics: () => formatMetrics(registry),
     states: ({ signal }: WaitOptions = {}) => replica.states(signal),
     changes: (options: ChangesOptions = {}) => {
       // Ignoring a position that is passed directly would silently skip events.

@@ -48,7 +48,21 @@ export interface Program<State> {
   readonly activeFromMs?: number
   /** Replaces the CPU limit on commands. Only the simulator sets it. */
   readonly guard?: CommandGuard | undefined
+  /** Measures and traces the executions of commands. */
+  readonly observe?: ExecutionObserver | undefined
 }
+
+/**
+ * Wraps one execution of a command. Call it outside the command's clock and random numbers: a
+ * tracer uses both, and a replica whose tracer drew the command's random numbers would diverge.
+ *
+ * @param getError returns the command's error, if `run` returns that error instead of throwing it
+ */
+export type ExecutionObserver = <A>(
+  request: { readonly name: string; readonly traceparent?: string | undefined },
+  run: () => A,
+  getError?: (result: A) => Error | undefined
+) => A
 
 /** Runs a command, possibly more than once, and throws if the command takes too long. */
 export type CommandGuard = <A>(name: string, run: () => A) => A

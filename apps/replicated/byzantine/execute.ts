@@ -16,7 +16,13 @@ import { hasSchema, makeInputError, validateSync } from "../command.ts"
 import { formatUnknownEntry } from "../crash/entries.ts"
 import { runDeterministic } from "../deterministic.ts"
 import type { Entry } from "../entry.ts"
-import { type ExceptionHandler, hideException, RejectedError, toFailure } from "../errors.ts"
+import {
+  type ExceptionHandler,
+  hideException,
+  RejectedError,
+  toError,
+  toFailure
+} from "../errors.ts"
 import { checkKey, computeExpiry, digestCall, isKeyed } from "../idempotency.ts"
 import { type Box, makeBox, runInBox } from "../state/draft.ts"
 import { diffStates } from "../state/patches.ts"
@@ -112,7 +118,8 @@ export const executeByzantine = <State>(
         try {
           const execute = () => executeCommand(program, machine, request, stateBytesMax, warn)
           const run = () => runDeterministic(machine.timeMs, call, execute)
-          applyEntry(machine, program.guard?.(name, run) ?? run())
+          const guarded = () => program.guard?.(name, run) ?? run()
+          applyEntry(machine, program.observe?.(request, guarded, getError) ?? guarded())
         } catch (error) {
           if (!(error instanceof RejectedError)) throw error
           return { ...respond(machine), rejection: toFailure(error) }
@@ -201,6 +208,8 @@ const executeCommand = <State>(
   const stateBytes = checkNewSize(before, after, changes, stateBytesMax)
   return { ...header, name, patches: changes, stateBytes, result }
 }
+
+const getError = ({ failure }: Entry): Error | undefined => failure && toError(failure, {})
 
 /** Validates the input again, because a Byzantine caller may have skipped validation. */
 const revalidateInput = (program: Program<any>, name: string, input: unknown): unknown => {

@@ -46,7 +46,7 @@ import {
 } from "../replica.ts"
 import { type RunningReplica, runReplica } from "../runReplica.ts"
 import type { Machine } from "../stateMachine.ts"
-import type { Program } from "../versions.ts"
+import type { ExecutionObserver, Program } from "../versions.ts"
 import { describeCaller, getRejection, makePreflight } from "./admission.ts"
 import { detectDivergence } from "./divergence.ts"
 import { type ByzantineMachine, executeByzantine } from "./execute.ts"
@@ -101,14 +101,16 @@ export const joinByzantineGroup = async <State>(
       `replica state diverged after ${commands.join(", ")}: commands must be deterministic; ` +
         'test them with checkReplicated and faults: "byzantine"'
     )
+  // Until it is ready, the replica is replaying old commands, whose telemetry is not new.
+  const observe: ExecutionObserver = (request, run, getError) =>
+    isReady && program.observe ? program.observe(request, run, getError) : run()
   const stateMachine = executeByzantine(
-    program,
+    { ...program, observe },
     (machine) => {
       latest = machine
       replica.onApplied(machine)
     },
     (line, thrown) => {
-      // Until it is ready, the replica is replaying old commands, whose warnings are not new.
       if (isReady) log.exception(line, thrown)
     }
   )
@@ -188,7 +190,9 @@ const withInstallHook = <Protocol extends { readonly spec: ProtocolSpec }>(
   })
 })
 
-type RequestFields = Partial<Pick<Sent, "call" | "name" | "input" | "sinceIndex" | "keyTtlMs">>
+type RequestFields = Partial<
+  Pick<Sent, "call" | "name" | "input" | "sinceIndex" | "keyTtlMs" | "traceparent">
+>
 export interface ConsensusClient {
   /** Submits a command, or a no-op if the request has no name. */
   readonly run: (request: RequestFields) => Promise<ExecutionResult>
@@ -294,8 +298,8 @@ export class ByzantineGroupPort implements GroupPort {
 
   readonly leader = (): number => ALL_REPLICAS
   readonly forward = async (_: number, request: CommandRequest): Promise<Outcome> => {
-    const { call, name, input, isRetry, sinceIndex, keyTtlMs } = request
-    const fields = { call, name, input, sinceIndex: BigInt(sinceIndex), keyTtlMs }
+    const { call, name, input, isRetry, sinceIndex, keyTtlMs, traceparent = "" } = request
+    const fields = { call, name, input, sinceIndex: BigInt(sinceIndex), keyTtlMs, traceparent }
     let response: ExecutionResult
     try {
       response = await this.calls.run(fields)

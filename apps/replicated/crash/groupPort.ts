@@ -35,8 +35,8 @@ const log = makeClient(makeLogMachine(() => {}))
  * disk writes, and latency does not improve.
  */
 const PROPOSALS_IN_FLIGHT_MAX = 1
-/** An upper bound on the size of a request, excluding its strings and its input. */
-const REQUEST_OVERHEAD_BYTES = 64
+/** An upper bound on the size of a request, excluding its call ID, its name and its input. */
+const REQUEST_OVERHEAD_BYTES = 128
 interface ForwardedRequest {
   readonly node: number
   readonly request: CommandRequest

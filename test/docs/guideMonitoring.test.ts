@@ -1,0 +1,218 @@
+/** Runs the code of docs/services/monitoring.md, and checks what the page says, in both modes. */
+import { join } from "node:path"
+import { context, propagation, SpanStatusCode, trace } from "@opentelemetry/api"
+import { AsyncLocalStorageContextManager } from "@opentelemetry/context-async-hooks"
+import {
+  BasicTracerProvider,
+  InMemorySpanExporter,
+  SimpleSpanProcessor,
+  type SpanExporter
+} from "@opentelemetry/sdk-trace-base"
+import Fastify from "fastify"
+import { pino } from "pino"
+import { RejectedError, replicated, type StartOptions } from "quorate/replicated"
+import { beforeAll, describe, expect, it, onTestFinished } from "vitest"
+import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
+import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
+import { SocketGroup } from "../support/sockets/socketGroup.ts"
+
+const SLOW_MS = 30
+const seats = replicated({
+  name: "seats",
+  state: () => ({ owners: {} as Record<string, number> }),
+  commands: {
+    book: ({ owners }, seat: string) => {
+      if (seat in owners) throw new RejectedError("the seat is taken")
+      // If tracing drew from the command's random numbers, the replicas could store other values.
+      owners[seat] = Math.random()
+    },
+    audit: (_, __: null) => {
+      for (const untilMs = performance.now() + SLOW_MS; performance.now() < untilMs; );
+    },
+    fail: (_, __: null) => {
+      throw new RangeError("a bug")
+    }
+  },
+  gauges: ({ owners }) => ({ seats_booked: Object.keys(owners).length })
+})
+type Seats = Awaited<ReturnType<typeof seats.start>>
+
+const startLogged = (options: StartOptions, output: pino.DestinationStream) =>
+  seats.start({ ...options, logger: pino({ level: "info" }, output) })
+
+const serveMetrics = (node: Seats) =>
+  Fastify().get("/metrics", async (_request, reply) =>
+    reply.type("text/plain; version=0.0.4").send(node.metrics())
+  )
+
+const enableTracing = (exporter: SpanExporter) => {
+  const spanProcessors = [new SimpleSpanProcessor(exporter)]
+  trace.setGlobalTracerProvider(new BasicTracerProvider({ spanProcessors }))
+  context.setGlobalContextManager(new AsyncLocalStorageContextManager().enable())
+}
+
+const checkout = (node: Pick<Seats, "book">, seat: string) =>
+  trace
+    .getTracer("shop")
+    .startActiveSpan("checkout", (span) => node.book(seat).finally(() => span.end()))
+
+const exporter = new InMemorySpanExporter()
+const getSpans = (name: string) => exporter.getFinishedSpans().filter((it) => it.name === name)
+
+beforeAll(() => {
+  enableTracing(exporter)
+  return () => void [trace, context, propagation].map((api) => api.disable())
+})
+
+interface Entry {
+  readonly level: number
+  readonly msg: string
+  readonly [field: string]: unknown
+}
+const [INFO, WARN, ERROR] = [30, 40, 50]
+
+const collect = (entries: Array<Entry>) => ({
+  write: (line: string) => void entries.push(JSON.parse(line))
+})
+
+/** Sums the samples of a metric whose labels end with `labels`. */
+const sum = (sources: ReadonlyArray<Pick<Seats, "metrics">>, name: string, labels: string) =>
+  sources
+    .flatMap((source) => source.metrics().split("\n"))
+    .filter((line) => line.startsWith(`${name}{`) && line.includes(`${labels}} `))
+    .reduce((total, line) => total + Number(line.split(" ").at(-1)), 0)
+
+const SECRET = "a long and unguessable secret"
+const MODES = {
+  crash: async (): Promise<ReadonlyArray<StartOptions>> => {
+    // `127.1` is a loopback address, but Quorate does not recognize it as local.
+    const nodes = (await findFreePorts(3)).map((port) => `127.1:${port}`)
+    const common = { nodes, secret: SECRET, bootstrap: true }
+    return nodes.map((_, i) => ({ ...common, id: i + 1, dataDir: makeTempDir() }))
+  },
+  byzantine: async (): Promise<ReadonlyArray<StartOptions>> => {
+    const group = await SocketGroup.make({
+      size: 4,
+      faults: "byzantine",
+      keys: true,
+      durable: true
+    })
+    return group.ids.map((id) => {
+      const dataDir = join(makeTempDir(), "data")
+      return { group: group.groupFile, id, key: group.keyFile(id), dataDir }
+    })
+  }
+}
+
+it.each(["crash", "byzantine"] as const)("a %s group reports its commands", async (mode) => {
+  const executors = mode === "crash" ? 1 : 4
+  const entries: Array<Entry> = []
+  const [port] = await findFreePorts(1)
+  const options = (await MODES[mode]()).map((it, i) => (i === 0 ? { ...it, metrics: port } : it))
+  exporter.reset()
+  const nodes = await Promise.all(options.map((it) => startLogged(it, collect(entries))))
+  onTestFinished(async () => void (await Promise.all(nodes.map((node) => node.stop()))))
+  await nodes[0]!.read(() => {}, LONG_TIMEOUT)
+  expect(exporter.getFinishedSpans()).toEqual([])
+
+  // Every replica makes a call, so the callers include the leader and a follower.
+  for (const [i, node] of nodes.entries()) {
+    exporter.reset()
+    await checkout(node, `${i}A`)
+    await eventually(() => expect(getSpans("execute seats/book")).toHaveLength(executors))
+    const [[root], [call]] = [getSpans("checkout"), getSpans("seats/book")]
+    const common = {
+      "quorate.service": "seats",
+      "quorate.command": "book",
+      "quorate.outcome": "ok"
+    }
+    expect(call!.parentSpanContext).toEqual(root!.spanContext())
+    expect(call!.attributes).toEqual({ ...common, "quorate.replica": i + 1 })
+    for (const { parentSpanContext, attributes } of getSpans("execute seats/book")) {
+      const { traceId, spanId } = call!.spanContext()
+      expect(parentSpanContext).toMatchObject({ traceId, spanId })
+      expect(attributes).toMatchObject(common)
+    }
+    expect(exporter.getFinishedSpans()).toHaveLength(2 + executors)
+  }
+
+  const caller = nodes[1]!
+  exporter.reset()
+  await caller.audit(null, LONG_TIMEOUT)
+  await expect(caller.book("0A", LONG_TIMEOUT)).rejects.toThrow("the seat is taken")
+  await expect(caller.fail(null, LONG_TIMEOUT)).rejects.toThrow("internal error")
+  await expect(caller.book("9A", { signal: AbortSignal.abort() })).rejects.toThrow("aborted")
+  await eventually(() => expect(getSpans("execute seats/fail")).toHaveLength(executors))
+  expect(getSpans("execute seats/audit")[0]!.duration[1] / 1e6).toBeGreaterThanOrEqual(SLOW_MS)
+  for (const prefix of ["", "execute "]) {
+    expect(getSpans(`${prefix}seats/book`)[0]).toMatchObject({
+      attributes: { "quorate.outcome": "rejected", "quorate.status_code": 409 },
+      status: { code: SpanStatusCode.UNSET }
+    })
+    expect(getSpans(`${prefix}seats/fail`)[0]).toMatchObject({
+      attributes: { "quorate.outcome": "failed" },
+      status: { code: SpanStatusCode.ERROR }
+    })
+  }
+
+  const count = (kind: string, command: string, outcome: string) =>
+    sum(nodes, `quorate_command_${kind}_total`, `command="${command}",outcome="${outcome}"`)
+  const countAll = (kind: string) => [
+    count(kind, "book", "ok"),
+    count(kind, "book", "rejected"),
+    count(kind, "fail", "failed")
+  ]
+  expect(countAll("calls")).toEqual([nodes.length, 1, 1])
+  expect(count("calls", "book", "unknown")).toBe(1)
+  expect(countAll("executions")).toEqual([nodes.length, 1, 1].map((it) => it * executors))
+  expect(sum([caller], "quorate_command_call_duration_seconds_sum", '"audit"')).toBeGreaterThan(
+    SLOW_MS / 1_000
+  )
+  const { body } = await serveMetrics(nodes[0]!).inject("/metrics")
+  const scraped = await (await fetch(`http://127.0.0.1:${port}/metrics`)).text()
+  for (const text of [body, scraped]) {
+    expect(text).toContain(
+      'quorate_command_calls_total{group="seats",command="book",outcome="ok"} 1'
+    )
+    expect(text).toMatch(/^seats_booked\{/m)
+  }
+  expect(body).not.toContain("process_cpu_seconds_total")
+
+  const find = (reason: string) => entries.filter((entry) => entry["reason"] === reason)
+  await eventually(() => expect(find("membership")).toHaveLength(nodes.length))
+  await eventually(() => expect(find("leader change")).not.toEqual([]))
+  expect(entries.filter(({ msg }) => /plaintext|impersonate/.test(msg))).toEqual([])
+  expect(entries.filter(({ level }) => level === ERROR)[0]).toMatchObject({
+    service: "seats",
+    msg: "command threw an unexpected error: fail",
+    err: { type: "RangeError", message: "a bug" }
+  })
+
+  const leader = find("leader change").at(-1)!["leader"] as number
+  await nodes[leader - 1]!.stop()
+  await nodes[leader % nodes.length]!.book("9A", LONG_TIMEOUT)
+  const msg = expect.stringMatching(`^leader change: node \\d \\(\\S+\\) replaced node ${leader}$`)
+  await eventually(() =>
+    expect(entries).toContainEqual(expect.objectContaining({ level: INFO, msg }))
+  )
+  if (process.env["SHOW"])
+    console.log(entries.map((e) => `${e.level} ${e["replica"]} ${e["reason"]} ${e.msg}`).join("\n"))
+})
+
+describe("the security warning", () => {
+  it.each([
+    { host: "127.1", security: { security: "plaintext" }, levels: [WARN] },
+    { host: "127.0.0.1", security: {}, levels: [INFO] },
+    { host: "127.0.0.1", security: { secret: SECRET }, levels: [] }
+  ] as const)(
+    "has the levels $levels at $host with $security",
+    async ({ host, security, levels }) => {
+      const entries: Array<Entry> = []
+      const nodes = `${host}:${await findFreePorts(1)}`
+      const options = { nodes, dataDir: makeTempDir(), bootstrap: true, ...security }
+      await (await startLogged(options, collect(entries))).stop()
+      const notices = entries.filter(({ msg }) => /plaintext|impersonate/.test(msg))
+      expect(notices.map(({ level }) => level)).toEqual(levels)
+    }
+  )
+})
