@@ -49,8 +49,20 @@ describe("the Next.js recipe", () => {
       "app/layout.tsx",
       "export default (props: React.PropsWithChildren) => <html><body {...props} /></html>"
     )
+    project.write("app/copies/route.ts", COPIES_ROUTE)
     return project
   }
+  /** Compares a rejection with the copy of its class that a separate route bundle contains. */
+  const COPIES_ROUTE = `
+    import { getReplica } from "../../replica"
+    import { SeatTaken } from "../../seats"
+    export async function POST() {
+      const error = await (await getReplica()).book({ seat: "A1", user: "" }).catch((it) => it)
+      const isCopy = error.constructor !== SeatTaken
+      return Response.json({ isCopy, isInstance: error instanceof SeatTaken })
+    }`
+  const compareCopies = async ({ url }: Server) =>
+    (await fetch(`${url}/copies`, { method: "POST" })).json()
   const NEXT_COMPILER_OPTIONS = { strict: true, skipLibCheck: true, moduleResolution: "bundler" }
   const getPage = async ({ url }: Server) => (await fetch(url)).text()
 
@@ -62,6 +74,8 @@ describe("the Next.js recipe", () => {
     const servers = await startServers(project, [custom, standard, custom])
     await checkResponses(servers)
     for (const server of servers) expect(await getPage(server)).toContain("Taken: A1")
+    for (const server of servers)
+      expect(await compareCopies(server)).toEqual({ isCopy: true, isInstance: true })
     await checkShutdowns(servers, [{ code: 0 }, { code: 143 }])
   })
 
@@ -79,6 +93,7 @@ describe("the Next.js recipe", () => {
     await editAndExpect("seats.ts", "is taken", "is sold", { message: "A1 is sold" })
     expect(await book(server, { seat: "A2", user: "bob" })).toMatchObject({ status: 201 })
     expect(await getPage(server)).toContain("Taken: A1, A2")
+    expect(await compareCopies(server)).toMatchObject({ isInstance: true })
     expect(server.program.stdout + server.program.stderr).not.toMatch(/locked|EADDRINUSE/)
   })
 })
