@@ -123,6 +123,33 @@ it("quorate restore starts a new cluster from a backup", async () => {
   assert.strictEqual(await awaitStatus(started[1]!.book({ seat: "B2", user })), 507)
 })
 
+it("dates survive quorate state, backup, restore and a restart", async () => {
+  const diary = replicated({
+    name: "diary",
+    state: () => ({ last: new Date(0), days: new Table<Date>() }),
+    commands: { add: (state, day: Date) => void state.days.set("a", (state.last = day)) }
+  })
+  const [folder, iso] = [makeTempDir(), "2030-01-01T00:00:00.000Z"]
+  const [file, out] = [join(folder, "diary.backup"), join(folder, "restored")]
+  const nodes = `127.0.0.1:${(await findFreePorts(1))[0]}`
+  let node = await diary.start({ nodes, dataDir: join(folder, "data") })
+  onTestFinished(() => node.stop())
+  await node.add(new Date(iso))
+  assert.strictEqual((await runQuorate(["state", nodes, "last"])).stdout, `"${iso}"\n`)
+  assert.strictEqual(
+    (await runQuorate(["state", nodes, "days"])).stdout,
+    `key  value\na    ${iso}\n`
+  )
+  await runQuorate(["backup", nodes, file])
+  await runQuorate(["restore", file, "--out", out])
+  for (const dataDir of [join(folder, "data"), out]) {
+    await node.stop()
+    node = await diary.start({ nodes, dataDir })
+    assert.deepEqual([node.state.last, node.state.days.get("a")], [new Date(iso), new Date(iso)])
+    assert.throws(() => node.state.last.setTime(0), "cannot modify a frozen Date")
+  }
+})
+
 it("quorate state warns about a partitioned replica, and quorate backup fails", async () => {
   const nodes = (await findFreePorts(3)).map((port) => `127.0.0.1:${port}`)
   const [first, ...others] = await Promise.all(

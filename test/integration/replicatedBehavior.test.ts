@@ -27,9 +27,14 @@ const Seating = Schema.toStandardSchemaV1(
   { parseOptions: { errors: "all" } }
 )
 
+/** Converts a string to a date, like `z.coerce.date()`. */
+const Closing = Schema.toStandardSchemaV1(
+  Schema.Struct({ room: Schema.String, at: Schema.DateFromString })
+)
+
 const rooms = replicated({
   name: "rooms",
-  state: () => ({ rooms: {} as Record<string, Array<string>> }),
+  state: () => ({ rooms: {} as Record<string, Array<string>>, ends: {} as Record<string, Date> }),
   errors: { RoomFull },
   commands: {
     join: ({ rooms }, { room, player }: { room: string; player: string }) => {
@@ -39,6 +44,12 @@ const rooms = replicated({
       return players.push(player)
     },
     seat: command(Seating, ({ rooms }, { room, players }) => void (rooms[room] = [...players])),
+    /** Sets a room's closing time, and extends it in place by one second. */
+    extend: command(Closing, ({ ends }, { room, at }) => {
+      const end = (ends[room] ??= at)
+      end.setTime(end.getTime() + 1_000)
+      return { end, now: new Date() }
+    }),
     echo: (_, value: unknown) => value as {},
     /** Throws a rejection of an undeclared class, with the given properties. */
     reject: (_, properties: object): void => {
@@ -199,6 +210,19 @@ describe.each(CALLERS)("a call through %s", (_, getCaller) => {
     ])
     const unknown = await getError(caller.seat({ room: "", players: [], size: 2 } as never))
     expect(unknown.issues).toEqual([{ path: ["size"], message: unknown.message }])
+  })
+
+  it("carries dates in its input, its result and the state", async () => {
+    const dates = { at: new Date(-1), invalid: [new Date(Number.NaN)] }
+    expect(await caller.echo(dates, LONG_TIMEOUT)).toStrictEqual(dates)
+    const closing = { room: randomUUID(), at: "2030-01-01T00:00:00Z" }
+    await caller.extend(closing, LONG_TIMEOUT)
+    const { end, now } = await caller.extend(closing, LONG_TIMEOUT)
+    expect(end).toStrictEqual(new Date("2030-01-01T00:00:02Z"))
+    expect(now).toBeInstanceOf(Date)
+    const isCrashMode = await crashNodes[0]!.read(({ ends }) => closing.room in ends)
+    for (const node of isCrashMode ? crashNodes : byzantineNodes)
+      expect(await node.read(({ ends }) => ends[closing.room])).toEqual(end)
   })
 
   it("is not sent if its signal has aborted, and stops waiting when it aborts", async () => {
