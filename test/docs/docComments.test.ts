@@ -72,6 +72,7 @@ const MOST_USED: { readonly [entry: string]: ReadonlyArray<string> } = {
   ],
   "quorate/replicated/testing": ["checkReplicated"],
   "quorate/consensus": ["hetpaxos", "makePaxosClient", "makePbftClient", "paxos", "pbft"],
+  "quorate/kv": ["layer"],
   "quorate/testing": [
     "Attack.equivocate",
     "History",

@@ -18,12 +18,12 @@ import {
   Result_Outcome
 } from "../../../gen/paxos/v1/store_pb.ts"
 import { type CallOptions, makeClient } from "../client.ts"
-import { type CommandInit, makeCommand, toLatin1 } from "./commands.ts"
+import { type Data as Bytes, type CommandInit, get, makeCommand, toLatin1 } from "./commands.ts"
 import { store } from "./store.ts"
 
-const { submit: run, readEach, readFirst } = makeClient(store)
+const client = makeClient(store)
 
-export { readEach }
+export const readEach = client.readEach
 
 /** The client has no role that permits the command. The message explains how to obtain one. */
 export class AccessDeniedError extends Data.TaggedError("AccessDeniedError")<{
@@ -32,9 +32,18 @@ export class AccessDeniedError extends Data.TaggedError("AccessDeniedError")<{
 
 const isDenied = ({ outcome }: Result): boolean => outcome === Result_Outcome.DENIED
 
-/** Executes a command at most once. Fails with {@link AccessDeniedError} if no role permits it. */
+/**
+ * Executes a command atomically and at most once. Check the result's `outcome`, because a failed
+ * comparison or a full store does not fail the Effect.
+ *
+ * The Effect fails with {@link AccessDeniedError} if no role permits the command, and with
+ * `CallError` if the command is invalid or the call times out. A command that timed out may still
+ * have been executed.
+ *
+ * @param options the `timeout`, which defaults to 5 seconds, and the nodes to call
+ */
 export const submit = (command: CommandInit, options?: CallOptions) =>
-  Effect.flatMap(run(command, options), (result) =>
+  Effect.flatMap(client.submit(command, options), (result) =>
     isDenied(result) ? new AccessDeniedError({ message: result.denied }) : Effect.succeed(result)
   )
 
@@ -51,6 +60,16 @@ export const read = (command: CommandInit, options?: CallOptions) =>
     resubmitIfDenied(results.find(isDenied) ?? results.reduce(pickNewer), command, options)
   )
 
+/**
+ * Performs a linearizable read of one key. Returns its value decoded as UTF-8, or `undefined` if
+ * the key does not exist. For a binary value, or for the key's revision, use {@link read}.
+ */
+export const readText = (key: Bytes, options?: CallOptions) =>
+  Effect.map(read(get(key), options), ({ responses }) => {
+    const item = responses[0]?.items[0]
+    return item && Buffer.from(item.value).toString()
+  })
+
 export const SIZE_QUERY = makeCommand({ case: "size", value: {} })
 
 /** Returns whether the same call may succeed later. */
@@ -62,18 +81,23 @@ export const isTransient = (error: { readonly _tag: string }): error is CallErro
  * the read under its lease, and then wait indefinitely for slots that it cannot commit.
  */
 const LEASE_READ_TIMEOUT_MS = 500
-/** Like {@link read}, but served by the leader alone while it holds a lease; see ../lease.ts. */
+/**
+ * Like {@link read}, but served by the leader alone while it holds a lease. The read is
+ * linearizable unless a machine is suspended or the clocks' rates differ by a third.
+ */
 export const readLeased = (command: CommandInit) =>
-  readFirst(command, { timeout: LEASE_READ_TIMEOUT_MS }, { latest: true, leased: true }).pipe(
-    Effect.flatMap((result) => resubmitIfDenied(result, command)),
-    Effect.catchTag("CallError", () => read(command))
-  )
+  client
+    .readFirst(command, { timeout: LEASE_READ_TIMEOUT_MS }, { latest: true, leased: true })
+    .pipe(
+      Effect.flatMap((result) => resubmitIfDenied(result, command)),
+      Effect.catchTag("CallError", () => read(command))
+    )
 
 const pickNewer = (a: Result, b: Result): Result => (a.revision < b.revision ? b : a)
 
 /** Reads from the first node that replies. The result may be stale. */
 export const readStale = (command: CommandInit) =>
-  Effect.flatMap(readFirst(command), (result) => resubmitIfDenied(result, command))
+  Effect.flatMap(client.readFirst(command), (result) => resubmitIfDenied(result, command))
 
 interface PagedRange extends Partial<Omit<Range, keyof Message>> {
   /** The maximum number of items across all pages, or 0 for no limit. */
@@ -148,6 +172,7 @@ const keyAfter = (key: Uint8Array) => Buffer.concat([key, Buffer.of(0)])
 
 /** A revision of a particular store. Every result carries the revision after its command. */
 export interface Revision {
+  /** A counter that increases with each command that modifies the store. */
   readonly revision: bigint
   /** Identifies the store. A store that is restored from a backup has a different ID. */
   readonly clusterId: string
@@ -169,6 +194,7 @@ export class CompactedError extends Data.TaggedError("CompactedError")<Revision>
 
 /** The changes that one command made within a watched range. */
 export interface WatchEvent extends Revision {
+  /** The keys that were written, or removed if `deleted` is set. */
   readonly items: ReadonlyArray<Item>
 }
 
@@ -186,17 +212,23 @@ const WATCH_PROGRESS_REVISIONS = 1_000n
 /**
  * Streams the changes to a range after a revision, in order and indefinitely. The client long-polls
  * all nodes and uses the first reply, so the watch continues through node and connection failures.
- * A restarted application can resume from the last revision that it processed.
+ * A restarted application can resume from the last revision that it processed. The stream fails
+ * with {@link CompactedError} if the store has discarded the changes after that revision.
+ *
+ * @param range the keys with a `prefix`, or from `start` (inclusive) to `end` (exclusive)
+ * @param from the result of an earlier command or read, or an earlier event
  */
 export const watch = (range: MessageInitShape<typeof RangeSchema>, from: Revision) =>
   Stream.paginate(from, (seen) =>
     Effect.suspend(() => {
       const { revision: after, clusterId } = seen
       const command = makeCommand({ case: "changes", value: { range, after, clusterId } })
-      return readFirst(
-        { ...command, until: after + WATCH_PROGRESS_REVISIONS },
-        { timeout: WATCH_TIMEOUT_MS }
-      ).pipe(Effect.flatMap((result) => resubmitIfDenied(result, command)))
+      return client
+        .readFirst(
+          { ...command, until: after + WATCH_PROGRESS_REVISIONS },
+          { timeout: WATCH_TIMEOUT_MS }
+        )
+        .pipe(Effect.flatMap((result) => resubmitIfDenied(result, command)))
     }).pipe(
       Effect.flatMap(({ revision, clusterId, responses }) => {
         const { items, more, compacted } = responses[0]!

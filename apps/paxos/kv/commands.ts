@@ -10,6 +10,10 @@ import type {
   Role
 } from "../../../gen/paxos/v1/store_pb.ts"
 
+/**
+ * An atomic transaction, which runs `operations` if every comparison in `compare` holds, and
+ * `otherwise` if not. To write several keys, concatenate the `operations` of several commands.
+ */
 export type CommandInit = MessageInitShape<typeof CommandSchema>
 export type OperationInit = NonNullable<MessageInitShape<typeof OperationSchema>["operation"]>
 
@@ -17,7 +21,10 @@ export type OperationInit = NonNullable<MessageInitShape<typeof OperationSchema>
 export type Data = string | Uint8Array
 
 const encoder = new TextEncoder()
-/** @throws TypeError if a string contains a lone surrogate, which UTF-8 cannot encode */
+/**
+ * Encodes a string as UTF-8, for example for the bounds of a range. Bytes are returned unchanged.
+ * @throws TypeError if a string contains a lone surrogate, which UTF-8 cannot encode
+ */
 export const toBytes = (data: Data): Uint8Array => {
   if (typeof data !== "string") return data
   if (data.isWellFormed()) return encoder.encode(data)
@@ -30,10 +37,11 @@ export const makeCommand = (...operations: ReadonlyArray<OperationInit>) => ({
   operations: operations.map((operation) => ({ operation }))
 })
 
+/** Returns a command that writes a key. Strings are encoded as UTF-8. */
 export const put = (key: Data, value: Data) =>
   makeCommand({ case: "put", value: { key: toBytes(key), value: toBytes(value) } })
 
-/** Writes a key that expires after `ttlSeconds`, unless it is overwritten or renewed. */
+/** Returns a command that writes a key, which expires after `ttlSeconds` unless it is rewritten. */
 export const putWithTtl = (key: Data, value: Data, ttlSeconds: number) =>
   makeCommand({
     case: "putWithTtl",
@@ -42,11 +50,13 @@ export const putWithTtl = (key: Data, value: Data, ttlSeconds: number) =>
 
 export const renew = (key: Data) => makeCommand({ case: "renew", value: toBytes(key) })
 
+/** Returns a command that reads a key. Its response has one item, or none if the key is absent. */
 export const get = (key: Data) => makeCommand({ case: "get", value: toBytes(key) })
 
+/** Returns a command that deletes a key, if the key exists. */
 export const del = (key: Data) => makeCommand({ case: "delete", value: toBytes(key) })
 
-/** Writes `value` if the key has the value `expected`. */
+/** Returns a command that writes `value` if the key has the value `expected`. */
 export const compareAndSet = (key: Data, expected: Data, value: Data) => ({
   compare: [{ key: toBytes(key), test: { case: "value", value: toBytes(expected) } as const }],
   ...put(key, value)

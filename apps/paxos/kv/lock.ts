@@ -23,11 +23,12 @@ import { type Data as Bytes, del, putWithTtl, renew, toBytes, toLatin1 } from ".
 /** The store has deleted the owner's key, or may delete it soon. */
 export class KeyLostError extends Data.TaggedError("KeyLostError")<{ readonly message: string }> {}
 
-/** The key cannot be written. */
+/** The key cannot be written, usually because the store is full. `result` has the outcome. */
 export class KeyWriteError extends Data.TaggedError("KeyWriteError")<{ readonly result: Result }> {}
 
 /** A key, and the revision that wrote it. */
 export interface OwnedKey extends Revision {
+  /** The key's bytes. */
   readonly key: Uint8Array
 }
 
@@ -118,7 +119,9 @@ export const acquireKey = Effect.fnUntraced(function* (
   return { owned, lost: Fiber.join(fiber) }
 })
 
+/** The options of {@link withLock}. */
 export interface LockOptions {
+  /** The lock's name, which is the prefix of the keys that the holder and the waiters write. */
   readonly name: Bytes
   /** The lock key's value, which shows other clients who holds or is waiting for the lock. */
   readonly owner: Bytes

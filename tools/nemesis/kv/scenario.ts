@@ -4,7 +4,7 @@
  */
 import { writeFileSync } from "node:fs"
 import * as Effect from "effect/Effect"
-import { layerClient } from "../../../apps/paxos/kv/cli/connect.ts"
+import { layer as layerClient } from "../../../apps/paxos/kv/layer.ts"
 import { Paxos } from "../../../gen/paxos/v1/paxos_quorate.ts"
 import { type Session, tolerateFailure } from "../core/clients.ts"
 import * as faults from "../core/faults.ts"

@@ -60,10 +60,6 @@ export const GroupLayer = Layer.unwrap(
 )
 export const StoreClient = Paxos.layer.pipe(Layer.provideMerge(GroupLayer))
 
-/** Like {@link StoreClient}, but for a group that the command itself has started. */
-export const layerClient = (groupFile: string) =>
-  Paxos.layer.pipe(Layer.provideMerge(NodeGroup.layerFile(groupFile)))
-
 /** Exits when standard output is closed, as in `… | head -1`. */
 export const exitOnBrokenPipe = Effect.sync(() => {
   process.stdout.once("error", () => process.kill(process.pid, "SIGTERM"))
