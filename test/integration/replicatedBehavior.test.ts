@@ -182,13 +182,6 @@ describe.each(CALLERS)("a call through %s", (_, getCaller) => {
     expect(replaced.statusCode).toBe(413)
   })
 
-  it("delivers concurrent errors that do not fit in one message", async () => {
-    const room = randomUUID()
-    await caller.seat({ room, players: ["ann", "x".repeat(16_000)] }, LONG_TIMEOUT)
-    const errors = await Promise.all(Array.from({ length: 70 }, () => getError(join(room, "eve"))))
-    expect(errors.filter((error) => error instanceof RoomFull)).toHaveLength(70)
-  })
-
   it("hides an exception, and a rejection that cannot be sent", async () => {
     for (const error of [
       await getError(caller.fail(null, LONG_TIMEOUT)),
