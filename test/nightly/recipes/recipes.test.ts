@@ -23,8 +23,9 @@ describe("the framework recipes", () => {
     await checkShutdowns(servers)
   })
 
-  it("nest serves bookings and drains", async () => {
+  it.each(["module", "commonjs"])("nest serves bookings and drains (%s)", async (type) => {
     const project = await createProject("seats", "nest")
+    project.write("package.json", JSON.stringify({ private: true, type }))
     await project.typeCheck({
       experimentalDecorators: true,
       emitDecoratorMetadata: true,
