@@ -51,10 +51,10 @@ export interface EffectReplica<State, C> {
  * }).pipe(Effect.scoped)
  * ```
  */
-export const acquire = <State, C extends Commands<State>>(
-  service: ReplicatedService<State, C>,
+export const acquire = <State, C extends Commands<State>, Older = never>(
+  service: ReplicatedService<State, C, Older>,
   options: StartOptions
-): Effect.Effect<EffectReplica<State, C>, Error, Scope.Scope> =>
+): Effect.Effect<EffectReplica<State | Older, C>, Error, Scope.Scope> =>
   Effect.acquireRelease(
     Effect.tryPromise({
       try: async (signal) => {
@@ -68,10 +68,10 @@ export const acquire = <State, C extends Commands<State>>(
     (node) => Effect.promise(() => node.stop()),
     // Starting can wait indefinitely for the other replicas.
     { interruptible: true }
-  ).pipe(Effect.map((node) => ({ node, run: toEffectCommands(service, node) })))
+  ).pipe(Effect.map((node) => ({ node, run: toEffectCommands<State | Older, C>(service, node) })))
 
-const toEffectCommands = <State, C extends Commands<State>>(
-  { program }: ReplicatedService<State, C>,
+const toEffectCommands = <State, C>(
+  { program }: { readonly program: { readonly commands: object } },
   node: Replica<State, C>
 ) => {
   const calls = node as Record<string, (input: unknown, options?: CallOptions) => Promise<unknown>>

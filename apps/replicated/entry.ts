@@ -8,7 +8,15 @@
 import type { Failure } from "./errors.ts"
 import type { Patch } from "./state/patches.ts"
 
-/** A log entry, which records an executed command, the start of a term, or a patch fragment. */
+/** An interval in which no command executes, so that a migration can run. See upgrade.ts. */
+export interface Pause {
+  /** The version to which the state is being migrated. */
+  readonly version: number
+  /** The cluster time at which commands resume, unless the migration has ended by then. */
+  readonly untilMs: number
+}
+
+/** A log entry: an executed command, the start of a term or of a pause, or a patch fragment. */
 export interface Entry {
   /** The entry's unique ID. */
   readonly id: string
@@ -33,4 +41,6 @@ export interface Entry {
   readonly failure?: Failure
   /** Marks the first entry of a term, and specifies the state's version from this entry on. */
   readonly termVersion?: number
+  /** Ends the current term and pauses commands. Such an entry can follow any parent. */
+  readonly pause?: Pause
 }

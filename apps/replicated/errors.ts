@@ -244,7 +244,7 @@ export type ExceptionHandler = (line: string, thrown: unknown) => void
  * to the end user.
  */
 export const hideException = (
-  kind: "command" | "schema" | "migration",
+  kind: "command" | "schema",
   name: string,
   thrown: unknown,
   warn: ExceptionHandler

@@ -9,6 +9,7 @@ import { encodeState } from "../../src/state/stateCodec.ts"
 import { awaitStatus, FakeConsensus, MODES } from "../../test/support/harnesses/fakeConsensus.ts"
 import { describeCaller, makePreflight } from "./byzantine/admission.ts"
 import { executeByzantine } from "./byzantine/execute.ts"
+import { bootstrap } from "./byzantine/votes.ts"
 import { checkInput } from "./command.ts"
 import { makeLogMachine } from "./crash/protocol.ts"
 import { digestCall } from "./idempotency.ts"
@@ -45,12 +46,20 @@ const makeRequest = ({ program }: { readonly program: Program<Outbox> }, given: 
     ...describeCaller(program, "send", input)
   })
 }
-const makeReplica = ({ program }: { readonly program: Program<Outbox> }) =>
-  executeByzantine(
+/** @param first the version with which the group started */
+const makeReplica = ({ program }: { readonly program: Program<Outbox> }, first = program) => {
+  const application = executeByzantine(
     program,
     () => {},
     () => {}
   )
+  const initial = () => {
+    const machine = application.initial()
+    bootstrap(machine, first)
+    return machine
+  }
+  return { ...application, initial }
+}
 
 describe.each<{ added: string; old: Send; next: Send; input: object; reason: RegExp }>([
   {
@@ -153,14 +162,14 @@ describe("a Byzantine replica", () => {
     const next = replicated({
       name: "mail",
       version: 2,
-      migrate: { 2: () => {} },
+      migrate: (outbox) => outbox,
       previous: old,
-      activeFrom: new Date(1),
       state,
       commands: { send }
     })
     const order = makeRequest(next, { to: "ann", dryRun: true })
-    for (const { validate, initial, apply } of [old, next].map(makeReplica)) {
+    for (const service of [old, next]) {
+      const { validate, initial, apply } = makeReplica(service, old.program)
       const machine = initial()
       expect(validate!(order, false)).toBeUndefined()
       expect(apply(machine, order, ABOUT).rejection).toMatchObject({ statusCode: 503 })

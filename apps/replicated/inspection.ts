@@ -30,7 +30,6 @@ import { isRecord } from "./state/patches.ts"
 /** The information about its group that a replica reports to inspection clients. */
 export interface InspectionOptions {
   readonly name: string
-  readonly version: number
   readonly address: string
   /** Returns the group's current configuration. */
   readonly group: () => Pick<GroupConfig, "nodes" | "stateBytesMax">
@@ -113,7 +112,7 @@ const makeShow = <State>(replica: ServiceReplica<State>, options: InspectionOpti
 /** Describes the requested part of the current state. Its `data` is encoded lazily. */
 const takeSnapshot = <State>(
   replica: ServiceReplica<State>,
-  { name, version, address, group }: InspectionOptions,
+  { name, address, group }: InspectionOptions,
   { path, entriesMax }: GetStateRequest,
   isUpToDate: boolean
 ) => {
@@ -122,7 +121,8 @@ const takeSnapshot = <State>(
   const { nodes, stateBytesMax = 0 } = group()
   const info: MessageInitShape<typeof StateInfoSchema> = {
     name,
-    version,
+    version: replica.version,
+    programVersion: replica.program.version,
     index: BigInt(index),
     // A partitioned replica knows its state to be current only as of its last entry.
     timeMs: isUpToDate ? replica.now : replica.lastEntryMs,

@@ -4,7 +4,7 @@ import { OutcomeUnknownError, RejectedError, toFailure } from "./errors.ts"
 import { type GroupPort, ServiceReplica } from "./replica.ts"
 import { applyEntry, makeMachine } from "./stateMachine.ts"
 
-const program = { version: 1, initial: () => ({ bookings: 0 }), migrate: {}, commands: {} }
+const program = { version: 1, initial: () => ({ bookings: 0 }), commands: {} }
 
 /** Creates a replica whose port has stubs for all functions that the test does not provide. */
 const makeReplica = (port: Partial<GroupPort>) => {
@@ -15,8 +15,6 @@ const makeReplica = (port: Partial<GroupPort>) => {
     submit: never,
     readIndex: never,
     forward: never,
-    fetchVersions: never,
-    transferLeadership: never,
     syncClock: async () => {},
     now: never,
     stateBytesMax: 2 ** 20,

@@ -34,12 +34,15 @@ import { KEY_TTL_MS_DEFAULT, makeKeyedCallId } from "./idempotency.ts"
 import { digestSource } from "./inputFields.ts"
 import { formatPosition, parsePosition } from "./position.ts"
 import { makeCancelable, type ReadOptions, raceSignal, shareNextCall, Waiters } from "./signals.ts"
+import { freeze } from "./state/draft.ts"
 import {
+  canContinue,
   ENTRY_BYTES_MAX,
   findCallIndex,
   findResult,
   getState,
   hasHistoryAfter,
+  isPaused,
   type Machine,
   makeMachine,
   toHistoryKey
@@ -47,9 +50,10 @@ import {
 import { Term } from "./term.ts"
 import {
   bindCommand,
-  checkVersion,
   findCommand,
-  getMigratedState,
+  findProgram,
+  getCallerProgram,
+  getProgram,
   makeInputReader,
   mayHaveNewFields,
   type Program,
@@ -111,10 +115,6 @@ export interface GroupPort {
   readonly readIndex: () => Promise<number>
   /** Sends a request to the leader or, in Byzantine mode, submits it to consensus. */
   readonly forward: (replica: number, request: CommandRequest) => Promise<Outcome>
-  /** Returns the program version of each peer that responds, by its ID. */
-  readonly fetchVersions: () => Promise<ReadonlyMap<number, number>>
-  /** Asks another replica to become the leader. */
-  readonly transferLeadership: (replica: number) => Promise<void>
   /** Runs a command, and throws `CpuLimitError` if it exceeds the CPU time limit. */
   readonly runWithCpuLimit: <A>(name: string, run: () => A, attempt: Attempt) => A
   /** Returns this replica's estimate of cluster time. */
@@ -163,14 +163,11 @@ const TIMEOUT_MS = 10_000
 /** The maximum time for which a replica that is shutting down waits for calls in flight. */
 const DRAIN_TIMEOUT_MS = 5_000
 
-/** A committed command, or a reset to the current state if the history has a gap. */
+/** A committed command, or a reset to the current state after a gap or a migration. */
 export type ChangeEvent<State> = { readonly index: number; readonly position: string } & (
   | { readonly command: string; readonly result: unknown }
   | { readonly reset: State }
 )
-
-/** The number of polling intervals to wait for a leadership transfer to take effect. */
-const TRANSFER_POLLS_MAX = 50
 
 /** The time without contact with a quorum after which a replica is unready and aborts its job. */
 export const STALENESS_MS_MAX = 3_000
@@ -185,12 +182,15 @@ interface IndexWaiter {
 }
 
 export class ServiceReplica<State> {
-  private readonly group: GroupPort
-  private readonly program: Program<State>
+  readonly group: GroupPort
+  readonly program: Program<State>
   private readonly warn: ExceptionHandler
-  private machine: Machine<State> = makeMachine()
-  /** Caches the machine's immutable state (`of`), migrated to this program's version. */
-  private view: { readonly of: State; readonly state: State } | undefined
+  /** The machine that this replica has most recently adopted. Only `onApplied` assigns it. */
+  machine: Machine<State> = makeMachine()
+  /** Stands in for the state until the group has a state. */
+  private initialState: State | undefined
+  /** Called after entries are applied, if the state's version is newer than the program's. */
+  onOutdated = (): void => {}
   private term: Term<State> | undefined
   /** The callbacks that are waiting for each call's outcome, by call ID. */
   private readonly outcomeListeners = new Map<string, Array<(outcome: Outcome) => void>>()
@@ -202,7 +202,7 @@ export class ServiceReplica<State> {
   /** For each call in flight, a function that fails the call. */
   private readonly pendingCalls = new Set<(reason: Error) => void>()
   /** The reason for which this replica has closed, if it has. */
-  private closed: Error | undefined
+  closed: Error | undefined
 
   /** @param warn receives the exceptions that are hidden from callers */
   constructor(program: Program<State>, group: GroupPort, warn: ExceptionHandler) {
@@ -221,13 +221,27 @@ export class ServiceReplica<State> {
     return formatPosition(this.machine.lineage, this.machine.index)
   }
 
-  /** @throws RejectedError if the state's version is newer than this program's version */
+  /** The active version, which is the version of the state. */
+  get version(): number {
+    return this.machine.version || this.program.version
+  }
+
+  /** The program of the active version, or the replica's own program if it lacks that version. */
+  get activeProgram(): Program<State> {
+    return findProgram(this.program, this.machine.version) ?? this.program
+  }
+
+  /** @throws RejectedError if the program lacks the active version */
+  checkVersion(): void {
+    getProgram(this.program, this.version)
+  }
+
+  /** @throws RejectedError if the program lacks the active version */
   get state(): State {
-    const state = getState(this.machine)
-    // Migrating on every access would return a new object, which subscribers would see as a change.
-    if (this.view === undefined || this.view.of !== state)
-      this.view = { of: state, state: getMigratedState(this.program, this.machine) }
-    return this.view.state
+    this.checkVersion()
+    if (this.machine.version > 0) return getState(this.machine)
+    this.initialState ??= freeze(this.program.initial())
+    return this.initialState
   }
 
   /** Adopts the machine and wakes the waiters. Call it whenever the machine has applied entries. */
@@ -246,6 +260,7 @@ export class ServiceReplica<State> {
       if (executedAt !== undefined) this.settle(call, { kind: "executed", index: executedAt })
     }
     this.term?.onApplied()
+    if (machine.version > this.program.version) this.onOutdated()
     this.applyWaiters.resolve()
   }
 
@@ -308,7 +323,7 @@ export class ServiceReplica<State> {
     }
   }
 
-  /** Resolves once the group has a state. Rejects if this program cannot migrate that state. */
+  /** Resolves once the group has a state. Rejects if the program lacks its version. */
   async ready(): Promise<void> {
     await this.catchUp()
     while (this.machine.version === 0) {
@@ -316,7 +331,7 @@ export class ServiceReplica<State> {
       if (this.group.leader() === this.group.self && (await this.canLead())) this.getOrStartTerm()
       await this.group.pause()
     }
-    getMigratedState(this.program, this.machine)
+    this.checkVersion()
   }
 
   /**
@@ -356,6 +371,7 @@ export class ServiceReplica<State> {
       )
     )
     this.pendingCalls.add(abortCall)
+    const caller = getCallerProgram(this.program, name)
     const request = {
       call,
       name,
@@ -365,8 +381,8 @@ export class ServiceReplica<State> {
       traceparent: options.traceparent ?? "",
       sinceIndex: this.machine.index,
       keyTtlMs: this.program.keyTtlMs ?? KEY_TTL_MS_DEFAULT,
-      version: this.program.version,
-      sourceDigest: digestSource(findCommand(this.program, name))
+      version: caller.version,
+      sourceDigest: digestSource(findCommand(caller, name))
     }
     this.callWithRetry(request, retries.signal).then(resolve, reject)
     return raceSignal(promise, signal).finally(() => {
@@ -399,7 +415,7 @@ export class ServiceReplica<State> {
   private async callWithRetry(first: CommandRequest, signal: AbortSignal): Promise<unknown> {
     let request = first
     // An outdated program could misinterpret the result.
-    checkVersion(this.program, this.machine)
+    this.checkVersion()
     while (!signal.aborted) {
       // The state was migrated during the call. Do not throw `RejectedError`, which guarantees that
       // the call had no effect, because an earlier attempt may have committed or may still commit.
@@ -458,22 +474,15 @@ export class ServiceReplica<State> {
 
   /** Executes a local or forwarded request, provided that this replica is the leader. */
   async executeAsLeader(request: CommandRequest): Promise<Outcome> {
-    const validating = makeInputReader(this.program, request)
+    const program = this.activeProgram
+    const validating = makeInputReader(program, request)
     const readInput = validating instanceof Promise ? await validating : validating
     if (!this.hasActiveTerm && !(await this.canLead())) return { kind: "notLeader" }
     const known = this.getKnownOutcome(request)
     if (known !== undefined) return known
-    let term: Term<State>
-    try {
-      term = this.getOrStartTerm()
-    } catch (error) {
-      const name = `version ${this.program.version}`
-      const shown = hideException("migration", name, error, this.warn)
-      if (!(shown instanceof RejectedError)) return { kind: "failed", failure: toFailure(shown) }
-      // The migration was rejected, not the command, so the status code must not reach the caller.
-      const problem = `failed to migrate the state to ${name}: ${shown.message}`
-      return { kind: "failed", failure: toFailure(new Error(problem)) }
-    }
+    // The state may have been migrated since the input was validated.
+    if (program !== this.activeProgram) return { kind: "notLeader" }
+    const term = this.getOrStartTerm()
     return new Promise((resolve) => {
       this.addOutcomeListener(request.call, resolve)
       let nextAttempt: Attempt = request.isRetry ? "retry" : "first"
@@ -483,9 +492,8 @@ export class ServiceReplica<State> {
           throw new RejectedError("stale fencing token: leadership has moved to another replica")
         // Decode a fresh copy: a command may mutate its input, and runs again if its entry is lost.
         let input = readInput()
-        if (mayHaveNewFields(request, this.program))
-          ({ input, check } = watchInput(input, request.name))
-        return bindCommand(this.program, { name: request.name, input })(draft)
+        if (mayHaveNewFields(request, program)) ({ input, check } = watchInput(input, request.name))
+        return bindCommand(program, { name: request.name, input })(draft)
       }
       const withCpuLimit = <A>(run: () => A): A => {
         const attempt = nextAttempt
@@ -552,37 +560,12 @@ export class ServiceReplica<State> {
     return this.term?.hasEnded === false && this.group.leader() === this.group.self
   }
 
-  /**
-   * Returns whether this replica may start a term. During a rolling upgrade, replicas with the old
-   * version take precedence, which defers the migration and keeps a rollback possible.
-   */
+  /** Returns whether this replica may start a term, and if so, synchronizes its clock. */
   private async canLead(): Promise<boolean> {
-    const { group, machine, program } = this
-    if (group.leader() !== group.self) return false
+    const { group } = this
+    if (group.leader() !== group.self || isPaused(this.machine, group.now())) return false
     await group.syncClock()
-    if (machine.version === 0 || machine.version === program.version) return true
-    this.pendingYield ??= this.yieldToOldestVersion().finally(() => (this.pendingYield = undefined))
-    return this.pendingYield
-  }
-  private pendingYield: Promise<boolean> | undefined
-
-  /**
-   * Looks among the peers for the oldest program that can still run the state. Transfers leadership
-   * to that peer if this replica is too old for the state, or if the peer's program is older than
-   * this replica's. Returns true if this replica should stay the leader and migrate the state.
-   */
-  private async yieldToOldestVersion(): Promise<boolean> {
-    const { group, machine, program } = this
-    const isNewer = program.version > machine.version
-    const peerVersions = [...(await group.fetchVersions())].sort(([, a], [, b]) => a - b)
-    const oldestCompatible = peerVersions.find(([, version]) => version >= machine.version)
-    if (oldestCompatible === undefined || (isNewer && oldestCompatible[1] >= program.version))
-      return isNewer
-    await group.transferLeadership(oldestCompatible[0]).catch(() => {})
-    // Wait for the transfer, because an immediate second request would disrupt it.
-    for (let i = 0; i < TRANSFER_POLLS_MAX && group.leader() === group.self; i++)
-      await group.pause()
-    return false
+    return true
   }
 
   private getOrStartTerm(): Term<State> {
@@ -614,7 +597,7 @@ export class ServiceReplica<State> {
       const { machine } = this
       const seen = parsePosition(machine.lineage, position)
       if (seen === machine.index) await this.applyWaiters.wait(signal)
-      else if (seen === undefined || seen > machine.index || !hasHistoryAfter(machine, seen)) {
+      else if (seen === undefined || !canContinue(machine, seen)) {
         position = this.position
         yield { index: machine.index, position, reset: this.state }
       } else {
@@ -663,7 +646,7 @@ export class ServiceReplica<State> {
       get machine() {
         return replica.machine
       },
-      program: this.program,
+      program: this.activeProgram,
       partBytes: ENTRY_BYTES_MAX / 2,
       now: group.now,
       stateBytesMax: group.stateBytesMax,

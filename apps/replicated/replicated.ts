@@ -35,12 +35,13 @@ import { makeNodePlatform, type Platform } from "./platform.ts"
 import { FIRST_POSITION } from "./position.ts"
 import type { CallOptions } from "./replica.ts"
 import type { RunningReplica } from "./runReplica.ts"
-import { guardScheduled, runScheduler } from "./scheduled.ts"
+import { guardScheduled, hasSchedules, runScheduler } from "./scheduled.ts"
 import type { ChangesOptions, ReadOptions, WaitOptions } from "./signals.ts"
 import type { ByzantineStartOptions, InternalStartOptions, StartOptions } from "./startOptions.ts"
 import { CurrentStartup, Startup } from "./startup.ts"
 import { layerSecret, layerTls, ReplicaTls } from "./tls.ts"
-import type { DueTime, Schedules, TypedProgram } from "./versions.ts"
+import type { FinalizeOptions, UpgradeStatus } from "./upgrade.ts"
+import { checkUpgrade, type DueTime, type Schedules, type TypedProgram } from "./versions.ts"
 
 /** The commands of a service, by name. Each command declares its own input type. */
 export type Commands<State> = {
@@ -62,8 +63,10 @@ type CommandResult =
  *
  * @typeParam State the replicated state
  * @typeParam C the commands, by name
+ * @typeParam Previous the state of `previous`
+ * @typeParam Older the states of the versions before `previous`
  */
-export interface Definition<State, C extends Commands<State>> {
+export interface Definition<State, C extends Commands<State>, Previous = never, Older = never> {
   /** The name of the service, which consists of letters, digits and hyphens. */
   readonly name: string
   /** Creates the initial state, which must be plain data. Use a `Table` for large collections. */
@@ -84,21 +87,23 @@ export interface Definition<State, C extends Commands<State>> {
    */
   readonly errors?: ErrorClasses
   /**
-   * The version of the state's schema, a positive integer. When the shape of the state changes,
-   * increment it and add a migration to `migrate`. In crash mode, the old version executes all
-   * commands while any replica is still running it, so you can roll back until the upgrade
-   * completes.
+   * The version of the service, a positive integer. When the shape of the state changes, increment
+   * it, and set `previous` and `migrate`. A new group starts at this version.
    * @defaultValue 1
    */
   readonly version?: number
   /**
-   * The state migrations, keyed by the version that they produce. Every version from 2 to `version`
-   * needs a migration, which mutates the previous version's state or returns a new state.
-   *
-   * The group commits each migration once, but an upgraded replica also runs it locally to serve
-   * reads before then, so it must have no side effects.
+   * The service of the preceding version. Until you call `finalizeUpgrade`, every replica runs that
+   * version's commands, schemas, schedules and gauges on the unmigrated state, so you can roll
+   * back. Reads are typed as the state of either version.
    */
-  readonly migrate?: { readonly [version: number]: (old: any) => unknown }
+  readonly previous?: ReplicatedService<Previous, any, Older>
+  /**
+   * Converts the state of `previous` to this version's state, once, when the upgrade is finalized.
+   * It receives a mutable draft, so it can update a large `Table` in place, and must return the
+   * whole new state. It must be synchronous and, in Byzantine mode, deterministic.
+   */
+  readonly migrate?: (old: NoInfer<Previous>) => NoInfer<State>
   /**
    * Schedules commands to run automatically. Each function returns the time or times at which its
    * command is due, as dates or in milliseconds since the Unix epoch. It is reevaluated after every
@@ -120,17 +125,6 @@ export interface Definition<State, C extends Commands<State>> {
    * @defaultValue 600,000 (10 minutes)
    */
   readonly idempotencyKeyTtlMs?: number
-  /**
-   * In Byzantine mode, the previous version of the service, whose commands stay in effect until
-   * `activeFrom`.
-   */
-  readonly previous?: { readonly program: TypedProgram<any, any> }
-  /**
-   * In Byzantine mode, the time at which this version replaces `previous`. Upgrade every replica
-   * before that time, because a replica that is still running the old version then stops. Required
-   * if `previous` is set.
-   */
-  readonly activeFrom?: Date
 }
 
 type Call<Command, Options = CallOptions> = Command extends {
@@ -150,7 +144,8 @@ type CommandEvent<State, C> =
       readonly position: string
       /**
        * The current state, which replaces everything that you derived from earlier events. It is
-       * present only if the feed could not continue from the previous position.
+       * present only if the feed could not continue from the previous position, or if the state
+       * has been migrated.
        */
       readonly reset: State
     }
@@ -183,6 +178,8 @@ export type Replica<State, C> = { readonly [Name in keyof C]: Call<C[Name]> } & 
    * frozen.
    */
   readonly state: ReadOnly<State>
+  /** The active version, to which `state` belongs. Only `finalizeUpgrade` changes it. */
+  readonly version: number
   /** The log index of the last command that `state` reflects. */
   readonly index: number
   /** The position of `state` in the change feed. Pass it to `changes` to resume. */
@@ -214,7 +211,8 @@ export type Replica<State, C> = { readonly [Name in keyof C]: Call<C[Name]> } & 
    * If the feed cannot continue from a position, it yields the current state as a `reset` event and
    * continues from that state. This happens when the position has left the group's history (the
    * last 65,536 commands, up to 32 MiB), or when this group did not issue the position, for example
-   * because the group has since been bootstrapped again, recovered or restored from a backup.
+   * because the group has since been bootstrapped again, recovered or restored from a backup. A
+   * migration also causes a `reset`.
    *
    * The iteration ends when `signal` aborts or the replica stops.
    */
@@ -242,6 +240,18 @@ export type Replica<State, C> = { readonly [Name in keyof C]: Call<C[Name]> } & 
    */
   readonly metrics: () => string
   /**
+   * Ends a rolling upgrade: migrates the state and activates this program's version. Afterward, you
+   * cannot roll back. Commands wait while the migration runs. A repeated call has no effect.
+   *
+   * In Byzantine mode, the call casts this replica's vote, and the upgrade takes effect when a
+   * quorum of replicas has voted. Until then, the result lists the missing votes in `waitingFor`.
+   *
+   * @throws RejectedError if a replica is unreachable or is running an older version, or if the
+   * migration fails. The old version stays active.
+   * @throws OutcomeUnknownError if no quorum responds within 45 seconds, or if the replica stops
+   */
+  readonly finalizeUpgrade: (options?: FinalizeOptions) => Promise<UpgradeStatus>
+  /**
    * Shuts this replica down gracefully. It rejects new calls and waits up to five seconds for calls
    * in flight. In crash mode, a leader transfers leadership before it stops.
    */
@@ -254,6 +264,8 @@ export type Replica<State, C> = { readonly [Name in keyof C]: Call<C[Name]> } & 
 }
 const RESERVED_NAMES: ReadonlyArray<string> = [
   "state",
+  "version",
+  "finalizeUpgrade",
   "index",
   "position",
   "stalenessMs",
@@ -298,20 +310,22 @@ export interface ConnectOptions {
 
 /**
  * A service that {@link replicated} has defined, from which you start replicas and connect clients.
+ *
+ * @typeParam Older the states of the previous versions, which reads return until finalization
  */
-export interface ReplicatedService<State, C extends Commands<State>> {
+export interface ReplicatedService<State, C extends Commands<State>, Older = never> {
   /** The definition that was passed to {@link replicated}. */
-  readonly definition: Definition<State, C>
-  /** The commands and migrations, which a later version needs as its `previous`. */
+  readonly definition: Definition<State, C, never, Older>
+  /** The commands and the migration, which a later version needs as its `previous`. */
   readonly program: TypedProgram<State, C>
   /**
    * Starts a replica in this process, and resolves once it has joined the group. It waits for the
    * other replicas as long as necessary, unless you abort it with the `signal` option.
    *
    * The promise rejects if the options are invalid, if the address or the data directory is
-   * unusable, or if the group's state requires a newer version of the service.
+   * unusable, or if the definition lacks the version of the group's state.
    */
-  readonly start: (options: StartOptions) => Promise<Replica<State, C>>
+  readonly start: (options: StartOptions) => Promise<Replica<State | Older, C>>
   /** Creates a client of a service that runs in Byzantine mode. The client is not a replica. */
   readonly connect: (options: ConnectOptions) => ServiceClient<C>
 }
@@ -321,8 +335,8 @@ export interface ReplicatedService<State, C extends Commands<State>> {
  * until you call `start`. A command resolves once a quorum of replicas has persisted it.
  *
  * @throws TypeError if a command has a reserved name, such as `state` or `stop`, if `version` or
- * `idempotencyKeyTtlMs` is invalid, if `migrate` is missing a version, or if `previous` is set
- * without `activeFrom`
+ * `idempotencyKeyTtlMs` is invalid, if only one of `previous` and `migrate` is set, or if
+ * `previous` is not the preceding version of the same service
  * @example
  * ```ts
  * import { replicated } from "quorate/replicated"
@@ -342,18 +356,10 @@ export interface ReplicatedService<State, C extends Commands<State>> {
  * await node.stop()
  * ```
  */
-export const replicated = <State, C extends Commands<State>>(
-  definition: Definition<State, C>
-): ReplicatedService<State, C> => {
-  const {
-    name,
-    commands,
-    state: initial,
-    version = 1,
-    migrate = {},
-    previous,
-    activeFrom
-  } = definition
+export const replicated = <State, C extends Commands<State>, Previous = never, Older = never>(
+  definition: Definition<State, C, Previous, Older>
+): ReplicatedService<State, C, Previous | Older> => {
+  const { name, commands, state: initial, version = 1, migrate, previous } = definition
   const { gauges, idempotencyKeyTtlMs: keyTtlMs = KEY_TTL_MS_DEFAULT } = definition
   const scheduled = (definition.scheduled ?? {}) as Schedules<State>
   const reservedName = RESERVED_NAMES.find((reserved) => Object.hasOwn(commands, reserved))
@@ -361,15 +367,7 @@ export const replicated = <State, C extends Commands<State>>(
     throw new TypeError(
       `invalid command name "${reservedName}": the name is reserved; rename the command`
     )
-  if (!Number.isInteger(version) || version < 1)
-    throw new TypeError(`invalid version ${version}: expected a positive integer`)
-  for (let next = 2; next <= version; next++)
-    if (migrate[next] === undefined)
-      throw new TypeError(`missing migration for version ${next}: add "migrate.${next}"`)
-  if (previous !== undefined && activeFrom === undefined)
-    throw new TypeError(
-      'missing "activeFrom": with "previous", set the time at which this version becomes active'
-    )
+  checkUpgrade(definition)
   if (!Number.isInteger(keyTtlMs) || keyTtlMs < 1 || keyTtlMs > KEY_TTL_MS_MAX)
     throw new TypeError(
       `invalid idempotencyKeyTtlMs ${keyTtlMs}: expected an integer from 1 to ${KEY_TTL_MS_MAX}`
@@ -383,7 +381,7 @@ export const replicated = <State, C extends Commands<State>>(
     keyTtlMs,
     errors: declareErrors(name, definition.errors),
     commands: guardScheduled(commands, scheduled) as C,
-    ...(previous && { previous: previous.program, activeFromMs: activeFrom!.getTime() })
+    previous: previous?.program
   }
   const join = async (
     options: StartOptions,
@@ -437,7 +435,7 @@ export const replicated = <State, C extends Commands<State>>(
     }
   }
   return {
-    definition,
+    definition: definition as object as Definition<State, C>,
     program,
     start: async ({ platform = makeNodePlatform(), ...userOptions }: InternalStartOptions) => {
       const options = { ...userOptions, listen: await resolveListenPort(userOptions.listen) }
@@ -480,8 +478,7 @@ export const replicated = <State, C extends Commands<State>>(
         })
       running.stopped.catch(() => {}).then(() => runtime.dispose())
       const { replica, stopping } = running
-      if (definition.scheduled !== undefined)
-        void runScheduler(replica, scheduled, stopping, log.error)
+      if (hasSchedules(program)) void runScheduler(replica, stopping, log.error)
       return makeReplica(commands, running, telemetry, registry, options.group !== undefined)
     },
     connect: ({ group, ...client }) =>
@@ -617,7 +614,7 @@ const makeCrashGroup = (
 
 const makeReplica = <State, C extends Commands<State>>(
   commands: C,
-  { replica, staleness, stopping, stop, stopped }: RunningReplica<State>,
+  { replica, staleness, stopping, stop, stopped, finalizeUpgrade }: RunningReplica<State>,
   telemetry: CommandTelemetry,
   registry: Metrics,
   isByzantine = false
@@ -635,6 +632,7 @@ const makeReplica = <State, C extends Commands<State>>(
     stop,
     stopped,
     metrics: () => formatMetrics(registry),
+    finalizeUpgrade,
     states: ({ signal }: WaitOptions = {}) => replica.states(signal),
     changes: (options: ChangesOptions = {}) => {
       // Ignoring a position that is passed directly would silently skip events.
@@ -659,6 +657,7 @@ const makeReplica = <State, C extends Commands<State>>(
   }
   return Object.defineProperties(node, {
     state: { get: () => replica.state },
+    version: { get: () => replica.version },
     index: { get: () => replica.index },
     position: { get: () => replica.position },
     stalenessMs: { get: () => staleness?.stalenessMs }

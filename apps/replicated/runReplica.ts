@@ -11,6 +11,7 @@ import { HostPorts } from "../../src/platform-node/hostPorts.ts"
 import * as NodeGroup from "../../src/platform-node/NodeGroup.ts"
 import type { Protocol } from "../../src/runtime/Service.ts"
 import { Member } from "../../src/runtime/server/Member.ts"
+import type { Reconfigurator } from "../../src/runtime/server/Reconfigurator.ts"
 import * as Replica from "../../src/runtime/server/Replica.ts"
 import { CurrentMetrics } from "../../src/runtime/telemetry/Telemetry.ts"
 import { Transport } from "../../src/runtime/transport/Transport.ts"
@@ -21,6 +22,9 @@ import { makeStatusReporter } from "./nodeLog.ts"
 import type { ServiceReplica } from "./replica.ts"
 import { CurrentStartup } from "./startup.ts"
 import { makeSecureTransport, ReplicaTls } from "./tls.ts"
+import type { FinalizeOptions, UpgradeStatus } from "./upgrade.ts"
+import { makeUpgrades, type UpgradeOptions } from "./upgradeService.ts"
+import { formatMissingVersion } from "./versions.ts"
 
 export interface RunningReplica<State> {
   readonly replica: ServiceReplica<State>
@@ -30,6 +34,7 @@ export interface RunningReplica<State> {
   readonly stopping: AbortSignal
   readonly stop: () => Promise<void>
   readonly stopped: Promise<void>
+  readonly finalizeUpgrade: (options?: FinalizeOptions) => Promise<UpgradeStatus>
 }
 
 interface RunOptions<State> {
@@ -38,6 +43,7 @@ interface RunOptions<State> {
   readonly context: Context.Context<never>
   readonly stopping: AbortController
   readonly protocols: ReadonlyArray<Protocol<any, never>>
+  readonly upgrade: UpgradeOptions
   readonly member: Parameters<typeof NodeGroup.layerMember>
   readonly log: Log
   /** Runs once the node is listening. */
@@ -61,6 +67,7 @@ export const runReplica = async <State>({
   context,
   stopping,
   protocols,
+  upgrade,
   member: options,
   log,
   onListening,
@@ -94,11 +101,17 @@ export const runReplica = async <State>({
   }
   const member = NodeGroup.layerMember(...options)
   const tls = Context.get(context, ReplicaTls)
+  let reconfigurator: Reconfigurator | undefined
+  const upgrades = makeUpgrades(replica, upgrade, () => reconfigurator)
   const overrides = Layer.merge(
     Layer.effect(
       Member,
       Effect.map(Member, (it) => ({
         ...it,
+        onStart: (running: Reconfigurator) => {
+          reconfigurator = running
+          it.onStart?.(running)
+        },
         onHalt: halt,
         onLeave: halt,
         onStatus: makeStatusReporter(log)
@@ -116,7 +129,10 @@ export const runReplica = async <State>({
   const status = { name: "this replica", isReady: () => isReady(), config: { nodes: {} } }
   const unobserve = Context.get(context, CurrentMetrics)?.add(() => [], status)
   stopping.signal.addEventListener("abort", () => unobserve?.())
-  const node = Replica.layer(...protocols).pipe(Layer.provide(overrides), Layer.provide(member))
+  const node = Replica.layer(...protocols, upgrades.protocol).pipe(
+    Layer.provide(overrides),
+    Layer.provide(member)
+  )
   const startup = Context.get(context, CurrentStartup)
   // Race each wait against `stopped`, because a node that has halted would never end the wait.
   const waitFor = (what: string, promise: Promise<unknown>) =>
@@ -143,6 +159,17 @@ export const runReplica = async <State>({
     await close(error as Error)
     throw error
   }
+  const { program } = replica
+  // The node is in the middle of applying an entry, so it halts afterward.
+  replica.onOutdated = () =>
+    queueMicrotask(() => halt(new Error(formatMissingVersion(program, replica.version))))
+  if (replica.version > program.version) replica.onOutdated()
+  if (replica.version < program.version)
+    log.warn(
+      `upgrade awaits finalization: this replica has version ${program.version}, but version ` +
+        `${replica.version} is active; once every replica is upgraded, run: ` +
+        "npx quorate finalize-upgrade HOST:PORT"
+    )
   // In Byzantine mode, every staleness probe would add a no-op to the log.
   const staleness = replica.isByzantine ? undefined : new StalenessTracker(replica, stopping.signal)
   isReady = () => staleness?.isStale() !== true
@@ -158,5 +185,12 @@ export const runReplica = async <State>({
     resolve()
   }
   let ending: Promise<void> | undefined
-  return { replica, staleness, stopping: leaving.signal, stopped, stop: () => (ending ??= stop()) }
+  return {
+    replica,
+    staleness,
+    stopping: leaving.signal,
+    stopped,
+    stop: () => (ending ??= stop()),
+    finalizeUpgrade: upgrades.finalize
+  }
 }

@@ -72,8 +72,10 @@ it("runScheduler warns and continues if computing a due time throws", async () =
     if (warnings.length === 2) over.abort()
   }
   const instance = { isExecutor: true, state: {}, now: 0, waitForApplyWithin }
-  const timed = { release: () => assert.fail("no holds") }
-  await runScheduler(instance as never, timed, over.signal, (line) => warnings.push(line))
+  const activeProgram = { scheduled: { release: () => assert.fail("no holds") } }
+  await runScheduler({ ...instance, activeProgram } as never, over.signal, (line) =>
+    warnings.push(line)
+  )
   assert.match(String(warnings), /no holds.*no holds/)
 })
 
@@ -87,8 +89,10 @@ it("runScheduler runs the other due commands when one command fails", async () =
     else throw new Error("the price list lacks this item")
   }
   const instance = { isExecutor: true, state: {}, now: 5, waitForApplyWithin: async () => {}, call }
-  const timed = { bill: () => 1, free: () => 2 }
-  await runScheduler(instance as never, timed, over.signal, (line) => warnings.push(line))
+  const activeProgram = { scheduled: { bill: () => 1, free: () => 2 } }
+  await runScheduler({ ...instance, activeProgram } as never, over.signal, (line) =>
+    warnings.push(line)
+  )
   assert.deepEqual(called, ["bill", "free"])
   assert.match(String(warnings), /^scheduled command failed: "bill": .*lacks this item/)
 })

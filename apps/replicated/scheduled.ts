@@ -48,18 +48,21 @@ export const getDueCommands = <State>(
     .filter(({ atMs }) => atMs < Number.POSITIVE_INFINITY)
     .sort((a, b) => a.atMs - b.atMs)
 
+/** Returns whether the program or any previous version schedules a command. */
+export const hasSchedules = ({ scheduled = {}, previous }: Program<any>): boolean =>
+  Object.keys(scheduled).length > 0 || (previous !== undefined && hasSchedules(previous))
+
 const NO_INPUT = encodeState(undefined)
 
 /** The interval at which a command is called again if it is still due after it ran. */
 const RETRY_MS = 1_000
 
 /**
- * Calls scheduled commands as they become due, whenever this replica executes commands. A command
- * that keeps failing does not starve the other commands.
+ * Calls the active version's scheduled commands as they become due, whenever this replica executes
+ * commands. A command that keeps failing does not starve the other commands.
  */
 export const runScheduler = async <State>(
   replica: ServiceReplica<State>,
-  schedules: Schedules<State>,
   signal: AbortSignal,
   warn: (line: string) => void
 ): Promise<void> => {
@@ -68,7 +71,8 @@ export const runScheduler = async <State>(
   while (!signal.aborted) {
     let dues: ReadonlyArray<DueCommand> = []
     try {
-      if (replica.isExecutor) dues = getDueCommands(schedules, replica.state)
+      const { scheduled = {} } = replica.activeProgram
+      if (replica.isExecutor) dues = getDueCommands(scheduled, replica.state)
     } catch (error) {
       warn(`failed to evaluate "scheduled": ${formatThrown(error)}`)
     }

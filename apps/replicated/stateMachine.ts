@@ -19,7 +19,7 @@ import { concatAll } from "../../src/base/bytes.ts"
 import { decodeState, encodeState, packPages } from "../../src/state/stateCodec.ts"
 import { Table } from "../../src/state/Table.ts"
 import { decodePatches } from "./crash/entries.ts"
-import type { Entry } from "./entry.ts"
+import type { Entry, Pause } from "./entry.ts"
 import type { Failure } from "./errors.ts"
 import { type ExecutionRecord, findRetained, type KeyStore, retain } from "./idempotency.ts"
 import { advanceLineage, BOOTSTRAPPED, type Lineage } from "./position.ts"
@@ -27,6 +27,13 @@ import { type Box, makeBox } from "./state/draft.ts"
 import { getProperty } from "./state/largeObject.ts"
 import { applyPatches, isRecord, type Patch } from "./state/patches.ts"
 import { measure } from "./state/stateSize.ts"
+
+/** The current round of votes on the service's version. See byzantine/votes.ts. */
+export interface Voting {
+  readonly round: number
+  /** The latest vote of each member, with the member's public key in hexadecimal. */
+  votes: ReadonlyArray<{ readonly key: string; readonly value: number }>
+}
 
 /** The replicated data. In crash mode, only the functions in this file modify it. */
 export interface Machine<State> extends KeyStore {
@@ -38,6 +45,10 @@ export interface Machine<State> extends KeyStore {
   stateBytes: number
   /** The version of the state's schema, or 0 if there is no state yet. */
   version: number
+  /** The pause that the latest entries belong to, if any. It may have expired. */
+  pause: Pause | null
+  /** Unused in crash mode. */
+  voting: Voting
   /** The fragments received so far of patches that are too large for one entry. */
   parts: ReadonlyArray<Uint8Array>
   /** The index of the last applied entry, whose ID is `lastId`. */
@@ -60,6 +71,8 @@ export interface Machine<State> extends KeyStore {
 interface HistoryRecord extends Pick<Entry, "call" | "name" | "failure"> {
   /** The result is stored encoded, so that each caller decodes a private copy. */
   readonly result: Uint8Array
+  /** Marks the entry that migrated the state. */
+  readonly isMigration?: true
 }
 
 /** The maximum size of an encoded log entry. */
@@ -75,6 +88,8 @@ export const makeMachine = <State>(): Machine<State> => ({
   pendingPatches: [],
   stateBytes: measure(undefined),
   version: 0,
+  pause: null,
+  voting: { round: 0, votes: [] },
   parts: [],
   index: 0,
   lastId: "",
@@ -125,6 +140,15 @@ export const findResult = (
 export const hasHistoryAfter = (machine: Machine<unknown>, index: number): boolean =>
   getOldestIndex(machine) <= index + 1
 
+/**
+ * Returns whether the change feed can describe the entry after `index`. It cannot describe a
+ * migration, which changes the state without a command.
+ */
+export const canContinue = (machine: Machine<unknown>, index: number): boolean => {
+  const next = machine.history.get(toHistoryKey(index + 1))
+  return next !== undefined && next.isMigration !== true
+}
+
 /** Bounds the size of a snapshot, which includes pending patches of up to a megabyte per entry. */
 const PENDING_PATCHES_MAX = 32
 
@@ -159,10 +183,28 @@ const findTables = (box: Box<unknown>): ReadonlyArray<Table<unknown>> => {
   return parts.filter((part) => part instanceof Table)
 }
 
-/** Applies a committed entry, unless it has the wrong parent or duplicates a call. */
+export const isPaused = ({ pause }: Machine<unknown>, timeMs: number): boolean =>
+  pause !== null && timeMs < pause.untilMs
+
+export const makePauseEntry = (id: string, timeMs: number, pause: Pause): Entry => {
+  return { id, parent: "", call: id, timeMs, patches: [], result: undefined, pause }
+}
+
+/**
+ * A pause needs no particular parent, because it changes nothing in the state. It could otherwise
+ * never overtake a busy leader's entries. It is skipped if it is obsolete or would extend a pause.
+ */
+const canFollow = (machine: Machine<unknown>, { parent, pause, timeMs }: Entry): boolean =>
+  pause === undefined
+    ? parent === machine.lastId
+    : pause.version > machine.version &&
+      pause.untilMs > machine.timeMs &&
+      !isPaused(machine, timeMs)
+
+/** Applies a committed entry, unless it cannot follow the last entry or duplicates a call. */
 export const applyEntry = <State>(machine: Machine<State>, entry: Entry): void => {
-  if (entry.parent !== machine.lastId || machine.calls.has(entry.call)) return
-  const { part, termVersion } = entry
+  if (!canFollow(machine, entry) || machine.calls.has(entry.call)) return
+  const { part, termVersion, pause } = entry
   if (part === undefined) {
     const patches = entry.patches ?? decodePatches(concatAll(machine.parts))
     machine.pendingPatches = [...machine.pendingPatches, patches]
@@ -178,14 +220,20 @@ export const applyEntry = <State>(machine: Machine<State>, entry: Entry): void =
   machine.lastId = entry.id
   machine.lineage = advanceLineage(machine.lineage, entry)
   machine.index++
-  machine.timeMs = entry.timeMs
-  if (termVersion !== undefined) {
-    machine.term = machine.index
-    machine.version = termVersion
-  }
+  machine.timeMs = Math.max(machine.timeMs, entry.timeMs)
+  if (part === undefined) machine.pause = pause ?? null
+  if (termVersion !== undefined || pause !== undefined) machine.term = machine.index
+  const isMigration = machine.version > 0 && (termVersion ?? 0) > machine.version
+  machine.version = termVersion ?? machine.version
   const { call, name, failure } = entry
   const result = encodeState(entry.result)
-  const record = { call, result, ...(name && { name }), ...(failure && { failure }) }
+  const record = {
+    call,
+    result,
+    ...(name && { name }),
+    ...(failure && { failure }),
+    ...(isMigration && { isMigration })
+  }
   machine.history.set(toHistoryKey(machine.index), record)
   machine.calls.set(call, machine.index)
   machine.historyBytes += getHistoryBytes(record)
@@ -221,6 +269,9 @@ export const recover = (machine: Machine<unknown>, name: string): void => {
   }
   machine.index += LOST_ENTRIES_MAX
   machine.lineage = { startIndex: machine.index, startId: name, id: "" }
+  // The operators must finalize any unfinished upgrade again.
+  machine.pause = null
+  machine.voting = { round: machine.voting.round + 1, votes: [] }
   // A backup contains the state, but not its size.
   machine.stateBytes = measure(getState(machine))
 }

@@ -2,9 +2,9 @@ import fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { scaleSeeds } from "../../test/support/seeds.ts"
 import type { Entry } from "./entry.ts"
-import { applyEntry, findResult, getState, makeMachine } from "./stateMachine.ts"
-import { Term } from "./term.ts"
-import type { Program } from "./versions.ts"
+import { applyEntry, findResult, getState, makeMachine, makePauseEntry } from "./stateMachine.ts"
+import { makeTermStart, Term } from "./term.ts"
+import { findProgram, migrateBox, type Program } from "./versions.ts"
 
 interface Seats {
   readonly owners: Record<string, string>
@@ -13,15 +13,22 @@ interface Seats {
   plan?: string
 }
 const PLAN = "x".repeat(100)
-const makeProgram = (version: number): Program<Seats> => ({
-  version,
-  initial: () => ({ owners: {}, bookings: 0, ...(version === 2 && { plan: PLAN }) }),
-  migrate: { 2: (old: Seats) => void (old.plan = PLAN) },
+const FIRST: Program<Seats> = {
+  version: 1,
+  initial: () => ({ owners: {}, bookings: 0 }),
   commands: {}
-})
+}
+const SECOND: Program<Seats> = {
+  version: 2,
+  previous: FIRST,
+  initial: () => ({ owners: {}, bookings: 0, plan: PLAN }),
+  migrate: (old: Seats) => ({ ...old, plan: PLAN }),
+  commands: {}
+}
 
 interface Proposed {
-  readonly term: () => Term<Seats>
+  /** Returns the term that proposed the entry, unless the entry belongs to a migration. */
+  readonly term: () => Term<Seats> | undefined
   readonly entry: Entry
 }
 
@@ -41,8 +48,9 @@ class Group {
   /** The length of the log when each call first arrived. */
   private readonly arrivalIndexes = new Map<string, number>()
   private names = 0
-  readonly nodes = [1, 1, 2].map((version) => ({
-    program: makeProgram(version),
+  private nowMs = 0
+  readonly nodes = [FIRST, FIRST, SECOND].map((program) => ({
+    program,
     machine: makeMachine<Seats>(),
     term: undefined as Term<Seats> | undefined,
     catchingUp: [] as Array<{ readonly number: number; readonly length: number }>,
@@ -55,9 +63,9 @@ class Group {
     catchingUp.length = 0
     const next: Term<Seats> = new Term({
       machine,
-      program,
+      program: findProgram(program, machine.version) ?? program,
       partBytes: 60,
-      now: () => 0,
+      now: () => this.nowMs,
       stateBytesMax: 2 ** 20,
       makeId: () => `name ${++this.names}`,
       propose: (entry) => void this.proposed.push({ entry, term: () => next }),
@@ -66,6 +74,23 @@ class Group {
       onEnded: (calls) => void this.homeless.push(...calls)
     })
     this.nodes[node]!.term = next
+  }
+  /** Commits a pause at once, and proposes the migration that follows it. */
+  finalize(): void {
+    const { machine, nowMs: timeMs } = this
+    if (machine.version !== 1) return
+    const makeId = () => `name ${++this.names}`
+    const pause = makePauseEntry(makeId(), timeMs, { version: 2, untilMs: timeMs + 1 })
+    const propose = (entry: Entry) => this.proposed.push({ entry, term: () => undefined })
+    this.decide(propose(pause) - 1)
+    if (machine.lastId !== pause.id) return
+    const options = { machine, partBytes: 60, stateBytesMax: 2 ** 20, makeId }
+    const start = { call: makeId(), parent: pause.id, timeMs, version: 2 }
+    makeTermStart(options, { ...start, state: migrateBox(SECOND, machine) }).forEach(propose)
+  }
+  /** Lets any pause expire. */
+  tick(): void {
+    this.nowMs++
   }
   /** Runs a command that books a seat and returns the booking's number. */
   book(node: number, call: string, seat = this.seats.get(call)!): void {
@@ -95,7 +120,7 @@ class Group {
     }
   }
   lose(which: number): void {
-    for (const { term, entry } of this.proposed.splice(which, 1)) term().onLost(entry)
+    for (const { term, entry } of this.proposed.splice(which, 1)) term()?.onLost(entry)
   }
   follow(node: number, count = 1): void {
     for (let i = 0; i < count; i++) this.followOne(node)
@@ -108,7 +133,7 @@ class Group {
       applyEntry(one.machine, next.entry)
       one.term?.onApplied()
       if (next.term() === one.term && !one.machine.calls.has(next.entry.call))
-        one.term.onLost(next.entry)
+        one.term?.onLost(next.entry)
     }
     const ready = one.catchingUp.filter(({ length }) => length <= one.taken)
     one.catchingUp.splice(0, ready.length)
@@ -119,6 +144,7 @@ class Group {
     const isOpen = () => this.proposed.length > 0 || this.homeless.length > 0
     for (let turn = 0; turn === 0 || isOpen(); turn++) {
       expect(turn).toBeLessThan(20)
+      this.tick()
       this.lead(2)
       for (const call of this.homeless.splice(0)) {
         const isDone = this.nodes[2]!.machine.calls.has(call) || this.refused.has(call)
@@ -150,42 +176,10 @@ const step = fc.oneof(
   },
   { weight: 3, arbitrary: fc.record({ kind: fc.constant("decide" as const), which: fc.nat(9) }) },
   { weight: 1, arbitrary: fc.record({ kind: fc.constant("lose" as const), which: fc.nat(9) }) },
-  { weight: 1, arbitrary: fc.record({ kind: fc.constant("lead" as const), node }) }
+  { weight: 1, arbitrary: fc.record({ kind: fc.constant("lead" as const), node }) },
+  { weight: 1, arbitrary: fc.record({ kind: fc.constant("finalize" as const) }) },
+  { weight: 1, arbitrary: fc.record({ kind: fc.constant("tick" as const) }) }
 )
-
-describe("a term whose migration fails on a newer state", () => {
-  it.each(["moved", "lost"])("ends and returns its commands from %s()", (event) => {
-    const machine = makeMachine<Seats>()
-    const proposed: Array<Entry> = []
-    const returned: Array<string> = []
-    let names = 0
-    const lead = (version: number) =>
-      new Term({
-        machine,
-        program: makeProgram(version),
-        partBytes: 1_000,
-        now: () => 0,
-        stateBytesMax: 300,
-        makeId: () => `name ${++names}`,
-        propose: (entry) => void proposed.push(entry),
-        catchUp: () => {},
-        onFailed: () => {},
-        onEnded: (calls) => void returned.push(...calls)
-      })
-    const old = lead(1)
-    applyEntry(machine, proposed[0]!)
-    old.onApplied()
-    // The old leader's last command fits, but leaves no space for the migration.
-    old.run({ call: "old", name: "book", run: ({ owners }) => (owners["a"] = "x".repeat(200)) })
-    const next = lead(2)
-    next.run({ call: "new", name: "book", run: () => {} })
-    applyEntry(machine, proposed[1]!)
-    if (event === "moved") next.onApplied()
-    else next.onLost(proposed[2]!)
-    expect([next.hasEnded, returned]).toEqual([true, ["new"]])
-    expect(() => lead(2)).toThrow("state is full")
-  })
-})
 
 describe("Term", () => {
   it("keeps the changes of a command that ran after a rejected command", () => {
@@ -269,7 +263,7 @@ describe("Term", () => {
     expect(() => getState(machine)).toThrow("replica state diverged")
   })
 
-  it("executes commands serially and at most once across random leader changes", () => {
+  it("executes commands serially and at most once across leader changes and a migration", () => {
     fc.assert(
       fc.property(fc.array(step, { maxLength: 80, size: "max" }), (steps) => {
         const group = new Group()
@@ -278,13 +272,14 @@ describe("Term", () => {
           else if (one.kind === "lead") group.lead(one.node)
           else if (one.kind === "decide") group.decide(one.which)
           else if (one.kind === "follow") group.follow(one.node, one.count)
-          else group.lose(one.which)
+          else if (one.kind === "lose") group.lose(one.which)
+          else group[one.kind]()
         }
         group.settle()
         const [first, ...others] = group.nodes.map(({ machine }) => machine)
         for (const other of others) expect(getState(other)).toEqual(getState(first!))
         const { owners, bookings, plan } = getState(first!)
-        expect([first!.version, plan === PLAN]).toEqual([2, true])
+        expect(plan).toBe(first!.version === 2 ? PLAN : undefined)
         expect(bookings).toBe(Object.keys(owners).length)
         for (const [call, name] of group.seatsOf) {
           const isBooked = owners[name] === call

@@ -104,9 +104,8 @@ describe("checkReplicated", () => {
       replicated({
         name: "seats",
         version: 2,
-        migrate: {
-          2: (old: { readonly bookings: number }) => ({ sold: old.bookings, left: leftOf(old) })
-        },
+        previous: seats,
+        migrate: (old) => ({ sold: old.bookings, left: leftOf(old) }),
         state: () => ({ sold: 0, left: 3 }),
         commands: {
           book: (state, _: { seat: string; user: string }) => {
@@ -117,7 +116,6 @@ describe("checkReplicated", () => {
         }
       })
     const options = {
-      previous: seats,
       runs: 2,
       invariant: (state: { sold: number; left: number }) => state.sold + state.left === 3
     }

@@ -33,8 +33,9 @@ export interface CheckOptions<State> {
   /**
    * The currently deployed version of the service. If it is set, each run starts with that version
    * and performs a rolling upgrade.
+   * @defaultValue the `previous` of the service's definition
    */
-  readonly previous?: { readonly definition: Definition<any, any> }
+  readonly previous?: { readonly definition: Definition<any, any, never, any> }
   /**
    * The fault model. `byzantine` runs four replicas with PBFT, and also checks that every command
    * is deterministic.
@@ -110,12 +111,13 @@ interface Budget {
 export const checkReplicated = async <State, Commands>(
   service: {
     readonly program: TypedProgram<State, Commands>
-    readonly definition: Definition<any, any>
+    readonly definition: Definition<any, any, never, any>
   },
   inputs: Inputs<Commands>,
   options: CheckOptions<State> = {}
 ): Promise<void> => {
-  const { runs = 5, seed: first = 1, faults: mode = "crash", invariant, previous } = options
+  const { runs = 5, seed: first = 1, faults: mode = "crash", invariant } = options
+  const { previous = service.definition.previous as CheckOptions<State>["previous"] } = options
   const budget = { guarded: GUARDED_RUNS_MAX }
   const draws = inputs as Draws
   if (mode === "byzantine") checkDeterminism(service.program as Program<any>, draws, first, budget)

@@ -1,16 +1,18 @@
 /**
  * Versioning and state migration, for rolling upgrades.
  *
- * Both the replicated state and each replica's program have a version, and during an upgrade old
- * and new programs run side by side. A newer program migrates a private view of an older state. An
- * older program rejects a newer state, and any command or input field that it does not know.
+ * Both the replicated state and each replica's program have a version. A program includes the
+ * programs of its previous versions, and a replica always runs the one that matches the state, the
+ * *active* version. An upgraded replica thus behaves like an old replica until an operator
+ * finalizes the upgrade (see upgrade.ts). The active version rejects any command or input field
+ * that it does not know.
  */
 import { decodeState, encodeState } from "../../src/state/stateCodec.ts"
 import { hasSchema, validate } from "./command.ts"
 import { type ErrorClasses, RejectedError, serializeRejection } from "./errors.ts"
 import { digestSource, trackReads } from "./inputFields.ts"
-import { type Box, makeBox, runInBox } from "./state/draft.ts"
-import { flushPatches, type Machine } from "./stateMachine.ts"
+import { type Box, runInBox } from "./state/draft.ts"
+import { flushPatches, getState, type Machine } from "./stateMachine.ts"
 
 /**
  * The time at which a scheduled command is due, as a date or in milliseconds since the Unix epoch.
@@ -21,17 +23,16 @@ export type DueTime = number | Date | ReadonlyArray<number | Date>
 /** For each scheduled command, a function that returns when the command is due. */
 export type Schedules<State> = { readonly [name: string]: (state: State) => DueTime }
 
-/** One version of a service: its initial state, commands and migrations. */
+/** One version of a service: its initial state, commands and migration. */
 export interface Program<State> {
   /** The version of the state's schema, starting at 1. */
   readonly version: number
   /** Creates the initial state of a new group. */
   readonly initial: () => State
-  /**
-   * The migrations, keyed by the version that they produce. Each migration mutates the previous
-   * version's state or returns a new state.
-   */
-  readonly migrate: { readonly [version: number]: (old: any) => unknown }
+  /** The preceding version, which stays active until the upgrade is finalized. */
+  readonly previous?: Program<any> | undefined
+  /** Converts a draft of the state of `previous` to this version's state. */
+  readonly migrate?: ((old: any) => unknown) | undefined
   /** The commands, by name. */
   readonly commands: { readonly [name: string]: (state: State, input: any) => unknown }
   /** The subclasses of `RejectedError` that callers can recognize. */
@@ -42,10 +43,6 @@ export interface Program<State> {
   readonly keyTtlMs?: number
   /** Computes Prometheus gauges from the state, keyed by metric name. */
   readonly gauges?: ((state: State) => Gauges) | undefined
-  /** In Byzantine mode, the previous version, whose commands run until `activeFromMs`. */
-  readonly previous?: Program<any>
-  /** The time at which this version takes effect, in milliseconds since the Unix epoch. */
-  readonly activeFromMs?: number
   /** Replaces the CPU limit on commands. Only the simulator sets it. */
   readonly guard?: CommandGuard | undefined
   /** Measures and traces the executions of commands. */
@@ -71,7 +68,10 @@ export type Gauges = { readonly [metric: string]: number }
 
 /** Creates the error for a call that the version that is executing commands cannot understand. */
 const unsupportedError = (problem: string): RejectedError =>
-  new RejectedError(`the active service version ${problem}: upgrade every replica first`, 503)
+  new RejectedError(
+    `the active service version ${problem}: upgrade every replica first, and finalize the upgrade`,
+    503
+  )
 
 export const findCommand = <State>({ commands }: Program<State>, name: string) =>
   Object.hasOwn(commands, name) ? commands[name] : undefined
@@ -157,45 +157,74 @@ export interface TypedProgram<State, Commands> extends Omit<Program<State>, "com
   readonly commands: Commands
 }
 
-/** @throws RejectedError if the program is too old for the state */
-export const checkVersion = (
-  { version }: { readonly version: number },
-  machine: Machine<unknown>
-): void => {
-  if (machine.version <= version) return
-  const cause = `the state has version ${machine.version}, but this replica runs version ${version}`
-  throw new RejectedError(`${cause}: upgrade this replica`, 503)
+interface Versioned {
+  readonly name: string
+  readonly version?: number
+  readonly previous?: { readonly definition: Versioned }
+  readonly migrate?: unknown
+}
+
+/** @throws TypeError if a definition's `version`, `previous` and `migrate` do not fit together */
+export const checkUpgrade = ({ name, version = 1, previous, migrate }: Versioned): void => {
+  if (!Number.isInteger(version) || version < 1 || version >= 2 ** 32)
+    throw new TypeError(`invalid version ${version}: expected a positive 32-bit integer`)
+  if (previous === undefined) {
+    if (migrate === undefined) return
+    throw new TypeError('missing "previous": set it to the service whose state "migrate" converts')
+  }
+  const { name: previousName, version: previousVersion = 1 } = previous.definition
+  if (previousName !== name)
+    throw new TypeError(`invalid "previous": its name is "${previousName}", expected "${name}"`)
+  if (version !== previousVersion + 1)
+    throw new TypeError(
+      `invalid version ${version}: expected ${previousVersion + 1}, the version after "previous"`
+    )
+  if (typeof migrate !== "function")
+    throw new TypeError('missing "migrate": set it to a function that returns the new state')
+}
+
+/** Returns the program or the previous program that has this version. */
+export const findProgram = (program: Program<any>, version: number): Program<any> | undefined =>
+  program.version === version ? program : program.previous && findProgram(program.previous, version)
+
+/** Explains to the operator how to fix a program that lacks the state's version. */
+export const formatMissingVersion = ({ version }: Program<any>, missing: number): string => {
+  const hint =
+    missing > version
+      ? "upgrade this replica, because a finalized upgrade cannot be rolled back"
+      : `set "previous" and "migrate" in the definition of version ${missing + 1}`
+  return `the state has version ${missing}, but this replica runs version ${version}: ${hint}`
+}
+
+/** Like {@link findProgram}, but throws `RejectedError` if the program lacks the version. */
+export const getProgram = (program: Program<any>, version: number): Program<any> => {
+  const found = findProgram(program, version)
+  if (found === undefined) throw new RejectedError(formatMissingVersion(program, version), 503)
+  return found
 }
 
 /**
- * Returns the immutable state, migrated to the program's version. The migration is not committed.
- * @throws RejectedError if the program is too old for the state
+ * Returns the newest version that has a command. A previous version can schedule a command that a
+ * later version has removed.
  */
-export const getMigratedState = <State>(
-  program: Program<State>,
-  machine: Machine<unknown>
-): State => migrateBox(program, machine).state
+export const getCallerProgram = (program: Program<any>, name: string): Program<any> => {
+  for (let it: Program<any> | undefined = program; it !== undefined; it = it.previous)
+    if (findCommand(it, name) !== undefined) return it
+  return program
+}
 
-/** Evaluates the service's gauges. A program that is too old for the state reports none. */
-export const readGauges = <State>(program: Program<State>, machine: Machine<unknown>): Gauges =>
-  machine.version <= program.version
-    ? (program.gauges?.(getMigratedState(program, machine)) ?? {})
-    : {}
+/** Evaluates the gauges of the active version, if the program includes that version. */
+export const readGauges = (program: Program<any>, machine: Machine<unknown>): Gauges =>
+  findProgram(program, machine.version)?.gauges?.(getState(machine)) ?? {}
 
-/** Like {@link getMigratedState}, but returns the state in a box for {@link runInBox}. */
-export const migrateBox = <State>(
-  program: Program<State>,
-  machine: Machine<unknown>
-): Box<State> => {
-  checkVersion(program, machine)
-  const { version, initial, migrate } = program
-  if (machine.version === 0) return makeBox(initial())
+/** Runs each migration from the machine's version to the program's, and returns the new state. */
+export const migrateBox = (program: Program<any>, machine: Machine<unknown>): Box<unknown> => {
   let box = flushPatches(machine)
-  for (let next = machine.version + 1; next <= version; next++) {
-    box = runInBox(box, (state, draft) => {
-      const migrated = migrate[next]!(state)
-      if (migrated !== undefined) draft.state = migrated
+  for (let next = machine.version + 1; next <= program.version; next++) {
+    const { migrate } = getProgram(program, next)
+    box = runInBox(box, (old, draft) => {
+      draft.state = migrate!(old) ?? old
     }).box
   }
-  return box as Box<State>
+  return box
 }

@@ -81,7 +81,7 @@ import type { StorageProblem, Wal } from "./wal/wal.ts"
 /** The part of an {@link Engine} that a {@link ReplicaCore} uses. */
 export type ReplicaEngine = Omit<Engine, "state">
 
-export interface ReplicaCoreOptions extends Omit<EngineOptions, "sign" | "hasWal"> {
+export interface ReplicaCoreOptions extends Omit<EngineOptions, "sign" | "keys" | "hasWal"> {
   /** Absent in a group without durability. */
   readonly wal: Wal | undefined
   readonly ports: ReplicaPorts
@@ -230,7 +230,8 @@ export class ReplicaCore {
     }
     const sign = (envelope: PhaseMessage): Uint8Array => this.signer!.signNow(envelope)
     const hasWal = this.wal !== undefined
-    const make = (): Engine => new Engine({ ...options, hasWal, ...(keyring && { sign }) })
+    const signing = keyring && { sign, keys: keyring.keys }
+    const make = (): Engine => new Engine({ ...options, hasWal, ...signing })
     this.engine = options.makeEngine === undefined ? make() : options.makeEngine(make)
   }
 

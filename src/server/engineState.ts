@@ -17,6 +17,7 @@ import type { ErrorCode } from "../base/errorCode.ts"
 import type { Limits } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import { sha256 } from "../base/sha256.ts"
+import { type MemberKeys, makeMemberKeys } from "../quorum/memberKeys.ts"
 import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { Sha256 } from "../state/blob.ts"
 import { EpochProgress, isKnownStopSign } from "../wire/messages/epochState.ts"
@@ -73,6 +74,8 @@ export interface EngineOptions extends RegistryOptions {
   readonly secret?: (() => Uint8Array) | undefined
   /** Looks up a client's key and role. By default, all clients are unauthenticated. */
   readonly getCaller?: CallerLookup | undefined
+  /** The members' public keys, if the group has keys. */
+  readonly keys?: ReadonlyMap<NodeId, Uint8Array>
   /**
    * Whether the host persists the log and answers each `barrier` output with the input `durable`.
    * Default: false, and decisions are applied immediately.
@@ -86,6 +89,7 @@ export class EngineState {
   /** The rank of `self`: its zero-based position in the list of members. */
   readonly rank: number
   readonly system: QuorumSystem
+  readonly memberKeys: MemberKeys | undefined
   readonly limits: Limits
   readonly isEffect: IsEffect
   readonly hasWal: boolean
@@ -150,6 +154,7 @@ export class EngineState {
     this.self = self
     this.rank = system.rank(self)
     this.system = system
+    this.memberKeys = options.keys && makeMemberKeys(system, options.keys)
     this.limits = limits
     this.isEffect = options.isEffect
     this.hasWal = options.hasWal === true

@@ -21,6 +21,7 @@ import { NO_BYTES } from "../base/bytes.ts"
 import { formatThrown } from "../base/errorMessage.ts"
 import type { Limits } from "../base/limits.ts"
 import { runToEnd } from "../base/runToEnd.ts"
+import type { MemberKeys } from "../quorum/memberKeys.ts"
 import { ManifestBuilder, type Sha256 } from "../state/blob.ts"
 import { cloneState } from "../state/clone.ts"
 import { captureState, decodeSteps, packPages } from "../state/stateCodec.ts"
@@ -57,6 +58,7 @@ import type { InstalledEntry, WalEntry } from "./types/walRecord.ts"
 
 export interface RunnerDeps {
   readonly limits: Limits
+  readonly memberKeys?: MemberKeys | undefined
   readonly outbox: Outbox
   readonly isEffect: IsEffect
   readonly epoch: EpochProgress
@@ -357,6 +359,7 @@ export class StateMachineRunner {
       index,
       call: view,
       stateBytesMax,
+      memberKeys: this.node.memberKeys,
       tentative
     }
     try {

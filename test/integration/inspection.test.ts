@@ -52,8 +52,8 @@ it("quorate state prints and follows the state of a running service", async () =
 owners          2
 bookings               2
 
-replica          status  index
-${address}  leader      3
+replica          status  index  version
+${address}  leader      3        1
 `
   )
   assert.strictEqual(await seen("owners"), "key  value\nA1   ann\nA2   $'\\x1b[2Jbob'\n")

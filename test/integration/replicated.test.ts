@@ -6,15 +6,16 @@ import { assert, describe, it, onTestFinished, vi } from "vitest"
 import { makeClient } from "../../apps/paxos/client.ts"
 import { mergeEpochs } from "../../apps/paxos/members.ts"
 import { Paxos } from "../../apps/paxos/protocol.ts"
+import { acquire } from "../../apps/replicated/acquire.ts"
 import { makeHttpControlPlane } from "../../apps/replicated/crash/controlPlane.ts"
 import { broadcastStep, makeNextGroup } from "../../apps/replicated/crash/identity.ts"
 import { makeLogMachine } from "../../apps/replicated/crash/protocol.ts"
 import {
-  acquire,
   command,
   OutcomeUnknownError,
   RejectedError,
-  replicated
+  replicated,
+  type StartOptions
 } from "../../apps/replicated/index.ts"
 import { ServiceReplica } from "../../apps/replicated/replica.ts"
 import { encodeState } from "../../src/state/stateCodec.ts"
@@ -563,49 +564,62 @@ describe("a replicated service", () => {
     assert.strictEqual((await node.book({ seat: "1A", user: "ann" })).number, 1)
   })
 
-  it("migrates after a rolling upgrade, and then rejects the old version", async () => {
+  it("allows a rollback until the upgrade is finalized, and then rejects it", async () => {
     /** Version 2 stores a price for each seat. */
     const priced = replicated({
       name: "seats",
       version: 2,
-      migrate: {
-        2: (old: { readonly owners: Record<string, string> }) => ({
-          prices: Object.fromEntries(Object.keys(old.owners).map((seat) => [seat, 10]))
-        })
-      },
+      previous: seats,
+      migrate: ({ owners }) => ({
+        prices: Object.fromEntries(Object.keys(owners).map((seat) => [seat, 10]))
+      }),
       state: () => ({ prices: {} as Record<string, number> }),
       commands: {
         book: (state, { seat }: { seat: string; user: string }) => (state.prices[seat] = 12)
       }
     })
     const ports = await findFreePorts(3)
-    const nodes = ports.map((port) => `127.0.0.1:${port}`).join(",")
-    const options = ports.map((_, i) => ({ nodes, id: i + 1, dataDir: makeTempDir() }))
-    const old = await Promise.all(options.map((one) => seats.start(one)))
-    await old[0]!.book({ seat: "1A", user: "ann" })
-
-    const update = async (i: number) => {
-      await old[i]!.stop()
-      const node = await priced.start(options[i]!)
+    const nodes = ports.map((port) => `127.0.0.1:${port}`)
+    const warnings: Array<string> = []
+    const logger = logTo(warnings)
+    const options = ports.map((_, i) => ({ nodes, id: i + 1, dataDir: makeTempDir(), logger }))
+    const start = async <Node extends Pick<Seats, "stop">>(
+      service: { readonly start: (options: StartOptions) => Promise<Node> },
+      i: number
+    ) => {
+      const node = await service.start(options[i]!)
       onTestFinished(() => node.stop())
       return node
     }
-    const first = await update(0)
-    assert.deepEqual({ ...first.state.prices }, { "1A": 10 })
-    // The old version executes all commands, including those submitted to upgraded replicas.
-    await first.book({ seat: "1B", user: "bob" })
-    assert.strictEqual(await old[1]!.read(({ bookings }) => bookings), 2)
-    // The old version would ignore the new field, so it rejects the command.
-    const paid = first.book({ seat: "1D", user: "dan", price: 9 } as { seat: string; user: string })
-    assert.match(String(await getRejection(paid)), /ignores field "price" in the input of "book"/)
+    const finalize = (...flags: Array<string>) =>
+      runQuorate(["finalize-upgrade", nodes[1]!, ...flags])
+    const old = await Promise.all([0, 1, 2].map((i) => start(seats, i)))
+    await old[0]!.book({ seat: "1A", user: "ann" })
+    const upgraded: Array<Awaited<ReturnType<typeof priced.start>>> = []
+    for (const [i, node] of old.entries()) {
+      await node.stop()
+      upgraded.push(await start(priced, i))
+    }
+    assert.lengthOf(
+      warnings.filter((line) => line.includes("upgrade awaits finalization")),
+      3
+    )
+    await upgraded[0]!.book({ seat: "1B", user: "bob" })
+    assert.match((await runQuorate(["state", nodes[0]!])).stdout, /1 \(2 pending\)/)
 
-    const second = await update(1)
-    const third = await update(2)
-    assert.strictEqual(await third.book({ seat: "1C", user: "eve" }), 12)
-    const prices = await second.read((state) => state.prices)
-    assert.deepEqual({ ...prices }, { "1A": 10, "1B": 10, "1C": 12 })
-    await first.stop()
-    assert.match(String(await getRejection(seats.start(options[0]!))), /upgrade this replica/)
+    await upgraded[0]!.stop()
+    const rolledBack = await start(seats, 0)
+    assert.strictEqual(await rolledBack.read(({ bookings }) => bookings), 2)
+    assert.include((await finalize()).stderr, `${nodes[0]} is still running version 1`)
+    assert.strictEqual(upgraded[1]!.version, 1)
+
+    assert.strictEqual((await finalize("--force")).stdout, "Version 2 is active.\n")
+    assert.strictEqual(await upgraded[2]!.book({ seat: "1C", user: "eve" }), 12)
+    const state = await upgraded[1]!.read((state) => state)
+    assert.deepEqual(state, { prices: { "1A": 10, "1B": 10, "1C": 12 } })
+    assert.match(String(await getRejection(rolledBack.stopped)), /upgrade this replica/)
+    await rolledBack.stop()
+    assert.match(String(await getRejection(start(seats, 0))), /upgrade this replica/)
   })
 
   it("runs a scheduled command when it becomes due", async () => {

@@ -246,17 +246,15 @@ it("requires an explicit bootstrap when its replicas are on several machines", a
   assert.include(why, `npx quorate keygen --from ${file} --replace 1`)
 })
 
-it("switches to the next version at activeFrom, and not before", async () => {
-  const { start } = await makeGroup()
+it("switches to the next version once a quorum of operators has finalized it", async () => {
+  const { file, folder, start } = await makeGroup()
   const nodes = await Promise.all([1, 2, 3, 4].map((self) => start(self, seats)))
   await nodes[0]!.book({ seat: "1A", user: "ann" })
-  const activeFrom = new Date(Date.now() + 10_000)
   const free = replicated({
     name: "seats",
     version: 2,
     previous: seats,
-    activeFrom,
-    migrate: { 2: ({ owners }: { readonly owners: object }) => ({ sold: Object.keys(owners) }) },
+    migrate: ({ owners }) => ({ sold: Object.keys(owners) }),
     state: () => ({ sold: [] as Array<string> }),
     commands: {
       book: ({ sold }, { seat }: { seat: string; user: string }) => `number ${sold.push(seat)}`
@@ -268,12 +266,17 @@ it("switches to the next version at activeFrom, and not before", async () => {
     updated.push(await start(i + 1, free))
     await updated[i]!.book({ seat: `2${i}`, user: "bob" })
   }
-  let seat = 0
-  await eventually(async () => {
-    const answer = await updated[0]!.book({ seat: `3${++seat}`, user: "eve" })
-    assert.match(answer, /^number \d+$/)
-    assert.isAtLeast(Date.now(), activeFrom.getTime() - 1_000)
-  }, 100)
+  const group: GroupConfig = JSON.parse(readFileSync(file, "utf8"))
+  const [first, ...others] = group.nodes.map(({ address }) => address)
+  const vote = (key: string) =>
+    runQuorate(["finalize-upgrade", first!, "--group", file, "--key", join(folder, "keys", key)])
+  assert.include((await vote("client.pem")).stderr, "requires this replica's own key")
+  assert.include((await vote("node-1.pem")).stdout, `have not voted: ${others.join(", ")}`)
+  assert.deepEqual(await updated[1]!.finalizeUpgrade(), { version: 1, waitingFor: others.slice(1) })
+  assert.deepEqual(await updated[2]!.finalizeUpgrade(), { version: 2, waitingFor: [] })
+  assert.strictEqual(await updated[3]!.book({ seat: "3A", user: "eve" }), "number 6")
+  await updated[3]!.stop()
+  assert.include(await start(4, seats).then(String, String), "upgrade this replica")
 })
 
 it("serves two learners that each distrust one of the other's replicas", async () => {

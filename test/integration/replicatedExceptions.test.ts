@@ -96,14 +96,14 @@ it.each(["crash", "byzantine"] as const)("a schema's exception is hidden (%s)", 
   expect(group.warnings.join()).toMatch(LOGGED)
 })
 
-it("a migration's exception is hidden from the caller whose command started it", async () => {
+it("a migration's exception reaches only the operator who finalizes the upgrade", async () => {
   const group = new FakeConsensus("crash", vault)
   await group.call(1, "reject", null).catch(() => {})
-  const next = replicated({ ...definition, version: 2, migrate: { 2: queryDatabase } })
+  const next = replicated({ ...definition, version: 2, previous: vault, migrate: queryDatabase })
   for (const id of [1, 2, 3]) group.restart(id, next)
-  expect(await group.call(2, "reject", null).catch(String)).toBe(
-    `Error: migration "version 2" failed with an internal error; see the replicas' warnings`
-  )
+  const finalizing = expect(group.finalize()).rejects.toThrow(SECRET)
+  await expect(group.call(2, "reject", null)).rejects.toThrow("the vault is closed")
+  await finalizing
   expect(group.warnings.join()).toMatch(LOGGED)
 })
 

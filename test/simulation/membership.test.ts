@@ -18,11 +18,10 @@ import type { ChangeRequest, ChangeResponse } from "../../gen/paxos/v1/members_p
 /** A run lasts until the old epochs have ended, so a longer `epochLingerMs` costs time. */
 const LINGER_MS = { short: 1_600, long: 4_000 }
 
-const counter = (version: number, migrate = (old: unknown) => old): AnyService =>
+const counter = (version: number): AnyService =>
   replicated({
     name: "counter",
     version,
-    migrate: { 2: (old) => old, 3: migrate },
     state: () => ({ count: 0 }),
     commands: { add: (state) => ++state.count }
   })
@@ -113,7 +112,6 @@ describe("an old epoch", () => {
 })
 
 describe("a joining replica", () => {
-  const throwing = counter(3, () => assert.fail("the migration is broken"))
   const abortedAfter = (ms: number): AnyService => ({
     ...CURRENT,
     start: (options) => {
@@ -125,7 +123,7 @@ describe("a joining replica", () => {
 
   it.each([
     ["its version is too old", counter(1), /upgrade this replica/],
-    ["its migration throws", throwing, /the migration is broken/],
+    ["it lacks the active version", counter(3), /set "previous" and "migrate"/],
     ["it is aborted", abortedAfter(200), /the caller gave up/]
   ])("leaves no voter behind when %s", async (_, service, reason) => {
     const trace = await simulate(async (cluster) => {

@@ -50,6 +50,19 @@ replicated({
   commands: { later: async (state) => state.n++ }
 })
 
+const next = { name: "counters", version: 2, state: () => ({ total: 0 }), commands: {} }
+const totals = replicated({ ...next, previous: counters, migrate: ({ n }) => ({ total: n }) })
+// @ts-expect-error a migration must return the new state
+replicated({ ...next, previous: counters, migrate: (old) => old })
+// @ts-expect-error a migration receives the old state
+replicated({ ...next, previous: counters, migrate: ({ total }) => ({ total }) })
+const third = replicated({ ...next, version: 3, previous: totals, migrate: (old) => old })
+export const readAnyVersion = ({ state }: Awaited<ReturnType<typeof third.start>>) => {
+  // @ts-expect-error the state has an older shape until the upgrade is finalized
+  void state.total
+  return "total" in state ? state.total : state.n
+}
+
 export const checked = checkReplicated(seats, {
   // @ts-expect-error the service has no such command
   sell: (draw) => ({ seat: draw("1A") })

@@ -27,11 +27,15 @@ const commands = {
     return ++state.sold
   }
 }
-const first = replicated({ name: "sales", state: initial, commands }).definition
+const first = replicated({ name: "sales", state: initial, commands })
 const second = replicated({
   name: "sales",
   version: 2,
-  migrate: { 2: (old) => ({ ...old, migrations: (old.migrations ?? 0) + 1 }) },
+  previous: first,
+  migrate: (old: Sales & { migrations?: number }) => ({
+    ...old,
+    migrations: (old.migrations ?? 0) + 1
+  }),
   state: () => ({ ...initial(), migrations: 1 }),
   commands
 }).definition
@@ -76,7 +80,9 @@ export const runReplicated = async (options: RunOptions, seed: number): Promise<
   const run = await simulateService({
     seed,
     mode: REPLICATED_MODES[protocol]!,
-    ...(upgrades ? { definition: second, previous: first } : { definition: first }),
+    ...(upgrades
+      ? { definition: second, previous: first.definition }
+      : { definition: first.definition }),
     inputs,
     invariant,
     faults,

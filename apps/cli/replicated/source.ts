@@ -207,7 +207,7 @@ async function* streamBytes(pieces: AsyncIterable<StateChunk>): AsyncGenerator<U
 const RESPONSE_TIMEOUT_MS = 10_000
 const TIMEOUT_ERROR = new ConnectError("timed out", Code.DeadlineExceeded)
 
-const describeError = (error: unknown): string => {
+export const describeError = (error: unknown): string => {
   if (!(error instanceof ConnectError)) return formatSystemError(error)
   const { cause, code, rawMessage } = error
   if (code === Code.DeadlineExceeded) return "timed out waiting for a response"
@@ -221,16 +221,21 @@ const NO_TLS =
   "the replica closed the connection and may require TLS; " +
   "set QUORATE_SECRET, or pass --ca, --cert and --cert-key"
 
+/** @throws CommandError unless the group file lists a replica at `address` */
+export const findNodeId = (file: string, address: string): number => {
+  const { nodes } = readJson(file) as GroupConfig
+  const node = nodes.find((one) => one.address === address)?.id
+  if (node !== undefined) return node
+  throw new CommandError(`${file} lists no replica at ${address}; use an address from that file`)
+}
+
 /** Connects to a replica in Byzantine mode, where only a link can authenticate the caller. */
 const connectOverLink = (
   address: string,
   file: string,
   key: string | undefined
 ): ReplicaConnection => {
-  const { nodes } = readJson(file) as GroupConfig
-  const node = nodes.find((one) => one.address === address)?.id
-  if (node === undefined)
-    throw new CommandError(`${file} lists no replica at ${address}; use an address from that file`)
+  const node = findNodeId(file, address)
   const client = Inspection.layer.pipe(Layer.provide(NodeGroup.layerFile(file, { key })))
   const read = <A>(
     items: (client: InspectionClient) => Stream.Stream<A, CallError>

@@ -73,7 +73,8 @@ export const STATE = Command.make(
 ).pipe(
   withHelp({
     summary: "Inspect the state of a running replicated service.",
-    details: `Without a path, lists the state's fields and each replica's status.
+    details: `Without a path, lists the state's fields and each replica's status and active
+version. A pending version is deployed on that replica, but has not been finalized.
 
 ${AUTHENTICATION_HELP}
 
@@ -145,8 +146,10 @@ const showOverview = async (source: Inspector): Promise<Output> => {
   const replicas = await Promise.all(
     info.addresses.map(async (replica) => {
       try {
-        const { role, index } = (await source.show([], 0, replica)).info
-        return { replica, status: ROLES[role], index: Number(index) }
+        const { role, index, version, programVersion } = (await source.show([], 0, replica)).info
+        const pending =
+          programVersion > version ? `${version} (${programVersion} pending)` : version
+        return { replica, status: ROLES[role], index: Number(index), version: pending }
       } catch (error) {
         const reason = error instanceof CommandError ? error.message : ""
         const status = reason.includes(NOT_OWNER) ? "access denied" : "unreachable"
@@ -154,7 +157,7 @@ const showOverview = async (source: Inspector): Promise<Output> => {
       }
     })
   )
-  const group = formatTable(["replica", "status", "index"], replicas)
+  const group = formatTable(["replica", "status", "index", "version"], replicas)
   const stdout = `${formatTable(["field", "entries", "value"], parts)}\n${group}`
   return { stderr: formatSummary(info), stdout }
 }

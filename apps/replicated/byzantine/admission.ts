@@ -17,17 +17,18 @@ import { runDeterministic } from "../deterministic.ts"
 import { type ExceptionHandler, hideException } from "../errors.ts"
 import { digestCall } from "../idempotency.ts"
 import { getFieldNames, mentionsField } from "../inputFields.ts"
-import { findCommand, type Program } from "../versions.ts"
+import { findCommand, getCallerProgram, type Program } from "../versions.ts"
 
 type CheckedRequest = Pick<CommandRequest, "name" | "input" | "version" | "fields" | "timeMs">
 
 /** Returns what a replica needs to know about the caller's program to check a request. */
 export const describeCaller = (program: Program<any>, name: string, input: Uint8Array) => {
-  const command = findCommand(program, name)
+  const caller = getCallerProgram(program, name)
+  const command = findCommand(caller, name)
   const fields = [...getFieldNames(decodeState(input))].filter(
     (field) => command && mentionsField(command, field)
   )
-  return { version: program.version, fields, timeMs: Date.now() }
+  return { version: caller.version, fields, timeMs: Date.now() }
 }
 
 /**

@@ -1,7 +1,8 @@
 /** In Byzantine mode, every replica executes every command, using the same service version. */
 import { create } from "@bufbuild/protobuf"
-import { assert, describe, it, onTestFinished } from "vitest"
+import { assert, it, onTestFinished } from "vitest"
 import { executeByzantine } from "../../../apps/replicated/byzantine/execute.ts"
+import { bootstrap } from "../../../apps/replicated/byzantine/votes.ts"
 import { runDeterministic } from "../../../apps/replicated/deterministic.ts"
 import { digestCall } from "../../../apps/replicated/idempotency.ts"
 import { RejectedError, replicated } from "../../../apps/replicated/index.ts"
@@ -10,7 +11,6 @@ import { findResult, getState, type Machine } from "../../../apps/replicated/sta
 import { CommandRequestSchema } from "../../../gen/replicated/v1/replicated_pb.ts"
 import { encodeState } from "../../../src/state/stateCodec.ts"
 
-const SINCE_MS = Date.UTC(2030, 0)
 const first = replicated({
   name: "seats",
   state: () => ({ sold: [] as Array<string> }),
@@ -22,27 +22,17 @@ const first = replicated({
     }
   }
 })
-const nextWith = (migrate: (old: { sold: Array<string> }) => unknown) =>
-  replicated({
-    name: "seats",
-    version: 2,
-    previous: first,
-    activeFrom: new Date(SINCE_MS),
-    migrate: { 2: migrate },
-    state: () => ({ left: 10 }),
-    commands: { book: (state, _: string) => --state.left }
-  })
-const next = nextWith(({ sold }) => ({ left: 10 - sold.length }))
 
 /** A replica that executes commands directly, without consensus. */
 class Node {
   readonly warnings: Array<string> = []
   private readonly application
   private readonly machine: Machine<unknown>
-  constructor({ program }: { readonly program: object }, machine?: Machine<unknown>) {
+  constructor({ program }: { readonly program: object }) {
     const warn = (line: string, err: unknown) => this.warnings.push(formatEntry({ err }, line))
     this.application = executeByzantine<unknown>(program as never, () => {}, warn)
-    this.machine = machine ?? this.application.initial()
+    this.machine = this.application.initial()
+    bootstrap(this.machine, program as never)
   }
   book(seat: string, timeMs: number) {
     return this.run(seat, "book", seat, timeMs)
@@ -52,14 +42,13 @@ class Node {
     const input = encodeState(argument)
     const call = `${id}${digestCall(name, input)}`
     const about = { call: "", clientKey: new Uint8Array(), isOperator: false, timeMs }
-    const version = this.application.version!(timeMs)
     const order = create(CommandRequestSchema, {
       call,
       name,
       input,
       sinceIndex: BigInt(this.machine.index)
     })
-    this.application.apply(this.machine, order, { ...about, version, stateBytesMax: 2 ** 20 })
+    this.application.apply(this.machine, order, { ...about, version: 0, stateBytesMax: 2 ** 20 })
     return findResult(this.machine, call)!
   }
   get state(): unknown {
@@ -68,10 +57,6 @@ class Node {
   /** The number of commands in the history. */
   get remembered(): number {
     return this.machine.history.size
-  }
-  /** Returns a replica that has the same state but runs a different program. */
-  restart(program: { readonly program: object }): Node {
-    return new Node(program, this.machine)
   }
 }
 
@@ -127,50 +112,6 @@ it("the history's size limit counts call IDs and errors, which clients control",
   const other = new Node(replicated({ name: "seats", state: () => ({}), commands: { refuse } }))
   for (let i = 0; i < 2_100; i++) other.run(`${i}`, "refuse", "?".repeat(16_000))
   assert.isAtMost(other.remembered, 2 ** 25 / 16_000)
-})
-
-describe("an upgrade in Byzantine mode", () => {
-  it("executes the previous version's commands until activeFrom", () => {
-    const [old, updated] = [new Node(first), new Node(next)]
-    for (const node of [old, updated]) {
-      assert.strictEqual(node.book("1A", SINCE_MS - 2).result, 1)
-      assert.deepInclude(node.book("1A", SINCE_MS - 1), { result: 1 })
-      assert.strictEqual(node.book("1B", SINCE_MS - 1).result, 2)
-    }
-    assert.deepEqual(old.state, updated.state)
-    assert.strictEqual(updated.book("1C", SINCE_MS).result, 7)
-    // A replica can also be upgraded after `activeFrom`, starting from its old state.
-    assert.strictEqual(old.restart(next).book("1C", SINCE_MS + 1).result, 7)
-  })
-
-  it("halts a replica that lacks the required version, and says how to fix it", () => {
-    const node = new Node(next)
-    node.book("1A", SINCE_MS)
-    assert.throws(() => node.restart(first).book("1B", SINCE_MS + 1), /upgrade this replica/)
-    const none = () => ({ left: 10 })
-    const commands = { book: (state: { left: number }, _: string) => --state.left }
-    const definition = { name: "seats", state: none, commands }
-    const alone = replicated({ ...definition, version: 2, migrate: { 2: none } })
-    assert.strictEqual(new Node(first).restart(alone).book("1B", 0).result, 9)
-    const broken = { 2: () => assert.fail("no seat map") }
-    const stuck = replicated({ ...definition, version: 2, migrate: broken })
-    assert.throws(() => new Node(first).restart(stuck).book("1B", 0), /as "previous"/)
-  })
-
-  it("stays on the previous version if the migration throws", () => {
-    const node = new Node(
-      nextWith(() => {
-        throw new Error("no seat map")
-      })
-    )
-    assert.strictEqual(node.book("1A", SINCE_MS).result, 1)
-    assert.deepEqual(node.state, { sold: ["1A"] })
-    assert.lengthOf(node.warnings, 1)
-    assert.match(
-      node.warnings[0]!,
-      /^state migration failed: version 2\n +Error: no seat map\n +at /
-    )
-  })
 })
 
 it("Math.random differs between commands whose IDs have colliding 32-bit hashes", () => {

@@ -10,6 +10,7 @@ import {
   ExecutionResultSchema,
   type CommandRequest as Sent
 } from "../../../gen/replicated/v1/replicated_pb.ts"
+import { toHex } from "../../../src/base/bytes.ts"
 import type { StateMachine } from "../../../src/runtime/protocol/StateMachine.ts"
 import { decodeState, EncodedValue } from "../../../src/state/stateCodec.ts"
 import { hasSchema, makeInputError, validateSync } from "../command.ts"
@@ -24,9 +25,9 @@ import {
   toFailure
 } from "../errors.ts"
 import { checkKey, computeExpiry, digestCall, isKeyed } from "../idempotency.ts"
-import { type Box, makeBox, runInBox } from "../state/draft.ts"
+import { type Box, runInBox } from "../state/draft.ts"
 import { diffStates } from "../state/patches.ts"
-import { checkNewSize, measure } from "../state/stateSize.ts"
+import { checkNewSize } from "../state/stateSize.ts"
 import {
   applyEntry,
   ENTRY_BYTES_MAX,
@@ -41,12 +42,13 @@ import {
 import {
   bindCommand,
   findCommand,
-  migrateBox,
+  getProgram,
   type Program,
   readGauges,
   watchInput
 } from "../versions.ts"
 import { findMismatch } from "./admission.ts"
+import { applyVote, expirePause } from "./votes.ts"
 
 export type ByzantineMachine<State> = StateMachine<
   Machine<State>,
@@ -58,7 +60,7 @@ export type ByzantineMachine<State> = StateMachine<
  * Creates the state machine that PBFT or Heterogeneous Paxos replicates.
  *
  * @param onApplied called after each operation and each read
- * @param warn called if a command or a schema throws an unexpected error, or if a migration fails
+ * @param warn called if a command or a schema throws an unexpected error
  */
 export const executeByzantine = <State>(
   program: Program<State>,
@@ -77,46 +79,32 @@ export const executeByzantine = <State>(
   return {
     operation: CommandRequestSchema,
     result: ExecutionResultSchema,
-    version: (timeMs) => getVersionAt(program, timeMs),
     validate: (request) => {
       const problem = findMismatch(program, request, warn)
       return problem && `${problem}; upgrade every replica first`
     },
-    initial: () => {
-      const first = getProgramAt(program, 0)
-      const machine = makeMachine<State>()
-      machine.base = makeBox(runDeterministic(0, "", first.initial))
-      machine.stateBytes = measure(machine.base.state)
-      machine.version = first.version
-      return machine
-    },
-    apply: (machine, request, { timeMs, version, stateBytesMax }) => {
+    // A vote creates the state, because the program that replays the log may have another version.
+    initial: makeMachine,
+    apply: (machine, request, { timeMs, stateBytesMax, clientKey, memberKeys }) => {
       machine.timeMs = Math.max(machine.timeMs, timeMs)
-      if (version > machine.version) {
-        const next = getProgram(program, version)
-        try {
-          const name = `version ${version}`
-          const before = { state: flushPatches(machine), bytes: machine.stateBytes }
-          const after = runDeterministic(machine.timeMs, name, () => migrateBox(next, machine))
-          const changes = diffStates(before.state, after)
-          machine.stateBytes = checkNewSize(before, after, changes, stateBytesMax)
-          machine.base = after
-          machine.version = version
-        } catch (error) {
-          // Every replica stays on the old version, and retries the migration at the next command.
-          warn(`state migration failed: version ${version}`, error)
-        }
+      expirePause(machine)
+      if (request.vote !== undefined && memberKeys !== undefined) {
+        applyVote(program, machine, { ...request.vote, key: toHex(clientKey) }, memberKeys)
+        return respond(machine)
       }
       const { call, name, input } = request
       // A request without a name is a no-op, with which a caller obtains a read index.
       const isCommand = name !== "" && call.endsWith(digestCall(name, input))
       if (isCommand && findCallIndex(machine, call) === undefined) {
+        if (machine.version === 0 || machine.pause !== null)
+          return { ...respond(machine), paused: true }
+        const active = getProgram(program, machine.version)
         if (!hasHistoryAfter(machine, Number(request.sinceIndex)))
           return { ...respond(machine), expired: true }
         const problem = request.version === machine.version && findMismatch(program, request, warn)
         if (problem) throw new Error(formatUnknownEntry(problem))
         try {
-          const execute = () => executeCommand(program, machine, request, stateBytesMax, warn)
+          const execute = () => executeCommand(active, machine, request, stateBytesMax, warn)
           const run = () => runDeterministic(machine.timeMs, call, execute)
           const guarded = () => program.guard?.(name, run) ?? run()
           applyEntry(machine, program.observe?.(request, guarded, getError) ?? guarded())
@@ -136,26 +124,6 @@ export const executeByzantine = <State>(
   }
 }
 
-/** Returns the version that is active at `timeMs`, by following the chain of previous versions. */
-const getProgramAt = <State>(program: Program<State>, timeMs: number): Program<State> => {
-  const { previous, activeFromMs = 0 } = program
-  return previous === undefined || timeMs >= activeFromMs ? program : getProgramAt(previous, timeMs)
-}
-const getVersionAt = (program: Program<any>, timeMs: number): number =>
-  getProgramAt(program, timeMs).version
-
-/** @throws Error if the program does not include that version, which halts the node */
-const getProgram = <State>(program: Program<State>, version: number): Program<State> => {
-  if (program.version === version) return program
-  if (program.version < version)
-    throw new Error(
-      `this replica is outdated: the group now runs version ${version}; upgrade this replica`
-    )
-  if (program.previous !== undefined) return getProgram(program.previous, version)
-  const hint = `pass the preceding service definition as "previous" in version ${program.version}`
-  throw new Error(`missing service version ${version}, which the group is running: ${hint}`)
-}
-
 /**
  * Executes a command. A command that throws also gets an entry, so retries get the same error.
  *
@@ -163,7 +131,7 @@ const getProgram = <State>(program: Program<State>, version: number): Program<St
  * or if a caller with a newer version sent an input field that this version's command never reads
  */
 const executeCommand = <State>(
-  program: Program<State>,
+  current: Program<State>,
   machine: Machine<State>,
   { call, name, input, keyTtlMs, version }: Sent,
   stateBytesMax: number,
@@ -173,7 +141,6 @@ const executeCommand = <State>(
   if (isKeyed(call)) checkKey(machine, call, { timeMs, stateBytesMax })
   const key = isKeyed(call) && { keyExpiresMs: computeExpiry(timeMs, keyTtlMs) }
   const header = { id: call, parent: machine.lastId, call, timeMs, ...key }
-  const current = getProgram(program, machine.version)
   const before = { state: flushPatches(machine), bytes: machine.stateBytes }
   let after: Box<State>
   let result: EncodedValue

@@ -17,6 +17,7 @@ import {
   ExecutionResultSchema,
   type CommandRequest as Sent
 } from "../../../gen/replicated/v1/replicated_pb.ts"
+import { toHex } from "../../../src/base/bytes.ts"
 import { HostPorts, nodeHostPorts } from "../../../src/platform-node/hostPorts.ts"
 import * as NodeGroup from "../../../src/platform-node/NodeGroup.ts"
 import { findLearner } from "../../../src/quorum/learners.ts"
@@ -50,6 +51,8 @@ import type { ExecutionObserver, Program } from "../versions.ts"
 import { describeCaller, getRejection, makePreflight } from "./admission.ts"
 import { detectDivergence } from "./divergence.ts"
 import { type ByzantineMachine, executeByzantine } from "./execute.ts"
+import { Voter } from "./voter.ts"
+import type { Vote } from "./votes.ts"
 
 interface ByzantineOptions {
   /** The path of the group file. */
@@ -109,6 +112,7 @@ export const joinByzantineGroup = async <State>(
     (machine) => {
       latest = machine
       replica.onApplied(machine)
+      voter.onApplied()
     },
     (line, thrown) => {
       if (isReady) log.exception(line, thrown)
@@ -128,12 +132,15 @@ export const joinByzantineGroup = async <State>(
     new ByzantineGroupPort(self, stopping.signal, calls),
     log.exception
   )
+  const ownerKey = platform.readKey(key).publicKey
+  const submit = (vote: Vote) => calls.run({ vote })
+  const voting = { key: toHex(ownerKey), submit, group: config, warn: log.exception }
+  const voter: Voter = new Voter(replica, voting)
   const inspection = makeInspection(replica, {
     name: config().group,
-    version: program.version,
     address: config().nodes.find(({ id }) => id === self)!.address,
     group: config,
-    ownerKey: platform.readKey(key).publicKey
+    ownerKey
   })
   return runReplica({
     replica,
@@ -148,6 +155,7 @@ export const joinByzantineGroup = async <State>(
       ),
       inspection
     ],
+    upgrade: { commit: voter.approve, group: config, ownerKey },
     member: [
       group,
       self,
@@ -192,13 +200,23 @@ const withInstallHook = <Protocol extends { readonly spec: ProtocolSpec }>(
 
 type RequestFields = Partial<
   Pick<Sent, "call" | "name" | "input" | "sinceIndex" | "keyTtlMs" | "traceparent">
->
+> & { readonly vote?: Vote }
 export interface ConsensusClient {
-  /** Submits a command, or a no-op if the request has no name. */
+  /** Submits a command, a vote, or a no-op if the request has neither a name nor a vote. */
   readonly run: (request: RequestFields) => Promise<ExecutionResult>
   /** Sends a read to all nodes, which makes each node pass its current state to its replica. */
   readonly refreshState: () => void
   readonly close: () => Promise<void>
+}
+
+/** Submits a command again for as long as a migration pauses commands. */
+export const retryWhilePaused = async (
+  submit: () => Promise<ExecutionResult>
+): Promise<ExecutionResult> => {
+  for (; ; await pause()) {
+    const result = await submit()
+    if (!result.paused) return result
+  }
 }
 
 /** If no quorum responds in time, the request is submitted without a preflight check. */
@@ -235,7 +253,7 @@ const makeConsensus = (
       if (name === undefined || input === undefined) return runtime.runPromise(submit(fields))
       const request = { ...fields, name, input, ...describeCaller(program, name, input) }
       const message = await preflight(request)
-      if (message === undefined) return runtime.runPromise(submit(request))
+      if (message === undefined) return retryWhilePaused(() => runtime.runPromise(submit(request)))
       return create(ExecutionResultSchema, { rejection: { message, statusCode: 503 } })
     }
     const refreshState = (): void =>
@@ -342,8 +360,6 @@ export class ByzantineGroupPort implements GroupPort {
   readonly startTimer = startTimer
   // The remaining members support a leader that executes commands, which Byzantine mode lacks.
   readonly submit = () => Promise.reject(new Error("cannot submit log entries in Byzantine mode"))
-  readonly fetchVersions = async () => new Map<number, number>()
-  readonly transferLeadership = async () => {}
   readonly stateBytesMax = 0
   readonly syncClock = async () => {}
 }

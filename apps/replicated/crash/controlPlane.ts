@@ -12,6 +12,7 @@ import {
 } from "../../../gen/paxos/v1/members_pb.ts"
 import { Bootstrap, BootstrapReplySchema } from "../../../gen/replicated/v1/bootstrap_pb.ts"
 import { Inspection } from "../../../gen/replicated/v1/inspection_pb.ts"
+import { Upgrades } from "../../../gen/replicated/v1/upgrades_pb.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
 import type { LiveTls } from "../../../src/platform-node/files/watchTls.ts"
 import { makeConnectTransport } from "../../../src/platform-node/http2/connectTransport.ts"
@@ -90,7 +91,7 @@ const NOT_READY = {
 
 /** Serves the `Bootstrap` service, and rejects links and all other calls. */
 const makeBootstrapHost = (handler: BootstrapHandler): HostServices => ({
-  services: [Bootstrap, Members, Inspection],
+  services: [Bootstrap, Members, Inspection, Upgrades],
   unary: ({ method }, done) => {
     const rpc = Bootstrap.methods.find(({ name }) => method === `${Bootstrap.typeName}/${name}`)
     if (rpc === undefined) {

@@ -57,7 +57,8 @@ const ENTRY_FIELDS: Record<keyof Entry, Check> = {
   name: optional(isString),
   result: isAnything,
   failure: optional(isFailure),
-  termVersion: optional(isNumber)
+  termVersion: optional(isNumber),
+  pause: optional(struct({ version: isNumber, untilMs: isNumber }))
 }
 
 /** Returns the entry, or a description of what this replica cannot interpret. */

@@ -43,7 +43,7 @@ interface ForwardedRequest {
 }
 /** The timeout of a forwarded command, after which the caller retries at the current leader. */
 const FORWARD_TIMEOUT_MS = 3_000
-/** The timeout of a leadership transfer or a version request. */
+/** The timeout of a leadership transfer or of reading a clock. */
 const CONTROL_TIMEOUT_MS = 500
 /** How often the leader compares clocks with its peers, since any clock may have been adjusted. */
 const CLOCK_SYNC_MS = 2_000
@@ -138,14 +138,8 @@ export class CrashGroupPort implements GroupPort {
     }
   )
 
-  readonly fetchVersions = async (): Promise<ReadonlyMap<number, number>> => {
-    const results = await Promise.allSettled(
-      this.peers.map(async (node) => [node, (await this.fetchVersion(node)).version] as const)
-    )
-    return new Map(results.flatMap((it) => (it.status === "fulfilled" ? [it.value] : [])))
-  }
-  private fetchVersion(node: number) {
-    return this.call(Replicas.use((it) => it.version(node, {}, { timeout: CONTROL_TIMEOUT_MS })))
+  private fetchTime(node: number) {
+    return this.call(Replicas.use((it) => it.getTime(node, {}, { timeout: CONTROL_TIMEOUT_MS })))
   }
 
   /** The offset of cluster time from the monotonic clock, `performance.now()`. */
@@ -162,7 +156,7 @@ export class CrashGroupPort implements GroupPort {
     const offsetsMs = [Date.now() - performance.now()]
     const clocks = this.peers.map(async (node) => {
       const sentMs = performance.now()
-      const { timeMs } = await this.fetchVersion(node)
+      const { timeMs } = await this.fetchTime(node)
       offsetsMs.push(timeMs - (sentMs + performance.now()) / 2)
     })
     await Promise.allSettled(clocks)
@@ -178,7 +172,7 @@ export class CrashGroupPort implements GroupPort {
     }
   }
 
-  readonly transferLeadership = async (node: number): Promise<void> => {
+  private async transferLeadership(node: number): Promise<void> {
     await this.call(
       Paxos.use((it) => it.transferLeadership(node, {}, { timeout: CONTROL_TIMEOUT_MS }))
     )

@@ -24,6 +24,7 @@ import {
   removeFormerMembers,
   saveIdentity
 } from "./identity.ts"
+import { commitMigration } from "./migration.ts"
 import { encodeOutcome } from "./outcomes.ts"
 import { makeProtocols } from "./protocol.ts"
 
@@ -52,7 +53,6 @@ export const joinCrashGroup = <State>(
   const port = new CrashGroupPort(id, group, stopping.signal)
   const replica = new ServiceReplica(program, port, log.exception)
   const protocols = makeProtocols<State>({
-    version: program.version,
     onApplied: (machine) => replica.onApplied(machine),
     onEpochStart: () => port.onEpochStart(),
     // A read passes the installed state to the replica, which would otherwise wait for a command.
@@ -72,7 +72,6 @@ export const joinCrashGroup = <State>(
   const { address } = group.nodes.find((node) => node.id === id)!
   const inspection = makeInspection(replica, {
     name: group.group,
-    version: program.version,
     address,
     group: () => port.group ?? group
   })
@@ -95,6 +94,10 @@ export const joinCrashGroup = <State>(
     log,
     stopping,
     protocols: [...protocols, changes, inspection],
+    upgrade: {
+      commit: commitMigration(replica, log.exception),
+      group: () => port.group ?? group
+    },
     member: [
       group,
       id,

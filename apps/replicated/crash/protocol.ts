@@ -1,6 +1,6 @@
 /**
  * The protocols that a replica's node runs in crash mode. Multi-Paxos orders the log entries, and
- * the `Replicas` service receives forwarded commands and version requests.
+ * the `Replicas` service receives forwarded commands and reports the time.
  */
 import * as Effect from "effect/Effect"
 import {
@@ -30,8 +30,6 @@ export interface ReplicaPort<State> {
   /** Receives the ID of the leader as known to this node, or 0 if there is none. */
   readonly onLeader: (node: number) => void
   readonly run: (request: CommandRequest) => Promise<CommandResponse["outcome"]>
-  /** The version of the replica's `Program`. */
-  readonly version: number
 }
 
 /** Creates the state machine that Multi-Paxos replicates. Each call returns the applied index. */
@@ -94,7 +92,7 @@ export const makeProtocols = <State>(port: ReplicaPort<State>) => {
   return [
     Paxos.protocol({ ...declarations, state, onTurnEnd, onSnapshotInstalled }, handlers),
     Replicas.protocol({
-      version: ({ reply }) => reply({ version: port.version, timeMs: Date.now() }),
+      getTime: ({ reply }) => reply({ timeMs: Date.now() }),
       execute: ({ message, reply }) =>
         Effect.map(
           Effect.promise(() =>

@@ -200,35 +200,34 @@ const OPERATIONS = {
   },
 
   upgrade: async (context) => {
-    const { cluster, clients, observer, current, random, log } = context
+    const { cluster, clients, current, random, log } = context
     const { scheduler, members, machines } = cluster
-    // A replica that is partitioned from the upgraded replicas may find the state migrated.
-    for (const replica of members) replica.mayFail = true
     for (const replica of random.shuffled(members)) {
       await clients.burst()
       log(`${replica.name} is upgraded`)
       const release = random.chance(700) ? await replica.stop() : replica.kill()
       replica.service = current
-      replica.mayFail = false
       release()
       await scheduler.until(() => replica.running !== undefined, UPGRADE_WAIT_MS)
     }
     for (const replica of machines) replica.service = current
-    if (cluster.mode === "byzantine") await advanceTo(context, current.program.activeFromMs!)
+    log("the upgrade is finalized")
     await cluster.eventually(
-      () => "no command succeeds after the upgrade",
-      () => clients.probe()
+      () => "the upgrade has not been finalized",
+      async () => {
+        for (const { process, node, exited } of cluster.running)
+          await Promise.race([process.run(() => node.finalizeUpgrade()), exited]).catch(() => {})
+        return members.every(({ running }) => running?.node.version === current.program.version)
+      }
     )
-    observer.migratedAt = observer.newest
   },
 
   /**
    * Starts an outdated replica, which adds itself to the group and fails on the migrated state.
    * The run's final membership check fails unless the replica has removed itself again.
    */
-  rejectedStart: async ({ cluster, observer, previous, current, random, log }) => {
-    const isMigrated =
-      previous.program.version < current.program.version && observer.migratedAt < Infinity
+  rejectedStart: async ({ cluster, previous, current, random, log }) => {
+    const isMigrated = cluster.running.some(({ node }) => node.version > previous.program.version)
     if (!isMigrated || cluster.spares.length === 0) return
     const replica = random.pick(cluster.spares)
     const { failures } = replica

@@ -35,11 +35,6 @@ interface Acknowledgment {
 export class Observer {
   /** The highest index that any process has observed. */
   newest = 0
-  /**
-   * The index from which the state is known to have the current version. Before it, each upgraded
-   * replica migrates a private view of the state, and those views may differ.
-   */
-  migratedAt = 0
   private readonly scheduler: Scheduler
   private readonly current: AnyService
   private readonly invariant: ((state: any) => unknown) | undefined
@@ -153,10 +148,9 @@ export class Observer {
   }
 
   private observeState(running: ReplicaProcess): void {
-    const { state, index } = running.node
-    const isCurrent = running.service === this.current
-    if (!isCurrent || index >= this.migratedAt)
-      this.observe(this.states, `${isCurrent} ${index}`, index, formatValue(state), running)
+    const { state, index, version } = running.node
+    const isCurrent = running.service === this.current && version === this.current.program.version
+    this.observe(this.states, `${index}`, index, formatValue(state), running)
     // An invariant may be stateful, so it receives the states in order and only once.
     if (!isCurrent || index <= this.checkedIndex) return
     this.checkedIndex = index

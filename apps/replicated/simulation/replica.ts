@@ -19,7 +19,7 @@ import { SimFileSystem } from "./fileSystem.ts"
 import type { SimNetwork } from "./network.ts"
 import { type Scheduler, SimProcess } from "./scheduler.ts"
 
-export type AnyService = ReplicatedService<any, any>
+export type AnyService = ReplicatedService<any, any, any>
 
 const RESTART_DELAY_MS = 1_000
 const CLOCK_SKEW_MS_MAX = 200

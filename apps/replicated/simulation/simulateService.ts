@@ -27,12 +27,14 @@ import { formatValue, Observer } from "./observer.ts"
 import type { AnyService } from "./replica.ts"
 import { Scheduler } from "./scheduler.ts"
 
+type AnyDefinition = AnyService["definition"]
+
 export interface ServiceSimulation {
   readonly seed: number
   readonly mode: Mode
-  readonly definition: Definition<any, any>
+  readonly definition: AnyDefinition
   /** The version that the cluster starts with. The run upgrades it to `definition`. */
-  readonly previous?: Definition<any, any> | undefined
+  readonly previous?: AnyDefinition | undefined
   readonly inputs: Inputs
   readonly invariant?: ((state: any) => unknown) | undefined
   readonly faults: "all" | "none"
@@ -57,20 +59,15 @@ export interface ServiceRun {
   readonly virtualMs: number
 }
 
-/**
- * In Byzantine mode, the new version takes effect this long after the run starts. The delay exceeds
- * the time that other faults can skip, so the switch never precedes the upgrade of the replicas.
- */
-const SWITCH_AFTER_MS = 30 * 86_400_000
 const LOAD_MS_MIN = 1_000
 
 export const simulateService = async (options: ServiceSimulation): Promise<ServiceRun> => {
   const { seed, mode, definition, previous: before, drop } = options
   const scheduler = new Scheduler(seed, options.trace)
   const { random } = scheduler
-  const { previous, current } = makeVersions(options, scheduler)
+  const current = instrument(definition, scheduler)
+  const previous = before === undefined ? current : instrument(before, scheduler)
   const observer = new Observer(scheduler, current, options.invariant)
-  if (before !== undefined) observer.migratedAt = Number.POSITIVE_INFINITY
   const cluster = new Cluster({
     scheduler,
     mode,
@@ -159,22 +156,8 @@ const checkRecovery = async (
   )
 }
 
-const makeVersions = (
-  { mode, definition, previous: before }: ServiceSimulation,
-  scheduler: Scheduler
-) => {
-  if (before === undefined) {
-    const service = instrument(definition, scheduler)
-    return { previous: service, current: service }
-  }
-  const previous = instrument(before, scheduler)
-  const activeFrom = new Date(scheduler.wallMs + SWITCH_AFTER_MS)
-  const switching = mode === "byzantine" && { previous, activeFrom }
-  return { previous, current: instrument({ ...definition, ...switching }, scheduler) }
-}
-
 /** Adds the probe, and fails the run if a command throws anything but `RejectedError`. */
-const instrument = (definition: Definition<any, any>, scheduler: Scheduler): AnyService => {
+const instrument = (definition: AnyDefinition, scheduler: Scheduler): AnyService => {
   const commands = Object.entries<(state: unknown, input: unknown) => unknown>(
     definition.commands
   ).map(([name, command]) => {
@@ -189,8 +172,10 @@ const instrument = (definition: Definition<any, any>, scheduler: Scheduler): Any
     }
     return [name, Object.assign(checked, command)]
   })
-  return replicated({
-    ...definition,
+  const previous = definition.previous as AnyService | undefined
+  return replicated<any, any, any, any>({
+    ...(definition as object as Definition<any, any, any, any>),
+    ...(previous && { previous: instrument(previous.definition, scheduler) }),
     commands: { ...Object.fromEntries(commands), [PROBE]: () => {} }
   })
 }

@@ -106,11 +106,15 @@ describe.each(MODES)("stateBytesMax in %s mode", (mode) => {
   it("does not commit a migration that exceeds the limit", async () => {
     const group = new FakeConsensus(mode, files, 1_000)
     await write(group, "a", 1)
-    const migrate = { 2: (old: object) => ({ ...old, padding: "x".repeat(1_000) }) }
-    const activeFrom = new Date(0)
-    const next = replicated({ ...definition, version: 2, migrate, previous: files, activeFrom })
+    const next = replicated({
+      ...definition,
+      version: 2,
+      previous: files,
+      migrate: (old) => ({ ...old, padding: "x".repeat(1_000) })
+    })
     for (const id of [1, 2, 3]) group.restart(id, next)
-    await write(group, "b", 1)
+    await expect(group.finalize()).rejects.toThrow("state is full")
+    expect(await write(group, "b", 1)).toBe("ok")
     expect(group.replica(1).machine.version).toBe(1)
   })
 })

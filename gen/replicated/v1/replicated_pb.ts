@@ -13,7 +13,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file replicated/v1/replicated.proto.
  */
 export const file_replicated_v1_replicated: GenFile = /*@__PURE__*/
-  fileDesc("Ch5yZXBsaWNhdGVkL3YxL3JlcGxpY2F0ZWQucHJvdG8SDXJlcGxpY2F0ZWQudjEiGgoHRW50cmllcxIPCgdlbnRyaWVzGAEgAygMIh0KDEFwcGxpZWRJbmRleBINCgVpbmRleBgBIAEoBCIyCg5Qcm9ncmFtVmVyc2lvbhIPCgd2ZXJzaW9uGAEgASgNEg8KB3RpbWVfbXMYAiABKAEimwIKDkNvbW1hbmRSZXF1ZXN0EgwKBGNhbGwYASABKAkSDAoEbmFtZRgCIAEoCRINCgVpbnB1dBgDIAEoDBIVCg1mZW5jaW5nX3Rva2VuGAQgASgEEhAKCGlzX3JldHJ5GAUgASgIEhMKC3NpbmNlX2luZGV4GAYgASgEEg8KB3ZlcnNpb24YByABKA0SLgoHYmF0Y2hlZBgIIAMoCzIdLnJlcGxpY2F0ZWQudjEuQ29tbWFuZFJlcXVlc3QSEgoKa2V5X3R0bF9tcxgJIAEoDRIVCg1zb3VyY2VfZGlnZXN0GAogASgHEg4KBmZpZWxkcxgLIAMoCRIPCgd0aW1lX21zGAwgASgBEhMKC3RyYWNlcGFyZW50GBQgASgJIrIBCg9Db21tYW5kUmVzcG9uc2USDwoFaW5kZXgYASABKARIABIpCgdmYWlsdXJlGAIgASgLMhYucmVwbGljYXRlZC52MS5GYWlsdXJlSAASFAoKbm90X2xlYWRlchgDIAEoCEgAEhEKB2V4cGlyZWQYBCABKAhIABIvCgdiYXRjaGVkGAUgAygLMh4ucmVwbGljYXRlZC52MS5Db21tYW5kUmVzcG9uc2VCCQoHb3V0Y29tZSKVAQoPRXhlY3V0aW9uUmVzdWx0Eg0KBWluZGV4GAEgASgEEg4KBnJlc3VsdBgCIAEoDBInCgdmYWlsdXJlGAMgASgLMhYucmVwbGljYXRlZC52MS5GYWlsdXJlEikKCXJlamVjdGlvbhgEIAEoCzIWLnJlcGxpY2F0ZWQudjEuRmFpbHVyZRIPCgdleHBpcmVkGAUgASgIIlsKB0ZhaWx1cmUSDwoHbWVzc2FnZRgBIAEoCRITCgtzdGF0dXNfY29kZRgCIAEoDRIMCgRjb2RlGAMgASgJEgwKBHR5cGUYBCABKAkSDgoGZmllbGRzGAUgASgMMqIBCghSZXBsaWNhcxJOCgdFeGVjdXRlEh0ucmVwbGljYXRlZC52MS5Db21tYW5kUmVxdWVzdBoeLnJlcGxpY2F0ZWQudjEuQ29tbWFuZFJlc3BvbnNlIgT44xgBEkYKB1ZlcnNpb24SFi5nb29nbGUucHJvdG9idWYuRW1wdHkaHS5yZXBsaWNhdGVkLnYxLlByb2dyYW1WZXJzaW9uIgT44xgBYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_options]);
+  fileDesc("Ch5yZXBsaWNhdGVkL3YxL3JlcGxpY2F0ZWQucHJvdG8SDXJlcGxpY2F0ZWQudjEiGgoHRW50cmllcxIPCgdlbnRyaWVzGAEgAygMIh0KDEFwcGxpZWRJbmRleBINCgVpbmRleBgBIAEoBCIfCgxDbG9ja1JlYWRpbmcSDwoHdGltZV9tcxgBIAEoASK+AgoOQ29tbWFuZFJlcXVlc3QSDAoEY2FsbBgBIAEoCRIMCgRuYW1lGAIgASgJEg0KBWlucHV0GAMgASgMEhUKDWZlbmNpbmdfdG9rZW4YBCABKAQSEAoIaXNfcmV0cnkYBSABKAgSEwoLc2luY2VfaW5kZXgYBiABKAQSDwoHdmVyc2lvbhgHIAEoDRIuCgdiYXRjaGVkGAggAygLMh0ucmVwbGljYXRlZC52MS5Db21tYW5kUmVxdWVzdBISCgprZXlfdHRsX21zGAkgASgNEhUKDXNvdXJjZV9kaWdlc3QYCiABKAcSDgoGZmllbGRzGAsgAygJEg8KB3RpbWVfbXMYDCABKAESEwoLdHJhY2VwYXJlbnQYFCABKAkSIQoEdm90ZRgNIAEoCzITLnJlcGxpY2F0ZWQudjEuVm90ZSIkCgRWb3RlEg0KBXJvdW5kGAEgASgNEg0KBXZhbHVlGAIgASgNIrIBCg9Db21tYW5kUmVzcG9uc2USDwoFaW5kZXgYASABKARIABIpCgdmYWlsdXJlGAIgASgLMhYucmVwbGljYXRlZC52MS5GYWlsdXJlSAASFAoKbm90X2xlYWRlchgDIAEoCEgAEhEKB2V4cGlyZWQYBCABKAhIABIvCgdiYXRjaGVkGAUgAygLMh4ucmVwbGljYXRlZC52MS5Db21tYW5kUmVzcG9uc2VCCQoHb3V0Y29tZSKlAQoPRXhlY3V0aW9uUmVzdWx0Eg0KBWluZGV4GAEgASgEEg4KBnJlc3VsdBgCIAEoDBInCgdmYWlsdXJlGAMgASgLMhYucmVwbGljYXRlZC52MS5GYWlsdXJlEikKCXJlamVjdGlvbhgEIAEoCzIWLnJlcGxpY2F0ZWQudjEuRmFpbHVyZRIPCgdleHBpcmVkGAUgASgIEg4KBnBhdXNlZBgGIAEoCCJbCgdGYWlsdXJlEg8KB21lc3NhZ2UYASABKAkSEwoLc3RhdHVzX2NvZGUYAiABKA0SDAoEY29kZRgDIAEoCRIMCgR0eXBlGAQgASgJEg4KBmZpZWxkcxgFIAEoDDKgAQoIUmVwbGljYXMSTgoHRXhlY3V0ZRIdLnJlcGxpY2F0ZWQudjEuQ29tbWFuZFJlcXVlc3QaHi5yZXBsaWNhdGVkLnYxLkNvbW1hbmRSZXNwb25zZSIE+OMYARJECgdHZXRUaW1lEhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5GhsucmVwbGljYXRlZC52MS5DbG9ja1JlYWRpbmciBPjjGAFiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_options]);
 
 /**
  * The changes that commands made, in order. Each entry is encoded as plain data; see
@@ -55,27 +55,22 @@ export const AppliedIndexSchema: GenMessage<AppliedIndex> = /*@__PURE__*/
   messageDesc(file_replicated_v1_replicated, 1);
 
 /**
- * @generated from message replicated.v1.ProgramVersion
+ * @generated from message replicated.v1.ClockReading
  */
-export type ProgramVersion = Message<"replicated.v1.ProgramVersion"> & {
-  /**
-   * @generated from field: uint32 version = 1;
-   */
-  version: number;
-
+export type ClockReading = Message<"replicated.v1.ClockReading"> & {
   /**
    * The replica's Unix time in milliseconds.
    *
-   * @generated from field: double time_ms = 2;
+   * @generated from field: double time_ms = 1;
    */
   timeMs: number;
 };
 
 /**
- * Describes the message replicated.v1.ProgramVersion.
- * Use `create(ProgramVersionSchema)` to create a new message.
+ * Describes the message replicated.v1.ClockReading.
+ * Use `create(ClockReadingSchema)` to create a new message.
  */
-export const ProgramVersionSchema: GenMessage<ProgramVersion> = /*@__PURE__*/
+export const ClockReadingSchema: GenMessage<ClockReading> = /*@__PURE__*/
   messageDesc(file_replicated_v1_replicated, 2);
 
 /**
@@ -170,6 +165,13 @@ export type CommandRequest = Message<"replicated.v1.CommandRequest"> & {
    * @generated from field: string traceparent = 20;
    */
   traceparent: string;
+
+  /**
+   * In a Byzantine group: a replica's vote, in place of a command.
+   *
+   * @generated from field: replicated.v1.Vote vote = 13;
+   */
+  vote?: Vote | undefined;
 };
 
 /**
@@ -178,6 +180,32 @@ export type CommandRequest = Message<"replicated.v1.CommandRequest"> & {
  */
 export const CommandRequestSchema: GenMessage<CommandRequest> = /*@__PURE__*/
   messageDesc(file_replicated_v1_replicated, 3);
+
+/**
+ * A vote on the service's version. See apps/replicated/byzantine/votes.ts.
+ *
+ * @generated from message replicated.v1.Vote
+ */
+export type Vote = Message<"replicated.v1.Vote"> & {
+  /**
+   * @generated from field: uint32 round = 1;
+   */
+  round: number;
+
+  /**
+   * A version or, while commands are paused, the checksum of the migrated state.
+   *
+   * @generated from field: uint32 value = 2;
+   */
+  value: number;
+};
+
+/**
+ * Describes the message replicated.v1.Vote.
+ * Use `create(VoteSchema)` to create a new message.
+ */
+export const VoteSchema: GenMessage<Vote> = /*@__PURE__*/
+  messageDesc(file_replicated_v1_replicated, 4);
 
 /**
  * @generated from message replicated.v1.CommandResponse
@@ -233,7 +261,7 @@ export type CommandResponse = Message<"replicated.v1.CommandResponse"> & {
  * Use `create(CommandResponseSchema)` to create a new message.
  */
 export const CommandResponseSchema: GenMessage<CommandResponse> = /*@__PURE__*/
-  messageDesc(file_replicated_v1_replicated, 4);
+  messageDesc(file_replicated_v1_replicated, 5);
 
 /**
  * The outcome of a command in Byzantine mode, in which every replica executes it.
@@ -274,6 +302,13 @@ export type ExecutionResult = Message<"replicated.v1.ExecutionResult"> & {
    * @generated from field: bool expired = 5;
    */
   expired: boolean;
+
+  /**
+   * The group did not execute the command, because it is migrating. The caller should retry.
+   *
+   * @generated from field: bool paused = 6;
+   */
+  paused: boolean;
 };
 
 /**
@@ -281,7 +316,7 @@ export type ExecutionResult = Message<"replicated.v1.ExecutionResult"> & {
  * Use `create(ExecutionResultSchema)` to create a new message.
  */
 export const ExecutionResultSchema: GenMessage<ExecutionResult> = /*@__PURE__*/
-  messageDesc(file_replicated_v1_replicated, 5);
+  messageDesc(file_replicated_v1_replicated, 6);
 
 /**
  * @generated from message replicated.v1.Failure
@@ -326,7 +361,7 @@ export type Failure = Message<"replicated.v1.Failure"> & {
  * Use `create(FailureSchema)` to create a new message.
  */
 export const FailureSchema: GenMessage<Failure> = /*@__PURE__*/
-  messageDesc(file_replicated_v1_replicated, 6);
+  messageDesc(file_replicated_v1_replicated, 7);
 
 /**
  * The calls that the replicas of a replicated service make to each other.
@@ -345,14 +380,14 @@ export const Replicas: GenService<{
     output: typeof CommandResponseSchema;
   },
   /**
-   * Returns the version of the state that the replica's application expects.
+   * Reads the replica's clock, from which the leader estimates cluster time.
    *
-   * @generated from rpc replicated.v1.Replicas.Version
+   * @generated from rpc replicated.v1.Replicas.GetTime
    */
-  version: {
+  getTime: {
     methodKind: "unary";
     input: typeof EmptySchema;
-    output: typeof ProgramVersionSchema;
+    output: typeof ClockReadingSchema;
   },
 }> = /*@__PURE__*/
   serviceDesc(file_replicated_v1_replicated, 0);

@@ -3,7 +3,7 @@
 /* eslint-disable */
 
 import { Service } from "quorate";
-import type { CommandRequest, CommandResponse, ProgramVersion } from "./replicated_pb.ts";
+import type { ClockReading, CommandRequest, CommandResponse } from "./replicated_pb.ts";
 import { Replicas as Replicas$1 } from "./replicated_pb.ts";
 import type { Empty } from "@bufbuild/protobuf/wkt";
 
@@ -28,11 +28,11 @@ export interface ReplicasClient {
    */
   readonly execute: Service.RpcCall<CommandRequest, CommandResponse>;
   /**
-   * Returns the version of the state that the replica's application expects.
+   * Reads the replica's clock, from which the leader estimates cluster time.
    *
-   * @generated from rpc replicated.v1.Replicas.Version
+   * @generated from rpc replicated.v1.Replicas.GetTime
    */
-  readonly version: Service.RpcCall<Empty, ProgramVersion>;
+  readonly getTime: Service.RpcCall<Empty, ClockReading>;
 }
 
 /**
@@ -47,9 +47,9 @@ export interface ReplicasMethods {
    */
   readonly execute: Service.Unary<CommandRequest, CommandResponse>;
   /**
-   * Returns the version of the state that the replica's application expects.
+   * Reads the replica's clock, from which the leader estimates cluster time.
    *
-   * @generated from rpc replicated.v1.Replicas.Version
+   * @generated from rpc replicated.v1.Replicas.GetTime
    */
-  readonly version: Service.Unary<Empty, ProgramVersion>;
+  readonly getTime: Service.Unary<Empty, ClockReading>;
 }

@@ -39,24 +39,28 @@ export type VersionSchedule = Pick<StateMachine<never, never, never>, "version">
 export const getVersionAt = ({ version }: VersionSchedule, timeMs: number): number =>
   version?.(timeMs) ?? 0
 
+type GroupContext = Pick<OperationContext, "stateBytesMax" | "memberKeys">
+
 class CommandContext implements OperationContext {
   readonly clientKey: Uint8Array
   readonly isOperator: boolean
   readonly timeMs: number
   readonly version: number
   readonly stateBytesMax: number
+  readonly memberKeys: GroupContext["memberKeys"]
   private readonly callId: { readonly key: string } | undefined
 
   constructor(
     { clientKey, isOperator, timeMs, version }: Command,
     callId: { readonly key: string } | undefined,
-    stateBytesMax: number
+    { stateBytesMax, memberKeys }: GroupContext
   ) {
     this.clientKey = clientKey
     this.isOperator = isOperator
     this.timeMs = timeMs
     this.version = version
     this.stateBytesMax = stateBytesMax
+    this.memberKeys = memberKeys
     this.callId = callId
   }
   /** Computed lazily, because it is rarely read and costs more than executing a small operation. */
@@ -93,14 +97,9 @@ export const toSpec = <State, Op extends DescMessage, Res extends DescMessage>(
     apply: (
       state: State,
       command: Command,
-      {
-        call,
-        stateBytesMax
-      }: {
-        readonly call: { readonly key: string } | undefined
-        readonly stateBytesMax: number
-      }
+      about: GroupContext & { readonly call: { readonly key: string } | undefined }
     ) => {
+      const { call, stateBytesMax } = about
       if (command.rejection !== "") throw new OperationRejectedError(command.rejection)
       const decoded = decode(operation, command.content)
       if (typeof decoded === "string") throw new Error(formatUninterpretable(decoded))
@@ -110,7 +109,7 @@ export const toSpec = <State, Op extends DescMessage, Res extends DescMessage>(
         if (exceedsStateLimit(bytes, added, stateBytesMax))
           throw new OperationRejectedError(formatStateFull(bytes + added, stateBytesMax))
       }
-      const context = new CommandContext(command, call, stateBytesMax)
+      const context = new CommandContext(command, call, about)
       return { content: encode(apply(state, decoded, context)) }
     },
     read: (

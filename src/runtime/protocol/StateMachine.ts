@@ -1,12 +1,13 @@
 /** The interface of a deterministic application that a consensus protocol replicates. */
 import type { DescMessage, MessageInitShape, MessageShape } from "@bufbuild/protobuf"
 import type { Result } from "../../../gen/quorate/v1/application_pb.ts"
+import type { MemberKeys } from "../../quorum/memberKeys.ts"
 import { OperationRejectedError } from "../../server/types/operationRejectedError.ts"
 import type { Gauges } from "../../server/types/protocol.ts"
 import { getCodec } from "./codec.ts"
 import type { ReadOnly } from "./stateful.ts"
 
-export { OperationRejectedError }
+export { type MemberKeys, OperationRejectedError }
 
 /**
  * A deterministic application that any protocol in `quorate/consensus` can replicate.
@@ -163,6 +164,11 @@ export interface OperationContext extends Caller {
    * The group's limit on the size of the state, in bytes. Reject operations that would exceed it.
    */
   readonly stateBytesMax: number
+  /**
+   * The keys of the group's current members, if the group has keys. Compare them with `clientKey`
+   * to count the operations that members have submitted as votes.
+   */
+  readonly memberKeys?: MemberKeys | undefined
 }
 
 /**

@@ -4,7 +4,10 @@
  */
 import { create, type Message } from "@bufbuild/protobuf"
 import { executeByzantine } from "../../../apps/replicated/byzantine/execute.ts"
-import { ByzantineGroupPort } from "../../../apps/replicated/byzantine/join.ts"
+import { ByzantineGroupPort, retryWhilePaused } from "../../../apps/replicated/byzantine/join.ts"
+import { Voter } from "../../../apps/replicated/byzantine/voter.ts"
+import { bootstrap, type Vote } from "../../../apps/replicated/byzantine/votes.ts"
+import { commitMigration } from "../../../apps/replicated/crash/migration.ts"
 import { makeLogMachine } from "../../../apps/replicated/crash/protocol.ts"
 import { formatEntry } from "../../../apps/replicated/log.ts"
 import {
@@ -15,6 +18,11 @@ import {
   ServiceReplica
 } from "../../../apps/replicated/replica.ts"
 import type { Machine } from "../../../apps/replicated/stateMachine.ts"
+import {
+  type CommitUpgrade,
+  type FinalizeOptions,
+  finalizeUpgrade
+} from "../../../apps/replicated/upgrade.ts"
 import type { Program } from "../../../apps/replicated/versions.ts"
 import {
   CommandRequestSchema,
@@ -22,12 +30,23 @@ import {
   type ExecutionResult,
   ExecutionResultSchema
 } from "../../../gen/replicated/v1/replicated_pb.ts"
-import { NO_BYTES } from "../../../src/base/bytes.ts"
+import { NO_BYTES, toHex } from "../../../src/base/bytes.ts"
+import { makeMemberKeys } from "../../../src/quorum/memberKeys.ts"
+import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
 import type { StateMachine } from "../../../src/runtime/protocol/StateMachine.ts"
 import { decodeState, encodeState } from "../../../src/state/stateCodec.ts"
 
 export const MODES = ["crash", "byzantine"] as const
 type Mode = (typeof MODES)[number]
+
+const IDS = [1, 2, 3]
+const getKey = (id: number): Uint8Array => Uint8Array.of(id)
+const NODES = IDS.map((id) => ({ id, address: `replica:${id}`, key: toHex(getKey(id)) }))
+/** Any two replicas are a quorum, also in Byzantine mode. */
+const MEMBER_KEYS = makeMemberKeys(
+  makeQuorumSystem(IDS, "crash"),
+  new Map(IDS.map((id) => [id, getKey(id)]))
+)
 
 interface Service<State> {
   readonly program: Program<State>
@@ -38,6 +57,7 @@ interface Replica<State> {
   readonly machine: Machine<State>
   readonly instance: ServiceReplica<State>
   readonly port: GroupPort
+  readonly commitUpgrade: CommitUpgrade
 }
 
 export class FakeConsensus<State> {
@@ -46,6 +66,8 @@ export class FakeConsensus<State> {
   leader = 1
   /** The last command request that a replica forwarded. */
   lastOrder: CommandRequest | undefined
+  /** The replicas that do not report their versions. They still apply the log. */
+  readonly unreachable = new Set<number>()
   /** The warnings of all replicas. */
   readonly warnings: Array<string> = []
   private readonly mode: Mode
@@ -55,7 +77,7 @@ export class FakeConsensus<State> {
   constructor(mode: Mode, service: Service<State>, stateBytesMax = 2 ** 20) {
     this.mode = mode
     this.stateBytesMax = stateBytesMax
-    this.replicas = [1, 2, 3].map((id) => this.start(id, service.program))
+    this.replicas = IDS.map((id) => this.start(id, service.program))
   }
 
   replica(id: number): Replica<State> {
@@ -64,6 +86,23 @@ export class FakeConsensus<State> {
 
   call(id: number, name: string, input: unknown, options?: CallOptions): Promise<unknown> {
     return this.replica(id).instance.call(name, encodeState(input), options)
+  }
+
+  /** Calls `finalizeUpgrade` at one replica. */
+  finalizeAt(id: number, options?: FinalizeOptions) {
+    const { instance, commitUpgrade: commit } = this.replica(id)
+    const fetchVersions = async () =>
+      NODES.map(({ id, address }) => {
+        const { version } = this.replica(id).program
+        return { address, version: this.unreachable.has(id) ? undefined : version }
+      })
+    return finalizeUpgrade(instance, { fetchVersions, commit }, options)
+  }
+
+  /** Finalizes an upgrade at replica 2, after replica 1 has voted if the mode requires that. */
+  async finalize(options?: FinalizeOptions) {
+    if (this.mode === "byzantine") await this.finalizeAt(1, options)
+    return this.finalizeAt(2, options)
   }
 
   /** Delivers a duplicate of a command request, as the network might. */
@@ -97,24 +136,35 @@ export class FakeConsensus<State> {
     const port = { ...base, forward }
     const warn = (line: string, err: unknown) => this.warnings.push(formatEntry({ err }, line))
     const instance = new ServiceReplica(program, port, warn)
-    const follow = (machine: Machine<State>) => instance.onApplied(machine)
+    const voter = new Voter(instance, {
+      key: toHex(getKey(id)),
+      submit: (vote: Vote) => this.commit(create(CommandRequestSchema, { vote }), getKey(id)),
+      group: () => ({ nodes: NODES, stateBytesMax: this.stateBytesMax }),
+      warn
+    })
+    const commitUpgrade = this.mode === "crash" ? commitMigration(instance, warn) : voter.approve
+    const follow = (machine: Machine<State>) => {
+      instance.onApplied(machine)
+      if (this.mode === "byzantine") voter.onApplied()
+    }
     const application =
       this.mode === "crash" ? makeLogMachine(follow) : executeByzantine(program, follow, warn)
     const machine = snapshot ? (decodeState(snapshot) as Machine<State>) : application.initial()
+    if (this.mode === "byzantine" && snapshot === undefined) bootstrap(machine, program)
     if (recovery !== undefined) application.onRecovered?.(machine, recovery)
     follow(machine)
-    return { program, application, machine, instance, port }
+    return { program, application, machine, instance, port, commitUpgrade }
   }
 
-  private async commit(operation: Message): Promise<ExecutionResult> {
+  private async commit(operation: Message, clientKey = NO_BYTES): Promise<ExecutionResult> {
     // A replica never applies an operation within the call that submits it.
     await Promise.resolve()
     const { timeMs, stateBytesMax } = this
-    const about = { call: "", clientKey: NO_BYTES, isOperator: false, timeMs, stateBytesMax }
-    const [result] = this.replicas.map(({ application, machine }) => {
-      const version = application.version?.(timeMs) ?? 0
-      return application.apply(machine, operation, { ...about, version })
-    })
+    const caller = { call: "", clientKey, isOperator: false }
+    const about = { ...caller, timeMs, version: 0, stateBytesMax, memberKeys: MEMBER_KEYS }
+    const [result] = this.replicas.map(({ application, machine }) =>
+      application.apply(machine, operation, about)
+    )
     return create(ExecutionResultSchema, result as ExecutionResult)
   }
 
@@ -137,7 +187,7 @@ export class FakeConsensus<State> {
 
   private byzantinePort(self: number): GroupPort {
     return new ByzantineGroupPort(self, new AbortController().signal, {
-      run: (order) => this.commit(create(CommandRequestSchema, order)),
+      run: (order) => retryWhilePaused(() => this.commit(create(CommandRequestSchema, order))),
       refreshState: () => {},
       close: async () => {}
     })

@@ -4,7 +4,7 @@
  */
 import { randomBytes } from "node:crypto"
 import { Table } from "quorate"
-import { RejectedError, replicated } from "quorate/replicated"
+import { RejectedError, type ReplicatedService, replicated } from "quorate/replicated"
 
 const ACCOUNTS = ["ann", "bob", "cid", "eve"]
 const MONEY = 1_000
@@ -38,13 +38,9 @@ const recordExecution = ({ runs }: Bank, { id }: Operation): void => {
   runs.set(id, (runs.get(id) ?? 0) + 1)
 }
 
-export const makeBank = (version: number) =>
+const makeFirst = () =>
   replicated({
     name: "bank",
-    version,
-    migrate: Object.fromEntries(
-      Array.from({ length: version - 1 }, (_, i) => [i + 2, (old: Bank) => void old.moves++])
-    ),
     state: (): Bank => ({
       accounts: Object.fromEntries(ACCOUNTS.map((name) => [name, MONEY])),
       seats: new Table(),
@@ -75,6 +71,16 @@ export const makeBank = (version: number) =>
     },
     scheduled: { tick: ({ nextMs }) => nextMs }
   })
+
+type FirstBank = ReturnType<typeof makeFirst>
+type BankService = ReplicatedService<Bank, FirstBank["definition"]["commands"], Bank>
+
+export const makeBank = (version: number): FirstBank | BankService => {
+  if (version === 1) return makeFirst()
+  const previous = makeBank(version - 1) as BankService
+  const migrate = (old: Bank): Bank => ({ ...old, moves: old.moves + 1 })
+  return replicated({ ...previous.definition, version, previous, migrate })
+}
 
 /** Extracts the part of a replica's state that audits need. */
 export const summarize = ({ accounts, seats, runs, moves }: Bank) => ({

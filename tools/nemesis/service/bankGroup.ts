@@ -45,6 +45,10 @@ export class BankReplica extends Worker<Api, Status> {
     return this.call(CALL_MS, "read")
   }
 
+  finalize() {
+    return this.call(CALL_MS, "finalize")
+  }
+
   async setClock(skewMs: number): Promise<void> {
     this.settings.skewMs = skewMs
     await this.call(CALL_MS, "setClock", skewMs)

@@ -65,6 +65,9 @@ const FAULTS: Faults<BankGroup> = {
       await replica.start()
       await group.waitForReady(replica)
     }
+    const [finalizer] = group.shuffled()
+    const isFinalized = async () => (await finalizer.finalize()) === finalizer.settings.version
+    await group.until("the upgrade to be finalized", isFinalized)
   },
   // Each replica loses its disk as soon as the previous replica reports that it is ready again.
   "lose-disks": async (group) => {
