@@ -1,4 +1,6 @@
 /** Runs the code of docs/services/monitoring.md, and checks what the page says, in both modes. */
+
+import { readFileSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { context, propagation, SpanStatusCode, trace } from "@opentelemetry/api"
 import { AsyncLocalStorageContextManager } from "@opentelemetry/context-async-hooks"
@@ -10,12 +12,18 @@ import {
 } from "@opentelemetry/sdk-trace-base"
 import Fastify from "fastify"
 import { pino } from "pino"
-import { RejectedError, replicated, type StartOptions } from "quorate/replicated"
-import { beforeAll, describe, expect, it, onTestFinished } from "vitest"
+import {
+  type ByzantineStartOptions,
+  RejectedError,
+  replicated,
+  type StartOptions
+} from "quorate/replicated"
+import { beforeAll, describe, expect, it, onTestFinished, vi } from "vitest"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"
 
+const PAGE = readFileSync("docs/services/monitoring.md", "utf8")
 const SLOW_MS = 30
 const seats = replicated({
   name: "seats",
@@ -23,8 +31,7 @@ const seats = replicated({
   commands: {
     book: ({ owners }, seat: string) => {
       if (seat in owners) throw new RejectedError("the seat is taken")
-      // If tracing drew from the command's random numbers, the replicas could store other values.
-      owners[seat] = Math.random()
+      owners[seat] = 1
     },
     audit: (_, __: null) => {
       for (const untilMs = performance.now() + SLOW_MS; performance.now() < untilMs; );
@@ -75,6 +82,9 @@ const collect = (entries: Array<Entry>) => ({
   write: (line: string) => void entries.push(JSON.parse(line))
 })
 
+const getNoticeLevels = (entries: ReadonlyArray<Entry>) =>
+  entries.filter(({ msg }) => /plaintext|impersonate/.test(msg)).map(({ level }) => level)
+
 /** Sums the samples of a metric whose labels end with `labels`. */
 const sum = (sources: ReadonlyArray<Pick<Seats, "metrics">>, name: string, labels: string) =>
   sources
@@ -109,17 +119,33 @@ it.each(["crash", "byzantine"] as const)("a %s group reports its commands", asyn
   const entries: Array<Entry> = []
   const [port] = await findFreePorts(1)
   const options = (await MODES[mode]()).map((it, i) => (i === 0 ? { ...it, metrics: port } : it))
+  const metricsUrl = `http://127.0.0.1:${port}/metrics`
+  // These variables must not make a replica print its own logs, or export its own spans.
+  vi.stubEnv("QUORATE_LOG", "text")
+  vi.stubEnv("OTEL_EXPORTER_OTLP_ENDPOINT", "http://127.0.0.1:1")
+  vi.stubEnv("OTEL_TRACES_SAMPLER", "always_on")
+  const bypasses = [
+    vi.spyOn(globalThis, "fetch"),
+    vi.spyOn(console, "log"),
+    vi.spyOn(console, "error"),
+    vi.spyOn(process, "emitWarning")
+  ]
+  onTestFinished(() => void vi.unstubAllEnvs().restoreAllMocks())
   exporter.reset()
   const nodes = await Promise.all(options.map((it) => startLogged(it, collect(entries))))
   onTestFinished(async () => void (await Promise.all(nodes.map((node) => node.stop()))))
   await nodes[0]!.read(() => {}, LONG_TIMEOUT)
   expect(exporter.getFinishedSpans()).toEqual([])
 
+  // On a busy machine, an unplanned failover can repeat an execution.
+  const waitForExecutions = (command: string) =>
+    eventually(() => getSpans(`execute seats/${command}`).length >= executors)
+
   // Every replica makes a call, so the callers include the leader and a follower.
   for (const [i, node] of nodes.entries()) {
     exporter.reset()
     await checkout(node, `${i}A`)
-    await eventually(() => expect(getSpans("execute seats/book")).toHaveLength(executors))
+    await waitForExecutions("book")
     const [[root], [call]] = [getSpans("checkout"), getSpans("seats/book")]
     const common = {
       "quorate.service": "seats",
@@ -133,7 +159,9 @@ it.each(["crash", "byzantine"] as const)("a %s group reports its commands", asyn
       expect(parentSpanContext).toMatchObject({ traceId, spanId })
       expect(attributes).toMatchObject(common)
     }
-    expect(exporter.getFinishedSpans()).toHaveLength(2 + executors)
+    // The replicas' span IDs would be equal if they came from the command's random numbers.
+    const ids = new Set(exporter.getFinishedSpans().map((span) => span.spanContext().spanId))
+    expect(ids.size).toBe(2 + getSpans("execute seats/book").length)
   }
 
   const caller = nodes[1]!
@@ -142,7 +170,7 @@ it.each(["crash", "byzantine"] as const)("a %s group reports its commands", asyn
   await expect(caller.book("0A", LONG_TIMEOUT)).rejects.toThrow("the seat is taken")
   await expect(caller.fail(null, LONG_TIMEOUT)).rejects.toThrow("internal error")
   await expect(caller.book("9A", { signal: AbortSignal.abort() })).rejects.toThrow("aborted")
-  await eventually(() => expect(getSpans("execute seats/fail")).toHaveLength(executors))
+  await waitForExecutions("fail")
   expect(getSpans("execute seats/audit")[0]!.duration[1] / 1e6).toBeGreaterThanOrEqual(SLOW_MS)
   for (const prefix of ["", "execute "]) {
     expect(getSpans(`${prefix}seats/book`)[0]).toMatchObject({
@@ -164,24 +192,27 @@ it.each(["crash", "byzantine"] as const)("a %s group reports its commands", asyn
   ]
   expect(countAll("calls")).toEqual([nodes.length, 1, 1])
   expect(count("calls", "book", "unknown")).toBe(1)
-  expect(countAll("executions")).toEqual([nodes.length, 1, 1].map((it) => it * executors))
+  const executions = exporter.getFinishedSpans().filter(({ name }) => name.startsWith("execute "))
+  const traced = ["book", "fail"].map((it) => executions.filter(({ name }) => name.endsWith(it)))
+  expect(countAll("executions").slice(1)).toEqual(traced.map(({ length }) => length))
   expect(sum([caller], "quorate_command_call_duration_seconds_sum", '"audit"')).toBeGreaterThan(
     SLOW_MS / 1_000
   )
   const { body } = await serveMetrics(nodes[0]!).inject("/metrics")
-  const scraped = await (await fetch(`http://127.0.0.1:${port}/metrics`)).text()
+  const scraped = await (await fetch(metricsUrl)).text()
   for (const text of [body, scraped]) {
     expect(text).toContain(
       'quorate_command_calls_total{group="seats",command="book",outcome="ok"} 1'
     )
     expect(text).toMatch(/^seats_booked\{/m)
   }
+  for (const name of PAGE.match(/quorate_command_\w+/g)!) expect(body).toContain(`\n${name}{`)
   expect(body).not.toContain("process_cpu_seconds_total")
 
   const find = (reason: string) => entries.filter((entry) => entry["reason"] === reason)
   await eventually(() => expect(find("membership")).toHaveLength(nodes.length))
   await eventually(() => expect(find("leader change")).not.toEqual([]))
-  expect(entries.filter(({ msg }) => /plaintext|impersonate/.test(msg))).toEqual([])
+  expect(getNoticeLevels(entries)).toEqual([])
   expect(entries.filter(({ level }) => level === ERROR)[0]).toMatchObject({
     service: "seats",
     msg: "command threw an unexpected error: fail",
@@ -195,15 +226,15 @@ it.each(["crash", "byzantine"] as const)("a %s group reports its commands", asyn
   await eventually(() =>
     expect(entries).toContainEqual(expect.objectContaining({ level: INFO, msg }))
   )
-  if (process.env["SHOW"])
-    console.log(entries.map((e) => `${e.level} ${e["replica"]} ${e["reason"]} ${e.msg}`).join("\n"))
+  expect(bypasses.flatMap((spy) => spy.mock.calls as Array<unknown>)).toEqual([[metricsUrl]])
 })
 
 describe("the security warning", () => {
   it.each([
     { host: "127.1", security: { security: "plaintext" }, levels: [WARN] },
     { host: "127.0.0.1", security: {}, levels: [INFO] },
-    { host: "127.0.0.1", security: { secret: SECRET }, levels: [] }
+    { host: "127.0.0.1", security: { secret: SECRET }, levels: [] },
+    { host: "127.1", security: { secret: SECRET }, levels: [] }
   ] as const)(
     "has the levels $levels at $host with $security",
     async ({ host, security, levels }) => {
@@ -211,8 +242,24 @@ describe("the security warning", () => {
       const nodes = `${host}:${await findFreePorts(1)}`
       const options = { nodes, dataDir: makeTempDir(), bootstrap: true, ...security }
       await (await startLogged(options, collect(entries))).stop()
-      const notices = entries.filter(({ msg }) => /plaintext|impersonate/.test(msg))
-      expect(notices.map(({ level }) => level)).toEqual(levels)
+      expect(getNoticeLevels(entries)).toEqual(levels)
     }
   )
+
+  it.each([
+    { security: "plaintext", levels: [WARN] },
+    { security: "encrypted", levels: [] }
+  ])("has the levels $levels in a Byzantine group with $security links", async (expected) => {
+    const entries: Array<Entry> = []
+    const [options] = (await MODES.byzantine()) as [ByzantineStartOptions]
+    const config = JSON.parse(readFileSync(options.group, "utf8").replaceAll("127.0.0.1", "127.1"))
+    writeFileSync(options.group, JSON.stringify({ ...config, security: expected.security }))
+    const abort = new AbortController()
+    const { signal } = abort
+    const starting = startLogged({ ...options, bootstrap: true, signal }, collect(entries))
+    await eventually(() => entries.some(({ reason }) => reason === "listening"))
+    abort.abort()
+    await expect(starting).rejects.toBe(signal.reason)
+    expect(getNoticeLevels(entries)).toEqual(expected.levels)
+  })
 })

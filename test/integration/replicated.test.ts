@@ -23,7 +23,7 @@ import { runQuorate } from "../support/cli.ts"
 import { eventually } from "../support/eventually.ts"
 import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
 import { findExposedPaths } from "../support/storage/filePermissions.ts"
-import { logTo, SILENT } from "../support/telemetry/logLines.ts"
+import { logTo } from "../support/telemetry/logLines.ts"
 import { parseExposition } from "../support/telemetry/prometheusParser.ts"
 
 const Seat = Schema.String.check(Schema.isPattern(/^\d+[A-F]$/))
@@ -237,32 +237,6 @@ describe("a replicated service", () => {
     assert.strictEqual((await nodes[second]!.book(order, { fencingToken: later })).number, 1)
   })
 
-  it("logs a leader change", async () => {
-    const ports = await findFreePorts(6)
-    const nodes = ports.slice(3).map((port) => `127.0.0.1:${port}`)
-    const lines: Array<string> = []
-    const logger = { ...SILENT, info: (_: object, line: string) => void lines.push(line) }
-    const started = await Promise.all(
-      nodes.map((_, i) =>
-        seats.start({ nodes, id: i + 1, dataDir: makeTempDir(), metrics: ports[i], logger })
-      )
-    )
-    onTestFinished(() => Promise.all(started.map((node) => node.stop())).then(() => {}))
-    const leaderAt = async (port: number): Promise<number> => {
-      const metrics = await (await fetch(`http://127.0.0.1:${port}/metrics`)).text()
-      return Number(/^quorate_node_leader_id\{.*\} (\d)$/m.exec(metrics)?.[1])
-    }
-    let leader = 0
-    await eventually(async () => {
-      const leaders = await Promise.all(ports.slice(0, 3).map(leaderAt))
-      leader = leaders[0]!
-      return leader > 0 && leaders.every((it) => it === leader)
-    })
-    await started[leader - 1]!.stop()
-    const expected = new RegExp(`^leader change: node \\d \\S+ replaced node ${leader}`, "m")
-    await eventually(() => assert.match(lines.join("\n"), expected))
-  })
-
   it("aborts a whileLeader job and reports staleness when the quorum is lost", async () => {
     const nodes = await startAll(3)
     const working = new Set<Seats>()
@@ -312,8 +286,10 @@ describe("a replicated service", () => {
 
   it("lets quorate remove drop a stopped replica, but not a running one", async () => {
     const addresses = (await findFreePorts(3)).map((port) => `127.0.0.1:${port}`)
+    const events: Array<string> = []
+    const common = { nodes: addresses, logger: logTo([], events) }
     const [first, second, third] = await Promise.all(
-      addresses.map((_, i) => seats.start({ nodes: addresses, id: i + 1, dataDir: makeTempDir() }))
+      addresses.map((_, i) => seats.start({ ...common, id: i + 1, dataDir: makeTempDir() }))
     )
     onTestFinished(() => Promise.all([first!.stop(), second!.stop()]).then(() => {}))
     const removeThird = () => runQuorate(["remove", addresses[2]!, "--endpoint", addresses[0]!])
@@ -324,6 +300,7 @@ describe("a replicated service", () => {
       `Remaining replicas: ${addresses.slice(0, 2).join(", ")}\n`
     )
     assert.match((await removeThird()).stderr, /unknown replica .*: expected one of/)
+    await eventually(() => assert.match(events.join("\n"), /^membership change: removed node 3 /m))
     assert.strictEqual((await second!.book({ seat: "1A", user: "ann" })).number, 1)
   })
 

@@ -16,6 +16,7 @@ import { runKeygen, runQuorate } from "../support/cli.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { awaitStatus } from "../support/harnesses/fakeConsensus.ts"
 import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
+import { logTo } from "../support/telemetry/logLines.ts"
 
 const Note = Schema.toStandardSchemaV1(
   Schema.Struct({ text: Schema.String.check(Schema.isMaxLength(5)) })
@@ -139,8 +140,9 @@ it("sells each seat once even though one replica runs different code", async () 
 
 it("supports inspection, backup and replacing a replica that has lost its disk", async () => {
   const { folder, keys, file, start } = await makeGroup({ security: "encrypted" })
+  const events: Array<string> = []
   const [ann, bob] = await Promise.all([
-    start(1, seats),
+    start(1, { start: (options) => seats.start({ ...options, logger: logTo([], events) }) }),
     start(2, seats),
     start(3, seats),
     start(4, cheat)
@@ -171,6 +173,8 @@ it("supports inspection, backup and replacing a replica that has lost its disk",
   const cid = await start(5, seats, next)
   assert.deepEqual({ ...cid.state.owners }, { "1A": "ann" })
   await cid.book({ seat: "1B", user: "cid" })
+  const change = /^membership change: added node 5 \S+; removed node 2 /m
+  await eventually(() => assert.match(events.join("\n"), change))
   const refused = await ann!.book({ seat: "1B", user: "ann" }).then(String, (error) => error)
   assert.instanceOf(refused, RejectedError)
 })

@@ -9,7 +9,7 @@ import { runQuorate } from "../support/cli.ts"
 import { eventually } from "../support/eventually.ts"
 import { makeAuthority } from "../support/network/certificates.ts"
 import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
-import { logTo, SILENT } from "../support/telemetry/logLines.ts"
+import { logTo } from "../support/telemetry/logLines.ts"
 
 const authority = makeAuthority()
 const HOST = "127.0.0.1"
@@ -57,7 +57,7 @@ it("replicas reject a peer with an invalid certificate, and log its address", as
   const refused = new AbortController()
   const foreign = { ...options, tls: makeTlsFiles(makeAuthority()), signal: refused.signal }
   const wrong = start(3, makeTempDir(), foreign).then(String, String)
-  const named = `replica 1: TLS handshake failed: ${nodes[2]}: `
+  const named = `TLS handshake failed: ${nodes[2]}: `
   await reports(`${named}the server's certificate was issued by an unknown CA`)
   const flags = ["--ca", tls.ca, "--cert", tls.cert, "--cert-key", tls.key]
   // Until the second replica responds, the error names that replica instead of the third.
@@ -102,7 +102,9 @@ it("a replica keeps its state when TLS is enabled and then disabled again", asyn
   const [port] = await findFreePorts(1)
   const options = { nodes: `${HOST}:${port}`, dataDir: makeTempDir() }
   for (const tls of [undefined, makeTlsFiles(), undefined]) {
-    const node = await seats.start({ ...options, tls, logger: SILENT })
+    const lines: Array<string> = []
+    const node = await seats.start({ ...options, tls, logger: logTo(lines, lines) })
+    assert.strictEqual(/impersonate/.test(lines.join()), tls === undefined)
     assert.strictEqual(await node.book({ seat: "1A", user: `${tls?.cert}` }), "undefined")
     await node.stop()
   }

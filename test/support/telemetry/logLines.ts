@@ -5,8 +5,11 @@ const ignore = (): void => {}
 
 export const SILENT: Logger = { info: ignore, warn: ignore, error: ignore }
 
-/** Returns a logger that appends warnings and errors, with their stacks, to `lines`. */
-export const logTo = (lines: Array<string>): Logger => {
+/**
+ * Returns a logger that appends warnings and errors, with their stacks, to `lines`.
+ * @param events receives the entries that have the level `info`
+ */
+export const logTo = (lines: Array<string>, events: Array<string> = []): Logger => {
   const append: Logger["warn"] = (fields, message) => void lines.push(formatEntry(fields, message))
-  return { info: ignore, warn: append, error: append }
+  return { info: (_, message) => void events.push(message), warn: append, error: append }
 }
