@@ -55,6 +55,8 @@ const writeDeclarations = (emitted: string): void => {
   for (const [path, text] of files) {
     const commonJs = text
       .replace(/((?:from |import\()"\.[^"]+)\.[jt]s"/g, '$1.cjs"')
+      // The examples in doc comments must import from the package that the reader has installed.
+      .replaceAll('from "quorate/replicated', 'from "quorate-replicated')
       // The compiler spells out this default type argument, which TypeScript 5.6 rejects.
       .replaceAll("Uint8Array<ArrayBufferLike>", "Uint8Array")
     write(join("types", path.replace(/ts$/, "cts")), commonJs)

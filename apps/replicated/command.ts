@@ -1,4 +1,6 @@
 /** Validates the input of commands against their schemas and the size limit. */
+
+import { isThenable } from "../../src/base/realm.ts"
 import { encodeState, NotSerializableError } from "../../src/state/stateCodec.ts"
 import { RejectedError, type ValidationIssue } from "./errors.ts"
 import { readAll, trackReads } from "./inputFields.ts"
@@ -82,7 +84,7 @@ export const validate = ({ schema }: WithSchema, rawInput: unknown): unknown => 
     throw makeInputError([{ path: field.split("."), message }], message)
   }
   const checked = schema["~standard"].validate(input)
-  return checked instanceof Promise ? checked.then(outputOf) : outputOf(checked)
+  return isThenable(checked) ? checked.then(outputOf) : outputOf(checked)
 }
 
 const ISSUES_MAX = 100
@@ -96,7 +98,7 @@ export const makeInputError = (
 /** Like {@link validate}, but for Byzantine mode, where validation is part of consensus. */
 export const validateSync = (command: WithSchema, input: unknown): unknown => {
   const output = validate(command, input)
-  if (!(output instanceof Promise)) return output
+  if (!isThenable(output)) return output
   output.catch(() => {})
   throw new TypeError(
     "asynchronous schemas are not supported in Byzantine mode: " +

@@ -58,7 +58,7 @@ it.each([false, true])("excludes the index that a new leader builds (watchdog: %
 it("CpuLimiter watches retries, offenders, and all calls while a peer may be blocked", () => {
   const limiter = new CpuLimiter(() => false)
   const isWatched = (name: string, attempt: Attempt) =>
-    limiter.run(name, () => new Error().stack!.includes("runInThisContext"), attempt)
+    limiter.run(name, () => new Error().stack!.includes("runInContext"), attempt)
   expect([isWatched("add", "first"), isWatched("add", "again")]).toEqual([true, false])
   limiter.mayHaveBlockedPeer = false
   expect([isWatched("add", "first"), isWatched("add", "retry")]).toEqual([false, true])

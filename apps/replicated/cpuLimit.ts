@@ -7,7 +7,8 @@
  * Invariant: the limit counts only the command's own work. It is the same with and without the
  * watchdog, and it excludes the indexes that a new leader must build first.
  */
-import { Script } from "node:vm"
+import { type Context, createContext, Script } from "node:vm"
+import { isError } from "../../src/base/realm.ts"
 import { RejectedError } from "./errors.ts"
 
 /** Followers would elect a new leader if the leader were unresponsive for much longer. */
@@ -53,10 +54,12 @@ export const excludeFromLimit = <A>(work: () => A): A => {
   }
 }
 
-/** The global property through which the command is passed to the script. */
-const COMMAND_KEY = Symbol.for("quorate/replicated: current command")
-const globals = globalThis as { [COMMAND_KEY]?: (() => unknown) | undefined }
-const script = new Script(`globalThis[Symbol.for("${COMMAND_KEY.description}")]()`)
+const script = new Script("run()")
+/**
+ * The context through which the command is passed to the script. The script cannot read this
+ * module's globals instead, because under Jest they are not those of the main context.
+ */
+let context: Context | undefined
 
 /**
  * Runs a command, and throws {@link CpuLimitError} if it uses too much CPU time. A wall-clock limit
@@ -97,16 +100,17 @@ export const runWithCpuLimit = <A>(
 
 /** Returns `undefined` if the command was terminated after `ms` milliseconds. */
 const runWithTimeout = <A>(ms: number, run: () => A): { readonly answer: A } | undefined => {
-  globals[COMMAND_KEY] = run
+  context ??= createContext()
+  context["run"] = run
   try {
     // Node.js can terminate synchronous code only if the code runs in a `vm` script.
-    return { answer: script.runInThisContext({ timeout: ms }) }
+    return { answer: script.runInContext(context, { timeout: ms }) }
   } catch (error) {
-    if (!(error instanceof Error) || !("code" in error)) throw error
+    if (!isError(error) || !("code" in error)) throw error
     if (error.code !== "ERR_SCRIPT_EXECUTION_TIMEOUT") throw error
     return undefined
   } finally {
-    globals[COMMAND_KEY] = undefined
+    context["run"] = undefined
   }
 }
 

@@ -10,12 +10,8 @@
  * Invariant: a replica that runs the same code as the caller never reports a mismatch.
  */
 import { crc32c } from "../../src/base/crc32c.ts"
+import { isPlainObject } from "../../src/base/realm.ts"
 import { encodeState } from "../../src/state/stateCodec.ts"
-
-const isPlainObject = (value: unknown): value is Record<string, unknown> =>
-  typeof value === "object" &&
-  value !== null &&
-  [null, Object.prototype].includes(Object.getPrototypeOf(value))
 
 export interface TrackedInput {
   /** A deep copy of the input that records which of its fields are read. */

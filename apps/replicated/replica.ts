@@ -17,6 +17,8 @@
  * - A call resolves only after this replica has applied it, which gives read-your-writes
  *   consistency.
  */
+
+import { isThenable } from "../../src/base/realm.ts"
 import { decodeState } from "../../src/state/stateCodec.ts"
 import type { Attempt } from "./cpuLimit.ts"
 import type { Entry } from "./entry.ts"
@@ -476,7 +478,7 @@ export class ServiceReplica<State> {
   async executeAsLeader(request: CommandRequest): Promise<Outcome> {
     const program = this.activeProgram
     const validating = makeInputReader(program, request)
-    const readInput = validating instanceof Promise ? await validating : validating
+    const readInput = isThenable(validating) ? await validating : validating
     if (!this.hasActiveTerm && !(await this.canLead())) return { kind: "notLeader" }
     const known = this.getKnownOutcome(request)
     if (known !== undefined) return known

@@ -7,6 +7,8 @@
  * finalizes the upgrade (see upgrade.ts). The active version rejects any command or input field
  * that it does not know.
  */
+
+import { isThenable } from "../../src/base/realm.ts"
 import { decodeState, encodeState } from "../../src/state/stateCodec.ts"
 import { hasSchema, validate } from "./command.ts"
 import { type ErrorClasses, RejectedError, serializeRejection } from "./errors.ts"
@@ -119,7 +121,7 @@ export const makeInputReader = <State>(
     }
   try {
     const output = validate(command, decodeState(input))
-    return output instanceof Promise ? output.then(valid).catch(invalid) : valid(output)
+    return isThenable(output) ? output.then(valid).catch(invalid) : valid(output)
   } catch (error) {
     return invalid(error)
   }

@@ -16,7 +16,7 @@ const ERROR_TAGS = ["[object Error]", "[object DOMException]"]
 export const isDate = (value: unknown): value is Date => getTag(value) === "[object Date]"
 
 // biome-ignore lint/style/noRestrictedGlobals: a type check waits for nothing
-export const isThenable = (value: unknown): value is Promise<unknown> =>
+export const isThenable = (value: unknown): value is Promise<any> =>
   typeof value === "object" && value !== null && "then" in value && typeof value.then === "function"
 
 /** Returns true for an object literal, or for an object without a prototype. */

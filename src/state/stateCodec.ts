@@ -24,7 +24,7 @@
 import { Reader, SHARED_BYTES_MAX, Writer } from "../base/binary.ts"
 import { concatAll, concatBytes, NO_BYTES, sumLengths } from "../base/bytes.ts"
 import { makeDate } from "../base/dates.ts"
-import { isDate } from "../base/realm.ts"
+import { isDate, isPlainObject } from "../base/realm.ts"
 import { runToEnd } from "../base/runToEnd.ts"
 import { PACKED_SIZE_MIN, type PackedEntries, type Page, Table } from "./Table.ts"
 
@@ -182,12 +182,6 @@ function* writeTableSteps(
     writeEntry(to, key, value, path)
     if (to.length >= PIECE_BYTES) yield to.take()
   }
-}
-
-const isPlainObject = (value: unknown): value is Record<string, unknown> => {
-  if (typeof value !== "object" || value === null) return false
-  const prototype: unknown = Object.getPrototypeOf(value)
-  return prototype === null || prototype === Object.prototype
 }
 
 /**

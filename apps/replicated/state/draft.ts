@@ -13,7 +13,7 @@
  *   creating a date selects the time zone that all replicas share (see deterministic.ts).
  */
 import { bytesEqual } from "../../../src/base/bytes.ts"
-import { isDate } from "../../../src/base/realm.ts"
+import { isDate, isPlainObject, isThenable } from "../../../src/base/realm.ts"
 import { copyFields, INSPECT } from "../../../src/state/printable.ts"
 import { decodeState, encodeState, NotSerializableError } from "../../../src/state/stateCodec.ts"
 import { Table } from "../../../src/state/Table.ts"
@@ -111,9 +111,9 @@ export const runOnDraft = <State, Result>(
   try {
     const draft = createDraft(freeze(state) as object, drafts)
     const result = command(draft as State)
-    if (result instanceof Promise) {
+    if (isThenable(result)) {
       // Suppress the rejection that occurs when the command next accesses its revoked draft.
-      result.catch(() => {})
+      result.then(undefined, () => {})
       throw new NotSerializableError("command returned a promise: commands must be synchronous")
     }
     return {
@@ -416,8 +416,7 @@ const finalizeChildren = (
     markInState(list)
     return Object.freeze(list)
   }
-  const prototype: unknown = Object.getPrototypeOf(value)
-  if (prototype !== null && prototype !== Object.prototype) {
+  if (!isPlainObject(value)) {
     if (isDate(value)) return freezeDate(value)
     const instance = value as { readonly constructor?: { readonly name?: unknown } }
     const name = String(instance.constructor?.name)

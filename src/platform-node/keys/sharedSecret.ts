@@ -30,10 +30,19 @@ const deriveKey = (text: string): PreSharedKey => {
   return toPreSharedKey(scryptSync(text, "quorate/replicated", 32))
 }
 
-const toPreSharedKey = (key: Uint8Array): PreSharedKey => ({
-  name: createHash("sha256").update(key).digest("hex").slice(0, 16),
-  key
-})
+/**
+ * Creates every pre-shared key. Bun and Deno silently ignore `pskCallback`, so each handshake would
+ * fail as if the secrets differed, and a replica would wait for its peers indefinitely.
+ */
+const toPreSharedKey = (key: Uint8Array): PreSharedKey => {
+  const runtime = ["Bun", "Deno"].find((name) => name.toLowerCase() in process.versions)
+  if (runtime !== undefined)
+    throw new TypeError(
+      `${runtime} does not implement TLS pre-shared keys, which shared secrets and client keys ` +
+        'require: run this program with Node.js, or use certificates (the "tls" option)'
+    )
+  return { name: createHash("sha256").update(key).digest("hex").slice(0, 16), key }
+}
 
 /** The prefix that identifies a read-only key in text form. */
 const READ_ONLY_PREFIX = "readonly-"

@@ -2,7 +2,9 @@
 import { existsSync } from "node:fs"
 import { join } from "node:path"
 import { beforeAll, describe, expect, it } from "vitest"
+import * as withEffect from "../../../apps/replicated/withEffect.ts"
 import { eventually } from "../../support/eventually.ts"
+import { findFreePorts } from "../../support/processes/program.ts"
 import {
   book,
   checkResponses,
@@ -96,5 +98,128 @@ describe("the Next.js recipe", () => {
     expect(await getPage(server)).toContain("Taken: A1, A2")
     expect(await compareCopies(server)).toMatchObject({ isInstance: true })
     expect(server.program.stdout + server.program.stderr).not.toMatch(/locked|EADDRINUSE/)
+  })
+})
+
+describe("the recipes for bundlers and runtimes", () => {
+  const SECRET = "QUORATE_SECRET=a-long-and-unguessable-secret"
+
+  /** Adds cluster.js, which books a seat at each of three replicas. */
+  const createCommonJs = async (...recipes: ReadonlyArray<string>) => {
+    const project = await createProject("commonjs", ...recipes)
+    project.write("package.json", JSON.stringify({ private: true }))
+    const nodes = (await findFreePorts(3)).map((port) => `127.0.0.1:${port}`)
+    project.write(
+      "cluster.js",
+      `const { seats } = require("./seats.js")
+      exports.bookEverywhere = async (toInput = (order) => order) => {
+        const nodes = ${JSON.stringify(nodes)}
+        const folder = process.getBuiltinModule("node:fs").mkdtempSync("cluster-")
+        const start = (id) => seats.start({ nodes, id, dataDir: folder + "/" + id })
+        const replicas = await Promise.all([1, 2, 3].map(start))
+        try {
+          for (const [i, node] of replicas.entries())
+            await node.book(toInput({ seat: "A" + i, user: "ann" }))
+          return await replicas[0].read(({ owners }) => Object.keys(owners).join())
+        } finally {
+          await Promise.all(replicas.map((node) => node.stop()))
+        }
+      }`
+    )
+    project.write("three.js", 'require("./cluster.js").bookEverywhere().then(console.log)')
+    return project
+  }
+
+  it("require and import load one copy, which works next to Effect 3", async () => {
+    const project = await createCommonJs()
+    expect(await project.run("node main.js A1")).toBe("1 booked\n")
+    project.write(
+      "both.mjs",
+      `import assert from "node:assert"
+      import { createRequire } from "node:module"
+      import { Effect } from "effect"
+      import * as imported from "quorate-replicated"
+      import { checkReplicated } from "quorate-replicated/testing"
+      import { bookEverywhere } from "./cluster.js"
+      const required = createRequire(import.meta.url)("quorate-replicated")
+      for (const name in required) assert.equal(imported[name], required[name], name)
+      console.log(await Effect.runPromise(Effect.promise(() => bookEverywhere())))
+      console.log(Object.keys(required).sort().join())`
+    )
+    const exported = Object.keys(withEffect).filter((name) => name !== "acquire")
+    expect(await project.run("node both.mjs")).toContain(`A0,A1,A2\n${exported.sort()}\n`)
+  })
+
+  it.each([
+    { module: "nodenext" },
+    { module: "preserve", moduleResolution: "bundler" },
+    { module: "commonjs", moduleResolution: "node10", ignoreDeprecations: "6.0" }
+  ])("the declarations compile without skipLibCheck for %j", async (options) => {
+    const project = await createProject()
+    const source = `import { replicated, Table } from "quorate-replicated"
+      export { checkReplicated } from "quorate-replicated/testing"
+      export const jobs = replicated({
+        name: "jobs",
+        state: () => ({ jobs: new Table<{ tags: string[] }>() }),
+        commands: { count: (state) => state.jobs.size }
+      })
+      export const getState = async () => (await jobs.start({ dataDir: "data" })).state`
+    for (const path of ["imports.mts", "requires.cts"]) project.write(path, source)
+    // The single expected error shows that the types have not degraded to `any`.
+    project.write("wrong.cts", `${source}\ngetState().then((state) => state.missing)`)
+    const strict = { ...options, skipLibCheck: false, declaration: true }
+    const errors = (await project.typeCheck(strict).catch(String)).match(/error TS.*/g)
+    expect(errors).toEqual([expect.stringContaining("Property 'missing' does not exist")])
+  })
+
+  it("Jest runs replicas and simulations, with values from outside its sandbox", async () => {
+    const project = await createCommonJs("jest")
+    project.write(
+      "sandbox.test.js",
+      `const { replicated } = require("quorate-replicated")
+      const { checkReplicated } = require("quorate-replicated/testing")
+      jest.setTimeout(120_000)
+      test("three replicas", async () =>
+        expect(await require("./cluster.js").bookEverywhere(structuredClone)).toBe("A0,A1,A2"))
+      const make = (put) => replicated({ name: "a", state: () => ({}), commands: { put } })
+      test("Byzantine mode", () => {
+        const value = () => structuredClone({ at: new Date(), bytes: Buffer.from("a") })
+        const service = make((state) => (state.value = value()))
+        return checkReplicated(service, { put: () => 1 }, { runs: 1, faults: "byzantine" })
+      })
+      test("an endless command", () =>
+        expect(checkReplicated(make(() => { for (;;); }), { put: () => 1 })).rejects.toThrow("CPU"))
+      test("a system error", () =>
+        expect(make(() => {}).start({ dataDir: "seats.js/data" })).rejects.toThrow("(ENOTDIR)"))`
+    )
+    expect(await project.run(`${SECRET} npx jest --runInBand`)).toMatch(/Tests: +6 passed, 6 total/)
+  })
+
+  it("esbuild bundles run without node_modules, in both module formats", async () => {
+    const project = await createCommonJs("esbuild")
+    expect(await project.run("bash -e build.sh")).toContain("1 booked\n")
+    const output = await project.run(`
+      esbuild three.js --bundle --minify --platform=node --outfile=three.cjs
+      esbuild three.js --bundle --minify --platform=node --format=esm --outfile=three.mjs
+      rm -r node_modules
+      for bundle in three.cjs three.mjs; do ${SECRET} node $bundle; done`)
+    expect(output.match(/^A0,A1,A2$/gm)).toHaveLength(2)
+  })
+
+  it("Bun and Deno run a service, and reject a secret with the true reason", async () => {
+    const project = await createCommonJs("runtimes")
+    // These packages are too large to copy into every project.
+    const runtimes = { dependencies: { bun: "1.5.0", deno: "2.9.6" } }
+    const allowScripts = { bun: true, deno: true }
+    project.write("runtimes/package.json", JSON.stringify({ ...runtimes, allowScripts }))
+    await project.run("cd runtimes && npm install --no-audit --no-fund")
+    const run = (script: string) => project.run(`PATH=runtimes/node_modules/.bin:$PATH\n${script}`)
+    expect(await run("bash -e run.sh")).toBe("1 booked\n2 booked\n")
+    const commands = { Bun: "bun", Deno: "deno run --allow-all --unstable-detect-cjs" }
+    for (const [name, command] of Object.entries(commands)) {
+      expect(await run(`${command} three.js`)).toContain("A0,A1,A2\n")
+      const reason = `${name} does not implement TLS pre-shared keys`
+      await expect(run(`${SECRET} ${command} three.js`)).rejects.toThrow(reason)
+    }
   })
 })
