@@ -78,6 +78,19 @@ const up = (node: ReplicaCore, peer: number) => {
   node.receive(peer, { kind: "retransmit", sequence: 0 })
 }
 
+it("ReplicaCore fails to boot, without reporting data loss, if replay halts its engine", () => {
+  const disk = new SlowDisk()
+  const { node } = nodeOn(openLog(disk))
+  node.boot()
+  node.handleClientMessage(7, broadcast)
+  node.drain()
+  disk.writes.shift()!()
+  const makeEngine = (make: () => Engine): Engine =>
+    Object.create(make(), { step: { value: () => [{ kind: "halt", reason: "too old" }] } })
+  const problem = nodeOn(openLog(disk), { makeEngine }).node.boot()
+  expect([problem?.reason, problem?.dataLoss]).toEqual(["too old", undefined])
+})
+
 describe("ReplicaCore durability barrier", () => {
   it("P11: holds a message until its WAL record and all earlier records are durable", () => {
     const disk = new SlowDisk()

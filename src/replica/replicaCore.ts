@@ -112,6 +112,8 @@ const INPUT_BYTES = 1_024
  */
 const IDLE_AFTER_MS = 2_000
 
+const REPLAY_HINT = "keep the data directory, and start a program that can execute its log"
+
 /** An output that is held at the durability barrier until `requiredRecord` is durable. */
 interface HeldOutput {
   readonly requiredRecord: number
@@ -170,8 +172,8 @@ export class ReplicaCore {
   hasStarted = false
   /** Whether the node is shutting down or has halted. */
   stopped = false
-  /** Disables checkpoints after a handler has thrown and may have left the state half updated. */
-  private halting = false
+  /** Why the engine has halted. It disables checkpoints, as the state may be half updated. */
+  private haltReason: string | undefined
   private logFull = false
   /** The time at which the host will call `handleTimer`. */
   private wakeAtMs = Number.POSITIVE_INFINITY
@@ -247,6 +249,9 @@ export class ReplicaCore {
     if (wal !== undefined) {
       const problem = yield* replayWal(wal, (record) => this.step({ kind: "replay", record }))
       if (problem !== undefined) return problem
+      // The engine has ignored the rest of its log, which its peers would mistake for data loss.
+      if (this.haltReason !== undefined)
+        return { location: "write-ahead log", reason: this.haltReason, hint: REPLAY_HINT }
       wal.listen({
         onDurable: () => this.wake(),
         onFailure: (failure) => this.halt(`failed to write to the write-ahead log: ${failure}`)
@@ -430,7 +435,7 @@ export class ReplicaCore {
     if (isTick)
       this.readBudgetMs = Math.min(this.readBudgetMs + READ_RETRY_BUDGET_MS, READ_RETRY_BUDGET_MS)
     this.ticked = false
-    if (this.wal?.checkpointDue === true && !this.halting) this.checkpoint(this.wal)
+    if (this.wal?.checkpointDue === true && this.haltReason === undefined) this.checkpoint(this.wal)
     if (isTick) this.wal?.requestSync()
     this.wal?.flush()
     this.release()
@@ -512,7 +517,7 @@ export class ReplicaCore {
     const outputs = this.engine.step(input)
     this.observers?.afterStep(outputs, this.engine.counters)
     for (const output of outputs) {
-      if (output.kind === "halt") this.halting = true
+      if (output.kind === "halt") this.haltReason = output.reason
       if (output.kind === "store") {
         this.persist(output.record)
         if (this.engine.replacements > replacements) this.lastReplacing = this.wal?.appended ?? 0
