@@ -41,7 +41,13 @@ import type { ByzantineStartOptions, InternalStartOptions, StartOptions } from "
 import { CurrentStartup, Startup } from "./startup.ts"
 import { layerSecret, layerTls, ReplicaTls } from "./tls.ts"
 import type { FinalizeOptions, UpgradeStatus } from "./upgrade.ts"
-import { checkUpgrade, type DueTime, type Schedules, type TypedProgram } from "./versions.ts"
+import {
+  checkCallerInput,
+  checkUpgrade,
+  type DueTime,
+  type Schedules,
+  type TypedProgram
+} from "./versions.ts"
 
 /** The commands of a service, by name. Each command declares its own input type. */
 export type Commands<State> = {
@@ -619,11 +625,11 @@ const makeReplica = <State, C extends Commands<State>>(
   registry: Metrics,
   isByzantine = false
 ): Replica<State, C> => {
-  const calls = Object.entries(commands).map(([name, command]) => [
+  const calls = Object.keys(commands).map((name) => [
     name,
     (input: unknown, options?: CallOptions) =>
       telemetry.call(name, options?.signal, async (traceparent) => {
-        const bytes = await checkInput(command, input, isByzantine)
+        const bytes = await checkCallerInput(replica, name, input, isByzantine)
         return replica.call(name, bytes, { ...options, traceparent })
       })
   ])

@@ -1,12 +1,14 @@
 /** Rolling upgrades in both modes, on replicas that share an in-memory log. */
+import * as Schema from "effect/Schema"
 import { describe, expect, it, vi } from "vitest"
 import { Table } from "../../src/state/Table.ts"
 import { eventually } from "../../test/support/eventually.ts"
 import { awaitStatus, FakeConsensus, MODES } from "../../test/support/harnesses/fakeConsensus.ts"
-import { RejectedError, replicated } from "./index.ts"
+import { describeCaller } from "./byzantine/admission.ts"
+import { command, RejectedError, replicated } from "./index.ts"
 import { applyEntry, makePauseEntry } from "./stateMachine.ts"
 import { PAUSE_MS_MAX } from "./upgrade.ts"
-import { type Program, readGauges } from "./versions.ts"
+import { checkCallerInput, type Program, readGauges } from "./versions.ts"
 
 const name = "counter"
 const first = replicated({
@@ -179,6 +181,20 @@ it("a Byzantine replica withdraws its vote when it is rolled back", async () => 
   await eventually(() => expect(group.replica(2).machine.voting.votes[0]!.value).toBe(0))
   group.restart(1, second)
   expect(await group.finalizeAt(2)).toEqual({ version: 1, waitingFor: ["replica:1", "replica:3"] })
+})
+
+it("accepts an input that lacks a new required field, but only until finalization", async () => {
+  const withFields = (fields: Record<string, Schema.Codec<any>>) => ({
+    ...first.definition,
+    commands: { add: command(Schema.toStandardSchemaV1(Schema.Struct(fields)), () => {}) }
+  })
+  const previous = replicated(withFields({ by: Schema.Int }))
+  const next = { version: 2, previous, migrate: (old: First) => old }
+  const { program } = replicated({ ...withFields({ by: Schema.Int, at: Schema.Int }), ...next })
+  const check = (activeProgram: Program<First>) =>
+    checkCallerInput({ program, activeProgram }, "add", { by: 1 }, true)
+  expect(describeCaller(program, "add", await check(previous.program)).version).toBe(1)
+  expect(await awaitStatus(check(program))).toBe(400)
 })
 
 it.each([

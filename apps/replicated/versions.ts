@@ -10,7 +10,7 @@
 
 import { isThenable } from "../../src/base/realm.ts"
 import { decodeState, encodeState } from "../../src/state/stateCodec.ts"
-import { hasSchema, validate } from "./command.ts"
+import { checkInput, hasSchema, validate } from "./command.ts"
 import { type ErrorClasses, RejectedError, serializeRejection } from "./errors.ts"
 import { digestSource, trackReads } from "./inputFields.ts"
 import { type Box, runInBox } from "./state/draft.ts"
@@ -206,13 +206,37 @@ export const getProgram = (program: Program<any>, version: number): Program<any>
 }
 
 /**
- * Returns the newest version that has a command. A previous version can schedule a command that a
- * later version has removed.
+ * Returns the newest version that has a command and accepts a call to it. Until finalization, a
+ * replica can make calls that only a previous version understands, such as that version's
+ * scheduled commands.
  */
-export const getCallerProgram = (program: Program<any>, name: string): Program<any> => {
-  for (let it: Program<any> | undefined = program; it !== undefined; it = it.previous)
-    if (findCommand(it, name) !== undefined) return it
+export const getCallerProgram = (
+  program: Program<any>,
+  name: string,
+  accepts: (command: object) => boolean = () => true
+): Program<any> => {
+  if (program.previous === undefined) return program
+  for (let it: Program<any> | undefined = program; it !== undefined; it = it.previous) {
+    const command = findCommand(it, name)
+    if (command !== undefined && accepts(command)) return it
+  }
   return program
+}
+
+/**
+ * Validates and encodes a local caller's input. Until finalization, an input that only the active
+ * version accepts is valid too, because a new required field cannot be used before then.
+ */
+export const checkCallerInput = (
+  replica: { readonly program: Program<any>; readonly activeProgram: Program<any> },
+  name: string,
+  input: unknown,
+  isByzantine: boolean
+): Promise<Uint8Array> => {
+  const [own, active] = [replica.program, replica.activeProgram].map((it) => findCommand(it, name))
+  const checked = checkInput(own!, input, isByzantine)
+  if (active === undefined || active === own) return checked
+  return checked.catch(() => checkInput(active, input, isByzantine))
 }
 
 /** Evaluates the gauges of the active version, if the program includes that version. */

@@ -21,9 +21,18 @@ import { findCommand, getCallerProgram, type Program } from "../versions.ts"
 
 type CheckedRequest = Pick<CommandRequest, "name" | "input" | "version" | "fields" | "timeMs">
 
+const isValidInput = (command: object, input: Uint8Array): boolean => {
+  try {
+    if (hasSchema(command)) validateSync(command, decodeState(input))
+    return true
+  } catch {
+    return false
+  }
+}
+
 /** Returns what a replica needs to know about the caller's program to check a request. */
 export const describeCaller = (program: Program<any>, name: string, input: Uint8Array) => {
-  const caller = getCallerProgram(program, name)
+  const caller = getCallerProgram(program, name, (command) => isValidInput(command, input))
   const command = findCommand(caller, name)
   const fields = [...getFieldNames(decodeState(input))].filter(
     (field) => command && mentionsField(command, field)
