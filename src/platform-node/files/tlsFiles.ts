@@ -1,10 +1,10 @@
 /** Reads and validates TLS keys and certificates, so that errors surface before any connection. */
-import { X509Certificate } from "node:crypto"
+import type { X509Certificate } from "node:crypto"
 import { resolve } from "node:path"
 import { createSecureContext, type SecureContextOptions } from "node:tls"
 import { getErrorMessage } from "../../base/errorMessage.ts"
 import { makeConfigError } from "../../runtime/group/errors.ts"
-import type { DialTls, ListenTls } from "../http2/tls.ts"
+import { type DialTls, type ListenTls, parsePemCertificates } from "../http2/tls.ts"
 import { parsePrivateKey } from "../keys/nodeKeys.ts"
 import { checkKeyPermissions, readText } from "./readText.ts"
 
@@ -45,13 +45,21 @@ export interface ListenTlsFiles {
 export interface TlsFiles {
   readonly dial?: DialTlsFiles | undefined
   readonly listen?: ListenTlsFiles | undefined
+  /** The CA file of clients that may request only the paths with this prefix. */
+  readonly restricted?: { readonly ca: string; readonly path: string } | undefined
 }
 
 /** Returns the contents of each file. @throws GroupConfigError if a file is unreadable */
-export const readPemFiles = ({ dial, listen }: TlsFiles): ReadonlyArray<string> =>
-  [dial?.ca, dial?.cert, dial?.key, listen?.cert, listen?.key, listen?.clientCa].flatMap((path) =>
-    path === undefined ? [] : [readPem(path)]
-  )
+export const readPemFiles = ({ dial, listen, restricted }: TlsFiles): ReadonlyArray<string> =>
+  [
+    dial?.ca,
+    dial?.cert,
+    dial?.key,
+    listen?.cert,
+    listen?.key,
+    listen?.clientCa,
+    restricted?.ca
+  ].flatMap((path) => (path === undefined ? [] : [readPem(path)]))
 
 /** The validated contents of the TLS files. */
 export interface TlsConfig {
@@ -62,7 +70,7 @@ export interface TlsConfig {
 }
 
 /** @throws GroupConfigError if a file is unreadable, malformed or not valid at `nowMs` */
-export const readTls = ({ dial, listen }: TlsFiles, nowMs: number): TlsConfig => {
+export const readTls = ({ dial, listen, restricted }: TlsFiles, nowMs: number): TlsConfig => {
   const expiries = new Map<string, number>()
   const readCaBundle = (path: string): string => {
     const pem = readPem(path)
@@ -96,6 +104,8 @@ export const readTls = ({ dial, listen }: TlsFiles, nowMs: number): TlsConfig =>
     const [present, missing] = dial?.cert === undefined ? ["key", "cert"] : ["cert", "key"]
     throw makeConfigError("tls", `"${present}" is set without "${missing}"`, "set both or neither")
   }
+  if (restricted !== undefined && listen?.clientCa !== undefined)
+    checkDistinct(restricted.ca, listen.clientCa)
   return {
     ...(dial && {
       dial: {
@@ -107,7 +117,8 @@ export const readTls = ({ dial, listen }: TlsFiles, nowMs: number): TlsConfig =>
     ...(listen && {
       listen: {
         ...readKeyPair(listen.cert, listen.key),
-        ...(listen.clientCa !== undefined && { clientCa: readCaBundle(listen.clientCa) })
+        ...(listen.clientCa !== undefined && { clientCa: readCaBundle(listen.clientCa) }),
+        ...(restricted && { restricted: { ...restricted, ca: readCaBundle(restricted.ca) } })
       }
     }),
     expiries
@@ -116,12 +127,18 @@ export const readTls = ({ dial, listen }: TlsFiles, nowMs: number): TlsConfig =>
 
 const readPem = (path: string): string => readText(path, "check the path of the PEM file")
 
-const CERTIFICATE = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g
+/** A CA in both files would leave no way to tell restricted clients from members. */
+const checkDistinct = (path: string, otherPath: string): void => {
+  const [own, others] = [path, otherPath].map((it) => parseCertificates(it, readPem(it)))
+  if (!own!.some(({ publicKey }) => others!.some((it) => it.publicKey.equals(publicKey)))) return
+  const reason = `this CA is also in ${resolve(otherPath)}`
+  throw makeConfigError(resolve(path), reason, "create a separate CA for clients")
+}
 
 const parseCertificates = (path: string, pem: string): ReadonlyArray<X509Certificate> => {
   try {
-    const found = pem.match(CERTIFICATE)?.map((text) => new X509Certificate(text))
-    if (found !== undefined) return found
+    const found = parsePemCertificates(pem)
+    if (found.length > 0) return found
   } catch {
     // A malformed certificate is reported below, like a missing certificate.
   }

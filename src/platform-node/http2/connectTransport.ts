@@ -71,7 +71,8 @@ import {
   type ListenTls,
   makeTlsServerOptions,
   reloadCertificates,
-  reportHandshakeFailures
+  reportHandshakeFailures,
+  restrictByIssuer
 } from "./tls.ts"
 import { HELLO_PATH, hasCallIds, isCallTo, serveHello, serveWithIds } from "./unaryServer.ts"
 
@@ -225,9 +226,11 @@ class NodeServer implements Listener {
       this.server = makeMuxServer(limits, { link, http1, http2, timedOut })
     } else {
       const secure = { ...makeTlsServerOptions(tls, limits.helloTimeoutMs), noDelay: true }
-      const server = createTlsServer(secure, (socket) =>
-        socket.alpnProtocol === "h2" ? http2(socket) : http1(socket)
-      )
+      const server = createTlsServer(secure, (socket) => {
+        restrictByIssuer(socket, tls)
+        if (socket.alpnProtocol === "h2") http2(socket)
+        else http1(socket)
+      })
       this.server = server
       reloadCertificates(server, tls, limits.helloTimeoutMs)
       reportHandshakeFailures(server, host.onProtocolError)
@@ -412,7 +415,9 @@ class NodeServer implements Listener {
     const { stream, headers } = request
     // The connection may have closed while the request was queued.
     if (stream.destroyed || stream.closed) return
-    if (!isPathAllowed(this.tls, stream.session?.socket, request.url))
+    // These headers select Quorate's own protocols at any path, so they need the access of a link.
+    const path = isMemberCall(headers) || hasCallIds(headers) ? LINK_PATH : request.url
+    if (!isPathAllowed(this.tls, stream.session?.socket, path))
       return stream.respond({ ":status": constants.HTTP_STATUS_FORBIDDEN }, { endStream: true })
     if (isLinkRequest(request) && !this.isDraining) return this.serveHttp2Link(stream)
     // Existing links keep working while draining, and each link limits its own pending calls.
@@ -503,7 +508,7 @@ const PEER_PATH = "/quorate.v1.Peer/"
 const PATH_DENIED: HttpRejection = {
   status: constants.HTTP_STATUS_FORBIDDEN,
   code: "permission_denied",
-  message: "the pre-shared key does not permit this method"
+  message: "the client's credential does not permit this method"
 }
 const NEEDS_HTTP2: HttpRejection = {
   status: constants.HTTP_STATUS_HTTP_VERSION_NOT_SUPPORTED,

@@ -4,6 +4,7 @@
  * TLS protects traffic as far as the node or its reverse proxy. It does not establish a host's
  * identity within a group. Quorate's own handshake (src/link/security) does, with or without TLS.
  */
+import { X509Certificate } from "node:crypto"
 import { isIP, type Socket } from "node:net"
 import type { ConnectionOptions, Server, TLSSocket, TlsOptions } from "node:tls"
 import { isError } from "../../base/realm.ts"
@@ -28,6 +29,8 @@ export interface ListenTls {
   readonly key?: string
   /** Enables mutual TLS: a dialer must present a certificate issued by one of these CAs. */
   readonly clientCa?: string
+  /** Also admits the certificates that `ca` has issued, but only to paths with this prefix. */
+  readonly restricted?: { readonly ca: string; readonly path: string }
   /** A dialer must authenticate with one of these keys. */
   readonly shared?: ReadonlyArray<PreSharedKey>
 }
@@ -41,20 +44,64 @@ export interface PreSharedKey {
   readonly path?: string
 }
 
-/** The socket property that holds the path prefix allowed by the client's pre-shared key. */
+/** The socket property that holds the path prefix allowed by the client's credential. */
 const ALLOWED_PATH = Symbol("allowed")
 
-/** Returns true if the client's pre-shared key permits the request, or if no such keys are used. */
+/** Returns true if the client's credential permits the request, or if none can be restricted. */
 export const isPathAllowed = (
   tls: ListenTls | undefined,
   socket: object | undefined,
   path: string | undefined
 ): boolean => {
-  if (tls?.shared === undefined) return true
+  if (tls?.shared === undefined && tls?.restricted === undefined) return true
   // A resumed TLS session skips `pskCallback`, so its key and prefix are unknown. Deny it.
   const allowed = (socket as { readonly [ALLOWED_PATH]?: string } | undefined)?.[ALLOWED_PATH]
   return allowed !== undefined && path?.startsWith(allowed) === true
 }
+
+/** Records the paths that the client's certificate permits. Call it after the handshake. */
+export const restrictByIssuer = (socket: TLSSocket, { clientCa, restricted }: ListenTls): void => {
+  if (restricted === undefined) return
+  const [trusted, limited] = [
+    parsePemCertificates(clientCa ?? ""),
+    parsePemCertificates(restricted.ca)
+  ]
+  const path = hasTrustedIssuer(socket, trusted, limited) ? "" : restricted.path
+  Object.assign(socket, { [ALLOWED_PATH]: path })
+}
+
+/** The maximum number of certificates in a chain that leads to unrestricted access. */
+const CHAIN_LENGTH_MAX = 8
+
+/**
+ * Returns true if the client's chain reaches a `trusted` CA before it reaches a `limited` CA, which
+ * may be an intermediate of a trusted CA. Node.js links the chain by names, which the client
+ * controls, so this function verifies each signature.
+ */
+const hasTrustedIssuer = (
+  socket: TLSSocket,
+  trusted: ReadonlyArray<X509Certificate>,
+  limited: ReadonlyArray<X509Certificate>
+): boolean => {
+  let link = socket.getPeerCertificate(true)
+  for (let length = 1; length <= CHAIN_LENGTH_MAX && link?.raw !== undefined; length++) {
+    const certificate = new X509Certificate(link.raw)
+    const isIssuer = (issuer: X509Certificate): boolean =>
+      certificate.checkIssued(issuer) && certificate.verify(issuer.publicKey)
+    if (limited.some(isIssuer)) return false
+    if (trusted.some(isIssuer)) return true
+    link = link.issuerCertificate
+    const issuer = link?.raw && new X509Certificate(link.raw)
+    if (!issuer?.ca || !isIssuer(issuer)) return false
+  }
+  return false
+}
+
+const CERTIFICATE = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g
+
+/** Returns the certificates in a PEM bundle. @throws Error if a certificate is malformed */
+export const parsePemCertificates = (pem: string): ReadonlyArray<X509Certificate> =>
+  pem.match(CERTIFICATE)?.map((text) => new X509Certificate(text)) ?? []
 
 /** The only cipher suite with which Node.js supports pre-shared keys in TLS 1.3. */
 const PSK_CIPHER_SUITE = "TLS_AES_128_GCM_SHA256"
@@ -92,7 +139,7 @@ export const makeTlsDialOptions = (host: string, port: number, tls: DialTls): Co
 }
 
 export const makeTlsServerOptions = (
-  { cert, key, clientCa, shared }: ListenTls,
+  { cert, key, clientCa, restricted, shared }: ListenTls,
   timeoutMs: number
 ): TlsOptions => ({
   ...(cert !== undefined && { cert, key }),
@@ -107,7 +154,11 @@ export const makeTlsServerOptions = (
   minVersion: MIN_VERSION,
   ALPNProtocols: [ALPN, "http/1.1"],
   handshakeTimeout: timeoutMs,
-  ...(clientCa !== undefined && { ca: clientCa, requestCert: true, rejectUnauthorized: true })
+  ...(clientCa !== undefined && {
+    ca: restricted === undefined ? clientCa : [clientCa, restricted.ca],
+    requestCert: true,
+    rejectUnauthorized: true
+  })
 })
 
 /** Makes each new connection use the current contents of `tls`. Open connections are unaffected. */
@@ -115,8 +166,8 @@ export const reloadCertificates = (server: Server, tls: ListenTls, timeoutMs: nu
   let applied = { ...tls }
   // This must run before the built-in listener, which starts the handshake.
   server.prependListener("connection", () => {
-    if (applied.cert === tls.cert && applied.key === tls.key && applied.clientCa === tls.clientCa)
-      return
+    const fields = ["cert", "key", "clientCa", "restricted"] as const
+    if (fields.every((field) => applied[field] === tls[field])) return
     applied = { ...tls }
     server.setSecureContext(makeTlsServerOptions(tls, timeoutMs))
   })
@@ -160,6 +211,10 @@ export const describeTlsFailure = (error: unknown, tls?: DialTls): string | unde
     "set serverName to a name in the certificate"
   )
 }
+
+/** Returns true if a message of {@link describeTlsFailure} shows that credentials are wrong. */
+export const isCredentialFailure = (message: string): boolean =>
+  message === SECRET_MISMATCH || Object.values(DIALER_MESSAGES).includes(message)
 
 /** Explains why a server may have closed the connection before the HTTP/2 handshake. */
 export const describeEarlyClose = (secure: boolean): string =>
