@@ -8,6 +8,7 @@ import { KEYGEN } from "./keygen.ts"
 import { RECOVER } from "./recover.ts"
 import { BACKUP, RESTORE } from "./replicated/backup.ts"
 import { BOOTSTRAP } from "./replicated/bootstrap.ts"
+import { CLIENT_KEY } from "./replicated/clientKey.ts"
 import { FINALIZE_UPGRADE } from "./replicated/finalizeUpgrade.ts"
 import { REMOVE } from "./replicated/remove.ts"
 import { STATE } from "./replicated/state.ts"
@@ -23,6 +24,7 @@ export const QUORATE = Command.make("quorate").pipe(
     BOOTSTRAP,
     REMOVE,
     FINALIZE_UPGRADE,
+    CLIENT_KEY,
     STATE,
     BACKUP,
     RESTORE,

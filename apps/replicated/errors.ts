@@ -175,7 +175,7 @@ const FIELDS_BYTES_MAX = 16_384
 const NOT_FIELDS = new Set(["_tag", "message", "statusCode", "code", "stack", "cause"])
 
 /** A rejection that has been serialized, so that it no longer refers to a command's draft. */
-class SerializedRejection extends RejectedError {
+export class SerializedRejection extends RejectedError {
   readonly failure: Failure
   constructor(failure: Failure) {
     super(failure.message, failure.statusCode)

@@ -83,8 +83,14 @@ const KEYED_PREFIX = "key:"
  * @throws RejectedError with status 400 if the key is invalid
  */
 export const makeKeyedCallId = (name: string, key: unknown, input: Uint8Array): string => {
+  checkKeyFormat(key)
+  return `${KEYED_PREFIX}${name} ${key}${digestCall(name, input)}`
+}
+
+/** @throws RejectedError with status 400 if the key is invalid */
+export const checkKeyFormat = (key: unknown): void => {
   if (typeof key === "string" && key !== "" && key.length <= KEY_LENGTH_MAX && key.isWellFormed())
-    return `${KEYED_PREFIX}${name} ${key}${digestCall(name, input)}`
+    return
   const shown = typeof key === "string" ? JSON.stringify(key.slice(0, KEY_LENGTH_MAX)) : String(key)
   const expected = `a string of 1 to ${KEY_LENGTH_MAX} characters, or undefined for no key`
   throw new RejectedError(`invalid idempotency key ${shown}: expected ${expected}`, 400)

@@ -5,17 +5,22 @@
 
 export type { ReadOnly } from "../../src/runtime/protocol/stateful.ts"
 export { type KeyRange, Table } from "../../src/state/Table.ts"
+export { connect, type ServiceClient } from "./client/connect.ts"
+export type {
+  ByzantineConnectOptions,
+  ConnectOptions,
+  CrashConnectOptions,
+  ServiceIdentity
+} from "./client/connectOptions.ts"
 export { type CheckedCommand, command, type InputSchema } from "./command.ts"
 export { OutcomeUnknownError, RejectedError, type ValidationIssue } from "./errors.ts"
 export type { Logger } from "./log.ts"
 export type { CallOptions } from "./replica.ts"
 export {
-  type ConnectOptions,
   type Definition,
   type Replica,
   type ReplicatedService,
-  replicated,
-  type ServiceClient
+  replicated
 } from "./replicated.ts"
 export type { ChangesOptions, ReadOptions, WaitOptions } from "./signals.ts"
 export type { ByzantineStartOptions, CrashStartOptions, StartOptions } from "./startOptions.ts"

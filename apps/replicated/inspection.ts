@@ -22,7 +22,7 @@ import type { Protocol } from "../../src/runtime/Service.ts"
 import { encodeState, encodeSteps } from "../../src/state/stateCodec.ts"
 import { Table } from "../../src/state/Table.ts"
 import { RejectedError } from "./errors.ts"
-import { type Export, Exports, makeThrottle } from "./inspectionLimits.ts"
+import { Exports, type Throttle } from "./inspectionLimits.ts"
 import { type ServiceReplica, STALENESS_MS_MAX } from "./replica.ts"
 import { makeCancelable } from "./signals.ts"
 import { isRecord } from "./state/patches.ts"
@@ -33,6 +33,8 @@ export interface InspectionOptions {
   readonly address: string
   /** Returns the group's current configuration. */
   readonly group: () => Pick<GroupConfig, "nodes" | "stateBytesMax">
+  /** Shared with the resets of remote clients, so that both together respect its limit. */
+  readonly throttle: Throttle
   /** Restricts access to this key and to operators. If unset, any connected client has access. */
   readonly ownerKey?: Uint8Array | undefined
 }
@@ -84,36 +86,48 @@ const attempt = <A>(run: () => A): Effect.Effect<A, HandlerError> =>
 
 type StateChunk = MessageInitShape<typeof StateChunkSchema>
 
-const makeShow = <State>(replica: ServiceReplica<State>, options: InspectionOptions) => {
-  const throttle = makeThrottle()
+/** Returns a function that takes an export slot for the current scope, and streams a state. */
+export const makeExporter = (throttle: Throttle) => {
   const exports = new Exports()
-  const piecesOf = (data: Export): Stream.Stream<StateChunk, HandlerError> =>
-    Stream.unfold(data, () =>
-      Effect.map(throttle(attempt(() => exports.read(data, performance.now()))), (bytes) =>
-        bytes === undefined ? undefined : ([{ bytes }, data] as const)
-      )
-    )
-  return (request: GetStateRequest): Stream.Stream<StateChunk, HandlerError> =>
+  return (state: unknown, entriesMax?: number) =>
     Effect.gen(function* () {
-      const isUpToDate = yield* Effect.promise(() => replica.catchUpWithin(STALENESS_MS_MAX))
-      const { info, data } = yield* throttle(
-        attempt(() => takeSnapshot(replica, options, request, isUpToDate))
-      )
-      const header = Stream.succeed<StateChunk>({ info })
-      if (request.entriesMax === 0) return header
+      const data = rechunk(encodeSteps(state, entriesMax))
       yield* Effect.acquireRelease(
         attempt(() => exports.add(data, performance.now())),
         () => Effect.sync(() => exports.delete(data))
       )
-      return Stream.concat(header, piecesOf(data))
+      return Stream.unfold(data, () =>
+        Effect.map(throttle(attempt(() => exports.read(data, performance.now()))), (bytes) =>
+          bytes === undefined ? undefined : ([bytes, data] as const)
+        )
+      )
+    })
+}
+
+const makeShow = <State>(replica: ServiceReplica<State>, options: InspectionOptions) => {
+  const { throttle } = options
+  const exportState = makeExporter(throttle)
+  return (request: GetStateRequest): Stream.Stream<StateChunk, HandlerError> =>
+    Effect.gen(function* () {
+      const isUpToDate = yield* Effect.promise(() => replica.catchUpWithin(STALENESS_MS_MAX))
+      const { info, part } = yield* throttle(
+        attempt(() => takeSnapshot(replica, options, request, isUpToDate))
+      )
+      const header = Stream.succeed<StateChunk>({ info })
+      if (request.entriesMax === 0) return header
+      const pieces = yield* exportState(part, request.entriesMax)
+      return Stream.concat(
+        header,
+        Stream.map(pieces, (bytes) => ({ bytes }))
+      )
     }).pipe(Stream.unwrap)
 }
 
-/** Describes the requested part of the current state. Its `data` is encoded lazily. */
+/** Describes the requested part of the current state. */
 const takeSnapshot = <State>(
   replica: ServiceReplica<State>,
   { name, address, group }: InspectionOptions,
-  { path, entriesMax }: GetStateRequest,
+  { path }: GetStateRequest,
   isUpToDate: boolean
 ) => {
   const { state, index } = replica
@@ -137,10 +151,13 @@ const takeSnapshot = <State>(
         : [],
     ...countEntries(part)
   }
-  return { info, data: rechunk(encodeSteps(part, entriesMax)) }
+  return { info, part }
 }
 
-/** Merges small pieces and splits large pieces, because one entry may exceed the message size. */
+/**
+ * Cuts the bytes into pieces of {@link PIECE_BYTES}, except for the last piece. Replicas with equal
+ * states thus send equal pieces, which a client in Byzantine mode compares one by one.
+ */
 function* rechunk(pieces: Iterable<Uint8Array>): Generator<Uint8Array, void> {
   let buffered: Array<Uint8Array> = []
   let length = 0
@@ -148,10 +165,11 @@ function* rechunk(pieces: Iterable<Uint8Array>): Generator<Uint8Array, void> {
     buffered.push(piece)
     length += piece.length
     if (length < PIECE_BYTES) continue
-    const joined = concatAll(buffered)
-    for (let at = 0; at < length; at += PIECE_BYTES) yield joined.subarray(at, at + PIECE_BYTES)
-    buffered = []
-    length = 0
+    let rest = concatAll(buffered)
+    for (; rest.length >= PIECE_BYTES; rest = rest.subarray(PIECE_BYTES))
+      yield rest.subarray(0, PIECE_BYTES)
+    buffered = [rest]
+    length = rest.length
   }
   yield concatAll(buffered)
 }

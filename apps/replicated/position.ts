@@ -29,6 +29,17 @@ export const BOOTSTRAPPED: Lineage = { startIndex: 0, startId: "", id: "" }
 /** The position before the first command of any group. */
 export const FIRST_POSITION = "0@"
 
+/** Returns the position after which a feed starts, or `undefined` for the current position. */
+export const parseStart = (options: {
+  readonly after?: string | 0 | undefined
+}): string | undefined => {
+  // Ignoring a position that is passed directly would silently skip events.
+  if (typeof options !== "object")
+    throw new TypeError("invalid argument of changes(): expected { after, signal }")
+  const { after } = options
+  return after === undefined ? undefined : after === 0 ? FIRST_POSITION : String(after)
+}
+
 const ID_BYTES = 6
 
 /** Returns the lineage after an entry has been applied. Only the first entry changes it. */

@@ -29,6 +29,7 @@ import {
   hideException,
   OutcomeUnknownError,
   RejectedError,
+  SerializedRejection,
   toError,
   toFailure
 } from "./errors.ts"
@@ -161,7 +162,7 @@ export interface CallOptions {
    */
   readonly signal?: AbortSignal | undefined
 }
-const TIMEOUT_MS = 10_000
+export const TIMEOUT_MS = 10_000
 /** The maximum time for which a replica that is shutting down waits for calls in flight. */
 const DRAIN_TIMEOUT_MS = 5_000
 
@@ -341,12 +342,15 @@ export class ServiceReplica<State> {
    *
    * @param id identifies a call that has no idempotency key. Calls with the same ID are
    * deduplicated only while the first call is in the group's history.
+   * @param remote the fields that a remote client has set. Failures then keep their wire form.
+   * @throws HistoryExpiredError if the history does not cover a remote client's `sinceIndex`
    */
   async call(
     name: string,
     input: Uint8Array,
     options: CallOptions & Pick<CommandRequest, "traceparent"> = {},
-    id?: string
+    id?: string,
+    remote?: Pick<CommandRequest, "sinceIndex" | "isRetry" | "version">
   ): Promise<unknown> {
     const { idempotencyKey, timeoutMs = TIMEOUT_MS, fencingToken = 0, signal } = options
     signal?.throwIfAborted()
@@ -359,6 +363,9 @@ export class ServiceReplica<State> {
       idempotencyKey === undefined
         ? this.group.makeCallId(id ?? this.group.makeId(), name, input)
         : makeKeyedCallId(name, idempotencyKey, input)
+    const isCovered = remote === undefined || hasHistoryAfter(this.machine, remote.sinceIndex)
+    if (!isCovered && findCallIndex(this.machine, call) === undefined)
+      throw new HistoryExpiredError()
     const { promise, resolve, reject } = Promise.withResolvers<unknown>()
     const retries = new AbortController()
     const abortCall = (reason: Error): void => {
@@ -386,7 +393,9 @@ export class ServiceReplica<State> {
       version: caller.version,
       sourceDigest: digestSource(findCommand(caller, name))
     }
-    this.callWithRetry(request, retries.signal).then(resolve, reject)
+    const fail = (failure: Failure): Error =>
+      remote ? new SerializedRejection(failure) : toError(failure, this.program.errors)
+    this.callWithRetry({ ...request, ...remote }, retries.signal, fail).then(resolve, reject)
     return raceSignal(promise, signal).finally(() => {
       if (signal?.aborted) abortCall(signal.reason)
       cancel()
@@ -414,7 +423,11 @@ export class ServiceReplica<State> {
     this.applyWaiters.resolve()
   }
 
-  private async callWithRetry(first: CommandRequest, signal: AbortSignal): Promise<unknown> {
+  private async callWithRetry(
+    first: CommandRequest,
+    signal: AbortSignal,
+    fail: (failure: Failure) => Error
+  ): Promise<unknown> {
     let request = first
     // An outdated program could misinterpret the result.
     this.checkVersion()
@@ -434,7 +447,7 @@ export class ServiceReplica<State> {
       const outcome = await this.dispatch(request).catch(() => {
         request = { ...request, isRetry: true }
       })
-      if (outcome?.kind === "failed") throw toError(outcome.failure, this.program.errors)
+      if (outcome?.kind === "failed") throw fail(outcome.failure)
       if (outcome?.kind === "unknown") throw new OutcomeUnknownError(outcome.message)
       if (outcome === undefined || outcome.kind === "notLeader") {
         await this.group.pause()
@@ -447,7 +460,7 @@ export class ServiceReplica<State> {
         throw new OutcomeUnknownError(
           `outcome of command "${request.name}" is unknown: its deduplication record has expired`
         )
-      if (recorded.failure !== undefined) throw toError(recorded.failure, this.program.errors)
+      if (recorded.failure !== undefined) throw fail(recorded.failure)
       return recorded.result
     }
     return undefined
@@ -612,6 +625,15 @@ export class ServiceReplica<State> {
     }
   }
 
+  /** Whether this replica can take calls: it has a state that it understands, and is not stopping. */
+  get isServing(): boolean {
+    const { version } = this.machine
+    return version > 0 && version <= this.program.version && !this.isDraining && !this.closed
+  }
+  /** The leader's ID. See {@link GroupPort.leader}. */
+  get leader(): number {
+    return this.group.leader()
+  }
   /** Whether the group runs in Byzantine mode, where every replica executes every command. */
   get isByzantine(): boolean {
     return this.group.leader() === ALL_REPLICAS

@@ -2,7 +2,6 @@
  * The public API of `quorate/replicated`. This file validates definitions and options, starts a
  * replica in crash or Byzantine mode, and exposes the service's commands as methods.
  */
-import { randomUUID } from "node:crypto"
 import { once } from "node:events"
 import { type AddressInfo, createServer } from "node:net"
 import * as Context from "effect/Context"
@@ -19,25 +18,32 @@ import type { GroupConfig } from "../../src/runtime/group/Group.ts"
 import { isLoopback } from "../../src/runtime/group/linkPolicy.ts"
 import type { ReadOnly } from "../../src/runtime/protocol/stateful.ts"
 import { CurrentMetrics } from "../../src/runtime/telemetry/metricsRegistry.ts"
-import { decodeState } from "../../src/state/stateCodec.ts"
 import { Metrics } from "../../src/telemetry/metrics.ts"
-import { type ConsensusClient, joinByzantineGroup, makeConsensusClient } from "./byzantine/join.ts"
-import { checkInput, type InputSchema } from "./command.ts"
+import { joinByzantineGroup } from "./byzantine/join.ts"
+import { connectService, type ServiceClient } from "./client/connect.ts"
+import type { ConnectOptions } from "./client/connectOptions.ts"
+import { checkInput } from "./command.ts"
 import { CommandTelemetry, formatMetrics, listCommands } from "./commandTelemetry.ts"
+import type { Call, CommandEvent } from "./commandTypes.ts"
 import { canRejoinAfter, RemovedError } from "./crash/departure.ts"
 import { resolveIdentity, restrictToService } from "./crash/identity.ts"
 import { joinCrashGroup } from "./crash/join.ts"
-import { declareErrors, type ErrorClasses, OutcomeUnknownError, toError } from "./errors.ts"
-import { digestCall, KEY_TTL_MS_DEFAULT, KEY_TTL_MS_MAX, makeKeyedCallId } from "./idempotency.ts"
+import { declareErrors, type ErrorClasses } from "./errors.ts"
+import { KEY_TTL_MS_DEFAULT, KEY_TTL_MS_MAX } from "./idempotency.ts"
 import { type Log, makeLog } from "./log.ts"
 import { makeNodeLogger } from "./nodeLog.ts"
 import { makeNodePlatform, type Platform } from "./platform.ts"
-import { FIRST_POSITION } from "./position.ts"
+import { parseStart } from "./position.ts"
 import type { CallOptions } from "./replica.ts"
 import type { RunningReplica } from "./runReplica.ts"
 import { guardScheduled, hasSchedules, runScheduler } from "./scheduled.ts"
 import type { ChangesOptions, ReadOptions, WaitOptions } from "./signals.ts"
-import type { ByzantineStartOptions, InternalStartOptions, StartOptions } from "./startOptions.ts"
+import {
+  type ByzantineStartOptions,
+  type InternalStartOptions,
+  parseNodes,
+  type StartOptions
+} from "./startOptions.ts"
 import { CurrentStartup, Startup } from "./startup.ts"
 import { layerSecret, layerTls, ReplicaTls } from "./tls.ts"
 import type { FinalizeOptions, UpgradeStatus } from "./upgrade.ts"
@@ -132,42 +138,6 @@ export interface Definition<State, C extends Commands<State>, Previous = never, 
    */
   readonly idempotencyKeyTtlMs?: number
 }
-
-type Call<Command, Options = CallOptions> = Command extends {
-  readonly schema: InputSchema<infer Input, any>
-} & ((...args: never) => infer Result)
-  ? (input: Input, options?: Options) => Promise<Awaited<Result>>
-  : Command extends (state: never, input: infer Input) => infer Result
-    ? (input: Input, options?: Options) => Promise<Awaited<Result>>
-    : never
-
-/** An event in the change feed: a committed command, or a `reset` to the current state. */
-type CommandEvent<State, C> =
-  | {
-      /** The log index of the last command that `reset` reflects. */
-      readonly index: number
-      /** The event's position in the change feed. Pass it to `changes` to resume after it. */
-      readonly position: string
-      /**
-       * The current state, which replaces everything that you derived from earlier events. It is
-       * present only if the feed could not continue from the previous position, or if the state
-       * has been migrated.
-       */
-      readonly reset: State
-    }
-  | {
-      readonly [Name in keyof C]: {
-        /** The command's log index. */
-        readonly index: number
-        /** The event's position in the change feed. Pass it to `changes` to resume after it. */
-        readonly position: string
-        readonly reset?: undefined
-        /** The name of the command. */
-        readonly command: Name
-        /** The value that the command returned. */
-        readonly result: C[Name] extends (...args: never) => infer Result ? Result : never
-      }
-    }[keyof C]
 
 /**
  * A running replica of a service, which `start` returns.
@@ -281,38 +251,9 @@ const RESERVED_NAMES: ReadonlyArray<string> = [
   "whileLeader",
   "metrics",
   "stop",
-  "stopped"
+  "stopped",
+  "close"
 ]
-
-/**
- * A client of a service in Byzantine mode, which `connect` returns. It trusts no single replica,
- * and accepts a result only when enough replicas return the same result.
- */
-export interface ServiceClient<C> {
-  /**
-   * The service's commands, as methods. A call rejects with `RejectedError` if the command was
-   * rejected, and with `OutcomeUnknownError` if too few matching replies arrive.
-   */
-  readonly run: { readonly [Name in keyof C]: Call<C[Name], Pick<CallOptions, "idempotencyKey">> }
-  /** Closes the connections to the replicas. */
-  readonly close: () => Promise<void>
-}
-
-/** The options of {@link ReplicatedService.connect}. */
-export interface ConnectOptions {
-  /** The path of the group file. */
-  readonly group: string
-  /**
-   * The path of the client's private key, which the group file must list.
-   * @defaultValue in a closed group, `client.pem` next to the group file; otherwise a new key
-   */
-  readonly key?: string | undefined
-  /**
-   * The name of the learner whose quorums the client trusts, in a group with learners.
-   * @defaultValue the group's first learner
-   */
-  readonly learner?: string | undefined
-}
 
 /**
  * A service that {@link replicated} has defined, from which you start replicas and connect clients.
@@ -332,8 +273,13 @@ export interface ReplicatedService<State, C extends Commands<State>, Older = nev
    * unusable, or if the definition lacks the version of the group's state.
    */
   readonly start: (options: StartOptions) => Promise<Replica<State | Older, C>>
-  /** Creates a client of a service that runs in Byzantine mode. The client is not a replica. */
-  readonly connect: (options: ConnectOptions) => ServiceClient<C>
+  /**
+   * Creates a remote client, which calls the service from a process that is not a replica. The
+   * client connects on its first call.
+   *
+   * @throws TypeError if the options are invalid
+   */
+  readonly connect: (options: ConnectOptions) => ServiceClient<State | Older, C>
 }
 
 /**
@@ -400,6 +346,7 @@ export const replicated = <State, C extends Commands<State>, Previous = never, O
     if (options.group !== undefined) {
       const byzantineOptions = {
         ...toByzantineOptions(name, options),
+        name,
         context,
         platform,
         log
@@ -487,13 +434,7 @@ export const replicated = <State, C extends Commands<State>, Previous = never, O
       if (hasSchedules(program)) void runScheduler(replica, stopping, log.error)
       return makeReplica(commands, running, telemetry, registry, options.group !== undefined)
     },
-    connect: ({ group, ...client }) =>
-      makeServiceClient(
-        commands,
-        keyTtlMs,
-        program.errors,
-        makeConsensusClient(program, group, client)
-      )
+    connect: (options) => connectService(name, program, options)
   }
 }
 
@@ -552,38 +493,6 @@ const resolveSecret = (
   throw new TypeError(`${conflicting.join(" and ")} are mutually exclusive: set only one of them`)
 }
 
-/**
- * A `sinceIndex` that disables the check that the group's history is long enough to deduplicate the
- * call. A client submits each call only once, so there is no earlier attempt to look for.
- */
-const NEVER_RETRIED = BigInt(Number.MAX_SAFE_INTEGER)
-
-const makeServiceClient = <C extends Commands<any>>(
-  commands: C,
-  keyTtlMs: number,
-  errors: ErrorClasses,
-  { run, close }: ConsensusClient
-): ServiceClient<C> => {
-  const calls = Object.entries(commands).map(([name, command]) => [
-    name,
-    async (rawInput: unknown, { idempotencyKey }: Pick<CallOptions, "idempotencyKey"> = {}) => {
-      const input = await checkInput(command, rawInput, true)
-      const call =
-        idempotencyKey === undefined
-          ? randomUUID() + digestCall(name, input)
-          : makeKeyedCallId(name, idempotencyKey, input)
-      const request = { call, name, input, keyTtlMs, sinceIndex: NEVER_RETRIED }
-      const { result, failure, rejection } = await run(request).catch((error: Error) => {
-        throw new OutcomeUnknownError(`${name}: ${error.message}`)
-      })
-      const failed = rejection ?? failure
-      if (failed !== undefined) throw toError(failed, errors)
-      return decodeState(result)
-    }
-  ])
-  return { run: Object.fromEntries(calls), close }
-}
-
 const toByzantineOptions = (name: string, options: ByzantineStartOptions) => {
   const { group, id = 1, dataDir, listen, key, bootstrap } = options
   const hint = `npx quorate keygen --group ${name} --nodes 4 --durable --out keys`
@@ -595,10 +504,7 @@ const makeCrashGroup = (
   name: string,
   { nodes = "127.0.0.1:7100", id = 1, stateBytesMax }: StartOptions
 ): { readonly group: GroupConfig; readonly self: number } => {
-  const addresses = (typeof nodes === "string" ? nodes.split(",") : nodes).map((it) => it.trim())
-  const invalidAddress = addresses.find((address) => !/^[^\s/]+:\d+$/.test(address))
-  if (invalidAddress !== undefined)
-    throw new TypeError(`invalid address "${invalidAddress}" in "nodes": expected host:port`)
+  const addresses = parseNodes(nodes)
   const position = Number(id)
   if (!Number.isInteger(position) || position < 1 || position > addresses.length)
     throw new TypeError(`invalid id ${id}: expected an integer from 1 to ${addresses.length}`)
@@ -640,13 +546,8 @@ const makeReplica = <State, C extends Commands<State>>(
     metrics: () => formatMetrics(registry),
     finalizeUpgrade,
     states: ({ signal }: WaitOptions = {}) => replica.states(signal),
-    changes: (options: ChangesOptions = {}) => {
-      // Ignoring a position that is passed directly would silently skip events.
-      if (typeof options !== "object")
-        throw new TypeError("invalid argument of changes(): expected { after, signal }")
-      const { after = replica.position, signal } = options
-      return replica.changes(after === 0 ? FIRST_POSITION : String(after), signal)
-    },
+    changes: (options: ChangesOptions = {}) =>
+      replica.changes(parseStart(options) ?? replica.position, options.signal),
     whileLeader: (
       job: (signal: AbortSignal, fencingToken: number) => Promise<unknown>,
       { signal = stopping }: WaitOptions = {}

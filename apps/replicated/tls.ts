@@ -5,11 +5,12 @@
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
+import { Clients } from "../../gen/replicated/v1/clients_pb.ts"
 import { Inspection } from "../../gen/replicated/v1/inspection_pb.ts"
 import type { DialTlsFiles } from "../../src/platform-node/files/tlsFiles.ts"
 import { type LiveTls, makeTlsReporter, openTls } from "../../src/platform-node/files/watchTls.ts"
 import type { HostPorts } from "../../src/platform-node/hostPorts.ts"
-import { deriveKeys, deriveReadOnlyKey } from "../../src/platform-node/keys/sharedSecret.ts"
+import { deriveKeys, deriveRestrictedKey } from "../../src/platform-node/keys/sharedSecret.ts"
 import type { GroupConfigError } from "../../src/runtime/group/errors.ts"
 import { makeLogPrinter } from "../../src/runtime/telemetry/operatorLog.ts"
 import type { Transport } from "../../src/runtime/transport/Transport.ts"
@@ -22,7 +23,16 @@ export interface ReplicaTlsFiles extends DialTlsFiles {
   readonly cert: string
   /** The path of the private key that belongs to `cert`. */
   readonly key: string
+  /**
+   * The path of a separate CA that issues the certificates of remote clients. Such a certificate
+   * can only execute commands and read the change feed.
+   * @defaultValue none, so that only certificates from `ca` are accepted
+   */
+  readonly clientCa?: string | undefined
 }
+
+const CLIENT_PATH = `/${Clients.typeName}/`
+const READ_ONLY_PATH = `/${Inspection.typeName}/`
 
 /** The current credentials for new connections, or `undefined` if the replica uses plaintext. */
 export const ReplicaTls = Context.Reference<Required<LiveTls> | undefined>("quorate/ReplicaTls", {
@@ -42,25 +52,28 @@ export const layerTls = (
     ReplicaTls,
     Effect.gen(function* () {
       const print = makeLogPrinter(yield* Effect.context<never>(), {})
-      const { ca: clientCa, cert, key } = files
-      const tlsFiles = { dial: files, listen: { cert, key, clientCa } }
+      const { ca, cert, key, clientCa } = files
+      const restricted = clientCa === undefined ? undefined : { ca: clientCa, path: CLIENT_PATH }
+      const tlsFiles = { dial: files, listen: { cert, key, clientCa: ca }, restricted }
       const { dial, listen } = yield* openTls(tlsFiles, { name, print, isNode: true })
       return { dial: dial!, listen: listen! }
     })
   )
 
-/** Provides TLS from a shared secret. The derived read-only keys can only call `Inspection`. */
+/** Provides TLS from a shared secret. Each derived key can call only one service. */
 export const layerSecret = (secret: string, name: string): Layer.Layer<never> =>
   Layer.effect(
     ReplicaTls,
     Effect.gen(function* () {
       const print = makeLogPrinter(yield* Effect.context<never>(), {})
       const shared = deriveKeys(secret)
-      const path = `/${Inspection.typeName}/`
-      const readOnlyKeys = shared.map((key) => ({ ...deriveReadOnlyKey(key), path }))
+      const restricted = shared.flatMap((key) => [
+        { ...deriveRestrictedKey(key, "read-only"), path: READ_ONLY_PATH },
+        { ...deriveRestrictedKey(key, "client"), path: CLIENT_PATH }
+      ])
       return {
         dial: { shared: shared[0], ...makeTlsReporter({ name, print }) },
-        listen: { shared: [...shared, ...readOnlyKeys] }
+        listen: { shared: [...shared, ...restricted] }
       }
     })
   )

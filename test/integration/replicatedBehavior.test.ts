@@ -5,7 +5,13 @@
 import { randomUUID } from "node:crypto"
 import { getEventListeners } from "node:events"
 import { Effect, Schema } from "effect"
-import { acquire, command, RejectedError, replicated } from "quorate/replicated"
+import {
+  acquire,
+  type ConnectOptions,
+  command,
+  RejectedError,
+  replicated
+} from "quorate/replicated"
 import { afterAll, beforeAll, describe, expect, it } from "vitest"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { BYZANTINE } from "../support/groupFiles.ts"
@@ -76,6 +82,7 @@ beforeAll(async () => {
   crashGroup = await SocketGroup.make({ autoClose: false })
   const keys = { keys: true, durable: true, autoClose: false }
   byzantineGroup = await SocketGroup.make({ ...BYZANTINE, ...keys })
+  byzantineGroup.update({ clients: [byzantineGroup.makeKey("client")] })
   const startCrash = (id: number) =>
     rooms.start({
       nodes: crashGroup.addresses,
@@ -97,6 +104,7 @@ beforeAll(async () => {
   ])
 })
 afterAll(async () => {
+  await Promise.all(clients.map((client) => client.close()))
   await Promise.all([...crashNodes, ...byzantineNodes].map((node) => node.stop()))
   await Promise.all([crashGroup.close(), byzantineGroup.close()])
 })
@@ -120,7 +128,19 @@ const REPLICAS: Targets<Node> = [
   ["a follower", findFollower],
   ["a replica in Byzantine mode", async () => byzantineNodes[1]!]
 ]
-const CALLERS: Targets<Caller> = [...REPLICAS]
+const clients: Array<ReturnType<typeof rooms.connect>> = []
+const connect = async (options: ConnectOptions): Promise<Caller> => {
+  clients.push(rooms.connect(options))
+  return clients.at(-1)!
+}
+const CALLERS: Targets<Caller> = [
+  ...REPLICAS,
+  ["a remote client", () => connect({ nodes: crashGroup.addresses })],
+  [
+    "a remote client in Byzantine mode",
+    () => connect({ group: byzantineGroup.groupFile, key: byzantineGroup.keyFile("client") })
+  ]
+]
 
 const getError = (call: Promise<unknown>): Promise<any> =>
   call.then(

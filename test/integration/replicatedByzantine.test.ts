@@ -105,8 +105,8 @@ it("sells each seat once even though one replica runs different code", async () 
   // An external client does not trust any single replica.
   const visitor = seats.connect({ group: file })
   onTestFinished(() => visitor.close())
-  assert.match(await visitor.run.book({ seat: "1C", user: "cid" }), /^20/)
-  const late = await visitor.run.book({ seat: "1B", user: "cid" }).then(String, (error) => error)
+  assert.match(await visitor.book({ seat: "1C", user: "cid" }), /^20/)
+  const late = await visitor.book({ seat: "1B", user: "cid" }).then(String, (error) => error)
   assert.instanceOf(late, RejectedError)
   const state = await eve!.read((it) => it)
   assert.deepEqual({ ...state.owners }, { "1A": "ann", "1B": "bob", "1C": "cid" })
@@ -122,10 +122,10 @@ it("sells each seat once even though one replica runs different code", async () 
   // An idempotency key is shared by replicas and by clients.
   const [order, idempotencyKey] = [{ seat: "1E", user: "ann" }, "request 7"]
   assert.strictEqual(
-    await visitor.run.book(order, { idempotencyKey }),
+    await visitor.book(order, { idempotencyKey }),
     await ann!.book(order, { idempotencyKey })
   )
-  for (const book of [bob!.book, visitor.run.book]) {
+  for (const book of [bob!.book, visitor.book]) {
     assert.strictEqual(
       await awaitStatus(book({ seat: "1D", user: "bob" }, { idempotencyKey })),
       422
@@ -190,7 +190,7 @@ it("rejects commands, inspection and backups from a client whose key is not list
   const { address } = (JSON.parse(readFileSync(file, "utf8")) as GroupConfig).nodes[0]!
   const flags = ["--group", file, "--key", key]
   const rejections = await Promise.all([
-    stranger.run.book({ seat: "1B", user: "eve" }).catch(String),
+    stranger.book({ seat: "1B", user: "eve" }).catch(String),
     (await runQuorate(["state", address, "owners", ...flags])).stderr,
     (await runQuorate(["state", address, "--follow", ...flags])).stderr,
     (await runQuorate(["backup", join(folder, "seats.backup"), ...flags])).stderr

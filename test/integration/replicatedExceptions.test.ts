@@ -78,7 +78,7 @@ it("a command's exception is hidden from replicas and clients in Byzantine mode"
   )
   const client = vault.connect({ group: group.groupFile, key: group.keyFile(1) })
   onTestFinished(client.close)
-  for (const caller of [nodes[0]!, client.run]) await expectHidden(caller, warnings)
+  for (const caller of [nodes[0]!, client]) await expectHidden(caller, warnings)
 })
 
 it.each(["crash", "byzantine"] as const)("a schema's exception is hidden (%s)", async (mode) => {

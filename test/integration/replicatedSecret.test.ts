@@ -145,7 +145,10 @@ it("a read-only key allows inspecting the state, and nothing else", async () => 
   const [at] = nodes
   const first = start(1, makeTempDir(), { secret: SECRET })
   await eventually(async () =>
-    assert.match((await runQuorate(["bootstrap", at!])).stderr, /read-only access/)
+    assert.match(
+      (await runQuorate(["bootstrap", at!])).stderr,
+      /permission denied: a read-only key/
+    )
   )
   await Promise.all([first, ...[2, 3].map((i) => start(i, makeTempDir(), { secret: SECRET }))])
   const { stdout, stderr } = await runQuorate(["state", at!, "--json"])

@@ -50,7 +50,8 @@ const describeError = (error: unknown): string => {
   const { code, rawMessage } = ConnectError.from(error)
   if (code === Code.Unimplemented)
     return "the replica is already running, so the group is already bootstrapped"
-  if (code === Code.PermissionDenied) return "this key has read-only access"
+  if (code === Code.PermissionDenied)
+    return "permission denied: a read-only key or a client's credential cannot bootstrap a group"
   if (!mayRequireTls(error)) return rawMessage
   const fix =
     "if the replica requires authentication, set QUORATE_SECRET or pass --ca, --cert and --cert-key"

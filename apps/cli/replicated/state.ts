@@ -6,16 +6,11 @@ import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Option from "effect/Option"
 import { Role, type StateInfo } from "../../../gen/replicated/v1/inspection_pb.ts"
-import { getErrorMessage } from "../../../src/base/errorMessage.ts"
 import { formatValue } from "../../../src/platform-node/CommandLine.ts"
 import {
   formatSystemError,
   getSystemErrorCode
 } from "../../../src/platform-node/files/systemError.ts"
-import {
-  formatReadOnlyKey,
-  readSecretFromEnv
-} from "../../../src/platform-node/keys/sharedSecret.ts"
 import { decodeState, EntryDecoder } from "../../../src/state/stateCodec.ts"
 import { Table } from "../../../src/state/Table.ts"
 import { CommandError, UsageError } from "../../lib/errors.ts"
@@ -24,6 +19,7 @@ import { withHelp } from "../../lib/help.ts"
 import { NOT_OWNER } from "../../replicated/inspection.ts"
 import { type Output, toHandler } from "../command.ts"
 import { AUTHENTICATION_HELP, ENDPOINT_HELP } from "../dialReplica.ts"
+import { printKey } from "./clientKey.ts"
 import { formatCsv, formatJson, formatJsonLines, formatTable, getColumns, toRow } from "./print.ts"
 import { Inspector, SOURCE_FLAGS } from "./source.ts"
 
@@ -48,7 +44,7 @@ export const STATE = Command.make(
     ...SOURCE_FLAGS
   },
   toHandler(async ({ address, path, ...flags }): Promise<Output> => {
-    if (flags.readOnlyKey) return makeKey()
+    if (flags.readOnlyKey) return printKey("read-only")
     if (address === undefined) throw new UsageError("missing required argument: endpoint")
     const source = new Inspector(address, flags)
     if (flags.follow) return follow(source)
@@ -113,17 +109,6 @@ const print = async (text: string): Promise<boolean> => {
 
 const getEntries = (part: object): Iterable<readonly [string | number, unknown]> =>
   part instanceof Table || Array.isArray(part) ? part.entries() : Object.entries(part)
-
-const makeKey = (): Output => {
-  const secret = readSecretFromEnv()
-  if (secret === undefined)
-    throw new CommandError("missing QUORATE_SECRET: set it to the replicas' shared secret")
-  try {
-    return { stdout: `${formatReadOnlyKey(secret)}\n` }
-  } catch (error) {
-    throw new CommandError(`invalid QUORATE_SECRET: ${getErrorMessage(error)}`)
-  }
-}
 
 const ROLES: { readonly [role: number]: string } = {
   [Role.FOLLOWER]: "follower",

@@ -8,10 +8,11 @@
 import { randomUUID } from "node:crypto"
 import { create } from "@bufbuild/protobuf"
 import type * as Context from "effect/Context"
-import type * as Effect from "effect/Effect"
+import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Logger from "effect/Logger"
 import * as ManagedRuntime from "effect/ManagedRuntime"
+import { Clients } from "../../../gen/replicated/v1/clients_quorate.ts"
 import {
   type ExecutionResult,
   ExecutionResultSchema,
@@ -32,9 +33,12 @@ import { makeClient as makeHetPaxosClient } from "../../hetpaxos/client.ts"
 import { HetPaxos, hetpaxos } from "../../hetpaxos/protocol.ts"
 import { makeClient as makePbftClient } from "../../pbft/client.ts"
 import { Pbft, pbft } from "../../pbft/protocol.ts"
+import { serveClients } from "../client/serveClients.ts"
+import { Snapshots } from "../client/snapshots.ts"
 import { pause, startTimer } from "../clock.ts"
 import { digestCall } from "../idempotency.ts"
 import { makeInspection } from "../inspection.ts"
+import { makeThrottle } from "../inspectionLimits.ts"
 import type { Log } from "../log.ts"
 import { makeNodeLogger } from "../nodeLog.ts"
 import type { Platform } from "../platform.ts"
@@ -55,6 +59,8 @@ import { Voter } from "./voter.ts"
 import type { Vote } from "./votes.ts"
 
 interface ByzantineOptions {
+  /** The name of the service. */
+  readonly name: string
   /** The path of the group file. */
   readonly group: string
   readonly id: number
@@ -95,7 +101,7 @@ export const joinByzantineGroup = async <State>(
   program: Program<State>,
   options: ByzantineOptions
 ): Promise<RunningReplica<State>> => {
-  const { group, id: self, dataDir, key, context, platform, log } = options
+  const { name, group, id: self, dataDir, key, context, platform, log } = options
   const stopping = new AbortController()
   let isReady = false
   let latest: Machine<State> | undefined
@@ -118,9 +124,10 @@ export const joinByzantineGroup = async <State>(
       if (isReady) log.exception(line, thrown)
     }
   )
+  const snapshots = new Snapshots()
   const { protocol, calls, addresses } = makeConsensus(
     program,
-    stateMachine,
+    snapshots.attach(stateMachine),
     group,
     { key, self, log },
     platform
@@ -136,7 +143,9 @@ export const joinByzantineGroup = async <State>(
   const submit = (vote: Vote) => calls.run({ vote })
   const voting = { key: toHex(ownerKey), submit, group: config, warn: log.exception }
   const voter: Voter = new Voter(replica, voting)
+  const throttle = makeThrottle()
   const inspection = makeInspection(replica, {
+    throttle,
     name: config().group,
     address: config().nodes.find(({ id }) => id === self)!.address,
     group: config,
@@ -153,7 +162,8 @@ export const joinByzantineGroup = async <State>(
         () => latest,
         reportDivergence
       ),
-      inspection
+      inspection,
+      serveClients(replica, { name, group: config, throttle, snapshots, warn: log.exception })
     ],
     upgrade: { commit: voter.approve, group: config, ownerKey },
     member: [
@@ -261,18 +271,24 @@ const makeConsensus = (
     return { run, refreshState, close: () => runtime.dispose() }
   }
   if (learners === undefined) {
-    const runtime = ManagedRuntime.make(Pbft.layer.pipe(Layer.provide(links)))
+    const runtime = ManagedRuntime.make(
+      Layer.merge(Pbft.layer, Clients.layer).pipe(Layer.provide(links))
+    )
     return {
       addresses,
+      getClient: () => runtime.runPromise(Clients.use(Effect.succeed)),
       protocol: pbft(stateMachine),
       calls: makeCalls(runtime, makePbftClient(stateMachine).submit, (operation) =>
         Pbft.use((it) => it.read(operation, { ...PREFLIGHT_OPTIONS, policy: quorum() }))
       )
     }
   }
-  const runtime = ManagedRuntime.make(HetPaxos.layer.pipe(Layer.provide(links)))
+  const runtime = ManagedRuntime.make(
+    Layer.merge(HetPaxos.layer, Clients.layer).pipe(Layer.provide(links))
+  )
   return {
     addresses,
+    getClient: () => runtime.runPromise(Clients.use(Effect.succeed)),
     protocol: hetpaxos(stateMachine),
     calls: makeCalls(runtime, makeHetPaxosClient(stateMachine).submit, (operation) =>
       HetPaxos.use((it) => it.read(operation, { ...PREFLIGHT_OPTIONS, policy: quorum() }))
@@ -294,13 +310,14 @@ export const makeConsensusClient = <State>(
   program: Program<State>,
   group: string,
   client: ClientOptions
-): ConsensusClient => {
+) => {
   const stateMachine = executeByzantine(
     program,
     () => {},
     () => {}
   )
-  return makeConsensus(program, stateMachine, group, client, nodeHostPorts).calls
+  const { calls, getClient } = makeConsensus(program, stateMachine, group, client, nodeHostPorts)
+  return { calls, getClient }
 }
 
 export class ByzantineGroupPort implements GroupPort {

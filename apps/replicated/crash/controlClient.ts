@@ -1,10 +1,14 @@
-/** The part of the control plane that needs Connect. controlPlane.ts imports it on first use. */
+/** What the control plane and remote clients need from Connect. They import it on first use. */
 import type { DescService } from "@bufbuild/protobuf"
 import { type Client, createClient } from "@connectrpc/connect"
 import { makeRpcTransport } from "../../../src/platform-node/http2/controlTransport.ts"
 import type { DialTls } from "../../../src/platform-node/http2/tls.ts"
 
-export { mayRequireTls } from "../../../src/platform-node/http2/controlTransport.ts"
+export {
+  mayRequireTls,
+  openRpcConnection
+} from "../../../src/platform-node/http2/controlTransport.ts"
+export { createClient }
 
 /** Creates a client of `service` on the replica at `host:port`. */
 export const makeControlClient = <S extends DescService>(

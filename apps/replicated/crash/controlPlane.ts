@@ -54,8 +54,8 @@ export interface ControlPlane {
   ) => Promise<() => Promise<void>>
 }
 
-/** Connect takes about 80 files to load, and clients and Byzantine replicas never call it. */
-const loadClient = () => import("./controlClient.ts")
+/** Connect takes about 80 files to load, and Byzantine mode never uses it. */
+export const loadClient = () => import("./controlClient.ts")
 
 export const makeHttpControlPlane = (tls: LiveTls | undefined): ControlPlane => ({
   changeMembers: async (address, step, closed) => {

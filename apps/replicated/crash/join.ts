@@ -8,7 +8,9 @@ import { getErrorMessage } from "../../../src/base/errorMessage.ts"
 import type { Disk } from "../../../src/base/ports.ts"
 import { formatCause, isDataLossError } from "../../../src/runtime/group/errors.ts"
 import { makeMembership } from "../../paxos/members.ts"
+import { serveClients } from "../client/serveClients.ts"
 import { makeInspection } from "../inspection.ts"
+import { makeThrottle } from "../inspectionLimits.ts"
 import type { Log } from "../log.ts"
 import { ServiceReplica } from "../replica.ts"
 import { type RunningReplica, runReplica } from "../runReplica.ts"
@@ -70,11 +72,14 @@ export const joinCrashGroup = <State>(
   })
   const { changes, onStart } = makeMembership()
   const { address } = group.nodes.find((node) => node.id === id)!
-  const inspection = makeInspection(replica, {
+  const served = {
     name: group.group,
     address,
-    group: () => port.group ?? group
-  })
+    group: () => port.group ?? group,
+    throttle: makeThrottle()
+  }
+  const inspection = makeInspection(replica, served)
+  const clients = serveClients(replica, { ...served, warn: log.exception })
   const newestGroup = () =>
     port.reconfigurator
       ?.epochs()
@@ -93,7 +98,7 @@ export const joinCrashGroup = <State>(
     context,
     log,
     stopping,
-    protocols: [...protocols, changes, inspection],
+    protocols: [...protocols, changes, inspection, clients],
     upgrade: {
       commit: commitMigration(replica, log.exception),
       group: () => port.group ?? group

@@ -80,6 +80,14 @@ export class ClientSessions {
     for (const [session, socket] of this.open) this.end(session, socket)
   }
 
+  /** Aborts all streams, and closes the sockets at once. */
+  destroy(): void {
+    for (const [session, socket] of this.open) {
+      session.destroy()
+      socket.destroy()
+    }
+  }
+
   private end(session: ClientHttp2Session, socket: Socket): void {
     if (!session.destroyed) session.close()
     const timer = setTimeout(() => socket.destroy(), this.options.limits.shutdownMs)

@@ -12,7 +12,7 @@ export const readSecretFromEnv = (environment = process.env): string | undefined
  * Derives one key per secret. A host dials with the first key and accepts all of them, which allows
  * the secret to be rotated.
  * @param secret one or more secrets, separated by commas
- * @throws TypeError if a secret is too short or is a read-only key
+ * @throws TypeError if a secret is too short or is a restricted key
  */
 export const deriveKeys = (secret: string): readonly [PreSharedKey, ...Array<PreSharedKey>] => {
   const [first, ...others] = secret.split(",").map((one) => deriveKey(one.trim()))
@@ -20,8 +20,8 @@ export const deriveKeys = (secret: string): readonly [PreSharedKey, ...Array<Pre
 }
 
 const deriveKey = (text: string): PreSharedKey => {
-  if (text.startsWith(READ_ONLY_PREFIX))
-    throw new TypeError("expected the shared secret, but got a read-only key")
+  const role = findRole(text)
+  if (role !== undefined) throw new TypeError(`expected the shared secret, but got a ${role} key`)
   if (text.length < CHARS_MIN) {
     const hint = "generate a secret with: openssl rand -hex 32"
     throw new TypeError(`secret is too short: expected at least ${CHARS_MIN} characters; ${hint}`)
@@ -44,19 +44,26 @@ const toPreSharedKey = (key: Uint8Array): PreSharedKey => {
   return { name: createHash("sha256").update(key).digest("hex").slice(0, 16), key }
 }
 
-/** The prefix that identifies a read-only key in text form. */
-const READ_ONLY_PREFIX = "readonly-"
+/** The prefix that identifies each kind of restricted key in text form. */
+const PREFIXES = { "read-only": "readonly-", client: "client-" }
+export type KeyRole = keyof typeof PREFIXES
 
-/** Derives the read-only key, which reveals nothing about the full-access key. */
-export const deriveReadOnlyKey = ({ key }: PreSharedKey): PreSharedKey =>
-  toPreSharedKey(createHmac("sha256", key).update("read-only").digest())
+/** Returns the role of a restricted key in text form, or `undefined` for any other text. */
+export const findRole = (text: string): KeyRole | undefined =>
+  (Object.keys(PREFIXES) as Array<KeyRole>).find((role) => text.startsWith(PREFIXES[role]))
 
-/** Returns the read-only key in text form, to give to a user. @throws TypeError if invalid */
-export const formatReadOnlyKey = (secret: string): string =>
-  READ_ONLY_PREFIX + Buffer.from(deriveReadOnlyKey(deriveKeys(secret)[0]).key).toString("hex")
+/** Derives a restricted key, which reveals neither the full-access key nor another role's key. */
+export const deriveRestrictedKey = ({ key }: PreSharedKey, role: KeyRole): PreSharedKey =>
+  toPreSharedKey(createHmac("sha256", key).update(role).digest())
 
-/** Parses a client's secret or read-only key. @throws TypeError as {@link deriveKeys} does */
-export const parseClientKey = (text: string): PreSharedKey =>
-  text.startsWith(READ_ONLY_PREFIX)
-    ? toPreSharedKey(Buffer.from(text.slice(READ_ONLY_PREFIX.length), "hex"))
-    : deriveKeys(text)[0]
+/** Returns a restricted key in text form, to give to a user. @throws TypeError if invalid */
+export const formatRestrictedKey = (secret: string, role: KeyRole): string =>
+  PREFIXES[role] + Buffer.from(deriveRestrictedKey(deriveKeys(secret)[0], role).key).toString("hex")
+
+/** Parses a secret or a restricted key. @throws TypeError as {@link deriveKeys} does */
+export const parseClientKey = (text: string): PreSharedKey => {
+  const role = findRole(text)
+  return role === undefined
+    ? deriveKeys(text)[0]
+    : toPreSharedKey(Buffer.from(text.slice(PREFIXES[role].length), "hex"))
+}

@@ -1,0 +1,37 @@
+/** The `quorate client-key` command, which prints the credential of a service's remote clients. */
+import * as Command from "effect/cli/Command"
+import { getErrorMessage } from "../../../src/base/errorMessage.ts"
+import {
+  formatRestrictedKey,
+  type KeyRole,
+  readSecretFromEnv
+} from "../../../src/platform-node/keys/sharedSecret.ts"
+import { CommandError } from "../../lib/errors.ts"
+import { withHelp } from "../../lib/help.ts"
+import { type Output, toHandler } from "../command.ts"
+
+/** Derives a restricted key from `QUORATE_SECRET`. @throws CommandError */
+export const printKey = (role: KeyRole): Output => {
+  const secret = readSecretFromEnv()
+  if (secret === undefined)
+    throw new CommandError("missing QUORATE_SECRET: set it to the replicas' shared secret")
+  try {
+    return { stdout: `${formatRestrictedKey(secret, role)}\n` }
+  } catch (error) {
+    throw new CommandError(`invalid QUORATE_SECRET: ${getErrorMessage(error)}`)
+  }
+}
+
+export const CLIENT_KEY = Command.make(
+  "client-key",
+  {},
+  toHandler(async () => printKey("client"))
+).pipe(
+  withHelp({
+    summary: "Print the key with which remote clients call a replicated service.",
+    details: `The key is derived from the first secret in QUORATE_SECRET, and is valid while the
+replicas accept that secret. It can only execute commands and read the change feed. Pass it to
+connect as "clientKey", or set QUORATE_CLIENT_KEY.`,
+    examples: ["quorate client-key"]
+  })
+)

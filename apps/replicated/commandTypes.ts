@@ -1,0 +1,40 @@
+/** The types through which replicas and remote clients expose the commands of a service. */
+import type { InputSchema } from "./command.ts"
+import type { CallOptions } from "./replica.ts"
+
+/** The method that calls a command. */
+export type Call<Command, Options = CallOptions> = Command extends {
+  readonly schema: InputSchema<infer Input, any>
+} & ((...args: never) => infer Result)
+  ? (input: Input, options?: Options) => Promise<Awaited<Result>>
+  : Command extends (state: never, input: infer Input) => infer Result
+    ? (input: Input, options?: Options) => Promise<Awaited<Result>>
+    : never
+
+/** An event in the change feed: a committed command, or a `reset` to the current state. */
+export type CommandEvent<State, C> =
+  | {
+      /** The log index of the last command that `reset` reflects. */
+      readonly index: number
+      /** The event's position in the change feed. Pass it to `changes` to resume after it. */
+      readonly position: string
+      /**
+       * The current state, which replaces everything that you derived from earlier events. It is
+       * present only if the feed could not continue from the previous position, or if the state
+       * has been migrated.
+       */
+      readonly reset: State
+    }
+  | {
+      readonly [Name in keyof C]: {
+        /** The command's log index. */
+        readonly index: number
+        /** The event's position in the change feed. Pass it to `changes` to resume after it. */
+        readonly position: string
+        readonly reset?: undefined
+        /** The name of the command. */
+        readonly command: Name
+        /** The value that the command returned. */
+        readonly result: C[Name] extends (...args: never) => infer Result ? Result : never
+      }
+    }[keyof C]
