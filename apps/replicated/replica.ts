@@ -625,7 +625,7 @@ export class ServiceReplica<State> {
     }
   }
 
-  /** Whether this replica can take calls: it has a state that it understands, and is not stopping. */
+  /** Whether this replica has a state that it understands, and is not shutting down. */
   get isServing(): boolean {
     const { version } = this.machine
     return version > 0 && version <= this.program.version && !this.isDraining && !this.closed

@@ -22,7 +22,7 @@ export interface CrashConnectOptions {
    * @defaultValue the environment variable `QUORATE_CLIENT_KEY`
    */
   readonly clientKey?: string | undefined
-  /** The paths of the client's PEM files, for replicas that use `tls`. Renewed files are reloaded. */
+  /** The paths of the client's PEM files, if the replicas use `tls`. Renewals are reloaded. */
   readonly tls?:
     | {
         /** The CA that issued the replicas' certificates. */

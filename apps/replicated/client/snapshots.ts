@@ -29,7 +29,7 @@ export class Snapshots {
     return this.kept.get(index)
   }
 
-  /** Returns a state machine that also handles markers, and adds the position to a no-op's result. */
+  /** Wraps a state machine so that it handles markers, and returns a position for each no-op. */
   attach<State>(stateMachine: ByzantineMachine<State>): ByzantineMachine<State> {
     return {
       ...stateMachine,

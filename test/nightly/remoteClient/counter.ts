@@ -1,5 +1,5 @@
 /**
- * A replica or a client of a counter: `counter.ts replica|client OPTIONS`, with the options as JSON.
+ * A replica or a client of a counter: `counter.ts replica|client JSON_OPTIONS`.
  * The client makes calls until its input ends, and must then exit by itself.
  */
 import { once } from "node:events"
