@@ -1,7 +1,7 @@
 /** Validates the input of commands against their schemas and the size limit. */
 
 import { isThenable } from "../../src/base/realm.ts"
-import { encodeState, NotSerializableError } from "../../src/state/stateCodec.ts"
+import { decodeState, encodeState, NotSerializableError } from "../../src/state/stateCodec.ts"
 import { RejectedError, type ValidationIssue } from "./errors.ts"
 import { readAll, trackReads } from "./inputFields.ts"
 
@@ -104,6 +104,21 @@ export const validateSync = (command: WithSchema, input: unknown): unknown => {
     "asynchronous schemas are not supported in Byzantine mode: " +
       "remove the schema's asynchronous steps"
   )
+}
+
+/**
+ * Returns whether the command's schema rejects or drops unknown fields. Such a schema knows every
+ * field of an input that it has accepted. Standard Schema has no introspection, so this function
+ * tries the encoded input with one more field. An asynchronous schema is assumed to reject it.
+ */
+export const declaresFields = (command: object, input: Uint8Array): boolean => {
+  if (!hasSchema(command)) return false
+  try {
+    validateSync(command, { ...(decodeState(input) as object), "(unknown)": true })
+    return false
+  } catch {
+    return true
+  }
 }
 
 /** The maximum size of an encoded input, which must fit in one message. */

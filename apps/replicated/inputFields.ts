@@ -26,12 +26,17 @@ type Fields = Map<string, { isUnread: boolean; readonly nested: Fields }>
 /** Error messages show at most this many characters of a path. */
 const PATH_LENGTH_MAX = 200
 
-/** Tracks reads of plain data. A field of list items counts as read if it is read in any item. */
-export const trackReads = (input: unknown): TrackedInput => {
+/**
+ * Tracks reads of plain data. A field of list items counts as read if it is read in any item.
+ * @param sent the value from which a schema produced `input`. Only its fields are reported.
+ */
+export const trackReads = (input: unknown, sent = input): TrackedInput => {
   const fields: Fields = new Map()
+  const sentFields: Fields = sent === input ? fields : new Map()
+  if (sent !== input) copyTracked(sent, sentFields)
   return {
     input: copyTracked(input, fields),
-    unread: () => findUnread(fields)?.slice(0, PATH_LENGTH_MAX)
+    unread: () => findUnread(fields, sentFields)?.slice(0, PATH_LENGTH_MAX)
   }
 }
 
@@ -54,10 +59,12 @@ const copyTracked = (value: unknown, fields: Fields): unknown => {
   return copy
 }
 
-const findUnread = (fields: Fields): string | undefined => {
+const findUnread = (fields: Fields, sentFields: Fields): string | undefined => {
   for (const [name, { isUnread, nested }] of fields) {
-    if (isUnread) return name
-    const path = findUnread(nested)
+    const sent = sentFields.get(name)
+    if (sent === undefined) continue
+    if (isUnread && sent.isUnread) return name
+    const path = findUnread(nested, sent.nested)
     if (path !== undefined) return `${name}.${path}`
   }
   return undefined

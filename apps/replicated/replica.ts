@@ -507,7 +507,8 @@ export class ServiceReplica<State> {
           throw new RejectedError("stale fencing token: leadership has moved to another replica")
         // Decode a fresh copy: a command may mutate its input, and runs again if its entry is lost.
         let input = readInput()
-        if (mayHaveNewFields(request, program)) ({ input, check } = watchInput(input, request.name))
+        if (mayHaveNewFields(request, program))
+          ({ input, check } = watchInput(program, request, input))
         return bindCommand(program, { name: request.name, input })(draft)
       }
       const withCpuLimit = <A>(run: () => A): A => {

@@ -24,7 +24,7 @@ import { CurrentStartup } from "./startup.ts"
 import { makeSecureTransport, ReplicaTls } from "./tls.ts"
 import type { FinalizeOptions, UpgradeStatus } from "./upgrade.ts"
 import { makeUpgrades, type UpgradeOptions } from "./upgradeService.ts"
-import { formatMissingVersion } from "./versions.ts"
+import { describeShapeMismatch, formatMissingVersion } from "./versions.ts"
 
 export interface RunningReplica<State> {
   readonly replica: ServiceReplica<State>
@@ -151,6 +151,8 @@ export const runReplica = async <State>({
     if (onListening !== undefined)
       await waitFor("the group to add this replica as a member", onListening())
     await waitFor("a quorum of replicas to respond and for this replica to catch up", catchUp())
+    const mismatch = describeShapeMismatch(replica.activeProgram, replica.state)
+    if (mismatch !== undefined) log.error(mismatch)
     await onCaughtUp?.()
   } catch (error) {
     // The caller may retry with the same data directory, so every lock must be released first.

@@ -10,10 +10,11 @@
 
 import { isThenable } from "../../src/base/realm.ts"
 import { decodeState, encodeState } from "../../src/state/stateCodec.ts"
-import { checkInput, hasSchema, validate } from "./command.ts"
+import { checkInput, declaresFields, hasSchema, validate } from "./command.ts"
 import { type ErrorClasses, RejectedError, serializeRejection } from "./errors.ts"
 import { digestSource, trackReads } from "./inputFields.ts"
 import { type Box, runInBox } from "./state/draft.ts"
+import { findShapeMismatches, formatMismatches } from "./state/shape.ts"
 import { flushPatches, getState, type Machine } from "./stateMachine.ts"
 
 /**
@@ -139,15 +140,23 @@ export const mayHaveNewFields = <State>(
 /**
  * Watches whether a command reads all of its input. Call `check` once the command's changes have
  * been copied into the state, because storing a field counts as reading it.
+ *
+ * @param request contains the input as the caller sent it
+ * @param validInput the schema's output, whose defaults the command is free to ignore
  */
-export const watchInput = (rawInput: unknown, name: string) => {
-  const { input, unread } = trackReads(rawInput)
+export const watchInput = <State>(
+  program: Program<State>,
+  request: { readonly name: string; readonly input: Uint8Array },
+  validInput: unknown
+) => {
+  const { name } = request
+  const { input, unread } = trackReads(validInput, decodeState(request.input))
   return {
     input,
     /** @throws RejectedError if the command has ignored a field */
     check: () => {
       const field = unread()
-      if (field !== undefined)
+      if (field !== undefined && !declaresFields(findCommand(program, name)!, request.input))
         throw unsupportedError(`ignores field "${field}" in the input of "${name}"`)
     }
   }
@@ -243,14 +252,43 @@ export const checkCallerInput = (
 export const readGauges = (program: Program<any>, machine: Machine<unknown>): Gauges =>
   findProgram(program, machine.version)?.gauges?.(getState(machine)) ?? {}
 
-/** Runs each migration from the machine's version to the program's, and returns the new state. */
+/**
+ * Runs each migration from the machine's version to the program's, and returns the new state.
+ * @throws Error if a migration throws, or if its result lacks the shape of its version's state
+ */
 export const migrateBox = (program: Program<any>, machine: Machine<unknown>): Box<unknown> => {
   let box = flushPatches(machine)
   for (let next = machine.version + 1; next <= program.version; next++) {
-    const { migrate } = getProgram(program, next)
+    const { migrate, initial, previous } = getProgram(program, next)
+    // A mismatch that the old version also lived with must not block the upgrade forever.
+    const inherited = findShapeMismatches(previous!.initial(), box.state)
     box = runInBox(box, (old, draft) => {
       draft.state = migrate!(old) ?? old
     }).box
+    const added = findShapeMismatches(initial(), box.state).filter((it) => !inherited.includes(it))
+    if (added.length > 0)
+      throw new Error(
+        `the migrated state does not match the "state" of version ${next}: ` +
+          `${formatMismatches(added)}; return the whole new state from "migrate"`
+      )
   }
   return box
+}
+
+/**
+ * Returns a message if the stored state lacks the shape that its version's program expects. The
+ * replica starts anyway, because a false alarm would otherwise stop every replica of a healthy
+ * group from restarting.
+ */
+export const describeShapeMismatch = (
+  { version, initial }: Program<any>,
+  state: unknown
+): string | undefined => {
+  const mismatches = findShapeMismatches(initial(), state)
+  if (mismatches.length === 0) return undefined
+  return (
+    `stored state does not match the "state" of version ${version}: ` +
+    `${formatMismatches(mismatches)}; commands may corrupt it, so restore the earlier ` +
+    `definition, and make the change in version ${version + 1} with "previous" and "migrate"`
+  )
 }

@@ -1,15 +1,20 @@
-/** The waits inside `start()`: what they report, and how an AbortSignal ends them. */
+/** What `start()` reports about its waits and the stored state, and how a signal ends a wait. */
 import { writeFileSync } from "node:fs"
 import { join } from "node:path"
 import * as Effect from "effect/Effect"
 import { describe, expect, it, onTestFinished } from "vitest"
 import type { BootstrapHandler, ControlPlane } from "../../apps/replicated/crash/controlPlane.ts"
 import { makeNodePlatform } from "../../apps/replicated/platform.ts"
-import { acquire, replicated, type StartOptions } from "../../apps/replicated/withEffect.ts"
+import {
+  acquire,
+  type ReplicatedService,
+  replicated,
+  type StartOptions
+} from "../../apps/replicated/withEffect.ts"
 import { runKeygen } from "../support/cli.ts"
 import { eventually } from "../support/eventually.ts"
 import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
-import { SILENT } from "../support/telemetry/logLines.ts"
+import { logTo, SILENT } from "../support/telemetry/logLines.ts"
 
 const serviceNamed = (name: string) =>
   replicated({ name, state: () => ({ count: 0 }), commands: { add: (state) => ++state.count } })
@@ -47,6 +52,18 @@ const withPeer = (peer: Partial<ControlPlane>): StartOptions => {
   return { ...internal, nodes: "127.0.0.1:1,127.0.0.1:2", dataDir: makeTempDir(), bootstrap: false }
 }
 
+/** Returns the options of the first replica of a new Byzantine group. */
+const makeByzantineOptions = async (size: number): Promise<StartOptions> => {
+  const folder = makeTempDir()
+  const nodes = (await addresses(size)).map((address, at) => ({ id: at + 1, address }))
+  const [from, keys] = [join(folder, "group.json"), join(folder, "keys")]
+  const config = { group: "carts", faults: "byzantine", f: Math.floor(size / 4), durable: true }
+  writeFileSync(from, JSON.stringify({ ...config, nodes }))
+  runKeygen(["--from", from, "--out", keys])
+  const [group, key] = [join(keys, "group.json"), join(keys, "node-1.pem")]
+  return { group, key, dataDir: join(folder, "data") }
+}
+
 const QUORUM = /^startup is waiting for a quorum of replicas/
 
 describe("start", () => {
@@ -62,16 +79,7 @@ describe("start", () => {
   })
 
   it("reports a missing quorum in Byzantine mode, and rejects when aborted", async () => {
-    const folder = makeTempDir()
-    const nodes = (await addresses(4)).map((address, at) => ({ id: at + 1, address }))
-    const [from, keys] = [join(folder, "group.json"), join(folder, "keys")]
-    writeFileSync(
-      from,
-      JSON.stringify({ group: "carts", faults: "byzantine", durable: true, nodes })
-    )
-    runKeygen(["--from", from, "--out", keys])
-    const [group, key] = [join(keys, "group.json"), join(keys, "node-1.pem")]
-    await expectWait({ group, key, dataDir: join(folder, "data") }, QUORUM)
+    await expectWait(await makeByzantineOptions(4), QUORUM)
   })
 
   it("reports a peer that is waiting to bootstrap a different service", async () => {
@@ -134,5 +142,41 @@ describe("acquire", () => {
     const options = { nodes: await addresses(3), dataDir: makeTempDir() }
     const acquired = acquire(carts, { ...options, signal: AbortSignal.abort(reason) })
     expect(await Effect.runPromise(Effect.flip(Effect.scoped(acquired)))).toBe(reason)
+  })
+})
+
+describe("start with a stored state", () => {
+  /** Returns the entries about the state's shape that a replica logs when it starts. */
+  const restart = async (service: ReplicatedService<any, any, any>, options: StartOptions) => {
+    const lines: Array<string> = []
+    await (await service.start({ ...options, logger: logTo(lines) })).stop()
+    return lines.filter((line) => line.startsWith("stored state does not match"))
+  }
+
+  it("reports a field that was added without a migration, and explains the fix", async () => {
+    const options = { nodes: await addresses(1), dataDir: makeTempDir() }
+    expect(await restart(carts, options)).toEqual([])
+    const changed = { name: "carts", state: () => ({ count: 0, total: 0 }), commands: {} }
+    expect(await restart(replicated(changed), options)).toEqual([
+      expect.stringMatching(/state\.total is missing; .* version 2 with "previous" and "migrate"$/)
+    ])
+    const migrate = ({ count }: { count: number }) => ({ count, total: 0 })
+    const fixed = replicated({ ...changed, version: 2, previous: carts, migrate })
+    expect(await restart(fixed, options)).toEqual([])
+  })
+
+  it("reports a value of the wrong kind in Byzantine mode", async () => {
+    const options = await makeByzantineOptions(1)
+    const service = replicated({
+      name: "carts",
+      state: () => ({ items: [] as object }),
+      commands: { clear: (state) => (state.items = {}) }
+    })
+    const node = await service.start({ ...options, logger: SILENT })
+    await node.clear(undefined)
+    await node.stop()
+    expect(await restart(service, options)).toEqual([
+      expect.stringContaining("state.items is an object instead of an array")
+    ])
   })
 })

@@ -12,7 +12,7 @@
 import type { CommandRequest } from "../../../gen/replicated/v1/replicated_pb.ts"
 import { CallError } from "../../../src/client/effect/CallError.ts"
 import { decodeState, encodeState, NotSerializableError } from "../../../src/state/stateCodec.ts"
-import { hasSchema, validateSync } from "../command.ts"
+import { declaresFields, hasSchema, validateSync } from "../command.ts"
 import { runDeterministic } from "../deterministic.ts"
 import { type ExceptionHandler, hideException } from "../errors.ts"
 import { digestCall } from "../idempotency.ts"
@@ -58,7 +58,11 @@ export const findMismatch = (
   const command = findCommand(program, name)
   if (command === undefined) return `unknown command ${quote(name)}`
   const field = request.fields.find((field) => !mentionsField(command, field))
-  if (field !== undefined) return `unknown field ${quote(field)} in the input of "${name}"`
+  // A schema that lists its fields knows them, whether or not the command mentions them.
+  const isDeclared = () =>
+    runDeterministic(request.timeMs, "", () => declaresFields(command, request.input))
+  if (field !== undefined && !isDeclared())
+    return `unknown field ${quote(field)} in the input of "${name}"`
   if (!hasSchema(command)) return undefined
   try {
     // A schema may read the clock, which must not make replicas disagree.

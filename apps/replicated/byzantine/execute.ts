@@ -147,7 +147,7 @@ const executeCommand = <State>(
   let watch: ReturnType<typeof watchInput> | undefined
   try {
     const valid = revalidateInput(current, name, decodeState(input))
-    if (version > current.version) watch = watchInput(valid, name)
+    if (version > current.version) watch = watchInput(current, { name, input }, valid)
     const executed = runInBox(
       before.state,
       bindCommand(current, { name, input: watch?.input ?? valid })

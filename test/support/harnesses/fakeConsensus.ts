@@ -3,6 +3,7 @@
  * are real, and consensus is replaced by applying each operation at all replicas in turn.
  */
 import { create, type Message } from "@bufbuild/protobuf"
+import { describeCaller } from "../../../apps/replicated/byzantine/admission.ts"
 import { executeByzantine } from "../../../apps/replicated/byzantine/execute.ts"
 import { ByzantineGroupPort, retryWhilePaused } from "../../../apps/replicated/byzantine/join.ts"
 import { Voter } from "../../../apps/replicated/byzantine/voter.ts"
@@ -131,7 +132,8 @@ export class FakeConsensus<State> {
     snapshot?: Uint8Array,
     recovery?: string
   ): Replica<State> {
-    const base = this.mode === "crash" ? this.crashPort(id) : this.byzantinePort(id)
+    const base =
+      this.mode === "crash" ? this.crashPort(id, program) : this.byzantinePort(id, program)
     const forward: GroupPort["forward"] = (to, order) => base.forward(to, (this.lastOrder = order))
     const port = { ...base, forward }
     const warn = (line: string, err: unknown) => this.warnings.push(formatEntry({ err }, line))
@@ -168,9 +170,9 @@ export class FakeConsensus<State> {
     return create(ExecutionResultSchema, result as ExecutionResult)
   }
 
-  private crashPort(self: number): GroupPort {
+  private crashPort(self: number, program: Program<State>): GroupPort {
     return {
-      ...this.byzantinePort(self),
+      ...this.byzantinePort(self, program),
       stateBytesMax: this.stateBytesMax,
       leader: () => this.leader,
       submit: async (entry) => {
@@ -185,9 +187,13 @@ export class FakeConsensus<State> {
     }
   }
 
-  private byzantinePort(self: number): GroupPort {
+  private byzantinePort(self: number, program: Program<State>): GroupPort {
     return new ByzantineGroupPort(self, new AbortController().signal, {
-      run: (order) => retryWhilePaused(() => this.commit(create(CommandRequestSchema, order))),
+      run: (order) => {
+        const caller = order.name && describeCaller(program, order.name, order.input!)
+        const request = create(CommandRequestSchema, { ...order, ...caller })
+        return retryWhilePaused(() => this.commit(request))
+      },
       refreshState: () => {},
       close: async () => {}
     })
