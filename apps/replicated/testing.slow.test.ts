@@ -99,6 +99,13 @@ describe("checkReplicated", () => {
     assert.match(await message(check(reject)), /"data":\d+.*requires deterministic commands/)
   })
 
+  it("reports a state that has changed its shape without a new version", async () => {
+    const state = () => ({ ...seats.definition.state(), refunds: 0 })
+    const changed = replicated({ name: "seats", state, commands: {} })
+    const found = await message(checkReplicated(changed, {}, { previous: seats }))
+    assert.match(found, /^stored state does not match .*: state.refunds is missing/)
+  })
+
   it("upgrades the replicas, and detects a migration that breaks an invariant", async () => {
     const sold = (leftOf: (old: { readonly bookings: number }) => number) =>
       replicated({

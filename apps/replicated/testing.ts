@@ -32,7 +32,7 @@ export interface CheckOptions<State> {
   readonly invariant?: (state: State) => unknown
   /**
    * The currently deployed version of the service. If it is set, each run starts with that version
-   * and performs a rolling upgrade.
+   * and performs a rolling upgrade, with rollbacks and interrupted finalizations.
    * @defaultValue the `previous` of the service's definition
    */
   readonly previous?: { readonly definition: Definition<any, any, never, any> }

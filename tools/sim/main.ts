@@ -47,8 +47,9 @@ Options:
 ${formatChoices(Object.keys(RUNS), 22)}
                     "replicated" and "replicated-byzantine" simulate the production stack of
                     quorate/replicated; its faults are power loss, torn writes, corruption,
-                    partitions, disk loss, resizing and upgrades. These two are not part of "all",
-                    and do not support --nodes, --network, --traffic, --diagram or a fault list
+                    partitions, disk loss, resizing, and in every third run an upgrade with
+                    rollbacks. These two are not part of "all", and do not support --nodes,
+                    --network, --traffic, --diagram or a fault list
   --group FILE      Simulate a group file, or "all" for every group file in this repository.
                     A file that is not listed in tools/sim/groupFiles.ts requires --protocol
   --nodes N         Number of nodes (default: set per protocol, usually 3, or 4 if Byzantine)
@@ -164,6 +165,7 @@ class Totals {
   /** The number of measured leader failures, and the slowest recovery among them. */
   failovers = 0
   slowest: Recovery | undefined
+  readonly reached = new Map<string, number>()
   private readonly hash = new EventHash()
   private readonly outOfOrder = new Map<number, BatchResult>()
   private nextChunk = 0
@@ -186,6 +188,8 @@ class Totals {
     for (const report of result.failures) {
       if (++this.failures <= FAILURES_SHOWN) process.stderr.write(report)
     }
+    for (const situation of result.reached ?? [])
+      this.reached.set(situation, (this.reached.get(situation) ?? 0) + 1)
     this.decided += result.answered
     this.steps += result.steps
     this.virtualMs += result.virtualMs
@@ -313,6 +317,8 @@ const printTotals = (label: RunLabel, values: Values, totals: Totals, seconds: n
         `leader failures: ${failovers}\n`
     )
   }
+  for (const [situation, count] of [...totals.reached].sort())
+    process.stdout.write(`  ${situation}: ${count}\n`)
   if (!values.traffic) return
   for (const [kind, { messages, bytes }] of Object.entries(traffic)) {
     process.stdout.write(`  ${kind}: ${messages} messages, ${bytes} bytes\n`)

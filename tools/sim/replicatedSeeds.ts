@@ -16,37 +16,45 @@ export const REPLICATED_MODES: { readonly [protocol: string]: ServiceSimulation[
   "replicated-byzantine": "byzantine"
 }
 
-const initial = () => ({ total: 0, owners: new Table<string>(), sold: 0 })
-type Sales = ReturnType<typeof initial>
-
-const commands = {
-  add: (state: Sales, amount: number) => (state.total += amount),
-  book: (state: Sales, { seat, user }: { seat: string; user: string }) => {
-    if (state.owners.has(seat)) throw new RejectedError(`${seat} is taken`)
-    state.owners.set(seat, user)
-    return ++state.sold
-  }
+interface Seats {
+  readonly owners: Table<string>
+  sold: number
 }
-const first = replicated({ name: "sales", state: initial, commands })
-const second = replicated({
+const book = (state: Seats, { seat, user }: { seat: string; user: string }) => {
+  if (state.owners.has(seat)) throw new RejectedError(`${seat} is taken`)
+  state.owners.set(seat, user)
+  return ++state.sold
+}
+const first = replicated({
   name: "sales",
-  version: 2,
-  previous: first,
-  migrate: (old: Sales & { migrations?: number }) => ({
-    ...old,
-    migrations: (old.migrations ?? 0) + 1
-  }),
-  state: () => ({ ...initial(), migrations: 1 }),
-  commands
-}).definition
+  state: () => ({ total: 0, owners: new Table<string>(), sold: 0 }),
+  commands: { add: (state, amount: number) => (state.total += amount), book }
+})
+
+/**
+ * Stores the total in cents. A migration that is skipped or repeated, or a command that runs on the
+ * other version's state, therefore returns a result that is not linearizable.
+ * @param padding makes the migration's result larger
+ */
+const makeSecond = (padding: string) =>
+  replicated({
+    name: "sales",
+    version: 2,
+    previous: first,
+    migrate: ({ total, ...seats }) => ({ ...seats, cents: 100 * total, padding }),
+    state: () => ({ cents: 0, owners: new Table<string>(), sold: 0, padding }),
+    commands: { add: (state, amount: number) => (state.cents += 100 * amount) / 100, book }
+  })
+const second = makeSecond("")
+/** In crash mode, this migration needs several log entries, between which a fault can strike. */
+const secondLarge = makeSecond("x".repeat(600_000))
 
 const DIGITS = [0, 1, 2, 3, 4, 5, 6, 7, 8, 9]
 const inputs: Inputs = {
   add: (draw) => 1 + draw(...DIGITS),
   book: (draw) => ({ seat: draw("A", "B", "C") + draw(...DIGITS), user: draw("ann", "bob") })
 }
-const invariant = ({ owners, sold, migrations = 1 }: Sales & { migrations?: number }): boolean =>
-  owners.size === sold && migrations === 1
+const invariant = ({ owners, sold }: Seats): boolean => owners.size === sold
 
 /** The linearizability model covers only `total`. The seats are checked by `invariant` instead. */
 const COUNTER: Model<number> = {
@@ -63,7 +71,9 @@ const findViolation = ({ history }: ServiceRun): string | undefined => {
     const { name, outcome } = operation
     if (name === "add") return [operation]
     if (name !== "read" || outcome.kind !== "ok") return []
-    return [{ ...operation, outcome: { ...outcome, output: (outcome.output as Sales).total } }]
+    const state = outcome.output as { total: number } | { cents: number }
+    const output = "total" in state ? state.total : state.cents / 100
+    return [{ ...operation, outcome: { ...outcome, output } }]
   })
   const result = checkLinearizability(operations, COUNTER)
   return result.kind === "not-linearizable" ? formatViolation(result.violation) : undefined
@@ -73,16 +83,15 @@ type ReplicatedSeeds = SeedBatch & { readonly protocol: string }
 type RunOptions = Pick<ReplicatedSeeds, "protocol" | "faults"> &
   Partial<Pick<SeedBatch, "drop" | "trace">>
 
-/** With faults, every third seed includes a rolling upgrade. */
+/** With faults, every third seed includes a rolling upgrade, and every ninth a large one. */
 export const runReplicated = async (options: RunOptions, seed: number): Promise<ServiceRun> => {
   const { protocol, faults, drop } = options
   const upgrades = faults === "all" && seed % 3 === 0
   const run = await simulateService({
     seed,
     mode: REPLICATED_MODES[protocol]!,
-    ...(upgrades
-      ? { definition: second, previous: first.definition }
-      : { definition: first.definition }),
+    definition: upgrades ? (seed % 9 === 0 ? secondLarge : second).definition : first.definition,
+    previous: upgrades ? first.definition : undefined,
     inputs,
     invariant,
     faults,
@@ -95,6 +104,7 @@ export const runReplicated = async (options: RunOptions, seed: number): Promise<
 export const runReplicatedSeeds = async (seeds: ReplicatedSeeds): Promise<BatchResult> => {
   const failures: Array<string> = []
   const hashes: Array<string> = []
+  const reached: Array<string> = []
   let [answered, steps, virtualMs] = [0, 0, 0]
   for (let seed = seeds.first; seed < seeds.first + seeds.count; seed++) {
     const run = await runReplicated(seeds, seed)
@@ -102,9 +112,10 @@ export const runReplicatedSeeds = async (seeds: ReplicatedSeeds): Promise<BatchR
     steps += run.events
     virtualMs += run.virtualMs
     hashes.push(run.hash)
+    reached.push(...run.reached)
     if (run.failure !== undefined) failures.push(await describeFailure(seeds, seed, run))
   }
-  const sums = { answered, steps, virtualMs, hashes, traffic: {} }
+  const sums = { answered, steps, virtualMs, hashes, reached, traffic: {} }
   return { failures, ...sums, recoveries: [], recorded: undefined }
 }
 

@@ -34,7 +34,7 @@ const LIVENESS_TIMEOUT_MS = 120_000
 const REMOVE_RETRY_MS = 500
 
 interface ClusterOptions
-  extends Pick<SimEnvironment, "scheduler" | "member" | "guard" | "onStarted"> {
+  extends Pick<SimEnvironment, "scheduler" | "member" | "guard" | "onStarted" | "findSuccessor"> {
   readonly mode: Mode
   /** The version that the cluster starts with. */
   readonly service: AnyService

@@ -10,28 +10,15 @@
  */
 import { Prng } from "../../../src/base/prng.ts"
 import { getDueCommands } from "../scheduled.ts"
-import type { Clients } from "./clients.ts"
-import { type Cluster, type Mode, SIZE_MIN } from "./cluster.ts"
-import type { Observer } from "./observer.ts"
-import type { AnyService, Release, SimReplica } from "./replica.ts"
+import { findProgram } from "../versions.ts"
+import { type Mode, SIZE_MIN } from "./cluster.ts"
+import type { Release, SimReplica } from "./replica.ts"
+import { planUpgrade, UPGRADE_STEPS, type UpgradeContext } from "./upgrades.ts"
 
-export interface FaultContext {
-  readonly cluster: Cluster
-  readonly clients: Clients
-  readonly observer: Observer
-  /** The versions before and after the upgrade. */
-  readonly previous: AnyService
-  readonly current: AnyService
-  /** Belongs to this fault alone, so that dropping another fault does not change its choices. */
-  readonly random: Prng
-  /** Adds a line to the schedule that a failure prints. */
-  readonly log: (line: string) => void
-}
+type FaultContext = UpgradeContext
 type Fault = (context: FaultContext) => Promise<void>
 
 const SKIPPED_MS = [60_000, 3_600_000, 86_400_000]
-/** How long an upgrade waits for a replica, which may need upgraded peers to become ready. */
-const UPGRADE_WAIT_MS = 10_000
 /** The longest wait for a scheduled command. */
 const DUE_MS_MAX = 7 * 86_400_000
 /** An outage that skips to a given time ends this much earlier, so that the cluster is running. */
@@ -192,43 +179,20 @@ const OPERATIONS = {
       () => clients.probe()
     )
     const [running] = cluster.running
-    const [due] = running
-      ? getDueCommands(running.service.program.scheduled ?? {}, running.node.state)
-      : []
+    const active = running && findProgram(running.service.program, running.node.version)
+    const [due] = active ? getDueCommands(active.scheduled ?? {}, running.node.state) : []
     if (due !== undefined)
       await advanceTo(context, Math.min(due.atMs, cluster.scheduler.wallMs + DUE_MS_MAX))
   },
 
-  upgrade: async (context) => {
-    const { cluster, clients, current, random, log } = context
-    const { scheduler, members, machines } = cluster
-    for (const replica of random.shuffled(members)) {
-      await clients.burst()
-      log(`${replica.name} is upgraded`)
-      const release = random.chance(700) ? await replica.stop() : replica.kill()
-      replica.service = current
-      release()
-      await scheduler.until(() => replica.running !== undefined, UPGRADE_WAIT_MS)
-    }
-    for (const replica of machines) replica.service = current
-    log("the upgrade is finalized")
-    await cluster.eventually(
-      () => "the upgrade has not been finalized",
-      async () => {
-        for (const { process, node, exited } of cluster.running)
-          await Promise.race([process.run(() => node.finalizeUpgrade()), exited]).catch(() => {})
-        return members.every(({ running }) => running?.node.version === current.program.version)
-      }
-    )
-  },
+  ...UPGRADE_STEPS,
 
   /**
    * Starts an outdated replica, which adds itself to the group and fails on the migrated state.
    * The run's final membership check fails unless the replica has removed itself again.
    */
-  rejectedStart: async ({ cluster, previous, current, random, log }) => {
-    const isMigrated = cluster.running.some(({ node }) => node.version > previous.program.version)
-    if (!isMigrated || cluster.spares.length === 0) return
+  rejectedStart: async ({ cluster, versions, previous, current, random, log }) => {
+    if (!versions.isFinal || cluster.spares.length === 0) return
     const replica = random.pick(cluster.spares)
     const { failures } = replica
     log(`${replica.name} tries to join with the previous version`)
@@ -285,13 +249,13 @@ export const planFaults = (random: Prng, options: PlanOptions): ReadonlyArray<Pl
   const names: Array<PlannedFault["name"]> = random.shuffled([
     ...some(2 + random.below(4), TRANSIENT_MIX),
     ...some(random.below(4), OPERATION_MIX),
-    ...some<OperationName>(needsTime ? 2 : 0, ["nextDue"]),
-    ...(hasUpgrade ? ["upgrade" as const] : [])
+    ...some<OperationName>(needsTime ? 2 : 0, ["nextDue"])
   ])
-  if (hasFaults && hasUpgrade && mode === "crash" && random.chance(500)) {
-    const first = names.indexOf("upgrade") + 1
-    names.splice(first + random.below(names.length - first + 1), 0, "rejectedStart")
-  }
+  const steps: Array<OperationName> = hasUpgrade ? [...planUpgrade(random, hasFaults)] : []
+  if (hasFaults && hasUpgrade && mode === "crash" && random.chance(500)) steps.push("rejectedStart")
+  // The steps keep their order, at random positions among the other faults.
+  const positions = steps.map(() => random.below(names.length + 1)).sort((a, b) => a - b)
+  for (const [i, step] of steps.entries()) names.splice(positions[i]! + i, 0, step)
   return names.map((name) => ({
     name,
     delayMs: random.below(random.pick([20, 500, 2_000])),

@@ -15,6 +15,7 @@ import { once } from "node:events"
 import { formatCount } from "../../../src/base/formatCount.ts"
 import type { AnyService, ReplicaProcess } from "./replica.ts"
 import type { Scheduler } from "./scheduler.ts"
+import type { VersionObserver } from "./versionObserver.ts"
 
 export const formatValue = (value: unknown): string =>
   JSON.stringify(value, replaceForJson) ?? "undefined"
@@ -30,6 +31,15 @@ interface Acknowledgment {
   /** The command's index is above `after` and at most `upTo`. */
   readonly after: number
   readonly upTo: number
+  readonly feed: Feed
+}
+/** What the change feed of one process has emitted. */
+interface Feed {
+  /** The index of the last event. */
+  index: number
+  readonly seen: Set<number>
+  /** The ranges of indexes that resets have skipped: above `after`, and at most `upTo`. */
+  readonly gaps: Array<{ readonly after: number; readonly upTo: number }>
 }
 
 export class Observer {
@@ -37,20 +47,26 @@ export class Observer {
   newest = 0
   private readonly scheduler: Scheduler
   private readonly current: AnyService
+  private readonly versions: VersionObserver
   private readonly invariant: ((state: any) => unknown) | undefined
   private readonly runsJobs: boolean
   /** The change or the fencing token at each index. */
   private readonly events = new Map<number, Observation>()
   private readonly commands = new Map<number, string>()
-  private readonly states = new Map<string, Observation>()
-  /** The indexes that each process has emitted, and the last index that a reset has covered. */
-  private readonly feeds = new Map<ReplicaProcess, { seen: Set<number>; resetAt: number }>()
+  private readonly states = new Map<number, Observation>()
+  private readonly feeds = new Map<ReplicaProcess, Feed>()
   private readonly acknowledged: Array<Acknowledgment> = []
   private checkedIndex = -1
 
-  constructor(scheduler: Scheduler, current: AnyService, invariant?: (state: any) => unknown) {
+  constructor(
+    scheduler: Scheduler,
+    current: AnyService,
+    versions: VersionObserver,
+    invariant?: (state: any) => unknown
+  ) {
     this.scheduler = scheduler
     this.current = current
+    this.versions = versions
     this.invariant = invariant
     // A `whileLeader` job makes a new leader write its first log entry immediately, rather than at
     // its first command. Half of the runs have a job, so that both cases are covered.
@@ -65,9 +81,10 @@ export class Observer {
   }
 
   /** Records a command's result. `after` is {@link newest} from before the first attempt. */
-  acknowledge(command: string, result: unknown, after: number, { node }: ReplicaProcess): void {
-    this.acknowledged.push({ text: formatChange(command, result), after, upTo: node.index })
-    this.newest = Math.max(this.newest, node.index)
+  acknowledge(command: string, result: unknown, after: number, running: ReplicaProcess): void {
+    const [upTo, feed] = [running.node.index, this.feeds.get(running)!]
+    this.acknowledged.push({ text: formatChange(command, result), after, upTo, feed })
+    this.newest = Math.max(this.newest, upTo)
   }
 
   /** Checks a read that returned the state at `index`. */
@@ -87,8 +104,8 @@ export class Observer {
     const { scheduler, commands, events } = this
     for (const running of replicas) {
       this.observeState(running)
-      const { seen, resetAt } = this.feeds.get(running)!
-      const lost = [...commands.keys()].find((index) => index > resetAt && !seen.has(index))
+      const feed = this.feeds.get(running)!
+      const lost = [...commands.keys()].find((it) => !feed.seen.has(it) && !isSkipped(feed, it))
       if (lost === undefined) continue
       const { text, by } = events.get(lost)!
       scheduler.fail(
@@ -98,10 +115,12 @@ export class Observer {
     // Match each acknowledgment to a distinct change within its range of indexes. The greedy order
     // (earliest upper bound first, lowest free index) finds a complete matching if one exists.
     const free = [...commands.keys()].sort((a, b) => a - b)
-    for (const { text, after, upTo } of this.acknowledged.toSorted((a, b) => a.upTo - b.upTo)) {
+    const acknowledged = this.acknowledged.toSorted((a, b) => a.upTo - b.upTo)
+    for (const { text, after, upTo, feed } of acknowledged) {
       const at = free.findIndex((it) => it > after && it <= upTo && events.get(it)!.text === text)
       if (at >= 0) free.splice(at, 1)
-      else scheduler.fail(`lost command: ${text} was not found at indexes ${after + 1} to ${upTo}`)
+      else if (!this.hasBlindSpot(feed, after, upTo))
+        scheduler.fail(`lost command: ${text} was not found at indexes ${after + 1} to ${upTo}`)
     }
     for (const [command, { length }] of Map.groupBy(commands.values(), (name) => name))
       if (length > callsOf(command))
@@ -111,8 +130,23 @@ export class Observer {
         )
   }
 
+  /**
+   * Returns whether a range may contain a command that no feed has emitted. The reset that reports
+   * a migration also covers the commands that were applied together with the migration.
+   */
+  private hasBlindSpot(feed: Feed, after: number, upTo: number): boolean {
+    for (let index = after + 1; index <= upTo; index++)
+      if (isSkipped(feed, index) && !this.hasPassed(index)) return true
+    return false
+  }
+
+  /** Returns whether any feed has reached an index without skipping it. */
+  private hasPassed(index: number): boolean {
+    return [...this.feeds.values()].some((feed) => feed.index >= index && !isSkipped(feed, index))
+  }
+
   private async followChanges(running: ReplicaProcess): Promise<void> {
-    const feed = { seen: new Set<number>(), resetAt: 0 }
+    const feed: Feed = { index: 0, seen: new Set(), gaps: [] }
     this.feeds.set(running, feed)
     for await (const change of running.node.changes({ after: 0 })) {
       if (!running.process.isAlive) return
@@ -120,14 +154,9 @@ export class Observer {
       if ("command" in change) {
         feed.seen.add(index)
         this.commands.set(index, change.command)
-        this.observe(
-          this.events,
-          index,
-          index,
-          formatChange(change.command, change.result),
-          running
-        )
-      } else feed.resetAt = index
+        this.observe(this.events, index, formatChange(change.command, change.result), running)
+      } else feed.gaps.push({ after: feed.index, upTo: index })
+      feed.index = index
     }
   }
 
@@ -142,7 +171,7 @@ export class Observer {
     const { node, process } = running
     const text = `the fencing token of ${process.name}, started at ${process.timeOrigin}`
     return node.whileLeader(async (signal, fencingToken) => {
-      if (process.isAlive) this.observe(this.events, fencingToken, fencingToken, text, running)
+      if (process.isAlive) this.observe(this.events, fencingToken, text, running)
       if (!signal.aborted) await once(signal, "abort")
     })
   }
@@ -150,7 +179,8 @@ export class Observer {
   private observeState(running: ReplicaProcess): void {
     const { state, index, version } = running.node
     const isCurrent = running.service === this.current && version === this.current.program.version
-    this.observe(this.states, `${index}`, index, formatValue(state), running)
+    this.versions.observe(index, version, running.process.name)
+    this.observe(this.states, index, formatValue(state), running)
     // An invariant may be stateful, so it receives the states in order and only once.
     if (!isCurrent || index <= this.checkedIndex) return
     this.checkedIndex = index
@@ -167,16 +197,15 @@ export class Observer {
     }
   }
 
-  private observe<Key>(
-    known: Map<Key, Observation>,
-    key: Key,
+  private observe(
+    known: Map<number, Observation>,
     index: number,
     text: string,
     { process }: ReplicaProcess
   ): void {
     const by = this.scheduler.stamp(process.name)
-    const first = known.get(key) ?? { text, by }
-    known.set(key, first)
+    const first = known.get(index) ?? { text, by }
+    known.set(index, first)
     this.newest = Math.max(this.newest, index)
     if (first.text !== text)
       this.scheduler.fail(
@@ -184,6 +213,9 @@ export class Observer {
       )
   }
 }
+
+const isSkipped = ({ gaps }: Feed, index: number): boolean =>
+  gaps.some(({ after, upTo }) => index > after && index <= upTo)
 
 const formatChange = (command: string, result: unknown): string =>
   `${command} → ${formatValue(result)}`

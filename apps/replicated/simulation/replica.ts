@@ -2,7 +2,8 @@
  * A simulated machine, and the supervisor that runs a replica on it through the public `start()`.
  *
  * The supervisor restarts the replica whenever no fault and no operator holds it down. A replica
- * that halts, or whose `start()` is rejected, fails the run unless the operator expects that.
+ * that halts, or whose `start()` is rejected, fails the run unless the operator expects that. If
+ * the replica is too old for a finalized upgrade, the supervisor restarts it with the new version.
  */
 
 import { getErrorMessage } from "../../../src/base/errorMessage.ts"
@@ -21,6 +22,8 @@ import { type Scheduler, SimProcess } from "./scheduler.ts"
 
 export type AnyService = ReplicatedService<any, any, any>
 
+/** The error of a replica that has been left behind by a finalized upgrade. */
+const OUTDATED = /a finalized upgrade cannot be rolled back/
 const RESTART_DELAY_MS = 1_000
 const CLOCK_SKEW_MS_MAX = 200
 /** `start()` may give up after waiting this long for its peers. The supervisor then retries. */
@@ -38,6 +41,8 @@ export interface SimEnvironment {
   readonly groupFile: () => unknown
   /** Called in the replica's process when `start()` resolves. */
   readonly onStarted: (running: ReplicaProcess) => void
+  /** Returns the version that replaces an outdated one, or `undefined` if none can be outdated. */
+  readonly findSuccessor: () => AnyService | undefined
 }
 
 /** One process of a replica, from the moment that its `start()` resolved. */
@@ -129,7 +134,7 @@ export class SimReplica {
   }
 
   private boot(): void {
-    const { scheduler, network, optionsFor, onStarted } = this.environment
+    const { scheduler, network, optionsFor, onStarted, findSuccessor } = this.environment
     const { name, service } = this
     const process = new SimProcess(scheduler, name, this.skewMs)
     const { promise: exited, resolve } = Promise.withResolvers<void>()
@@ -141,7 +146,9 @@ export class SimReplica {
     const ended = (what: string, error: unknown, isExpected: boolean): void => {
       if (!process.isAlive) return
       const text = `${name} ${what}: ${getErrorMessage(error)}`
-      if (!isExpected) return scheduler.fail(text)
+      const successor = OUTDATED.test(text) ? findSuccessor() : undefined
+      if (!isExpected && successor === undefined) return scheduler.fail(text)
+      this.service = successor ?? this.service
       scheduler.trace(text)
       this.failures++
       scheduler.driver.after(RESTART_DELAY_MS, this.kill())

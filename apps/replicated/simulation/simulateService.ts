@@ -18,14 +18,16 @@ import type { InjectedFault } from "../../../src/testing/report/formatFaults.ts"
 import { drawSkipped, skipAhead } from "../../../src/testing/simulator/run/highIndexes.ts"
 import { RejectedError } from "../errors.ts"
 import { type Definition, replicated } from "../replicated.ts"
-import type { CommandGuard } from "../versions.ts"
+import { hasSchedules } from "../scheduled.ts"
+import { type CommandGuard, describeShapeMismatch, type Program } from "../versions.ts"
 import { Clients, type Inputs, PROBE } from "./clients.ts"
-import { Cluster, type Mode } from "./cluster.ts"
+import { Cluster, type Mode, SIZE_MIN } from "./cluster.ts"
 import { injectFaults, planFaults } from "./faults.ts"
 import { withSimulatedGlobals } from "./globals.ts"
 import { formatValue, Observer } from "./observer.ts"
 import type { AnyService } from "./replica.ts"
 import { Scheduler } from "./scheduler.ts"
+import { VersionObserver } from "./versionObserver.ts"
 
 type AnyDefinition = AnyService["definition"]
 
@@ -52,6 +54,8 @@ export interface ServiceRun {
   readonly schedule: ReadonlyArray<InjectedFault>
   /** The number of planned faults, including those that were dropped. */
   readonly planned: number
+  /** The situations of an upgrade that the run has reached, each as often as it occurred. */
+  readonly reached: ReadonlyArray<string>
   readonly history: ReadonlyArray<Operation>
   /** A hash of all events and packets. */
   readonly hash: string
@@ -65,9 +69,16 @@ export const simulateService = async (options: ServiceSimulation): Promise<Servi
   const { seed, mode, definition, previous: before, drop } = options
   const scheduler = new Scheduler(seed, options.trace)
   const { random } = scheduler
-  const current = instrument(definition, scheduler)
-  const previous = before === undefined ? current : instrument(before, scheduler)
-  const observer = new Observer(scheduler, current, options.invariant)
+  // No Byzantine quorum is smaller than the quorum of the smallest cluster.
+  const votesNeeded = mode === "crash" ? 1 : SIZE_MIN.byzantine - 1
+  const versions = new VersionObserver(scheduler, (before ?? definition).version ?? 1, votesNeeded)
+  const current = instrument(definition, scheduler, versions)
+  const previous = before === undefined ? current : instrument(before, scheduler, versions)
+  const observer = new Observer(scheduler, current, versions, options.invariant)
+  if (before !== undefined && previous.program.version === current.program.version) {
+    const mismatch = describeShapeMismatch(current.program, before.state())
+    if (mismatch !== undefined) scheduler.fail(mismatch)
+  }
   const cluster = new Cluster({
     scheduler,
     mode,
@@ -77,20 +88,23 @@ export const simulateService = async (options: ServiceSimulation): Promise<Servi
       makeCore: makeSkippingCore(drawSkipped({ seed, highIndexes: true }))
     },
     guard: options.guard?.((violation) => scheduler.fail(violation)) ?? ((_, run) => run()),
-    onStarted: (running) => observer.watch(running)
+    onStarted: (running) => observer.watch(running),
+    findSuccessor: () => (versions.mayBeFinal ? current : undefined)
   })
   const clients = new Clients(cluster, observer, options.inputs)
   const plan = planFaults(random.fork(), {
     mode,
     hasFaults: options.faults === "all",
     hasUpgrade: before !== undefined,
-    needsTime: definition.scheduled !== undefined
+    needsTime: hasSchedules(current.program)
   })
   const schedule: Array<InjectedFault> = []
   const log = (kind: string, line: string): void => {
     schedule.push({ kind, text: scheduler.stamp(line) })
     scheduler.trace(line)
   }
+  const reached: Array<string> = []
+  const reach = (situation: string): void => void reached.push(situation)
 
   const main = async (): Promise<void> => {
     for (const replica of cluster.members)
@@ -100,7 +114,7 @@ export const simulateService = async (options: ServiceSimulation): Promise<Servi
     let isOver = false
     void clients.runBackground(() => isOver)
     const faults = plan.filter((_, i) => !drop?.has(i + 1))
-    await injectFaults(faults, { cluster, clients, observer, previous, current }, log)
+    await injectFaults(faults, { cluster, clients, versions, previous, current, reach }, log)
     await cluster.ready()
     await scheduler.sleep(LOAD_MS_MIN)
     isOver = true
@@ -111,6 +125,7 @@ export const simulateService = async (options: ServiceSimulation): Promise<Servi
     failure: scheduler.failure,
     schedule,
     planned: plan.length,
+    reached,
     history: clients.history,
     hash: scheduler.hash.digest(),
     events: scheduler.time.steps,
@@ -147,17 +162,26 @@ const checkRecovery = async (
       return indexes().every((index, _, [first]) => index === first && index >= observer.newest)
     }
   )
-  const { scheduled = {} } = cluster.running[0]!.service.definition
   observer.finish(cluster.running, (command) =>
-    command in scheduled
+    isScheduled(cluster.running[0]!.service.program, command)
       ? Number.POSITIVE_INFINITY
       : clients.history.filter(({ name, outcome }) => name === command && outcome.kind !== "failed")
           .length
   )
 }
 
-/** Adds the probe, and fails the run if a command throws anything but `RejectedError`. */
-const instrument = (definition: AnyDefinition, scheduler: Scheduler): AnyService => {
+const isScheduled = ({ scheduled = {}, previous }: Program<any>, command: string): boolean =>
+  command in scheduled || (previous !== undefined && isScheduled(previous, command))
+
+/**
+ * Adds the probe, and fails the run if a command throws anything but `RejectedError`, or if the
+ * migration throws.
+ */
+const instrument = (
+  definition: AnyDefinition,
+  scheduler: Scheduler,
+  versions: VersionObserver
+): AnyService => {
   const commands = Object.entries<(state: unknown, input: unknown) => unknown>(
     definition.commands
   ).map(([name, command]) => {
@@ -172,10 +196,20 @@ const instrument = (definition: AnyDefinition, scheduler: Scheduler): AnyService
     }
     return [name, Object.assign(checked, command)]
   })
-  const previous = definition.previous as AnyService | undefined
+  const untyped = definition as object as Definition<any, any, any, any>
+  const migrate = (old: unknown): unknown => {
+    versions.onMigrate()
+    try {
+      return untyped.migrate!(old)
+    } catch (error) {
+      scheduler.fail(`the migration to version ${definition.version} threw ${String(error)}`)
+      throw error
+    }
+  }
+  const previous = (definition.previous as AnyService | undefined)?.definition
   return replicated<any, any, any, any>({
-    ...(definition as object as Definition<any, any, any, any>),
-    ...(previous && { previous: instrument(previous.definition, scheduler) }),
+    ...untyped,
+    ...(previous && { previous: instrument(previous, scheduler, versions), migrate }),
     commands: { ...Object.fromEntries(commands), [PROBE]: () => {} }
   })
 }
