@@ -38,6 +38,11 @@ const TEXT_BANS: ReadonlyArray<TextBan> = [
     ),
     instead: "system.isQuorum(nodes), because a count ignores weights"
   },
+  {
+    names: /\binstanceof (Error|Promise)\b/,
+    except: /^(?!src\/|apps\/replicated\/)|\.test\.ts$|^src\/base\/realm\.ts$/,
+    instead: "isError or isThenable (src/base/realm.ts), which also work in Jest's sandbox"
+  },
   { names: /@ts-(ignore|nocheck)\b/, except: /^$/, instead: "fix the type" },
   {
     names: /@ts-expect-error\b/,

@@ -100,6 +100,11 @@ describe("the text checks", () => {
     expect(found(text)).toHaveLength(1)
   })
 
+  it("reject instanceof Error only in code that can run in Jest's sandbox", () => {
+    expect(found("thrown instanceof Error", "apps/replicated/a.ts")).toHaveLength(1)
+    expect(found("thrown instanceof Error", "tools/a.ts")).toEqual([])
+  })
+
   it("allow expected compiler errors in test/types", () => {
     expect(found("// @ts-expect-error", "test/types/a.ts")).toEqual([])
   })

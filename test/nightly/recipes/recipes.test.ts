@@ -189,8 +189,12 @@ describe("the recipes for bundlers and runtimes", () => {
       })
       test("an endless command", () =>
         expect(checkReplicated(make(() => { for (;;); }), { put: () => 1 })).rejects.toThrow("CPU"))
-      test("a system error", () =>
-        expect(make(() => {}).start({ dataDir: "seats.js/data" })).rejects.toThrow("(ENOTDIR)"))`
+      test("a system error", () => {
+        // This address is reserved for documentation, so no machine can listen on it.
+        const options = { listen: "192.0.2.1:7100", dataDir: "data" }
+        const starting = make(() => {}).start(options)
+        return expect(starting).rejects.toThrow("machine that has this address")
+      })`
     )
     expect(await project.run(`${SECRET} npx jest --runInBand`)).toMatch(/Tests: +6 passed, 6 total/)
   })
