@@ -102,9 +102,10 @@ describe("the Next.js recipe", () => {
 })
 
 describe("the recipes for bundlers and runtimes", () => {
-  const SECRET = "QUORATE_SECRET=a-long-and-unguessable-secret"
+  const SET_SECRET = `export QUORATE_SECRET=a-long-and-unguessable-secret
+    export QUORATE_CLIENT_KEY=$(quorate client-key)`
 
-  /** Adds cluster.js, which books a seat at each of three replicas. */
+  /** Adds cluster.js, which books a seat at two of three replicas and at a remote client. */
   const createCommonJs = async (...recipes: ReadonlyArray<string>) => {
     const project = await createProject("commonjs", ...recipes)
     project.write("package.json", JSON.stringify({ private: true }))
@@ -117,11 +118,13 @@ describe("the recipes for bundlers and runtimes", () => {
         const folder = process.getBuiltinModule("node:fs").mkdtempSync("cluster-")
         const start = (id) => seats.start({ nodes, id, dataDir: folder + "/" + id })
         const replicas = await Promise.all([1, 2, 3].map(start))
+        const client = seats.connect({ nodes })
         try {
-          for (const [i, node] of replicas.entries())
+          for (const [i, node] of [replicas[0], replicas[1], client].entries())
             await node.book(toInput({ seat: "A" + i, user: "ann" }))
           return await replicas[0].read(({ owners }) => Object.keys(owners).join())
         } finally {
+          await client.close()
           await Promise.all(replicas.map((node) => node.stop()))
         }
       }`
@@ -196,7 +199,9 @@ describe("the recipes for bundlers and runtimes", () => {
         return expect(starting).rejects.toThrow("machine that has this address")
       })`
     )
-    expect(await project.run(`${SECRET} npx jest --runInBand`)).toMatch(/Tests: +6 passed, 6 total/)
+    expect(await project.run(`${SET_SECRET}\nnpx jest --runInBand`)).toMatch(
+      /Tests: +6 passed, 6 total/
+    )
   })
 
   it("esbuild bundles run without node_modules, in both module formats", async () => {
@@ -205,8 +210,9 @@ describe("the recipes for bundlers and runtimes", () => {
     const output = await project.run(`
       esbuild three.js --bundle --minify --platform=node --outfile=three.cjs
       esbuild three.js --bundle --minify --platform=node --format=esm --outfile=three.mjs
+      ${SET_SECRET}
       rm -r node_modules
-      for bundle in three.cjs three.mjs; do ${SECRET} node $bundle; done`)
+      for bundle in three.cjs three.mjs; do node $bundle; done`)
     expect(output.match(/^A0,A1,A2$/gm)).toHaveLength(2)
   })
 
@@ -223,7 +229,7 @@ describe("the recipes for bundlers and runtimes", () => {
     for (const [name, command] of Object.entries(commands)) {
       expect(await run(`${command} three.js`)).toContain("A0,A1,A2\n")
       const reason = `${name} does not implement TLS pre-shared keys`
-      await expect(run(`${SECRET} ${command} three.js`)).rejects.toThrow(reason)
+      await expect(run(`${SET_SECRET}\n${command} three.js`)).rejects.toThrow(reason)
     }
   })
 })
