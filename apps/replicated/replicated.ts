@@ -37,7 +37,7 @@ import { parseStart } from "./position.ts"
 import type { CallOptions } from "./replica.ts"
 import type { RunningReplica } from "./runReplica.ts"
 import { guardScheduled, hasSchedules, runScheduler } from "./scheduled.ts"
-import type { ChangesOptions, ReadOptions, WaitOptions } from "./signals.ts"
+import { type ChangesOptions, type ReadOptions, raceSignal, type WaitOptions } from "./signals.ts"
 import {
   type ByzantineStartOptions,
   type InternalStartOptions,
@@ -535,7 +535,8 @@ const makeReplica = <State, C extends Commands<State>>(
     name,
     (input: unknown, options?: CallOptions) =>
       telemetry.call(name, options?.signal, async (traceparent) => {
-        const bytes = await checkCallerInput(replica, name, input, isByzantine)
+        const checked = checkCallerInput(replica, name, input, isByzantine)
+        const bytes = await raceSignal(checked, options?.signal)
         return replica.call(name, bytes, { ...options, traceparent })
       })
   ])

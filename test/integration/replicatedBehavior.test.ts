@@ -12,7 +12,7 @@ import {
   RejectedError,
   replicated
 } from "quorate/replicated"
-import { afterAll, beforeAll, describe, expect, it } from "vitest"
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { BYZANTINE } from "../support/groupFiles.ts"
 import { makeTempDir } from "../support/processes/program.ts"
@@ -312,4 +312,15 @@ it("acquire fails with the declared class and its data", async () => {
   }).pipe(Effect.scoped, Effect.runPromise)
   expect(error).toBeInstanceOf(RoomFull)
   expect(error).toMatchObject({ statusCode: 429, data: { players: ["ann", "bob"] } })
+})
+
+it("a call stops waiting for an asynchronous schema when its signal aborts", async () => {
+  const stuck = command({ "~standard": { validate: () => new Promise<never>(() => {}) } }, () => {})
+  const service = replicated({ name: "stuck", state: () => ({}), commands: { stuck } })
+  const node = await service.start({ listen: "127.0.0.1:0", dataDir: makeTempDir() })
+  onTestFinished(node.stop)
+  const controller = new AbortController()
+  const pending = getError(node.stuck(null, { signal: controller.signal }))
+  controller.abort()
+  expect(await pending).toBe(controller.signal.reason)
 })

@@ -14,7 +14,7 @@ import { checkKeyFormat, KEY_TTL_MS_DEFAULT } from "../idempotency.ts"
 import { loadTracer } from "../openTelemetry.ts"
 import { parseStart } from "../position.ts"
 import type { CallOptions } from "../replica.ts"
-import type { ChangesOptions } from "../signals.ts"
+import { type ChangesOptions, raceSignal } from "../signals.ts"
 import { parseNodes } from "../startOptions.ts"
 import { findCommand, type Program } from "../versions.ts"
 import { ByzantineChannel } from "./byzantineChannel.ts"
@@ -101,7 +101,8 @@ const openClient = (service: string, program: Program<any>, options: ConnectOpti
       if (call?.fencingToken !== undefined)
         throw new RejectedError("a remote client cannot use a fencing token", "permission_denied")
       const command = findCommand(program, name) ?? {}
-      const bytes = await checkInput(command, input, options.group !== undefined)
+      const checked = checkInput(command, input, options.group !== undefined)
+      const bytes = await raceSignal(checked, call?.signal)
       if (call?.idempotencyKey !== undefined) checkKeyFormat(call.idempotencyKey)
       return client.call(name, bytes, { ...call, traceparent })
     })
