@@ -89,7 +89,7 @@ describe("checkReplicated", () => {
     await check(() => {
       // biome-ignore lint/nursery/noJsRestrictedProperties: tests Math.random in a command
       const { random } = Math
-      return [new Date().toISOString(), Date.now(), random()]
+      return [new Date(), Date.now(), random()]
     })
     assert.match(await message(check(() => ++calls)), /requires deterministic commands/)
     // Replicas store a rejection's data too.
