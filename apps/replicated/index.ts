@@ -14,7 +14,7 @@ export type {
 } from "./client/connectOptions.ts"
 export { type CheckedCommand, command, type InputSchema } from "./command.ts"
 export { OutcomeUnknownError, RejectedError, type ValidationIssue } from "./errors.ts"
-export type { Logger } from "./log.ts"
+export type { ServiceLogger } from "./log.ts"
 export type { CallOptions } from "./replica.ts"
 export {
   type Definition,

@@ -2,7 +2,7 @@ import { Console } from "node:console"
 import { PassThrough } from "node:stream"
 import { pino } from "pino"
 import { afterEach, describe, expect, it, vi } from "vitest"
-import { type Logger, makeLog } from "./log.ts"
+import { makeLog, type ServiceLogger } from "./log.ts"
 
 const SOURCE = { service: "booking", replica: 2 }
 const spyOnWarnings = () => vi.spyOn(process, "emitWarning").mockImplementation(() => {})
@@ -63,7 +63,7 @@ describe("makeLog", () => {
   })
 
   it("rejects a logger that lacks a method", () => {
-    const logger = { warn() {}, error() {} } as unknown as Logger
+    const logger = { warn() {}, error() {} } as unknown as ServiceLogger
     expect(() => makeLog(logger, SOURCE)).toThrow('invalid "logger": it has no "info" method')
   })
 })

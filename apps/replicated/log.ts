@@ -15,7 +15,7 @@ import type { ExceptionHandler } from "./errors.ts"
  * fields of an entry, followed by its message. The fields include `service` and `replica`, and
  * `err` if the entry reports an exception. `console` receives each entry as one string instead.
  */
-export interface Logger {
+export interface ServiceLogger {
   /** Receives normal events, such as leader changes and membership changes. */
   readonly info: (fields: LogFields, message: string) => void
   /** Receives conditions that may need an operator, such as an unreachable peer. */
@@ -39,7 +39,7 @@ export type Log = {
  * @throws TypeError if the logger lacks a method
  */
 export const makeLog = (
-  logger: Logger | undefined,
+  logger: ServiceLogger | undefined,
   source: { readonly service: string; readonly replica?: number }
 ): Log => {
   const missing = logger && LEVELS.find((level) => typeof logger[level] !== "function")

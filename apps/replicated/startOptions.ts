@@ -1,4 +1,4 @@
-import type { Logger } from "./log.ts"
+import type { ServiceLogger } from "./log.ts"
 import type { Platform } from "./platform.ts"
 import type { ReplicaTlsFiles } from "./tls.ts"
 
@@ -55,7 +55,7 @@ interface CommonOptions {
    * `warn`, and the exceptions of commands have the level `error`.
    * @defaultValue warnings and errors go to `process.emitWarning`
    */
-  readonly logger?: Logger | undefined
+  readonly logger?: ServiceLogger | undefined
   /**
    * Cancels the start. `start` then releases the address and the data directory, and rejects with
    * the signal's reason. The signal has no effect once `start` has resolved.

@@ -11,7 +11,7 @@ import type { Crypto } from "../../../src/base/ports.ts"
 import { nodeSha256 } from "../../../src/platform-node/keys/nodeCrypto.ts"
 import type { SimKeys } from "../../../src/testing/simulator/network/simKeys.ts"
 import { UNEXPECTED_ERROR } from "../errors.ts"
-import { formatEntry, type Logger } from "../log.ts"
+import { formatEntry, type ServiceLogger } from "../log.ts"
 import type { Platform } from "../platform.ts"
 import type { Replica, ReplicatedService } from "../replicated.ts"
 import type { InternalStartOptions, StartOptions } from "../startOptions.ts"
@@ -154,7 +154,7 @@ export class SimReplica {
       scheduler.driver.after(RESTART_DELAY_MS, this.kill())
     }
     const halt = (error: unknown): void => ended("halted", error, this.mayFail)
-    const trace: Logger["info"] = (fields, message) => {
+    const trace: ServiceLogger["info"] = (fields, message) => {
       // Stacks contain file paths, which would make the trace depend on the machine.
       const line = formatEntry(fields, message).split("\n  ", 2).join(": ")
       if (line.includes(UNEXPECTED_ERROR)) scheduler.hiddenException = line

@@ -1,15 +1,16 @@
 /** Loggers for the `logger` option of a replicated service. */
-import { formatEntry, type Logger } from "../../../apps/replicated/log.ts"
+import { formatEntry, type ServiceLogger } from "../../../apps/replicated/log.ts"
 
 const ignore = (): void => {}
 
-export const SILENT: Logger = { info: ignore, warn: ignore, error: ignore }
+export const SILENT: ServiceLogger = { info: ignore, warn: ignore, error: ignore }
 
 /**
  * Returns a logger that appends warnings and errors, with their stacks, to `lines`.
  * @param events receives the entries that have the level `info`
  */
-export const logTo = (lines: Array<string>, events: Array<string> = []): Logger => {
-  const append: Logger["warn"] = (fields, message) => void lines.push(formatEntry(fields, message))
+export const logTo = (lines: Array<string>, events: Array<string> = []): ServiceLogger => {
+  const append: ServiceLogger["warn"] = (fields, message) =>
+    void lines.push(formatEntry(fields, message))
   return { info: (_, message) => void events.push(message), warn: append, error: append }
 }
