@@ -19,6 +19,7 @@ import {
   type StartOptions
 } from "quorate/replicated"
 import { beforeAll, describe, expect, it, onTestFinished, vi } from "vitest"
+import { formatRestrictedKey } from "../../src/platform-node/keys/sharedSecret.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"
@@ -141,8 +142,13 @@ it.each(["crash", "byzantine"] as const)("a %s group reports its commands", asyn
   const waitForExecutions = (command: string) =>
     eventually(() => getSpans(`execute seats/${command}`).length >= executors)
 
+  const { nodes: addresses, group, key } = options[0]!
+  const clientKey = formatRestrictedKey(SECRET, "client")
+  const client = seats.connect(group ? { group, key } : { nodes: addresses!, clientKey })
+  onTestFinished(client.close)
   // Every replica makes a call, so the callers include the leader and a follower.
-  for (const [i, node] of nodes.entries()) {
+  const callers = [...nodes, client]
+  for (const [i, node] of callers.entries()) {
     exporter.reset()
     await checkout(node, `${i}A`)
     await waitForExecutions("book")
@@ -153,7 +159,8 @@ it.each(["crash", "byzantine"] as const)("a %s group reports its commands", asyn
       "quorate.outcome": "ok"
     }
     expect(call!.parentSpanContext).toEqual(root!.spanContext())
-    expect(call!.attributes).toEqual({ ...common, "quorate.replica": i + 1 })
+    const replica = node === client ? undefined : i + 1
+    expect(call!.attributes).toEqual({ ...common, "quorate.replica": replica })
     for (const { parentSpanContext, attributes } of getSpans("execute seats/book")) {
       const { traceId, spanId } = call!.spanContext()
       expect(parentSpanContext).toMatchObject({ traceId, spanId })
@@ -184,13 +191,13 @@ it.each(["crash", "byzantine"] as const)("a %s group reports its commands", asyn
   }
 
   const count = (kind: string, command: string, outcome: string) =>
-    sum(nodes, `quorate_command_${kind}_total`, `command="${command}",outcome="${outcome}"`)
+    sum(callers, `quorate_command_${kind}_total`, `command="${command}",outcome="${outcome}"`)
   const countAll = (kind: string) => [
     count(kind, "book", "ok"),
     count(kind, "book", "rejected"),
     count(kind, "fail", "failed")
   ]
-  expect(countAll("calls")).toEqual([nodes.length, 1, 1])
+  expect(countAll("calls")).toEqual([callers.length, 1, 1])
   expect(count("calls", "book", "unknown")).toBe(1)
   const executions = exporter.getFinishedSpans().filter(({ name }) => name.startsWith("execute "))
   const traced = ["book", "fail"].map((it) => executions.filter(({ name }) => name.endsWith(it)))
@@ -234,6 +241,7 @@ describe("the security warning", () => {
     { host: "127.1", security: { security: "plaintext" }, levels: [WARN] },
     { host: "127.0.0.1", security: {}, levels: [INFO] },
     { host: "127.0.0.1", security: { secret: SECRET }, levels: [] },
+    { host: "127.0.0.1", security: { secret: SECRET, listen: "127.1:0" }, levels: [] },
     { host: "127.1", security: { secret: SECRET }, levels: [] }
   ] as const)(
     "has the levels $levels at $host with $security",

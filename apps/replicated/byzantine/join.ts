@@ -248,7 +248,7 @@ const makeConsensus = (
   const { key, self = 0, learner = learners && findLearner(learners, self) } = client
   const links = NodeGroup.layerFile(group, { key, learner, watch: true }).pipe(
     Layer.provide(Layer.succeed(HostPorts, ports)),
-    Layer.provideMerge(client.log ? Logger.layer([makeNodeLogger(client.log)]) : Layer.empty)
+    Layer.provideMerge(Logger.layer([makeNodeLogger(client.log)]))
   )
   const makeCalls = <R>(
     runtime: ManagedRuntime.ManagedRuntime<R, unknown>,
@@ -297,7 +297,7 @@ const makeConsensus = (
 }
 
 interface ClientOptions {
-  readonly log?: Log
+  readonly log: Log
   readonly key?: string | undefined
   /** The ID of the replica that the client belongs to, if any. */
   readonly self?: number

@@ -11,6 +11,7 @@ import { CommandTelemetry } from "../commandTelemetry.ts"
 import type { Call, CommandEvent } from "../commandTypes.ts"
 import { declareErrors, RejectedError } from "../errors.ts"
 import { checkKeyFormat, KEY_TTL_MS_DEFAULT } from "../idempotency.ts"
+import { makeLog } from "../log.ts"
 import { loadTracer } from "../openTelemetry.ts"
 import { parseStart } from "../position.ts"
 import type { CallOptions } from "../replica.ts"
@@ -120,7 +121,8 @@ const openChannel = (service: string, program: Program<any>, options: ConnectOpt
   if (options.group !== undefined) {
     const { group, key, learner } = options
     const { keyTtlMs = KEY_TTL_MS_DEFAULT } = program
-    const consensus = makeConsensusClient(program, group, { key, learner })
+    const log = makeLog(options.logger, { service })
+    const consensus = makeConsensusClient(program, group, { key, learner, log })
     return new ByzantineChannel({ ...consensus, service, keyTtlMs })
   }
   const addresses = parseNodes(options.nodes)

@@ -1,5 +1,6 @@
 /** The options of `connect`. */
 import type { ErrorClasses } from "../errors.ts"
+import type { ServiceLogger } from "../log.ts"
 
 /**
  * The options of `connect`. Set `nodes` for a service that tolerates crashes, or `group` for a
@@ -53,6 +54,11 @@ export interface ByzantineConnectOptions {
    * @defaultValue the group's first learner
    */
   readonly learner?: string | undefined
+  /**
+   * Receives the client's warnings, such as an invalid group file. Pass a pino logger or `console`.
+   * @defaultValue warnings go to `process.emitWarning`
+   */
+  readonly logger?: ServiceLogger | undefined
   /** Not allowed in Byzantine mode, where the group file lists the replicas. */
   readonly nodes?: undefined
 }
