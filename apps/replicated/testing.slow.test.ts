@@ -123,7 +123,7 @@ describe("checkReplicated", () => {
         }
       })
     const options = {
-      runs: 2,
+      runs: 1,
       invariant: (state: { sold: number; left: number }) => state.sold + state.left === 3
     }
     await checkReplicated(

@@ -60,6 +60,10 @@ const deploy = async (
   for (const spare of cluster.spares) spare.service = service
   if (random.chance(200)) await Promise.all(replicas.map(restart))
   else for (const replica of replicas) await restart(replica)
+  await cluster.eventually(
+    () => `no command succeeds after deploying version ${service.program.version}`,
+    () => clients.probe()
+  )
 }
 
 /** Calls `finalizeUpgrade` at a replica, and returns the reason if the call fails. */
