@@ -3,7 +3,9 @@ import { randomUUID } from "node:crypto"
 import { assert, describe, it } from "vitest"
 import { withSimulatedGlobals } from "../../apps/replicated/simulation/globals.ts"
 import { Scheduler, SimProcess } from "../../apps/replicated/simulation/scheduler.ts"
-import { runReplicated } from "../../tools/sim/replicatedSeeds.ts"
+import { REPLICATED_MODES, runReplicated } from "../../tools/sim/replicatedSeeds.ts"
+
+const UPGRADE_RUNS_MAX = 40
 
 describe("the simulation of a replicated service", () => {
   it.each([
@@ -22,6 +24,25 @@ describe("the simulation of a replicated service", () => {
     }
     assert.strictEqual(new Set(runs.map(({ hash }) => hash)).size, new Set(seeds).size)
   })
+
+  it.each(Object.keys(REPLICATED_MODES))(
+    "finds no violation in upgrades of %s",
+    async (protocol) => {
+      const missing = new Set([
+        "rollback of a replica",
+        "fault during a migration",
+        "finalization, precondition failed",
+        "finalization, succeeded"
+      ])
+      // Any change to the replicas changes the runs, so search for the situations.
+      for (let seed = 3; missing.size > 0 && seed <= 3 * UPGRADE_RUNS_MAX; seed += 3) {
+        const { failure, reached } = await runReplicated({ protocol, faults: "all" }, seed)
+        assert.isUndefined(failure, `seed ${seed}`)
+        for (const situation of reached) missing.delete(situation)
+      }
+      assert.deepEqual([...missing], [])
+    }
+  )
 })
 
 describe("the scheduler", () => {

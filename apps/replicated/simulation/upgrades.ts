@@ -38,10 +38,11 @@ const findMembers = ({ cluster }: UpgradeContext, service: AnyService) =>
 
 /** Restarts the replicas with a version of the service, in turn or sometimes all at once. */
 const deploy = async (
-  { cluster, clients, versions, previous, random, log, reach }: UpgradeContext,
+  context: UpgradeContext,
   replicas: ReadonlyArray<SimReplica>,
   service: AnyService
 ): Promise<void> => {
+  const { cluster, clients, versions, previous, random, log, reach } = context
   const restart = async (replica: SimReplica): Promise<void> => {
     const { isFinal, mayBeFinal } = versions
     const isRollback = service === previous
@@ -59,7 +60,12 @@ const deploy = async (
   }
   for (const spare of cluster.spares) spare.service = service
   if (random.chance(200)) await Promise.all(replicas.map(restart))
-  else for (const replica of replicas) await restart(replica)
+  else
+    for (const replica of replicas) {
+      await restart(replica)
+      const isLastButOne = service !== previous && findMembers(context, previous).length === 1
+      if (isLastButOne) await finalizeAt(context, replica, { force: false, isTooEarly: true })
+    }
   await cluster.eventually(
     () => `no command succeeds after deploying version ${service.program.version}`,
     () => clients.probe()
