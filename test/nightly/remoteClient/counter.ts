@@ -23,7 +23,7 @@ if (role === "replica") {
   const feed = client.changes()
   const load = async () => {
     while (isRunning)
-      if (results.push(await client.add(null, { timeoutMs: 60_000 })) % 100 === 0)
+      if (results.push(await client.add(null, { timeoutMs: 60_000 })) % 20 === 0)
         console.log("progress")
   }
   let last = Number.POSITIVE_INFINITY
