@@ -353,7 +353,7 @@ export const replicated = <State, C extends Commands<State>, Previous = never, O
       return joinByzantineGroup(guarded, byzantineOptions)
     }
     const tls = Context.get(context, ReplicaTls)
-    const { group, self } = makeCrashGroup(name, options, tls !== undefined)
+    const { group, self } = makeCrashGroup(name, options)
     const isLocal = group.nodes.every(({ address }) => isLoopback(address))
     const { listen, bootstrap: canBootstrap = isLocal, signal, security } = options
     const isExposed = !isLocal || (listen !== undefined && !isLoopback(listen))
@@ -501,14 +501,13 @@ const toByzantineOptions = (name: string, options: ByzantineStartOptions) => {
 
 const makeCrashGroup = (
   name: string,
-  { nodes = "127.0.0.1:7100", id = 1, stateBytesMax, listen }: StartOptions,
-  isSecure: boolean
+  { nodes = "127.0.0.1:7100", id = 1, stateBytesMax, listen }: StartOptions
 ): { readonly group: GroupConfig; readonly self: number } => {
   const addresses = parseNodes(nodes)
   const position = Number(id)
   if (!Number.isInteger(position) || position < 1 || position > addresses.length)
     throw new TypeError(`invalid id ${id}: expected an integer from 1 to ${addresses.length}`)
-  const exposesTls = isSecure && listen !== undefined && !isLoopback(listen)
+  const isLocal = [...addresses, ...(listen === undefined ? [] : [listen])].every(isLoopback)
   return {
     self: position,
     group: {
@@ -519,7 +518,7 @@ const makeCrashGroup = (
       ...(stateBytesMax !== undefined && { stateBytesMax }),
       // Crash-mode replicas have no key pairs, so the node's own protocol is plaintext. Any
       // encryption is added beneath it, in the transport: see tls.ts.
-      ...((exposesTls || !addresses.every(isLoopback)) && { security: "plaintext" }),
+      ...(!isLocal && { security: "plaintext" }),
       nodes: addresses.map((address, i) => ({ id: i + 1, address }))
     }
   }

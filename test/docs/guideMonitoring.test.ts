@@ -239,6 +239,7 @@ it.each(["crash", "byzantine"] as const)("a %s group reports its commands", asyn
 describe("the security warning", () => {
   it.each([
     { host: "127.1", security: { security: "plaintext" }, levels: [WARN] },
+    { host: "127.0.0.1", security: { security: "plaintext", listen: "127.1:0" }, levels: [WARN] },
     { host: "127.0.0.1", security: {}, levels: [INFO] },
     { host: "127.0.0.1", security: { secret: SECRET }, levels: [] },
     { host: "127.0.0.1", security: { secret: SECRET, listen: "127.1:0" }, levels: [] },
