@@ -14,7 +14,8 @@ it.each([1, 2])("replicas complete a bootstrap that only replica %i persisted", 
     service,
     member: {},
     guard: (_, run) => run(),
-    onStarted: () => {}
+    onStarted: () => {},
+    findSuccessor: () => undefined
   })
   let powerCuts = 0
   const main = async (): Promise<void> => {

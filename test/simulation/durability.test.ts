@@ -25,7 +25,8 @@ describe("a command that only one replica has persisted", () => {
       service,
       member: {},
       guard: (_, run) => run(),
-      onStarted: () => {}
+      onStarted: () => {},
+      findSuccessor: () => undefined
     })
     const observed = { results: 0, changes: 0 }
     const observe = () => ({

@@ -40,7 +40,8 @@ const simulate = async (
     service: CURRENT,
     member: { limits: { epochLingerMs } },
     guard: (_, run) => run(),
-    onStarted: () => {}
+    onStarted: () => {},
+    findSuccessor: () => undefined
   })
   const add = ({ running }: SimReplica) =>
     running!.process.run(() => running!.node["add"]!(undefined))

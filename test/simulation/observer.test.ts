@@ -2,6 +2,7 @@ import { assert, describe, it } from "vitest"
 import { Observer } from "../../apps/replicated/simulation/observer.ts"
 import type { AnyService, ReplicaProcess } from "../../apps/replicated/simulation/replica.ts"
 import { Scheduler, SimProcess } from "../../apps/replicated/simulation/scheduler.ts"
+import { VersionObserver } from "../../apps/replicated/simulation/versionObserver.ts"
 
 const service = {} as AnyService
 
@@ -13,10 +14,11 @@ const findViolation = async (
   ) => Promise<unknown>
 ): Promise<string> => {
   const scheduler = new Scheduler(1)
-  const observer = new Observer(scheduler, service)
+  const observer = new Observer(scheduler, service, new VersionObserver(scheduler, 1, 1))
   await script(observer, async (answers, state = "") => {
     const node = {
       index: answers.length,
+      version: 1,
       state,
       changes: () => answers.map((result, i) => ({ index: i + 1, command: "book", result })),
       states: () => [state],
