@@ -257,7 +257,7 @@ export const hideException = (
   // A faulty client can choose the name, and must not be able to forge or flood log entries.
   const escaped = JSON.stringify(name.slice(0, NAME_LENGTH_MAX)).slice(1, -1)
   warn(`${kind} ${UNEXPECTED_ERROR}: ${escaped}`, thrown)
-  return new Error(`${kind} "${name}" failed with an internal error; see the replicas' warnings`)
+  return new Error(`${kind} "${name}" failed with an internal error; see the replicas' logs`)
 }
 const NAME_LENGTH_MAX = 200
 export const UNEXPECTED_ERROR = "threw an unexpected error"

@@ -53,7 +53,7 @@ const expectHidden = async (caller: Caller, warnings: Array<string>): Promise<vo
   warnings.length = 0
   const error = await caller.fail(null, LONG_TIMEOUT).catch((it) => it)
   expect(error).toEqual(
-    new Error(`command "fail" failed with an internal error; see the replicas' warnings`)
+    new Error(`command "fail" failed with an internal error; see the replicas' logs`)
   )
   expect(error).not.toHaveProperty("cause")
   await eventually(() => expect(warnings.join()).toMatch(LOGGED))

@@ -79,7 +79,7 @@ it("an unexpected error's message is logged but not stored, as it may vary by ho
   const { failure } = node.book("", 0)
   assert.strictEqual(
     failure?.message,
-    `command "book" failed with an internal error; see the replicas' warnings`
+    `command "book" failed with an internal error; see the replicas' logs`
   )
   assert.match(
     node.warnings[0]!,
