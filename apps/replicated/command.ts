@@ -107,9 +107,10 @@ export const validateSync = (command: WithSchema, input: unknown): unknown => {
 }
 
 /**
- * Returns whether the command's schema rejects or drops unknown fields. Such a schema knows every
- * field of an input that it has accepted. Standard Schema has no introspection, so this function
- * tries the encoded input with one more field. An asynchronous schema is assumed to reject it.
+ * Returns whether the command's schema rejects or drops unknown fields. If such a schema accepts an
+ * input, it declares all of the input's fields. Standard Schema has no introspection, so this
+ * function validates a copy of the input that has one extra field. An asynchronous schema is
+ * assumed to reject it.
  */
 export const declaresFields = (command: object, input: Uint8Array): boolean => {
   if (!hasSchema(command)) return false
@@ -156,7 +157,7 @@ const encodeInput = (input: unknown): Uint8Array => {
   }
 }
 
-/** Drops what is specific to a schema library, such as the invalid values themselves. */
+/** Omits the properties that are specific to a schema library, such as the invalid value. */
 const normalizeIssue = ({ message, path = [] }: Issue): ValidationIssue => ({
   path: Array.from(path, (part) => {
     const key = typeof part === "object" ? part.key : part

@@ -45,7 +45,7 @@ const getOutcome = (error: unknown): Outcome => {
   return error instanceof OutcomeUnknownError ? "unknown" : "failed"
 }
 
-/** The label of commands that this process does not define, whose names a client can choose. */
+/** The label for commands that this process does not define, as a client can send any name. */
 const OTHER = "_OTHER"
 /** The maximum number of commands that get their own label in a client without a definition. */
 const COMMANDS_MAX = 256

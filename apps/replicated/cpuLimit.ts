@@ -124,7 +124,8 @@ export type Attempt = "first" | "retry" | "again"
  * Enforces the limit at a leader, and decides which commands run under the watchdog.
  *
  * An endless command can block the leader of a healthy group, which the group tolerates. Later
- * leaders watch every command until that replica responds again, so retries cannot block them too.
+ * leaders run every command under the watchdog until that replica responds again, so that retries
+ * cannot block them too.
  */
 export class CpuLimiter {
   /** False once every member has responded since this replica became the leader. */
@@ -138,8 +139,8 @@ export class CpuLimiter {
   }
 
   readonly run = <A>(name: string, run: () => A, attempt: Attempt): A => {
-    // After a lost entry, all pending commands run again. They have terminated before, and
-    // watching all of them could stall the leader until it is deposed.
+    // After a lost entry, all pending commands run again. Each of them has already returned once,
+    // and a watchdog for each could stall the leader until it is deposed.
     const mayBeEndless =
       attempt === "retry" ||
       (attempt === "first" && (this.mayHaveBlockedPeer || this.offenders.has(name)))

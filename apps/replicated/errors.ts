@@ -2,7 +2,8 @@
  * The errors of a replicated service, and the wire form of a command's error.
  *
  * Invariant: a command's caller receives an error that {@link toError} has built from a
- * {@link Failure}, even in the leader's process. The error thus cannot depend on who is the leader.
+ * {@link Failure}, even in the leader's process. The error thus cannot depend on which replica is
+ * the leader.
  */
 import { type Code, HTTP_STATUS } from "../../src/base/errorCode.ts"
 import { decodeState, encodeState } from "../../src/state/stateCodec.ts"
@@ -97,7 +98,7 @@ const CODE_BY_HTTP_STATUS: { readonly [status: number]: Code } = {
 export class HistoryExpiredError extends Error {}
 
 /**
- * The error for a call that timed out or was cut short before its result arrived. The command may
+ * The error for a call that timed out or was interrupted before its result arrived. The command may
  * have been executed, or may be executed later. To retry safely, pass the same idempotency key with
  * every attempt.
  *
@@ -222,7 +223,7 @@ const findType = (error: object, classes: ErrorClasses): string | undefined => {
   return type ?? findType(prototype, classes)
 }
 
-/** Builds the error that a caller receives. If its class is unknown, only its `name` shows it. */
+/** Builds the error that a caller receives. An undeclared class is preserved only as `name`. */
 export const toError = (failure: Failure, classes: ErrorClasses | undefined): Error => {
   const { message, statusCode, code, type, fields } = failure
   if (statusCode === 0) return new Error(message)

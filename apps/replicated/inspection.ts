@@ -33,7 +33,7 @@ export interface InspectionOptions {
   readonly address: string
   /** Returns the group's current configuration. */
   readonly group: () => Pick<GroupConfig, "nodes" | "stateBytesMax">
-  /** Shared with the resets of remote clients, so that both together respect its limit. */
+  /** Shared with the resets of remote clients, so that one limit covers both. */
   readonly throttle: Throttle
   /** Restricts access to this key and to operators. If unset, any connected client has access. */
   readonly ownerKey?: Uint8Array | undefined

@@ -20,7 +20,7 @@ export interface ServiceLogger {
   readonly info: (fields: LogFields, message: string) => void
   /** Receives conditions that may need an operator, such as an unreachable peer. */
   readonly warn: (fields: LogFields, message: string) => void
-  /** Receives the exceptions of commands, and the failure that halts a replica. */
+  /** Receives the exceptions that commands throw, and the failure that halts a replica. */
   readonly error: (fields: LogFields, message: string) => void
 }
 type LogFields = { readonly [field: string]: unknown }
@@ -82,7 +82,7 @@ export const formatEntry = (fields: LogFields, message: string): string => {
 /** The number of recent lines that are remembered in order to suppress repeats. */
 const REMEMBERED_MAX = 256
 
-/** A line is not repeated within this time. An event that recurs later is worth a new warning. */
+/** A line is not repeated within this time. An event that recurs later causes a new warning. */
 const SUPPRESS_MS = 60_000
 
 /** Returns a function that emits process warnings, and suppresses recent repeats. */

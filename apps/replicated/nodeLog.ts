@@ -58,7 +58,7 @@ export const makeStatusReporter = (log: Log): ((status: MemberStatus) => void) =
       log.warn("leader lost: no leader has been elected; check that a quorum is running", {
         reason: "no leader"
       })
-    // A leader that keeps its role in a new membership is not news.
+    // Do not report a leader that keeps its role in a new membership.
     if (leader === 0 || leader === previous?.leader) return
     const isReplacement = lastLeader !== 0 && lastLeader !== leader
     const change = isReplacement ? `replaced node ${lastLeader}` : "is the leader"

@@ -626,7 +626,7 @@ export class ServiceReplica<State> {
     }
   }
 
-  /** Whether this replica has a state that it understands, and is not shutting down. */
+  /** Whether this replica has a state whose version it supports, and is not shutting down. */
   get isServing(): boolean {
     const { version } = this.machine
     return version > 0 && version <= this.program.version && !this.isDraining && !this.closed

@@ -93,8 +93,8 @@ export interface Definition<State, C extends Commands<State>, Previous = never, 
   readonly commands: C
   /**
    * The subclasses of `RejectedError` that the commands throw, such as `{ RoomFull }`. Every caller
-   * then receives an instance of the same class. Its constructor does not run again, so it must
-   * not have private fields.
+   * then receives an instance of the same class. The constructor does not run for the caller's
+   * instance, so the class must not have private fields.
    */
   readonly errors?: ErrorClasses
   /**
@@ -153,7 +153,10 @@ export type Replica<State, C> = { readonly [Name in keyof C]: Call<C[Name]> } & 
    * frozen.
    */
   readonly state: ReadOnly<State>
-  /** The active version, to which `state` belongs. Only `finalizeUpgrade` changes it. */
+  /**
+   * The active version of the service, which is the version of `state`. Only `finalizeUpgrade`
+   * changes it.
+   */
   readonly version: number
   /** The log index of the last command that `state` reflects. */
   readonly index: number
@@ -202,8 +205,8 @@ export type Replica<State, C> = { readonly [Name in keyof C]: Call<C[Name]> } & 
    * fencing token to its commands: `node.book(input, { fencingToken })`. They are rejected once
    * leadership has moved.
    *
-   * @returns a promise that resolves once the job has returned after `stop` or after
-   * `options.signal` has aborted, or rejects with the job's error
+   * @returns a promise that stays pending until you call `stop` or abort `options.signal`, and then
+   * resolves once the job has returned. If the job throws, the promise rejects with its error.
    */
   readonly whileLeader: (
     job: (signal: AbortSignal, fencingToken: number) => Promise<unknown>,

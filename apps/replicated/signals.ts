@@ -23,7 +23,8 @@ export interface ReadOptions extends WaitOptions {
 /** The options of the change feed. */
 export interface ChangesOptions extends WaitOptions {
   /**
-   * The `position` of the last event that you processed, or 0 to start with the first command.
+   * The `position` of the last event that you processed, or 0 to start with the first command. Pass
+   * an empty string to start with a `reset` event that contains the current state.
    * @defaultValue the current position
    */
   readonly after?: string | 0 | undefined
@@ -40,7 +41,7 @@ export const raceSignal = <A>(promise: Promise<A>, signal: AbortSignal | undefin
   return raced.promise.finally(() => signal.removeEventListener("abort", abort))
 }
 
-/** The callers that are waiting for an event. Unlike a promise, it forgets canceled callers. */
+/** The callers that are waiting for an event. Unlike a promise, it releases canceled callers. */
 export class Waiters<A = void> {
   private readonly waiting = new Set<PromiseWithResolvers<A>>()
 

@@ -25,7 +25,7 @@ export interface ReplicaTlsFiles extends DialTlsFiles {
   readonly key: string
   /**
    * The path of a separate CA that issues the certificates of remote clients. Such a certificate
-   * can only execute commands and read the change feed.
+   * only permits executing commands and reading the change feed.
    * @defaultValue none, so that only certificates from `ca` are accepted
    */
   readonly clientCa?: string | undefined

@@ -4,9 +4,9 @@
  * Until that step, every replica runs the previous version's code on the unmigrated state (see
  * versions.ts). Finalization checks that the replicas have the new program, pauses commands with a
  * log entry, runs the migration, and resumes commands with another entry. The pause keeps the state
- * from changing under the migration, which therefore runs only once. It has a deadline, so a
- * replica that crashes cannot block the group. The two modes differ in who writes these entries:
- * see crash/migration.ts and byzantine/votes.ts.
+ * from changing while the migration is running, so the migration runs only once. The pause has a
+ * deadline, so a replica that crashes cannot block the group. The two modes differ in who writes
+ * these entries: see crash/migration.ts and byzantine/votes.ts.
  *
  * Invariant: once a group has a state, only finalization changes the state's version.
  */
@@ -31,8 +31,8 @@ export interface UpgradeStatus {
   /** The active version, which is the new version once the upgrade is finalized. */
   readonly version: number
   /**
-   * In Byzantine mode, the addresses of the replicas that have not voted for the upgrade, while it
-   * lacks a quorum. The array is empty once the upgrade is finalized.
+   * In Byzantine mode, the addresses of the replicas that have not yet voted for the upgrade. The
+   * array is empty once the upgrade is finalized.
    */
   readonly waitingFor: ReadonlyArray<string>
 }
@@ -50,8 +50,8 @@ export interface MemberVersion {
 }
 
 /**
- * Makes the replica's own version the active version, or votes for that. Resolves with the
- * addresses of the replicas whose votes are missing.
+ * Makes the replica's own version the active version, or in Byzantine mode votes to do so. Resolves
+ * with the addresses of the replicas whose votes are missing.
  * @param catchUp brings the replica up to date, and rejects once the finalization has timed out
  */
 export type CommitUpgrade = (catchUp: () => Promise<void>) => Promise<ReadonlyArray<string>>

@@ -260,7 +260,7 @@ export const migrateBox = (program: Program<any>, machine: Machine<unknown>): Bo
   let box = flushPatches(machine)
   for (let next = machine.version + 1; next <= program.version; next++) {
     const { migrate, initial, previous } = getProgram(program, next)
-    // A mismatch that the old version also lived with must not block the upgrade forever.
+    // A mismatch that already existed in the old version must not block the upgrade.
     const inherited = findShapeMismatches(previous!.initial(), box.state)
     box = runInBox(box, (old, draft) => {
       draft.state = migrate!(old) ?? old

@@ -11,7 +11,7 @@ export const copyFields = (object: object): object =>
   Object.fromEntries(Object.entries(object).map(([key, item]) => [key, toPrintable(item)]))
 
 /**
- * Hides that a state's objects have no prototype, which Node.js would note before each object. The
+ * Prevents Node.js from printing `[Object: null prototype]` before each of a state's objects. The
  * conversion is lazy, so it stops at the depth that is printed.
  */
 export const toPrintable = (value: unknown): unknown => {

@@ -30,8 +30,8 @@ export const CLIENT_KEY = Command.make(
   withHelp({
     summary: "Print the key with which remote clients call a replicated service.",
     details: `The key is derived from the first secret in QUORATE_SECRET, and is valid while the
-replicas accept that secret. It can only execute commands and read the change feed. Pass it to
-connect as "clientKey", or set QUORATE_CLIENT_KEY.`,
+replicas accept that secret. It only permits executing commands and reading the change feed.
+Pass it to connect() as "clientKey", or set QUORATE_CLIENT_KEY.`,
     examples: ["quorate client-key"]
   })
 )

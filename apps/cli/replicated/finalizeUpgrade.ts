@@ -15,7 +15,7 @@ import { toHandler } from "../command.ts"
 import { AUTHENTICATION_HELP, checkAddress, ENDPOINT_HELP, resolveDialTls } from "../dialReplica.ts"
 import { describeError, findNodeId, SOURCE_FLAGS, type SourceFlags } from "./source.ts"
 
-/** This exceeds the replica's own timeout, whose error says more. */
+/** Exceeds the replica's own timeout, because the replica's error is more informative. */
 const TIMEOUT_MS = FINALIZE_TIMEOUT_MS + 5_000
 
 export const FINALIZE_UPGRADE = Command.make(

@@ -83,7 +83,7 @@ export const isTransient = (error: { readonly _tag: string }): error is CallErro
 const LEASE_READ_TIMEOUT_MS = 500
 /**
  * Like {@link read}, but served by the leader alone while it holds a lease. The read is
- * linearizable unless a machine is suspended or the clocks' rates differ by a third.
+ * linearizable unless a machine is suspended or the nodes' clock rates differ by 33% or more.
  */
 export const readLeased = (command: CommandInit) =>
   client

@@ -58,7 +58,7 @@ export const findMismatch = (
   const command = findCommand(program, name)
   if (command === undefined) return `unknown command ${quote(name)}`
   const field = request.fields.find((field) => !mentionsField(command, field))
-  // A schema that lists its fields knows them, whether or not the command mentions them.
+  // A field that the schema declares is known, even if the command's code never mentions it.
   const isDeclared = () =>
     runDeterministic(request.timeMs, "", () => declaresFields(command, request.input))
   if (field !== undefined && !isDeclared())

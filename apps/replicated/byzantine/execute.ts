@@ -83,7 +83,8 @@ export const executeByzantine = <State>(
       const problem = findMismatch(program, request, warn)
       return problem && `${problem}; upgrade every replica first`
     },
-    // A vote creates the state, because the program that replays the log may have another version.
+    // The group votes on the version of its initial state, because a replica may replay the log
+    // with a different version of the program.
     initial: makeMachine,
     apply: (machine, request, { timeMs, stateBytesMax, clientKey, memberKeys }) => {
       machine.timeMs = Math.max(machine.timeMs, timeMs)

@@ -110,7 +110,7 @@ export const joinByzantineGroup = async <State>(
       `replica state diverged after ${commands.join(", ")}: commands must be deterministic; ` +
         'test them with checkReplicated and faults: "byzantine"'
     )
-  // Until it is ready, the replica is replaying old commands, whose telemetry is not new.
+  // Until it is ready, the replica is replaying old commands, which it must not report again.
   const observe: ExecutionObserver = (request, run, getError) =>
     isReady && program.observe ? program.observe(request, run, getError) : run()
   const stateMachine = executeByzantine(

@@ -7,11 +7,11 @@
  * 2. Each operator's `finalizeUpgrade` votes for a later version. A quorum pauses commands.
  * 3. During the pause, each replica runs the migration and votes for the checksum of the new state.
  *    A quorum commits the migration. If no checksum can win, or if the pause expires, the old
- *    version resumes. In either case, the next round is of the second kind again.
+ *    version resumes. In either case, voting returns to step 2.
  *
- * Invariant: the log alone determines the active version. The third kind of round ensures this. If
- * a migration's outcome depended on the replica's own code, an old program could not replay the log
- * past a failed migration, and a corrected program would diverge there.
+ * Invariant: the log alone determines the active version. Step 3 ensures this. If a migration's
+ * outcome depended on the replica's own code, an old program could not replay the log past a failed
+ * migration, and a corrected program would diverge there.
  */
 import { crc32c } from "../../../src/base/crc32c.ts"
 import type { MemberKeys } from "../../../src/quorum/memberKeys.ts"
@@ -112,7 +112,7 @@ const commit = (program: Program<any>, machine: Machine<unknown>, agreed: number
 }
 
 type Migration = Required<Pick<Entry, "patches" | "stateBytes">> & { readonly checksum: number }
-/** Keeps the result of a migration from the replica's vote until the end of the round. */
+/** Caches a migration's result between the replica's vote and the end of the round. */
 const migrations = new WeakMap<Voting, Migration>()
 
 /**
@@ -133,7 +133,7 @@ export const runMigration = (
   )
   const patches = diffStates(before.state, after)
   const stateBytes = checkNewSize(before, after, patches, stateBytesMax)
-  // The checksum only has to reveal accidents, because a Byzantine replica can vote for any value.
+  // The checksum need not be cryptographic, because a Byzantine replica can vote for any value.
   let checksum = 0
   for (const piece of encodeSteps(after.state)) checksum = crc32c(piece, 0, piece.length, checksum)
   const migration = { patches, stateBytes, checksum: checksum === NO_VALUE ? 1 : checksum }

@@ -3,7 +3,7 @@
  * messages, so the n-th message is accepted once enough replicas have sent it as their n-th.
  *
  * Invariant: each replica has at most one message buffered. A replica's stream is not read past a
- * message until that position has been accepted, so a faulty replica cannot exhaust the memory.
+ * message until that position has been accepted, so a faulty replica cannot exhaust memory.
  */
 import type { NodeId } from "../../../src/base/NodeId.ts"
 import type { Collector } from "../../../src/quorum/Policy.ts"

@@ -33,7 +33,7 @@ export interface ByzantineChannelOptions {
   readonly getClient: () => Promise<ClientsClient>
 }
 
-/** A learner's quorums define whom it trusts. Without learners, f + 1 replicas suffice. */
+/** A learner trusts only its own quorums. Without learners, f + 1 replicas suffice. */
 const TRUSTED = {
   quorum: (system: QuorumSystem) =>
     system.learners === undefined ? system.oneCorrect : system.quorum

@@ -37,7 +37,7 @@ export type Reply = { readonly index?: number } & (
 
 /**
  * `locate` and `openFeed` throw `RejectedError` if the client is misconfigured, for example because
- * the group refuses its credential. After any other error, the caller should retry.
+ * the group rejects its credential. After any other error, the caller should retry.
  */
 export interface Channel {
   /** False if `locate` must succeed before the next attempt. */
@@ -51,7 +51,7 @@ export interface Channel {
   readonly close: () => Promise<void>
 }
 
-/** The time for which a replica works on one request of a client in crash mode. */
+/** The maximum time that a replica spends on one client request in crash mode. */
 export const ATTEMPT_TIMEOUT_MS = 3_000
 
 /** @throws RejectedError if the client has reached a different service */

@@ -35,11 +35,11 @@ export type ServiceClient<State, C> = {
   readonly [Name in keyof C]: Call<C[Name], Omit<CallOptions, "fencingToken">>
 } & {
   /**
-   * Yields each committed command and its result, in log order, and resumes by itself after a
+   * Yields each committed command and its result, in log order, and resumes automatically after a
    * failure. If the feed cannot continue from a position, it yields the whole state as a `reset`
    * event. The iteration ends when `signal` aborts or the client is closed.
    *
-   * @throws RejectedError if the group refuses the client, or if 64 feeds are already open
+   * @throws RejectedError if the group rejects the client, or if 64 feeds are already open
    */
   readonly changes: (options?: ChangesOptions) => AsyncGenerator<CommandEvent<State, C>, void>
   /** Returns the metrics of this client's calls in the Prometheus text format. */
@@ -49,8 +49,9 @@ export type ServiceClient<State, C> = {
 }
 
 /**
- * Connects to a service of which you have only the type, so that the caller does not load the
- * service's code. The replicas validate the input. If you have the service, call its `connect`.
+ * Creates a remote client from a service's type alone, so that the calling process does not load
+ * the service's code. The replicas validate the input. If you can import the service itself, call
+ * its `connect` method instead.
  *
  * @typeParam Service the type of the service, as in `typeof counter`
  * @throws TypeError if the options are invalid
@@ -141,7 +142,7 @@ const loadCredential = (
   const text = security ? undefined : (clientKey || process.env["QUORATE_CLIENT_KEY"])?.trim()
   const hint = "print the key with: npx quorate client-key"
   if (text) {
-    // This also refuses the replicas' secret, which would let the client act as a replica.
+    // This also rejects the replicas' secret, which would let the client act as a replica.
     if (!/^client-[0-9a-f]{64}$/.test(text)) throw new TypeError(`invalid "clientKey": ${hint}`)
     const dial = { shared: parseClientKey(text) }
     return () => dial
@@ -150,7 +151,7 @@ const loadCredential = (
   throw new TypeError(`missing "clientKey", "tls" or security: "plaintext"; ${hint}`)
 }
 
-/** Returns a function that rereads the files from time to time, so that it finds renewed files. */
+/** Returns a function that rereads the files periodically, to pick up renewed certificates. */
 const loadCertificates = (files: NonNullable<CrashConnectOptions["tls"]>): (() => DialTls) => {
   const missing = (["ca", "cert", "key"] as const).find((file) => !files[file])
   if (missing !== undefined)

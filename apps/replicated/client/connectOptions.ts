@@ -23,7 +23,10 @@ export interface CrashConnectOptions {
    * @defaultValue the environment variable `QUORATE_CLIENT_KEY`
    */
   readonly clientKey?: string | undefined
-  /** The paths of the client's PEM files, if the replicas use `tls`. Renewals are reloaded. */
+  /**
+   * The paths of the client's PEM files, if the replicas use `tls`. Renewed files are reloaded
+   * automatically.
+   */
   readonly tls?:
     | {
         /** The CA that issued the replicas' certificates. */
@@ -63,7 +66,7 @@ export interface ByzantineConnectOptions {
   readonly nodes?: undefined
 }
 
-/** What a client that has only the type of a service needs to know from its definition. */
+/** The parts of a service's definition that `connect` needs when it has only the service's type. */
 export interface ServiceIdentity {
   /** The `name` of the service. */
   readonly name: string

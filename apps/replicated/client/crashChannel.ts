@@ -1,9 +1,9 @@
 /**
  * Connects a remote client to a group in crash mode, with standard Connect calls.
  *
- * The client uses one replica at a time. Any replica will do, because a follower forwards commands
- * to the leader. The client moves to the leader to save that hop, and after a failure it moves to
- * the first replica that proves that it can reach a quorum.
+ * The client uses one replica at a time. Any replica can serve it, because a follower forwards
+ * commands to the leader. The client moves to the leader to save that hop, and after a failure it
+ * moves to the first replica that confirms that it can reach a quorum.
  *
  * Invariant: an attempt is sent only over a connection on which `Describe` has succeeded. A replica
  * that is down, or that belongs to another service, thus never puts the outcome of a call in doubt.
@@ -35,7 +35,7 @@ export interface CrashChannelOptions {
 /** Exceeds the replica's own timeout, so that the client rarely has to cancel a request. */
 const TIMEOUT_MS = ATTEMPT_TIMEOUT_MS + 500
 const CONNECTION_IDLE_MS = 30_000
-/** The minimum time between two tries to move to the leader, which may be unreachable from here. */
+/** The minimum interval between attempts to move to the leader, which may be unreachable. */
 const FOLLOW_INTERVAL_MS = 1_000
 
 type Loaded = Awaited<ReturnType<typeof loadClient>>
@@ -86,7 +86,7 @@ export class CrashChannel implements Channel {
     }
   }
 
-  /** @throws RejectedError if the replica refuses the credential or runs another service */
+  /** @throws RejectedError if the replica rejects the credential or runs a different service */
   private async describe(address: string) {
     const loaded = await loadClient()
     if (this.isClosed) throw new Error("client is closed")

@@ -3,7 +3,7 @@
  *
  * All attempts of a call share a random ID, by which the group deduplicates them while the call is
  * in its bounded history. Each attempt also carries `sinceIndex`, an index at which the call had
- * not been executed. The group refuses an attempt whose `sinceIndex` has left the history.
+ * not been executed. The group rejects an attempt whose `sinceIndex` has left the history.
  *
  * A call is *in doubt* once an attempt has ended without a response, because the network or a slow
  * replica can deliver that attempt at any later time.
@@ -122,7 +122,7 @@ export class RemoteClient {
         })
       signal.throwIfAborted()
       if (!isInDoubt) sinceIndex = this.latest.index
-      // An aborted call lets its attempt finish, because replicas limit the rate of cancellations.
+      // An aborted call does not cancel its attempt, because replicas rate-limit cancellations.
       const reply = await this.channel
         .execute({ ...call, sinceIndex, isRetry: isInDoubt })
         .catch((error) => void (this.problem = getErrorMessage(error)))
@@ -144,7 +144,7 @@ export class RemoteClient {
     this.problem = ""
   }
 
-  /** Tries to reach the group once, after a backoff. Concurrent callers share the try. */
+  /** Makes one attempt to reach the group, after a backoff. Concurrent callers share it. */
   private readonly locate = shareNextCall(async (): Promise<Location | undefined> => {
     const { signal } = this.closing
     try {

@@ -62,7 +62,7 @@ export const serveClients = <State>(
     return { service, index: BigInt(replica.index), position: replica.position, addresses }
   }
   const findSnapshot = async (index: number, signal: AbortSignal): Promise<Snapshot> => {
-    // The client chooses the index, so wait for the group's latest entry instead.
+    // The client's index may never be reached, so wait only for the group's latest entry.
     if (snapshots !== undefined && replica.index < index) await replica.catchUp(signal)
     if (snapshots === undefined || replica.index === index)
       return { index: replica.index, position: replica.position, state: replica.state }
@@ -164,7 +164,7 @@ const checkCommand = async <State>(
   }
 }
 
-/** Lists the commands after a position. It leaves the choice of a reset's state to the client. */
+/** Yields the commands after a position. At a gap it stops, and the client requests a reset. */
 async function* listChanges<State>(
   replica: ServiceReplica<State>,
   after: string,

@@ -14,7 +14,7 @@ import type { Location } from "./channel.ts"
 /** The call ID of the no-op that makes the replicas keep a snapshot. */
 export const SNAPSHOT_MARKER = "snapshot"
 
-/** A further snapshot replaces the oldest, whose client then commits another marker. */
+/** Beyond this limit, the oldest snapshot is evicted, and its client commits another marker. */
 const SNAPSHOTS_MAX = 64
 const SNAPSHOT_TTL_MS = 10_000
 

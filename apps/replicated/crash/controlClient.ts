@@ -1,4 +1,4 @@
-/** What the control plane and remote clients need from Connect. They import it on first use. */
+/** The parts of Connect that the control plane and remote clients load on first use. */
 import type { DescService } from "@bufbuild/protobuf"
 import { type Client, createClient } from "@connectrpc/connect"
 import { makeRpcTransport } from "../../../src/platform-node/http2/controlTransport.ts"

@@ -1,7 +1,7 @@
 /**
- * The steps of a rolling upgrade, as an indecisive operator might take them: deploying the new
- * version, rolling it back, and finalizing it too early, too often, or with a fault in the middle.
- * The schedule mixes these steps with all other faults, and versionObserver.ts checks their effect.
+ * The steps of a rolling upgrade, including an operator's mistakes: deploying the new version,
+ * rolling it back, and finalizing it too early, too often, or with a fault in the middle. The
+ * schedule mixes these steps with all other faults, and versionObserver.ts checks their effect.
  */
 import type { Prng } from "../../../src/base/prng.ts"
 import { OutcomeUnknownError, RejectedError } from "../errors.ts"
@@ -21,7 +21,7 @@ export interface UpgradeContext {
   readonly random: Prng
   /** Adds a line to the schedule that a failure prints. */
   readonly log: (line: string) => void
-  /** Counts a situation, so that a campaign can show how often its runs have reached it. */
+  /** Records that the run has covered a scenario, for the coverage report. */
   readonly reach: (situation: string) => void
 }
 
@@ -51,7 +51,7 @@ const deploy = async (
     const release = random.chance(700) ? await replica.stop() : replica.kill()
     replica.service = service
     release()
-    // If the old version is too old, the supervisor returns to the new one (see replica.ts).
+    // If the upgrade is final, the supervisor in replica.ts restarts it with the new version.
     await cluster.ready([replica])
     if (!isRollback) return reach("upgrade of a replica")
     if (replica.service !== previous) return reach("rollback, rejected after finalization")

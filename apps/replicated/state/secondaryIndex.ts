@@ -103,7 +103,7 @@ export const indexBy = <Value>(
     // A command's draft of the table can still change, so only the draft's base is cached.
     const { base } = table
     if (base !== undefined) {
-      // A new leader must first build the index, which says nothing about the command's cost.
+      // A new leader must first build the index, and that work must not count against the command.
       const baseKeys = excludeFromLimit(() => keysOf(base, "commands"))
       return keysAfter(baseKeys, base, table)
     }
