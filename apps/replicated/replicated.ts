@@ -265,7 +265,7 @@ const RESERVED_NAMES: ReadonlyArray<string> = [
 export interface ReplicatedService<State, C extends Commands<State>, Older = never> {
   /** The definition that was passed to {@link replicated}. */
   readonly definition: Definition<State, C, never, Older>
-  /** The commands and the migration, which a later version needs as its `previous`. */
+  /** The code of this version, which a later version runs until its upgrade is finalized. */
   readonly program: TypedProgram<State, C>
   /**
    * Starts a replica in this process, and resolves once it has joined the group. It waits for the

@@ -52,7 +52,7 @@ interface CommonOptions {
   /**
    * Receives everything that the replica logs. Pass a pino logger or `console`. Leader changes and
    * membership changes have the level `info`, problems such as an unreachable peer have the level
-   * `warn`, and the exceptions of commands have the level `error`.
+   * `warn`, and exceptions that commands throw have the level `error`.
    * @defaultValue warnings and errors go to `process.emitWarning`
    */
   readonly logger?: ServiceLogger | undefined
@@ -103,8 +103,9 @@ interface SecretStartOptions extends CrashOptions {
 interface TlsStartOptions extends CrashOptions {
   /**
    * Enables mutual TLS 1.3 between the replicas, which then reject any peer without a certificate
-   * issued by `ca`. Renewed files are reloaded without a restart. Set it on all replicas or on
-   * none. In Byzantine mode, set `"security": "encrypted"` in the group file instead.
+   * issued by `ca`. To admit remote clients, also set `clientCa`. Renewed files are reloaded
+   * without a restart. Set it on all replicas or on none. In Byzantine mode, set
+   * `"security": "encrypted"` in the group file instead.
    */
   readonly tls?: ReplicaTlsFiles | undefined
   readonly secret?: undefined
