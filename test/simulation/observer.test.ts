@@ -4,7 +4,7 @@ import type { AnyService, ReplicaProcess } from "../../apps/replicated/simulatio
 import { Scheduler, SimProcess } from "../../apps/replicated/simulation/scheduler.ts"
 import { VersionObserver } from "../../apps/replicated/simulation/versionObserver.ts"
 
-const service = {} as AnyService
+const service = { program: { version: 1 } } as AnyService
 
 /** Returns the violation that the observer finds in scripted replicas. */
 const findViolation = async (

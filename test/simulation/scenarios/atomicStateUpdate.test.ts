@@ -195,10 +195,9 @@ describe("an exception between two writes to the state", () => {
     expect(nodes.halted).toEqual(['1: "evolve" of p threw: Error: between the two'])
     ask(nodes, 3, "read", {})
     expect(nodes.answers()).toEqual([])
-    // The record is durable, so a restart throws again.
+    // The record is durable, so a restart fails for the same reason.
     nodes.crash(1)
-    nodes.open(1)
-    expect(nodes.halted).toHaveLength(2)
+    expect(nodes.open(1)?.reason).toBe('"evolve" of p threw: Error: between the two')
   })
 
   it.each(Array.from({ length: 12 }, (_, i) => i))(
