@@ -47,6 +47,8 @@ interface Volatile {
   requestedView: number
   /** The position of this node's last proposal, and the last proposed call and its height. */
   proposed: { height: number; view: number; call: number; callHeight: number }
+  /** The highest view in which a proposal from this node has committed a block of that view. */
+  settledView: number
   /** A checkpoint that was ahead of this node when peers announced it, and those peers. */
   offered: { state: Snapshot; from: Array<number> } | undefined
 }
@@ -167,6 +169,7 @@ export const HotStuffNode = HotStuff.protocol(
     volatile: (): Volatile => ({
       requestedView: 0,
       proposed: { height: 0, view: 0, call: 0, callHeight: 0 },
+      settledView: 0,
       offered: undefined
     }),
     record: RecordSchema,
@@ -221,10 +224,13 @@ export const HotStuffNode = HotStuff.protocol(
     },
     // onBeat: propose once the previous block has a QC. Empty blocks commit the blocks below them.
     onTurnEnd: ({ state, self, system, lanes, calls, bodyBytesMax, update, forward, wait }) => {
-      const { view, high, proposed } = state
+      const { view, high, proposed, settledView } = state
       const parent = getTip(high.chain!)
       const height = parent.height + 1
-      if (getLeader(view, system) !== self || calls.count === 0 || parent.view > view) return wait
+      if (getLeader(view, system) !== self || parent.view > view) return wait
+      // A faulty leader may have committed a call on only some nodes. Its successor therefore
+      // commits a block even if it has no pending calls, which commits all earlier blocks too.
+      if (calls.count === 0 && settledView === view) return wait
       if (!isAbove({ view, height }, proposed) || height > lanes.blocks.last) return wait
       // A call that outlives its block's height is proposed again. A late QC has abandoned that
       // block, or the engine has dropped it in favor of the block from before a restart.
@@ -235,6 +241,7 @@ export const HotStuffNode = HotStuff.protocol(
       const callHeight = requests.length > 0 ? height : proposed.callHeight
       return [
         update.proposed({ height, view, call: Math.max(before, last), callHeight }),
+        ...(high.chain!.blocks[2]?.view === view ? [update.settledView(view)] : []),
         forward.propose({ height, view, justify: high.certificate, requests })
       ]
     },

@@ -57,6 +57,21 @@ describe("bounded recovery", () => {
     expect([...views]).toEqual([0])
   })
 
+  it("needs one HotStuff view change if only the next leader has committed a call", () => {
+    const { recovery: _, ...options } = quiet("hotstuff")
+    const views = new Set<number>()
+    // Node 1 sends the block that commits the call only to node 2, which then has no pending calls.
+    const spec = mutateHandlers(options.spec, ["onTurnEnd"], ({ forward, ...context }, run) => {
+      views.add(context.state.view)
+      const propose = (block: { height: number; view: number }) =>
+        forward.propose(block, block.view === 0 && block.height === 4 ? { to: 2 } : {})
+      return run({ ...context, forward: { ...forward, propose } })
+    })
+    const faulty = { byzantine: [1], byzantineSpec: spec }
+    expect(simulate({ ...options, ...faulty, spec }).failure).toBeUndefined()
+    expect([...views]).toEqual([0, 1])
+  })
+
   it("holds for PBFT if a slow primary crashes and its successor is faulty too", () => {
     const options = quiet("pbft")
     // Node 2 replaces node 1 and then proposes only late calls, so the backoff stays up. Node 3
