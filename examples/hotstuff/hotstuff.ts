@@ -32,6 +32,8 @@ const BATCH = 256
 const WINDOW = 128
 /** The base interval at which a node checks that the leader is serving its calls. */
 const VIEW_TIMEOUT_MS = 1000
+/** A node that is behind a checkpoint fetches it after applying no blocks for this long. */
+const CATCH_UP_MS = VIEW_TIMEOUT_MS / 2
 
 interface State {
   view: number
@@ -57,7 +59,7 @@ interface Declared {
   readonly volatile: Volatile
   readonly record: typeof RecordSchema
   readonly lanes: "blocks" | "views" | "checkpoints"
-  readonly timers: "tick"
+  readonly timers: "tick" | "catchUp"
   readonly command: typeof CommandSchema
   readonly query: never
 }
@@ -133,9 +135,11 @@ const requestView = (
 /** Doubles the timeout for each view since the last certified block, up to 64 times the base. */
 const viewTimeoutMs = (view: number, { high }: Pick<State, "high">) =>
   VIEW_TIMEOUT_MS * 2 ** Math.max(0, Math.min(6, view - getTip(high.chain!).view))
+/** Returns true if a correct node has announced a checkpoint that this node has not reached. */
+const isBehind = ({ offered }: ReadOnly<Pick<Volatile, "offered">>, applied: number) =>
+  offered !== undefined && offered.state.index > applied
 /** The progress that a node observed on its previous tick. */
 interface Progress {
-  readonly applied: number
   /** The number of the oldest pending call, or 0 if there was none. */
   readonly call: number
   /** The total number of calls that had ended. */
@@ -143,7 +147,7 @@ interface Progress {
   /** If `ended` reaches this value while `call` is still pending, the leader is starving it. */
   readonly due: number
 }
-const NO_PROGRESS: Progress = { applied: 0, call: 0, ended: 0, due: 0 }
+const NO_PROGRESS: Progress = { call: 0, ended: 0, due: 0 }
 
 const decodeCommands = ({ requests }: ReadOnly<Block>) =>
   requests.flatMap((signed) => {
@@ -201,25 +205,31 @@ export const HotStuffNode = HotStuff.protocol(
       // The pacemaker, whose policy the paper leaves open. A node requests a view change if its
       // oldest call is still pending and the leader has either served no calls or served many
       // later ones. A leader that is merely busy serves calls in order, and is not replaced.
-      tick: ({ lanes, calls, fetch, setTimer, ...context }, before: Progress) => {
-        const { view, requestedView, offered } = context.state
-        const { applied } = lanes.blocks
+      tick: ({ lanes, calls, setTimer, ...context }, before: Progress) => {
+        const { view, requestedView } = context.state
         const { oldest, endedCount, count } = calls
         const call = oldest?.number ?? 0
         const isStillPending = call > 0 && call === before.call
         const due = isStillPending ? before.due : endedCount + 2 * count
         const nextTick = setTimer("tick", viewTimeoutMs(view, context.state), {
-          applied,
           call,
           ended: endedCount,
           due
         })
-        if (offered && offered.state.index > applied && applied === before.applied)
-          return [nextTick, fetch({ ...offered.state, from: offered.from })]
+        if (isBehind(context.state, lanes.blocks.applied)) return nextTick
         const isStarved = isStillPending && (endedCount === before.ended || endedCount >= due)
         return isStarved && requestedView <= view
           ? [nextTick, ...requestView(context, view + 1)]
           : nextTick
+      },
+      // This timer never backs off. A node that a faulty leader excludes sees no QC that would end
+      // its backoff, and the next leader may need its vote.
+      catchUp: ({ state, lanes, fetch, setTimer }, appliedBefore: number) => {
+        const { applied } = lanes.blocks
+        if (!isBehind(state, applied)) return []
+        const next = setTimer("catchUp", CATCH_UP_MS, applied)
+        const { state: snapshot, from } = state.offered!
+        return applied === appliedBefore ? [next, fetch({ ...snapshot, from })] : next
       }
     },
     // onBeat: propose once the previous block has a QC. Empty blocks commit the blocks below them.
@@ -331,10 +341,15 @@ export const HotStuffNode = HotStuff.protocol(
       index: () => 1,
       round: (m) => m.index,
       agreed: {
-        oneCorrect: ({ votes, lanes, update }) =>
-          votes.value.index > lanes.blocks.applied
-            ? update.offered({ state: votes.value, from: votes.matching.map(({ from }) => from) })
-            : [],
+        oneCorrect: ({ votes, state, lanes, update, setTimer }) => {
+          const { applied } = lanes.blocks
+          if (votes.value.index <= applied) return []
+          return [
+            update.offered({ state: votes.value, from: votes.matching.map(({ from }) => from) }),
+            // If this node was already behind, the timer is running and must not be postponed.
+            ...(isBehind(state, applied) ? [] : [setTimer("catchUp", CATCH_UP_MS, applied)])
+          ]
+        },
         quorum: ({ votes, lanes, setLowWatermark, wait }) =>
           votes.value.index > lanes.blocks.applied
             ? wait
