@@ -72,6 +72,22 @@ describe("bounded recovery", () => {
     expect([...views]).toEqual([0, 1])
   })
 
+  it("holds for HotStuff if the quorum needs a node that the failed leader has excluded", () => {
+    const options = quiet("hotstuff")
+    const byzantineSpec = mutateHandlers(options.spec, ["onTurnEnd"], (context, run) => {
+      const propose = (block: object) => context.forward.propose(block, { to: [1, 2, 3] })
+      return run({ ...context, forward: { ...context.forward, propose } })
+    })
+    // Each call takes four blocks. With this seed, node 4 misses almost a checkpoint interval.
+    const excluding = { byzantine: [1], byzantineSpec, callsPerClient: 11, seed: 1 }
+    const { failure, recovery } = simulate({ ...options, ...excluding })
+    expect(failure).toBeUndefined()
+    // Fetching the blocks exceeds the bound for a crash, so Byzantine faults need a larger bound.
+    const { timeoutMs, multiple } = RECOVERY_BOUNDS.hotstuff
+    const crashBoundMs = timeoutMs * multiple({ nodes: 4, faulty: 1, alreadyFaulty: 0 })
+    expect(recovery?.latencyMs).toBeGreaterThan(crashBoundMs)
+  })
+
   it("holds for PBFT if a slow primary crashes and its successor is faulty too", () => {
     const options = quiet("pbft")
     // Node 2 replaces node 1 and then proposes only late calls, so the backoff stays up. Node 3

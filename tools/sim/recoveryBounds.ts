@@ -55,10 +55,13 @@ export const RECOVERY_BOUNDS = {
     stableMs: 2_000
   },
   // A node asks for the next view when a call is pending at two consecutive checks. Each new leader
-  // gets twice as long.
+  // gets twice as long. A Byzantine leader can also withhold its blocks from a correct node, which
+  // must fetch them before it votes. That takes 0.8 timeouts: two ticks of 50 ms until the first
+  // request, and a round trip for each of up to 70 blocks since the last checkpoint.
   hotstuff: {
     timeoutMs: 1_000,
-    multiple: ({ faulty }) => sum(faulty, (view) => 2 * 2 ** view) + 0.25,
+    multiple: ({ faulty, alreadyFaulty }) =>
+      sum(faulty, (view) => 2 * 2 ** view) + (alreadyFaulty === 0 ? 0 : 0.8) + 0.25,
     stableMs: 2_000
   }
 } satisfies Record<string, RecoveryBound>
