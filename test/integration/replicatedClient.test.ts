@@ -184,6 +184,14 @@ describe("a remote client in crash mode", () => {
     await expect(client.changes({ after: 0 }).next()).rejects.toThrow(message)
   })
 
+  it("rejects the group file of a crash group, as a replica does", async () => {
+    const message = /invalid "group": .* in crash mode, set "nodes" instead/
+    expect(() => seats.connect({ group: group.groupFile })).toThrow(message)
+    group.makeKey(4)
+    const options = { group: group.groupFile, key: group.keyFile(4), dataDir: group.dataDir(4) }
+    await expect(seats.start(options)).rejects.toThrow(message)
+  })
+
   it("explains a timeout", async () => {
     const client = closing(seats.connect({ nodes: "127.0.0.1:1" }))
     await eventually(async () => {

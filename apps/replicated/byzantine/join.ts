@@ -242,6 +242,11 @@ const makeConsensus = (
 ) => {
   const parsed = parseGroup(ports.readJson(group), group)
   if (parsed instanceof GroupConfigError) throw parsed
+  if (parsed.faults !== "byzantine")
+    throw new TypeError(
+      `invalid "group": ${group} has "faults": "crash", but this option selects Byzantine mode; ` +
+        'in crash mode, set "nodes" instead'
+    )
   // PBFT has a single fault threshold, so it cannot express learners' differing trust assumptions.
   const { learners } = parsed.system
   const addresses = [...parsed.addresses.values()]
