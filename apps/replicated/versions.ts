@@ -9,7 +9,7 @@
  */
 
 import { isThenable } from "../../src/base/realm.ts"
-import { decodeState, encodeState } from "../../src/state/stateCodec.ts"
+import { decodeUnpacked, encodeState } from "../../src/state/stateCodec.ts"
 import { checkInput, declaresFields, hasSchema, validate } from "./command.ts"
 import { type ErrorClasses, RejectedError, serializeRejection } from "./errors.ts"
 import { digestSource, trackReads } from "./inputFields.ts"
@@ -108,10 +108,10 @@ export const makeInputReader = <State>(
   { name, input }: { readonly name: string; readonly input: Uint8Array }
 ): InputReader | Promise<InputReader> => {
   const command = findCommand(program, name)
-  if (command === undefined || !hasSchema(command)) return () => decodeState(input)
+  if (command === undefined || !hasSchema(command)) return () => decodeUnpacked(input)
   const valid = (output: unknown): InputReader => {
     const bytes = encodeState(output)
-    return () => decodeState(bytes)
+    return () => decodeUnpacked(bytes)
   }
   const invalid =
     (error: unknown): InputReader =>
@@ -121,7 +121,7 @@ export const makeInputReader = <State>(
         : error
     }
   try {
-    const output = validate(command, decodeState(input))
+    const output = validate(command, decodeUnpacked(input))
     return isThenable(output) ? output.then(valid).catch(invalid) : valid(output)
   } catch (error) {
     return invalid(error)
@@ -150,7 +150,7 @@ export const watchInput = <State>(
   validInput: unknown
 ) => {
   const { name } = request
-  const { input, unread } = trackReads(validInput, decodeState(request.input))
+  const { input, unread } = trackReads(validInput, decodeUnpacked(request.input))
   return {
     input,
     /** @throws RejectedError if the command has ignored a field */

@@ -577,8 +577,17 @@ const writeChild = (
  *
  * @throws NotSerializableError if the bytes are not a valid encoding
  */
-export const decodeState = (bytes: Uint8Array): unknown => {
-  const reader = new Reader()
+export const decodeState = (bytes: Uint8Array): unknown => decodeWith(new Reader(), bytes)
+
+/**
+ * Like {@link decodeState}, but never packs a table. Use it for untrusted values that may become
+ * part of a state, because packed entries are stored as they are, without further checks.
+ */
+export const decodeUnpacked = (bytes: Uint8Array): unknown =>
+  decodeWith(new UnpackedReader(), bytes)
+class UnpackedReader extends Reader {}
+
+const decodeWith = (reader: Reader, bytes: Uint8Array): unknown => {
   reader.set(bytes, 0, bytes.length)
   return requireEnd(reader, readValue(reader, 0))
 }
@@ -864,7 +873,7 @@ function* readTable(from: Reader, count: number, depth: number): Generator<numbe
     }
     const page = table.appendPage(entries)
     if (page === undefined) return from.fail()
-    if (count < PACKED_SIZE_MIN) continue
+    if (count < PACKED_SIZE_MIN || from instanceof UnpackedReader) continue
     // In valid input, a piece never ends inside an entry of a large table.
     if (from.bytes !== bytes) return from.fail()
     page.bytes = [bytes.slice(start, from.at)]

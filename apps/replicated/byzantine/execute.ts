@@ -12,7 +12,7 @@ import {
 } from "../../../gen/replicated/v1/replicated_pb.ts"
 import { toHex } from "../../../src/base/bytes.ts"
 import type { StateMachine } from "../../../src/runtime/protocol/StateMachine.ts"
-import { decodeState, EncodedValue } from "../../../src/state/stateCodec.ts"
+import { decodeUnpacked, EncodedValue } from "../../../src/state/stateCodec.ts"
 import { hasSchema, makeInputError, validateSync } from "../command.ts"
 import { formatUnknownEntry } from "../crash/entries.ts"
 import { runDeterministic } from "../deterministic.ts"
@@ -147,7 +147,7 @@ const executeCommand = <State>(
   let result: EncodedValue
   let watch: ReturnType<typeof watchInput> | undefined
   try {
-    const valid = revalidateInput(current, name, decodeState(input))
+    const valid = revalidateInput(current, name, decodeUnpacked(input))
     if (version > current.version) watch = watchInput(current, { name, input }, valid)
     const executed = runInBox(
       before.state,
