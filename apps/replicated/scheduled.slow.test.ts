@@ -1,5 +1,7 @@
 /** Tests scheduled commands. docs/services/commands.md shows the `theatre` service. */
 import { assert, it } from "vitest"
+import { encodeState } from "../../src/state/stateCodec.ts"
+import { FakeConsensus } from "../../test/support/harnesses/fakeConsensus.ts"
 import { replicated } from "./index.ts"
 import { runScheduler } from "./scheduled.ts"
 import { checkReplicated } from "./testing.ts"
@@ -95,4 +97,17 @@ it("runScheduler runs the other due commands when one command fails", async () =
   )
   assert.deepEqual(called, ["bill", "free"])
   assert.match(String(warnings), /^scheduled command failed: "bill": .*lacks this item/)
+})
+
+it("a Byzantine caller cannot suppress a scheduled call by using its ID in advance", async () => {
+  const group = new FakeConsensus("byzantine", theatre)
+  await group.call(1, "hold", "1A")
+  const { instance } = group.replica(1)
+  const dueMs = instance.state.holds["1A"]!
+  const release = () =>
+    instance.call("release", encodeState(undefined), {}, `due release ${dueMs} 0`)
+  await release().catch(() => {})
+  group.timeMs = dueMs
+  await release()
+  assert.isEmpty(Object.keys(instance.state.holds))
 })

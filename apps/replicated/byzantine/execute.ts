@@ -25,6 +25,7 @@ import {
   toFailure
 } from "../errors.ts"
 import { checkKey, computeExpiry, digestCall, isKeyed } from "../idempotency.ts"
+import { checkDueTime } from "../scheduled.ts"
 import { type Box, runInBox } from "../state/draft.ts"
 import { diffStates } from "../state/patches.ts"
 import { checkNewSize } from "../state/stateSize.ts"
@@ -105,6 +106,7 @@ export const executeByzantine = <State>(
         const problem = request.version === machine.version && findMismatch(program, request, warn)
         if (problem) throw new Error(formatUnknownEntry(problem))
         try {
+          checkDueTime(call, name, machine.timeMs)
           const execute = () => executeCommand(active, machine, request, stateBytesMax, warn)
           const run = () => runDeterministic(machine.timeMs, call, execute)
           const guarded = () => program.guard?.(name, run) ?? run()
