@@ -114,6 +114,18 @@ describe.each<{ added: string; old: Send; next: Send; input: object; reason: Reg
   })
 })
 
+it("a client cannot halt upgraded replicas by naming a variable of the old build", () => {
+  const old = makeService((state, e) => state.sent.push(e))
+  const previous = makeService((state, t) => state.sent.push(t))
+  const upgraded = replicated({ ...previous.definition, version: 2, previous, migrate: (it) => it })
+  const request = { ...makeRequest(old, "hi"), fields: ["e"] }
+  expect(makeReplica(old).validate!(request, false)).toBeUndefined()
+  const { initial, apply } = makeReplica(upgraded, previous.program)
+  const machine = initial()
+  apply(machine, request, ABOUT)
+  expect(getState(machine)).toEqual({ sent: ["hi"] })
+})
+
 describe.each(MODES)("a %s group whose replicas run the same code", (mode) => {
   it("accepts a field that the command reads only sometimes", async () => {
     const service = makeService(({ sent }, input) => input.isDraft || sent.push(input.to))

@@ -75,6 +75,20 @@ export const findMismatch = (
   }
 }
 
+/**
+ * Like {@link findMismatch}, but for a committed request, so a mismatch halts the replica.
+ *
+ * An upgraded program contains a new build of the previous version, in which a bundler may have
+ * renamed variables. The fields are not checked against that source text, because a client could
+ * otherwise list a variable of the old build, and halt every upgraded replica that replays the log.
+ */
+export const recheck: typeof findMismatch = (program, request, warn) =>
+  findMismatch(
+    program,
+    request.version === program.version ? request : { ...request, fields: [] },
+    warn
+  )
+
 const TEXT_MAX = 200
 const quote = (text: string): string => JSON.stringify(text.slice(0, TEXT_MAX))
 

@@ -48,7 +48,7 @@ import {
   readGauges,
   watchInput
 } from "../versions.ts"
-import { findMismatch } from "./admission.ts"
+import { findMismatch, recheck } from "./admission.ts"
 import { applyVote, expirePause } from "./votes.ts"
 
 export type ByzantineMachine<State> = StateMachine<
@@ -103,7 +103,7 @@ export const executeByzantine = <State>(
         const active = getProgram(program, machine.version)
         if (!hasHistoryAfter(machine, Number(request.sinceIndex)))
           return { ...respond(machine), expired: true }
-        const problem = request.version === machine.version && findMismatch(program, request, warn)
+        const problem = request.version === machine.version && recheck(program, request, warn)
         if (problem) throw new Error(formatUnknownEntry(problem))
         try {
           checkDueTime(call, name, machine.timeMs)
