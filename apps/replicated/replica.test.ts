@@ -1,4 +1,4 @@
-import { expect, it } from "vitest"
+import { expect, it, vi } from "vitest"
 import { encodeState } from "../../src/state/stateCodec.ts"
 import { OutcomeUnknownError, RejectedError, toFailure } from "./errors.ts"
 import { type GroupPort, ServiceReplica } from "./replica.ts"
@@ -111,4 +111,16 @@ it("reports an unknown outcome if the replica becomes outdated after sending a c
   await expect(book("1")).rejects.toThrow(OutcomeUnknownError)
   // The replica never sends this call, so it is certain that the call had no effect.
   await expect(book("2")).rejects.toThrow(RejectedError)
+})
+
+it("a remote call has an unknown outcome if a rejection follows a lost response", async () => {
+  const failure = toFailure(new RejectedError("sold out"))
+  const forward = vi.fn<GroupPort["forward"]>().mockResolvedValue({ kind: "failed", failure })
+  const instance = makeReplica({ leader: () => 2, forward, pause: async () => {} })
+  const call = (isRetry: boolean) =>
+    instance.call("book", encodeState(null), {}, "1", { sinceIndex: 0, version: 1, isRetry })
+  forward.mockRejectedValueOnce(new Error("leader has changed"))
+  await expect(call(false)).rejects.toBeInstanceOf(OutcomeUnknownError)
+  // The client is now in doubt, and interprets a further rejection itself.
+  await expect(call(true)).rejects.toBeInstanceOf(RejectedError)
 })

@@ -393,8 +393,12 @@ export class ServiceReplica<State> {
       version: caller.version,
       sourceDigest: digestSource(findCommand(caller, name))
     }
-    const fail = (failure: Failure): Error =>
-      remote ? new SerializedRejection(failure) : toError(failure, this.program.errors)
+    const fail = (failure: Failure, isRetry = false): Error => {
+      if (remote === undefined) return toError(failure, this.program.errors)
+      // The client must learn that a response was lost, as if its own attempt had received none.
+      if (isRetry && !remote.isRetry) return new OutcomeUnknownError("the leader did not respond")
+      return new SerializedRejection(failure)
+    }
     this.callWithRetry({ ...request, ...remote }, retries.signal, fail).then(resolve, reject)
     return raceSignal(promise, signal).finally(() => {
       if (signal?.aborted) abortCall(signal.reason)
@@ -426,7 +430,7 @@ export class ServiceReplica<State> {
   private async callWithRetry(
     first: CommandRequest,
     signal: AbortSignal,
-    fail: (failure: Failure) => Error
+    fail: (failure: Failure, isRetry?: boolean) => Error
   ): Promise<unknown> {
     let request = first
     // An outdated program could misinterpret the result.
@@ -447,7 +451,7 @@ export class ServiceReplica<State> {
       const outcome = await this.dispatch(request).catch(() => {
         request = { ...request, isRetry: true }
       })
-      if (outcome?.kind === "failed") throw fail(outcome.failure)
+      if (outcome?.kind === "failed") throw fail(outcome.failure, request.isRetry)
       if (outcome?.kind === "unknown") throw new OutcomeUnknownError(outcome.message)
       if (outcome === undefined || outcome.kind === "notLeader") {
         await this.group.pause()
