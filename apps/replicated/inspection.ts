@@ -22,7 +22,7 @@ import type { Protocol } from "../../src/runtime/Service.ts"
 import { encodeState, encodeSteps } from "../../src/state/stateCodec.ts"
 import { Table } from "../../src/state/Table.ts"
 import { RejectedError } from "./errors.ts"
-import { Exports, type Throttle } from "./inspectionLimits.ts"
+import { type Export, Exports, makeExport, type Throttle } from "./inspectionLimits.ts"
 import { type ServiceReplica, STALENESS_MS_MAX } from "./replica.ts"
 import { makeCancelable } from "./signals.ts"
 import { isRecord } from "./state/patches.ts"
@@ -89,9 +89,8 @@ type StateChunk = MessageInitShape<typeof StateChunkSchema>
 /** Returns a function that takes an export slot for the current scope, and streams a state. */
 export const makeExporter = (throttle: Throttle) => {
   const exports = new Exports()
-  return (state: unknown, entriesMax?: number) =>
+  const stream = (data: Export) =>
     Effect.gen(function* () {
-      const data = rechunk(encodeSteps(state, entriesMax))
       yield* Effect.acquireRelease(
         attempt(() => exports.add(data, performance.now())),
         () => Effect.sync(() => exports.delete(data))
@@ -102,6 +101,8 @@ export const makeExporter = (throttle: Throttle) => {
         )
       )
     })
+  return (state: unknown, entriesMax?: number) =>
+    stream(makeExport(rechunk(encodeSteps(state, entriesMax))))
 }
 
 const makeShow = <State>(replica: ServiceReplica<State>, options: InspectionOptions) => {

@@ -36,7 +36,22 @@ export const EXPORTS_MAX = 8
 export const EXPORT_STALL_MS = 10_000
 
 /** The remaining bytes of a snapshot. Calling `return` releases the snapshot. */
-export type Export = Generator<Uint8Array, void>
+export interface Export {
+  readonly next: () => IteratorResult<Uint8Array, void>
+  readonly return: () => unknown
+}
+
+/**
+ * Wraps a generator, so that `return` drops the only reference to it. A finished generator can keep
+ * its snapshot alive, and a change feed references its export for as long as the feed stays open.
+ */
+export const makeExport = (source: Iterator<Uint8Array, void>): Export => {
+  let pieces: typeof source | undefined = source
+  return {
+    next: () => pieces?.next() ?? { done: true, value: undefined },
+    return: () => (pieces = undefined)
+  }
+}
 
 /** The exports in progress. A slow client keeps its slot until another client needs the slot. */
 export class Exports {

@@ -4,6 +4,8 @@
  */
 import { once } from "node:events"
 import { type AddressInfo, connect as connectTcp, createServer } from "node:net"
+import { setFlagsFromString } from "node:v8"
+import { runInNewContext } from "node:vm"
 import { createClient } from "@connectrpc/connect"
 import { Schema } from "effect"
 import { Table } from "quorate"
@@ -16,7 +18,7 @@ import {
 } from "quorate/replicated"
 import { afterAll, beforeAll, describe, expect, expectTypeOf, it, onTestFinished, vi } from "vitest"
 import { ServiceReplica } from "../../apps/replicated/replica.ts"
-import { Clients } from "../../gen/replicated/v1/clients_pb.ts"
+import { Change_Kind, Clients } from "../../gen/replicated/v1/clients_pb.ts"
 import { makeRpcTransport } from "../../src/platform-node/http2/controlTransport.ts"
 import { encodeState } from "../../src/state/stateCodec.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
@@ -176,6 +178,24 @@ describe("a remote client in crash mode", () => {
 
   it("resets its feed if the position is unknown", () =>
     expectReset(closing(seats.connect({ nodes: group.addresses })), nodes[0]!))
+
+  it("does not make a replica keep the state of a reset while the feed stays open", async () => {
+    setFlagsFromString("--expose-gc")
+    const collectGarbage: () => void = runInNewContext("gc")
+    const raw = createClient(Clients, makeRpcTransport(group.address(1), undefined))
+    const done = new AbortController()
+    onTestFinished(() => done.abort())
+    await nodes[0]!.add(null)
+    const state = new WeakRef(nodes[0]!.state)
+    const feed = raw.changes({ start: { case: "resetAt", value: 0n } }, { signal: done.signal })
+    const messages = feed[Symbol.asyncIterator]()
+    while ((await messages.next()).value.kind !== Change_Kind.RESET);
+    await eventually(async () => {
+      await nodes[0]!.add(null)
+      collectGarbage()
+      return state.deref() === undefined
+    })
+  })
 
   it("rejects a group that runs a different service", async () => {
     const client = closing(define("trains", 1).connect({ nodes: group.addresses }))
