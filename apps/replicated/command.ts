@@ -125,6 +125,13 @@ export const declaresFields = (command: object, input: Uint8Array): boolean => {
 /** The maximum size of an encoded input, which must fit in one message. */
 const INPUT_BYTES_MAX = 1_000_000
 
+/** @throws RejectedError if an encoded input is too large */
+export const checkInputSize = ({ length }: Uint8Array): void => {
+  if (length <= INPUT_BYTES_MAX) return
+  const problem = `command input is too large: ${length} bytes (limit: ${INPUT_BYTES_MAX})`
+  throw new RejectedError(`${problem}; split it into several commands`, 413)
+}
+
 /**
  * Validates a caller's input, and returns it encoded but otherwise unchanged.
  *
@@ -137,10 +144,7 @@ export const checkInput = async (
   isByzantine: boolean
 ): Promise<Uint8Array> => {
   const bytes = encodeInput(input)
-  if (bytes.length > INPUT_BYTES_MAX) {
-    const problem = `command input is too large: ${bytes.length} bytes (limit: ${INPUT_BYTES_MAX})`
-    throw new RejectedError(`${problem}; split it into several commands`, 413)
-  }
+  checkInputSize(bytes)
   const validating = isByzantine ? validateSync : validate
   await (hasSchema(command) ? validating(command, input) : undefined)
   return bytes

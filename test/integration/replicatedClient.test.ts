@@ -46,6 +46,9 @@ const closing = <A extends { readonly close: () => Promise<void> }>(client: A): 
   onTestFinished(client.close)
   return client
 }
+/** An object that repeats its key, so that it decodes to a small value. */
+const PADDED_INPUT = Buffer.from(encodeState({ a: "x".repeat(1_040_000), b: 0 }))
+PADDED_INPUT.write("a", PADDED_INPUT.lastIndexOf("b"))
 const range = (from: number, count: number) => Array.from({ length: count }, (_, i) => from + i)
 
 /** Takes the results of the next `count` commands from a feed. */
@@ -228,6 +231,7 @@ describe("a remote client in crash mode", () => {
     [{ idempotencyKey: "" }, /invalid idempotency key/],
     [{ input: Uint8Array.of(255, 255) }, /malformed input/],
     [{ input: encodeState("x".repeat(1_000_001)) }, /input is too large/],
+    [{ input: PADDED_INPUT }, /input is too large/],
     [{ name: "book", version: 1 }, /rejects the input of "book"/]
   ])("is not trusted by the replica, which rejects invalid request %#", async (fields, message) => {
     const raw = createClient(Clients, makeRpcTransport(group.address(2), undefined))

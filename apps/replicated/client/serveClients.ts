@@ -19,7 +19,7 @@ import {
 import { HandlerError } from "../../../src/runtime/protocol/HandlerError.ts"
 import type { Protocol } from "../../../src/runtime/Service.ts"
 import { decodeState, encodeState, NotSerializableError } from "../../../src/state/stateCodec.ts"
-import { checkInput } from "../command.ts"
+import { checkInput, checkInputSize } from "../command.ts"
 import {
   type ExceptionHandler,
   HistoryExpiredError,
@@ -153,6 +153,8 @@ const checkCommand = async <State>(
       `invalid command name: expected 1 to ${NAME_LENGTH_MAX} characters`,
       400
     )
+  // The replica forwards these bytes, which can be much larger than the value that they decode to.
+  checkInputSize(input)
   // A client that has the definition has validated the input. If the leader's schema then rejects
   // the input, their versions differ, which the leader reports.
   const command = version === 0 ? findCommand(replica.activeProgram, name) : undefined

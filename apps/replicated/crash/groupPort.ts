@@ -35,7 +35,7 @@ const log = makeClient(makeLogMachine(() => {}))
  * disk writes, and latency does not improve.
  */
 const PROPOSALS_IN_FLIGHT_MAX = 1
-/** An upper bound on the size of a request, excluding its call ID, its name and its input. */
+/** An upper bound on the size of a request, excluding its strings and its input. */
 const REQUEST_OVERHEAD_BYTES = 128
 interface ForwardedRequest {
   readonly node: number
@@ -115,11 +115,12 @@ export class CrashGroupPort implements GroupPort {
     }
   }
 
-  readonly forward = (node: number, request: CommandRequest): Promise<Outcome> =>
-    this.forwardBatched(
-      { node, request },
-      REQUEST_OVERHEAD_BYTES + 2 * request.call.length + request.input.length
-    )
+  readonly forward = (node: number, request: CommandRequest): Promise<Outcome> => {
+    const { call, name, traceparent = "", input } = request
+    // A remote client chooses the strings, and each UTF-16 code unit takes up to three bytes.
+    const textBytes = 3 * (call.length + name.length + traceparent.length)
+    return this.forwardBatched({ node, request }, REQUEST_OVERHEAD_BYTES + textBytes + input.length)
+  }
   private readonly forwardBatched = makeBatcher(
     async (requests: ReadonlyArray<ForwardedRequest>): Promise<ReadonlyArray<Outcome>> => {
       const [first, ...batched] = requests.map(
