@@ -2,13 +2,18 @@
 import type { InputSchema } from "./command.ts"
 import type { CallOptions } from "./replica.ts"
 
+/** A caller may omit the input if the command declares none or accepts `undefined`. */
+type Method<Input, Result, Options> = undefined extends Input
+  ? (input?: Input, options?: Options) => Promise<Awaited<Result>>
+  : (input: Input, options?: Options) => Promise<Awaited<Result>>
+
 /** The method that calls a command. */
 export type Call<Command, Options = CallOptions> = Command extends {
   readonly schema: InputSchema<infer Input, any>
 } & ((...args: never) => infer Result)
-  ? (input: Input, options?: Options) => Promise<Awaited<Result>>
+  ? Method<Input, Result, Options>
   : Command extends (state: never, input: infer Input) => infer Result
-    ? (input: Input, options?: Options) => Promise<Awaited<Result>>
+    ? Method<Input, Result, Options>
     : never
 
 /** An event in the change feed: a committed command, or a `reset` to the current state. */

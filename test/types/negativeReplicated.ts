@@ -43,6 +43,18 @@ const counters = replicated({
 /** A caller may omit a field for which the schema has a default. */
 export const add = async (node: Awaited<ReturnType<typeof counters.start>>) => await node.add({})
 
+const tally = replicated({
+  name: "tally",
+  state: () => ({ n: 0 }),
+  commands: { total: ({ n }) => n, add: (state, by: number) => (state.n += by) }
+})
+/** A caller may omit the input only if the command does not require it. */
+export const omitInput = async (client: ReturnType<typeof tally.connect>) => {
+  // @ts-expect-error `add` requires an input
+  await client.add()
+  return (await client.total()) + (await client.total(undefined, { timeoutMs: 500 }))
+}
+
 replicated({
   name: "late",
   state: () => ({ n: 0 }),
