@@ -209,7 +209,7 @@ describe("a listener", () => {
   it("reports a configuration hint when a peer connects without TLS", async () => {
     const { at, garbage } = await listening(certificate.pem)
     await failure(at, undefined)
-    assert.match(await garbage(), /did not use TLS; set "tls": true in its group file/)
+    assert.match(await garbage(), /did not use TLS; set "tls": true in its group .*"clientKey"/)
   })
 
   it("reports a configuration hint when a peer uses TLS unexpectedly", async () => {

@@ -274,13 +274,16 @@ const DIALER_MESSAGES: { readonly [code: string]: string } = {
   ERR_SSL_SSLV3_ALERT_CERTIFICATE_EXPIRED: "the client certificate has expired; renew it",
   ERR_SSL_TLSV1_ALERT_NO_APPLICATION_PROTOCOL: NO_HTTP2
 }
+const PLAINTEXT_CLIENT =
+  'the client did not use TLS; set "tls": true in its group file ' +
+  'or, for a replicated service, pass "clientKey" or "tls" to connect'
 const LISTENER_MESSAGES: { readonly [code: string]: string } = {
   ...mapCodes(
     UNKNOWN_CA,
     `TLS: the client's ${UNKNOWN_ISSUER}; ` +
       "add that CA to clientCa (--client-ca), or reissue the certificate"
   ),
-  ...mapCodes(NO_TLS, 'the client did not use TLS; set "tls": true in its group file'),
+  ...mapCodes(NO_TLS, PLAINTEXT_CLIENT),
   ...mapCodes(OLD_TLS_VERSION, "the client does not support TLS 1.3; enable it on the client"),
   ...mapCodes(
     CERT_REJECTED,
@@ -288,7 +291,7 @@ const LISTENER_MESSAGES: { readonly [code: string]: string } = {
   ),
   CERT_HAS_EXPIRED: "TLS: the client's certificate has expired; renew it",
   CERT_NOT_YET_VALID: "TLS: the client's certificate is not yet valid; check both system clocks",
-  ERR_SSL_HTTP_REQUEST: 'the client did not use TLS; set "tls": true in its group file',
+  ERR_SSL_HTTP_REQUEST: PLAINTEXT_CLIENT,
   ERR_SSL_NO_SUITABLE_SIGNATURE_ALGORITHM:
     "TLS: the client does not have this node's shared secret " +
     "and cannot verify a certificate from this node",
