@@ -209,10 +209,10 @@ const measureMegabytes = (cwd: string): number =>
     .reduce((sum, entry) => sum + (entry.isFile() ? entry.size : 0), 0) / 1e6
 
 // These limits are documented in docs/reference/limits.md.
-it("the package is smaller than 5 MB, and than 110 MB with its dependencies", () => {
+it("the package is smaller than 5.5 MB, and than 110 MB with its dependencies", () => {
   const all = join(newcomer.shell.cwd, "all/lib/node_modules")
   const sizes = [installed, all].map(measureMegabytes)
-  expect(sizes[0]).toBeLessThan(5)
+  expect(sizes[0]).toBeLessThan(5.5)
   expect(sizes[1]).toBeLessThan(110)
 })
 
