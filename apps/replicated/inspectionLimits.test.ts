@@ -6,6 +6,7 @@ import {
   EXPORTS_MAX,
   type Export,
   Exports,
+  makeExport,
   makeThrottle
 } from "./inspectionLimits.ts"
 
@@ -31,9 +32,7 @@ describe("inspection throttle", () => {
 })
 
 describe("Exports", () => {
-  function* endless(): Export {
-    for (;;) yield Uint8Array.of(1)
-  }
+  const endless = (): Export => makeExport({ next: () => ({ value: Uint8Array.of(1) }) })
 
   it("rejects an export at the limit, unless it can cancel a stalled export", () => {
     const exports = new Exports()
