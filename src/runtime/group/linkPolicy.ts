@@ -95,14 +95,17 @@ export const checkListenAddress = (
 }
 
 /** Returns the warning that a node logs at startup if its links are plaintext. */
-export const getPlaintextWarning = ({ addresses, security }: AccessConfig): string | undefined => {
+export const getPlaintextWarning = (
+  { addresses, security }: AccessConfig,
+  listen?: string
+): string | undefined => {
   if (security !== "plaintext") return undefined
   // TLS certificates can restrict who connects, but do not identify the caller as a given member.
   if ([...addresses.values()].every((address) => address.startsWith("https://"))) {
     const risk = "any client that can connect can impersonate any member or client"
     return `links are protected only by TLS, up to where it terminates: ${risk}`
   }
-  const isLocal = [...addresses.values()].every(isLoopback)
+  const isLocal = [...addresses.values(), ...(listen ? [listen] : [])].every(isLoopback)
   const actor = isLocal ? "any process on this machine" : "anyone with network access to the nodes"
   return `links are plaintext: ${actor} can read all messages and impersonate any member or client`
 }

@@ -103,7 +103,7 @@ const start = Effect.fnUntraced(function* (protocols: ReadonlyArray<Protocol<any
   for (const runtime of epochs.runtimes.values()) {
     print("Info", formatStartMessage(runtime, deps), { reason: "listening" })
   }
-  const notice = transport.isSecure ? undefined : getPlaintextWarning(group)
+  const notice = transport.isSecure ? undefined : getPlaintextWarning(group, member.listen)
   if (notice !== undefined) {
     print("Info", `node ${member.id}: ${notice}`, { reason: "plaintext" })
   }
