@@ -95,9 +95,10 @@ const syncView = (timer: ViewTimer, observation: Observation): ViewTimer => {
   const { view, active, isLastPrimaryConnected } = observation
   if (view <= timer.view)
     return active === timer.active ? timer : startTimer(view, active, timer.backoff)
-  // A backoff that has outlasted a review may only reflect a faulty primary that served slowly, and
-  // a disconnection does not show that the timeout was too short. Dropping the backoff preserves
-  // liveness, because a review happens only after the late calls have completed.
+  // Reset the backoff if the last primary served calls and then disconnected. That view did not end
+  // because the timeout was too short, and a Byzantine primary may have kept the backoff high by
+  // serving slowly. The reset preserves liveness: `isReviewed` is set only while no call is late,
+  // so the backoff still grows across views that make no progress.
   const backoff = timer.isReviewed && !isLastPrimaryConnected ? 0 : timer.backoff
   return startTimer(view, active, Math.min(backoff + 1, BACKOFF_MAX))
 }
