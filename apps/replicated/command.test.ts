@@ -1,5 +1,6 @@
 import { expect, it } from "vitest"
 import { checkInput, command, type InputSchema } from "./command.ts"
+import { toError, toFailure } from "./errors.ts"
 
 const slow: InputSchema<string, string> = {
   "~standard": { validate: async (value) => ({ value: String(value) }) }
@@ -17,4 +18,16 @@ it("checkInput rejects oversized input with status 413", async () => {
   const large = "x".repeat(1_000_000)
   const why = { statusCode: 413, message: expect.stringContaining("(limit: 1000000)") }
   await expect(checkInput(() => {}, large, false)).rejects.toMatchObject(why)
+})
+
+it.each([200, 50_000])("keeps status 400 for 500 issues of %i characters", async (length) => {
+  const message = "é".repeat(length)
+  const issues = Array.from({ length: 500 }, (_, at) => ({ path: [at], message }))
+  const strict = command({ "~standard": { validate: () => ({ issues }) } }, () => {})
+  const thrown = await checkInput(strict, [], false).catch((error) => error)
+  expect(toError(toFailure(thrown), {})).toMatchObject({
+    statusCode: 400,
+    issues: length === 200 ? expect.arrayContaining(issues.slice(0, 20)) : [],
+    message: expect.stringMatching(/^0: é/)
+  })
 })

@@ -2,7 +2,7 @@
 
 import { isThenable } from "../../src/base/realm.ts"
 import { decodeState, encodeState, NotSerializableError } from "../../src/state/stateCodec.ts"
-import { RejectedError, type ValidationIssue } from "./errors.ts"
+import { FIELDS_BYTES_MAX, RejectedError, type ValidationIssue } from "./errors.ts"
 import { readAll, trackReads } from "./inputFields.ts"
 
 /**
@@ -93,7 +93,12 @@ const ISSUES_MAX = 100
 export const makeInputError = (
   issues: ReadonlyArray<ValidationIssue>,
   message = issues.map(formatIssue).join("; ")
-): RejectedError => Object.assign(new RejectedError(message, 400), { issues })
+): RejectedError => {
+  // Issues that do not fit would turn the error into "error data is too large".
+  if (encodeState({ issues }).length > FIELDS_BYTES_MAX)
+    return makeInputError(issues.slice(0, issues.length >> 1), message)
+  return Object.assign(new RejectedError(message, 400), { issues })
+}
 
 /** Like {@link validate}, but for Byzantine mode, where validation is part of consensus. */
 export const validateSync = (command: WithSchema, input: unknown): unknown => {

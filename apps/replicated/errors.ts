@@ -41,7 +41,7 @@ export class RejectedError<Data = unknown> extends Error {
   readonly statusCode: number
   /** The details that the command attached, if any. */
   declare readonly data: Data
-  /** If the input violates the command's schema, the first 100 violations. */
+  /** If the input violates the command's schema, the first violations: up to 100, or 16 KiB. */
   declare readonly issues?: ReadonlyArray<ValidationIssue>
 
   /**
@@ -171,7 +171,7 @@ export interface Failure {
 /** A longer message is truncated. */
 const MESSAGE_LENGTH_MAX = 4_096
 /** The maximum size of `Failure.fields`. In Byzantine mode, the group stores every failure. */
-const FIELDS_BYTES_MAX = 16_384
+export const FIELDS_BYTES_MAX = 16_384
 /** The properties that are sent separately, or that may be confidential. */
 const NOT_FIELDS = new Set(["_tag", "message", "statusCode", "code", "stack", "cause"])
 
