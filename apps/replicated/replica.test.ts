@@ -1,7 +1,7 @@
 import { expect, it, vi } from "vitest"
 import { encodeState } from "../../src/state/stateCodec.ts"
 import { OutcomeUnknownError, RejectedError, toFailure } from "./errors.ts"
-import { type GroupPort, ServiceReplica } from "./replica.ts"
+import { ALL_REPLICAS, type GroupPort, ServiceReplica } from "./replica.ts"
 import { applyEntry, makeMachine } from "./stateMachine.ts"
 
 const program = { version: 1, initial: () => ({ bookings: 0 }), commands: {} }
@@ -83,7 +83,7 @@ it("fails a call with OutcomeUnknownError if its result has left the history", a
 })
 
 it.each([429, 503])(
-  "retries a lost request, but not a rejection with status %i",
+  "retries at another leader, but not after a rejection with status %i",
   async (status) => {
     const error = new RejectedError("busy", status)
     let attempts = 0
@@ -91,7 +91,7 @@ it.each([429, 503])(
       leader: () => 2,
       pause: async () => {},
       forward: async () => {
-        if (++attempts === 1) throw new Error("connection lost")
+        if (++attempts === 1) return { kind: "notLeader" }
         return attempts === 2 ? { kind: "failed", failure: toFailure(error) } : { kind: "expired" }
       }
     })
@@ -113,14 +113,21 @@ it("reports an unknown outcome if the replica becomes outdated after sending a c
   await expect(book("2")).rejects.toThrow(RejectedError)
 })
 
-it("a remote call has an unknown outcome if a rejection follows a lost response", async () => {
+const REMOTE = { sinceIndex: 0, version: 1, isRetry: false }
+it.each([
+  ["a follower's caller", 2, undefined],
+  ["a Byzantine replica's caller", ALL_REPLICAS, undefined],
+  ["a remote client", 2, REMOTE]
+])("%s gets an unknown outcome if a rejection follows a lost attempt", async (_, id, remote) => {
   const failure = toFailure(new RejectedError("sold out"))
   const forward = vi.fn<GroupPort["forward"]>().mockResolvedValue({ kind: "failed", failure })
-  const instance = makeReplica({ leader: () => 2, forward, pause: async () => {} })
-  const call = (isRetry: boolean) =>
-    instance.call("book", encodeState(null), {}, "1", { sinceIndex: 0, version: 1, isRetry })
+  const replica = makeReplica({ leader: () => id, forward, pause: async () => {} })
+  const call = (fields = remote) => replica.call("book", encodeState(null), {}, "1", fields)
+  await expect(call()).rejects.toBeInstanceOf(RejectedError)
   forward.mockRejectedValueOnce(new Error("leader has changed"))
-  await expect(call(false)).rejects.toBeInstanceOf(OutcomeUnknownError)
-  // The client is now in doubt, and interprets a further rejection itself.
-  await expect(call(true)).rejects.toBeInstanceOf(RejectedError)
+  const error = await call().catch((thrown) => thrown)
+  expect(error).toBeInstanceOf(OutcomeUnknownError)
+  expect(String(error)).toContain("sold out")
+  // A remote client that knows about the lost attempt interprets a further rejection itself.
+  await expect(call({ ...REMOTE, isRetry: true })).rejects.toBeInstanceOf(RejectedError)
 })

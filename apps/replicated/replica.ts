@@ -16,6 +16,7 @@
  *   call that its history can no longer deduplicate.
  * - A call resolves only after this replica has applied it, which gives read-your-writes
  *   consistency.
+ * - A call is rejected only if none of its attempts can still execute.
  */
 
 import { isThenable } from "../../src/base/realm.ts"
@@ -393,12 +394,8 @@ export class ServiceReplica<State> {
       version: caller.version,
       sourceDigest: digestSource(findCommand(caller, name))
     }
-    const fail = (failure: Failure, isRetry = false): Error => {
-      if (remote === undefined) return toError(failure, this.program.errors)
-      // The client must learn that a response was lost, as if its own attempt had received none.
-      if (isRetry && !remote.isRetry) return new OutcomeUnknownError("the leader did not respond")
-      return new SerializedRejection(failure)
-    }
+    const fail = (failure: Failure): Error =>
+      remote ? new SerializedRejection(failure) : toError(failure, this.program.errors)
     this.callWithRetry({ ...request, ...remote }, retries.signal, fail).then(resolve, reject)
     return raceSignal(promise, signal).finally(() => {
       if (signal?.aborted) abortCall(signal.reason)
@@ -430,7 +427,7 @@ export class ServiceReplica<State> {
   private async callWithRetry(
     first: CommandRequest,
     signal: AbortSignal,
-    fail: (failure: Failure, isRetry?: boolean) => Error
+    fail: (failure: Failure) => Error
   ): Promise<unknown> {
     let request = first
     // An outdated program could misinterpret the result.
@@ -451,7 +448,15 @@ export class ServiceReplica<State> {
       const outcome = await this.dispatch(request).catch(() => {
         request = { ...request, isRetry: true }
       })
-      if (outcome?.kind === "failed") throw fail(outcome.failure, request.isRetry)
+      if (outcome?.kind === "failed") {
+        // A remote client that is retrying already knows that an attempt was lost.
+        if (!request.isRetry || first.isRetry) throw fail(outcome.failure)
+        // The group has not recorded this rejection, so the lost attempt can still execute.
+        throw new OutcomeUnknownError(
+          `outcome of command "${request.name}" is unknown: an attempt got no response, ` +
+            `and the retry failed: ${outcome.failure.message}`
+        )
+      }
       if (outcome?.kind === "unknown") throw new OutcomeUnknownError(outcome.message)
       if (outcome === undefined || outcome.kind === "notLeader") {
         await this.group.pause()

@@ -338,7 +338,7 @@ export class ByzantineGroupPort implements GroupPort {
 
   readonly leader = (): number => ALL_REPLICAS
   readonly forward = async (_: number, request: CommandRequest): Promise<Outcome> => {
-    const { call, name, input, isRetry, sinceIndex, keyTtlMs, traceparent = "" } = request
+    const { call, name, input, sinceIndex, keyTtlMs, traceparent = "" } = request
     const fields = { call, name, input, sinceIndex: BigInt(sinceIndex), keyTtlMs, traceparent }
     let response: ExecutionResult
     try {
@@ -352,11 +352,7 @@ export class ByzantineGroupPort implements GroupPort {
     const { index, rejection, expired } = response
     if (expired) return { kind: "expired" }
     if (rejection === undefined) return { kind: "executed", index: Number(index) }
-    if (!isRetry) return { kind: "failed", failure: rejection }
-    // The group does not record rejections. An earlier attempt that timed out may still be in
-    // flight, and nothing stops it from executing later, so this rejection is not final.
-    const message = `command "${name}" timed out, and its retry failed: ${rejection.message}`
-    return { kind: "unknown", message }
+    return { kind: "failed", failure: rejection }
   }
   readonly makeCallId = (id: string, name: string, input: Uint8Array): string =>
     id + digestCall(name, input)
