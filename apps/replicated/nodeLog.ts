@@ -11,25 +11,17 @@ import type { Log, LogLevel } from "./log.ts"
 /** The node prefixes its lines with names that the entry's fields already contain. */
 const PREFIX = /^(node|replica) \d+: (group \S+: )?/
 
-/** The node logs these lines as warnings, but they describe normal progress or a recovery. */
-const ROUTINE = [
-  "membership change announced",
-  "membership change canceled",
-  "epoch state changed",
-  "epoch ended",
-  "peer reconnected",
-  "call latency recovered"
-]
+/** The level of each `reason` for which the node's own level would mislead an application. */
+const LEVELS = new Map<unknown, LogLevel>([
+  ["epoch_progress", "info"],
+  ["reconnected", "info"],
+  ["recovered", "info"],
+  ["plaintext", "warn"],
+  ["handler_threw", "error"]
+])
 
-/** Plaintext links that other machines cannot reach are normal during development. */
-const LOCAL_PLAINTEXT = /^links are plaintext: any process on this machine/
-
-const getLevel = (logLevel: string, reason: unknown, line: string): LogLevel => {
-  if (reason === "plaintext") return LOCAL_PLAINTEXT.test(line) ? "info" : "warn"
-  if (logLevel === "Error" || reason === "handler_threw") return "error"
-  const isRoutine = ROUTINE.some((phrase) => line.startsWith(phrase))
-  return logLevel === "Warn" && !isRoutine ? "warn" : "info"
-}
+const getLevel = (logLevel: string, reason: unknown): LogLevel =>
+  LEVELS.get(reason) ?? (logLevel === "Error" ? "error" : logLevel === "Warn" ? "warn" : "info")
 
 /** Returns an Effect logger that forwards every entry to `log`. */
 export const makeNodeLogger = (log: Log) =>
@@ -39,7 +31,7 @@ export const makeNodeLogger = (log: Log) =>
     if (fields["reason"] === "leader change") return
     const line = String(message).replace(PREFIX, "")
     const exception = cause.reasons.length > 0 && { err: Cause.squash(cause) }
-    log[getLevel(logLevel, fields["reason"], line)](line, { ...fields, ...exception })
+    log[getLevel(logLevel, fields["reason"])](line, { ...fields, ...exception })
   })
 
 /** Returns the node's `onStatus` callback, which logs leader changes and membership changes. */

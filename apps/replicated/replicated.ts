@@ -15,7 +15,7 @@ import { readSecretFromEnv } from "../../src/platform-node/keys/sharedSecret.ts"
 import { layerPrometheus } from "../../src/platform-node/Metrics.ts"
 import { formatCause, isDataLossError } from "../../src/runtime/group/errors.ts"
 import type { GroupConfig } from "../../src/runtime/group/Group.ts"
-import { isLoopback } from "../../src/runtime/group/linkPolicy.ts"
+import { isLocalGroup, isLoopback } from "../../src/runtime/group/linkPolicy.ts"
 import type { ReadOnly } from "../../src/runtime/protocol/stateful.ts"
 import { CurrentMetrics } from "../../src/runtime/telemetry/metricsRegistry.ts"
 import { Metrics } from "../../src/telemetry/metrics.ts"
@@ -357,10 +357,14 @@ export const replicated = <State, C extends Commands<State>, Previous = never, O
     }
     const tls = Context.get(context, ReplicaTls)
     const { group, self } = makeCrashGroup(name, options)
-    const isLocal = group.nodes.every(({ address }) => isLoopback(address))
-    const { listen, bootstrap: canBootstrap = isLocal, signal, security } = options
-    const isExposed = !isLocal || (listen !== undefined && !isLoopback(listen))
-    if (isExposed && tls === undefined && security !== "plaintext")
+    const addresses = group.nodes.map(({ address }) => address)
+    const {
+      listen,
+      bootstrap: canBootstrap = addresses.every(isLoopback),
+      signal,
+      security
+    } = options
+    if (!isLocalGroup(addresses, listen) && tls === undefined && security !== "plaintext")
       throw new TypeError(INSECURE_MESSAGE)
     const data = platform.openDirectory(options.dataDir)
     const control = restrictToService(platform.controlPlane(tls), name, log.warn)
@@ -510,7 +514,6 @@ const makeCrashGroup = (
   const position = Number(id)
   if (!Number.isInteger(position) || position < 1 || position > addresses.length)
     throw new TypeError(`invalid id ${id}: expected an integer from 1 to ${addresses.length}`)
-  const isLocal = [...addresses, ...(listen === undefined ? [] : [listen])].every(isLoopback)
   return {
     self: position,
     group: {
@@ -521,7 +524,7 @@ const makeCrashGroup = (
       ...(stateBytesMax !== undefined && { stateBytesMax }),
       // Crash-mode replicas have no key pairs, so the node's own protocol is plaintext. Any
       // encryption is added beneath it, in the transport: see tls.ts.
-      ...(!isLocal && { security: "plaintext" }),
+      ...(!isLocalGroup(addresses, listen) && { security: "plaintext" }),
       nodes: addresses.map((address, i) => ({ id: i + 1, address }))
     }
   }

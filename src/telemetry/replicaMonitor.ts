@@ -11,6 +11,9 @@
  */
 import type { NodeId } from "../base/NodeId.ts"
 
+/** The `reason` annotation of a line that the monitor logs. */
+type HealthChange = "unreachable" | "reconnected" | "slow" | "recovered"
+
 /** The reasons why calls wait, in order of precedence. Only the first that applies is reported. */
 const WAIT_REASONS = {
   process_paused: "the process was paused",
@@ -85,7 +88,7 @@ export class HealthMonitor {
   private readonly node: MonitoredReplica
   private readonly writingMs: () => number
   private readonly getPeers: () => ReadonlyArray<NodeId>
-  private readonly report: (line: string, about?: NodeId) => void
+  private readonly report: (line: string, reason: HealthChange, peer?: NodeId) => void
   private readonly onLeaderChange: (by: NodeId | 0, replaced?: NodeId) => void
   /** When each peer was last connected, and whether it has been reported as unreachable. */
   private readonly seen = new Map<NodeId, { atMs: number; isUnreachable: boolean }>()
@@ -101,7 +104,7 @@ export class HealthMonitor {
     /** Returns the peers that should be connected. */
     readonly others: () => ReadonlyArray<NodeId>
     /** @param about the member that the log line concerns */
-    readonly report: (line: string, about?: NodeId) => void
+    readonly report: (line: string, reason: HealthChange, peer?: NodeId) => void
     /**
      * Called when the leader changes. `by` is the new leader, or 0 if there is none.
      * @param replaced the previous leader, if a different member has taken over from it
@@ -176,6 +179,7 @@ export class HealthMonitor {
         seen.isUnreachable = true
         this.report(
           `peer unreachable: node ${member} has been disconnected for ${UNREACHABLE_MS / 1_000} s`,
+          "unreachable",
           member
         )
       } else if (seen === undefined) this.seen.set(member, { atMs, isUnreachable: false })
@@ -184,6 +188,7 @@ export class HealthMonitor {
         if (seen.isUnreachable)
           this.report(
             `peer reconnected: node ${member} was unreachable for ${Math.round(downMs / 1_000)} s`,
+            "reconnected",
             member
           )
         seen.isUnreachable = false
@@ -206,13 +211,17 @@ export class HealthMonitor {
       slowMs.set(reason, (slowMs.get(reason) ?? 0) + elapsedMs)
     if (isNewSlowdown)
       this.report(
-        `slow calls: latency exceeds ${SLOW_CALL_MS} ms; cause: ${formatWaitTimes(slowMs)}`
+        `slow calls: latency exceeds ${SLOW_CALL_MS} ms; cause: ${formatWaitTimes(slowMs)}`,
+        "slow"
       )
   }
 
   private recordRecovered(): void {
     if (this.slowMs !== undefined)
-      this.report(`call latency recovered; cause of the slowdown: ${formatWaitTimes(this.slowMs)}`)
+      this.report(
+        `call latency recovered; cause of the slowdown: ${formatWaitTimes(this.slowMs)}`,
+        "recovered"
+      )
     this.slowMs = undefined
   }
 }

@@ -17,6 +17,10 @@ const LOOPBACK = /^(https:\/\/)?(localhost|127(\.[0-9]{1,3}){3}|\[::1\]):[0-9]+$
 /** Returns true if only processes on this machine can reach the address. */
 export const isLoopback = (address: string): boolean => LOOPBACK.test(address)
 
+/** Returns true if a group's addresses and a node's listen address are all loopback addresses. */
+export const isLocalGroup = (addresses: Iterable<string>, listen: string | undefined): boolean =>
+  [...addresses].every(isLoopback) && (listen === undefined || isLoopback(listen))
+
 export type AccessConfig = Pick<
   ParsedGroup,
   "addresses" | "clients" | "faults" | "keys" | "security" | "operators" | "allowAnonymous"
@@ -105,7 +109,7 @@ export const getPlaintextWarning = (
     const risk = "any client that can connect can impersonate any member or client"
     return `links are protected only by TLS, up to where it terminates: ${risk}`
   }
-  const isLocal = [...addresses.values(), ...(listen ? [listen] : [])].every(isLoopback)
+  const isLocal = isLocalGroup(addresses.values(), listen)
   const actor = isLocal ? "any process on this machine" : "anyone with network access to the nodes"
   return `links are plaintext: ${actor} can read all messages and impersonate any member or client`
 }

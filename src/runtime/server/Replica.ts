@@ -14,7 +14,7 @@ import { LIMITS } from "../../base/limits.ts"
 import { ReplicaError } from "../group/errors.ts"
 import { Group } from "../group/Group.ts"
 import { validateLearner, withMemberView } from "../group/learnerViews.ts"
-import { getPlaintextWarning } from "../group/linkPolicy.ts"
+import { getPlaintextWarning, isLocalGroup } from "../group/linkPolicy.ts"
 import type { Protocol } from "../Service.ts"
 import { currentObservers, getPreciseMs } from "../telemetry/attachObservers.ts"
 import { type LogPrinter, makeLogPrinter } from "../telemetry/operatorLog.ts"
@@ -105,7 +105,9 @@ const start = Effect.fnUntraced(function* (protocols: ReadonlyArray<Protocol<any
   }
   const notice = transport.isSecure ? undefined : getPlaintextWarning(group, member.listen)
   if (notice !== undefined) {
-    print("Info", `node ${member.id}: ${notice}`, { reason: "plaintext" })
+    const isLocal = isLocalGroup(group.addresses.values(), member.listen)
+    const reason = isLocal ? "plaintext_local" : "plaintext"
+    print("Info", `node ${member.id}: ${notice}`, { reason })
   }
   const persistingProtocol = protocols.find(({ spec }) => spec.stateful?.record !== undefined)
   if (!group.durable && persistingProtocol !== undefined) {

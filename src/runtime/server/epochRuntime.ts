@@ -171,12 +171,7 @@ export class EpochRuntime {
       // Once an epoch is ending, the operator may stop the members that are being removed. Report
       // unreachable peers only while the epoch is active, so that this raises no false alarm.
       others: () => (this.options.state() === "active" ? peers : []),
-      report: (line, peer) =>
-        host.reporter.log(line, {
-          ...annotations,
-          reason: peer === undefined ? "slow" : "unreachable",
-          peer
-        }),
+      report: (line, reason, peer) => host.reporter.log(line, { ...annotations, reason, peer }),
       onLeaderChange: (leader, replaced) => {
         recordLine(
           "Info",

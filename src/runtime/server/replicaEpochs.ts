@@ -137,7 +137,7 @@ export class ReplicaEpochs implements Reconfigurator {
         if (problem !== undefined) return yield* problem
         if (this.core.plans.some(({ number }) => number === plan.number)) return
         this.core.announce(plan)
-        this.report(`membership change announced: epoch ${plan.number}`)
+        this.report(`membership change announced: epoch ${plan.number}`, "epoch_progress")
       }.bind(this)
     )
 
@@ -406,12 +406,13 @@ export class ReplicaEpochs implements Reconfigurator {
     this.runtimes.delete(number)
     runtime?.end({ code: "not_ready", detail: `epoch ${number} was canceled on this node` })
     if (runtime !== undefined) Effect.runFork(runtime.stopHandlers)
-    this.report(`membership change canceled: epoch ${number}`)
+    this.report(`membership change canceled: epoch ${number}`, "epoch_progress")
   }
 
   private handleStatus(number: number, member: NodeId, status: EpochStatus): void {
     this.core.handleStatus(number, member, status)
-    if (member === this.self) this.report(`epoch state changed: epoch ${number} is ${status.state}`)
+    if (member === this.self)
+      this.report(`epoch state changed: epoch ${number} is ${status.state}`, "epoch_progress")
   }
 
   private getDisk(number: number, store: EpochStore) {
@@ -438,7 +439,8 @@ export class ReplicaEpochs implements Reconfigurator {
     this.report(
       this.runtimes.size > 0
         ? `epoch ended: epoch ${number}`
-        : `epoch ended: epoch ${number}; ${NO_OTHER_EPOCH}`
+        : `epoch ended: epoch ${number}; ${NO_OTHER_EPOCH}`,
+      "epoch_progress"
     )
     this.notifyLeft(`epoch ${number} has ended; ${NO_OTHER_EPOCH}`)
   }
@@ -465,9 +467,9 @@ export class ReplicaEpochs implements Reconfigurator {
     this.notifyLeft(line)
   }
 
-  private report(message: string): void {
+  private report(message: string, reason: "epoch" | "epoch_progress" = "epoch"): void {
     const { parts, group, self } = this
-    const annotations = { reason: "epoch", group: group.name, node: self }
+    const annotations = { reason, group: group.name, node: self }
     parts.sharedHost.host.reporter.log(
       `group ${group.name}: ${message}`,
       annotations,
