@@ -25,12 +25,12 @@ it("the leader rejects an operation that is too large to propose, without delayi
   expect(codes).toEqual(new Set([undefined, "handler_failed"]))
 })
 
-it("a client cannot forge the clientKey and version fields of its command", () => {
+it("a client cannot forge the clientKey and rejection fields of its command", () => {
   const group = new PaxosGroup(3)
-  // Append fields 2 and 4, which exist in a command but not in an operation.
-  const body = concatBytes(encodePut("a"), Uint8Array.of(0x12, 1, 9, 0x20, 99))
+  // Append fields 2 and 7, which exist in a command but not in an operation.
+  const body = concatBytes(encodePut("a"), Uint8Array.of(0x12, 1, 9, 0x3a, 1, 99))
   for (const id of group.ids) group.again(id, 1, { body })
   const items = [...group.decidedSlots(1).values()].flat() as ReadonlyArray<{ command: Uint8Array }>
   const commands = items.map(({ command }) => getCodec(CommandSchema).decode(command))
-  expect(commands).toMatchObject([{ clientKey: new Uint8Array(0), version: 0 }])
+  expect(commands).toMatchObject([{ clientKey: new Uint8Array(0), rejection: "" }])
 })

@@ -100,38 +100,34 @@ export const read =
   }
 
 /** Proposes the batches that the `NewView` message carried over, and then pending requests. */
-export const propose =
-  (stateMachine: Replication.VersionSchedule): When =>
-  (context) => {
-    const { state, system, self, lanes, calls, clock, bodyBytesMax, update, forward, wait } =
-      context
-    const { view, active } = state
-    if (!active || getPrimary(view, system) !== self) return wait
-    const { lowWatermark, last } = getWatermarks(context)
-    const { applied } = lanes.slots
-    const steps = []
-    let slot = Math.max(state.next, lowWatermark)
-    for (; slot <= last; slot++) {
-      const digest = getNewViewDigest(state, slot)
-      if (digest === undefined) break
-      steps.push(forward.prePrepare({ view, slot, digest }))
-    }
-    // The primary of a new view proposes all pending calls again.
-    const { lastCall: previousCall, atMs: previousMs } =
-      state.proposed.view === view ? state.proposed : NO_PROPOSAL
-    if (slot > last || !Replication.shouldPropose(slot - 1 - applied, previousMs, clock.nowMs))
-      return steps
-    const { requests, last: lastCall } = takeBatch(calls.after(previousCall), bodyBytesMax)
-    if (requests.length === 0) return steps
-    const proposed = { view, lastCall, atMs: clock.nowMs }
-    const timeMs = Batches.estimateTime(state.time, clock.nowMs)
-    const version = Replication.getVersionAt(stateMachine, timeMs)
-    return [
-      ...steps,
-      update.proposed(proposed),
-      forward.prePrepare({ view, slot, batch: { requests, timeMs, version } })
-    ]
+export const propose: When = (context) => {
+  const { state, system, self, lanes, calls, clock, bodyBytesMax, update, forward, wait } = context
+  const { view, active } = state
+  if (!active || getPrimary(view, system) !== self) return wait
+  const { lowWatermark, last } = getWatermarks(context)
+  const { applied } = lanes.slots
+  const steps = []
+  let slot = Math.max(state.next, lowWatermark)
+  for (; slot <= last; slot++) {
+    const digest = getNewViewDigest(state, slot)
+    if (digest === undefined) break
+    steps.push(forward.prePrepare({ view, slot, digest }))
   }
+  // The primary of a new view proposes all pending calls again.
+  const { lastCall: previousCall, atMs: previousMs } =
+    state.proposed.view === view ? state.proposed : NO_PROPOSAL
+  if (slot > last || !Replication.shouldPropose(slot - 1 - applied, previousMs, clock.nowMs))
+    return steps
+  const { requests, last: lastCall } = takeBatch(calls.after(previousCall), bodyBytesMax)
+  if (requests.length === 0) return steps
+  const proposed = { view, lastCall, atMs: clock.nowMs }
+  const timeMs = Batches.estimateTime(state.time, clock.nowMs)
+  return [
+    ...steps,
+    update.proposed(proposed),
+    forward.prePrepare({ view, slot, batch: { requests, timeMs } })
+  ]
+}
 
 /** Admits requests that a backup relayed, as their clients may not have reached the primary. */
 export const relay: On<"relay"> = {
@@ -184,7 +180,7 @@ export const isInNewView = (state: ReadOnly<State>, slot: number, digest: Uint8A
 
 /** Handles a pre-prepare in two steps: the first stores the batch, and the second votes on it. */
 export const prePrepare = <Op extends DescMessage>(
-  stateMachine: Replication.OperationValidator<Op> & Replication.VersionSchedule
+  stateMachine: Replication.OperationValidator<Op>
 ): On<"prePrepare"> => ({
   ...slots,
   // The number of commands that a replica can apply in one slot is bounded.
@@ -215,7 +211,7 @@ export const prePrepare = <Op extends DescMessage>(
       // requests, which applies the same checks as if their clients had sent them directly. The
       // second step does not prepare the batch until all of its requests have been admitted.
       const shouldAdmit =
-        getNewViewDigest(state, slot) === undefined && isCurrentBatch(stateMachine, batch, context)
+        getNewViewDigest(state, slot) === undefined && isCurrentBatch(batch, context)
       return [accepted, ...(shouldAdmit ? getUnknownRequests(batch, context).map(admit) : [])]
     },
     (context) => {
@@ -229,7 +225,7 @@ export const prePrepare = <Op extends DescMessage>(
       const prepareOnce = () =>
         hasPrepared(context.self, context.seen("prepare").all) ? [] : forward.prepare(vote)
       if (getNewViewDigest(state, slot) !== undefined) return prepareOnce()
-      if (!isCurrentBatch(stateMachine, batch, context)) return []
+      if (!isCurrentBatch(batch, context)) return []
       if (getUnknownRequests(batch, context).length > 0) return wait
       const positions = decodeCached(batch).commands.flatMap((command, position) =>
         Batches.isValid(stateMachine, [command]) ? [] : [position]
@@ -258,13 +254,8 @@ export const decline: On<"decline"> = {
 const DECLINED = "other replicas rejected the operation; upgrade every replica before using it"
 
 type ValidationContext = Pick<Parameters<When>[0], "state" | "system" | "clock" | "calls">
-const isCurrentBatch = (
-  stateMachine: Replication.VersionSchedule,
-  batch: Batch,
-  { state, system, clock }: ValidationContext
-): boolean =>
-  hasValidTimestamp(state, system, batch, clock.nowMs) &&
-  Batches.hasCurrentVersion(stateMachine, batch)
+const isCurrentBatch = (batch: Batch, { state, system, clock }: ValidationContext): boolean =>
+  hasValidTimestamp(state, system, batch, clock.nowMs)
 
 /** A replica prepares at most one batch per view and slot, even if the primary equivocates. */
 const hasPrepared = (self: NodeId, prepares: ReadonlyArray<Vote<unknown>>): boolean =>
@@ -278,8 +269,7 @@ const getUnknownRequests = ({ requests }: Batch, { calls }: ValidationContext) =
  * prepared. The client accepts a tentative result only from a quorum (section 5.1).
  */
 export const prepare = <Op extends DescMessage>(
-  stateMachine: Replication.OperationValidator<Op> &
-    Replication.VersionSchedule & { readonly tentative?: boolean }
+  stateMachine: Replication.OperationValidator<Op> & { readonly tentative?: boolean }
 ): On<"prepare"> => ({
   ...slots,
   agreed: {
@@ -292,9 +282,7 @@ export const prepare = <Op extends DescMessage>(
         const batch = isFutureView(state, view) ? undefined : getBatch(state, votes.value)
         if (batch === undefined || slot >= state.next) return wait
         // The correct sender may run a newer version, whose operations would halt this replica.
-        const isSupported =
-          Batches.hasCurrentVersion(stateMachine, batch) &&
-          Batches.isValid(stateMachine, decodeCached(batch).commands)
+        const isSupported = Batches.isValid(stateMachine, decodeCached(batch).commands)
         return isSupported ? forward.prepare(votes.value) : []
       },
       // A correct replica prepares only a batch that the primary has proposed. If this replica

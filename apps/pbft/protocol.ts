@@ -102,7 +102,7 @@ export const pbft = <State, Op extends DescMessage, Res extends DescMessage>(
       timers: { tick: tick(tickMs) },
       leader: ({ state, system }) => (state.active ? getPrimary(state.view, system) : 0),
       onStart: onStart(tickMs),
-      onTurnEnd: propose(stateMachine),
+      onTurnEnd: propose,
       onSnapshotTaken,
       onSnapshotInstalled
     },

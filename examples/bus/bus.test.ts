@@ -39,7 +39,7 @@ it.effect("the bus delivers events exactly once and in order on PBFT with a Byza
 it("the bus rejects a position that is too old or comes from a different bus", () => {
   const state = bus.initial()
   const caller = { clientKey: new Uint8Array(), isOperator: false }
-  const context = { ...caller, call: "first", timeMs: 0, version: 0, stateBytesMax: 1 }
+  const context = { ...caller, call: "first", timeMs: 0, stateBytesMax: 1 }
   const event = create(RequestSchema, { topic: "a", payload: new Uint8Array(500_000) })
   for (let i = 0; i < 200; i++) bus.apply(state, event, context)
   const after = (number: bigint, clusterId = "first") =>

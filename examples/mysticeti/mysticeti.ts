@@ -91,22 +91,18 @@ interface Declared {
   readonly query: Replication.Query
 }
 type Hook = Parameters<Service.HookOf<Mysticeti, Declared>>[0]
-type Application<Op extends DescMessage> = Replication.OperationValidator<Op> &
-  Replication.VersionSchedule
 
 const readBlock = (proof: Proof.SignedMessage) => Proof.read(Mysticeti, "propose", proof)!.message
 
 /** Decodes ordered requests, and drops the invalid ones that Byzantine authors have included. */
 const toCommands = <Op extends DescMessage>(
-  application: Application<Op>,
+  application: Replication.OperationValidator<Op>,
   requests: ReadonlyArray<Proof.SignedRequest>,
   timeMs: number
-) => {
-  const version = Replication.getVersionAt(application, timeMs)
-  return Batches.toCommands({ requests, timeMs, version }, (signed) =>
+) =>
+  Batches.toCommands({ requests, timeMs }, (signed) =>
     Proof.readRequest(Mysticeti, "submit", signed)
   ).filter(({ command }) => Replication.validateOperation(application, command) === undefined)
-}
 
 /** Orders the round after `before`. Returns the new position, and one batch for each log index. */
 const advance = (context: Hook, before: Position, leader: Decision) => {
@@ -124,7 +120,7 @@ const advance = (context: Hook, before: Position, leader: Decision) => {
 /** Applies the rounds that have been decided since the last turn. */
 const commit = <Op extends DescMessage>(
   context: Hook,
-  application: Application<Op>,
+  application: Replication.OperationValidator<Op>,
   { interval }: Options
 ) => {
   const { state, system, lanes, persist, apply } = context

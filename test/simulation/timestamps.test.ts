@@ -18,7 +18,7 @@ it.each([
   const { isValid } = methods.find(({ name }) => /^(prePrepare|propose)$/.test(name))!
     .handler as PhaseSpec
   const isAccepted = (timeMs: number): boolean => {
-    const message = toProposal({ requests: [], timeMs, version: 0 })
+    const message = toProposal({ requests: [], timeMs })
     return system.members.some((author) => isValid!({ message, author, system, bytes: 100 }))
   }
   const timestamps = [1e12, Number.NaN, Number.POSITIVE_INFINITY, Number.NEGATIVE_INFINITY]

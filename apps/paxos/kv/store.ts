@@ -40,7 +40,7 @@ type Result = MessageInitShape<typeof ResultSchema>
 export const apply = (
   state: State,
   command: Command,
-  context: Omit<StateMachine.OperationContext, "version">
+  context: StateMachine.OperationContext
 ): Result => {
   const denial = checkAccess(state.rules, command, context)
   if (denial !== undefined) return { outcome: Result_Outcome.DENIED, denied: denial }

@@ -48,7 +48,7 @@ class Node {
       input,
       sinceIndex: BigInt(this.machine.index)
     })
-    this.application.apply(this.machine, order, { ...about, version: 0, stateBytesMax: 2 ** 20 })
+    this.application.apply(this.machine, order, { ...about, stateBytesMax: 2 ** 20 })
     return findResult(this.machine, call)!
   }
   get state(): unknown {

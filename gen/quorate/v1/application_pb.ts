@@ -12,7 +12,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file quorate/v1/application.proto.
  */
 export const file_quorate_v1_application: GenFile = /*@__PURE__*/
-  fileDesc("ChxxdW9yYXRlL3YxL2FwcGxpY2F0aW9uLnByb3RvEgpxdW9yYXRlLnYxIi8KCU9wZXJhdGlvbhIPCgdjb250ZW50GAEgASgMEhEKCWlzX2JhY2t1cBgFIAEoCCIZCgZSZXN1bHQSDwoHY29udGVudBgBIAEoDCJ4CgdDb21tYW5kEg8KB2NvbnRlbnQYASABKAwSEgoKY2xpZW50X2tleRgCIAEoDBIPCgd0aW1lX21zGAMgASgBEg8KB3ZlcnNpb24YBCABKA0SEwoLaXNfb3BlcmF0b3IYBiABKAgSEQoJcmVqZWN0aW9uGAcgASgJIisKBUJhdGNoEiIKB2VudHJpZXMYASADKAsyES5xdW9yYXRlLnYxLkVudHJ5IjoKBUVudHJ5EiAKBGNhbGwYASABKAsyEi5xdW9yYXRlLnYxLkNhbGxJZBIPCgdjb21tYW5kGAIgASgMQiJaIHF1b3JhdGUvZ2VuL3F1b3JhdGUvdjE7cXVvcmF0ZXYxYgZwcm90bzM", [file_quorate_v1_call]);
+  fileDesc("ChxxdW9yYXRlL3YxL2FwcGxpY2F0aW9uLnByb3RvEgpxdW9yYXRlLnYxIi8KCU9wZXJhdGlvbhIPCgdjb250ZW50GAEgASgMEhEKCWlzX2JhY2t1cBgFIAEoCCIZCgZSZXN1bHQSDwoHY29udGVudBgBIAEoDCJnCgdDb21tYW5kEg8KB2NvbnRlbnQYASABKAwSEgoKY2xpZW50X2tleRgCIAEoDBIPCgd0aW1lX21zGAMgASgBEhMKC2lzX29wZXJhdG9yGAYgASgIEhEKCXJlamVjdGlvbhgHIAEoCSIrCgVCYXRjaBIiCgdlbnRyaWVzGAEgAygLMhEucXVvcmF0ZS52MS5FbnRyeSI6CgVFbnRyeRIgCgRjYWxsGAEgASgLMhIucXVvcmF0ZS52MS5DYWxsSWQSDwoHY29tbWFuZBgCIAEoDEIiWiBxdW9yYXRlL2dlbi9xdW9yYXRlL3YxO3F1b3JhdGV2MWIGcHJvdG8z", [file_quorate_v1_call]);
 
 /**
  * A client's request to a replicated state machine.
@@ -93,13 +93,6 @@ export type Command = Message<"quorate.v1.Command"> & {
    * @generated from field: double time_ms = 3;
    */
   timeMs: number;
-
-  /**
-   * The version of the application logic, or 0 if the application is not versioned.
-   *
-   * @generated from field: uint32 version = 4;
-   */
-  version: number;
 
   /**
    * Whether the client is an operator according to the leader's group file. Used only in

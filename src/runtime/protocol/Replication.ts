@@ -29,36 +29,24 @@ export type OperationValidator<Op extends DescMessage> = Pick<
   StateMachine<never, Op, never>,
   "operation" | "validate"
 >
-/** The part of a `StateMachine` that specifies which version of its logic applies at each time. */
-export type VersionSchedule = Pick<StateMachine<never, never, never>, "version">
-
-/**
- * Returns the state machine's version at `timeMs` (milliseconds since the Unix epoch), or 0 if the
- * state machine is not versioned.
- */
-export const getVersionAt = ({ version }: VersionSchedule, timeMs: number): number =>
-  version?.(timeMs) ?? 0
-
 type GroupContext = Pick<OperationContext, "stateBytesMax" | "memberKeys">
 
 class CommandContext implements OperationContext {
   readonly clientKey: Uint8Array
   readonly isOperator: boolean
   readonly timeMs: number
-  readonly version: number
   readonly stateBytesMax: number
   readonly memberKeys: GroupContext["memberKeys"]
   private readonly callId: { readonly key: string } | undefined
 
   constructor(
-    { clientKey, isOperator, timeMs, version }: Command,
+    { clientKey, isOperator, timeMs }: Command,
     callId: { readonly key: string } | undefined,
     { stateBytesMax, memberKeys }: GroupContext
   ) {
     this.clientKey = clientKey
     this.isOperator = isOperator
     this.timeMs = timeMs
-    this.version = version
     this.stateBytesMax = stateBytesMax
     this.memberKeys = memberKeys
     this.callId = callId

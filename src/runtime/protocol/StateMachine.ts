@@ -59,13 +59,6 @@ export interface StateMachine<State, Op extends DescMessage, Res extends DescMes
    */
   readonly validate?: (operation: MessageShape<Op>, reads: boolean) => string | undefined
   /**
-   * Returns the version of the application logic (1, 2, 3 and so on) that is in effect at `timeMs`,
-   * in milliseconds since the Unix epoch. Define it to schedule a change of behavior. A Byzantine
-   * group executes an operation only if a quorum agrees on the version for its timestamp, so
-   * upgrade the replicas before the new version takes effect.
-   */
-  readonly version?: (timeMs: number) => number
-  /**
    * Executes a committed operation, modifying the state in place, and returns its result. It must
    * be deterministic. Unless {@link tentative} is set, it receives an operation only once the
    * decision is durable. A restarted node replays its log, so side effects can repeat.
@@ -156,10 +149,6 @@ export interface OperationContext extends Caller {
    * can jump back by that much after a leader change.
    */
   readonly timeMs: number
-  /**
-   * The result of the state machine's `version` for this timestamp, or 0 in a crash-tolerant group.
-   */
-  readonly version: number
   /**
    * The group's limit on the size of the state, in bytes. Reject operations that would exceed it.
    */

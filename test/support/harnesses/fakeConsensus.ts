@@ -163,7 +163,7 @@ export class FakeConsensus<State> {
     await Promise.resolve()
     const { timeMs, stateBytesMax } = this
     const caller = { call: "", clientKey, isOperator: false }
-    const about = { ...caller, timeMs, version: 0, stateBytesMax, memberKeys: MEMBER_KEYS }
+    const about = { ...caller, timeMs, stateBytesMax, memberKeys: MEMBER_KEYS }
     const [result] = this.replicas.map(({ application, machine }) =>
       application.apply(machine, operation, about)
     )

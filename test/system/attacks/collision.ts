@@ -37,7 +37,7 @@ const scope = { digest: group.digest, epoch: 0 }
 const place = { lane: "slots", index: SLOT, method: getMethodId(PREPARE), round: 0 }
 
 const batchAt = (timeMs: number): Buffer =>
-  Buffer.from(toBinary(BatchSchema, create(BatchSchema, { timeMs, version: 1 })))
+  Buffer.from(toBinary(BatchSchema, create(BatchSchema, { timeMs })))
 /** Returns the vote for an empty batch. */
 const voteFor = (timeMs: number, slot = SLOT): Uint8Array => {
   const digest = hash("sha256", batchAt(timeMs), "buffer")
