@@ -36,9 +36,13 @@ const SWEEP_BYTES = 16_384
 
 /** The part of the replicated state that holds the keys. Only {@link retain} modifies it. */
 export interface KeyStore {
-  readonly keys: Table<KeyRecord>
-  /** The size of each record, ordered by expiry time. See {@link toExpiryKey}. */
-  readonly keyExpiries: Table<number>
+  /**
+   * The expiry time of each key. Keys are random, so every insertion modifies a different page,
+   * which the next snapshot must encode again. The values are minimal to keep those pages small.
+   */
+  readonly keys: Table<number>
+  /** The record of each key, ordered by expiry time. See {@link toExpiryKey}. */
+  readonly keyExpiries: Table<KeyRecord>
   /** The total size of the records, including expired records that have not been swept. */
   keyBytes: number
 }
@@ -51,10 +55,13 @@ export interface ExecutionRecord {
   readonly failure?: Failure | undefined
 }
 
-interface KeyRecord extends ExecutionRecord {
-  readonly digest: string
-  readonly expiresMs: number
-}
+type KeyRecord = readonly [
+  bytes: number,
+  digest: string,
+  index: number,
+  result: Uint8Array,
+  failure: Failure | undefined
+]
 
 /**
  * Returns the suffix of a call ID, which binds the ID to one command and one input. Inputs that
@@ -100,9 +107,13 @@ export const isKeyed = (call: string): boolean => call.startsWith(KEYED_PREFIX)
 const parseKey = (call: string): string => call.slice(KEYED_PREFIX.length, -DIGEST_LENGTH)
 
 /** Returns the outcome of a keyed call, if the store still has it. */
-export const findRetained = ({ keys }: KeyStore, call: string): ExecutionRecord | undefined => {
-  const record = isKeyed(call) ? keys.get(parseKey(call)) : undefined
-  return record !== undefined && call.endsWith(record.digest) ? record : undefined
+export const findRetained = (store: KeyStore, call: string): ExecutionRecord | undefined => {
+  if (!isKeyed(call)) return undefined
+  const key = parseKey(call)
+  const expiresMs = store.keys.get(key)
+  if (expiresMs === undefined) return undefined
+  const [, digest, index, result, failure] = store.keyExpiries.get(toExpiryKey(expiresMs, key))!
+  return call.endsWith(digest) ? { index, result, failure } : undefined
 }
 
 /** A keyed call that the leader has executed, and that is not committed yet. */
@@ -124,7 +135,7 @@ export const checkKey = (
   pending: ReadonlyArray<PendingKey> = []
 ): void => {
   const key = parseKey(call)
-  const isLive = (store.keys.get(key)?.expiresMs ?? 0) > timeMs
+  const isLive = (store.keys.get(key) ?? 0) > timeMs
   if (isLive || pending.some((other) => parseKey(other.call) === key)) {
     const shown = JSON.stringify(key.slice(0, 2 * KEY_LENGTH_MAX))
     throw new RejectedError(
@@ -134,13 +145,13 @@ export const checkKey = (
   }
   const capacity = Math.floor(CAPACITY_SHARE * stateBytesMax)
   let used = pending.reduce((sum, { bytes }) => sum + bytes, store.keyBytes)
+  if (used < capacity) return
   // Do not count expired records. They are swept only when an entry is applied, so a store full of
   // them could otherwise reject every keyed command and never be swept.
-  for (const [, bytes] of listExpired(store, timeMs)) {
-    if (used < capacity) break
+  for (const [, [bytes]] of listExpired(store, timeMs)) {
     used -= bytes
+    if (used < capacity) return
   }
-  if (used < capacity) return
   const hint = "retry when older keys have expired, or lower idempotencyKeyTtlMs"
   throw new RejectedError(`idempotency key store is full (limit: ${capacity} bytes): ${hint}`, 503)
 }
@@ -149,7 +160,7 @@ export const checkKey = (
 export const computeExpiry = (timeMs: number, ttlMs: number): number =>
   Math.ceil(timeMs) + Math.min(ttlMs, KEY_TTL_MS_MAX)
 
-/** The size of a record's field names and numbers, and of its overhead in both tables. */
+/** An upper bound on the size of a record's numbers, and of its overhead in both tables. */
 const RECORD_BYTES = 96
 
 /** Returns the bytes that a keyed call occupies in the store. */
@@ -163,31 +174,34 @@ export const getKeyBytes = (call: string, result: Uint8Array, failure?: Failure)
 export const retain = (
   store: KeyStore,
   entry: { readonly call: string; readonly timeMs: number; readonly keyExpiresMs?: number },
-  executed: ExecutionRecord
+  { index, result, failure }: ExecutionRecord
 ): void => {
   const { call, timeMs, keyExpiresMs: expiresMs } = entry
   const targetBytes = store.keyBytes - SWEEP_BYTES
   if (expiresMs !== undefined) {
     const key = parseKey(call)
-    const bytes = getKeyBytes(call, executed.result, executed.failure)
-    remove(store, key)
-    store.keys.set(key, { ...executed, digest: call.slice(-DIGEST_LENGTH), expiresMs })
-    store.keyExpiries.set(toExpiryKey(expiresMs, key), bytes)
+    const bytes = getKeyBytes(call, result, failure)
+    const previousMs = store.keys.get(key)
+    if (previousMs !== undefined) {
+      const expiryKey = toExpiryKey(previousMs, key)
+      remove(store, expiryKey, store.keyExpiries.get(expiryKey)!)
+    }
+    const record = [bytes, call.slice(-DIGEST_LENGTH), index, result, failure] as const
+    store.keys.set(key, expiresMs)
+    store.keyExpiries.set(toExpiryKey(expiresMs, key), record)
     store.keyBytes += bytes
   }
-  for (const [expiryKey] of listExpired(store, timeMs)) {
+  if (store.keyBytes === 0) return
+  for (const [expiryKey, record] of listExpired(store, timeMs)) {
     if (store.keyBytes <= targetBytes) break
-    remove(store, expiryKey.slice(TIME_DIGITS))
+    remove(store, expiryKey, record)
   }
 }
 
-const remove = (store: KeyStore, key: string): void => {
-  const record = store.keys.get(key)
-  if (record === undefined) return
-  const expiryKey = toExpiryKey(record.expiresMs, key)
-  store.keyBytes -= store.keyExpiries.get(expiryKey)!
+const remove = (store: KeyStore, expiryKey: string, [bytes]: KeyRecord): void => {
+  store.keyBytes -= bytes
   store.keyExpiries.delete(expiryKey)
-  store.keys.delete(key)
+  store.keys.delete(expiryKey.slice(TIME_DIGITS))
 }
 
 const TIME_DIGITS = 16

@@ -34,6 +34,7 @@ import {
   toError,
   toFailure
 } from "./errors.ts"
+import { getRecord, isInHistory } from "./history.ts"
 import { KEY_TTL_MS_DEFAULT, makeKeyedCallId } from "./idempotency.ts"
 import { digestSource } from "./inputFields.ts"
 import { formatPosition, parsePosition } from "./position.ts"
@@ -48,8 +49,7 @@ import {
   hasHistoryAfter,
   isPaused,
   type Machine,
-  makeMachine,
-  toHistoryKey
+  makeMachine
 } from "./stateMachine.ts"
 import { Term } from "./term.ts"
 import {
@@ -443,7 +443,7 @@ export class ServiceReplica<State> {
       // If the local history proves that the call has not been executed yet, advance `sinceIndex`.
       // Otherwise, a call that waits for long would expire once the history has moved past it.
       const { machine } = this
-      if (hasHistoryAfter(machine, request.sinceIndex) && !machine.calls.has(request.call))
+      if (hasHistoryAfter(machine, request.sinceIndex) && !isInHistory(machine, request.call))
         request = { ...request, sinceIndex: machine.index }
       const outcome = await this.dispatch(request).catch(() => {
         request = { ...request, isRetry: true }
@@ -628,7 +628,7 @@ export class ServiceReplica<State> {
       } else {
         const index = seen + 1
         position = formatPosition(machine.lineage, index)
-        const { name, result } = machine.history.get(toHistoryKey(index))!
+        const { name, result } = getRecord(machine, index)!
         if (name !== undefined)
           yield { index, position, command: name, result: decodeState(result) }
       }
@@ -688,7 +688,8 @@ export class ServiceReplica<State> {
       propose: (entry) => {
         const settled = group.submit(entry).then((index) => this.waitForIndex(index))
         const checkForLoss = () => {
-          if (!this.machine.calls.has(entry.call) && this.closed === undefined) term.onLost(entry)
+          if (!isInHistory(this.machine, entry.call) && this.closed === undefined)
+            term.onLost(entry)
         }
         // Pause after a failure, because an immediate retry would fail again in a tight loop.
         settled.then(checkForLoss, () => group.pause().then(checkForLoss))

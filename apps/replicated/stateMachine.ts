@@ -21,6 +21,14 @@ import { Table } from "../../src/state/Table.ts"
 import { decodePatches } from "./crash/entries.ts"
 import type { Entry, Pause } from "./entry.ts"
 import type { Failure } from "./errors.ts"
+import {
+  appendRecord,
+  findInHistory,
+  getRecord,
+  type History,
+  isInHistory,
+  makeHistory
+} from "./history.ts"
 import { type ExecutionRecord, findRetained, type KeyStore, retain } from "./idempotency.ts"
 import { advanceLineage, BOOTSTRAPPED, type Lineage } from "./position.ts"
 import { type Box, makeBox } from "./state/draft.ts"
@@ -60,28 +68,11 @@ export interface Machine<State> extends KeyStore {
   term: number
   /** The cluster time of the last entry. It never decreases. */
   timeMs: number
-  /** The outcomes of recent entries, keyed by {@link toHistoryKey}. */
-  readonly history: Table<HistoryRecord>
-  /** The size of the history. See {@link getHistoryBytes}. */
-  historyBytes: number
-  /** The index of each entry in the history, by call ID. */
-  readonly calls: Table<number>
-}
-
-interface HistoryRecord extends Pick<Entry, "call" | "name" | "failure"> {
-  /** The result is stored encoded, so that each caller decodes a private copy. */
-  readonly result: Uint8Array
-  /** Marks the entry that migrated the state. */
-  readonly isMigration?: true
+  readonly history: History
 }
 
 /** The maximum size of an encoded log entry. */
 export const ENTRY_BYTES_MAX = 1_000_000
-
-/** The maximum number of entries in the history: about a minute at 1,000 commands per second. */
-const HISTORY_MAX = 65_536
-/** The maximum size of the history. The newest entry is kept regardless of its size. */
-const HISTORY_BYTES_MAX = 33_554_432
 
 export const makeMachine = <State>(): Machine<State> => ({
   base: { state: undefined as State },
@@ -96,32 +87,28 @@ export const makeMachine = <State>(): Machine<State> => ({
   lineage: BOOTSTRAPPED,
   term: 0,
   timeMs: 0,
-  history: new Table(),
-  historyBytes: 0,
-  calls: new Table(),
+  history: makeHistory(),
   keys: new Table(),
   keyExpiries: new Table(),
   keyBytes: 0
 })
-
-/** Encodes an index with a fixed width, so that string order matches numeric order. */
-export const toHistoryKey = (index: number): string => String(1e15 + index)
 
 /** Returns the index of the oldest entry in the history. */
 const getOldestIndex = ({ history, index }: Machine<unknown>): number => index + 1 - history.size
 
 /** Returns the index at which a call was executed, if the group still remembers the call. */
 export const findCallIndex = (machine: Machine<unknown>, call: string): number | undefined =>
-  machine.calls.get(call) ?? findRetained(machine, call)?.index
+  findInHistory(machine, call) ?? findRetained(machine, call)?.index
 
 /** Returns the outcome of a call, from the history or from the store of idempotency keys. */
 export const findExecution = (
   machine: Machine<unknown>,
   call: string
 ): ExecutionRecord | undefined => {
-  const index = machine.calls.get(call)
+  const index = findInHistory(machine, call)
   if (index === undefined) return findRetained(machine, call)
-  return { index, ...machine.history.get(toHistoryKey(index))! }
+  const { result, failure } = getRecord(machine, index)!
+  return { index, result, failure }
 }
 
 /** Returns a call's decoded result, if the group still remembers the call. */
@@ -144,10 +131,8 @@ export const hasHistoryAfter = (machine: Machine<unknown>, index: number): boole
  * Returns whether the change feed can describe the entry after `index`. It cannot describe a
  * migration, which changes the state without a command.
  */
-export const canContinue = (machine: Machine<unknown>, index: number): boolean => {
-  const next = machine.history.get(toHistoryKey(index + 1))
-  return next !== undefined && next.isMigration !== true
-}
+export const canContinue = (machine: Machine<unknown>, index: number): boolean =>
+  getRecord(machine, index + 1)?.isMigration === false
 
 /** Bounds the size of a snapshot, which includes pending patches of up to a megabyte per entry. */
 const PENDING_PATCHES_MAX = 32
@@ -203,7 +188,7 @@ const canFollow = (machine: Machine<unknown>, { parent, pause, timeMs }: Entry):
 
 /** Applies a committed entry, unless it cannot follow the last entry or duplicates a call. */
 export const applyEntry = <State>(machine: Machine<State>, entry: Entry): void => {
-  if (!canFollow(machine, entry) || machine.calls.has(entry.call)) return
+  if (!canFollow(machine, entry) || isInHistory(machine, entry.call)) return
   const { part, termVersion, pause } = entry
   if (part === undefined) {
     const patches = entry.patches ?? decodePatches(concatAll(machine.parts))
@@ -227,28 +212,9 @@ export const applyEntry = <State>(machine: Machine<State>, entry: Entry): void =
   machine.version = termVersion ?? machine.version
   const { call, name, failure } = entry
   const result = encodeState(entry.result)
-  const record = {
-    call,
-    result,
-    ...(name && { name }),
-    ...(failure && { failure }),
-    ...(isMigration && { isMigration })
-  }
-  machine.history.set(toHistoryKey(machine.index), record)
-  machine.calls.set(call, machine.index)
-  machine.historyBytes += getHistoryBytes(record)
-  retain(machine, entry, { index: machine.index, result, ...(failure && { failure }) })
-  while (isHistoryFull(machine)) {
-    const [first] = machine.history.entries()
-    const [historyKey, oldest] = first!
-    machine.history.delete(historyKey)
-    machine.calls.delete(oldest.call)
-    machine.historyBytes -= getHistoryBytes(oldest)
-  }
+  appendRecord(machine.history, call, { result, name, failure, isMigration })
+  retain(machine, entry, { index: machine.index, result, failure })
 }
-
-/** Counts the call ID twice, because it is also a key in `calls`. */
-const getHistoryBytes = (record: HistoryRecord): number => measure(record) + measure(record.call)
 
 /** An upper bound on the number of entries that a recovery can lose. */
 const LOST_ENTRIES_MAX = 1e9
@@ -261,12 +227,6 @@ const LOST_ENTRIES_MAX = 1e9
  * @param name identifies the recovery, and is the same at every replica
  */
 export const recover = (machine: Machine<unknown>, name: string): void => {
-  for (const [historyKey, record] of [...machine.history.entries()]) {
-    const index = machine.calls.get(record.call)! + LOST_ENTRIES_MAX
-    machine.history.delete(historyKey)
-    machine.history.set(toHistoryKey(index), record)
-    machine.calls.set(record.call, index)
-  }
   machine.index += LOST_ENTRIES_MAX
   machine.lineage = { startIndex: machine.index, startId: name, id: "" }
   // The operators must finalize any unfinished upgrade again.
@@ -275,6 +235,3 @@ export const recover = (machine: Machine<unknown>, name: string): void => {
   // A backup contains the state, but not its size.
   machine.stateBytes = measure(getState(machine))
 }
-
-const isHistoryFull = ({ history, historyBytes }: Machine<unknown>): boolean =>
-  history.size > HISTORY_MAX || (historyBytes > HISTORY_BYTES_MAX && history.size > 1)

@@ -2,6 +2,7 @@ import fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { scaleSeeds } from "../../test/support/seeds.ts"
 import type { Entry } from "./entry.ts"
+import { isInHistory } from "./history.ts"
 import { applyEntry, findResult, getState, makeMachine, makePauseEntry } from "./stateMachine.ts"
 import { makeTermStart, Term } from "./term.ts"
 import { findProgram, migrateBox, type Program } from "./versions.ts"
@@ -132,7 +133,7 @@ class Group {
       one.taken++
       applyEntry(one.machine, next.entry)
       one.term?.onApplied()
-      if (next.term() === one.term && !one.machine.calls.has(next.entry.call))
+      if (next.term() === one.term && !isInHistory(one.machine, next.entry.call))
         one.term?.onLost(next.entry)
     }
     const ready = one.catchingUp.filter(({ length }) => length <= one.taken)
@@ -147,7 +148,7 @@ class Group {
       this.tick()
       this.lead(2)
       for (const call of this.homeless.splice(0)) {
-        const isDone = this.nodes[2]!.machine.calls.has(call) || this.refused.has(call)
+        const isDone = isInHistory(this.nodes[2]!.machine, call) || this.refused.has(call)
         if (!isDone) this.book(2, call)
       }
       while (this.proposed.length > 0) this.decide(0)

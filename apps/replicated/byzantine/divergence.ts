@@ -11,7 +11,8 @@ import type { QuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
 import type { Vote } from "../../../src/quorum/Vote.ts"
 import { wrapHandlers } from "../../../src/server/handlers/wrapHandlers.ts"
 import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
-import { type Machine, toHistoryKey } from "../stateMachine.ts"
+import { getRecord } from "../history.ts"
+import type { Machine } from "../stateMachine.ts"
 
 /** The fields that the checkpoint messages of PBFT and Heterogeneous Paxos have in common. */
 interface Checkpoint {
@@ -67,7 +68,7 @@ const getCommandsAfter = (
 ): ReadonlyArray<string> => {
   const names = new Set<string>()
   for (let current = index + 1; machine !== undefined && current <= machine.index; current++) {
-    const name = machine.history.get(toHistoryKey(current))?.name
+    const name = getRecord(machine, current)?.name
     if (name !== undefined) names.add(name)
   }
   return [...names]

@@ -10,6 +10,7 @@ import { getErrorMessage } from "../../../src/base/errorMessage.ts"
 import { runAtTime } from "../deterministic.ts"
 import type { Entry } from "../entry.ts"
 import type { ExceptionHandler } from "../errors.ts"
+import { isInHistory } from "../history.ts"
 import type { ServiceReplica } from "../replica.ts"
 import { ENTRY_BYTES_MAX, flushPatches, isPaused, makePauseEntry } from "../stateMachine.ts"
 import { makeTermStart } from "../term.ts"
@@ -27,7 +28,7 @@ export const commitMigration =
     }
     await group.syncClock()
     const pauseId = group.makeId()
-    while (replica.version < program.version && !replica.machine.calls.has(pauseId)) {
+    while (replica.version < program.version && !isInHistory(replica.machine, pauseId)) {
       const { machine, now } = replica
       const pause = { version: program.version, untilMs: now + PAUSE_MS_MAX }
       // If another finalization has paused the group, wait for its outcome.
