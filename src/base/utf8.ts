@@ -30,12 +30,38 @@ export const truncateUtf8 = (text: string, bytesMax: number): string => {
   return `${text.slice(0, countFitting(bytesMax - ELLIPSIS_BYTES))}…`
 }
 
+/** A reusable array of character codes for each length below {@link SHORT_STRING_LENGTH}. */
+const codesByLength = Array.from<Array<number> | undefined>({ length: SHORT_STRING_LENGTH })
+/**
+ * A direct-mapped cache of very short strings, most of which are property names. V8 must look up a
+ * new string in its string table before it can use that string as a key.
+ */
+const names: Array<string> = new Array(1024).fill("")
+const NAME_LENGTH_MAX = 12
+
+/** Creates the string in one call. Appending characters would allocate a rope node for each. */
+const decodeAscii = (bytes: Uint8Array, start: number, length: number): string | undefined => {
+  const codes = (codesByLength[length] ??= Array.from({ length }, () => 0))
+  let hash = length
+  for (let i = 0; i < length; i++) {
+    const code = bytes[start + i]!
+    if (code >= 0x80) return undefined
+    codes[i] = code
+    hash = (31 * hash + code) & (names.length - 1)
+  }
+  if (length > NAME_LENGTH_MAX) return String.fromCharCode(...codes)
+  const cached = names[hash]!
+  let isHit = cached.length === length
+  for (let i = 0; isHit && i < length; i++) isHit = cached.charCodeAt(i) === codes[i]
+  if (!isHit) names[hash] = String.fromCharCode(...codes)
+  return names[hash]
+}
+
 /** Decodes a range of bytes. Returns `undefined` if they are not valid UTF-8. */
 export const decodeUtf8 = (bytes: Uint8Array, start: number, end: number): string | undefined => {
-  let text = ""
-  let at = end - start < SHORT_STRING_LENGTH ? start : end + 1
-  for (; at < end && bytes[at]! < 0x80; at++) text += String.fromCharCode(bytes[at]!)
-  if (at === end) return text
+  const length = end - start
+  const ascii = length < SHORT_STRING_LENGTH ? decodeAscii(bytes, start, length) : undefined
+  if (ascii !== undefined) return ascii
   try {
     return decoder.decode(bytes.subarray(start, end))
   } catch {

@@ -69,10 +69,17 @@ export class NotSerializableError extends Error {
 
 /** @throws NotSerializableError with the offending path, such as `$.slots[3].run is a function` */
 export const encodeState = (value: unknown): Uint8Array => {
-  const writer = new Writer(1024)
+  const writer = idleWriter ?? new Writer(1024)
+  idleWriter = undefined
   writeValue(writer, value, [], undefined)
+  idleWriter = writer
   return writer.take()
 }
+/**
+ * Allocating a writer costs more than encoding a small value. The shared writer is `undefined`
+ * while it is in use, because a getter may encode another value, and after an encoding has failed.
+ */
+let idleWriter: Writer | undefined
 
 /** Either encoded bytes, or a table page whose encoding is deferred until it is needed. */
 export type CapturedPart = Uint8Array | CapturedPage
