@@ -33,12 +33,12 @@ it("Table.diff exposes an entry that is not packed as a decoded entry", () => {
 
 it("a large Table packs its entries, and Table.diff then exposes them as bytes", () => {
   const table = makeTable()
-  expect(table.isPacked("0")).toBe(false)
   for (let key = 0; key < PACKED_SIZE_MIN; key++) table.set(`${key}`, "value")
   table.set("0", "value")
+  expect(table.pages[0]!.bytesAt(0)).toBeUndefined()
   packPages([table])
   const [pair] = table.diff(makeTable())
-  expect([table.isPacked("0"), pair![0]!.decoded]).toEqual([true, undefined])
+  expect(pair![0]!.decoded).toBeUndefined()
   expect(Buffer.from(pair![0]!.bytes!).toString()).toContain("value")
 })
 

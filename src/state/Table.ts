@@ -54,7 +54,13 @@ export class Table<Value> {
   /** Marks the tree nodes that no other table shares. It is `undefined` if the table is frozen. */
   private ownerToken: object | undefined = {}
   /** The pages whose newly written entries have yet to be packed. */
-  private dirtyPages = new Set<Page<Value>>()
+  private dirtyPages: Set<Page<Value>> | undefined
+  /**
+   * Set while the table is a command's draft. Overriding methods on the instance instead would put
+   * the table into V8's slow dictionary mode.
+   * @internal
+   */
+  draftHooks: DraftHooks | undefined
   /**
    * The frozen table from which this table was copied, directly or indirectly.
    * @internal
@@ -86,17 +92,12 @@ export class Table<Value> {
     const page = this.findPage(key)
     if (page === undefined) return undefined
     const at = page.search(key)
-    return page.keyAt(at) === key ? page.valueAt(at) : undefined
+    return page.keyAt(at) === key ? this.read(page, at) : undefined
   }
-
-  /**
-   * Returns true if the key is present and its entry is packed.
-   * @internal
-   */
-  isPacked(key: string): boolean {
-    const page = this.findPage(key)
-    const at = page?.search(key) ?? 0
-    return page?.keyAt(at) === key && page.decodedAt(at) === undefined
+  private read(page: Page<Value>, at: number): Value {
+    const value = page.valueAt(at)
+    if (this.draftHooks === undefined) return value
+    return this.draftHooks.onRead(value, page.decodedAt(at) === undefined) as Value
   }
 
   /** Returns true if the table contains the key. */
@@ -129,7 +130,7 @@ export class Table<Value> {
     if (page.size > FANOUT_MAX) {
       const next = page.split()
       this.insertAfter(page, next, ancestors)
-      if (this.dirtyPages.has(page)) this.dirtyPages.add(next)
+      if (this.dirtyPages?.has(page)) this.dirtyPages.add(next)
     }
     return this
   }
@@ -151,7 +152,7 @@ export class Table<Value> {
     page.remove(at)
     if (page.size === 0) {
       this.remove(page, ancestors)
-      this.dirtyPages.delete(page)
+      this.dirtyPages?.delete(page)
     }
     this.count--
     this.layoutVersion++
@@ -184,6 +185,7 @@ export class Table<Value> {
     copy.count = this.count
     copy.base = this.isFrozen ? this : this.base
     if (!this.isFrozen) this.ownerToken = {}
+    this.draftHooks?.onCopy(copy)
     return copy
   }
 
@@ -255,7 +257,7 @@ export class Table<Value> {
       const key = page?.keyAt(at)
       if (key === undefined || (step < 0 ? key < from : to !== undefined && key > to)) return
       const { layoutVersion } = this
-      yield [key, page!.valueAt(at)]
+      yield [key, this.read(page!, at)]
       if (layoutVersion === this.layoutVersion) at += step
       else {
         ;[page, at] = this.seekForward(key)
@@ -307,9 +309,9 @@ export class Table<Value> {
    * @internal
    */
   takeDirtyPages(): ReadonlyArray<Page<Value>> {
-    if (this.dirtyPages.size === 0) return NO_PAGES
+    if (this.dirtyPages === undefined) return NO_PAGES
     const pages = [...this.dirtyPages]
-    this.dirtyPages.clear()
+    this.dirtyPages = undefined
     return pages
   }
 
@@ -337,13 +339,16 @@ export class Table<Value> {
       const at = node.search(key)
       node = node.children[at] = this.makeWritable(node.children[at]!)
     }
-    if (this.count >= PACKED_SIZE_MIN) this.dirtyPages.add(node)
+    if (this.count >= PACKED_SIZE_MIN) {
+      this.dirtyPages ??= new Set()
+      this.dirtyPages.add(node)
+    }
     return [node, ancestors]
   }
   private makeWritable(node: TreeNode<Value>): TreeNode<Value> {
     if (node.owner === this.ownerToken) return node
     const copy = node.copy(this.writableToken)
-    if (node instanceof Page) this.dirtyPages.delete(node)
+    if (node instanceof Page) this.dirtyPages?.delete(node)
     this.layoutVersion++
     return copy
   }
@@ -376,6 +381,12 @@ export class Table<Value> {
       node = node.children[key === undefined ? node.children.length - 1 : node.search(key)]
     return node
   }
+}
+
+interface DraftHooks {
+  /** Returns the value that a reader receives in place of an entry's value. */
+  readonly onRead: (value: unknown, isPacked: boolean) => unknown
+  readonly onCopy: (copy: Table<unknown>) => void
 }
 
 /** A range of keys for `Table.entries`. Both bounds are inclusive. */
@@ -584,12 +595,19 @@ const FANOUT_MAX = 128
 const NO_PAGES: ReadonlyArray<never> = []
 
 type TreeNodes<Value> = ReadonlyArray<TreeNode<Value>>
-const getChildren = <Value>(node: TreeNode<Value>): TreeNodes<Value> =>
-  node instanceof Page ? [node] : node.children
+/** Replaces each branch with its children. `flatMap` would be several times slower. */
+const descend = <Value>(nodes: TreeNodes<Value>): TreeNodes<Value> => {
+  const below: Array<TreeNode<Value>> = []
+  for (const node of nodes) {
+    if (node instanceof Page) below.push(node)
+    else for (const child of node.children) below.push(child)
+  }
+  return below
+}
 const arePages = <Value>(nodes: TreeNodes<Value>): nodes is ReadonlyArray<Page<Value>> =>
   nodes.every((part) => part instanceof Page)
 const collectPages = <Value>(nodes: TreeNodes<Value>): ReadonlyArray<Page<Value>> =>
-  arePages(nodes) ? nodes : collectPages(nodes.flatMap(getChildren))
+  arePages(nodes) ? nodes : collectPages(descend(nodes))
 
 /** Returns the successor (1) or predecessor (-1) of the page whose first key is `first`. */
 const findAdjacentPage = <Value>(
@@ -621,7 +639,7 @@ const findUnsharedPages = <Value>(
   while (at < nodesB.length) onlyInB.push(nodesB[at++]!)
   return arePages(onlyInA) && arePages(onlyInB)
     ? [onlyInA, onlyInB]
-    : findUnsharedPages(onlyInA.flatMap(getChildren), onlyInB.flatMap(getChildren))
+    : findUnsharedPages(descend(onlyInA), descend(onlyInB))
 }
 
 /** A reference to an entry, which decodes the entry only on demand. */

@@ -42,11 +42,11 @@ const DEPTH_MAX = 100
  * lost, so the value is frozen to make the write fail. An entry that contains byte arrays or dates
  * is copied, because freezing does not fully protect them.
  */
-const protectEntry = (table: Table<unknown>, key: string, value: unknown): unknown => {
+const protectEntry = (value: unknown, isPacked: boolean): unknown => {
   if (typeof value !== "object" || value === null) return value
   if (isInState(value))
     return hasUnfreezable(value) ? freeze(decodeState(encodeState(value))) : value
-  return table.isPacked(key) ? freeze(value) : value
+  return isPacked ? freeze(value) : value
 }
 
 interface Draft {
@@ -66,6 +66,7 @@ class Drafts extends Map<object, Draft> {
     return this.get(value) ?? (Reflect.get(value, DRAFT) as Draft | undefined)
   }
 }
+const NO_DRAFTS = new Drafts()
 /** Reading this key from an object's proxy returns its {@link ObjectDraft}. */
 const DRAFT = Symbol("draft")
 
@@ -82,7 +83,7 @@ const BOX_PATH: Path = []
 
 /** Freezes a state as {@link freeze} does, and wraps it in a box. */
 export const makeBox = <State>(state: State): Box<State> =>
-  finalize({ state }, new Drafts(), BOX_PATH) as Box<State>
+  finalize({ state }, NO_DRAFTS, BOX_PATH) as Box<State>
 
 /** Runs a command as {@link runOnDraft} does, on the state in a box. */
 export const runInBox = <State, Result>(
@@ -131,7 +132,7 @@ export const runOnDraft = <State, Result>(
  * @throws NotSerializableError for other data, such as class instances, functions and maps
  */
 export const freeze = <Value>(value: Value, name = "state"): Value =>
-  materialize(finalize(value, new Drafts(), [name])) as Value
+  materialize(finalize(value, NO_DRAFTS, [name])) as Value
 
 /**
  * The target of every object draft's proxy. The traps ignore it, but `console.log` bypasses the
@@ -150,7 +151,7 @@ const createDraft = (base: object, drafts: Drafts, parent?: ParentRef): object =
     return new Proxy(PROXY_TARGET, new ObjectDraft(base as FrozenRecord, drafts, parent))
   // The other kinds of draft do not report writes, so assume that they will be modified.
   parent?.draft.markDirty(parent.key)
-  if (base instanceof Table) return createTableDraft(base, base, drafts)
+  if (base instanceof Table) return createTableDraft(base, drafts)
   if (Array.isArray(base)) return createArrayDraft(base, drafts)
   const copy = base instanceof Uint8Array ? new Uint8Array(base) : new Date(base)
   drafts.set(copy, { base, current: () => copy })
@@ -165,22 +166,19 @@ export const materialize = (value: unknown): unknown => {
   return record
 }
 
-/** @param from the state's table `base`, or a draft of it that the command is copying */
-const createTableDraft = (base: Table<unknown>, from: Table<unknown>, drafts: Drafts) => {
-  const copy: Table<unknown> = Table.prototype.copy.call(from)
-  copy.get = (key) => protectEntry(copy, key, Table.prototype.get.call(copy, key))
-  copy.entries = function* (range) {
-    for (const [key, value] of Table.prototype.entries.call(copy, range))
-      yield [key, protectEntry(copy, key, value)]
+const createTableDraft = (base: Table<unknown>, drafts: Drafts): Table<unknown> => {
+  const draft = base.copy()
+  const track = (table: Table<unknown>): void => {
+    table.draftHooks = { onRead: protectEntry, onCopy: track }
+    const revoke = (): void => {
+      table.draftHooks = undefined
+      // A copy that the command made, such as a snapshot, stays writable.
+      if (table === draft) table.freeze()
+    }
+    drafts.set(table, { base, current: () => table, revoke })
   }
-  copy.copy = () => createTableDraft(base, copy, drafts)
-  const revoke = (): void => {
-    for (const method of ["copy", "entries", "get"]) Reflect.deleteProperty(copy, method)
-    // A copy that the command made, such as a snapshot, stays writable.
-    if (from === base) copy.freeze()
-  }
-  drafts.set(copy, { base, current: () => copy, revoke })
-  return copy
+  track(draft)
+  return draft
 }
 
 const createArrayDraft = (base: ReadonlyArray<unknown>, drafts: Drafts): object => {
@@ -377,6 +375,7 @@ const finalize = (value: unknown, drafts: Drafts, path: Path): unknown => {
   let holdsUnfreezable =
     value instanceof Uint8Array || (draft !== undefined && hasUnfreezable(draft.base))
   const finalizeChild = (item: unknown, at: string) => {
+    if (typeof item === "string" || typeof item === "number") return item
     const part = finalize(item, drafts, [...path, at])
     holdsUnfreezable ||= typeof part === "object" && part !== null && hasUnfreezable(part)
     return part
@@ -425,8 +424,8 @@ const finalizeChildren = (
       `an instance of ${name}: use plain objects, arrays, strings, numbers, Date or Uint8Array`
     )
   }
-  const entries = Object.entries(value).map(
-    ([key, item]) => [key, finalizeChild(item, `.${key}`)] as const
+  const entries = Object.keys(value).map(
+    (key) => [key, finalizeChild(value[key], `.${key}`)] as const
   )
   return applyWrites({}, entries)
 }

@@ -101,25 +101,27 @@ export const hasProperty = (object: object, key: PropertyKey): boolean =>
 
 /** Returns a frozen copy with the writes applied. Large children become lazy getters. */
 const copyWith = (base: FrozenRecord, written: Writes) => {
-  const made: Record<string, unknown> = Object.create(null)
-  const largeByKey = new Map(largeChildren.get(base))
+  // `Object.create(null)` would create a dictionary, which V8 is slower to read, copy and freeze.
+  const made: Record<string, unknown> = Object.setPrototypeOf({}, null)
+  const inherited = largeChildren.get(base)
+  let largeByKey = inherited && new Map(inherited)
   let size = 0
   // This loop is twice as fast as `Object.assign` for thousands of properties.
   for (const key in base) {
-    made[key] = largeByKey.has(key) ? undefined : base[key]
+    made[key] = largeByKey?.has(key) ? undefined : base[key]
     size++
   }
   for (const [key, value] of written) {
     if (Object.hasOwn(made, key)) size--
-    largeByKey.delete(key)
+    largeByKey?.delete(key)
     if (value === DELETED) Reflect.deleteProperty(made, key)
     else made[key] = value
-    if (value instanceof LargeObject) largeByKey.set(key, value)
+    if (value instanceof LargeObject) largeByKey = (largeByKey ?? new Map()).set(key, value)
     if (value !== DELETED) size++
   }
-  for (const [key, value] of largeByKey)
-    Object.defineProperty(made, key, { get: () => value.materialized, enumerable: true })
-  if (largeByKey.size > 0) {
+  if (largeByKey !== undefined && largeByKey.size > 0) {
+    for (const [key, value] of largeByKey)
+      Object.defineProperty(made, key, { get: () => value.materialized, enumerable: true })
     largeChildren.set(made, largeByKey)
     // Without this method, `console.log` would print each large child as `[Getter]`.
     Object.defineProperty(made, INSPECT, { value: () => copyFields(made) })

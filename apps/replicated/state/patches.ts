@@ -29,15 +29,17 @@ export type Patch =
  * Returns the patches that turn `before` into `after`. Both states must be frozen, because an
  * object that they share is assumed to be unchanged and is not visited.
  */
-export const diffStates = (before: unknown, after: unknown): ReadonlyArray<Patch> => [
-  ...diff(before, after, [])
-]
+export const diffStates = (before: unknown, after: unknown): ReadonlyArray<Patch> => {
+  const patches: Array<Patch> = []
+  diff(before, after, [], patches)
+  return patches
+}
 
-function* diff(before: unknown, after: unknown, path: Path): Generator<Patch> {
+const diff = (before: unknown, after: unknown, path: Path, patches: Array<Patch>): void => {
   if (Object.is(before, after)) return
   if (before instanceof Table && after instanceof Table)
-    return yield* diffTables(before, after, path)
-  if (Array.isArray(before) && Array.isArray(after)) return yield* diffArrays(before, after, path)
+    return diffTables(before, after, path, patches)
+  if (Array.isArray(before) && Array.isArray(after)) return diffArrays(before, after, path, patches)
   if (isRecord(before) && isRecord(after)) {
     const moved = getMovedKeys(before, after)
     const keys =
@@ -45,13 +47,13 @@ function* diff(before: unknown, after: unknown, path: Path): Generator<Patch> {
       new Set([after, before].flatMap((one) => Object.keys(materialize(one) as object)))
     for (const key of keys) {
       const keyPath = [...path, key]
-      if (!hasProperty(after, key)) yield { delete: keyPath }
+      if (!hasProperty(after, key)) patches.push({ delete: keyPath })
       else if (hasProperty(before, key) && !moved.has(key))
-        yield* diff(getProperty(before, key), getProperty(after, key), keyPath)
+        diff(getProperty(before, key), getProperty(after, key), keyPath, patches)
       else {
         // Delete a reinserted key first, so that it moves to the end at every replica.
-        if (hasProperty(before, key)) yield { delete: keyPath }
-        yield { set: keyPath, value: materialize(getProperty(after, key)) }
+        if (hasProperty(before, key)) patches.push({ delete: keyPath })
+        patches.push({ set: keyPath, value: materialize(getProperty(after, key)) })
       }
     }
     return
@@ -59,7 +61,7 @@ function* diff(before: unknown, after: unknown, path: Path): Generator<Patch> {
   if (before instanceof Uint8Array && after instanceof Uint8Array && bytesEqual(before, after))
     return
   if (before instanceof Date && after instanceof Date && Object.is(+before, +after)) return
-  yield { set: path, value: materialize(after) }
+  patches.push({ set: path, value: materialize(after) })
 }
 
 /** Returns the keys that must be reinserted to reproduce the key order of `after`. */
@@ -81,11 +83,12 @@ export const isRecord = (value: unknown): value is Record<string, unknown> =>
   !(value instanceof Date)
 
 /** Trims the common prefix and suffix, because most commands append or change a single item. */
-function* diffArrays(
+const diffArrays = (
   before: ReadonlyArray<unknown>,
   after: ReadonlyArray<unknown>,
-  path: Path
-): Generator<Patch> {
+  path: Path,
+  patches: Array<Patch>
+): void => {
   const shorter = Math.min(before.length, after.length)
   let from = 0
   while (from < shorter && Object.is(before[from], after[from])) from++
@@ -97,19 +100,25 @@ function* diffArrays(
     suffixLength++
   const count = before.length - suffixLength - from
   const added = after.slice(from, after.length - suffixLength)
-  if (count === 1 && added.length === 1) return yield* diff(before[from], added[0], [...path, from])
-  yield { splice: path, from, count, added }
+  if (count === 1 && added.length === 1)
+    return diff(before[from], added[0], [...path, from], patches)
+  patches.push({ splice: path, from, count, added })
 }
 
-function* diffTables(before: Table<unknown>, after: Table<unknown>, path: Path): Generator<Patch> {
+const diffTables = (
+  before: Table<unknown>,
+  after: Table<unknown>,
+  path: Path,
+  patches: Array<Patch>
+): void => {
   for (const [newEntry, oldEntry] of after.diff(before)) {
-    if (newEntry === undefined) yield { delete: [...path, oldEntry!.key] }
+    if (newEntry === undefined) patches.push({ delete: [...path, oldEntry!.key] })
     else if (oldEntry === undefined || !isSameEntry(oldEntry, newEntry))
-      yield { set: [...path, newEntry.key], value: newEntry.value }
+      patches.push({ set: [...path, newEntry.key], value: newEntry.value })
   }
 }
 /** Compares packed entries by their bytes, because each read decodes a new value. */
-const isSameEntry = (a: Cursor<unknown>, b: Cursor<unknown>): boolean =>
+export const isSameEntry = (a: Cursor<unknown>, b: Cursor<unknown>): boolean =>
   a.bytes !== undefined && b.bytes !== undefined
     ? bytesEqual(a.bytes, b.bytes)
     : Object.is(a.value, b.value)

@@ -5,9 +5,9 @@
  * adds nothing to the log. It is itself a table that maps encoded sort keys to primary keys. A
  * replica builds it on first use, and updates it by diffing successive versions of the table.
  */
-import { Table } from "../../../src/state/Table.ts"
+import { type Cursor, Table } from "../../../src/state/Table.ts"
 import { excludeFromLimit } from "../cpuLimit.ts"
-import { diffStates } from "./patches.ts"
+import { isSameEntry } from "./patches.ts"
 
 /**
  * The sort key of a secondary index. Numbers sort before strings, and a date sorts as its time in
@@ -96,8 +96,8 @@ export const indexBy = <Value>(
     const entrySortKey = sortKey(value, key)
     return entrySortKey === undefined ? undefined : encodeKey(entrySortKey) + SEPARATOR + key
   }
-  const findIndexKey = (table: Table<Value>, key: string): string | undefined =>
-    table.has(key) ? toIndexKey(key, table.get(key)!) : undefined
+  const findIndexKey = (table: Table<Value>, entry: Cursor<Value> | undefined) =>
+    entry && toIndexKey(entry.key, table.get(entry.key)!)
 
   const keysOf = (table: Table<Value>, cacheName: keyof typeof caches = "read"): Table<string> => {
     // A command's draft of the table can still change, so only the draft's base is cached.
@@ -120,13 +120,13 @@ export const indexBy = <Value>(
     if (after.isCopyOf(before)) return keys
     if (before.size === 0) return sortAll(after)
     const next = keys.copy()
-    for (const change of diffStates(before, after)) {
-      const path = "delete" in change ? change.delete : "set" in change ? change.set : change.splice
-      const key = path[0] as string
-      const [oldIndexKey, newIndexKey] = [findIndexKey(before, key), findIndexKey(after, key)]
+    for (const [newEntry, oldEntry] of after.diff(before)) {
+      if (newEntry && oldEntry && isSameEntry(newEntry, oldEntry)) continue
+      const oldIndexKey = findIndexKey(before, oldEntry)
+      const newIndexKey = findIndexKey(after, newEntry)
       if (oldIndexKey === newIndexKey) continue
       if (oldIndexKey !== undefined) next.delete(oldIndexKey)
-      if (newIndexKey !== undefined) next.set(newIndexKey, key)
+      if (newIndexKey !== undefined) next.set(newIndexKey, newEntry!.key)
     }
     return next
   }
@@ -150,14 +150,14 @@ export const indexBy = <Value>(
     if (after !== undefined && cursorKey === undefined)
       throw new RangeError(`invalid cursor: entry ${JSON.stringify(after[0])} has no sort key`)
     // The range is the intersection of all bounds, so that none of them can widen another.
-    const lower = [only, from].flatMap((key) => (key === undefined ? [] : encodeKey(key)))
-    const upper = [only, to].flatMap((key) =>
-      key === undefined ? [] : encodeKey(key) + PREFIX_END
-    )
+    const lower = [only, from].filter((key) => key !== undefined).map(encodeKey)
+    const upper = [only, to]
+      .filter((key) => key !== undefined)
+      .map((key) => encodeKey(key) + PREFIX_END)
     if (cursorKey !== undefined) (reverse === true ? upper : lower).push(cursorKey)
-    const ends = { from: lower.sort().at(-1), to: upper.sort()[0] }
+    const range = { from: lower.sort().at(-1), to: upper.sort()[0], reverse }
     let remaining = limit ?? Number.POSITIVE_INFINITY
-    for (const [indexKey, key] of keys.entries({ ...ends, reverse })) {
+    for (const [indexKey, key] of keys.entries(range)) {
       // The caller may have deleted the entry during the iteration.
       if (indexKey === cursorKey || !table.has(key)) continue
       if (remaining-- <= 0) return
@@ -182,7 +182,7 @@ const encodeKey = (key: IndexKey): string =>
 
 const encodePart = (part: KeyPart): string =>
   typeof part === "string"
-    ? `t${part.replace(/\p{Cc}/gu, escapeControl)}`
+    ? `t${/\p{Cc}/u.test(part) ? part.replace(/\p{Cc}/gu, escapeControl) : part}`
     : `n${encodeNumber(Number(part))}`
 
 /** Escapes the characters up to {@link PREFIX_END}, so that a string cannot contain a separator. */
@@ -190,14 +190,14 @@ const escapeControl = (control: string): string =>
   control > PREFIX_END ? control : PREFIX_END + String.fromCharCode(control.charCodeAt(0) + 3)
 
 const float = new DataView(new ArrayBuffer(8))
+const codes = [0, 0, 0, 0, 0, 0, 0, 0]
+/** Returns one character per byte. Separators need no escaping, because the length is fixed. */
 const encodeNumber = (value: number): string => {
   // Adding 0 normalizes -0 to 0. NaN, the time of an invalid date, has no portable bit pattern.
   float.setFloat64(0, Number.isNaN(value) ? Number.POSITIVE_INFINITY : value + 0)
-  const bits = float.getBigUint64(0)
   // Invert negative numbers and set the sign bit of all other numbers, so that the bits sort in
   // numeric order.
-  const sortable = bits >> 63n === 1n ? ~bits & ALL_BITS : bits | SIGN_BIT
-  return sortable.toString(16).padStart(16, "0")
+  const mask = float.getInt8(0) < 0 ? 0xff : 0
+  for (let i = 0; i < 8; i++) codes[i] = float.getUint8(i) ^ (i === 0 ? mask | 0x80 : mask)
+  return String.fromCharCode(...codes)
 }
-const SIGN_BIT = 1n << 63n
-const ALL_BITS = (1n << 64n) - 1n
