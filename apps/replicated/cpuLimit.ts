@@ -37,19 +37,29 @@ const EXCLUDED_MS_MAX = 10_000
 /** The excluded CPU time of the running command, and the start of any excluded work in progress. */
 let excluded: { ms: number; sinceMs?: number | undefined } | undefined
 
-const getCpuMs = (): number => {
+/** The maximum error of {@link estimateCpuMs}. */
+const ESTIMATE_MS_MAX = 1
+let lastReading = { cpuMs: 0, atMs: Number.NEGATIVE_INFINITY }
+
+/** Returns the thread's CPU time. It extrapolates from a recent reading to avoid a system call. */
+const estimateCpuMs = (): number => {
+  // Unlike `performance.now`, this clock keeps running under fake timers and in simulations.
+  const atMs = 1_000 * process.uptime()
+  const elapsedMs = atMs - lastReading.atMs
+  if (elapsedMs < ESTIMATE_MS_MAX) return lastReading.cpuMs + elapsedMs
   const { user, system } = process.threadCpuUsage()
-  return (user + system) / 1_000
+  lastReading = { cpuMs: (user + system) / 1_000, atMs }
+  return lastReading.cpuMs
 }
 
 /** Runs work that fills a local cache, whose cost depends on the replica and not on the command. */
 export const excludeFromLimit = <A>(work: () => A): A => {
   if (excluded === undefined || excluded.sinceMs !== undefined) return work()
-  excluded.sinceMs = getCpuMs()
+  excluded.sinceMs = estimateCpuMs()
   try {
     return work()
   } finally {
-    excluded.ms += getCpuMs() - excluded.sinceMs
+    excluded.ms += estimateCpuMs() - excluded.sinceMs
     excluded.sinceMs = undefined
   }
 }
@@ -77,7 +87,7 @@ export const runWithCpuLimit = <A>(
   isAlone: () => boolean = () => false
 ): A => {
   for (let ms = WATCHDOG_MS; ; ms *= 2) {
-    const startMs = getCpuMs()
+    const startMs = estimateCpuMs()
     const own: NonNullable<typeof excluded> = { ms: 0 }
     let result: { readonly answer: A } | undefined
     try {
@@ -86,7 +96,7 @@ export const runWithCpuLimit = <A>(
     } finally {
       excluded = undefined
     }
-    const endMs = getCpuMs()
+    const endMs = estimateCpuMs()
     // The watchdog may have terminated the command during excluded work.
     const excludedMs = own.ms + endMs - (own.sinceMs ?? endMs)
     const usedMs = endMs - startMs - Math.min(excludedMs, EXCLUDED_MS_MAX)

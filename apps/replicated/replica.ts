@@ -368,9 +368,10 @@ export class ServiceReplica<State> {
     if (!isCovered && findCallIndex(this.machine, call) === undefined)
       throw new HistoryExpiredError()
     const { promise, resolve, reject } = Promise.withResolvers<unknown>()
-    const retries = new AbortController()
+    // An `AbortController` would cost as much as executing a small command.
+    const retries = { aborted: false }
     const abortCall = (reason: Error): void => {
-      retries.abort()
+      retries.aborted = true
       reject(reason)
     }
     const cancel = this.group.startTimer(timeoutMs, () =>
@@ -396,7 +397,7 @@ export class ServiceReplica<State> {
     }
     const fail = (failure: Failure): Error =>
       remote ? new SerializedRejection(failure) : toError(failure, this.program.errors)
-    this.callWithRetry({ ...request, ...remote }, retries.signal, fail).then(resolve, reject)
+    this.callWithRetry({ ...request, ...remote }, retries, fail).then(resolve, reject)
     return raceSignal(promise, signal).finally(() => {
       if (signal?.aborted) abortCall(signal.reason)
       cancel()
@@ -426,7 +427,7 @@ export class ServiceReplica<State> {
 
   private async callWithRetry(
     first: CommandRequest,
-    signal: AbortSignal,
+    signal: Pick<AbortSignal, "aborted">,
     fail: (failure: Failure) => Error
   ): Promise<unknown> {
     let request = first

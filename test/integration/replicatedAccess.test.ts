@@ -62,8 +62,11 @@ const listAllowed = async (transport: Transport, headers = {}): Promise<string> 
       for await (const _ of createClient(Inspection, transport).getState({}, { headers }));
     },
     write: async () => {
-      const { outcome } = await createClient(Replicas, transport).execute(request, { headers })
-      assert.equal(outcome.case, "index")
+      const { responses } = await createClient(Replicas, transport).execute(
+        { requests: [request] },
+        { headers }
+      )
+      assert.equal(responses[0]?.outcome.case, "index")
     },
     reconfigure: async () => {
       const step = { case: "announce", value: "{}" } as const

@@ -52,7 +52,7 @@ const makeGroup = async (host = "127.1") => {
 }
 
 const input = Buffer.from(encodeState({ seat: "1A", user: "eve" })).toString("base64")
-const ORDER = { call: "1", name: "book", input }
+const ORDER = { requests: [{ call: "1", name: "book", input }] }
 /** The requests that an attacker with network access to a replica could send. */
 const REQUESTS = [
   ["runs a command", "/replicated.v1.Replicas/Execute", "application/json", ORDER],

@@ -6,7 +6,6 @@
  *
  * The port also estimates cluster time, the clock that commands see, from the replicas' clocks.
  */
-import { randomUUID } from "node:crypto"
 import { setTimeout as sleep } from "node:timers/promises"
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -15,6 +14,7 @@ import { LIMITS } from "../../../src/base/limits.ts"
 import { CallError } from "../../../src/client/effect/CallError.ts"
 import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
 import type { EpochInfo, Reconfigurator } from "../../../src/runtime/server/Reconfigurator.ts"
+import { randomBytes } from "../../../src/runtime/transport/clocks.ts"
 import { encodeState } from "../../../src/state/stateCodec.ts"
 import { makeClient } from "../../paxos/client.ts"
 import { Paxos } from "../../paxos/protocol.ts"
@@ -123,19 +123,19 @@ export class CrashGroupPort implements GroupPort {
   }
   private readonly forwardBatched = makeBatcher(
     async (requests: ReadonlyArray<ForwardedRequest>): Promise<ReadonlyArray<Outcome>> => {
-      const [first, ...batched] = requests.map(
-        ({ request: { fencingToken, sinceIndex, ...fields } }) => {
-          return { ...fields, fencingToken: BigInt(fencingToken), sinceIndex: BigInt(sinceIndex) }
-        }
-      )
+      const batch = requests.map(({ request }) => ({
+        ...request,
+        fencingToken: BigInt(request.fencingToken),
+        sinceIndex: BigInt(request.sinceIndex)
+      }))
       // The whole batch goes to the leader that its first request named. If that node has been
       // deposed since then, it responds with `notLeader`, and the callers retry.
       const { node } = requests[0]!
       const run = Replicas.use((it) =>
-        it.execute(node, { ...first, batched }, { timeout: FORWARD_TIMEOUT_MS })
+        it.execute(node, { requests: batch }, { timeout: FORWARD_TIMEOUT_MS })
       )
-      const response = await this.call(run, this.leaderCalls.signal)
-      return [response, ...response.batched].map(({ outcome }) => decodeOutcome(outcome))
+      const { responses } = await this.call(run, this.leaderCalls.signal)
+      return responses.map(({ outcome }) => decodeOutcome(outcome))
     }
   )
 
@@ -198,7 +198,10 @@ export class CrashGroupPort implements GroupPort {
 
   private readonly cpuLimiter = new CpuLimiter(() => this.group?.nodes.length === 1)
   readonly runWithCpuLimit = this.cpuLimiter.run
-  readonly makeId = (): string => randomUUID()
+  /** Every entry contains three IDs, so they are shorter than UUIDs: 96 random bits and a count. */
+  readonly makeId = (): string => this.idPrefix + (this.idCount++).toString(36)
+  private readonly idPrefix = Buffer.from(randomBytes(12)).toString("base64url")
+  private idCount = 0
   readonly makeCallId = (id: string): string => id
   readonly pause = pause
   readonly startTimer = startTimer

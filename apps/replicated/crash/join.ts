@@ -61,12 +61,12 @@ export const joinCrashGroup = <State>(
     onSnapshotInstalled: () => void replica.catchUp().catch(() => {}),
     gauges: (machine) => readGauges(program, machine),
     onLeader: (node) => port.setLeader(node),
-    run: async ({ fencingToken, sinceIndex, ...request }) =>
+    run: async (request) =>
       encodeOutcome(
         await replica.executeAsLeader({
           ...request,
-          fencingToken: Number(fencingToken),
-          sinceIndex: Number(sinceIndex)
+          fencingToken: Number(request.fencingToken),
+          sinceIndex: Number(request.sinceIndex)
         })
       )
   })

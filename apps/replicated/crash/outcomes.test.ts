@@ -1,6 +1,6 @@
 import { create, toBinary } from "@bufbuild/protobuf"
 import { expect, it } from "vitest"
-import { CommandResponseSchema } from "../../../gen/replicated/v1/replicated_pb.ts"
+import { ResponseBatchSchema } from "../../../gen/replicated/v1/replicated_pb.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
 import { RejectedError, toFailure } from "../errors.ts"
 import { encodeOutcome, fitResponse } from "./outcomes.ts"
@@ -11,7 +11,7 @@ it("fitResponse asks for a retry of the failures that do not fit in one message"
   const executed = encodeOutcome({ kind: "executed", index: 7 })
   const fitted = fitResponse([...Array(100).fill(failed), executed])
   expect([fitted[0], fitted[99]!.case, fitted[100]]).toEqual([failed, "notLeader", executed])
-  const batched = fitted.map((outcome) => ({ outcome }))
-  const bytes = toBinary(CommandResponseSchema, create(CommandResponseSchema, { batched }))
+  const responses = fitted.map((outcome) => ({ outcome }))
+  const bytes = toBinary(ResponseBatchSchema, create(ResponseBatchSchema, { responses }))
   expect(bytes.length).toBeLessThan(LIMITS.bodyBytesMax)
 })

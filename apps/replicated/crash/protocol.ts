@@ -95,11 +95,8 @@ export const makeProtocols = <State>(port: ReplicaPort<State>) => {
       getTime: ({ reply }) => reply({ timeMs: Date.now() }),
       execute: ({ message, reply }) =>
         Effect.map(
-          Effect.promise(() =>
-            Promise.all([message, ...message.batched].map(port.run)).then(fitResponse)
-          ),
-          ([outcome, ...others]) =>
-            reply({ outcome: outcome!, batched: others.map((outcome) => ({ outcome })) })
+          Effect.promise(() => Promise.all(message.requests.map(port.run)).then(fitResponse)),
+          (outcomes) => reply({ responses: outcomes.map((outcome) => ({ outcome })) })
         )
     })
   ] as const

@@ -13,7 +13,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file replicated/v1/replicated.proto.
  */
 export const file_replicated_v1_replicated: GenFile = /*@__PURE__*/
-  fileDesc("Ch5yZXBsaWNhdGVkL3YxL3JlcGxpY2F0ZWQucHJvdG8SDXJlcGxpY2F0ZWQudjEiGgoHRW50cmllcxIPCgdlbnRyaWVzGAEgAygMIh0KDEFwcGxpZWRJbmRleBINCgVpbmRleBgBIAEoBCIfCgxDbG9ja1JlYWRpbmcSDwoHdGltZV9tcxgBIAEoASK+AgoOQ29tbWFuZFJlcXVlc3QSDAoEY2FsbBgBIAEoCRIMCgRuYW1lGAIgASgJEg0KBWlucHV0GAMgASgMEhUKDWZlbmNpbmdfdG9rZW4YBCABKAQSEAoIaXNfcmV0cnkYBSABKAgSEwoLc2luY2VfaW5kZXgYBiABKAQSDwoHdmVyc2lvbhgHIAEoDRIuCgdiYXRjaGVkGAggAygLMh0ucmVwbGljYXRlZC52MS5Db21tYW5kUmVxdWVzdBISCgprZXlfdHRsX21zGAkgASgNEhUKDXNvdXJjZV9kaWdlc3QYCiABKAcSDgoGZmllbGRzGAsgAygJEg8KB3RpbWVfbXMYDCABKAESEwoLdHJhY2VwYXJlbnQYFCABKAkSIQoEdm90ZRgNIAEoCzITLnJlcGxpY2F0ZWQudjEuVm90ZSIkCgRWb3RlEg0KBXJvdW5kGAEgASgNEg0KBXZhbHVlGAIgASgNIrIBCg9Db21tYW5kUmVzcG9uc2USDwoFaW5kZXgYASABKARIABIpCgdmYWlsdXJlGAIgASgLMhYucmVwbGljYXRlZC52MS5GYWlsdXJlSAASFAoKbm90X2xlYWRlchgDIAEoCEgAEhEKB2V4cGlyZWQYBCABKAhIABIvCgdiYXRjaGVkGAUgAygLMh4ucmVwbGljYXRlZC52MS5Db21tYW5kUmVzcG9uc2VCCQoHb3V0Y29tZSK3AQoPRXhlY3V0aW9uUmVzdWx0Eg0KBWluZGV4GAEgASgEEg4KBnJlc3VsdBgCIAEoDBInCgdmYWlsdXJlGAMgASgLMhYucmVwbGljYXRlZC52MS5GYWlsdXJlEikKCXJlamVjdGlvbhgEIAEoCzIWLnJlcGxpY2F0ZWQudjEuRmFpbHVyZRIPCgdleHBpcmVkGAUgASgIEg4KBnBhdXNlZBgGIAEoCBIQCghwb3NpdGlvbhgHIAEoCSJbCgdGYWlsdXJlEg8KB21lc3NhZ2UYASABKAkSEwoLc3RhdHVzX2NvZGUYAiABKA0SDAoEY29kZRgDIAEoCRIMCgR0eXBlGAQgASgJEg4KBmZpZWxkcxgFIAEoDDKgAQoIUmVwbGljYXMSTgoHRXhlY3V0ZRIdLnJlcGxpY2F0ZWQudjEuQ29tbWFuZFJlcXVlc3QaHi5yZXBsaWNhdGVkLnYxLkNvbW1hbmRSZXNwb25zZSIE+OMYARJECgdHZXRUaW1lEhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5GhsucmVwbGljYXRlZC52MS5DbG9ja1JlYWRpbmciBPjjGAFiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_options]);
+  fileDesc("Ch5yZXBsaWNhdGVkL3YxL3JlcGxpY2F0ZWQucHJvdG8SDXJlcGxpY2F0ZWQudjEiGgoHRW50cmllcxIPCgdlbnRyaWVzGAEgAygMIh0KDEFwcGxpZWRJbmRleBINCgVpbmRleBgBIAEoBCIfCgxDbG9ja1JlYWRpbmcSDwoHdGltZV9tcxgBIAEoASI/CgxDb21tYW5kQmF0Y2gSLwoIcmVxdWVzdHMYASADKAsyHS5yZXBsaWNhdGVkLnYxLkNvbW1hbmRSZXF1ZXN0IkIKDVJlc3BvbnNlQmF0Y2gSMQoJcmVzcG9uc2VzGAEgAygLMh4ucmVwbGljYXRlZC52MS5Db21tYW5kUmVzcG9uc2UijgIKDkNvbW1hbmRSZXF1ZXN0EgwKBGNhbGwYASABKAkSDAoEbmFtZRgCIAEoCRINCgVpbnB1dBgDIAEoDBIVCg1mZW5jaW5nX3Rva2VuGAQgASgEEhAKCGlzX3JldHJ5GAUgASgIEhMKC3NpbmNlX2luZGV4GAYgASgEEg8KB3ZlcnNpb24YByABKA0SEgoKa2V5X3R0bF9tcxgJIAEoDRIVCg1zb3VyY2VfZGlnZXN0GAogASgHEg4KBmZpZWxkcxgLIAMoCRIPCgd0aW1lX21zGAwgASgBEhMKC3RyYWNlcGFyZW50GBQgASgJEiEKBHZvdGUYDSABKAsyEy5yZXBsaWNhdGVkLnYxLlZvdGUiJAoEVm90ZRINCgVyb3VuZBgBIAEoDRINCgV2YWx1ZRgCIAEoDSKBAQoPQ29tbWFuZFJlc3BvbnNlEg8KBWluZGV4GAEgASgESAASKQoHZmFpbHVyZRgCIAEoCzIWLnJlcGxpY2F0ZWQudjEuRmFpbHVyZUgAEhQKCm5vdF9sZWFkZXIYAyABKAhIABIRCgdleHBpcmVkGAQgASgISABCCQoHb3V0Y29tZSK3AQoPRXhlY3V0aW9uUmVzdWx0Eg0KBWluZGV4GAEgASgEEg4KBnJlc3VsdBgCIAEoDBInCgdmYWlsdXJlGAMgASgLMhYucmVwbGljYXRlZC52MS5GYWlsdXJlEikKCXJlamVjdGlvbhgEIAEoCzIWLnJlcGxpY2F0ZWQudjEuRmFpbHVyZRIPCgdleHBpcmVkGAUgASgIEg4KBnBhdXNlZBgGIAEoCBIQCghwb3NpdGlvbhgHIAEoCSJbCgdGYWlsdXJlEg8KB21lc3NhZ2UYASABKAkSEwoLc3RhdHVzX2NvZGUYAiABKA0SDAoEY29kZRgDIAEoCRIMCgR0eXBlGAQgASgJEg4KBmZpZWxkcxgFIAEoDDKcAQoIUmVwbGljYXMSSgoHRXhlY3V0ZRIbLnJlcGxpY2F0ZWQudjEuQ29tbWFuZEJhdGNoGhwucmVwbGljYXRlZC52MS5SZXNwb25zZUJhdGNoIgT44xgBEkQKB0dldFRpbWUSFi5nb29nbGUucHJvdG9idWYuRW1wdHkaGy5yZXBsaWNhdGVkLnYxLkNsb2NrUmVhZGluZyIE+OMYAWIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_options]);
 
 /**
  * The changes that commands made, in order. Each entry is encoded as plain data; see
@@ -74,6 +74,42 @@ export const ClockReadingSchema: GenMessage<ClockReading> = /*@__PURE__*/
   messageDesc(file_replicated_v1_replicated, 2);
 
 /**
+ * @generated from message replicated.v1.CommandBatch
+ */
+export type CommandBatch = Message<"replicated.v1.CommandBatch"> & {
+  /**
+   * @generated from field: repeated replicated.v1.CommandRequest requests = 1;
+   */
+  requests: CommandRequest[];
+};
+
+/**
+ * Describes the message replicated.v1.CommandBatch.
+ * Use `create(CommandBatchSchema)` to create a new message.
+ */
+export const CommandBatchSchema: GenMessage<CommandBatch> = /*@__PURE__*/
+  messageDesc(file_replicated_v1_replicated, 3);
+
+/**
+ * The responses to a batch of commands, in order.
+ *
+ * @generated from message replicated.v1.ResponseBatch
+ */
+export type ResponseBatch = Message<"replicated.v1.ResponseBatch"> & {
+  /**
+   * @generated from field: repeated replicated.v1.CommandResponse responses = 1;
+   */
+  responses: CommandResponse[];
+};
+
+/**
+ * Describes the message replicated.v1.ResponseBatch.
+ * Use `create(ResponseBatchSchema)` to create a new message.
+ */
+export const ResponseBatchSchema: GenMessage<ResponseBatch> = /*@__PURE__*/
+  messageDesc(file_replicated_v1_replicated, 4);
+
+/**
  * @generated from message replicated.v1.CommandRequest
  */
 export type CommandRequest = Message<"replicated.v1.CommandRequest"> & {
@@ -126,13 +162,6 @@ export type CommandRequest = Message<"replicated.v1.CommandRequest"> & {
   version: number;
 
   /**
-   * Further requests that the same replica made in the same turn.
-   *
-   * @generated from field: repeated replicated.v1.CommandRequest batched = 8;
-   */
-  batched: CommandRequest[];
-
-  /**
    * How long the group keeps the call's idempotency key, if the call has a key.
    *
    * @generated from field: uint32 key_ttl_ms = 9;
@@ -179,7 +208,7 @@ export type CommandRequest = Message<"replicated.v1.CommandRequest"> & {
  * Use `create(CommandRequestSchema)` to create a new message.
  */
 export const CommandRequestSchema: GenMessage<CommandRequest> = /*@__PURE__*/
-  messageDesc(file_replicated_v1_replicated, 3);
+  messageDesc(file_replicated_v1_replicated, 5);
 
 /**
  * A vote on the service's version. See apps/replicated/byzantine/votes.ts.
@@ -205,7 +234,7 @@ export type Vote = Message<"replicated.v1.Vote"> & {
  * Use `create(VoteSchema)` to create a new message.
  */
 export const VoteSchema: GenMessage<Vote> = /*@__PURE__*/
-  messageDesc(file_replicated_v1_replicated, 4);
+  messageDesc(file_replicated_v1_replicated, 6);
 
 /**
  * @generated from message replicated.v1.CommandResponse
@@ -247,13 +276,6 @@ export type CommandResponse = Message<"replicated.v1.CommandResponse"> & {
     value: boolean;
     case: "expired";
   } | { case: undefined; value?: undefined };
-
-  /**
-   * The responses to the batched requests, in order.
-   *
-   * @generated from field: repeated replicated.v1.CommandResponse batched = 5;
-   */
-  batched: CommandResponse[];
 };
 
 /**
@@ -261,7 +283,7 @@ export type CommandResponse = Message<"replicated.v1.CommandResponse"> & {
  * Use `create(CommandResponseSchema)` to create a new message.
  */
 export const CommandResponseSchema: GenMessage<CommandResponse> = /*@__PURE__*/
-  messageDesc(file_replicated_v1_replicated, 5);
+  messageDesc(file_replicated_v1_replicated, 7);
 
 /**
  * The outcome of a command in Byzantine mode, in which every replica executes it.
@@ -323,7 +345,7 @@ export type ExecutionResult = Message<"replicated.v1.ExecutionResult"> & {
  * Use `create(ExecutionResultSchema)` to create a new message.
  */
 export const ExecutionResultSchema: GenMessage<ExecutionResult> = /*@__PURE__*/
-  messageDesc(file_replicated_v1_replicated, 6);
+  messageDesc(file_replicated_v1_replicated, 8);
 
 /**
  * @generated from message replicated.v1.Failure
@@ -368,7 +390,7 @@ export type Failure = Message<"replicated.v1.Failure"> & {
  * Use `create(FailureSchema)` to create a new message.
  */
 export const FailureSchema: GenMessage<Failure> = /*@__PURE__*/
-  messageDesc(file_replicated_v1_replicated, 7);
+  messageDesc(file_replicated_v1_replicated, 9);
 
 /**
  * The calls that the replicas of a replicated service make to each other.
@@ -377,14 +399,14 @@ export const FailureSchema: GenMessage<Failure> = /*@__PURE__*/
  */
 export const Replicas: GenService<{
   /**
-   * Executes a command, or a batch of commands, on the leader.
+   * Executes a batch of commands on the leader.
    *
    * @generated from rpc replicated.v1.Replicas.Execute
    */
   execute: {
     methodKind: "unary";
-    input: typeof CommandRequestSchema;
-    output: typeof CommandResponseSchema;
+    input: typeof CommandBatchSchema;
+    output: typeof ResponseBatchSchema;
   },
   /**
    * Reads the replica's clock, from which the leader estimates cluster time.

@@ -3,7 +3,7 @@
 /* eslint-disable */
 
 import { Service } from "quorate";
-import type { ClockReading, CommandRequest, CommandResponse } from "./replicated_pb.ts";
+import type { ClockReading, CommandBatch, ResponseBatch } from "./replicated_pb.ts";
 import { Replicas as Replicas$1 } from "./replicated_pb.ts";
 import type { Empty } from "@bufbuild/protobuf/wkt";
 
@@ -22,11 +22,11 @@ export class Replicas extends Service.make<Replicas, ReplicasMethods, ReplicasCl
  */
 export interface ReplicasClient {
   /**
-   * Executes a command, or a batch of commands, on the leader.
+   * Executes a batch of commands on the leader.
    *
    * @generated from rpc replicated.v1.Replicas.Execute
    */
-  readonly execute: Service.RpcCall<CommandRequest, CommandResponse>;
+  readonly execute: Service.RpcCall<CommandBatch, ResponseBatch>;
   /**
    * Reads the replica's clock, from which the leader estimates cluster time.
    *
@@ -41,11 +41,11 @@ export interface ReplicasClient {
  */
 export interface ReplicasMethods {
   /**
-   * Executes a command, or a batch of commands, on the leader.
+   * Executes a batch of commands on the leader.
    *
    * @generated from rpc replicated.v1.Replicas.Execute
    */
-  readonly execute: Service.Unary<CommandRequest, CommandResponse>;
+  readonly execute: Service.Unary<CommandBatch, ResponseBatch>;
   /**
    * Reads the replica's clock, from which the leader estimates cluster time.
    *
