@@ -1,7 +1,22 @@
-import { sha256 as nobleSha256 } from "@noble/hashes/sha2.js"
+import { sha256 as portableSha256 } from "@noble/hashes/sha2.js"
 
-/**
- * Returns the 32-byte SHA-256 digest. It is pure JavaScript, so it also runs in the simulator and
- * in browsers. For large inputs, the host's native hash is about ten times as fast.
- */
-export const sha256 = (bytes: Uint8Array): Uint8Array => nobleSha256(bytes)
+interface Host {
+  readonly process?: {
+    readonly getBuiltinModule?: (name: string) => { readonly hash?: NativeHash } | undefined
+  }
+}
+type NativeHash = (algorithm: "sha256", bytes: Uint8Array, encoding: "latin1") => string
+
+// An import would keep this module from loading in browsers.
+// biome-ignore lint/style/noRestrictedGlobals: the digest is the same with either implementation
+const nativeHash = (globalThis as unknown as Host).process?.getBuiltinModule?.("node:crypto")?.hash
+
+/** Returns the 32-byte SHA-256 digest, using the native implementation if the host has one. */
+export const sha256 = (bytes: Uint8Array): Uint8Array => {
+  if (nativeHash === undefined) return portableSha256(bytes)
+  // Allocating a `Buffer` for the result would cost more than hashing a short message.
+  const text = nativeHash("sha256", bytes, "latin1")
+  const digest = new Uint8Array(text.length)
+  for (let i = 0; i < digest.length; i++) digest[i] = text.charCodeAt(i)
+  return digest
+}
