@@ -65,10 +65,20 @@ export const encodeAscii = (text: string): Uint8Array => {
 /** Encodes a non-negative integer as `length` big-endian bytes. */
 export const toBigEndian = (value: number, length: number): Uint8Array => {
   const bytes = new Uint8Array(length)
-  for (let i = length - 1, rest = value; i >= 0; i--, rest = Math.floor(rest / 256)) {
-    bytes[i] = rest % 256
-  }
+  writeBigEndian(bytes, 0, value, length)
   return bytes
+}
+
+/** Like {@link toBigEndian}, but writes at offset `at`, and returns the offset after the value. */
+export const writeBigEndian = (
+  bytes: Uint8Array,
+  at: number,
+  value: number,
+  length: number
+): number => {
+  for (let i = length - 1, rest = value; i >= 0; i--, rest = Math.floor(rest / 256))
+    bytes[at + i] = rest & 0xff
+  return at + length
 }
 
 export const concatBytes = (...parts: ReadonlyArray<Uint8Array>): Uint8Array => concatAll(parts)

@@ -2,7 +2,7 @@
  * Detects the eight small-order points of the Ed25519 curve. If a public key is one of these
  * points, anyone can forge signatures for that key.
  */
-import { bytesEqual, fromHex } from "./bytes.ts"
+import { fromHex } from "./bytes.ts"
 
 const encodePoint = (first: number, middle: number, last: number): Uint8Array => {
   const bytes = new Uint8Array(32).fill(middle)
@@ -15,7 +15,7 @@ const MINUS_ORDER_8 = "c7176a703d4dd84fba3c0b760d10670f2a2053fa2c39ccc64ec7fd779
 
 /**
  * Every encoding of the y coordinate of a small-order point. An encoded point also stores the sign
- * of x in its top bit, which {@link isSmallOrder} clears before it compares.
+ * of x in its top bit, which {@link isSmallOrder} ignores.
  */
 const SMALL_ORDER_Y: ReadonlyArray<Uint8Array> = [
   encodePoint(0, 0, 0),
@@ -30,7 +30,10 @@ const SMALL_ORDER_Y: ReadonlyArray<Uint8Array> = [
 
 /** @param bytes a public key, or a signature, whose first 32 bytes also encode a point */
 export const isSmallOrder = (bytes: Uint8Array): boolean => {
-  const y = bytes.slice(0, 32)
-  y[31]! &= 0x7f
-  return SMALL_ORDER_Y.some((small) => bytesEqual(small, y))
+  for (const y of SMALL_ORDER_Y) {
+    let at = 0
+    while (at < 31 && bytes[at] === y[at]) at++
+    if (at === 31 && bytes.length > 31 && (bytes[31]! & 0x7f) === y[31]) return true
+  }
+  return false
 }

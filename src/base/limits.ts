@@ -132,8 +132,8 @@ export const LIMITS = {
    */
   unverifiedBytesMax: 67_108_864,
   /**
-   * The size of a node's cache of verified signed messages, which holds about 14,000 small messages
-   * by default. An evicted message is verified again if it arrives again.
+   * The size of a node's cache of verified signatures, which holds up to 14,000 Merkle roots or
+   * small messages by default. An evicted signature is verified again if it arrives again.
    */
   verifiedBytesMax: 8_388_608,
 

@@ -166,10 +166,14 @@ export interface Verifier {
   /**
    * Calls `done` with one result per job, in order. It may call `done` synchronously, or later if
    * another thread verifies the signatures.
+   *
+   * @param turnJobs the number of jobs in all batches that the node is submitting together, which
+   * shows whether another thread is worth its overhead. Defaults to `jobs.length`.
    */
   readonly verify: (
     jobs: ReadonlyArray<VerifyJob>,
-    done: (valid: ReadonlyArray<boolean>) => void
+    done: (valid: ReadonlyArray<boolean>) => void,
+    turnJobs?: number
   ) => void
 }
 

@@ -8,7 +8,7 @@
  *
  * @source Merkle, A digital signature based on a conventional encryption function, CRYPTO 1987
  */
-import { bytesEqual, concatBytes, encodeAscii, NO_BYTES } from "../base/bytes.ts"
+import { concatBytes, encodeAscii, NO_BYTES } from "../base/bytes.ts"
 import type { VerifyJob } from "../base/ports.ts"
 import { sha256 } from "../base/sha256.ts"
 
@@ -24,35 +24,47 @@ export const SIGNATURE_BYTES_MAX = SIGNATURE_BYTES + HEIGHT_MAX * DIGEST_BYTES
 /** The domain separation tag, with the format version. It is not a prefix of any other such tag. */
 const TAG = encodeAscii("quorate-branch/1")
 
-/** A scratch buffer for one inner node: the tag, the lower digest, and then the higher digest. */
-const branch = concatBytes(TAG, new Uint8Array(2 * DIGEST_BYTES))
+/** A reusable inner node, which is hashed again only if its children have changed. */
+class Branch {
+  /** The tag, the lower digest, and then the higher digest. */
+  private readonly scratch = concatBytes(TAG, new Uint8Array(2 * DIGEST_BYTES))
+  private cachedBytes: Uint8Array | undefined
+  private cachedDigest: Uint8Array | undefined
 
-/** Writes two digests into {@link branch} in sorted order, so that paths need no direction bits. */
-const setBranch = (a: Uint8Array, b: Uint8Array): void => {
-  let at = 0
-  while (at < DIGEST_BYTES && a[at] === b[at]) at++
-  const isSorted = at === DIGEST_BYTES || a[at]! < b[at]!
-  branch.set(isSorted ? a : b, TAG.length)
-  branch.set(isSorted ? b : a, TAG.length + DIGEST_BYTES)
-}
-
-/**
- * The inner node that was hashed last at each height, and its digest. Consecutive messages of one
- * tree share most of their path to the root, so this cache avoids hashing those nodes repeatedly.
- */
-const branchCache = Array.from({ length: HEIGHT_MAX }, () => ({
-  branch: branch.slice(),
-  digest: sha256(branch)
-}))
-
-const hashBranch = (height: number): Uint8Array => {
-  const last = branchCache[height]!
-  if (!bytesEqual(last.branch, branch)) {
-    last.branch.set(branch)
-    last.digest = sha256(branch)
+  /**
+   * Sets the children in sorted order, so that paths need no direction bits.
+   * @param offset the position of the second child's digest in `b`
+   */
+  set(a: Uint8Array, b: Uint8Array, offset = 0): this {
+    let at = 0
+    while (at < DIGEST_BYTES && a[at] === b[offset + at]) at++
+    const isSorted = at === DIGEST_BYTES || a[at]! < b[offset + at]!
+    this.write(TAG.length + (isSorted ? 0 : DIGEST_BYTES), a, 0)
+    this.write(TAG.length + (isSorted ? DIGEST_BYTES : 0), b, offset)
+    return this
   }
-  return last.digest
+
+  private write(at: number, source: Uint8Array, offset: number): void {
+    const { scratch } = this
+    let i = 0
+    while (i < DIGEST_BYTES && scratch[at + i] === source[offset + i]) i++
+    if (i < DIGEST_BYTES) this.cachedBytes = this.cachedDigest = undefined
+    for (; i < DIGEST_BYTES; i++) scratch[at + i] = source[offset + i]!
+  }
+
+  /** The encoded node, which later calls to {@link set} leave unchanged. */
+  get bytes(): Uint8Array {
+    return (this.cachedBytes ??= this.scratch.slice())
+  }
+  get digest(): Uint8Array {
+    return (this.cachedDigest ??= sha256(this.scratch))
+  }
 }
+
+/** The last path that was verified. Consecutive messages of a tree share most of their paths. */
+const lastPath = Array.from({ length: HEIGHT_MAX }, () => new Branch())
+/** The node with which trees are built. */
+const builder = new Branch()
 
 /** Checks only the length: an Ed25519 signature, followed by one digest per tree level. */
 export const isSignature = ({ length }: Uint8Array): boolean =>
@@ -63,17 +75,20 @@ export const isSignature = ({ length }: Uint8Array): boolean =>
 /**
  * Converts the verification job for one message into a plain Ed25519 verification job. For a
  * message in a batch, the author signed the tree's root, so the root is recomputed from the message
- * and its authentication path. A message without a path was signed directly.
+ * and its authentication path. A message without a path, which includes every threshold-signed
+ * message, was signed directly.
  */
 export const toRootJob = (job: VerifyJob): VerifyJob => {
-  const { key, message, signature } = job
-  if (signature.length === SIGNATURE_BYTES) return job
-  const path = signature.subarray(SIGNATURE_BYTES)
-  for (let height = 0; height * DIGEST_BYTES < path.length; height++) {
-    const digest = height === 0 ? sha256(message) : hashBranch(height)
-    setBranch(digest, path.subarray(height * DIGEST_BYTES, (height + 1) * DIGEST_BYTES))
-  }
-  return { key, message: branch.slice(), signature: signature.subarray(0, SIGNATURE_BYTES) }
+  const { key, signature } = job
+  if (signature.length <= SIGNATURE_BYTES) return job
+  let branch = lastPath[0]!.set(sha256(job.message), signature, SIGNATURE_BYTES)
+  for (let height = 1; SIGNATURE_BYTES + height * DIGEST_BYTES < signature.length; height++)
+    branch = lastPath[height]!.set(
+      branch.digest,
+      signature,
+      SIGNATURE_BYTES + height * DIGEST_BYTES
+    )
+  return { key, message: branch.bytes, signature: signature.subarray(0, SIGNATURE_BYTES) }
 }
 
 /** A tree of 1 to `BATCH_SIZE_MAX` messages. */
@@ -94,9 +109,8 @@ export const buildMerkleBatch = (messages: ReadonlyArray<Uint8Array>): MerkleBat
   for (let level = levels[0]!; level.length > 2; levels.push(level))
     level = computeParentLevel(level)
   const [left, right] = levels.at(-1)!
-  setBranch(left!, right!)
   return {
-    root: branch.slice(),
+    root: builder.set(left!, right!).bytes,
     signatures: (rootSignature) =>
       messages.map((_, i) => concatBytes(rootSignature, ...authPath(levels, i)))
   }
@@ -107,8 +121,7 @@ const computeParentLevel = (level: ReadonlyArray<Uint8Array>): Array<Uint8Array>
   const next: Array<Uint8Array> = []
   for (let i = 0; i < level.length; i += 2) {
     const sibling = level[i + 1]
-    if (sibling !== undefined) setBranch(level[i]!, sibling)
-    next.push(sibling === undefined ? level[i]! : sha256(branch))
+    next.push(sibling === undefined ? level[i]! : builder.set(level[i]!, sibling).digest)
   }
   return next
 }
@@ -118,4 +131,4 @@ const authPath = (
   levels: ReadonlyArray<ReadonlyArray<Uint8Array>>,
   leafIndex: number
 ): ReadonlyArray<Uint8Array> =>
-  levels.flatMap((level, height) => level[(leafIndex >> height) ^ 1] ?? [])
+  levels.map((level, height) => level[(leafIndex >> height) ^ 1] ?? NO_BYTES)

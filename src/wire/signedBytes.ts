@@ -8,7 +8,7 @@
  * docs/reference/wire-protocol.md contains test vectors.
  */
 
-import { bytesEqual, concatBytes, encodeAscii, toBigEndian } from "../base/bytes.ts"
+import { bytesEqual, concatBytes, encodeAscii, toBigEndian, writeBigEndian } from "../base/bytes.ts"
 import { isSmallOrder } from "../base/ed25519.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import type { Signer, ThresholdScheme, Verifier, VerifyJob } from "../base/ports.ts"
@@ -23,12 +23,13 @@ import {
   isStopSignSession,
   type LaneKey
 } from "./messages/laneKey.ts"
-import type { Request } from "./messages/message.ts"
+import type { Request, RequestProof } from "./messages/message.ts"
 import type { Evidence } from "./messages/signedMessage.ts"
 import {
   encodeSignedFields,
   type Proof,
   type SignedFields,
+  type SignedRequest,
   type ThresholdFields,
   unpackProof
 } from "./messages/signedMessage.ts"
@@ -111,19 +112,41 @@ export const encodeThresholdPreimage = (
     encodeSignedFields({ ...message, author: 0 })
   )
 
+const SLAB_BYTES = 16_384
+let slab = new Uint8Array(0)
+let slabOffset = 0
+
+/**
+ * Carves a short-lived array out of a slab, because a dedicated buffer costs more than hashing a
+ * small request. The slab is separate from the writer's, whose long-lived arrays would pin it.
+ */
+const allocatePreimage = (length: number): Uint8Array => {
+  if (length > SLAB_BYTES / 4) return new Uint8Array(length)
+  if (slabOffset + length > slab.length) {
+    slab = new Uint8Array(SLAB_BYTES)
+    slabOffset = 0
+  }
+  slabOffset += length
+  return slab.subarray(slabOffset - length, slabOffset)
+}
+
+/** The result may be a view of a larger buffer, so copy it before you retain it. */
 export const encodeRequestPreimage = (
-  scope: SigningScope,
-  request: Pick<Request, "session" | "index" | "method" | "body">
-): Uint8Array =>
-  concatBytes(
-    REQUEST,
-    scope.digest,
-    toBigEndian(scope.epoch, 8),
-    encodeLane(request.session),
-    toBigEndian(request.index, 8),
-    toBigEndian(request.method, 4),
-    request.body
+  { digest, epoch }: SigningScope,
+  { session, index, method, body }: Pick<Request, "session" | "index" | "method" | "body">
+): Uint8Array => {
+  const bytes = allocatePreimage(
+    REQUEST.length + digest.length + 8 + session.length + 8 + 4 + body.length
   )
+  bytes.set(REQUEST)
+  bytes.set(digest, REQUEST.length)
+  let at = writeBigEndian(bytes, REQUEST.length + digest.length, epoch, 8)
+  for (let i = 0; i < session.length; i++) bytes[at++] = session.charCodeAt(i)
+  at = writeBigEndian(bytes, at, index, 8)
+  at = writeBigEndian(bytes, at, method, 4)
+  bytes.set(body, at)
+  return bytes
+}
 
 /**
  * Computes the digest in a session ID. A *session* is a numbered sequence of one client's calls,
@@ -171,20 +194,26 @@ export interface GroupKeys extends Pick<Keyring, "scope" | "keys"> {
 /** The signatures that must all be valid, or `undefined` if the proof is known to be invalid. */
 type Jobs = ReadonlyArray<VerifyJob> | undefined
 
+export const makeRequestJobs = (
+  group: GroupKeys,
+  session: LaneKey,
+  { index, method, body }: Pick<SignedRequest, "index" | "method" | "body">,
+  { clientKey: key, nonce, signature }: RequestProof
+): Jobs => {
+  // The stop sign is the synthetic call with which the members end an epoch. No client sends or
+  // signs it, so its proof must be empty and has nothing to verify.
+  if (isSession(session) && isStopSignSession(session))
+    return key.length + nonce.length + signature.length + body.length === 0 ? [] : undefined
+  if (!(group.ownsSession ?? ownsSession)(group.scope, session, key, nonce)) return undefined
+  const job = makeJob(key, signature, () =>
+    encodeRequestPreimage(group.scope, { session, index, method, body })
+  )
+  return job && [job]
+}
+
 export const makeProofJobs = (group: GroupKeys, proof: Proof): Jobs => {
-  if (proof.kind === "request") {
-    const { clientKey: key, nonce, signature } = proof
-    const session = decodeLane(proof.session)
-    // The stop sign is the synthetic call with which the members end an epoch. No client sends or
-    // signs it, so its proof must be empty and has nothing to verify.
-    if (isSession(session) && isStopSignSession(session))
-      return key.length + nonce.length + signature.length + proof.body.length === 0 ? [] : undefined
-    if (!(group.ownsSession ?? ownsSession)(group.scope, session, key, nonce)) return undefined
-    const job = makeJob(key, signature, () =>
-      encodeRequestPreimage(group.scope, { ...proof, session })
-    )
-    return job && [job]
-  }
+  if (proof.kind === "request")
+    return makeRequestJobs(group, decodeLane(proof.session), proof, proof)
   const messages = unpackProof(proof)
   if (proof.kind === "certificate" && proof.thresholdSignature !== undefined) {
     // Votes would go unverified, so a threshold certificate must not contain any.
@@ -243,13 +272,25 @@ const makeJob = (
   if (!isSignature(signature) || isSmallOrder(key) || isSmallOrder(signature)) {
     return undefined
   }
-  return {
-    key,
-    signature,
-    // A certificate may contain a thousand votes for one large body. Building the preimages on
-    // demand avoids holding a copy of that body for every vote.
-    get message() {
-      return preimage()
-    }
+  return new LazyJob(key, signature, preimage)
+}
+
+/**
+ * A certificate may contain a thousand votes for one large body. Building the preimages on demand
+ * avoids holding a copy of that body for every vote. This is a class because V8 represents an
+ * object literal that has a getter as a dictionary.
+ */
+class LazyJob implements VerifyJob {
+  readonly key: Uint8Array
+  readonly signature: Uint8Array
+  private readonly preimage: () => Uint8Array
+
+  constructor(key: Uint8Array, signature: Uint8Array, preimage: () => Uint8Array) {
+    this.key = key
+    this.signature = signature
+    this.preimage = preimage
+  }
+  get message(): Uint8Array {
+    return this.preimage()
   }
 }

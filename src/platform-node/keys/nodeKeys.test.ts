@@ -51,6 +51,21 @@ describe("Ed25519 keys", () => {
     expect(ended[0]).toBe(1)
   })
 
+  it.each([
+    ["inline", 4],
+    ["on the thread pool", 5]
+  ])("verify a single vote %s in a turn with %i signatures", async (where, turnJobs) => {
+    const signer = makeSigner()
+    const message = bytes("message")
+    const job: VerifyJob = { key: signer.publicKey, message, signature: signer.sign(message) }
+    let current = "inline"
+    const result = new Promise((resolve) =>
+      nodeVerifier.verify([job], (valid) => resolve([current, valid]), turnJobs)
+    )
+    current = "on the thread pool"
+    expect(await result).toEqual([where, [true]])
+  })
+
   it("parse from a generated PEM, but not from invalid input or an X25519 key", () => {
     const { privateKey, publicKey } = generateKey()
     expect(publicKey).toMatch(/^[0-9a-f]{64}$/)

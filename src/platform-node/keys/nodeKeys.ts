@@ -1,6 +1,6 @@
 /**
- * Implements Ed25519 keys and signatures with `node:crypto`. Small batches of signatures are
- * verified inline, and larger batches on the Node.js thread pool.
+ * Implements Ed25519 keys and signatures with `node:crypto`. A node verifies signatures inline if
+ * it has only a few, and otherwise on the Node.js thread pool.
  */
 import {
   createPrivateKey,
@@ -90,12 +90,12 @@ export const verify = (key: Uint8Array, message: Uint8Array, signature: Uint8Arr
   return verifyOne(null, message, publicKey, signature)
 }
 
-/** The largest batch that is verified inline. Waking a thread costs as much as one verification. */
+/** The most signatures to verify inline per turn. Waking a thread costs about one verification. */
 const INLINE_VERIFY_MAX = 4
 
 export const nodeVerifier: Verifier = {
-  verify: (jobs, done) => {
-    if (jobs.length <= INLINE_VERIFY_MAX)
+  verify: (jobs, done, turnJobs = jobs.length) => {
+    if (turnJobs <= INLINE_VERIFY_MAX)
       return done(jobs.map(({ key, message, signature }) => verify(key, message, signature)))
     const verifyAsync = (
       { key, message, signature }: VerifyJob,

@@ -22,7 +22,6 @@ import type { Input, Route } from "../../server/types/input.ts"
 import { collectProofs } from "../../server/types/nestedProofs.ts"
 import type { MethodSpec } from "../../server/types/protocol.ts"
 import { toRootJob } from "../../wire/merkleBatch.ts"
-import { encodeLane } from "../../wire/messages/laneKey.ts"
 import { type ClientMessage, getPayloadBytes, type MethodId } from "../../wire/messages/message.ts"
 import {
   type GroupKeys,
@@ -30,6 +29,7 @@ import {
   type Keyring,
   makePhaseJob,
   makeProofJobs,
+  makeRequestJobs,
   makeThresholdJob
 } from "../../wire/signedBytes.ts"
 import { isSameJob, SessionOwnerCache, VerifiedCache } from "./verifiedCache.ts"
@@ -99,23 +99,26 @@ export class BatchVerifier {
    * @returns false if the sender is a client whose queue is at capacity
    */
   enqueue(from: number, input: IncomingInput): boolean {
-    const jobs = this.collectJobs(input)?.filter((job) => !this.verified.has(job))
-    const forged = jobs === undefined
+    const signed = this.collectJobs(input)
+    const forged = signed === undefined
     let sender = this.senders.get(from)
-    if (sender === undefined && (forged || jobs.length === 0)) {
+    const bytes = estimateBytes(input)
+    // Check the capacity first, so that a rejected message costs no hashing.
+    const mayWait = sender !== undefined || (!forged && signed.length > 0)
+    if (mayWait && from < 0 && !this.hasClientCapacity(sender?.bytes ?? 0, bytes)) return false
+    const jobs = this.findUnverified(signed ?? NO_JOBS)
+    if (sender === undefined && jobs.length === 0) {
       this.options.deliver(forged ? markForged(input) : input)
       return true
     }
-    const bytes = estimateBytes(input)
-    if (from < 0 && !this.hasClientCapacity(sender?.bytes ?? 0, bytes)) return false
     if (sender === undefined) {
       sender = { queue: new Fifo(), bytes: 0, due: [], thresholdJobs: undefined }
       this.senders.set(from, sender)
     }
-    const waiting = { input, bytes, remaining: jobs?.length ?? 0, forged }
+    const waiting = { input, bytes, remaining: jobs.length, forged }
     sender.queue.push(waiting)
     this.charge(from, sender, 1, bytes)
-    for (const job of jobs ?? NO_JOBS) {
+    for (const job of jobs) {
       if (isThresholdSignature(job.signature)) {
         sender.thresholdJobs ??= new Fifo()
         sender.thresholdJobs.push({ waiting, job })
@@ -123,6 +126,16 @@ export class BatchVerifier {
       } else sender.due.push({ waiting, job })
     }
     return true
+  }
+
+  /** Replaces each job with its signed Merkle root, and omits the roots that are known valid. */
+  private findUnverified(jobs: ReadonlyArray<VerifyJob>): ReadonlyArray<VerifyJob> {
+    const roots: Array<VerifyJob> = []
+    for (const job of jobs) {
+      const root = toRootJob(job)
+      if (!this.verified.has(root)) roots.push(root)
+    }
+    return roots
   }
 
   /** Verifies a sender's threshold signatures one at a time, until none is left. */
@@ -165,21 +178,27 @@ export class BatchVerifier {
 
   /** Starts verifying the messages that have arrived since the last call. */
   flush(): void {
+    const batches = []
     for (const [from, sender] of this.senders) {
       if (sender.due.length === 0) continue
-      const roots = groupByRoot(sender.due)
+      batches.push({ from, sender, roots: groupByRoot(sender.due) })
       sender.due = []
-      const jobs = roots.map(({ root }) => root)
-      this.options.keyring.verifier.verify(jobs, (valid) => {
-        for (const [i, { due }] of roots.entries()) {
-          for (const { waiting, job } of due) {
+    }
+    const turnJobs = batches.reduce((sum, { roots }) => sum + roots.length, 0)
+    for (const { from, sender, roots } of batches) {
+      const done = (valid: ReadonlyArray<boolean>): void => {
+        for (const [i, { root, due }] of roots.entries()) {
+          const isValid = valid[i] === true
+          if (isValid) this.verified.add(root)
+          for (const { waiting } of due) {
             waiting.remaining--
-            if (valid[i] === true) this.verified.add(job)
-            else waiting.forged = true
+            waiting.forged ||= !isValid
           }
         }
         if (this.senders.get(from) === sender) this.release(from, sender)
-      })
+      }
+      const jobs = roots.map(({ root }) => root)
+      this.options.keyring.verifier.verify(jobs, done, turnJobs)
     }
   }
 
@@ -221,7 +240,8 @@ export class BatchVerifier {
     const method = "method" in message ? this.options.methods.get(message.method) : undefined
     if (method === undefined || !("body" in message)) return NO_JOBS
     const outer = method.signed === true ? this.ownJobs(method, input) : NO_JOBS
-    const nested = outer && this.nestedJobs(method, message.body)
+    if (outer === undefined || method.proofs === undefined) return outer
+    const nested = this.nestedJobs(method, message.body)
     return nested && (outer.length === 0 ? nested : [...outer, ...nested])
   }
 
@@ -239,14 +259,11 @@ export class BatchVerifier {
       return job && [job]
     }
     if (input.kind !== "request" || input.request.proof === undefined) return undefined
-    const { proof, ...request } = input.request
-    const session = encodeLane(request.session)
-    return makeProofJobs(keys, { ...request, session, ...proof })
+    return makeRequestJobs(keys, input.request.session, input.request, input.request.proof)
   }
 
   /** Returns the jobs that verify the proofs nested in the message. */
   private nestedJobs(method: MethodSpec, body: Uint8Array): ReadonlyArray<VerifyJob> | undefined {
-    if (method.proofs === undefined) return NO_JOBS
     let message: object
     try {
       message = method.input.decode(body)
@@ -261,16 +278,22 @@ export class BatchVerifier {
       message,
       limits.signaturesPerMessageMax
     )
-    const jobs = proofs?.map((proof) => makeProofJobs(this.keys, proof))
-    return jobs?.every((proofJobs) => proofJobs !== undefined) === true ? jobs.flat() : undefined
+    if (proofs === undefined) return undefined
+    const jobs: Array<VerifyJob> = []
+    for (const proof of proofs) {
+      const proofJobs = makeProofJobs(this.keys, proof)
+      if (proofJobs === undefined) return undefined
+      for (const job of proofJobs) jobs.push(job)
+    }
+    return jobs
   }
 }
 
-/** Groups consecutive jobs by signed Merkle root, so that each root is verified only once. */
+/** Groups consecutive identical jobs, so that each Merkle root is verified only once. */
 const groupByRoot = (due: ReadonlyArray<PendingJob>) => {
   const roots: Array<{ readonly root: VerifyJob; readonly due: Array<PendingJob> }> = []
   for (const pending of due) {
-    const root = toRootJob(pending.job)
+    const root = pending.job
     const last = roots.at(-1)
     if (last !== undefined && isSameJob(last.root, root)) last.due.push(pending)
     else roots.push({ root, due: [pending] })

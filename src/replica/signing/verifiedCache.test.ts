@@ -27,3 +27,15 @@ it("VerifiedCache evicts its older half at the byte limit and skips oversized en
   known.add(job(10, 20_000))
   expect([9, 10].map((n) => known.has(job(n, n === 9 ? 1_000 : 20_000)))).toEqual([true, false])
 })
+
+it("VerifiedCache retains no view of the frame that contained a signature", () => {
+  const known = new VerifiedCache(11_000)
+  const frame = Buffer.alloc(1_000, 1)
+  known.add({
+    key: frame.subarray(0, 32),
+    message: frame.subarray(32, 42),
+    signature: frame.subarray(42, 106)
+  })
+  frame.fill(0)
+  expect(known.has(job(1))).toBe(true)
+})

@@ -1,4 +1,9 @@
-/** Caches that avoid repeating the cryptographic checks on signatures and session IDs. */
+/**
+ * Caches that avoid repeating the cryptographic checks on signatures and session IDs.
+ *
+ * Invariant: entries are copies. A view would pin the whole frame or slab that it came from, so a
+ * Byzantine sender could make each small entry retain a message of the maximum size.
+ */
 import { bytesEqual } from "../../base/bytes.ts"
 import type { VerifyJob } from "../../base/ports.ts"
 import type { LaneKey } from "../../wire/messages/laneKey.ts"
@@ -11,6 +16,9 @@ const ENTRY_BYTES = 512
  * A cache of recently verified signatures. Proofs repeat signatures: for example, a node receives a
  * request from the client and again in the leader's proposal. The cache has two generations, and
  * discards the older generation whenever the newer one fills half of the memory budget.
+ *
+ * An entry is a job exactly as the verifier accepted it. For a Merkle batch that job is the signed
+ * root, so a single entry serves all of the batch's messages.
  */
 export class VerifiedCache {
   private newer = new Map<number, VerifyJob>()
@@ -37,7 +45,11 @@ export class VerifiedCache {
       this.newer = new Map()
       this.bytes = 0
     }
-    this.newer.set(toCacheKey(signature), { key, message, signature })
+    this.newer.set(toCacheKey(signature), {
+      key: new Uint8Array(key),
+      message: new Uint8Array(message),
+      signature: new Uint8Array(signature)
+    })
     this.bytes += bytes
   }
 }
@@ -47,16 +59,10 @@ export const isSameJob = (a: VerifyJob, b: VerifyJob): boolean =>
   bytesEqual(a.key, b.key) &&
   bytesEqual(a.message, b.message)
 
-/**
- * Hashes a signature to 48 bits. Signatures from one Merkle batch share their first 64 bytes, so
- * the hash also mixes in the path that follows. Collisions are safe, because `has` compares whole
- * jobs.
- */
+/** Returns a signature's first 48 bits. Collisions are safe, because `has` compares whole jobs. */
 const toCacheKey = (signature: Uint8Array): number =>
   (signature[0]! | (signature[1]! << 8) | (signature[2]! << 16)) * 2 ** 24 +
-  ((signature[3]! ^ (signature[64] ?? 0)) |
-    ((signature[4]! ^ (signature[65] ?? 0)) << 8) |
-    ((signature[5]! ^ (signature[66] ?? 0)) << 16))
+  (signature[3]! | (signature[4]! << 8) | (signature[5]! << 16))
 
 const SESSIONS_MAX = 4096
 
@@ -78,7 +84,7 @@ export class SessionOwnerCache {
       return true
     if (!ownsSession(this.scope, session, key, nonce)) return false
     if (this.owners.size >= SESSIONS_MAX) this.owners.delete(this.owners.keys().next().value!)
-    this.owners.set(session, { key, nonce })
+    this.owners.set(session, { key: new Uint8Array(key), nonce: new Uint8Array(nonce) })
     return true
   }
 }

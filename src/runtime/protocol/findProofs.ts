@@ -30,6 +30,12 @@ export const makeProofFinder = (
   }
 }
 
+/** A batch contains hundreds of requests, and a literal is much cheaper than a spread. */
+const findRequest: ProofFinder = (
+  { session, index, method, body, clientKey, nonce, signature },
+  found
+) => void found.push({ kind: "request", session, index, method, body, clientKey, nonce, signature })
+
 const canContainProofs = (schema: DescMessage, seen: Set<DescMessage>): boolean => {
   if (KINDS[schema.typeName] !== undefined) return true
   if (seen.has(schema)) return false
@@ -46,6 +52,7 @@ const makeMessageFinder = (
   const cached = cache.get(schema)
   if (cached !== undefined) return cached
   const kind = KINDS[schema.typeName]
+  if (kind === "request") return findRequest
   if (kind !== undefined) return (message, found) => void found.push({ ...message, kind })
   let finders: ReadonlyArray<ProofFinder> = []
   const find: ProofFinder = (message, found) => {
