@@ -9,7 +9,8 @@
  * Invariant: the result depends only on the arguments, and no input causes a throw.
  */
 import { type DescEnum, type DescField, type DescMessage, ScalarType } from "@bufbuild/protobuf"
-import { BinaryReader, WireType } from "@bufbuild/protobuf/wire"
+import { WireType } from "@bufbuild/protobuf/wire"
+import { Reader } from "../../base/binary.ts"
 import { encodeAscii } from "../../base/bytes.ts"
 import { crc32c } from "../../base/crc32c.ts"
 import { getErrorMessage } from "../../base/errorMessage.ts"
@@ -61,20 +62,19 @@ class UnknownFieldError extends Error {}
 const DEPTH_MAX = 100
 
 class Scanner {
-  private readonly reader: BinaryReader
+  private readonly reader = new Reader()
   private readonly excluded: ReadonlySet<number> | undefined
 
   constructor(bytes: Uint8Array, excluded: ReadonlySet<number> | undefined) {
-    this.reader = new BinaryReader(bytes)
+    this.reader.set(bytes, 0, bytes.length)
     this.excluded = excluded
   }
 
   /** Scans up to `end`, or up to the end-group tag of a message with delimited encoding. */
   message(schema: DescMessage, end: number | "group", depth: number): void {
-    const { reader } = this
     if (depth > DEPTH_MAX) throw new RangeError(`more than ${DEPTH_MAX} levels of nesting`)
     while (end === "group" || this.isBefore(end)) {
-      const [number, wireType] = reader.tag()
+      const [number, wireType] = this.tag()
       if (end === "group" && wireType === WireType.EndGroup) return
       const field = schema.fields.find((candidate) => candidate.number === number)
       if (field === undefined || this.excluded?.has(computeFieldId(schema, number)))
@@ -88,7 +88,7 @@ class Scanner {
   private mapEntry(field: DescField & { fieldKind: "map" }, wireType: WireType, depth: number) {
     expectWireType(field, wireType, WireType.LengthDelimited)
     for (const end = this.blockEnd(); this.isBefore(end); ) {
-      const [number, inner] = this.reader.tag()
+      const [number, inner] = this.tag()
       if (number === 1)
         this.reader.skip(expectWireType(field, inner, getScalarWireType(field.mapKey)))
       else if (number === 2) this.value(field, inner, depth)
@@ -107,7 +107,7 @@ class Scanner {
       const end = wireType === WireType.StartGroup ? "group" : this.blockEnd()
       this.message(field.message, end, depth + 1)
     } else if (field.enum !== undefined) {
-      const number = this.reader.int32()
+      const number = this.int32()
       if (
         field.enum.value[number] === undefined ||
         this.excluded?.has(computeFieldId(field.enum, number))
@@ -116,13 +116,35 @@ class Scanner {
     } else this.reader.skip(wireType)
   }
 
+  private tag(): [number: number, wireType: WireType] {
+    const tag = this.reader.tag()
+    if (tag < 8 || (tag & 7) > WireType.Bit32) throw new RangeError("invalid tag")
+    return [tag >>> 3, tag & 7]
+  }
+
+  /** Returns the low 32 bits of a varint. A negative value is too long for `Reader.uint`. */
+  private int32(): number {
+    const { reader } = this
+    const { bytes, at } = reader
+    reader.skip(WireType.Varint)
+    this.checkReader()
+    let value = 0
+    for (let i = 0; i < 5 && at + i < reader.at; i++) value |= (bytes[at + i]! & 0x7f) << (7 * i)
+    return value
+  }
+
   private blockEnd(): number {
-    return this.reader.uint32() + this.reader.pos
+    return this.reader.blockLength(this.reader.end) + this.reader.at
   }
 
   private isBefore(end: number): boolean {
-    if (this.reader.pos > end) throw new RangeError("value extends past the end of its message")
-    return this.reader.pos < end
+    this.checkReader()
+    if (this.reader.at > end) throw new RangeError("value extends past the end of its message")
+    return this.reader.at < end
+  }
+
+  private checkReader(): void {
+    if (!this.reader.ok) throw new RangeError("truncated or invalid value")
   }
 }
 
