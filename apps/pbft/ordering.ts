@@ -19,7 +19,6 @@ import { Batches, Replication } from "#internal/runtime"
 import { type Batch, Pbft, type Proposal as PrePrepare } from "../../gen/pbft/v1/pbft_quorate.ts"
 import { getLastProvableSlot, getWatermarks } from "./checkpoints.ts"
 import {
-  digestBatch,
   getBatch,
   getBatchKey,
   getPrimary,
@@ -27,6 +26,8 @@ import {
   NO_PROPOSAL,
   NULL_BATCH,
   type On,
+  packBatch,
+  releaseBatch,
   type State,
   type When
 } from "./state.ts"
@@ -160,9 +161,9 @@ const validatePrePrepare = (
   if (view < state.view) return "stale view"
   // A quorum has executed these slots. A replica that is missing them uses state transfer.
   if (slot <= state.viewStart.stableSlot) return "slot precedes the view's stable checkpoint"
-  const { digest, length } = digestBatch(batch)
+  const { digest, bytes } = packBatch(batch)
   // Leave room for the other fields of the message in which a peer fetches the batch.
-  if (length + Batches.REQUEST_OVERHEAD_BYTES > bodyBytesMax) return "batch too large"
+  if (bytes.length + Batches.REQUEST_OVERHEAD_BYTES > bodyBytesMax) return "batch too large"
   return getNewViewDigest(state, slot) === undefined || isInNewView(state, slot, digest)
     ? undefined
     : "batch conflicts with the NewView message"
@@ -187,12 +188,12 @@ export const prePrepare = <Op extends DescMessage>(
   isValid: ({ message: { view, batch = NULL_BATCH }, author, system }) =>
     author === getPrimary(view, system) && Batches.isWellFormed(batch, BATCH_MAX),
   parents: (message) => (isByDigest(message) ? [message.digest] : []),
-  digest: ({ batch }) => digestBatch(batch).digest,
+  digest: ({ batch }) => packBatch(batch).digest,
   // A Byzantine primary can reference any batch, so store only those that the view must order.
   fetched: ({ message: proposal, state, persist, ignore }) => {
-    const { digest } = digestBatch(proposal.batch)
+    const { digest, bytes } = packBatch(proposal.batch)
     return isInNewView(state, proposal.slot, digest)
-      ? persist.fetched({ proposal, digest })
+      ? persist.fetched({ slot: proposal.slot, digest, batch: bytes })
       : ignore("batch is not part of the NewView message")
   },
   each: [
@@ -203,10 +204,11 @@ export const prePrepare = <Op extends DescMessage>(
       const batch = getProposedBatch(state, message)
       const rejection = validatePrePrepare(message, batch, state, bodyBytesMax)
       if (rejection !== undefined) return ignore(rejection)
-      const { digest } = digestBatch(batch)
+      const { digest } = packBatch(batch)
       // The message is delivered again after a restart.
       const isStored = slot < state.next && getBatch(state, { slot, digest }) !== undefined
-      const accepted = isStored ? wait : persist.accepted({ proposal: message, digest })
+      const { bytes } = packBatch(message.batch)
+      const accepted = isStored ? wait : persist.accepted({ view, slot, digest, batch: bytes })
       // A Byzantine primary may have invented clients. The replica therefore admits unknown
       // requests, which applies the same checks as if their clients had sent them directly. The
       // second step does not prepare the batch until all of its requests have been admitted.
@@ -220,14 +222,16 @@ export const prePrepare = <Op extends DescMessage>(
       if (isFutureView(state, view) || slot > getWatermarks(context).last) return wait
       const batch = getProposedBatch(state, message)
       if (validatePrePrepare(message, batch, state, bodyBytesMax) !== undefined) return []
-      const vote = { view, slot, digest: digestBatch(batch).digest }
+      const vote = { view, slot, digest: packBatch(batch).digest }
       // The replica may already have followed its peers' prepares, possibly for another batch.
       const prepareOnce = () =>
         hasPrepared(context.self, context.seen("prepare").all) ? [] : forward.prepare(vote)
       if (getNewViewDigest(state, slot) !== undefined) return prepareOnce()
       if (!isCurrentBatch(batch, context)) return []
       if (getUnknownRequests(batch, context).length > 0) return wait
-      const positions = decodeCached(batch).commands.flatMap((command, position) =>
+      // Decode the stored copy, whose commands the later phases reuse.
+      const { commands } = decodeCached(getBatch(state, vote) ?? batch)
+      const positions = commands.flatMap((command, position) =>
         Batches.isValid(stateMachine, [command]) ? [] : [position]
       )
       return positions.length > 0 ? forward.decline({ ...vote, positions }) : prepareOnce()
@@ -288,10 +292,12 @@ export const prepare = <Op extends DescMessage>(
       // A correct replica prepares only a batch that the primary has proposed. If this replica
       // received a different batch, the primary has equivocated, even though no single replica may
       // have received both proposals.
-      ({ votes, round: view, index: slot, system, seen, report, wait }) => {
+      ({ votes, round: view, index: slot, state, system, seen, report, wait }) => {
+        // In the common case, avoid decoding and hashing the pre-prepare again.
+        if (state.batches.get(getBatchKey(votes.value))?.proposedIn === view) return []
         const proposal = seen("prePrepare").message
         if (proposal === undefined) return wait
-        const { digest } = isByDigest(proposal) ? proposal : digestBatch(proposal.batch)
+        const { digest } = isByDigest(proposal) ? proposal : packBatch(proposal.batch)
         if (getBatchKey({ slot, digest }) === getBatchKey(votes.value)) return []
         const peer = getPrimary(view, system)
         const detail = `node ${peer} proposed different batches for slot ${slot} in view ${view}`
@@ -318,6 +324,7 @@ export const commit: On<"commit"> = {
     const { votes, round: view, index: slot, state, lanes, clock, apply, persist, wait } = context
     const batch = getBatch(state, votes.value)
     if (batch === undefined) return wait
+    releaseBatch(state, votes.value)
     if (slot <= lanes.slots.applied) return []
     const time = getNextClusterTime(state, view, batch, clock.nowMs)
     const recordTime = time && persist.time(time)

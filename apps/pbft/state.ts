@@ -1,17 +1,16 @@
 /** The durable and volatile state of a PBFT replica. The engine stores the votes separately. */
-import { createHash } from "node:crypto"
-import { create, toBinary } from "@bufbuild/protobuf"
+import { create } from "@bufbuild/protobuf"
 import { base64Encode } from "@bufbuild/protobuf/wire"
 import type { NodeId, QuorumSystem, ReadOnly, Service } from "quorate"
 import type { CommandSchema } from "quorate/gen/quorate/v1/application_pb.js"
 import type { Certificate } from "quorate/gen/quorate/v1/proof_pb.js"
-import type { Replication } from "#internal/runtime"
+import { Batches, type Replication } from "#internal/runtime"
 import {
+  type Accepted,
   type Batch,
   BatchSchema,
   type ClockSample,
   type Pbft,
-  type Proposal,
   ProposalSchema,
   type RecordSchema,
   type View,
@@ -35,7 +34,7 @@ export interface Durable {
   /** The slot that the primary proposes next. */
   next: number
   /** The stored batches, keyed by {@link getBatchKey}. */
-  readonly batches: Map<string, { readonly slot: number; readonly batch: Batch }>
+  readonly batches: Map<string, StoredBatch>
   /** This replica's prepared certificate from the highest view, for each slot. */
   readonly prepared: Map<number, Certificate>
   /** The certificate of the latest stable checkpoint. */
@@ -44,6 +43,13 @@ export interface Durable {
   relayed: number
   /** The latest sample of cluster time, the clock that the replicas agree on; see ordering.ts. */
   time: Omit<ClockSample, "$typeName"> | undefined
+}
+
+interface StoredBatch {
+  readonly slot: number
+  readonly bytes: Uint8Array
+  /** The last view whose pre-prepare proposed the batch, or -1 if the batch was only fetched. */
+  proposedIn: number
 }
 
 /** The state that a restart resets. */
@@ -119,13 +125,13 @@ export const initialVolatile = (): Volatile => ({
 
 /** Applies WAL records. A record that has no function here overwrites the field of that name. */
 export const evolve: Service.EvolveOf<Durable, typeof RecordSchema> = {
-  accepted: (state, { proposal, digest }) => {
-    const { view, slot } = proposal!
-    storeBatch(state, proposal!, digest)
+  accepted: (state, accepted) => {
+    const { view, slot } = accepted
+    storeBatch(state, accepted).proposedIn = view
     // A pre-prepare whose batch had to be fetched is accepted after those of later slots.
     if (view === state.view) state.next = Math.max(state.next, slot + 1)
   },
-  fetched: (state, { proposal, digest }) => storeBatch(state, proposal!, digest),
+  fetched: (state, fetched) => void storeBatch(state, fetched),
   prepared: ({ prepared }, certificate) => void prepared.set(certificate.index, certificate),
   stable: (state, certificate) => {
     state.stable = certificate
@@ -143,10 +149,12 @@ export const evolve: Service.EvolveOf<Durable, typeof RecordSchema> = {
   }
 }
 
-const storeBatch = (state: Durable, { slot, batch }: Proposal, digest: Uint8Array): void => {
+const storeBatch = ({ batches }: Durable, { slot, digest, batch }: Accepted): StoredBatch => {
   const key = getBatchKey({ slot, digest })
   // A pre-prepare that names a stored batch by digest does not contain the batch.
-  if (!state.batches.has(key)) state.batches.set(key, { slot, batch: batch ?? NULL_BATCH })
+  const stored = batches.get(key) ?? { slot, bytes: batch, proposedIn: -1 }
+  batches.set(key, stored)
+  return stored
 }
 
 /** Discards the log through a stable checkpoint (section 4.3). */
@@ -161,27 +169,26 @@ export const getBatchKey = ({ slot, digest }: BatchId): string => `${slot}/${bas
 /** The null request, which fills a slot in which nothing was prepared (section 4.4). */
 export const NULL_BATCH = create(BatchSchema)
 
-const digestCache = new WeakMap<
-  Batch,
-  { readonly digest: Uint8Array<ArrayBuffer>; readonly length: number }
->()
-/** Returns the digest that identifies a batch in later messages, and the batch's encoded size. */
-export const digestBatch = (batch = NULL_BATCH) => {
-  const cached = digestCache.get(batch)
-  if (cached !== undefined) return cached
-  const bytes = toBinary(BatchSchema, batch)
-  const digest = new Uint8Array(createHash("sha256").update(bytes).digest())
-  const result = { digest, length: bytes.length }
-  digestCache.set(batch, result)
-  return result
-}
-export const NULL_DIGEST = digestBatch().digest
+/** Returns a batch's encoding, and the digest that identifies the batch in later messages. */
+export const packBatch = (batch = NULL_BATCH): Batches.Packed => Batches.pack(BatchSchema, batch)
+export const NULL_DIGEST = packBatch().digest
+
+/** The decoded batches of the slots in flight, which every phase reads. */
+const unpacked = new WeakMap<Uint8Array, Batch>()
 
 /** Returns the batch with this slot and digest, or `undefined` if the replica does not hold it. */
 export const getBatch = (state: ReadOnly<State>, id: BatchId): Batch | undefined => {
-  const key = getBatchKey(id)
-  const isEmpty = (): boolean => key === getBatchKey({ ...id, digest: NULL_DIGEST })
-  return state.batches.get(key)?.batch ?? (isEmpty() ? NULL_BATCH : undefined)
+  const bytes = state.batches.get(getBatchKey(id))?.bytes
+  if (bytes === undefined)
+    return Buffer.compare(id.digest, NULL_DIGEST) === 0 ? NULL_BATCH : undefined
+  if (!unpacked.has(bytes)) unpacked.set(bytes, Batches.unpack(BatchSchema, bytes))
+  return unpacked.get(bytes)
+}
+
+/** Frees the decoded form of a committed batch. Its bytes remain until the next checkpoint. */
+export const releaseBatch = (state: ReadOnly<State>, id: BatchId): void => {
+  const bytes = state.batches.get(getBatchKey(id))?.bytes
+  if (bytes !== undefined) unpacked.delete(bytes)
 }
 
 /** Finds a batch by its slot and digest, whichever view first proposed it. */

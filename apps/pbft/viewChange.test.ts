@@ -33,7 +33,7 @@ const add = (state: Durable, init: MessageInitShape<typeof RecordSchema>): void 
 it("4.3: a stable checkpoint discards earlier slots, and a new view starts above it", () => {
   const state = initialState()
   for (let slot = 1; slot <= 6; slot++) {
-    add(state, { record: { case: "accepted", value: { proposal: { slot } } } })
+    add(state, { record: { case: "accepted", value: { slot } } })
     add(state, { record: { case: "prepared", value: { index: slot } } })
   }
   add(state, { record: { case: "stable", value: { round: 4 } } })
@@ -79,7 +79,7 @@ it("onStart checkpoints a state inherited from the previous epoch, but no later 
   assert.deepStrictEqual(boot(initialState()), ["starts", "looks", "offers", "vouches"] as never)
   // This replica has executed slots in this epoch, although the new view resets `next` to slot 1.
   const state = initialState()
-  add(state, { record: { case: "accepted", value: { proposal: { slot: 17 } } } })
+  add(state, { record: { case: "accepted", value: { slot: 17 } } })
   add(state, { record: { case: "viewInstalled", value: { view: 1 } } })
   assert.deepStrictEqual(boot(state), ["starts", "looks", "waits"] as never)
 })

@@ -7,8 +7,7 @@
  *
  * @source Yin, Malkhi, Reiter, Gueta and Abraham, HotStuff, PODC 2019, algorithms 4 and 5
  */
-import { createHash } from "node:crypto"
-import { create, toBinary } from "@bufbuild/protobuf"
+import { create } from "@bufbuild/protobuf"
 import { Proof, type QuorumSystem, type ReadOnly, type Service } from "quorate"
 import { Batches } from "quorate/consensus"
 import {
@@ -23,7 +22,8 @@ import {
   CommandSchema,
   HotStuff,
   RecordSchema,
-  type Snapshot
+  type Snapshot,
+  type StoredBlock
 } from "./gen/hotstuff/v1/hotstuff_quorate.ts"
 
 /** The maximum number of commands in a block. */
@@ -42,7 +42,7 @@ interface State {
   locked: BlockRef
   high: CertifiedChain
   /** The blocks by ID. A block is stored only after its ancestors, down to the low watermark. */
-  readonly blocks: Map<string, Block>
+  readonly blocks: Map<string, StoredBlock>
 }
 interface Volatile {
   /** The highest view that this node has requested. */
@@ -71,9 +71,10 @@ const GENESIS = create(BlockRefSchema)
 
 const toKey = ({ id }: Pick<BlockRef, "id">) => Buffer.from(id).toString("hex")
 const toBlockRef = (block: Block) => {
-  const id = Uint8Array.from(createHash("sha256").update(toBinary(BlockSchema, block)).digest())
+  const id = Batches.pack(BlockSchema, block).digest
   return create(BlockRefSchema, { height: block.height, view: block.view, id })
 }
+const toStored = (block: Block) => ({ height: block.height, ...Batches.pack(BlockSchema, block) })
 const getLeader = (view: number, system: QuorumSystem) => system.member(view % system.size)
 
 type Position = Pick<BlockRef, "height" | "view">
@@ -109,7 +110,7 @@ const updateHighQc = (
 const commit = ({ state, lanes, apply }: Context<"state" | "lanes" | "apply">, top: BlockRef) => {
   const decisions = []
   for (let ref = top; ref.height > lanes.blocks.applied; ) {
-    const block = state.blocks.get(toKey(ref))!
+    const block = Batches.unpack(BlockSchema, state.blocks.get(toKey(ref))!.bytes)
     const snapshot = Batches.isCheckpoint(ref.height, lanes.blocks)
     decisions.push(apply(decodeCommands(block), { index: ref.height, snapshot }))
     ref = getTip(getAncestors(block))
@@ -178,15 +179,14 @@ export const HotStuffNode = HotStuff.protocol(
     }),
     record: RecordSchema,
     evolve: {
-      block: ({ blocks }, { id, block }) => {
-        blocks.set(toKey({ id }), block!)
-        for (const [key, old] of blocks)
-          if (old.height <= block!.height - WINDOW) blocks.delete(key)
+      block: ({ blocks }, block) => {
+        blocks.set(toKey({ id: block.digest }), block)
+        for (const [key, old] of blocks) if (old.height <= block.height - WINDOW) blocks.delete(key)
       }
     },
     lookup: ({ state, index, name }) => {
       const block = state.blocks.get(toKey({ id: name }))
-      return block?.height === index ? { content: block } : undefined
+      return block?.height === index ? { content: block.bytes } : undefined
     },
     lanes: {
       blocks: { window: WINDOW, rounds: "latest", manualWatermark: true },
@@ -281,8 +281,7 @@ export const HotStuffNode = HotStuff.protocol(
         return height === 0 ? [] : [{ index: height, digest: id }]
       },
       digest: (block) => toBlockRef(block).id,
-      fetched: ({ message, persist }) =>
-        persist.block({ id: toBlockRef(message).id, block: message }),
+      fetched: ({ message, persist }) => persist.block(toStored(message)),
       // onReceiveProposal
       each: ({ message, author, wait, ...context }) => {
         const { state, persist, forward } = context
@@ -291,7 +290,7 @@ export const HotStuffNode = HotStuff.protocol(
         const chain = getAncestors(message)
         const ref = toBlockRef(message)
         const learned = [
-          persist.block({ id: ref.id, block: message }),
+          persist.block(toStored(message)),
           ...updateHighQc(context, chain, justify),
           ...update(context, chain)
         ]

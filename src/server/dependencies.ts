@@ -294,8 +294,10 @@ const packContent = (
   )
   if (method === undefined) return undefined
   try {
-    const round = method.phaseSpec.round?.(content) ?? 0
-    const body = method.spec.input.encode(content)
+    const { input } = method.spec
+    const isEncoded = content instanceof Uint8Array
+    const round = method.phaseSpec.round?.(isEncoded ? input.decode(content) : content) ?? 0
+    const body = isEncoded ? content : input.encode(content)
     return { lane, index, method: method.id, round, author: state.self, body }
   } catch (thrown) {
     state.outbox.reportThrow(`"lookup" of ${spec.name}`, thrown)

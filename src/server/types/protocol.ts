@@ -163,8 +163,8 @@ export interface PhaseSpec<
 export type LookupResult =
   | SignedMessage
   | {
-      /** The decoded message, which must belong to the requested index. */
-      readonly content: object
+      /** The message or its encoding, which must belong to the requested index. */
+      readonly content: object | Uint8Array
     }
 /** A reference to a message in the same lane. */
 export interface ParentRef {

@@ -14,7 +14,7 @@ import { makeClient } from "../../../apps/pbft/client.ts"
 import { ledger } from "../../../apps/pbft/ledger.ts"
 import { pbft } from "../../../apps/pbft/protocol.ts"
 import { store } from "../../../apps/pbft/store.ts"
-import { ProposalSchema, RelayedSchema } from "../../../gen/pbft/v1/pbft_pb.ts"
+import { BatchSchema, ProposalSchema, RelayedSchema } from "../../../gen/pbft/v1/pbft_pb.ts"
 import { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
 import { ignoresRetransmits, reexecutesCalls, replyBeforeDurable, wrapStep } from "../mutations.ts"
 import {
@@ -101,7 +101,9 @@ testMutants({
     expectedFailure: /state: at \S+, node \d holds/,
     mutant: { engine: reexecutesCalls },
     faultyProtocol: mutateProposals((batch, { batches }) => {
-      const old = [...batches.values()].flatMap((one) => one.batch.requests)
+      const old = [...batches.values()].flatMap(
+        (one) => fromBinary(BatchSchema, one.bytes).requests
+      )
       return { ...batch, requests: [...(batch.requests ?? []), ...old] }
     })
   },
