@@ -9,7 +9,7 @@
  *
  * Invariant: a replica that runs the same code as the caller never reports a mismatch.
  */
-import { crc32c } from "../../src/base/crc32c.ts"
+import { crc32 } from "../../src/base/crc32.ts"
 import { isPlainObject } from "../../src/base/realm.ts"
 import { encodeState } from "../../src/state/stateCodec.ts"
 
@@ -105,7 +105,7 @@ const parseSource = (command: object): Source => {
   if (source === undefined) {
     const text = getSourceText(command)
     const bytes = encodeState(text)
-    source = { digest: crc32c(bytes, 0, bytes.length) >>> 0, words: new Set(text.match(WORD)) }
+    source = { digest: crc32(bytes, 0, bytes.length) >>> 0, words: new Set(text.match(WORD)) }
     sources.set(command, source)
   }
   return source

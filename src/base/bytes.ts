@@ -1,4 +1,5 @@
-/** Helpers that convert, compare and concatenate byte arrays without Node.js's `Buffer`. */
+/** Helpers that convert, compare and concatenate byte arrays in any JavaScript runtime. */
+import { NATIVE_BYTES_MIN, NativeBuffer } from "./native.ts"
 
 const HEX: ReadonlyArray<string> = Array.from({ length: 256 }, (_, byte) =>
   byte.toString(16).padStart(2, "0")
@@ -36,17 +37,25 @@ export const NO_BYTES: Uint8Array = new Uint8Array(0)
 export const bytesEqual = (a: Uint8Array, b: Uint8Array): boolean => {
   if (a === b) return true
   if (a.length !== b.length) return false
-  let at = 0
-  if (a.length >= WORDS_BYTES_MIN) {
-    const wordsA = new DataView(a.buffer, a.byteOffset, a.length)
-    const wordsB = new DataView(b.buffer, b.byteOffset, b.length)
-    while (at + 4 <= a.length && wordsA.getInt32(at, true) === wordsB.getInt32(at, true)) at += 4
-  }
-  for (; at < a.length; at++) if (a[at] !== b[at]) return false
+  if (a.length >= NATIVE_BYTES_MIN && NativeBuffer !== undefined)
+    return NativeBuffer.compare(a, b) === 0
+  for (let at = 0; at < a.length; at++) if (a[at] !== b[at]) return false
   return true
 }
-/** The minimum length at which reading an array as 32-bit words repays the cost of the view. */
-export const WORDS_BYTES_MIN = 256
+
+/** Returns the offset of the first occurrence of a non-empty `part` at or after `from`, or -1. */
+export const findBytes = (bytes: Uint8Array, part: Uint8Array, from = 0): number => {
+  if (bytes.length - from >= NATIVE_SEARCH_BYTES_MIN && NativeBuffer !== undefined)
+    return NativeBuffer.from(bytes.buffer, bytes.byteOffset, bytes.length).indexOf(part, from)
+  for (let at = bytes.indexOf(part[0]!, from); at >= 0; at = bytes.indexOf(part[0]!, at + 1)) {
+    let matched = 1
+    while (matched < part.length && bytes[at + matched] === part[matched]) matched++
+    if (matched === part.length) return at
+  }
+  return -1
+}
+/** A native search has a higher fixed cost than other native calls, because it needs a `Buffer`. */
+const NATIVE_SEARCH_BYTES_MIN = 512
 
 /** Compares in constant time, so that an attacker cannot guess a secret one byte at a time. */
 export const timingSafeEqual = (a: Uint8Array, b: Uint8Array): boolean => {

@@ -9,7 +9,7 @@
  *   table and queue. checkLimits.ts verifies that the limits are consistent with each other.
  * - Encodings: binary.ts implements the protobuf wire format on top of bytes.ts and utf8.ts, and
  *   metadata.ts uses it for call metadata. byteAccumulator.ts reassembles fragmented messages.
- * - Integrity checks: crc32c.ts, sha256.ts and ed25519.ts.
+ * - Integrity checks: crc32.ts, sha256.ts and ed25519.ts. native.ts looks up faster versions.
  * - Data structures for hot paths: rankSet.ts (sets of members), ringMap.ts and fifo.ts.
  * - Admission control: rateLimiter.ts and fairShare.ts.
  * - Testing and diagnostics: assert.ts, coverageMark.ts, prng.ts, errorMessage.ts and

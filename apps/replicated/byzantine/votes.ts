@@ -13,7 +13,7 @@
  * outcome depended on the replica's own code, an old program could not replay the log past a failed
  * migration, and a corrected program would diverge there.
  */
-import { crc32c } from "../../../src/base/crc32c.ts"
+import { crc32 } from "../../../src/base/crc32.ts"
 import type { MemberKeys } from "../../../src/quorum/memberKeys.ts"
 import { encodeSteps } from "../../../src/state/stateCodec.ts"
 import { runDeterministic } from "../deterministic.ts"
@@ -135,7 +135,7 @@ export const runMigration = (
   const stateBytes = checkNewSize(before, after, patches, stateBytesMax)
   // The checksum need not be cryptographic, because a Byzantine replica can vote for any value.
   let checksum = 0
-  for (const piece of encodeSteps(after.state)) checksum = crc32c(piece, 0, piece.length, checksum)
+  for (const piece of encodeSteps(after.state)) checksum = crc32(piece, 0, piece.length, checksum)
   const migration = { patches, stateBytes, checksum: checksum === NO_VALUE ? 1 : checksum }
   migrations.set(machine.voting, migration)
   return migration

@@ -8,11 +8,11 @@
  *   0  8  magic                          0  8  magic
  *   8  4  format version                 8  8  block sequence
  *  12 16  storeId                       16  4  payload bytes
- *  28  4  segment number                20  4  CRC-32C of the payload
- *  32  4  segment the log begins with   24  4  CRC-32C of the bytes 0 … 23
+ *  28  4  segment number                20  4  CRC-32 of the payload
+ *  32  4  segment the log begins with   24  4  CRC-32 of the bytes 0 … 23
  *  36  8  sequence of the first block
  *  44 96  owner: ASCII, then zeros
- * 140  4  CRC-32C of the bytes 0 … 139
+ * 140  4  CRC-32 of the bytes 0 … 139
  * ```
  * Numbers are big-endian. The owner is the node that writes the log, e.g. `node 3 of group "reg"`.
  *
@@ -33,7 +33,8 @@
  */
 import { assert } from "../../base/assert.ts"
 import { ByteAccumulator } from "../../base/byteAccumulator.ts"
-import { crc32c } from "../../base/crc32c.ts"
+import { findBytes } from "../../base/bytes.ts"
+import { crc32 } from "../../base/crc32.ts"
 import { STORE_ID_BYTES } from "../../wire/channelHello.ts"
 
 /** The format version in every segment header. A log with any other version is rejected. */
@@ -78,20 +79,8 @@ const hasMagicAt = (bytes: Uint8Array, at: number, magic: Uint8Array): boolean =
   return true
 }
 
-/** Maps a byte to its one-based position in the block magic, whose bytes are distinct, or to 0. */
-const MAGIC_POSITION = new Uint8Array(256)
-for (const [at, byte] of BLOCK_MAGIC.entries()) MAGIC_POSITION[byte] = at + 1
-
-/** Returns the offset of the first block magic at or after `from`, or -1. */
-const findBlockMagic = (bytes: Uint8Array, from: number): number => {
-  // The magic is eight bytes long, so checking every eighth byte hits each occurrence exactly once.
-  for (let at = from + BLOCK_MAGIC.length - 1; at < bytes.length; at += BLOCK_MAGIC.length) {
-    const position = MAGIC_POSITION[bytes[at]!]!
-    const start = at + 1 - position
-    if (position > 0 && hasMagicAt(bytes, start, BLOCK_MAGIC)) return start
-  }
-  return -1
-}
+const findBlockMagic = (bytes: Uint8Array, from: number): number =>
+  findBytes(bytes, BLOCK_MAGIC, from)
 
 export const formatSegmentName = (number: number): string =>
   `wal-${String(number).padStart(10, "0")}`
@@ -121,7 +110,7 @@ export const encodeSegmentHeader = (header: SegmentHeader): Uint8Array => {
   putUint32(bytes, 32, header.start)
   putUint64(bytes, 36, header.sequence)
   putOwner(bytes, header.owner)
-  putUint32(bytes, HEADER_CRC_AT, crc32c(bytes, 0, HEADER_CRC_AT))
+  putUint32(bytes, HEADER_CRC_AT, crc32(bytes, 0, HEADER_CRC_AT))
   return bytes
 }
 
@@ -143,7 +132,7 @@ export const decodeSegmentHeader = (bytes: Uint8Array): SegmentHeader | number |
   if (bytes.length < SEGMENT_HEADER_BYTES || !hasMagicAt(bytes, 0, SEGMENT_MAGIC)) return undefined
   // Every format version keeps this checksum at the same offset. Checking it first ensures that a
   // corrupt version field is not mistaken for a newer format.
-  if (getUint32(bytes, HEADER_CRC_AT) !== crc32c(bytes, 0, HEADER_CRC_AT)) return undefined
+  if (getUint32(bytes, HEADER_CRC_AT) !== crc32(bytes, 0, HEADER_CRC_AT)) return undefined
   const version = getUint32(bytes, 8)
   if (version !== WAL_VERSION) return version
   return {
@@ -161,7 +150,7 @@ export const isTornSegmentHeader = (bytes: Uint8Array): boolean =>
   (bytes.length === SEGMENT_HEADER_BYTES && getUint32(bytes, HEADER_CRC_AT) === 0)
 
 /** Returns the initial value for the checksums of a store's blocks. */
-export const computeBlockSeed = (storeId: Uint8Array): number => crc32c(storeId, 0, storeId.length)
+export const computeBlockSeed = (storeId: Uint8Array): number => crc32(storeId, 0, storeId.length)
 
 /** A record that is ready to be written. `splits` holds the offsets of all pieces but the first. */
 export interface SplitRecord {
@@ -248,13 +237,13 @@ export const encodeBlock = (
   assert(at === bytes.length, "block length must match its records")
   if (at > from) chunks.push(bytes.subarray(from))
   const [first, ...others] = chunks
-  let crc = crc32c(first!, BLOCK_HEADER_BYTES, first!.length, seed)
-  for (const chunk of others) crc = crc32c(chunk, 0, chunk.length, crc)
+  let crc = crc32(first!, BLOCK_HEADER_BYTES, first!.length, seed)
+  for (const chunk of others) crc = crc32(chunk, 0, chunk.length, crc)
   bytes.set(BLOCK_MAGIC, 0)
   putUint64(bytes, 8, sequence)
   putUint32(bytes, 16, length)
   putUint32(bytes, 20, crc)
-  putUint32(bytes, 24, crc32c(bytes, 0, 24, seed))
+  putUint32(bytes, 24, crc32(bytes, 0, 24, seed))
   return chunks
 }
 
@@ -262,7 +251,7 @@ export interface BlockHeader {
   readonly sequence: number
   /** The offset at which the block ends, which may be beyond the end of a truncated file. */
   readonly end: number
-  /** The expected CRC-32C of the payload. */
+  /** The expected CRC-32 of the payload. */
   readonly checksum: number
 }
 
@@ -274,7 +263,7 @@ export const decodeBlockHeader = (
 ): BlockHeader | undefined => {
   if (at + BLOCK_HEADER_BYTES > bytes.length || !hasMagicAt(bytes, at, BLOCK_MAGIC))
     return undefined
-  if (getUint32(bytes, at + 24) !== crc32c(bytes, at, at + 24, seed)) return undefined
+  if (getUint32(bytes, at + 24) !== crc32(bytes, at, at + 24, seed)) return undefined
   const end = at + BLOCK_HEADER_BYTES + getUint32(bytes, at + 16)
   return { sequence: getUint64(bytes, at + 8), end, checksum: getUint32(bytes, at + 20) }
 }
@@ -287,7 +276,7 @@ export const isBlockIntact = (
   seed: number
 ): boolean =>
   header.end <= bytes.length &&
-  header.checksum === crc32c(bytes, at + BLOCK_HEADER_BYTES, header.end, seed)
+  header.checksum === crc32(bytes, at + BLOCK_HEADER_BYTES, header.end, seed)
 
 /** Returns true if the block at `at` holds parts of a large checkpoint. */
 export const isCheckpointBlock = (bytes: Uint8Array, at: number): boolean =>

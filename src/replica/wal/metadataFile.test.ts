@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest"
-import { crc32c } from "../../../src/base/crc32c.ts"
+import { crc32 } from "../../../src/base/crc32.ts"
 import { encodeMetadataFile, readMetadataFile } from "../../../src/replica/wal/metadataFile.ts"
 import { SteppedDisk } from "../../../test/support/storage/wal.ts"
 
@@ -19,8 +19,8 @@ describe("metadata file", () => {
 
   it("rejects an unknown format version without reporting data loss", () => {
     const body = Buffer.from('"format":2,"id":2}')
-    const checksum = crc32c(body, 0, body.length).toString(16).padStart(8, "0")
-    const result = read(Buffer.from(`{"crc32c":"${checksum}",${body}`))
+    const checksum = crc32(body, 0, body.length).toString(16).padStart(8, "0")
+    const result = read(Buffer.from(`{"crc32":"${checksum}",${body}`))
     expect(result).toMatchObject({ reason: "unsupported metadata format version 2 (expected 1)" })
     expect(result).not.toHaveProperty("dataLoss")
   })

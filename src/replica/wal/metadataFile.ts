@@ -2,15 +2,15 @@
  * Checksummed metadata files, such as the list of epochs and a replica's identity.
  *
  * A flipped bit in plain JSON often leaves valid JSON with a different member id or epoch number.
- * Every metadata file is therefore a JSON object whose first field is a CRC-32C of the bytes that
- * follow that field: `{"crc32c":"1a2b3c4d","format":1,"id":2,…}`. Every format version keeps this
+ * Every metadata file is therefore a JSON object whose first field is a CRC-32 of the bytes that
+ * follow that field: `{"crc32":"1a2b3c4d","format":1,"id":2,…}`. Every format version keeps this
  * checksum, so that a corrupt version is not mistaken for a newer one.
  *
  * Invariant: a reader receives either the durable value that was written, or an error. Files are
  * replaced atomically, so a checksum mismatch always means corruption, and never a torn write.
  */
 import { bytesEqual, concatBytes } from "../../base/bytes.ts"
-import { crc32c } from "../../base/crc32c.ts"
+import { crc32 } from "../../base/crc32.ts"
 import type { Disk } from "../../base/ports.ts"
 import { decodeUtf8, encoder } from "../../base/utf8.ts"
 import { describeReadError, type StorageProblem } from "./scan.ts"
@@ -19,10 +19,10 @@ import { describeReadError, type StorageProblem } from "./scan.ts"
 const FORMAT = 1
 
 const encodeChecksumPrefix = (body: Uint8Array): Uint8Array => {
-  const checksum = crc32c(body, 0, body.length).toString(16).padStart(8, "0")
-  return encoder.encode(`{"crc32c":"${checksum}",`)
+  const checksum = crc32(body, 0, body.length).toString(16).padStart(8, "0")
+  return encoder.encode(`{"crc32":"${checksum}",`)
 }
-const PREFIX_BYTES = '{"crc32c":"00000000",'.length
+const PREFIX_BYTES = '{"crc32":"00000000",'.length
 
 /** Returns the contents of a metadata file for `value`. */
 export const encodeMetadataFile = (value: object): Uint8Array => {

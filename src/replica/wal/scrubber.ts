@@ -10,7 +10,7 @@
  * - Only durable bytes are verified, so a write in flight is never mistaken for corruption.
  * - At most one read of {@link SCRUB_READ_BYTES} is in flight, and at most one starts per second.
  */
-import { crc32c } from "../../base/crc32c.ts"
+import { crc32 } from "../../base/crc32.ts"
 import { getErrorMessage, isDataLoss } from "../../base/errorMessage.ts"
 import type { Disk } from "../../base/ports.ts"
 import { isError } from "../../base/realm.ts"
@@ -143,7 +143,7 @@ function* findCorruption(
     for (let at = start + BLOCK_HEADER_BYTES; at < end; ) {
       const bytes = (yield* bytesAt(at, 1)).subarray(0, end - at)
       if (bytes.length === 0) return problemAt(start)
-      checksum = crc32c(bytes, 0, bytes.length, checksum)
+      checksum = crc32(bytes, 0, bytes.length, checksum)
       at += bytes.length
     }
     if (checksum !== block.checksum) return problemAt(start)

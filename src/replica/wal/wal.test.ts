@@ -1,6 +1,6 @@
 import { describe, expect, it, vi } from "vitest"
 import { recordMarks } from "../../../src/base/coverageMark.ts"
-import { crc32c } from "../../../src/base/crc32c.ts"
+import { crc32 } from "../../../src/base/crc32.ts"
 import type { Disk } from "../../../src/base/ports.ts"
 import { Prng } from "../../../src/base/prng.ts"
 import { type StorageProblem, Wal } from "../../../src/replica/wal/wal.ts"
@@ -32,13 +32,13 @@ const expectProblem = (log: Wal | StorageProblem): StorageProblem => {
   return log
 }
 
-describe("crc32c", () => {
-  it("matches the test vectors of RFC 3720, B.4", () => {
-    const of = (bytes: ReadonlyArray<number>) => crc32c(Uint8Array.from(bytes), 0, bytes.length)
-    expect(of(new Array(32).fill(0))).toBe(0x8a91_36aa)
-    expect(of(new Array(32).fill(0xff))).toBe(0x62a8_ab43)
-    expect(of(Array.from({ length: 32 }, (_, at) => at))).toBe(0x46dd_794e)
-    expect(of([...Buffer.from("123456789")])).toBe(0xe306_9283)
+describe("crc32", () => {
+  it("matches known CRC-32 values", () => {
+    const of = (bytes: ReadonlyArray<number>) => crc32(Uint8Array.from(bytes), 0, bytes.length)
+    expect(of(new Array(32).fill(0))).toBe(0x190a_55ad)
+    expect(of(new Array(32).fill(0xff))).toBe(0xff6c_ab0b)
+    expect(of(Array.from({ length: 32 }, (_, at) => at))).toBe(0x9126_7e8a)
+    expect(of([...Buffer.from("123456789")])).toBe(0xcbf4_3926)
   })
   it("matches a bitwise implementation at every length and offset, and accepts a seed", () => {
     const bytes = new Prng(1).bytes(290)
@@ -46,9 +46,9 @@ describe("crc32c", () => {
     for (let start = 0; start < 9; start++) {
       for (const end of ends.filter((each) => each >= start)) {
         const crc = modelCrc([...bytes.subarray(start, end)])
-        expect(crc32c(bytes, start, end)).toBe(crc)
-        expect(crc32c(bytes, start + 3, end, crc32c(bytes, start, start + 3))).toBe(
-          start + 3 <= end ? crc : crc32c(bytes, start, start + 3)
+        expect(crc32(bytes, start, end)).toBe(crc)
+        expect(crc32(bytes, start + 3, end, crc32(bytes, start, start + 3))).toBe(
+          start + 3 <= end ? crc : crc32(bytes, start, start + 3)
         )
       }
     }
@@ -408,7 +408,7 @@ describe("Wal.open", () => {
     for (const name of files.keys()) {
       const later = changeFile(files, name, (file) => {
         file[11] = 2
-        new DataView(file.buffer).setUint32(HEADER - 4, crc32c(file, 0, HEADER - 4))
+        new DataView(file.buffer).setUint32(HEADER - 4, crc32(file, 0, HEADER - 4))
         return file
       })
       expect(expectProblem(tryOpenWal(new SteppedDisk(later)))).toEqual({

@@ -15,6 +15,7 @@ import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
+import { findBytes } from "../../base/bytes.ts"
 import { getErrorMessage } from "../../base/errorMessage.ts"
 import { LIMITS } from "../../base/limits.ts"
 import { encodeMetadata, NO_METADATA } from "../../base/metadata.ts"
@@ -316,9 +317,8 @@ class MethodCaller {
     } catch (cause) {
       throw new InvalidCallError(getErrorMessage(cause))
     }
-    const invalidField = bytes.includes(REPLACEMENT_FIRST_BYTE)
-      ? findLoneSurrogate(request)
-      : undefined
+    const invalidField =
+      findBytes(bytes, REPLACEMENT_BYTES) >= 0 ? findLoneSurrogate(request) : undefined
     if (invalidField !== undefined)
       throw new InvalidCallError(
         `invalid string in ${invalidField}: unpaired UTF-16 surrogate; avoid ` +
@@ -329,10 +329,10 @@ class MethodCaller {
 }
 
 /**
- * The first UTF-8 byte of U+FFFD, which the encoder substitutes for an unpaired surrogate. A
- * request whose encoding lacks this byte does not need to be searched for surrogates.
+ * The UTF-8 encoding of U+FFFD, which the encoder substitutes for an unpaired surrogate. A
+ * request whose encoding lacks these bytes does not need to be searched for surrogates.
  */
-const REPLACEMENT_FIRST_BYTE = 0xef
+const REPLACEMENT_BYTES = Uint8Array.of(0xef, 0xbf, 0xbd)
 
 /** Returns the name of a field that contains an unpaired surrogate, which UTF-8 cannot encode. */
 const findLoneSurrogate = (value: unknown, name = "the request"): string | undefined => {

@@ -12,7 +12,7 @@ import { type DescEnum, type DescField, type DescMessage, ScalarType } from "@bu
 import { WireType } from "@bufbuild/protobuf/wire"
 import { Reader } from "../../base/binary.ts"
 import { encodeAscii } from "../../base/bytes.ts"
-import { crc32c } from "../../base/crc32c.ts"
+import { crc32 } from "../../base/crc32.ts"
 import { getErrorMessage } from "../../base/errorMessage.ts"
 
 /** Returns the ID of every field and enum value that a message of this type can contain. */
@@ -32,7 +32,7 @@ export const listFieldIds = (schema: DescMessage): Array<number> => {
 
 const computeFieldId = ({ typeName }: DescMessage | DescEnum, number: number): number => {
   const name = encodeAscii(`${typeName} ${number}`)
-  return crc32c(name, 0, name.length) >>> 0
+  return crc32(name, 0, name.length) >>> 0
 }
 
 /**

@@ -10,7 +10,7 @@ export const modelCrc = (bytes: ReadonlyArray<number>): number => {
   let crc = 0xffff_ffffn
   for (const byte of bytes) {
     crc ^= BigInt(byte)
-    for (let bit = 0; bit < 8; bit++) crc = crc & 1n ? (crc >> 1n) ^ 0x82f6_3b78n : crc >> 1n
+    for (let bit = 0; bit < 8; bit++) crc = crc & 1n ? (crc >> 1n) ^ 0xedb8_8320n : crc >> 1n
   }
   return Number(crc ^ 0xffff_ffffn)
 }

@@ -1,0 +1,8 @@
+import { spawnSync } from "node:child_process"
+import { expect, it } from "vitest"
+
+it.each(["native", "portable"])("%s byte functions agree with zlib and Buffer", (kind) => {
+  const script = `${import.meta.dirname}/../../test/support/models/checkByteFunctions.ts`
+  const { status, stderr } = spawnSync(process.execPath, [script, kind], { encoding: "utf8" })
+  expect(status, stderr).toBe(0)
+})
