@@ -7,6 +7,7 @@
  * so they avoid allocations.
  */
 import { assert } from "./assert.ts"
+import { HEAP_BYTES_MAX, SLAB_SHARE_MAX, Slab } from "./buffers.ts"
 import { NO_BYTES } from "./bytes.ts"
 import { decodeUtf8, encoder, SHORT_STRING_LENGTH } from "./utf8.ts"
 
@@ -27,15 +28,6 @@ const RETAINED_BYTES_MAX = 65_536
  * off because the first write to fresh memory takes ten times as long as later writes.
  */
 export const SHARED_BYTES_MAX = 4 * 2 ** 20
-/** V8 allocates a typed array of up to this size on its heap, which takes only 40 ns. */
-const HEAP_BYTES_MAX = 64
-/**
- * Allocating a larger array takes 200 to 500 ns, so medium-sized arrays are carved out of a shared
- * slab of this size. The slab stays in memory as long as any of those arrays is reachable.
- */
-const SLAB_BYTES = 8192
-/** The size of the largest array that is carved out of the slab. */
-const SLAB_SHARE_MAX = 1024
 /**
  * A UTF-16 code unit takes at most three bytes in UTF-8. A string of up to this length therefore
  * takes less than 2^28 bytes, a length that fits in a four-byte varint.
@@ -180,14 +172,18 @@ export class Writer {
     return this.at
   }
 
-  /** Fills in the length prefix of the block that `beginBlock(guess)` started. */
-  endBlock(start: number, guess: number): void {
+  /**
+   * Fills in the length prefix of the block that `beginBlock(guess)` started.
+   *
+   * @param omittedBytes the size of any contents that are not in this writer's buffer
+   */
+  endBlock(start: number, guess: number, omittedBytes = 0): void {
     const length = this.at - start
     const prefix = varintLength(guess)
-    const shift = varintLength(length) - prefix
+    const shift = varintLength(length + omittedBytes) - prefix
     if (shift !== 0) this.bytes.copyWithin(start + shift, start, this.at)
     this.at = start - prefix
-    this.uint(length)
+    this.uint(length + omittedBytes)
     this.at += length
   }
 
@@ -198,10 +194,24 @@ export class Writer {
 
   /** Returns a copy of all bytes written, and clears the writer. */
   take(): Uint8Array {
-    assert(this.at <= this.bytes.length, "write exceeded the reserved capacity")
-    const taken = copyPrefix(this.bytes, this.at)
+    const taken = this.copy()
     this.clear()
     return taken
+  }
+
+  protected copy(): Uint8Array {
+    const { bytes, at } = this
+    assert(at <= bytes.length, "write exceeded the reserved capacity")
+    if (at <= HEAP_BYTES_MAX || at > SLAB_SHARE_MAX) return bytes.slice(0, at)
+    const copy = slab.allocate(at)
+    copy.set(bytes.subarray(0, at))
+    return copy
+  }
+
+  /** Returns the written bytes, which are valid only until the writer is used again. */
+  protected view(): Uint8Array {
+    assert(this.at <= this.bytes.length, "write exceeded the reserved capacity")
+    return this.bytes.subarray(0, this.at)
   }
 
   /** Copies the written bytes into `bytes` at offset `at`. The destination must be large enough. */
@@ -227,20 +237,7 @@ export class Writer {
   }
 }
 
-let slab = new Uint8Array(SLAB_BYTES)
-let slabOffset = 0
-
-const copyPrefix = (bytes: Uint8Array, length: number): Uint8Array => {
-  if (length <= HEAP_BYTES_MAX || length > SLAB_SHARE_MAX) return bytes.slice(0, length)
-  if (slabOffset + length > SLAB_BYTES) {
-    slab = new Uint8Array(SLAB_BYTES)
-    slabOffset = 0
-  }
-  const start = slabOffset
-  slabOffset += length
-  slab.set(bytes.subarray(0, length), start)
-  return slab.subarray(start, slabOffset)
-}
+const slab = new Slab()
 
 const varintLength = (value: number): number =>
   value < 0x80 ? 1 : value < 0x4000 ? 2 : value < 0x20_0000 ? 3 : 4

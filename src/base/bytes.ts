@@ -95,9 +95,17 @@ export const concatBytes = (...parts: ReadonlyArray<Uint8Array>): Uint8Array => 
 export const sumLengths = (parts: ReadonlyArray<Uint8Array>): number =>
   parts.reduce((sum, part) => sum + part.length, 0)
 
-/** Like {@link concatBytes}, but for more parts than fit in a function's argument list. */
-export const concatAll = (parts: ReadonlyArray<Uint8Array>): Uint8Array => {
-  const result = new Uint8Array(sumLengths(parts))
+/**
+ * Like {@link concatBytes}, but for more parts than fit in a function's argument list.
+ *
+ * @param allocate returns the array to fill, which by default has its own buffer
+ */
+export const concatAll = (
+  parts: ReadonlyArray<Uint8Array>,
+  allocate?: (length: number) => Uint8Array
+): Uint8Array => {
+  const length = sumLengths(parts)
+  const result = allocate?.(length) ?? new Uint8Array(length)
   let at = 0
   for (const part of parts) {
     result.set(part, at)

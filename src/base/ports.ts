@@ -9,6 +9,7 @@
  *   table and queue. checkLimits.ts verifies that the limits are consistent with each other.
  * - Encodings: binary.ts implements the protobuf wire format on top of bytes.ts and utf8.ts, and
  *   metadata.ts uses it for call metadata. byteAccumulator.ts reassembles fragmented messages.
+ * - Allocation: buffers.ts pools memory, and wrappingWriter.ts avoids copies of large values.
  * - Integrity checks: crc32.ts, sha256.ts and ed25519.ts. native.ts looks up faster versions.
  * - Data structures for hot paths: rankSet.ts (sets of members), ringMap.ts and fifo.ts.
  * - Admission control: rateLimiter.ts and fairShare.ts.
@@ -68,7 +69,7 @@ export interface Disk {
   readonly truncate: (name: string, length: number) => void
   /**
    * Appends `chunks` to a file, syncs the file and calls `done`, possibly synchronously. A missing
-   * file is created durably.
+   * file is created durably. The caller may reuse the memory of `chunks` once `done` is called.
    */
   readonly append: (
     name: string,
@@ -130,7 +131,7 @@ export const TAG_BYTES = 16
 
 /** An authenticated cipher with a fixed key. Never use a nonce twice with the same key. */
 export interface Cipher {
-  /** Encrypts and authenticates `bytes` under a 12-byte nonce. */
+  /** Encrypts and authenticates `bytes` under a 12-byte nonce, without retaining them. */
   readonly encrypt: (nonce: Uint8Array, bytes: Uint8Array) => SealedFrame
   /** Returns the plaintext, or `undefined` if the authentication tag is invalid. */
   readonly decrypt: (nonce: Uint8Array, sealed: SealedFrame) => Uint8Array | undefined
@@ -220,8 +221,13 @@ export interface Packet {
 
 /** The callbacks through which a transport reports the events of one {@link Connection}. */
 export interface ConnectionEvents {
-  /** Called for each incoming packet, in order. The receiver may retain the packet's bytes. */
-  readonly onPacket: (packet: Packet) => void
+  /**
+   * Called for each incoming packet, in order. The receiver may retain the packet's bytes.
+   *
+   * @param release lets the transport reuse the packet's memory. The receiver may call it once, if
+   * it has kept no view of the bytes.
+   */
+  readonly onPacket: (packet: Packet, release?: () => void) => void
   /** Called when `backlogBytes` returns to 0. It is never called from within `send`. */
   readonly onDrain: () => void
   /**
@@ -258,6 +264,11 @@ export interface Connection {
   readonly backlogBytes: number
   /** Queues a packet. Packets are sent in order. Has no effect after `close`. */
   readonly send: (packet: Packet) => void
+  /**
+   * Like `send`, for an unencrypted frame that is the concatenation of `parts`, which must not be
+   * modified. Without this method, the link joins the parts, which copies large messages.
+   */
+  readonly sendParts?: (parts: ReadonlyArray<Uint8Array>) => void
   /**
    * Marks the handshake as complete. Until then, a frame larger than `handshakeFrameBytesMax` (4
    * KiB by default) closes the connection, which limits the memory that an unauthenticated peer can

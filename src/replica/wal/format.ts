@@ -32,6 +32,7 @@
  * forge a block header that recovery would find when it scans past a torn write.
  */
 import { assert } from "../../base/assert.ts"
+import { LARGE_BYTES_MIN, Slab } from "../../base/buffers.ts"
 import { ByteAccumulator } from "../../base/byteAccumulator.ts"
 import { findBytes } from "../../base/bytes.ts"
 import { crc32 } from "../../base/crc32.ts"
@@ -188,12 +189,11 @@ const putPieceHeader = (into: Uint8Array, at: number, length: number, flags: num
   return at + PIECE_HEADER_BYTES
 }
 
-/**
- * Below this size, copying a record is cheaper than passing it to the disk as a separate buffer.
- */
-const CHUNK_BYTES_MIN = 16_384
+/** Copying a small record is cheaper than passing it to the disk as a separate buffer. */
 const isChunk = ({ record, splits }: SplitRecord): boolean =>
-  splits.length === 0 && record.length >= CHUNK_BYTES_MIN
+  splits.length === 0 && record.length >= LARGE_BYTES_MIN
+
+const slab = new Slab()
 
 /**
  * Encodes a block as a list of buffers for a vectored write. Large records are not copied.
@@ -216,7 +216,7 @@ export const encodeBlock = (
     length > 0 && length <= PAYLOAD_BYTES_MAX,
     "block payload must be non-empty and within the size limit"
   )
-  const bytes = new Uint8Array(BLOCK_HEADER_BYTES + copied)
+  const bytes = slab.allocate(BLOCK_HEADER_BYTES + copied)
   const chunks: Array<Uint8Array> = []
   let [from, at] = [0, BLOCK_HEADER_BYTES]
   for (const split of records) {
@@ -235,10 +235,10 @@ export const encodeBlock = (
     at = putPiece(bytes, at, start === 0 ? record : record.subarray(start), flags)
   }
   assert(at === bytes.length, "block length must match its records")
-  if (at > from) chunks.push(bytes.subarray(from))
-  const [first, ...others] = chunks
-  let crc = crc32(first!, BLOCK_HEADER_BYTES, first!.length, seed)
-  for (const chunk of others) crc = crc32(chunk, 0, chunk.length, crc)
+  if (at > from) chunks.push(from === 0 ? bytes : bytes.subarray(from))
+  let crc = seed
+  for (let i = 0; i < chunks.length; i++)
+    crc = crc32(chunks[i]!, i === 0 ? BLOCK_HEADER_BYTES : 0, chunks[i]!.length, crc)
   bytes.set(BLOCK_MAGIC, 0)
   putUint64(bytes, 8, sequence)
   putUint32(bytes, 16, length)

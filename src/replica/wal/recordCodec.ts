@@ -8,6 +8,7 @@ import { Reader, SHARED_BYTES_MAX, Writer } from "../../base/binary.ts"
 import { concatAll, NO_BYTES } from "../../base/bytes.ts"
 import { type ErrorCode, fromErrorNumber, toErrorNumber } from "../../base/errorCode.ts"
 import { isNodeId, type NodeId } from "../../base/NodeId.ts"
+import { WrappingWriter } from "../../base/wrappingWriter.ts"
 import type { Batch, EncodedCommand, ParsedCallId } from "../../server/types/batch.ts"
 import type {
   DecidedEntry,
@@ -230,10 +231,10 @@ const layouts = Object.entries(ENTRIES).map(([kind, [number, fields]]): Layout =
 const byKind = new Map(layouts.map((layout) => [layout.kind, layout]))
 const byNumber = new Map(layouts.map((layout) => [layout.number, layout]))
 
-const scratch = new Writer(4096, SHARED_BYTES_MAX)
+const scratch = new WrappingWriter(4096)
 
 /**
- * Encodes a record. The caller may retain the returned bytes.
+ * Encodes a record. The result may share memory with the body of one of its entries.
  *
  * @param dedup the WAL's deduplication state; without it, every entry is written in full
  */

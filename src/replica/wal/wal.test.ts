@@ -484,3 +484,31 @@ describe("Wal.open", () => {
     }
   })
 })
+
+describe("Wal large records", () => {
+  it("writes the queued bytes even if the caller modifies them and the disk reads them late", () => {
+    const random = new Prng(1)
+    const disk = new SteppedDisk()
+    const log = openWal(disk, { init: true })
+    const append = disk.append.bind(disk)
+    const writes: Array<() => void> = []
+    disk.append = (name, chunks, done) =>
+      void writes.push(() => {
+        append(name, chunks, () => {})
+        done(undefined)
+      })
+    const expected: Array<number> = []
+    for (let i = 0; i < 40; i++) {
+      const record = random.bytes(4_096 + random.below(100))
+      expected.push(crc32(record, 0, record.length))
+      log.append(record)
+      record.fill(0)
+      if (random.chance(400)) writes.shift()?.()
+    }
+    while (writes.length > 0) writes.shift()!()
+    const replayed: Array<number> = []
+    const reopened = openWithoutReplay(disk) as Wal
+    reopened.replay((record) => replayed.push(crc32(record, 0, record.length)))
+    expect(replayed).toEqual(expected)
+  })
+})

@@ -20,7 +20,8 @@
  * the intact prefix of a corrupt log.
  */
 import { assert } from "../../base/assert.ts"
-import { sumLengths } from "../../base/bytes.ts"
+import { acquireBytes, LARGE_BYTES_MIN, releaseBytes } from "../../base/buffers.ts"
+import { concatAll, sumLengths } from "../../base/bytes.ts"
 import { mark } from "../../base/coverageMark.ts"
 import { getErrorMessage } from "../../base/errorMessage.ts"
 import type { Limits } from "../../base/limits.ts"
@@ -313,7 +314,10 @@ export class Wal {
     this.lastAppended += 1
     if (!canWait) this.requestSync()
     if (this.failed !== undefined) return this.lastAppended
-    const split = splitRecord(record)
+    // A large record shares memory with bytes that `evolve` or a state machine has received. The
+    // copy keeps the log intact even if the application modifies those bytes before the write.
+    const isLarge = record.length >= LARGE_BYTES_MIN
+    const split = splitRecord(isLarge ? concatAll([record], acquireBytes) : record)
     this.totalBytes += split.bytes
     this.newBytes += split.bytes
     this.waiting.push(split)
@@ -441,7 +445,7 @@ export class Wal {
     const records = this.peekRecords()
     this.dequeue(records.length)
     this.recordBytes = records.reduce((sum, { bytes }) => sum + bytes, 0)
-    this.appendBlock(records, records.length)
+    this.appendBlock(records, records.length, { isPooled: true })
   }
 
   /** Returns as many queued records as fit in a segment, and always at least one. */
@@ -511,7 +515,7 @@ export class Wal {
   private appendBlock(
     records: ReadonlyArray<SplitRecord>,
     count: number,
-    { ofCheckpoint = false, isLast = false } = {}
+    { ofCheckpoint = false, isLast = false, isPooled = false } = {}
   ): void {
     const chunks = [...encodeBlock(records, this.block, this.seed, ofCheckpoint)]
     const length = sumLengths(chunks)
@@ -531,6 +535,7 @@ export class Wal {
     const onWriteEnd = this.onWriteStart?.()
     this.disk.append(name, chunks, (failure) => {
       onWriteEnd?.()
+      if (isPooled) for (const { record } of records) releaseBytes(record)
       this.finishWrite(failure, count, isLast)
     })
   }

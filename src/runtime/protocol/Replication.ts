@@ -8,6 +8,7 @@ import {
   BatchSchema,
   type Command,
   CommandSchema,
+  InlineBatchSchema,
   type Operation
 } from "../../../gen/quorate/v1/application_pb.ts"
 import { NO_BYTES } from "../../base/bytes.ts"
@@ -236,7 +237,8 @@ export const fitsBatch = (operation: Pick<Operation, "content">, bytes: number):
  * @param timeMs the timestamp of the commands, in milliseconds since the Unix epoch
  * @param reject returns a reason if the replicas should reject an operation instead of executing it
  * @returns `{ batch, last }`, where `batch` is an encoded `quorate.v1.Batch` and `last` is the
- * `number` of its last call, or 0 if the batch is empty
+ * `number` of its last call, or 0 if the batch is empty. Do not modify `batch`, because messages
+ * that contain it may share its memory.
  */
 export const takeBatch = (
   calls: Iterable<{
@@ -260,9 +262,10 @@ export const takeBatch = (
       rejection === undefined
         ? { content: message.content, timeMs, ...toCaller(call) }
         : { rejection }
-    return { call, command: getCodec(CommandSchema).encode(command) }
+    return { call, command }
   })
-  return { batch: getCodec(BatchSchema).encode({ entries }), last: prefix.at(-1)?.number ?? 0 }
+  const batch = getCodec(InlineBatchSchema).encode({ entries })
+  return { batch, last: prefix.at(-1)?.number ?? 0 }
 }
 
 /** The number of slots in flight that is always allowed. See {@link shouldPropose}. */

@@ -1,6 +1,7 @@
 /** The interface of a deterministic application that a consensus protocol replicates. */
 import type { DescMessage, MessageInitShape, MessageShape } from "@bufbuild/protobuf"
 import type { Result } from "../../../gen/quorate/v1/application_pb.ts"
+import { disown } from "../../base/wrappingWriter.ts"
 import type { MemberKeys } from "../../quorum/memberKeys.ts"
 import { OperationRejectedError } from "../../server/types/operationRejectedError.ts"
 import type { Gauges } from "../../server/types/protocol.ts"
@@ -175,7 +176,7 @@ export interface OperationContext extends Caller {
 export const encodeOperation = <Op extends DescMessage>(
   { operation }: Pick<StateMachine<never, Op, never>, "operation">,
   init: MessageInitShape<Op>
-) => ({ content: getCodec(operation).encode(init) })
+) => ({ content: disown(getCodec(operation).encode(init)) })
 
 /**
  * Decodes the `quorate.v1.Result` response of a consensus service into the state machine's result

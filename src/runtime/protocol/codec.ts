@@ -20,8 +20,9 @@ import {
   ScalarType,
   toBinary
 } from "@bufbuild/protobuf"
-import { Reader, SHARED_BYTES_MAX, Writer } from "../../base/binary.ts"
+import { Reader, Writer } from "../../base/binary.ts"
 import { NO_BYTES } from "../../base/bytes.ts"
+import { WrappingWriter } from "../../base/wrappingWriter.ts"
 import type { Codec } from "../../server/types/protocol.ts"
 import { isCounter, isCounterValue, makeCounterCheck } from "./counters.ts"
 import { hasMap, sortMaps } from "./sortMaps.ts"
@@ -120,7 +121,7 @@ const compiled = new WeakMap<DescMessage, Compiled | undefined>()
  * The shared writer, or `undefined` while it is in use. A getter on the message being encoded may
  * itself call `encode`, and that nested call must not write into the outer call's buffer.
  */
-let idleWriter: Writer | undefined = new Writer(1024, SHARED_BYTES_MAX)
+let idleWriter: Writer | undefined = new WrappingWriter(1024)
 
 /** Generates a codec, or returns `undefined` if the type is unsupported, such as one with a map. */
 export const compileCodec = (schema: DescMessage): FastCodec | undefined => {

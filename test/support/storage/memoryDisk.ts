@@ -67,8 +67,9 @@ export class MemoryDisk implements Disk {
     done: (failure: DiskFailure | undefined) => void
   ): void {
     const file = this.files.get(name)
-    if (file === undefined) this.files.set(name, [...chunks])
-    else file.push(...chunks)
+    const copies = chunks.map((chunk) => chunk.slice())
+    if (file === undefined) this.files.set(name, copies)
+    else file.push(...copies)
     this.later(() => done(undefined))
   }
 
