@@ -1,3 +1,4 @@
+import { acquireBytes, releaseBytes } from "./buffers.ts"
 import { NO_BYTES } from "./bytes.ts"
 
 /**
@@ -8,10 +9,15 @@ export class ByteAccumulator {
   length = 0
   private bytes = NO_BYTES
   private readonly growth: number
+  private readonly isPooled: boolean
 
-  /** @param growth the maximum ratio of allocated bytes to received bytes */
-  constructor(growth = 2) {
+  /**
+   * @param growth the maximum ratio of capacity to received bytes
+   * @param isPooled takes memory from {@link acquireBytes}, so that the caller can release a result
+   */
+  constructor(growth = 2, isPooled = false) {
     this.growth = growth
+    this.isPooled = isPooled
   }
 
   /** The number of bytes allocated. */
@@ -23,8 +29,10 @@ export class ByteAccumulator {
   add(part: Uint8Array, bytesMax: number): void {
     const length = this.length + part.length
     if (length > this.bytes.length) {
-      const grown = new Uint8Array(Math.min(bytesMax, this.growth * length))
-      grown.set(this.bytes.subarray(0, this.length))
+      const capacity = Math.min(bytesMax, this.growth * length)
+      const grown = this.isPooled ? acquireBytes(capacity) : new Uint8Array(capacity)
+      if (this.length > 0) grown.set(this.bytes.subarray(0, this.length))
+      if (this.isPooled) releaseBytes(this.bytes)
       this.bytes = grown
     }
     this.bytes.set(part, this.length)

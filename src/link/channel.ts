@@ -26,7 +26,7 @@ import type { Goodbye } from "../wire/goodbye.ts"
 import type { Message } from "../wire/messages/message.ts"
 import { Reassembler } from "./reassembler.ts"
 import type { LinkSession } from "./security/handshake.ts"
-import { costsCredit, SendQueue } from "./sendQueue.ts"
+import { costsCredit, type EncodedBatch, SendQueue } from "./sendQueue.ts"
 
 /** The callbacks through which a node or client uses a channel. They must not throw. */
 export interface ChannelPort<C = Channel> {
@@ -227,7 +227,7 @@ export class Channel {
   }
 
   /** Returns the next frame's content, or an encoded batch that is preceded by header space. */
-  next(): FrameContent | Uint8Array | undefined {
+  next(): FrameContent | EncodedBatch | undefined {
     const channel = this.number
     if (this.helloDue) {
       this.helloDue = false

@@ -21,6 +21,7 @@ import { Prng } from "../base/prng.ts"
 import { decodeFrame } from "../wire/frame.ts"
 import type { Goodbye } from "../wire/goodbye.ts"
 import { checkHello } from "./checkHello.ts"
+import { toPacket } from "./link.ts"
 
 const kinds = (packets: ReadonlyArray<Packet>): ReadonlyArray<string> =>
   packets.map((p) => decodeFrame(p.frame)!.content.kind)
@@ -293,7 +294,7 @@ const runSchedule = (prng: Prng): void => {
         return
       case 1: {
         const bytes = side.core.nextPacket()
-        if (bytes !== undefined) wires[me].push(bytes)
+        if (bytes !== undefined) wires[me].push(toPacket(bytes))
         return
       }
       case 2:

@@ -6,6 +6,7 @@
  * Invariants:
  * - All fragments of an envelope agree on its total size, which is within the caller's limit.
  * - The allocated memory is proportional to the bytes received, not to the size that a peer claims.
+ * - Every fragment is copied, because the transport reuses its memory.
  */
 import { ByteAccumulator } from "../base/byteAccumulator.ts"
 

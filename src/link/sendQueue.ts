@@ -15,10 +15,18 @@
  */
 import { assert } from "../base/assert.ts"
 import { Writer } from "../base/binary.ts"
+import { LARGE_BYTES_MIN } from "../base/buffers.ts"
+import { sumLengths } from "../base/bytes.ts"
 import { Fifo } from "../base/fifo.ts"
 import type { Limits } from "../base/limits.ts"
 import { appendMessage, encodeMessage } from "../wire/envelope.ts"
-import { ENVELOPE_TAG, FRAME_HEADER_BYTES_MAX, type FrameContent } from "../wire/frame.ts"
+import {
+  ENVELOPE_TAG,
+  encodeMessageParts,
+  FRAME_HEADER_BYTES_MAX,
+  type FrameContent,
+  type FrameParts
+} from "../wire/frame.ts"
 import type { Message } from "../wire/messages/message.ts"
 
 /**
@@ -45,12 +53,25 @@ export const isControl = (message: Message): boolean => getControlKey(message) !
 export const costsCredit = (content: FrameContent): boolean =>
   content.kind === "fragment" || (content.kind === "messages" && !content.messages.every(isControl))
 
-interface Piece {
-  /** Either a batch of envelopes that is preceded by header space, or a single large envelope. */
-  readonly bytes: Uint8Array
-  /** Whether `bytes` is a large envelope, which is sent in fragments. */
-  readonly large: boolean
+/** Encoded envelopes. The first part starts with space for a frame header. */
+export interface EncodedBatch {
+  readonly kind: "batch"
+  readonly parts: FrameParts
+  readonly length: number
 }
+/** An envelope that is sent in fragments. */
+interface LargeEnvelope {
+  readonly kind: "large"
+  readonly bytes: Uint8Array
+  readonly length: number
+}
+type Piece = EncodedBatch | LargeEnvelope
+
+const makeBatch = (parts: FrameParts): EncodedBatch => ({
+  kind: "batch",
+  parts,
+  length: sumLengths(parts)
+})
 
 const BATCH_BYTES_MIN = 1024
 
@@ -110,18 +131,18 @@ export class SendQueue {
   }
 
   /** Returns the next frame's content, or an encoded batch that is preceded by header space. */
-  next(channel: number): FrameContent | Uint8Array | undefined {
+  next(channel: number): FrameContent | EncodedBatch | undefined {
     const first = this.pieces.peek()
     if (first === undefined && this.batchEnvelopes > 0) {
       const bytes = this.takeBatch()
-      if (bytes !== undefined) return bytes
+      if (bytes !== undefined) return makeBatch([bytes])
     }
     if (this.control.size > 0) return { kind: "messages", channel, messages: this.takeControl() }
     if (first === undefined || !this.canSend(first)) return undefined
-    if (first.large) return this.takeFragment(channel, first.bytes)
+    if (first.kind === "large") return this.takeFragment(channel, first.bytes)
     this.pieces.shift()
-    this.pieceBytes -= first.bytes.length
-    return first.bytes
+    this.pieceBytes -= first.length
+    return first
   }
 
   clear(): void {
@@ -138,20 +159,26 @@ export class SendQueue {
     assert(bodyBytes <= bodyBytesMax, "message body exceeds bodyBytesMax")
     if (bodyBytes > fragmentBytes) {
       if (this.batchEnvelopes > 0) this.endBatch()
-      return this.add({ bytes: encodeMessage(message), large: true })
+      const bytes = encodeMessage(message)
+      return this.add({ kind: "large", bytes, length: bytes.length })
+    }
+    // This message fills a frame by itself, so its body need not be copied into a batch.
+    if (bodyBytes >= batchBytesTarget && bodyBytes >= LARGE_BYTES_MIN) {
+      if (this.batchEnvelopes > 0) this.endBatch()
+      return this.add(makeBatch(encodeMessageParts(message)))
     }
     const previousLength = this.batch.length
     appendMessage(this.batch, ENVELOPE_TAG, message)
     this.batchEnvelopes++
     if (this.batch.length - FRAME_HEADER_BYTES_MAX > batchBytesTarget && this.batchEnvelopes > 1) {
-      this.add({ bytes: this.batch.split(previousLength, FRAME_HEADER_BYTES_MAX), large: false })
+      this.add(makeBatch([this.batch.split(previousLength, FRAME_HEADER_BYTES_MAX)]))
       this.batchEnvelopes = 1
     } else if (this.batchEnvelopes >= batchEnvelopesTarget) this.endBatch()
   }
 
   private add(piece: Piece): void {
     this.pieces.push(piece)
-    this.pieceBytes += piece.bytes.length
+    this.pieceBytes += piece.length
   }
 
   private hasCredit(bytes: number): boolean {
@@ -160,9 +187,9 @@ export class SendQueue {
   private get canSendBatch(): boolean {
     return this.batchEnvelopes > 0 && this.hasCredit(this.batch.length)
   }
-  private canSend({ bytes, large }: Piece): boolean {
-    if (!large) return this.hasCredit(bytes.length)
-    const next = Math.min(bytes.length - this.largeSent, this.limits.fragmentBytes)
+  private canSend({ kind, length }: Piece): boolean {
+    if (kind === "batch") return this.hasCredit(length)
+    const next = Math.min(length - this.largeSent, this.limits.fragmentBytes)
     return this.hasCredit(next + FRAGMENT_EXTRA_BYTES)
   }
 
@@ -205,7 +232,7 @@ export class SendQueue {
   }
 
   private endBatch(): void {
-    this.add({ bytes: this.batch.take(), large: false })
+    this.add(makeBatch([this.batch.take()]))
     this.beginBatch()
   }
 }

@@ -7,9 +7,11 @@
  * codecs are handwritten because they run for all traffic.
  */
 import { assert } from "../base/assert.ts"
-import { Reader, SHARED_BYTES_MAX, Writer } from "../base/binary.ts"
+import { Reader, Writer } from "../base/binary.ts"
+import { concatAll } from "../base/bytes.ts"
 import { LIMITS, type Limits } from "../base/limits.ts"
 import { type Packet, TAG_BYTES } from "../base/ports.ts"
+import { WrappingWriter } from "../base/wrappingWriter.ts"
 import { decodeHello, encodeHello, type Hello } from "./channelHello.ts"
 import { appendMessage, type DecodeOptions, decodeMessage } from "./envelope.ts"
 import { decodeGoodbye, encodeGoodbye, type Goodbye } from "./goodbye.ts"
@@ -77,9 +79,17 @@ export const ENVELOPE_TAG = TAG.envelope
 /** The maximum encoded size of the sequence, channel and credit fields together. */
 export const FRAME_HEADER_BYTES_MAX = 27
 
-const scratch = new Writer(1024, SHARED_BYTES_MAX)
+const scratch = new WrappingWriter(1024)
 
-export const encodeFrame = ({ sequence, credit, content }: Frame): Uint8Array => {
+/** An encoded frame in which large values are referenced instead of copied. */
+export type FrameParts = ReadonlyArray<Uint8Array>
+
+export const encodeFrame = (frame: Frame): Uint8Array => {
+  const parts = encodeFrameParts(frame)
+  return parts.length === 1 ? parts[0]! : concatAll(parts)
+}
+
+export const encodeFrameParts = ({ sequence, credit, content }: Frame): FrameParts => {
   const channel = "channel" in content ? content.channel : LINK_CHANNEL
   scratch.clear()
   scratch.reserve(FRAME_HEADER_BYTES_MAX)
@@ -105,7 +115,16 @@ export const encodeFrame = ({ sequence, credit, content }: Frame): Uint8Array =>
     case "messages":
       for (const message of content.messages) appendMessage(scratch, TAG.envelope, message)
   }
-  return scratch.take()
+  return scratch.takeParts()
+}
+
+/** Encodes a frame with one message, leaving `FRAME_HEADER_BYTES_MAX` bytes for its header. */
+export const encodeMessageParts = (message: Message): FrameParts => {
+  scratch.clear()
+  scratch.reserve(FRAME_HEADER_BYTES_MAX)
+  scratch.skip(FRAME_HEADER_BYTES_MAX)
+  appendMessage(scratch, TAG.envelope, message)
+  return scratch.takeParts()
 }
 
 export const writeHeader = (

@@ -12,7 +12,9 @@ import type { Http2Stream } from "node:http2"
 import { constants } from "node:http2"
 import type { Socket } from "node:net"
 import type { Duplex } from "node:stream"
+import { LARGE_BYTES_MIN, releaseBytes } from "../../base/buffers.ts"
 import { ByteAccumulator } from "../../base/byteAccumulator.ts"
+import { sumLengths } from "../../base/bytes.ts"
 import type { Limits } from "../../base/limits.ts"
 import type { Connection, ConnectionEvents, Packet } from "../../base/ports.ts"
 import {
@@ -68,7 +70,7 @@ export class FrameStream implements Connection {
     this.remote = options.remote
     const reader = new MessageReader({
       bytesMax: options.limits.handshakeFrameBytesMax + PACKET_EXTRA_BYTES_MAX,
-      onMessage: (flags, bytes) => this.onMessage(flags, bytes),
+      onMessage: (flags, bytes, release) => this.onMessage(flags, bytes, release),
       onTooLarge: (bytes) => this.fail(`message is too large: ${bytes} bytes`)
     })
     this.reader = reader
@@ -87,14 +89,18 @@ export class FrameStream implements Connection {
     return this.stream.writableLength
   }
 
-  send(packet: Packet): void {
+  send({ frame, tag }: Packet): void {
+    if (frame.length > COPIED_BYTES_MAX) return this.sendParts([frame], tag)
+    if (this.closing || this.isEnded) return
+    this.stream.write(encodeMessage(frame.length, tag, frame), this.onWritten)
+  }
+
+  sendParts(parts: ReadonlyArray<Uint8Array>, tag?: Uint8Array): void {
     if (this.closing || this.isEnded) return
     const { stream, onWritten } = this
-    const { frame, tag } = packet
-    if (frame.length <= COPIED_BYTES_MAX) return void stream.write(encodeMessage(packet), onWritten)
     stream.cork()
-    stream.write(encodeMessage(packet, "head"))
-    stream.write(frame, onWritten)
+    stream.write(encodeMessage(sumLengths(parts), tag))
+    for (const part of parts) stream.write(part, onWritten)
     if (tag !== undefined)
       stream.write(Uint8Array.of(PACKET_TAG_FIELD, tag.length, ...tag), onWritten)
     stream.uncork()
@@ -150,14 +156,14 @@ export class FrameStream implements Connection {
     this.events?.onDrain()
   }
 
-  private onMessage(flags: number, bytes: Uint8Array): void {
+  private onMessage(flags: number, bytes: Uint8Array, release?: () => void): void {
     if (this.isEnded) return
     if (flags === FLAG_END && !this.options.isServer)
       return this.setReason(describeEndOfStream(bytes))
     if (flags !== 0) return this.fail(`unexpected message flags ${flags}`)
     const packet = decodePacket(bytes)
     if (packet === undefined) this.fail("malformed Packet message")
-    else this.events?.onPacket(packet)
+    else this.events?.onPacket(packet, release)
   }
 
   private settleHandshake(succeeded: boolean): void {
@@ -194,24 +200,24 @@ const describeClose = (stream: Stream): string =>
  */
 const COPIED_BYTES_MAX = 4_000
 
-/** Encodes a packet with its Connect prefix. With `"head"`, it stops before the frame's bytes. */
-const encodeMessage = ({ frame, tag }: Packet, only?: "head"): Uint8Array => {
-  const lengthBytes = getVarintSize(frame.length)
+/** Encodes a packet with its Connect prefix. Without `frame`, it stops before the frame. */
+const encodeMessage = (frameBytes: number, tag?: Uint8Array, frame?: Uint8Array): Uint8Array => {
+  const lengthBytes = getVarintSize(frameBytes)
   const tagBytes = tag === undefined ? 0 : 2 + tag.length
-  const length = 1 + lengthBytes + frame.length + tagBytes
-  const bytes = Buffer.allocUnsafe(PREFIX_BYTES + (only ? 1 + lengthBytes : length))
+  const length = 1 + lengthBytes + frameBytes + tagBytes
+  const bytes = Buffer.allocUnsafe(PREFIX_BYTES + (frame ? length : 1 + lengthBytes))
   bytes[0] = 0
   bytes.writeUInt32BE(length, 1)
   bytes[PREFIX_BYTES] = PACKET_FRAME_FIELD
   let at = PREFIX_BYTES + 1
-  for (let rest = frame.length; ; rest >>>= 7) {
+  for (let rest = frameBytes; ; rest >>>= 7) {
     if (rest < 0x80) {
       bytes[at++] = rest
       break
     }
     bytes[at++] = (rest & 0x7f) | 0x80
   }
-  if (only) return bytes
+  if (frame === undefined) return bytes
   bytes.set(frame, at)
   if (tag === undefined) return bytes
   at += frame.length
@@ -243,7 +249,7 @@ type Prefix = readonly [number, number, number, number, number]
 interface MessageReaderOptions {
   /** The initial size limit. {@link MessageReader.bytesMax} may be raised later. */
   readonly bytesMax: number
-  readonly onMessage: (flags: number, bytes: Uint8Array) => void
+  readonly onMessage: (flags: number, bytes: Uint8Array, release?: () => void) => void
   readonly onTooLarge: (bytes: number) => void
 }
 
@@ -261,7 +267,7 @@ class MessageReader {
   private readonly prefix = new Uint8Array(PREFIX_BYTES)
   private prefixBytes = 0
   /** The bytes received so far of the current message, whose total size is `length`. */
-  private readonly bytes = new ByteAccumulator(4)
+  private readonly bytes = new ByteAccumulator(4, true)
   private length = 0
   private hasFailed = false
 
@@ -285,8 +291,14 @@ class MessageReader {
       if (!useView) this.bytes.add(arrived, this.length)
       if (!useView && this.bytes.length < this.length) return
       this.prefixBytes = 0
-      this.options.onMessage(this.prefix[0]!, useView ? arrived : this.bytes.take())
+      if (useView) this.options.onMessage(this.prefix[0]!, arrived)
+      else this.deliverCopy(this.bytes.take())
     }
+  }
+
+  private deliverCopy(bytes: Uint8Array): void {
+    const release = bytes.length < LARGE_BYTES_MIN ? undefined : () => releaseBytes(bytes)
+    this.options.onMessage(this.prefix[0]!, bytes, release)
   }
 
   private readPrefix(): boolean {

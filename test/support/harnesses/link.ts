@@ -4,7 +4,7 @@ import { LIMITS, type Limits } from "../../../src/base/limits.ts"
 import type { Packet } from "../../../src/base/ports.ts"
 import type { Channel, ChannelPort, LinkEnd } from "../../../src/link/channel.ts"
 import { checkHello } from "../../../src/link/checkHello.ts"
-import { LinkCore } from "../../../src/link/link.ts"
+import { LinkCore, toPacket } from "../../../src/link/link.ts"
 import {
   type Handshake,
   makeAcceptorHandshake,
@@ -109,7 +109,7 @@ export class TestLink extends ChannelRecorder {
     const packets: Array<Packet> = []
     this.flushing = true
     for (let p = this.core.nextPacket(); p !== undefined; p = this.core.nextPacket())
-      packets.push(p)
+      packets.push(toPacket(p))
     this.flushing = false
     return packets
   }

@@ -1,0 +1,101 @@
+/** Sends large messages through links and frame streams, which share and reuse their memory. */
+import type { Socket } from "node:net"
+import { Duplex } from "node:stream"
+import { expect, it } from "vitest"
+import { makeAcceptor, makeDialer } from "../../../test/support/harnesses/handshake.ts"
+import {
+  linkMembers,
+  makeHello,
+  makeLinkPair,
+  phaseMessage,
+  type TestLink
+} from "../../../test/support/harnesses/link.ts"
+import { bytesEqual } from "../../base/bytes.ts"
+import { LIMITS } from "../../base/limits.ts"
+import { Prng } from "../../base/prng.ts"
+import { WrappingWriter } from "../../base/wrappingWriter.ts"
+import { encodeRecord } from "../../replica/wal/recordCodec.ts"
+import type { PhaseMessage } from "../../wire/messages/message.ts"
+import { FrameStream } from "./frameStream.ts"
+
+const linkEncrypted = () =>
+  makeLinkPair(
+    { hello: makeHello(1), handshake: makeDialer({ security: "encrypted" }) },
+    { hello: makeHello(2), handshake: makeAcceptor({ securityLevels: ["encrypted"] }) }
+  )
+
+/** Delivers the sender's packets in chunks of random sizes. */
+const transmit = (random: Prng, sender: TestLink, receiver: TestLink) => {
+  const written: Array<Uint8Array> = []
+  let released = 0
+  const socket = new Duplex({
+    read: () => {},
+    write: (chunk, _, done) => {
+      written.push(chunk)
+      done()
+    }
+  })
+  const options = { isServer: false, remote: "", limits: LIMITS, onProtocolError: expect.fail }
+  const stream = new FrameStream(socket as Socket, options)
+  stream.markAuthenticated()
+  stream.events = {
+    onPacket: (packet, release) =>
+      receiver.core.receive(packet, () => {
+        packet.frame.fill(0)
+        if (release !== undefined) released++
+        release?.()
+      }),
+    onDrain: () => {},
+    onGoAway: () => {},
+    onClose: () => {}
+  }
+  for (let next = sender.core.nextPacket(); next !== undefined; next = sender.core.nextPacket()) {
+    if ("frame" in next) stream.send(next)
+    else stream.sendParts(next)
+  }
+  const bytes = Buffer.concat(written)
+  for (let at = 0, end = 0; at < bytes.length; at = end) {
+    end = at + 1 + random.below(random.pick([9, 16_384, 99_000]))
+    socket.emit("data", Buffer.from(bytes.subarray(at, end)))
+  }
+  return { written, released }
+}
+
+const makeMessage = (random: Prng, sequence: number, length: number): PhaseMessage => {
+  const writer = new WrappingWriter(length + 8)
+  writer.block(random.bytes(length))
+  return { ...(phaseMessage(sequence, 0) as PhaseMessage), body: writer.take() }
+}
+
+it.each([1, 2, 3])("keeps sent and received bytes intact across retransmissions (%i)", (seed) => {
+  const random = new Prng(seed)
+  const sent = random
+    .shuffled([0, 4_000, 16_300, 16_384, 40_000, 65_400, 65_536, 140_000])
+    .map((length, at) => makeMessage(random, at + 1, length + random.below(130)))
+  const expected = sent.map(({ body }) => body.slice())
+  const copies = [linkMembers(), linkEncrypted(), linkMembers()].map(([sender, receiver]) => {
+    for (const message of sent) {
+      // A relayed message has the same body in a different envelope.
+      const relayed = { ...(phaseMessage(999, 0) as PhaseMessage), body: message.body }
+      sender.channel!.send(random.chance(300) ? relayed : message)
+      encodeRecord({ entries: [message] })
+    }
+    expect(transmit(random, sender, receiver).released).toBeGreaterThan(0)
+    return receiver.received as Array<PhaseMessage>
+  })
+  for (const messages of [sent, ...copies])
+    expect(messages.map(({ body }, at) => bytesEqual(body, expected[at]!))).toEqual(
+      expected.map(() => true)
+    )
+})
+
+it.each([16_384, 100_000])("writes a %i-byte body to the socket without copying it", (length) => {
+  const random = new Prng(1)
+  const [sender, receiver] = linkMembers()
+  const message = makeMessage(random, 1, length)
+  sender.channel!.send(message)
+  const { written } = transmit(random, sender, receiver)
+  const copied = written.filter(({ buffer }) => buffer !== message.body.buffer)
+  expect(Buffer.concat(copied).length).toBeLessThan(100)
+  expect(receiver.received).toHaveLength(1)
+})
