@@ -236,10 +236,13 @@ export const mayEpochHaveEnded = (
 /**
  * Returns the members that have ended the epoch without executing the call. A member that responds
  * with `epoch_gone` no longer knows whether it executed the call, so that member counts only if the
- * client's own records show that it did not.
+ * client's own records show that it did not. Those records alone are not enough if a different
+ * member received the request, because a leader can make the whole group execute it. A correct
+ * member must then have confirmed that the epoch ended without the call.
  */
 const findRejecting = (call: PendingCall, system: QuorumSystem): RankSet => {
   const rejecting = findFailedWith(call, system, ["epoch_ended"])
+  if (!call.isUnexecuted && !system.oneCorrect.has(rejecting)) return rejecting
   for (const rank of findFailedWith(call, system, ["epoch_gone"]).ranks())
     if (call.ranAt(call.targets.slot(rank)) === "no") rejecting.add(rank)
   return rejecting
