@@ -13,9 +13,9 @@ export interface CallOptions {
    */
   readonly timeout?: Duration.Input
   /**
-   * Sends an operation to the leader first, and to the other nodes only after this delay.
-   * Hedging saves messages when all nodes are close to the client.
-   * @defaultValue none: all nodes receive the operation immediately, and the first reply wins
+   * The time that `submit` waits for the leader before it also calls the other nodes. With 0, it
+   * calls all nodes immediately. For a read, it is the time to wait for the nearest nodes.
+   * @defaultValue for `submit`, 50 to 500 ms depending on recent latency; reads are not hedged
    */
   readonly hedge?: Duration.Input
   /**

@@ -14,7 +14,7 @@ const BATCH_MAX = 512
 /** An upper bound on the size of a proposal, excluding its batch. */
 const PROPOSAL_OVERHEAD_BYTES = 64
 
-/** Validates an operation. Every node keeps the call open, so that any leader can propose it. */
+/** Validates an operation. A follower keeps the call open too, in case it becomes the leader. */
 export const submit =
   <Op extends DescMessage>(stateMachine: Replication.OperationValidator<Op>): On<"submit"> =>
   ({ message, bodyBytesMax, fail, wait }) => {

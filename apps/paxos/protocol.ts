@@ -73,6 +73,7 @@ export const makePaxosParts = <State, Op extends DescMessage, Res extends DescMe
     // commit anything, but `getLeader` returns that leader until this node sees a higher ballot.
     leader: (node: LeaderContext) =>
       hasLeaderTimedOut(node.state, node.system) ? 0 : getLeader(node),
+    routeToLeader: true,
     onStart: (context: Parameters<When>[0]) =>
       [announceFields(context, Replication.getFieldIds(stateMachine)), onStart(context)].flat(),
     onLagging,

@@ -316,8 +316,8 @@ Options:
                     byzantine (default: no fault)
   --fan-out N       The group's voteFanOut limit, "one" to gather all votes at one node, or "tree"
                     to relay votes along a tree (default: 0, all to all)
-  --hedge MS        Call only the leader at first, and the other nodes after MS milliseconds
-                    (paxos only; default: call all nodes at once)
+  --hedge MS        Wait MS milliseconds for the leader before calling the other nodes, or call all
+                    nodes at once if MS is 0 (paxos only; default: the client's adaptive delay)
   --clients N       Number of clients that share the operations (paxos and etcd only; default: 1)
   --sites FILE      Emulate a WAN with the sites and round-trip times in FILE
   --site NAME       The client's site (default: the first site)

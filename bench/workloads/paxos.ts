@@ -28,7 +28,7 @@ const makePaxosBench = (variant: keyof typeof PAXOS_VARIANTS, about: string): Cl
     faults: "crash",
     call: ({ payloadBytes, hedgeMs }) => {
       const value = "a".repeat(payloadBytes)
-      const options = hedgeMs === undefined ? {} : { hedge: hedgeMs }
+      const options = hedgeMs === undefined ? undefined : { hedge: hedgeMs }
       let last = 0
       return Paxos.use((paxos) =>
         paxos.submit(encodeCommand(put(`key-${++last % KEYS}`, value)), options)

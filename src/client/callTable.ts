@@ -9,7 +9,7 @@
  * Start reading src/client here. A call passes through these modules:
  * 1. pendingCall.ts holds the call's state on each target, in arrays that are indexed by *slot*:
  *    the target's position among the call's targets. timerHeap.ts orders the calls' timers.
- * 2. hedging.ts may defer some targets, based on the estimates in latencies.ts.
+ * 2. hedging.ts may defer some targets, based on latencies.ts or leaderRouter.ts.
  * 3. callSequencer.ts assigns the call an index in a *session* (clientSession.ts), which is a
  *    numbered sequence of calls by which nodes detect retries. sessionClock.ts chooses the opening
  *    times of sessions, and clientKey.ts derives their keys and signs requests.
@@ -146,6 +146,7 @@ export class CallTable {
     this.sender.linkRejected(rank, code, detail)
     for (const call of this.calls.values()) {
       if (!call.isDone && !call.oneWay && call.targets.set.has(rank)) this.checkCanSucceed(call)
+      if (!call.isDone) this.hedge(call)
     }
   }
 
@@ -240,6 +241,8 @@ export class CallTable {
     this.sender.latencies.recordReply(rank, reply, this.ports.clock.nowMs)
     const session = this.sequencer.session(reply.session)
     const call = session?.at(reply.index)
+    if (reply.leader !== undefined && this.sender.isUp(rank))
+      this.sender.router.recordReply(rank, reply, call, this.ports.clock.nowMs())
     const slot = call === undefined ? -1 : call.targets.slot(rank)
     if (call === undefined || slot < 0 || call.sessions[slot] !== session) this.drop()
     else if (call.states[slot]! >= REPLIED) this.drop()
@@ -343,8 +346,6 @@ export class CallTable {
       return this.failTarget(call, slot, { code: "malformed", detail: getErrorMessage(error) })
     }
     call.end(slot, REPLIED)
-    if (call.multiparty && call.hedgeAtMs < Number.POSITIVE_INFINITY)
-      this.sender.preferred.recordReply(call.id)
     this.sequencer.releaseTarget(call, slot)
     let completion: { readonly result: unknown } | undefined
     try {

@@ -82,7 +82,8 @@ export interface CallSpec<R, A> {
   readonly isLongPoll?: boolean | undefined
   /**
    * The hedging delay. The call first goes to just enough nodes to satisfy the policy, and to the
-   * remaining targets after this delay. If it is absent, all targets are called at once.
+   * remaining targets after this delay. If it is absent, all targets are called at once, unless a
+   * multiparty call can be routed to the leader.
    */
   readonly hedgeMs?: number | undefined
   /** The trace context, which is sent with each attempt. Absent if the call is not traced. */

@@ -158,47 +158,6 @@ describe("a hedged call", () => {
     expect(client.core.size()).toEqual(EMPTY_SIZE)
   })
 
-  describe("to a group in which only the leader replies", () => {
-    const together = { ...hedged, call: "multiparty", policy: first() } as const
-    /** Makes a call and returns the nodes contacted initially and after the hedging delay. */
-    const asks = (client: TestClient, leader: number): ReadonlyArray<ReadonlyArray<number>> => {
-      const call = client.call(together)
-      const near = client.asked()
-      const answered = near.find(({ to }) => to === leader)
-      if (answered !== undefined) {
-        client.reply(answered, 1)
-        return [getRecipients(near)]
-      }
-      client.pass(HEDGE_MS)
-      const others = client.asked()
-      // Once the leader has the call, every node runs it and replies.
-      for (const attempt of [...near, ...others]) if (!call.result) client.reply(attempt, 1)
-      return [getRecipients(near), getRecipients(others)]
-    }
-
-    it("finds the leader and keeps calling it first", () => {
-      const client = new TestClient().up(1, 2, 3)
-      expect(asks(client, 3)).toEqual([[1], [2, 3]])
-      expect(asks(client, 3)).toEqual([[2], [1, 3]])
-      for (let i = 0; i < 5; i++) expect(asks(client, 3)).toEqual([[3]])
-      expect(asks(client, 1), "another one leads").toEqual([[3], [1, 2]])
-      expect(asks(client, 1)).toEqual([[1]])
-    })
-
-    it("keeps a node that is slow once but switches away from a node that is down", () => {
-      const client = new TestClient().up(1, 2, 3)
-      client.call(together)
-      const [slow] = client.asked()
-      expect(asks(client, 1)).toEqual([[1]])
-      client.pass(HEDGE_MS)
-      expect(getRecipients(client.asked())).toEqual([2, 3])
-      client.reply(slow!, 1)
-      expect(asks(client, 1)).toEqual([[1]])
-      client.down(1)
-      expect(asks(client, 2)).toEqual([[2]])
-    })
-  })
-
   it("contacts all nodes if their latencies are unknown or stale", () => {
     const fresh = new TestClient().up(1, 2, 3)
     fresh.call(hedged)

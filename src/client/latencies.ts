@@ -12,6 +12,13 @@ import type { LaneKey } from "../wire/messages/laneKey.ts"
 
 const EWMA_WEIGHT = 1 / 8
 
+/** Returns the average after a new sample. An infinite average has no samples yet. */
+export const addSample = (averageMs: number, sampleMs: number): number => {
+  const ms = Math.max(0, sampleMs)
+  if (averageMs === Number.POSITIVE_INFINITY) return ms
+  return averageMs + EWMA_WEIGHT * (Math.min(ms, Math.max(1, 2 * averageMs)) - averageMs)
+}
+
 class LatencyEstimate {
   /** The average, or infinity before the first sample. */
   ms = Number.POSITIVE_INFINITY
@@ -54,10 +61,7 @@ export class LatencyTracker {
     node.isLate = false
     if (node.index !== index || node.session !== session) return
     node.index = 0
-    if (code !== undefined) return
-    const ms = Math.max(0, nowMs() - node.sentMs)
-    if (node.ms === Number.POSITIVE_INFINITY) node.ms = ms
-    else node.ms += EWMA_WEIGHT * (Math.min(ms, Math.max(1, 2 * node.ms)) - node.ms)
+    if (code === undefined) node.ms = addSample(node.ms, nowMs() - node.sentMs)
   }
 
   /** Stops timing a request after a reconnection, because the old connection may have lost it. */

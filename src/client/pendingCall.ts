@@ -129,8 +129,10 @@ export class PendingCall implements TimerEntry {
   digests: DigestMatcher | undefined
   /** The time at which the client stops waiting for the designated node's full reply. */
   fullRepliesAtMs = Number.POSITIVE_INFINITY
-  /** The time at which the `HELD_BACK` targets are called, or infinity if there are none. */
+  /** The time at which the `DEFERRED` targets are called, or infinity if there are none. */
   hedgeAtMs = Number.POSITIVE_INFINITY
+  /** The rank of the leader to which the call was routed, or -1 if it was not routed. */
+  leader = -1
   isDone = false
   /** The value that `CallObserver.started` returned. */
   started = 0

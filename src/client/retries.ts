@@ -18,8 +18,8 @@ import type { RankSet } from "../base/rankSet.ts"
 import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { Reply, Request } from "../wire/messages/message.ts"
 import type { CallPorts, PeerStatus } from "./callTypes.ts"
-import { PreferredNode } from "./hedging.ts"
 import { LatencyTracker } from "./latencies.ts"
+import { LeaderRouter } from "./leaderRouter.ts"
 import {
   BACKING_OFF,
   DEFERRED,
@@ -46,7 +46,7 @@ export const LATENCY_STALE_MS = 10_000
 export class RequestSender {
   private readonly members: ReadonlyArray<NodeId>
   readonly latencies: LatencyTracker
-  readonly preferred = new PreferredNode()
+  readonly router: LeaderRouter
   private readonly limits: Limits
   private readonly ports: CallPorts
   private readonly byzantine: boolean
@@ -64,6 +64,7 @@ export class RequestSender {
 
   constructor(system: QuorumSystem, limits: Limits, ports: CallPorts) {
     this.latencies = new LatencyTracker(system.size, LATENCY_STALE_MS)
+    this.router = new LeaderRouter(system)
     this.members = system.members
     this.limits = limits
     this.ports = ports
@@ -81,6 +82,7 @@ export class RequestSender {
 
   linkDown(rank: number, reason: string): void {
     this.up[rank] = false
+    this.router.forget(rank)
     this.downReasons[rank] = reason
     this.rejections.delete(rank)
   }
@@ -169,7 +171,7 @@ export class RequestSender {
   designate(call: PendingCall, nowMs: number): void {
     // A hedged call is meant to avoid waiting for any particular node. With digests, the call could
     // not complete until the designated node had replied.
-    if (call.spec.hedgeMs !== undefined) return
+    if (call.spec.hedgeMs !== undefined || call.leader >= 0) return
     const { nodes, ranks } = call.targets
     for (let i = 0; i < nodes.length; i++) {
       const slot = (call.id + i) % nodes.length
@@ -262,7 +264,10 @@ export class RequestSender {
     const rank = call.targets.ranks[slot]!
     if (!this.up[rank]) return `unreachable: ${this.downReasons[rank]}`
     if (call.states[slot] === SENT) return "awaiting reply"
-    if (call.states[slot] === DEFERRED) return "not sent: the hedged call tried closer nodes first"
+    if (call.states[slot] === DEFERRED) {
+      const first = call.multiparty ? "the leader" : "closer nodes"
+      return `not sent: the hedged call tried ${first} first`
+    }
     if (call.states[slot] === BACKING_OFF) return "waiting to retry"
     if (call.multiparty && missingHellos > 0) {
       const nodes = missingHellos === 1 ? "node" : "nodes"

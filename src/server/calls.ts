@@ -13,7 +13,6 @@
 
 import { bytesEqual, NO_BYTES } from "../base/bytes.ts"
 import type { ErrorCode } from "../base/errorCode.ts"
-import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import {
   CALL_INDEX_MAX,
   getOpenedMs,
@@ -49,7 +48,6 @@ import { type IsEffect, MAYBE_PER_CLIENT, PER_CLIENT, tryDecode } from "./types/
 import type { CallCompleter, CallRef, FinalReply } from "./types/reply.ts"
 
 export interface CallDeps extends ReplyDeps, StateMachines, CallCompleter {
-  readonly system: QuorumSystem
   readonly atMs: number
   readonly isEffect: IsEffect
   readonly effects: HandlerEffects
@@ -107,7 +105,7 @@ export const handleRequest = (
   if (!(session instanceof Session)) return rejectRequest(state, route, request, session)
   const { index } = request
   const cachedReply = session.replies.get(index)
-  if (cachedReply !== undefined) return sendReply(state, route, request, cachedReply)
+  if (cachedReply !== undefined) return sendReply(state, route, request, cachedReply, method)
   // A client also acknowledges calls that it has given up on, and a leader may still propose such a
   // call. A relayed request is therefore accepted for as long as the call is unfinished.
   if (index < session.ackedBelow && (route !== NO_ROUTE || session.isFinished(index)))

@@ -15,10 +15,11 @@ import type { ErrorCode } from "../base/errorCode.ts"
 import { formatCount } from "../base/formatCount.ts"
 import type { Limits } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
+import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { EpochProgress } from "../wire/messages/epochState.ts"
 import { formatLane } from "../wire/messages/laneKey.ts"
 import type { Reply } from "../wire/messages/message.ts"
-import type { CallState, Protocol } from "./handlers/method.ts"
+import type { CallState, Method, Protocol } from "./handlers/method.ts"
 import type { Registry } from "./handlers/registry.ts"
 import type { Instance, WindowListener } from "./lanes.ts"
 import type { Outbox } from "./outbox.ts"
@@ -34,6 +35,7 @@ export interface AcknowledgeDeps extends WindowListener {
 
 export interface ReplyDeps extends AcknowledgeDeps {
   readonly self: NodeId
+  readonly system: QuorumSystem
   readonly limits: Limits
   readonly sessions: Sessions<CallState>
   readonly epoch: EpochProgress
@@ -143,7 +145,14 @@ export const rejectPendingAttempts = (state: ReplyDeps, protocol: Protocol): voi
 
 const replyTo = (state: ReplyDeps, call: CallState, content: ReplyContent): void => {
   const { route, session, index, designated } = call
-  sendReply(state, route, { session: session.key, index, designated }, content)
+  sendReply(state, route, { session: session.key, index, designated }, content, call.method)
+}
+
+/** Returns the leader to which clients should route calls of this method, or 0 if there is none. */
+const getLeaderHint = ({ self, system }: ReplyDeps, { call, protocol }: Method): NodeId | 0 => {
+  const { stateful } = protocol.spec
+  if (call !== "multiparty" || stateful?.routeToLeader !== true) return 0
+  return stateful.leader?.({ self, system, state: protocol.state }) ?? 0
 }
 
 /**
@@ -155,10 +164,15 @@ export const sendReply = (
   state: ReplyDeps,
   route: Route,
   { session, index, designated: node }: CallRef,
-  content: ReplyContent
+  content: ReplyContent,
+  method?: Method
 ): void => {
   if (route === 0 || !state.booted) return
-  const reply: Reply = { kind: "reply", session, index, ...content }
+  const leader = method && content.code === undefined ? getLeaderHint(state, method) : 0
+  const reply: Reply =
+    leader === 0
+      ? { kind: "reply", session, index, ...content }
+      : { kind: "reply", session, index, leader, ...content }
   if (content.code === "epoch_ended")
     return state.outbox.emit({ kind: "reply", route, reply: { ...reply, body: state.epoch.next } })
   const small = content.body.length < state.limits.digestedBytesMin

@@ -8,6 +8,7 @@ import {
 } from "#internal/testing"
 import { compareAndSet, del, get, put } from "../../apps/paxos/kv/commands.ts"
 import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
+import { recordMarks } from "../../src/base/coverageMark.ts"
 import { scaleSeeds } from "../support/seeds.ts"
 import {
   findFirstFailure,
@@ -44,6 +45,12 @@ describe("simulated Paxos", () => {
     }
     expect(totals.decided).toBeGreaterThan(scaleSeeds(44))
     expect(totals.crashes).toBeGreaterThan(scaleSeeds(12))
+  })
+
+  it("routes calls to the leader by default, and falls back to all nodes under faults", () => {
+    const marks = recordMarks(() => expect(findFirstFailure(OPTIONS, 4)?.failure).toBeUndefined())
+    expect(marks.get("call routed to the leader")).toBeGreaterThan(0)
+    expect(marks.get("routed call hedged to all nodes")).toBeGreaterThan(0)
   })
 
   it.each([366, 397])("passes regression seed %i", (seed) => {

@@ -62,13 +62,12 @@ export interface QuorumCallOptions<O, A, Kind = unknown> extends CallOptions {
    * the policy. The 95th percentile of the call's latency is a good value. With an infinite delay,
    * only failures cause further requests. A negative delay fails the call with `invalid_argument`.
    *
-   * A quorum call starts with the nodes that have the lowest latency. A multiparty call starts with
-   * a preferred node, initially the connected node with the lowest ID. When that node fails to
-   * reply within `hedge`, the client prefers the node with the next ID instead. In a protocol
-   * such as Paxos, where a call completes promptly only if it reaches the leader, the preference
-   * therefore moves on until it reaches the leader, and then stays there.
+   * A quorum call starts with the nodes that have the lowest latency. A multiparty call is hedged
+   * only if its protocol sets `routeToLeader`, as Multi-Paxos does. It starts with the leader once
+   * the client has found the leader, unless the delay is 0.
    *
-   * @defaultValue no hedging: all nodes are called immediately
+   * @defaultValue with `routeToLeader`, 50 to 500 ms depending on recent latency; otherwise all
+   * nodes are called immediately
    * @source Dean and Barroso, The Tail at Scale, CACM 2013
    */
   readonly hedge?: Duration.Input

@@ -389,13 +389,21 @@ export interface Declarations<
   readonly timers?: { readonly [Name in T]: (context: Context, argument: any) => Result }
   /**
    * Returns the member that this node considers the leader, or 0 if there is no leader. The result
-   * is used for metrics and logs. The function must have no side effects.
+   * is used for metrics, logs and `routeToLeader`. The function must have no side effects.
    */
   readonly leader?: (node: {
     readonly self: NodeId
     readonly system: QuorumSystem
     readonly state: View
   }) => NodeId | 0
+  /**
+   * Makes clients send multiparty calls to the `leader` alone, and fall back to all nodes if the
+   * leader does not reply promptly. Set it only if the leader can complete a call whose request no
+   * other node has received. It has no effect in a Byzantine group.
+   *
+   * @defaultValue false
+   */
+  readonly routeToLeader?: boolean
   /**
    * Returns each learner's applied index, for the metric `quorate_learner_applied_index`: the
    * highest index that a quorum of the learner has applied, as far as this node knows.
