@@ -11,6 +11,7 @@
  * @source Lamport, Paxos made simple, 2001, sections 2.2, 2.3 and 3
  * @source Howard, Malkhi and Spiegelman, Flexible Paxos, OPODIS 2016
  */
+import type { NodeId, QuorumSystem } from "quorate"
 import { Replication } from "#internal/runtime"
 import type { Accepted } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { compareFields } from "./knownFields.ts"
@@ -115,14 +116,30 @@ export const accept: On<"accept"> = {
   // The leader may send a proposal before its fsync. A crash could make it forget the proposal, but
   // a restarted leader never reuses its ballot, so it cannot propose a conflicting value in it.
   sendBeforeSync: true,
-  each: ({ message, state, clock, update, persist, forward, ignore, wait }) =>
-    message.ballot < state.promised
-      ? ignore("stale ballot")
-      : [
-          persist.accepted(message),
-          grantLease({ state, clock, update, wait }),
-          forward.learn({ ballot: message.ballot, slot: message.slot })
-        ]
+  each: (context) => {
+    const { message, author, self, system, state, persist, forward, ignore } = context
+    const { ballot, slot } = message
+    if (ballot < state.promised) return ignore("stale ballot")
+    return [
+      persist.accepted(message),
+      grantLease(context),
+      forward.learn({ ballot, slot }, { to: getVoteRecipients(self, author, system) })
+    ]
+  }
+}
+
+/**
+ * Returns the nodes that need this acceptor's vote. A follower that forms an "accept" quorum with
+ * the leader, as in a group of three, learns each value from the leader's vote and its own. Another
+ * follower's vote would take one more network hop to reach it.
+ */
+export const getVoteRecipients = (self: NodeId, leader: NodeId, system: QuorumSystem) => {
+  if (self === leader) return "all"
+  const quorum = system.named("accept")
+  const recipients = system.members.filter(
+    (node) => node === self || node === leader || !system.isQuorum([leader, node], quorum)
+  )
+  return recipients.length === system.size ? "all" : recipients
 }
 
 /** Handles phase 2b. A value that a quorum has accepted is chosen, and is applied in slot order. */

@@ -63,7 +63,7 @@ it("the demo executes each line of standard input and prints one result per line
   assert.deepEqual(listLeftovers(folder), [])
 })
 
-it("trace prints the all-to-all messages of a write, and no phases for a read", async () => {
+it("trace prints the protocol messages of a write, and no phases for a read", async () => {
   const { program } = start()
   await listReplicas(program)
   let count = 0
@@ -74,16 +74,16 @@ it("trace prints the all-to-all messages of a write, and no phases for a read", 
     const [, lines] = await program.prints(new RegExp(`^Messages for "${line}":\n((  .*\n)+)`, "m"))
     return lines!.trim().replaceAll(/ +/g, " ").split("\n ")
   }
-  // The first write can include an election, or precede some of the connections.
+  // The first write can include an election, and goes to all nodes to find the leader.
   await eventually(async () => {
     const [request, accept, ...rest] = await trace((key) => `put ${key} 1`)
-    assert.strictEqual(request, "client -> nodes 1, 2, 3 Submit request")
-    const [, slot] = /^node \d -> nodes \d, \d Accept (\(slot \d+, ballot \d+\))$/.exec(accept!)!
+    const [, leader, followers, slot] =
+      /^node (\d) -> nodes (\d, \d) Accept (\(slot \d+, ballot \d+\))$/.exec(accept!)!
+    assert.strictEqual(request, `client -> node ${leader} Submit request`)
     assert.sameMembers(rest, [
-      `node 1 -> nodes 2, 3 Learn ${slot}`,
-      `node 2 -> nodes 1, 3 Learn ${slot}`,
-      `node 3 -> nodes 1, 2 Learn ${slot}`,
-      ...[1, 2, 3].map((node) => `node ${node} -> client reply`)
+      `node ${leader} -> nodes ${followers} Learn ${slot}`,
+      ...followers!.split(", ").map((node) => `node ${node} -> node ${leader} Learn ${slot}`),
+      `node ${leader} -> client reply`
     ])
   })
   const [request, ...replies] = await trace((key) => `get ${key}`)

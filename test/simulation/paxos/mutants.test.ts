@@ -182,6 +182,19 @@ it.effect.each(searched)("model checking detects %s", ([name, steps]) =>
   })
 )
 
+it.effect("model checking shows that all nodes learn a put without votes between followers", () =>
+  Effect.gen(function* () {
+    const group = { nodes: 3, calls: { submit: [encodeCommand(put("k", "a"))] }, timers: [1, 0, 0] }
+    const { isComplete } = yield* ModelChecker.check(
+      { ...ReplicatedStore, spec: eager },
+      group,
+      () => ({ holds: true }),
+      (final) => final.totality("submit")
+    )
+    expect(isComplete).toBe(true)
+  })
+)
+
 it("failover scenarios pass without an injected bug", () => {
   expect(firstBroken(scaleSeeds(5), (seed) => findViolation(seed))).toBeUndefined()
 })

@@ -55,7 +55,7 @@ const describeCluster = ({ groupFile, processes }: LocalCluster, ms: number): st
 const suggestCommands = ({ processes: [first, second] }: LocalCluster): string => `
 Try these commands:
   put greeting hello   Write a key through Multi-Paxos.
-  trace                Show the all-to-all messages of the last command.
+  trace                Show the protocol messages of the last command.
   get greeting         Read the key from a quorum.
   status               Show the leader and each node's progress.
 

@@ -1,0 +1,43 @@
+import { describe, expect, it } from "vitest"
+import { makeQuorumSystem } from "../../src/quorum/QuorumSystem.ts"
+import { ELECTION_TIMEOUT_MS, PaxosGroup } from "../../test/support/stepped/paxosGroup.ts"
+import { getVoteRecipients } from "./paxos.ts"
+
+describe("Paxos phase 2", () => {
+  it.each([
+    [3, 6],
+    [5, 24]
+  ])("applies a put on %i nodes with %i messages between them", (size, messages) => {
+    const group = new PaxosGroup(size)
+    const [before, slot] = [group.outputs.length, group.applied(1) + 1]
+    group.put(1, [1])
+    const sent = group.outputs
+      .slice(before)
+      .filter(({ output }) => output.kind === "send" && output.message.kind === "phase")
+    expect(sent).toHaveLength(messages)
+    expect(group.ids.map((id) => group.applied(id))).toEqual(group.ids.map(() => slot))
+  })
+
+  it("omits a vote only for followers that form an accept quorum with the leader", () => {
+    const of = [1, 2, 3, 4, 5]
+    const flexible = makeQuorumSystem(of, "crash", undefined, { accept: { needed: 2, of } })
+    expect(getVoteRecipients(3, 1, flexible)).toEqual([1, 3])
+    expect(getVoteRecipients(1, 1, flexible)).toBe("all")
+    const weighted = makeQuorumSystem(of, "crash", 1, {}, undefined, (id) => (id <= 2 ? 2 : 1))
+    expect(getVoteRecipients(3, 1, weighted)).toEqual([1, 3, 4, 5])
+  })
+
+  it("names the current leader in fresh and cached replies", () => {
+    const group = new PaxosGroup(3)
+    group.put(1, [1])
+    group.transferLeadership(2)
+    group.later(ELECTION_TIMEOUT_MS)
+    group.again(3, 1)
+    const leaders = group.replies.map(({ from, reply }) => [from, reply.leader])
+    expect(leaders).toEqual([
+      [1, 1],
+      [2, undefined],
+      [3, 2]
+    ])
+  })
+})
