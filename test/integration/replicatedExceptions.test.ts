@@ -4,6 +4,7 @@ import { create } from "@bufbuild/protobuf"
 import { createClient } from "@connectrpc/connect"
 import { command, RejectedError, replicated, type StartOptions } from "quorate/replicated"
 import { expect, it, onTestFinished, vi } from "vitest"
+import { BatchReceiver } from "../../apps/replicated/crash/forwarding.ts"
 import { ServiceReplica } from "../../apps/replicated/replica.ts"
 import { Inspection } from "../../gen/replicated/v1/inspection_pb.ts"
 import { CommandRequestSchema } from "../../gen/replicated/v1/replicated_pb.ts"
@@ -66,6 +67,18 @@ const expectHidden = async (caller: Caller, warnings: Array<string>): Promise<vo
 it("a command's exception is hidden from callers at the leader and at a follower", async () => {
   const { nodes, warnings } = await startCrash(2)
   for (const node of nodes) await expectHidden(node, warnings)
+})
+
+it("a follower learns of a rejection without resending the command", async () => {
+  const { nodes } = await startCrash(2)
+  const resent = vi.spyOn(BatchReceiver.prototype, "execute")
+  onTestFinished(() => resent.mockRestore())
+  // A follower also resends when a busy machine delays the response.
+  await eventually(async () => {
+    resent.mockClear()
+    for (const node of nodes) await expect(node.reject(null)).rejects.toThrow(RejectedError)
+    expect(resent).not.toHaveBeenCalled()
+  })
 })
 
 it("a command's exception is hidden from replicas and clients in Byzantine mode", async () => {

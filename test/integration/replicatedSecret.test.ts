@@ -58,7 +58,8 @@ const REQUESTS = [
   ["runs a command", "/replicated.v1.Replicas/Execute", "application/json", ORDER],
   ["joins", "/paxos.v1.Members/Change", "application/json", { announce: "{}" }],
   ["reads the state", FETCH_PATH, "application/proto", {}],
-  ["poses as an instance", LINK_PATH, LINK_CONTENT_TYPE, {}]
+  ["poses as an instance", LINK_PATH, LINK_CONTENT_TYPE, {}],
+  ["forwards a command", "/replicated.v1.Replicas/Forward", "application/json", ORDER]
 ] as const
 
 type Request = readonly [what: string, path: string, type: string, body: object]

@@ -6,7 +6,8 @@ const BATCH_BYTES_MAX = 262_144
 interface QueuedItem<Part, Answer> {
   readonly part: Part
   readonly bytes: number
-  readonly settle: (answer: Promise<Answer>) => void
+  readonly resolve: (answer: Answer) => void
+  readonly reject: (reason: unknown) => void
 }
 
 /**
@@ -21,6 +22,10 @@ export const makeBatcher = <Part, Answer>(
 ): ((part: Part, bytes: number) => Promise<Answer>) => {
   const queue: Array<QueuedItem<Part, Answer>> = []
   let inFlight = 0
+  const done = (): void => {
+    inFlight--
+    flush()
+  }
   const flush = (): void => {
     while (inFlight < inFlightMax && queue.length > 0) {
       let count = 1
@@ -29,18 +34,20 @@ export const makeBatcher = <Part, Answer>(
         bytes += queue[count++]!.bytes
       const batch = queue.splice(0, count)
       inFlight++
-      const sent = send(batch.map(({ part }) => part))
-      for (const [at, { settle }] of batch.entries())
-        settle(sent.then((responses) => responses[at]!))
-      const done = (): void => {
-        inFlight--
-        flush()
-      }
-      sent.then(done, done)
+      send(batch.map(({ part }) => part)).then(
+        (responses) => {
+          for (const [at, { resolve }] of batch.entries()) resolve(responses[at]!)
+          done()
+        },
+        (reason) => {
+          for (const { reject } of batch) reject(reason)
+          done()
+        }
+      )
     }
   }
   return (part, bytes) =>
-    new Promise((settle) => {
-      if (queue.push({ part, bytes, settle }) === 1) setImmediate(flush)
+    new Promise((resolve, reject) => {
+      if (queue.push({ part, bytes, resolve, reject }) === 1) setImmediate(flush)
     })
 }

@@ -7,12 +7,18 @@
  * The port also estimates cluster time, the clock that commands see, from the replicas' clocks.
  */
 import { setTimeout as sleep } from "node:timers/promises"
-import type * as Context from "effect/Context"
+import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
+import type { Result } from "../../../gen/quorate/v1/application_pb.ts"
 import { Replicas } from "../../../gen/replicated/v1/replicated_quorate.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
-import { CallError } from "../../../src/client/effect/CallError.ts"
+import { CallError, toCallError } from "../../../src/client/effect/CallError.ts"
+import { first } from "../../../src/quorum/Policy.ts"
+import { getCallPort } from "../../../src/runtime/client/callFunctions.ts"
 import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
+import { getCodec } from "../../../src/runtime/protocol/codec.ts"
+import { getMethods, type MethodInfo } from "../../../src/runtime/protocol/methodOptions.ts"
+import { decodeResult, encodeOperation } from "../../../src/runtime/protocol/StateMachine.ts"
 import type { EpochInfo, Reconfigurator } from "../../../src/runtime/server/Reconfigurator.ts"
 import { randomBytes } from "../../../src/runtime/transport/clocks.ts"
 import { encodeState } from "../../../src/state/stateCodec.ts"
@@ -25,18 +31,22 @@ import { RejectedError } from "../errors.ts"
 import type { CommandRequest, GroupPort, Outcome } from "../replica.ts"
 import { ENTRY_BYTES_MAX } from "../stateMachine.ts"
 import { makeBatcher } from "./batcher.ts"
-import { decodeOutcome } from "./outcomes.ts"
+import { type BatchId, BatchSender, getRequestBytes } from "./forwarding.ts"
+import { decodeResponses, encodeBatch, encodeResponses } from "./outcomes.ts"
 import { makeLogMachine } from "./protocol.ts"
 
-const log = makeClient(makeLogMachine(() => {}))
+const logMachine = makeLogMachine(() => {})
+const log = makeClient(logMachine)
+
+const SUBMIT = getMethods(Paxos.descriptor).find(({ name }) => name === "submit")!
+const FORWARD = getMethods(Replicas.descriptor).find(({ name }) => name === "forward")!
+const FIRST_REPLY = first<object>()
 
 /**
  * The maximum number of entry batches in flight. With two, a busy group performs more and smaller
  * disk writes, and latency does not improve.
  */
 const PROPOSALS_IN_FLIGHT_MAX = 1
-/** An upper bound on the size of a request, excluding its strings and its input. */
-const REQUEST_OVERHEAD_BYTES = 128
 interface ForwardedRequest {
   readonly node: number
   readonly request: CommandRequest
@@ -59,6 +69,13 @@ export class CrashGroupPort implements GroupPort {
   private epochCalls = new AbortController()
   /** Aborts calls to the leader when it is replaced, because it may have crashed. */
   private leaderCalls = new AbortController()
+  /** Aborts the calls of {@link callDirectly}, when either the epoch or the leader changes. */
+  private readonly directCalls = new Set<() => void>()
+  /** The last target of a direct call. The client caches its work by this array's identity. */
+  private targets: ReadonlyArray<number> = []
+  /** Identifies this process with 96 random bits. */
+  private readonly processId = Buffer.from(randomBytes(12)).toString("base64url")
+  private idCount = 0
 
   constructor(self: number, group: GroupConfig, stopping: AbortSignal) {
     this.self = self
@@ -70,6 +87,7 @@ export class CrashGroupPort implements GroupPort {
   onEpochStart(): void {
     this.epochCalls.abort()
     this.epochCalls = new AbortController()
+    for (const abort of this.directCalls) abort()
   }
 
   readonly leader = (): number => this.leaderId
@@ -81,6 +99,8 @@ export class CrashGroupPort implements GroupPort {
     this.cpuLimiter.mayHaveBlockedPeer = true
     this.leaderCalls.abort()
     this.leaderCalls = new AbortController()
+    for (const abort of this.directCalls) abort()
+    this.batchSender.onLeaderChange()
     if (leader === this.self) void this.runClockSync(this.leaderCalls.signal)
   }
 
@@ -94,9 +114,9 @@ export class CrashGroupPort implements GroupPort {
     for (; this.leaderId === 0; await this.pause()) this.stopping.throwIfAborted()
     // The request goes only to the leader. Followers need no copy in case of failover, because
     // `Term` (term.ts) resubmits its own entries after a leader change.
-    const submit = log.submit({ entries: [...entries] }, { to: [this.leaderId] })
-    const signal = AbortSignal.any([this.epochCalls.signal, this.leaderCalls.signal])
-    const { index } = await this.call(submit, signal)
+    const operation = encodeOperation(logMachine, { entries: [...entries] })
+    const result = await this.callDirectly(SUBMIT, this.leaderId, operation)
+    const { index } = decodeResult(logMachine, result as Result)
     return entries.map(() => Number(index))
   }, PROPOSALS_IN_FLIGHT_MAX)
 
@@ -115,29 +135,30 @@ export class CrashGroupPort implements GroupPort {
     }
   }
 
-  readonly forward = (node: number, request: CommandRequest): Promise<Outcome> => {
-    const { call, name, traceparent = "", input } = request
-    // A remote client chooses the strings, and each UTF-16 code unit takes up to three bytes.
-    const textBytes = 3 * (call.length + name.length + traceparent.length)
-    return this.forwardBatched({ node, request }, REQUEST_OVERHEAD_BYTES + textBytes + input.length)
-  }
-  private readonly forwardBatched = makeBatcher(
-    async (requests: ReadonlyArray<ForwardedRequest>): Promise<ReadonlyArray<Outcome>> => {
-      const batch = requests.map(({ request }) => ({
-        ...request,
-        fencingToken: BigInt(request.fencingToken),
-        sinceIndex: BigInt(request.sinceIndex)
-      }))
-      // The whole batch goes to the leader that its first request named. If that node has been
-      // deposed since then, it responds with `notLeader`, and the callers retry.
-      const { node } = requests[0]!
-      const run = Replicas.use((it) =>
-        it.execute(node, { requests: batch }, { timeout: FORWARD_TIMEOUT_MS })
+  readonly forward = (node: number, request: CommandRequest): Promise<Outcome> =>
+    this.forwardBatched({ node, request }, getRequestBytes(request))
+  private readonly forwardBatched = makeBatcher((batch: ReadonlyArray<ForwardedRequest>) => {
+    const requests = batch.map(({ request }) => request)
+    // The whole batch goes to the leader that its first request named. If that node has been
+    // deposed since then, it responds with `notLeader`, and the callers retry.
+    return this.batchSender.send(batch[0]!.node, requests)
+  })
+  readonly batchSender = new BatchSender(this.processId, {
+    sendOneWay: (node, batch) =>
+      void this.callDirectly(FORWARD, node, encodeBatch(batch, this.self)).catch(() => {}),
+    execute: (node, batch) => {
+      const execute = Replicas.use((it) =>
+        it.execute(node, encodeBatch(batch, this.self), { timeout: FORWARD_TIMEOUT_MS })
       )
-      const { responses } = await this.call(run, this.leaderCalls.signal)
-      return responses.map(({ outcome }) => decodeOutcome(outcome))
+      return this.call(execute, this.leaderCalls.signal).then(decodeResponses)
     }
-  )
+  })
+
+  /** Responds to a one-way batch. If that fails, the follower resends the batch. */
+  respond(node: number, batch: BatchId, outcomes: ReadonlyArray<Outcome>): void {
+    const respond = Replicas.use((it) => it.respond(node, encodeResponses(batch, outcomes)))
+    this.call(respond).catch(() => {})
+  }
 
   private fetchTime(node: number) {
     return this.call(Replicas.use((it) => it.getTime(node, {}, { timeout: CONTROL_TIMEOUT_MS })))
@@ -198,10 +219,8 @@ export class CrashGroupPort implements GroupPort {
 
   private readonly cpuLimiter = new CpuLimiter(() => this.group?.nodes.length === 1)
   readonly runWithCpuLimit = this.cpuLimiter.run
-  /** Every entry contains three IDs, so they are shorter than UUIDs: 96 random bits and a count. */
-  readonly makeId = (): string => this.idPrefix + (this.idCount++).toString(36)
-  private readonly idPrefix = Buffer.from(randomBytes(12)).toString("base64url")
-  private idCount = 0
+  /** Every entry contains three IDs, so they are shorter than UUIDs. */
+  readonly makeId = (): string => this.processId + (this.idCount++).toString(36)
   readonly makeCallId = (id: string): string => id
   readonly pause = pause
   readonly startTimer = startTimer
@@ -216,6 +235,40 @@ export class CrashGroupPort implements GroupPort {
   }
   private get activeEpoch(): EpochInfo | undefined {
     return this.reconfigurator?.epochs().findLast(({ state }) => state === "active")
+  }
+
+  /** Calls one node without a fiber or an `AbortSignal`, which every slot would pay for. */
+  private callDirectly(method: MethodInfo, node: number, request: object): Promise<object> {
+    return new Promise((resolve, reject) => {
+      const clients = this.reconfigurator?.clients() as Context.Context<Replicas> | undefined
+      // The clients of all services share one port.
+      const port = clients && getCallPort(Context.get(clients, Replicas))
+      if (port === undefined || port.system.rank(node) < 0)
+        throw new Error(`failed to call node ${node}: it is not in a running epoch`)
+      if (this.targets[0] !== node) this.targets = [node]
+      const body = getCodec(method.desc.input).encode(request)
+      const abort = (): void => {
+        this.directCalls.delete(abort)
+        cancel()
+        reject(new Error("leader or epoch changed"))
+      }
+      this.directCalls.add(abort)
+      const cancel = port.start({
+        method: method.id,
+        name: method.fullName,
+        call: method.call,
+        targets: this.targets,
+        body: () => body,
+        decode: getCodec(method.desc.output).decode,
+        policy: FIRST_REPLY,
+        timeoutMs: LIMITS.callTimeoutMs,
+        done: (result) => {
+          this.directCalls.delete(abort)
+          if (result.ok) resolve(result.value)
+          else reject(toCallError(method.fullName, result))
+        }
+      })
+    })
   }
 
   private async call<A>(

@@ -15,6 +15,7 @@ import type { Log } from "../log.ts"
 import { ServiceReplica } from "../replica.ts"
 import { type RunningReplica, runReplica } from "../runReplica.ts"
 import { CurrentStartup } from "../startup.ts"
+import { findCallIndex } from "../stateMachine.ts"
 import { type Program, readGauges } from "../versions.ts"
 import { Bootstrapper, resumeBootstrap } from "./bootstrap.ts"
 import type { ControlPlane } from "./controlPlane.ts"
@@ -27,7 +28,6 @@ import {
   saveIdentity
 } from "./identity.ts"
 import { commitMigration } from "./migration.ts"
-import { encodeOutcome } from "./outcomes.ts"
 import { makeProtocols } from "./protocol.ts"
 
 export const joinCrashGroup = <State>(
@@ -55,20 +55,18 @@ export const joinCrashGroup = <State>(
   const port = new CrashGroupPort(id, group, stopping.signal)
   const replica = new ServiceReplica(program, port, log.exception)
   const protocols = makeProtocols<State>({
-    onApplied: (machine) => replica.onApplied(machine),
+    onApplied: (machine) => {
+      replica.onApplied(machine)
+      port.batchSender.onApplied((call) => findCallIndex(machine, call))
+    },
     onEpochStart: () => port.onEpochStart(),
     // A read passes the installed state to the replica, which would otherwise wait for a command.
     onSnapshotInstalled: () => void replica.catchUp().catch(() => {}),
     gauges: (machine) => readGauges(program, machine),
     onLeader: (node) => port.setLeader(node),
-    run: async (request) =>
-      encodeOutcome(
-        await replica.executeAsLeader({
-          ...request,
-          fencingToken: Number(request.fencingToken),
-          sinceIndex: Number(request.sinceIndex)
-        })
-      )
+    run: (request) => replica.executeAsLeader(request),
+    respond: (node, batch, outcomes) => port.respond(node, batch, outcomes),
+    onResponse: (batch, outcomes) => port.batchSender.onResponse(batch, outcomes)
   })
   const { changes, onStart } = makeMembership()
   const { address } = group.nodes.find((node) => node.id === id)!

@@ -1,13 +1,45 @@
-/** Converts the outcome of a forwarded command to and from its Protobuf form. */
+/** Converts forwarded commands and their outcomes to and from their Protobuf form. */
 import { create } from "@bufbuild/protobuf"
 import {
+  type CommandBatch,
   type CommandResponse,
-  FailureSchema
+  FailureSchema,
+  type ResponseBatch
 } from "../../../gen/replicated/v1/replicated_quorate.ts"
 import type { Outcome } from "../replica.ts"
 import { measure } from "../state/stateSize.ts"
+import type { Batch, BatchId } from "./forwarding.ts"
 
-export const decodeOutcome = (outcome: CommandResponse["outcome"]): Outcome => {
+export const encodeBatch = ({ sender, sequence, requests }: Batch, respondTo: number) => ({
+  sender,
+  sequence: BigInt(sequence),
+  respondTo,
+  requests: requests.map((it) => {
+    return { ...it, fencingToken: BigInt(it.fencingToken), sinceIndex: BigInt(it.sinceIndex) }
+  })
+})
+
+export const decodeBatch = ({ sender, sequence, requests }: CommandBatch): Batch => ({
+  sender,
+  sequence: Number(sequence),
+  requests: requests.map((it) => {
+    return { ...it, fencingToken: Number(it.fencingToken), sinceIndex: Number(it.sinceIndex) }
+  })
+})
+
+export const encodeResponses = (
+  { sender, sequence }: BatchId,
+  outcomes: ReadonlyArray<Outcome>
+) => ({
+  sender,
+  sequence: BigInt(sequence),
+  responses: fitResponse(outcomes.map(encodeOutcome)).map((outcome) => ({ outcome }))
+})
+
+export const decodeResponses = ({ responses }: ResponseBatch): ReadonlyArray<Outcome> =>
+  responses.map(({ outcome }) => decodeOutcome(outcome))
+
+const decodeOutcome = (outcome: CommandResponse["outcome"]): Outcome => {
   if (outcome.case === "index") return { kind: "executed", index: Number(outcome.value) }
   if (outcome.case === "expired") return { kind: "expired" }
   if (outcome.case !== "failure") return { kind: "notLeader" }

@@ -5,18 +5,18 @@
 import * as Effect from "effect/Effect"
 import {
   AppliedIndexSchema,
-  type CommandRequest,
-  type CommandResponse,
   EntriesSchema,
   Replicas
 } from "../../../gen/replicated/v1/replicated_quorate.ts"
 import type { StateMachine } from "../../../src/runtime/protocol/StateMachine.ts"
 import { makePaxosParts, Paxos } from "../../paxos/protocol.ts"
 import { getLeader } from "../../paxos/state.ts"
+import type { CommandRequest, Outcome } from "../replica.ts"
 import { applyEntry, flushPatches, type Machine, makeMachine, recover } from "../stateMachine.ts"
 import type { Gauges } from "../versions.ts"
 import { decodeEntry, formatUnknownEntry } from "./entries.ts"
-import { fitResponse } from "./outcomes.ts"
+import { type BatchId, BatchReceiver } from "./forwarding.ts"
+import { decodeBatch, decodeResponses, encodeResponses } from "./outcomes.ts"
 
 /** The callbacks through which a node reaches its replica. */
 export interface ReplicaPort<State> {
@@ -29,7 +29,10 @@ export interface ReplicaPort<State> {
   readonly gauges: (machine: Machine<State>) => Gauges
   /** Receives the ID of the leader as known to this node, or 0 if there is none. */
   readonly onLeader: (node: number) => void
-  readonly run: (request: CommandRequest) => Promise<CommandResponse["outcome"]>
+  readonly run: (request: CommandRequest) => Promise<Outcome>
+  /** Sends the outcomes of a forwarded batch to the follower, where they reach `onResponse`. */
+  readonly respond: (node: number, batch: BatchId, outcomes: ReadonlyArray<Outcome>) => void
+  readonly onResponse: (batch: BatchId, outcomes: ReadonlyArray<Outcome>) => void
 }
 
 /** Creates the state machine that Multi-Paxos replicates. Each call returns the applied index. */
@@ -89,15 +92,26 @@ export const makeProtocols = <State>(port: ReplicaPort<State>) => {
     port.onSnapshotInstalled()
     return declarations.onSnapshotInstalled(context)
   }
+  const receiver = new BatchReceiver(port.run)
   return [
     Paxos.protocol({ ...declarations, state, onTurnEnd, onSnapshotInstalled }, handlers),
     Replicas.protocol({
       getTime: ({ reply }) => reply({ timeMs: Date.now() }),
-      execute: ({ message, reply }) =>
-        Effect.map(
-          Effect.promise(() => Promise.all(message.requests.map(port.run)).then(fitResponse)),
-          (outcomes) => reply({ responses: outcomes.map((outcome) => ({ outcome })) })
-        )
+      forward: ({ message }) => {
+        const batch = decodeBatch(message)
+        receiver.receive(batch, (outcomes) => port.respond(message.respondTo, batch, outcomes))
+        return []
+      },
+      respond: ({ message }) => {
+        const batch = { sender: message.sender, sequence: Number(message.sequence) }
+        port.onResponse(batch, decodeResponses(message))
+        return []
+      },
+      execute: ({ message, reply }) => {
+        const batch = decodeBatch(message)
+        const outcomes = Effect.promise(() => receiver.execute(batch))
+        return Effect.map(outcomes, (it) => reply(encodeResponses(batch, it)))
+      }
     })
   ] as const
 }

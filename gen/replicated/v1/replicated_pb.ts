@@ -13,7 +13,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file replicated/v1/replicated.proto.
  */
 export const file_replicated_v1_replicated: GenFile = /*@__PURE__*/
-  fileDesc("Ch5yZXBsaWNhdGVkL3YxL3JlcGxpY2F0ZWQucHJvdG8SDXJlcGxpY2F0ZWQudjEiGgoHRW50cmllcxIPCgdlbnRyaWVzGAEgAygMIh0KDEFwcGxpZWRJbmRleBINCgVpbmRleBgBIAEoBCIfCgxDbG9ja1JlYWRpbmcSDwoHdGltZV9tcxgBIAEoASI/CgxDb21tYW5kQmF0Y2gSLwoIcmVxdWVzdHMYASADKAsyHS5yZXBsaWNhdGVkLnYxLkNvbW1hbmRSZXF1ZXN0IkIKDVJlc3BvbnNlQmF0Y2gSMQoJcmVzcG9uc2VzGAEgAygLMh4ucmVwbGljYXRlZC52MS5Db21tYW5kUmVzcG9uc2UijgIKDkNvbW1hbmRSZXF1ZXN0EgwKBGNhbGwYASABKAkSDAoEbmFtZRgCIAEoCRINCgVpbnB1dBgDIAEoDBIVCg1mZW5jaW5nX3Rva2VuGAQgASgEEhAKCGlzX3JldHJ5GAUgASgIEhMKC3NpbmNlX2luZGV4GAYgASgEEg8KB3ZlcnNpb24YByABKA0SEgoKa2V5X3R0bF9tcxgJIAEoDRIVCg1zb3VyY2VfZGlnZXN0GAogASgHEg4KBmZpZWxkcxgLIAMoCRIPCgd0aW1lX21zGAwgASgBEhMKC3RyYWNlcGFyZW50GBQgASgJEiEKBHZvdGUYDSABKAsyEy5yZXBsaWNhdGVkLnYxLlZvdGUiJAoEVm90ZRINCgVyb3VuZBgBIAEoDRINCgV2YWx1ZRgCIAEoDSKBAQoPQ29tbWFuZFJlc3BvbnNlEg8KBWluZGV4GAEgASgESAASKQoHZmFpbHVyZRgCIAEoCzIWLnJlcGxpY2F0ZWQudjEuRmFpbHVyZUgAEhQKCm5vdF9sZWFkZXIYAyABKAhIABIRCgdleHBpcmVkGAQgASgISABCCQoHb3V0Y29tZSK3AQoPRXhlY3V0aW9uUmVzdWx0Eg0KBWluZGV4GAEgASgEEg4KBnJlc3VsdBgCIAEoDBInCgdmYWlsdXJlGAMgASgLMhYucmVwbGljYXRlZC52MS5GYWlsdXJlEikKCXJlamVjdGlvbhgEIAEoCzIWLnJlcGxpY2F0ZWQudjEuRmFpbHVyZRIPCgdleHBpcmVkGAUgASgIEg4KBnBhdXNlZBgGIAEoCBIQCghwb3NpdGlvbhgHIAEoCSJbCgdGYWlsdXJlEg8KB21lc3NhZ2UYASABKAkSEwoLc3RhdHVzX2NvZGUYAiABKA0SDAoEY29kZRgDIAEoCRIMCgR0eXBlGAQgASgJEg4KBmZpZWxkcxgFIAEoDDKcAQoIUmVwbGljYXMSSgoHRXhlY3V0ZRIbLnJlcGxpY2F0ZWQudjEuQ29tbWFuZEJhdGNoGhwucmVwbGljYXRlZC52MS5SZXNwb25zZUJhdGNoIgT44xgBEkQKB0dldFRpbWUSFi5nb29nbGUucHJvdG9idWYuRW1wdHkaGy5yZXBsaWNhdGVkLnYxLkNsb2NrUmVhZGluZyIE+OMYAWIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_options]);
+  fileDesc("Ch5yZXBsaWNhdGVkL3YxL3JlcGxpY2F0ZWQucHJvdG8SDXJlcGxpY2F0ZWQudjEiGgoHRW50cmllcxIPCgdlbnRyaWVzGAEgAygMIh0KDEFwcGxpZWRJbmRleBINCgVpbmRleBgBIAEoBCIfCgxDbG9ja1JlYWRpbmcSDwoHdGltZV9tcxgBIAEoASJ1CgxDb21tYW5kQmF0Y2gSLwoIcmVxdWVzdHMYASADKAsyHS5yZXBsaWNhdGVkLnYxLkNvbW1hbmRSZXF1ZXN0Eg4KBnNlbmRlchgCIAEoCRIQCghzZXF1ZW5jZRgDIAEoBBISCgpyZXNwb25kX3RvGAQgASgNImQKDVJlc3BvbnNlQmF0Y2gSMQoJcmVzcG9uc2VzGAEgAygLMh4ucmVwbGljYXRlZC52MS5Db21tYW5kUmVzcG9uc2USDgoGc2VuZGVyGAIgASgJEhAKCHNlcXVlbmNlGAMgASgEIo4CCg5Db21tYW5kUmVxdWVzdBIMCgRjYWxsGAEgASgJEgwKBG5hbWUYAiABKAkSDQoFaW5wdXQYAyABKAwSFQoNZmVuY2luZ190b2tlbhgEIAEoBBIQCghpc19yZXRyeRgFIAEoCBITCgtzaW5jZV9pbmRleBgGIAEoBBIPCgd2ZXJzaW9uGAcgASgNEhIKCmtleV90dGxfbXMYCSABKA0SFQoNc291cmNlX2RpZ2VzdBgKIAEoBxIOCgZmaWVsZHMYCyADKAkSDwoHdGltZV9tcxgMIAEoARITCgt0cmFjZXBhcmVudBgUIAEoCRIhCgR2b3RlGA0gASgLMhMucmVwbGljYXRlZC52MS5Wb3RlIiQKBFZvdGUSDQoFcm91bmQYASABKA0SDQoFdmFsdWUYAiABKA0igQEKD0NvbW1hbmRSZXNwb25zZRIPCgVpbmRleBgBIAEoBEgAEikKB2ZhaWx1cmUYAiABKAsyFi5yZXBsaWNhdGVkLnYxLkZhaWx1cmVIABIUCgpub3RfbGVhZGVyGAMgASgISAASEQoHZXhwaXJlZBgEIAEoCEgAQgkKB291dGNvbWUitwEKD0V4ZWN1dGlvblJlc3VsdBINCgVpbmRleBgBIAEoBBIOCgZyZXN1bHQYAiABKAwSJwoHZmFpbHVyZRgDIAEoCzIWLnJlcGxpY2F0ZWQudjEuRmFpbHVyZRIpCglyZWplY3Rpb24YBCABKAsyFi5yZXBsaWNhdGVkLnYxLkZhaWx1cmUSDwoHZXhwaXJlZBgFIAEoCBIOCgZwYXVzZWQYBiABKAgSEAoIcG9zaXRpb24YByABKAkiWwoHRmFpbHVyZRIPCgdtZXNzYWdlGAEgASgJEhMKC3N0YXR1c19jb2RlGAIgASgNEgwKBGNvZGUYAyABKAkSDAoEdHlwZRgEIAEoCRIOCgZmaWVsZHMYBSABKAwyqQIKCFJlcGxpY2FzEkQKB0ZvcndhcmQSGy5yZXBsaWNhdGVkLnYxLkNvbW1hbmRCYXRjaBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYAhJFCgdSZXNwb25kEhwucmVwbGljYXRlZC52MS5SZXNwb25zZUJhdGNoGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgCEkoKB0V4ZWN1dGUSGy5yZXBsaWNhdGVkLnYxLkNvbW1hbmRCYXRjaBocLnJlcGxpY2F0ZWQudjEuUmVzcG9uc2VCYXRjaCIE+OMYARJECgdHZXRUaW1lEhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5GhsucmVwbGljYXRlZC52MS5DbG9ja1JlYWRpbmciBPjjGAFiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_options]);
 
 /**
  * The changes that commands made, in order. Each entry is encoded as plain data; see
@@ -81,6 +81,25 @@ export type CommandBatch = Message<"replicated.v1.CommandBatch"> & {
    * @generated from field: repeated replicated.v1.CommandRequest requests = 1;
    */
   requests: CommandRequest[];
+
+  /**
+   * The random ID of the follower's process, and the batch's number within that process.
+   *
+   * @generated from field: string sender = 2;
+   */
+  sender: string;
+
+  /**
+   * @generated from field: uint64 sequence = 3;
+   */
+  sequence: bigint;
+
+  /**
+   * The follower's node ID.
+   *
+   * @generated from field: uint32 respond_to = 4;
+   */
+  respondTo: number;
 };
 
 /**
@@ -100,6 +119,18 @@ export type ResponseBatch = Message<"replicated.v1.ResponseBatch"> & {
    * @generated from field: repeated replicated.v1.CommandResponse responses = 1;
    */
   responses: CommandResponse[];
+
+  /**
+   * Copied from the batch.
+   *
+   * @generated from field: string sender = 2;
+   */
+  sender: string;
+
+  /**
+   * @generated from field: uint64 sequence = 3;
+   */
+  sequence: bigint;
 };
 
 /**
@@ -399,7 +430,27 @@ export const FailureSchema: GenMessage<Failure> = /*@__PURE__*/
  */
 export const Replicas: GenService<{
   /**
-   * Executes a batch of commands on the leader.
+   * Sends a batch of commands to the leader. The log reports the commands that were executed.
+   *
+   * @generated from rpc replicated.v1.Replicas.Forward
+   */
+  forward: {
+    methodKind: "unary";
+    input: typeof CommandBatchSchema;
+    output: typeof EmptySchema;
+  },
+  /**
+   * Returns the outcomes of a forwarded batch in which some command was not executed.
+   *
+   * @generated from rpc replicated.v1.Replicas.Respond
+   */
+  respond: {
+    methodKind: "unary";
+    input: typeof ResponseBatchSchema;
+    output: typeof EmptySchema;
+  },
+  /**
+   * Executes a batch of commands on the leader, in case `Forward` or `Respond` was lost.
    *
    * @generated from rpc replicated.v1.Replicas.Execute
    */

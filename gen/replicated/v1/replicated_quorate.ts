@@ -22,7 +22,19 @@ export class Replicas extends Service.make<Replicas, ReplicasMethods, ReplicasCl
  */
 export interface ReplicasClient {
   /**
-   * Executes a batch of commands on the leader.
+   * Sends a batch of commands to the leader. The log reports the commands that were executed.
+   *
+   * @generated from rpc replicated.v1.Replicas.Forward
+   */
+  readonly forward: Service.Unicast<CommandBatch>;
+  /**
+   * Returns the outcomes of a forwarded batch in which some command was not executed.
+   *
+   * @generated from rpc replicated.v1.Replicas.Respond
+   */
+  readonly respond: Service.Unicast<ResponseBatch>;
+  /**
+   * Executes a batch of commands on the leader, in case `Forward` or `Respond` was lost.
    *
    * @generated from rpc replicated.v1.Replicas.Execute
    */
@@ -41,7 +53,19 @@ export interface ReplicasClient {
  */
 export interface ReplicasMethods {
   /**
-   * Executes a batch of commands on the leader.
+   * Sends a batch of commands to the leader. The log reports the commands that were executed.
+   *
+   * @generated from rpc replicated.v1.Replicas.Forward
+   */
+  readonly forward: Service.OneWay<CommandBatch>;
+  /**
+   * Returns the outcomes of a forwarded batch in which some command was not executed.
+   *
+   * @generated from rpc replicated.v1.Replicas.Respond
+   */
+  readonly respond: Service.OneWay<ResponseBatch>;
+  /**
+   * Executes a batch of commands on the leader, in case `Forward` or `Respond` was lost.
    *
    * @generated from rpc replicated.v1.Replicas.Execute
    */
