@@ -6,6 +6,9 @@
  */
 
 interface Builtins {
+  readonly "node:crypto": {
+    readonly hash?: (algorithm: "sha256", bytes: Uint8Array, encoding: "latin1") => string
+  }
   readonly "node:zlib": { readonly crc32?: (bytes: Uint8Array, seed: number) => number }
   readonly "node:buffer": {
     readonly Buffer: {
@@ -27,6 +30,7 @@ interface Host {
 // biome-ignore lint/style/noRestrictedGlobals: the lookup cannot affect any result
 const host = (globalThis as unknown as Host).process
 
+export const nativeHash = host?.getBuiltinModule?.("node:crypto")?.hash
 export const nativeCrc32 = host?.getBuiltinModule?.("node:zlib")?.crc32
 export const NativeBuffer = host?.getBuiltinModule?.("node:buffer")?.Buffer
 

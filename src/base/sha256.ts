@@ -1,15 +1,5 @@
 import { sha256 as portableSha256 } from "@noble/hashes/sha2.js"
-
-interface Host {
-  readonly process?: {
-    readonly getBuiltinModule?: (name: string) => { readonly hash?: NativeHash } | undefined
-  }
-}
-type NativeHash = (algorithm: "sha256", bytes: Uint8Array, encoding: "latin1") => string
-
-// An import would keep this module from loading in browsers.
-// biome-ignore lint/style/noRestrictedGlobals: the digest is the same with either implementation
-const nativeHash = (globalThis as unknown as Host).process?.getBuiltinModule?.("node:crypto")?.hash
+import { nativeHash } from "./native.ts"
 
 /** Returns the 32-byte SHA-256 digest, using the native implementation if the host has one. */
 export const sha256 = (bytes: Uint8Array): Uint8Array => {
