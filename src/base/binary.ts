@@ -194,18 +194,10 @@ export class Writer {
 
   /** Returns a copy of all bytes written, and clears the writer. */
   take(): Uint8Array {
-    const taken = this.copy()
+    assert(this.at <= this.bytes.length, "write exceeded the reserved capacity")
+    const taken = copyPrefix(this.bytes, this.at)
     this.clear()
     return taken
-  }
-
-  protected copy(): Uint8Array {
-    const { bytes, at } = this
-    assert(at <= bytes.length, "write exceeded the reserved capacity")
-    if (at <= HEAP_BYTES_MAX || at > SLAB_SHARE_MAX) return bytes.slice(0, at)
-    const copy = slab.allocate(at)
-    copy.set(bytes.subarray(0, at))
-    return copy
   }
 
   /** Returns the written bytes, which are valid only until the writer is used again. */
@@ -238,6 +230,13 @@ export class Writer {
 }
 
 const slab = new Slab()
+
+const copyPrefix = (bytes: Uint8Array, length: number): Uint8Array => {
+  if (length <= HEAP_BYTES_MAX || length > SLAB_SHARE_MAX) return bytes.slice(0, length)
+  const copy = slab.allocate(length)
+  copy.set(bytes.subarray(0, length))
+  return copy
+}
 
 const varintLength = (value: number): number =>
   value < 0x80 ? 1 : value < 0x4000 ? 2 : value < 0x20_0000 ? 3 : 4

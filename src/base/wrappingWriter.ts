@@ -14,11 +14,13 @@
  * See docs/decisions/0083-large-values.md.
  */
 import { SHARED_BYTES_MAX, Writer } from "./binary.ts"
-import { LARGE_BYTES_MIN } from "./buffers.ts"
+import { LARGE_BYTES_MIN, Slab } from "./buffers.ts"
 import { concatAll } from "./bytes.ts"
 
 /** The free space at each end of a new buffer. */
 const ROOM_BYTES = 256
+
+const slab = new Slab()
 
 /** The arrays around which the rest of their buffer is unused. */
 const wrappable = new WeakSet<Uint8Array>()
@@ -69,8 +71,8 @@ export class WrappingWriter extends Writer {
    * among the parts, and the caller owns the other parts, including the first.
    */
   takeParts(): ReadonlyArray<Uint8Array> {
-    const own = this.copy()
-    const parts = this.borrowed.length === 0 ? [own] : this.interleave(own)
+    if (this.borrowed.length === 0) return [super.take()]
+    const parts = this.interleave(concatAll([this.view()], (length) => slab.allocate(length)))
     this.clear()
     return parts
   }
