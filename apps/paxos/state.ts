@@ -16,7 +16,7 @@ export interface Durable {
   /** The highest ballot in which the node has accepted a proposal. */
   followed: number
   /** The most recently accepted proposal in each slot that has not been compacted. */
-  readonly accepted: Map<number, Proposal>
+  accepted: Map<number, Proposal>
   /** The total size of the batches in `accepted`. */
   acceptedBytes: number
   /** The highest slot in which the node has accepted a proposal. */
@@ -128,11 +128,13 @@ export const evolve: Service.EvolveOf<Durable, typeof RecordSchema> = {
     state.lastAccepted = Math.max(state.lastAccepted, slot)
   },
   lowWatermark: (state, from) => {
-    for (const [slot, { batch }] of state.accepted) {
-      if (slot >= from) continue
-      state.accepted.delete(slot)
-      state.acceptedBytes -= batch.length
+    // A long-lived `Map` would keep deleted batches in memory until a full garbage collection.
+    const kept = new Map<number, Proposal>()
+    for (const [slot, proposal] of state.accepted) {
+      if (slot >= from) kept.set(slot, proposal)
+      else state.acceptedBytes -= proposal.batch.length
     }
+    state.accepted = kept
   }
 }
 

@@ -85,6 +85,11 @@ export class RingMap<T> {
     return this.keys().map((key) => this.get(key)!)
   }
 
+  /** Iterates over the entries in ascending key order. */
+  *[Symbol.iterator](): Iterator<[number, T]> {
+    for (const key of this.keys()) yield [key, this.get(key)!]
+  }
+
   private isSlotAvailable(key: number): boolean {
     const occupant = this.ringKeys[key & this.mask]!
     return occupant === EMPTY || occupant === key

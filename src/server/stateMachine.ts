@@ -20,6 +20,7 @@ import { assert } from "../base/assert.ts"
 import { NO_BYTES } from "../base/bytes.ts"
 import { formatThrown } from "../base/errorMessage.ts"
 import type { Limits } from "../base/limits.ts"
+import { RingMap } from "../base/ringMap.ts"
 import { runToEnd } from "../base/runToEnd.ts"
 import type { MemberKeys } from "../quorum/memberKeys.ts"
 import { ManifestBuilder, type Sha256 } from "../state/blob.ts"
@@ -72,6 +73,9 @@ export interface StateMachines {
   readonly machines: ReadonlyMap<MethodId, StateMachineRunner>
 }
 
+/** The capacity of the rings of batches. More batches are supported, but are slower. */
+const RING_BATCHES = 1_024
+
 /** A batch that was executed before its index was decided. */
 interface TentativeBatch {
   readonly index: number
@@ -105,14 +109,14 @@ export class StateMachineRunner {
   /** The state's tables. Finding them can be slow, so the list is refreshed once per snapshot. */
   private tables: ReadonlyArray<Table<unknown>> = []
   /** The decided batches that have not been fully applied, by index. */
-  private readonly decided = new Map<number, Batch>()
+  private readonly decided = new RingMap<Batch>(RING_BATCHES)
   /**
    * The decided indexes whose decisions are not durable yet, each with the token of the `durable`
    * input that it is waiting for.
    */
   private readonly held = new Map<number, number>()
   /** Applied batches from the low watermark on, for checkpoints and to detect a conflict. */
-  private readonly retained = new Map<number, Batch>()
+  private readonly retained = new RingMap<Batch>(RING_BATCHES)
   /** The number of commands that have been executed in the batch at `lane.applied + 1`. */
   private itemsDone = 0
   private effect: Execution | undefined

@@ -253,7 +253,8 @@ export const planDecision = (
     )
   }
   const encoded = encodedBatches.get(items) ?? items.map((command) => encodeItem(spec, command))
-  encodedBatches.set(items, encoded)
+  // Minor garbage collections never free the values of a `WeakMap`, so cache only what is reused.
+  if (tentative) encodedBatches.set(items, encoded)
   const bytes = encoded.reduce((sum, { command }) => sum + command.length, 0)
   if (bytes > limits.bodyBytesMax) throw makeTooLargeError(limits, bytes)
   return { index: index ?? instance!.index, items: encoded, tentative, snapshot }

@@ -8,7 +8,7 @@
  * Invariant: the writer and the reader remember the same bodies at each position in the WAL, so
  * both must process every entry in order.
  */
-import { bytesEqual, concatBytes } from "../../base/bytes.ts"
+import { bytesEqual, concatBytes, NO_BYTES } from "../../base/bytes.ts"
 import type { EncodedCommand, ParsedCallId } from "../../server/types/batch.ts"
 import type { DecidedEntry, PersistedEntry, WalEntry } from "../../server/types/walRecord.ts"
 
@@ -113,6 +113,8 @@ export class Dedup {
       return call === undefined ? { start, length } : { start, length, call }
     })
     if (slices.some(({ start }) => start < 0)) return undefined
+    // A body is rarely decided twice, and may be large. The reader also forgets it.
+    this.stored[at] = NO_BYTES
     return {
       kind: "decidedStored",
       protocol,
@@ -133,6 +135,7 @@ export class Dedup {
     const body = this.stored.at(-distance)
     if (body === undefined) return undefined
     if (slices.some(({ start, length }) => start + length > body.length)) return undefined
+    this.stored[this.stored.length - distance] = NO_BYTES
     const items = slices.map(({ start, length, call }): EncodedCommand => {
       const command = body.subarray(start, start + length)
       return call === undefined ? { command } : { command, call }

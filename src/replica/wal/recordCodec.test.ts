@@ -180,6 +180,14 @@ describe("WAL deduplication", () => {
     }
   })
 
+  it("forgets a payload once it is decided, and still references the others", () => {
+    const next = { ...stored, body: body.slice() }
+    const written = [stored, next, decided(next.body), batch, batch, decided(NO_BYTES)]
+    const { records, entries } = roundTrip(written)
+    expect(entries).toEqual(written)
+    expect(records.slice(2, 5).map(({ length }) => length < 120)).toEqual([true, true, false])
+  })
+
   it("round-trips a batch whose commands are not all within one earlier record", () => {
     const mixed = decided(body.subarray(0, 1100), new Uint8Array(9))
     const other = decided(body.slice())
