@@ -23,6 +23,7 @@ import {
   PACKET_FRAME_FIELD,
   PACKET_TAG_FIELD
 } from "../../wire/frame.ts"
+import { recordLargeFrame } from "./bufferCollector.ts"
 import { formatHttp2Code, formatNetworkError, isNetworkError } from "./http2Sessions.ts"
 
 export const LINK_PATH = "/quorate.v1.Peer/Link"
@@ -104,6 +105,7 @@ export class FrameStream implements Connection {
     if (tag !== undefined)
       stream.write(Uint8Array.of(PACKET_TAG_FIELD, tag.length, ...tag), onWritten)
     stream.uncork()
+    recordLargeFrame(sumLengths(parts))
   }
 
   markAuthenticated(): void {
@@ -161,6 +163,7 @@ export class FrameStream implements Connection {
     if (flags === FLAG_END && !this.options.isServer)
       return this.setReason(describeEndOfStream(bytes))
     if (flags !== 0) return this.fail(`unexpected message flags ${flags}`)
+    if (bytes.length >= LARGE_BYTES_MIN) recordLargeFrame(bytes.length)
     const packet = decodePacket(bytes)
     if (packet === undefined) this.fail("malformed Packet message")
     else this.events?.onPacket(packet, release)
