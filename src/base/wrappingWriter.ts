@@ -25,7 +25,7 @@ const slab = new Slab()
 /** The arrays around which the rest of their buffer is unused. */
 const wrappable = new WeakSet<Uint8Array>()
 
-/** Makes later encodings copy `bytes`. Call it before you pass them to code that may modify them. */
+/** Makes later encodings copy `bytes`. Call it before passing them to code that may modify them. */
 export const disown = (bytes: Uint8Array): Uint8Array => {
   if (bytes.length >= LARGE_BYTES_MIN) wrappable.delete(bytes)
   return bytes
@@ -98,7 +98,7 @@ export class WrappingWriter extends Writer {
 const allocateWithRoom = (length: number): Uint8Array =>
   new Uint8Array(new ArrayBuffer(length + 2 * ROOM_BYTES + (length >>> 7)), ROOM_BYTES, length)
 
-/** Returns `undefined` unless there is exactly one large block, with enough free space around it. */
+/** Returns `undefined` unless there is exactly one large block, with enough space around it. */
 const wrapInPlace = (parts: ReadonlyArray<Uint8Array>): Uint8Array | undefined => {
   const [head, block, tail] = parts as readonly [Uint8Array, Uint8Array?, Uint8Array?]
   if (block === undefined || parts.length > 3 || !wrappable.has(block)) return undefined

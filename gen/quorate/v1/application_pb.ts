@@ -168,7 +168,7 @@ export const EntrySchema: GenMessage<Entry> = /*@__PURE__*/
   messageDesc(file_quorate_v1_application, 4);
 
 /**
- * Has the same encoding as `Batch`. A leader uses it to encode a batch and its commands in one pass.
+ * Has the same encoding as `Batch`. A leader uses it to encode all commands in one pass.
  *
  * @generated from message quorate.v1.InlineBatch
  */

@@ -486,7 +486,7 @@ describe("Wal.open", () => {
 })
 
 describe("Wal large records", () => {
-  it("writes the queued bytes even if the caller modifies them and the disk reads them late", () => {
+  it("writes the queued bytes if the caller modifies them and the disk reads them late", () => {
     const random = new Prng(1)
     const disk = new SteppedDisk()
     const log = openWal(disk, { init: true })
