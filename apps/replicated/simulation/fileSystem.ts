@@ -8,7 +8,7 @@
  * Invariant: a byte whose sync has completed changes only through `corrupt` or `wipe`.
  */
 import { assert } from "../../../src/base/assert.ts"
-import { concatAll, NO_BYTES } from "../../../src/base/bytes.ts"
+import { NO_BYTES } from "../../../src/base/bytes.ts"
 import type { Prng } from "../../../src/base/prng.ts"
 import type { LockedDisk } from "../../../src/platform-node/hostPorts.ts"
 import { parseSegmentName } from "../../../src/replica/wal/format.ts"
@@ -30,6 +30,23 @@ const makeSyncedFile = (bytes: Uint8Array): File => ({
   lastAppendAt: 0
 })
 const EMPTY = makeSyncedFile(NO_BYTES)
+
+/** The arrays that are followed by unused space in their buffer. */
+const extensible = new WeakSet<Uint8Array>()
+
+/**
+ * Returns `bytes` followed by `chunk`, in amortized time proportional to the chunk. An array is
+ * extended in place only once, because copies of a directory may append different chunks to it.
+ */
+const extend = (bytes: Uint8Array, chunk: Uint8Array): Uint8Array => {
+  const length = bytes.length + chunk.length
+  const fits = extensible.delete(bytes) && length <= bytes.buffer.byteLength
+  const extended = new Uint8Array(fits ? bytes.buffer : new ArrayBuffer(2 * length), 0, length)
+  if (!fits) extended.set(bytes)
+  extended.set(chunk, bytes.length)
+  extensible.add(extended)
+  return extended
+}
 
 const copyDirectory = (directory: Directory, change: (file: File) => File): Directory =>
   new Map(
@@ -196,7 +213,7 @@ class SimDirectory implements LockedDisk {
     assert(!this.isWriting, "at most one write may be in flight")
     this.isWriting = true
     const before = this.entries.has(name) ? this.file(name) : EMPTY
-    this.set(name, { ...before, bytes: concatAll([before.bytes, ...chunks]) })
+    this.set(name, { ...before, bytes: chunks.reduce(extend, before.bytes) })
     this.device.afterSync(() => {
       // The file may have been deleted or moved in the meantime.
       if (this.entries.has(name))

@@ -11,16 +11,23 @@
  * - No command executes more often than it was called.
  * - A read reflects every index that was observed before the read began.
  */
+import { crc32 } from "node:zlib"
 import { once } from "node:events"
 import { formatCount } from "../../../src/base/formatCount.ts"
 import type { AnyService, ReplicaProcess } from "./replica.ts"
 import type { Scheduler } from "./scheduler.ts"
 import type { VersionObserver } from "./versionObserver.ts"
 
+/** Longer strings are abbreviated, because the observer retains the text of every state. */
+const STRING_LENGTH_MAX = 4_096
+
 export const formatValue = (value: unknown): string =>
   JSON.stringify(value, replaceForJson) ?? "undefined"
-const replaceForJson = (_: string, part: unknown): unknown =>
-  typeof part === "bigint" ? `${part}n` : part
+const replaceForJson = (_: string, part: unknown): unknown => {
+  if (typeof part === "string" && part.length > STRING_LENGTH_MAX)
+    return `${part.slice(0, 32)}… (${part.length} characters, CRC-32 ${crc32(part)})`
+  return typeof part === "bigint" ? `${part}n` : part
+}
 
 interface Observation {
   readonly text: string

@@ -79,7 +79,9 @@ class SimCipher implements Cipher {
 
   private applyMask(nonce: Uint8Array, bytes: Uint8Array): Uint8Array {
     const mask = this.tag(nonce, this.key)
-    return bytes.map((byte, i) => byte ^ mask[i % TAG_BYTES]!)
+    const masked = new Uint8Array(bytes.length)
+    for (let i = 0; i < bytes.length; i++) masked[i] = bytes[i]! ^ mask[i % TAG_BYTES]!
+    return masked
   }
 }
 
