@@ -5,6 +5,7 @@ import { connect as connectSocket } from "node:net"
 import { Effect } from "effect"
 import { assert, it, onTestFinished } from "vitest"
 import { LIMITS, type Limits } from "../../src/base/limits.ts"
+import type { Connection } from "../../src/base/ports.ts"
 import { makeConnectTransport } from "../../src/platform-node/http2/connectTransport.ts"
 import { makeTransportTls } from "../support/network/certificates.ts"
 import {
@@ -36,13 +37,19 @@ it.each([
   assert.deepEqual(reported, [])
 })
 
-const session = async (change: Partial<Limits> = {}): Promise<ClientHttp2Session> => {
+const session = async (
+  change: Partial<Limits> = {},
+  onAccept?: (connection: Connection) => void
+): Promise<ClientHttp2Session> => {
   const at = await findFreeAddress()
   const transport = makeConnectTransport({ ...LIMITS, ...change })
   const listener = await Effect.runPromise(
     transport.listen(
       at,
-      makeHostServices(() => new ConnectionRecorder().events)
+      makeHostServices((connection) => {
+        onAccept?.(connection)
+        return new ConnectionRecorder().events
+      })
     )
   )
   onTestFinished(() => Effect.runPromise(listener.close))
@@ -99,4 +106,12 @@ it("a node sends GOAWAY on an idle session but keeps its open stream", async () 
   const code = await new Promise<number>((resolve) => over.once("goaway", resolve))
   assert.strictEqual(code, 0)
   assert.isFalse(stream.closed)
+})
+
+it("a node closes an idle session after its established link has ended", async () => {
+  const over = await session({ connectionIdleMsMax: 200 }, (it) => it.markAuthenticated())
+  const stream = link(over)
+  assert.strictEqual(await readResponse(stream), "status 200")
+  stream.resume().close()
+  await once(over, "close")
 })

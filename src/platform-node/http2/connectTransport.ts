@@ -60,7 +60,8 @@ import {
   formatNetworkError,
   isNetworkError,
   makeSessionOptions,
-  splitHostPort
+  splitHostPort,
+  suspendIdleTimeout
 } from "./http2Sessions.ts"
 import { isMemberCall, UnaryLinks } from "./memberCallServer.ts"
 import { PartialRequests } from "./partialRequests.ts"
@@ -486,6 +487,7 @@ class NodeServer implements Listener {
       onHandshakeEnd: (succeeded) => {
         this.admission.finishHandshake(remote, succeeded, performance.now())
         if (!succeeded) return
+        if ("rstCode" in stream) suspendIdleTimeout(stream, this.limits)
         this.admission.updateLinkCount(remote, 1)
         stream.once("close", () => this.admission.updateLinkCount(remote, -1))
       },

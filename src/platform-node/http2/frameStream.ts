@@ -61,6 +61,7 @@ export class FrameStream implements Connection {
   private closing = false
   private isDraining = false
   private isEnded = false
+  private wasPaused = false
   private isHandshakeSettled = false
   /** The first recorded reason for closing, which is passed to `onClose`. */
   private closeReason: string | undefined
@@ -110,10 +111,27 @@ export class FrameStream implements Connection {
 
   markAuthenticated(): void {
     this.settleHandshake(true)
+    this.readDirectly()
     this.reader.bytesMax = this.options.limits.batchBytesMax + PACKET_EXTRA_BYTES_MAX
   }
 
+  /**
+   * Takes the chunks that a flowing stream would emit at once. `Readable` would otherwise schedule
+   * a task after each chunk, only to ask a source that never stopped reading to start again. A
+   * paused source does need that request, so the shortcut ends with the first pause.
+   */
+  private readDirectly(): void {
+    const { stream, reader } = this
+    const push = stream.push.bind(stream)
+    stream.push = (chunk: Uint8Array | null) => {
+      if (chunk === null || this.wasPaused || stream.readableLength > 0) return push(chunk)
+      reader.push(chunk)
+      return true
+    }
+  }
+
   setPaused(isPaused: boolean): void {
+    this.wasPaused ||= isPaused
     if (isPaused) this.stream.pause()
     else this.stream.resume()
   }
@@ -247,8 +265,6 @@ const describeEndOfStream = (bytes: Uint8Array): string => {
   }
 }
 
-type Prefix = readonly [number, number, number, number, number]
-
 interface MessageReaderOptions {
   /** The initial size limit. {@link MessageReader.bytesMax} may be raised later. */
   readonly bytesMax: number
@@ -305,9 +321,9 @@ class MessageReader {
   }
 
   private readPrefix(): boolean {
-    const [flags, a, b, c, d] = this.prefix as unknown as Prefix
-    this.length = a * 2 ** 24 + b * 2 ** 16 + c * 2 ** 8 + d
-    const bytesMax = flags === FLAG_END ? END_BYTES_MAX : this.bytesMax
+    const { prefix } = this
+    this.length = ((prefix[1]! << 24) | (prefix[2]! << 16) | (prefix[3]! << 8) | prefix[4]!) >>> 0
+    const bytesMax = prefix[0] === FLAG_END ? END_BYTES_MAX : this.bytesMax
     if (this.length <= bytesMax) return true
     this.hasFailed = true
     this.options.onTooLarge(this.length)

@@ -1,5 +1,5 @@
 /** HTTP/2 session settings and error messages, which servers and clients share. */
-import type { Http2Session } from "node:http2"
+import type { Http2Session, Http2Stream } from "node:http2"
 import { getErrorMessage } from "../../base/errorMessage.ts"
 import type { Limits } from "../../base/limits.ts"
 import { isError } from "../../base/realm.ts"
@@ -30,6 +30,16 @@ export const applySessionLimits = (session: Http2Session, limits: Limits): void 
   widenWindow(session, limits)
   // The close is graceful, so open streams continue.
   session.setTimeout(limits.connectionIdleMsMax, () => session.close())
+}
+
+/**
+ * Suspends a server session's idle timeout until a link's stream closes. The link detects a dead
+ * peer itself, and Node.js would reschedule the timer three times for every request and reply.
+ */
+export const suspendIdleTimeout = (stream: Http2Stream, limits: Limits): void => {
+  const { session } = stream
+  session?.setTimeout(0)
+  stream.once("close", () => session?.setTimeout(limits.connectionIdleMsMax))
 }
 
 /** Widens the connection-level window, because the default of 64 KiB would stall the streams. */
