@@ -158,7 +158,10 @@ export const decodeFrame = (bytes: Uint8Array, limits: Limits = LIMITS): Frame |
   const options: DecodeOptions = { bodyBytesMax: limits.bodyBytesMax, copy: false }
   const reader = new Reader()
   reader.set(bytes, 0, bytes.length)
-  let [sequence, channel, credit, left] = [0, LINK_CHANNEL, 0, 0]
+  let sequence = 0
+  let channel = LINK_CHANNEL
+  let credit = 0
+  let left = 0
   let blocks: Map<number, Uint8Array> | undefined
   const messages: Array<Message> = []
   while (reader.hasMore) {

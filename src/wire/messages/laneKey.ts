@@ -60,23 +60,24 @@ export const decodeLane = (bytes: Uint8Array): LaneKey => {
   return key
 }
 
-const lastDecoded = { bytes: new Uint8Array(SESSION_BYTES), key: "" }
+/** Recently decoded sessions and their IDs, in the slot that an ID's last byte selects. */
+const recentKeys = new Array<LaneKey>(256).fill("\0".repeat(SESSION_BYTES))
+const recentIds = new Uint8Array(256 * SESSION_BYTES)
 
 /**
- * Returns the key of the session whose ID starts at offset `at`. A client's calls tend to arrive
- * together, so the previous key is cached. Reusing the same string also speeds up map lookups.
+ * Returns the key of the session whose ID starts at offset `at`. Recent keys are cached, because
+ * reusing the same string also speeds up map lookups.
  */
 export const decodeSession = (bytes: Uint8Array, at: number): LaneKey => {
-  let commonPrefix = 0
-  while (
-    commonPrefix < SESSION_BYTES &&
-    bytes[at + commonPrefix] === lastDecoded.bytes[commonPrefix]
-  )
-    commonPrefix++
-  if (commonPrefix === SESSION_BYTES && lastDecoded.key !== "") return lastDecoded.key
-  for (let i = commonPrefix; i < SESSION_BYTES; i++) lastDecoded.bytes[i] = bytes[at + i]!
+  const slot = bytes[at + SESSION_BYTES - 1]!
+  const start = slot * SESSION_BYTES
+  let same = 0
+  while (same < SESSION_BYTES && bytes[at + same] === recentIds[start + same]) same++
+  if (same === SESSION_BYTES) return recentKeys[slot]!
+  for (let i = same; i < SESSION_BYTES; i++) recentIds[start + i] = bytes[at + i]!
+  const id = recentIds.subarray(start, start + SESSION_BYTES)
   // A single `fromCharCode` call creates a flat string, which V8 hashes only once.
-  return (lastDecoded.key = String.fromCharCode(...lastDecoded.bytes))
+  return (recentKeys[slot] = Reflect.apply(String.fromCharCode, undefined, id))
 }
 
 /**

@@ -258,11 +258,13 @@ export interface Reply {
 export type Message = PeerMessage | ClientMessage | Reply
 
 /** Returns the size of the variable parts of a message: body, metadata, identity and status. */
-export const getPayloadBytes = (message: Message): number =>
-  ("body" in message ? message.body.length : 0) +
-  (message.kind === "reply" ? (message.status?.length ?? 0) : 0) +
-  ("identity" in message ? (message.identity?.values.length ?? 0) : 0) +
-  ("metadata" in message ? (message.metadata?.length ?? 0) : 0)
+export const getPayloadBytes = (message: Message): number => {
+  const { kind } = message
+  if (kind === "reply") return message.body.length + (message.status?.length ?? 0)
+  if (kind !== "request" && kind !== "oneWay") return "body" in message ? message.body.length : 0
+  const { body, identity, metadata } = message
+  return body.length + (identity?.values.length ?? 0) + (metadata?.length ?? 0)
+}
 
 /**
  * Hashes a method name with 32-bit FNV-1a. Names are ASCII, so code units are equivalent to bytes.
