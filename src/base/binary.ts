@@ -208,7 +208,8 @@ export class Writer {
 
   /** Copies the written bytes into `bytes` at offset `at`. The destination must be large enough. */
   copyTo(bytes: Uint8Array, at: number): void {
-    bytes.set(this.bytes.subarray(0, this.at), at)
+    if (this.at > COPY_LOOP_BYTES) bytes.set(this.bytes.subarray(0, this.at), at)
+    else for (let i = 0; i < this.at; i++) bytes[at + i] = this.bytes[i]!
   }
 
   /**

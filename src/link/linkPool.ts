@@ -12,6 +12,7 @@ import { assert } from "../base/assert.ts"
 import { bytesEqual } from "../base/bytes.ts"
 import { mark } from "../base/coverageMark.ts"
 import { isRetryable } from "../base/errorCode.ts"
+import { Fifo } from "../base/fifo.ts"
 import type { Limits } from "../base/limits.ts"
 import type { Clock, Connection, ConnectionEvents, UnaryEndpoints } from "../base/ports.ts"
 import type { Hello } from "../wire/channelHello.ts"
@@ -68,7 +69,7 @@ export class LinkPool {
   /** Every link, mapped to its `PooledLink` if it is outgoing. */
   private readonly links = new Map<LinkDriver, PooledLink | undefined>()
   /** Links to flush at the end of the turn. */
-  private readonly dirty = new Set<LinkDriver>()
+  private readonly dirty = new Fifo<LinkDriver>()
   private readonly groups = new Set<OfferedGroup>()
   private readonly createdMs: number
   private stopping: Goodbye | undefined
@@ -128,8 +129,9 @@ export class LinkPool {
 
   /** Call this at the end of each turn. */
   flush(): void {
-    for (const link of this.dirty) {
-      this.dirty.delete(link)
+    while (this.dirty.length > 0) {
+      const link = this.dirty.shift()!
+      link.isDirty = false
       link.flush()
     }
   }
@@ -188,12 +190,12 @@ export class LinkPool {
       onGoAway: () => host?.replace(link),
       onClose: (end) => {
         this.links.delete(link)
-        this.dirty.delete(link)
         host?.onClose(link, end, wasOpen)
         onLinkEnd(remote, end, wasOpen)
       },
       scheduleFlush: () => {
-        this.dirty.add(link)
+        if (!link.isDirty) this.dirty.push(link)
+        link.isDirty = true
         scheduleFlush()
       }
     })

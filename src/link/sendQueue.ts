@@ -205,8 +205,11 @@ export class SendQueue {
   private takeBatch(): Uint8Array | undefined {
     const bytesMax = this.batch.length + this.control.size * CONTROL_BYTES_MAX
     if (bytesMax > this.limits.batchBytesMax || !this.hasCredit(bytesMax)) return undefined
-    for (const message of this.control.values()) appendMessage(this.batch, ENVELOPE_TAG, message)
-    this.control.clear()
+    // Clearing a map allocates a new table, even if the map is empty.
+    if (this.control.size > 0) {
+      for (const message of this.control.values()) appendMessage(this.batch, ENVELOPE_TAG, message)
+      this.control.clear()
+    }
     const bytes = this.batch.take()
     this.beginBatch()
     return bytes

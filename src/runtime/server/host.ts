@@ -62,7 +62,7 @@ export class Host {
   private readonly nodes = new Set<HostedReplica>()
   private readonly tickables = new Set<Tickable>()
   /** The nodes to drain in the next turn. */
-  private woken = new Set<HostedReplica>()
+  private woken: Array<HostedReplica> = []
   private readonly turn = new TurnScheduler(() => this.runTurn())
   private readonly ticker: Ticker
 
@@ -106,7 +106,7 @@ export class Host {
   }
   leave(node: HostedReplica): void {
     this.nodes.delete(node)
-    this.woken.delete(node)
+    this.woken = this.woken.filter((other) => other !== node)
     if (this.nodes.size === 0) this.ticker.stop()
   }
 
@@ -121,7 +121,7 @@ export class Host {
 
   /** Schedules the node to be drained in the next turn. It is never drained synchronously. */
   wake(node: HostedReplica): void {
-    this.woken.add(node)
+    if (!this.woken.includes(node)) this.woken.push(node)
     this.turn.wake()
   }
 
@@ -169,7 +169,7 @@ export class Host {
 
   private runTurn(): void {
     const woken = this.woken
-    this.woken = new Set()
+    this.woken = []
     for (const node of woken) node.drain()
     this.links.flush()
     this.ticker.checkIdle()
