@@ -36,6 +36,7 @@ describe("RankSet", () => {
         for (let other = 0; other < 1 << size; other++) {
           const right = RankSet.of(size, listRanks(size, other))
           expect(set.minus(right).ranks()).toEqual(listRanks(size, subset & ~other))
+          expect(set.isSubsetOf(right)).toBe((subset & ~other) === 0)
           expect(set.clone().unionWith(right).ranks()).toEqual(listRanks(size, subset | other))
         }
       }
@@ -71,6 +72,7 @@ describe("RankSet", () => {
         const [x, y] = [new Set(left), new Set(right)]
         const every = Array.from({ length: size }, (_, rank) => rank)
         expectSame(a.minus(b), new Set(left.filter((rank) => !y.has(rank))))
+        expect(a.isSubsetOf(b)).toBe(left.every((rank) => y.has(rank)))
         expectSame(a.complement(), new Set(every.filter((rank) => !x.has(rank))))
         expectSame(a.complement().complement(), x)
         const copy = a.clone()

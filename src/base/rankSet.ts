@@ -121,6 +121,12 @@ export class RankSet {
     return set
   }
 
+  /** Returns true if `other` contains every rank of this set. */
+  isSubsetOf(other: RankSet): boolean {
+    assert(other.size === this.size, "cannot combine sets of different sizes")
+    return this.high === undefined ? (this.low & ~other.low) === 0 : this.minus(other).count === 0
+  }
+
   /** Returns the ranks in ascending order. */
   ranks(): Array<number> {
     const ranks: Array<number> = []

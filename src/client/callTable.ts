@@ -63,6 +63,7 @@ import type {
 import { deferHedgedTargets, releaseHedgedTargets, shouldHedge } from "./hedging.ts"
 import {
   DISAGREED,
+  type EndListener,
   FAILED,
   PendingCall,
   prepareCall,
@@ -177,8 +178,10 @@ export class CallTable {
   /**
    * Starts a call and returns its ID, or 0 if the call was rejected before it entered the table.
    * The targets must be members, and the method must not be a phase.
+   *
+   * @param onEnd replaces the spec's `done` callback for a call that has entered the table
    */
-  start<R, A>(typedSpec: CallSpec<R, A>): number {
+  start<R, A>(typedSpec: CallSpec<R, A>, onEnd?: EndListener<A>): number {
     // The cast is safe because replies and results are opaque to the table.
     const spec = typedSpec as unknown as CallSpec<unknown, unknown>
     assert(spec.call !== "phase", "a client cannot call a PHASE method")
@@ -207,6 +210,7 @@ export class CallTable {
       targets,
       nowMs + Math.ceil(spec.timeoutMs)
     )
+    call.onEnd = onEnd as EndListener<unknown> | undefined
     call.started = this.ports.watch?.started(call.id, spec) ?? 0
     try {
       prepareCall(call, this.system, this.limits.bodyBytesMax)
@@ -482,7 +486,7 @@ export class CallTable {
   private finish(call: PendingCall, result: CallResult<unknown>): void {
     this.end(call, "ok")
     this.sequencer.release(call)
-    call.spec.done(result)
+    call.report(result)
   }
 
   private fail(call: PendingCall, code: ErrorCode, detail?: string): void {
@@ -496,7 +500,7 @@ export class CallTable {
     // Requests carry the deadline, so the nodes need no cancellation after a timeout.
     if (code !== "deadline_exceeded" || call.spec.omitsDeadline === true) this.sender.cancel(call)
     this.sequencer.release(call)
-    call.spec.done(detail === undefined ? result : { ...result, detail })
+    call.report(detail === undefined ? result : { ...result, detail })
   }
 
   private scheduleWake(): void {

@@ -76,25 +76,21 @@ export class ClientEpochs {
   start<R, A>(makeSpec: (plan: EpochPlan) => CallSpec<R, A> | undefined): () => void {
     const first = makeSpec(this.current.plan)
     assert(first !== undefined, "the latest epoch must accept the call")
-    const dueMs = this.ports.clock.nowMs() + first.timeoutMs
-    let cancel = (): void => {}
-    const startIn = (
-      { plan, callTable }: LiveEpoch,
-      spec: CallSpec<R, A>,
-      timeoutMs: number
-    ): void => {
-      const done = (result: CallResult<A>): void => {
-        const shouldMove = !result.ok && result.code === "epoch_ended" && this.current.plan !== plan
-        const remainingMs = shouldMove ? dueMs - this.ports.clock.nowMs() : 0
-        const next = remainingMs > 0 ? makeSpec(this.current.plan) : undefined
-        if (next === undefined) spec.done(result)
-        else startIn(this.current, next, Math.min(next.timeoutMs, remainingMs))
-      }
-      const id = callTable.start({ ...spec, timeoutMs, done })
-      if (id !== 0) cancel = () => callTable.cancel(id)
+    let epoch = this.current
+    let spec = first
+    let id = 0
+    const onEnd = (result: CallResult<A>, deadlineAtMs: number): void => {
+      const shouldMove = !result.ok && result.code === "epoch_ended" && this.current !== epoch
+      const timeoutMs = shouldMove ? deadlineAtMs - this.ports.clock.nowMs() : 0
+      const next = timeoutMs > 0 ? makeSpec(this.current.plan) : undefined
+      if (next === undefined) return spec.done(result)
+      epoch = this.current
+      spec = { ...next, timeoutMs }
+      id = epoch.callTable.start(spec, onEnd)
     }
-    startIn(this.current, first, first.timeoutMs)
-    return () => cancel()
+    const firstId = epoch.callTable.start(spec, onEnd)
+    if (spec === first) id = firstId
+    return () => epoch.callTable.cancel(id)
   }
 
   onReply(number: number, node: NodeId, reply: Reply): void {

@@ -15,7 +15,7 @@ import { truncateUtf8 } from "../base/utf8.ts"
 import type { Collector } from "../quorum/Policy.ts"
 import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import { DETAIL_BYTES_MAX } from "../wire/envelope.ts"
-import type { CallSpec } from "./callTypes.ts"
+import type { CallResult, CallSpec } from "./callTypes.ts"
 import type { ClientSession } from "./clientSession.ts"
 import type { DigestMatcher } from "./replyDigests.ts"
 import type { TimerEntry } from "./timerHeap.ts"
@@ -90,6 +90,8 @@ export interface TargetFailure {
   retriedEarly: boolean
 }
 
+export type EndListener<A> = (result: CallResult<A>, deadlineAtMs: number) => void
+
 export class PendingCall implements TimerEntry {
   /** The time of the call's next timer: a retry, a hedge or the deadline. */
   atMs: number
@@ -134,6 +136,7 @@ export class PendingCall implements TimerEntry {
   /** The rank of the leader to which the call was routed, or -1 if it was not routed. */
   leader = -1
   isDone = false
+  onEnd: EndListener<unknown> | undefined
   /** The value that `CallObserver.started` returned. */
   started = 0
   /** Whether any node may have received more than one attempt. */
@@ -168,6 +171,12 @@ export class PendingCall implements TimerEntry {
 
   get pending(): number {
     return this.pendingCount
+  }
+
+  /** Passes the result to the caller. */
+  report(result: CallResult<unknown>): void {
+    if (this.onEnd === undefined) this.spec.done(result)
+    else this.onEnd(result, this.deadlineAtMs)
   }
 
   /** Returns whether a target has executed the call. */

@@ -252,13 +252,13 @@ export const matching = <R>(
     const filter = new ReplyFilter(system, targets)
     const tally = new Tally<R>(system.size)
     /** The key of each node's latest tentative reply, by rank. */
-    const tentativeKeys = new Map<number, VoteValue>()
+    let tentativeKeys: Map<number, VoteValue> | undefined
     /** The number of matching replies, if the call completed with the help of tentative replies. */
     let tentativeCount = 0
     const checkTentativeQuorum = (value: VoteValue): boolean => {
       const voters = tally.groups.find((g) => valuesEqual(g.value, value))?.voters.clone()
       const set = voters ?? new RankSet(system.size)
-      for (const [rank, other] of tentativeKeys) if (valuesEqual(other, value)) set.add(rank)
+      for (const [rank, other] of tentativeKeys ?? []) if (valuesEqual(other, value)) set.add(rank)
       if (tentativeQuorum?.has(set) !== true) return false
       tentativeCount = set.count
       return true
@@ -267,17 +267,17 @@ export const matching = <R>(
       const rank = filter.rank(from)
       if (rank < 0) return undefined
       const value = tryOrUndefined(() => key(reply))
-      tentativeKeys.delete(rank)
+      tentativeKeys?.delete(rank)
       if (value === undefined) return undefined
+      tentativeKeys ??= new Map()
       tentativeKeys.set(rank, value)
       return checkTentativeQuorum(value) ? filter.finish(reply) : undefined
     }
-    return {
-      ...(tentativeQuorum && { addTentative }),
+    const collector: Collector<R, R> = {
       add: (from, reply) => {
         const rank = filter.admit(from)
         if (rank < 0) return undefined
-        tentativeKeys.delete(rank)
+        tentativeKeys?.delete(rank)
         const value = tryOrUndefined(() => key(reply))
         if (value === undefined) return undefined
         const group = tally.add(rank, value, reply)
@@ -300,6 +300,7 @@ export const matching = <R>(
         return vote && { result: vote.vote }
       }
     }
+    return tentativeQuorum === undefined ? collector : { ...collector, addTentative }
   }
 })
 
@@ -360,7 +361,8 @@ const collect = <R>(
         return required.has(filter.seen) ? filter.finish(votes.values) : undefined
       },
       canSucceed: (pending) =>
-        filter.canReceive(pending) && required.has(filter.seen.clone().unionWith(pending)),
+        filter.canReceive(pending) &&
+        (required.has(pending) || required.has(filter.seen.clone().unionWith(pending))),
       needed: required.sizeMin,
       received: () => filter.seen.count,
       partial: () => ({ result: votes.values })
@@ -401,7 +403,7 @@ class ReplyFilter {
 
   /** Returns true if a pending node may still reply. */
   canReceive(pending: RankSet): boolean {
-    return !this.isDone && pending.minus(this.seen).count > 0
+    return !this.isDone && !pending.isSubsetOf(this.seen)
   }
 }
 

@@ -6,7 +6,7 @@ import * as Stream from "effect/Stream"
 import { type Correctable, makeCorrectable } from "../../quorum/correctable.ts"
 import type { Policy } from "../../quorum/Policy.ts"
 import type { Vote } from "../../quorum/Vote.ts"
-import type { CallPort, CallSpec, FailedCall } from "../callTypes.ts"
+import type { CallPort, CallResult, CallSpec, FailedCall } from "../callTypes.ts"
 import { type CallError, toCallError } from "./CallError.ts"
 
 export interface QuorumCallSpec<R, A> extends Omit<CallSpec<R, A>, "done"> {
@@ -22,20 +22,30 @@ export interface QuorumCallSpec<R, A> extends Omit<CallSpec<R, A>, "done"> {
 export const quorumCall = <R, A>(
   port: Pick<CallPort, "start">,
   spec: QuorumCallSpec<R, A>
+): Effect.Effect<A, CallError> => Effect.suspend(() => runCall(port, { ...spec, done: undefined }))
+
+/** The spec of a single call. Each stage completes it in place, so that it is never copied. */
+export type CallDraft<R, A> = {
+  -readonly [Key in keyof QuorumCallSpec<R, A>]: QuorumCallSpec<R, A>[Key]
+} & { done: CallSpec<R, A>["done"] | undefined }
+
+/** Like {@link quorumCall}, but takes ownership of `draft`, so the Effect must run only once. */
+export const runCall = <R, A>(
+  port: Pick<CallPort, "start">,
+  draft: CallDraft<R, A>
 ): Effect.Effect<A, CallError> =>
   // The callback declares only `resume`. If it also declared the `signal` parameter, Effect would
   // allocate an `AbortSignal` for every call.
-  Effect.callback<A, CallError>((resume) =>
-    Effect.sync(
-      port.start<R, A>({
-        ...spec,
-        done: (result) =>
-          resume(
-            result.ok ? Effect.succeed(result.value) : Effect.fail(toCallError(spec.name, result))
-          )
-      })
-    )
-  )
+  Effect.callback<A, CallError>((resume) => {
+    draft.done = makeDone(draft.name, resume)
+    return Effect.sync(port.start(draft as CallSpec<R, A>))
+  })
+
+/** Do not inline this: V8 puts a function literal that is assigned to a property in old space. */
+const makeDone =
+  <A>(name: string, resume: (effect: Effect.Effect<A, CallError>) => void) =>
+  (result: CallResult<A>): void =>
+    resume(result.ok ? Effect.succeed(result.value) : Effect.fail(toCallError(name, result)))
 
 /**
  * Calls `spec.targets` and emits each node's reply as it arrives. The stream ends when every node

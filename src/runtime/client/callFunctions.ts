@@ -24,8 +24,9 @@ import type { CallPort } from "../../client/callTypes.ts"
 import { CallError, toCallError } from "../../client/effect/CallError.ts"
 import { isPolicy, MISPLACED_POLICY } from "../../client/effect/misplacedPolicy.ts"
 import {
+  type CallDraft,
   type QuorumCallSpec,
-  quorumCall,
+  runCall,
   streamCorrectables,
   streamReplies
 } from "../../client/effect/quorumCall.ts"
@@ -67,6 +68,8 @@ interface DecodedReply {
   readonly message: object
   readonly body: Uint8Array
 }
+const messageOf = (outcome: { readonly result: DecodedReply } | undefined) =>
+  outcome && { result: outcome.result.message }
 const matchingBodies = matching<DecodedReply>((reply) => reply.body)
 /**
  * The default policy for multiparty calls. It succeeds once enough nodes have sent identical bytes
@@ -75,8 +78,6 @@ const matchingBodies = matching<DecodedReply>((reply) => reply.body)
 const equalBytesPolicy: Policy<DecodedReply, object> = {
   start: (system, targets) => {
     const count = matchingBodies.start(system, targets)
-    const messageOf = (outcome: { readonly result: DecodedReply } | undefined) =>
-      outcome && { result: outcome.result.message }
     return {
       ...count,
       add: (from, reply) => messageOf(count.add(from, reply)),
@@ -95,7 +96,7 @@ interface CallArgs {
   readonly options: AnyOptions | undefined
   readonly observe?: ClientCall["onOutcome"]
 }
-type Spec = Omit<QuorumCallSpec<unknown, unknown>, "decode" | "policy">
+type Spec = CallDraft<any, unknown>
 type RequestFactory = (node: NodeId) => object | undefined
 
 class MethodCaller {
@@ -186,40 +187,35 @@ class MethodCaller {
     const { fullName, call: kind } = this.info
     const oneWay = kind === "unicast" || kind === "multicast"
     const span = oneWay ? undefined : traceCall(fiber, fullName)
-    if (span === undefined) return this.startCall(spec, policy)
-    const tracedCall = this.startCall({ ...spec, trace: span.context }, policy)
-    return Effect.onExit(tracedCall, (exit) => Effect.sync(() => span.end(exit)))
+    const call = runCall(this.port, this.setPolicy(spec, policy))
+    if (span === undefined) return call
+    spec.trace = span.context
+    return Effect.onExit(call, (exit) => Effect.sync(() => span.end(exit)))
   }
 
-  private startCall(spec: Spec, policy: AnyPolicy | undefined): Effect.Effect<unknown, CallError> {
-    return quorumCall(this.port, this.withPolicy(spec, policy))
-  }
-
-  private withPolicy(spec: Spec, policy: AnyPolicy | undefined): QuorumCallSpec<any, unknown> {
-    if (policy !== undefined) return { ...spec, decode: this.decode, policy }
+  private setPolicy(spec: Spec, policy: AnyPolicy | undefined): Spec {
+    spec.policy = policy ?? equalBytesPolicy
+    if (policy !== undefined) return spec
+    spec.decode = this.decodeReply
     const { onReply } = spec
-    const specWithDefaultPolicy = { ...spec, decode: this.decodeReply, policy: equalBytesPolicy }
-    if (onReply === undefined) return specWithDefaultPolicy
-    return {
-      ...specWithDefaultPolicy,
-      onReply: (node, { message }, status) => onReply(node, message, status)
-    }
+    if (onReply === undefined) return spec
+    return { ...spec, onReply: (node, { message }, status) => onReply(node, message, status) }
   }
 
   private correctable(defaultPolicy: AnyPolicy | undefined) {
     return (request: object, options?: AnyOptions) =>
       this.stream({ request, options }, (spec) =>
-        streamCorrectables(this.port, this.withPolicy(spec, options?.policy ?? defaultPolicy))
+        streamCorrectables(this.port, this.setPolicy(spec, options?.policy ?? defaultPolicy))
       )
   }
 
   private replies() {
     return (request: object, options?: CallOptions) =>
-      this.stream({ request, options }, (spec) => streamReplies(this.port, this.withDecoder(spec)))
+      this.stream({ request, options }, (spec) => streamReplies(this.port, spec))
   }
 
   private readonly quorumStream = (request: object, options?: CallOptions) =>
-    this.stream({ request, options }, (spec) => readStreams(this.port, this.withDecoder(spec)))
+    this.stream({ request, options }, (spec) => readStreams(this.port, spec))
 
   private readonly rpcStream = (node: NodeId, request: object, options?: CallOptions) =>
     Stream.map(
@@ -260,10 +256,6 @@ class MethodCaller {
     )
   }
 
-  private withDecoder(spec: Spec) {
-    return { ...spec, decode: this.decode }
-  }
-
   private readonly decodeReply = (body: Uint8Array): DecodedReply => ({
     message: this.decode(body),
     body
@@ -274,13 +266,26 @@ class MethodCaller {
     try {
       const targets = this.targets.resolve(options?.to)
       const timeoutMs = parseTimeoutMs(options)
-      const kind = { name, method, call, signed, readOnly }
       const hedgeMs = parseHedgeMs(options)
       const body = this.encodeBodies(request, targets)
       const metadata = encodeCallMetadata(options)
-      const fields = { ...kind, body, targets, timeoutMs, hedgeMs, metadata }
-      // Always define `trace`, so that V8 sees one object shape. Two shapes slow down every call.
-      const spec = { ...fields, trace: undefined }
+      // Define the fields that are set later too, so that V8 sees only one object shape.
+      const spec: Spec = {
+        name,
+        method,
+        call,
+        signed,
+        readOnly,
+        body,
+        targets,
+        timeoutMs,
+        hedgeMs,
+        metadata,
+        decode: this.decode,
+        policy: FIRST,
+        trace: undefined,
+        done: undefined
+      }
       return observe === undefined ? spec : { ...spec, ...toOutcomeHooks(observe) }
     } catch (error) {
       if (!(error instanceof InvalidCallError)) throw error

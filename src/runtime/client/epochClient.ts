@@ -149,7 +149,8 @@ export class EpochClient {
   }
 
   get isFullyConnected(): boolean {
-    return [...this.channels.values()].every(({ isOpen }) => isOpen)
+    for (const { isOpen } of this.channels.values()) if (!isOpen) return false
+    return true
   }
 
   tick(): void {

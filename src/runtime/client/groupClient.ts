@@ -193,10 +193,9 @@ export class GroupClient implements CallPort {
    * not for pending calls, which have their own timers.
    */
   private get isIdle(): boolean {
-    const [firstEpoch, secondEpoch] = this.live.values()
     return (
-      secondEpoch === undefined &&
-      firstEpoch?.isFullyConnected === true &&
+      this.live.size === 1 &&
+      this.live.get(this.epochs.newest.number)?.isFullyConnected === true &&
       this.deps.transport.openUnaryChannel === undefined
     )
   }
