@@ -320,8 +320,9 @@ const checkCapacity = (
   if (!sessions.reclaim(body.length))
     return `node memory quota exceeded: ${sessions.bytes} bytes of requests and replies`
   if (method.call !== "multiparty") {
+    if (state.effects.canRun(caller)) return undefined
     const limit = `limit: ${limits.handlerRunsMax}, shared among clients`
-    return state.effects.canRun(caller) ? undefined : `too many running handlers (${limit})`
+    return `too many running handlers (${limit})`
   }
   if (logFull) return "write-ahead log is full"
   return sent.deletableBytes >= limits.sentLogBytesMax

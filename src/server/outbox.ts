@@ -36,7 +36,7 @@ export class Outbox {
   private readonly ignoreReasons = new Set<string>()
   private token = 0
   private entries: Array<WalEntry> = []
-  private outputs: Array<Output> = []
+  private outputs: Array<Output> | undefined
 
   log(entry: WalEntry): void {
     this.logged = true
@@ -44,18 +44,19 @@ export class Outbox {
   }
 
   emit(output: Output): void {
-    this.outputs.push(output)
+    // Most steps have one output, and pushing onto an empty array would allocate room for 17.
+    if (this.outputs === undefined) this.outputs = [output]
+    else this.outputs.push(output)
   }
 
   send(peer: { readonly node: NodeId }, message: PeerMessage): void {
-    this.outputs.push({ kind: "send", to: peer.node, message })
+    this.emit({ kind: "send", to: peer.node, message })
   }
 
   /** Removes and returns the step's outputs, preceded by a `store` output if it logged entries. */
   takeOutputs(): ReadonlyArray<Output> {
-    const { entries, outputs } = this
-    if (entries.length === 0 && outputs.length === 0) return NO_OUTPUTS
-    this.outputs = []
+    const { entries, outputs = NO_OUTPUTS } = this
+    this.outputs = undefined
     if (entries.length === 0) return outputs
     this.entries = []
     return [{ kind: "store", record: { entries } }, ...outputs]

@@ -113,8 +113,9 @@ class Plan {
   }
 
   execute(outbox: Outbox): void {
-    for (const all of [this.messages, this.actions, this.votes])
-      for (const action of all) if (!outbox.halted) action()
+    for (const action of this.messages) if (!outbox.halted) action()
+    for (const action of this.actions) if (!outbox.halted) action()
+    for (const action of this.votes) if (!outbox.halted) action()
   }
 }
 
