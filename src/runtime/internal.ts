@@ -5,6 +5,8 @@
  * `Batches` and `Replication` are also public, in `quorate/consensus`. That entry point imports the
  * protocols, however, so a protocol that imported from it would create an import cycle.
  */
+
+export { encodeAscii } from "../base/bytes.ts"
 export { formatCount } from "../base/formatCount.ts"
 export { RankSet } from "../base/rankSet.ts"
 export { satisfiesRule, toBlockingRule } from "../quorum/quorumRule.ts"

@@ -1,5 +1,6 @@
 /** Builds and validates the key-value store's commands. */
 import type { MessageInitShape } from "@bufbuild/protobuf"
+import { encodeAscii } from "#internal/runtime"
 import type {
   Command,
   CommandSchema,
@@ -21,12 +22,15 @@ export type OperationInit = NonNullable<MessageInitShape<typeof OperationSchema>
 export type Data = string | Uint8Array
 
 const encoder = new TextEncoder()
+/** Such strings fit on V8's heap, whereas `TextEncoder` allocates a buffer for every result. */
+const SHORT_ASCII = /^[ -~]{0,64}$/
 /**
  * Encodes a string as UTF-8, for example for the bounds of a range. Bytes are returned unchanged.
  * @throws TypeError if a string contains a lone surrogate, which UTF-8 cannot encode
  */
 export const toBytes = (data: Data): Uint8Array => {
   if (typeof data !== "string") return data
+  if (SHORT_ASCII.test(data)) return encodeAscii(data)
   if (data.isWellFormed()) return encoder.encode(data)
   throw new TypeError(
     `invalid string ${JSON.stringify(data)}: it contains a lone surrogate; pass bytes instead`

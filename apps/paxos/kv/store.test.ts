@@ -12,6 +12,7 @@ import {
   put,
   putWithTtl,
   renew,
+  toBytes,
   toLatin1,
   validateCommand
 } from "../../../apps/paxos/kv/commands.ts"
@@ -320,4 +321,9 @@ describe("validateCommand", () => {
     const branches = { operations: put("a", "b").operations, otherwise: del("a").operations }
     expect(validateCommand(create(CommandSchema, branches))).toBeUndefined()
   })
+})
+
+it("toBytes encodes short, long and non-ASCII strings as UTF-8", () => {
+  for (const text of ["", "key ~", "a\n", "a\né", "\u0080", "€🎉", "a".repeat(65)])
+    expect(toBytes(text)).toEqual(new TextEncoder().encode(text))
 })
