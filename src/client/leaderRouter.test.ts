@@ -42,6 +42,18 @@ describe("leader routing", () => {
     expect(complete(probed(FOLLOWER_GAIN_MS), 2)).toEqual([1, 2])
   })
 
+  it("adds a follower only after a prompt leader has been late for two probes in a row", () => {
+    const client = probed()
+    for (const recipients of [[2], [1, 2]]) {
+      client.pass(PROBE_AFTER.ms)
+      const [follower, leader] = submit(client)
+      reply(client, follower!, 2)
+      client.pass(FOLLOWER_GAIN_MS)
+      reply(client, leader!, 2)
+      expect(complete(client, 2)).toEqual(recipients)
+    }
+  })
+
   it("finds a distant leader while a follower completes concurrent calls", () => {
     const client = new TestClient().up(...EVERYONE)
     const calls = [submit(client), submit(client)]

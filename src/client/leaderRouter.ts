@@ -38,6 +38,8 @@ class Route {
   leader = -1
   /** The leader, and possibly one follower. */
   ranks: RankSet | undefined
+  /** The leader's rank if no follower replied much earlier to the last probe, and otherwise -1. */
+  promptLeader = -1
   latencyMs = Number.POSITIVE_INFINITY
   /** The first reply to a probe for which the leader's reply is outstanding. */
   probe: (Pick<Reply, "session" | "index"> & { rank: number; atMs: number }) | undefined
@@ -117,7 +119,10 @@ export class LeaderRouter {
       route.probe = undefined
       route.leader = leader
       route.ranks = RankSet.of(this.system.size, [leader])
-      if (nowMs >= probe.atMs + FOLLOWER_GAIN_MS) route.ranks.add(probe.rank)
+      const isLate = nowMs >= probe.atMs + FOLLOWER_GAIN_MS
+      // A distant leader is late every time, whereas a busy leader is late only occasionally.
+      if (isLate && route.promptLeader !== leader) route.ranks.add(probe.rank)
+      route.promptLeader = isLate ? -1 : leader
     }
   }
 
