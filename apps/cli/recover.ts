@@ -9,17 +9,18 @@
  *
  * See docs/decisions/0038-recovery.md.
  */
+
 import * as fs from "node:fs"
 import { basename, dirname, join, resolve } from "node:path"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import { concatBytes, toHex } from "../../src/base/bytes.ts"
 import type { Disk } from "../../src/base/ports.ts"
+import { sha256 } from "../../src/base/sha256.ts"
 import { computeStateDigest, read } from "../../src/platform-node/Backup.ts"
 import { openDirectory } from "../../src/platform-node/files/fileDisk.ts"
 import { readJson } from "../../src/platform-node/files/readText.ts"
 import { formatSystemError, getSystemErrorHint } from "../../src/platform-node/files/systemError.ts"
-import { nodeSha256 } from "../../src/platform-node/keys/nodeCrypto.ts"
 import { buildRecoveryWal, buildRestoreWal } from "../../src/replica/recovery.ts"
 import { encodeMetadataFile, readMetadataFile } from "../../src/replica/wal/metadataFile.ts"
 import { formatCause, GroupConfigError, StorageError } from "../../src/runtime/group/errors.ts"
@@ -240,7 +241,7 @@ const restoreBackup = (
   const epoch = Math.max(before.number, parseLastEndedEpoch([backup.state])) + 1
   const plan = toEpochPlan(parseGroupOrThrow({ ...group, epoch }))
   // The recovery's name is derived from the inputs, so that every member computes the same name.
-  const recoveryName = nodeSha256(concatBytes(computeStateDigest(backup.state), digest)).subarray(
+  const recoveryName = sha256(concatBytes(computeStateDigest(backup.state), digest)).subarray(
     0,
     NAME_BYTES
   )

@@ -10,7 +10,6 @@ import type { NodeId } from "../base/NodeId.ts"
 import type { Clock } from "../base/ports.ts"
 import type { Policy } from "../quorum/Policy.ts"
 import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
-import type { Sha256 } from "../state/blob.ts"
 import type { LaneKey } from "../wire/messages/laneKey.ts"
 import type {
   CallKind,
@@ -29,8 +28,6 @@ export interface CallPorts {
    * `CallTable.linkUp` reports a new link.
    */
   readonly send: (node: NodeId, message: ClientMessage) => boolean
-  /** @defaultValue a pure JavaScript implementation */
-  readonly sha256?: Sha256 | undefined
   /** Returns a random integer from 0 to `below` - 1. */
   readonly random: (below: number) => number
   /**

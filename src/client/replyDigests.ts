@@ -10,7 +10,6 @@
 
 import { bytesEqual } from "../base/bytes.ts"
 import { sha256 } from "../base/sha256.ts"
-import type { Sha256 } from "../state/blob.ts"
 import type { Reply } from "../wire/messages/message.ts"
 
 interface FullReply {
@@ -28,11 +27,6 @@ export class DigestMatcher {
   /** The digests that match no full reply yet, by slot. Their targets are still pending. */
   readonly waiting = new Map<number, Reply>()
   private readonly fullReplies = new Map<number, FullReply>()
-  private readonly hash: Sha256
-
-  constructor(hash: Sha256 = sha256) {
-    this.hash = hash
-  }
 
   /** Adds a reply, and returns the replies that can now be counted, each with its full body. */
   match(slot: number, reply: Reply): ReadonlyArray<TargetReply> {
@@ -57,7 +51,7 @@ export class DigestMatcher {
   }
 
   private matchesDigest(fullReply: FullReply, digest: Uint8Array): boolean {
-    fullReply.digest ??= this.hash(fullReply.body)
+    fullReply.digest ??= sha256(fullReply.body)
     return bytesEqual(fullReply.digest, digest)
   }
 }

@@ -179,7 +179,7 @@ export class RequestSender {
       if (!this.up[rank] || this.cooldownEndsMs[rank]! > nowMs || call.states[slot] !== WAITING)
         continue
       call.designated = nodes[slot]
-      call.digests = new DigestMatcher(this.ports.sha256)
+      call.digests = new DigestMatcher()
       return
     }
   }

@@ -24,7 +24,6 @@ import type { SavedState } from "../replica/recovery.ts"
 import { makeBlob } from "../state/blob.ts"
 import { syncDirectory } from "./files/fileDisk.ts"
 import { getSystemErrorCode } from "./files/systemError.ts"
-import { nodeSha256 } from "./keys/nodeCrypto.ts"
 
 export type { SavedState } from "../replica/recovery.ts"
 
@@ -36,7 +35,7 @@ interface WithState {
 
 /** Returns the digest by which members identify a snapshot. */
 export const computeStateDigest = (state: Uint8Array): Uint8Array =>
-  makeBlob(state, LIMITS.fetchChunkBytes, nodeSha256).digest
+  makeBlob(state, LIMITS.fetchChunkBytes).digest
 
 const STANDARD_OUTPUT = 1
 

@@ -72,7 +72,6 @@ import { forceHttp2 } from "./http2/tcpLinks.ts"
 import { isTlsAddress } from "./http2/tls.ts"
 import { openUnaryChannel } from "./http2/unaryClient.ts"
 import { getSharePath, readKeyShares } from "./keys/keyShares.ts"
-import { nodeSha256 } from "./keys/nodeCrypto.ts"
 import { CLIENT_KEY_FILE } from "./keys/nodeKeys.ts"
 
 export type { Announcement } from "../link/addressBook.ts"
@@ -620,7 +619,6 @@ const makeMember = Effect.fnUntraced(function* (
     init,
     onHalt: exitOnHalt,
     verifier: ports.verifier,
-    sha256: nodeSha256,
     ...listen,
     development: process.env["NODE_ENV"] === "development",
     signer,

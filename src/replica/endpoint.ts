@@ -556,7 +556,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
   private toDigestReply(reply: Reply): Reply {
     const { code, node, body } = reply
     if (code !== undefined || node === undefined) return reply
-    const digest = this.digests.get(body) ?? (this.options.sha256 ?? sha256)(body)
+    const digest = this.digests.get(body) ?? sha256(body)
     this.digests.set(body, digest)
     return { ...reply, body: digest }
   }

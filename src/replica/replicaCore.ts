@@ -185,7 +185,7 @@ export class ReplicaCore {
 
   /** @throws ProtocolDefinitionError */
   constructor(options: ReplicaCoreOptions) {
-    const { keyring, limits, ports, self, sha256 } = options
+    const { keyring, limits, ports, self } = options
     this.limits = limits
     this.wal = options.wal
     this.ports = ports
@@ -209,7 +209,6 @@ export class ReplicaCore {
       limits,
       clock,
       request: requestRange,
-      sha256,
       deliver
     })
     this.penalties = new Penalties({

@@ -19,7 +19,6 @@ import type { NodeId } from "../base/NodeId.ts"
 import { sha256 } from "../base/sha256.ts"
 import { type MemberKeys, makeMemberKeys } from "../quorum/memberKeys.ts"
 import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
-import type { Sha256 } from "../state/blob.ts"
 import { EpochProgress, isKnownStopSign } from "../wire/messages/epochState.ts"
 import { encodeLane, isStopSignSession, type LaneKey } from "../wire/messages/laneKey.ts"
 import type { InstanceRef, MethodId, PhaseMessage, Request } from "../wire/messages/message.ts"
@@ -66,8 +65,6 @@ import { scheduleSend, trackVote, VoteTree } from "./voteTree.ts"
 
 export interface EngineOptions extends RegistryOptions {
   readonly isEffect: IsEffect
-  /** The hash function for snapshot digests. Defaults to the built-in implementation. */
-  readonly sha256?: Sha256 | undefined
   /** The epoch number. Defaults to 1. Later epochs start in the `announced` state. */
   readonly epoch?: number
   /** Returns the secret seed for handlers' random numbers. It is called once, on first use. */
@@ -183,7 +180,7 @@ export class EngineState {
       }
     })
     this.lanes = this.handlers.lanes
-    this.machines = StateMachineRunner.createAll(this, this.handlers, options.sha256)
+    this.machines = StateMachineRunner.createAll(this, this.handlers)
     this.peers = system.members
       .filter((node) => node !== self)
       .map((node) => new PeerProgress(node, system.rank(node), limits))

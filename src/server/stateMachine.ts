@@ -23,7 +23,7 @@ import type { Limits } from "../base/limits.ts"
 import { RingMap } from "../base/ringMap.ts"
 import { runToEnd } from "../base/runToEnd.ts"
 import type { MemberKeys } from "../quorum/memberKeys.ts"
-import { ManifestBuilder, type Sha256 } from "../state/blob.ts"
+import { ManifestBuilder } from "../state/blob.ts"
 import { cloneState } from "../state/clone.ts"
 import { captureState, decodeSteps, packPages } from "../state/stateCodec.ts"
 import { getTables, isMadeOfTables, recordChanges, type Table } from "../state/Table.ts"
@@ -132,18 +132,12 @@ export class StateMachineRunner {
   /** The snapshot that is being encoded incrementally for lagging members. */
   private preparing: { readonly snapshot: Snapshot; askedMs: number; isGiven: boolean } | undefined
 
-  constructor(
-    node: RunnerDeps,
-    protocol: Protocol,
-    lane: ProtocolLane,
-    spec: StateMachineSpec,
-    sha256: Sha256 | undefined
-  ) {
+  constructor(node: RunnerDeps, protocol: Protocol, lane: ProtocolLane, spec: StateMachineSpec) {
     this.node = node
     this.protocol = protocol
     this.lane = lane
     this.spec = spec
-    this.manifestBuilder = new ManifestBuilder(node.limits.fetchChunkBytes, sha256)
+    this.manifestBuilder = new ManifestBuilder(node.limits.fetchChunkBytes)
     this.digests = new StateHasher(this.manifestBuilder.hash)
     this.state = spec.initial()
     this.tables = getTables(this.state)
@@ -151,15 +145,14 @@ export class StateMachineRunner {
 
   static createAll(
     node: RunnerDeps,
-    { protocols, lanes }: Registry,
-    sha256: Sha256 | undefined
+    { protocols, lanes }: Registry
   ): Map<MethodId, StateMachineRunner> {
     const all = new Map<MethodId, StateMachineRunner>()
     for (const protocol of protocols.values()) {
       const lane = lanes.get(protocol.lane ?? "")
       const spec = protocol.spec.stateful?.stateMachine
       if (spec !== undefined && lane !== undefined)
-        all.set(protocol.id, new StateMachineRunner(node, protocol, lane, spec, sha256))
+        all.set(protocol.id, new StateMachineRunner(node, protocol, lane, spec))
     }
     return all
   }

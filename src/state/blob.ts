@@ -15,9 +15,7 @@ import { encodeAscii } from "../base/bytes.ts"
 import { runToEnd } from "../base/runToEnd.ts"
 import { sha256 } from "../base/sha256.ts"
 
-/**
- * Computes a SHA-256 digest. A native implementation is faster than the default, {@link sha256}.
- */
+/** Computes a SHA-256 digest. Tests replace {@link sha256} to count the bytes that are hashed. */
 export type Sha256 = (bytes: Uint8Array) => Uint8Array
 
 export const DIGEST_BYTES = 32

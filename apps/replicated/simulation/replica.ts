@@ -8,7 +8,6 @@
 
 import { getErrorMessage } from "../../../src/base/errorMessage.ts"
 import type { Crypto } from "../../../src/base/ports.ts"
-import { nodeSha256 } from "../../../src/platform-node/keys/nodeCrypto.ts"
 import type { SimKeys } from "../../../src/testing/simulator/network/simKeys.ts"
 import { UNEXPECTED_ERROR } from "../errors.ts"
 import { formatEntry, type ServiceLogger } from "../log.ts"
@@ -188,7 +187,6 @@ export class SimReplica {
       makeTransport: () => ({
         ...network.transport(endpoint),
         crypto,
-        sha256: nodeSha256,
         makeKey: () => keys.signer(`client ${process.random.below(2 ** 32)}`)
       }),
       controlPlane: () => network.controlPlane(endpoint),

@@ -41,7 +41,7 @@ import type {
 } from "../../runtime/transport/Transport.ts"
 import { NODE_TASKS } from "../../runtime/transport/turn.ts"
 import { getListenHint } from "../files/systemError.ts"
-import { nodeCrypto, nodeSha256 } from "../keys/nodeCrypto.ts"
+import { nodeCrypto } from "../keys/nodeCrypto.ts"
 import { makeSigner } from "../keys/nodeKeys.ts"
 import type { AnonymousServer, HttpRequest, HttpResponse } from "./anonymousRoutes.ts"
 import { ClientSessions } from "./clientSessions.ts"
@@ -111,7 +111,6 @@ export const makeConnectTransport = (
       }),
     openFetchChannel: (address, limits) => openFetchChannel(address, limits, options.dial),
     makeKey: makeSigner,
-    sha256: nodeSha256,
     crypto: nodeCrypto,
     tasks: NODE_TASKS
   }

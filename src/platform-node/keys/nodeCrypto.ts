@@ -5,7 +5,6 @@
 import {
   createCipheriv,
   createDecipheriv,
-  createHash,
   createHmac,
   createPublicKey,
   createSecretKey,
@@ -15,7 +14,6 @@ import {
   randomFillSync
 } from "node:crypto"
 import type { Cipher, Crypto, KeyExchange } from "../../base/ports.ts"
-import type { Sha256 } from "../../state/blob.ts"
 import { exportRawKey, verify } from "./nodeKeys.ts"
 
 const GCM = "aes-256-gcm"
@@ -29,8 +27,6 @@ export const nodeCrypto: Crypto = {
   cipher: (key) => makeCipher(createSecretKey(key)),
   verifySync: verify
 }
-
-export const nodeSha256: Sha256 = (bytes) => copyBytes(createHash("sha256").update(bytes).digest())
 
 const makeKeyExchange = ({
   privateKey,

@@ -13,7 +13,8 @@ import { bytesEqual } from "../../base/bytes.ts"
 import type { Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { RateLimiter } from "../../base/rateLimiter.ts"
-import { getManifestBytesMax, type Sha256 } from "../../state/blob.ts"
+import { sha256 } from "../../base/sha256.ts"
+import { getManifestBytesMax } from "../../state/blob.ts"
 import { type FetchRange, getRangeBytesMax, makeFetchLimiter, type RangeReply } from "./offers.ts"
 import { type BlobParts, PartialBlob, type Source, type Span } from "./partialBlob.ts"
 
@@ -36,7 +37,6 @@ export interface FetchPorts {
   readonly request: (ask: PeerFetch) => void
   /** Called once per fetch, with either the verified blob or an error message. */
   readonly onEnd: (key: string, digest: Uint8Array, result: Uint8Array | string) => void
-  readonly sha256: Sha256
 }
 
 /** The number of consecutive timeouts after which a source is dropped. */
@@ -164,7 +164,7 @@ export class Downloader {
     switch (result.kind) {
       case "ok": {
         if (span === undefined && this.acceptManifest(blob, result.bytes, nowMs)) return true
-        if (span !== undefined && blob.accept(span, result.bytes, this.ports.sha256)) {
+        if (span !== undefined && blob.accept(span, result.bytes)) {
           this.counters.chunks += span.end - span.first
           for (const [id, hedged] of this.pending) if (hedged.span === span) this.forget(id, hedged)
           return true
@@ -189,7 +189,7 @@ export class Downloader {
 
   private acceptManifest(blob: PartialBlob, manifest: Uint8Array, nowMs: number): boolean {
     if (blob.parts !== undefined) return bytesEqual(blob.parts.manifest, manifest)
-    if (!bytesEqual(this.ports.sha256(manifest), blob.digest)) return false
+    if (!bytesEqual(sha256(manifest), blob.digest)) return false
     if (blob.begin(manifest, this.limits.fetchRangeBytes)) {
       this.counters.reused += blob.reused
       return true

@@ -2,7 +2,8 @@
 
 import { bytesEqual, toHex } from "../../base/bytes.ts"
 import type { NodeId } from "../../base/NodeId.ts"
-import { getChunkDigest, parseChunkEnds, type Sha256 } from "../../state/blob.ts"
+import { sha256 } from "../../base/sha256.ts"
+import { getChunkDigest, parseChunkEnds } from "../../state/blob.ts"
 
 /** A peer that offers the blob. */
 export interface Source {
@@ -100,13 +101,13 @@ export class PartialBlob {
   }
 
   /** Verifies and stores a span. Returns false if the bytes do not match the manifest. */
-  accept(span: Span, bytes: Uint8Array, hash: Sha256): boolean {
+  accept(span: Span, bytes: Uint8Array): boolean {
     const parts = this.parts!
     const { offset, length } = this.toByteRange(span)
     if (bytes.length !== length) return false
     for (let chunk = span.first; chunk < span.end; chunk++) {
       const part = bytes.subarray(getChunkStart(parts, chunk) - offset, parts.ends[chunk]! - offset)
-      if (!bytesEqual(hash(part), getChunkDigest(parts.manifest, chunk))) return false
+      if (!bytesEqual(sha256(part), getChunkDigest(parts.manifest, chunk))) return false
     }
     this.put(span, bytes)
     return true

@@ -17,7 +17,6 @@ const make = (request?: (ask: PeerFetch) => void) => {
     limits: LIMITS,
     clock: { nowMs: () => time.atMs },
     request,
-    sha256: undefined,
     deliver: (input) => inputs.push(input)
   })
   return { fetches: transfer, inputs, time }

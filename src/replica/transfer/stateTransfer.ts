@@ -10,10 +10,9 @@
 import type { Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Clock } from "../../base/ports.ts"
-import { sha256 } from "../../base/sha256.ts"
 import type { Input } from "../../server/types/input.ts"
 import type { Output } from "../../server/types/output.ts"
-import type { Blob, Sha256 } from "../../state/blob.ts"
+import type { Blob } from "../../state/blob.ts"
 import type { MethodId } from "../../wire/messages/message.ts"
 import { Downloader, type FetchResult, type PeerFetch } from "./download.ts"
 import { type FetchRange, Offers, type RangeReply } from "./offers.ts"
@@ -26,8 +25,6 @@ export interface StateTransferOptions {
   readonly clock: Clock
   /** Sends a request to a peer. It is `undefined` if this host cannot download snapshots. */
   readonly request: ((ask: PeerFetch) => void) | undefined
-  /** The hash function, or `undefined` to use the portable implementation. */
-  readonly sha256: Sha256 | undefined
   readonly deliver: (input: Input) => void
 }
 
@@ -46,8 +43,7 @@ export class StateTransfer {
     const ports = {
       request: (ask: PeerFetch): void => options.request?.(ask),
       onEnd: (key: string, digest: Uint8Array, result: Uint8Array | string): void =>
-        this.onFetchEnd(Number(key), digest, result),
-      sha256: options.sha256 ?? sha256
+        this.onFetchEnd(Number(key), digest, result)
     }
     this.downloader = new Downloader(limits, ports)
     this.prefetcher = new Prefetcher(limits, {

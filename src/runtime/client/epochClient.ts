@@ -89,7 +89,7 @@ export class EpochClient {
     this.deps = deps
     this.onReply = onReply
     this.onEnded = onEnded
-    const { transport, limits, clock, observers, publicKey, signer } = deps
+    const { limits, clock, observers, publicKey, signer } = deps
     const scope = { digest: group.digest, epoch: 0 }
     const members = group.system.size
     this.key = new ClientKey({ scope, publicKey, signer, random: randomBytes, members })
@@ -115,8 +115,7 @@ export class EpochClient {
         send: (node, message) => this.send(node, message),
         random: randomInt,
         wake: (atMs) => this.wake(atMs),
-        watch: this.observed.observers,
-        sha256: transport.sha256
+        watch: this.observed.observers
       }
     })
     this.unobserve = this.observed.begin(this.core)

@@ -3,7 +3,6 @@ import type { Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Disk, Signer, Verifier } from "../../base/ports.ts"
 import type { ReplicaCore, ReplicaCoreOptions } from "../../replica/replicaCore.ts"
-import type { Sha256 } from "../../state/blob.ts"
 import type { ReplicaError } from "../group/errors.ts"
 import type { PenaltyConfig } from "./penaltyOptions.ts"
 import type { Reconfigurator } from "./Reconfigurator.ts"
@@ -77,12 +76,6 @@ export class Member extends Context.Service<
     readonly keyShares?: ReadonlyMap<string, Uint8Array> | undefined
     /** Rate limiting and peer banning for members that send too much or violate the protocol. */
     readonly penalties?: PenaltyConfig | undefined
-    /**
-     * The SHA-256 implementation.
-     *
-     * @defaultValue a JavaScript implementation, which is much slower than that of Node.js
-     */
-    readonly sha256?: Sha256
     /**
      * Detects impure handlers by running phase handlers twice and freezing messages.
      * `NodeGroup.layerMember` enables it if `NODE_ENV` is `"development"`.

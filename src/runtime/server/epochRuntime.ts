@@ -309,7 +309,6 @@ export class EpochRuntime {
         observers,
         limits,
         transport,
-        sha256: member.sha256,
         wal: this.log,
         keyring,
         makeCore,

@@ -27,7 +27,6 @@ import type {
 } from "../../base/ports.ts"
 import type { FetchResult } from "../../replica/transfer/download.ts"
 import type { FetchRange, RangeReply } from "../../replica/transfer/offers.ts"
-import type { Sha256 } from "../../state/blob.ts"
 import type { Hello } from "../../wire/channelHello.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import type { LaneKey } from "../../wire/messages/laneKey.ts"
@@ -285,12 +284,6 @@ export class Transport extends Context.Service<
     readonly openFetchChannel: (address: string, limits: Limits, key?: Uint8Array) => FetchChannel
     /** Generates an Ed25519 key for a client. If absent, clients cannot sign requests. */
     readonly makeKey?: () => Signer
-    /**
-     * The SHA-256 implementation for reply digests.
-     *
-     * @defaultValue a JavaScript implementation
-     */
-    readonly sha256?: Sha256
     /** The cryptographic primitives for encrypted links. If absent, only plaintext links work. */
     readonly crypto?: Crypto
     /**

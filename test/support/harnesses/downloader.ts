@@ -3,7 +3,6 @@
 import { LIMITS } from "../../../src/base/limits.ts"
 import type { NodeId } from "../../../src/base/NodeId.ts"
 import { Prng } from "../../../src/base/prng.ts"
-import { sha256 } from "../../../src/base/sha256.ts"
 import {
   Downloader,
   type FetchResult,
@@ -73,7 +72,7 @@ export class FetchHarness {
     const onEnd = (key: string, _: Uint8Array, result: Uint8Array | string): void => {
       this.ended.push([key, result])
     }
-    this.core = new Downloader(this.limits, { request: (a) => this.ask(a), onEnd, sha256 })
+    this.core = new Downloader(this.limits, { request: (a) => this.ask(a), onEnd })
   }
 
   /** Creates one peer that offers the blob per behavior, with IDs starting at `first`. */

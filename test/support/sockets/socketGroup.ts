@@ -19,7 +19,6 @@
 import { readFileSync } from "node:fs"
 import { Effect, Exit, Layer, Scope } from "effect"
 import type { NodeId } from "../../../src/base/NodeId.ts"
-import { nodeSha256 } from "../../../src/platform-node/keys/nodeCrypto.ts"
 import { nodeVerifier, parseSigner } from "../../../src/platform-node/keys/nodeKeys.ts"
 import * as NodeGroup from "../../../src/platform-node/NodeGroup.ts"
 import { STOPPING } from "../../../src/replica/endpoint.ts"
@@ -152,7 +151,7 @@ export class SocketGroup extends GroupFiles {
     const onHalt = (failure: Error): never => {
       throw failure
     }
-    const defaults = { disk: this.disks.get(id), init, sha256: nodeSha256, onStart, onHalt }
+    const defaults = { disk: this.disks.get(id), init, onStart, onHalt }
     const printed: Array<string> = []
     // The node gets its own host, because only a host that is created here can have other limits.
     const host = Layer.effect(
