@@ -8,6 +8,7 @@
  * docs/reference/wire-protocol.md contains test vectors.
  */
 
+import { Slab } from "../base/buffers.ts"
 import { bytesEqual, concatBytes, encodeAscii, toBigEndian, writeBigEndian } from "../base/bytes.ts"
 import { isSmallOrder } from "../base/ed25519.ts"
 import type { NodeId } from "../base/NodeId.ts"
@@ -112,30 +113,15 @@ export const encodeThresholdPreimage = (
     encodeSignedFields({ ...message, author: 0 })
   )
 
-const SLAB_BYTES = 16_384
-let slab = new Uint8Array(0)
-let slabOffset = 0
-
-/**
- * Carves a short-lived array out of a slab, because a dedicated buffer costs more than hashing a
- * small request. The slab is separate from the writer's, whose long-lived arrays would pin it.
- */
-const allocatePreimage = (length: number): Uint8Array => {
-  if (length > SLAB_BYTES / 4) return new Uint8Array(length)
-  if (slabOffset + length > slab.length) {
-    slab = new Uint8Array(SLAB_BYTES)
-    slabOffset = 0
-  }
-  slabOffset += length
-  return slab.subarray(slabOffset - length, slabOffset)
-}
+/** A dedicated buffer would cost more than hashing a small request. */
+const preimageSlab = new Slab()
 
 /** The result may be a view of a larger buffer, so copy it before you retain it. */
 export const encodeRequestPreimage = (
   { digest, epoch }: SigningScope,
   { session, index, method, body }: Pick<Request, "session" | "index" | "method" | "body">
 ): Uint8Array => {
-  const bytes = allocatePreimage(
+  const bytes = preimageSlab.allocate(
     REQUEST.length + digest.length + 8 + session.length + 8 + 4 + body.length
   )
   bytes.set(REQUEST)
