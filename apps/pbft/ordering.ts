@@ -19,6 +19,7 @@ import { Batches, Replication } from "#internal/runtime"
 import { type Batch, Pbft, type Proposal as PrePrepare } from "../../gen/pbft/v1/pbft_quorate.ts"
 import { getLastProvableSlot, getWatermarks } from "./checkpoints.ts"
 import {
+  cacheBatch,
   getBatch,
   getBatchKey,
   getPrimary,
@@ -229,8 +230,8 @@ export const prePrepare = <Op extends DescMessage>(
       if (getNewViewDigest(state, slot) !== undefined) return prepareOnce()
       if (!isCurrentBatch(batch, context)) return []
       if (getUnknownRequests(batch, context).length > 0) return wait
-      // Decode the stored copy, whose commands the later phases reuse.
-      const { commands } = decodeCached(getBatch(state, vote) ?? batch)
+      cacheBatch(state, slot, batch)
+      const { commands } = decodeCached(batch)
       const positions = commands.flatMap((command, position) =>
         Batches.isValid(stateMachine, [command]) ? [] : [position]
       )

@@ -185,6 +185,12 @@ export const getBatch = (state: ReadOnly<State>, id: BatchId): Batch | undefined
   return unpacked.get(bytes)
 }
 
+/** Lets {@link getBatch} return a pre-prepare's batch instead of decoding the stored copy. */
+export const cacheBatch = (state: ReadOnly<State>, slot: number, batch: Batch): void => {
+  const bytes = state.batches.get(getBatchKey({ slot, digest: packBatch(batch).digest }))?.bytes
+  if (bytes !== undefined) unpacked.set(bytes, batch)
+}
+
 /** Frees the decoded form of a committed batch. Its bytes remain until the next checkpoint. */
 export const releaseBatch = (state: ReadOnly<State>, id: BatchId): void => {
   const bytes = state.batches.get(getBatchKey(id))?.bytes
