@@ -34,6 +34,7 @@ export class DigestMatcher {
     if (reply.node === undefined) {
       const fullReply = { body: reply.body }
       this.fullReplies.set(slot, fullReply)
+      if (this.waiting.size === 0) return [[slot, reply]]
       const matched = [...this.waiting].filter(([, { body }]) =>
         this.matchesDigest(fullReply, body)
       )
