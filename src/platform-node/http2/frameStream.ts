@@ -117,7 +117,7 @@ export class FrameStream implements Connection {
 
   /**
    * Takes the chunks that a flowing stream would emit at once. `Readable` would otherwise schedule
-   * a task after each chunk, only to ask a source that never stopped reading to start again. A
+   * a task after each chunk, only to ask a source that never stopped reading to resume. A
    * paused source does need that request, so the shortcut ends with the first pause.
    */
   private readDirectly(): void {
