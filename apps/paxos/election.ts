@@ -92,6 +92,22 @@ export const onLagging: When<{ readonly lane: string }> = (context) => {
   return [update.progress(progress), setTimer("tick", 0)]
 }
 
+/**
+ * Discards the slots that a snapshot covers. The proposals that this node accepted in those slots
+ * may differ from the chosen values, so they must not be served to peers.
+ *
+ * A snapshot is not evidence of a live leader. Unless later slots follow it, the node grants
+ * pre-votes immediately and starts its own pre-vote at the next tick.
+ */
+export const onSnapshotInstalled: When<{ readonly index: number }> = (context) => {
+  const { index, self, system, persist, update, setLowWatermark } = context
+  return [
+    persist.lowWatermark(index + 1),
+    setLowWatermark("slots", index + 1),
+    update.progress({ applied: index, stalledTicks: getElectionTicks(self, system) - 1 })
+  ]
+}
+
 /** Checks for progress. If there is none, proposes a no-op or starts a pre-vote when one is due. */
 export const tick: When = (context) => {
   const { state, self, system, update, forward, setTimer, clock, wait } = context
@@ -140,6 +156,17 @@ const startPreVote = (
     update.pendingPreVote(number),
     forward.preVote({ number, slot, promised: state.promised, isTransfer })
   ]
+}
+
+/**
+ * Requests the missing slots from a candidate that is ahead of this node. The candidate may need
+ * this node for its quorum, and this node may be waiting for a snapshot from the failed leader. The
+ * request leaves `pendingPreVote` unchanged, so its reply cannot start a competing ballot.
+ */
+export const catchUp: When = ({ state, lanes, persist, forward }) => {
+  const number = state.lastPreVote + 1
+  const request = { number, slot: lanes.slots.applied + 1, promised: state.promised }
+  return [persist.lastPreVote(number), forward.preVote(request, { to: state.catchUpSource })]
 }
 
 /**
@@ -220,7 +247,7 @@ export const preVote: On<"preVote"> = {
   round: (m) => m.number,
   each: (context) => {
     const { message, author, state, self, system, clock, recentSnapshot } = context
-    const { offer, persist, forward, setTimer, ignore } = context
+    const { offer, persist, update, forward, setTimer, ignore } = context
     const { slots } = context.lanes
     const { number } = message
     const toCandidate = { to: author }
@@ -252,7 +279,9 @@ export const preVote: On<"preVote"> = {
       ]
     }
     const granted = hasLeaderTimedOut(state, system) && !isFollowing(state, clock.uptimeMs)
+    const isBehind = !message.isTransfer && message.slot > slots.applied + 1
     return [
+      ...(isBehind ? [update.catchUpSource(author), setTimer("catchUp", 0)] : []),
       ...missing.map((proposal) => forward.chosen(proposal, toCandidate)),
       forward.preVoteReply({ ...reply, granted }, toCandidate)
     ]

@@ -93,13 +93,3 @@ export const compactSlots: When = ({
   if (from === lowWatermark) return wait
   return [persist.lowWatermark(from), setLowWatermark("slots", from)]
 }
-
-/**
- * Discards the slots that a snapshot covers. The proposals that this node accepted in those slots
- * may differ from the chosen values, so they must not be served to peers.
- */
-export const onSnapshotInstalled: When<{ readonly index: number }> = ({
-  index,
-  persist,
-  setLowWatermark
-}) => [persist.lowWatermark(index + 1), setLowWatermark("slots", index + 1)]

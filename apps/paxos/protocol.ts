@@ -11,9 +11,11 @@ import { Replication } from "#internal/runtime"
 import { Paxos, RecordSchema } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { checkpoint, dispute, onDigest } from "./divergence.ts"
 import {
+  catchUp,
   chosen,
   hasLeaderTimedOut,
   onLagging,
+  onSnapshotInstalled,
   onStart,
   preVote,
   preVoteReply,
@@ -25,7 +27,7 @@ import {
 import { announce, announceFields } from "./knownFields.ts"
 import { read } from "./lease.ts"
 import { accept, learn, prepare, promise, report } from "./paxos.ts"
-import { onSnapshotInstalled, onTurnEnd, submit } from "./proposing.ts"
+import { onTurnEnd, submit } from "./proposing.ts"
 import {
   evolve,
   getLastAccepted,
@@ -67,7 +69,7 @@ export const makePaxosParts = <State, Op extends DescMessage, Res extends DescMe
     },
     // A chosen slot is already durable on a quorum, so results need not wait for a local fsync.
     stateMachine: { ...Replication.toSpec(stateMachine), sendBeforeSync: true },
-    timers: { tick, requestTransfer, raiseBallot, dispute },
+    timers: { tick, catchUp, requestTransfer, raiseBallot, dispute },
     intersecting: [["elect", "accept"]],
     // Report no leader (0) once progress has stalled. A leader that has lost its quorum cannot
     // commit anything, but `getLeader` returns that leader until this node sees a higher ballot.

@@ -31,6 +31,8 @@ export interface Durable {
 export interface Volatile {
   /** The number of the pre-vote whose replies the node awaits, or 0 if there is none. */
   pendingPreVote: number
+  /** The last candidate whose pre-vote showed that this node is missing slots, or 0. */
+  catchUpSource: NodeId
   /** The last ballot for which the node has sent `Prepare` since it started. */
   preparing: number
   /** The highest-ballot proposal that acceptors have reported for each slot during phase 1. */
@@ -74,7 +76,7 @@ interface Declarations {
   readonly volatile: Volatile
   readonly record: typeof RecordSchema
   readonly lanes: "slots" | "ballots" | "preVotes" | "preVoteReplies" | "replicas"
-  readonly timers: "tick" | "requestTransfer" | "raiseBallot" | "dispute"
+  readonly timers: "tick" | "catchUp" | "requestTransfer" | "raiseBallot" | "dispute"
   readonly command: typeof CommandSchema
   readonly query: Replication.Query
 }
@@ -101,6 +103,7 @@ export const initialState = (): Durable => ({
 
 export const initialVolatile = (): Volatile => ({
   pendingPreVote: 0,
+  catchUpSource: 0,
   preparing: 0,
   reported: new Map(),
   leading: 0,

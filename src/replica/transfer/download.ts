@@ -46,6 +46,8 @@ const DOUBLINGS_MAX = 10
 const OVERDUE_FRACTION = 1 / 20
 /** The chunk list is small, so it is expected within this fraction of `fetchTimeoutMs`. */
 const MANIFEST_FRACTION = 1 / 5
+/** A fetch is first considered stuck after this fraction of `fetchTimeoutMs` without progress. */
+const STUCK_FRACTION = 1 / 10
 
 interface PendingRequest {
   readonly blob: PartialBlob
@@ -65,6 +67,8 @@ export class Downloader {
   private readonly pending = new Map<number, PendingRequest>()
   private readonly rate: RateLimiter
   private lastId = 0
+  /** The number of fetches that {@link failIfStuck} has ended since a fetch last completed. */
+  private stuckFetches = 0
 
   constructor(limits: Limits, ports: FetchPorts) {
     this.limits = limits
@@ -109,13 +113,17 @@ export class Downloader {
    * be fetched. Otherwise, unresponsive sources would delay the newer snapshot for `fetchStallMs`,
    * even though other peers offer it. A fetch that is making progress continues, because a node
    * that switched to every newer snapshot might never finish one.
+   *
+   * The timeout starts short, because the source may be a failed leader that the group cannot
+   * replace without this node. It doubles with each failure, so that a slow link gets enough time.
    */
   failIfStuck(key: string, nowMs: number): void {
     const blob = this.blobs.get(key)
     if (blob === undefined) return
-    const patienceMs =
-      this.limits.fetchTimeoutMs * (blob.parts === undefined ? MANIFEST_FRACTION : 1)
-    if (nowMs - blob.progressMs < patienceMs) return
+    const fractionMax = blob.parts === undefined ? MANIFEST_FRACTION : 1
+    const fraction = Math.min(STUCK_FRACTION * 2 ** this.stuckFetches, fractionMax)
+    if (nowMs - blob.progressMs < fraction * this.limits.fetchTimeoutMs) return
+    this.stuckFetches++
     this.end(blob, nowMs)
     this.ports.onEnd(key, blob.digest, describeFailure(blob, true))
   }
@@ -235,6 +243,7 @@ export class Downloader {
     const sources = [...blob.sources.values()].filter(({ dropped }) => dropped === undefined)
     const stalled = nowMs - blob.progressMs >= this.limits.fetchStallMs
     if (blob.isComplete || sources.length === 0 || stalled) {
+      if (blob.isComplete) this.stuckFetches = 0
       this.end(blob, nowMs)
       const result = blob.isComplete ? blob.parts!.bytes : describeFailure(blob, stalled)
       return this.ports.onEnd(blob.key, blob.digest, result)

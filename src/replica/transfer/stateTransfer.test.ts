@@ -38,21 +38,32 @@ it("StateTransfer retries a request after fetchTimeoutMs", () => {
 })
 
 it.each([
-  ["no source has sent the chunk list for a second", false, 1_000],
-  ["no range has arrived for a full timeout", true, LIMITS.fetchTimeoutMs]
-])("StateTransfer.failIfStuck fails a fetch once %s", (_, hasList, patienceMs) => {
+  ["the chunk list", false, [500, 1_000, 1_000]],
+  ["a range", true, [500, 1_000, 2_000, 4_000, 5_000, 5_000]]
+])("StateTransfer.failIfStuck backs off for %s until a fetch completes", (_, hasList, waitsMs) => {
   const asks: Array<PeerFetch> = []
   const { fetches: transfer, inputs, time } = make((ask) => asks.push(ask))
+  const respond = (bytes: Uint8Array) =>
+    transfer.handleResult(asks.at(-1)!.id, { kind: "ok", bytes })
+  const expectFailureAfter = (ms: number): void => {
+    const other = makeBlob(new Uint8Array(time.atMs + 10).fill(1), LIMITS.fetchChunkBytes)
+    transfer.start({ ...wanted, digest: other.digest, length: other.length })
+    if (hasList) respond(other.manifest)
+    time.atMs += ms - 1
+    transfer.failIfStuck(wanted.protocol)
+    expect(inputs).toEqual([])
+    time.atMs += 1
+    transfer.failIfStuck(wanted.protocol)
+    expect(inputs.splice(0)).toMatchObject([
+      { result: "state transfer timed out: node 2 has not finished responding" }
+    ])
+  }
+  for (const ms of waitsMs) expectFailureAfter(ms)
   transfer.start(wanted)
-  if (hasList) transfer.handleResult(asks[0]!.id, { kind: "ok", bytes: blob.manifest })
-  time.atMs += patienceMs - 1
-  transfer.failIfStuck(wanted.protocol)
-  expect(inputs).toEqual([])
-  time.atMs += 1
-  transfer.failIfStuck(wanted.protocol)
-  expect(inputs).toMatchObject([
-    { result: "state transfer timed out: node 2 has not finished responding" }
-  ])
+  respond(blob.manifest)
+  respond(blob.bytes)
+  expect(inputs.splice(0)).toMatchObject([{ result: blob.bytes }])
+  expectFailureAfter(500)
 })
 
 it("StateTransfer expires an idle offer only when a newer offer exists", () => {
