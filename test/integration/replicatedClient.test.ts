@@ -19,6 +19,7 @@ import {
 import { afterAll, beforeAll, describe, expect, expectTypeOf, it, onTestFinished, vi } from "vitest"
 import { ServiceReplica } from "../../apps/replicated/replica.ts"
 import { Change_Kind, Clients } from "../../gen/replicated/v1/clients_pb.ts"
+import { ClientSessions } from "../../src/platform-node/http2/clientSessions.ts"
 import { makeRpcTransport } from "../../src/platform-node/http2/controlTransport.ts"
 import { encodeState } from "../../src/state/stateCodec.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
@@ -130,7 +131,7 @@ describe("a remote client in crash mode", () => {
     }
   })
 
-  it("executes a command once if its response is lost", async () => {
+  it.each(["closes", "stalls"])("executes a command once if its connection %s", async (fault) => {
     const before = await nodes[0]!.add(null)
     let isDropping = false
     const proxy = createServer((client) => {
@@ -138,15 +139,19 @@ describe("a remote client in crash mode", () => {
       client.on("error", () => {}).on("close", () => server.destroy())
       client.pipe(server).on("data", (chunk) => {
         isDropping ||= nodes[0]!.state.count > before
-        if (isDropping) client.destroy()
-        else client.write(chunk)
+        if (!isDropping) client.write(chunk)
+        else if (fault === "closes") client.destroy()
       })
     }).listen(0, "127.0.0.1")
     onTestFinished(() => void proxy.close())
     await once(proxy, "listening")
     const { port } = proxy.address() as AddressInfo
     const client = closing(seats.connect({ nodes: `127.0.0.1:${port}` }))
+    const destroy = vi.spyOn(ClientSessions.prototype, "destroy")
+    onTestFinished(() => destroy.mockRestore())
     expect(await client.add(null, LONG_TIMEOUT)).toBe(before + 1)
+    // The client must abandon a stalled connection instead of waiting for the attempt to time out.
+    if (fault === "stalls") expect(destroy).toHaveBeenCalled()
     expect([isDropping, await nodes[0]!.read(({ count }) => count)]).toEqual([true, before + 1])
   })
 

@@ -22,6 +22,7 @@ import {
   type Location,
   type Reply
 } from "./channel.ts"
+import { StallDetector } from "./stallDetector.ts"
 
 export interface CrashChannelOptions {
   readonly service: string
@@ -39,7 +40,7 @@ const CONNECTION_IDLE_MS = 30_000
 const FOLLOW_INTERVAL_MS = 1_000
 
 type Loaded = Awaited<ReturnType<typeof loadClient>>
-type Connection = ReturnType<typeof openConnection>
+type Connection = ReturnType<typeof openConnection> & { readonly stalls: StallDetector }
 
 const openConnection = (loaded: Loaded, address: string, tls: DialTls | undefined) => {
   const { sessions, transport } = loaded.openRpcConnection(address, tls, CONNECTION_IDLE_MS)
@@ -53,6 +54,7 @@ export class CrashChannel implements Channel {
   /** The addresses of the members, as a replica last reported them. */
   private members: ReadonlyArray<string> = []
   private followAtMs = 0
+  private abandonAtMs = 0
   private isClosed = false
 
   constructor(options: CrashChannelOptions) {
@@ -71,7 +73,8 @@ export class CrashChannel implements Channel {
       if (!all.has(address) && !sessions.connected) this.connections.delete(address)
     const candidates = this.isConnected ? [this.current!.address] : [...all]
     try {
-      const found = await Promise.any(candidates.map((address) => this.describe(address)))
+      const first = Promise.any(candidates.map((address) => this.describe(address)))
+      const found = await (this.isConnected ? this.current!.stalls.watch(first) : first)
       this.current = found.connection
       return found
     } catch (error) {
@@ -91,7 +94,10 @@ export class CrashChannel implements Channel {
     const loaded = await loadClient()
     if (this.isClosed) throw new Error("client is closed")
     const tls = this.options.getTls()
-    const connection = this.connections.get(address) ?? openConnection(loaded, address, tls)
+    const connection = this.connections.get(address) ?? {
+      ...openConnection(loaded, address, tls),
+      stalls: this.detectStalls(address)
+    }
     this.connections.set(address, connection)
     const { service, index, position, addresses } = await connection.client
       .describe({}, { timeoutMs: TIMEOUT_MS })
@@ -117,7 +123,9 @@ export class CrashChannel implements Channel {
       version: this.options.version
     }
     try {
-      const response = await connection.client.execute(request, { timeoutMs: TIMEOUT_MS })
+      const response = await connection.stalls.watch(
+        connection.client.execute(request, { timeoutMs: TIMEOUT_MS })
+      )
       const [{ outcome, leader }, index] = [response, Number(response.index)]
       if (leader !== "") this.follow(leader)
       if (outcome.case === "result") return { kind: "executed", index, result: outcome.value }
@@ -131,6 +139,22 @@ export class CrashChannel implements Channel {
         return { kind: "unavailable", problem }
       throw new Error(problem)
     }
+  }
+
+  private detectStalls(address: string): StallDetector {
+    return new StallDetector({
+      probe: () => this.describe(address),
+      probeOthers: () => {
+        const all = [...new Set([...this.options.addresses, ...this.members])]
+        return Promise.any(all.filter((it) => it !== address).map((it) => this.describe(it)))
+      },
+      onStall: () => {
+        // On a slow link, a large request also delays the probe. Its retry gets the full timeout.
+        if (performance.now() < this.abandonAtMs) return
+        this.abandonAtMs = performance.now() + TIMEOUT_MS
+        this.connections.get(address)?.sessions.destroy()
+      }
+    })
   }
 
   /** Stops using a replica after a failure, and returns a description of the failure. */

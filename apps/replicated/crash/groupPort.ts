@@ -31,6 +31,7 @@ import { RejectedError } from "../errors.ts"
 import type { CommandRequest, GroupPort, Outcome } from "../replica.ts"
 import { ENTRY_BYTES_MAX } from "../stateMachine.ts"
 import { makeBatcher } from "./batcher.ts"
+import { findMedianOffset } from "./clockOffsets.ts"
 import { type BatchId, BatchSender, getRequestBytes } from "./forwarding.ts"
 import { decodeResponses, encodeBatch, encodeResponses } from "./outcomes.ts"
 import { makeLogMachine } from "./protocol.ts"
@@ -169,22 +170,22 @@ export class CrashGroupPort implements GroupPort {
   readonly now = (): number => Math.floor(performance.now() + this.clockOffsetMs)
 
   /**
-   * Adopts the median of the local clock and the peers' clocks. With an even count, the earlier of
-   * the middle two wins, because pausing time is less harmful than expiring deadlines early.
-   * The responses also show that no endless command is blocking a former leader.
+   * Adopts the median of the local clock and the peers' clocks. The responses also show that no
+   * endless command is blocking a former leader.
    */
   readonly syncClock = async (): Promise<void> => {
     const leaderChanged = this.leaderCalls.signal
-    const offsetsMs = [Date.now() - performance.now()]
     const clocks = this.peers.map(async (node) => {
       const sentMs = performance.now()
       const { timeMs } = await this.fetchTime(node)
-      offsetsMs.push(timeMs - (sentMs + performance.now()) / 2)
+      return timeMs - (sentMs + performance.now()) / 2
     })
-    await Promise.allSettled(clocks)
-    if (!leaderChanged.aborted && offsetsMs.length === this.group?.nodes.length)
-      this.cpuLimiter.mayHaveBlockedPeer = false
-    this.clockOffsetMs = offsetsMs.sort((a, b) => a - b)[(offsetsMs.length - 1) >> 1]!
+    const onAllResponded = (): void => {
+      if (!leaderChanged.aborted && clocks.length + 1 === this.group?.nodes.length)
+        this.cpuLimiter.mayHaveBlockedPeer = false
+    }
+    Promise.all(clocks).then(onAllResponded, () => {})
+    this.clockOffsetMs = await findMedianOffset(Date.now() - performance.now(), clocks)
   }
 
   private async runClockSync(leadershipLost: AbortSignal): Promise<void> {
