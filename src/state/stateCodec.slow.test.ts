@@ -5,11 +5,11 @@ import { runToEnd } from "../base/runToEnd.ts"
 import {
   decodeState,
   decodeSteps,
-  EntryDecoder,
   encodeState,
   encodeSteps,
   NotSerializableError,
-  splitAtValues
+  splitAtValues,
+  TokenDecoder
 } from "./stateCodec.ts"
 import { PACKED_SIZE_MIN, Table } from "./Table.ts"
 
@@ -91,11 +91,13 @@ describe("the state codec", () => {
 
   it("decodes entry by entry from arbitrary pieces and rejects incomplete input", () => {
     const decode = (bytes: Uint8Array, length: number) => {
-      const decoder = new EntryDecoder()
+      const decoder = new TokenDecoder(1)
       const entries = []
       for (let at = 0; at < bytes.length; at += length)
         entries.push(...decoder.push(bytes.subarray(at, at + length)))
-      return [...entries, ...decoder.end()]
+      return [...entries, ...decoder.end()].flatMap((it) =>
+        it.kind === "value" ? [[it.key, it.value]] : []
+      )
     }
     const pairs = fc.array(fc.tuple(units, plain), { maxLength: 4 })
     fc.assert(
@@ -114,8 +116,14 @@ describe("the state codec", () => {
       }),
       { numRuns: 50 }
     )
-    expect(() => decode(encodeState("text"), 9)).toThrow(NotSerializableError)
-    expect(new EntryDecoder().push(encodeState(["a", "b"]).subarray(0, -1))).toEqual([[0, "a"]])
+    expect(() => decode(Uint8Array.of(...encodeState([]), 0), 9)).toThrow(NotSerializableError)
+  })
+
+  it("caches no encoding of a table that it encodes in steps", () => {
+    const table = new Table<string>().set("key", "value")
+    const bytes = Buffer.concat([...encodeSteps(table)])
+    expect(table.pages.map((page) => page.bytes)).toEqual([undefined])
+    expect(bytes).toEqual(Buffer.from(encodeState(table)))
   })
 
   it("re-splits arbitrary pieces at value boundaries for incremental decoding", () => {

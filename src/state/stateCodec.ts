@@ -181,14 +181,33 @@ function* writeTableSteps(
   to.reserve(FIXED_BYTES_MAX)
   writeCollectionHeader(to, TAG.table, Math.min(table.size, entriesMax))
   if (entriesMax >= table.size) {
-    yield to.take()
-    for (const page of table.pages) yield* encodePage(page, path)
+    for (const page of table.pages) yield* writePageSteps(to, page, path)
     return
   }
   for (const [key, value] of table.entries({ limit: entriesMax })) {
     writeEntry(to, key, value, path)
     if (to.length >= PIECE_BYTES) yield to.take()
   }
+}
+
+/** Unlike {@link encodePage}, caches nothing, so an export leaves no second copy of a table. */
+function* writePageSteps(to: Writer, page: Page<unknown>, path: Path): Generator<Uint8Array, void> {
+  const { bytes: cached } = page
+  if (cached !== undefined) {
+    if (to.length > 0) yield to.take()
+    return yield* cached
+  }
+  for (let at = 0; at < page.size; at++) {
+    writePageEntry(to, page, at, path)
+    if (to.length >= PIECE_BYTES) yield to.take()
+  }
+}
+
+const writePageEntry = (to: Writer, page: Page<unknown>, at: number, path: Path): void => {
+  const bytes = page.bytesAt(at)
+  if (bytes === undefined) return writeEntry(to, page.keyAt(at)!, page.valueAt(at), path)
+  to.reserve(bytes.length)
+  to.raw(bytes)
 }
 
 /**
@@ -389,12 +408,7 @@ function* encodePage(page: Page<unknown>, path: Path): Generator<Uint8Array, voi
   spareWriter = undefined
   const pieces: Array<Uint8Array> = []
   for (let at = 0; at < page.size; at++) {
-    const bytes = page.bytesAt(at)
-    if (bytes === undefined) writeEntry(entries, page.keyAt(at)!, page.valueAt(at), path)
-    else {
-      entries.reserve(bytes.length)
-      entries.raw(bytes)
-    }
+    writePageEntry(entries, page, at, path)
     if (entries.length < PIECE_BYTES && at + 1 < page.size) continue
     const piece = entries.take()
     pieces.push(piece)
@@ -640,18 +654,22 @@ export function* splitAtValues(pieces: Iterable<Uint8Array>): Generator<Uint8Arr
     if (at > 0) yield bytes.slice(0, at)
     rest = bytes.subarray(at)
   }
-  if (rest.length > 0 || enclosing.length > 0)
-    throw new NotSerializableError("invalid bytes: expected an encoded state value")
+  if (rest.length > 0 || enclosing.length > 0) throw makeInvalidBytesError()
 }
 
-/** An entry of a table or an object, or an array element with its index. */
-export type CollectionEntry = readonly [key: string | number, value: unknown]
+/** A value's key or index in its collection. The outermost value has none. */
+type TokenKey = string | number | undefined
+/** A whole value, or the start or end of a table, array or object. */
+export type StateToken =
+  | { readonly kind: "value"; readonly key: TokenKey; readonly value: unknown }
+  | { readonly kind: "start"; readonly key: TokenKey; readonly isArray: boolean }
+  | { readonly kind: "end" }
 
 /**
- * Decodes an encoded table, array or object entry by entry, while its bytes arrive. Memory use is
- * proportional to the largest piece or entry, not to the collection.
+ * Decodes a value into tokens while its bytes arrive. Memory use is proportional to the largest
+ * piece or token. An entry of a table is always one token.
  */
-export class EntryDecoder {
+export class TokenDecoder {
   private readonly reader = new Reader()
   private pending: Array<Uint8Array> = []
   private pendingBytes = 0
@@ -660,67 +678,83 @@ export class EntryDecoder {
    * keeps the total work linear, even if one large entry arrives in many small pieces.
    */
   private retryBytes = 0
-  private header: { readonly tag: number; readonly count: number } | undefined
-  private decoded = 0
+  private readonly enclosing: Array<{ tag: number; count: number; decoded: number }> = []
+  private isComplete = false
+  private readonly depthMax: number
+
+  /** @param depthMax the nesting depth at which a collection is decoded as one token */
+  constructor(depthMax = DEPTH_MAX) {
+    this.depthMax = depthMax
+  }
 
   /**
-   * Accepts the next piece, which may end anywhere, and returns the entries that are ready.
-   * @throws NotSerializableError if the bytes are not an encoded collection
+   * Accepts the next piece, which may end anywhere, and returns the tokens that are ready.
+   * @throws NotSerializableError if the bytes are not a valid encoding
    */
-  push(piece: Uint8Array): ReadonlyArray<CollectionEntry> {
+  push(piece: Uint8Array): ReadonlyArray<StateToken> {
     this.pending.push(piece)
     this.pendingBytes += piece.length
     return this.pendingBytes < this.retryBytes ? [] : this.decode()
   }
 
   /**
-   * Returns the remaining entries.
+   * Returns the remaining tokens.
    *
    * @throws NotSerializableError if bytes are missing or left over
    */
-  end(): ReadonlyArray<CollectionEntry> {
-    const entries = this.decode()
-    if (this.decoded !== this.header?.count || this.pendingBytes > 0) throw makeCollectionError()
-    return entries
+  end(): ReadonlyArray<StateToken> {
+    const tokens = this.decode()
+    if (!this.isComplete || this.pendingBytes > 0) throw makeInvalidBytesError()
+    return tokens
   }
 
-  private decode(): ReadonlyArray<CollectionEntry> {
-    const { reader } = this
+  private decode(): ReadonlyArray<StateToken> {
     const bytes = concatAll(this.pending)
-    const entries: Array<CollectionEntry> = []
+    const tokens: Array<StateToken> = []
     let consumed = 0
-    reader.set(bytes, 0, bytes.length)
-    if (this.header === undefined) {
-      const header = { tag: reader.byte(), count: reader.uint() }
-      if (!reader.ok) return entries
-      if (!COLLECTIONS.has(header.tag)) throw makeCollectionError()
-      this.header = header
-      consumed = reader.at
-    }
-    const hasKeys = PAIRS.has(this.header.tag)
-    while (this.decoded < this.header.count) {
-      if (hasKeys) skipValue(reader)
-      skipValue(reader)
-      // The entry ends in a later piece.
-      if (!reader.ok) break
-      reader.set(bytes, consumed, bytes.length)
-      entries.push([
-        hasKeys ? readString(reader, reader.byte()) : this.decoded,
-        readValue(reader, 1)
-      ])
-      if (!reader.ok) throw makeCollectionError()
-      this.decoded++
-      consumed = reader.at
+    this.reader.set(bytes, 0, bytes.length)
+    while (!this.isComplete) {
+      const token = this.readToken()
+      if (token === undefined) break
+      if (!this.reader.ok) throw makeInvalidBytesError()
+      tokens.push(token)
+      consumed = this.reader.at
+      this.isComplete = this.enclosing.length === 0
     }
     this.pending = [bytes.subarray(consumed)]
     this.pendingBytes = bytes.length - consumed
     this.retryBytes = 2 * this.pendingBytes
-    return entries
+    return tokens
+  }
+
+  /** Returns `undefined` if the token ends in a later piece. */
+  private readToken(): StateToken | undefined {
+    const { reader, enclosing } = this
+    const { bytes, at } = reader
+    const parent = enclosing.at(-1)
+    if (parent !== undefined && parent.decoded === parent.count) {
+      enclosing.pop()
+      return { kind: "end" }
+    }
+    const hasKey = parent !== undefined && PAIRS.has(parent.tag)
+    if (hasKey) skipValue(reader)
+    const maySplit = enclosing.length < this.depthMax && parent?.tag !== TAG.table
+    const isStart = maySplit && COLLECTIONS.has(bytes[reader.at]!)
+    if (isStart) skipValueOrHeader(reader)
+    else skipValue(reader)
+    if (!reader.ok) return undefined
+    reader.set(bytes, at, bytes.length)
+    const index = parent && parent.decoded++
+    const key = hasKey ? readString(reader, reader.byte()) : index
+    if (!isStart) return { kind: "value", key, value: readValue(reader, enclosing.length) }
+    const tag = reader.byte()
+    enclosing.push({ tag, count: reader.uint(), decoded: 0 })
+    return { kind: "start", key, isArray: tag === TAG.array }
   }
 }
 const COLLECTIONS: ReadonlySet<number> = new Set([TAG.array, TAG.object, TAG.table])
-const makeCollectionError = (): NotSerializableError =>
-  new NotSerializableError("invalid bytes: expected one complete table, array or object")
+const makeInvalidBytesError = (): NotSerializableError =>
+  new NotSerializableError("invalid bytes: expected an encoded state value")
 
 /** Skips a scalar, or skips only the header of a collection and returns its element count. */
 const skipValueOrHeader = (
@@ -735,8 +769,7 @@ const skipValueOrHeader = (
 }
 
 const requireEnd = (reader: Reader, value: unknown): unknown => {
-  if (!reader.ok || reader.hasMore)
-    throw new NotSerializableError("invalid bytes: expected an encoded state value")
+  if (!reader.ok || reader.hasMore) throw makeInvalidBytesError()
   return value
 }
 

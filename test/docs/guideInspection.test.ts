@@ -1,7 +1,7 @@
 /** Runs the commands in docs/services/inspecting-state.md as written. */
 import { existsSync } from "node:fs"
 import { join } from "node:path"
-import { assert, it, onTestFinished, vi } from "vitest"
+import { assert, it, onTestFinished } from "vitest"
 import { CommandLine } from "#internal/platform-node"
 import { queue } from "../../examples/queue/queue.ts"
 import { readSource } from "../repository/sources.ts"
@@ -33,15 +33,8 @@ it("the inspection guide's commands inspect, back up and restore a queue service
   const lines = blocks.flatMap(({ language, code }) => (language === "sh" ? code.split("\n") : []))
   const shown = blocks.find(({ language }) => language === "text")!.code
   const outputs: Array<string> = []
-  let streamed = ""
-  const write = vi.spyOn(process.stdout, "write").mockImplementation((text, done: any) => {
-    streamed += text
-    done()
-    return true
-  })
-  onTestFinished(() => write.mockRestore())
   for (const line of lines) outputs.push(await run(line))
-  assert.match(streamed, /^\{"key":"mail-7","value":\{.*"worker":"bob".*\}\}\n.+\n.+\n$/)
+  assert.match(outputs[2]!, /^\{"key":"mail-7","value":\{.*"worker":"bob".*\}\}\n.+\n.+\n$/)
   // Ignore padding, because column widths depend on the length of the address.
   const [seen, wanted] = [outputs[0]!, `${shown}\n`].map((text) => text.replaceAll(/ +/g, " "))
   assert.strictEqual(seen, wanted)

@@ -1,11 +1,10 @@
-/** Formats the output of `quorate state` as a table, CSV, JSON or JSON Lines. */
+/** Formats the values and rows of `quorate state` as a table, CSV or JSON. */
 
 import { formatIsoDate } from "../../../src/base/dates.ts"
 import { formatValue } from "../../../src/platform-node/CommandLine.ts"
-import type { CollectionEntry } from "../../../src/state/stateCodec.ts"
 import { isRecord } from "../../replicated/state/patches.ts"
 
-type Row = Readonly<Record<string, unknown>>
+export type Row = Readonly<Record<string, unknown>>
 
 /** Returns the row for an entry. A field that is named `key` becomes the column `key_`. */
 export const toRow = (key: string | number, value: unknown): Row => {
@@ -14,10 +13,6 @@ export const toRow = (key: string | number, value: unknown): Row => {
   const { key: keyField, ...fields } = value
   return { key, key_: keyField, ...fields }
 }
-
-export const getColumns = (rows: ReadonlyArray<Row>): ReadonlyArray<string> => [
-  ...new Set(rows.flatMap((row) => Object.keys(row)))
-]
 
 /** These characters are escaped, because user data could otherwise control the terminal. */
 const CONTROL_CHARS = /[\p{Cc}\p{Zl}\p{Zp}\p{Bidi_C}\uFEFF]/gu
@@ -41,10 +36,6 @@ export const formatJson = (value: unknown, indent = 0): string => {
     .join("\n")
 }
 
-/** Formats entries as JSON Lines. Every line has the same two fields, whatever its value is. */
-export const formatJsonLines = (entries: ReadonlyArray<CollectionEntry>): string =>
-  entries.map(([key, value = null]) => `${formatJson({ key, value })}\n`).join("")
-
 const CELL_CHARS_MAX = 40
 
 const formatCell = (value: unknown): string => {
@@ -54,27 +45,48 @@ const formatCell = (value: unknown): string => {
   return text.length > CELL_CHARS_MAX ? `${text.slice(0, CELL_CHARS_MAX - 1)}…` : text
 }
 
-/** Formats rows as aligned columns. Numeric columns are aligned to the right. */
+/** Aligns the columns of the rows that it has seen. Numeric columns are aligned to the right. */
+export class TableLayout {
+  readonly columns: Array<string> = []
+  private readonly formats = new Map<string, { width: number; isNumeric: boolean }>()
+
+  add(row: Row): void {
+    for (const [column, value] of Object.entries(row)) {
+      if (!this.formats.has(column)) {
+        this.columns.push(column)
+        this.formats.set(column, { width: formatCell(column).length, isNumeric: true })
+      }
+      const format = this.formats.get(column)!
+      if (format.width < CELL_CHARS_MAX)
+        format.width = Math.max(format.width, formatCell(value).length)
+      format.isNumeric &&= typeof (value ?? 0) === "number"
+    }
+  }
+
+  /** @param values one value per column */
+  readonly formatLine = (values: ReadonlyArray<unknown>): string => {
+    const cells = values.map((value, at) => {
+      const { width, isNumeric } = this.formats.get(this.columns[at]!)!
+      return isNumeric ? formatCell(value).padStart(width) : formatCell(value).padEnd(width)
+    })
+    return `${cells.join("  ").trimEnd()}\n`
+  }
+}
+
 export const formatTable = (columns: ReadonlyArray<string>, rows: ReadonlyArray<Row>): string => {
+  const layout = new TableLayout()
+  layout.add(Object.fromEntries(columns.map((column) => [column, undefined])))
+  for (const row of rows) layout.add(row)
   const lines = [columns, ...rows.map((row) => columns.map((column) => row[column]))]
-  const cells = lines.map((line) => line.map(formatCell))
-  const widths = columns.map((_, at) =>
-    cells.reduce((width, line) => Math.max(width, line[at]!.length), 0)
-  )
-  const isNumber = (value: unknown) => typeof (value ?? 0) === "number"
-  const areNumbers = columns.map((column) => rows.every((row) => isNumber(row[column])))
-  const padded = (cell: string, at: number): string =>
-    areNumbers[at] ? cell.padStart(widths[at]!) : cell.padEnd(widths[at]!)
-  return cells.map((line) => `${line.map(padded).join("  ").trimEnd()}\n`).join("")
+  return lines.map(layout.formatLine).join("")
 }
 
 /** @source RFC 4180 */
-export const formatCsv = (columns: ReadonlyArray<string>, rows: ReadonlyArray<Row>): string => {
+export const formatCsvLine = (values: ReadonlyArray<unknown>): string => {
   const field = (value: unknown): string => {
     if (value instanceof Date) return formatIsoDate(value)
     const text = typeof value === "string" ? value : formatJson(value ?? "").replace(/^""$/, "")
     return /[",\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text
   }
-  const lines = [columns, ...rows.map((row) => columns.map((column) => row[column]))]
-  return lines.map((line) => `${line.map(field).join()}\r\n`).join("")
+  return `${values.map(field).join()}\r\n`
 }

@@ -21,7 +21,7 @@ export const REMOVE = Command.make(
     ...TLS_FLAGS
   },
   toHandler(async ({ leaving, endpoint, ...tls }) => {
-    const { addresses } = (await new Inspector(endpoint, tls).show([], 0)).info
+    const { addresses } = await new Inspector(endpoint, tls).describe()
     const dial = resolveDialTls(tls)
     const control = makeHttpControlPlane(dial && { dial })
     const remaining = await removeReplicas(addresses, leaving, control).catch((error) => {

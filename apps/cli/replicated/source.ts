@@ -45,10 +45,10 @@ export type SourceFlags = TlsFlags & {
   readonly key?: string | undefined
 }
 
-export interface StateSnapshot<State = Uint8Array> {
+export interface StateSnapshot {
   readonly info: StateInfo
   /** The selected part of the state, encoded by `encodeState`. */
-  readonly state: State
+  readonly state: AsyncIterable<Uint8Array>
 }
 
 interface Selection {
@@ -92,21 +92,9 @@ export class Inspector {
         : (at) => connectOverLink(at, group, key)
   }
 
-  /**
-   * Fetches a consistent snapshot of the state, or of the part at `path`, into memory.
-   * @param entriesMax the maximum number of entries to fetch; all by default
-   * @throws CommandError
-   */
-  async show(
-    path: ReadonlyArray<string> = [],
-    entriesMax?: number,
-    at = this.address
-  ): Promise<StateSnapshot> {
-    return this.stream({ path, entriesMax, at }, async ({ info, state }) => {
-      const parts: Array<Uint8Array> = []
-      for await (const bytes of state) parts.push(bytes)
-      return { info, state: new Uint8Array(Buffer.concat(parts)) }
-    })
+  /** Returns a replica's status and a summary of its state. @throws CommandError */
+  describe(at = this.address): Promise<StateInfo> {
+    return this.stream({ entriesMax: 0, at }, async ({ info }) => info)
   }
 
   /**
@@ -116,7 +104,7 @@ export class Inspector {
    */
   async stream<A>(
     { path = [], entriesMax, at = this.address, linearizable = false }: Selection,
-    use: (snapshot: StateSnapshot<AsyncIterable<Uint8Array>>) => Promise<A>
+    use: (snapshot: StateSnapshot) => Promise<A>
   ): Promise<A> {
     const query = { path: [...path], ...(entriesMax !== undefined && { entriesMax }) }
     const request = new AbortController()
@@ -155,7 +143,7 @@ export class Inspector {
 
   private async describeMissing(path: ReadonlyArray<string>, at: string): Promise<string> {
     const [name] = path
-    const { parts } = (await this.show([], 0, at)).info
+    const { parts } = await this.describe(at)
     if (parts.some((part) => part.name === name))
       return (
         `key not found in ${name}: ${path.slice(1).join(" ")}; ` +

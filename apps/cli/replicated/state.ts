@@ -11,8 +11,7 @@ import {
   formatSystemError,
   getSystemErrorCode
 } from "../../../src/platform-node/files/systemError.ts"
-import { decodeState, EntryDecoder } from "../../../src/state/stateCodec.ts"
-import { Table } from "../../../src/state/Table.ts"
+import { decodeState } from "../../../src/state/stateCodec.ts"
 import { CommandError, UsageError } from "../../lib/errors.ts"
 import { booleanFlag, stringArgument } from "../../lib/flags.ts"
 import { withHelp } from "../../lib/help.ts"
@@ -20,7 +19,8 @@ import { NOT_OWNER } from "../../replicated/inspection.ts"
 import { type Output, toHandler } from "../command.ts"
 import { AUTHENTICATION_HELP, ENDPOINT_HELP } from "../dialReplica.ts"
 import { printKey } from "./clientKey.ts"
-import { formatCsv, formatJson, formatJsonLines, formatTable, getColumns, toRow } from "./print.ts"
+import { toJson, toJsonLines, toRows, withSpool } from "./exportState.ts"
+import { formatJson, formatTable } from "./print.ts"
 import { Inspector, SOURCE_FLAGS } from "./source.ts"
 
 const ENTRIES_SHOWN = 20
@@ -49,22 +49,26 @@ export const STATE = Command.make(
     const source = new Inspector(address, flags)
     if (flags.follow) return follow(source)
     if (flags.jsonl) return exportLines(source, path)
-    if (flags.json)
-      return { stdout: `${formatJson(decodeState((await source.show(path)).state), 2)}\n` }
+    if (flags.json) return source.stream({ path }, ({ state }) => printAll(toJson(state), ""))
     if (path.length === 0) return showOverview(source)
-    const isWhole = flags.all || flags.csv
-    const snapshot = await source.show(path, isWhole ? undefined : ENTRIES_SHOWN)
-    const part = decodeState(snapshot.state)
-    const stderr = formatSummary(snapshot.info)
-    if (path.length > 1 || typeof part !== "object" || part === null || part instanceof Date)
-      return { stderr, stdout: `${formatJson(part, 2)}\n` }
-    const rows = Array.from(getEntries(part), ([key, value]) => toRow(key, value))
-    const columns = getColumns(rows)
-    if (flags.csv) return { stdout: formatCsv(columns, rows) }
-    const omittedCount = Number(snapshot.info.size) - rows.length
-    const omittedNote =
-      omittedCount > 0 ? `${omittedCount} more not shown; use --all or --jsonl\n` : ""
-    return { stderr: omittedNote + stderr, stdout: formatTable(columns, rows) }
+    const entriesMax = flags.all || flags.csv ? undefined : ENTRIES_SHOWN
+    return source.stream({ path, entriesMax }, async ({ info, state }) => {
+      const summary = formatSummary(info)
+      if (path.length > 1 || info.size === undefined) return printAll(toJson(state), summary)
+      if (entriesMax === undefined) {
+        const text = withSpool(state, (read) => toRows(read, flags.csv ? "csv" : "table"))
+        return printAll(text, flags.csv ? "" : summary)
+      }
+      // A few entries fit in memory, so the default view also works on a read-only file system.
+      const pieces: Array<Uint8Array> = []
+      for await (const piece of state) pieces.push(piece)
+      const omitted = Number(info.size) - entriesMax
+      const note = omitted > 0 ? `${omitted} more not shown; use --all or --jsonl\n` : ""
+      return printAll(
+        toRows(() => pieces, "table"),
+        note + summary
+      )
+    })
   })
 ).pipe(
   withHelp({
@@ -89,12 +93,14 @@ const exportLines = (source: Inspector, path: ReadonlyArray<string>): Promise<Ou
   source.stream({ path }, async ({ info, state }) => {
     if (info.size === undefined)
       throw new CommandError(`${path.join(" ") || "the state"} is not a collection: use --json`)
-    const decoder = new EntryDecoder()
-    for await (const piece of state)
-      if (!(await print(formatJsonLines(decoder.push(piece))))) return {}
-    await print(formatJsonLines(decoder.end()))
-    return { stderr: formatSummary(info) }
+    return printAll(toJsonLines(state), formatSummary(info))
   })
+
+/** Prints the text, and returns the summary unless the reader has closed the pipe. */
+const printAll = async (text: AsyncIterable<string>, summary: string): Promise<Output> => {
+  for await (const part of text) if (!(await print(part))) return {}
+  return { stderr: summary }
+}
 
 /**
  * Writes to standard output, with backpressure. Returns false if the reader has closed the pipe.
@@ -106,9 +112,6 @@ const print = async (text: string): Promise<boolean> => {
     throw new CommandError(`failed to write to standard output: ${formatSystemError(error)}`)
   return !error
 }
-
-const getEntries = (part: object): Iterable<readonly [string | number, unknown]> =>
-  part instanceof Table || Array.isArray(part) ? part.entries() : Object.entries(part)
 
 const ROLES: { readonly [role: number]: string } = {
   [Role.FOLLOWER]: "follower",
@@ -122,7 +125,7 @@ const formatSummary = ({ name, address, index, timeMs }: StateInfo): string =>
   `${formatValue(name)} at ${address}, after command ${index}, ${new Date(timeMs).toISOString()}\n`
 
 const showOverview = async (source: Inspector): Promise<Output> => {
-  const { info } = await source.show([], 0)
+  const info = await source.describe()
   const parts = info.parts.map(({ name, size, value }) => ({
     field: name,
     entries: size === undefined ? undefined : Number(size),
@@ -131,7 +134,7 @@ const showOverview = async (source: Inspector): Promise<Output> => {
   const replicas = await Promise.all(
     info.addresses.map(async (replica) => {
       try {
-        const { role, index, version, programVersion } = (await source.show([], 0, replica)).info
+        const { role, index, version, programVersion } = await source.describe(replica)
         const pending =
           programVersion > version ? `${version} (${programVersion} pending)` : version
         return { replica, status: ROLES[role], index: Number(index), version: pending }
