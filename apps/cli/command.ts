@@ -1,16 +1,13 @@
 /** Adapts the commands of `quorate`, which are plain functions, to Effect. */
 import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
-import { CommandError, UsageError } from "../lib/errors.ts"
+import { CommandError, failIfInterrupted, UsageError } from "../lib/errors.ts"
 
 /** The text that a successful command prints. Each stream's text ends with a newline. */
 export interface Output {
   readonly stdout?: string
   readonly stderr?: string
 }
-
-/** 128 plus the number of SIGTERM, as shells expect. */
-const EXIT_TERMINATED = 143
 
 /**
  * Turns a function into a command handler that prints the function's output. The function reports
@@ -29,9 +26,7 @@ export const toHandler =
           : Effect.die(error)
       ),
       Effect.flatMap(print),
-      // The shared runner exits with 0 after SIGTERM, which suits a server. An interrupted command,
-      // such as an unfinished backup, must not report success.
-      Effect.onInterrupt(() => Effect.sync(() => void (process.exitCode = EXIT_TERMINATED)))
+      failIfInterrupted
     )
 
 const print = Effect.fnUntraced(function* ({ stdout, stderr }: Output) {

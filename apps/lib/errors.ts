@@ -25,3 +25,13 @@ export const tryCommand = <A>(run: () => A, hint: string): Effect.Effect<A, Comm
     try: run,
     catch: (error) => new CommandError(`${(error as Error).message}; ${hint}`)
   })
+
+/** 128 plus the number of SIGTERM, as shells expect. */
+const EXIT_TERMINATED = 143
+
+/**
+ * Keeps an interrupted command, such as an unfinished backup, from reporting success. By default, a
+ * program exits with 0 after SIGTERM, which suits a server.
+ */
+export const failIfInterrupted = <A, E, R>(command: Effect.Effect<A, E, R>) =>
+  Effect.onInterrupt(command, () => Effect.sync(() => void (process.exitCode = EXIT_TERMINATED)))

@@ -8,7 +8,7 @@
  */
 import * as Stream from "effect/Stream"
 import { HandlerError, Proof, type QuorumSystem, type Service } from "quorate"
-import { Batches } from "#internal/runtime"
+import { Batches, toDownloadParts } from "#internal/runtime"
 import { Pbft } from "../../gen/pbft/v1/pbft_quorate.ts"
 import type { On, When } from "./state.ts"
 
@@ -98,9 +98,6 @@ export const getSnapshot: On<"getSnapshot"> = ({ offeredSnapshot, reply }) => {
     : reply({ slot: state.index, digest: state.digest, length: state.length })
 }
 
-/** The size of each message in a download stream. */
-const CHUNK_BYTES = 131_072
-
 /**
  * Streams a snapshot. A snapshot contains data that the application may restrict to some clients,
  * as well as every client's cached replies. Only operators may download it or, if the group has no
@@ -116,11 +113,7 @@ export const download: On<"download"> = ({ message: { slot }, call, offeredSnaps
     const detail = `snapshot unavailable: requested slot ${slot}, have slot ${state?.index ?? 0}`
     return Stream.fail(new HandlerError({ code: "unavailable", detail }))
   }
-  // The stream retains these bytes even after the replica has replaced its snapshot.
-  const { bytes } = state
-  return Stream.range(0, Math.ceil(bytes.length / CHUNK_BYTES) - 1).pipe(
-    Stream.map((part) => ({
-      content: bytes.subarray(part * CHUNK_BYTES, (part + 1) * CHUNK_BYTES)
-    }))
-  )
+  // The stream retains this snapshot even after the replica has replaced it.
+  const parts = Stream.fromIterable(toDownloadParts(state), { chunkSize: 1 })
+  return Stream.map(parts, (content) => ({ content }))
 }

@@ -47,7 +47,7 @@ const STANDARD_OUTPUT = 1
 export class AtomicFileWriter {
   private readonly fd: number
   /** The file to replace on commit. Absent for a pipe or a device. */
-  private readonly target: string | undefined
+  readonly target: string | undefined
   /**
    * The path being written. A temporary file has a random name, because two backups to the same
    * destination may run at once.
@@ -113,18 +113,14 @@ export class AtomicFileWriter {
 const PIPE_RETRY_MS = 5
 
 /**
- * Atomically writes `parts` to a file, followed by their checksum if `isSealed` is set.
+ * Atomically writes `parts` to a file, followed by their checksum.
  * @returns the result of {@link AtomicFileWriter.commit}
  */
-export const writeFile = (
-  file: string,
-  parts: Iterable<string | Uint8Array>,
-  isSealed = false
-): boolean => {
+export const writeFile = (file: string, parts: Iterable<string | Uint8Array>): boolean => {
   const writer = new AtomicFileWriter(file)
   try {
     for (const part of parts) writer.write(part)
-    if (isSealed) writer.appendChecksum()
+    writer.appendChecksum()
     return writer.commit()
   } catch (error) {
     writer.abort()
@@ -133,19 +129,10 @@ export const writeFile = (
 }
 
 /**
- * Synchronously writes a checksummed backup file that `quorate recover --backup` can restore. The
- * file is readable only by its owner, and replaces an existing file atomically after an fsync.
- *
- * @param file the destination path, or `"-"` for standard output
- * @param backup the result of `pbftBackup` from `quorate/consensus`: the `state` bytes, and
- * metadata that is stored as a JSON header
- * @returns false if the destination is standard output, a pipe or a device, and true otherwise
- * @throws the file system's error if the write fails, in which case an existing file is unchanged
+ * Writes a backup from a snapshot that arrives in chunks. If the snapshot or the write fails, an
+ * existing file is unchanged, and a pipe receives no checksum.
+ * @returns the result of {@link AtomicFileWriter.commit}
  */
-export const write = <A extends WithState>(file: string, { state, ...header }: A): boolean =>
-  writeFile(file, [encodeHeader(header), state], true)
-
-/** Writes a backup like {@link write}, from a snapshot that arrives in chunks. */
 export const writeStream = async (
   file: string,
   header: object,
@@ -164,7 +151,7 @@ export const writeStream = async (
 }
 /** The format version in the first line of a backup. A file with any other version is rejected. */
 const FORMAT_VERSION = 1
-const encodeHeader = (header: object): string =>
+export const encodeHeader = (header: object): string =>
   `${JSON.stringify({ format: FORMAT_VERSION, ...header })}\n`
 
 const READ_BYTES = 1_048_576

@@ -14,7 +14,6 @@
 
 export { MetricsError } from "../runtime/group/errors.ts"
 export { runMain } from "../runtime/runMain.ts"
-export { write as writeBackup } from "./Backup.ts"
 /** A load generator that measures the throughput and latency of a running group. */
 export * as Benchmark from "./Benchmark.ts"
 /** Quorum calls to ordinary gRPC and Connect servers, which need no knowledge of Quorate. */

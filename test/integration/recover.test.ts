@@ -58,11 +58,11 @@ it("quorate recover reports invalid input without creating any files", () => {
   assert.match(run()!, /out is not empty \(it contains notes.txt\)/)
 })
 
-it("quorate recover restores a backup into an empty volume with a trailing slash", () => {
+it("quorate recover restores a backup into an empty volume with a trailing slash", async () => {
   const { out, group } = folder()
   const file = `${out}.backup`
   const state = encodeState([0, new ReplyCache().data, {}])
-  Backup.write(file, { service: "a.v1.B", lane: "slots", index: 7, state })
+  await Backup.writeStream(file, { service: "a.v1.B", lane: "slots", index: 7 }, [state])
   mkdirSync(join(out, "lost+found"), { recursive: true })
   const { stdout } = runRecover([
     "--backup",
@@ -80,25 +80,25 @@ it("quorate recover restores a backup into an empty volume with a trailing slash
 
 it("Backup.read rejects an unknown format version", () => {
   const file = join(makeTempDir(), "backup")
-  Backup.writeFile(file, ['{"format":2}\n'], true)
+  Backup.writeFile(file, ['{"format":2}\n'])
   assert.throws(() => Backup.read(file), "unsupported backup format version 2 (expected 1)")
-  Backup.writeFile(file, ['{"key":"YQ=="}\n'], true)
+  Backup.writeFile(file, ['{"key":"YQ=="}\n'])
   assert.throws(() => Backup.read(file), "the file is corrupt or is not a backup")
 })
 
-it("Backup round-trips, preserves symlinks and devices, and detects corruption", () => {
+it("Backup round-trips, preserves symlinks and devices, and detects corruption", async () => {
   const file = join(makeTempDir(), "backup")
   const state = new Uint8Array(100_000).map((_, i) => i)
-  const backup = { service: "a.v1.B", lane: "slots", index: 7, state }
-  Backup.write(file, backup)
-  assert.deepStrictEqual(Backup.read(file), backup)
+  const header = { service: "a.v1.B", lane: "slots", index: 7 }
+  await Backup.writeStream(file, header, [state])
+  assert.deepStrictEqual(Backup.read(file), { ...header, state })
   assert.strictEqual(statSync(file).mode & 0o077, 0, "no other user can read it")
   const link = `${file}.latest`
   symlinkSync(file, link)
-  assert.isTrue(Backup.write(link, backup))
+  assert.isTrue(await Backup.writeStream(link, header, [state]))
   assert.isTrue(lstatSync(link).isSymbolicLink())
   // When run as root, an atomic rename would replace the device for the whole machine.
-  assert.isFalse(Backup.write("/dev/null", backup))
+  assert.isFalse(await Backup.writeStream("/dev/null", header, [state]))
   assert.isTrue(lstatSync("/dev/null").isCharacterDevice())
   const bytes = readFileSync(file)
   bytes[bytes.length - 5]! ^= 1

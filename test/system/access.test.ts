@@ -403,7 +403,9 @@ it("only operators can back up the state, which may contain restricted data", as
   const { file, address, keyOf } = await start(KINDS[1], true)
   const backUp = (key?: string) => {
     const links = NodeGroup.layerFile(file, { key })
-    return Effect.runPromise(Effect.provide(pbftBackup, Layer.provideMerge(Pbft.layer, links)))
+    return Effect.runPromise(
+      Effect.provide(pbftBackup("/dev/null"), Layer.provideMerge(Pbft.layer, links))
+    )
   }
   const { index } = await backUp(keyOf("operator"))
   await expect(backUp()).rejects.toThrow(/only "operators" .* may back up/)

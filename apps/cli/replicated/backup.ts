@@ -14,7 +14,7 @@ import { Paxos } from "../../../gen/paxos/v1/paxos_pb.ts"
 import type { StateInfo } from "../../../gen/replicated/v1/inspection_pb.ts"
 import { toHex } from "../../../src/base/bytes.ts"
 import { getErrorMessage } from "../../../src/base/errorMessage.ts"
-import { open, type SavedState, writeStream } from "../../../src/platform-node/Backup.ts"
+import { open, writeStream } from "../../../src/platform-node/Backup.ts"
 import { formatValue } from "../../../src/platform-node/CommandLine.ts"
 import { openDirectory } from "../../../src/platform-node/files/fileDisk.ts"
 import {
@@ -62,33 +62,9 @@ export const BACKUP = Command.make(
     if (args.length !== (group === undefined ? 2 : 1))
       throw new UsageError("expected an endpoint and a file, or a file with --group and --key")
     const file = args.at(-1)!
-    let bytes = 0
-    const counted = async function* (state: AsyncIterable<Uint8Array> | Iterable<Uint8Array>) {
-      for await (const piece of state) {
-        bytes += piece.length
-        yield piece
-      }
-    }
-    const write = (header: object, state: Parameters<typeof counted>[0]): Promise<boolean> =>
-      writeStream(file, header, counted(state)).catch((error) => {
-        if (error instanceof CommandError) throw error
-        throw new CommandError(`${file}: ${formatSystemError(error)}; ${getSystemErrorHint(error)}`)
-      })
-    let [isFile, description] = [false, ""]
-    if (group === undefined) {
-      // Require a linearizable snapshot. A partitioned replica could otherwise overwrite a good
-      // backup with an older state.
-      const source = new Inspector(args[0]!, flags)
-      isFile = await source.stream({ linearizable: true }, ({ info, state }) => {
-        const header = toHeader(info)
-        description = describeBackup(header)
-        return write(header, state)
-      })
-    } else {
-      const { state, ...about } = await fetchAgreedState(group, key)
-      description = `the state after slot ${about.index}`
-      isFile = await write(about, [state])
-    }
+    const { description, bytes, isFile } = await (group === undefined
+      ? saveReplicaState(file, new Inspector(args[0]!, flags))
+      : saveAgreedState(file, group, key))
     const summary = `Backed up ${description} (${bytes} bytes).\n`
     return isFile ? { stdout: summary } : { stderr: summary }
   })
@@ -128,13 +104,38 @@ const toHeader = ({
   }
 }
 
-/** Fetches a Byzantine group's state. No replica is trusted, so a quorum must agree on it. */
-const fetchAgreedState = (group: string, key: string | undefined): Promise<SavedState> => {
-  const client = Pbft.layer.pipe(Layer.provideMerge(NodeGroup.layerFile(group, { key })))
-  return Effect.runPromise(Effect.provide(pbftBackup, client)).catch((error) => {
-    throw new CommandError(`${group}: ${getErrorMessage(error)}`)
+/**
+ * Requires a linearizable snapshot, because a partitioned replica could otherwise overwrite a good
+ * backup with an older state.
+ */
+const saveReplicaState = (file: string, source: Inspector) =>
+  source.stream({ linearizable: true }, async ({ info, state }) => {
+    const header = toHeader(info)
+    let bytes = 0
+    async function* countBytes() {
+      for await (const piece of state) {
+        bytes += piece.length
+        yield piece
+      }
+    }
+    const isFile = await writeStream(file, header, countBytes()).catch((error) => {
+      if (error instanceof CommandError) throw error
+      throw new CommandError(`${file}: ${formatSystemError(error)}; ${getSystemErrorHint(error)}`)
+    })
+    return { description: describeBackup(header), bytes, isFile }
   })
-}
+
+/** Saves a Byzantine group's state. No replica is trusted, so a quorum must agree on it. */
+const saveAgreedState = (file: string, group: string, key: string | undefined) =>
+  pbftBackup(file).pipe(
+    Effect.provide(Pbft.layer.pipe(Layer.provideMerge(NodeGroup.layerFile(group, { key })))),
+    Effect.map((saved) => ({ ...saved, description: `the state after slot ${saved.index}` })),
+    Effect.mapError((error) => {
+      const prefix = error._tag === "BackupWriteError" ? "" : `${group}: `
+      return new CommandError(prefix + getErrorMessage(error))
+    }),
+    Effect.runPromise
+  )
 
 const describeBackup = ({ name, index, timeMs }: BackupHeader): string =>
   `the state of ${formatValue(name)} after command ${index} at ${new Date(timeMs).toISOString()}`

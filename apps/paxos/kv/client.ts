@@ -122,13 +122,14 @@ export const readAll = Effect.fnUntraced(function* <E, R>(
   readPage: (command: CommandInit) => Effect.Effect<Result, E, R>
 ) {
   const all = new Map<string, Item>()
-  const take = (items: ReadonlyArray<Item>) =>
-    Effect.sync(() => items.forEach((item) => all.set(toLatin1(item.key), item)))
-  const { changed, ...revision } = yield* readInOrder(readPage, take)
-  for (const [key, item] of changed) {
-    if (item.deleted) all.delete(key)
-    else all.set(key, item)
-  }
+  const revision = yield* readInOrder(readPage, (items, changes) =>
+    Effect.sync(() => {
+      for (const item of [...items, ...changes]) {
+        if (item.deleted) all.delete(toLatin1(item.key))
+        else all.set(toLatin1(item.key), item)
+      }
+    })
+  )
   return { ...revision, items: [...all.values()] }
 })
 
@@ -137,13 +138,12 @@ export const readAll = Effect.fnUntraced(function* <E, R>(
  * changes to keys on earlier pages. Fails with `CompactedError` if the store compacts those changes
  * between two responses.
  *
- * @returns a revision, and the changes that bring the items passed to `take` up to that revision
+ * @returns the revision that the items reach once all changes have been applied in order
  */
 export const readInOrder = Effect.fnUntraced(function* <E, R, F>(
   readPage: (command: CommandInit) => Effect.Effect<Result, E, R>,
-  take: (items: ReadonlyArray<Item>) => Effect.Effect<void, F>
+  take: (items: ReadonlyArray<Item>, changes: ReadonlyArray<Item>) => Effect.Effect<void, F>
 ) {
-  const changed = new Map<string, Item>()
   let seen: Revision = yield* readPage(REVISION_QUERY)
   // All keys below `start` have been read. It begins at the smallest possible key.
   let start = Uint8Array.of(0)
@@ -156,10 +156,9 @@ export const readInOrder = Effect.fnUntraced(function* <E, R, F>(
     const result = yield* readPage(command)
     const [changes, page] = result.responses as [OperationResponse, OperationResponse]
     if (changes.compacted) return yield* new CompactedError(seen)
-    for (const item of changes.items) changed.set(toLatin1(item.key), item)
-    yield* take(page.items)
+    yield* take(page.items, changes.items)
     const { revision, clusterId } = result
-    if (!changes.more && !page.more) return { revision, clusterId, changed }
+    if (!changes.more && !page.more) return { revision, clusterId }
     seen = { revision: changes.more ? changes.items.at(-1)!.revision : revision, clusterId }
     if (page.items.length > 0) start = keyAfter(page.items.at(-1)!.key)
   }

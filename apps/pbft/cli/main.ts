@@ -5,8 +5,7 @@ import * as Flag from "effect/cli/Flag"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import { Group } from "quorate"
-import { writeBackup } from "quorate/platform-node"
-import { tryCommand } from "../../lib/errors.ts"
+import { failIfInterrupted, tryCommand } from "../../lib/errors.ts"
 import { integerFlag, stringFlag } from "../../lib/flags.ts"
 import { withHelp } from "../../lib/help.ts"
 import { EXIT_CODES_HELP, runCli } from "../../lib/run.ts"
@@ -84,11 +83,10 @@ const BACKUP = Command.make(
   "backup",
   { file: stringFlag("file", "FILE", 'The backup file, or "-" for standard output') },
   Effect.fnUntraced(function* ({ file }) {
-    const saved = yield* backup
-    const isFile = yield* tryCommand(() => writeBackup(file, saved), "pass another path to --file")
+    const { index, bytes, isFile } = yield* backup(file)
     const report = isFile ? Console.log : Console.error
-    yield* report(`backed up ${saved.state.length} bytes at slot ${saved.index}`)
-  })
+    yield* report(`backed up ${bytes} bytes at slot ${index}`)
+  }, failIfInterrupted)
 ).pipe(
   withHelp({
     summary: "Write the group's state to a file.",

@@ -546,7 +546,8 @@ export const Pbft: GenService<{
     output: typeof SnapshotSchema;
   },
   /**
-   * Streams a snapshot from one node. The caller must verify it against the quorum's digest.
+   * Streams a snapshot from one node: its manifest, an empty part, and then one part per chunk.
+   * The caller must verify the parts against the quorum's digest.
    *
    * @generated from rpc pbft.v1.Pbft.Download
    */

@@ -48,7 +48,8 @@ export interface PbftClient {
    */
   readonly getSnapshot: Service.QuorumCall<Empty, Snapshot>;
   /**
-   * Streams a snapshot from one node. The caller must verify it against the quorum's digest.
+   * Streams a snapshot from one node: its manifest, an empty part, and then one part per chunk.
+   * The caller must verify the parts against the quorum's digest.
    *
    * @generated from rpc pbft.v1.Pbft.Download
    */
@@ -85,7 +86,8 @@ export interface PbftMethods {
    */
   readonly getSnapshot: Service.Unary<Empty, Snapshot>;
   /**
-   * Streams a snapshot from one node. The caller must verify it against the quorum's digest.
+   * Streams a snapshot from one node: its manifest, an empty part, and then one part per chunk.
+   * The caller must verify the parts against the quorum's digest.
    *
    * @generated from rpc pbft.v1.Pbft.Download
    */

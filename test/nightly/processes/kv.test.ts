@@ -1,7 +1,9 @@
 /** Tests the `quorate-kv` CLI against replica processes, some of which are killed. */
+import { once } from "node:events"
 import { readFileSync, writeFileSync } from "node:fs"
+import { createServer } from "node:net"
 import { join } from "node:path"
-import { assert, it } from "vitest"
+import { assert, it, onTestFinished } from "vitest"
 import { Backup } from "#internal/platform-node"
 import { PaxosCluster } from "../../support/processes/paxosCluster.ts"
 import { KV } from "../../support/processes/processGroup.ts"
@@ -94,8 +96,18 @@ it("quorate-kv restores a backup taken under load and rejects a corrupt backup",
     1,
     `${file}: the file is corrupt or is not a backup; use a different backup\n`
   ])
-  Backup.writeFile(file, ['{"format":2}\n'], true)
+  Backup.writeFile(file, ['{"format":2}\n'])
   assert.include((await into.run("restore", file))[1], "unsupported backup format version 2")
+})
+
+it("quorate-kv backup fails if SIGTERM interrupts it", async () => {
+  const { addresses, groupFile } = await PaxosCluster.make()
+  const unresponsive = createServer((socket) => socket.on("error", () => {}).resume())
+  unresponsive.listen(Number(addresses[0]!.split(":").at(-1)), "127.0.0.1")
+  onTestFinished(() => void unresponsive.close())
+  const backup = runSource(KV, ["backup", "-", "--group", groupFile])
+  await once(unresponsive, "connection")
+  assert.include(await backup.stop("SIGTERM"), { code: 143, stdout: "" })
 })
 
 it("quorate-kv watch prints each change exactly once while each replica is killed", async () => {

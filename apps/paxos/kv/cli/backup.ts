@@ -5,10 +5,10 @@
  * changes made during the scan to obtain a snapshot at one revision. A restore writes only the keys
  * that are absent, so an interrupted restore can be resumed.
  */
-import { rmSync, statSync } from "node:fs"
+import { statSync } from "node:fs"
 import { tmpdir } from "node:os"
 import { join } from "node:path"
-import { create, fromJsonString, toJsonString } from "@bufbuild/protobuf"
+import { create, fromJsonString } from "@bufbuild/protobuf"
 import * as Clock from "effect/Clock"
 import * as Console from "effect/Console"
 import * as Command from "effect/cli/Command"
@@ -23,6 +23,7 @@ import {
   ItemSchema,
   Result_Outcome
 } from "../../../../gen/paxos/v1/store_pb.ts"
+import { failIfInterrupted } from "../../../lib/errors.ts"
 import { stringArgument } from "../../../lib/flags.ts"
 import { withHelp } from "../../../lib/help.ts"
 import { formatRevision, readInOrder, readPages, submit } from "../client.ts"
@@ -37,6 +38,7 @@ import {
   validateCommand
 } from "../commands.ts"
 import { LOST_REVISIONS_MAX } from "../store.ts"
+import { decodeItemHeader, ItemSpool, splitLines } from "./itemSpool.ts"
 import { explainNoQuorum } from "./noQuorum.ts"
 import { checkAvailable, readWithRetry, retryTransient } from "./retry.ts"
 
@@ -46,13 +48,7 @@ export class BackupError extends Data.TaggedError("BackupError")<{ readonly mess
 const HEADER = { contents: "items" }
 
 /** After the header, a backup contains one line of JSON for each item, in key order. */
-const encodeItem = (item: Item): Buffer => Buffer.from(`${toJsonString(ItemSchema, item)}\n`)
 const decodeItem = (line: Buffer): Item => fromJsonString(ItemSchema, line.toString())
-/** Returns an item's key and revision without decoding its value, which may be large. */
-const decodeItemHeader = (line: Buffer): { readonly key: string; readonly revision: number } => {
-  const { key, revision = 0 } = JSON.parse(line.toString())
-  return { key: toLatin1(Buffer.from(key, "base64")), revision: Number(revision) }
-}
 
 /** Streams the item lines of a backup, which may be larger than memory. */
 const readItemLines = (file: string): Iterable<Buffer> => {
@@ -61,111 +57,43 @@ const readItemLines = (file: string): Iterable<Buffer> => {
   throw new Error('not a key-value backup; to restore a service, see "quorate restore --help"')
 }
 
-function* splitLines(pieces: Iterable<Uint8Array>): Generator<Buffer, void> {
-  let rest = Buffer.alloc(0)
-  for (const piece of pieces) {
-    const bytes = Buffer.concat([rest, piece])
-    let offset = 0
-    for (let end = bytes.indexOf("\n"); end >= 0; end = bytes.indexOf("\n", offset)) {
-      yield bytes.subarray(offset, end + 1)
-      offset = end + 1
-    }
-    rest = bytes.subarray(offset)
-  }
-}
-
-/** Joins lines into large chunks, which are faster to write. */
-function* batchLines(lines: Iterable<Buffer>): Generator<Buffer, void> {
-  let [waiting, bytes] = [[] as Buffer[], 0]
-  for (const line of lines) {
-    waiting.push(line)
-    bytes += line.length
-    if (bytes < WRITE_BYTES) continue
-    yield Buffer.concat(waiting)
-    ;[waiting, bytes] = [[], 0]
-  }
-  yield Buffer.concat(waiting)
-}
-const WRITE_BYTES = 1_048_576
-
-/**
- * Merges `overrides` into lines that are sorted by key. An override replaces the line with the same
- * key, or deletes that line if it is `undefined`.
- */
-function* mergeLines(
-  lines: Iterable<Buffer>,
-  overrides: ReadonlyMap<string, Buffer | undefined>
-): Generator<Buffer, void> {
-  const pending = [...overrides].sort(([a], [b]) => (a < b ? 1 : -1))
-  for (const line of lines) {
-    const key = pending.length > 0 ? decodeItemHeader(line).key : ""
-    let isReplaced = false
-    while (pending.length > 0 && pending.at(-1)![0] <= key) {
-      const [overrideKey, override] = pending.pop()!
-      isReplaced = overrideKey === key
-      if (override !== undefined) yield override
-    }
-    if (!isReplaced) yield line
-  }
-  for (const [, line] of pending.reverse()) if (line !== undefined) yield line
-}
-
 const toBackupError = (file: string) => (cause: unknown) =>
   new BackupError({ message: `${file}: ${(cause as Error).message}` })
 const tryFile = <A>(file: string, run: () => A) =>
   Effect.try({ try: run, catch: toBackupError(file) })
 
-/** Places the spool file next to the backup if possible, as the temp directory may be in memory. */
-const getSpoolPath = (file: string): string => {
+/** Places the spool next to the backup if possible, as the temp directory may be in memory. */
+const getSpoolPrefix = (file: string): string => {
   const isPlain = file !== "-" && statSync(file, { throwIfNoEntry: false })?.isFile() !== false
-  return `${isPlain ? file : join(tmpdir(), "quorate-kv")}.${process.pid}.items`
+  return `${isPlain ? file : join(tmpdir(), "quorate-kv")}.items-`
 }
 
 export const BACKUP = Command.make(
   "backup",
   { file: stringArgument("file", 'The backup file to write, or "-" for standard output') },
-  Effect.fnUntraced(function* ({ file }) {
-    yield* checkAvailable
-    // Spool the scan, because concurrent changes can be merged in only after it has finished.
-    const spool = yield* tryFile(file, () => getSpoolPath(file))
-    const writer = yield* tryFile(file, () => new Backup.AtomicFileWriter(spool))
-    const write = Effect.gen(function* () {
-      const take = (items: ReadonlyArray<Item>) =>
-        tryFile(file, () => writer.write(Buffer.concat(items.map(encodeItem))))
-      const { changed, ...revision } = yield* readInOrder(readWithRetry, take)
-      const overrides = Array.from(
-        changed,
-        ([key, item]) => [key, item.deleted ? undefined : encodeItem(item)] as const
+  Effect.fnUntraced(
+    function* ({ file }) {
+      yield* checkAvailable
+      // Spool the scan, because concurrent changes can be merged in only after it has finished.
+      const spool = yield* Effect.acquireRelease(
+        tryFile(file, () => new ItemSpool(getSpoolPrefix(file))),
+        (spool) => Effect.sync(() => spool.close())
       )
-      let count = 0
-      const lines = function* () {
-        for (const line of mergeLines(
-          splitLines(Backup.readChecksummed(spool)),
-          new Map(overrides)
-        )) {
-          count++
-          yield line
-        }
-      }
-      yield* tryFile(file, () => {
-        writer.appendChecksum()
-        writer.commit()
-      })
+      const revision = yield* readInOrder(readWithRetry, (items, changes) =>
+        tryFile(file, () => spool.add(items, changes))
+      )
       const isFile = yield* Effect.tryPromise({
-        try: () => Backup.writeStream(file, HEADER, batchLines(lines())),
+        try: () => Backup.writeStream(file, HEADER, spool.read()),
         catch: toBackupError(file)
       })
-      const text = `backed up ${formatCount(count, "item")} at revision ${formatRevision(revision)}`
+      const count = formatCount(spool.count, "item")
+      const text = `backed up ${count} at revision ${formatRevision(revision)}`
       yield* isFile ? Console.log(text) : Console.error(text)
-    })
-    yield* Effect.ensuring(
-      write,
-      Effect.sync(() => {
-        writer.abort()
-        rmSync(spool, { force: true })
-      })
-    )
-  }, explainNoQuorum)
+    },
+    Effect.scoped,
+    explainNoQuorum,
+    failIfInterrupted
+  )
 ).pipe(
   withHelp({
     summary: "Write a consistent snapshot of all keys to a file.",
@@ -206,46 +134,52 @@ const isSameItem = (a: Item | undefined, b: Item): boolean =>
 export const RESTORE = Command.make(
   "restore",
   { file: stringArgument("file", "The backup file to restore") },
-  Effect.fnUntraced(function* ({ file }) {
-    const summary = yield* tryFile(file, () => scanBackup(file))
-    yield* checkAvailable
-    // An interrupted restore may have written a prefix of the items, and some later items too.
-    // Check that every stored item is in the backup, and find the first item that is missing.
-    const backupItems = readItems(file)
-    let [passed, first] = [0, 0]
-    const compare = (stored: Item) => {
-      for (;;) {
-        const { value: item } = backupItems.next()
-        passed++
-        if (item !== undefined && toLatin1(item.key) < toLatin1(stored.key)) continue
-        if (first === passed - 1) first = passed
-        return isSameItem(item ?? undefined, stored)
+  Effect.fnUntraced(
+    function* ({ file }) {
+      const summary = yield* tryFile(file, () => scanBackup(file))
+      yield* checkAvailable
+      // An interrupted restore may have written a prefix of the items, and some later items too.
+      // Check that every stored item is in the backup, and find the first item that is missing.
+      const backupItems = readItems(file)
+      let [passed, first] = [0, 0]
+      const compare = (stored: Item) => {
+        for (;;) {
+          const { value: item } = backupItems.next()
+          passed++
+          if (item !== undefined && toLatin1(item.key) < toLatin1(stored.key)) continue
+          if (first === passed - 1) first = passed
+          return isSameItem(item ?? undefined, stored)
+        }
       }
-    }
-    yield* Stream.runForEach(readPages({ limit: 0 }, readWithRetry), ({ responses }) =>
-      Effect.flatMap(
-        tryFile(file, () => responses[0]!.items.every(compare)),
-        (fits) => (fits ? Effect.void : new BackupError({ message: NOT_EMPTY_MESSAGE }))
+      yield* Stream.runForEach(readPages({ limit: 0 }, readWithRetry), ({ responses }) =>
+        Effect.flatMap(
+          tryFile(file, () => responses[0]!.items.every(compare)),
+          (fits) => (fits ? Effect.void : new BackupError({ message: NOT_EMPTY_MESSAGE }))
+        )
       )
-    )
-    backupItems.return()
-    // Raise the revision before writing any item. Revisions serve as fencing tokens, so a lock in
-    // the restored store must get a higher revision than any lock in the original store.
-    yield* submit(makeCommand({ case: "bumpRevision", value: yield* getRestoreRevision(summary) }))
-    const parts = batchItems(readItems(file), first)
-    const writeParts = Effect.gen(function* () {
-      for (;;) {
-        const { value: part } = yield* tryFile(file, () => parts.next())
-        if (part === undefined) return
-        yield* writeMissing(part)
-      }
-    })
-    yield* Effect.all(
-      Array.from({ length: IN_FLIGHT_MAX }, () => writeParts),
-      { concurrency: IN_FLIGHT_MAX, discard: true }
-    )
-    yield* Console.log(`restored ${formatCount(summary.count, "item")}`)
-  }, explainNoQuorum)
+      backupItems.return()
+      // Raise the revision before writing any item. Revisions serve as fencing tokens, so a lock in
+      // the restored store must get a higher revision than any lock in the original store.
+      yield* submit(
+        makeCommand({ case: "bumpRevision", value: yield* getRestoreRevision(summary) })
+      )
+      const parts = batchItems(readItems(file), first)
+      const writeParts = Effect.gen(function* () {
+        for (;;) {
+          const { value: part } = yield* tryFile(file, () => parts.next())
+          if (part === undefined) return
+          yield* writeMissing(part)
+        }
+      })
+      yield* Effect.all(
+        Array.from({ length: IN_FLIGHT_MAX }, () => writeParts),
+        { concurrency: IN_FLIGHT_MAX, discard: true }
+      )
+      yield* Console.log(`restored ${formatCount(summary.count, "item")}`)
+    },
+    explainNoQuorum,
+    failIfInterrupted
+  )
 ).pipe(
   withHelp({
     summary: "Restore a backup into an empty store, or resume an interrupted restore.",
