@@ -17,9 +17,9 @@ import {
   type StartOptions
 } from "quorate/replicated"
 import { afterAll, beforeAll, describe, expect, expectTypeOf, it, onTestFinished, vi } from "vitest"
+import { StallDetector } from "../../apps/replicated/client/stallDetector.ts"
 import { ServiceReplica } from "../../apps/replicated/replica.ts"
 import { Change_Kind, Clients } from "../../gen/replicated/v1/clients_pb.ts"
-import { ClientSessions } from "../../src/platform-node/http2/clientSessions.ts"
 import { makeRpcTransport } from "../../src/platform-node/http2/controlTransport.ts"
 import { encodeState } from "../../src/state/stateCodec.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
@@ -147,11 +147,12 @@ describe("a remote client in crash mode", () => {
     await once(proxy, "listening")
     const { port } = proxy.address() as AddressInfo
     const client = closing(seats.connect({ nodes: `127.0.0.1:${port}` }))
-    const destroy = vi.spyOn(ClientSessions.prototype, "destroy")
-    onTestFinished(() => destroy.mockRestore())
+    const watch = vi.spyOn(StallDetector.prototype, "watch")
+    onTestFinished(() => watch.mockRestore())
     expect(await client.add(null, LONG_TIMEOUT)).toBe(before + 1)
     // The client must abandon a stalled connection instead of waiting for the attempt to time out.
-    if (fault === "stalls") expect(destroy).toHaveBeenCalled()
+    const [attempt] = watch.mock.settledResults
+    if (fault === "stalls") expect(String(attempt!.value)).toContain("replica is unresponsive")
     expect([isDropping, await nodes[0]!.read(({ count }) => count)]).toEqual([true, before + 1])
   })
 

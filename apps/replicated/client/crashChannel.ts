@@ -152,7 +152,7 @@ export class CrashChannel implements Channel {
         // On a slow link, a large request also delays the probe. Its retry gets the full timeout.
         if (performance.now() < this.abandonAtMs) return
         this.abandonAtMs = performance.now() + TIMEOUT_MS
-        this.connections.get(address)?.sessions.destroy()
+        this.connections.get(address)?.sessions.destroy(new Error("replica is unresponsive"))
       }
     })
   }
