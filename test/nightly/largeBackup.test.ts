@@ -75,3 +75,16 @@ it("backup and restore stream 100 MB in bounded memory and reject partial files"
     expect(existsSync(out)).toBe(false)
   }
 })
+
+it("every backup and export of 100 MB uses bounded memory in the CLI and in the node", async () => {
+  const { code, stdout, stderr } = await runSource("bench/workloads/backupMemory.ts", ["100"]).ended
+  expect(code, stderr).toBe(0)
+  const lines = stdout.trim().split("\n")
+  expect(lines).toHaveLength(8)
+  for (const line of lines) {
+    const { cliMiB, nodeAddedMiB } = JSON.parse(line)
+    // Commands that loaded the state took 500 to 970 MiB, and a copy in the node takes 95 MiB.
+    expect(cliMiB, line).toBeLessThan(470)
+    expect(nodeAddedMiB, line).toBeLessThan(90)
+  }
+}, 300_000)

@@ -20,7 +20,6 @@ class TransferGroup extends PaxosGroup {
         limits: LIMITS,
         clock: { nowMs: () => this.atMs },
         request: (request) => void this.requests.push([id, request]),
-        sha256: undefined,
         deliver: (input) => this.input(id, input)
       })
   )

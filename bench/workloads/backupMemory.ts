@@ -1,0 +1,118 @@
+/** Measures the peak memory of backups and exports on Linux. Run with `--help` for usage. */
+import { type ChildProcess, spawn } from "node:child_process"
+import { once } from "node:events"
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs"
+import { join } from "node:path"
+import { text } from "node:stream/consumers"
+import { Effect } from "effect"
+import { replicated, Table } from "quorate/replicated"
+import { submit } from "../../apps/paxos/kv/client.ts"
+import { put } from "../../apps/paxos/kv/commands.ts"
+import { layer } from "../../apps/paxos/kv/layer.ts"
+import { findFreeAddresses } from "../../tools/lib/freePorts.ts"
+import { exitIfHelpRequested } from "../../tools/lib/options.ts"
+import { DATA_ROOTS } from "../harness/cluster.ts"
+
+exitIfHelpRequested(`Usage:
+  node --conditions=quorate-source bench/workloads/backupMemory.ts [MEGABYTES]
+
+Run each backup and export command against a single node. Print one line of JSON per command, with
+the command's peak resident memory and the increase in the node's resident memory.
+
+Arguments:
+  MEGABYTES  The size of the state (default: 50)
+
+Example:
+  node --conditions=quorate-source bench/workloads/backupMemory.ts 200
+`)
+
+const [MEGABYTES = "50", REPLICA_OPTIONS] = process.argv.slice(2)
+const VALUE = "v".repeat(100_000)
+const KEYS = Array.from({ length: 10 * Number(MEGABYTES) }, (_, i) => `key-${i}`)
+const QUORATE = join(import.meta.dirname, "../../apps/cli/main.ts")
+const KV = join(import.meta.dirname, "../../apps/paxos/kv/cli/main.ts")
+const PRINT_STATUS = `--import=data:text/javascript,${encodeURIComponent(`import fs from "node:fs"
+  process.on("exit", () => console.error(fs.readFileSync("/proc/self/status", "utf8")))`)}`
+
+const runReplica = async (options: string): Promise<void> => {
+  const node = await replicated({
+    name: "papers",
+    state: () => ({ papers: new Table<string>() }),
+    commands: { add: ({ papers }, key: string) => void papers.set(key, VALUE) }
+  }).start(JSON.parse(options))
+  for (const key of KEYS) await node.add(key, { timeoutMs: 60_000 })
+  console.log("ready")
+}
+
+const parsePeakMiB = (status: string): number =>
+  Math.round(Number(/VmHWM:\s*(\d+)/.exec(status)![1]) / 1_024)
+
+/** Runs a program to its end, and returns its peak memory. */
+const run = async (...args: ReadonlyArray<string>): Promise<number> => {
+  const child = spawn(process.execPath, [...process.execArgv, PRINT_STATUS, ...args])
+  child.stdout.resume()
+  const [stderr, [code]] = await Promise.all([text(child.stderr), once(child, "close")])
+  if (code !== 0) throw new Error(`${args.join(" ")} failed: ${stderr}`)
+  return parsePeakMiB(stderr)
+}
+
+const serve = async (...args: ReadonlyArray<string>): Promise<ChildProcess> => {
+  const node = spawn(process.execPath, [...process.execArgv, ...args])
+  process.prependListener("exit", () => node.kill("SIGKILL"))
+  node.stderr.pipe(process.stderr)
+  await once(node.stdout, "data")
+  return node
+}
+
+const measure = async (command: string, { pid }: ChildProcess, ...args: ReadonlyArray<string>) => {
+  const readPeak = () => parsePeakMiB(readFileSync(`/proc/${pid}/status`, "utf8"))
+  // Resets the peak to the current size.
+  writeFileSync(`/proc/${pid}/clear_refs`, "5")
+  const before = readPeak()
+  const cliMiB = await run(...args)
+  console.log(JSON.stringify({ command, cliMiB, nodeAddedMiB: readPeak() - before }))
+}
+
+const main = async (): Promise<void> => {
+  const directory = mkdtempSync(join(DATA_ROOTS.disk, "quorate-backup-"))
+  process.on("exit", () => rmSync(directory, { recursive: true, maxRetries: 3 }))
+  process.chdir(directory)
+  // Compiling TypeScript takes more memory than a backup, so fill the compile cache first.
+  process.env["NODE_COMPILE_CACHE"] ??= join(directory, "cache")
+  for (const program of [QUORATE, KV]) await run(program, "--help")
+  const [address, second, third] = (await findFreeAddresses(3)) as [string, string, string]
+  const stateBytesMax = 2 ** 29
+  const writeGroup = (faults: string, address: string): void => {
+    const group = { group: "papers", faults, f: 0, durable: true, stateBytesMax }
+    writeFileSync("group.json", JSON.stringify({ ...group, nodes: [{ id: 1, address }] }))
+  }
+  const startReplica = (options: object) =>
+    serve(import.meta.filename, MEGABYTES, JSON.stringify({ id: 1, ...options }))
+
+  const crash = await startReplica({ nodes: address, dataDir: "crash", stateBytesMax })
+  await measure("backup", crash, QUORATE, "backup", address, "backup")
+  for (const flag of ["--jsonl", "--json", "--csv", "--all"])
+    await measure(`state ${flag}`, crash, QUORATE, "state", address, "papers", flag)
+  crash.kill("SIGKILL")
+
+  writeGroup("byzantine", second)
+  await run(QUORATE, "keygen", "--from", "group.json", "--out", "keys")
+  const [group, key] = ["keys/group.json", "keys/node-1.pem"] as const
+  const byzantine = await startReplica({ group, key, dataDir: "byzantine" })
+  const flags = ["--group", group, "--key", key]
+  await measure("Byzantine backup", byzantine, QUORATE, "backup", "backup", ...flags)
+  await measure("Byzantine state --json", byzantine, QUORATE, "state", second, "--json", ...flags)
+  byzantine.kill("SIGKILL")
+
+  writeGroup("crash", third)
+  const store = await serve(
+    KV,
+    ..."serve --group group.json --id 1 --data-dir kv --init".split(" ")
+  )
+  const fill = Effect.forEach(KEYS, (key) => submit(put(key, VALUE), { timeout: 60_000 }))
+  await Effect.runPromise(Effect.provide(fill, layer("group.json")))
+  await measure("kv backup", store, KV, "backup", "backup", "--group", "group.json")
+  process.exit()
+}
+
+await (REPLICA_OPTIONS === undefined ? main() : runReplica(REPLICA_OPTIONS))
