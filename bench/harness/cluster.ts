@@ -35,9 +35,6 @@ export const SIGNALS = { crash: "SIGKILL", pause: "SIGSTOP", byzantine: "SIGUSR2
 
 type WorkerReply<K extends FromWorker["kind"]> = Extract<FromWorker, { readonly kind: K }>
 
-/** Uses the same heap setting that the deployment guide recommends for production nodes. */
-const EXEC_ARGV = [...process.execArgv, "--max-semi-space-size=16"]
-
 /** Where a remote worker runs: its host, the clone on that host, and its temporary directory. */
 interface Remote {
   readonly host: Host
@@ -49,11 +46,11 @@ interface Remote {
 const startWorker = (remote: Remote | undefined): readonly [ChildProcess, answers: Readable] => {
   if (remote === undefined) {
     const stdio = ["pipe", "ignore", "inherit", "pipe"] as const
-    const child = spawn(process.execPath, [...EXEC_ARGV, WORKER], { stdio: [...stdio] })
+    const child = spawn(process.execPath, [...process.execArgv, WORKER], { stdio: [...stdio] })
     return [child, child.stdio[3] as Readable]
   }
   const { host, repository, folder } = remote
-  const node = ["node_modules/.bin/node", ...EXEC_ARGV, "bench/harness/worker.ts"]
+  const node = ["node_modules/.bin/node", ...process.execArgv, "bench/harness/worker.ts"]
     .map(quoteForShell)
     .join(" ")
   const wrongCommit = `echo "wrong commit on $(hostname): check out ${getHeadCommit()}" >&2; exit 1`
