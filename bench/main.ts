@@ -66,52 +66,43 @@ const measureOnce = async (
   return results
 }
 
-const BASELINE_ROUNDS = 3
-
-/**
- * Runs all rounds and returns the results, grouped by benchmark.
- * @param isRow whether the command produces one row of the `baselines` table
- */
-const measureAll = async (
-  command: Command,
-  isRow: boolean
-): Promise<ReadonlyArray<ReadonlyArray<Result>>> => {
+/** Runs all rounds and returns the results, indexed by point, benchmark and round. */
+const measureAll = async (command: Command) => {
   const { runs, rounds, json } = command
-  const results = runs.map((): Array<Result> => [])
+  const results = runs[0]!.points.map(() => runs.map((): Array<Result> => []))
   for (let round = 1; round <= rounds; round++) {
     const order = [...runs.entries()]
     // Alternate the order, so that carry-over effects do not favor any one benchmark.
     for (const [i, run] of round % 2 === 1 ? order : order.toReversed()) {
-      // A table row shows only the ratio of its first two benchmarks. The third, a hand-written
-      // baseline, needs no confidence interval, so a few rounds suffice.
-      if (isRow && i > 1 && round > BASELINE_ROUNDS) continue
       const { points, bench } = run
       const progress = rounds > 1 ? `${round}/${rounds} ` : ""
       if (!json) process.stderr.write(`${progress}${points[0].bench}: ${bench.description}\n`)
-      const roundResults = await measureOnce(run, round, command)
-      if (json) for (const result of roundResults) print(JSON.stringify(result))
-      results[i]!.push(...roundResults)
+      for (const [point, result] of (await measureOnce(run, round, command)).entries()) {
+        if (json) print(JSON.stringify(result))
+        results[point]![i]!.push(result)
+      }
     }
   }
   return results
 }
 
-/** Runs a command, prints its results, and returns the number of failed operations. */
-const run = async (command: Command, isRow: boolean): Promise<number> => {
+/**
+ * Runs a command, prints its results, and returns the number of failed operations.
+ * @param isTable whether the command produces rows of the `baselines` table
+ */
+const run = async (command: Command, isTable: boolean): Promise<number> => {
   const { compare, json, profileFolder } = command
   if (profileFolder !== undefined) mkdirSync(profileFolder, { recursive: true })
-  const results = await measureAll(command, isRow)
-  const [first, ...others] = results
-  const ratios = compare
-    ? others.map((other) => computeRatio(first!.slice(0, other.length), other))
-    : []
-  if (json) for (const ratio of ratios) print(JSON.stringify(ratio))
-  else if (isRow) print(formatComparisonRow(results.map(computeMedians), ratios[0]!))
-  else {
-    print(formatResults(compare ? results.map(computeMedians) : results.flat()))
-    for (const ratio of ratios) print(formatRatio(ratio))
+  const points = await measureAll(command)
+  if (!compare && !json) print(formatResults(points.flat(2)))
+  for (const results of compare ? points : []) {
+    const ratios = results.slice(1).map((other) => computeRatio(results[0]!, other))
+    const medians = results.map(computeMedians)
+    if (json) for (const ratio of ratios) print(JSON.stringify(ratio))
+    else if (isTable) print(formatComparisonRow(medians, ratios[0]!))
+    else print([formatResults(medians), ...ratios.map(formatRatio)].join("\n"))
   }
-  return results.flat().reduce((sum, result) => sum + result.errors, 0)
+  return points.flat(2).reduce((sum, result) => sum + result.errors, 0)
 }
 
 const main = async (): Promise<number> => {

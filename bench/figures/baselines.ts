@@ -8,10 +8,10 @@ import {
 } from "../harness/report.ts"
 import { formatSource, type Row } from "./csv.ts"
 
-export const BASELINE_ARGS = ["baselines", "--pairs=10", "--seconds=2"]
+export const BASELINE_ARGS = ["baselines", "--pairs=6", "--seconds=2"]
 
 const TEXT_COLUMNS = ["machine", "commit", "bench", "security", "logs"]
-const KEY_COLUMNS = ["row", "round", "inflight", "clients", "payloadBytes"]
+const KEY_COLUMNS = ["workload", "round", "inflight", "clients", "payloadBytes"]
 const METRIC_COLUMNS = [
   "opsPerSec",
   "p50Us",
@@ -23,23 +23,25 @@ const METRIC_COLUMNS = [
 const COLUMNS = [...KEY_COLUMNS, ...TEXT_COLUMNS, ...METRIC_COLUMNS, "rssMiB", "notWarm", "errors"]
 
 /**
- * Converts saved results to CSV. The results do not say which table row they belong to, but rows
- * are measured in sequence and count their rounds from 1. A lower round number thus starts a row.
+ * Converts saved results to CSV. The results do not say which workload they belong to, but each
+ * workload counts its rounds from 1, so a lower round number starts the next workload.
  *
  * @param savedResults the JSON lines that the `--keep` option has written
  */
 export const toBaselinesCsv = (savedResults: string): string => {
-  let [row, previousRound] = [0, Number.POSITIVE_INFINITY]
+  let [workload, previousRound] = [0, Number.POSITIVE_INFINITY]
   const lines = savedResults
     .trimEnd()
     .split("\n")
-    .map((line) => {
+    .flatMap((line) => {
       const { key, results } = JSON.parse(line)
       const [machineInfo, , round] = JSON.parse(key)
-      if (round < previousRound) row++
+      if (round < previousRound) workload++
       previousRound = round
-      const run = { row, round, ...machineInfo, ...results[0] }
-      return COLUMNS.map((column) => run[column])
+      return results.map((result: Result) => {
+        const run = { workload, round, ...machineInfo, ...result }
+        return COLUMNS.map((column) => run[column])
+      })
     })
   return `${[COLUMNS, ...lines].join("\n")}\n`
 }
@@ -54,7 +56,7 @@ const parseResult = (run: Row): Result => {
 
 export const formatBaselines = (runs: ReadonlyArray<Row>): string => {
   const rows = Array.from(
-    Map.groupBy(runs.map(parseResult), ({ row }) => row).values(),
+    Map.groupBy(runs.map(parseResult), (run) => `${run["workload"]} ${run.inflight}`).values(),
     (results) => {
       const benches = [...Map.groupBy(results, ({ bench }) => bench).values()]
       return formatComparisonRow(

@@ -210,7 +210,7 @@ const measureBaselines = async (): Promise<string> => {
   if (!existsSync(csv)) {
     const partialResults = join(tmpdir(), `quorate-baselines-${MACHINE.commit}.jsonl`)
     process.stderr.write(
-      `measuring baselines (about an hour); saving partial results to ${partialResults}\n`
+      `measuring baselines (about 15 minutes); saving partial results to ${partialResults}\n`
     )
     await runBench([...BASELINE_ARGS, `--keep=${partialResults}`])
     writeFileSync(csv, toBaselinesCsv(read(partialResults)))

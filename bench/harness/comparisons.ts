@@ -22,35 +22,27 @@ export const COMPARISONS: { readonly [name: string]: Comparison } = {
     ]
   },
   "compare-etcd": {
-    description: "Paxos puts to the leader over TCP vs. etcd and a hand-written baseline",
-    runs: [
-      { bench: "paxos", transport: "tcp", hedgeMs: 500 },
-      { bench: "etcd" },
-      { bench: "baseline-paxos" }
-    ]
+    description: "Paxos puts vs. etcd",
+    runs: [{ bench: "paxos" }, { bench: "etcd" }]
   },
   "compare-idle": {
     description: "CPU and memory of idle Paxos nodes vs. idle etcd members",
     runs: [
-      { bench: "idle", transport: "tcp", inflight: 1 },
+      { bench: "idle", inflight: 1 },
       { bench: "etcd-idle", inflight: 1 }
     ]
   },
   "compare-gorums": {
-    description: "Quorum calls over TCP vs. Gorums and a hand-written baseline",
-    runs: [
-      { bench: "quorum-call", transport: "tcp" },
-      { bench: "gorums" },
-      { bench: "baseline-call" }
-    ]
+    description: "Quorum calls vs. Gorums",
+    runs: [{ bench: "quorum-call" }, { bench: "gorums" }]
   },
   "compare-broadcast": {
-    description: "Reliable broadcast over TCP vs. a hand-written baseline",
-    runs: [{ bench: "all-to-all", transport: "tcp" }, { bench: "baseline-broadcast" }]
+    description: "Reliable broadcast vs. a hand-written baseline",
+    runs: [{ bench: "all-to-all" }, { bench: "baseline-broadcast" }]
   },
   "compare-bftsmart": {
-    description: "PBFT puts over TCP vs. BFT-SMaRt and a hand-written baseline",
-    runs: [{ bench: "pbft", transport: "tcp" }, { bench: "bftsmart" }, { bench: "baseline-pbft" }]
+    description: "PBFT puts vs. BFT-SMaRt",
+    runs: [{ bench: "pbft" }, { bench: "bftsmart" }]
   },
   "compare-variants": {
     description: "Paxos with all-to-all voting vs. leader-based voting and no batching",
@@ -84,15 +76,11 @@ export const COMPARISONS: { readonly [name: string]: Comparison } = {
   }
 }
 
-/** The command line for each row of the `baselines` summary table. */
+const LOADS = "--inflight=1,64,256,1024"
+
+/** The commands behind the `baselines` table. They must not change Quorate's default settings. */
 export const BASELINE_RUNS: ReadonlyArray<ReadonlyArray<string>> = [
-  ...["memory", "disk"].flatMap((logs) =>
-    [1, 64, 256].map((inflight) => ["compare-etcd", `--inflight=${inflight}`, `--logs=${logs}`])
-  ),
-  ["compare-etcd", "--payload=16384"],
-  ["compare-etcd", "--inflight=1000", "--clients=1000"],
-  ...[1, 64, 1024].map((inflight) => ["compare-gorums", `--inflight=${inflight}`]),
-  ["compare-idle"],
-  // This row comes last, because it fails on machines that do not have BFT-SMaRt installed.
-  ["compare-bftsmart", "--inflight=200"]
+  ["compare-etcd", "--logs=disk", LOADS],
+  ["compare-etcd", "--logs=disk", "--payload=16384"],
+  ["compare-gorums", LOADS]
 ]

@@ -72,7 +72,7 @@ const parse = (args: ReadonlyArray<string>) => {
 const BASELINES_COMMAND = "baselines"
 
 /**
- * Returns one command, or one per table row for `baselines`, or none for `--help`.
+ * Returns one command, or one per workload for `baselines`, or none for `--help`.
  *
  * @throws UsageError
  */
@@ -108,20 +108,16 @@ export const readCommand = async (args: ReadonlyArray<string>): Promise<Command 
   if (!compare && values.pairs !== undefined)
     throw new UsageError(`${name} does not support --pairs, which applies only to comparisons`)
   const listed = expandLists(values)
-  if (listed.length > 1 && (compare || (values.fault ?? values.profile) !== undefined))
-    throw new UsageError(
-      "a list of values cannot be combined with a comparison, --fault or --profile"
-    )
+  if (listed.length > 1 && (values.fault ?? values.profile) !== undefined)
+    throw new UsageError("a list of values cannot be combined with --fault or --profile")
   if (values.site !== undefined && values.sites === undefined)
     throw new UsageError("--site requires --sites FILE")
   const runs = await Promise.all(
     (comparison?.runs ?? [{ bench: name }]).map(async ({ bench: benchName, ...presets }) => {
       const bench = await loadBench(benchName)
-      // An explicit option overrides a preset. Only `hedgeMs` is named differently from its option.
-      const isExplicit = (setting: string): boolean =>
-        values[setting === "hedgeMs" ? "hedge" : (setting as keyof Values)] !== undefined
+      // An explicit option overrides a preset.
       const retainedPresets = Object.fromEntries(
-        Object.entries(presets).filter(([setting]) => !isExplicit(setting))
+        Object.entries(presets).filter(([setting]) => !(setting in values))
       )
       const [first, ...rest] = listed.map((it) => ({
         ...parseSettings(benchName, bench, it),
@@ -292,7 +288,7 @@ ${names.join("\n")}
 
 Comparisons (interleaved runs that report the ratio of the first benchmark to each of the others):
 ${comparisons}
-  ${BASELINES_COMMAND.padEnd(18)} Table of comparisons with etcd, Gorums, BFT-SMaRt and bare sockets
+  ${BASELINES_COMMAND.padEnd(18)} Table of comparisons with etcd and Gorums, with default settings
 
 Options:
   --nodes N         Number of nodes (default: set per benchmark)

@@ -50,7 +50,7 @@ const start = async ({ id, settings: given, files }: ToWorker & { kind: "begin" 
   sendToParent({ kind: "ready" })
 }
 
-/** Starts the load for one data point. Only the first data point includes a warm-up. */
+/** Starts the load for one data point. Only the first data point includes a full warm-up. */
 const startLoad = async (bench: ClusterBench, given: ClusterSettings): Promise<void> => {
   await load?.stop()
   if (client === undefined || given.sites?.client !== settings?.sites?.client) {
@@ -60,6 +60,8 @@ const startLoad = async (bench: ClusterBench, given: ClusterSettings): Promise<v
   load = new LoadGenerator(given, client.operation)
   if (settings === undefined) warm = await load.warmUp()
   await load.settle()
+  // A different load takes different code paths, which V8 needs time to optimize.
+  if (settings !== undefined) await sleep(given.warmupSeconds * 100)
 }
 
 const measure = async (): Promise<void> => {

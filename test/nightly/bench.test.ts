@@ -116,7 +116,7 @@ describe("npm run bench", () => {
     expect(first).toMatchObject({ code: 0, errors: "" })
     const found = first.lines.map((line) => JSON.parse(line))
     const [ours, baseline] = [
-      { bench: "all-to-all", transport: "tcp", errors: 0 },
+      { bench: "all-to-all", transport: "http2", errors: 0 },
       { bench: "baseline-broadcast", errors: 0 }
     ]
     expect(found.slice(0, 4)).toMatchObject([ours, baseline, baseline, ours])
@@ -192,10 +192,13 @@ describe("npm run bench", () => {
     expect(errors).toMatch(/^bench: unknown benchmark "rwa".*run with --help for usage\n$/)
   })
 
-  it("expands the baselines suite into comparisons that cover 13 configurations", async () => {
+  it("expands the baselines suite into comparisons with default settings", async () => {
     const rows = await readCommands(["baselines", "--pairs", "10", "--logs", "memory"])
     for (const { rounds, compare } of rows) expect([rounds, compare]).toEqual([10, true])
-    expect(new Set(rows.map(({ runs }) => JSON.stringify(runs[0]!.points))).size).toBe(13)
+    const points = rows.flatMap(({ runs }) => runs[0]!.points)
+    expect(new Set(points.map((point) => JSON.stringify(point))).size).toBe(9)
+    for (const { transport, hedgeMs } of points)
+      expect([transport, hedgeMs]).toEqual(["http2", undefined])
   })
 
   it.each([
@@ -215,7 +218,7 @@ describe("npm run bench", () => {
     [["compare-link", "--security", "encrypted"], "compare-link does not support --security"],
     [["raw", "--logs", "tape"], 'invalid --logs "tape": expected memory or disk'],
     [["raw", "--pairs", "2"], "raw does not support --pairs"],
-    [["compare-etcd", "--inflight", "1,64"], "a list of values cannot be combined"],
+    [["paxos", "--inflight", "1,64", "--fault", "crash"], "a list of values cannot be combined"],
     [["raw", "--virtual"], "raw does not support --virtual"],
     [["pbft", "--virtual", "--fault", "pause"], "--virtual cannot be combined"],
     [["epaxos"], "epaxos requires --hosts"],
