@@ -11,8 +11,9 @@
  * - No command executes more often than it was called.
  * - A read reflects every index that was observed before the read began.
  */
-import { crc32 } from "node:zlib"
+
 import { once } from "node:events"
+import { crc32 } from "node:zlib"
 import { formatCount } from "../../../src/base/formatCount.ts"
 import type { AnyService, ReplicaProcess } from "./replica.ts"
 import type { Scheduler } from "./scheduler.ts"
