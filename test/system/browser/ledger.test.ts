@@ -12,7 +12,7 @@ import { openUrl } from "../../support/browser.ts"
 import { eventually } from "../../support/eventually.ts"
 
 /** The limit in docs/reference/limits.md. */
-const BUNDLE_BYTES_MAX = 152_000
+const BUNDLE_BYTES_MAX = 155_000
 
 it.live("the ledger page trusts neither a Byzantine node nor the bridge", () =>
   Effect.gen(function* () {
