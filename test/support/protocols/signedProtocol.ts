@@ -4,6 +4,7 @@
  */
 import { fromBinary } from "@bufbuild/protobuf"
 import { Proof } from "quorate"
+import { bytesEqual } from "../../../src/base/bytes.ts"
 import { CommandSchema, Proofs } from "../golden/ts/proofs/v1/proofs_quorate.ts"
 
 export { Proofs }
@@ -19,8 +20,11 @@ export const makeProofProtocol = (committed: Array<Committed> = []) =>
   Proofs.protocol({
     submit: ({ proof, forward }) => forward.propose({ request: proof }),
     // The client's signature proves that the proposed request is authentic.
-    propose: ({ message, self, seen, forward, ignore }) => {
+    propose: ({ message, call, self, seen, forward, ignore }) => {
       if (message.request === undefined) return ignore("no request")
+      // A Byzantine node could split the prepare votes by replaying a different call's request.
+      const { session, index } = message.request
+      if (index !== call.index || !bytesEqual(session, call.session)) return ignore("wrong call")
       const hasPrepared = seen("prepare").all.some(({ from }) => from === self)
       return hasPrepared ? [] : forward.prepare({ digest: message.request.body })
     },
