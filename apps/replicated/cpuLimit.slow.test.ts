@@ -28,6 +28,14 @@ it.each([false, true])("limits CPU time, not wall-clock time (watchdog: %s)", (m
   expect(() => runWithCpuLimit("add", () => work(400), mayBeEndless)).toThrow(CpuLimitError)
 })
 
+it.each([false, true])("limits a slow command that throws (watchdog: %s)", (mayBeEndless) => {
+  const failAfter = (ms: number) => () => {
+    throw new RangeError(work(ms))
+  }
+  expect(() => runWithCpuLimit("add", failAfter(1), mayBeEndless)).toThrow(RangeError)
+  expect(() => runWithCpuLimit("add", failAfter(400), mayBeEndless)).toThrow(CpuLimitError)
+})
+
 it("allows more CPU time in a single-replica group, whose leader cannot be deposed", () => {
   expect(
     runWithCpuLimit(

@@ -90,9 +90,13 @@ export const runWithCpuLimit = <A>(
     const startMs = estimateCpuMs()
     const own: NonNullable<typeof excluded> = { ms: 0 }
     let result: { readonly answer: A } | undefined
+    let failure: { readonly error: unknown } | undefined
     try {
       excluded = own
       result = mayBeEndless ? runWithTimeout(ms, run) : { answer: run() }
+    } catch (error) {
+      // A command that throws has blocked the leader for just as long, so the limit comes first.
+      failure = { error }
     } finally {
       excluded = undefined
     }
@@ -104,6 +108,7 @@ export const runWithCpuLimit = <A>(
       const limitMs = isAlone() ? SINGLE_REPLICA_MS_MAX : COMMAND_MS_MAX
       if (usedMs > limitMs) throw new CpuLimitError(name, limitMs)
     }
+    if (failure !== undefined) throw failure.error
     if (result !== undefined) return result.answer
   }
 }
