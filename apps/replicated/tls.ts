@@ -25,7 +25,8 @@ export interface ReplicaTlsFiles extends DialTlsFiles {
   readonly key: string
   /**
    * The path of a separate CA that issues the certificates of remote clients. Such a certificate
-   * only permits executing commands and reading the change feed.
+   * only permits executing commands and reading the change feed. The file must include its root CA,
+   * which must not be in `ca`.
    * @defaultValue none, so that only certificates from `ca` are accepted
    */
   readonly clientCa?: string | undefined

@@ -131,6 +131,13 @@ describe("a client's credential", () => {
     await expectRestricted(address, { ca: authority.pem, cert: chain, key: pem.key })
     const control = await send(address, { ca: authority.pem, ...own.pem }, FORBIDDEN.slice(-2))
     expect(control).not.toContain(403)
-    await expect(start({ tls: { ...tls, clientCa: tls.ca } })).rejects.toThrow(/separate CA/)
+  })
+
+  it("cannot come from a CA whose certificates could impersonate a replica", async () => {
+    const { authority, certificate } = getTestCertificate()
+    const tls = { ca: authority.file, cert: certificate.cert, key: certificate.key }
+    const intermediate = makeAuthority(authority)
+    for (const { file } of [authority, intermediate, makeAuthority(intermediate)])
+      await expect(start({ tls: { ...tls, clientCa: file } })).rejects.toThrow(/separate root CA/)
   })
 })

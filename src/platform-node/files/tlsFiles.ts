@@ -105,7 +105,7 @@ export const readTls = ({ dial, listen, restricted }: TlsFiles, nowMs: number): 
     throw makeConfigError("tls", `"${present}" is set without "${missing}"`, "set both or neither")
   }
   if (restricted !== undefined && listen?.clientCa !== undefined)
-    checkDistinct(restricted.ca, listen.clientCa)
+    checkSeparateRoot(restricted.ca, listen.clientCa)
   return {
     ...(dial && {
       dial: {
@@ -127,12 +127,25 @@ export const readTls = ({ dial, listen, restricted }: TlsFiles, nowMs: number): 
 
 const readPem = (path: string): string => readText(path, "check the path of the PEM file")
 
-/** A CA in both files would leave no way to tell restricted clients from members. */
-const checkDistinct = (path: string, otherPath: string): void => {
-  const [own, others] = [path, otherPath].map((it) => parseCertificates(it, readPem(it)))
-  if (!own!.some(({ publicKey }) => others!.some((it) => it.publicKey.equals(publicKey)))) return
-  const reason = `this CA is also in ${resolve(otherPath)}`
-  throw makeConfigError(resolve(path), reason, "create a separate CA for clients")
+/**
+ * Checks that no client certificate chains to the members' CA. A dialer trusts every certificate
+ * that does, so a restricted client could use its certificate to impersonate a member.
+ */
+const checkSeparateRoot = (clientsPath: string, membersPath: string): void => {
+  const clientCas = parseCertificates(clientsPath, readPem(clientsPath))
+  const memberCas = parseCertificates(membersPath, readPem(membersPath))
+  const reject = (reason: string) =>
+    makeConfigError(
+      resolve(clientsPath),
+      reason,
+      "use a separate root CA for clients, and include it in this file"
+    )
+  for (const ca of clientCas) {
+    if (memberCas.some(({ publicKey }) => publicKey.equals(ca.publicKey)))
+      throw reject(`this CA is also in ${resolve(membersPath)}`)
+    if (!clientCas.some(({ publicKey }) => ca.verify(publicKey)))
+      throw reject(`missing the issuer of intermediate CA ${JSON.stringify(ca.subject)}`)
+  }
 }
 
 const parseCertificates = (path: string, pem: string): ReadonlyArray<X509Certificate> => {

@@ -74,9 +74,9 @@ export const restrictByIssuer = (socket: TLSSocket, { clientCa, restricted }: Li
 const CHAIN_LENGTH_MAX = 8
 
 /**
- * Returns true if the client's chain reaches a `trusted` CA before it reaches a `limited` CA, which
- * may be an intermediate of a trusted CA. Node.js links the chain by names, which the client
- * controls, so this function verifies each signature.
+ * Returns true if the client's chain reaches a `trusted` CA before it reaches a `limited` CA.
+ * Node.js links the chain by names, which the client controls, so this function verifies each
+ * signature.
  */
 const hasTrustedIssuer = (
   socket: TLSSocket,
