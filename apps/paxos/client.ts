@@ -20,7 +20,7 @@ export interface CallOptions {
   readonly hedge?: Duration.Input
   /**
    * The nodes to call.
-   * @defaultValue all nodes, so that a new leader can propose the operation after a failover
+   * @defaultValue all nodes; `submit` calls the leader first, as {@link hedge} describes
    */
   readonly to?: ReadonlyArray<NodeId>
 }

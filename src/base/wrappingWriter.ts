@@ -22,7 +22,7 @@ const ROOM_BYTES = 256
 
 const slab = new Slab()
 
-/** The arrays around which the rest of their buffer is unused. */
+/** The results that can be wrapped in place, because the rest of their buffer is unused. */
 const wrappable = new WeakSet<Uint8Array>()
 
 /** Makes later encodings copy `bytes`. Call it before passing them to code that may modify them. */
@@ -31,7 +31,10 @@ export const disown = (bytes: Uint8Array): Uint8Array => {
   return bytes
 }
 
-/** A writer that only references large blocks. `length`, `copyTo` and `split` omit those blocks. */
+/**
+ * A writer that references large blocks instead of copying them. `length`, `copyTo` and `split`
+ * omit those blocks.
+ */
 export class WrappingWriter extends Writer {
   /** The large blocks, each with the offset in the writer's own bytes at which it belongs. */
   private readonly borrowed: Array<{ at: number; readonly block: Uint8Array }> = []

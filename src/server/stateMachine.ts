@@ -73,7 +73,7 @@ export interface StateMachines {
   readonly machines: ReadonlyMap<MethodId, StateMachineRunner>
 }
 
-/** The capacity of the rings of batches. More batches are supported, but are slower. */
+/** The ring size of `decided` and `retained`. Further batches overflow into a slower `Map`. */
 const RING_BATCHES = 1_024
 
 /** A batch that was executed before its index was decided. */

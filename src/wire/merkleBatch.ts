@@ -61,9 +61,9 @@ class Branch {
   }
 }
 
-/** The last path that was verified. Consecutive messages of a tree share most of their paths. */
+/** The last path that was hashed, which may be forged. Consecutive messages share most of it. */
 const lastPath = Array.from({ length: HEIGHT_MAX }, () => new Branch())
-/** The node with which trees are built. */
+/** The scratch branch that `buildMerkleBatch` uses to hash inner nodes. */
 const builder = new Branch()
 
 /** Checks only the length: an Ed25519 signature, followed by one digest per tree level. */

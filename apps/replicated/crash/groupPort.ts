@@ -238,7 +238,10 @@ export class CrashGroupPort implements GroupPort {
     return this.reconfigurator?.epochs().findLast(({ state }) => state === "active")
   }
 
-  /** Calls one node without a fiber or an `AbortSignal`, which every slot would pay for. */
+  /**
+   * Calls one node through the client's call table, bypassing the generated Effect client. Every
+   * slot makes these calls, and {@link call} would add a fiber and an `AbortSignal` to each.
+   */
   private callDirectly(method: MethodInfo, node: number, request: object): Promise<object> {
     return new Promise((resolve, reject) => {
       const clients = this.reconfigurator?.clients() as Context.Context<Replicas> | undefined

@@ -463,7 +463,7 @@ export const NodeStatusSchema: GenMessage<NodeStatus> = /*@__PURE__*/
 
 /**
  * The Multi-Paxos service. The leader assigns each batch of operations to a slot, and the nodes
- * broadcast their votes all-to-all. Every node applies the slots in order and replies to clients.
+ * exchange their votes. Every node applies the slots in order and replies to its callers.
  *
  * @generated from service paxos.v1.Paxos
  */

@@ -12,7 +12,7 @@ export * from "./paxos_pb.ts";
 
 /**
  * The Multi-Paxos service. The leader assigns each batch of operations to a slot, and the nodes
- * broadcast their votes all-to-all. Every node applies the slots in order and replies to clients.
+ * exchange their votes. Every node applies the slots in order and replies to its callers.
  *
  * @generated from service paxos.v1.Paxos
  */

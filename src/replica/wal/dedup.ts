@@ -113,7 +113,8 @@ export class Dedup {
       return call === undefined ? { start, length } : { start, length, call }
     })
     if (slices.some(({ start }) => start < 0)) return undefined
-    // A body is rarely decided twice, and may be large. The reader also forgets it.
+    // Free the body, which may be large and is rarely decided twice. `restoreDecided` frees the
+    // same body, so the reader and the writer stay in sync.
     this.stored[at] = NO_BYTES
     return {
       kind: "decidedStored",

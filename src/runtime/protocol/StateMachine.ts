@@ -63,6 +63,7 @@ export interface StateMachine<State, Op extends DescMessage, Res extends DescMes
    * Executes a committed operation, modifying the state in place, and returns its result. It must
    * be deterministic. Unless {@link tentative} is set, it receives an operation only once the
    * decision is durable. A restarted node replays its log, so side effects can repeat.
+   * Do not modify the operation, because its `bytes` fields share memory with the encoded batch.
    *
    * To fail only the call, throw an {@link OperationRejectedError} before modifying the state. Any
    * other exception halts the node.

@@ -247,7 +247,7 @@ export interface Reply {
    * the full result, in which case the body is only the result's SHA-256 digest.
    */
   readonly node?: NodeId
-  /** Without a code, the leader to which the client may route later calls of the same method. */
+  /** The leader to which the client may route this method. Only successful replies contain it. */
   readonly leader?: NodeId
   /** With `session_expired`, the node rejects all sessions that were opened up to this time. */
   readonly expiryWatermarkMs?: number
