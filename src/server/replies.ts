@@ -19,6 +19,7 @@ import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { EpochProgress } from "../wire/messages/epochState.ts"
 import { formatLane } from "../wire/messages/laneKey.ts"
 import type { Reply } from "../wire/messages/message.ts"
+import { InvalidStepError } from "./handlers/directives.ts"
 import type { CallState, Method, Protocol } from "./handlers/method.ts"
 import type { Registry } from "./handlers/registry.ts"
 import type { Instance, WindowListener } from "./lanes.ts"
@@ -149,10 +150,24 @@ const replyTo = (state: ReplyDeps, call: CallState, content: ReplyContent): void
 }
 
 /** Returns the leader to which clients should route calls of this method, or 0 if there is none. */
-const getLeaderHint = ({ self, system }: ReplyDeps, { call, protocol }: Method): NodeId | 0 => {
-  const { stateful } = protocol.spec
-  if (call !== "multiparty" || stateful?.routeToLeader !== true) return 0
-  return stateful.leader?.({ self, system, state: protocol.state }) ?? 0
+const getLeaderHint = (state: ReplyDeps, { call, protocol }: Method): NodeId | 0 =>
+  call === "multiparty" && protocol.spec.stateful?.routeToLeader === true
+    ? getLeader(state, protocol)
+    : 0
+
+/**
+ * Calls a protocol's `leader` function. Its result is only advisory, so an exception or an invalid
+ * ID is reported and treated as no leader.
+ */
+export const getLeader = ({ self, system, outbox }: ReplyDeps, protocol: Protocol): NodeId | 0 => {
+  try {
+    const leader = protocol.spec.stateful?.leader?.({ self, system, state: protocol.state }) ?? 0
+    if (leader === 0 || system.rank(leader) >= 0) return leader
+    throw new InvalidStepError(`returned ${leader}: expected the ID of a member, or 0`)
+  } catch (thrown) {
+    outbox.reportThrow("leader", thrown)
+    return 0
+  }
 }
 
 /**
