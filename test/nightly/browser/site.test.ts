@@ -78,7 +78,10 @@ describe("the site", () => {
     const functions = names.filter(
       (name) => typeof exports[name] === "function" && /^[a-z]/.test(name)
     )
-    expect(functions.filter((name) => !section.includes(`>${name}()`))).toEqual([])
+    // A function that several entry points export is documented once, and linked from the others.
+    const isListed = (name: string) =>
+      section.includes(`>${name}()`) || new RegExp(`Re-exports <a [^>]*>${name}<`).test(text)
+    expect(functions.filter((name) => !isListed(name))).toEqual([])
   })
 
   it.each(["forward", "reply", "wait", "ignore", "fail", "persist", "apply", "setTimer"])(
