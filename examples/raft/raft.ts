@@ -185,11 +185,19 @@ export const RaftNode = Raft.protocol(
       index: (m) => m.index,
       round: (m) => m.term,
       agreed: {
-        // Relay the committed entry before applying it, in case the leader has crashed.
-        oneCorrect: ({ votes: { value: entry }, index, lanes, persist, forward, apply, wait }) =>
-          index > lanes.log.applied + 1
-            ? wait
-            : [forward.committed(entry), persist.entry(entry), apply(entry.command ?? [])]
+        oneCorrect: ({ votes, index, state, lanes, persist, update, forward, apply, wait }) => {
+          if (index > lanes.log.applied + 1) return wait
+          const entry = votes.value
+          return [
+            // Section 5.4: a leader that lacks a committed entry has been deposed. The entry may
+            // truncate its log, so it would otherwise append twice at one index in the same term.
+            ...(termAt(state, index) === entry.term ? [] : [update.role(FOLLOWER)]),
+            // Relay the committed entry before applying it, in case the leader has crashed.
+            forward.committed(entry),
+            persist.entry(entry),
+            apply(entry.command ?? [])
+          ]
+        }
       }
     }
   }
