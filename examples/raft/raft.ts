@@ -25,6 +25,8 @@ interface Volatile {
   appended: number
 }
 const termAt = ({ log }: ReadOnly<State>, index: number): number => log.get(index)?.term ?? 0
+const hasEntry = (state: ReadOnly<State>, { index, term }: ReadOnly<Entry>): boolean =>
+  index <= state.last && termAt(state, index) === term
 
 /**
  * Gives each node a different timeout, based on its index in the member list, to avoid split votes.
@@ -54,8 +56,8 @@ export const RaftNode = Raft.protocol(
     evolve: {
       currentTerm: (state, term) => void Object.assign(state, { currentTerm: term, votedFor: 0 }),
       entry: (state, entry) => {
-        const { index, term } = entry
-        if (index <= state.last && termAt(state, index) === term) return
+        if (hasEntry(state, entry)) return
+        const { index } = entry
         // "If an existing entry conflicts with a new one, delete it and all that follow it."
         state.last = index
         state.log.set(index, entry)
@@ -189,9 +191,9 @@ export const RaftNode = Raft.protocol(
           if (index > lanes.log.applied + 1) return wait
           const entry = votes.value
           return [
-            // Section 5.4: a leader that lacks a committed entry has been deposed. The entry may
-            // truncate its log, so it would otherwise append twice at one index in the same term.
-            ...(termAt(state, index) === entry.term ? [] : [update.role(FOLLOWER)]),
+            // Section 5.4: a leader that lacks a committed entry has been deposed. It must step
+            // down, or it could reuse an index after this entry has truncated its log.
+            ...(hasEntry(state, entry) ? [] : [update.role(FOLLOWER)]),
             // Relay the committed entry before applying it, in case the leader has crashed.
             forward.committed(entry),
             persist.entry(entry),
