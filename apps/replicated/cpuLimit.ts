@@ -95,7 +95,7 @@ export const runWithCpuLimit = <A>(
       excluded = own
       result = mayBeEndless ? runWithTimeout(ms, run) : { answer: run() }
     } catch (error) {
-      // A command that throws has blocked the leader for just as long, so the limit comes first.
+      // Rethrow only after checking the limit, which also applies to commands that throw.
       failure = { error }
     } finally {
       excluded = undefined

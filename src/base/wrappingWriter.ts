@@ -22,7 +22,7 @@ const ROOM_BYTES = 256
 
 const slab = new Slab()
 
-/** The results that can be wrapped in place, because the rest of their buffer is unused. */
+/** The encoded messages whose buffers still have unused space for an enclosing message. */
 const wrappable = new WeakSet<Uint8Array>()
 
 /** Makes later encodings copy `bytes`. Call it before passing them to code that may modify them. */
