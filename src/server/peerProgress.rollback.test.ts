@@ -24,6 +24,35 @@ it("a checkpoint taken while disconnected does not make a current WAL appear rol
   expect(nodes.engines.get(1)!.getHeard(2).by).toBeGreaterThanOrEqual(heard)
 })
 
+it("a crash during a checkpoint does not make a current WAL appear rolled back", () => {
+  const nodes = new SteppedGroup(bracha, 4, "byzantine")
+  nodes.cut(1, 2)
+  nodes.call(1, "broadcast", { text: "a" })
+  nodes.settle()
+  nodes.link(1, 2)
+  // The checkpoint never becomes durable, so the restart replays the records before it.
+  nodes.engines.get(1)!.checkpoint()
+  nodes.settle()
+  const heard = nodes.engines.get(2)!.getHeard(1).from
+  expect(heard).toBeGreaterThan(0)
+  nodes.boot(1)
+  expect(nodes.engines.get(1)!.getHeard(2).by).toBeGreaterThanOrEqual(heard)
+})
+
+it("a crash during a checkpoint does not lose the evidence of a peer's rollback", () => {
+  const nodes = new SteppedGroup(bracha, 4, "byzantine")
+  nodes.call(2, "broadcast", { text: "a" })
+  nodes.settle()
+  nodes.call(2, "broadcast", { text: "b" }, { index: 2 })
+  nodes.settle()
+  const heard = nodes.engines.get(1)!.getHeard(2).from
+  nodes.engines.get(1)!.checkpoint()
+  nodes.call(1, "broadcast", { text: "c" }, { index: 3 })
+  nodes.settle()
+  nodes.boot(1)
+  expect(nodes.engines.get(1)!.getHeard(2).from).toBe(heard)
+})
+
 it("after a restart, a peer can have received only messages from before its link failed", () => {
   const nodes = new SteppedGroup(bracha, 4, "byzantine")
   nodes.call(1, "broadcast", { text: "a" })

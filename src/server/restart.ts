@@ -29,6 +29,9 @@ import { countVote } from "./votes.ts"
  * Returns one record with everything that a restart needs, so that all earlier records can be
  * deleted. It omits early votes, Effects, routes, counters and volatile state, which do not survive
  * a restart in any case.
+ *
+ * Building a checkpoint must not affect later records. A crash can interrupt the checkpoint, and
+ * the restart then replays those records without it.
  * @throws NotSerializableError if a protocol's or state machine's state is not plain data
  */
 export const buildCheckpoint = (state: EngineState): WalRecord => {
@@ -40,12 +43,11 @@ export const buildCheckpoint = (state: EngineState): WalRecord => {
   for (const peer of peers) {
     const { node, logged, outbound } = peer
     const { heard } = peer.inbound
-    const { heardBy, finished } = outbound
-    if (peer.storeId !== "" || finished > 0) entries.push(peer.entry)
+    // The current value can revert to the logged value, and no later record would report that.
+    const { heardBy } = logged
+    if (peer.storeId !== "" || outbound.finished > 0) entries.push(peer.entry)
     if (heard > 0) entries.push({ kind: "heard", node, sequence: heard })
     if (heardBy < COUNT_MAX) entries.push({ kind: "heardBy", node, sequence: heardBy })
-    // The checkpoint replaces the WAL, so these are now the logged values.
-    Object.assign(logged, { heard, heardBy })
   }
   if (epoch.lastStatus !== undefined) entries.push(epoch.lastStatus)
   for (const session of sessions.table.values()) entries.push(...session.entries())
