@@ -28,7 +28,7 @@ import type { Proposal } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { getNextTickDelayMs } from "./idle.ts"
 import { isFollowing, LEASE_MS, renewLease } from "./lease.ts"
 import { slots } from "./paxos.ts"
-import { isLeader, type On, type State, type When, WINDOW } from "./state.ts"
+import { canPropose, isLeader, type On, type State, type When, WINDOW } from "./state.ts"
 
 /** The interval between progress checks. An idle cluster ticks less often; see idle.ts. */
 const TICK_MS = 100
@@ -124,7 +124,7 @@ export const tick: When = (context) => {
   ]
   // A no-op serves as the heartbeat: committing it proves that the leader is alive and can reach a
   // quorum. Without it, followers would replace a healthy leader that has no commands to propose.
-  if (stalledTicks > 0 && isLeader(state) && state.next === slots.applied + 1)
+  if (stalledTicks > 0 && canPropose(state, slots) && state.next === slots.applied + 1)
     return [
       ...bookkeeping,
       renewLease(state.next, { state, clock, update, wait }),

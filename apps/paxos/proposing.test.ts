@@ -4,9 +4,11 @@ import { CommandSchema } from "../../gen/quorate/v1/application_pb.ts"
 import { concatBytes } from "../../src/base/bytes.ts"
 import { getCodec } from "../../src/runtime/protocol/codec.ts"
 import { makeSession } from "../../test/support/stepped/jsonProtocol.ts"
-import { PaxosGroup } from "../../test/support/stepped/paxosGroup.ts"
+import { ELECTION_TIMEOUT_MS, PaxosGroup } from "../../test/support/stepped/paxosGroup.ts"
 import { put } from "./kv/commands.ts"
 import { encodeCommand, ReplicatedStore } from "./kv/replicatedStore.ts"
+import { store } from "./kv/store.ts"
+import { makePaxosParts, Paxos } from "./protocol.ts"
 
 const submit = ReplicatedStore.spec.methods.find(({ name }) => name === "submit")!
 const encodePut = (value: string) => submit.input.encode(encodeCommand(put("large", value)))
@@ -23,6 +25,17 @@ it("the leader rejects an operation that is too large to propose, without delayi
     expect(group.applied(1), `${length} characters`).toBeGreaterThan(before)
   }
   expect(codes).toEqual(new Set([undefined, "handler_failed"]))
+})
+
+it("the leader proposes no heartbeat while applied slots fill the window", () => {
+  const { declarations, handlers } = makePaxosParts(store)
+  const lanes = { ...declarations.lanes, slots: { ...declarations.lanes.slots, window: 4 } }
+  // Timers fire before `onTurnEnd` compacts the log. Omitting the hook prolongs that moment.
+  const { spec } = Paxos.protocol({ ...declarations, lanes, onTurnEnd: () => [] }, handlers)
+  const group = new PaxosGroup(3, spec)
+  group.later(ELECTION_TIMEOUT_MS)
+  expect(group.applied(1)).toBe(4)
+  expect(group.reports(1)).toEqual([])
 })
 
 it("a client cannot forge the clientKey and rejection fields of its command", () => {

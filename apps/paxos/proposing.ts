@@ -8,7 +8,7 @@ import { Replication } from "#internal/runtime"
 import { completeTransfer } from "./election.ts"
 import { recordActivity } from "./idle.ts"
 import { renewLease } from "./lease.ts"
-import { isLeader, type On, type When } from "./state.ts"
+import { canPropose, type On, type When } from "./state.ts"
 
 const BATCH_MAX = 512
 /** An upper bound on the size of a proposal, excluding its batch. */
@@ -49,7 +49,7 @@ const propose = <Op extends DescMessage>(
   const { state, lanes, calls, clock, bodyBytesMax, update, forward, wait } = context
   const { slots } = lanes
   const { next: slot, proposed } = state
-  if (!isLeader(state) || slot > slots.last) return wait
+  if (!canPropose(state, slots)) return wait
   const atMs = clock.nowMs
   if (!Replication.shouldPropose(slot - 1 - slots.applied, proposed.atMs, atMs)) return wait
   const limits = { bytes: bodyBytesMax - PROPOSAL_OVERHEAD_BYTES, countMax: BATCH_MAX }

@@ -153,6 +153,10 @@ export type LeaderContext = Pick<Parameters<When>[0], "state" | "self" | "system
 export const isLeader = ({ leading, promised }: ReadOnly<State>): boolean =>
   leading > 0 && leading === promised
 
+/** Returns true if this node is the leader and its next slot is within the lane's window. */
+export const canPropose = (state: ReadOnly<State>, slots: { readonly last: number }): boolean =>
+  isLeader(state) && state.next <= slots.last
+
 /** Returns the highest slot that this node has accepted or applied. */
 export const getLastAccepted = (
   state: ReadOnly<State>,

@@ -94,7 +94,7 @@ export const RaftNode = Raft.protocol(
         const again = setTimer("heartbeat", HEARTBEAT_MS)
         const prevLogTerm = termAt(state, last)
         // Section 8: the leader commits old entries with the first one of its own term.
-        return last === lanes.log.applied || prevLogTerm !== term
+        return last < lanes.log.last && (last === lanes.log.applied || prevLogTerm !== term)
           ? [forward.appendEntries({ term, entry: { index: last + 1, term, prevLogTerm } }), again]
           : again
       }
