@@ -8,6 +8,7 @@ import { Effect } from "effect"
 import { StateMachine } from "quorate"
 import { paxos } from "quorate/consensus"
 import type { NodeGroup } from "quorate/platform-node"
+import type { Reconfigurator } from "quorate/server"
 import { assert, it } from "vitest"
 import { put } from "../../apps/paxos/kv/commands.ts"
 import { store } from "../../apps/paxos/kv/store.ts"
@@ -84,4 +85,25 @@ it("a node that restarts with the next group file continues the first epoch", as
     epochs.map(({ epoch, state }) => `${epoch} ${state}`),
     ["1 active", "2 announced"]
   )
+})
+
+it("a node's own clients use the newest epoch after it has reopened a canceled epoch", async () => {
+  const group = await SocketGroup.make({ size: 3, durable: true })
+  const nodes = await Promise.all([1, 2, 3].map((id) => group.deploy(id, paxos(store))))
+  const [late, ...others] = nodes
+  const announce = (node: Reconfigurator, epoch: number) =>
+    Effect.runPromise(node.announce({ ...group.config, epoch }))
+  const getState = (node: Reconfigurator, epoch: number) =>
+    node.epochs().find((it) => it.epoch === epoch)?.state
+  for (const epoch of [2, 3]) await announce(late!, epoch)
+  assert.strictEqual(getState(late!, 2), "canceled")
+
+  const clients = []
+  for (const epoch of [2, 3]) {
+    for (const node of others) await announce(node, epoch)
+    for (const node of others) await Effect.runPromise(node.activate(epoch))
+    await eventually(() => assert.isTrue(nodes.every((it) => getState(it, epoch) === "active")))
+    clients.push(late!.clients())
+  }
+  assert.isFalse(clients[0] === clients[1])
 })

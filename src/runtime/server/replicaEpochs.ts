@@ -46,7 +46,7 @@ import { validateMember } from "./validateMember.ts"
 
 /** The epochs of one node. Run `openAll` to completion before calling any other method. */
 export class ReplicaEpochs implements Reconfigurator {
-  /** The running epochs, by number. */
+  /** The running epochs, by number, in ascending order. */
   readonly runtimes = new Map<number, EpochRuntime>()
   private readonly parts: ReplicaDeps
   /** The group as the group file describes it. */
@@ -348,13 +348,20 @@ export class ReplicaEpochs implements Reconfigurator {
   /** @throws ReplicaError if the epoch cannot start */
   private *startRuntime(plan: GroupPlan): Generator<number, void> {
     const runtime = yield* this.openRuntime(plan)
-    if (!this.movesAddress(plan)) return void this.runtimes.set(plan.number, runtime)
+    if (!this.movesAddress(plan)) return this.addRuntime(runtime)
     const address = plan.group.addresses.get(this.self)
     this.report(
       `node address changed: epoch ${plan.number} lists this node at ` +
         `${address}; restart it at that address`
     )
     runtime.end()
+  }
+
+  /** Keeps {@link runtimes} sorted, because a canceled epoch can reopen after its successor. */
+  private addRuntime(runtime: EpochRuntime): void {
+    const all = [...this.runtimes.values(), runtime].sort((a, b) => a.group.epoch - b.group.epoch)
+    this.runtimes.clear()
+    for (const it of all) this.runtimes.set(it.group.epoch, it)
   }
 
   private *openRuntime(plan: GroupPlan): Generator<number, EpochRuntime> {
