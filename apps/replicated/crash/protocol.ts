@@ -10,7 +10,7 @@ import {
 } from "../../../gen/replicated/v1/replicated_quorate.ts"
 import type { StateMachine } from "../../../src/runtime/protocol/StateMachine.ts"
 import { makePaxosParts, Paxos } from "../../paxos/protocol.ts"
-import { getLeader } from "../../paxos/state.ts"
+import { getLeader, type When } from "../../paxos/state.ts"
 import type { CommandRequest, Outcome } from "../replica.ts"
 import { applyEntry, flushPatches, type Machine, makeMachine, recover } from "../stateMachine.ts"
 import type { Gauges } from "../versions.ts"
@@ -67,25 +67,24 @@ export const makeLogMachine = <State>(
   }
 }
 
+interface InEpoch {
+  readonly epoch: number
+}
+
 export const makeProtocols = <State>(port: ReplicaPort<State>) => {
   const { declarations, handlers } = makePaxosParts({
     ...makeLogMachine(port.onApplied),
     gauges: (machine) => port.gauges(machine as Machine<State>)
   })
   // Each epoch runs its own copy of Paxos, and an ended epoch keeps running for a while. Only the
-  // newest epoch may report the leader. Epochs open in order, so numbering them as they open shows
-  // which is the newest. Each epoch has its own quorum system object, which serves as its identity.
-  const epochOrdinals = new WeakMap<object, number>()
-  let [opened, newest] = [0, 0]
-  const state = ({ system }: { readonly system: object }) => {
-    if (!epochOrdinals.has(system)) epochOrdinals.set(system, ++opened)
-    return declarations.state()
-  }
-  const onTurnEnd: typeof declarations.onTurnEnd = (context) => {
-    const ordinal = epochOrdinals.get(context.system)!
-    if (ordinal > newest) port.onEpochStart()
-    newest = Math.max(newest, ordinal)
-    if (ordinal === newest) port.onLeader(getLeader(context))
+  // newest epoch may report the leader. That need not be the epoch that the node opened last.
+  let newest = 0
+  const volatile = ({ epoch }: InEpoch) => ({ ...declarations.volatile(), epoch })
+  const onTurnEnd = (context: Parameters<When>[0] & { readonly state: InEpoch }) => {
+    const { epoch } = context.state
+    if (epoch > newest) port.onEpochStart()
+    newest = Math.max(newest, epoch)
+    if (epoch === newest) port.onLeader(getLeader(context))
     return declarations.onTurnEnd(context)
   }
   const onSnapshotInstalled: typeof declarations.onSnapshotInstalled = (context) => {
@@ -94,7 +93,7 @@ export const makeProtocols = <State>(port: ReplicaPort<State>) => {
   }
   const receiver = new BatchReceiver(port.run)
   return [
-    Paxos.protocol({ ...declarations, state, onTurnEnd, onSnapshotInstalled }, handlers),
+    Paxos.protocol({ ...declarations, volatile, onTurnEnd, onSnapshotInstalled }, handlers),
     Replicas.protocol({
       getTime: ({ reply }) => reply({ timeMs: Date.now() }),
       forward: ({ message }) => {

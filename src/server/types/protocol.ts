@@ -341,7 +341,12 @@ export interface Declarations<
    * `evolve` cannot access them. With this option, `state` must list all of its fields, even those
    * that start as `undefined`, and no field may appear in both.
    */
-  readonly volatile?: (node: { readonly self: NodeId; readonly system: QuorumSystem }) => Volatile
+  readonly volatile?: (node: {
+    readonly self: NodeId
+    readonly system: QuorumSystem
+    /** The number of the group's configuration, from 1. A node runs the protocol once per epoch. */
+    readonly epoch: number
+  }) => Volatile
   /**
    * The Protobuf schema of the records that `persist` writes to the write-ahead log. If the message
    * consists of a single `oneof`, `persist` has one function per case.
