@@ -45,20 +45,12 @@ it("pairs ratios by round, and reports no significant difference if the CI inclu
 })
 
 it("formatComparisonRow prints a value once if all benchmarks share it", () => {
-  const point = {
-    inflight: 64,
-    clients: 1,
-    payloadBytes: 16,
-    logs: "disk",
-    cpuUsPerOpNodes: 2,
-    corePercent: 0.5,
-    rssMiB: 70
-  }
+  const point = { inflight: 64, payloadBytes: 16, p99Us: 900, cpuUsPerOp: 2, rssMiB: 70 }
   const [one, other] = ["one", "other"].map((bench, i) =>
     makeResults(bench, [3000 - i * 1000]).map((result) => ({ ...result, ...point }))
   ) as [Array<Result>, Array<Result>]
   expect(formatComparisonRow([one[0]!, other[0]!], computeRatio(one, other))).toBe(
-    "| one / other | 64 | 1 | 16 | disk | 3,000 / 2,000 | 2 | 0.5 | 70 | 0 | 1.5 |"
+    "| one / other | 64 | 16 | 3,000 / 2,000 | 900 | 2 | 70 | 0 | 1.5 | 1 |"
   )
 })
 

@@ -201,12 +201,10 @@ export const formatResults = (results: ReadonlyArray<Result>): string => {
 const ROW_COLUMNS: ReadonlyArray<readonly [title: string, field: keyof Result & string]> = [
   ["Benchmarks", "bench"],
   ["In flight", "inflight"],
-  ["Clients", "clients"],
   ["Payload (bytes)", "payloadBytes"],
-  ["Logs", "logs"],
   ["Throughput (ops/s)", "opsPerSec"],
-  ["Node CPU per operation (µs)", "cpuUsPerOpNodes"],
-  ["CPU per node (% of a core)", "corePercent"],
+  ["p99 latency (µs)", "p99Us"],
+  ["CPU per operation (µs)", "cpuUsPerOp"],
   ["Memory per node (MiB)", "rssMiB"],
   ["Runs not warmed up", "notWarm"]
 ]
@@ -217,20 +215,19 @@ export const formatMarkdownTable = ([titles = [], ...rows]: ReadonlyArray<Cells>
   [titles, titles.map(() => "---"), ...rows].map(formatMarkdownRow).join("\n")
 
 export const ROW_TITLES = formatMarkdownTable([
-  [...ROW_COLUMNS.map(([title]) => title), "Throughput ratio (first / second)"]
+  [...ROW_COLUMNS.map(([title]) => title), "Throughput ratio", "CPU ratio"]
 ])
 
 /** Formats the medians of a comparison as a Markdown table row. */
 export const formatComparisonRow = (
   results: ReadonlyArray<Result>,
-  { opsPerSec }: Ratio
+  { opsPerSec, cpuUsPerOp }: Ratio
 ): string => {
   const cells = ROW_COLUMNS.map(([, field]) => {
-    const digits = field === "corePercent" ? 1 : 0
-    const texts = results.map((result) => formatCell(result[field]!, digits))
+    const texts = results.map((result) => formatCell(result[field]!, 0))
     return new Set(texts).size === 1 ? texts[0]! : texts.join(" / ")
   })
-  return formatMarkdownRow([...cells, formatInterval(opsPerSec)])
+  return formatMarkdownRow([...cells, formatInterval(opsPerSec), formatInterval(cpuUsPerOp)])
 }
 
 /** Identifies the machine and the commit, which are needed to interpret any result. */
