@@ -30,7 +30,7 @@ const WORKER = fileURLToPath(new URL("./worker.ts", import.meta.url))
 /** The parent of the data directories for each value of `--logs`. */
 export const DATA_ROOTS = { memory: "/dev/shm", disk: "/var/tmp" } as const
 
-/** The signal that injects each fault into node 1. SIGUSR2 activates the benchmark's attack. */
+/** The signal that injects each fault. SIGUSR2 activates the benchmark's attack. */
 export const SIGNALS = { crash: "SIGKILL", pause: "SIGSTOP", byzantine: "SIGUSR2" } as const
 
 type WorkerReply<K extends FromWorker["kind"]> = Extract<FromWorker, { readonly kind: K }>
@@ -274,7 +274,13 @@ const measure = async (
   nodes: ReadonlyArray<Worker>
 ): Promise<Measurement> => {
   const { fault, seconds } = settings
-  const counted = fault === "crash" ? nodes.slice(1) : nodes
+  const { id } =
+    fault === "crash" || fault === "pause"
+      ? await client.request({ kind: "leader" }, "leader", START_MS_MAX)
+      : { id: 1 }
+  const target = nodes[id - 1]
+  if (target === undefined) throw new Error("failed to inject the fault: the group has no leader")
+  const counted = fault === "crash" ? nodes.filter((node) => node !== target) : nodes
   const usages = () =>
     Promise.all(
       [client, ...counted].map((w) => w.request({ kind: "usage" }, "usage", START_MS_MAX))
@@ -283,12 +289,11 @@ const measure = async (
   const before = await usages()
   const stopped = nodes.slice(nodes.length - settings.stopped)
   for (const node of stopped) node.signal("SIGSTOP")
-  const faultTimer =
-    fault && setTimeout(() => nodes[0]!.signal(SIGNALS[fault]), (seconds * 1000) / 3)
+  const faultTimer = fault && setTimeout(() => target.signal(SIGNALS[fault]), (seconds * 1000) / 3)
   const measured = await client.request({ kind: "measure" }, "measured", measureMsMax)
   clearTimeout(faultTimer)
-  if (fault === "crash") await nodes[0]!.waitForExit()
-  for (const node of fault === "pause" ? [nodes[0]!, ...stopped] : stopped) node.signal("SIGCONT")
+  if (fault === "crash") await target.waitForExit()
+  for (const node of fault === "pause" ? [target, ...stopped] : stopped) node.signal("SIGCONT")
   const { kind: _, ...loadMeasurement } = measured
   return { ...loadMeasurement, ...diffUsage(before, await usages()) }
 }

@@ -308,8 +308,8 @@ Options:
                     disk (${DATA_ROOTS.disk}) (default: memory if available, otherwise disk)
   --transport NAME  Transport, if the benchmark lists several (default: the first)
   --security NAME   Link security: plaintext or encrypted (default: set per benchmark)
-  --fault NAME      Inject a fault into node 1 after a third of the measurement: crash, pause or
-                    byzantine (default: no fault)
+  --fault NAME      Inject a fault after a third of the measurement: crash, pause or byzantine. The
+                    target is node 1, or for crash and pause the leader if known (default: no fault)
   --fan-out N       The group's voteFanOut limit, "one" to gather all votes at one node, or "tree"
                     to relay votes along a tree (default: 0, all to all)
   --hedge MS        Wait MS milliseconds for the leader before calling the other nodes, or call all

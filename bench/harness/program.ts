@@ -27,6 +27,11 @@ export interface Program<Self> {
   readonly call: BySettings<Effect.Effect<unknown, unknown, Self>>
   /** The attack that node 1 runs with `--fault byzantine`. */
   readonly attack?: Attack.Attack
+  /**
+   * Looks up the leader, which `--fault crash` and `--fault pause` then target instead of node 1.
+   * It runs after the warm-up, during which the leader may change. It does not run in virtual time.
+   */
+  readonly leader?: Effect.Effect<number, unknown, Self>
   /** Setup that each client runs before its first call. It does not run in virtual time. */
   readonly setup?: BySettings<Effect.Effect<unknown, unknown, Self>>
 }
@@ -58,7 +63,8 @@ export const makeBench = <Self>(description: string, program: Program<Self>): Cl
     },
     client: (settings) => {
       const operation = resolveSetting(call, settings)
-      return connect(settings, service, () => operation, { first: resolveSetting(setup, settings) })
+      const options = { first: resolveSetting(setup, settings), leader: program.leader }
+      return connect(settings, service, () => operation, options)
     },
     virtual: (settings) => measureSimulated(program, settings)
   }

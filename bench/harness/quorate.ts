@@ -93,6 +93,8 @@ interface ConnectOptions<Self> {
   readonly observed?: Layer.Layer<never>
   /** Setup that each client runs before its first call. */
   readonly first?: Effect.Effect<unknown, unknown, Self>
+  /** Looks up the ID of the current leader. */
+  readonly leader?: Effect.Effect<number, unknown, Self> | undefined
 }
 
 /** Connects `settings.clients` clients. Operations run `call` on them in round-robin order. */
@@ -100,7 +102,7 @@ export const connect = async <Self, C>(
   settings: ClusterSettings,
   service: ServiceKey<Self, C>,
   call: (client: C) => Effect.Effect<unknown, unknown, Self>,
-  { observed = Layer.empty, first = Effect.void }: ConnectOptions<Self> = {}
+  { observed = Layer.empty, first = Effect.void, leader }: ConnectOptions<Self> = {}
 ): Promise<Client> => {
   const scope = Scope.makeUnsafe()
   const { transport } = settings
@@ -124,6 +126,7 @@ export const connect = async <Self, C>(
       const run = clients[++operationCount % clients.length]!
       run().addObserver((exit) => done(Exit.isFailure(exit)))
     },
+    ...(leader && { findLeader: () => Effect.runPromise(Effect.provide(leader, layer)) }),
     close: () => Effect.runPromise(Scope.close(scope, Exit.void))
   }
 }

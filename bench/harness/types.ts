@@ -36,7 +36,7 @@ export interface Settings {
   readonly hedgeMs?: number
   /** The number of clients that share the operations, each with its own connections. */
   readonly clients: number
-  /** The fault that is injected into node 1 after a third of the measurement. */
+  /** The fault that is injected after a third of the measurement. */
   readonly fault?: Fault
   /** The emulated WAN and the index of the client's site. By default, no delay is added. */
   readonly sites?: (Sites & { readonly client: number }) | undefined
@@ -67,6 +67,8 @@ export interface ClusterSettings extends Settings {
 
 export interface Client {
   readonly operation: Operation
+  /** Returns the ID of the current leader. If absent, node 1 is assumed to be the leader. */
+  readonly findLeader?: () => Promise<number>
   readonly close: () => Promise<void>
 }
 

@@ -71,6 +71,9 @@ const measure = async (): Promise<void> => {
   sendToParent({ kind: "measured", ...(await load!.finishMeasuring()), warm })
 }
 
+const reportLeader = async (): Promise<void> =>
+  sendToParent({ kind: "leader", id: (await client!.findLeader?.()) ?? 1 })
+
 const inspector = new Session()
 
 const profile = async (file: string | undefined): Promise<void> => {
@@ -103,6 +106,9 @@ input.on("line", (line) => {
       return
     case "profile":
       profile(message.file).catch(fail)
+      return
+    case "leader":
+      reportLeader().catch(fail)
       return
     case "measure":
       measure().catch(fail)

@@ -14,6 +14,8 @@ export type ToWorker =
   | { readonly kind: "usage" }
   /** Starts the CPU profiler or, if `file` is set, stops it and writes the profile there. */
   | { readonly kind: "profile"; readonly file: string | undefined }
+  /** Asks the client for the current leader. */
+  | { readonly kind: "leader" }
   /** Starts the client's measurement. */
   | { readonly kind: "measure" }
 
@@ -23,5 +25,6 @@ export type FromWorker =
   | { readonly kind: "ready" }
   | ({ readonly kind: "usage" } & ResourceUsage)
   | { readonly kind: "profiled" }
+  | { readonly kind: "leader"; readonly id: number }
   | ({ readonly kind: "measured" } & LoadMeasurement & Pick<Measurement, "warm">)
   | { readonly kind: "failed"; readonly reason: string }

@@ -26,6 +26,7 @@ const makePaxosBench = (variant: keyof typeof PAXOS_VARIANTS, about: string): Cl
     service: Paxos,
     protocol: PAXOS_VARIANTS[variant],
     faults: "crash",
+    leader: Paxos.use((paxos) => Effect.map(paxos.status({}), ([reply]) => reply!.message.leader)),
     call: ({ payloadBytes, hedgeMs }) => {
       const value = "a".repeat(payloadBytes)
       const options = hedgeMs === undefined ? undefined : { hedge: hedgeMs }
@@ -34,8 +35,8 @@ const makePaxosBench = (variant: keyof typeof PAXOS_VARIANTS, about: string): Cl
         paxos.submit(encodeCommand(put(`key-${++last % KEYS}`, value)), options)
       )
     },
-    // Make node 1 the leader if its location matters (WAN) or if it is the target of a fault.
-    setup: ({ sites, fault }) => (sites || fault ? electFirstNode : Effect.void)
+    // Make node 1 the leader if its location matters (WAN).
+    setup: ({ sites }) => (sites ? electFirstNode : Effect.void)
   }),
   transports: ["http2", "tcp", "unary"]
 })

@@ -13,6 +13,7 @@ export const pbft = makeBench("Durable PBFT puts (apps/pbft)", {
   protocol: ({ timeoutMs }) => protocol(store, timeoutMs ? { tickMs: timeoutMs } : {}),
   faults: "byzantine",
   attack: ATTACKS["equivocate"]!,
+  leader: Pbft.use((pbft) => Effect.map(pbft.status(1, {}), ({ primary }) => primary)),
   call: ({ payloadBytes }) => {
     const value = "a".repeat(payloadBytes)
     const { submit } = makeClient(store, LONG_TIMEOUT)
