@@ -13,6 +13,7 @@ import { assert, it } from "vitest"
 import { put } from "../../apps/paxos/kv/commands.ts"
 import { store } from "../../apps/paxos/kv/store.ts"
 import { Paxos } from "../../gen/paxos/v1/paxos_pb.ts"
+import type { ReplicaEpochs } from "../../src/runtime/server/replicaEpochs.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { makeTempDir } from "../support/processes/program.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"
@@ -106,4 +107,16 @@ it("a node's own clients use the newest epoch after it has reopened a canceled e
     clients.push(late!.clients())
   }
   assert.isFalse(clients[0] === clients[1])
+})
+
+it("a node's own clients ignore a later epoch that has started without the state", async () => {
+  const { group, reconfigurator } = await start({})
+  await eventually(() => assert.isDefined(reconfigurator.clients()))
+  const before = reconfigurator.clients()
+  await Effect.runPromise(reconfigurator.announce({ ...group, epoch: 2 }))
+  // A node does this when its earlier epochs appear to have been abandoned.
+  const { node } = (reconfigurator as ReplicaEpochs).runtimes.get(2)!
+  node.inherit(undefined)
+  await eventually(() => assert.isUndefined(node.notReadyReason))
+  assert.isTrue(reconfigurator.clients() === before)
 })

@@ -82,8 +82,12 @@ export const makeProtocols = <State>(port: ReplicaPort<State>) => {
   const volatile = ({ epoch }: InEpoch) => ({ ...declarations.volatile(), epoch })
   const onTurnEnd = (context: Parameters<When>[0] & { readonly state: InEpoch }) => {
     const { epoch } = context.state
-    if (epoch > newest) port.onEpochStart()
-    newest = Math.max(newest, epoch)
+    // An epoch that lacks its predecessor's final state may still be canceled.
+    const hasState = epoch === 1 || context.lanes.slots.applied > 0
+    if (epoch > newest && hasState) {
+      newest = epoch
+      port.onEpochStart()
+    }
     if (epoch === newest) port.onLeader(getLeader(context))
     return declarations.onTurnEnd(context)
   }

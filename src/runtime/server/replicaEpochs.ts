@@ -173,8 +173,11 @@ export class ReplicaEpochs implements Reconfigurator {
       return Effect.void
     })
 
-  readonly clients = (): Context.Context<never> | undefined =>
-    [...this.runtimes.values()].findLast(({ node }) => node.notReadyReason === undefined)?.context
+  readonly clients = (): Context.Context<never> | undefined => {
+    const started = [...this.runtimes.values()].filter(({ node }) => !node.notReadyReason)
+    // An epoch that lacks its predecessor's final state may still be canceled.
+    return (started.findLast(({ node }) => !node.core.engine.lacksState) ?? started.at(-1))?.context
+  }
 
   readonly epochs = (): ReadonlyArray<EpochInfo> => {
     const { plans, canceled } = this.core
