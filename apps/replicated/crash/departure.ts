@@ -29,6 +29,7 @@ const WITHDRAW_TIMEOUT_MS = 30_000
 /** The shorter timeout after an abort, whose caller is waiting. A removal takes about a second. */
 const ABORTED_WITHDRAW_MS_MAX = 3_000
 const REMOVAL_POLL_MS = 1_000
+const CANCEL_RETRY_MS = 5_000
 
 type Member = Pick<ReplicaIdentity, "id" | "group">
 
@@ -101,6 +102,35 @@ const isActiveAtMajority = (
 ): boolean =>
   findActive(mergeEpochs(responses, (same) => 2 * same.length > group.nodes.length))?.number ===
   number
+
+/**
+ * Cancels the announced epochs that would give a running member's address to a new ID. A replica
+ * leaves such an epoch behind if it crashes before it persists the new ID, and then resumes under
+ * its old ID. No process would ever activate that epoch, so the peers would keep it open.
+ * @param current returns the newest configuration that the node knows to have taken effect
+ * @returns a promise that resolves once no peer has such an epoch, or when the signal aborts
+ */
+export const cancelAbandonedJoins = async (
+  member: Member,
+  current: () => GroupConfig,
+  control: ControlPlane,
+  signal: AbortSignal
+): Promise<void> => {
+  const isAbandoned = ({ state, group }: EpochView): boolean =>
+    state === "announced" &&
+    group.nodes.some(({ id, address }) => id !== member.id && address === getAddress(member))
+  const cancelAt = async (peer: string): Promise<void> => {
+    while (!signal.aborted && getPeers(member, current()).includes(peer)) {
+      const responses = await broadcastStep([peer], { case: undefined }, control)
+      const abandoned = mergeEpochs(responses).filter(isAbandoned)
+      if (signal.aborted || (responses.length > 0 && abandoned.length === 0)) return
+      for (const { number } of abandoned)
+        await broadcastStep([peer], { case: "cancel", value: number }, control)
+      await sleep(CANCEL_RETRY_MS, undefined, { signal, ref: false }).catch(() => {})
+    }
+  }
+  await Promise.all(getPeers(member, current()).map(cancelAt))
+}
 
 /** The group has continued without the member in this data directory. */
 export class RemovedError extends Error {

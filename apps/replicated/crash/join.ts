@@ -19,7 +19,7 @@ import { findCallIndex } from "../stateMachine.ts"
 import { type Program, readGauges } from "../versions.ts"
 import { Bootstrapper, resumeBootstrap } from "./bootstrap.ts"
 import type { ControlPlane } from "./controlPlane.ts"
-import { canRejoinAfter, watchForRemoval, withdraw } from "./departure.ts"
+import { cancelAbandonedJoins, canRejoinAfter, watchForRemoval, withdraw } from "./departure.ts"
 import { CrashGroupPort } from "./groupPort.ts"
 import {
   activateEpoch,
@@ -121,6 +121,7 @@ export const joinCrashGroup = <State>(
       if (!hasJoined) await activateEpoch(identity, control, stopping.signal)
     },
     onCaughtUp: async () => {
+      void cancelAbandonedJoins(identity, newestGroup, control, stopping.signal)
       if (hasJoined) return
       saveIdentity(data, { ...identity, hasJoined: true })
       await removeFormerMembers(data, identity)

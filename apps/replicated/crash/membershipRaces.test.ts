@@ -6,8 +6,10 @@ import { create } from "@bufbuild/protobuf"
 import { describe, expect, it } from "vitest"
 import { ChangeResponseSchema } from "../../../gen/paxos/v1/members_pb.ts"
 import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
+import { withSimulatedGlobals } from "../simulation/globals.ts"
+import { Scheduler } from "../simulation/scheduler.ts"
 import type { ControlPlane } from "./controlPlane.ts"
-import { withdraw } from "./departure.ts"
+import { cancelAbandonedJoins, withdraw } from "./departure.ts"
 import { removeReplicas } from "./removeReplicas.ts"
 
 const getAddress = (id: number): string => `replica-${id}:7000`
@@ -76,4 +78,23 @@ describe("a membership change that races with a rival's join", () => {
     await remove(RIVAL)
     expect(activated).toEqual([[1, 2, 3, 5]])
   })
+})
+
+it("a replica cancels only its own abandoned join, even at a peer that was down", async () => {
+  const own = { ...RIVAL, nodes: BASE.nodes.with(0, { id: 5, address: getAddress(1) }) }
+  const announced = new Map([own, own, RIVAL].map((group, i) => [getAddress(i + 2), group]))
+  const scheduler = new Scheduler(1)
+  const changeMembers: ControlPlane["changeMembers"] = async (address, step) => {
+    if (address === getAddress(3) && scheduler.nowMs < 20_000) throw new Error("connection refused")
+    if (step.case === "cancel" && step.value === 3) announced.delete(address)
+    const group = announced.get(address)
+    const epochs = group ? [{ number: 3, state: "announced", group: JSON.stringify(group) }] : []
+    return create(ChangeResponseSchema, { epochs })
+  }
+  const [control, { signal }] = [{ changeMembers } as ControlPlane, new AbortController()]
+  await withSimulatedGlobals(() =>
+    scheduler.run(() => cancelAbandonedJoins({ id: 1, group: BASE }, () => BASE, control, signal))
+  )
+  expect(scheduler.failure).toBeUndefined()
+  expect([...announced.values()]).toEqual([RIVAL])
 })
