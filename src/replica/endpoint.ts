@@ -218,7 +218,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
   inherit(previous: Pick<Engine, "stoppedMachines"> | undefined): void {
     const ended = previous?.stoppedMachines
     assert(ended?.length !== 0, "an ended epoch must leave a state to inherit")
-    if (ended !== undefined) this.core.engine.inherit(ended)
+    if (ended !== undefined) this.core.inherit(ended)
     this.core.transfer.release()
     this.startupBarrier.awaitsState = false
     this.tryBegin()

@@ -12,6 +12,7 @@ import { makeQuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { Engine } from "../server/engine.ts"
 import type { Input } from "../server/types/input.ts"
 import type { Output } from "../server/types/output.ts"
+import { getMethodId } from "../wire/messages/message.ts"
 import { READ_RETRY_BUDGET_MS, ReplicaCore, type ReplicaCoreOptions } from "./replicaCore.ts"
 import { Wal } from "./wal/wal.ts"
 
@@ -501,4 +502,27 @@ it("ReplicaCore spends at most READ_RETRY_BUDGET_MS per tick on retrying waiting
     for (let turns = 0; turns < 3; turns++) node.drain()
   }
   expect(retries).toBe(Math.ceil((100 * READ_RETRY_BUDGET_MS) / 12))
+})
+
+it("ReplicaCore halts if a replayed decision fails on the previous epoch's state", () => {
+  const stateMachine = {
+    command: jsonCodec,
+    initial: () => ({}),
+    apply: (_: unknown, { isSupported }: any) => {
+      if (!isSupported) throw new Error("too old")
+    }
+  }
+  const protocols = [makeProtocol("log", {}, { lanes: { slots: { window: 4 } }, stateMachine })]
+  const replayDecision = (index: number, isSupported: boolean) => {
+    const replica = nodeOn(undefined, { protocols })
+    const items = [{ command: jsonCodec.encode({ isSupported }) }]
+    const at = { protocol: getMethodId("log"), lane: "slots", index }
+    const record = { entries: [{ kind: "decided", ...at, items } as const] }
+    expect(replica.node.engine.step({ kind: "replay", record })).toEqual([])
+    return replica
+  }
+  const previous = replayDecision(1, true).node.engine as Engine
+  const { node, take } = replayDecision(2, false)
+  node.inherit([...previous.state.machines.values()])
+  expect(take()).toEqual([expect.stringMatching(/^halt: .*too old/)])
 })

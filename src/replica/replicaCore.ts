@@ -262,6 +262,12 @@ export class ReplicaCore {
     return undefined
   }
 
+  /** See {@link Engine.inherit}. Halts the node if it cannot apply its replayed decisions. */
+  inherit(ended: Engine["stoppedMachines"]): void {
+    this.handleOutputs(this.engine.inherit(ended), false)
+    if (this.haltReason !== undefined) this.release()
+  }
+
   /**
    * Starts participating in the protocol.
    *
@@ -515,11 +521,16 @@ export class ReplicaCore {
     const { replacements } = this.engine
     const outputs = this.engine.step(input)
     this.observers?.afterStep(outputs, this.engine.counters)
+    this.handleOutputs(outputs, this.engine.replacements > replacements)
+  }
+
+  /** @param isReplacing whether the step replaced a message with a message of a higher round */
+  private handleOutputs(outputs: ReadonlyArray<Output>, isReplacing: boolean): void {
     for (const output of outputs) {
       if (output.kind === "halt") this.haltReason = output.reason
       if (output.kind === "store") {
         this.persist(output.record)
-        if (this.engine.replacements > replacements) this.lastReplacing = this.wal?.appended ?? 0
+        if (isReplacing) this.lastReplacing = this.wal?.appended ?? 0
       } else if (output.kind === "barrier") {
         this.barriers.push({ needs: this.lastMustSync, token: output.token })
       } else {
