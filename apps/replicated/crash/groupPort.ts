@@ -129,7 +129,10 @@ export class CrashGroupPort implements GroupPort {
         return Math.max(...replies.map(({ index }) => Number(index)))
       } catch (error) {
         // Retry if the epoch has changed, which may also have happened while this node was down.
-        const hasEpochEnded = error instanceof CallError && error.reason === "epoch_ended"
+        // A node that abandons an epoch closes that epoch's clients, which cancels their calls.
+        const hasEpochEnded =
+          error instanceof CallError &&
+          (error.reason === "epoch_ended" || error.code === "canceled")
         if ((!signal.aborted && !hasEpochEnded) || this.stopping.aborted) throw error
         await this.pause()
       }

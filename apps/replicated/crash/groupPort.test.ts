@@ -1,0 +1,25 @@
+import { create, toBinary } from "@bufbuild/protobuf"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import { expect, it, vi } from "vitest"
+import { AppliedIndexSchema } from "../../../gen/replicated/v1/replicated_quorate.ts"
+import { CallError } from "../../../src/client/effect/CallError.ts"
+import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
+import type { Reconfigurator } from "../../../src/runtime/server/Reconfigurator.ts"
+import { Paxos } from "../../paxos/protocol.ts"
+import { CrashGroupPort } from "./groupPort.ts"
+
+it.each([{ reason: "epoch_ended" }, { code: "canceled" }])(
+  "CrashGroupPort retries a read that the end of an epoch fails with %o",
+  async (fields) => {
+    const content = toBinary(AppliedIndexSchema, create(AppliedIndexSchema, { index: 7n }))
+    const read = vi
+      .fn()
+      .mockReturnValueOnce(Effect.fail(Object.setPrototypeOf({ ...fields }, CallError.prototype)))
+      .mockReturnValue(Effect.succeed([{ message: { content } }]))
+    const clients = () => Context.make(Paxos, { read } as never)
+    const port = new CrashGroupPort(1, {} as GroupConfig, new AbortController().signal)
+    port.reconfigurator = { clients } as object as Reconfigurator
+    expect(await port.readIndex()).toBe(7)
+  }
+)
