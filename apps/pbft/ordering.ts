@@ -123,7 +123,8 @@ export const propose: When = (context) => {
   const { requests, last: lastCall } = takeBatch(calls.after(previousCall), bodyBytesMax)
   if (requests.length === 0) return steps
   const proposed = { view, lastCall, atMs: clock.nowMs }
-  const timeMs = Batches.estimateTime(state.time, clock.nowMs)
+  const sample = state.adoptedTime?.view === view ? state.adoptedTime : state.time
+  const timeMs = Batches.estimateTime(sample, clock.nowMs)
   return [
     ...steps,
     update.proposed(proposed),
@@ -369,6 +370,32 @@ const acceptsAnyTime = ({ time, view }: ReadOnly<State>, system: QuorumSystem): 
   if (length <= 0) return false
   const primaries = Array.from({ length }, (_, i) => getPrimary(view - 1 - i, system))
   return system.isQuorum(primaries, system.oneCorrect)
+}
+
+/**
+ * Returns the sample that a new primary must adopt, or `undefined` if its own estimate is usable. A
+ * replica that has advanced only by state transfer has no sample, and its clock may be wrong.
+ *
+ * The primary adopts an estimate only if f + 1 replicas are too far ahead of it, or too far behind.
+ * It takes the nearest of their estimates, which cannot lie beyond that of a correct replica.
+ */
+export const findTimeToAdopt = (
+  { time, view }: Pick<ReadOnly<State>, "time" | "view">,
+  system: QuorumSystem,
+  viewChanges: ReadonlyArray<Pick<Vote<{ readonly timeMs: number }>, "from" | "message">>,
+  nowMs: number
+): State["time"] => {
+  const ownMs = Batches.estimateTime(time, nowMs)
+  const distant = viewChanges.filter(
+    ({ message }) => message.timeMs > 0 && !Batches.isWithinClockSkew(time, message, nowMs)
+  )
+  for (const [isAhead, side] of Map.groupBy(distant, ({ message }) => message.timeMs > ownMs)) {
+    const senders = side.map(({ from }) => from)
+    if (!system.isQuorum(senders, system.oneCorrect)) continue
+    const nearestMs = (isAhead ? Math.min : Math.max)(...side.map(({ message }) => message.timeMs))
+    return { view, timeMs: Math.floor(nearestMs), atMs: nowMs }
+  }
+  return undefined
 }
 
 /**

@@ -61,6 +61,8 @@ export interface Volatile {
    * with the replicas from which its snapshot can be fetched.
    */
   offered: (Service.SnapshotMetadata & { readonly from: ReadonlyArray<NodeId> }) | undefined
+  /** The sample that this primary uses in one view, because its peers would reject its own. */
+  adoptedTime: Durable["time"]
   /** The applied index at the previous tick. */
   lastApplied: number
   timer: ViewTimer
@@ -118,6 +120,7 @@ export const NO_PROPOSAL = { view: 0, lastCall: 0, atMs: 0 }
 export const initialVolatile = (): Volatile => ({
   proposed: NO_PROPOSAL,
   offered: undefined,
+  adoptedTime: undefined,
   lastApplied: 0,
   timer: startTimer(0, true),
   throughput: INITIAL_THROUGHPUT

@@ -14,6 +14,7 @@ import {
 } from "../../test/simulation/pbft/byzantine.ts"
 import { getWindow } from "./checkpoints.ts"
 import { ATTACKS } from "./cli/attacks.ts"
+import { findTimeToAdopt } from "./ordering.ts"
 import { type Durable, evolve, initialState, initialVolatile } from "./state.ts"
 import { onStart, suspect, tick } from "./viewChange.ts"
 
@@ -121,5 +122,20 @@ describe.each([4, 16])("tick of a replica that is behind a checkpoint (%d replic
 
   it("fetches a checkpoint within one window if it applied no slot since the last tick", () => {
     assert.deepStrictEqual(listFetches(1, 0), [applied + 1])
+  })
+})
+
+describe("4.6: a new primary whose clock shows 500 s", () => {
+  it.each([
+    ["adopts the time of f + 1 replicas that are behind", [0, 80_000, 1], 80_000],
+    ["adopts the time of f + 1 replicas that are ahead", [0, 1e300, 900_000], 900_000],
+    ["ignores a single distant estimate", [0, 501_000, 900_000], undefined],
+    ["ignores distant estimates on opposite sides", [0, 80_000, 900_000], undefined],
+    ["ignores missing and invalid estimates", [0, Number.NaN, 80_000], undefined]
+  ])("%s", (_, estimates, expected) => {
+    const system = makeQuorumSystem([1, 2, 3, 4], "byzantine")
+    const votes = estimates.map((timeMs, i) => ({ from: i + 2, message: { timeMs } }))
+    const adopted = findTimeToAdopt({ view: 1, time: undefined }, system, votes, 500_000)
+    assert.strictEqual(adopted?.timeMs, expected)
   })
 })

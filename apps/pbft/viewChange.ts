@@ -16,8 +16,9 @@
  * DISC 2022 (view synchronization)
  */
 import type { QuorumSystem, ReadOnly } from "quorate"
+import { Batches } from "#internal/runtime"
 import { getWindow, markStable, onSnapshotInstalled, toSnapshotOffer } from "./checkpoints.ts"
-import { takeBatch } from "./ordering.ts"
+import { findTimeToAdopt, takeBatch } from "./ordering.ts"
 import { computeNewView, dropSurplusVotes, isValidViewChange, trimCertificate } from "./proofs.ts"
 import { getPrimary, isFutureView, type On, type State, type When } from "./state.ts"
 import { lowerExpectation, sampleThroughput } from "./throughputMonitor.ts"
@@ -121,15 +122,16 @@ export const suspect: On<"suspect"> = {
       const view = votes.highestRound(system.oneCorrect)
       return view > state.suspected ? [persist.suspected(view), forward.suspect({ view })] : []
     },
-    ({ votes, state, system, persist, forward, report }) => {
+    ({ votes, state, system, clock, persist, forward, report }) => {
       const view = votes.highestRound(system.quorum)
       if (view <= state.view) return []
       const peer = getPrimary(state.view, system)
       const leaving = `leaving view ${state.view} (primary: node ${peer}) for view ${view}`
+      const timeMs = state.time === undefined ? 0 : Batches.estimateTime(state.time, clock.nowMs)
       return [
         persist.viewChangeStarted(view),
         report("view change", `${leaving}; ${describeSuspicion(state)}`, { peer }),
-        forward.viewChange(makeViewChange(view, state, system))
+        forward.viewChange({ ...makeViewChange(view, state, system), timeMs })
       ]
     }
   ]
@@ -146,13 +148,18 @@ export const viewChange: On<"viewChange"> = {
   ...views,
   isValid: ({ message, system }) => isValidViewChange(system, message),
   agreeOn: () => true,
-  each: ({ votes, round, state: { view, active }, system, self, bodyBytesMax, forward }) => {
+  each: ({ votes, round, state, system, self, clock, bodyBytesMax, update, forward }) => {
+    const { view, active } = state
     if (active || round !== view || getPrimary(view, system) !== self) return []
     if (!votes.agreed(system.quorum)) return []
     const { certificate: viewChanges, bytes } = trimCertificate(votes.certificate, system)
     // A Byzantine replica's `ViewChange` may fill a whole message. In that case, wait for the
     // smaller messages that all correct replicas send.
-    return bytes > bodyBytesMax ? [] : forward.newView({ view, viewChanges })
+    if (bytes > bodyBytesMax) return []
+    return [
+      update.adoptedTime(findTimeToAdopt(state, system, votes.matching, clock.nowMs)),
+      forward.newView({ view, viewChanges })
+    ]
   }
 }
 
