@@ -500,6 +500,45 @@ describe("Epochs: handing off state machines", () => {
     expect(host.tick()).toEqual(["1 closing"])
   })
 
+  describe("at a departing member, if the continuing members weigh at most the old f", () => {
+    const departing = (): Host => {
+      const host = new Host(1, 0, true)
+      const getWeight = (node: NodeId) => (node === 1 ? 16 : 1)
+      const system = makeQuorumSystem([1, 2, 3, 4], "byzantine", 6, {}, undefined, getWeight)
+      host.epochs.announce({ ...ONE, system })
+      host.epochs.announce(TWO)
+      host.tick()
+      return host
+    }
+
+    it("closes the old epoch once a correct member of the activated epoch has closed it", () => {
+      const host = departing()
+      host.epochs.activate(2)
+      host.hear(1, "closing", TWO, 2)
+      host.hear(1, "closing", RIVAL, 4)
+      expect(host.tick(LINGER)).toEqual([])
+      host.hear(1, "closing", TWO, 3)
+      expect(host.tick()).toEqual(["1 closing"])
+    })
+
+    it("does not close the old epoch until the operator activates the next epoch", () => {
+      const host = departing()
+      host.hear(1, "closing", TWO, 2, 3, 4)
+      expect(host.tick(LINGER)).toEqual([])
+      host.epochs.activate(2)
+      expect(host.tick()).toEqual(["1 closing"])
+    })
+
+    it("discards the activation when the next epoch is canceled", () => {
+      const host = departing()
+      host.epochs.activate(2)
+      host.epochs.cancel(2)
+      host.epochs.announce(TWO)
+      host.hear(1, "closing", TWO, 2, 3, 4)
+      expect(host.tick(LINGER)).toEqual(["cancel 2"])
+    })
+  })
+
   it("keeps the old epoch until a quorum of the next epoch has the state", () => {
     const host = inheriting(2)
     host.epochs.activate(2)

@@ -138,6 +138,8 @@ export class Epochs {
   private readonly live = new Map<number, LiveEpoch>()
   /** Announced epochs that exclude this host. This host's epochs close when one of these begins. */
   private readonly foreign = new Map<number, EpochPlan>()
+  /** The foreign epochs whose activation has been requested. See {@link followContinuing}. */
+  private readonly activatedForeign = new WeakSet<EpochPlan>()
   /** Canceled epochs, which are retained because other members may still proceed with them. */
   private readonly suspended: Map<number, EpochPlan>
   /** The highest epoch number that has ended here. */
@@ -244,6 +246,8 @@ export class Epochs {
   private suspend(plan: EpochPlan): void {
     const { number } = plan
     this.suspended.set(number, plan)
+    const foreign = this.foreign.get(number)
+    if (foreign !== undefined) this.activatedForeign.delete(foreign)
     this.foreign.delete(number)
     this.live.delete(number)
     this.ports.suspend(plan)
@@ -304,7 +308,8 @@ export class Epochs {
     if (live !== undefined) live.shouldActivate = true
     else if (this.foreign.has(number)) {
       // State machines pause during the handoff, so a member of the next epoch picks the moment.
-      if (!this.ports.inheritsState) this.closeBefore(this.foreign.get(number)!)
+      if (this.ports.inheritsState) this.activatedForeign.add(this.foreign.get(number)!)
+      else this.closeBefore(this.foreign.get(number)!)
     } else this.ports.report(`ignoring activation: epoch ${number} has not been announced`)
   }
 
@@ -384,6 +389,7 @@ export class Epochs {
         this.prepareNext(live)
         this.closeBefore(live.plan)
         this.follow(live)
+        this.followContinuing(live)
       } else if (state === "closing") {
         if (!this.ports.inheritsState) this.follow(live)
         this.tryEnd(live)
@@ -658,6 +664,21 @@ export class Epochs {
     if (!this.ports.inheritsState || lastAnnounced === undefined) return
     if (live.plan.system.oneCorrect.has(live.membersAt("closing")))
       this.moveTo(live, lastAnnounced.encodedConfig)
+  }
+
+  /**
+   * Closes `live` at a departing member once a correct member of an activated successor has closed
+   * it. The continuing members may weigh too little in `live` to trigger {@link follow}, and then
+   * cannot order the stop sign without this node. The operator's activation authorizes the change,
+   * so the successor's quorum system determines only its timing.
+   */
+  private followContinuing(live: LiveEpoch): void {
+    for (const next of this.foreign.values()) {
+      if (!this.activatedForeign.has(next)) continue
+      const ranks = live.membersAt("closing", next.encodedConfig).ranks()
+      const closing = ranks.map((rank) => live.plan.system.member(rank))
+      if (next.system.isQuorum(closing, next.system.oneCorrect)) this.closeBefore(next)
+    }
   }
 
   /** Moves to the described epoch and returns true, if it is newer than the current successor. */
