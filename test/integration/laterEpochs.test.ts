@@ -104,6 +104,7 @@ it("a node's own clients use the newest epoch after it has reopened a canceled e
     for (const node of others) await announce(node, epoch)
     for (const node of others) await Effect.runPromise(node.activate(epoch))
     await eventually(() => assert.isTrue(nodes.every((it) => getState(it, epoch) === "active")))
+    assert.isDefined(late!.clients())
     clients.push(late!.clients())
   }
   assert.isFalse(clients[0] === clients[1])
@@ -114,7 +115,7 @@ it("a node's own clients ignore a later epoch that has started without the state
   await eventually(() => assert.isDefined(reconfigurator.clients()))
   const before = reconfigurator.clients()
   await Effect.runPromise(reconfigurator.announce({ ...group, epoch: 2 }))
-  // A node does this when its earlier epochs appear to have been abandoned.
+  // Start epoch 2 without the state, as a node does if its earlier epochs appear abandoned.
   const { node } = (reconfigurator as ReplicaEpochs).runtimes.get(2)!
   node.inherit(undefined)
   await eventually(() => assert.isUndefined(node.notReadyReason))

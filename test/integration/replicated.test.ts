@@ -326,6 +326,30 @@ describe("a replicated service", () => {
     assert.strictEqual((await (await fourth).book({ seat: "1A", user: "ann" })).number, 1)
   })
 
+  it("cancels the join that a replica abandoned before it restarted", async () => {
+    const nodes = (await findFreePorts(3)).map((port) => `127.0.0.1:${port}`)
+    const dataDirs = nodes.map(() => makeTempDir())
+    const start = async (id: number) => {
+      const node = await seats.start({ nodes, id, dataDir: dataDirs[id - 1]! })
+      onTestFinished(() => node.stop())
+      return node
+    }
+    const [, , third] = await Promise.all([1, 2, 3].map(start))
+    await third!.stop()
+    const [peers, control] = [nodes.slice(0, 2), makeHttpControlPlane(undefined)]
+    const query = () => broadcastStep(peers, { case: undefined }, control)
+    const getStates = async () => (await query()).map(({ epochs }) => epochs.at(-1)!.state)
+    await eventually(async () => {
+      const { group } = mergeEpochs(await query())[0]!
+      const next = makeNextGroup(group, group.nodes.with(2, { id: 4, address: nodes[2]! }), 2)
+      await broadcastStep(peers, { case: "announce", value: JSON.stringify(next) }, control)
+      assert.deepEqual(await getStates(), ["announced", "announced"])
+    })
+
+    await start(3)
+    await eventually(async () => assert.deepEqual(await getStates(), ["canceled", "canceled"]))
+  })
+
   it("bootstraps on one machine once all replicas have started", async () => {
     const ports = await findFreePorts(3)
     const nodes = ports.map((port) => `127.0.0.1:${port}`).join(",")

@@ -2,6 +2,7 @@
 import { expect, it } from "vitest"
 import { encodeCalls, simulate } from "#internal/testing"
 import { RUNS } from "../../tools/sim/protocols.ts"
+import { runSeeds } from "../../tools/sim/seeds.ts"
 
 it.each([
   ["changing-members", 2_000_058, "a restart lost an epoch after a later epoch had ended first"],
@@ -20,4 +21,23 @@ it.each([
   const faults = { byzantine: 1, faults: kinds, crash: true, limits } as const
   const run = simulate({ spec, model, guarantees, nodes, epochs, seed, choices, ...faults })
   expect(run.failure).toBeUndefined()
+})
+
+it.each([
+  ["pbft", 75_021_877, "a new primary proposed timestamps from its wrong clock"],
+  ["pbft-members", 75_061_411, "a departing member with a dominant weight never closed its epoch"]
+])("%s passes regression seed %i with all faults: %s", async (protocol, first) => {
+  const { failures } = await runSeeds({
+    protocol,
+    nodes: 4,
+    first,
+    count: 1,
+    faults: "all",
+    network: "envelopes",
+    drop: new Set(),
+    shrink: false,
+    trace: false,
+    record: false
+  })
+  expect(failures).toEqual([])
 })
