@@ -12,7 +12,8 @@ export const NODE_FLAGS = [
   // Whether an object is promoted depends on the young generation's size, which V8 would adapt.
   "--min-semi-space-size=8",
   "--max-semi-space-size=8",
-  // A full collection would promote young objects without being counted, so make it rare.
+  // Objects that a full collection promotes are not counted. A large old space delays full
+  // collections.
   "--initial-old-space-size=1024",
   // Pretenured objects would reach the old generation without being counted as promoted.
   "--no-allocation-site-pretenuring"

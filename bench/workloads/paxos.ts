@@ -35,7 +35,7 @@ const makePaxosBench = (variant: keyof typeof PAXOS_VARIANTS, about: string): Cl
         paxos.submit(encodeCommand(put(`key-${++last % KEYS}`, value)), options)
       )
     },
-    // Make node 1 the leader if its location matters (WAN).
+    // On an emulated WAN, latency depends on the leader's region, so always elect node 1.
     setup: ({ sites }) => (sites ? electFirstNode : Effect.void)
   }),
   transports: ["http2", "tcp", "unary"]

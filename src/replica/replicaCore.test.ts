@@ -508,7 +508,7 @@ it("ReplicaCore halts if a replayed decision fails on the previous epoch's state
   const stateMachine = {
     command: jsonCodec,
     initial: () => ({}),
-    apply: (_: unknown, { isSupported }: any) => {
+    apply: (_: unknown, { isSupported }: { readonly isSupported: boolean }) => {
       if (!isSupported) throw new Error("too old")
     }
   }

@@ -524,7 +524,11 @@ export class ReplicaCore {
     this.handleOutputs(outputs, this.engine.replacements > replacements)
   }
 
-  /** @param isReplacing whether the step replaced a message with a message of a higher round */
+  /**
+   * Appends the engine's records to the WAL, and holds its other outputs at the durability barrier.
+   * @param isReplacing whether a new message supersedes one of this node's messages from a lower
+   * round; see {@link getRequiredRecord}
+   */
   private handleOutputs(outputs: ReadonlyArray<Output>, isReplacing: boolean): void {
     for (const output of outputs) {
       if (output.kind === "halt") this.haltReason = output.reason

@@ -65,8 +65,6 @@ import { scheduleSend, trackVote, VoteTree } from "./voteTree.ts"
 
 export interface EngineOptions extends RegistryOptions {
   readonly isEffect: IsEffect
-  /** The epoch number. Defaults to 1. Later epochs start in the `announced` state. */
-  readonly epoch?: number
   /** Returns the secret seed for handlers' random numbers. It is called once, on first use. */
   readonly secret?: (() => Uint8Array) | undefined
   /** Looks up a client's key and role. By default, all clients are unauthenticated. */

@@ -43,7 +43,8 @@ export const buildCheckpoint = (state: EngineState): WalRecord => {
   for (const peer of peers) {
     const { node, logged, outbound } = peer
     const { heard } = peer.inbound
-    // The current value can revert to the logged value, and no later record would report that.
+    // `logHeard` writes `heardBy` only when it differs from the logged value. If the checkpoint
+    // stored any other value, no later record would be certain to correct it.
     const { heardBy } = logged
     if (peer.storeId !== "" || outbound.finished > 0) entries.push(peer.entry)
     if (heard > 0) entries.push({ kind: "heard", node, sequence: heard })

@@ -10,7 +10,7 @@ import { Paxos } from "../../paxos/protocol.ts"
 import { CrashGroupPort } from "./groupPort.ts"
 
 it.each([{ reason: "epoch_ended" }, { code: "canceled" }])(
-  "CrashGroupPort retries a read that the end of an epoch fails with %o",
+  "CrashGroupPort retries a read that fails with %o because its epoch ended",
   async (fields) => {
     const content = toBinary(AppliedIndexSchema, create(AppliedIndexSchema, { index: 7n }))
     const read = vi

@@ -4,7 +4,7 @@ import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
 import { Engine } from "../../../src/server/engine.ts"
 import { makeProtocols, type ReplicaPort } from "./protocol.ts"
 
-/** Starts the given epochs of one node, in that order. */
+/** Starts one engine per epoch, in the given order. The engines share one replica port. */
 const start = (epochs: ReadonlyArray<number>, { hasState }: { readonly hasState: boolean }) => {
   const port = { onLeader: vi.fn(), onEpochStart: vi.fn() }
   const [{ spec }] = makeProtocols(port as object as ReplicaPort<unknown>)

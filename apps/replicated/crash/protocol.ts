@@ -77,7 +77,8 @@ export const makeProtocols = <State>(port: ReplicaPort<State>) => {
     gauges: (machine) => port.gauges(machine as Machine<State>)
   })
   // Each epoch runs its own copy of Paxos, and an ended epoch keeps running for a while. Only the
-  // newest epoch may report the leader. That need not be the epoch that the node opened last.
+  // newest epoch may report the leader. Epochs are compared by number, because a canceled epoch
+  // can reopen after its successor.
   let newest = 0
   const volatile = ({ epoch }: InEpoch) => ({ ...declarations.volatile(), epoch })
   const onTurnEnd = (context: Parameters<When>[0] & { readonly state: InEpoch }) => {

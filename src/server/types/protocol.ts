@@ -344,7 +344,7 @@ export interface Declarations<
   readonly volatile?: (node: {
     readonly self: NodeId
     readonly system: QuorumSystem
-    /** The number of the group's configuration, from 1. A node runs the protocol once per epoch. */
+    /** The membership's version number, which starts at 1 and increases with each change. */
     readonly epoch: number
   }) => Volatile
   /**
