@@ -23,7 +23,7 @@ import type { GroupPlan } from "../../src/runtime/group/groupPlan.ts"
 import { formatOwner } from "../../src/runtime/server/epochRuntime.ts"
 import { EpochStore } from "../../src/runtime/server/epochStore.ts"
 import { randomBytes } from "../../src/runtime/transport/clocks.ts"
-import type { WalRecord } from "../../src/server/types/walRecord.ts"
+import type { WalRecord } from "../../src/server/engine/types/walRecord.ts"
 import { STORE_ID_BYTES } from "../../src/wire/channelHello.ts"
 import { CommandError } from "../lib/errors.ts"
 

@@ -1,8 +1,8 @@
 import { expect, it } from "vitest"
 import { RankSet } from "../../src/base/rankSet.ts"
 import { makeQuorumSystem, type QuorumSystem } from "../../src/quorum/QuorumSystem.ts"
-import { getRules } from "../../src/server/handlers/rules.ts"
-import type { AnyHandler } from "../../src/server/types/protocol.ts"
+import { getRules } from "../../src/server/engine/handlers/rules.ts"
+import type { AnyHandler } from "../../src/server/engine/types/protocol.ts"
 import { GRAPHS } from "../../test/support/hetpaxos/graphs.ts"
 import { checkpoint } from "./checkpoints.ts"
 

@@ -1,6 +1,6 @@
 /** The members of a closing epoch end it by deciding a stop sign. */
 import { expect, it } from "vitest"
-import { StateMachineRunner } from "../../src/server/stateMachine.ts"
+import { StateMachineRunner } from "../../src/server/engine/replication/stateMachine.ts"
 import { PaxosGroup } from "../../test/support/stepped/paxosGroup.ts"
 
 const NEXT = Uint8Array.of(2)

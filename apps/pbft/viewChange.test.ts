@@ -4,8 +4,8 @@ import { assert, describe, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
 import { RecordSchema, type ViewChangeMessage } from "../../gen/pbft/v1/pbft_pb.ts"
 import { makeQuorumSystem } from "../../src/quorum/QuorumSystem.ts"
-import { getRules } from "../../src/server/handlers/rules.ts"
-import type { AnyHandler } from "../../src/server/types/protocol.ts"
+import { getRules } from "../../src/server/engine/handlers/rules.ts"
+import type { AnyHandler } from "../../src/server/engine/types/protocol.ts"
 import {
   expectTolerated,
   expectView,

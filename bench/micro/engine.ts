@@ -8,14 +8,14 @@ import { runInNewContext } from "node:vm"
 import { LatencyHistogram } from "#internal/platform-node"
 import { LIMITS } from "../../src/base/limits.ts"
 import { makeQuorumSystem, type QuorumSystem } from "../../src/quorum/QuorumSystem.ts"
-import { Engine } from "../../src/server/engine.ts"
-import type { Input } from "../../src/server/types/input.ts"
+import { Engine } from "../../src/server/engine/engine.ts"
+import type { Input } from "../../src/server/engine/types/input.ts"
 import type {
   AnyHandler,
   Codec,
   MethodSpec,
   ProtocolSpec
-} from "../../src/server/types/protocol.ts"
+} from "../../src/server/engine/types/protocol.ts"
 import { makeSessionKey } from "../../src/wire/messages/laneKey.ts"
 import {
   getMethodId,

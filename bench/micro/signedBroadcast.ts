@@ -13,7 +13,7 @@ import type {
   Codec,
   MethodSpec,
   ProtocolSpec
-} from "../../src/server/types/protocol.ts"
+} from "../../src/server/engine/types/protocol.ts"
 import { decodeMessage, encodeMessage } from "../../src/wire/envelope.ts"
 import type { LaneKey } from "../../src/wire/messages/laneKey.ts"
 import { getMethodId, type PeerMessage, type Request } from "../../src/wire/messages/message.ts"

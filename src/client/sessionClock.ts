@@ -2,7 +2,7 @@
  * Chooses the opening times of a client's sessions.
  *
  * A *session* is a numbered sequence of calls, and its ID contains its opening time. A node accepts
- * only a certain range of opening times (see src/server/sessions.ts):
+ * only a certain range of opening times (see src/server/engine/calls/sessions.ts):
  * - The time must be above the node's *expiry watermark*. The node may have forgotten sessions up
  *   to the watermark, so accepting one of them could execute a call twice.
  * - The time must be at most `sessionAheadMsMax` ahead of the node's own time.

@@ -32,11 +32,11 @@ import { type Channel, type ChannelPort, isPeerViolation, type LinkEnd } from ".
 import { checkHello, checkNodeId, checkRollback, checkStoreId } from "../link/checkHello.ts"
 import type { LinkSession } from "../link/security/handshake.ts"
 import { ClusterClock } from "../quorum/clusterClock.ts"
-import type { Engine } from "../server/engine.ts"
-import { digestProtocols } from "../server/protocolsDigest.ts"
-import { ANONYMOUS_CLIENTS, getProxiedIdentity } from "../server/sessions.ts"
-import type { Route } from "../server/types/input.ts"
-import { inheritsState } from "../server/types/protocol.ts"
+import { ANONYMOUS_CLIENTS, getProxiedIdentity } from "../server/engine/calls/sessions.ts"
+import type { Engine } from "../server/engine/engine.ts"
+import { digestProtocols } from "../server/engine/protocolsDigest.ts"
+import type { Route } from "../server/engine/types/input.ts"
+import { inheritsState } from "../server/engine/types/protocol.ts"
 import {
   FETCH_TOKEN_BYTES,
   type Hello,

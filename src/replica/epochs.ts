@@ -11,7 +11,7 @@
  * - `over`: the epoch lingers for slow clients and members, and is then deleted.
  *
  * In a group with state machines (`inheritsState`), an epoch ends by deciding a *stop sign*, a
- * final command that names the successor (see src/server/stopSign.ts). The successor starts from
+ * final command that names the successor (see src/server/engine/replication/stopSign.ts). The successor starts from
  * the old epoch's final state, which new members obtain by state transfer. In other groups,
  * consecutive epochs run side by side while the old epoch finishes its calls.
  *
@@ -33,7 +33,7 @@ import type { NodeId } from "../base/NodeId.ts"
 import type { Clock } from "../base/ports.ts"
 import { RankSet } from "../base/rankSet.ts"
 import { listQuorums, type QuorumSystem } from "../quorum/QuorumSystem.ts"
-import type { Engine } from "../server/engine.ts"
+import type { Engine } from "../server/engine/engine.ts"
 import { type EpochPlan, findMatchingRanks } from "../wire/messages/epochState.ts"
 import { type EpochState, type EpochStatus, hasReached } from "../wire/messages/epochStatus.ts"
 import type { ReplicaEndpoint } from "./endpoint.ts"

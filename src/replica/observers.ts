@@ -3,8 +3,8 @@
  * the node's behavior, except that the tracer attaches its context to outgoing messages.
  */
 import type { NodeId } from "../base/NodeId.ts"
-import type { Input, Route } from "../server/types/input.ts"
-import type { Output } from "../server/types/output.ts"
+import type { Input, Route } from "../server/engine/types/input.ts"
+import type { Output } from "../server/engine/types/output.ts"
 import type { ReplicaEventRecorder } from "../telemetry/eventRecorders.ts"
 import type { ReplicaMetrics } from "../telemetry/replicaMetrics.ts"
 import type { ReplicaTracer } from "../telemetry/replicaTraces.ts"

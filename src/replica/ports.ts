@@ -1,8 +1,8 @@
 /** The interface through which a replica performs I/O. The host and the simulator implement it. */
 import type { NodeId } from "../base/NodeId.ts"
 import type { Clock } from "../base/ports.ts"
-import type { Route } from "../server/types/input.ts"
-import type { ReportKind, ReportSubject } from "../server/types/output.ts"
+import type { Route } from "../server/engine/types/input.ts"
+import type { ReportKind, ReportSubject } from "../server/engine/types/output.ts"
 import type { EpochStatus } from "../wire/messages/epochStatus.ts"
 import type { PeerMessage, Reply } from "../wire/messages/message.ts"
 import type { Penalty } from "./penalties.ts"

@@ -11,13 +11,13 @@
  */
 
 import { NO_BYTES } from "../base/bytes.ts"
-import { parseLastEndedEpoch } from "../server/stateMachine.ts"
+import { parseLastEndedEpoch } from "../server/engine/replication/stateMachine.ts"
 import type {
   DecidedEntry,
   InstalledEntry,
   WalEntry,
   WalRecord
-} from "../server/types/walRecord.ts"
+} from "../server/engine/types/walRecord.ts"
 import { splitAtValues } from "../state/stateCodec.ts"
 import { isStopSignSession, type LaneKey } from "../wire/messages/laneKey.ts"
 import { getMethodId, type MethodId } from "../wire/messages/message.ts"

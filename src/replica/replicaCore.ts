@@ -2,7 +2,7 @@
  * The replica core, which runs the protocol engine and persists its state before anything that
  * depends on that state leaves the node. Start here to read src/replica.
  *
- * The engine (src/server/engine.ts) is a state machine that maps each input to a list of outputs.
+ * The engine (src/server/engine/engine.ts) is a state machine that maps each input to a list of outputs.
  * {@link ReplicaCore} queues the inputs in an *inbox* and processes them in batches called *turns*.
  * It appends the engine's records to the write-ahead log (WAL), and holds the other outputs at the
  * *durability barrier* until the records that they depend on are synced. All I/O goes through
@@ -42,14 +42,18 @@ import { Fifo } from "../base/fifo.ts"
 import type { Limits } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import { runToEnd } from "../base/runToEnd.ts"
-import { Engine } from "../server/engine.ts"
-import type { EngineOptions } from "../server/engineState.ts"
-import { getClientIdentity } from "../server/sessions.ts"
-import { CallView } from "../server/types/batch.ts"
-import type { Input, Route } from "../server/types/input.ts"
-import type { Output, ThresholdVote } from "../server/types/output.ts"
-import { type EffectOutcome, type ProtocolSpec, sendsBeforeSync } from "../server/types/protocol.ts"
-import type { DeliveredEntry, WalEntry, WalRecord } from "../server/types/walRecord.ts"
+import { getClientIdentity } from "../server/engine/calls/sessions.ts"
+import { Engine } from "../server/engine/engine.ts"
+import type { EngineOptions } from "../server/engine/engineState.ts"
+import { CallView } from "../server/engine/types/batch.ts"
+import type { Input, Route } from "../server/engine/types/input.ts"
+import type { Output, ThresholdVote } from "../server/engine/types/output.ts"
+import {
+  type EffectOutcome,
+  type ProtocolSpec,
+  sendsBeforeSync
+} from "../server/engine/types/protocol.ts"
+import type { DeliveredEntry, WalEntry, WalRecord } from "../server/engine/types/walRecord.ts"
 import type { EpochStatus } from "../wire/messages/epochStatus.ts"
 import { formatLane, isSession } from "../wire/messages/laneKey.ts"
 import {

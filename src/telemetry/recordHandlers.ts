@@ -4,8 +4,8 @@
  * instructions to the node such as `forward` and `reply`.
  */
 
-import { wrapHandlers } from "../server/handlers/wrapHandlers.ts"
-import type { AnyHandler, MethodSpec, ProtocolSpec } from "../server/types/protocol.ts"
+import { wrapHandlers } from "../server/engine/handlers/wrapHandlers.ts"
+import type { AnyHandler, MethodSpec, ProtocolSpec } from "../server/engine/types/protocol.ts"
 import { decodeLane } from "../wire/messages/laneKey.ts"
 import type { EventDetails } from "./eventLog.ts"
 import type { ReplicaEventRecorder } from "./eventRecorders.ts"

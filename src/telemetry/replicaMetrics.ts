@@ -2,7 +2,7 @@
  * A node's metrics. {@link ReplicaMetrics} counts messages and times calls, by method.
  * {@link collectStateMetrics} and {@link collectHostMetrics} read the counters that the engine, the
  * queues and the links already maintain. The code that drops a message chooses its `reason` label
- * (see `count` in src/server/outbox.ts).
+ * (see `count` in src/server/engine/outbox.ts).
  *
  * The protocol engine works in *steps*, each of which consumes one input, and the node runs steps
  * in batches called *turns*. The node calls `before` and `after` around each step. A step's replies
@@ -12,9 +12,9 @@
 import { Fifo } from "../base/fifo.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
-import type { Input } from "../server/types/input.ts"
-import type { Output } from "../server/types/output.ts"
-import type { ProtocolSpec } from "../server/types/protocol.ts"
+import type { Input } from "../server/engine/types/input.ts"
+import type { Output } from "../server/engine/types/output.ts"
+import type { ProtocolSpec } from "../server/engine/types/protocol.ts"
 import type { LaneKey } from "../wire/messages/laneKey.ts"
 import {
   getMethodId,

@@ -17,10 +17,10 @@
 import type { ErrorCode } from "../base/errorCode.ts"
 import type { Limits } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
-import type { Input } from "../server/types/input.ts"
-import type { Output } from "../server/types/output.ts"
-import { type ProtocolSpec, RELEASED } from "../server/types/protocol.ts"
-import type { WalEntry } from "../server/types/walRecord.ts"
+import type { Input } from "../server/engine/types/input.ts"
+import type { Output } from "../server/engine/types/output.ts"
+import { type ProtocolSpec, RELEASED } from "../server/engine/types/protocol.ts"
+import type { WalEntry } from "../server/engine/types/walRecord.ts"
 import { isSession, type LaneKey } from "../wire/messages/laneKey.ts"
 import {
   getMethodId,

@@ -2,7 +2,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Context, Effect, Layer } from "effect"
 import { HandlerError, Interceptor, Quorum, Sequential } from "../../src/index.ts"
-import { type HandlerFunction, PER_CLIENT } from "../../src/server/types/protocol.ts"
+import { type HandlerFunction, PER_CLIENT } from "../../src/server/engine/types/protocol.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { Kv, unusedHandlers } from "../support/protocols/services.ts"
 import { type NetworkKind, SocketGroup } from "../support/sockets/socketGroup.ts"

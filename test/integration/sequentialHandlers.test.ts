@@ -7,7 +7,7 @@ import {
   type HandlerFunction,
   MAYBE_PER_CLIENT,
   type MaybePerClient
-} from "../../src/server/types/protocol.ts"
+} from "../../src/server/engine/types/protocol.ts"
 import { makeEffectRunner } from "../../src/testing/simulator/replica/runEffect.ts"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { Kv, unusedHandlers } from "../support/protocols/services.ts"

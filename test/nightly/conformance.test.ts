@@ -3,7 +3,7 @@
  * connections pass through fault-injecting proxies. P9 and P13 do not depend on the transport.
  */
 import { describe, expect, it } from "vitest"
-import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
+import type { ProtocolSpec } from "../../src/server/engine/types/protocol.ts"
 import {
   GUARANTEE_CASES,
   type Run,

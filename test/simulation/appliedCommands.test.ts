@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest"
-import type { DecidedEntry } from "../../src/server/types/walRecord.ts"
+import type { DecidedEntry } from "../../src/server/engine/types/walRecord.ts"
 import { toCallKey } from "../../src/testing/invariants/callKey.ts"
 import { DecisionChecker } from "../../src/testing/invariants/checkDecisions.ts"
 import { makeLedger } from "../support/protocols/ledger.ts"

@@ -2,7 +2,7 @@
 import { expect, it } from "vitest"
 import { encodeCalls, simulate } from "#internal/testing"
 import { recordMarks } from "../../src/base/coverageMark.ts"
-import type { Engine } from "../../src/server/engine.ts"
+import type { Engine } from "../../src/server/engine/engine.ts"
 import { Graph } from "../../tools/sim/dagProtocol.ts"
 import { jsonCodec } from "../../tools/sim/sumProtocol.ts"
 import { scaleSeeds } from "../support/seeds.ts"

@@ -6,7 +6,7 @@ import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedSt
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { LIMITS } from "../../src/base/limits.ts"
 import { Prng } from "../../src/base/prng.ts"
-import { DIRECTIVES } from "../../src/server/handlers/directives.ts"
+import { DIRECTIVES } from "../../src/server/engine/handlers/directives.ts"
 import { SimLinks } from "../../src/testing/simulator/network/simLinks.ts"
 import { SimNetwork } from "../../src/testing/simulator/network/simNetwork.ts"
 import { diffTraffic, sumTrafficByKind } from "../../src/testing/simulator/network/traffic.ts"

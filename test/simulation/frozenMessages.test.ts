@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest"
-import { withMutationCheck } from "../../src/server/handlers/wrapHandlers.ts"
+import { withMutationCheck } from "../../src/server/engine/handlers/wrapHandlers.ts"
 import { bracha, latin1Bytes, makeProtocol } from "../support/stepped/jsonProtocol.ts"
 
 it("withMutationCheck throws if a handler mutates a message at any depth", () => {

@@ -10,10 +10,10 @@ import {
 } from "#internal/testing"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { LIMITS } from "../../src/base/limits.ts"
-import { DIRECTIVES } from "../../src/server/handlers/directives.ts"
-import { getRules } from "../../src/server/handlers/rules.ts"
-import { wrapHandlers } from "../../src/server/handlers/wrapHandlers.ts"
-import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
+import { DIRECTIVES } from "../../src/server/engine/handlers/directives.ts"
+import { getRules } from "../../src/server/engine/handlers/rules.ts"
+import { wrapHandlers } from "../../src/server/engine/handlers/wrapHandlers.ts"
+import type { ProtocolSpec } from "../../src/server/engine/types/protocol.ts"
 import {
   computeBounds,
   findExceededBound,

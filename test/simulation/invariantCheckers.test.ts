@@ -1,8 +1,8 @@
 /** Tests each invariant checker on a correct history and on histories with one injected bug. */
 import { describe, expect, it } from "vitest"
 import { Prng } from "../../src/base/prng.ts"
-import type { Codec, MethodSpec, ProtocolSpec } from "../../src/server/types/protocol.ts"
-import type { WalEntry } from "../../src/server/types/walRecord.ts"
+import type { Codec, MethodSpec, ProtocolSpec } from "../../src/server/engine/types/protocol.ts"
+import type { WalEntry } from "../../src/server/engine/types/walRecord.ts"
 import { toCallKey } from "../../src/testing/invariants/callKey.ts"
 import { Checkers } from "../../src/testing/invariants/checkers.ts"
 import type { SimCall } from "../../src/testing/invariants/simCall.ts"

@@ -4,9 +4,9 @@
  */
 import { describe, expect, it } from "vitest"
 import { encodeCalls, type ReplicaDecorator, simulate } from "#internal/testing"
-import type { Engine } from "../../src/server/engine.ts"
-import { wrapRules } from "../../src/server/handlers/rules.ts"
-import type { HandlerFunction, MethodSpec } from "../../src/server/types/protocol.ts"
+import type { Engine } from "../../src/server/engine/engine.ts"
+import { wrapRules } from "../../src/server/engine/handlers/rules.ts"
+import type { HandlerFunction, MethodSpec } from "../../src/server/engine/types/protocol.ts"
 import { encodeLane } from "../../src/wire/messages/laneKey.ts"
 import { causal } from "../support/protocols/causalBroadcast.ts"
 import { scaleSeeds } from "../support/seeds.ts"

@@ -3,7 +3,7 @@ import { expect, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { Simulation } from "quorate/testing"
 import { NormalCase } from "../../apps/pbft/normalCase.ts"
-import { wrapHandlers } from "../../src/server/handlers/wrapHandlers.ts"
+import { wrapHandlers } from "../../src/server/engine/handlers/wrapHandlers.ts"
 
 const options = { nodes: 4, runs: 20, faults: "none", calls: { add: [{ amount: 1 }] } } as const
 

@@ -7,7 +7,7 @@ import {
   type ReplicaDecorator,
   type SimulateOptions
 } from "#internal/testing"
-import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
+import type { ProtocolSpec } from "../../src/server/engine/types/protocol.ts"
 import { PROTOCOLS } from "../../tools/sim/protocols.ts"
 import { SCENARIOS } from "../../tools/sim/scenarios.ts"
 import { Sum } from "../../tools/sim/sumProtocol.ts"

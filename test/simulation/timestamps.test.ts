@@ -1,7 +1,7 @@
 /** A timestamp that is not finite would become cluster time while the skew check is suspended. */
 import { expect, it } from "vitest"
 import { makeQuorumSystem } from "../../src/quorum/QuorumSystem.ts"
-import type { PhaseSpec } from "../../src/server/types/protocol.ts"
+import type { PhaseSpec } from "../../src/server/engine/types/protocol.ts"
 import { RUNS } from "../../tools/sim/protocols.ts"
 
 const system = makeQuorumSystem([1, 2, 3, 4], "byzantine")

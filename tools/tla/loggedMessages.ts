@@ -5,7 +5,7 @@
  */
 import type { QuorumSystem } from "quorate"
 import { type ReplicaDecorator, type SimulateOptions, simulate } from "#internal/testing"
-import type { WalEntry } from "../../src/server/types/walRecord.ts"
+import type { WalEntry } from "../../src/server/engine/types/walRecord.ts"
 import { getMethodId } from "../../src/wire/messages/message.ts"
 import { digestMessage } from "../../src/wire/messages/signedMessage.ts"
 

@@ -1,7 +1,7 @@
 /** Translates simulated single-decree Paxos runs into traces for Lamport's TLA+ specification. */
 import { encodeCalls } from "#internal/testing"
 import { DecreeNode } from "../../examples/single-decree/decree.ts"
-import { wrapHandlers } from "../../src/server/handlers/wrapHandlers.ts"
+import { wrapHandlers } from "../../src/server/engine/handlers/wrapHandlers.ts"
 import { type LoggedMessage, recordMessages } from "./loggedMessages.ts"
 import type { TlaTarget } from "./target.ts"
 

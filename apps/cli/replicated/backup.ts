@@ -28,7 +28,7 @@ import { type GroupConfig, parseGroup } from "../../../src/runtime/group/Group.t
 import { type GroupPlan, toEpochPlan, toGroupConfig } from "../../../src/runtime/group/groupPlan.ts"
 import { isLoopback } from "../../../src/runtime/group/linkPolicy.ts"
 import { randomBytes } from "../../../src/runtime/transport/clocks.ts"
-import { ReplyCache } from "../../../src/server/replyCache.ts"
+import { ReplyCache } from "../../../src/server/engine/replication/replyCache.ts"
 import { EncodedValue, encodePieces } from "../../../src/state/stateCodec.ts"
 import { CommandError, UsageError } from "../../lib/errors.ts"
 import { integerFlag, optional, stringArgument, stringFlag } from "../../lib/flags.ts"

@@ -1,7 +1,7 @@
 import { expect, it, vi } from "vitest"
 import { LIMITS } from "../../../src/base/limits.ts"
 import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
-import { Engine } from "../../../src/server/engine.ts"
+import { Engine } from "../../../src/server/engine/engine.ts"
 import { makeProtocols, type ReplicaPort } from "./protocol.ts"
 
 /** Starts one engine per epoch, in the given order. The engines share one replica port. */

@@ -7,8 +7,8 @@
  * and later messages wait behind such a message, so that the order is preserved.
  */
 import type { NodeId } from "../../base/NodeId.ts"
-import { ProtocolDefinitionError } from "../../server/handlers/registry.ts"
-import type { MethodSpec, ProtocolSpec } from "../../server/types/protocol.ts"
+import { ProtocolDefinitionError } from "../../server/engine/handlers/registry.ts"
+import type { MethodSpec, ProtocolSpec } from "../../server/engine/types/protocol.ts"
 import { buildMerkleBatch } from "../../wire/merkleBatch.ts"
 import {
   getMethodId,

@@ -3,7 +3,6 @@ import { describe, expect, it } from "vitest"
 import { LIMITS } from "../../../src/base/limits.ts"
 import type { VerifyJob } from "../../../src/base/ports.ts"
 import { BatchVerifier } from "../../../src/replica/signing/batchVerifier.ts"
-import type { Input } from "../../../src/server/types/input.ts"
 import { SimThreshold } from "../../../src/testing/simulator/network/simKeys.ts"
 import { getMethodId, type Request } from "../../../src/wire/messages/message.ts"
 import {
@@ -19,6 +18,7 @@ import {
   makeRequest,
   makeSession
 } from "../../../test/support/stepped/jsonProtocol.ts"
+import type { Input } from "../../server/engine/types/input.ts"
 
 const KIB = 1024
 const limits = { ...LIMITS, peerInFlightBytesMax: 16 * KIB, unverifiedBytesMax: 16 * KIB }

@@ -11,7 +11,7 @@ import { jsonCodec, makeProtocol } from "../../../test/support/stepped/jsonProto
 import { MemoryDisk } from "../../../test/support/storage/memoryDisk.ts"
 import { LIMITS } from "../../base/limits.ts"
 import { sha256 } from "../../base/sha256.ts"
-import type { HandlerFunction, PhaseSpec } from "../../server/types/protocol.ts"
+import type { HandlerFunction, PhaseSpec } from "../../server/engine/types/protocol.ts"
 import { SimThreshold } from "../../testing/simulator/network/simKeys.ts"
 import { getMethodId, type PhaseMessage } from "../../wire/messages/message.ts"
 import { toSignedMessage } from "../../wire/messages/signedMessage.ts"

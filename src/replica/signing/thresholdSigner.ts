@@ -2,7 +2,7 @@
  * Creates this node's signature shares, and combines the shares of a quorum. Both operations are
  * asynchronous, because they take milliseconds and run in another thread.
  */
-import type { ThresholdVote } from "../../server/types/output.ts"
+import type { ThresholdVote } from "../../server/engine/types/output.ts"
 import type { PhaseMessage } from "../../wire/messages/message.ts"
 import {
   encodeThresholdPreimage,

@@ -3,8 +3,8 @@ import { LIMITS } from "../../../src/base/limits.ts"
 import type { NodeId } from "../../../src/base/NodeId.ts"
 import type { PeerFetch } from "../../../src/replica/transfer/download.ts"
 import { StateTransfer } from "../../../src/replica/transfer/stateTransfer.ts"
-import type { Input } from "../../../src/server/types/input.ts"
 import { type Blob, makeBlob } from "../../../src/state/blob.ts"
+import type { Input } from "../../server/engine/types/input.ts"
 
 const blob = makeBlob(new Uint8Array(9), LIMITS.fetchChunkBytes)
 const wanted = { kind: "fetch", protocol: 7, digest: blob.digest, length: 9, from: [2] } as const

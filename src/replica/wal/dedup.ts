@@ -9,8 +9,8 @@
  * both must process every entry in order.
  */
 import { bytesEqual, concatBytes, NO_BYTES } from "../../base/bytes.ts"
-import type { EncodedCommand, ParsedCallId } from "../../server/types/batch.ts"
-import type { DecidedEntry, PersistedEntry, WalEntry } from "../../server/types/walRecord.ts"
+import type { EncodedCommand, ParsedCallId } from "../../server/engine/types/batch.ts"
+import type { DecidedEntry, PersistedEntry, WalEntry } from "../../server/engine/types/walRecord.ts"
 
 /** An entry that refers to the bytes of an earlier entry. The engine never sees it. */
 export type BackReference = StoredSent | DecidedStored

@@ -10,14 +10,14 @@ import {
   encodeRecord,
   RECORD_VERSION
 } from "../../../src/replica/wal/recordCodec.ts"
-import type { Batch } from "../../../src/server/types/batch.ts"
-import type { Snapshot } from "../../../src/server/types/snapshot.ts"
-import type { WalEntry, WalRecord } from "../../../src/server/types/walRecord.ts"
 import { encodeMessage } from "../../../src/wire/envelope.ts"
 import { decodeLane, SESSION_BYTES } from "../../../src/wire/messages/laneKey.ts"
 import type { PhaseMessage } from "../../../src/wire/messages/message.ts"
 import { arbEntry, arbEnvelope, mutate } from "../../../test/support/models/messages.ts"
 import { scaleSeeds } from "../../../test/support/seeds.ts"
+import type { Batch } from "../../server/engine/types/batch.ts"
+import type { Snapshot } from "../../server/engine/types/snapshot.ts"
+import type { WalEntry, WalRecord } from "../../server/engine/types/walRecord.ts"
 
 const record = fc.record({ entries: fc.array(arbEntry, { maxLength: 5 }) })
 const { trace: _, ...message }: PhaseMessage = fc.sample(arbEnvelope, { seed: 5, numRuns: 1 })[0]!

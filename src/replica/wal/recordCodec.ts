@@ -9,13 +9,13 @@ import { concatAll, NO_BYTES } from "../../base/bytes.ts"
 import { type ErrorCode, fromErrorNumber, toErrorNumber } from "../../base/errorCode.ts"
 import { isNodeId, type NodeId } from "../../base/NodeId.ts"
 import { WrappingWriter } from "../../base/wrappingWriter.ts"
-import type { Batch, EncodedCommand, ParsedCallId } from "../../server/types/batch.ts"
+import type { Batch, EncodedCommand, ParsedCallId } from "../../server/engine/types/batch.ts"
 import type {
   DecidedEntry,
   InstalledEntry,
   WalEntry,
   WalRecord
-} from "../../server/types/walRecord.ts"
+} from "../../server/engine/types/walRecord.ts"
 import { decodeMessage, encodePhaseMessage, readLane } from "../../wire/envelope.ts"
 import { EPOCH_STATES, type EpochState } from "../../wire/messages/epochStatus.ts"
 import { isSession, type LaneKey, SESSION_BYTES } from "../../wire/messages/laneKey.ts"

@@ -31,7 +31,7 @@ import {
   streamReplies
 } from "../../client/effect/quorumCall.ts"
 import { first, matching, type Policy, quorum } from "../../quorum/Policy.ts"
-import type { Codec } from "../../server/types/protocol.ts"
+import type { Codec } from "../../server/engine/types/protocol.ts"
 import { joinHeaders, readStatus, toCode } from "../../wire/status.ts"
 import { formatDuration, toMillis } from "../duration.ts"
 import type { CallOptions, QuorumCallOptions } from "../protocol/call.ts"

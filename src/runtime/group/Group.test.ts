@@ -15,7 +15,7 @@ import {
   ANONYMOUS_CLIENTS,
   getProxiedIdentity,
   LOCAL_CLIENT
-} from "../../../src/server/sessions.ts"
+} from "../../server/engine/calls/sessions.ts"
 
 const config: GroupConfig = {
   group: "demo",

@@ -10,7 +10,7 @@
  * clients, which have no key.
  */
 import { bytesEqual, fromHex, NO_BYTES, toHex } from "../../base/bytes.ts"
-import { type Caller, LOCAL_CLIENT, UNAUTHENTICATED } from "../../server/sessions.ts"
+import { type Caller, LOCAL_CLIENT, UNAUTHENTICATED } from "../../server/engine/calls/sessions.ts"
 import type { ParsedGroup } from "./groupConfig.ts"
 
 const LOOPBACK = /^(https:\/\/)?(localhost|127(\.[0-9]{1,3}){3}|\[::1\]):[0-9]+$/i

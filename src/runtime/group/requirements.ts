@@ -8,7 +8,7 @@ import {
   findThresholdPhase,
   type GroupProblem,
   type ProtocolSpec
-} from "../../server/types/protocol.ts"
+} from "../../server/engine/types/protocol.ts"
 import { getThreshold } from "./thresholdKeys.ts"
 
 /** The fix for quorums that may not intersect. */

@@ -2,7 +2,7 @@
 import { fromHex, toHex } from "../../base/bytes.ts"
 import { getQuorumSize } from "../../quorum/FaultModel.ts"
 import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
-import type { GroupProblem } from "../../server/types/protocol.ts"
+import type { GroupProblem } from "../../server/engine/types/protocol.ts"
 import type { ThresholdKeys } from "../../wire/signedBytes.ts"
 import { makeConfigError } from "./errors.ts"
 import type { GroupConfig } from "./groupConfig.ts"

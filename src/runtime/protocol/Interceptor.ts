@@ -6,8 +6,12 @@ import * as Layer from "effect/Layer"
 import * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
 import type { NodeId } from "../../base/NodeId.ts"
-import type { Directive, Step } from "../../server/types/directive.ts"
-import type { HandlerFunction, MethodSpec, ProtocolSpec } from "../../server/types/protocol.ts"
+import type { Directive, Step } from "../../server/engine/types/directive.ts"
+import type {
+  HandlerFunction,
+  MethodSpec,
+  ProtocolSpec
+} from "../../server/engine/types/protocol.ts"
 import type { CallResponse } from "../../wire/status.ts"
 import type { Class, Protocol } from "../Service.ts"
 import type { CallerIdentity } from "./context.ts"

@@ -1,6 +1,6 @@
 /** Per-client FIFO ordering for handlers that return Effects. */
 import * as Effect from "effect/Effect"
-import { PER_CLIENT } from "../../server/types/protocol.ts"
+import { PER_CLIENT } from "../../server/engine/types/protocol.ts"
 import { IsOrdered, Release, Turn } from "./release.ts"
 
 /**

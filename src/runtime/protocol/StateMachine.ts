@@ -3,8 +3,8 @@ import type { DescMessage, MessageInitShape, MessageShape } from "@bufbuild/prot
 import type { Result } from "../../../gen/quorate/v1/application_pb.ts"
 import { disown } from "../../base/wrappingWriter.ts"
 import type { MemberKeys } from "../../quorum/memberKeys.ts"
-import { OperationRejectedError } from "../../server/types/operationRejectedError.ts"
-import type { Gauges } from "../../server/types/protocol.ts"
+import { OperationRejectedError } from "../../server/engine/types/operationRejectedError.ts"
+import type { Gauges } from "../../server/engine/types/protocol.ts"
 import { getCodec } from "./codec.ts"
 import type { ReadOnly } from "./stateful.ts"
 

@@ -23,7 +23,7 @@ import {
 import { Reader, Writer } from "../../base/binary.ts"
 import { NO_BYTES } from "../../base/bytes.ts"
 import { WrappingWriter } from "../../base/wrappingWriter.ts"
-import type { Codec } from "../../server/types/protocol.ts"
+import type { Codec } from "../../server/engine/types/protocol.ts"
 import { isCounter, isCounterValue, makeCounterCheck } from "./counters.ts"
 import { hasMap, sortMaps } from "./sortMaps.ts"
 

@@ -17,11 +17,6 @@ import { LIMITS } from "../../../src/base/limits.ts"
 import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
 import { type AnyHandlers, compileProtocol } from "../../../src/runtime/protocol/compileProtocol.ts"
 import { getMethods } from "../../../src/runtime/protocol/methodOptions.ts"
-import {
-  type EngineAccess,
-  ProtocolDefinitionError,
-  Registry
-} from "../../../src/server/handlers/registry.ts"
 import { getMethodId } from "../../../src/wire/messages/message.ts"
 import { compileProtos } from "../../../test/support/generateCode.ts"
 import { Kv as kv, PutReplySchema } from "../../../test/support/golden/ts/kv/v1/kv_pb.ts"
@@ -30,6 +25,11 @@ import {
   NoteSchema,
   Slots as slots
 } from "../../../test/support/golden/ts/slots/v1/slots_pb.ts"
+import {
+  type EngineAccess,
+  ProtocolDefinitionError,
+  Registry
+} from "../../server/engine/handlers/registry.ts"
 
 const wait = () => []
 const node = {

@@ -19,14 +19,14 @@ import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
 import type { Quorum } from "../../quorum/quorumPredicate.ts"
 import type { VoteValue } from "../../quorum/tally.ts"
 import type { Vote } from "../../quorum/Vote.ts"
-import type { Directives } from "../../server/handlers/directives.ts"
+import type { Directives } from "../../server/engine/handlers/directives.ts"
 import type {
   ApplyOptions,
   BatchItem,
   CallId,
   Directive,
   Target
-} from "../../server/types/directive.ts"
+} from "../../server/engine/types/directive.ts"
 import type {
   Certificate,
   SignedMessage,

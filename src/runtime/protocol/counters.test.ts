@@ -3,8 +3,8 @@ import { create, createFileRegistry, toBinary } from "@bufbuild/protobuf"
 import { describe, expect, it } from "vitest"
 import { compileCodec, getCodec } from "../../../src/runtime/protocol/codec.ts"
 import { compileProtocol } from "../../../src/runtime/protocol/compileProtocol.ts"
-import type { LaneSpec } from "../../../src/server/types/protocol.ts"
 import { compileProtos } from "../../../test/support/generateCode.ts"
+import type { LaneSpec } from "../../server/engine/types/protocol.ts"
 
 const PROTO = `
   syntax = "proto3";

@@ -10,8 +10,8 @@ import type * as Effect from "effect/Effect"
 import type { Scope } from "effect/Scope"
 import type * as Stream from "effect/Stream"
 import type { VoteValue } from "../../quorum/tally.ts"
-import type { Step } from "../../server/types/directive.ts"
-import type { PhaseSpec } from "../../server/types/protocol.ts"
+import type { Step } from "../../server/engine/types/directive.ts"
+import type { PhaseSpec } from "../../server/engine/types/protocol.ts"
 import type {
   CallContext,
   CallPhaseContext,

@@ -2,10 +2,10 @@
 import { createFileRegistry } from "@bufbuild/protobuf"
 import { describe, expect, it } from "vitest"
 import { getMethods } from "../../../src/runtime/protocol/methodOptions.ts"
-import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
 import { compileProtos } from "../../../test/support/generateCode.ts"
 import { bracha, makeRequest, makeSession } from "../../../test/support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../../test/support/stepped/steppedGroup.ts"
+import type { ProtocolSpec } from "../../server/engine/types/protocol.ts"
 
 const abandoning: ProtocolSpec = {
   ...bracha,

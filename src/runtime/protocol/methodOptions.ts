@@ -19,7 +19,7 @@ import {
   scheme,
   signed
 } from "../../../gen/quorate/v1/options_pb.ts"
-import { ProtocolDefinitionError } from "../../server/handlers/registry.ts"
+import { ProtocolDefinitionError } from "../../server/engine/handlers/registry.ts"
 import type { CallKind } from "../../wire/messages/message.ts"
 import { getMethodId, type MethodId } from "../../wire/messages/message.ts"
 

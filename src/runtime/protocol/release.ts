@@ -1,8 +1,12 @@
-/** Connects `Sequential` to the node's per-client queues (src/server/effects.ts). */
+/** Connects `Sequential` to the node's per-client queues (src/server/engine/calls/effects.ts). */
 import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
-import { MAYBE_PER_CLIENT, type MaybePerClient, PER_CLIENT } from "../../server/types/protocol.ts"
+import {
+  MAYBE_PER_CLIENT,
+  type MaybePerClient,
+  PER_CLIENT
+} from "../../server/engine/types/protocol.ts"
 
 /**
  * The callback behind `Sequential.release`, which lets the node start the client's next Effect. The

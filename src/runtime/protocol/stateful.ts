@@ -12,11 +12,11 @@
 import type { DescMessage, Message, MessageInitShape, MessageShape } from "@bufbuild/protobuf"
 import type * as Effect from "effect/Effect"
 import type { NodeId } from "../../base/NodeId.ts"
-import type { Directives } from "../../server/handlers/directives.ts"
-import type { LaneView } from "../../server/lanes.ts"
-import type { Directive, ReadOptions, Step } from "../../server/types/directive.ts"
-import type * as Spec from "../../server/types/protocol.ts"
-import type { Snapshot } from "../../server/types/snapshot.ts"
+import type { Directives } from "../../server/engine/handlers/directives.ts"
+import type { Directive, ReadOptions, Step } from "../../server/engine/types/directive.ts"
+import type * as Spec from "../../server/engine/types/protocol.ts"
+import type { Snapshot } from "../../server/engine/types/snapshot.ts"
+import type { LaneView } from "../../server/engine/voting/lanes.ts"
 import type { Table } from "../../state/Table.ts"
 import type {
   BaseContext,

@@ -3,7 +3,7 @@
 import type { NodeId } from "../../base/NodeId.ts"
 import type { ReplicaPorts } from "../../replica/ports.ts"
 import type { ReplicaCoreOptions } from "../../replica/replicaCore.ts"
-import type { ProtocolSpec } from "../../server/types/protocol.ts"
+import type { ProtocolSpec } from "../../server/engine/types/protocol.ts"
 import { getMethodId, type MethodId } from "../../wire/messages/message.ts"
 import { encodePhasePreimage, isThresholdSignature } from "../../wire/signedBytes.ts"
 

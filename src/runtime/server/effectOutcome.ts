@@ -2,8 +2,8 @@
 import * as Cause from "effect/Cause"
 import * as Exit from "effect/Exit"
 import { getErrorMessage } from "../../base/errorMessage.ts"
-import { DIRECTIVES } from "../../server/handlers/directives.ts"
-import type { EffectFailure, HandlerResult } from "../../server/types/protocol.ts"
+import { DIRECTIVES } from "../../server/engine/handlers/directives.ts"
+import type { EffectFailure, HandlerResult } from "../../server/engine/types/protocol.ts"
 import { HandlerError } from "../protocol/HandlerError.ts"
 
 /**

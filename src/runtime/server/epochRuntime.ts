@@ -21,9 +21,12 @@ import type { Channel } from "../../link/channel.ts"
 import type { EndpointPorts, ReplicaEndpoint } from "../../replica/endpoint.ts"
 import { WalScrubber } from "../../replica/wal/scrubber.ts"
 import { Wal } from "../../replica/wal/wal.ts"
-import { ProtocolDefinitionError } from "../../server/handlers/registry.ts"
-import { withDeterminismCheck, withMutationCheck } from "../../server/handlers/wrapHandlers.ts"
-import { ANONYMOUS_CLIENTS, LOCAL_CLIENT } from "../../server/sessions.ts"
+import { ANONYMOUS_CLIENTS, LOCAL_CLIENT } from "../../server/engine/calls/sessions.ts"
+import { ProtocolDefinitionError } from "../../server/engine/handlers/registry.ts"
+import {
+  withDeterminismCheck,
+  withMutationCheck
+} from "../../server/engine/handlers/wrapHandlers.ts"
 import { FsyncTimer } from "../../telemetry/diskLatency.ts"
 import { checkCheckpointSize, HealthMonitor } from "../../telemetry/replicaMonitor.ts"
 import { STORE_ID_BYTES } from "../../wire/channelHello.ts"

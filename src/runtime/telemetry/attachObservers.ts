@@ -6,7 +6,7 @@ import type { NodeId } from "../../base/NodeId.ts"
 import type { CallTable } from "../../client/callTable.ts"
 import type { CallObserver } from "../../client/callTypes.ts"
 import { ReplicaObservers } from "../../replica/observers.ts"
-import type { ProtocolSpec } from "../../server/types/protocol.ts"
+import type { ProtocolSpec } from "../../server/engine/types/protocol.ts"
 import { ClientMetrics } from "../../telemetry/clientMetrics.ts"
 import type { EventLog } from "../../telemetry/eventLog.ts"
 import {

@@ -1,6 +1,6 @@
 /** Rate-limits and sanitizes log lines, so that a faulty peer cannot flood or forge the log. */
 import { formatCount } from "../../base/formatCount.ts"
-import type { ReportKind, ReportSubject } from "../../server/types/output.ts"
+import type { ReportKind, ReportSubject } from "../../server/engine/types/output.ts"
 import { formatLane } from "../../wire/messages/laneKey.ts"
 import type { LogAnnotations } from "./operatorLog.ts"
 

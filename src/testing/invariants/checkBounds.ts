@@ -3,8 +3,8 @@
  * tables, and this file compares those sizes with the worst cases that worstCase.ts computes.
  */
 import type { Limits } from "../../base/limits.ts"
-import { getRules } from "../../server/handlers/rules.ts"
-import type { ProtocolSpec } from "../../server/types/protocol.ts"
+import { getRules } from "../../server/engine/handlers/rules.ts"
+import type { ProtocolSpec } from "../../server/engine/types/protocol.ts"
 import { computeMemoryBounds, type GroupShape } from "./worstCase.ts"
 
 /** Returns the parameters that determine the worst-case memory use of a single-protocol group. */

@@ -6,10 +6,18 @@ import {
   CallView,
   type EncodedCommand,
   type ParsedCallId
-} from "../../server/types/batch.ts"
-import { OperationRejectedError } from "../../server/types/operationRejectedError.ts"
-import { type ApplyContext, type ProtocolSpec, tryDecode } from "../../server/types/protocol.ts"
-import type { DecidedEntry, InstalledEntry, WatermarkEntry } from "../../server/types/walRecord.ts"
+} from "../../server/engine/types/batch.ts"
+import { OperationRejectedError } from "../../server/engine/types/operationRejectedError.ts"
+import {
+  type ApplyContext,
+  type ProtocolSpec,
+  tryDecode
+} from "../../server/engine/types/protocol.ts"
+import type {
+  DecidedEntry,
+  InstalledEntry,
+  WatermarkEntry
+} from "../../server/engine/types/walRecord.ts"
 import { decodeState, encodeState } from "../../state/stateCodec.ts"
 import {
   decodeLane,

@@ -1,6 +1,6 @@
 import type { NodeId } from "../../base/NodeId.ts"
-import type { ProtocolSpec } from "../../server/types/protocol.ts"
-import type { DeliveredEntry } from "../../server/types/walRecord.ts"
+import type { ProtocolSpec } from "../../server/engine/types/protocol.ts"
+import type { DeliveredEntry } from "../../server/engine/types/walRecord.ts"
 import { formatLane, isSession } from "../../wire/messages/laneKey.ts"
 
 /**

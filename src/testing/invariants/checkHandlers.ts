@@ -1,7 +1,7 @@
 import type { NodeId } from "../../base/NodeId.ts"
-import { DIRECTIVES } from "../../server/handlers/directives.ts"
-import { wrapHandlers } from "../../server/handlers/wrapHandlers.ts"
-import { isReferable, type ProtocolSpec } from "../../server/types/protocol.ts"
+import { DIRECTIVES } from "../../server/engine/handlers/directives.ts"
+import { wrapHandlers } from "../../server/engine/handlers/wrapHandlers.ts"
+import { isReferable, type ProtocolSpec } from "../../server/engine/types/protocol.ts"
 import { digestMessage, type SignedMessage } from "../../wire/messages/signedMessage.ts"
 
 /** The fields of a phase handler's context that identify its message. */

@@ -5,7 +5,7 @@ import {
   type MethodSpec,
   sendsBeforeSync,
   tryDecode
-} from "../../server/types/protocol.ts"
+} from "../../server/engine/types/protocol.ts"
 import type { LaneKey } from "../../wire/messages/laneKey.ts"
 import { getMethodId, type MethodId, type PhaseMessage } from "../../wire/messages/message.ts"
 import type { CheckerContext } from "./checkerContext.ts"

@@ -1,6 +1,6 @@
 import { bytesEqual, NO_BYTES } from "../../base/bytes.ts"
 import type { NodeId } from "../../base/NodeId.ts"
-import type { FinalEntry } from "../../server/types/walRecord.ts"
+import type { FinalEntry } from "../../server/engine/types/walRecord.ts"
 import type { Reply } from "../../wire/messages/message.ts"
 import { type CallKey, toCallKey } from "./callKey.ts"
 import type { DecisionChecker } from "./checkDecisions.ts"

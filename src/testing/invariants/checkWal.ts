@@ -3,7 +3,7 @@ import { formatCount } from "../../base/formatCount.ts"
 import type { Dedup } from "../../replica/wal/dedup.ts"
 import { decodeRecord } from "../../replica/wal/recordCodec.ts"
 import type { Wal } from "../../replica/wal/wal.ts"
-import type { WalEntry, WalRecord } from "../../server/types/walRecord.ts"
+import type { WalEntry, WalRecord } from "../../server/engine/types/walRecord.ts"
 
 /** Receives the events of a node's WAL, across restarts. */
 export interface WalObserver {

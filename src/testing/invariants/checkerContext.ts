@@ -1,7 +1,7 @@
 /** The options of the invariant checkers, and the facts about a run that they share. */
 import type { NodeId } from "../../base/NodeId.ts"
 import type { FaultModel } from "../../quorum/FaultModel.ts"
-import type { ProtocolSpec } from "../../server/types/protocol.ts"
+import type { ProtocolSpec } from "../../server/engine/types/protocol.ts"
 import type { LaneKey } from "../../wire/messages/laneKey.ts"
 import type { CallFormatter, CallKey } from "./callKey.ts"
 import type { EpochOptions } from "./checkEpochs.ts"

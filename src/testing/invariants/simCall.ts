@@ -1,5 +1,5 @@
 import type { CallResult } from "../../client/callTypes.ts"
-import type { MethodSpec } from "../../server/types/protocol.ts"
+import type { MethodSpec } from "../../server/engine/types/protocol.ts"
 import { formatCode } from "../../wire/status.ts"
 import type { Endpoint } from "../simulator/network/endpoints.ts"
 import type { CallKey } from "./callKey.ts"

@@ -75,7 +75,7 @@ export const computeMemoryBounds = (l: Limits, group: GroupShape): ReadonlyArray
     ["bodies of votes in open instances", votes, l.bodyBytesMax],
     ["early votes, excluding bodies", peers * l.earlyVotesMax, ENTRY_BYTES, "earlyVotes"],
     ["bytes of early votes", peers, l.peerInFlightBytesMax],
-    // The factor of 4 mirrors src/server/engineState.ts.
+    // The factor of 4 mirrors src/server/engine/engineState.ts.
     [
       "unknown instances that peers referred to",
       4 * peers * l.earlyVotesMax,

@@ -7,8 +7,8 @@
  */
 import { toHex } from "../../base/bytes.ts"
 import type { NodeId } from "../../base/NodeId.ts"
-import type { Input } from "../../server/types/input.ts"
-import type { DecidedEntry, FinalEntry } from "../../server/types/walRecord.ts"
+import type { Input } from "../../server/engine/types/input.ts"
+import type { DecidedEntry, FinalEntry } from "../../server/engine/types/walRecord.ts"
 import type { PhaseMessage, Reply, Request } from "../../wire/messages/message.ts"
 import type { Outcome } from "../linearizability/operation.ts"
 

@@ -3,7 +3,7 @@
  * the page needs no script, and the browser's back button undoes a step.
  */
 
-import type { ProtocolSpec } from "../../server/types/protocol.ts"
+import type { ProtocolSpec } from "../../server/engine/types/protocol.ts"
 import { EXPLORER_STYLE } from "../../telemetry/gen/page.ts"
 import { getMethodId, type MethodId } from "../../wire/messages/message.ts"
 import type { Event } from "./automaton.ts"

@@ -1,7 +1,11 @@
 /** Formats the events and values of the model checker for counterexamples and the stepper. */
 
 import { toHex } from "../../base/bytes.ts"
-import { type MethodSpec, type ProtocolSpec, tryDecode } from "../../server/types/protocol.ts"
+import {
+  type MethodSpec,
+  type ProtocolSpec,
+  tryDecode
+} from "../../server/engine/types/protocol.ts"
 import { decodeLane, formatLane, isSession, type LaneKey } from "../../wire/messages/laneKey.ts"
 import { getMethodId, type MethodId, type Reply } from "../../wire/messages/message.ts"
 import type {

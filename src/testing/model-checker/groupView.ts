@@ -1,6 +1,6 @@
 /** Converts the automata's observations into the `GroupState` that properties inspect. */
 import { toHex } from "../../base/bytes.ts"
-import type { MethodSpec } from "../../server/types/protocol.ts"
+import type { MethodSpec } from "../../server/engine/types/protocol.ts"
 import type { Request } from "../../wire/messages/message.ts"
 import { HOLDS, type Verdict } from "../linearizability/properties.ts"
 import { checkAgreement, type Run, type SimulatedReply } from "../simulator/run/run.ts"

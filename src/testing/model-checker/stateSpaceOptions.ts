@@ -2,7 +2,7 @@
 import type { Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
-import type { ProtocolSpec } from "../../server/types/protocol.ts"
+import type { ProtocolSpec } from "../../server/engine/types/protocol.ts"
 import type { Program } from "../simulator/client/clientProgram.ts"
 import type { Event } from "./automaton.ts"
 import type { Identities } from "./identities.ts"

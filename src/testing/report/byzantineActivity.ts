@@ -1,5 +1,5 @@
 /** Describes what Byzantine nodes and clients did, from the messages that nodes received. */
-import type { ProtocolSpec } from "../../server/types/protocol.ts"
+import type { ProtocolSpec } from "../../server/engine/types/protocol.ts"
 import type { LoggedEvent, ParticipantId } from "../../telemetry/eventLog.ts"
 import { formatInstance } from "../../telemetry/formatInstance.ts"
 import { formatLane } from "../../wire/messages/laneKey.ts"

@@ -11,8 +11,8 @@ import { encodeCommand, ReplicatedStore } from "../../../apps/paxos/kv/replicate
 import { CounterNode } from "../../../examples/counter/counter.ts"
 import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
 import { recordMarks } from "../../../src/base/coverageMark.ts"
-import type { Engine } from "../../../src/server/engine.ts"
-import type { WalEntry } from "../../../src/server/types/walRecord.ts"
+import type { Engine } from "../../../src/server/engine/engine.ts"
+import type { WalEntry } from "../../../src/server/engine/types/walRecord.ts"
 import { findFirstFailure, overrideEngine } from "../../simulation/mutations.ts"
 import { scaleSeeds } from "../../support/seeds.ts"
 
@@ -93,7 +93,7 @@ describe("checkpoints", () => {
     ["answers", BRACHA, forgetful("final"), 19],
     ["sessions", BRACHA, forgetful("session"), 53],
     ["phase messages", BRACHA, forgetful("phase"), 19],
-    // src/server/restart.checkpoint.slow.test.ts covers the protocol state.
+    // src/server/engine/restart.checkpoint.slow.test.ts covers the protocol state.
     ["the application's state", COUNTER, forgetful("installed"), 1]
   ])("fail the simulation when they omit %s", (_, options, decorate, first) => {
     expect(findFirstFailure({ ...options, decorate }, 400, first)?.failure).toBeDefined()

@@ -1,7 +1,7 @@
 /** Simulates partitions that outlast sent logs of only a few dozen messages. */
 import { describe, expect, it } from "vitest"
 import type { ScriptContext } from "#internal/testing"
-import type { Engine } from "../../../src/server/engine.ts"
+import type { Engine } from "../../../src/server/engine/engine.ts"
 import {
   BRACHA,
   type Group,

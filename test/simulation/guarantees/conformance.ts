@@ -9,7 +9,7 @@ import { encodeCalls } from "#internal/testing"
 import { CounterNode } from "../../../examples/counter/counter.ts"
 import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
 import type { Prng } from "../../../src/base/prng.ts"
-import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
+import type { ProtocolSpec } from "../../../src/server/engine/types/protocol.ts"
 import type { ConnectionFaults, StreamFaults } from "../../../tools/lib/faultProxy.ts"
 import { scaleSeeds } from "../../support/seeds.ts"
 import {

@@ -7,7 +7,7 @@ import { simulate, toPrograms } from "#internal/testing"
 import { makeClient } from "../../../apps/hetpaxos/client.ts"
 import { log as application } from "../../../apps/hetpaxos/log.ts"
 import { hetpaxos } from "../../../apps/hetpaxos/protocol.ts"
-import { wrapHandlers } from "../../../src/server/handlers/wrapHandlers.ts"
+import { wrapHandlers } from "../../../src/server/engine/handlers/wrapHandlers.ts"
 import type {
   LearnerOptions,
   ScriptContext

@@ -4,9 +4,9 @@
  * itself throws, the node halts.
  */
 import { describe, expect, it } from "vitest"
-import { withMutationCheck } from "../../../src/server/handlers/wrapHandlers.ts"
-import type { ProtocolSpec, StatefulSpec } from "../../../src/server/types/protocol.ts"
-import type { WalRecord } from "../../../src/server/types/walRecord.ts"
+import { withMutationCheck } from "../../../src/server/engine/handlers/wrapHandlers.ts"
+import type { ProtocolSpec, StatefulSpec } from "../../../src/server/engine/types/protocol.ts"
+import type { WalRecord } from "../../../src/server/engine/types/walRecord.ts"
 import { decodeState } from "../../../src/state/stateCodec.ts"
 import {
   jsonCodec,

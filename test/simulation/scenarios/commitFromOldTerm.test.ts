@@ -5,7 +5,7 @@
  */
 import { expect, it } from "vitest"
 import { RaftNode } from "../../../examples/raft/raft.ts"
-import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
+import type { ProtocolSpec } from "../../../src/server/engine/types/protocol.ts"
 import { type InFlightMessage, SteppedGroup } from "../../support/stepped/steppedGroup.ts"
 
 const { spec } = RaftNode

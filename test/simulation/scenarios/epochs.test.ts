@@ -10,7 +10,7 @@ import {
 import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
 import type { Limits } from "../../../src/base/limits.ts"
 import type { ReplicaPorts } from "../../../src/replica/ports.ts"
-import type { Output } from "../../../src/server/types/output.ts"
+import type { Output } from "../../../src/server/engine/types/output.ts"
 import { scaleSeeds } from "../../support/seeds.ts"
 import { wrapStep } from "../mutations.ts"
 

@@ -1,7 +1,7 @@
 /** Two leaders rely on promises from the same node, which restarts between them. */
 import { expect, it } from "vitest"
 import { CounterNode } from "../../../examples/counter/counter.ts"
-import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
+import type { ProtocolSpec } from "../../../src/server/engine/types/protocol.ts"
 import { withAmnesia } from "../../support/protocols/amnesia.ts"
 import { SteppedGroup } from "../../support/stepped/steppedGroup.ts"
 

@@ -1,6 +1,6 @@
 /** A slot is proposed again in a higher round, where earlier votes do not count. */
 import { describe, expect, it } from "vitest"
-import type { LaneSpec } from "../../../src/server/types/protocol.ts"
+import type { LaneSpec } from "../../../src/server/engine/types/protocol.ts"
 import { ballots } from "../../support/protocols/ballots.ts"
 import { jsonCodec, makeProtocol } from "../../support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../support/stepped/steppedGroup.ts"

@@ -1,7 +1,7 @@
 /** Accepted and executed values must survive state transfer and restarts. */
 
 import { describe, expect, it } from "vitest"
-import { runLaneHook } from "../../../src/server/steps.ts"
+import { runLaneHook } from "../../../src/server/engine/voting/steps.ts"
 import { decodeState } from "../../../src/state/stateCodec.ts"
 import {
   getMethodId,

@@ -4,7 +4,7 @@
  * can follow the last ballot or choose a higher ballot.
  */
 import { describe, expect, it } from "vitest"
-import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
+import type { ProtocolSpec } from "../../../src/server/engine/types/protocol.ts"
 import { ballots } from "../../support/protocols/ballots.ts"
 import { SteppedGroup } from "../../support/stepped/steppedGroup.ts"
 

@@ -2,7 +2,7 @@
 import { LIMITS } from "../../../src/base/limits.ts"
 import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
 import { ReplicaCore, type ReplicaCoreOptions } from "../../../src/replica/replicaCore.ts"
-import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
+import type { ProtocolSpec } from "../../../src/server/engine/types/protocol.ts"
 import { type Defer, SimKeys } from "../../../src/testing/simulator/network/simKeys.ts"
 import type { PeerMessage, PhaseMessage } from "../../../src/wire/messages/message.ts"
 import { encodePhasePreimage, type Keyring } from "../../../src/wire/signedBytes.ts"

@@ -1,5 +1,5 @@
 /** An injected bug for stateful protocols: a node that loses durable state when it restarts. */
-import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
+import type { ProtocolSpec } from "../../../src/server/engine/types/protocol.ts"
 
 const FORGET = {}
 /** No protobuf message is encoded as a single zero byte. */

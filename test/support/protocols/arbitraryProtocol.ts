@@ -3,7 +3,7 @@
  * exercise the directives as well as invalid return values.
  */
 
-import type { Codec, ProtocolSpec } from "../../../src/server/types/protocol.ts"
+import type { Codec, ProtocolSpec } from "../../../src/server/engine/types/protocol.ts"
 import { encodeState } from "../../../src/state/stateCodec.ts"
 import { Table } from "../../../src/state/Table.ts"
 import { getMethodId } from "../../../src/wire/messages/message.ts"

@@ -1,4 +1,4 @@
-import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
+import type { ProtocolSpec } from "../../../src/server/engine/types/protocol.ts"
 import { jsonCodec, makeProtocol } from "../stepped/jsonProtocol.ts"
 
 export interface Accepted {

@@ -4,8 +4,8 @@
  * client's request, so a node can take part in a call that it never received from the client.
  */
 import { RankSet } from "../../../src/base/rankSet.ts"
-import type { CallId } from "../../../src/server/types/directive.ts"
-import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
+import type { CallId } from "../../../src/server/engine/types/directive.ts"
+import type { ProtocolSpec } from "../../../src/server/engine/types/protocol.ts"
 import { decodeLane } from "../../../src/wire/messages/laneKey.ts"
 import type { SignedRequest } from "../../../src/wire/messages/signedMessage.ts"
 import { jsonCodec, makeProtocol } from "../stepped/jsonProtocol.ts"

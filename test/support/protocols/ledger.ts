@@ -2,7 +2,7 @@ import type {
   ProtocolSpec,
   StatefulSpec,
   StateMachineSpec
-} from "../../../src/server/types/protocol.ts"
+} from "../../../src/server/engine/types/protocol.ts"
 import { Table } from "../../../src/state/Table.ts"
 import { jsonCodec, makeProtocol, makeRequest } from "../stepped/jsonProtocol.ts"
 import type { SteppedGroup } from "../stepped/steppedGroup.ts"

@@ -1,6 +1,6 @@
 import type { Protocol } from "quorate"
-import { wrapHandlers } from "../../../src/server/handlers/wrapHandlers.ts"
-import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
+import { wrapHandlers } from "../../../src/server/engine/handlers/wrapHandlers.ts"
+import type { ProtocolSpec } from "../../../src/server/engine/types/protocol.ts"
 
 /**
  * Injects a bug into the named handlers, hooks and timers.

@@ -1,5 +1,5 @@
-import { getRules, type Rule } from "../../../src/server/handlers/rules.ts"
-import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
+import { getRules, type Rule } from "../../../src/server/engine/handlers/rules.ts"
+import type { ProtocolSpec } from "../../../src/server/engine/types/protocol.ts"
 
 /** Injects a bug by triggering these phases' unchanged handlers on a different quorum. */
 export const withQuorum = (

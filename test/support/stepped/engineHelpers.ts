@@ -1,9 +1,9 @@
 /** Shorthands for the engine's unit tests, which run on a `SteppedGroup`. */
 import type { Limits } from "../../../src/base/limits.ts"
-import type { Input } from "../../../src/server/types/input.ts"
-import type { Output } from "../../../src/server/types/output.ts"
-import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
-import type { WalEntry } from "../../../src/server/types/walRecord.ts"
+import type { Input } from "../../../src/server/engine/types/input.ts"
+import type { Output } from "../../../src/server/engine/types/output.ts"
+import type { ProtocolSpec } from "../../../src/server/engine/types/protocol.ts"
+import type { WalEntry } from "../../../src/server/engine/types/walRecord.ts"
 import {
   getMethodId,
   type PeerMessage,

@@ -5,7 +5,7 @@ import type {
   Codec,
   ProtocolSpec,
   StatefulSpec
-} from "../../../src/server/types/protocol.ts"
+} from "../../../src/server/engine/types/protocol.ts"
 import { decodeLane, makeSessionKey } from "../../../src/wire/messages/laneKey.ts"
 import { type CallKind, getMethodId, type Request } from "../../../src/wire/messages/message.ts"
 

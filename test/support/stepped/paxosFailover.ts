@@ -1,6 +1,6 @@
 /** Randomized runs in which the key-value store's leader is partitioned and then replaced. */
 import { Prng } from "../../../src/base/prng.ts"
-import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
+import type { ProtocolSpec } from "../../../src/server/engine/types/protocol.ts"
 import { PaxosGroup } from "./paxosGroup.ts"
 
 const ROUNDS = 6

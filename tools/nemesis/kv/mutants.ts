@@ -2,8 +2,11 @@
 import { fromBinary, toBinary } from "@bufbuild/protobuf"
 import type { Query } from "../../../gen/paxos/v1/paxos_pb.ts"
 import { CommandSchema, ResultSchema } from "../../../gen/paxos/v1/store_pb.ts"
-import { type HandlerWrapper, wrapHandlers } from "../../../src/server/handlers/wrapHandlers.ts"
-import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
+import {
+  type HandlerWrapper,
+  wrapHandlers
+} from "../../../src/server/engine/handlers/wrapHandlers.ts"
+import type { ProtocolSpec } from "../../../src/server/engine/types/protocol.ts"
 
 /** Overrides fields of the context that the `read` handler receives. */
 const mutateRead =

@@ -12,7 +12,7 @@
 import type { Limits } from "../../../base/limits.ts"
 import type { Prng } from "../../../base/prng.ts"
 import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
-import type { ProtocolSpec } from "../../../server/types/protocol.ts"
+import type { ProtocolSpec } from "../../../server/engine/types/protocol.ts"
 import { encodeMessage } from "../../../wire/envelope.ts"
 import { type LaneKey, makeSessionKey } from "../../../wire/messages/laneKey.ts"
 import { type ClientMessage, getMethodId } from "../../../wire/messages/message.ts"

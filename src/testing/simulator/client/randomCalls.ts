@@ -1,7 +1,7 @@
 /** A workload that makes calls at random times. Some clients also cancel or equivocate. */
 import type { Prng } from "../../../base/prng.ts"
 import { all, first, matching, type Policy, quorum } from "../../../quorum/Policy.ts"
-import type { MethodSpec } from "../../../server/types/protocol.ts"
+import type { MethodSpec } from "../../../server/engine/types/protocol.ts"
 import { getMethodId } from "../../../wire/messages/message.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
 import type { SimClient, Workload } from "./simClient.ts"

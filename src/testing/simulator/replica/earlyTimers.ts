@@ -8,9 +8,9 @@
  */
 import * as Effect from "effect/Effect"
 import type { Prng } from "../../../base/prng.ts"
-import { wrapHandlers } from "../../../server/handlers/wrapHandlers.ts"
-import type { Directive } from "../../../server/types/directive.ts"
-import type { ProtocolSpec } from "../../../server/types/protocol.ts"
+import { wrapHandlers } from "../../../server/engine/handlers/wrapHandlers.ts"
+import type { Directive } from "../../../server/engine/types/directive.ts"
+import type { ProtocolSpec } from "../../../server/engine/types/protocol.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
 
 /** No delay is shortened below this, because periodic timers would make the run slow. */

@@ -6,8 +6,11 @@ import * as Context from "effect/Context"
 import type { Limits } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
-import { withDeterminismCheck, withMutationCheck } from "../../../server/handlers/wrapHandlers.ts"
-import { inheritsState } from "../../../server/types/protocol.ts"
+import {
+  withDeterminismCheck,
+  withMutationCheck
+} from "../../../server/engine/handlers/wrapHandlers.ts"
+import { inheritsState } from "../../../server/engine/types/protocol.ts"
 import type { ReplicaNetwork } from "../network/simNetwork.ts"
 import { skipAhead } from "../run/highIndexes.ts"
 import type { SimulateOptions } from "../run/simulateOptions.ts"

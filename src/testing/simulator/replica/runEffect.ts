@@ -3,7 +3,7 @@ import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import { toEffectOutcome } from "../../../runtime/server/effectOutcome.ts"
-import type { EffectFailure, HandlerResult } from "../../../server/types/protocol.ts"
+import type { EffectFailure, HandlerResult } from "../../../server/engine/types/protocol.ts"
 
 /** Runs the Effect of a handler or an application synchronously. */
 type RunEffect = (effect: unknown) => HandlerResult | EffectFailure | "async"

@@ -2,7 +2,7 @@
 import type { NodeId } from "../../../base/NodeId.ts"
 import { ReplicaObservers } from "../../../replica/observers.ts"
 import type { ReplicaCoreOptions } from "../../../replica/replicaCore.ts"
-import type { ProtocolSpec } from "../../../server/types/protocol.ts"
+import type { ProtocolSpec } from "../../../server/engine/types/protocol.ts"
 import { ClientEventRecorder, ReplicaEventRecorder } from "../../../telemetry/eventRecorders.ts"
 import { recordHandlers } from "../../../telemetry/recordHandlers.ts"
 import type { World } from "../network/world.ts"

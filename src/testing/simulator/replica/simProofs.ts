@@ -14,7 +14,7 @@ import {
   findThresholdPhase,
   type MethodSpec,
   type ProtocolSpec
-} from "../../../server/types/protocol.ts"
+} from "../../../server/engine/types/protocol.ts"
 import { decodeLane } from "../../../wire/messages/laneKey.ts"
 import {
   type ClientMessage,

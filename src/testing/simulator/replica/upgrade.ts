@@ -4,7 +4,7 @@
  */
 import type { Prng } from "../../../base/prng.ts"
 import type { ReplicaPorts } from "../../../replica/ports.ts"
-import type { ProtocolSpec } from "../../../server/types/protocol.ts"
+import type { ProtocolSpec } from "../../../server/engine/types/protocol.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
 
 /** Every node is upgraded within this time, which is before the faults end. */

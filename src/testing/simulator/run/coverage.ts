@@ -5,7 +5,7 @@
  */
 
 import { formatCount } from "../../../base/formatCount.ts"
-import type { ProtocolSpec } from "../../../server/types/protocol.ts"
+import type { ProtocolSpec } from "../../../server/engine/types/protocol.ts"
 import type { CheckedRun } from "./checkRun.ts"
 import type { Faults, SimulateOptions } from "./simulateOptions.ts"
 

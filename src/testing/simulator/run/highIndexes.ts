@@ -7,7 +7,7 @@
  * in the middle of a log, because they also do so after a membership change.
  */
 import { Prng } from "../../../base/prng.ts"
-import type { Engine } from "../../../server/engine.ts"
+import type { Engine } from "../../../server/engine/engine.ts"
 import type { SimulateOptions } from "./simulateOptions.ts"
 
 /** The maximum distance to the boundary, which is small enough that nearly every run crosses it. */

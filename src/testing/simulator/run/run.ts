@@ -2,7 +2,7 @@
 import type { NodeId } from "../../../base/NodeId.ts"
 import { type VoteValue, valuesEqual } from "../../../quorum/tally.ts"
 import type { KeyOf, Output } from "../../../runtime/Service.ts"
-import type { MethodSpec, ProtocolSpec } from "../../../server/types/protocol.ts"
+import type { MethodSpec, ProtocolSpec } from "../../../server/engine/types/protocol.ts"
 import type { AgreementChecker } from "../../invariants/checkAgreement.ts"
 import type { Checkers } from "../../invariants/checkers.ts"
 import { formatDiff } from "../../invariants/diff.ts"

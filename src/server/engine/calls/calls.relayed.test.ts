@@ -1,0 +1,176 @@
+/** Tests the admission of a client's signed request that another member relays in a message. */
+import { describe, expect, it } from "vitest"
+import {
+  jsonCodec,
+  latin1Bytes,
+  makeProtocol,
+  makeRequest,
+  makeSession
+} from "../../../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../../../test/support/stepped/steppedGroup.ts"
+import { encodeLane } from "../../../wire/messages/laneKey.ts"
+import { getMethodId, type PeerMessage } from "../../../wire/messages/message.ts"
+
+const NOTHING = new Uint8Array(0)
+const makeRelayedRequest = (index = 1, overrides: object = {}) => ({
+  session: encodeLane(makeSession(1)),
+  index,
+  method: getMethodId("op/run"),
+  body: jsonCodec.encode({ text: `m${index}` }),
+  clientKey: NOTHING,
+  nonce: NOTHING,
+  signature: NOTHING,
+  ...overrides
+})
+/**
+ * The leader proposes the request in a slot of its lane. Each node that receives the proposal
+ * admits the request, and its entry handler votes for it. A majority of votes answers the call.
+ */
+const relaying = (relay: (request: any) => any = (it) => it) =>
+  makeProtocol(
+    "op",
+    {
+      run: [
+        "multiparty",
+        ({ message, self, forward, call }) =>
+          self === 1
+            ? [
+                forward.propose({
+                  slot: call.index,
+                  request: relay(makeRelayedRequest(call.index))
+                }),
+                forward.accept(message)
+              ]
+            : forward.accept(message),
+        { forwards: ["propose", "accept"] }
+      ],
+      propose: [
+        "phase",
+        {
+          lane: "slots",
+          index: (m) => m.slot,
+          each: ({ message, self, admit, wait }) => (self === 1 ? wait : admit(message.request))
+        },
+        { forwards: [] }
+      ],
+      accept: [
+        "phase",
+        {
+          agreed: ({ votes, reply }) => reply({ text: votes.value.text })
+        },
+        { forwards: [], replies: ["run"] }
+      ]
+    },
+    { lanes: { slots: { window: 8 } } }
+  )
+const run = (index = 1) => makeRequest("op", "run", { text: `m${index}` }, { index })
+/** A delivery filter that passes phase messages only to node 2. */
+const toNode2 = (_: number, to: number, message: PeerMessage): boolean =>
+  to === 2 || message.kind !== "phase"
+const entries = (nodes: SteppedGroup, id: number, kind: string) =>
+  nodes.logs.get(id)!.flatMap((r) => r.entries.filter((entry) => entry.kind === kind)).length
+
+describe("a relayed request", () => {
+  it("runs once on a node that the client has not contacted, which caches the reply", () => {
+    const nodes = new SteppedGroup(relaying(), 3, "crash")
+    nodes.call(1, run())
+    nodes.settle()
+    expect(nodes.answers()).toEqual(['1: {"text":"m1"}'])
+    nodes.call(3, run(), 9)
+    expect(nodes.replies.at(-1)).toMatchObject({ from: 3, route: 9 })
+    expect(nodes.answers()[1]).toBe('3: {"text":"m1"}')
+    for (const id of [2, 3])
+      expect([entries(nodes, id, "phase"), entries(nodes, id, "final")]).toEqual([1, 1])
+  })
+
+  it("has no effect on a node that already received the call from the client", () => {
+    const nodes = new SteppedGroup(relaying(), 3, "crash")
+    nodes.call(2, run(), 5)
+    nodes.call(1, run())
+    nodes.settle()
+    expect(nodes.replies.map(({ from, route }) => [from, route]).sort()).toEqual([
+      [1, 1],
+      [2, 5]
+    ])
+  })
+
+  it("aborts the client's own request if their bodies differ", () => {
+    const nodes = new SteppedGroup(
+      relaying((it) => ({ ...it, body: jsonCodec.encode({ text: "wrong" }) })),
+      3,
+      "crash"
+    )
+    nodes.call(1, run())
+    nodes.settle(toNode2)
+    nodes.call(2, run(), 5)
+    expect(nodes.answers()).toContain("2: aborted")
+  })
+
+  it("neither evicts a session nor runs in an expired session", () => {
+    const nodes = new SteppedGroup(relaying(), 3, "crash", { sessionsMax: 1 })
+    nodes.atMs = 100_000
+    const other = makeRequest("op", "run", { text: "o" }, { session: makeSession(2, 50_000) })
+    nodes.call(2, other)
+    nodes.call(1, run())
+    nodes.settle(toNode2)
+    expect(nodes.engines.get(2)!.counters).toMatchObject({ resource_exhausted: 1 })
+    expect(nodes.engines.get(2)!.counters["session_evicted"]).toBeUndefined()
+    nodes.boot(2, 60_000)
+    nodes.link(1, 2)
+    nodes.settle(toNode2)
+    expect(nodes.engines.get(2)!.counters).toMatchObject({ session_expired: 1 })
+    expect(entries(nodes, 2, "phase")).toBe(1)
+  })
+
+  it.each([
+    ["the client has stopped waiting for it", 1, 2],
+    ["the client's acknowledgments have not arrived", 6, 1]
+  ])("is admitted even if %s", (_, index, ackedBelow) => {
+    const nodes = new SteppedGroup(relaying(), 3, "crash", { windowCalls: 4 })
+    const other = makeRequest("op", "run", { text: "m2" }, { index: 2, ackedBelow })
+    nodes.call(2, other)
+    const acked = Math.max(1, index - 3)
+    nodes.call(1, makeRequest("op", "run", { text: `m${index}` }, { index, ackedBelow: acked }))
+    nodes.settle(toNode2)
+    // Node 2 has voted for both calls.
+    expect(entries(nodes, 2, "phase")).toBe(2)
+  })
+
+  it("is ignored if its session, index, method or body is invalid", () => {
+    for (const junk of [
+      { session: latin1Bytes("short") },
+      { index: -1 },
+      { index: 2 ** 53 },
+      { method: 7 },
+      { method: getMethodId("op/accept") },
+      { body: "text" },
+      { body: undefined }
+    ]) {
+      const nodes = new SteppedGroup(
+        relaying((it) => ({ ...it, ...junk })),
+        3,
+        "crash"
+      )
+      nodes.call(1, run())
+      nodes.settle(toNode2)
+      expect(nodes.engines.get(2)!.counters["ignored"], JSON.stringify(junk)).toBe(1)
+      expect(nodes.engines.get(2)!.counters["handler_threw"]).toBeUndefined()
+    }
+  })
+
+  it("requires a signed method in Byzantine mode, where a member could forge it", () => {
+    const plain = new SteppedGroup(relaying(), 4, "byzantine")
+    plain.call(1, run())
+    plain.settle(toNode2)
+    expect(plain.engines.get(2)!.counters).toMatchObject({ handler_threw: 1 })
+    const { methods, ...rest } = relaying()
+    const signed = {
+      ...rest,
+      methods: methods.map((m) => (m.name === "run" ? { ...m, signed: true } : m))
+    }
+    const nodes = new SteppedGroup(signed, 4, "byzantine")
+    nodes.call(1, run())
+    nodes.settle()
+    expect(nodes.answers()).toEqual(['1: {"text":"m1"}'])
+  })
+})

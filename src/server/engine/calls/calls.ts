@@ -1,0 +1,505 @@
+/**
+ * Handles client requests: deduplication, admission control, request handlers and cancellation.
+ *
+ * A client numbers its calls within a *session* (sessions.ts), and retries a call under the same
+ * session and index, so a node can receive many attempts. The first attempt opens the call and runs
+ * its handler. A later attempt receives the cached reply if the call has finished. Otherwise the
+ * eventual reply goes to that attempt's *route*, which identifies the client's connection. The
+ * handler runs again only if the previous attempt was rejected without effect.
+ *
+ * A *multiparty* call is one in which the members exchange votes. It normally continues after its
+ * client stops waiting, because other members may still need this node's votes.
+ */
+
+import { bytesEqual, NO_BYTES } from "../../../base/bytes.ts"
+import type { ErrorCode } from "../../../base/errorCode.ts"
+import {
+  CALL_INDEX_MAX,
+  getOpenedMs,
+  isStopSignSession,
+  type LaneKey
+} from "../../../wire/messages/laneKey.ts"
+import type { OneWay, PhaseMessage, Reply, Request } from "../../../wire/messages/message.ts"
+import { makeCallContext, makeOneWayContext } from "../handlers/contexts.ts"
+import { getFailure } from "../handlers/directives.ts"
+import {
+  type CallState,
+  getDurability,
+  type Invocation,
+  type Method,
+  type ResultHandler
+} from "../handlers/method.ts"
+import type { StateMachines } from "../replication/stateMachine.ts"
+import { completeAfterEpoch, usesStopSign } from "../replication/stopSign.ts"
+import type { Input, Route } from "../types/input.ts"
+import { type IsEffect, MAYBE_PER_CLIENT, PER_CLIENT, tryDecode } from "../types/protocol.ts"
+import type { CallCompleter, CallRef, FinalReply } from "../types/reply.ts"
+import type { BufferedMessage, MessageBuffer } from "../voting/earlyVotes.ts"
+import type { Instance } from "../voting/lanes.ts"
+import type { HandlerEffects } from "./effects.ts"
+import {
+  acknowledge,
+  completeCall,
+  type ReplyDeps,
+  rejectAttempt,
+  resendTentative,
+  sendReply
+} from "./replies.ts"
+import { ANONYMOUS_CLIENTS, getClientIdentity, LOCAL_CLIENT, Session } from "./sessions.ts"
+
+export interface CallDeps extends ReplyDeps, StateMachines, CallCompleter {
+  readonly atMs: number
+  readonly isEffect: IsEffect
+  readonly effects: HandlerEffects
+  /** The open calls that end when their client stops waiting. */
+  readonly abandonable: Set<CallState>
+  readonly earlyVotes: MessageBuffer<PhaseMessage>
+  readonly sent: { readonly deletableBytes: number }
+  readonly logFull: boolean
+  /** When a call was first rejected for lack of capacity, or 0. */
+  overloadedAtMs: number
+  /** Runs a handler, and passes its result to `then` unless it throws. */
+  invoke(invocation: Invocation, context: object, then: ResultHandler<CallDeps>): void
+  executeStep(invocation: Invocation, result: unknown): void
+  handleThrow(invocation: Invocation, thrown: unknown): void
+  /** Counts the votes that arrived before the instance opened. */
+  handleEarlyVotes(instance: Instance, votes: ReadonlyArray<BufferedMessage<PhaseMessage>>): void
+}
+
+/** The route of a call on which no client is waiting. */
+const NO_ROUTE: Route = 0
+
+/**
+ * Opens a call from a request that a member relayed, as if the client had sent it. The call has no
+ * route until the client's own request arrives. A relayed request never evicts a session or changes
+ * a call that is already open.
+ *
+ * Whether the request is admitted must not depend on which of the client's acknowledgments have
+ * reached this node. Otherwise a correct leader could hold a call that the other nodes reject, and
+ * none of its batches would commit.
+ */
+export const handleRelayedRequest = (state: CallDeps, request: Request): void => {
+  const session = state.sessions.get(request.session)
+  if (session?.open.get(request.index)?.call === undefined) handleRequest(state, NO_ROUTE, request)
+}
+
+export const handleRequest = (
+  state: CallDeps,
+  route: Route,
+  request: Request,
+  client = ""
+): void => {
+  const { epoch } = state
+  if (isStopSignSession(request.session)) return state.outbox.count("stop_sign")
+  const method = state.handlers.byId.get(request.method)
+  const kind = method?.call
+  const refuse = (code: ErrorCode, fields?: Partial<Reply>): void =>
+    rejectRequest(state, route, request, { code, ...fields })
+  if (method === undefined || kind === "phase" || kind === "unicast" || kind === "multicast")
+    return refuse("unimplemented")
+  if (epoch.state === "announced") return refuse("not_ready")
+  if (request.forged === true) return refuse("bad_signature")
+  // Only a request that comes directly from the client may evict older sessions.
+  const evicts = route !== NO_ROUTE
+  const session = openSession(state, request, client, kind !== "multiparty", evicts)
+  if (!(session instanceof Session)) return rejectRequest(state, route, request, session)
+  const { index } = request
+  const cachedReply = session.replies.get(index)
+  if (cachedReply !== undefined) return sendReply(state, route, request, cachedReply, method)
+  // A client also acknowledges calls that it has given up on, and a leader may still propose such a
+  // call. A relayed request is therefore accepted for as long as the call is unfinished.
+  if (index < session.ackedBelow && (route !== NO_ROUTE || session.isFinished(index)))
+    return refuse("already_acknowledged")
+  if (index >= Math.min(session.ackedBelow + session.window, CALL_INDEX_MAX + 1))
+    return refuse("window_full")
+  const existingCall = session.call(index)
+  if (existingCall === undefined && epoch.state === "over" && !session.open.has(index)) {
+    return sendReply(state, route, request, completeAfterEpoch(state, method, request))
+  }
+  // This reply is only a notice, and the call proceeds, because calls in flight must be able to
+  // finish (wire protocol, section 14).
+  if (epoch.state !== "active" && (epoch.state === "over" || !usesStopSign(state)))
+    refuse("epoch_closing", { body: epoch.next })
+  if (existingCall === undefined) return openCall(state, route, request, method, session)
+  if (!bytesEqual(existingCall.body, request.body) || existingCall.method !== method)
+    return refuse("aborted")
+  handleRetry(state, route, request, existingCall)
+}
+
+/** Rejects one attempt. The client retries if the error code allows it. */
+const rejectRequest = (
+  state: CallDeps,
+  route: Route,
+  call: CallRef,
+  refusal: Partial<Reply> & { readonly code: ErrorCode }
+): void => {
+  state.outbox.count(refusal.code)
+  sendReply(state, route, call, { body: NO_BYTES, ...refusal })
+}
+
+// ---------------------------------------------------------------- sessions
+
+interface RequestError {
+  readonly code: ErrorCode
+  readonly detail?: string
+  readonly expiryWatermarkMs?: number
+}
+
+/**
+ * Finds or creates the request's session, and processes the request's acknowledgment.
+ * @param isLocal whether the call has no phases, and so belongs in a local session
+ * @param evicts whether a new session may evict an older session
+ */
+const openSession = (
+  state: CallDeps,
+  { session: key, ackedBelow, index }: Request,
+  client: string,
+  isLocal: boolean,
+  evicts: boolean
+): Session<CallState> | RequestError => {
+  const { sessions } = state
+  const session = sessions.get(key, isLocal) ?? createSession(state, key, client, isLocal, evicts)
+  if (!(session instanceof Session)) return session
+  // The host has already verified that the session belongs to this client.
+  if (session.client.name === "" && client !== "") session.assignClient(sessions.client(client))
+  if (ackedBelow <= index) acknowledge(state, session, ackedBelow)
+  return session
+}
+
+const createSession = (
+  state: CallDeps,
+  key: LaneKey,
+  client: string,
+  isLocal: boolean,
+  evicts: boolean
+): Session<CallState> | RequestError => {
+  const { sessions, limits, atMs } = state
+  if (sessions.isExpired(key)) return makeExpiredError(state)
+  const earlyMs = computeEarlyMs(state, key, client)
+  if (earlyMs > 0) {
+    const detail =
+      `clock skew: the session starts ${earlyMs} ms ahead of this node's ` +
+      "clock; synchronize the members' clocks"
+    return { code: "too_early", detail }
+  }
+  if (sessions.isFlooding(client, atMs)) {
+    const limit = `${limits.sessionsPerClientMax} per ${limits.sessionEvictAgeMs} ms`
+    const detail = `too many new sessions from this client (limit: ${limit})`
+    return { code: "resource_exhausted", detail }
+  }
+  if (sessions.isFull && evicts) evictSessions(state, key)
+  // The new session itself may be the oldest one.
+  if (sessions.isExpired(key)) return makeExpiredError(state)
+  const session = evicts ? sessions.open(key, isLocal) : sessions.openRelayed(key)
+  if (session === undefined)
+    return {
+      code: "resource_exhausted",
+      detail: `too many sessions (limit: ${limits.sessionsMax}), and none is old enough to evict`
+    }
+  session.sinceMs = atMs
+  return session
+}
+
+/**
+ * Returns how far a new session's opening time is ahead of the cluster time (the time that members
+ * derive from each other's clocks), or 0 if the session may open. Sessions are evicted by age, so a
+ * session that is dated in the future occupies the table for a long time. A few such sessions are
+ * allowed nevertheless, because the nodes may not agree on the cluster time yet.
+ */
+const computeEarlyMs = (
+  { sessions, limits, atMs }: CallDeps,
+  key: LaneKey,
+  name: string
+): number => {
+  const aheadMs = getOpenedMs(key) - atMs - sessions.clusterOffsetMs
+  if (aheadMs <= limits.sessionAheadMsMax) return 0
+  if (!sessions.allowsEarly) return aheadMs
+  const latestMs = getOpenedMs(key) - aheadMs + limits.sessionAheadMsMax
+  const early = sessions.all().filter((session) => session.openedMs > latestMs)
+  const earlyFromClient = early.filter(({ client }) => client.name === name)
+  const fits =
+    earlyFromClient.length < limits.clientSessionsMax && early.length < limits.sessionsMax / 4
+  return fits ? 0 : aheadMs
+}
+
+const makeExpiredError = ({ sessions: { expiryWatermarkMs } }: CallDeps): RequestError => ({
+  code: "session_expired",
+  expiryWatermarkMs
+})
+
+/**
+ * The error for an open call without phases whose session is evicted. The call may have had an
+ * effect, and `session_expired` would make the client execute it again in a new session.
+ */
+const EVICTED: RequestError = { code: "outcome_unknown", detail: "session was evicted" }
+
+const evictSessions = (state: CallDeps, newcomer: LaneKey): void => {
+  const expiryWatermarkMs = state.sessions.findEvictionWatermark(newcomer, state.atMs)
+  if (expiryWatermarkMs === undefined) return
+  state.outbox.log({ kind: "expiryWatermark", expiryWatermarkMs })
+  state.outbox.emit({ kind: "expiryWatermark", expiryWatermarkMs })
+  for (const session of state.sessions.raiseWatermark(expiryWatermarkMs)) {
+    state.outbox.count("session_evicted")
+    state.earlyVotes.forget(session.key)
+    for (const instance of session.open.values()) {
+      instance.ended = true
+      state.outbox.count("instance_evicted")
+    }
+    for (const call of session.calls()) {
+      interrupt(state, call)
+      const callRef = { session: session.key, index: call.index }
+      const error = session.isLocal ? EVICTED : makeExpiredError(state)
+      if (call.route !== NO_ROUTE) rejectRequest(state, call.route, callRef, error)
+    }
+  }
+}
+
+// ---------------------------------------------------------------- calls
+
+const openCall = (
+  state: CallDeps,
+  route: Route,
+  request: Request,
+  method: Method,
+  session: Session<CallState>
+): void => {
+  const detail = checkCapacity(state, method, session, request)
+  if (detail !== undefined) {
+    state.overloadedAtMs ||= state.atMs
+    return rejectRequest(state, route, request, { code: "resource_exhausted", detail })
+  }
+  const { index, body, proof, designated, metadata, caller: client = session.client.name } = request
+  const message = tryDecode(method.spec.input, body)
+  if (message === undefined) return rejectRequest(state, route, request, { code: "malformed" })
+  const call: CallState = {
+    session,
+    index,
+    client,
+    method,
+    body,
+    message,
+    metadata,
+    identity: request.identity,
+    proof,
+    route,
+    designated,
+    isRejected: false,
+    hasTriedRead: false,
+    token: 0,
+    number: 0,
+    dueMs: computeDueMs(state, request),
+    response: undefined
+  }
+  session.beginCall(call)
+  if (method.call !== "multiparty") return runEntryHandler(state, call, undefined)
+  const early = session.open.has(index) ? [] : state.earlyVotes.takeAt(session.key, index)
+  const instance = session.instance(index)
+  instance.call = call
+  if (method.spec.abandon === true) state.abandonable.add(call)
+  resendTentative(state, instance)
+  runEntryHandler(state, call, instance)
+  state.handleEarlyVotes(instance, early)
+}
+
+/** Returns the reason why the node cannot accept a new call, or `undefined` if it can. */
+const checkCapacity = (
+  state: CallDeps,
+  method: Method,
+  session: Session<CallState>,
+  { body, index, caller = session.client.name }: Request
+): string | undefined => {
+  const { limits, sessions, sent, logFull } = state
+  const { client, open } = session
+  if (client.calls >= limits.callsPerClientMax)
+    return `too many pending calls from this client (${client.calls})`
+  if (sessions.isAtCallLimit && !open.has(index)) {
+    return `too many pending calls on this node (${sessions.openCount})`
+  }
+  if (!session.reclaim(body.length))
+    return `client memory quota exceeded: ${client.bytes} bytes of requests and replies`
+  if (!sessions.reclaim(body.length))
+    return `node memory quota exceeded: ${sessions.bytes} bytes of requests and replies`
+  if (method.call !== "multiparty") {
+    if (state.effects.canRun(caller)) return undefined
+    const limit = `limit: ${limits.handlerRunsMax}, shared among clients`
+    return `too many running handlers (${limit})`
+  }
+  if (logFull) return "write-ahead log is full"
+  return sent.deletableBytes >= limits.sentLogBytesMax
+    ? "peers have not yet acknowledged the messages of earlier calls"
+    : undefined
+}
+
+/** Handles a further attempt of an open call. */
+const handleRetry = (state: CallDeps, route: Route, request: Request, call: CallState): void => {
+  const { session, index } = call
+  const { designated } = request
+  // `designated` names the only node that sends a large reply in full. A client clears it to get
+  // full replies from all nodes, and a delayed earlier attempt must not set it again.
+  if (call.route === NO_ROUTE || designated === undefined) call.designated = designated
+  // Attempts can arrive out of order. Keep the highest route, which belongs to the newest
+  // connection, because the client has abandoned its older connections.
+  call.route = Math.max(call.route, route)
+  call.dueMs = computeDueMs(state, request)
+  const instance = session.open.get(index)
+  if (instance !== undefined) resendTentative(state, instance)
+  if (call.isRejected && call.token === 0) runEntryHandler(state, call, instance)
+}
+
+const computeDueMs = ({ atMs }: CallDeps, { deadlineMs }: Request): number =>
+  deadlineMs === 0 ? 0 : atMs + deadlineMs
+
+// ---------------------------------------------------------------- request handlers
+
+const runEntryHandler = (
+  state: CallDeps,
+  call: CallState,
+  instance: Instance | undefined
+): void => {
+  const { method } = call
+  call.isRejected = false
+  const cachedReply = getCachedReply(state, call)
+  if (cachedReply === undefined)
+    state.invoke({ method, instance, call }, makeCallContext(call, state.atMs), handleEntryResult)
+  else completeCall(state, { session: call.session.key, index: call.index }, cachedReply, "decided")
+}
+
+/**
+ * Returns the result of a call that the replicated state has already executed, typically before a
+ * snapshot that this node installed. The client of a Byzantine group may need this node's reply.
+ * The other nodes have already answered, so they would not help to order the call again.
+ */
+const getCachedReply = (state: CallDeps, { method, session, index }: CallState) =>
+  state.system.model === "byzantine" && method.call === "multiparty"
+    ? state.machines.get(method.protocol.id)?.replyCache.getReply({ session: session.key, index })
+    : undefined
+
+export const handleOneWay = (state: CallDeps, oneWay: OneWay, client = ""): void => {
+  const { method: id, body, forged } = oneWay
+  if (!state.epoch.acceptsCalls) return state.outbox.count("one_way_rejected")
+  const method = state.handlers.byId.get(id)
+  if (method?.call !== "unicast" && method?.call !== "multicast")
+    return state.outbox.count("unimplemented")
+  if (forged === true) return state.outbox.count("bad_signature")
+  if (!state.effects.canRun(client)) return state.outbox.count("one_way_overloaded")
+  const message = tryDecode(method.spec.input, body)
+  if (message === undefined) return state.outbox.count("malformed")
+  const context = makeOneWayContext(method, message, oneWay, client)
+  state.invoke({ method, instance: undefined, call: undefined, client }, context, handleEntryResult)
+}
+
+/** Executes a request handler's step, or starts the Effect that will produce the step. */
+const handleEntryResult = (state: CallDeps, invocation: Invocation, result: unknown): void => {
+  if (!state.isEffect(result)) return state.executeStep(invocation, result)
+  const { call, client = "" } = invocation
+  if (!state.effects.canRun(call?.client ?? client))
+    return rejectAttempt(state, call, "resource_exhausted")
+  const isQueued = PER_CLIENT in (result as object) || MAYBE_PER_CLIENT in (result as object)
+  const token = state.effects.start(
+    invocation,
+    result,
+    isQueued ? getQueueKey(invocation) : undefined
+  )
+  if (call !== undefined) call.token = token
+}
+
+/**
+ * Returns the key of the queue in which an Effect waits for its client's earlier Effects: the
+ * client's name, or else its session.
+ *
+ * Returns `undefined`, which bypasses the queue, for an unknown sender and for calls that a node
+ * makes itself. If one such call were nested in another, it would wait forever behind the outer
+ * call. A node also makes calls on behalf of unrelated clients, which must not wait for each other.
+ */
+const getQueueKey = ({ call, client }: Invocation): string | undefined => {
+  const name = getClientIdentity(call?.session.client.name ?? client ?? "") || call?.session.key
+  return name === LOCAL_CLIENT || name?.startsWith(ANONYMOUS_CLIENTS) === true ? undefined : name
+}
+
+export const handleEffectResult = (
+  state: CallDeps,
+  input: Extract<Input, { kind: "effectResult" }>
+): void => {
+  const { token, result } = input
+  const invocation = state.effects.byToken.get(token)
+  if (invocation === undefined) return
+  state.effects.end(token)
+  if (invocation.call !== undefined) invocation.call.token = 0
+  const failure = getFailure(result)
+  if (invocation.instance?.ended === true) {
+    // The result is no longer needed, but the operator must still learn of a failure.
+    if (failure !== undefined) state.outbox.reportThrow(invocation.method.spec.fullName, failure)
+  } else if (failure !== undefined) state.handleThrow(invocation, failure)
+  else state.executeStep(invocation, result)
+}
+
+// ---------------------------------------------------------------- cancellation and deadlines
+
+/** Handles a cancellation. A multiparty call continues unless its method sets `abandon`. */
+export const cancelCall = (state: CallDeps, key: LaneKey, index: number, route: Route): void => {
+  const call = state.sessions.call(key, index)
+  // Ignore a cancellation from an older connection, because the client now waits on a newer one.
+  if (call !== undefined && call.route <= route) abandon(state, call, "canceled")
+}
+
+/** Abandons the calls whose deadlines have passed. Runs on every tick. */
+export const expireCalls = (state: CallDeps): void => {
+  const isDue = ({ dueMs }: CallState): boolean => dueMs > 0 && dueMs <= state.atMs
+  for (const { call } of state.effects.byToken.values())
+    if (call !== undefined && isDue(call)) abandon(state, call, "deadline_exceeded")
+  for (const call of state.abandonable) {
+    if (call.session.call(call.index) !== call) state.abandonable.delete(call)
+    else if (isDue(call)) abandon(state, call, "deadline_exceeded")
+  }
+}
+
+/** The minimum interval between scans of all open calls. */
+const EVICT_INTERVAL_MS = 1_000
+
+/**
+ * If the node has been at capacity, evicts the calls on which no client has waited for
+ * `sessionEvictAgeMs`. Some calls can never finish, for example because their request reached too
+ * few nodes, and would otherwise occupy capacity indefinitely.
+ */
+export const evictAbandoned = (state: CallDeps): void => {
+  const { atMs, limits, sessions } = state
+  if (state.overloadedAtMs === 0 || atMs < state.overloadedAtMs + EVICT_INTERVAL_MS) return
+  state.overloadedAtMs = 0
+  for (const session of sessions.all()) {
+    for (const { index, method, dueMs } of session.calls()) {
+      if (dueMs === 0 || dueMs + limits.sessionEvictAgeMs > atMs) continue
+      state.outbox.count("abandoned")
+      completeCall(state, { session: session.key, index }, ABANDONED, getDurability(method))
+    }
+  }
+}
+
+const ABANDONED: FinalReply = {
+  code: "outcome_unknown",
+  detail: "call was evicted before it finished, to free capacity for other calls",
+  body: NO_BYTES
+}
+
+const abandon = (
+  state: CallDeps,
+  call: CallState,
+  code: "canceled" | "deadline_exceeded"
+): void => {
+  const { session, index, method, token } = call
+  const isAbandonable = state.abandonable.has(call)
+  call.route = NO_ROUTE
+  call.dueMs = state.atMs
+  if (!isAbandonable && token === 0) return
+  interrupt(state, call)
+  if (!isAbandonable && method.call === "multiparty") return
+  // Cache a final reply, so that a delayed attempt does not execute the call again.
+  const reply: FinalReply = { code, body: NO_BYTES }
+  completeCall(state, { session: session.key, index }, reply, getDurability(method))
+}
+
+const interrupt = (state: CallDeps, call: CallState): void => {
+  if (call.token === 0) return
+  state.outbox.emit({ kind: "interrupt", token: call.token })
+  state.effects.end(call.token)
+  call.token = 0
+}

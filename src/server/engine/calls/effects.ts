@@ -1,0 +1,121 @@
+/**
+ * The Effects that request handlers return, from their start until their results arrive.
+ *
+ * The engine cannot run an Effect. It hands the Effect to the host under a token, and keeps the
+ * handler's invocation so that it can execute the resulting step later.
+ *
+ * Invariants:
+ * - At most `handlerRunsMax` Effects are running or queued, and no client can take all of them.
+ * - Of the Effects in one client's queue, only the oldest is running. The exception is an Effect
+ *   marked with `MAYBE_PER_CLIENT`, which runs its interceptors and then waits until it is oldest.
+ */
+
+import { withinFairShare } from "../../../base/fairShare.ts"
+import type { Invocation } from "../handlers/method.ts"
+import type { Outbox } from "../outbox.ts"
+import { MAYBE_PER_CLIENT, type MaybePerClient } from "../types/protocol.ts"
+
+export class HandlerEffects {
+  /** The invocations whose Effects are running or queued. */
+  readonly byToken = new Map<number, Invocation>()
+  private readonly queues = new ClientQueues()
+  private readonly outbox: Outbox
+  private readonly max: number
+
+  constructor(outbox: Outbox, max: number) {
+    this.outbox = outbox
+    this.max = max
+  }
+
+  get size(): number {
+    return this.byToken.size
+  }
+
+  /** Returns true if one more Effect may run for the client. */
+  canRun(client: string): boolean {
+    return withinFairShare(this.size, this.max, () => {
+      let clientEffects = 0
+      for (const { call, client: name = "" } of this.byToken.values())
+        if ((call?.client ?? name) === client) clientEffects++
+      return clientEffects
+    })
+  }
+
+  /**
+   * Asks the host to run an Effect, and returns the token that its `effectResult` input will carry.
+   * @param client if set, the Effect is queued behind this client's earlier Effects
+   */
+  start(invocation: Invocation, effect: unknown, client: string | undefined): number {
+    const token = this.outbox.nextToken()
+    this.byToken.set(token, invocation)
+    if (client === undefined) this.run(token, effect)
+    else if (this.queues.has(client) && MAYBE_PER_CLIENT in (effect as object)) {
+      const gated = (effect as MaybePerClient)[MAYBE_PER_CLIENT]()
+      // The signal has its own token, so the engine ignores its result.
+      this.queues.enter(client, token, () => this.outbox.runEffect(gated.signal))
+      this.run(token, gated.effect)
+    } else this.queues.enter(client, token, () => this.run(token, effect))
+    return token
+  }
+
+  /** Starts a client's next queued Effect, after the Effect `token` has ended or been released. */
+  startNext(token: number): void {
+    this.queues.leave(token)
+  }
+
+  private run(token: number, effect: unknown): void {
+    const call = this.byToken.get(token)?.call
+    const about = call && { lane: call.session.key, index: call.index }
+    this.outbox.emit({ kind: "run", token, effect, about })
+  }
+
+  /** Removes an Effect that has ended or was interrupted. */
+  end(token: number): void {
+    this.byToken.delete(token)
+    this.startNext(token)
+  }
+}
+
+/**
+ * Runs each client's Effects sequentially, for handlers that request it with `PER_CLIENT`. Every
+ * queued Effect is also in `HandlerEffects.byToken`, whose limit therefore bounds these queues.
+ */
+class ClientQueues {
+  private readonly byClient = new Map<string, EffectQueue>()
+  private readonly byToken = new Map<number, EffectQueue>()
+
+  has(client: string): boolean {
+    return this.byClient.has(client)
+  }
+
+  /** Enqueues an Effect, and calls `onTurn` as soon as that Effect is the first in its queue. */
+  enter(client: string, token: number, onTurn: () => void): void {
+    let queue = this.byClient.get(client)
+    if (queue === undefined) {
+      queue = { client, turns: new Map() }
+      this.byClient.set(client, queue)
+    }
+    queue.turns.set(token, onTurn)
+    this.byToken.set(token, queue)
+    if (queue.turns.size === 1) onTurn()
+  }
+
+  /** Dequeues an Effect. If that Effect was the first, the turn passes to the next Effect. */
+  leave(token: number): void {
+    const queue = this.byToken.get(token)
+    if (queue === undefined) return
+    const { client, turns } = queue
+    const [first] = turns.keys()
+    turns.delete(token)
+    this.byToken.delete(token)
+    const [onTurn] = turns.values()
+    if (onTurn === undefined) this.byClient.delete(client)
+    else if (first === token) onTurn()
+  }
+}
+
+interface EffectQueue {
+  readonly client: string
+  /** The `onTurn` callbacks by token, in arrival order. Only the first has been called. */
+  readonly turns: Map<number, () => void>
+}

@@ -1,0 +1,66 @@
+/**
+ * The queue of calls that a protocol has yet to answer.
+ *
+ * A leader builds batches from these calls, and a backup watches the oldest call to detect a faulty
+ * leader. Calls are numbered on arrival, so that a handler can resume from the last call that it
+ * saw.
+ *
+ * Invariant: numbers only increase, so a call that is removed and added again gets a new number.
+ */
+import { RingMap } from "../../../base/ringMap.ts"
+
+export interface NumberedCall {
+  /** The call's number in its protocol's {@link PendingCalls}, from 1, or 0 if it is not there. */
+  number: number
+}
+
+/** The ring's capacity. More pending calls than this are supported, but are rare and slower. */
+const RING_CALLS = 4_096
+
+/**
+ * The calls that a protocol has accepted but not yet answered, in arrival order. A call whose
+ * latest attempt was rejected is excluded, because its client will retry it.
+ */
+export class PendingCalls<Call extends NumberedCall = NumberedCall> {
+  private readonly byNumber = new RingMap<Call>(RING_CALLS)
+  /** The number of the oldest pending call, or of the next call if none is pending. */
+  private first = 1
+  /** The number of the most recently added call. */
+  newest = 0
+
+  add(call: Call): void {
+    if (call.number > 0) return
+    call.number = ++this.newest
+    this.byNumber.set(call.number, call)
+  }
+
+  delete(call: Call): void {
+    this.byNumber.delete(call.number)
+    call.number = 0
+    while (this.first <= this.newest && !this.byNumber.has(this.first)) this.first++
+  }
+
+  /** Advances the numbering as if `count` calls had come and gone. Only the simulator uses it. */
+  skip(count: number): void {
+    this.newest += count
+    this.first += count
+  }
+
+  get count(): number {
+    return this.byNumber.size
+  }
+  get endedCount(): number {
+    return this.newest - this.byNumber.size
+  }
+  get oldest(): Call | undefined {
+    return this.byNumber.get(this.first)
+  }
+
+  /** Yields the pending calls whose numbers are greater than `number`, oldest first. */
+  *after(number: number): Generator<Call> {
+    for (let at = Math.max(number + 1, this.first); at <= this.newest; at++) {
+      const call = this.byNumber.get(at)
+      if (call !== undefined) yield call
+    }
+  }
+}

@@ -1,0 +1,197 @@
+/**
+ * Completes calls, rejects attempts and sends the resulting replies to clients.
+ *
+ * A handler, a state machine, a cancellation or a membership change can each complete a call. They
+ * all use {@link completeCall}, which caches the reply in the call's session (sessions.ts), so that
+ * a later attempt of the call receives the same reply.
+ *
+ * Invariants:
+ * - A call has at most one final reply, because only its first completion counts.
+ * - No reply is sent during write-ahead log (WAL) replay.
+ */
+
+import { NO_BYTES } from "../../../base/bytes.ts"
+import type { ErrorCode } from "../../../base/errorCode.ts"
+import { formatCount } from "../../../base/formatCount.ts"
+import type { Limits } from "../../../base/limits.ts"
+import type { NodeId } from "../../../base/NodeId.ts"
+import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
+import type { EpochProgress } from "../../../wire/messages/epochState.ts"
+import { formatLane } from "../../../wire/messages/laneKey.ts"
+import type { Reply } from "../../../wire/messages/message.ts"
+import { InvalidStepError } from "../handlers/directives.ts"
+import type { CallState, Method, Protocol } from "../handlers/method.ts"
+import type { Registry } from "../handlers/registry.ts"
+import type { Outbox } from "../outbox.ts"
+import type { Route } from "../types/input.ts"
+import type { CallRef, FinalReply, ReplyDurability } from "../types/reply.ts"
+import type { Instance, WindowListener } from "../voting/lanes.ts"
+import type { Session, Sessions } from "./sessions.ts"
+
+/** What processing a client's acknowledgment needs. */
+export interface AcknowledgeDeps extends WindowListener {
+  readonly outbox: Outbox
+  readonly handlers: Registry
+}
+
+export interface ReplyDeps extends AcknowledgeDeps {
+  readonly self: NodeId
+  readonly system: QuorumSystem
+  readonly limits: Limits
+  readonly sessions: Sessions<CallState>
+  readonly epoch: EpochProgress
+  readonly booted: boolean
+}
+
+/** A reply without its call ID. */
+type ReplyContent = Omit<Reply, "kind" | "session" | "index">
+
+/** Processes a client's acknowledgment of its calls below `below`, and reports any lost calls. */
+export const acknowledge = (state: AcknowledgeDeps, session: Session, below: number): void => {
+  const lost = session.acknowledge(below)
+  state.requestDroppedIn(session)
+  if (lost === undefined) return
+  // A lost call never finished on this node, although other nodes may have executed it. If every
+  // phase belongs to a lane that a protocol declares, such as a log, the call's effects reach this
+  // node through that lane, so there is nothing to report.
+  const hasSessionPhases = [...state.handlers.byId.values()].some(
+    ({ call, phaseSpec }) => call === "phase" && phaseSpec.lane === undefined
+  )
+  if (!hasSessionPhases) return
+  const where = `${formatLane(session.key)}/${lost.low}`
+  const reason = "the client advanced too far ahead of this node"
+  state.outbox.report(
+    "lost",
+    `abandoned ${formatCount(lost.count, "call")} starting at ${where}: ${reason}`
+  )
+  state.outbox.count("lost", lost.count - 1)
+}
+
+/** Records a call's final reply and sends it to the client. Only the first completion counts. */
+export const completeCall = (
+  state: ReplyDeps,
+  { session: key, index }: CallRef,
+  result: FinalReply,
+  durability: ReplyDurability
+): void => {
+  const { sessions } = state
+  // A decided call may name a session that only the leader knows. A Byzantine leader could fill the
+  // session table that way, so use `openRelayed`, which leaves half of the table to clients.
+  const isRelayed = durability === "decided" && state.booted
+  const session = isRelayed
+    ? sessions.openRelayed(key)
+    : sessions.open(key, durability === "volatile")
+  if (session === undefined) return state.outbox.count("reply_without_session")
+  if (session.isFinished(index)) return
+  // Skip this check during replay, because a logged reply was within the window when it was logged.
+  if (state.booted && !session.inWindow(index)) return state.outbox.count("reply_above_window")
+  // A client has at most `window` calls in flight, so it has acknowledged all calls that are this
+  // far below `index`. Inferring the acknowledgment bounds the cached replies even on a node that
+  // the client's requests never reach.
+  acknowledge(state, session, index - session.window + 1)
+  const call = session.call(index)
+  const status = call?.response?.addTo(result.status)
+  const reply = status === undefined ? result : { ...result, status }
+  session.finish(index, reply)
+  sessions.reclaim(0)
+  if (durability === "logged") state.outbox.log({ kind: "final", session: key, index, ...reply })
+  if (call !== undefined) replyTo(state, call, reply)
+  state.requestDroppedIn(session)
+}
+
+/** Sends a tentative reply, and stores it in the call's instance for later attempts. */
+export const replyTentatively = (
+  state: ReplyDeps,
+  { session, index }: CallRef,
+  body: Uint8Array
+): void => {
+  const instance = state.sessions.get(session)?.open.get(index)
+  if (instance === undefined) return state.outbox.count("tentative_without_call")
+  instance.tentative = body
+  resendTentative(state, instance)
+}
+
+export const resendTentative = (
+  state: ReplyDeps,
+  { call, tentative }: Instance<CallState>
+): void => {
+  if (call !== undefined && tentative !== undefined)
+    replyTo(state, call, { body: tentative, tentative: true })
+}
+
+/** Rejects the call's current attempt without effect. The next attempt reruns the handler. */
+export const rejectAttempt = (
+  state: ReplyDeps,
+  call: CallState | undefined,
+  code: ErrorCode,
+  node?: NodeId
+): void => {
+  if (call === undefined) return
+  call.isRejected = true
+  call.method.protocol.calls.delete(call)
+  replyTo(state, call, { code, body: NO_BYTES, ...(node !== undefined && { node }) })
+}
+
+/**
+ * Rejects the current attempt of each of a protocol's open calls, after a snapshot was installed.
+ * The snapshot may already include some of these calls, in which case nothing would ever complete
+ * them on this node. Rejecting the attempts makes the clients retry.
+ */
+export const rejectPendingAttempts = (state: ReplyDeps, protocol: Protocol): void => {
+  for (const { open } of state.sessions.table.values()) {
+    for (const { call } of open.values())
+      if (call?.method.protocol === protocol) rejectAttempt(state, call, "not_ready")
+  }
+}
+
+const replyTo = (state: ReplyDeps, call: CallState, content: ReplyContent): void => {
+  const { route, session, index, designated } = call
+  sendReply(state, route, { session: session.key, index, designated }, content, call.method)
+}
+
+/** Returns the leader to which clients should route calls of this method, or 0 if there is none. */
+const getLeaderHint = (state: ReplyDeps, { call, protocol }: Method): NodeId | 0 =>
+  call === "multiparty" && protocol.spec.stateful?.routeToLeader === true
+    ? getLeader(state, protocol)
+    : 0
+
+/**
+ * Calls a protocol's `leader` function. Its result is only advisory, so an exception or an invalid
+ * ID is reported and treated as no leader.
+ */
+export const getLeader = ({ self, system, outbox }: ReplyDeps, protocol: Protocol): NodeId | 0 => {
+  try {
+    const leader = protocol.spec.stateful?.leader?.({ self, system, state: protocol.state }) ?? 0
+    if (leader === 0 || system.rank(leader) >= 0) return leader
+    throw new InvalidStepError(`returned ${leader}: expected the ID of a member, or 0`)
+  } catch (thrown) {
+    outbox.reportThrow("leader", thrown)
+    return 0
+  }
+}
+
+/**
+ * Emits a reply, unless no client is waiting or the WAL is being replayed. An `epoch_ended` reply
+ * carries the description of the next epoch. If another node is designated to send a large reply in
+ * full, the reply names that node, and src/replica/endpoint.ts replaces the body with its digest.
+ */
+export const sendReply = (
+  state: ReplyDeps,
+  route: Route,
+  { session, index, designated: node }: CallRef,
+  content: ReplyContent,
+  method?: Method
+): void => {
+  if (route === 0 || !state.booted) return
+  const leader = method && content.code === undefined ? getLeaderHint(state, method) : 0
+  const reply: Reply =
+    leader === 0
+      ? { kind: "reply", session, index, ...content }
+      : { kind: "reply", session, index, leader, ...content }
+  if (content.code === "epoch_ended")
+    return state.outbox.emit({ kind: "reply", route, reply: { ...reply, body: state.epoch.next } })
+  const small = content.body.length < state.limits.digestedBytesMin
+  const sendsInFull =
+    small || content.code !== undefined || node === undefined || node === state.self
+  state.outbox.emit({ kind: "reply", route, reply: sendsInFull ? reply : { ...reply, node } })
+}

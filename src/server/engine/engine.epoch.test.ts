@@ -1,0 +1,136 @@
+/** Tests an engine's behavior while its epoch is announced, closing or over. */
+import { describe, expect, it } from "vitest"
+import {
+  bracha,
+  latin1Bytes,
+  makeRequest,
+  makeSession
+} from "../../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../../test/support/stepped/steppedGroup.ts"
+import type { NodeId } from "../../base/NodeId.ts"
+import { decodeRecord, encodeRecord } from "../../replica/wal/recordCodec.ts"
+import type { EpochState } from "../../wire/messages/epochStatus.ts"
+import { decodeLane } from "../../wire/messages/laneKey.ts"
+
+const NEXT = latin1Bytes("two")
+const setEpochState = (nodes: SteppedGroup, id: NodeId, state: EpochState): void =>
+  nodes.input(id, { kind: "epoch", status: { kind: "epoch", state, next: NEXT } })
+const call = (text: string, index = 1) => makeRequest("rb", "broadcast", { text }, { index })
+const formatReplies = (nodes: SteppedGroup): ReadonlyArray<string> =>
+  nodes.replies.map(({ from, reply }) => `${from}: ${reply.code} ${decodeLane(reply.body)}`)
+const statuses = (nodes: SteppedGroup, at: NodeId): ReadonlyArray<string> =>
+  nodes.outputs.flatMap(({ from, output }) =>
+    from === at && output.kind === "epoch" ? [`${output.of} ${output.status.state}`] : []
+  )
+
+describe("an engine in a closing epoch", () => {
+  it("runs incoming calls and notifies clients of the next epoch", () => {
+    const nodes = new SteppedGroup(bracha, 4, "byzantine")
+    for (const id of nodes.ids) setEpochState(nodes, id, "closing")
+    for (const id of nodes.ids) nodes.call(id, call("a"))
+    expect(formatReplies(nodes)).toEqual([1, 2, 3, 4].map((id) => `${id}: epoch_closing two`))
+    nodes.settle()
+    expect(nodes.answers().filter((answer) => answer.includes("{"))).toHaveLength(4)
+  })
+
+  it("sends its epoch state to peers immediately and on each new link", () => {
+    const nodes = new SteppedGroup(bracha, 4, "byzantine")
+    setEpochState(nodes, 1, "closing")
+    nodes.settle()
+    expect(statuses(nodes, 2)).toEqual(["1 closing"])
+    expect(statuses(nodes, 1)).toEqual(["1 closing"])
+    nodes.cut(1, 2)
+    nodes.link(1, 2)
+    nodes.settle()
+    expect(statuses(nodes, 2)).toEqual(["1 closing", "1 closing"])
+  })
+
+  it("never returns to an earlier epoch state, even after a restart", () => {
+    const nodes = new SteppedGroup(bracha, 4, "byzantine")
+    setEpochState(nodes, 1, "over")
+    setEpochState(nodes, 1, "closing")
+    expect(statuses(nodes, 1)).toEqual(["1 over"])
+    nodes.boot(1)
+    expect(nodes.engines.get(1)!.epoch).toMatchObject({ of: 1, status: { state: "over" } })
+    setEpochState(nodes, 1, "active")
+    nodes.call(1, call("a"))
+    expect(formatReplies(nodes)).toEqual(["1: epoch_ended two"])
+  })
+})
+
+describe("an engine whose epoch is over", () => {
+  it("finishes its open calls and never votes on a call that it rejected", () => {
+    const nodes = new SteppedGroup(bracha, 4, "byzantine")
+    for (const id of nodes.ids) nodes.call(id, call("a"))
+    for (const id of [1, 2, 3]) nodes.call(id, call("b", 2))
+    setEpochState(nodes, 4, "over")
+    nodes.call(4, call("b", 2))
+    expect(formatReplies(nodes)).toEqual(["4: epoch_ended two"])
+    nodes.settle()
+    const full = nodes.answers().filter((answer) => answer.includes("{"))
+    expect(full.map((answer) => answer[0]).join("")).toBe("1122334")
+    const hasSent = nodes.outputs.some(
+      ({ from, output }) =>
+        from === 4 &&
+        output.kind === "send" &&
+        output.message.kind === "phase" &&
+        output.message.index === 2
+    )
+    expect(hasSent).toBe(false)
+  })
+
+  it("rejects a retried call with the same reply after a restart", () => {
+    const nodes = new SteppedGroup(bracha, 4, "byzantine")
+    setEpochState(nodes, 1, "over")
+    nodes.call(1, call("a"))
+    nodes.boot(1)
+    nodes.call(1, call("a"))
+    expect(formatReplies(nodes)).toEqual(["1: epoch_ended two", "1: epoch_ended two"])
+    const finals = nodes.logs.get(1)!.flatMap(({ entries }) => entries)
+    expect(finals.filter(({ kind }) => kind === "final")).toHaveLength(1)
+  })
+
+  it("keeps its epoch state and its rejections after a restart from a checkpoint", () => {
+    const nodes = new SteppedGroup(bracha, 4, "byzantine")
+    setEpochState(nodes, 1, "over")
+    nodes.call(1, call("a"))
+    const record = decodeRecord(encodeRecord(nodes.engines.get(1)!.checkpoint()))!
+    nodes.logs.get(1)!.splice(0, Number.POSITIVE_INFINITY, record)
+    nodes.boot(1)
+    for (const id of [2, 3, 4]) nodes.call(id, call("a"))
+    for (const id of [2, 3, 4]) nodes.link(1, id)
+    nodes.settle()
+    nodes.call(1, call("a"))
+    nodes.call(1, call("b", 2))
+    expect(formatReplies(nodes).filter((answer) => answer.startsWith("1"))).toEqual(
+      new Array(3).fill("1: epoch_ended two")
+    )
+    const entries = nodes.logs.get(1)!.flatMap((it) => it.entries)
+    expect(entries.some(({ kind }) => kind === "phase")).toBe(false)
+  })
+
+  it("answers a call that its peers opened before the epoch ended", () => {
+    const nodes = new SteppedGroup(bracha, 4, "byzantine")
+    for (const id of [1, 2, 3]) nodes.call(id, call("a"))
+    nodes.settle()
+    setEpochState(nodes, 4, "over")
+    nodes.call(4, call("a"))
+    expect(nodes.answers().filter((answer) => answer.startsWith("4: {"))).toHaveLength(1)
+  })
+})
+
+describe("an engine in an announced epoch", () => {
+  it("replies not_ready to clients but accepts messages from peers", () => {
+    const nodes = new SteppedGroup(bracha, 4, "byzantine", {}, { announced: [4] })
+    for (const id of nodes.ids) nodes.call(id, call("a"))
+    expect(formatReplies(nodes)).toEqual(["4: not_ready "])
+    nodes.settle()
+    nodes.input(4, {
+      kind: "epoch",
+      status: { kind: "epoch", state: "active", next: new Uint8Array(0) }
+    })
+    nodes.call(4, { ...call("a"), session: makeSession(1) })
+    expect(nodes.answers()).toHaveLength(5)
+    expect(nodes.answers().filter((answer) => answer.startsWith("4: {"))).toHaveLength(1)
+  })
+})

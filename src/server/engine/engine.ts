@@ -1,0 +1,485 @@
+/**
+ * The protocol engine. Start reading this directory here.
+ *
+ * A protocol author writes handlers that map votes to directives. The engine does the rest of a
+ * node's work: it deduplicates calls, counts votes, runs the handlers, decides what to persist and
+ * retransmits lost messages. It is a synchronous state machine. {@link Engine.step} consumes one
+ * input and returns outputs as plain data, and the host (src/replica) performs the I/O. The engine
+ * has no clock, entropy source or promises, so the simulator and the model checker run the same
+ * code as production.
+ *
+ * ## Terms
+ * - A *directive* is an instruction, as plain data, that a handler returns to the engine.
+ * - An *instance* is one run of a protocol's phases, and a *vote* is a member's message in a phase.
+ * - A *lane* is a numbered sequence of instances, such as the slots of a log.
+ * - A *session* is the lane that consists of one client's numbered calls.
+ * - A *turn* is a batch of inputs. The turn's phase messages are sent together at its end.
+ * - An *epoch* is one membership of the group. Its last call is the *stop sign* (stopSign.ts).
+ * - A *step* is the processing of one input. The type `Step` is different: it holds the directives
+ *   that one handler returns, and one input can run many handlers.
+ *
+ * ## Modules
+ * The imports have no cycles. Tables such as lanes, sessions and peer progress own their state and
+ * cannot see the engine. A module of functions declares what it needs in an interface whose name
+ * ends in `Deps`. Only the dispatchers take the whole {@link EngineState}: this file,
+ * peerMessages.ts, restart.ts and fingerprint.ts.
+ *
+ * Interfaces
+ * - engineState.ts: constructs the tables and connects the modules
+ * - outbox.ts: collects a step's outputs and counts dropped messages
+ * - types/: inputs, outputs, directives, write-ahead log (WAL) records and protocol definitions
+ * - handlers/: the registry of a node's protocols, and what handlers receive and return
+ *
+ * Calls
+ * - calls.ts: admits requests, runs their handlers, and handles retries and cancellation
+ * - sessions.ts: client sessions, which provide at-most-once execution and enforce quotas
+ * - pendingCalls.ts, effects.ts: the calls that await a reply, and their handlers' Effects
+ * - replies.ts: completes calls and emits their replies
+ *
+ * Voting
+ * - lanes.ts: lanes, their windows and their instances
+ * - votes.ts: validates and counts votes, and records this node's own messages
+ * - steps.ts: runs handlers
+ * - plan.ts, validation.ts: validate and execute the directives that handlers return
+ * - timers.ts, evidence.ts: the armed timers, and the evidence of equivocation
+ * - thresholdVotes.ts: has the shares in a threshold-signed phase combined before its rules run
+ * - waits.ts: reruns handlers that returned `wait`
+ * - earlyVotes.ts, dependencies.ts: buffer messages that cannot be processed yet
+ * - protocolState.ts: a protocol's durable and volatile state
+ *
+ * Peers
+ * - peerMessages.ts: dispatches incoming messages
+ * - voteRouting.ts: counts, buffers or drops a peer's vote
+ * - lagging.ts: detects that this node has fallen behind
+ * - peers.ts, peerProgress.ts, sentLog.ts: reliable delivery, flow control and retransmission
+ * - voteTree.ts: the optional overlay that aggregates votes in large groups
+ * - protocolsDigest.ts: the digest that shows whether two members run the same protocols
+ *
+ * Replication and recovery
+ * - stateMachine.ts, execution.ts: a replicated state, to which decided commands apply in order
+ * - reads.ts, readQueue.ts: serve queries of that state
+ * - snapshots.ts, stateTransfer.ts, snapshotDecoder.ts: offer, fetch and install snapshots
+ * - replyCache.ts: deduplicates commands that were decided more than once
+ * - stateDigests.ts: hashes the state so that replicas can detect divergence
+ * - restart.ts: checkpoints and WAL replay
+ * - stopSign.ts: ends an epoch for a membership change
+ * - fingerprint.ts: the state that the model checker compares
+ *
+ * ## Life of a call
+ * 1. A `request` input reaches `handleRequest` (calls.ts), which looks up the client's session. If
+ *    the call has already finished, the engine resends the cached reply. Otherwise it opens the
+ *    call and its instance, and runs the method's handler.
+ * 2. The handler returns directives, such as `forward.echo(message)`. `planStep` (plan.ts)
+ *    validates all of them before any is executed.
+ * 3. `recordMessage` (votes.ts) assigns the message a sequence number, and appends it to this
+ *    input's WAL record and to the sent log, which keeps messages for retransmission. The node
+ *    counts its own vote as soon as the handler's other directives have executed.
+ * 4. A `turnEnd` or `tick` input closes the turn. {@link endTurn} runs timers, waiting handlers and
+ *    hooks, and `flushPeer` (peers.ts) then emits a `send` output for each new message and peer.
+ * 5. On each peer, a `message` input reaches `handlePeerMessage` (peerMessages.ts) and then
+ *    `routeVote` (voteRouting.ts). If the call's instance is not open there yet, the peer buffers
+ *    the message as an *early vote*. The instance opens when the client's request arrives, or when
+ *    so many members have voted that one of them must be correct.
+ * 6. `handleVote` (steps.ts) counts the vote, and runs each of the phase's handlers whose trigger
+ *    now holds, such as a quorum of matching votes. Steps 2 to 6 repeat for each phase.
+ * 7. A handler returns `reply`. `completeCall` (replies.ts) ends the instance, logs and caches the
+ *    reply, and emits it. In a replicated log, the handler returns `apply` instead, and
+ *    execution.ts completes the call after it has executed the command.
+ *
+ * ## Invariants
+ * - The same options and inputs always produce the same outputs.
+ * - Each input produces at most one WAL record, which is its first output. The host holds later
+ *   outputs until the records that they depend on are durable, so a node does not equivocate
+ *   across a restart.
+ * - Invalid network input is dropped and counted. Only an internal bug fails an assertion.
+ * - Every table has a bound (src/base/limits.ts).
+ *
+ * docs/project/architecture.md defines the terms and describes the components around the engine.
+ */
+
+import { assert, unreachable } from "../../base/assert.ts"
+import type { NodeId } from "../../base/NodeId.ts"
+import { encodeState } from "../../state/stateCodec.ts"
+import type { MethodId } from "../../wire/messages/message.ts"
+import {
+  cancelCall,
+  evictAbandoned,
+  expireCalls,
+  handleEffectResult,
+  handleOneWay,
+  handleRelayedRequest,
+  handleRequest
+} from "./calls/calls.ts"
+import type { PendingCalls } from "./calls/pendingCalls.ts"
+import { getLeader } from "./calls/replies.ts"
+import { type EngineOptions, EngineState } from "./engineState.ts"
+import { computeFingerprint } from "./fingerprint.ts"
+import type { CallState } from "./handlers/method.ts"
+import { detectLagging, isLagging, sendLagging } from "./peers/lagging.ts"
+import { handlePeerMessage } from "./peers/peerMessages.ts"
+import {
+  flushPeer,
+  handleLinkUp,
+  logFinished,
+  logHeard,
+  sendProgress,
+  trimSent
+} from "./peers/peers.ts"
+import { retryEarlyVotes } from "./peers/voteRouting.ts"
+import { flushTreeVotes, releaseAll, releaseOld } from "./peers/voteTree.ts"
+import { applyDurable, handleApplyResult, startStateMachines } from "./replication/execution.ts"
+import { retryReads } from "./replication/reads.ts"
+import { prepareSnapshots, warnIfNearlyFull } from "./replication/snapshots.ts"
+import type { StateMachineRunner } from "./replication/stateMachine.ts"
+import { decodeFetched, handleFetched } from "./replication/stateTransfer.ts"
+import {
+  advanceEpoch,
+  advanceStopSign,
+  getHandoffSnapshots,
+  getStoppedMachines,
+  isNextEpoch,
+  preEncodeStates
+} from "./replication/stopSign.ts"
+import { buildCheckpoint, inheritStates, replay } from "./restart.ts"
+import type { Input } from "./types/input.ts"
+import type { Output } from "./types/output.ts"
+import { type Gauges, RELEASED } from "./types/protocol.ts"
+import type { Snapshot } from "./types/snapshot.ts"
+import type { WalRecord } from "./types/walRecord.ts"
+import { requestParents } from "./voting/dependencies.ts"
+import { getOwnVotes, runForVotes, runHook, runHookOrTimer, runWaiting } from "./voting/steps.ts"
+import { storeCombined } from "./voting/thresholdVotes.ts"
+
+/** One node's protocol state machine for one epoch. */
+export class Engine {
+  /** Public for tests. */
+  readonly state: EngineState
+
+  /** @throws ProtocolDefinitionError */
+  constructor(options: EngineOptions) {
+    this.state = new EngineState(options)
+  }
+
+  /** Processes one input and returns the resulting outputs. A halted engine returns none. */
+  step(input: Input): ReadonlyArray<Output> {
+    const { state } = this
+    if (state.outbox.halted) return []
+    if (input.kind !== "replay") state.atMs = input.atMs
+    handleInput(state, input)
+    while (state.admitted.length > 0) {
+      const request = state.admitted.shift()!
+      if (!state.outbox.halted) handleRelayedRequest(state, request)
+    }
+    if (state.snapshots.length + state.digests.length > 0) runSnapshotHooks(state)
+    return state.outbox.takeOutputs()
+  }
+
+  /**
+   * Returns a record that contains everything a restart needs, and so replaces the existing WAL.
+   * @throws NotSerializableError if a state is not plain data
+   */
+  checkpoint(): WalRecord {
+    return buildCheckpoint(this.state)
+  }
+
+  /** The deadline of the earliest timer. The host must end a turn at that time. */
+  get dueMs(): number | undefined {
+    return this.state.timers.dueMs
+  }
+
+  /** Whether a long-poll read can be retried against a newer state by the `retryReads` input. */
+  get readsDue(): boolean {
+    for (const { readsDue } of this.state.machines.values()) if (readsDue) return true
+    return false
+  }
+
+  /** Whether all peers are connected and no work depends on ticks, so that ticks can be rare. */
+  get isIdle(): boolean {
+    const { state } = this
+    const { sessions, effects, orphans, missingVotes, deferred, machines, peers } = state
+    return (
+      state.booted &&
+      sessions.openCount + effects.size + orphans.count + missingVotes.count + deferred.size ===
+        0 &&
+      // The vote tree relies on ticks to send votes directly when relaying has failed.
+      state.limits.voteFanOut === 0 &&
+      peers.every(({ up, inbound }) => up && inbound.missing.kind === "nothing") &&
+      [...machines.values()].every(({ isPreparing }) => !isPreparing) &&
+      !this.isLagging
+    )
+  }
+
+  /** The store ID, which identifies a data directory, of each peer that has presented one. */
+  get storeIds(): ReadonlyMap<NodeId, string> {
+    const seen = this.state.peers.filter(({ storeId }) => storeId !== "")
+    return new Map(seen.map(({ node, storeId }) => [node, storeId]))
+  }
+
+  /** A lower bound on the time of the latest session eviction, or 0 if there has been none. */
+  get evictedMs(): number {
+    const { limits, sessions } = this.state
+    return sessions.expiryWatermarkMs && sessions.expiryWatermarkMs + limits.sessionEvictAgeMs
+  }
+
+  /**
+   * Returns the highest sequence number that this node has ever received `from` a peer, and the
+   * highest that can have been received `by` that peer. Nodes compare them to detect a stale WAL.
+   */
+  getHeard(node: NodeId): { readonly from: number; readonly by: number } {
+    const { sent } = this.state
+    const peer = this.state.peer(node)
+    return { from: peer?.inbound.heard ?? 0, by: Math.min(peer?.outbound.heardBy ?? 0, sent.last) }
+  }
+
+  /** The epoch's latest status, or `undefined` if the epoch is still in its initial state. */
+  get epoch(): Extract<Output, { kind: "epoch" }> | undefined {
+    const { self, epoch } = this.state
+    return epoch.lastStatus && { kind: "epoch", of: self, status: epoch.lastStatus }
+  }
+
+  /** Encodes the next part of the states that new members will fetch. Returns true when done. */
+  preEncodeStates(): boolean {
+    return preEncodeStates(this.state)
+  }
+
+  getHandoffSnapshots(): ReadonlyMap<MethodId, Snapshot> | undefined {
+    return getHandoffSnapshots(this.state)
+  }
+
+  /** Returns true if the stop sign has been applied and selected the epoch described by `next`. */
+  isNextEpoch(next: Uint8Array): boolean {
+    return isNextEpoch(this.state, next)
+  }
+
+  /** The state machines that have applied the stop sign, whose states the next epoch inherits. */
+  get stoppedMachines(): ReadonlyArray<StateMachineRunner> {
+    return getStoppedMachines(this.state)
+  }
+  /**
+   * Adopts the final states of the previous epoch. Call this after WAL replay and before the
+   * `started` input, and again on every restart until this epoch has its own checkpoint.
+   * @returns the outputs of applying the replayed decisions, which may include a halt
+   */
+  inherit(ended: ReadonlyArray<StateMachineRunner>): ReadonlyArray<Output> {
+    assert(!this.state.booted, "state must be inherited before the engine boots")
+    inheritStates(this.state, ended)
+    return this.state.outbox.takeOutputs()
+  }
+
+  /** Whether this node has yet to obtain the previous epoch's final state. */
+  get lacksState(): boolean {
+    const { epoch, machines } = this.state
+    return epoch.number > 1 && [...machines.values()].some(({ lane }) => lane.applied === 0)
+  }
+
+  /** Whether this node must catch up in a lane or fetch the previous epoch's final state. */
+  get isLagging(): boolean {
+    return this.lacksState || isLagging(this.state)
+  }
+
+  /** Whether the node is fetching a snapshot that is ahead of its applied index. */
+  get awaitsTransfer(): boolean {
+    const lanes = [...this.state.lanes.values()]
+    return lanes.some(({ fetching, applied }) => fetching !== undefined && fetching.index > applied)
+  }
+
+  /** Engines with equal fingerprints behave identically. See {@link computeFingerprint}. */
+  get fingerprint(): Uint8Array {
+    return encodeState(computeFingerprint(this.state))
+  }
+
+  /** The deadline of each armed timer, keyed by the name that the `timer` input accepts. */
+  get timers(): ReadonlyMap<string, number> {
+    return this.state.timers.all
+  }
+
+  /** The number of dropped or rejected messages, by reason. */
+  get counters(): { readonly [reason: string]: number } {
+    return this.state.outbox.counters
+  }
+
+  /** Returns the size of each table. */
+  size(): { readonly [table: string]: number } {
+    return this.state.size()
+  }
+
+  /** The applied index of each state machine, by lane. */
+  get applied(): { readonly [lane: string]: number } {
+    const applications = [...this.state.machines.values()]
+    return Object.fromEntries(applications.map(({ lane }) => [lane.key, lane.applied]))
+  }
+
+  /** The state machines' application-specific gauges and state sizes. */
+  get gauges(): Gauges {
+    const { machines, limits } = this.state
+    const gauges = [...machines.values()].map(({ spec, state, bytes }) => ({
+      ...spec.gauges?.(state),
+      ...(bytes !== undefined && {
+        quorate_node_state_bytes: bytes,
+        quorate_node_state_limit_bytes: limits.stateBytesMax
+      })
+    }))
+    return Object.assign({}, ...gauges)
+  }
+
+  /** The number of this node's messages that a higher round has replaced. */
+  get replacements(): number {
+    return this.state.sent.replacements
+  }
+
+  /** The applied index of each learner, by name. */
+  get learnerIndexes(): { readonly [learner: string]: number } {
+    const protocols = [...this.state.handlers.protocols.values()]
+    const indexes = protocols.map(({ spec, state }) => spec.stateful?.learnerIndexes?.({ state }))
+    return Object.assign({}, ...indexes)
+  }
+
+  /** The leader as this node sees it, 0 if there is none, or `undefined` if leaderless. */
+  get leader(): NodeId | 0 | undefined {
+    for (const protocol of this.state.handlers.protocols.values())
+      if (protocol.spec.stateful?.leader !== undefined) return getLeader(this.state, protocol)
+    return undefined
+  }
+
+  /** The pending multiparty calls of each protocol. */
+  get pendingCalls(): ReadonlyArray<Pick<PendingCalls<CallState>, "count" | "newest" | "oldest">> {
+    return [...this.state.handlers.protocols.values()].map(({ calls }) => calls)
+  }
+}
+
+const handleInput = (state: EngineState, input: Input): void => {
+  const boots = input.kind === "replay" || input.kind === "started"
+  assert(state.booted !== boots, "replay and start inputs must precede all other inputs")
+  switch (input.kind) {
+    case "replay":
+      return replay(state, input.record)
+    case "started":
+      state.sessions.syncTime(input.atMs, input.clusterTimeMs)
+      return boot(state, input.expiryWatermarkMs)
+    case "peerUp": {
+      state.sessions.syncTime(input.atMs, input.clusterTimeMs)
+      correctWatermark(state, input.expiryWatermarkMs)
+      const peer = state.peer(input.peer)
+      return peer && handleLinkUp(state, peer, input.storeId)
+    }
+    case "peerDown":
+      releaseAll(state)
+      return state.peer(input.peer)?.linkDown(state.sent.last)
+    case "message": {
+      const peer = state.peer(input.from)
+      return peer ? handlePeerMessage(state, peer, input.message) : state.outbox.count("no_peer")
+    }
+    case "request":
+      return handleRequest(state, input.route, input.request, input.client)
+    case "oneWay":
+      return handleOneWay(state, input.message, input.client)
+    case "cancel":
+      return cancelCall(state, input.session, input.index, input.route)
+    case "effectResult":
+      if (input.result === RELEASED) return state.effects.startNext(input.token)
+      return void (handleApplyResult(state, input) || handleEffectResult(state, input))
+    case "fetched":
+      return handleFetched(state, input)
+    case "combined":
+      return runForVotes(state, storeCombined(state, input))
+    case "logFull":
+      state.logFull = input.full
+      return
+    case "epoch":
+      return advanceEpoch(state, input.status)
+    case "durable":
+      return applyDurable(state, input.token)
+    case "retryReads":
+      return retryReads(state)
+    case "timer":
+      return state.timers.fireNow(input.name, (timer, argument) =>
+        runHookOrTimer(state, timer, { argument })
+      )
+    case "turnEnd":
+      return endTurn(state, false)
+    case "tick":
+      // Any work that is added here must also be reflected in `isIdle`.
+      expireCalls(state)
+      evictAbandoned(state)
+      retryEarlyVotes(state)
+      requestParents(state)
+      warnIfNearlyFull(state)
+      prepareSnapshots(state)
+      decodeFetched(state)
+      return endTurn(state, true)
+    default:
+      return unreachable(input)
+  }
+}
+
+/**
+ * Raises the expiry watermark, so that sessions that were opened at or before that time are
+ * rejected. Unlike `Sessions.raiseWatermark`, it does not evict the sessions that are already open.
+ */
+const correctWatermark = (state: EngineState, expiryWatermarkMs = 0): void => {
+  if (expiryWatermarkMs <= state.sessions.expiryWatermarkMs) return
+  state.sessions.expiryWatermarkMs = expiryWatermarkMs
+  state.outbox.emit({ kind: "expiryWatermark", expiryWatermarkMs })
+}
+
+/** Switches from WAL replay to normal operation. */
+const boot = (state: EngineState, expiryWatermarkMs: number): void => {
+  const { sessions, handlers } = state
+  sessions.raiseWatermark(expiryWatermarkMs)
+  if (expiryWatermarkMs > 0) sessions.allowsEarly = false
+  state.booted = true
+  state.bootedMs = state.atMs
+  state.sent.lastReplayed = state.sent.last
+  state.outbox.emit({ kind: "expiryWatermark", expiryWatermarkMs: sessions.expiryWatermarkMs })
+  for (const peer of state.peers) peer.resetAfterRestart(state.sent.last)
+  releaseAll(state)
+  startStateMachines(state)
+  const ownVotes = getOwnVotes(state)
+  for (const protocol of handlers.protocols.values()) runHook(state, protocol, "onStart")
+  // Peers retransmit their votes, which triggers the rules again. Nothing retransmits this node's
+  // own votes, so run their rules here, in case a rule was waiting when the node crashed.
+  runForVotes(state, ownVotes)
+}
+
+const runSnapshotHooks = (state: EngineState): void => {
+  for (let next = state.snapshots.shift(); next !== undefined; next = state.snapshots.shift()) {
+    const { index, digest, length } = next.snapshot
+    runHook(state, next.protocol, "onSnapshotTaken", { index, digest, length })
+  }
+  for (let next = state.digests.shift(); next !== undefined; next = state.digests.shift())
+    runHook(state, next.protocol, "onStateDigest", next.digest)
+}
+
+/** Runs timers and `onTurnEnd` hooks, then sends the messages of the turn. */
+const endTurn = (state: EngineState, tick: boolean): void => {
+  advanceStopSign(state)
+  state.timers.fire(state.atMs, (timer, argument) => {
+    // A state machine that has applied the stop sign makes no further progress. If its protocol's
+    // timers ran, they would mistake that for a failed leader.
+    const { id } = timer.protocol
+    if (state.machines.get(id)?.isStopped !== true) runHookOrTimer(state, timer, { argument })
+  })
+  runWaiting(state)
+  if (state.activeProtocols.size > 0) {
+    const activeProtocols = [...state.activeProtocols]
+    state.activeProtocols.clear()
+    for (const protocol of activeProtocols) runHook(state, protocol, "onTurnEnd")
+    runWaiting(state)
+  }
+  // Between ticks, the sent log needs trimming only after a burst of messages.
+  if (tick || state.sent.bytes > state.limits.sentLogBytesMax / 2) trimSent(state)
+  if (tick) {
+    detectLagging(state)
+    releaseOld(state)
+  }
+  flushTreeVotes(state, tick)
+  for (const peer of state.peers) {
+    if (!peer.up) continue
+    flushPeer(state, peer)
+    if (tick) sendLagging(state, peer)
+    sendProgress(state, peer, tick)
+  }
+  // These log entries precede the messages above, because `takeOutputs` puts the record first.
+  logFinished(state)
+  logHeard(state)
+}

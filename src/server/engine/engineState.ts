@@ -1,0 +1,322 @@
+/**
+ * Constructs the parts of an engine and connects them.
+ *
+ * The engine's modules trigger each other in a loop: a vote runs a handler, whose decision
+ * completes a call, which advances a window, which requests more votes. To keep each module
+ * readable and testable on its own, it declares the tables and operations that it needs in an
+ * interface whose name ends in `Deps`. {@link EngineState} satisfies all of these interfaces.
+ * Because a single class implements them, calls stay monomorphic and allocate nothing.
+ *
+ * Invariant: only the dispatchers import this file. They are engine.ts, peerMessages.ts, restart.ts
+ * and fingerprint.ts.
+ */
+
+import { assert } from "../../base/assert.ts"
+import { concatBytes, NO_BYTES, toBigEndian } from "../../base/bytes.ts"
+import type { ErrorCode } from "../../base/errorCode.ts"
+import type { Limits } from "../../base/limits.ts"
+import type { NodeId } from "../../base/NodeId.ts"
+import { sha256 } from "../../base/sha256.ts"
+import { type MemberKeys, makeMemberKeys } from "../../quorum/memberKeys.ts"
+import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
+import { EpochProgress, isKnownStopSign } from "../../wire/messages/epochState.ts"
+import { encodeLane, isStopSignSession, type LaneKey } from "../../wire/messages/laneKey.ts"
+import type { InstanceRef, MethodId, PhaseMessage, Request } from "../../wire/messages/message.ts"
+import { HandlerEffects } from "./calls/effects.ts"
+import {
+  completeCall,
+  rejectAttempt,
+  rejectPendingAttempts,
+  replyTentatively
+} from "./calls/replies.ts"
+import { type CallerLookup, Sessions } from "./calls/sessions.ts"
+import type {
+  CallState,
+  Invocation,
+  LaneHookName,
+  Method,
+  Protocol,
+  ReceivedVote,
+  ResultHandler
+} from "./handlers/method.ts"
+import { Registry, type RegistryOptions } from "./handlers/registry.ts"
+import { Outbox } from "./outbox.ts"
+import { type MessageRef, PeerProgress } from "./peers/peerProgress.ts"
+import { requestDroppedIn } from "./peers/peers.ts"
+import { SentLog } from "./peers/sentLog.ts"
+import { handleEarlyVotes } from "./peers/voteRouting.ts"
+import { scheduleSend, trackVote, VoteTree } from "./peers/voteTree.ts"
+import type { StateDigest } from "./replication/stateDigests.ts"
+import { StateMachineRunner } from "./replication/stateMachine.ts"
+import { Timers } from "./timers.ts"
+import type { Step } from "./types/directive.ts"
+import type { IsEffect } from "./types/protocol.ts"
+import type { CallRef, FinalReply, ReplyDurability } from "./types/reply.ts"
+import type { Snapshot } from "./types/snapshot.ts"
+import { findRequestedMessage, OrphanPool, resumeOrphansIn } from "./voting/dependencies.ts"
+import { type BufferedMessage, MessageBuffer } from "./voting/earlyVotes.ts"
+import { EvidenceStore } from "./voting/evidence.ts"
+import type { Instance, Lane, ProtocolLane } from "./voting/lanes.ts"
+import { planStep } from "./voting/plan.ts"
+import {
+  executeStep,
+  handleDetached,
+  handleThrow,
+  handleVote,
+  invoke,
+  type PlannedStep,
+  runLaneHook
+} from "./voting/steps.ts"
+
+export interface EngineOptions extends RegistryOptions {
+  readonly isEffect: IsEffect
+  /** Returns the secret seed for handlers' random numbers. It is called once, on first use. */
+  readonly secret?: (() => Uint8Array) | undefined
+  /** Looks up a client's key and role. By default, all clients are unauthenticated. */
+  readonly getCaller?: CallerLookup | undefined
+  /** The members' public keys, if the group has keys. */
+  readonly keys?: ReadonlyMap<NodeId, Uint8Array>
+  /**
+   * Whether the host persists the log and answers each `barrier` output with the input `durable`.
+   * Default: false, and decisions are applied immediately.
+   */
+  readonly hasWal?: boolean
+}
+
+/** A node's tables, all of which are bounded. */
+export class EngineState {
+  readonly self: NodeId
+  /** The rank of `self`: its zero-based position in the list of members. */
+  readonly rank: number
+  readonly system: QuorumSystem
+  readonly memberKeys: MemberKeys | undefined
+  readonly limits: Limits
+  readonly isEffect: IsEffect
+  readonly hasWal: boolean
+  readonly outbox = new Outbox()
+  readonly handlers: Registry
+  readonly sessions: Sessions<CallState>
+  readonly lanes: ReadonlyMap<LaneKey, ProtocolLane>
+  /** The state machines, by protocol ID. */
+  readonly machines: ReadonlyMap<MethodId, StateMachineRunner>
+  /** The other members, in ascending order of rank. */
+  readonly peers: ReadonlyArray<PeerProgress>
+  readonly sent = new SentLog()
+  /** Tracks the votes that are relayed through the tree instead of being broadcast. */
+  readonly voteTree = new VoteTree()
+  /** Votes that arrived before their instance could open on this node. */
+  readonly earlyVotes: MessageBuffer<PhaseMessage>
+  /** Unopened instances that a member has voted in, for which other votes may have been dropped. */
+  readonly missingVotes: MessageBuffer<{ readonly requests: number }>
+  /** Instances that have enough votes to open, but must wait until the node has capacity. */
+  readonly deferred = new Map<string, InstanceRef>()
+  /** Messages whose handlers cannot run until their parents arrive. See dependencies.ts. */
+  readonly orphans: OrphanPool
+  readonly equivocations: EvidenceStore
+  readonly timers = new Timers()
+  readonly epoch: EpochProgress
+  readonly effects: HandlerEffects
+  /** Open calls that end when their client stops waiting. Each tick prunes the finished calls. */
+  readonly abandonable = new Set<CallState>()
+
+  /** Votes to count before the step ends: the node's own, and those extracted from proofs. */
+  readonly dueVotes: Array<ReceivedVote> = []
+  /** Counted votes whose parents are all present, and whose rules run before the step ends. */
+  readonly readyVotes: Array<ReceivedVote> = []
+  /** Requests from `admit` directives. Their calls open at the end of the step. */
+  readonly admitted: Array<Request> = []
+  /** Snapshots that were taken in this step. Their hooks run at its end. */
+  readonly snapshots: Array<{ readonly protocol: Protocol; readonly snapshot: Snapshot }> = []
+  /** State digests that were completed in this step. Their hooks run at its end. */
+  readonly digests: Array<{ readonly protocol: Protocol; readonly digest: StateDigest }> = []
+  /** The protocols whose `onTurnEnd` hook must run, because they were active in this turn. */
+  readonly activeProtocols = new Set<Protocol>()
+
+  /** False during WAL replay, when votes are counted but no handlers run. */
+  booted = false
+  bootedMs = 0
+  /** Whether the WAL is full, in which case new multiparty calls are rejected. */
+  logFull = false
+  /** When a call was first rejected for lack of capacity, or 0. `evictAbandoned` resets it. */
+  overloadedAtMs = 0
+  /** The local time of the input that is being processed. */
+  atMs = 0
+  /** The instance whose handler is running or ran last. It scopes the handler's random numbers. */
+  running: Instance | undefined
+  /** Guards `countDueVotes` against reentry. */
+  countingVotes = false
+
+  /** @throws ProtocolDefinitionError */
+  constructor(options: EngineOptions) {
+    const { self, system, limits } = options
+    const bytesMax = limits.peerInFlightBytesMax
+    assert(system.rank(self) >= 0, "node must be a member of its group")
+    this.self = self
+    this.rank = system.rank(self)
+    this.system = system
+    this.memberKeys = options.keys && makeMemberKeys(system, options.keys)
+    this.limits = limits
+    this.isEffect = options.isEffect
+    this.hasWal = options.hasWal === true
+    const now = (): number => this.atMs + this.sessions.clusterOffsetMs
+    const uptime = (): number => this.atMs - this.bootedMs
+    this.handlers = new Registry(options, {
+      clock: {
+        get nowMs() {
+          return now()
+        },
+        get uptimeMs() {
+          return uptime()
+        }
+      },
+      random: makeRandom(this, options.secret),
+      isConnected: (node) => node === self || this.peer(node)?.up === true,
+      snapshot: (protocol) => this.machines.get(protocol)!.snapshot(),
+      recentSnapshot: (protocol, least) =>
+        this.machines.get(protocol)!.recentSnapshot(least, this.atMs),
+      offeredSnapshot: (protocol) => this.machines.get(protocol)!.offer,
+      hasSeen: (key, index) => {
+        if (isStopSignSession(key)) return isKnownStopSign(this.epoch, key, index)
+        const session = this.sessions.get(key)
+        const isOpen = session?.open.get(index)?.call?.isRejected === false
+        return isOpen || session?.isFinished(index) === true
+      }
+    })
+    this.lanes = this.handlers.lanes
+    this.machines = StateMachineRunner.createAll(this, this.handlers)
+    this.peers = system.members
+      .filter((node) => node !== self)
+      .map((node) => new PeerProgress(node, system.rank(node), limits))
+    this.sessions = new Sessions(limits, system.size, options.getCaller)
+    this.earlyVotes = new MessageBuffer(system.size, limits.earlyVotesMax, bytesMax)
+    this.missingVotes = new MessageBuffer(system.size, 4 * limits.earlyVotesMax, bytesMax)
+    this.orphans = new OrphanPool(2 * system.size, limits.unresolvedMessagesMax, bytesMax)
+    this.equivocations = new EvidenceStore(limits.evidenceMax)
+    this.effects = new HandlerEffects(this.outbox, limits.handlerRunsMax)
+    this.epoch = new EpochProgress(options.epoch ?? 1)
+  }
+
+  // ---------------------------------------------------------------- calls between modules
+
+  completeCall(call: CallRef, reply: FinalReply, durability: ReplyDurability): void {
+    completeCall(this, call, reply, durability)
+  }
+  replyTentatively(call: CallRef, body: Uint8Array): void {
+    replyTentatively(this, call, body)
+  }
+  rejectPendingAttempts(protocol: Protocol): void {
+    rejectPendingAttempts(this, protocol)
+  }
+  requestDroppedIn(lane: Lane): void {
+    requestDroppedIn(this, lane)
+    resumeOrphansIn(this, lane)
+  }
+  runLaneHook(name: LaneHookName, lane: LaneKey, event: object): void {
+    runLaneHook(this, name, lane, event)
+  }
+  rejectAttempt(call: CallState, code: ErrorCode): void {
+    rejectAttempt(this, call, code)
+  }
+  findRequestedMessage(wanted: MessageRef): PhaseMessage | undefined {
+    return findRequestedMessage(this, wanted)
+  }
+  scheduleSend(method: Method, lane: Lane, message: PhaseMessage): void {
+    scheduleSend(this, method, lane, message)
+  }
+  trackVote(vote: ReceivedVote): void {
+    trackVote(this, vote)
+  }
+  handleVote(vote: ReceivedVote): void {
+    handleVote(this, vote)
+  }
+  handleDetached(instance: Instance, method: Method, rank: number, message: PhaseMessage): boolean {
+    return handleDetached(this, instance, method, rank, message)
+  }
+  handleEarlyVotes(instance: Instance, votes: ReadonlyArray<BufferedMessage<PhaseMessage>>): void {
+    handleEarlyVotes(this, instance, votes)
+  }
+  invoke(invocation: Invocation, context: object, then: ResultHandler<this>): void {
+    invoke(this, invocation, context, then)
+  }
+  executeStep(invocation: Invocation, result: unknown): void {
+    executeStep(this, invocation, result)
+  }
+  handleThrow(invocation: Invocation, thrown: unknown): void {
+    handleThrow(this, invocation, thrown)
+  }
+  planStep(invocation: Invocation, step: Step): PlannedStep {
+    return planStep(this, invocation, step)
+  }
+
+  // ---------------------------------------------------------------- queries
+
+  /** Returns `undefined` if `node` is this node or is not a member. */
+  peer(node: NodeId): PeerProgress | undefined {
+    const rank = this.system.rank(node)
+    return rank < 0 || rank === this.rank
+      ? undefined
+      : this.peers[rank < this.rank ? rank : rank - 1]
+  }
+
+  lane(key: LaneKey): Lane | undefined {
+    // The keys cannot collide, because a protocol lane's name is shorter than a session key.
+    return this.sessions.table.get(key) ?? this.lanes.get(key)
+  }
+
+  /** All lanes in which members vote. */
+  votedLanes(): ReadonlyArray<Lane> {
+    return [...this.lanes.values(), ...this.sessions.table.values()]
+  }
+
+  /** Returns true if the instance has finished or its session has expired. */
+  isFinished(key: LaneKey, index: number): boolean {
+    const lane = this.lane(key)
+    return lane === undefined ? this.sessions.isExpired(key) : lane.isFinished(index)
+  }
+
+  /** Returns the size of each table. */
+  size(): { readonly [table: string]: number } {
+    const sum = (counts: ReadonlyArray<number>): number => counts.reduce((a, b) => a + b, 0)
+    const sessions = this.sessions.all()
+    const applications = [...this.machines.values()]
+    return {
+      sessions: sessions.length,
+      replies: sum(sessions.map((s) => s.replies.size)),
+      instances: sum([...sessions, ...this.lanes.values()].map((lane) => lane.open.size)),
+      running: sum(sessions.map((s) => s.running.size)),
+      waits: sum([...this.handlers.protocols.values()].map(({ waits }) => waits.count)),
+      orphans: this.orphans.count,
+      sent: this.sent.count,
+      sentBytes: this.sent.bytes,
+      clientBytes: this.sessions.bytes,
+      earlyVotes: this.earlyVotes.count,
+      missingVotes: this.missingVotes.count,
+      deferred: this.deferred.size,
+      effects: this.effects.size,
+      decided: sum(applications.map((a) => a.backlog)),
+      reads: sum(applications.map((a) => a.reads.size))
+    }
+  }
+}
+
+/**
+ * Creates the handlers' `random` function, which hashes the node's secret, the running instance and
+ * a label. Until the node restarts, a label always yields the same number within an instance, so
+ * handlers stay deterministic. All hooks and timers share one scope.
+ */
+const makeRandom = (
+  state: { readonly running: Instance | undefined },
+  secret = (): Uint8Array => NO_BYTES
+): ((label: number) => number) => {
+  let seed: Uint8Array | undefined
+  return (label) => {
+    seed ??= secret()
+    const { lane, index } = state.running ?? {}
+    const laneBytes = lane === undefined ? NO_BYTES : encodeLane(lane.key)
+    const name = concatBytes(laneBytes, toBigEndian(index ?? 0, 8), toBigEndian(label, 8))
+    return readBigEndian(sha256(concatBytes(seed, name)).subarray(0, 6)) / 2 ** 48
+  }
+}
+
+const readBigEndian = (bytes: Uint8Array): number =>
+  bytes.reduce((sum, byte) => sum * 256 + byte, 0)

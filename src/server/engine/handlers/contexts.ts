@@ -1,0 +1,372 @@
+/**
+ * Builds contexts, the single argument that handlers receive. src/runtime/protocol/context.ts
+ * declares their public types.
+ *
+ * A context is a plain object with own properties, so that a handler can destructure it with a rest
+ * pattern. Every context literal starts by spreading the method's shared fields, because V8 copies
+ * a leading spread in one operation.
+ */
+
+import { NO_BYTES } from "../../../base/bytes.ts"
+import { readMetadata } from "../../../base/metadata.ts"
+import type { NodeId } from "../../../base/NodeId.ts"
+import { RankSet } from "../../../base/rankSet.ts"
+import { sha256 } from "../../../base/sha256.ts"
+import type { Quorum } from "../../../quorum/quorumPredicate.ts"
+import {
+  type RankedVote,
+  type Tally,
+  type TallyGroup,
+  type VoteValue,
+  valuesEqual
+} from "../../../quorum/tally.ts"
+import type { Vote } from "../../../quorum/Vote.ts"
+import { decodeLane, encodeLane, isSession, type LaneKey } from "../../../wire/messages/laneKey.ts"
+import type { OneWay, PhaseMessage, RelayedIdentity } from "../../../wire/messages/message.ts"
+import {
+  type Certificate,
+  makeCertificate,
+  makeThresholdCertificate,
+  type SignedMessage,
+  toSignedMessage
+} from "../../../wire/messages/signedMessage.ts"
+import { ResponseBuilder } from "../../../wire/status.ts"
+import type { PendingCalls } from "../calls/pendingCalls.ts"
+import { getClientIdentity } from "../calls/sessions.ts"
+import { CallView, getCalledMethod } from "../types/batch.ts"
+import type { CallId } from "../types/directive.ts"
+import type { StoredVote } from "../voting/lanes.ts"
+import type { WaitingRules } from "../voting/waits.ts"
+import { InvalidStepError } from "./directives.ts"
+import type { CallState, Method, ReceivedVote } from "./method.ts"
+import type { Rule } from "./rules.ts"
+
+/**
+ * Returns placeholders for the fields that differ between a handler's runs. Each context is a copy
+ * of `Method.shared`, and V8 would reallocate the copy for every three fields that it lacks.
+ */
+export const reserveContextFields = (call: Method["call"]): object => {
+  const own =
+    call === "phase" ? ["index", "round", "author", "votes", "seen"] : ["metadata", "response"]
+  const names = call === "hook" ? ["state"] : ["state", "message", "call", ...own]
+  return Object.fromEntries(names.map((name) => [name, undefined]))
+}
+
+/**
+ * Creates the context for a request handler. A multiparty call's result must be the same on every
+ * node, so its handler receives neither the local deadline nor a `response`.
+ */
+export const makeCallContext = (call: CallState, atMs: number): object =>
+  call.method.call === "multiparty"
+    ? makeRequestContext(call, undefined)
+    : makeUnaryContext(call, atMs)
+
+const makeUnaryContext = (call: CallState, atMs: number): object => {
+  call.response = new ResponseBuilder()
+  return makeRequestContext(call, call.dueMs === 0 ? undefined : Math.max(0, call.dueMs - atMs))
+}
+
+const makeRequestContext = (call: CallState, timeoutMs: number | undefined): object => ({
+  ...call.method.shared,
+  state: call.method.protocol.state,
+  message: call.message,
+  metadata: readMetadata(call.metadata),
+  call: new ClientCallView(call, timeoutMs),
+  response: call.response,
+  proof: getSignedRequest(call)
+})
+
+/** The client's signed request. Without a signature, reading any of its fields throws. */
+const getSignedRequest = ({ session, index, method, body, proof }: CallState): unknown =>
+  proof === undefined
+    ? method.shared.proof
+    : { session: encodeLane(session.key), index, method: method.id, body, ...proof }
+
+/** A protocol's pending calls. Implements `Service.PendingCalls`. */
+export class PendingCallsView {
+  private readonly open: PendingCalls<CallState>
+  private readonly trackRead: () => void
+  readonly hasSeen: (call: Pick<CallId, "session" | "index">) => boolean
+
+  constructor(
+    open: PendingCalls<CallState>,
+    hasSeenCall: (session: LaneKey, index: number) => boolean,
+    trackRead: () => void
+  ) {
+    this.open = open
+    this.trackRead = trackRead
+    this.hasSeen = ({ session, index }) => {
+      trackRead()
+      return hasSeenCall(decodeLane(session), index)
+    }
+  }
+  private get calls(): PendingCalls<CallState> {
+    this.trackRead()
+    return this.open
+  }
+  get count(): number {
+    return this.calls.count
+  }
+  get endedCount(): number {
+    return this.calls.endedCount
+  }
+  get oldest(): object | undefined {
+    const { oldest } = this.calls
+    return oldest && toPendingCall(oldest)
+  }
+  *after(number: number): Generator<object> {
+    for (const call of this.calls.after(number)) yield toPendingCall(call)
+  }
+}
+
+const toPendingCall = (call: CallState): object => ({
+  number: call.number,
+  call: new ClientCallView(call),
+  message: call.message,
+  proof: getSignedRequest(call)
+})
+
+/** Creates the context for a one-way message's handler. */
+export const makeOneWayContext = (
+  { shared, protocol }: Method,
+  message: object,
+  { metadata, identity }: OneWay,
+  client: string
+): object => ({
+  ...shared,
+  state: protocol.state,
+  message,
+  metadata: readMetadata(metadata),
+  call: { client: getClientIdentity(client), identity: readIdentity(identity) }
+})
+
+/** Decodes an identity. Implements `CallerIdentity`. */
+const readIdentity = (identity: RelayedIdentity | undefined): object | undefined =>
+  identity && { by: identity.by, values: readMetadata(identity.values) }
+
+/** Creates the context for a hook or a timer. */
+export const makeHookContext = ({ shared, protocol }: Method, event: object): object => ({
+  ...shared,
+  state: protocol.state,
+  ...event
+})
+
+/** Creates the context for a phase handler. Only `each` handlers get `message` and `author`. */
+export const makeRuleContext = (
+  received: ReceivedVote,
+  group: TallyGroup<StoredVote>,
+  trigger: Rule["trigger"]
+): object => {
+  const { method, instance, round, rank, message, envelope } = received
+  const { shared, protocol, spec } = method
+  const isEach = trigger === "each" || trigger === "fetched"
+  const author = isEach ? shared.system.member(rank) : undefined
+  const context = {
+    ...shared,
+    state: protocol.waits.view,
+    index: instance.index,
+    round,
+    message: isEach ? message : undefined,
+    author,
+    votes: new VotesView(received, group, protocol.waits),
+    seen: makeSeen(received),
+    call: getCallView(received)
+  }
+  if (author !== undefined && spec.signed === true)
+    context.proof = makeProof(method, author, envelope)
+  return context
+}
+
+/** Creates the context's `seen` function, which reads any phase's votes in the same instance. */
+const makeSeen =
+  ({ method, instance, round: currentRound }: ReceivedVote) =>
+  (name: string, round = currentRound): object => {
+    const { protocol, phaseSpec } = method
+    const phase = protocol.methods.get(name)
+    if (phase?.call !== "phase" || phase.phaseSpec.lane !== phaseSpec.lane)
+      throw new InvalidStepError(`read the votes of ${name}, which is not a phase in the same lane`)
+    if (phase.isThreshold) {
+      throw new InvalidStepError(
+        `read the votes of ${name}, which is threshold-signed; use its "agreed" handler`
+      )
+    }
+    protocol.waits.trackVotesRead()
+    const tally = instance.getTally(phase.number, round)
+    const all = toVotes(phase, tally?.all())
+    return {
+      all,
+      message: all[0]?.message,
+      heard: (quorum: Quorum) => tally !== undefined && quorum.has(tally.voters),
+      for: (value: unknown) => getVotesFor(phase, tally, value)
+    }
+  }
+
+/** Summarizes the votes for `value`, which is a result of `agreeOn` or else a whole message. */
+const getVotesFor = (
+  method: Method,
+  tally: Tally<StoredVote> | undefined,
+  value: unknown
+): object => {
+  const isWhole = method.phaseSpec.agreeOn === undefined
+  const wanted = isWhole ? method.spec.input.encode(value as object) : (value as VoteValue)
+  const group = tally?.groups.find((one) => valuesEqual(one.value, wanted))
+  return {
+    count: group?.count ?? 0,
+    agreed: (quorum: Quorum) => group !== undefined && quorum.has(group.voters),
+    canAgree: (quorum: Quorum) => {
+      const heard = tally?.voters ?? new RankSet(method.shared.system.size)
+      const undecided = heard.complement()
+      return quorum.has(group === undefined ? undecided : undecided.unionWith(group.voters))
+    },
+    get matching() {
+      return toVotes(method, group?.votes())
+    },
+    get certificate() {
+      return group && getCertificate(method, group)
+    }
+  }
+}
+
+const toVotes = (
+  { shared }: Method,
+  votes: ReadonlyArray<RankedVote<StoredVote>> = []
+): ReadonlyArray<Vote<object>> =>
+  votes.map(({ rank, vote }) => ({ from: shared.system.member(rank), message: vote.message }))
+
+const getCertificate = (
+  { spec, shared, sign }: Method,
+  group: TallyGroup<StoredVote>
+): Certificate | undefined => {
+  if (spec.signed !== true) return throwUnsigned(spec.fullName)
+  if (spec.isThreshold === true) {
+    const { thresholdSignature } = group
+    if (!(thresholdSignature instanceof Uint8Array)) return undefined
+    return makeThresholdCertificate(group.votes()[0]!.vote.envelope!, thresholdSignature)
+  }
+  const messages = group.votes().map(({ rank, vote }) => {
+    const message = vote.envelope!
+    const signature = message.signature ?? sign(message)
+    return { ...message, author: shared.system.member(rank), signature }
+  })
+  return makeCertificate(messages)
+}
+
+/** A call whose request has reached this node, so that details about its client are known. */
+class ClientCallView extends CallView {
+  readonly acknowledgedBelow: number
+  readonly client: string
+  readonly clientKey: Uint8Array
+  readonly isOperator: boolean | undefined
+  readonly identity: object | undefined
+  readonly timeoutMs: number | undefined
+  /** The name under which the call counts against the quota of streams. It is not public API. */
+  readonly quotaName: string
+
+  constructor({ session, index, method, identity, client }: CallState, timeoutMs?: number) {
+    super(session.key, index, method.spec.name)
+    this.timeoutMs = timeoutMs
+    const { name, caller } = session.client
+    this.acknowledgedBelow = session.ackedBelow
+    this.client = getClientIdentity(name)
+    this.clientKey = caller.key
+    this.isOperator = caller.isOperator
+    this.identity = readIdentity(identity)
+    this.quotaName = client
+  }
+}
+
+/** Returns the instance's call, or `undefined` in a protocol lane, whose messages carry calls. */
+const getCallView = ({ instance, method }: ReceivedVote): CallView | undefined => {
+  const { lane, index, callView } = instance
+  if (!isSession(lane.key)) return undefined
+  const called = getCalledMethod(instance, method.spec.replies)
+  if (callView?.method === called) return callView
+  return (instance.callView = new CallView(lane.key, index, called))
+}
+
+const makeProof = (method: Method, author: NodeId, message: PhaseMessage): SignedMessage => {
+  let { signature } = message
+  if (signature !== undefined) return toSignedMessage({ ...message, author, signature })
+  // Signing costs more than a typical handler, so sign this node's own message only on demand.
+  const get = (): Uint8Array => (signature ??= method.sign(message))
+  const proof = toSignedMessage({ ...message, author, signature: NO_BYTES })
+  return Object.defineProperty(proof, "signature", { enumerable: true, get })
+}
+
+/** The `proof` of a method that is not signed. Reading any of its fields throws. */
+export const makeMissingProof = (fullName: string): unknown =>
+  new Proxy({}, { get: () => throwUnsigned(fullName) })
+
+const throwUnsigned = (fullName: string): never => {
+  throw new InvalidStepError(
+    `accessed a proof, but ${fullName} is not signed; set the signed option on that method`
+  )
+}
+
+/** The context's `votes`: a live view of the tally, relative to the triggering vote. */
+class VotesView {
+  private readonly received: ReceivedVote
+  private readonly group: TallyGroup<StoredVote>
+  private readonly waits: WaitingRules
+  // The view exposes functions instead of methods, so that a handler can destructure them.
+  readonly agreed = (quorum: Quorum): boolean => quorum.has(this.votes.voters)
+
+  constructor(received: ReceivedVote, group: TallyGroup<StoredVote>, waits: WaitingRules) {
+    this.received = received
+    this.group = group
+    this.waits = waits
+  }
+  /** The matching votes. More may arrive, so accessing them adds votes to the read set. */
+  private get votes(): TallyGroup<StoredVote> {
+    this.waits.trackVotesRead()
+    return this.group
+  }
+  private get tally(): Tally<StoredVote> {
+    this.waits.trackVotesRead()
+    return this.received.voteSet.tally
+  }
+  get highestRound(): (quorum: Quorum) => number {
+    this.waits.trackVotesRead()
+    const { instance, method } = this.received
+    return (quorum) => instance.highestRound(method.number, quorum, method.shared.system.size)
+  }
+  get for(): (value: unknown) => unknown {
+    const { tally, received } = this
+    return (value) => getVotesFor(received.method, tally, value)
+  }
+  get value(): unknown {
+    const { method, message } = this.received
+    return method.phaseSpec.agreeOn === undefined ? message : this.group.value
+  }
+  get message(): object {
+    return this.received.message
+  }
+  get author(): NodeId {
+    return this.received.method.shared.system.member(this.received.rank)
+  }
+  get count(): number {
+    return this.votes.count
+  }
+  get includesSelf(): boolean {
+    const { system, self } = this.received.method.shared
+    return this.votes.voters.has(system.rank(self))
+  }
+  get matching(): ReadonlyArray<Vote<object>> {
+    return toVotes(this.received.method, this.votes.votes())
+  }
+  /** Does not add votes to the read set, because further votes would not improve a certificate. */
+  get certificate(): Certificate {
+    return getCertificate(this.received.method, this.group)!
+  }
+  get coin(): Uint8Array {
+    const { thresholdSignature } = this.group
+    if (thresholdSignature instanceof Uint8Array) return sha256(thresholdSignature)
+    throw new InvalidStepError(
+      `accessed votes.coin, but ${this.received.method.spec.fullName} is not threshold-signed; ` +
+        "set scheme = THRESHOLD on that method"
+    )
+  }
+  get all(): ReadonlyArray<Vote<object>> {
+    return toVotes(this.received.method, this.tally.all())
+  }
+}

@@ -1,0 +1,274 @@
+/** The functions with which handlers create directives, and the errors for invalid directives. */
+import { NO_BYTES } from "../../../base/bytes.ts"
+import { CODES, type Code } from "../../../base/errorCode.ts"
+import { LIMITS, type Limits } from "../../../base/limits.ts"
+import type { NodeId } from "../../../base/NodeId.ts"
+import { truncateUtf8 } from "../../../base/utf8.ts"
+import { DETAIL_BYTES_MAX } from "../../../wire/envelope.ts"
+import type {
+  Certificate,
+  SignedMessage,
+  SignedRequest
+} from "../../../wire/messages/signedMessage.ts"
+import { type ErrorDetailInit, encodeDetail, encodeStatus } from "../../../wire/status.ts"
+import type {
+  ApplyOptions,
+  BatchItem,
+  CallId,
+  Directive,
+  FetchOptions,
+  ReadOptions,
+  Target
+} from "../types/directive.ts"
+import type { RecordCases } from "../types/protocol.ts"
+import type { FinalReply } from "../types/reply.ts"
+import type { Snapshot } from "../types/snapshot.ts"
+
+/** The directive constructors that are the same for every method. */
+export const DIRECTIVES = {
+  /**
+   * Takes no action yet. A client's call stays pending, and a phase handler runs again when
+   * something that it read has changed. `wait` has no effect inside an array.
+   */
+  wait: Object.freeze({ kind: "wait" }) as Directive,
+  /**
+   * Takes no action, and counts the message in the metric `quorate_node_dropped_total` as
+   * `ignored: REASON`. Unlike `wait`, it does not run the handler again.
+   *
+   * @param reason a fixed phrase. A node tracks 64 distinct reasons of up to 100 characters, and
+   * counts the rest as `ignored`.
+   */
+  ignore: (reason: string): Directive => ({ kind: "ignore", reason }),
+  /**
+   * Logs the warning `EVENT: DETAIL`, at most once a minute for each event and peer, and counts it
+   * in `quorate_node_events_total`. It does not change the state of the node.
+   *
+   * @param event A fixed phrase that operators can search for, such as "view change". A node counts
+   * 64 distinct events, and the rest as `other`.
+   * @param options.peer The member that the event concerns.
+   */
+  report: (event: string, detail: string, options?: { readonly peer?: NodeId }): Directive => ({
+    kind: "report",
+    event,
+    detail,
+    ...options
+  }),
+  /**
+   * Fails the call on this node. The failure is final, so the client does not retry it, whatever
+   * the code. To request a retry, use `refuse`.
+   *
+   * @param code any of Connect's error codes
+   * @param detail a human-readable explanation. Beyond 512 bytes, it is truncated and ends in "…".
+   * @param details up to 4 KiB of Protobuf messages that describe the error to programs, each in
+   * the form `{ desc, value }`. The client reads them with `findDetails`.
+   */
+  fail: (code: Code, detail: string, details?: ReadonlyArray<ErrorDetailInit>): Directive => ({
+    kind: "fail",
+    code,
+    detail,
+    ...(details !== undefined && details.length > 0 && { details: details.map(encodeDetail) })
+  }),
+  /**
+   * Fails a pending call on this node with the code `invalid_argument`, without deciding it. Use it
+   * in a lane, where a handler has no call of its own.
+   *
+   * @param detail a human-readable explanation
+   */
+  reject: (call: CallId, detail: string): Directive => ({
+    kind: "fail",
+    code: "invalid_argument",
+    detail,
+    call
+  }),
+  /**
+   * Rejects this attempt but not the call. The client retries with backoff until its deadline, and
+   * the handler then runs again. Clients assume that a refused attempt had no effect, so `refuse`
+   * cannot be combined with other directives.
+   */
+  refuse: Object.freeze({
+    /** Directs the client to another member, typically the leader. */
+    redirect: (node: NodeId): Directive => ({ kind: "refuse", code: "redirect", node }),
+    /** Applies backpressure: the client receives `resource_exhausted` and retries later. */
+    overloaded: (): Directive => ({ kind: "refuse", code: "resource_exhausted" })
+  }),
+  persist: (record: object): Directive => ({ kind: "persist", record }),
+  apply: (command: object | ReadonlyArray<BatchItem>, options?: ApplyOptions): Directive => ({
+    kind: "apply",
+    items: Array.isArray(command) ? command : [{ command, call: options?.call }],
+    ...(options?.tentative && { tentative: true }),
+    ...(options?.snapshot && { snapshot: true }),
+    ...(options?.index !== undefined && { index: options.index })
+  }),
+  read: (query: unknown, options?: ReadOptions): Directive => ({
+    kind: "read",
+    query,
+    ...options
+  }),
+  /**
+   * Replaces the state machine's state with a snapshot that arrived in a message, then runs the
+   * `onSnapshotInstalled` hook. A snapshot that is older than the current state is ignored. For a
+   * snapshot that does not fit in one message, use `offer` and `fetch`.
+   */
+  install: ({ index, bytes }: Pick<Snapshot, "index" | "bytes">): Directive => ({
+    kind: "install",
+    index,
+    bytes
+  }),
+  /**
+   * Makes a snapshot available for state transfer. Send its `index`, `digest` and `length` to the
+   * members that should `fetch` it. The newest offer stays available, and an older offer expires
+   * after a minute without requests.
+   */
+  offer: (snapshot: Snapshot): Directive => ({ kind: "offer", snapshot }),
+  /**
+   * Starts a state transfer: downloads a snapshot from the members in `from`, verifies it against
+   * `digest` and installs it. The `onSnapshotInstalled` hook runs on success, and `onLagging` runs
+   * if no member supplies the snapshot. In a Byzantine group, trust a digest only if it comes with
+   * a certificate or from a `oneCorrect` quorum.
+   *
+   * While a transfer is running, another `fetch` with the same digest adds sources, and a `fetch`
+   * with a different digest is ignored. A transfer does not survive a restart.
+   */
+  fetch: ({ index, digest, length, from }: FetchOptions): Directive => ({
+    kind: "fetch",
+    index,
+    digest,
+    length,
+    from
+  }),
+  /**
+   * Shuts the node down with an error. Return it only if continuing would be unsafe, and never on
+   * evidence that faulty nodes could forge.
+   */
+  halt: (reason: string): Directive => ({ kind: "halt", reason }),
+  deliver: (message: object): Directive => ({ kind: "deliver", message }),
+  setLowWatermark: (lane: string, index: number): Directive => ({
+    kind: "setLowWatermark",
+    lane,
+    index
+  }),
+  setTimer: (timer: string, ms: number, argument?: unknown): Directive => ({
+    kind: "setTimer",
+    timer,
+    ms,
+    ...(argument !== undefined && { argument })
+  }),
+  /**
+   * Counts the signed messages in a `SignedMessage` or `Certificate` as votes, as if their authors
+   * had sent them directly. Votes for an instance that is not currently accepting votes are
+   * dropped.
+   */
+  countVotes: (proof: SignedMessage | Certificate): Directive => ({ kind: "countVotes", proof }),
+  /**
+   * Starts a client's call from a request that another member relayed, as if the client had sent it
+   * to this node. The method's handler runs unless this node already knows the call or has evicted
+   * its session. In a Byzantine group, the method must be signed.
+   */
+  admit: (request: SignedRequest): Directive => ({ kind: "admit", request })
+} as const
+export type Directives = typeof DIRECTIVES
+
+/** Returns the functions of `persist`, such as `persist.promised(...)`: one per record case. */
+export const makePersistCases = ({ oneof, names }: RecordCases): object =>
+  Object.fromEntries(
+    names.map((name) => [
+      name,
+      (value: unknown): Directive => ({
+        kind: "persist",
+        record: { [oneof]: { case: name, value } }
+      })
+    ])
+  )
+
+/** Returns the functions of `update`, such as `update.role(...)`: one for each volatile field. */
+export const makeUpdateFields = (fields: ReadonlyArray<string>): object =>
+  Object.fromEntries(
+    fields.map((field) => [
+      field,
+      (value: unknown): Directive => ({ kind: "update", field, value })
+    ])
+  )
+
+/** Returns the functions of `forward`, such as `forward.echo(...)`: one per permitted phase. */
+export const makeForward = (names: ReadonlyArray<string>): object =>
+  Object.fromEntries(
+    names.map((method) => [
+      method,
+      (message: object, options?: { readonly to?: Target }): Directive => ({
+        kind: "forward",
+        method,
+        message,
+        to: options?.to ?? "all"
+      })
+    ])
+  )
+
+const makeMethodReply = (method: string): object => {
+  const reply =
+    (flags: { readonly tentative?: true }) =>
+    (message: object, options?: { readonly call?: CallId }): Directive => ({
+      kind: "reply",
+      method,
+      message,
+      ...options,
+      ...flags
+    })
+  return Object.assign(reply({}), { tentative: reply({ tentative: true }) })
+}
+
+/** Returns `reply(...)` for a single method, or an object such as `reply.put(...)` for several. */
+export const makeReply = (names: ReadonlyArray<string>): unknown => {
+  const [only] = names
+  return names.length === 1 && only !== undefined
+    ? makeMethodReply(only)
+    : Object.fromEntries(names.map((name) => [name, makeMethodReply(name)]))
+}
+
+/** Thrown for a step that cannot be executed. It is treated as if the handler had thrown. */
+export class InvalidStepError extends Error {
+  override readonly name = "InvalidStepError"
+}
+
+/** Thrown for a message beyond a lane's window. If a request caused it, the client retries. */
+export class LaneFullError extends InvalidStepError {}
+
+/** @throws InvalidStepError if the body exceeds `bodyBytesMax` */
+export const checkBodySize = (
+  { limits }: { readonly limits: Limits },
+  body: Uint8Array
+): Uint8Array => {
+  if (body.length <= limits.bodyBytesMax) return body
+  throw makeTooLargeError(limits, body.length)
+}
+export const makeTooLargeError = ({ bodyBytesMax }: Limits, bytes: number): InvalidStepError =>
+  new InvalidStepError(`sent a message that is too large: ${bytes} bytes (limit: ${bodyBytesMax})`)
+
+/** How a handler or a state machine fails a call. */
+export interface Failure {
+  readonly code: Code
+  readonly detail: string
+  readonly details?: ReadonlyArray<ErrorDetailInit> | undefined
+}
+
+/** @throws InvalidStepError if the failure is invalid or too large */
+export const toFailureReply = ({ code, detail, details = [] }: Failure): FinalReply => {
+  if (!CODES.includes(code))
+    throw new InvalidStepError(`failed the call with invalid error code "${code}"`)
+  if (typeof detail !== "string")
+    throw new InvalidStepError("failed the call with a detail that is not a string")
+  const status = encodeStatus({ code, details: details.map(encodeDetail) })
+  if (status.length > LIMITS.metadataBytesMax) {
+    throw new InvalidStepError(
+      `failed the call with error details that are too large: ${status.length} bytes ` +
+        `(limit: ${LIMITS.metadataBytesMax})`
+    )
+  }
+  const text = truncateUtf8(detail, DETAIL_BYTES_MAX)
+  return { code: "handler_failed", detail: text, status, body: NO_BYTES }
+}
+
+/** Returns an error that describes why an Effect failed, or `undefined` if it succeeded. */
+export const getFailure = (result: unknown): Error | undefined =>
+  typeof result === "object" && result !== null && "failure" in result
+    ? new Error(String(result.failure), "cause" in result ? { cause: result.cause } : {})
+    : undefined

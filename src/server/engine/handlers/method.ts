@@ -1,0 +1,151 @@
+/**
+ * Compiled protocols and methods, and the calls and votes for which their handlers run.
+ *
+ * These types refer to each other: a call has a method, a method has a protocol, and a protocol has
+ * pending calls. They are therefore declared together, and registry.ts builds their values. Lanes,
+ * sessions and waiting rules are generic in the calls and votes that they store, so those modules
+ * do not depend on this file.
+ */
+
+import type { NodeId } from "../../../base/NodeId.ts"
+import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
+import type { Quorum } from "../../../quorum/quorumPredicate.ts"
+import type { LaneKey } from "../../../wire/messages/laneKey.ts"
+import type {
+  CallKind,
+  MethodId,
+  PhaseMessage,
+  RelayedIdentity,
+  RequestProof
+} from "../../../wire/messages/message.ts"
+import type { ResponseBuilder } from "../../../wire/status.ts"
+import type { PendingCalls } from "../calls/pendingCalls.ts"
+import type { Session, SessionCall } from "../calls/sessions.ts"
+import type { ProtocolState } from "../protocolState.ts"
+import type {
+  HandlerFunction,
+  HookName,
+  MethodSpec,
+  PhaseSpec,
+  ProtocolSpec
+} from "../types/protocol.ts"
+import type { ReplyDurability } from "../types/reply.ts"
+import type { Instance, LaneView } from "../voting/lanes.ts"
+import type { CountedVote, RuleRun, WaitingRules } from "../voting/waits.ts"
+import type { Rule } from "./rules.ts"
+
+/** A compiled method. Hooks and timers are represented as methods too. */
+export interface Method {
+  readonly id: MethodId
+  readonly spec: MethodSpec
+  readonly call: CallKind
+  readonly protocol: Protocol
+  /** The phase's zero-based number on this node, or -1 if the method is not a phase. */
+  readonly number: number
+  /** The handler. Phases use `rules` instead. */
+  readonly run: HandlerFunction
+  readonly rules: ReadonlyArray<PhaseRule>
+  /** Whether the method is a phase that has only quorum functions, and no `each` handler. */
+  readonly isTallyOnly: boolean
+  /** Whether the method is a phase whose signatures are shares of a threshold signature. */
+  readonly isThreshold: boolean
+  readonly phaseSpec: PhaseSpec
+  /** Whether other messages may reference this phase's messages as parents. */
+  readonly isReferable: boolean
+  /** The exclusive upper bound on round numbers. */
+  readonly rounds: number
+  /** Whether the phase belongs to a lane whose instances never finish. */
+  readonly isStanding: boolean
+  readonly shared: SharedContext
+  readonly sign: Sign
+}
+
+/** A rule whose quorum has been resolved for this node's group. */
+export interface PhaseRule extends Omit<Rule, "quorum"> {
+  /** The rule's zero-based number among all rules on this node. */
+  readonly number: number
+  /** The rule's bit in `firedRules` masks, which is unique within its phase. */
+  readonly bit: number
+  readonly quorum: Quorum
+}
+
+/** Returns the Ed25519 signature (64 bytes) of this node's own message, for use in a proof. */
+export type Sign = (message: PhaseMessage) => Uint8Array
+
+export interface Protocol extends ProtocolState {
+  readonly id: MethodId
+  readonly spec: ProtocolSpec
+  readonly methods: ReadonlyMap<string, Method>
+  readonly lanes: { readonly [name: string]: LaneView }
+  readonly hooks: ReadonlyMap<HookName, Method>
+  readonly timers: ReadonlyMap<string, Method>
+  readonly calls: PendingCalls<CallState>
+  readonly waits: WaitingRules<PhaseRule, ReceivedVote>
+  /** The parts of a context that are the same for all methods. */
+  readonly shared: Omit<SharedContext, "proof">
+  /** The name of the state machine's lane, if the protocol has a state machine. */
+  readonly lane: string | undefined
+}
+
+/** The parts of a context that are the same for every message of a method. */
+export interface SharedContext {
+  readonly self: NodeId
+  readonly system: QuorumSystem
+  proof: unknown
+}
+
+/** A decoded phase message, together with the position at which it counts as a vote. */
+export interface ReceivedVote extends CountedVote {
+  readonly method: Method
+  readonly message: object
+  readonly envelope: PhaseMessage
+  /** Whether the message is a parent whose vote set is not its instance's. See dependencies.ts. */
+  readonly isDetached?: boolean
+}
+
+export type PhaseRuleRun = RuleRun<PhaseRule, ReceivedVote>
+
+/** An open call: its request has arrived, and this node has not sent the final reply. */
+export interface CallState extends SessionCall {
+  readonly session: Session<CallState>
+  /** The client's name for quota purposes. */
+  readonly client: string
+  readonly method: Method
+  readonly message: object
+  /** The identity from the first attempt. A later attempt cannot change it. */
+  readonly identity: RelayedIdentity | undefined
+  /** The client's signature, if the method is signed. */
+  readonly proof: RequestProof | undefined
+  /** See {@link Request.designated}. */
+  designated: NodeId | undefined
+  /** The local time at which the client stops waiting, or 0 if there is no known deadline. */
+  dueMs: number
+  /** The headers and trailers of an `RPC` or `QUORUM` call whose handler has started. */
+  response: ResponseBuilder | undefined
+}
+
+/** One execution of a handler, with the instance and the call, if any, for which it runs. */
+export interface Invocation {
+  readonly method: Method
+  readonly instance: Instance | undefined
+  readonly call: CallState | undefined
+  /** The vote that triggered a phase handler. */
+  readonly received?: ReceivedVote
+  /** The rule that is running, with everything that is needed to rerun it if it returns `wait`. */
+  readonly waiting?: PhaseRuleRun
+  /** The name of the client that sent a one-way message, or an empty string if it is unknown. */
+  readonly client?: string
+}
+
+/** Receives the result of a handler. `state` is a parameter so that callers need no closure. */
+export type ResultHandler<State> = (state: State, invocation: Invocation, result: unknown) => void
+
+export type LaneHookName = "onLagging" | "onSnapshotInstalled"
+
+export interface LaneHookRunner {
+  /** Runs a hook of the protocol that declares the lane. */
+  runLaneHook(name: LaneHookName, lane: LaneKey, event: object): void
+}
+
+export const getDurability = (called: Method | undefined): ReplyDurability =>
+  called?.call === "rpc" || called?.call === "quorum" ? "volatile" : "logged"

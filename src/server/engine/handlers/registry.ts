@@ -1,0 +1,412 @@
+/**
+ * Validates a node's protocol definitions at startup and compiles them into the form that the
+ * engine dispatches on. Phases and rules are numbered, quorum names are resolved, and the constant
+ * part of each handler context is built once.
+ */
+
+import type { Limits } from "../../../base/limits.ts"
+import type { NodeId } from "../../../base/NodeId.ts"
+import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
+import type { Quorum } from "../../../quorum/quorumPredicate.ts"
+import { encodeState } from "../../../state/stateCodec.ts"
+import { COUNT_MAX, LANE_NAME, type LaneKey } from "../../../wire/messages/laneKey.ts"
+import { getMethodId, type MethodId } from "../../../wire/messages/message.ts"
+import { PendingCalls } from "../calls/pendingCalls.ts"
+import { findStateConflict, makeProtocolState } from "../protocolState.ts"
+import {
+  type Codec,
+  type HandlerFunction,
+  HOOKS,
+  type HookName,
+  isReferable,
+  type LaneSpec,
+  type MethodSpec,
+  type PhaseSpec,
+  type ProtocolSpec
+} from "../types/protocol.ts"
+import type { Snapshot } from "../types/snapshot.ts"
+import {
+  isStanding,
+  type LaneView,
+  makeLaneView,
+  PHASES_MAX,
+  ProtocolLane
+} from "../voting/lanes.ts"
+import { CALLS, LANES, type ReadSet, WaitingRules } from "../voting/waits.ts"
+import { makeMissingProof, PendingCallsView, reserveContextFields } from "./contexts.ts"
+import {
+  DIRECTIVES,
+  makeForward,
+  makePersistCases,
+  makeReply,
+  makeUpdateFields
+} from "./directives.ts"
+import type { CallState, Method, PhaseRule, Protocol, ReceivedVote, Sign } from "./method.ts"
+import { getRules, type Rule } from "./rules.ts"
+
+/**
+ * Thrown when a protocol definition is invalid in a way that types cannot detect, such as a lane
+ * whose window is out of range. A node checks its protocols at startup, and `Replica.layer` reports
+ * the problem as a `ReplicaError`.
+ */
+export class ProtocolDefinitionError extends Error {
+  /** The name of the error class. */
+  override readonly name = "ProtocolDefinitionError"
+}
+
+const RULES_MAX = 30
+
+const signWithoutKey: Sign = () => {
+  throw new ProtocolDefinitionError("cannot sign: this node has no private key")
+}
+
+interface MemberInfo {
+  readonly self: NodeId
+  readonly system: QuorumSystem
+  readonly bodyBytesMax: number
+}
+
+/** The engine functions that handler contexts expose. */
+export interface EngineAccess {
+  readonly snapshot: (protocol: MethodId) => Snapshot
+  readonly recentSnapshot: (protocol: MethodId, least: number) => Snapshot | undefined
+  readonly offeredSnapshot: (protocol: MethodId) => Snapshot | undefined
+  /** Returns true if this node has accepted the call, whether it is pending or has finished. */
+  readonly hasSeen: (session: LaneKey, index: number) => boolean
+  /** Returns true for this node, and for a member to which it has a link. */
+  readonly isConnected: (node: NodeId) => boolean
+  /** The cluster time, and the time since the engine booted. */
+  readonly clock: { readonly nowMs: number; readonly uptimeMs: number }
+  /** Returns a pseudorandom number in [0, 1) that other nodes cannot predict. */
+  readonly random: (label: number) => number
+}
+
+export interface RegistryOptions {
+  readonly self: NodeId
+  readonly system: QuorumSystem
+  readonly protocols: ReadonlyArray<ProtocolSpec>
+  readonly limits: Limits
+  /** The epoch number. Defaults to 1. Later epochs start in the `announced` state. */
+  readonly epoch?: number
+  /** Signs a message of this node for a proof. Absent if no phase is signed. */
+  readonly sign?: Sign
+}
+
+/** The protocols of a node and their methods, checked when the node starts. */
+export class Registry {
+  readonly byId = new Map<MethodId, Method>()
+  readonly protocols = new Map<MethodId, Protocol>()
+  readonly lanes = new Map<LaneKey, ProtocolLane>()
+  private readonly node: MemberInfo
+  private readonly limits: Limits
+  private readonly sign: Sign
+  private readonly engine: EngineAccess
+  private phases = 0
+  private rules = 0
+  private readonly reads: ReadSet = { bits: 0 }
+
+  /** @throws ProtocolDefinitionError */
+  constructor(options: RegistryOptions, engine: EngineAccess) {
+    const { self, system, limits, epoch = 1, sign = signWithoutKey } = options
+    this.node = { self, system, bodyBytesMax: limits.bodyBytesMax }
+    this.limits = limits
+    this.sign = sign
+    this.engine = engine
+    for (const spec of options.protocols) this.add(spec, epoch)
+  }
+
+  private add(spec: ProtocolSpec, epoch: number): void {
+    const { stateful = {} } = spec
+    const methods = new Map<string, Method>()
+    const hooks = new Map<HookName, Method>()
+    const timers = new Map<string, Method>()
+    const lanes = this.addLanes(spec)
+    const durable = checkSerializable(`the state of ${spec.name}`, stateful.state?.(this.node))
+    const volatile = stateful.volatile?.({ ...this.node, epoch })
+    const conflict = findStateConflict(durable, volatile)
+    if (conflict !== undefined)
+      throw new ProtocolDefinitionError(`invalid state of ${spec.name}: ${conflict}`)
+    const unusedRecord = stateful.records?.replacing.find((name) => !hasField(durable, name))
+    if (unusedRecord !== undefined) {
+      const hint = `define evolve.${unusedRecord} or add a field "${unusedRecord}" to the state`
+      throw new ProtocolDefinitionError(
+        `record "${unusedRecord}" of ${spec.name} has no effect on the state; ${hint}`
+      )
+    }
+    const { stateMachine } = stateful
+    if (stateMachine !== undefined)
+      checkSerializable(`the state machine of ${spec.name}`, stateMachine.initial())
+    const id = getMethodId(spec.name)
+    const calls = new PendingCalls<CallState>()
+    const ownLanes = Object.keys(lanes).map((name) => this.lanes.get(name)!)
+    const waits = new WaitingRules<PhaseRule, ReceivedVote>(this.reads, ownLanes, calls)
+    const { engine, node } = this
+    const { clock, random, hasSeen, isConnected } = engine
+    const { records } = stateful
+    const shared = {
+      ...DIRECTIVES,
+      ...(records && { persist: makePersistCases(records) }),
+      update: makeUpdateFields(Object.keys(volatile ?? {})),
+      ...node,
+      clock,
+      random,
+      isConnected,
+      lanes,
+      snapshot: () => engine.snapshot(id),
+      recentSnapshot: (least: number) => engine.recentSnapshot(id, least),
+      offeredSnapshot: () => engine.offeredSnapshot(id),
+      calls: new PendingCallsView(calls, hasSeen, () => void (this.reads.bits |= CALLS))
+    }
+    const protocol: Protocol = {
+      id,
+      spec,
+      methods,
+      ...makeProtocolState(durable, volatile, waits),
+      waits,
+      lanes,
+      hooks,
+      timers,
+      calls,
+      shared,
+      lane: stateMachine && (stateMachine.lane ?? Object.keys(lanes)[0])
+    }
+    if (this.protocols.has(id))
+      throw new ProtocolDefinitionError(`duplicate protocol ${spec.name}; register it once`)
+    this.protocols.set(id, protocol)
+    for (const method of spec.methods) {
+      const added = this.makeMethod(protocol, method)
+      const other = this.byId.get(added.id)
+      if (other !== undefined) {
+        const names = `${method.fullName} and ${other.spec.fullName}`
+        throw new ProtocolDefinitionError(`method ID collision between ${names}; rename one method`)
+      }
+      this.byId.set(added.id, added)
+      methods.set(method.name, added)
+    }
+    for (const name of HOOKS) {
+      const hook = stateful[name]
+      if (hook !== undefined) hooks.set(name, this.makeHook(protocol, `hook ${name}`, hook))
+    }
+    for (const [name, timer] of Object.entries(stateful.timers ?? {}))
+      timers.set(name, this.makeHook(protocol, `timer ${name}`, timer))
+  }
+
+  private addLanes({ name: protocol, stateful }: ProtocolSpec): Protocol["lanes"] {
+    const views: { [name: string]: LaneView } = {}
+    for (const [name, spec] of Object.entries(stateful?.lanes ?? {})) {
+      const description = `lane "${name}" of ${protocol}`
+      if (!LANE_NAME.test(name))
+        throw new ProtocolDefinitionError(
+          `invalid name for ${description}: expected a match for ${LANE_NAME}`
+        )
+      if (this.lanes.has(name))
+        throw new ProtocolDefinitionError(
+          `duplicate ${description}: lane names must be unique on a node`
+        )
+      checkLane(description, spec, this.limits)
+      const lane = new ProtocolLane(name, spec)
+      this.lanes.set(name, lane)
+      views[name] = makeLaneView(lane, () => void (this.reads.bits |= LANES))
+    }
+    return views
+  }
+
+  private makeMethod(protocol: Protocol, spec: MethodSpec): Method {
+    const { handler } = spec
+    const phaseSpec: PhaseSpec = typeof handler === "function" ? {} : handler
+    const isPhase = spec.call === "phase"
+    const rules = isPhase ? getRules(handler) : []
+    if (isPhase && !isInRange(rules.length, RULES_MAX))
+      throw new ProtocolDefinitionError(
+        `invalid handler for ${spec.fullName}: expected 1 to ${RULES_MAX} ` +
+          'functions in "each", "agreed" or "heard"'
+      )
+    const lane =
+      phaseSpec.lane === undefined ? undefined : protocol.spec.stateful?.lanes?.[phaseSpec.lane]
+    if (phaseSpec.lane !== undefined && lane === undefined) {
+      throw new ProtocolDefinitionError(
+        `unknown lane "${phaseSpec.lane}" in ${spec.fullName}; declare it in "lanes"`
+      )
+    }
+    if (phaseSpec.lane !== undefined && phaseSpec.index === undefined) {
+      throw new ProtocolDefinitionError(
+        `missing "index" for ${spec.fullName}, which uses lane "${phaseSpec.lane}"`
+      )
+    }
+    if (phaseSpec.rounds !== undefined && phaseSpec.lane !== undefined) {
+      const hint = `set it on lane "${phaseSpec.lane}" instead`
+      throw new ProtocolDefinitionError(
+        `${spec.fullName} cannot set "rounds" because it uses a lane; ${hint}`
+      )
+    }
+    if (!isInRange(phaseSpec.rounds ?? 1, this.limits.roundsMax)) {
+      throw new ProtocolDefinitionError(
+        `invalid "rounds" for ${spec.fullName}: expected 1 to ` +
+          `${this.limits.roundsMax}, got ${phaseSpec.rounds}`
+      )
+    }
+    // A signature does not cover the recipient, so two parts would be evidence of equivocation.
+    if (phaseSpec.perNode === true && spec.signed === true) {
+      throw new ProtocolDefinitionError(
+        `${spec.fullName} cannot be both signed and "perNode"; sign a digest in another phase`
+      )
+    }
+    if (isPhase && this.phases >= PHASES_MAX)
+      throw new ProtocolDefinitionError(`too many phases on one node (limit: ${PHASES_MAX})`)
+    const isTallyOnly = isPhase && rules.every(({ trigger }) => trigger !== "each")
+    if (phaseSpec.parents !== undefined)
+      checkParents(spec.fullName, isTallyOnly, lane, protocol.spec)
+    const isThreshold = spec.isThreshold === true
+    if (isThreshold) checkThresholdPhase(spec.fullName, phaseSpec, rules)
+    if ((phaseSpec.digest ?? phaseSpec.fetched) !== undefined)
+      checkDigest(spec, phaseSpec, protocol.spec)
+    const shared = {
+      ...protocol.shared,
+      ...reserveContextFields(spec.call),
+      forward: makeForward(spec.forwards),
+      reply: makeReply(isPhase ? spec.replies : [spec.name]),
+      proof: makeMissingProof(spec.fullName)
+    }
+    return {
+      id: getMethodId(spec.fullName),
+      spec,
+      call: spec.call,
+      protocol,
+      number: isPhase ? this.phases++ : -1,
+      run: handler as HandlerFunction,
+      rules: rules.map(({ quorum, ...rule }, position) => ({
+        ...rule,
+        number: this.rules++,
+        bit: 1 << position,
+        quorum: resolveQuorum(this.node.system, quorum, spec.fullName, protocol.spec)
+      })),
+      isTallyOnly,
+      isThreshold,
+      phaseSpec,
+      isReferable: isReferable(spec, protocol.spec),
+      rounds: lane?.rounds === "latest" ? COUNT_MAX : (lane?.rounds ?? phaseSpec.rounds ?? 1),
+      isStanding: lane !== undefined && isStanding(lane),
+      shared,
+      sign: this.sign
+    }
+  }
+
+  /** Compiles a hook or a timer as a method that cannot be called and may forward to any phase. */
+  private makeHook(protocol: Protocol, name: string, handler: HandlerFunction): Method {
+    const phases = protocol.spec.methods.filter(({ call }) => call === "phase")
+    return this.makeMethod(protocol, {
+      name,
+      fullName: `${protocol.spec.name} ${name}`,
+      call: "hook",
+      input: NO_MESSAGE,
+      output: NO_MESSAGE,
+      forwards: phases.map((phase) => phase.name),
+      replies: [],
+      handler
+    })
+  }
+}
+
+/**
+ * Resolves the name of a built-in quorum or of a quorum from the group file. `system.named` would
+ * silently map a misspelled name to the default quorum, so the protocol must declare custom names.
+ */
+const resolveQuorum = (
+  system: QuorumSystem,
+  name: string,
+  method: string,
+  { stateful }: ProtocolSpec
+): Quorum => {
+  const { quorum, oneCorrect, blocking, all } = system
+  const builtIn: { readonly [name: string]: Quorum } = { quorum, oneCorrect, blocking, all }
+  if (Object.hasOwn(builtIn, name)) return builtIn[name]!
+  if (stateful?.intersecting?.flat().includes(name) === true) return system.named(name)
+  const known = Object.keys(builtIn).join(", ")
+  throw new ProtocolDefinitionError(
+    `unknown quorum "${name}" in ${method}; expected ${known} or a name listed in "intersecting"`
+  )
+}
+
+const throwNoMethod = (): never => {
+  throw new Error("a hook or timer must specify the method that it replies to")
+}
+const NO_MESSAGE: Codec = { decode: throwNoMethod, encode: throwNoMethod }
+
+const checkLane = (description: string, lane: LaneSpec, limits: Limits): void => {
+  if (lane.rounds !== "latest" && !isInRange(lane.rounds ?? 1, limits.roundsMax)) {
+    throw new ProtocolDefinitionError(
+      `invalid "rounds" for ${description}: expected 1 to ` +
+        `${limits.roundsMax} or "latest", got ${lane.rounds}`
+    )
+  }
+  const window = isStanding(lane) ? (lane.window ?? 1) : lane.window
+  if (!isInRange(window, limits.laneWindowMax)) {
+    throw new ProtocolDefinitionError(
+      `invalid "window" for ${description}: expected 1 to ${limits.laneWindowMax}, got ${window}`
+    )
+  }
+}
+
+const checkParents = (
+  method: string,
+  isTallyOnly: boolean,
+  lane: LaneSpec | undefined,
+  { stateful }: ProtocolSpec
+): void => {
+  const requirement =
+    lane === undefined
+      ? "a lane"
+      : isTallyOnly
+        ? 'an "each" handler'
+        : stateful?.lookup === undefined && 'a "lookup" function in the protocol'
+  if (requirement)
+    throw new ProtocolDefinitionError(`${method} sets "parents", which requires ${requirement}`)
+}
+
+const checkThresholdPhase = (
+  method: string,
+  { agreeOn, sendBeforeSync }: PhaseSpec,
+  rules: ReadonlyArray<Rule>
+): void => {
+  const problem = rules.some(({ trigger, quorum }) => trigger !== "agreed" || quorum !== "quorum")
+    ? 'can have only "agreed" handlers for the default quorum'
+    : agreeOn !== undefined
+      ? 'cannot set "agreeOn"; all nodes must sign the same message'
+      : sendBeforeSync === true && 'cannot set "sendBeforeSync"'
+  if (problem) throw new ProtocolDefinitionError(`${method} is threshold-signed, so it ${problem}`)
+}
+
+const hasField = (state: unknown, name: string): boolean =>
+  typeof state === "object" && state !== null && name in state
+
+const isInRange = (count: number | undefined, max: number): boolean =>
+  count !== undefined && Number.isInteger(count) && count >= 1 && count <= max
+
+/** Rejects a state that is not plain data at startup, rather than at the first checkpoint. */
+const checkSerializable = (description: string, value: unknown): unknown => {
+  try {
+    encodeState(value)
+    return value
+  } catch (thrown) {
+    throw new ProtocolDefinitionError(
+      `${description} is not serializable: ${(thrown as Error).message}`
+    )
+  }
+}
+
+const checkDigest = (
+  { fullName, signed }: MethodSpec,
+  { lane, digest, fetched }: PhaseSpec,
+  { methods }: ProtocolSpec
+): void => {
+  const addressed = methods.filter(
+    ({ handler }) => typeof handler === "object" && handler.lane === lane && handler.digest
+  )
+  if (digest === undefined || fetched === undefined)
+    throw new ProtocolDefinitionError(`${fullName} must set "digest" and "fetched" together`)
+  if (signed === true || lane === undefined || addressed.length > 1) {
+    throw new ProtocolDefinitionError(
+      `${fullName} sets "digest", which only one unsigned phase in each lane may do`
+    )
+  }
+}

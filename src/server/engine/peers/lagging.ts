@@ -1,0 +1,162 @@
+/**
+ * Detects that this node has fallen behind its peers, and notifies the peers that are behind.
+ *
+ * A node is lagging when its peers have deleted messages that it needs. Recovery depends on the
+ * kind of *lane* (numbered sequence of instances) that the messages belong to:
+ * - In a lane that a protocol declares, peers report their *low watermarks*, the first indexes that
+ *   they have not finished. If they are ahead, the `onLagging` hook starts a state transfer.
+ * - A client's session has no state to transfer. A call is therefore lost on this node once the
+ *   messages that can still arrive cannot form a quorum.
+ *
+ * Invariant: peers' reports trigger `onLagging` only if the reporters must include a correct member
+ * (a `oneCorrect` quorum), so Byzantine members cannot trigger it on their own.
+ *
+ * See docs/decisions/0008-lagging-members.md.
+ */
+
+import { NO_BYTES } from "../../../base/bytes.ts"
+import type { Limits } from "../../../base/limits.ts"
+import { RankSet } from "../../../base/rankSet.ts"
+import { getQuorumValue, type QuorumSystem } from "../../../quorum/QuorumSystem.ts"
+import { COUNT_MAX, formatLane } from "../../../wire/messages/laneKey.ts"
+import type { Lagging, Truncated } from "../../../wire/messages/message.ts"
+import type { Sessions } from "../calls/sessions.ts"
+import type { LaneHookRunner } from "../handlers/method.ts"
+import type { Outbox } from "../outbox.ts"
+import type { CallCompleter, FinalReply } from "../types/reply.ts"
+import type { Instance, LaneLookup, ProtocolLane } from "../voting/lanes.ts"
+import { type PeerProgress, Truncation } from "./peerProgress.ts"
+import { isAddressedTo } from "./peers.ts"
+
+export interface LaggingDeps extends LaneLookup, LaneHookRunner, CallCompleter {
+  readonly system: QuorumSystem
+  readonly limits: Limits
+  readonly outbox: Outbox
+  readonly atMs: number
+  readonly peers: ReadonlyArray<PeerProgress>
+  readonly sessions: Sessions
+}
+
+/** Handles the notice that the peer has deleted messages that this node never received. */
+export const handleTruncated = (
+  state: LaggingDeps,
+  peer: PeerProgress,
+  { sequence }: Truncated
+): void => {
+  const truncation = (peer.inbound.truncation ??= new Truncation())
+  if (truncation.reportedSinceTick) return state.outbox.count("truncated_again")
+  truncation.reportedSinceTick = true
+  truncation.closed = 0
+  for (const lane of state.votedLanes()) lane.cancelRequest(peer.rank)
+  state.outbox.report(
+    "truncated",
+    `node ${peer.node} has discarded its messages before sequence number ${sequence}`
+  )
+}
+
+/** Records the low watermark that a peer reports for a lane. */
+export const handleLagging = (state: LaggingDeps, peer: PeerProgress, message: Lagging): void => {
+  const { lowWatermark } = message
+  const lane = state.lanes.get(message.lane)
+  if (lane === undefined || lowWatermark > COUNT_MAX) return state.outbox.count("malformed")
+  lane.peerWatermarks.set(
+    peer.rank,
+    Math.max(lane.peerWatermarks.get(peer.rank) ?? 0, lowWatermark)
+  )
+}
+
+/** Notifies the peer of the lanes in which it is lagging, once per low watermark. */
+export const sendLagging = (state: LaggingDeps, peer: PeerProgress): void => {
+  const { laggingIn, lagging } = peer.sentStatus
+  if (laggingIn.size === 0) return
+  for (const key of laggingIn) {
+    const { lowWatermark } = state.lanes.get(key)!
+    if (lowWatermark > (lagging.get(key) ?? 0))
+      state.outbox.send(peer, { kind: "lagging", lane: key, lowWatermark })
+    lagging.set(key, lowWatermark)
+  }
+  laggingIn.clear()
+}
+
+/** Runs `onLagging` for the lanes in which this node is lagging, and fails lost calls. */
+export const detectLagging = (state: LaggingDeps): void => {
+  const truncations = state.peers.flatMap(({ inbound }) => inbound.truncation ?? [])
+  for (const truncation of truncations) truncation.reportedSinceTick = false
+  for (const lane of state.lanes.values()) {
+    if (lane.peerWatermarks.size > 0) checkLaneLag(state, lane)
+    warnIfFull(state, lane)
+  }
+  if (!truncations.some(({ closedSinceTick }) => closedSinceTick)) return
+  for (const truncation of truncations) truncation.closedSinceTick = false
+  for (const session of state.sessions.table.values()) {
+    for (const instance of session.open.values())
+      if (isUnfinishable(state, instance)) failLostCall(state, instance)
+  }
+}
+
+/** Returns true while a lane is fetching a snapshot or has not reached its catch-up target. */
+export const isLagging = (state: LaggingDeps): boolean =>
+  [...state.lanes.values()].some(
+    ({ fetching, lowWatermark, catchUpTarget }) =>
+      fetching !== undefined || lowWatermark < catchUpTarget
+  )
+
+/** Runs `onLagging` if peers are ahead in the lane and it has not advanced since the last tick. */
+const checkLaneLag = (state: LaggingDeps, lane: ProtocolLane): void => {
+  const { key, lowWatermark, lastTickWatermark, catchUpTarget, peerWatermarks } = lane
+  lane.lastTickWatermark = lowWatermark
+  if (lastTickWatermark !== lowWatermark) return
+  const ahead = [...peerWatermarks].filter(
+    ([, reported]) => reported > Math.max(lowWatermark, catchUpTarget)
+  )
+  const { oneCorrect, size } = state.system
+  // At least one correct member has reached this index.
+  const target = getQuorumValue(oneCorrect, size, ahead)
+  if (target === undefined) return
+  lane.catchUpTarget = target
+  state.runLaneHook("onLagging", key, { lowWatermark: target })
+}
+
+/** Warns once if a lane has been full at the same low watermark for `callTimeoutMs`. */
+const warnIfFull = (state: LaggingDeps, lane: ProtocolLane): void => {
+  const { key, lowWatermark: at, open } = lane
+  if (!lane.isFull) lane.full = undefined
+  else if (lane.full?.at !== at) lane.full = { at, sinceMs: state.atMs, isReported: false }
+  else if (!lane.full.isReported && state.atMs >= lane.full.sinceMs + state.limits.callTimeoutMs) {
+    lane.full.isReported = true
+    const missing = lane.hasManualWatermark ? "finished" : "decided"
+    const summary = `lane ${key} is full: ${open.size} slots starting at ${at} are not ${missing}`
+    state.outbox.report("stuck", `${summary}; check that a quorum of nodes is running`)
+  }
+}
+
+/** Returns true if no phase can reach a quorum with the messages that may still arrive. */
+const isUnfinishable = (state: LaggingDeps, instance: Instance): boolean => {
+  const { system } = state
+  const silent = new RankSet(system.size)
+  for (const peer of state.peers) if (isSilent(peer, instance)) silent.add(peer.rank)
+  return silent.count > 0 && !instance.canReach(system.quorum, silent)
+}
+
+/**
+ * Returns true if the peer has deleted messages and will send no more in this instance. The peer
+ * shows this by reporting that it has finished one of this node's messages in the instance.
+ */
+const isSilent = ({ rank, node, inbound }: PeerProgress, instance: Instance): boolean => {
+  const { closed = 0 } = inbound.truncation ?? {}
+  if (closed === 0 || instance.lane.isAwaiting(rank)) return false
+  return instance
+    .sentMessages()
+    .some((sent) => sent.sequence <= closed && isAddressedTo(sent, node))
+}
+
+/** Fails a call whose messages the peers have discarded. It may have succeeded on other nodes. */
+const failLostCall = (state: LaggingDeps, { lane, index }: Instance): void => {
+  const summary =
+    `call ${formatLane(lane.key)}/${index} cannot finish: no ` +
+    "member still has the required messages"
+  state.outbox.report("lost", summary, { lane: lane.key, index })
+  const detail = "peers have discarded messages that this node needs to finish the call"
+  const reply: FinalReply = { code: "outcome_unknown", detail, body: NO_BYTES }
+  state.completeCall({ session: lane.key, index }, reply, "logged")
+}

@@ -1,0 +1,169 @@
+/**
+ * Dispatches messages from peers.
+ *
+ * A phase message is checked here and then routed to its instance (voteRouting.ts). Control
+ * messages for retransmission and progress go to peers.ts, and notices about deleted messages to
+ * lagging.ts.
+ *
+ * Invariant: a vote counts for a member other than its sender only if it is signed, or if the vote
+ * tree of a crash-tolerant group relayed it.
+ */
+
+import { unreachable } from "../../../base/assert.ts"
+import { RankSet } from "../../../base/rankSet.ts"
+import { COUNT_MAX, formatLane } from "../../../wire/messages/laneKey.ts"
+import type { Finished, PeerMessage, PhaseMessage } from "../../../wire/messages/message.ts"
+import type { EngineState } from "../engineState.ts"
+import type { Method } from "../handlers/method.ts"
+import { getVotableInstance, matchesPhase } from "../voting/votes.ts"
+import { handleLagging, handleTruncated } from "./lagging.ts"
+import type { PeerProgress } from "./peerProgress.ts"
+import {
+  handleDigestRequest,
+  handleProgress,
+  handleRetransmit,
+  handleRetransmitLane,
+  handleRewind,
+  pinStoreId,
+  recordReceived
+} from "./peers.ts"
+import { acceptVote, getPeer, reportFault, routeVote } from "./voteRouting.ts"
+import { relayToChildren } from "./voteTree.ts"
+
+export const handlePeerMessage = (
+  state: EngineState,
+  peer: PeerProgress,
+  message: PeerMessage
+): void => {
+  switch (message.kind) {
+    case "phase":
+      return handlePhaseMessage(state, peer, message)
+    case "retransmit":
+      return handleRetransmit(state, peer, message)
+    case "rewind":
+      return handleRewind(state, peer, message)
+    case "truncated":
+      return handleTruncated(state, peer, message)
+    case "lagging":
+      return handleLagging(state, peer, message)
+    case "retransmitLane":
+      return handleRetransmitLane(state, peer, message)
+    case "retransmitByDigest":
+      return handleDigestRequest(peer, message)
+    case "progress":
+      return handleProgress(peer, message)
+    case "finished":
+      return handleFinished(state, peer, message)
+    case "epoch":
+      return state.outbox.emit({ kind: "epoch", of: peer.node, status: message })
+    default:
+      return unreachable(message)
+  }
+}
+
+const handlePhaseMessage = (
+  state: EngineState,
+  peer: PeerProgress,
+  message: PhaseMessage
+): void => {
+  const { rank, node } = peer
+  const { index } = message
+  if (Math.max(message.sequence, index, message.ackedBelow) > COUNT_MAX)
+    return reportFault(state, peer, "malformed")
+  const method = state.handlers.byId.get(message.method)
+  const isValidPhase = method !== undefined && matchesPhase(method, message)
+  const isNew = recordReceived(state, peer, message, isValidPhase ? method : undefined)
+  if (!isValidPhase) return reportFault(state, peer, "malformed")
+  if (message.forged === true) return reportForged(state, peer, method, message)
+  if (message.author !== undefined && message.author !== node)
+    return handleRelayed(state, peer, method, message)
+  if (message.voters !== undefined) return handleTreeVotes(state, peer, method, message)
+  if (message.sequence === 0 && method.phaseSpec.digest !== undefined)
+    return handleCopy(state, peer, method, message)
+  routeVote(state, rank, method, message, isNew)
+}
+
+/** Handles an unsigned copy of a parent, which this node has requested by digest. */
+const handleCopy = (
+  state: EngineState,
+  { rank }: PeerProgress,
+  method: Method,
+  message: PhaseMessage
+): void => {
+  const instance = getVotableInstance(state.lane(message.lane)!, message.index)
+  if (instance === undefined || !state.handleDetached(instance, method, rank, message))
+    state.outbox.count("relayed_dropped")
+}
+
+/** Handles the identical votes of several members, which the vote tree relayed as one message. */
+const handleTreeVotes = (
+  state: EngineState,
+  peer: PeerProgress,
+  method: Method,
+  message: PhaseMessage
+): void => {
+  const { system } = state
+  if (system.model === "byzantine" || method.spec.signed === true)
+    return reportFault(state, peer, "unsigned_author")
+  relayToChildren(state, peer, message)
+  if (state.isFinished(message.lane, message.index)) return state.outbox.count("late_message")
+  const { voters, ...vote } = message
+  for (const rank of RankSet.fromBytes(system.size, voters!).ranks())
+    if (rank !== state.rank) {
+      pinStoreId(state, getPeer(state, rank))
+      routeVote(state, rank, method, vote, false)
+    }
+}
+
+const reportForged = (
+  state: EngineState,
+  { node }: PeerProgress,
+  { spec }: Method,
+  message: PhaseMessage
+): void => {
+  const { lane, index, round, author = node } = message
+  const where = `${formatLane(lane)}/${index} ${spec.name} round ${round}`
+  const by = author === node ? `node ${node}` : `node ${node} (relayed for node ${author})`
+  state.outbox.report("bad_signature", `invalid signature from ${by} at ${where}`, {
+    peer: node,
+    lane,
+    index
+  })
+  state.outbox.reportFault(node, "bad_signature")
+}
+
+/**
+ * Handles a signed message from another author, which counts as that author's vote. If its instance
+ * is not accepting votes, the message is dropped and is not requested again from the relaying peer.
+ */
+const handleRelayed = (
+  state: EngineState,
+  peer: PeerProgress,
+  method: Method,
+  message: PhaseMessage
+): void => {
+  // Anyone who has a quorum of shares can compute any other member's share.
+  if (method.spec.signed !== true || method.isThreshold)
+    return reportFault(state, peer, "unsigned_author")
+  const rank = state.system.rank(message.author!)
+  const lane = state.lane(message.lane)
+  const instance = lane === undefined ? undefined : getVotableInstance(lane, message.index)
+  if (rank < 0) return state.outbox.count("no_author")
+  if (instance === undefined) return state.outbox.count("relayed_dropped")
+  const relayed = { ...message, relayedBy: peer.node }
+  if (rank !== state.rank) return acceptVote(state, instance, method, rank, relayed)
+  // This node's own message is a missing parent if it was superseded before its handler could run.
+  if (!state.handleDetached(instance, method, rank, relayed)) state.outbox.count("no_author")
+}
+
+/** Records that the peer no longer needs a lane's messages below an index. */
+const handleFinished = (state: EngineState, peer: PeerProgress, message: Finished): void => {
+  const { below, sequence } = message
+  if (Math.max(below, sequence) > COUNT_MAX) return reportFault(state, peer, "malformed")
+  // Others may have relayed the peer's votes, so this node can depend on them without having
+  // received them directly. Record them as heard, in case the peer restarts from a stale WAL.
+  pinStoreId(state, peer)
+  peer.inbound.heard = Math.max(peer.inbound.heard, sequence)
+  const lane = state.lane(message.lane)
+  lane?.finishedBy.set(peer.rank, Math.max(lane.finishedBy.get(peer.rank) ?? 1, below))
+}

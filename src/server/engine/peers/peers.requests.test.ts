@@ -1,0 +1,46 @@
+/** Tests how the engine requests messages from peers and reports its progress (P5 and P6). */
+import { expect, it } from "vitest"
+import { broadcastRequest, echo, receive } from "../../../../test/support/stepped/engineHelpers.ts"
+import { bracha, jsonCodec, makeProtocol } from "../../../../test/support/stepped/jsonProtocol.ts"
+import { SteppedGroup } from "../../../../test/support/stepped/steppedGroup.ts"
+
+it("a node requests dropped votes again once the client acknowledges the earlier calls", () => {
+  const nodes = new SteppedGroup(bracha, 4, "byzantine", { windowCalls: 4, earlyVotesMax: 4 })
+  nodes.call(4, broadcastRequest(1))
+  for (const from of [1, 2]) receive(nodes, 4, from, echo(1, { index: 9 }))
+  nodes.outputs.length = 0
+  nodes.call(4, broadcastRequest(9, { ackedBelow: 9 }))
+  const wanted = nodes.outputs.flatMap(({ output }) =>
+    output.kind === "send" && output.message.kind === "retransmitLane" ? [output.to] : []
+  )
+  expect(wanted).toEqual([1, 2])
+})
+
+it("a node does not report a dropped message as finished", () => {
+  const some = makeProtocol("rb", {
+    broadcast: ["multiparty", ({ message, forward }) => forward.echo(message)],
+    echo: ["phase", ({ message, reply }) => (message.text === "wait" ? [] : reply(message))]
+  })
+  const nodes = new SteppedGroup(some, 3, "crash", { peerUnfinishedMax: 3 })
+  nodes.settle()
+  for (let i = 1; i <= 4; i++) {
+    const body = jsonCodec.encode({ text: i === 4 ? "wait" : "a" })
+    receive(nodes, 1, 2, echo(i, { index: i, body }))
+  }
+  nodes.outputs.length = 0
+  nodes.input(1, { kind: "tick" })
+  const finished = nodes.outputs.flatMap(({ output }) =>
+    output.kind === "send" && output.message.kind === "progress" ? [output.message.finished] : []
+  )
+  expect(finished).toEqual([3])
+})
+
+it("a node sends no phase message until the peer requests a starting sequence number", () => {
+  const nodes = new SteppedGroup(bracha, 4, "byzantine")
+  for (const id of nodes.ids) nodes.call(id, broadcastRequest(1))
+  for (const id of nodes.ids) nodes.input(id, { kind: "turnEnd" })
+  const sent = nodes.outputs.flatMap(({ output }) =>
+    output.kind === "send" ? [output.message.kind] : []
+  )
+  expect(sent).toEqual(Array.from({ length: 12 }, () => "retransmit"))
+})

@@ -1,0 +1,555 @@
+/**
+ * Reliable delivery of phase messages between this node and its peers.
+ *
+ * A message can be lost in three ways: a link (the connection to a peer) fails, the receiver
+ * restarts, or the receiver lacks the capacity for the message. To recover from all three, a node
+ * numbers its messages consecutively and keeps them in a single sent log (sentLog.ts), into which
+ * each peer has a cursor. Recovery is driven by the receiver, which requests messages by sequence
+ * number, by digest, or by index in a lane (a numbered sequence of consensus instances).
+ * peerProgress.ts defines the state that is kept for each peer.
+ *
+ * A peer acknowledges two sequence numbers in its `progress` messages:
+ * - `received` drives flow control, by limiting the bytes in flight to that peer.
+ * - `finished` means that the peer has durably finished the messages' instances. Receipt alone is
+ *   not enough to delete a message, because a node does not persist other members' votes.
+ *
+ * Invariants:
+ * - A message stays in the sent log until every peer has finished it, unless the log approaches its
+ *   size limit. A peer that needed a deleted message receives `truncated` before any later message.
+ * - Retransmissions are rate limited and scanned incrementally, which bounds the work that a
+ *   Byzantine peer can cause.
+ */
+
+import { mark } from "../../../base/coverageMark.ts"
+import type { Limits } from "../../../base/limits.ts"
+import type { NodeId } from "../../../base/NodeId.ts"
+import { getQuorumValue, type QuorumSystem } from "../../../quorum/QuorumSystem.ts"
+import type { EpochProgress } from "../../../wire/messages/epochState.ts"
+import type {
+  PhaseMessage,
+  Progress,
+  Retransmit,
+  RetransmitByDigest,
+  RetransmitLane,
+  Rewind
+} from "../../../wire/messages/message.ts"
+import { MESSAGE_DIGEST_BYTES } from "../../../wire/messages/signedMessage.ts"
+import type { Method } from "../handlers/method.ts"
+import type { Outbox } from "../outbox.ts"
+import type { Lane, LaneLookup } from "../voting/lanes.ts"
+import {
+  type MessageRef,
+  type Outbound,
+  type PeerProgress,
+  StreamingStage
+} from "./peerProgress.ts"
+import { getMessageBytes, type SentLog } from "./sentLog.ts"
+
+/** What flow control needs. */
+export interface FlowDeps {
+  readonly limits: Limits
+  readonly outbox: Outbox
+  readonly sent: SentLog
+}
+
+/** What the receiving side needs. */
+export interface ReceiverDeps extends FlowDeps, LaneLookup {
+  readonly peers: ReadonlyArray<PeerProgress>
+  readonly epoch: EpochProgress
+}
+
+/** What the sending side needs. */
+export interface SenderDeps extends FlowDeps, LaneLookup {
+  readonly rank: number
+  readonly system: QuorumSystem
+  readonly atMs: number
+  readonly peers: ReadonlyArray<PeerProgress>
+  readonly voteTree: { readonly releasedUpTo: number }
+  /** Looks up a message that a peer has requested by digest. */
+  findRequestedMessage(request: MessageRef): PhaseMessage | undefined
+}
+
+export const isAddressedTo = ({ to }: PhaseMessage, node: NodeId): boolean =>
+  to === undefined || to.includes(node)
+
+/**
+ * Returns false if the message is not addressed to the peer or, when the vote tree is in use, if
+ * both the peer and this node have finished its instance.
+ */
+const isNeededBy = (
+  state: SenderDeps,
+  { node, rank }: PeerProgress,
+  message: PhaseMessage
+): boolean => {
+  if (!isAddressedTo(message, node)) return false
+  if (state.limits.voteFanOut === 0 || !state.isFinished(message.lane, message.index)) return true
+  return (state.lane(message.lane)?.finishedBy.get(rank) ?? 1) <= message.index
+}
+
+// ---------------------------------------------------------------- messages from a peer
+
+// The receiver requests the messages that a link failure lost or that it dropped for lack of
+// capacity, and reports to each peer how far it has received and finished that peer's messages.
+
+/** Progress is reported after this many messages or bytes, and otherwise on the next tick. */
+const PROGRESS_MESSAGES = 64
+const PROGRESS_BYTES = 262_144
+
+export const handleLinkUp = (state: ReceiverDeps, peer: PeerProgress, storeId: string): void => {
+  peer.linkUp(storeId, state.sent.first)
+  const { lastReceived, heard } = peer.inbound
+  // Messages after `heard` may have been lost in a crash of the peer, which then reuses their
+  // sequence numbers. Skipping those numbers would skip the new messages.
+  if (lastReceived > heard) mark("peers: re-requested messages that the peer may have lost")
+  requestFrom(state, peer, lastReceived === 0 ? 0 : Math.min(lastReceived, heard) + 1)
+  const { lastStatus } = state.epoch
+  if (lastStatus !== undefined) state.outbox.send(peer, lastStatus)
+  for (const lane of state.votedLanes()) {
+    lane.requeueRequest(peer.rank)
+    requestDroppedFrom(state, peer, lane)
+  }
+}
+
+/**
+ * Logs how far this node and each peer have received each other's messages. A restarted node uses
+ * these numbers to detect a stale write-ahead log (WAL).
+ *
+ * The numbers normally join a write that happens anyway, so that they are durable together with the
+ * entries that depend on those messages. They force a write only when a peer could receive a
+ * message beyond its logged `heardBy`, since the WAL would otherwise look stale after a restart.
+ */
+export const logHeard = (state: ReceiverDeps): void => {
+  for (const { node, inbound, outbound, logged } of state.peers) {
+    const { heard } = inbound
+    const { heardBy } = outbound
+    const hasAdvanced = heardBy > logged.heardBy && state.sent.last > logged.heardBy
+    if (!state.outbox.logged && !hasAdvanced) continue
+    if (heard !== logged.heard) state.outbox.log({ kind: "heard", node, sequence: heard })
+    if (heardBy !== logged.heardBy) state.outbox.log({ kind: "heardBy", node, sequence: heardBy })
+    logged.heard = heard
+    logged.heardBy = heardBy
+  }
+  state.outbox.logged = false
+}
+
+/** A peer's progress is logged once it has advanced by this many messages. */
+const LOG_FINISHED_MESSAGES = 32
+
+/**
+ * Logs how many of this node's messages each peer has finished. A restarted peer requests all
+ * messages from the first, and this node skips those that it knows to be finished. Without the
+ * entry, a restart of both nodes would retransmit every message since the last checkpoint. The
+ * entry is only an optimization, so it is only added to a log write that would happen anyway.
+ */
+export const logFinished = (state: ReceiverDeps): void => {
+  if (!state.outbox.logged) return
+  for (const peer of state.peers) {
+    const { finished } = peer.outbound
+    if (!peer.isStorePinned || finished < peer.logged.finished + LOG_FINISHED_MESSAGES) continue
+    state.outbox.log(peer.entry)
+    peer.logged.finished = finished
+  }
+}
+
+/** Requests the peer's messages from `sequence` on, or from an earlier message that was dropped. */
+const requestFrom = (state: ReceiverDeps, peer: PeerProgress, sequence: number): void =>
+  state.outbox.send(peer, { kind: "retransmit", sequence: peer.inbound.markRequested(sequence) })
+
+/** Handles the answer to a `retransmit` request: the peer resumes sending at `sequence`. */
+export const handleRewind = (
+  state: ReceiverDeps,
+  { inbound }: PeerProgress,
+  { sequence }: Rewind
+): void => {
+  const { missing } = inbound
+  if (missing.kind === "requested") inbound.rewind(missing, sequence)
+  else state.outbox.count("rewind_unasked")
+}
+
+/**
+ * Logs the peer's store ID, which identifies its data directory, once this node's state starts to
+ * depend on the peer's messages.
+ */
+export const pinStoreId = (state: ReceiverDeps, peer: PeerProgress): void => {
+  if (peer.isStorePinned || peer.storeId === "") return
+  peer.isStorePinned = true
+  state.outbox.log(peer.entry)
+}
+
+/**
+ * Records that a message from the peer has reached the engine.
+ * @param method `undefined` if the message does not match any phase
+ * @returns false if the message is a duplicate
+ */
+export const recordReceived = (
+  state: ReceiverDeps,
+  peer: PeerProgress,
+  message: PhaseMessage,
+  method: Method | undefined
+): boolean => {
+  pinStoreId(state, peer)
+  const { inbound } = peer
+  inbound.receivedBytes += message.body.length + 1
+  if (message.sequence <= inbound.lastReceived) return false
+  inbound.lastReceived = message.sequence
+  if (message.sequence > inbound.heard && method?.phaseSpec.sendBeforeSync !== true)
+    inbound.heard = message.sequence
+  // The instances of a standing lane never finish. If their messages were tracked, the `finished`
+  // number that this node reports to the peer could never advance past them.
+  if (method?.isStanding === false) inbound.track(message, state, state.limits.peerUnfinishedMax)
+  return true
+}
+
+/**
+ * Asks a peer to retransmit the messages that this node dropped. It does nothing while more than
+ * half of `peerUnfinishedMax` is in use, because the messages would likely be dropped again.
+ */
+export const requestDropped = (state: ReceiverDeps, peer: PeerProgress): void => {
+  const { unfinished, firstDropped } = peer.inbound
+  unfinished.compact(state)
+  if (2 * unfinished.count <= state.limits.peerUnfinishedMax) requestFrom(state, peer, firstDropped)
+}
+
+/** Requests any dropped messages for an instance that has just opened. */
+export const requestDroppedAt = (state: ReceiverDeps, lane: Lane, index: number): void => {
+  for (const peer of state.peers) {
+    if (peer.inbound.firstDropped === 0) continue
+    lane.dropIndex(peer.rank, index)
+    requestDroppedFrom(state, peer, lane)
+  }
+}
+
+/** Requests the messages that were dropped above a lane's window and now fit in it. */
+export const requestDroppedIn = (state: ReceiverDeps, lane: Lane): void => {
+  for (const peer of state.peers) requestDroppedFrom(state, peer, lane)
+}
+
+const requestDroppedFrom = (state: ReceiverDeps, peer: PeerProgress, lane: Lane): void => {
+  if (!peer.up) return
+  const range = lane.takeDropped(peer.rank)
+  if (range !== undefined)
+    state.outbox.send(peer, { kind: "retransmitLane", lane: lane.key, ...range })
+}
+
+/**
+ * Returns the `finished` number to report to a peer that is missing deleted messages, or 0 until it
+ * is safe to report. See `SentStatus.closing`.
+ */
+const computeClosed = ({ sent }: ReceiverDeps, peer: PeerProgress, finished: number): number => {
+  const { sentStatus, outbound } = peer
+  const { stage, next } = outbound
+  sentStatus.closing ??= { finished, last: sent.last }
+  const { closing } = sentStatus
+  if (stage.kind !== "streaming" || next <= closing.last || !stage.retransmissions.isIdle) return 0
+  sentStatus.closing = undefined
+  return closing.finished
+}
+
+export const sendProgress = (state: ReceiverDeps, peer: PeerProgress, tick: boolean): void => {
+  const { inbound, outbound, sentStatus } = peer
+  const { lastReceived, receivedBytes, hasRewound } = inbound
+  // Wait for `rewind`, because a restarted peer may have lost its last messages and may reuse their
+  // sequence numbers.
+  if (!hasRewound) return
+  if (
+    !tick &&
+    lastReceived - sentStatus.received < PROGRESS_MESSAGES &&
+    receivedBytes < PROGRESS_BYTES
+  )
+    return
+  const finishedLocally = inbound.getFinished(state)
+  const finished = outbound.truncated
+    ? computeClosed(state, peer, finishedLocally)
+    : finishedLocally
+  // Duplicates need an acknowledgment too, because they occupy the sender's flow-control window.
+  if (
+    receivedBytes === 0 &&
+    lastReceived === sentStatus.received &&
+    finished === sentStatus.finished
+  )
+    return
+  inbound.receivedBytes = 0
+  sentStatus.received = lastReceived
+  sentStatus.finished = finished
+  state.outbox.send(peer, { kind: "progress", received: lastReceived, finished })
+}
+
+// ---------------------------------------------------------------- messages to a peer
+
+// The sender keeps a cursor into the sent log for each peer, and rewinds it after a reconnect.
+
+/** The maximum number of queued digest requests per peer. The peer retries any that are dropped. */
+const DIGEST_REQUESTS_MAX = 256
+/** The maximum number of messages per peer and turn, so that a lagging peer delays no other. */
+const FLUSH_MESSAGES_MAX = 4096
+
+/** Rewinds the peer's cursor to `sequence`, skipping the messages that the peer has finished. */
+export const handleRetransmit = (
+  state: SenderDeps,
+  peer: PeerProgress,
+  { sequence }: Retransmit
+): void => {
+  const { outbound, node } = peer
+  const { stage } = outbound
+  if (stage.kind === "down") return
+  const { last } = state.sent
+  const from = Math.min(Math.max(sequence, outbound.finished + 1), last + 1)
+  const streaming = stage.kind === "streaming" ? stage : new StreamingStage(stage)
+  outbound.stage = streaming
+  outbound.next = from
+  outbound.received = from - 1
+  // Messages in standing lanes, whose instances never finish, count as finished on receipt. The
+  // cursor therefore skips them, but a restarted peer has forgotten them and needs them again.
+  streaming.standing = getStandingMessages(state, sequence, from).filter((sent) =>
+    isAddressedTo(sent, node)
+  )
+  streaming.truncatedSent = 0
+  sendTruncated(state, peer, streaming)
+  // Resend the watermarks, because the peer may have restarted before it could act on them.
+  if (outbound.truncated && streaming.truncatedSent === 0) sendWatermarks(state, peer)
+  // Start at the first standing message, so that if this link fails, the peer's next request covers
+  // the standing messages that did not arrive.
+  state.outbox.send(peer, { kind: "rewind", sequence: streaming.standing[0]?.sequence ?? from })
+}
+
+/** Returns this node's messages in standing lanes with sequence numbers in [from, to). */
+const getStandingMessages = (
+  { lanes }: SenderDeps,
+  from: number,
+  to: number
+): Array<PhaseMessage> =>
+  [...lanes.values()]
+    .filter((lane) => lane.isStanding)
+    .flatMap((lane) => lane.open.values().flatMap((instance) => instance.sentMessages()))
+    .filter(({ sequence }) => sequence >= from && sequence < to)
+    .sort((a, b) => a.sequence - b.sequence)
+
+/** Queues the retransmission of a range of a lane's messages, which the peer has dropped. */
+export const handleRetransmitLane = (
+  state: SenderDeps,
+  peer: PeerProgress,
+  message: RetransmitLane
+): void => {
+  const { sentStatus, outbound } = peer
+  const { stage } = outbound
+  if (stage.kind !== "streaming") return
+  // This node has sent nothing in a lane that it does not know.
+  const lane = state.lane(message.lane)
+  if (lane === undefined) return
+  if (message.from < lane.lowWatermark && state.lanes.has(lane.key))
+    sentStatus.laggingIn.add(lane.key)
+  // The cursor is past these messages, so check whether they have been deleted in the meantime.
+  sendTruncated(state, peer, stage, outbound.finished + 1)
+  stage.retransmissions.addRange(message.lane, message)
+}
+
+/** Queues a peer's request for messages by digest. The messages can be from any author. */
+export const handleDigestRequest = (
+  { outbound }: PeerProgress,
+  { lane, index, body }: RetransmitByDigest
+): void => {
+  if (outbound.stage.kind !== "streaming") return
+  const { digestRequests } = outbound.stage
+  const end = Math.min(
+    body.length,
+    MESSAGE_DIGEST_BYTES * (DIGEST_REQUESTS_MAX - digestRequests.length)
+  )
+  for (let at = 0; at + MESSAGE_DIGEST_BYTES <= end; at += MESSAGE_DIGEST_BYTES)
+    digestRequests.push({ lane, index, name: body.slice(at, at + MESSAGE_DIGEST_BYTES) })
+}
+
+/** Records how far the peer has received and finished this node's messages. */
+export const handleProgress = (
+  { inbound, outbound }: PeerProgress,
+  { received, finished }: Progress
+): void => {
+  const { stage, next } = outbound
+  if (stage.kind !== "down") stage.resentBytes = 0
+  // A faulty peer may acknowledge messages that were never sent to it.
+  if (received > outbound.received && received < next) outbound.received = received
+  if (finished > outbound.finished && finished < next) outbound.finished = finished
+  const { missing, truncation } = inbound
+  if (missing.kind !== "nothing" || truncation === undefined) return
+  if (finished <= truncation.closed) return
+  truncation.closed = finished
+  truncation.closedSinceTick = true
+}
+
+/** Sends `truncated` if messages from `firstNeeded` on were deleted and the peer was not told. */
+const sendTruncated = (
+  state: SenderDeps,
+  peer: PeerProgress,
+  streaming: StreamingStage,
+  firstNeeded = Math.max(peer.outbound.next, peer.outbound.finished + 1)
+): void => {
+  const { first } = state.sent
+  if (Math.max(firstNeeded, streaming.truncatedSent) >= first) return
+  streaming.truncatedSent = first
+  peer.outbound.truncated = true
+  peer.sentStatus.finished = -1
+  state.outbox.send(peer, { kind: "truncated", sequence: first })
+  sendWatermarks(state, peer)
+}
+
+/** Sends this node's low watermarks, from which a peer can detect that it is lagging. */
+const sendWatermarks = (state: SenderDeps, peer: PeerProgress): void => {
+  for (const { key, lowWatermark } of state.lanes.values())
+    state.outbox.send(peer, { kind: "lagging", lane: key, lowWatermark })
+}
+
+/** Sends the peer its retransmissions and then new messages, as far as flow control allows. */
+export const flushPeer = (state: SenderDeps, peer: PeerProgress): void => {
+  const { sent, voteTree } = state
+  const { outbound } = peer
+  const { stage } = outbound
+  if (stage.kind !== "streaming") return
+  const last = Math.max(voteTree.releasedUpTo, outbound.due)
+  // In most turns, there is nothing to send to most peers.
+  if (outbound.next > last && !stage.hasRequests) return
+  advanceReceived(state, peer)
+  sendTruncated(state, peer, stage)
+  // The rate limit applies only to retransmissions. New messages must wait for it only if a rewind
+  // has put old messages before them, because messages are sent in order.
+  if (!isPaced(state, peer)) resend(state, peer, stage)
+  else if (stage.standing.length > 0 || outbound.next <= outbound.highestSent) return
+  const windowBytes = getSendWindow(state, outbound, stage)
+  if (windowBytes <= 0) return
+  const start = sent.findPosition(outbound.next)
+  for (let slot = start; slot < start + FLUSH_MESSAGES_MAX; slot++) {
+    const message = sent.at(slot)
+    if (message === undefined || message.sequence > last) {
+      outbound.next = Math.max(outbound.next, last + 1)
+      return
+    }
+    outbound.next = message.sequence
+    if (slot > start && sent.bytesBefore(slot + 1) - sent.bytesBefore(start) > windowBytes) return
+    outbound.next++
+    if (isNeededBy(state, peer, message)) sendMetered(state, peer, message)
+  }
+}
+
+/** Each byte that this node sends for the first time allows this many bytes of retransmission. */
+const RETRANSMITS_EARNED = 4
+
+const sendMetered = (state: SenderDeps, peer: PeerProgress, message: PhaseMessage): void => {
+  const { outbound, retransmitted } = peer
+  const isNew = message.sequence > outbound.highestSent
+  if (isNew) outbound.highestSent = message.sequence
+  retransmitted.take(getMessageBytes(message) * (isNew ? -RETRANSMITS_EARNED : 1), state.atMs)
+  state.outbox.send(peer, message)
+}
+
+/**
+ * Returns true if retransmissions to the peer must wait. A faulty peer can request the same
+ * messages forever, by reconnecting or by claiming to have dropped them. A correct peer on a bad
+ * network sends the same requests, so the node bounds the cost and does not count a fault.
+ */
+const isPaced = (state: SenderDeps, { node, outbound, retransmitted }: PeerProgress): boolean => {
+  const wasPaced = outbound.isPaced
+  outbound.isPaced = retransmitted.waitMs(state.atMs) > 0
+  if (outbound.isPaced && !wasPaced) {
+    const detail = `node ${node} is requesting too many retransmissions; check its network and host`
+    const about = { event: "peer throttled", peer: node }
+    state.outbox.emit({ kind: "report", type: "event", detail, about })
+  }
+  return outbound.isPaced
+}
+
+/** Returns the number of bytes that may be sent before the peer reports further progress. */
+const getSendWindow = (
+  { sent, limits }: FlowDeps,
+  { received, next }: Outbound,
+  { resentBytes }: { readonly resentBytes: number }
+): number => limits.peerInFlightBytesMax - sent.bytesBetween(received + 1, next) - resentBytes
+
+/** Relays votes if flow control allows. Dropping them is safe, as their authors send them too. */
+export const sendTreeVotes = (state: FlowDeps, peer: PeerProgress, message: PhaseMessage): void => {
+  const { stage } = peer.outbound
+  if (stage.kind === "down" || getSendWindow(state, peer.outbound, stage) <= 0) return
+  stage.resentBytes += getMessageBytes(message)
+  state.outbox.send(peer, message)
+}
+
+const resend = (state: SenderDeps, peer: PeerProgress, streaming: StreamingStage): void => {
+  const { standing, digestRequests, retransmissions } = streaming
+  const send = (message: PhaseMessage): boolean => {
+    if (getSendWindow(state, peer.outbound, streaming) <= 0) return false
+    streaming.resentBytes += getMessageBytes(message)
+    sendMetered(state, peer, message)
+    return true
+  }
+  while (standing.length > 0 && send(standing[0]!)) standing.shift()
+  for (let next = digestRequests[0]; next !== undefined; next = digestRequests[0]) {
+    // A lookup may encode a large message, so a peer with a full window must not trigger one.
+    if (getSendWindow(state, peer.outbound, streaming) <= 0) break
+    const message = state.findRequestedMessage(next)
+    if (message !== undefined) send(message)
+    digestRequests.shift()
+  }
+  retransmissions.scan(state.sent, peer.outbound.next, (message) => {
+    if (!isAddressedTo(message, peer.node)) return true
+    if (!send(message)) return false
+    state.outbox.count("resent")
+    return true
+  })
+}
+
+/**
+ * Deletes the messages that every peer has finished. If the sent log still exceeds 75% of its
+ * limit, this also deletes the oldest messages that a quorum has finished, because that quorum
+ * knows the outcome. Some messages never finish, such as those for a faulty client's calls. Above
+ * 90%, it therefore also deletes messages that a quorum has merely received, so that the node does
+ * not have to reject calls. An unreachable member then misses those messages.
+ */
+export const trimSent = (state: SenderDeps): void => {
+  const { sent, peers, limits } = state
+  let finishedByAll = sent.last
+  for (const peer of peers) {
+    const { outbound } = peer
+    if (outbound.finished + 1 >= sent.first)
+      outbound.finished = skipUnneeded(state, peer, outbound.finished, sent.last)
+    advanceReceived(state, peer)
+    finishedByAll = Math.min(finishedByAll, outbound.finished)
+  }
+  sent.trim(finishedByAll)
+  const { sentLogBytesMax: max } = limits
+  const truncate = (progress: "finished" | "received"): void =>
+    // Truncate to half of the limit, so that truncation is rare.
+    sent.truncate(getQuorumProgress(state, progress), max / 2, (message) => isOpen(state, message))
+  if (sent.deletableBytes > 0.75 * max) truncate("finished")
+  if (sent.deletableBytes > 0.9 * max) truncate("received")
+}
+
+/** Treats messages that the peer does not need as received, so they do not use up its window. */
+const advanceReceived = (state: SenderDeps, peer: PeerProgress): void => {
+  const { outbound } = peer
+  const { received, finished, next } = outbound
+  outbound.received = skipUnneeded(state, peer, Math.max(received, finished), next - 1)
+}
+
+/** Advances `from` past the messages that the peer does not need, but no further than `end`. */
+const skipUnneeded = (state: SenderDeps, peer: PeerProgress, from: number, end: number): number => {
+  const { sent } = state
+  for (let slot = sent.findPosition(from + 1); ; slot++) {
+    const message = sent.at(slot)
+    if (message === undefined || message.sequence > end) return Math.max(from, end)
+    if (isNeededBy(state, peer, message)) return Math.max(from, message.sequence - 1)
+  }
+}
+
+/** Returns the highest sequence number that a quorum, counting this node, has reached. */
+const getQuorumProgress = (
+  { system, sent, peers, rank }: SenderDeps,
+  progress: "finished" | "received"
+): number => {
+  const reached = peers.map((peer) => [peer.rank, peer.outbound[progress]] as const)
+  return getQuorumValue(system.quorum, system.size, [[rank, sent.last], ...reached]) ?? 0
+}
+
+/** Returns true if the message is a current vote in an instance that is unfinished on this node. */
+const isOpen = (state: SenderDeps, { lane: key, index, sequence }: PhaseMessage): boolean => {
+  const lane = state.lane(key)
+  if (lane === undefined || lane.isFinished(index)) return false
+  const messages = lane.open.get(index)?.sentMessages() ?? []
+  return messages.some((message) => message.sequence === sequence)
+}

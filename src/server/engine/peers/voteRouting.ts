@@ -1,0 +1,226 @@
+/**
+ * Routes a peer's vote to its instance, or keeps it until the instance can open.
+ *
+ * A vote counts if its consensus instance is open or can be opened. A peer's vote can overtake the
+ * client's request, in which case it is buffered as an *early vote* until the call opens. Any other
+ * vote is dropped, recorded in a metric, and requested again later if it may still become useful.
+ *
+ * Invariant: no single peer of a Byzantine group is trusted. Peers can open a call without the
+ * client's request, or report the client's acknowledgment, only if so many of them do so that one
+ * must be correct (a `oneCorrect` quorum).
+ */
+
+import { bytesEqual } from "../../../base/bytes.ts"
+import { RankSet } from "../../../base/rankSet.ts"
+import { getQuorumValue } from "../../../quorum/QuorumSystem.ts"
+import type { InstanceRef, PhaseMessage } from "../../../wire/messages/message.ts"
+import { type AcknowledgeDeps, acknowledge } from "../calls/replies.ts"
+import { Session, type Sessions } from "../calls/sessions.ts"
+import type { Method, ReceivedVote } from "../handlers/method.ts"
+import type { Fault } from "../types/output.ts"
+import type { BufferedMessage, MessageBuffer } from "../voting/earlyVotes.ts"
+import type { Instance } from "../voting/lanes.ts"
+import { parseVote, type TallyDeps } from "../voting/votes.ts"
+import type { PeerProgress, Peers } from "./peerProgress.ts"
+import { type ReceiverDeps, requestDropped, requestDroppedAt } from "./peers.ts"
+import type { SentLog } from "./sentLog.ts"
+
+export interface RoutingDeps extends ReceiverDeps, TallyDeps, AcknowledgeDeps, Peers {
+  readonly sent: SentLog
+  readonly sessions: Sessions
+  readonly earlyVotes: MessageBuffer<PhaseMessage>
+  /** Unopened instances for which votes may have been dropped. */
+  readonly missingVotes: MessageBuffer<{ readonly requests: number }>
+  /** Instances that have enough votes to open, but must wait until the node has capacity. */
+  readonly deferred: Map<string, InstanceRef>
+  /** Counts a vote, and runs the rules of its phase. */
+  handleVote(vote: ReceivedVote): void
+  /** Runs the rules for a message that cannot count. Returns false if no orphan references it. */
+  handleDetached(instance: Instance, method: Method, rank: number, message: PhaseMessage): boolean
+}
+
+/**
+ * Counts, buffers or drops a vote, depending on the state of its instance.
+ * @param isNew false if the message is a duplicate or was relayed
+ */
+export const routeVote = (
+  state: RoutingDeps,
+  rank: number,
+  method: Method,
+  message: PhaseMessage,
+  isNew: boolean
+): void => {
+  const { index } = message
+  const lane = state.lane(message.lane)
+  if (lane === undefined) {
+    if (state.sessions.isExpired(message.lane)) return state.outbox.count("expired_message")
+    return bufferEarlyVote(state, rank, message, isNew)
+  }
+  if (lane instanceof Session) learnAcknowledged(state, lane, rank, message.ackedBelow)
+  if (lane.isFinished(index)) {
+    if (state.lanes.has(lane.key)) getPeer(state, rank).sentStatus.laggingIn.add(lane.key)
+    return state.outbox.count("late_message")
+  }
+  if (!lane.inWindow(index)) {
+    lane.dropIndex(rank, index)
+    return state.outbox.count("above_window")
+  }
+  const instance = lane.open.get(index)
+  if (instance === undefined && lane instanceof Session)
+    bufferEarlyVote(state, rank, message, isNew)
+  else acceptVote(state, instance ?? lane.instance(index), method, rank, message)
+}
+
+export const acceptVote = (
+  state: RoutingDeps,
+  instance: Instance,
+  method: Method,
+  rank: number,
+  envelope: PhaseMessage
+): void => {
+  if (instance.ended) return state.outbox.count("late_message")
+  const vote = parseVote(state, method, instance, rank, envelope)
+  if (typeof vote !== "string") return state.handleVote(vote)
+  if (vote !== "old_round") return reportFault(state, getPeer(state, rank), vote)
+  if (!state.handleDetached(instance, method, rank, envelope)) state.outbox.count(vote)
+}
+
+/** @param rank the rank of a member other than this node */
+export const getPeer = (state: RoutingDeps, rank: number): PeerProgress =>
+  state.peer(state.system.member(rank))!
+
+/** Counts and reports a protocol violation that no correct member would commit. */
+export const reportFault = (state: RoutingDeps, { node }: PeerProgress, fault: Fault): void => {
+  state.outbox.count(fault)
+  state.outbox.reportFault(node, fault)
+}
+
+/**
+ * Processes the client acknowledgment that a peer's message carries. The node adopts a value only
+ * once enough members have reported it to include a correct member.
+ */
+const learnAcknowledged = (
+  state: RoutingDeps,
+  session: Session,
+  rank: number,
+  ackedBelow: number
+): void => {
+  if (ackedBelow <= session.ackedByPeer[rank]!) return
+  session.ackedByPeer[rank] = ackedBelow
+  if (ackedBelow <= session.ackedBelow) return
+  const { oneCorrect, size } = state.system
+  const ahead = session.ackedByPeer.filter((below) => below > session.ackedBelow)
+  // This cheap lower bound spares most messages the quorum computation below.
+  if (ahead.length < oneCorrect.sizeMin) return
+  const confirmed = getQuorumValue(oneCorrect, size, session.ackedByPeer.entries()) ?? 0
+  if (confirmed > session.ackedBelow) acknowledge(state, session, confirmed)
+}
+
+// ---------------------------------------------------------------- early votes
+
+/**
+ * Buffers a vote for a call that is not open, and opens the call's instance once the voters must
+ * include a correct member.
+ * @param isNew false if the message is a duplicate or was relayed
+ */
+const bufferEarlyVote = (
+  state: RoutingDeps,
+  rank: number,
+  message: PhaseMessage,
+  isNew: boolean
+): void => {
+  const { earlyVotes, system } = state
+  const { lane, index, method, round, body } = message
+  const votes = earlyVotes.at(lane, index)
+  const earlierVotes = votes.filter(
+    (vote) => vote.rank === rank && vote.message.method === method && vote.message.round === round
+  )
+  const same = earlierVotes.find((vote) => bytesEqual(vote.message.body, body))
+  // Prefer the direct copy to a relayed copy, as only a numbered message can be requested again.
+  if (same?.message.sequence === 0 && message.sequence > 0) earlyVotes.remove(same)
+  // Keep an author's second value as evidence of equivocation, but not a third.
+  else if (earlierVotes.length > 1 || same !== undefined) return state.outbox.count("duplicate")
+  earlyVotes.add({ name: lane, index, rank, bytes: body.length, message })
+  const senders = new RankSet(system.size)
+  for (const vote of earlyVotes.at(lane, index)) senders.add(vote.rank)
+  if (system.oneCorrect.has(senders) && openInstance(state, { lane, index })) return
+  const othersDropped = state.peers.some(
+    (peer) => peer.inbound.firstDropped > 0 && peer.rank !== rank
+  )
+  if (isNew && othersDropped) trackMissing(state, rank, { lane, index })
+  for (const { sequence } of earlyVotes.evictOverflow(rank)) {
+    state.outbox.count("early_dropped")
+    getPeer(state, rank).inbound.dropSequence(sequence)
+  }
+}
+
+/** The maximum number of times that a node requests an instance's dropped votes. */
+const REQUESTS_MAX = 3
+
+/**
+ * Records that the member with this `rank` has voted in an unopened instance. Other votes for that
+ * instance may have been dropped, so the node requests them again later.
+ */
+const trackMissing = ({ missingVotes }: RoutingDeps, rank: number, ref: InstanceRef): void => {
+  const { lane: name, index } = ref
+  if (missingVotes.at(name, index).some((entry) => entry.rank === rank)) return
+  missingVotes.add({ name, index, rank, bytes: 0, message: { requests: 0 } })
+  missingVotes.evictOverflow(rank)
+}
+
+/** Opens an instance in which a correct member has voted. Returns false if that is not possible. */
+const openInstance = (state: RoutingDeps, ref: InstanceRef): boolean => {
+  const { lane, index } = ref
+  const session = state.sessions.open(lane)
+  if (session === undefined) return false
+  if (state.sessions.isAtCallLimit && !session.open.has(index)) {
+    if (state.deferred.size >= state.limits.earlyVotesMax) state.outbox.count("deferred_dropped")
+    else state.deferred.set(`${lane}/${index}`, ref)
+    return false
+  }
+  const votes = state.earlyVotes.takeAt(lane, index)
+  for (const { rank, message } of votes) learnAcknowledged(state, session, rank, message.ackedBelow)
+  if (session.isFinished(index)) return true
+  if (session.inWindow(index)) handleEarlyVotes(state, session.instance(index), votes)
+  else for (const { rank } of votes) session.dropIndex(rank, index)
+  return true
+}
+
+/** Counts an instance's early votes in arrival order, then requests any that were dropped. */
+export const handleEarlyVotes = (
+  state: RoutingDeps,
+  instance: Instance,
+  votes: ReadonlyArray<BufferedMessage<PhaseMessage>>
+): void => {
+  for (const { rank, message } of votes) {
+    const method = state.handlers.byId.get(message.method)!
+    if (!instance.ended) acceptVote(state, instance, method, rank, message)
+  }
+  if (!instance.ended) requestDroppedAt(state, instance.lane, instance.index)
+}
+
+/** Requests dropped messages and opens deferred instances, as capacity allows. Runs every tick. */
+export const retryEarlyVotes = (state: RoutingDeps): void => {
+  const { earlyVotes, missingVotes, deferred, limits } = state
+  // Request only a few instances at a time, so that their votes fit in the senders' quotas.
+  const batchSize = Math.max(1, limits.earlyVotesMax / 8)
+  for (const entry of missingVotes.takeOldest(batchSize)) {
+    const { name: lane, index, message } = entry
+    if (state.lane(lane)?.open.has(index) === true || state.isFinished(lane, index)) continue
+    // Retry, because one member's votes may be dropped again before another member's votes arrive.
+    const requests = message.requests + 1
+    if (requests < REQUESTS_MAX) missingVotes.add({ ...entry, message: { requests } })
+    for (const peer of state.peers)
+      if (peer.up && peer.inbound.firstDropped > 0)
+        state.outbox.send(peer, { kind: "retransmitLane", lane, from: index, to: index + 1 })
+  }
+  for (const peer of state.peers) {
+    if (!peer.up || peer.inbound.missing.kind !== "dropped") continue
+    earlyVotes.purge(peer.rank, ({ lane, index }) => state.isFinished(lane, index))
+    if (earlyVotes.isWithinQuota(peer.rank, 2)) requestDropped(state, peer)
+  }
+  if (deferred.size === 0) return
+  const waiting = [...deferred.values()]
+  deferred.clear()
+  for (const ref of waiting) if (!state.isFinished(ref.lane, ref.index)) openInstance(state, ref)
+}

@@ -1,0 +1,88 @@
+/**
+ * A protocol's state on one node, in a durable part and a volatile part.
+ *
+ * A restart rebuilds the state from the write-ahead log. If logged and unlogged updates could touch
+ * the same field, replay would apply only some of them and build a state that never existed, such
+ * as a timeout with all of its increases and none of its decreases.
+ *
+ * Invariants:
+ * - The durable part is a function of the logged records. It is a separate object, and it is the
+ *   only state that `evolve` and checkpoints receive.
+ * - A volatile field changes only through `update`, and has its initial value after a restart.
+ * - No field belongs to both parts, so handlers read both through one object.
+ *
+ * See docs/decisions/0053-volatile-state.md.
+ */
+import { type Fields, isPlainObject, type WaitingRules } from "./voting/waits.ts"
+
+export interface ProtocolState {
+  /** What handlers read: the durable and the volatile fields. */
+  state: unknown
+  /** What `evolve` writes and a checkpoint contains. Without volatile fields it is `state`. */
+  durable: unknown
+  readonly waits: WaitingRules
+}
+
+/** Combines two initial states, which must have passed {@link findStateConflict}. */
+export const makeProtocolState = (
+  durable: unknown,
+  volatile: object | undefined,
+  waits: WaitingRules
+): ProtocolState => {
+  // Sealing keeps `evolve` from adding a durable field that would shadow a volatile one.
+  if (volatile !== undefined) Object.seal(durable)
+  const state = volatile === undefined ? durable : { ...(durable as Fields), ...volatile }
+  waits.watch(state, durable)
+  return { state, durable, waits }
+}
+
+/** Applies a logged change. `write` updates the durable part in place. */
+export const writeDurable = (
+  { state, durable, waits }: ProtocolState,
+  write: (durable: unknown) => void
+): void => {
+  write(waits.trackWrites(durable))
+  if (state !== durable) Object.assign(state as Fields, durable)
+}
+
+/** Replaces the durable part with the state from a checkpoint. */
+export const restoreDurable = (protocol: ProtocolState, saved: unknown): void => {
+  if (protocol.state === protocol.durable) {
+    protocol.state = protocol.durable = saved
+    protocol.waits.watch(saved, saved)
+    return
+  }
+  // An older version's checkpoint may contain a field that is now volatile.
+  writeDurable(protocol, (durable) => {
+    for (const [field, value] of Object.entries(saved as Fields))
+      if (hasOwn(durable, field)) durable[field] = value
+  })
+}
+
+export const isVolatile = ({ state, durable }: ProtocolState, field: string): boolean =>
+  hasOwn(state, field) && !hasOwn(durable, field)
+
+/** Replaces a field for which {@link isVolatile} holds. */
+export const writeVolatile = (
+  { state, waits }: ProtocolState,
+  field: string,
+  value: unknown
+): void => {
+  const fields = state as Fields
+  if (!Object.is(fields[field], value)) waits.markChanged(field)
+  fields[field] = value
+}
+
+const hasOwn = (state: unknown, field: string): state is Fields =>
+  isPlainObject(state) && Object.hasOwn(state, field)
+
+/** Returns why two initial states cannot be combined, or `undefined` if they can. */
+export const findStateConflict = (durable: unknown, volatile: unknown): string | undefined => {
+  if (volatile === undefined) return undefined
+  if (!isPlainObject(volatile) || !(durable === undefined || isPlainObject(durable)))
+    return '"state" and "volatile" must both return an object with named fields'
+  const shared = Object.keys(volatile).find((field) => hasOwn(durable, field))
+  return shared === undefined
+    ? undefined
+    : `field "${shared}" is in both "state" and "volatile"; remove it from one of them`
+}

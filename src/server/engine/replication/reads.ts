@@ -1,0 +1,120 @@
+/**
+ * Serves the `read` directive: queries of a state machine that bypass the log.
+ *
+ * The protocol chooses the index at which a read is linearizable. The query runs immediately if
+ * that index has been applied, and otherwise waits in the state machine's queue (readQueue.ts).
+ *
+ * Invariants:
+ * - A query never runs before its index is applied. It also never runs after the stop sign, the
+ *   last command of an epoch (one membership of the group).
+ * - A query that throws fails only its own call.
+ */
+
+import type { Limits } from "../../../base/limits.ts"
+import type { Sessions } from "../calls/sessions.ts"
+import { type CallState, getDurability } from "../handlers/method.ts"
+import type { Outbox } from "../outbox.ts"
+import type { CallCompleter, FinalReply } from "../types/reply.ts"
+import type { FinishedLookup } from "../voting/lanes.ts"
+import type { PendingRead } from "./readQueue.ts"
+import type { StateMachineRunner, StateMachines } from "./stateMachine.ts"
+
+export interface ReadDeps extends StateMachines, FinishedLookup, CallCompleter {
+  readonly limits: Limits
+  readonly outbox: Outbox
+  readonly sessions: Sessions<CallState>
+  /** The open calls that end when their client stops waiting. */
+  readonly abandonable: Set<CallState>
+}
+
+/**
+ * Answers a read immediately if possible, and otherwise queues it.
+ * @returns false if the read must wait and the queue is full
+ */
+export const submitRead = (
+  state: ReadDeps,
+  machine: StateMachineRunner,
+  read: PendingRead
+): boolean => {
+  const { reads, lane, isStopped } = machine
+  const call = state.sessions.call(read.call.session, read.call.index)
+  // The client keeps retrying a rejected read, so do not repeat the query while the queue is full.
+  if (call?.hasTriedRead === true && !canQueueRead(state, machine, read)) return false
+  const canRunNow = read.index <= lane.applied && !isStopped
+  if (canRunNow && tryRead(state, machine, read)) return true
+  if (!canQueueRead(state, machine, read)) {
+    if (call !== undefined) call.hasTriedRead = true
+    return false
+  }
+  if (call !== undefined && getDurability(call.method) === "volatile") state.abandonable.add(call)
+  if (canRunNow) reads.addRetry({ ...read, index: lane.applied + 1 })
+  else reads.add(read)
+  return true
+}
+
+const canQueueRead = (
+  state: ReadDeps,
+  { reads }: StateMachineRunner,
+  { client }: PendingRead
+): boolean => {
+  const { readsMax } = state.limits
+  if (reads.canAdd(client, readsMax)) return true
+  reads.purge((waiting) => !isAwaited(state, waiting))
+  return reads.canAdd(client, readsMax)
+}
+
+const isAwaited = ({ sessions }: ReadDeps, { call: { session, index } }: PendingRead): boolean => {
+  const call = sessions.call(session, index)
+  return call !== undefined && call.route !== 0
+}
+
+/** Answers the queued reads whose index has been applied. */
+export const serveReads = (state: ReadDeps, machine: StateMachineRunner): void => {
+  // After the stop sign, reads could be stale, because the next epoch may have a newer state.
+  if (machine.isStopped) return
+  const { reads, lane } = machine
+  for (let next = reads.take(lane.applied); next !== undefined; next = reads.take(lane.applied))
+    serveOrRequeue(state, machine, next)
+}
+
+/** Retries one long-poll read per state machine against the current state. */
+export const retryReads = (state: ReadDeps): void => {
+  for (const machine of state.machines.values()) {
+    if (!machine.readsDue) continue
+    const next = machine.reads.takeRetry(machine.lane.applied)
+    if (next !== undefined && !isReadFinished(state, machine, next))
+      serveOrRequeue(state, machine, next)
+  }
+}
+
+/** Returns true if the read's call has ended, for example because its client stopped waiting. */
+const isReadFinished = (
+  state: ReadDeps,
+  { protocol }: StateMachineRunner,
+  { call }: PendingRead
+): boolean => {
+  const { session, index, method } = call
+  return getDurability(protocol.methods.get(method)) === "volatile"
+    ? state.sessions.get(session, true)?.isFinished(index) !== false
+    : state.isFinished(session, index)
+}
+
+const serveOrRequeue = (state: ReadDeps, machine: StateMachineRunner, read: PendingRead): void => {
+  if (tryRead(state, machine, read)) return
+  machine.reads.addRetry({ ...read, index: machine.lane.applied + 1 })
+}
+
+/** Runs a read and completes its call. Returns false if the query has no result yet. */
+const tryRead = (state: ReadDeps, machine: StateMachineRunner, read: PendingRead): boolean => {
+  const { protocol } = machine
+  let reply: FinalReply
+  try {
+    const body = machine.read(read)
+    if (body === undefined) return false
+    reply = { body }
+  } catch (thrown) {
+    reply = machine.toErrorReply("read", read.call, thrown)
+  }
+  state.completeCall(read.call, reply, getDurability(protocol.methods.get(read.call.method)))
+  return true
+}

@@ -1,0 +1,64 @@
+/**
+ * Decodes the snapshots that a node fetches from peers or replays from the write-ahead log (WAL).
+ *
+ * A large snapshot takes too long to decode in one turn, so a fetched snapshot is decoded in steps.
+ *
+ * Invariant: malformed bytes yield `undefined` and never throw, because they may come from a peer.
+ */
+
+import { runToEnd } from "../../../base/runToEnd.ts"
+import { decodeSteps } from "../../../state/stateCodec.ts"
+import type { SnapshotPartEntry } from "../types/walRecord.ts"
+
+export class SnapshotDecoder {
+  /** The incremental decoder for a fetched snapshot. */
+  private steps: Generator<number, unknown> | undefined
+  /** The parts of a snapshot that replay has read from the WAL so far. */
+  private replayedParts: Array<Uint8Array> = []
+
+  /** Collects one part of a snapshot during WAL replay. */
+  addPart({ partNumber, body }: SnapshotPartEntry): void {
+    if (partNumber === 0) this.replayedParts = []
+    this.replayedParts.push(body)
+  }
+
+  /** Decodes a snapshot from a peer or the WAL. Returns `undefined` if the bytes are malformed. */
+  decode(bytes: Uint8Array): unknown {
+    return runToEnd(this.decodeInSteps(bytes))
+  }
+  private *decodeInSteps(bytes: Uint8Array): Generator<number, unknown> {
+    const pieces = bytes.length === 0 ? this.replayedParts : [bytes]
+    this.replayedParts = []
+    try {
+      return yield* decodeSteps(pieces)
+    } catch {
+      return undefined
+    }
+  }
+
+  /** Starts decoding a fetched snapshot. {@link advance} does the work. */
+  begin(bytes: Uint8Array): void {
+    this.steps = this.decodeInSteps(bytes)
+  }
+  get isActive(): boolean {
+    return this.steps !== undefined
+  }
+  /**
+   * Decodes the next part. After the last part, returns the result of {@link decode}.
+   * @param stepBytes the number of bytes that the node could encode in the same time
+   */
+  advance(stepBytes: number): { readonly parts: unknown } | undefined {
+    for (let left = DECODE_SPEEDUP * stepBytes; left > 0; ) {
+      const { done, value } = this.steps!.next()
+      if (done === true) {
+        this.steps = undefined
+        return { parts: value }
+      }
+      left -= value
+    }
+    return undefined
+  }
+}
+
+/** Decoding is about this many times faster than encoding and hashing. */
+const DECODE_SPEEDUP = 4

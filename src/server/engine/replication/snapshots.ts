@@ -1,0 +1,80 @@
+/**
+ * Takes snapshots of a state machine and offers them to lagging members.
+ *
+ * A protocol requests a snapshot at a decided index, and the node takes it as soon as that index is
+ * applied. The node then *offers* the snapshot, which makes it available for members to download. A
+ * snapshot that a handler requests with `recentSnapshot` is instead encoded and hashed in steps,
+ * one per tick, so that the node stays responsive. stateTransfer.ts is the receiving side.
+ *
+ * Invariant: the index of an offer is logged, so that a restarted node offers that snapshot again.
+ */
+
+import type { Limits } from "../../../base/limits.ts"
+import type { Protocol } from "../handlers/method.ts"
+import type { Outbox } from "../outbox.ts"
+import type { Snapshot } from "../types/snapshot.ts"
+import type { StateMachineRunner, StateMachines } from "./stateMachine.ts"
+
+export interface SnapshotDeps extends StateMachines {
+  readonly limits: Limits
+  readonly outbox: Outbox
+  readonly booted: boolean
+  readonly atMs: number
+  /** The snapshots whose `onSnapshotTaken` hooks have yet to run. */
+  readonly snapshots: Array<{ readonly protocol: Protocol; readonly snapshot: Snapshot }>
+}
+
+/** Takes and offers a snapshot if the protocol requested one at the applied index. */
+export const takeSnapshot = (state: SnapshotDeps, machine: StateMachineRunner): void => {
+  const { lane, protocol, snapshotsAt } = machine
+  if (!state.booted || !snapshotsAt.delete(lane.applied)) return
+  const snapshot = machine.snapshot()
+  offerState(state, machine, snapshot)
+  state.snapshots.push({ protocol, snapshot })
+}
+
+export const offerState = (
+  state: SnapshotDeps,
+  machine: StateMachineRunner,
+  blob: Snapshot
+): void => {
+  const { fetchBytesMax } = state.limits
+  const { index, length } = blob
+  if (length > fetchBytesMax) {
+    const summary = `snapshot is too large for state transfer: ${length} bytes`
+    return state.outbox.report("fetch_failed", `${summary} (limit: ${fetchBytesMax})`)
+  }
+  state.outbox.emit({ kind: "offer", protocol: machine.protocol.id, blob })
+  machine.offer = blob
+  if (index === machine.offeredIndex) return
+  machine.offeredIndex = index
+  state.outbox.log({ kind: "offered", protocol: machine.protocol.id, index })
+}
+
+export const prepareSnapshots = (state: SnapshotDeps): void => {
+  for (const machine of state.machines.values()) {
+    machine.prepare(state.atMs)
+    machine.guard(() => machine.advanceDigest())
+  }
+}
+
+/** The fraction of `stateBytesMax` at which the node warns the operator. */
+const NEARLY_FULL_RATIO = 0.8
+
+/** The state must fall below this fraction before the warning can be issued again. */
+const WARN_AGAIN_RATIO = 0.7
+
+/** Warns the operator in time to free space before the state machine starts rejecting writes. */
+export const warnIfNearlyFull = (state: SnapshotDeps): void => {
+  const { stateBytesMax } = state.limits
+  for (const machine of state.machines.values()) {
+    const { bytes = 0, isNearlyFull, protocol } = machine
+    machine.isNearlyFull =
+      bytes >= (isNearlyFull ? WARN_AGAIN_RATIO : NEARLY_FULL_RATIO) * stateBytesMax
+    if (isNearlyFull || !machine.isNearlyFull) continue
+    const { name } = protocol.spec
+    const reason = `state is nearly full: ${bytes} of ${stateBytesMax} bytes (${name})`
+    const hint = "delete data or raise stateBytesMax before writes are rejected"
+    state.outbox.report("state_nearly_full", `${reason}; ${hint}`)
+  }
+}

@@ -1,0 +1,672 @@
+/**
+ * One replicated state machine: its state, its reply cache and the decisions that it has yet to
+ * apply.
+ *
+ * A state machine must apply commands in order and exactly once, although they are decided in any
+ * order, can be decided twice, and may execute tentatively before their decision.
+ * {@link StateMachineRunner} owns all of the data that this requires. It knows nothing about votes,
+ * sessions or peers. execution.ts, reads.ts, snapshots.ts and stateTransfer.ts drive it.
+ *
+ * Invariants:
+ * - Batches are applied in index order, and a call executes at most once (replyCache.ts).
+ * - Reads, snapshots and digests never observe tentative commands, which are rolled back first.
+ * - No command executes after the *stop sign*, the call that ends an epoch (one membership of the
+ *   group). See stopSign.ts.
+ *
+ * See docs/decisions/0011-state-machine.md.
+ */
+
+import { assert } from "../../../base/assert.ts"
+import { NO_BYTES } from "../../../base/bytes.ts"
+import { formatThrown } from "../../../base/errorMessage.ts"
+import type { Limits } from "../../../base/limits.ts"
+import { RingMap } from "../../../base/ringMap.ts"
+import { runToEnd } from "../../../base/runToEnd.ts"
+import type { MemberKeys } from "../../../quorum/memberKeys.ts"
+import { ManifestBuilder } from "../../../state/blob.ts"
+import { cloneState } from "../../../state/clone.ts"
+import { captureState, decodeSteps, packPages } from "../../../state/stateCodec.ts"
+import { getTables, isMadeOfTables, recordChanges, type Table } from "../../../state/Table.ts"
+import type { EpochProgress } from "../../../wire/messages/epochState.ts"
+import { isStopSignSession, type LaneKey } from "../../../wire/messages/laneKey.ts"
+import type { MethodId } from "../../../wire/messages/message.ts"
+import { InvalidStepError, toFailureReply } from "../handlers/directives.ts"
+import type { Protocol } from "../handlers/method.ts"
+import type { Registry } from "../handlers/registry.ts"
+import type { Outbox } from "../outbox.ts"
+import {
+  type Batch,
+  batchesEqual,
+  CallView,
+  type EncodedCommand,
+  type ParsedCallId
+} from "../types/batch.ts"
+import { OperationRejectedError } from "../types/operationRejectedError.ts"
+import {
+  type ApplyContext,
+  type IsEffect,
+  type StateMachineSpec,
+  tryDecode
+} from "../types/protocol.ts"
+import type { FinalReply } from "../types/reply.ts"
+import { Snapshot } from "../types/snapshot.ts"
+import type { InstalledEntry, WalEntry } from "../types/walRecord.ts"
+import type { ProtocolLane } from "../voting/lanes.ts"
+import { type PendingRead, ReadQueue } from "./readQueue.ts"
+import { isReplyCacheData, ReplyCache, toCallKey } from "./replyCache.ts"
+import { SnapshotDecoder } from "./snapshotDecoder.ts"
+import { type StateDigest, StateHasher } from "./stateDigests.ts"
+
+export interface RunnerDeps {
+  readonly limits: Limits
+  readonly memberKeys?: MemberKeys | undefined
+  readonly outbox: Outbox
+  readonly isEffect: IsEffect
+  readonly epoch: EpochProgress
+  readonly booted: boolean
+  /** The state digests whose `onStateDigest` hooks have yet to run. */
+  readonly digests: Array<{ readonly protocol: Protocol; readonly digest: StateDigest }>
+}
+
+export interface StateMachines {
+  /** The node's state machines, by protocol ID. */
+  readonly machines: ReadonlyMap<MethodId, StateMachineRunner>
+}
+
+/** The ring size of `decided` and `retained`. Further batches overflow into a slower `Map`. */
+const RING_BATCHES = 1_024
+
+/** A batch that was executed before its index was decided. */
+interface TentativeBatch {
+  readonly index: number
+  readonly batch: Batch
+  readonly executions: Array<Execution>
+  /** The functions that roll back the executions, in execution order. */
+  readonly undos: Array<() => void>
+}
+
+/** One protocol's state machine, with its state and the decisions that it has yet to apply. */
+export class StateMachineRunner {
+  readonly protocol: Protocol
+  readonly lane: ProtocolLane
+  readonly spec: StateMachineSpec
+  /** The token of the current command's running Effect, or 0 if there is none. */
+  token = 0
+  /** The index of the last snapshot that was offered (made available for download), or 0. */
+  offeredIndex = 0
+  /** The offered snapshot, which is retained while members may still request it. */
+  offer: Snapshot | undefined
+  /** The indexes after which a snapshot is due. They are logged, so they survive a restart. */
+  readonly snapshotsAt = new Set<number>()
+  readonly reads = new ReadQueue()
+  readonly decoder = new SnapshotDecoder()
+  private readonly node: RunnerDeps
+  private readonly manifestBuilder: ManifestBuilder
+  private readonly digests: StateHasher
+  /** Only this class may modify `state` and `replyCache`. */
+  state: unknown
+  replyCache = new ReplyCache()
+  /** The state's tables. Finding them can be slow, so the list is refreshed once per snapshot. */
+  private tables: ReadonlyArray<Table<unknown>> = []
+  /** The decided batches that have not been fully applied, by index. */
+  private readonly decided = new RingMap<Batch>(RING_BATCHES)
+  /**
+   * The decided indexes whose decisions are not durable yet, each with the token of the `durable`
+   * input that it is waiting for.
+   */
+  private readonly held = new Map<number, number>()
+  /** Applied batches from the low watermark on, for checkpoints and to detect a conflict. */
+  private readonly retained = new RingMap<Batch>(RING_BATCHES)
+  /** The number of commands that have been executed in the batch at `lane.applied + 1`. */
+  private itemsDone = 0
+  private effect: Execution | undefined
+  /** The tentatively executed batches, at consecutive indexes from `lane.applied + 1`. */
+  private tentative: Array<TentativeBatch> = []
+  /** The keys of the calls in `tentative`. */
+  private readonly tentativeCalls = new Set<string>()
+  /** The batches to execute tentatively once all lower indexes have executed. */
+  private readonly proposed = new Map<number, Batch>()
+  /** Whether the warning that the state is nearly full has been issued and still applies. */
+  isNearlyFull = false
+  private cachedSnapshot: Snapshot | undefined
+  /** The snapshot that is being encoded incrementally for lagging members. */
+  private preparing: { readonly snapshot: Snapshot; askedMs: number; isGiven: boolean } | undefined
+
+  constructor(node: RunnerDeps, protocol: Protocol, lane: ProtocolLane, spec: StateMachineSpec) {
+    this.node = node
+    this.protocol = protocol
+    this.lane = lane
+    this.spec = spec
+    this.manifestBuilder = new ManifestBuilder(node.limits.fetchChunkBytes)
+    this.digests = new StateHasher(this.manifestBuilder.hash)
+    this.state = spec.initial()
+    this.tables = getTables(this.state)
+  }
+
+  static createAll(
+    node: RunnerDeps,
+    { protocols, lanes }: Registry
+  ): Map<MethodId, StateMachineRunner> {
+    const all = new Map<MethodId, StateMachineRunner>()
+    for (const protocol of protocols.values()) {
+      const lane = lanes.get(protocol.lane ?? "")
+      const spec = protocol.spec.stateful?.stateMachine
+      if (spec !== undefined && lane !== undefined)
+        all.set(protocol.id, new StateMachineRunner(node, protocol, lane, spec))
+    }
+    return all
+  }
+
+  /** Runs state machine code, and halts the node if it throws, as the state may have diverged. */
+  guard(run: () => void): void {
+    try {
+      run()
+    } catch (thrown) {
+      const where = `${this.lane.key}/${this.lane.applied + 1}`
+      this.node.outbox.halt(`state machine threw at ${where}: ${formatThrown(thrown)}`, thrown)
+    }
+  }
+
+  /** Whether the application has opted in to tentative execution and its state can roll back. */
+  get allowsTentative(): boolean {
+    return this.spec.tentative === true && isMadeOfTables(this.state)
+  }
+
+  /** The size of the state in bytes, if the state machine defines `size`. */
+  get bytes(): number | undefined {
+    return this.spec.size?.(this.state)
+  }
+
+  /** Whether the stop sign, the epoch's last call, has been applied. Nothing runs after it. */
+  get isStopped(): boolean {
+    return this.stopSign !== undefined
+  }
+  /** The session of the applied stop sign, which identifies the next epoch. */
+  get stopSign(): LaneKey | undefined {
+    return this.replyCache.getStopSign(this.node.epoch.number)
+  }
+
+  /** Whether a long-poll read can be retried against a newer state. See `retryReads`. */
+  get readsDue(): boolean {
+    return this.reads.isDue(this.lane.applied) && !this.isStopped
+  }
+
+  // ---------------------------------------------------------------- decisions
+
+  /**
+   * Returns the checkpoint entries. This is safe while a command's Effect is running, because the
+   * command changes the state only after its Effect has finished.
+   */
+  toEntries(): ReadonlyArray<WalEntry> {
+    const { lane, protocol } = this
+    const at = { protocol: protocol.id, lane: lane.key }
+    const batches = [...this.retained, ...this.decided]
+    const decided = batches.map(
+      ([index, items]): WalEntry => ({
+        kind: "decided",
+        ...at,
+        index,
+        items
+      })
+    )
+    const installed = this.toInstalledEntry(this.offerToKeep ?? this.snapshot())
+    const { index } = installed
+    const offered = this.offeredIndex === index ? [{ kind: "offered", index } as const] : []
+    const due = Array.from(this.snapshotsAt, (at) => ({ kind: "snapshotDue", index: at }) as const)
+    const snapshots = [...offered, ...due].map((entry) => ({ ...entry, protocol: protocol.id }))
+    return [installed, ...snapshots, ...decided]
+  }
+
+  /** Creates a snapshot's WAL entry. `body` is lazy, because the WAL writes `snapshot` in parts. */
+  toInstalledEntry(snapshot: Snapshot): InstalledEntry {
+    const { lane, protocol } = this
+    return {
+      kind: "installed",
+      protocol: protocol.id,
+      lane: lane.key,
+      index: snapshot.index,
+      snapshot,
+      get body() {
+        return snapshot.bytes
+      }
+    }
+  }
+
+  /** This object's part of the engine's fingerprint. See `computeFingerprint`. */
+  get fingerprint(): ReadonlyArray<unknown> {
+    const { lane, itemsDone, token, state, replyCache, decided, retained, proposed, reads } = this
+    const tentativeBatches = this.tentative.map(({ index, batch }) => [index, batch])
+    const batches = [decided, retained, proposed].map((all) => [...all])
+    return [
+      lane.applied,
+      itemsDone,
+      token,
+      state,
+      replyCache.data,
+      batches,
+      tentativeBatches,
+      reads.fingerprint
+    ]
+  }
+
+  /**
+   * The offered snapshot, if every batch applied since then is retained. A checkpoint then starts
+   * from this snapshot, so that a restarted node can offer it again and replay those batches.
+   */
+  private get offerToKeep(): Snapshot | undefined {
+    const { offer, lane, retained } = this
+    for (let at = offer?.index ?? lane.applied; at < lane.applied; at++)
+      if (!retained.has(at + 1)) return undefined
+    return offer
+  }
+  /**
+   * Whether replay must pause execution until the engine boots. Replay takes no snapshots, so if it
+   * went past an index whose snapshot was offered or is due, that snapshot could never be taken.
+   * Replay does not pause if the epoch is over, because the next epoch needs the final state even
+   * if too few members remain to boot this epoch.
+   */
+  get waitsForBoot(): boolean {
+    const { offeredIndex, snapshotsAt, lane, node } = this
+    if (node.booted || node.epoch.state === "over" || lane.applied === 0) return false
+    if (lane.applied !== offeredIndex && !snapshotsAt.has(lane.applied)) return false
+    return this.backlog < node.limits.applyAheadMax
+  }
+
+  /** Forgets the snapshots that were due up to `index`, because they were taken or are obsolete. */
+  dropSnapshots(index: number): void {
+    for (const at of this.snapshotsAt) if (at <= index) this.snapshotsAt.delete(at)
+  }
+
+  /** Restores a retained batch that was applied before the checkpoint. */
+  restoreApplied(index: number, batch: Batch): void {
+    if (this.lane.hasManualWatermark && index >= this.lane.lowWatermark)
+      this.retained.set(index, batch)
+  }
+
+  /** The number of decided, proposed and tentative batches that have not been fully applied. */
+  get backlog(): number {
+    return this.decided.size + this.proposed.size + this.tentative.length
+  }
+
+  getBatch(index: number): Batch | undefined {
+    return this.decided.get(index) ?? this.retained.get(index)
+  }
+
+  isDecided(index: number): boolean {
+    return index <= this.lane.applied || this.decided.has(index)
+  }
+
+  decide(index: number, batch: Batch): void {
+    assert(!this.isDecided(index), "index is already decided")
+    this.decided.set(index, batch)
+    this.proposed.delete(index)
+  }
+
+  /** Prevents a decided index from being applied until {@link release} receives the token. */
+  hold(index: number, batch: Batch, token: number): void {
+    this.held.set(index, token)
+    // If a different batch was executed tentatively at this index, roll it back now. Otherwise
+    // later indexes would run on top of it while the decision is held.
+    const executed = this.tentative.find((it) => it.index === index)
+    if (executed !== undefined && !batchesEqual(executed.batch, batch)) this.rollback(index)
+  }
+
+  /** Returns true if any index was waiting for this barrier or an earlier one. */
+  release(token: number): boolean {
+    const { size } = this.held
+    for (const [index, barrier] of this.held) {
+      if (barrier > token) break
+      this.held.delete(index)
+    }
+    return this.held.size < size
+  }
+
+  /** The next batch and its next command, if the batch is decided and the decision is durable. */
+  get next(): { readonly batch: Batch; readonly item: EncodedCommand | undefined } | undefined {
+    const batch = this.decided.get(this.lane.applied + 1)
+    if (batch === undefined || this.held.has(this.lane.applied + 1)) return undefined
+    // No command executes after the stop sign, even in the same batch.
+    if (!this.isStopped) return { batch, item: batch[this.itemsDone] }
+    return this.itemsDone === 0 ? undefined : { batch, item: undefined }
+  }
+
+  /** Returns the next index's tentative executions if they match `batch`, or rolls them back. */
+  confirmTentative(batch: Batch): ReadonlyArray<Execution> {
+    const [first] = this.tentative
+    if (first === undefined) return []
+    if (batchesEqual(first.batch, batch)) return this.tentative.shift()!.executions
+    this.rollback(first.index)
+    return []
+  }
+
+  /**
+   * Executes a command, unless its call has already executed.
+   * @throws any error from `apply`, other than an `OperationRejectedError`
+   */
+  execute(item: EncodedCommand, index = this.lane.applied + 1, tentative = false): Execution {
+    const { call } = item
+    if (this.isDuplicate(call)) return { call, result: DUPLICATE }
+    if (call !== undefined && isStopSignSession(call.session)) return { call, result: undefined }
+    const command = tryDecode(this.spec.command, item.command)
+    if (command === undefined) return { call, result: MALFORMED }
+    const view = call && new CallView(call.session, call.index, call.method)
+    const { stateBytesMax } = this.node.limits
+    const context: ApplyContext = {
+      lane: this.lane.key,
+      index,
+      call: view,
+      stateBytesMax,
+      memberKeys: this.node.memberKeys,
+      tentative
+    }
+    try {
+      return { call, result: this.spec.apply(this.state, command, context) }
+    } catch (thrown) {
+      if (thrown instanceof OperationRejectedError) return { call, result: thrown }
+      throw thrown
+    }
+  }
+
+  private isDuplicate(call: ParsedCallId | undefined): boolean {
+    if (call === undefined) return false
+    const { tentativeCalls, replyCache } = this
+    return (
+      !replyCache.canExecute(call) ||
+      (tentativeCalls.size > 0 && tentativeCalls.has(toCallKey(call)))
+    )
+  }
+
+  awaitEffect(token: number, run: Execution): void {
+    this.token = token
+    this.effect = run
+  }
+
+  /** Completes the current command by applying its Effect's result to the state. */
+  finishEffect(finish: EffectFinisher): CallOutcome | undefined {
+    const run = this.effect!
+    this.token = 0
+    return this.finish(run, finish(this.state))
+  }
+
+  /** Completes a command and records its call in the reply cache. Returns the reply, if any. */
+  finish({ call }: Execution, result: unknown): CallOutcome | undefined {
+    this.itemsDone++
+    if (call === undefined) return undefined
+    if (result === DUPLICATE) return { call, answer: this.replyCache.getReply(call)! }
+    const applied = this.toOutcome(call, result)
+    this.replyCache.add(call, applied?.answer)
+    if (this.tentativeCalls.size > 0) this.tentativeCalls.delete(toCallKey(call))
+    return applied
+  }
+
+  private toOutcome(call: ParsedCallId, result: unknown): CallOutcome | undefined {
+    if (result === undefined) return undefined
+    if (result === MALFORMED) return { call, answer: { code: "malformed", body: NO_BYTES } }
+    if (result instanceof OperationRejectedError)
+      return { call, answer: this.toErrorReply("apply", call, result) }
+    if (!this.protocol.methods.has(call.method)) return undefined
+    // The method name and the result depend on other members' messages, so an encoding error must
+    // not halt the node. It fails only the call, and does so identically on every replica.
+    try {
+      return { call, answer: { body: this.encode(call, result) } }
+    } catch (thrown) {
+      return { call, answer: this.toErrorReply("apply", call, thrown) }
+    }
+  }
+
+  /**
+   * Returns the reply to a call that `apply` or `read` has failed, and reports anything other than
+   * a valid rejection. An invalid rejection may depend on a client's input, so it must not halt the
+   * node.
+   */
+  toErrorReply(source: "apply" | "read", call: ParsedCallId, thrown: unknown): FinalReply {
+    const report = (error: unknown): FinalReply => {
+      const about = { lane: call.session, index: call.index }
+      return this.node.outbox.reportThrow(`"${source}" of ${this.protocol.spec.name}`, error, about)
+    }
+    if (!(thrown instanceof OperationRejectedError)) return report(thrown)
+    try {
+      return toFailureReply({ code: thrown.code, detail: thrown.message, details: thrown.details })
+    } catch (error) {
+      return report(error)
+    }
+  }
+
+  private encode(call: ParsedCallId, result: unknown): Uint8Array {
+    const body = this.protocol.methods.get(call.method)!.spec.output.encode(result as object)
+    const { bodyBytesMax } = this.node.limits
+    if (body.length <= bodyBytesMax) return body
+    throw new InvalidStepError(
+      `returned a result that is too large: ${body.length} bytes (limit: ${bodyBytesMax})`
+    )
+  }
+
+  /** Advances the applied index after all commands in the batch have executed. */
+  advance(): void {
+    this.itemsDone = 0
+    // Drop the cached snapshot, which would otherwise retain the old versions of modified pages.
+    this.cachedSnapshot = undefined
+    const index = ++this.lane.applied
+    packPages(this.tables)
+    if (this.lane.hasManualWatermark) this.retained.set(index, this.decided.get(index)!)
+    this.decided.delete(index)
+  }
+
+  /** Deletes the retained batches and the offered snapshot that are below the low watermark. */
+  compact(): void {
+    const { lowWatermark } = this.lane
+    for (const index of this.retained.keys()) if (index < lowWatermark) this.retained.delete(index)
+    if (this.offer !== undefined && this.offer.index + 1 < lowWatermark) this.offer = undefined
+  }
+
+  // ---------------------------------------------------------------- tentative execution
+
+  propose(index: number, batch: Batch): void {
+    const executed = this.tentative.find((a) => a.index === index)
+    if (executed !== undefined && batchesEqual(executed.batch, batch)) return
+    if (executed !== undefined) this.rollback(index)
+    this.proposed.set(index, batch)
+  }
+
+  /** Executes the proposed batches up to the first gap, and returns their tentative replies. */
+  executeTentative(): ReadonlyArray<CallOutcome> {
+    const outcomes: Array<CallOutcome> = []
+    while (this.itemsDone === 0 && this.token === 0 && !this.isStopped) {
+      const index = this.lane.applied + this.tentative.length + 1
+      const batch = this.proposed.get(index)
+      if (batch === undefined) break
+      this.proposed.delete(index)
+      const executions: Array<Execution> = []
+      const undos: Array<() => void> = []
+      this.tentative.push({ index, batch, executions, undos })
+      for (const item of batch) {
+        const [run, undo] = recordChanges(() => this.execute(item, index, true))
+        undos.push(undo)
+        // This batch must wait for its decision. An Effect can be discarded, as it has not started.
+        if (this.node.isEffect(run.result) || !this.isIndependent(run)) {
+          this.rollback(index)
+          break
+        }
+        executions.push(run)
+        const { call, result } = run
+        if (call === undefined || result === DUPLICATE) continue
+        this.tentativeCalls.add(toCallKey(call))
+        const outcome = this.toOutcome(call, result)
+        if (outcome !== undefined) outcomes.push(outcome)
+      }
+    }
+    return outcomes
+  }
+
+  /**
+   * Returns true if earlier tentative calls cannot affect whether this call may execute. The stop
+   * sign is never executed tentatively, because it prevents all later calls from executing.
+   */
+  private isIndependent({ call }: Execution): boolean {
+    if (call === undefined) return true
+    return (
+      !isStopSignSession(call.session) &&
+      this.replyCache.isIndependent(call, this.tentativeCalls.size)
+    )
+  }
+
+  /** Rolls back the tentative batches from `index` on, and drops the proposed batches there. */
+  rollback(index: number): void {
+    while ((this.tentative.at(-1)?.index ?? 0) >= index) {
+      const { executions, undos } = this.tentative.pop()!
+      for (const undo of undos.reverse()) undo()
+      for (const { call, result } of executions)
+        if (call !== undefined && result !== DUPLICATE) this.tentativeCalls.delete(toCallKey(call))
+    }
+    for (const at of this.proposed.keys()) if (at >= index) this.proposed.delete(at)
+  }
+
+  // ---------------------------------------------------------------- reads and snapshots
+
+  /**
+   * Runs a query and returns its encoded reply, or `undefined` if it must wait for a later index.
+   * @throws any error from the state machine's `read`, which fails only the call
+   */
+  read({ call, query }: PendingRead): Uint8Array | undefined {
+    this.rollback(this.lane.applied + 1)
+    const reply = this.spec.read!(this.state, query)
+    return reply === undefined ? undefined : this.encode(call, reply)
+  }
+
+  snapshot(): Snapshot {
+    const index = this.lane.applied
+    this.rollback(index + 1)
+    // A snapshot in the middle of a batch includes `itemsDone`, so the cached snapshot is stale.
+    if (this.cachedSnapshot?.index !== index || this.itemsDone !== 0) {
+      const parts = captureState([this.itemsDone, this.replyCache.data, this.state])
+      this.cachedSnapshot = new Snapshot(index, parts, this.manifestBuilder)
+      this.tables = getTables(this.state)
+    }
+    return this.cachedSnapshot
+  }
+
+  /**
+   * Implements `recentSnapshot` of the handler context. The result does not change until the next
+   * tick, so a handler may call it twice.
+   */
+  recentSnapshot(minIndex: number, atMs: number): Snapshot | undefined {
+    if (this.preparing === undefined || this.preparing.snapshot.index < minIndex) {
+      const snapshot = this.snapshot()
+      snapshot.prepare(this.stepBytes)
+      this.preparing = { snapshot, askedMs: atMs, isGiven: false }
+    }
+    const { preparing } = this
+    preparing.askedMs = atMs
+    preparing.isGiven = preparing.snapshot.isReady
+    return preparing.isGiven ? preparing.snapshot : undefined
+  }
+
+  get isPreparing(): boolean {
+    return this.preparing !== undefined || this.digests.isHashing
+  }
+  /** Continues encoding the requested snapshot, or drops it if it was collected or is abandoned. */
+  prepare(atMs: number): void {
+    if (this.preparing === undefined) return
+    const { snapshot, askedMs, isGiven } = this.preparing
+    if (isGiven || atMs - askedMs > this.node.limits.fetchIdleMs) this.preparing = undefined
+    else this.guard(() => void snapshot.prepare(this.stepBytes))
+  }
+
+  /** Starts a digest of the state if the protocol wants one and the applied index is due. */
+  beginDigest(): void {
+    const { node, lane, spec, protocol, digests } = this
+    if (!digests.isDue(lane.applied) || !node.booted || !protocol.hooks.has("onStateDigest")) return
+    this.rollback(lane.applied + 1)
+    digests.begin(lane.applied, spec.comparable?.(this.state) ?? this.state)
+    this.advanceDigest()
+  }
+
+  /** Hashes the next part of the state, and queues the hook once the digest is complete. */
+  advanceDigest(): void {
+    const digest = this.digests.advance(Math.min(this.stepBytes, DIGEST_STEP_BYTES))
+    if (digest !== undefined) this.node.digests.push({ protocol: this.protocol, digest })
+  }
+
+  /** The number of snapshot bytes to encode or hash per step, which takes a few milliseconds. */
+  get stepBytes(): number {
+    return 4 * this.node.limits.logPartBytes
+  }
+
+  /** Installs a decoded snapshot. Returns false if it is not a valid {@link snapshot}. */
+  install(index: number, parts: unknown): boolean {
+    if (!Array.isArray(parts) || parts.length !== 3 || !isCount(parts[0])) return false
+    if (!isReplyCacheData(parts[1])) return false
+    this.itemsDone = parts[0]
+    this.replyCache = new ReplyCache(parts[1])
+    this.state = parts[2]
+    this.tables = getTables(this.state)
+    this.tentative = []
+    this.tentativeCalls.clear()
+    this.skipTo(index)
+    return true
+  }
+
+  /** Runs `onRecovered` after `quorate recover`, when the state may be missing recent commands. */
+  recover(name: string): void {
+    this.rollback(this.lane.applied + 1)
+    this.guard(() => this.spec.onRecovered?.(this.state, name))
+    this.cachedSnapshot = undefined
+  }
+
+  /** Copies the previous epoch's final state, unless this runner has already reached that index. */
+  inherit({ state, replyCache, lane }: StateMachineRunner): void {
+    if (this.lane.applied >= lane.applied) return
+    this.state = cloneState(state)
+    this.tables = getTables(this.state)
+    this.replyCache = replyCache.copy()
+    this.skipTo(lane.applied)
+  }
+
+  /** Skips the indexes up to `index`, which the state includes. */
+  private skipTo(index: number): void {
+    for (const table of [this.decided, this.proposed]) {
+      for (const at of table.keys()) if (at <= index) table.delete(at)
+    }
+    this.dropSnapshots(index)
+    this.lane.applied = index
+    if (!this.lane.hasManualWatermark) this.lane.raiseWatermark(index + 1)
+  }
+}
+
+/** Digests are routine work, so their steps are short enough not to delay calls noticeably. */
+const DIGEST_STEP_BYTES = 524_288
+
+/**
+ * Returns the number of the last epoch that had ended when the snapshot was taken.
+ * @param pieces the snapshot's bytes, in the form that {@link decodeSteps} accepts
+ */
+export const parseLastEndedEpoch = (pieces: Array<Uint8Array>): number => {
+  const [, replyCacheData] = runToEnd(decodeSteps(pieces)) as [number, object, unknown]
+  return new ReplyCache(replyCacheData).lastEndedEpoch
+}
+
+const isCount = (value: unknown): value is number =>
+  Number.isSafeInteger(value) && Number(value) >= 0
+
+// ---------------------------------------------------------------- command executions
+
+/** The result of executing one command. */
+export interface Execution {
+  readonly call: ParsedCallId | undefined
+  /** A reply, a rejection, a marker, or an Effect that succeeds with an {@link EffectFinisher}. */
+  readonly result: unknown
+}
+/** The result of a command that was skipped because its call had already executed. */
+export const DUPLICATE = Symbol("repeated")
+
+/** The result of a command that failed to decode, which is a no-op on every replica. */
+export const MALFORMED = Symbol("malformed")
+
+/** The value of an Effect from `apply`: a function that updates the state and returns the reply. */
+export type EffectFinisher = (state: unknown) => object | undefined
+
+/** The state machine's reply to a call. */
+export interface CallOutcome {
+  readonly call: ParsedCallId
+  readonly answer: FinalReply
+}

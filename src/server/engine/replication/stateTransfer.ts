@@ -1,0 +1,143 @@
+/**
+ * Brings a lagging state machine up to date by fetching and installing a snapshot.
+ *
+ * The protocol decides which snapshot to trust, and the host downloads it (src/replica/transfer).
+ * This module tracks the fetch, decodes the result over several ticks and installs it.
+ *
+ * Invariants:
+ * - A lane fetches at most one snapshot at a time.
+ * - A snapshot is installed only if it is ahead of the applied index, and is logged in the same
+ *   step.
+ */
+
+import { bytesEqual } from "../../../base/bytes.ts"
+import type { NodeId } from "../../../base/NodeId.ts"
+import type { LaneHookRunner, Protocol } from "../handlers/method.ts"
+import type { Input } from "../types/input.ts"
+import type { SnapshotMetadata } from "../types/snapshot.ts"
+import type { InstalledEntry } from "../types/walRecord.ts"
+import { type ExecutionDeps, execute } from "./execution.ts"
+import { serveReads } from "./reads.ts"
+import type { StateMachineRunner } from "./stateMachine.ts"
+
+export interface TransferDeps extends ExecutionDeps, LaneHookRunner {
+  /** Makes the clients of the protocol's open calls retry. */
+  rejectPendingAttempts(protocol: Protocol): void
+}
+
+/** Starts a state transfer or adds sources to it, unless a different snapshot is being fetched. */
+export const fetchState = (
+  state: TransferDeps,
+  { lane, protocol, decoder }: StateMachineRunner,
+  wanted: SnapshotMetadata,
+  from: ReadonlyArray<NodeId>
+): void => {
+  const { index, digest, length } = wanted
+  if (index <= lane.applied) return state.outbox.count("install_old")
+  if (decoder.isActive) return state.outbox.count("fetch_busy")
+  const { fetching: current = wanted } = lane
+  // Compare only digests. No-ops leave the state unchanged, so one digest can have several indexes.
+  if (!bytesEqual(current.digest, digest)) {
+    state.outbox.emit({ kind: "fetchWaiting", protocol: protocol.id })
+    return state.outbox.count("fetch_busy")
+  }
+  lane.fetching = current
+  state.outbox.emit({ kind: "fetch", protocol: protocol.id, digest, length, from })
+}
+
+/** Handles the result of a state transfer: the snapshot's bytes, or the reason for the failure. */
+export const handleFetched = (
+  state: TransferDeps,
+  { protocol, digest, result }: Extract<Input, { kind: "fetched" }>
+): void => {
+  const machine = state.machines.get(protocol)
+  const wanted = machine?.lane.fetching
+  if (machine === undefined || wanted === undefined) return
+  if (!bytesEqual(wanted.digest, digest)) return
+  if (typeof result !== "string") {
+    machine.decoder.begin(result)
+    return installFetched(state, machine)
+  }
+  state.outbox.report("fetch_failed", `${machine.lane.key}/${wanted.index}: ${result}`)
+  endFetch(state, machine)
+}
+
+/** Decodes the next part of a fetched snapshot, and installs the snapshot when it is complete. */
+const installFetched = (state: TransferDeps, machine: StateMachineRunner): void => {
+  const decoded = machine.decoder.advance(machine.stepBytes)
+  if (decoded !== undefined) endFetch(state, machine, decoded)
+}
+
+/** Continues decoding fetched snapshots. Decoding spans ticks so that the node stays responsive. */
+export const decodeFetched = (state: TransferDeps): void => {
+  for (const machine of state.machines.values())
+    if (machine.decoder.isActive) installFetched(state, machine)
+}
+
+const endFetch = (
+  state: TransferDeps,
+  machine: StateMachineRunner,
+  decoded?: { readonly parts: unknown }
+): void => {
+  const { lane } = machine
+  const { index } = lane.fetching!
+  lane.fetching = undefined
+  if (decoded !== undefined) installSnapshot(state, machine, index, decoded.parts)
+  if (lane.applied < index) state.runLaneHook("onLagging", lane.key, { lowWatermark: index + 1 })
+}
+
+export const installSnapshot = (
+  state: TransferDeps,
+  machine: StateMachineRunner,
+  index: number,
+  parts: unknown
+): void => {
+  if (!installState(state, machine, index, parts)) return
+  // Run the hook before applying later decisions, because the protocol may need to vote on the
+  // state at exactly this index.
+  state.runLaneHook("onSnapshotInstalled", machine.lane.key, { index })
+  resumeStateMachine(state, machine)
+  state.rejectPendingAttempts(machine.protocol)
+}
+
+/**
+ * Installs and logs a decoded snapshot. On success, call {@link resumeStateMachine} afterward.
+ * @returns false if the snapshot is invalid or is not newer than the current state
+ */
+const installState = (
+  state: TransferDeps,
+  machine: StateMachineRunner,
+  index: number,
+  parts: unknown
+): boolean => {
+  if (index <= machine.lane.applied) {
+    state.outbox.count("install_old")
+    return false
+  }
+  if (!machine.install(index, parts)) {
+    state.outbox.report("ignored", "failed to decode a snapshot")
+    return false
+  }
+  state.outbox.log(machine.toInstalledEntry(machine.snapshot()))
+  return true
+}
+
+/** Installs a snapshot from the WAL during replay. */
+export const replayInstalled = (state: TransferDeps, entry: InstalledEntry): void => {
+  const machine = state.machines.get(entry.protocol)
+  if (machine?.lane.key !== entry.lane || entry.index < machine.lane.applied) return
+  if (machine.install(entry.index, machine.decoder.decode(entry.body)))
+    resumeStateMachine(state, machine)
+}
+
+/** Resumes reads and execution after a snapshot was installed, interrupting any obsolete Effect. */
+const resumeStateMachine = (state: TransferDeps, machine: StateMachineRunner): void => {
+  const { token } = machine
+  if (token !== 0) {
+    machine.token = 0
+    state.outbox.emit({ kind: "interrupt", token })
+  }
+  state.requestDroppedIn(machine.lane)
+  serveReads(state, machine)
+  execute(state, machine)
+}

@@ -1,0 +1,188 @@
+/**
+ * Ends an *epoch*, the period of one membership, so that the group can change its members.
+ *
+ * All members must agree on the state in which one epoch ends and the next begins. They reach that
+ * agreement with a *stop sign*: a synthetic call that each node opens when the epoch starts
+ * closing, and that the protocol orders like any other call. The epoch is over once every
+ * reconfigurable state machine has applied the stop sign, and no command executes after it.
+ *
+ * The stop sign's session ID is derived from the description of the next epoch. Operators may have
+ * announced different successors to different members, so several stop signs can compete. The first
+ * to be applied selects the successor.
+ *
+ * @source Lamport, Malkhi, Zhou, Stoppable Paxos, 2008
+ */
+
+import { NO_BYTES } from "../../../base/bytes.ts"
+import type { NodeId } from "../../../base/NodeId.ts"
+import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
+import { encodePages } from "../../../state/stateCodec.ts"
+import { getTables } from "../../../state/Table.ts"
+import type { EpochProgress } from "../../../wire/messages/epochState.ts"
+import type { EpochStatus } from "../../../wire/messages/epochStatus.ts"
+import {
+  isStopSignSession,
+  type LaneKey,
+  makeStopSignSession
+} from "../../../wire/messages/laneKey.ts"
+import type { MethodId } from "../../../wire/messages/message.ts"
+import { Session, type Sessions } from "../calls/sessions.ts"
+import { type CallState, getDurability, type Method, type Protocol } from "../handlers/method.ts"
+import type { Outbox } from "../outbox.ts"
+import type { PeerProgress } from "../peers/peerProgress.ts"
+import { tryDecode } from "../types/protocol.ts"
+import type { CallCompleter, CallRef, FinalReply } from "../types/reply.ts"
+import type { Snapshot } from "../types/snapshot.ts"
+import type { StateMachineRunner, StateMachines } from "./stateMachine.ts"
+
+export interface EpochDeps extends StateMachines, CallCompleter {
+  readonly self: NodeId
+  readonly system: QuorumSystem
+  readonly outbox: Outbox
+  readonly atMs: number
+  readonly epoch: EpochProgress
+  readonly sessions: Sessions<CallState>
+  readonly peers: ReadonlyArray<PeerProgress>
+  /** The protocols whose `onTurnEnd` hook must run. */
+  readonly activeProtocols: Set<Protocol>
+}
+
+/**
+ * Completes a call that this node will not take part in, because the epoch is over. A client that
+ * receives `epoch_ended` from a quorum retries in the next epoch, so a call that the state machine
+ * has already executed must receive its cached reply instead.
+ */
+export const completeAfterEpoch = (
+  state: StateMachines & CallCompleter,
+  method: Method,
+  call: CallRef
+): FinalReply => {
+  const machine = state.machines.get(method.protocol.id)
+  const reply = machine?.replyCache.getReply(call) ?? EPOCH_ENDED
+  const durability = getDurability(method)
+  // The reply need not be logged, because the state machine gives the same reply after a restart.
+  state.completeCall(call, reply, machine && durability === "logged" ? "decided" : durability)
+  return reply
+}
+const EPOCH_ENDED: FinalReply = { code: "epoch_ended", body: NO_BYTES }
+
+/** Logs a new epoch status and broadcasts it. Disconnected peers receive it when they reconnect. */
+export const advanceEpoch = (state: EpochDeps, status: EpochStatus): void => {
+  if (!state.epoch.advance(status)) return
+  state.outbox.log(status)
+  for (const peer of state.peers) if (peer.up) state.outbox.send(peer, status)
+  state.outbox.emit({ kind: "epoch", of: state.self, status })
+  if (status.state === "over") rejectPendingCalls(state)
+}
+
+/** The number of pages to encode per turn, which takes a few milliseconds. */
+const PAGES_PER_TURN = 8
+
+/**
+ * Encodes the next few pages of the states in advance, because new members fetch the states as soon
+ * as the epoch ends. Returns true after the last page.
+ */
+export const preEncodeStates = ({ machines, epoch }: EpochDeps): boolean => {
+  const tables = [...machines.values()].flatMap(({ state }) => getTables(state))
+  const next = encodePages(tables, epoch.nextPage, PAGES_PER_TURN)
+  epoch.nextPage = next ?? 0
+  return next === undefined
+}
+
+/**
+ * Returns the snapshots of the reconfigurable state machines, for transfer to new members. Returns
+ * `undefined` while any snapshot is still being encoded or hashed.
+ */
+export const getHandoffSnapshots = (
+  state: EpochDeps
+): ReadonlyMap<MethodId, Snapshot> | undefined => {
+  const snapshots = new Map<MethodId, Snapshot>()
+  const machines = getReconfigurable(state)
+  for (const machine of machines)
+    machine.guard(() => {
+      const snapshot = machine.recentSnapshot(0, state.atMs)
+      if (snapshot !== undefined) snapshots.set(machine.protocol.id, snapshot)
+    })
+  return snapshots.size === machines.length ? snapshots : undefined
+}
+
+/** Opens the stop signs of a closing epoch, and ends it once all are applied. Runs in each turn. */
+export const advanceStopSign = (state: EpochDeps): void => {
+  const { epoch } = state
+  if (epoch.state !== "closing") return
+  const [first, ...others] = getReconfigurable(state)
+  if (first === undefined) return
+  // The first state machine selects the next epoch, and the others then order the same stop sign.
+  if (first.stopSign === undefined)
+    return openStopSign(state, first, makeStopSignSession(epoch.next))
+  for (const other of others) if (!other.isStopped) openStopSign(state, other, first.stopSign)
+  if (!others.every(({ isStopped }) => isStopped) || !isNextEpoch(state, epoch.next)) return
+  advanceEpoch(state, { kind: "epoch", state: "over", next: epoch.next })
+}
+
+/** Returns the state machines whose states carry over to the next epoch. */
+const getReconfigurable = ({ machines }: StateMachines): ReadonlyArray<StateMachineRunner> =>
+  [...machines.values()].filter(({ spec }) => spec.reconfigurable === true)
+
+/** Returns true if a stop sign ends this epoch and selects its successor. */
+export const usesStopSign = (state: StateMachines): boolean => getReconfigurable(state).length > 0
+
+/** Returns true if the stop sign has been applied and selected the epoch described by `next`. */
+export const isNextEpoch = (state: StateMachines, next: Uint8Array): boolean => {
+  const stopSign = getReconfigurable(state)[0]?.stopSign
+  return stopSign !== undefined && stopSign === makeStopSignSession(next)
+}
+
+/** Adds the stop sign to the protocol's pending calls, so that the protocol orders it. */
+const openStopSign = (state: EpochDeps, { protocol }: StateMachineRunner, key: LaneKey): void => {
+  const { id, calls, methods, hooks } = protocol
+  const { sessions, system, epoch } = state
+  if (epoch.stopSigns.has(id)) return
+  epoch.stopSigns.add(id)
+  const method = [...methods.values()].find(({ call }) => call === "multiparty")!
+  const session = new Session(key, false, system.size, sessions)
+  const message = tryDecode(method.spec.input, NO_BYTES)!
+  const proof = method.spec.signed === true ? UNSIGNED : undefined
+  calls.add({
+    session,
+    index: epoch.number,
+    client: "",
+    method,
+    body: NO_BYTES,
+    message,
+    metadata: undefined,
+    identity: undefined,
+    response: undefined,
+    proof,
+    route: 0,
+    designated: undefined,
+    dueMs: 0,
+    isRejected: false,
+    hasTriedRead: false,
+    token: 0,
+    number: 0
+  })
+  if (hooks.has("onTurnEnd")) state.activeProtocols.add(protocol)
+}
+
+/** No client signs a stop sign. Each node validates it against its own epoch: see `hasSeen`. */
+const UNSIGNED = { clientKey: NO_BYTES, nonce: NO_BYTES, signature: NO_BYTES }
+
+/** Completes the pending calls that a stopped state machine will never execute. */
+const rejectPendingCalls = (state: EpochDeps): void => {
+  for (const { protocol } of getReconfigurable(state))
+    for (const call of protocol.calls.after(0))
+      if (isStopSignSession(call.session.key)) protocol.calls.delete(call)
+  for (const session of state.sessions.all()) {
+    for (const { index, method } of session.calls()) {
+      if (state.machines.get(method.protocol.id)?.isStopped !== true) continue
+      // Other members may rely on a call in which this node has voted, so leave it open.
+      if (session.open.get(index)?.sentMessages().length) continue
+      completeAfterEpoch(state, method, { session: session.key, index })
+    }
+  }
+}
+
+/** Returns the state machines that have applied the stop sign, for the next epoch to copy. */
+export const getStoppedMachines = (state: StateMachines): ReadonlyArray<StateMachineRunner> =>
+  [...state.machines.values()].filter(({ isStopped }) => isStopped)

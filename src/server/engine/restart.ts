@@ -1,0 +1,210 @@
+/**
+ * Crash recovery: builds checkpoints and replays the write-ahead log (WAL).
+ *
+ * A restart replays the latest checkpoint and then every later record. A checkpoint is an ordinary
+ * record that describes the whole durable state, so one function replays both. Replay runs no
+ * handlers. It passes persisted records to `evolve`, reexecutes decided commands and restores this
+ * node's own votes, so that the node never contradicts them. Other members' votes are not logged,
+ * because their authors retransmit them.
+ */
+
+import { mark } from "../../base/coverageMark.ts"
+import { formatThrown } from "../../base/errorMessage.ts"
+import { decodeState, encodeState } from "../../state/stateCodec.ts"
+import { COUNT_MAX, isSession, type LaneKey } from "../../wire/messages/laneKey.ts"
+import type { PhaseMessage } from "../../wire/messages/message.ts"
+import { completeCall } from "./calls/replies.ts"
+import { Session } from "./calls/sessions.ts"
+import type { EngineState } from "./engineState.ts"
+import { restoreDurable } from "./protocolState.ts"
+import { endIfDecided, execute, queueDecided, raiseLowWatermark } from "./replication/execution.ts"
+import type { StateMachineRunner } from "./replication/stateMachine.ts"
+import { replayInstalled } from "./replication/stateTransfer.ts"
+import type { WalEntry, WalRecord } from "./types/walRecord.ts"
+import { ProtocolLane } from "./voting/lanes.ts"
+import { deliver, evolve } from "./voting/plan.ts"
+import { countVote } from "./voting/votes.ts"
+
+/**
+ * Returns one record with everything that a restart needs, so that all earlier records can be
+ * deleted. It omits early votes, Effects, routes, counters and volatile state, which do not survive
+ * a restart in any case.
+ *
+ * Building a checkpoint must not affect later records. A crash can interrupt the checkpoint, and
+ * the restart then replays those records without it.
+ * @throws NotSerializableError if a protocol's or state machine's state is not plain data
+ */
+export const buildCheckpoint = (state: EngineState): WalRecord => {
+  const { sent, sessions, lanes, handlers, epoch, peers } = state
+  const entries: Array<WalEntry> = [
+    { kind: "checkpoint", firstSent: sent.first, lastSent: sent.last },
+    { kind: "expiryWatermark", expiryWatermarkMs: sessions.expiryWatermarkMs }
+  ]
+  for (const peer of peers) {
+    const { node, logged, outbound } = peer
+    const { heard } = peer.inbound
+    // `logHeard` writes `heardBy` only when it differs from the logged value. If the checkpoint
+    // stored any other value, no later record would be certain to correct it.
+    const { heardBy } = logged
+    if (peer.storeId !== "" || outbound.finished > 0) entries.push(peer.entry)
+    if (heard > 0) entries.push({ kind: "heard", node, sequence: heard })
+    if (heardBy < COUNT_MAX) entries.push({ kind: "heardBy", node, sequence: heardBy })
+  }
+  if (epoch.lastStatus !== undefined) entries.push(epoch.lastStatus)
+  for (const session of sessions.table.values()) entries.push(...session.entries())
+  for (const lane of lanes.values()) entries.push(lane.entry)
+  for (const [protocol, { durable }] of handlers.protocols) {
+    if (durable !== undefined) entries.push({ kind: "state", protocol, body: encodeState(durable) })
+  }
+  const machineEntries = [...state.machines.values()].flatMap((machine) => machine.toEntries())
+  const isDecided = ({ kind }: WalEntry): boolean => kind === "decided"
+  // The order matters for replay. The entries so far determine which messages still count. The
+  // messages then reopen their instances, and the decisions come last so that each ends its
+  // instance, even above an undecided index.
+  entries.push(...machineEntries.filter((entry) => !isDecided(entry)))
+  entries.push(...getRetainedMessages(state), ...machineEntries.filter(isDecided))
+  return { entries }
+}
+
+/** Returns the sent log merged with this node's own votes in unfinished instances. */
+const getRetainedMessages = (state: EngineState): ReadonlyArray<PhaseMessage> => {
+  const open = state.votedLanes().flatMap((lane) => lane.open.values())
+  const messages = new Map<number, PhaseMessage>()
+  for (const message of open.flatMap((instance) => instance.sentMessages()))
+    messages.set(message.sequence, message)
+  for (const message of state.sent.all()) messages.set(message.sequence, message)
+  return [...messages.values()].sort((a, b) => a.sequence - b.sequence)
+}
+
+// ---------------------------------------------------------------- replay
+
+export const replay = (state: EngineState, record: WalRecord): void => {
+  for (const entry of record.entries) if (!state.outbox.halted) replayEntry(state, entry)
+  dropReplayedOutputs(state)
+}
+
+/**
+ * Discards the outputs of replay, which were already produced before the restart. It keeps halts,
+ * and also deliveries, because the application may not have received them before the crash.
+ */
+const dropReplayedOutputs = (state: EngineState): void => {
+  const outputs = state.outbox
+    .takeOutputs()
+    .filter(({ kind }) => kind === "halt" || kind === "deliver")
+  for (const output of outputs) state.outbox.emit(output)
+}
+
+const replayEntry = (state: EngineState, entry: WalEntry): void => {
+  const { sessions, handlers } = state
+  switch (entry.kind) {
+    case "phase":
+      return replayMessage(state, entry)
+    case "final": {
+      if (reopenSession(state, entry.session) === undefined) return
+      const { kind: _kind, session: _session, index: _index, ...reply } = entry
+      return completeCall(state, entry, reply, "decided")
+    }
+    case "stored": {
+      const protocol = handlers.protocols.get(entry.protocol)
+      return protocol && evolve(state.outbox, protocol, entry.body)
+    }
+    case "epoch":
+      state.epoch.advance(entry)
+      for (const machine of state.machines.values()) execute(state, machine)
+      return
+    case "decided":
+      return queueDecided(state, entry)
+    case "lowWatermark":
+      return raiseLowWatermark(state, entry)
+    case "expiryWatermark":
+      return void sessions.raiseWatermark(entry.expiryWatermarkMs)
+    case "part":
+      return state.machines.get(entry.protocol)?.decoder.addPart(entry)
+    case "installed":
+      return replayInstalled(state, entry)
+    case "snapshotDue":
+      return void state.machines.get(entry.protocol)?.snapshotsAt.add(entry.index)
+    case "offered": {
+      const machine = state.machines.get(entry.protocol)
+      if (machine === undefined) return
+      machine.offeredIndex = entry.index
+      machine.dropSnapshots(entry.index)
+      // Apply the decisions that replay had paused at the previously offered snapshot.
+      return execute(state, machine)
+    }
+    case "recovered":
+      for (const machine of state.machines.values()) machine.recover(entry.name)
+      return
+    case "delivered":
+      return deliver(state, entry)
+    case "checkpoint":
+      mark("engine: started from a checkpoint")
+      return state.sent.restoreNumbers(entry.firstSent, entry.lastSent)
+    case "member":
+      return state.peer(entry.node)?.restore(entry)
+    case "heard":
+    case "heardBy":
+      return state.peer(entry.node)?.restoreHeard(entry.kind, entry.sequence)
+    case "session":
+      return sessions.add(entry.session).restore(entry)
+    case "lane":
+      return state.lanes.get(entry.lane)?.restore(entry)
+    case "state": {
+      // A newer version of the application may have removed the protocol.
+      const protocol = handlers.protocols.get(entry.protocol)
+      return protocol && restoreDurable(protocol, decodeState(entry.body))
+    }
+  }
+}
+
+/** Restores a logged message to the sent log, and counts it as this node's own vote again. */
+const replayMessage = (state: EngineState, envelope: PhaseMessage): void => {
+  const { index, round, to } = envelope
+  state.sent.push(envelope)
+  const lane = isSession(envelope.lane)
+    ? reopenSession(state, envelope.lane)
+    : state.lanes.get(envelope.lane)
+  const method = state.handlers.byId.get(envelope.method)
+  if (lane === undefined || method === undefined) return
+  if (lane instanceof Session) lane.acknowledge(envelope.ackedBelow)
+  if (lane.isFinished(index)) return
+  const instance = lane.instance(index)
+  const { rank } = state
+  const voteSet = instance.voteSet(method.number, round, rank, state)
+  if (voteSet === undefined) return
+  if (lane instanceof ProtocolLane) lane.lastUsed = Math.max(lane.lastUsed, index)
+  voteSet.sent = [...voteSet.sent, envelope]
+  // The index may already be decided, based on other members' votes, which are not logged.
+  endIfDecided(state, instance)
+  if (to !== undefined && !to.includes(state.self)) return
+  let message: object
+  try {
+    message = method.spec.input.decode(envelope.body)
+  } catch (thrown) {
+    return state.outbox.halt(
+      `failed to decode a logged ${method.spec.fullName} message: ${formatThrown(thrown)}`
+    )
+  }
+  countVote(state, { method, instance, voteSet, round, rank, message, envelope })
+}
+
+/** Returns a session that the WAL mentions, creating it unless it was evicted. */
+const reopenSession = ({ sessions }: EngineState, key: LaneKey): Session | undefined =>
+  sessions.get(key) ?? (sessions.isExpired(key) ? undefined : sessions.add(key))
+
+/** Initializes a new epoch's state machines with the previous epoch's final states. */
+export const inheritStates = (
+  state: EngineState,
+  ended: ReadonlyArray<StateMachineRunner>
+): void => {
+  for (const previous of ended) {
+    const machine = state.machines.get(previous.protocol.id)
+    if (machine === undefined) continue
+    machine.inherit(previous)
+    // This epoch's members must not vote again on indexes that the previous epoch decided.
+    machine.lane.raiseWatermark(previous.lane.applied + 1)
+    // After a restart, this applies the replayed decisions, which may include another stop sign.
+    execute(state, machine)
+  }
+  dropReplayedOutputs(state)
+}

@@ -1,0 +1,211 @@
+import type { Code } from "../../../base/errorCode.ts"
+import type { NodeId } from "../../../base/NodeId.ts"
+import type {
+  Certificate,
+  SignedMessage,
+  SignedRequest
+} from "../../../wire/messages/signedMessage.ts"
+import type { ErrorDetail } from "../../../wire/status.ts"
+import type { Snapshot, SnapshotMetadata } from "./snapshot.ts"
+
+/**
+ * Identifies a client's call across nodes. A message that carries a call to another node, such as a
+ * proposal, includes it as a `quorate.v1.CallId`.
+ */
+export interface CallId {
+  /** The ID of the client's session (22 bytes). */
+  readonly session: Uint8Array
+  /** The call's sequence number within its session, starting at 1. */
+  readonly index: number
+  /** The local name of the method that the client called, such as `"submit"`. */
+  readonly method: string
+}
+
+/** Options for the `apply` directive. */
+export interface ApplyOptions {
+  /**
+   * The index to decide in the state machine's lane, from 1 to `lanes.NAME.last`. It is required
+   * everywhere except in the phase handlers of that lane. One step may decide several different
+   * indexes, in any order.
+   *
+   * @defaultValue the index of the instance for which the handler is running
+   */
+  readonly index?: number
+  /**
+   * The call that receives the command's result. An encoded command needs this option, because the
+   * node does not look inside it for a call.
+   *
+   * @defaultValue the call in the command's `quorate.v1.CallId` field
+   */
+  readonly call?: CallId | undefined
+  /**
+   * Executes the command before its index is decided, once all lower indexes have executed. The
+   * node rolls it back if a different command is decided. Reads, snapshots and the write-ahead log
+   * never include tentative commands. The state machine must enable `tentative`, and its state must
+   * be a `Table` or an object of tables.
+   *
+   * @defaultValue false
+   */
+  readonly tentative?: boolean
+  /**
+   * Takes a snapshot after this index, offers it for state transfer and runs the `onSnapshotTaken`
+   * hook. Nodes that take a snapshot at the same index compute the same digest.
+   *
+   * @defaultValue false
+   */
+  readonly snapshot?: boolean
+}
+/** One command in a batch that is decided at a single index. */
+export interface BatchItem<Command = object> extends Pick<ApplyOptions, "call"> {
+  /** The command, or its encoded bytes. Bytes that fail to decode are a no-op on every node. */
+  readonly command: Command | Uint8Array
+}
+/** Options for the `read` directive. */
+export interface ReadOptions {
+  /**
+   * The call to reply to. Required in lanes, hooks and timers.
+   *
+   * @defaultValue the call for which the handler is running
+   */
+  readonly call?: CallId
+  /**
+   * Delays the read until this index has been applied.
+   *
+   * @defaultValue the current applied index
+   */
+  readonly index?: number
+}
+/** The argument of the `fetch` directive: which snapshot to download, and from where. */
+export interface FetchOptions extends SnapshotMetadata {
+  /** The members that offer the snapshot. */
+  readonly from: NodeId | ReadonlyArray<NodeId>
+}
+
+/**
+ * The recipients of a forwarded message: `"all"` members including this node, all `"others"`, one
+ * node ID or a list of node IDs.
+ */
+export type Target = "all" | "others" | NodeId | ReadonlyArray<NodeId>
+
+/**
+ * An instruction that a handler returns to its node. Create directives with the functions in the
+ * handler's context. They are plain data, so tests can compare them, and they have no effect unless
+ * the handler returns them.
+ *
+ * | Directive | Effect |
+ * | --- | --- |
+ * | `forward.PHASE(message)` | Sends a phase message, by default to all members. |
+ * | `reply(message)` | Sends this node's reply to a call. |
+ * | `fail(code, detail)` | Fails the handler's call on this node. |
+ * | `reject(call, detail)` | Fails a pending call from within a lane. |
+ * | `refuse.redirect(node)` | Makes the client retry at another node. |
+ * | `refuse.overloaded()` | Makes the client retry later. |
+ * | `wait` | Reruns a phase handler when something that it read changes. |
+ * | `ignore(reason)` | Drops the message and counts it in a metric. |
+ * | `report(event, detail)` | Logs a warning. |
+ * | `persist(record)` | Changes the durable state through the write-ahead log. |
+ * | `update.FIELD(value)` | Replaces a field of the volatile state. |
+ * | `setTimer(timer, ms)` | Starts or restarts a timer. |
+ * | `apply(command)` | Decides an index, and executes its command in log order. |
+ * | `read(query)` | Replies from the state machine without deciding an index. |
+ * | `deliver(message)` | Passes a message to the local program and ends the instance. |
+ * | `setLowWatermark(lane, index)` | Discards the instances below an index. |
+ * | `offer`, `fetch`, `install` | Transfer a snapshot to a lagging node. |
+ * | `countVotes(proof)` | Counts relayed signed messages as votes. |
+ * | `admit(request)` | Starts a call from a relayed client request. |
+ * | `halt(reason)` | Shuts the node down. |
+ */
+export type Directive =
+  | { readonly kind: "wait" }
+  | { readonly kind: "ignore"; readonly reason: string }
+  | {
+      readonly kind: "report"
+      readonly event: string
+      readonly detail: string
+      readonly peer?: NodeId
+    }
+  /**
+   * Sends `message` in the phase `method`. A node sends at most one value for each phase, instance
+   * and round (and recipient, in a `perNode` phase), and drops a different value.
+   */
+  | {
+      readonly kind: "forward"
+      readonly method: string
+      readonly message: object
+      readonly to: Target
+    }
+  /**
+   * Replies to `call`, which defaults to the instance's call. After a tentative reply, the call
+   * stays pending until the final reply replaces it.
+   */
+  | {
+      readonly kind: "reply"
+      readonly method?: string
+      readonly message: object
+      readonly call?: CallId
+      readonly tentative?: true
+    }
+  /** Rejects this attempt without any effect. The client retries at another node or later. */
+  | { readonly kind: "refuse"; readonly code: "redirect"; readonly node: NodeId }
+  | { readonly kind: "refuse"; readonly code: "resource_exhausted" }
+  | {
+      readonly kind: "fail"
+      readonly code: Code
+      readonly detail: string
+      readonly details?: ReadonlyArray<ErrorDetail>
+      readonly call?: CallId
+    }
+  /** Passes `record` to `evolve`, and persists it before the step's messages are sent. */
+  | { readonly kind: "persist"; readonly record: object }
+  /** Replaces a field of the volatile state. A restart resets the field to its initial value. */
+  | { readonly kind: "update"; readonly field: string; readonly value: unknown }
+  /**
+   * Decides `index`, or else the instance's index. The state machine executes the commands in index
+   * order, and each result becomes the reply to the command's call.
+   */
+  | {
+      readonly kind: "apply"
+      readonly items: ReadonlyArray<BatchItem>
+      readonly tentative?: boolean
+      readonly snapshot?: boolean
+      readonly index?: number
+    }
+  /** Replies to `call` from the state machine's state, once `index` has been applied. */
+  | ({ readonly kind: "read"; readonly query: unknown } & ReadOptions)
+  | { readonly kind: "install"; readonly index: number; readonly bytes: Uint8Array }
+  | { readonly kind: "offer"; readonly snapshot: Snapshot }
+  | ({ readonly kind: "fetch" } & FetchOptions)
+  /** Passes `message` to the protocol's `deliver.to` callback and ends the instance. */
+  | { readonly kind: "deliver"; readonly message: object }
+  /** Durably finishes the instances below `index`, in a lane with `manualWatermark: true`. */
+  | { readonly kind: "setLowWatermark"; readonly lane: string; readonly index: number }
+  | {
+      readonly kind: "setTimer"
+      readonly timer: string
+      readonly ms: number
+      readonly argument?: unknown
+    }
+  | { readonly kind: "halt"; readonly reason: string }
+  | { readonly kind: "countVotes"; readonly proof: SignedMessage | Certificate }
+  | { readonly kind: "admit"; readonly request: SignedRequest }
+
+/**
+ * The result of a handler: one directive or an array of directives. Return `[]` to do nothing.
+ *
+ * The node validates the whole step before it executes any part, and treats an invalid step as if
+ * the handler had thrown. It processes the step's messages first, so a directive that ends the
+ * instance does not suppress them. A phase handler that returns `wait` on its own runs again when
+ * something that it read has changed.
+ *
+ * @example
+ * ```ts
+ * import type { Service, Step } from "quorate"
+ * import type { ReliableBroadcast } from "./gen/rb/v1/broadcast_quorate.ts"
+ *
+ * type Context = Service.CallContext<Service.MethodsOf<ReliableBroadcast>, "broadcast">
+ *
+ * export const broadcast = ({ message, forward, fail }: Context): Step =>
+ *   message.text === "" ? fail("invalid_argument", "missing text") : forward.echo(message)
+ * ```
+ */
+export type Step = Directive | ReadonlyArray<Directive>

@@ -1,0 +1,45 @@
+import type { MethodId } from "../../../wire/messages/message.ts"
+import type { Proof } from "../../../wire/messages/signedMessage.ts"
+import { type MethodSpec, tryDecode } from "./protocol.ts"
+
+type MethodLookup = (id: MethodId) => Pick<MethodSpec, "input" | "proofs"> | undefined
+
+/** The maximum nesting depth of proofs. For example, a view change contains certificates. */
+const DEPTH_MAX = 8
+
+/**
+ * Recursively collects the proofs in a message, including proofs inside the signed messages.
+ * @returns `undefined` if the proofs contain more than `max` signatures or are nested too deeply
+ */
+export const collectProofs = (
+  methods: MethodLookup,
+  spec: Pick<MethodSpec, "proofs">,
+  message: object,
+  max: number
+): ReadonlyArray<Proof> | undefined => {
+  const found: Array<Proof> = []
+  let left = max
+  const add = (outerSpec: Pick<MethodSpec, "proofs">, outer: object, depth: number): boolean => {
+    if (outerSpec.proofs === undefined) return true
+    if (depth > DEPTH_MAX) return false
+    for (const proof of outerSpec.proofs(outer)) {
+      const hasVotes = proof.kind === "certificate" && proof.thresholdSignature === undefined
+      left -= hasVotes ? proof.votes.length : 1
+      if (left < 0) return false
+      found.push(proof)
+      const inner = methods(proof.method)
+      if (inner?.proofs === undefined) continue
+      for (const body of getBodies(proof)) {
+        const nested = tryDecode(inner.input, body)
+        if (nested !== undefined && !add(inner, nested, depth + 1)) return false
+      }
+    }
+    return true
+  }
+  return add(spec, message, 1) ? found : undefined
+}
+
+const getBodies = (proof: Proof): ReadonlyArray<Uint8Array> =>
+  proof.kind === "certificate"
+    ? [proof.body, ...proof.votes.flatMap(({ body }) => (body === undefined ? [] : [body]))]
+    : [proof.body]

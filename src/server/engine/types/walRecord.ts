@@ -1,0 +1,170 @@
+/** The entries of the write-ahead log (WAL). One step's entries form a single atomic record. */
+import type { ErrorCode } from "../../../base/errorCode.ts"
+import type { NodeId } from "../../../base/NodeId.ts"
+import type { EpochStatus } from "../../../wire/messages/epochStatus.ts"
+import type { LaneKey } from "../../../wire/messages/laneKey.ts"
+import type { MethodId, PhaseMessage } from "../../../wire/messages/message.ts"
+import type { Batch } from "./batch.ts"
+import type { Snapshot } from "./snapshot.ts"
+
+/** A call's final reply or failure at this node. */
+export interface FinalEntry {
+  readonly kind: "final"
+  readonly session: LaneKey
+  readonly index: number
+  readonly code?: ErrorCode
+  readonly detail?: string
+  readonly body: Uint8Array
+  readonly status?: Uint8Array
+}
+/** A record from a `persist` directive. Replay passes it to `evolve` again. */
+export interface PersistedEntry {
+  readonly kind: "stored"
+  /** {@link MethodId} of "package.Service". */
+  readonly protocol: MethodId
+  readonly body: Uint8Array
+}
+/** A snapshot after `index`, either received from a peer or written as part of a checkpoint. */
+export interface InstalledEntry {
+  readonly kind: "installed"
+  readonly protocol: MethodId
+  readonly lane: LaneKey
+  readonly index: number
+  /** The encoded snapshot. It is empty if the preceding `part` entries contain the snapshot. */
+  readonly body: Uint8Array
+  /** The same snapshot, which lets the WAL write it in parts. Absent during replay. */
+  readonly snapshot?: Snapshot
+}
+/** One part of a snapshot that is too large for one record. `installed` follows the last part. */
+export interface SnapshotPartEntry {
+  readonly kind: "part"
+  readonly protocol: MethodId
+  /** Counts from 0. Part 0 discards any earlier sequence that a crash left incomplete. */
+  readonly partNumber: number
+  readonly body: Uint8Array
+}
+/** Records that the protocol offered the snapshot after `index` for state transfer. */
+export interface OfferedEntry {
+  readonly kind: "offered"
+  readonly protocol: MethodId
+  readonly index: number
+}
+/** The commands that were decided at an index. The state machine reexecutes them on replay. */
+export interface DecidedEntry {
+  readonly kind: "decided"
+  readonly protocol: MethodId
+  readonly lane: LaneKey
+  readonly index: number
+  readonly items: Batch
+}
+/** Records that a snapshot must be taken once this decided index has been applied. */
+export interface SnapshotDueEntry {
+  readonly kind: "snapshotDue"
+  readonly protocol: MethodId
+  readonly index: number
+}
+/** A message from a `deliver` directive. Replay delivers it again. */
+export interface DeliveredEntry {
+  readonly kind: "delivered"
+  readonly protocol: MethodId
+  readonly lane: LaneKey
+  readonly index: number
+  /** The local name of the call's method. It is empty in a protocol lane, or if it is unknown. */
+  readonly call: string
+  readonly body: Uint8Array
+}
+/**
+ * Records that the sessions opened at or before this time were evicted, so none of their calls may
+ * execute on this node again. It is the first entry that its step logs.
+ */
+export interface ExpiryEntry {
+  readonly kind: "expiryWatermark"
+  readonly expiryWatermarkMs: number
+}
+/** Records that the protocol no longer needs the lane's instances below `index`. */
+export interface WatermarkEntry {
+  readonly kind: "lowWatermark"
+  readonly lane: LaneKey
+  readonly index: number
+}
+/** Marks a disaster recovery. The WAL may be missing commands that the lost members had decided. */
+export interface RecoveredEntry {
+  readonly kind: "recovered"
+  /** Unique to this recovery. */
+  readonly name: string
+}
+/** The first entry of a checkpoint, which is a record that replaces all earlier records. */
+export interface CheckpointHeader {
+  readonly kind: "checkpoint"
+  /** The sent log has no gaps from this sequence number on. Its messages follow in the record. */
+  readonly firstSent: number
+  readonly lastSent: number
+}
+/** A peer's store ID, and the sequence number up to which it has finished this node's messages. */
+export interface MemberEntry {
+  readonly kind: "member"
+  readonly node: NodeId
+  readonly storeId: string
+  readonly finished: number
+}
+/** The highest sequence number that this node has ever received from the peer. */
+export interface HeardEntry {
+  readonly kind: "heard"
+  readonly node: NodeId
+  readonly sequence: number
+}
+/** An upper bound on the sequence numbers that the peer has received from this node. */
+export interface HeardByEntry {
+  readonly kind: "heardBy"
+  readonly node: NodeId
+  readonly sequence: number
+}
+/** A client session. Its cached replies follow as {@link FinalEntry} entries. */
+export interface SessionEntry {
+  readonly kind: "session"
+  readonly session: LaneKey
+  readonly ackedBelow: number
+  /** The unfinished indexes below `ackedBelow`, in ascending order. */
+  readonly unfinished: ReadonlyArray<number>
+}
+/** The progress of a protocol lane. */
+export interface LaneEntry {
+  readonly kind: "lane"
+  readonly lane: LaneKey
+  readonly lowWatermark: number
+  /** The finished indexes above `lowWatermark`, in ascending order. */
+  readonly ahead: ReadonlyArray<number>
+}
+/** A protocol's durable state, as plain data. */
+export interface StateEntry {
+  readonly kind: "state"
+  readonly protocol: MethodId
+  readonly body: Uint8Array
+}
+/**
+ * The entries that checkpoints consist of. An ordinary step can also log `member`, to record a
+ * peer's store ID or progress, and `lane`, when it finishes an instance whose handler threw.
+ */
+export type CheckpointEntry = CheckpointHeader | MemberEntry | SessionEntry | LaneEntry | StateEntry
+export type WalEntry =
+  | PhaseMessage
+  | FinalEntry
+  | PersistedEntry
+  | DecidedEntry
+  | SnapshotDueEntry
+  | DeliveredEntry
+  | InstalledEntry
+  | SnapshotPartEntry
+  | OfferedEntry
+  | WatermarkEntry
+  | ExpiryEntry
+  | EpochStatus
+  | HeardEntry
+  | HeardByEntry
+  | RecoveredEntry
+  | CheckpointEntry
+
+/** The entries of one step, in the order in which the step produced them. */
+export interface WalRecord {
+  readonly entries: ReadonlyArray<WalEntry>
+}

@@ -1,0 +1,383 @@
+/**
+ * Causal delivery for protocols whose messages form a chain or a DAG.
+ *
+ * A message references its *parents* by digest. They belong to the same index of its lane or to an
+ * earlier index. A message with a missing parent is an *orphan*. Its vote counts, but its handler
+ * is deferred until every parent is *present*: either the protocol's `lookup` finds the parent, or
+ * the parent's instance has finished, so that the parent can no longer be received. Meanwhile the
+ * node requests the missing parents, first from the orphan's author and then from each other member
+ * in turn.
+ *
+ * A parent may be a message that does not count as a vote on this node. Its handler then runs only
+ * if an orphan references it, because that orphan would otherwise wait forever:
+ * - A Byzantine author can send two values for one position (the same instance, phase and round).
+ *   This node counts the *first value*, but a correct member may have referenced a *second value*.
+ * - In a lane with `rounds: "latest"`, the author may have voted in a higher round since. Such a
+ *   parent is *detached*: it is the only vote in a tally of its own.
+ * - In a phase with a `digest` function, a peer supplies an unsigned copy of the parent. The copy
+ *   is detached too. It proves nothing about its author, so only the `fetched` handler runs.
+ *
+ * Invariant: while a vote counts, no copy of it runs `each` again, even if `lookup` does not find
+ * it and even if this node is its author (guarantee P1).
+ *
+ * See docs/decisions/0031-causal-dependencies.md and 0069-parents-across-indexes.md.
+ */
+
+import { bytesEqual, concatAll, NO_BYTES } from "../../../base/bytes.ts"
+import { mark } from "../../../base/coverageMark.ts"
+import type { Limits } from "../../../base/limits.ts"
+import type { TallyGroup } from "../../../quorum/tally.ts"
+import { decodeLane } from "../../../wire/messages/laneKey.ts"
+import type { PhaseMessage } from "../../../wire/messages/message.ts"
+import {
+  digestMessage,
+  type SignedFields,
+  unpackProof
+} from "../../../wire/messages/signedMessage.ts"
+import type { Method, Protocol, ReceivedVote } from "../handlers/method.ts"
+import type { Registry } from "../handlers/registry.ts"
+import type { MessageRef, PeerProgress, Peers } from "../peers/peerProgress.ts"
+import type { LookupResult, ParentRef } from "../types/protocol.ts"
+import { type BufferedMessage, MessageBuffer } from "./earlyVotes.ts"
+import { type Instance, type Lane, makeVoteSet, ProtocolLane, type StoredVote } from "./lanes.ts"
+import { countVote, getParents, parseVote, type TallyDeps } from "./votes.ts"
+
+export interface OrphanDeps extends Peers, TallyDeps {
+  readonly limits: Limits
+  readonly atMs: number
+  readonly handlers: Registry
+  readonly orphans: OrphanPool
+  /** Counted votes whose parents are all present, and whose rules run before the step ends. */
+  readonly readyVotes: Array<ReceivedVote>
+}
+
+/** The maximum number of one author's orphans that a tick examines. */
+const ORPHANS_PER_TICK = 64
+/** The maximum number of parents that a tick requests for one author's orphans. */
+const DIGESTS_MAX = 128
+/** A node asks one peer per tick. Once it has tried them all, it waits this many ticks per try. */
+const BACKOFF_TICKS = 8
+
+/** A message with missing parents. The pool files it under its first missing parent. */
+interface Orphan {
+  readonly received: ReceivedVote
+  /** The message's parents, starting at the first missing parent. */
+  readonly parents: ReadonlyArray<ParentRef>
+  /** The result of `toKey` for the message itself, or `undefined` if it cannot be referenced. */
+  readonly key: string | undefined
+  readonly attempts: number
+  readonly retryAtMs: number
+}
+
+/** The buffered orphans. Each member has one quota for its counted votes and one for the rest. */
+export class OrphanPool extends MessageBuffer<Orphan> {
+  /** Keys not to request: those of orphans, and those already requested since the last tick. */
+  readonly expected = new Set<string>()
+  /** The quota whose orphans had the first choice of peers in the last tick. */
+  firstQuota = 0
+}
+
+/** Buffers the message and returns true if any of its parents is missing. */
+export const deferIfOrphan = (state: OrphanDeps, received: ReceivedVote): boolean => {
+  const { orphans, system, limits, atMs } = state
+  const { method, instance, rank, envelope } = received
+  const all = getParents(method, received.message, instance.index)
+  const parents = skipPresentParents(state, received, all)
+  if (parents.length === 0) return false
+  const slot = toSlot(instance.lane, parents[0]!)
+  const key = method.isReferable ? toKey(instance.lane, toReference(state, received)) : undefined
+  // A tally retains envelopes only in signed phases, and only those admit second values.
+  const first = received.voteSet.tally.getVote(rank)?.envelope ?? envelope
+  const isCounted = received.isDetached !== true && (key === undefined || first === envelope)
+  if (!isCounted && orphans.at(slot.name, slot.index).some(({ message }) => message.key === key))
+    return true
+  if (key !== undefined) orphans.expected.add(key)
+  // The lane's window and rounds already bound the counted votes, provided that superseded votes
+  // are removed. Only the quota for the other messages is therefore enforced.
+  const quota = isCounted ? rank : rank + system.size
+  if (instance.lane.isLatestOnly) orphans.purge(quota, isObsolete)
+  const message = { received, parents, key, attempts: 0, retryAtMs: atMs + limits.tickMs }
+  orphans.add({ ...slot, rank: quota, bytes: envelope.body.length, message })
+  if (!isCounted) state.outbox.count("second_value_dropped", orphans.evictOverflow(quota).length)
+  // The parents of a directly sent message are probably in flight, so they are requested only after
+  // a tick. A message with sequence number 0 was relayed, so its parents were sent some time ago
+  // and may have been lost. Request those immediately.
+  if (envelope.sequence === 0)
+    requestMissing(state, state.peer(envelope.relayedBy ?? system.member(rank)), message)
+  return true
+}
+
+/** Returns true if the orphan's instance has ended or a higher round has superseded its vote. */
+const isObsolete = ({ received: { instance, voteSet, rank } }: Orphan): boolean =>
+  instance.ended || voteSet.tally.getVote(rank) === undefined
+
+/**
+ * Decides whether to run the handler for an author's second value at one position. The value never
+ * counts as a vote, but its handler must run if an orphan references it.
+ * @returns the votes for the author's first value, or `undefined` if the handler must not run
+ */
+export const admitSecondValue = (
+  state: OrphanDeps,
+  received: ReceivedVote
+): TallyGroup<StoredVote> | undefined => {
+  const { method, voteSet, rank, envelope } = received
+  if (method.phaseSpec.digest !== undefined) return undefined
+  const first = voteSet.tally.getVote(rank)
+  if (first === undefined || bytesEqual(first.body, envelope.body) || !isAwaited(state, received))
+    return undefined
+  mark("dependencies: conflicting value")
+  // Report each occurrence, so that an author that keeps equivocating is disconnected.
+  state.outbox.reportFault(state.system.member(rank), "equivocation")
+  return voteSet.tally.groups.find(({ voters }) => voters.has(rank))
+}
+
+/** Returns a message that cannot count as a detached vote, if an orphan references it. */
+export const admitDetached = (
+  state: OrphanDeps,
+  instance: Instance,
+  method: Method,
+  rank: number,
+  envelope: PhaseMessage
+): ReceivedVote | undefined => {
+  if (state.orphans.isEmpty || !method.isReferable) return undefined
+  // An unsigned copy runs `fetched`, which the counted vote did not.
+  const counted = instance.getTally(method.number, envelope.round)?.getVote(rank)
+  if (method.phaseSpec.digest === undefined && counted && bytesEqual(counted.body, envelope.body))
+    return undefined
+  const voteSet = makeVoteSet(method.number, envelope.round, state.system.size)
+  const vote = parseVote(state, method, instance, rank, envelope, voteSet)
+  if (typeof vote === "string" || !isAwaited(state, vote)) return undefined
+  return countVote(state, vote) && { ...vote, isDetached: true }
+}
+
+const isAwaited = (state: OrphanDeps, received: ReceivedVote): boolean => {
+  const { orphans } = state
+  if (orphans.isEmpty) return false
+  const { name, index } = toSlot(received.instance.lane, toReference(state, received))
+  return orphans.at(name, index).length > 0
+}
+
+/** After a message's handler has run, queues the orphans for which it was the last parent. */
+export const resumeOrphans = (state: OrphanDeps, received: ReceivedVote): void => {
+  if (state.orphans.isEmpty) return
+  const { name, index } = toSlot(received.instance.lane, toReference(state, received))
+  for (const entry of state.orphans.takeAt(name, index)) resume(state, entry)
+}
+
+/** After a lane's window has moved, queues the orphans whose missing parents have all finished. */
+export const resumeOrphansIn = (state: OrphanDeps, lane: Lane): void => {
+  const { orphans } = state
+  if (orphans.isEmpty || !(lane instanceof ProtocolLane)) return
+  const due = orphans
+    .all()
+    .filter(
+      (entry) => entry.message.received.instance.lane === lane && lane.isFinished(entry.index)
+    )
+  for (const entry of due) {
+    orphans.remove(entry)
+    resume(state, entry)
+  }
+}
+
+/** Queues an orphan that has left the pool, or files it under its next missing parent. */
+const resume = (state: OrphanDeps, entry: BufferedMessage<Orphan>): void => {
+  const { message } = entry
+  const parents = skipPresentParents(state, message.received, message.parents)
+  if (parents.length === 0) state.readyVotes.push(message.received)
+  else {
+    const slot = toSlot(message.received.instance.lane, parents[0]!)
+    state.orphans.add({ ...entry, ...slot, message: { ...message, parents } })
+  }
+}
+
+/** Requests missing parents. Runs on every tick. */
+export const requestParents = (state: OrphanDeps): void => {
+  const { orphans } = state
+  if (orphans.expected.size > 0) orphans.expected.clear()
+  if (orphans.isEmpty) return
+  // A tick requests each parent once. Authors take turns to go first, because a Byzantine author
+  // could otherwise direct every request for a parent to itself, and never respond.
+  const quotas = 2 * state.system.size
+  orphans.firstQuota = (orphans.firstQuota + 1) % quotas
+  const orphansByQuota = Array.from({ length: quotas }, (_, offset) => {
+    const quota = (orphans.firstQuota + offset) % quotas
+    orphans.purge(quota, isObsolete)
+    return orphans.byMember(quota)
+  })
+  for (const { message } of orphansByQuota.flat())
+    if (message.key !== undefined) orphans.expected.add(message.key)
+  for (const entries of orphansByQuota) requestForAuthor(state, entries)
+}
+
+/** Requests the parents that one author's orphans are missing, for many indexes at once. */
+const requestForAuthor = (
+  state: OrphanDeps,
+  entries: ReadonlyArray<BufferedMessage<Orphan>>
+): void => {
+  const { orphans, atMs, limits, peers } = state
+  const due = entries.filter(({ message }) => message.retryAtMs <= atMs)
+  let left = DIGESTS_MAX
+  for (const entry of due.slice(0, ORPHANS_PER_TICK)) {
+    if (left === 0) return
+    const { message } = entry
+    const peer = pickPeer(state, message.received.rank, message.attempts)
+    const requested = requestMissing(state, peer, message, left)
+    left -= requested
+    const attempts = message.attempts + Math.min(requested, 1)
+    const isBackingOff = requested > 0 && attempts >= peers.length
+    const retryAtMs = atMs + limits.tickMs * (isBackingOff ? BACKOFF_TICKS : 1)
+    // Move the orphan to the back of the queue, behind those that were skipped this time.
+    orphans.remove(entry)
+    orphans.add({ ...entry, message: { ...message, attempts, retryAtMs } })
+  }
+}
+
+/** Picks the author for the first attempt, then cycles through the other connected peers. */
+const pickPeer = (
+  { peers }: OrphanDeps,
+  rank: number,
+  attempt: number
+): PeerProgress | undefined => {
+  const up = peers.filter((peer) => peer.up)
+  const author = up.findIndex((peer) => peer.rank >= rank)
+  return up[(Math.max(author, 0) + attempt) % up.length]
+}
+
+/** Requests an orphan's missing parents that are not already expected, and returns their number. */
+const requestMissing = (
+  state: OrphanDeps,
+  peer: PeerProgress | undefined,
+  { received, parents }: Orphan,
+  countMax = DIGESTS_MAX
+): number => {
+  if (peer?.up !== true) return 0
+  const { expected } = state.orphans
+  const { lane } = received.instance
+  const missing: Array<ParentRef> = []
+  for (const parent of parents) {
+    if (missing.length === countMax) break
+    const key = toKey(lane, parent)
+    if (expected.has(key) || isPresent(state, received, parent)) continue
+    if (!shouldFetch(state, received, parent)) continue
+    missing.push(parent)
+    expected.add(key)
+  }
+  for (const index of new Set(missing.map(({ index }) => index))) {
+    const body = concatAll(missing.flatMap((it) => (it.index === index ? [it.digest] : [])))
+    state.outbox.send(peer, { kind: "retransmitByDigest", lane: lane.key, index, body })
+  }
+  return missing.length
+}
+
+/** Looks up a message that a peer has requested by digest, and returns it in relayable form. */
+export const findRequestedMessage = (
+  state: OrphanDeps,
+  wanted: MessageRef
+): PhaseMessage | undefined => {
+  const { protocols } = state.handlers
+  const protocol = [...protocols.values()].find(({ lanes }) => wanted.lane in lanes)
+  if (protocol === undefined) return undefined
+  const found = lookupMessage(state, protocol, wanted)
+  if (found === undefined) return undefined
+  const fields =
+    "content" in found
+      ? packContent(state, protocol, wanted, found.content)
+      : unpackProof(found)?.[0]
+  return fields && { ...fields, kind: "phase", sequence: 0, ackedBelow: 0 }
+}
+
+/** Encodes the result of `lookup` as a message of the lane's phase that has a `digest` function. */
+const packContent = (
+  state: OrphanDeps,
+  { spec, methods }: Protocol,
+  { lane, index }: MessageRef,
+  content: object
+): Omit<SignedFields, "signature"> | undefined => {
+  const method = [...methods.values()].find(
+    ({ phaseSpec }) => phaseSpec.lane === lane && phaseSpec.digest !== undefined
+  )
+  if (method === undefined) return undefined
+  try {
+    const { input } = method.spec
+    const isEncoded = content instanceof Uint8Array
+    const round = method.phaseSpec.round?.(isEncoded ? input.decode(content) : content) ?? 0
+    const body = isEncoded ? content : input.encode(content)
+    return { lane, index, method: method.id, round, author: state.self, body }
+  } catch (thrown) {
+    state.outbox.reportThrow(`"lookup" of ${spec.name}`, thrown)
+    return undefined
+  }
+}
+
+/** Returns the parents starting at the first that is missing. */
+const skipPresentParents = (
+  state: OrphanDeps,
+  received: ReceivedVote,
+  parents: ReadonlyArray<ParentRef>
+): ReadonlyArray<ParentRef> => {
+  const first = parents.findIndex((parent) => !isPresent(state, received, parent))
+  return first < 0 ? [] : first === 0 ? parents : parents.slice(first)
+}
+
+const isPresent = (
+  state: OrphanDeps,
+  { method, instance: { lane } }: ReceivedVote,
+  { index, digest: name }: ParentRef
+): boolean =>
+  lane.isFinished(index) ||
+  lookupMessage(state, method.protocol, { lane: lane.key, index, name }) !== undefined
+
+const shouldFetch = (
+  state: OrphanDeps,
+  { method: { protocol }, instance: { lane } }: ReceivedVote,
+  { index, digest: name }: ParentRef
+): boolean => {
+  const wanted = { state: protocol.state, lane: lane.key, index, name }
+  try {
+    return protocol.spec.stateful?.shouldFetch?.(wanted) ?? true
+  } catch (thrown) {
+    state.outbox.reportThrow(`"shouldFetch" of ${protocol.spec.name}`, thrown)
+    return true
+  }
+}
+
+const lookupMessage = (
+  state: OrphanDeps,
+  { spec, state: protocolState }: Protocol,
+  wanted: MessageRef
+): LookupResult | undefined => {
+  try {
+    const found = spec.stateful?.lookup?.({ state: protocolState, ...wanted })
+    // A `lookup` may search by digest alone, and a Byzantine author may state a false index.
+    return found && ("content" in found || found.index === wanted.index) ? found : undefined
+  } catch (thrown) {
+    state.outbox.reportThrow(`"lookup" of ${spec.name}`, thrown)
+    return undefined
+  }
+}
+
+/** Returns the reference by which other messages name this message. */
+const toReference = (state: OrphanDeps, received: ReceivedVote): ParentRef => {
+  const { method, message, envelope, rank } = received
+  const { index } = envelope
+  const author = state.system.member(rank)
+  try {
+    const digest = method.phaseSpec.digest?.(message) ?? digestMessage({ ...envelope, author })
+    return { index, digest }
+  } catch (thrown) {
+    state.outbox.reportThrow(`"digest" of ${method.spec.fullName}`, thrown)
+    return { index, digest: NO_BYTES }
+  }
+}
+
+/**
+ * Returns the place in the pool at which orphans wait for a parent. It includes the lane and the
+ * index, so that a false reference from a Byzantine author cannot pass for a true one.
+ */
+const toSlot = (lane: Lane, { index, digest }: ParentRef) => ({
+  name: `${lane.key}/${decodeLane(digest)}`,
+  index
+})
+
+const toKey = (lane: Lane, parent: ParentRef): string =>
+  `${parent.index}/${toSlot(lane, parent).name}`

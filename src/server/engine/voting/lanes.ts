@@ -1,0 +1,527 @@
+/**
+ * Lanes and instances, which give every vote a position and bound the votes that a node stores.
+ *
+ * An *instance* is one run of a protocol's phases, and holds a tally for each phase and round. A
+ * *lane* is a numbered sequence of instances, such as the slots of a log, the views of a primary or
+ * the calls of a client's session. A lane accepts votes only within a window of indexes that starts
+ * at its *low watermark*, the first unfinished index. It records the messages that were dropped
+ * above the window, so that the node can request them again when the window advances.
+ *
+ * A member is identified by its *rank*, its zero-based position in the list of members.
+ *
+ * Invariants:
+ * - The window alone bounds memory. Votes never expire with age.
+ * - The low watermark never decreases, and a finished instance never reopens.
+ */
+
+import { assert } from "../../../base/assert.ts"
+import { bytesEqual } from "../../../base/bytes.ts"
+import type { NodeId } from "../../../base/NodeId.ts"
+import type { RankSet } from "../../../base/rankSet.ts"
+import { RingMap } from "../../../base/ringMap.ts"
+import { getQuorumValue } from "../../../quorum/QuorumSystem.ts"
+import type { Quorum } from "../../../quorum/quorumPredicate.ts"
+import { Tally } from "../../../quorum/tally.ts"
+import type { LaneKey } from "../../../wire/messages/laneKey.ts"
+import type { MethodId, PhaseMessage } from "../../../wire/messages/message.ts"
+import type { CallView } from "../types/batch.ts"
+import type { Codec, LaneSpec } from "../types/protocol.ts"
+import type { SnapshotMetadata } from "../types/snapshot.ts"
+import type { LaneEntry } from "../types/walRecord.ts"
+
+export class StoredVote {
+  /** The decoded message, unless the vote is stored as bytes and has not been read since. */
+  decoded: object | undefined
+  readonly body: Uint8Array
+  /** Retained only in signed phases, because proofs need the signature. */
+  readonly envelope: PhaseMessage | undefined
+  private readonly codec: Codec
+
+  constructor(
+    codec: Codec,
+    decoded: object | undefined,
+    body: Uint8Array,
+    envelope: PhaseMessage | undefined
+  ) {
+    this.codec = codec
+    this.decoded = decoded
+    this.body = body
+    this.envelope = envelope
+  }
+
+  /** Returns the decoded message. It is cached, so that peers cannot force repeated decoding. */
+  get message(): object {
+    return (this.decoded ??= this.codec.decode(this.body))
+  }
+}
+
+/** The votes of one phase and round of an instance. */
+export interface VoteSet {
+  readonly phase: number
+  readonly round: number
+  readonly tally: Tally<StoredVote>
+  /** The most recently counted vote, whose decoded message an identical vote can reuse. */
+  last: StoredVote | undefined
+  /**
+   * This node's own messages, whose recipients are disjoint. They all have the same value, except
+   * in a `perNode` phase.
+   */
+  sent: ReadonlyArray<PhaseMessage>
+  /** The ranks whose votes this node does not need to relay through the `VoteTree`. */
+  relayed: RankSet | undefined
+  /** The bitmask of the `heard` rules that have fired. */
+  firedRules: number
+}
+const NOTHING_SENT: ReadonlyArray<PhaseMessage> = []
+const NO_VOTES = new Map<VoteKey, VoteSet>()
+const NO_ROUNDS = new Map<number, number>()
+
+export const makeVoteSet = (phase: number, round: number, members: number): VoteSet => {
+  const tally = new Tally<StoredVote>(members)
+  const sent = NOTHING_SENT
+  return { phase, round, tally, last: undefined, sent, relayed: undefined, firedRules: 0 }
+}
+
+/** The part of an instance's call that determines the node's future behavior. */
+export interface InstanceCall {
+  readonly method: { readonly id: MethodId; readonly spec: { readonly name: string } }
+  /** The encoded request. An attempt with the same ID and different bytes is rejected. */
+  readonly body: Uint8Array
+  /** Whether the latest attempt was rejected, in which case the next attempt reruns the handler. */
+  isRejected: boolean
+  /** Whether the call's read was rejected because it had to wait and the read queue was full. */
+  hasTriedRead: boolean
+  /** The token of the request handler's running Effect, or 0 if there is none. */
+  token: number
+}
+
+/** One run of a protocol's phases, with the votes that it has collected. */
+export class Instance<Call extends InstanceCall = InstanceCall> {
+  readonly lane: Lane
+  readonly index: number
+  /** In a session, the client's call, once its request has arrived. */
+  call: Call | undefined = undefined
+  /** In a session, the cached call ID that phase handlers receive. */
+  callView: CallView | undefined = undefined
+  /** This node's latest tentative reply, which is resent to later attempts. */
+  tentative: Uint8Array | undefined = undefined
+  /** An ended instance accepts no further votes and never reopens. */
+  ended = false
+  /** The number of votes counted so far, which tells a waiting rule that new votes have arrived. */
+  votesCounted = 0
+  /** The ranks of the members whose messages caused a handler to throw. */
+  throwingRanks: RankSet | undefined = undefined
+  /** Allocated lazily, because a call that is ordered in a protocol lane has no votes itself. */
+  private voteSets: Map<VoteKey, VoteSet> = NO_VOTES
+  /** The highest round of each author by phase, in a lane with `rounds: "latest"`. */
+  private latest: Map<number, number> = NO_ROUNDS
+
+  constructor(lane: Lane, index: number) {
+    this.lane = lane
+    this.index = index
+  }
+
+  /**
+   * Returns the vote set in which the author `rank` votes, creating it if necessary. In a lane with
+   * `rounds: "latest"`, this also removes the author's vote from a lower round.
+   * @param phase the phase's number on this node
+   * @returns `undefined` if the author's vote in a higher round supersedes this round
+   */
+  voteSet(phase: number, round: number, rank: number, node: LocalMember): VoteSet | undefined {
+    if (this.lane.isLatestOnly && !this.advance(phase, round, rank, node)) return undefined
+    const key = toVoteKey(phase, round)
+    let voteSet = this.voteSets.get(key)
+    if (voteSet === undefined) {
+      voteSet = makeVoteSet(phase, round, node.system.size)
+      if (this.voteSets === NO_VOTES) this.voteSets = new Map()
+      this.voteSets.set(key, voteSet)
+    }
+    return voteSet
+  }
+
+  /** Returns true if only the latest round counts and the author has voted in a higher round. */
+  isStaleRound(phase: number, round: number, rank: number): boolean {
+    return this.lane.isLatestOnly && round < (this.latest.get(rank * PHASES_MAX + phase) ?? 0)
+  }
+
+  /** The votes of a phase and round, if there are any. */
+  getTally(phase: number, round: number): Tally<StoredVote> | undefined {
+    return this.voteSets.get(toVoteKey(phase, round))?.tally
+  }
+
+  /** Returns the most recently counted vote of a phase and round, if its body equals `body`. */
+  findEqualVote(phase: number, round: number, body: Uint8Array): StoredVote | undefined {
+    const last = this.voteSets.get(toVoteKey(phase, round))?.last
+    return last !== undefined && bytesEqual(last.body, body) ? last : undefined
+  }
+
+  /** Returns true if some phase can reach the quorum without further votes from `silent`. */
+  canReach(quorum: Quorum, silent: RankSet): boolean {
+    const responsive = silent.complement()
+    if (quorum.has(responsive)) return true
+    return [...this.voteSets.values()].some(({ tally }) => {
+      const set = responsive.clone()
+      for (const rank of silent.ranks()) if (tally.getVote(rank) !== undefined) set.add(rank)
+      return quorum.has(set)
+    })
+  }
+
+  /** Returns this node's own messages in the instance. */
+  sentMessages(): ReadonlyArray<PhaseMessage> {
+    return [...this.voteSets.values()].flatMap(({ sent }) => sent)
+  }
+
+  /**
+   * Returns the highest round r such that a quorum has voted in round r or higher in this phase.
+   * Returns 0 if there is no such round, or if the lane does not use `rounds: "latest"`.
+   * @param phase the phase's number on this node
+   */
+  highestRound(phase: number, quorum: Quorum, members: number): number {
+    const authors = [...this.latest].filter(([author]) => author % PHASES_MAX === phase)
+    const rounds = authors.map(
+      ([author, round]) => [Math.floor(author / PHASES_MAX), round] as const
+    )
+    return getQuorumValue(quorum, members, rounds) ?? 0
+  }
+
+  /** The tally of each phase and round. `phase` is the phase's number on this node. */
+  get votes(): ReadonlyArray<{ readonly phase: number; readonly tally: Tally<StoredVote> }> {
+    return this.sortedVoteSets()
+  }
+
+  private sortedVoteSets(): ReadonlyArray<VoteSet> {
+    return [...this.voteSets.values()].sort((a, b) => a.round - b.round || a.phase - b.phase)
+  }
+
+  /** This object's part of the engine's fingerprint. See `computeFingerprint`. */
+  get fingerprint(): ReadonlyArray<unknown> {
+    const { index, ended, call, tentative } = this
+    const voteSets = this.sortedVoteSets().map(({ phase, round, tally, sent, firedRules }) => [
+      toVoteKey(phase, round),
+      tally.all().map(({ rank, vote }) => [rank, vote.body]),
+      sent.map(({ to, body }) => [to, body]),
+      firedRules,
+      // Identify each value by its lowest-ranked voter, which does not depend on arrival order.
+      tally.groups
+        .map((group) => [group.voters.ranks()[0]!, group.firedRules])
+        .sort(([a], [b]) => a! - b!)
+    ])
+    const callState = call && [
+      call.method.id,
+      call.body,
+      call.isRejected,
+      call.hasTriedRead,
+      call.token
+    ]
+    return [index, ended, callState, tentative, voteSets, sortByKey(this.latest)]
+  }
+
+  /** Moves an author to `round` and removes its older vote. Returns false if `round` is stale. */
+  private advance(phase: number, round: number, rank: number, node: LocalMember): boolean {
+    const author = rank * PHASES_MAX + phase
+    const previousRound = this.latest.get(author) ?? round
+    if (round < previousRound) return false
+    if (this.latest === NO_ROUNDS) this.latest = new Map()
+    this.latest.set(author, round)
+    if (round === previousRound) return true
+    const key = toVoteKey(phase, previousRound)
+    // The vote set is absent if no vote has counted, for example because `agreeOn` threw.
+    const voteSet = this.voteSets.get(key)
+    voteSet?.tally.remove(rank)
+    if (voteSet !== undefined && rank === node.rank) {
+      for (const message of voteSet.sent) node.sent.supersede(message, node.self)
+      voteSet.sent = NOTHING_SENT
+    }
+    if (voteSet?.tally.count === 0 && voteSet.sent.length === 0) this.voteSets.delete(key)
+    return true
+  }
+}
+
+const sortByKey = <T>(map: ReadonlyMap<number, T>): ReadonlyArray<readonly [number, T]> =>
+  [...map].sort(([a], [b]) => a - b)
+
+/** This node, whose own message must leave the sent log when a higher round replaces it. */
+export interface LocalMember {
+  readonly self: NodeId
+  readonly rank: number
+  readonly sent: { supersede(message: PhaseMessage, self: NodeId): void }
+  readonly system: { readonly size: number }
+}
+
+/** The maximum number of phases on one node. Keys use it as the radix for the phase number. */
+export const PHASES_MAX = 1024
+
+/** Identifies a vote set within its instance. Numbers are faster, but exact only up to 2^53. */
+type VoteKey = number | string
+const toVoteKey = (phase: number, round: number): VoteKey =>
+  round < 2 ** 53 / PHASES_MAX ? round * PHASES_MAX + phase : `${round}/${phase}`
+
+/** Returns true for a *standing* lane, whose instances never finish. */
+export const isStanding = (lane: LaneSpec): boolean =>
+  lane.rounds === "latest" && lane.manualWatermark !== true
+
+/** The indexes [from, to) of one lane. */
+export interface Range {
+  readonly from: number
+  readonly to: number
+}
+
+/**
+ * A lane accepts votes for the indexes in [lowWatermark, lowWatermark + window). Every open
+ * instance is unfinished, and `lowWatermark` never decreases.
+ */
+export abstract class Lane<Call extends InstanceCall = InstanceCall> {
+  readonly key: LaneKey
+  readonly window: number
+  /** In each phase, only the message of an author's highest round counts. */
+  readonly isLatestOnly: boolean
+  readonly open: RingMap<Instance<Call>>
+  /** By peer rank, the range of indexes whose messages were dropped and must be requested again. */
+  private readonly dropped = new Map<number, { low: number; high: number }>()
+  /** By peer rank, the range of indexes whose retransmission has been requested. */
+  private readonly requested = new Map<number, Range>()
+  /** The start of the window. In a session, the lowest unfinished index from `ackedBelow` on. */
+  lowWatermark = 1
+  /** By peer rank, the index below which the peer has finished. Used only with `voteFanOut`. */
+  readonly finishedBy = new Map<number, number>()
+  /** The value of `lowest` that this node last reported to its peers. */
+  lowestSent = 1
+
+  constructor(key: LaneKey, window: number, isLatestOnly = false) {
+    this.key = key
+    this.window = window
+    this.isLatestOnly = isLatestOnly
+    this.open = new RingMap(window)
+  }
+
+  abstract isFinished(index: number): boolean
+
+  /** This object's part of the engine's fingerprint. See `computeFingerprint`. */
+  get fingerprint(): ReadonlyArray<unknown> {
+    return [this.key, this.lowWatermark, this.open.values().map(({ fingerprint }) => fingerprint)]
+  }
+
+  /** The lowest unfinished index. */
+  get lowest(): number {
+    return this.lowWatermark
+  }
+
+  /** Records that a peer's message was dropped, so that it is requested when the window moves. */
+  dropIndex(rank: number, index: number): void {
+    const range = this.dropped.get(rank)
+    if (range === undefined) {
+      this.dropped.set(rank, { low: index, high: index })
+    } else {
+      range.low = Math.min(range.low, index)
+      range.high = Math.max(range.high, index)
+    }
+  }
+
+  /**
+   * Removes and returns the range of a peer's dropped messages that now fits in the window. To keep
+   * a lagging node's requests infrequent, it waits until all of them, or half a window, fit.
+   */
+  takeDropped(rank: number): Range | undefined {
+    const range = this.dropped.get(rank)
+    const end = this.lowWatermark + this.window
+    if (range === undefined) return undefined
+    if (range.high >= end && end - range.low < this.window / 2) return undefined
+    const from = Math.max(range.low, this.lowest)
+    const to = Math.min(range.high + 1, end)
+    if (range.high >= end) range.low = end
+    else this.dropped.delete(rank)
+    if (from >= to) return undefined
+    this.requested.set(rank, { from: this.findMissing(rank, to) ?? from, to })
+    return { from, to }
+  }
+
+  /** Returns true if the peer may still retransmit messages that this node dropped. */
+  isAwaiting(rank: number): boolean {
+    return this.dropped.has(rank) || this.requested.has(rank)
+  }
+
+  /** Stops expecting a retransmission, because the peer may have discarded the messages. */
+  cancelRequest(rank: number): void {
+    this.requested.delete(rank)
+  }
+
+  /** Marks the requested messages as dropped again, because a link failure may have lost them. */
+  requeueRequest(rank: number): void {
+    const range = this.requested.get(rank)
+    if (range === undefined) return
+    const low = this.findMissing(rank, range.to)
+    this.requested.delete(rank)
+    if (low === undefined) return
+    this.dropIndex(rank, low)
+    this.dropIndex(rank, range.to - 1)
+  }
+
+  /** Returns the lowest unfinished index that was requested from the peer. */
+  private findMissing(rank: number, to: number): number | undefined {
+    const range = this.requested.get(rank)
+    if (range === undefined) return undefined
+    for (let index = Math.max(range.from, to - 2 * this.window); index < range.to; index++) {
+      if (!this.isFinished(index)) return index
+    }
+    return undefined
+  }
+
+  inWindow(index: number): boolean {
+    return index < this.lowWatermark + this.window
+  }
+
+  /** Returns the unfinished instance at `index`, opening it if necessary. */
+  instance(index: number): Instance<Call> {
+    assert(!this.isFinished(index), "cannot reopen a finished instance")
+    let instance = this.open.get(index)
+    if (instance === undefined) {
+      instance = new Instance<Call>(this, index)
+      this.open.set(index, instance)
+    }
+    return instance
+  }
+}
+
+/** A lane that a protocol declares. */
+export class ProtocolLane extends Lane {
+  /** The highest index that the state machine has applied. */
+  applied = 0
+  /** The highest index in which this node has sent a message, or which it has finished. */
+  lastUsed = 0
+  /** The snapshot that the node is fetching, if a state transfer is in progress. */
+  fetching: SnapshotMetadata | undefined
+  /** Finished indexes above `lowWatermark`, at most `window` of them. */
+  private readonly finishedAhead = new Set<number>()
+  readonly isStanding: boolean
+  /** Whether instances finish through `setLowWatermark` instead of through their decisions. */
+  readonly hasManualWatermark: boolean
+  /** The low watermark that each peer has reported, by rank. */
+  readonly peerWatermarks = new Map<number, number>()
+  /** `lowWatermark` at the last tick. */
+  lastTickWatermark = 0
+  /** The peers' low watermark with which the `onLagging` hook last ran. */
+  catchUpTarget = 0
+  /** Set while the lane is full. `at` is the low watermark at which it has been since `sinceMs`. */
+  full: { readonly at: number; readonly sinceMs: number; isReported: boolean } | undefined
+
+  constructor(key: LaneKey, spec: LaneSpec) {
+    super(key, spec.window ?? 1, spec.rounds === "latest")
+    this.isStanding = isStanding(spec)
+    this.hasManualWatermark = spec.manualWatermark === true
+  }
+
+  override isFinished(index: number): boolean {
+    return index < this.lowWatermark || this.finishedAhead.has(index)
+  }
+
+  override get fingerprint(): ReadonlyArray<unknown> {
+    return [...super.fingerprint, this.lastUsed, [...this.finishedAhead].sort((a, b) => a - b)]
+  }
+
+  /** Whether every index in the window is in use. A standing lane is never considered full. */
+  get isFull(): boolean {
+    return !this.isStanding && this.open.size + this.finishedAhead.size >= this.window
+  }
+
+  /** Finishes every instance below `index`. */
+  raiseWatermark(index: number): void {
+    for (const instance of this.open.values()) {
+      if (instance.index >= index) break
+      instance.ended = true
+      this.open.delete(instance.index)
+    }
+    this.lowWatermark = Math.max(this.lowWatermark, index)
+    this.lastUsed = Math.max(this.lastUsed, index - 1)
+    for (const at of this.finishedAhead) if (at < this.lowWatermark) this.finishedAhead.delete(at)
+    while (this.finishedAhead.delete(this.lowWatermark)) this.lowWatermark++
+  }
+
+  /** Finishes an instance. Instances within the window may finish in any order. */
+  finish(index: number): void {
+    if (this.isFinished(index)) return
+    const instance = this.open.get(index)
+    if (instance !== undefined) instance.ended = true
+    this.open.delete(index)
+    this.lastUsed = Math.max(this.lastUsed, index)
+    this.finishedAhead.add(index)
+    while (this.finishedAhead.delete(this.lowWatermark)) this.lowWatermark++
+  }
+
+  /** The WAL entry that records this lane's progress. */
+  get entry(): LaneEntry {
+    const ahead = [...this.finishedAhead].sort((a, b) => a - b)
+    return { kind: "lane", lane: this.key, lowWatermark: this.lowWatermark, ahead }
+  }
+
+  restore({ lowWatermark, ahead }: LaneEntry): void {
+    this.raiseWatermark(lowWatermark)
+    for (const index of ahead) this.finish(index)
+  }
+}
+
+/** Reports which instances have finished on this node. */
+export interface FinishedLookup {
+  /** Returns true if the instance has finished or its session has expired. */
+  isFinished(lane: LaneKey, index: number): boolean
+}
+
+/** Finds a node's lanes, which are the protocols' lanes and the clients' sessions. */
+export interface LaneLookup extends FinishedLookup {
+  /** The lanes that protocols declare. */
+  readonly lanes: ReadonlyMap<LaneKey, ProtocolLane>
+  lane(key: LaneKey): Lane | undefined
+  /** Returns all lanes in which members vote. */
+  votedLanes(): ReadonlyArray<Lane>
+}
+
+export interface WindowListener {
+  /**
+   * Requests the messages that were dropped above the lane's window and now fit in it, and releases
+   * the messages that were waiting for parents below it.
+   */
+  requestDroppedIn(lane: Lane): void
+}
+
+/** The progress of a lane on this node. Handlers read it from `lanes.NAME`. */
+export interface LaneView {
+  /**
+   * The next unused index: higher than every index that this node has sent a message in or
+   * finished. A leader proposes at this index.
+   */
+  readonly next: number
+  /**
+   * The highest index that this node may currently forward to. If a client's call forwards to a
+   * higher index, the node rejects the attempt and the client retries.
+   */
+  readonly last: number
+  /** The lowest unfinished index, at which the lane's window starts. */
+  readonly lowWatermark: number
+  /** The applied index: the highest index that the state machine has executed. */
+  readonly applied: number
+  /** The index of the snapshot that this node is fetching, or 0 if no state transfer is running. */
+  readonly fetching: number
+}
+
+/** Creates the lane's view for handlers. Every access calls `trackRead` to update the read set. */
+export const makeLaneView = (lane: ProtocolLane, trackRead: () => void): LaneView => ({
+  get next() {
+    trackRead()
+    return lane.lastUsed + 1
+  },
+  get last() {
+    trackRead()
+    return lane.lowWatermark + lane.window - 1
+  },
+  get lowWatermark() {
+    trackRead()
+    return lane.lowWatermark
+  },
+  get applied() {
+    trackRead()
+    return lane.applied
+  },
+  get fetching() {
+    trackRead()
+    return lane.fetching?.index ?? 0
+  }
+})

@@ -1,0 +1,359 @@
+/**
+ * Decides when handlers run, runs them and contains their failures.
+ *
+ * A *rule* is one handler of a phase, together with its trigger: `each` vote, a quorum that has
+ * `agreed` on one value, or a quorum that has been `heard` with any values. Each counted vote runs
+ * the rules of its phase whose triggers hold. A handler's result is called a *step*, which plan.ts
+ * validates and executes. A step can produce further votes, which are queued and counted after it.
+ *
+ * Invariants:
+ * - An invalid step has the same effect as a handler that throws: none of its directives execute,
+ *   and at most its own instance is affected.
+ * - An `agreed` rule fires once per value, and a `heard` rule once per round, unless the rule waits
+ *   or throws.
+ * - A message that the node sends to itself is counted while the engine processes the same input,
+ *   but only after all actions of the step that sent it.
+ */
+
+import type { ErrorCode } from "../../../base/errorCode.ts"
+import { RankSet } from "../../../base/rankSet.ts"
+import type { TallyGroup } from "../../../quorum/tally.ts"
+import type { LaneKey } from "../../../wire/messages/laneKey.ts"
+import type { PhaseMessage } from "../../../wire/messages/message.ts"
+import { makeHookContext, makeRuleContext } from "../handlers/contexts.ts"
+import { DIRECTIVES, InvalidStepError, LaneFullError } from "../handlers/directives.ts"
+import {
+  type CallState,
+  getDurability,
+  type Invocation,
+  type LaneHookName,
+  type Method,
+  type PhaseRuleRun,
+  type Protocol,
+  type ReceivedVote,
+  type ResultHandler
+} from "../handlers/method.ts"
+import type { Outbox } from "../outbox.ts"
+import { isAddressedTo } from "../peers/peers.ts"
+import type { Timers } from "../timers.ts"
+import type { Step } from "../types/directive.ts"
+import type { HookName } from "../types/protocol.ts"
+import type { CallCompleter } from "../types/reply.ts"
+import {
+  admitDetached,
+  admitSecondValue,
+  deferIfOrphan,
+  type OrphanDeps,
+  resumeOrphans
+} from "./dependencies.ts"
+import {
+  type Instance,
+  type Lane,
+  ProtocolLane,
+  type StoredVote,
+  type WindowListener
+} from "./lanes.ts"
+import { ensureCombined } from "./thresholdVotes.ts"
+import { countVote, type TallyDeps } from "./votes.ts"
+
+export interface StepDeps extends TallyDeps, OrphanDeps, CallCompleter, WindowListener {
+  readonly timers: Timers
+  /** The votes to count before the step ends. */
+  readonly dueVotes: Array<ReceivedVote>
+  /** The protocols whose `onTurnEnd` hook must run. */
+  readonly activeProtocols: Set<Protocol>
+  /** The instance whose handler is running or ran last. */
+  running: Instance | undefined
+  /** Guards `countDueVotes` against reentry. */
+  countingVotes: boolean
+  votedLanes(): ReadonlyArray<Lane>
+  /** Records a counted vote for relaying through the vote tree. */
+  trackVote(vote: ReceivedVote): void
+  rejectAttempt(call: CallState, code: ErrorCode): void
+  /** @throws InvalidStepError, or any error that a codec throws */
+  planStep(invocation: Invocation, step: Step): PlannedStep
+}
+
+/** A step whose directives are all valid. */
+export interface PlannedStep {
+  execute(outbox: Outbox): void
+}
+
+// ---------------------------------------------------------------- votes
+
+/** Counts a vote, and runs the rules of its phase. */
+export const handleVote = (state: StepDeps, received: ReceivedVote): void => {
+  const { method, instance } = received
+  const counted = countVote(state, received)
+  if (counted !== undefined) {
+    state.trackVote(received)
+    instance.votesCounted++
+  }
+  const group = counted ?? (method.isReferable ? admitSecondValue(state, received) : undefined)
+  if (group !== undefined) runUnlessOrphan(state, received, group)
+}
+
+/** Runs the rules for a message that cannot count. Returns false if no orphan references it. */
+export const handleDetached = (
+  state: StepDeps,
+  instance: Instance,
+  method: Method,
+  rank: number,
+  envelope: PhaseMessage
+): boolean => {
+  const vote = admitDetached(state, instance, method, rank, envelope)
+  if (vote !== undefined) runForVotes(state, [vote])
+  return vote !== undefined
+}
+
+const runUnlessOrphan = (
+  state: StepDeps,
+  received: ReceivedVote,
+  group: TallyGroup<StoredVote>
+): void => {
+  if (received.instance.ended) return
+  if (received.method.phaseSpec.parents === undefined || !deferIfOrphan(state, received))
+    runRules(state, received, group)
+}
+
+/** Returns the node's own votes in all open instances. */
+export const getOwnVotes = (state: StepDeps): ReadonlyArray<ReceivedVote> => {
+  const { self, rank, handlers } = state
+  const instances = state.votedLanes().flatMap((lane) => lane.open.values())
+  return instances.flatMap((instance) =>
+    instance.sentMessages().flatMap((envelope) => {
+      const { round } = envelope
+      const method = handlers.byId.get(envelope.method)!
+      const voteSet = instance.voteSet(method.number, round, rank, state)
+      const message = voteSet?.tally.getVote(rank)?.message
+      return voteSet !== undefined && message !== undefined && isAddressedTo(envelope, self)
+        ? [{ method, instance, voteSet, round, rank, message, envelope }]
+        : []
+    })
+  )
+}
+
+/** Runs the rules for votes that have already been counted. */
+export const runForVotes = (state: StepDeps, votes: ReadonlyArray<ReceivedVote>): void => {
+  state.readyVotes.push(...votes)
+  countDueVotes(state)
+}
+
+const runRules = (state: StepDeps, received: ReceivedVote, group: TallyGroup<StoredVote>): void => {
+  const { method, isDetached } = received
+  if (method.isThreshold && !ensureCombined(state, group)) return
+  // A detached parent is not a vote, so it must not trigger a quorum function.
+  const only = isDetached && (method.phaseSpec.digest === undefined ? "each" : "fetched")
+  for (const rule of method.rules)
+    if (only ? rule.trigger === only : rule.trigger !== "fetched")
+      runRule(state, { rule, received, group })
+}
+
+/** Runs a rule, unless its quorum is incomplete or it has already fired for this value or round. */
+const runRule = (state: StepDeps, waiting: PhaseRuleRun): void => {
+  const { rule, received, group } = waiting
+  const { method, instance, voteSet } = received
+  if (instance.ended || state.outbox.halted) return
+  const flags = getFiredFlags(waiting)
+  if (flags !== undefined) {
+    const { voters } = rule.trigger === "agreed" ? group : voteSet.tally
+    if ((flags.firedRules & rule.bit) !== 0 || !rule.quorum.has(voters)) return
+    flags.firedRules |= rule.bit
+  }
+  method.protocol.waits.beginRule()
+  const context = makeRuleContext(received, group, rule.trigger)
+  invoke(state, { method, instance, call: undefined, received, waiting }, context)
+}
+
+/** Returns the object that records a rule's firing: the value's group or the round's vote set. */
+const getFiredFlags = ({
+  rule,
+  received,
+  group
+}: PhaseRuleRun): { firedRules: number } | undefined =>
+  rule.trigger === "agreed" ? group : rule.trigger === "heard" ? received.voteSet : undefined
+
+const rerunRule = (state: StepDeps, waiting: PhaseRuleRun): void => {
+  clearFired(waiting)
+  runRule(state, waiting)
+}
+const clearFired = (waiting: PhaseRuleRun): void => {
+  const flags = getFiredFlags(waiting)
+  if (flags !== undefined) flags.firedRules &= ~waiting.rule.bit
+}
+
+/** The maximum number of waiting rules to rerun at once. The remainder stay due. */
+const TURN_RUNS_MAX = 8_192
+
+/**
+ * Reruns the waiting rules whose read sets have changed. Deferring this to the end of the turn adds
+ * no latency, because the turn's messages are sent afterward in any case.
+ */
+export const runWaiting = (state: StepDeps): void => {
+  // A snapshot or a durable decision can release orphans outside of any handler's step.
+  if (state.readyVotes.length > 0) countDueVotes(state)
+  let left = TURN_RUNS_MAX
+  for (const { waits } of state.handlers.protocols.values()) {
+    for (let due = waits.takeDue(left); due.length > 0; due = waits.takeDue(left)) {
+      left -= due.length
+      for (const waiting of due) rerunRule(state, waiting)
+    }
+  }
+}
+
+/** The maximum number of queued votes to count in one step, which stops infinite forwarding. */
+const STEP_VOTES_MAX = 65_536
+
+/**
+ * Drains `dueVotes` and `readyVotes`. It runs after all of a step's actions, so that the handlers
+ * that it triggers see the combined result of those actions.
+ *
+ * The node's own votes count before they are persisted. This is safe because the host holds back
+ * the resulting outputs, and `applyCommands` the resulting decisions, until the votes are durable.
+ */
+const countDueVotes = (state: StepDeps): void => {
+  if (state.countingVotes) return
+  state.countingVotes = true
+  const { dueVotes, readyVotes } = state
+  for (let left = STEP_VOTES_MAX; ; ) {
+    const due = dueVotes.shift()
+    const next = due ?? readyVotes.shift()
+    if (next === undefined) break
+    const { method, instance, voteSet, round, rank } = next
+    if (instance.ended || state.outbox.halted) continue
+    // Skip a vote that its author has since superseded with a vote in a higher round.
+    if (!next.isDetached && instance.voteSet(method.number, round, rank, state) !== voteSet)
+      continue
+    if (due === undefined) {
+      const group = voteSet.tally.groups.find(({ voters }) => voters.has(rank))
+      if (group !== undefined) runUnlessOrphan(state, next, group)
+    } else if (left-- > 0) {
+      handleVote(state, next)
+    } else {
+      const loopError = new InvalidStepError(
+        "forwarded messages to its own node in an infinite loop"
+      )
+      handleThrow(state, { method, instance, call: undefined, received: next }, loopError)
+    }
+  }
+  state.countingVotes = false
+}
+
+// ---------------------------------------------------------------- handlers
+
+/** Runs a handler and passes its result to `then`, which by default executes it as a step. */
+export const invoke = <State extends StepDeps>(
+  state: State,
+  invocation: Invocation,
+  context: object,
+  then: ResultHandler<State> = executeStep
+): void => {
+  let result: unknown
+  state.running = invocation.instance
+  try {
+    result = (invocation.waiting?.rule ?? invocation.method).run(context)
+  } catch (thrown) {
+    return handleThrow(state, invocation, thrown)
+  }
+  then(state, invocation, result)
+}
+
+/** Runs a hook of the protocol if it has that hook. */
+export const runHook = (
+  state: StepDeps,
+  { hooks }: Protocol,
+  name: HookName,
+  event: object = {}
+): void => {
+  const hook = hooks.get(name)
+  if (hook !== undefined) runHookOrTimer(state, hook, event)
+}
+
+/** Runs a hook of the protocol that declares the lane. */
+export const runLaneHook = (
+  state: StepDeps,
+  name: LaneHookName,
+  lane: LaneKey,
+  event: object
+): void => {
+  for (const protocol of state.handlers.protocols.values())
+    if (lane in protocol.lanes) runHook(state, protocol, name, { lane, ...event })
+}
+
+/** @param method a hook or a timer */
+export const runHookOrTimer = (state: StepDeps, method: Method, event: object): void => {
+  if (state.outbox.halted) return
+  invoke(state, { method, instance: undefined, call: undefined }, makeHookContext(method, event))
+}
+
+/** Executes the step that a handler returned. If any directive is invalid, none is executed. */
+export const executeStep = (state: StepDeps, invocation: Invocation, result: unknown): void => {
+  const { protocol } = invocation.method
+  const waits = result === DIRECTIVES.wait
+  // A detached vote is fetched again while it is missing, and each copy would add a waiting rule.
+  if (waits && invocation.waiting !== undefined && !invocation.waiting.received.isDetached)
+    protocol.waits.add(invocation.waiting)
+  const turnEnd = protocol.hooks.get("onTurnEnd")
+  if (turnEnd !== undefined && turnEnd !== invocation.method) state.activeProtocols.add(protocol)
+  // Most steps are `wait`, which needs no plan.
+  if (!waits) {
+    let plan: PlannedStep
+    try {
+      plan = state.planStep(invocation, result as Step)
+    } catch (thrown) {
+      const { call } = invocation
+      if (thrown instanceof LaneFullError && call)
+        return state.rejectAttempt(call, "resource_exhausted")
+      return handleThrow(state, invocation, thrown)
+    }
+    plan.execute(state.outbox)
+  }
+  const { call, instance, received } = invocation
+  if (call !== undefined) protocol.waits.markCallsChanged()
+  if (received?.method.isReferable === true) resumeOrphans(state, received)
+  if (call?.isRejected === false && instance?.ended === false) protocol.calls.add(call)
+  countDueVotes(state)
+}
+
+/**
+ * Reports that a handler threw or returned an invalid step, and ends its instance on this node. If
+ * a Byzantine member's message could be the cause, the instance stays open, because that member
+ * could otherwise end any instance with a crafted message. A timer whose handler threw is rearmed.
+ */
+export const handleThrow = (state: StepDeps, invocation: Invocation, thrown: unknown): void => {
+  const { instance, call, method, received, waiting } = invocation
+  // Let the next vote trigger the rule again.
+  if (waiting !== undefined) clearFired(waiting)
+  const target = call ?? instance
+  const lane = call?.session ?? instance?.lane
+  if (target === undefined || lane === undefined) {
+    state.timers.restart(method, state.atMs, state.limits.tickMs)
+    return void state.outbox.reportThrow(method.spec.fullName, thrown)
+  }
+  const { index } = target
+  const reply = state.outbox.reportThrow(method.spec.fullName, thrown, { lane: lane.key, index })
+  if (received !== undefined && !isHandlerBug(state, received)) return
+  if (!(lane instanceof ProtocolLane))
+    return state.completeCall({ session: lane.key, index }, reply, getDurability(method))
+  // The instances of a standing lane never finish, and no later instance could take over from this
+  // one, so it must keep counting votes.
+  if (lane.isStanding) return
+  instance!.ended = true
+  // In a lane with a manual watermark or a state machine, finishing the instance would skip an
+  // index. Only `setLowWatermark` or a snapshot may move such a lane past it.
+  if (lane.hasManualWatermark || lane.key === method.protocol.lane) return
+  lane.finish(index)
+  state.requestDroppedIn(lane)
+  // Peers will be told that the instance has finished here, so that fact must survive a restart.
+  state.outbox.log(lane.entry)
+}
+
+/** Returns true once the members whose messages caused a throw must include a correct member. */
+const isHandlerBug = (
+  { system, rank: self }: StepDeps,
+  { instance, rank }: ReceivedVote
+): boolean => {
+  instance.throwingRanks ??= new RankSet(system.size)
+  instance.throwingRanks.add(rank)
+  return rank === self || system.oneCorrect.has(instance.throwingRanks)
+}

@@ -1,0 +1,54 @@
+/**
+ * Delays the rules of a threshold-signed phase until the group's signature exists.
+ *
+ * The signature of each vote is a share, which the host has verified. Once a quorum agrees, the
+ * engine asks the host to combine the shares, and runs the phase's `agreed` rules with the result.
+ *
+ * Invariants:
+ * - The engine never holds a key share.
+ * - The `combine` output waits at the durability barrier, so this node's own share does not exist
+ *   until its vote is durable.
+ * - The signature is not logged. It is unique, so a restarted node derives the same signature from
+ *   any quorum of retransmitted votes.
+ */
+import { type TallyGroup, valuesEqual } from "../../../quorum/tally.ts"
+import type { ReceivedVote } from "../handlers/method.ts"
+import type { Input } from "../types/input.ts"
+import type { StoredVote } from "./lanes.ts"
+import type { TallyDeps, VoteDeps } from "./votes.ts"
+
+/** Returns true if the votes have been combined. Otherwise starts to combine them, if possible. */
+export const ensureCombined = (
+  { system, outbox }: TallyDeps,
+  group: TallyGroup<StoredVote>
+): boolean => {
+  if (group.thresholdSignature === undefined && system.quorum.has(group.voters)) {
+    group.thresholdSignature = "pending"
+    const votes = group
+      .votes()
+      .map(({ rank, vote }) => ({ author: system.member(rank), message: vote.envelope! }))
+    outbox.emit({ kind: "combine", votes })
+  }
+  return group.thresholdSignature instanceof Uint8Array
+}
+
+/**
+ * Stores a threshold signature with its votes. Returns one of those votes to trigger the rules, or
+ * none if the instance has finished or higher rounds have replaced the votes in the meantime.
+ */
+export const storeCombined = (
+  state: VoteDeps,
+  { message: signed, signature }: Extract<Input, { kind: "combined" }>
+): ReadonlyArray<ReceivedVote> => {
+  const { round, body } = signed
+  const method = state.handlers.byId.get(signed.method)!
+  const instance = state.lane(signed.lane)?.open.get(signed.index)
+  const tally = instance?.getTally(method.number, round)
+  const group = tally?.groups.find(({ value }) => valuesEqual(value, body))
+  if (instance === undefined || group === undefined) return []
+  group.thresholdSignature = signature
+  const { rank, vote } = group.votes()[0]!
+  const voteSet = instance.voteSet(method.number, round, rank, state)!
+  const { message, envelope } = vote
+  return [{ method, instance, voteSet, round, rank, message, envelope: envelope! }]
+}

@@ -1,0 +1,292 @@
+/**
+ * Validates and encodes the arguments of directives.
+ *
+ * Handlers are user code, so a directive can name an unknown method, exceed a limit or fail to
+ * encode. These functions turn a directive into the data that executing it needs, or throw an
+ * `InvalidStepError` that tells the protocol author what is wrong.
+ *
+ * Invariant: validation changes no engine state, so a step that fails it has no effect.
+ */
+
+import type { Limits } from "../../../base/limits.ts"
+import type { NodeId } from "../../../base/NodeId.ts"
+import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
+import { COUNT_MAX, type LaneKey } from "../../../wire/messages/laneKey.ts"
+import type { MethodId, Request } from "../../../wire/messages/message.ts"
+import type { SignedRequest } from "../../../wire/messages/signedMessage.ts"
+import { Session } from "../calls/sessions.ts"
+import {
+  checkBodySize,
+  InvalidStepError,
+  LaneFullError,
+  makeTooLargeError
+} from "../handlers/directives.ts"
+import type { Invocation, Protocol } from "../handlers/method.ts"
+import type { Registry } from "../handlers/registry.ts"
+import type { Decision } from "../replication/execution.ts"
+import type { StateMachines } from "../replication/stateMachine.ts"
+import {
+  type EncodedCommand,
+  getCalledMethod,
+  type ParsedCallId,
+  parseCallId
+} from "../types/batch.ts"
+import type { BatchItem, Directive, Target } from "../types/directive.ts"
+import { collectProofs } from "../types/nestedProofs.ts"
+import type { StateMachineSpec } from "../types/protocol.ts"
+import type { CallRef } from "../types/reply.ts"
+import type { DeliveredEntry, WatermarkEntry } from "../types/walRecord.ts"
+import { type Lane, ProtocolLane } from "./lanes.ts"
+import { decodeMessage, type OutgoingVote } from "./votes.ts"
+
+export interface ValidationDeps extends StateMachines {
+  readonly self: NodeId
+  readonly system: QuorumSystem
+  readonly limits: Limits
+  readonly handlers: Registry
+  readonly lanes: ReadonlyMap<LaneKey, ProtocolLane>
+}
+
+export type DirectiveByKind<K> = Extract<Directive, { kind: K }>
+
+export const checkCombination = (list: ReadonlyArray<Directive>): void => {
+  // Clients assume that a refused attempt had no effect.
+  if (list.some((directive) => directive?.kind === "refuse"))
+    throw new InvalidStepError("combined refuse with other directives; return refuse on its own")
+  if (list.filter(completesOwnCall).length > 1)
+    throw new InvalidStepError("completed its call twice; return at most one reply or failure")
+  if (list.filter(endsInstance).length > 1)
+    throw new InvalidStepError(
+      "finished its instance twice; to apply several commands, pass a list to one apply"
+    )
+}
+
+const completesOwnCall = (directive: Directive): boolean =>
+  (directive?.kind === "fail" && directive.call === undefined) ||
+  (directive?.kind === "read" && directive.call === undefined) ||
+  (directive?.kind === "reply" && directive.call === undefined && directive.tentative !== true)
+
+const endsInstance = (directive: Directive): boolean =>
+  directive?.kind === "deliver" ||
+  (directive?.kind === "apply" && directive.tentative !== true && directive.index === undefined)
+
+export const planForward = (
+  state: ValidationDeps,
+  { method: from, instance, received }: Invocation,
+  directive: DirectiveByKind<"forward">
+): OutgoingVote => {
+  const { method: name } = directive
+  const method = from.protocol.methods.get(name)
+  if (method === undefined || !from.spec.forwards.includes(name)) {
+    throw new InvalidStepError(`forwarded to ${name}, which is not listed in its forwards option`)
+  }
+  const body = checkBodySize(state, method.spec.input.encode(directive.message))
+  const message = decodeMessage(method, instance, received?.round ?? 0, body)
+  const specOf = (id: MethodId) => state.handlers.byId.get(id)?.spec
+  const { signaturesPerMessageMax } = state.limits
+  if (collectProofs(specOf, method.spec, message, signaturesPerMessageMax) === undefined) {
+    throw new InvalidStepError(
+      `forwarded a message with too many signatures (limit: ${signaturesPerMessageMax})`
+    )
+  }
+  const { phaseSpec } = method
+  const lane: Lane | undefined =
+    phaseSpec.lane === undefined ? instance?.lane : state.lanes.get(phaseSpec.lane)
+  if (lane === undefined || (phaseSpec.lane === undefined && !(lane instanceof Session))) {
+    throw new InvalidStepError(
+      `forwarded to ${name} outside a client call; declare a "lane" for that phase`
+    )
+  }
+  const index = phaseSpec.lane === undefined ? instance!.index : phaseSpec.index!(message)
+  const round = phaseSpec.round?.(message) ?? 0
+  if (!Number.isSafeInteger(index) || index < 1) {
+    throw new InvalidStepError(
+      `forwarded to ${name} with invalid index ${index}: expected an integer of at least 1`
+    )
+  }
+  // A member that has lost the previous epoch's state can have open instances above the window.
+  if (!lane.isFinished(index) && !lane.inWindow(index) && !lane.open.has(index)) {
+    throw new LaneFullError(
+      `forwarded to ${name} at index ${index}, which is beyond the lane's window`
+    )
+  }
+  if (!(Number.isInteger(round) && round >= 0 && round < method.rounds)) {
+    throw new InvalidStepError(
+      `forwarded to ${name} with invalid round ${round}: expected an ` +
+        `integer from 0 to ${method.rounds - 1}`
+    )
+  }
+  const { self, system } = state
+  if (phaseSpec.isValid?.({ message, author: self, system, bytes: body.length }) === false) {
+    throw new InvalidStepError(
+      `forwarded a message to ${name} that fails the phase's "isValid" check`
+    )
+  }
+  const to = resolveTargets(state, directive.to)
+  return { method: method.id, lane: lane.key, index, round, body, message, to }
+}
+
+/** Returns the recipients' IDs, or `undefined` if the message goes to all members. */
+const resolveTargets = (state: ValidationDeps, to: Target): ReadonlyArray<NodeId> | undefined => {
+  const { system, self } = state
+  if (to === "all") return undefined
+  if (to === "others") return system.members.filter((node) => node !== self)
+  const nodes = typeof to === "number" ? [to] : [...new Set(to)]
+  for (const node of nodes) {
+    if (system.rank(node) < 0)
+      throw new InvalidStepError(`forwarded to node ${node}, which is not a member`)
+  }
+  return nodes.length === system.size ? undefined : nodes
+}
+
+export const getOwnCall = ({ call, instance }: Invocation): CallRef | undefined => {
+  if (call !== undefined) return { session: call.session.key, index: call.index }
+  return instance?.lane instanceof Session
+    ? { session: instance.lane.key, index: instance.index }
+    : undefined
+}
+
+export const planDelivery = (
+  state: ValidationDeps,
+  { instance, method }: Invocation,
+  directive: DirectiveByKind<"deliver">
+): DeliveredEntry => {
+  const { protocol, spec } = method
+  const codec = protocol.spec.stateful?.deliver?.message
+  if (codec === undefined)
+    throw new InvalidStepError('returned deliver, but the protocol does not declare "deliver"')
+  if (instance === undefined) throw new InvalidStepError("returned deliver outside a phase")
+  const { lane, index } = instance
+  if (lane.key === protocol.lane) {
+    throw new InvalidStepError(
+      `returned deliver in lane "${lane.key}", which belongs to the state machine; use apply`
+    )
+  }
+  if (lane instanceof ProtocolLane && lane.hasManualWatermark) {
+    throw new InvalidStepError(`returned deliver in lane "${lane.key}", which sets manualWatermark`)
+  }
+  const body = checkBodySize(state, codec.encode(directive.message))
+  const call = lane instanceof Session ? getCalledMethod(instance, spec.replies) : ""
+  return { kind: "delivered", protocol: protocol.id, lane: lane.key, index, call, body }
+}
+
+export const planLowWatermark = (
+  { spec, lanes, lane: stateMachineLane }: Protocol,
+  { lane, index }: DirectiveByKind<"setLowWatermark">
+): WatermarkEntry => {
+  const makeError = (why: string) =>
+    new InvalidStepError(`set the low watermark of lane "${lane}"${why}`)
+  if (spec.stateful?.lanes?.[lane]?.manualWatermark !== true) {
+    throw makeError(", which is not declared with manualWatermark: true")
+  }
+  if (!Number.isSafeInteger(index) || index < 1 || index > COUNT_MAX) {
+    throw makeError(` to invalid index ${index}: expected an integer of at least 1`)
+  }
+  if (lane === stateMachineLane && index > lanes[lane]!.applied + 1) {
+    throw makeError(` to ${index}, which is beyond the next index to apply`)
+  }
+  return { kind: "lowWatermark", lane, index }
+}
+
+/** Returns `undefined` for an invalid request instead of throwing, as it may come from a peer. */
+export const parseSignedRequest = (
+  state: ValidationDeps,
+  relayed: SignedRequest
+): Request | undefined => {
+  const method = state.handlers.byId.get(relayed.method)
+  const { session, index, body, clientKey, nonce, signature } = relayed
+  const callId = parseCallId({ session, index, method: "" })
+  if (method?.call !== "multiparty" || callId === undefined || !(body instanceof Uint8Array)) {
+    return undefined
+  }
+  const signed = method.spec.signed === true
+  if (state.system.model === "byzantine" && !signed) {
+    const why = "in a Byzantine group, any member could forge an unsigned request"
+    throw new InvalidStepError(
+      `admitted a request for ${method.spec.fullName}, which is not signed; ${why}`
+    )
+  }
+  // A client sends calls only within its window, so it has acknowledged all calls below the window.
+  const ackedBelow = Math.max(1, index - state.limits.windowCalls + 1)
+  const header = { session: callId.session, index, ackedBelow, method: method.id, deadlineMs: 0 }
+  const proof = signed ? { proof: { clientKey, nonce, signature } } : undefined
+  return { kind: "request", ...header, body, ...proof }
+}
+
+/** Avoids encoding a batch twice when it is applied tentatively and later decided. */
+const encodedBatches = new WeakMap<ReadonlyArray<BatchItem>, ReadonlyArray<EncodedCommand>>()
+
+const encodeItem = (
+  { command: codec, getCall }: StateMachineSpec,
+  item: BatchItem
+): EncodedCommand => {
+  const { command } = item
+  const isEncoded = command instanceof Uint8Array
+  const bytes = isEncoded ? command : codec.encode(command)
+  const call = parseCallId(item.call ?? (isEncoded ? undefined : getCall?.(command)))
+  return call === undefined ? { command: bytes } : { command: bytes, call }
+}
+
+export const planDecision = (
+  { limits, machines }: ValidationDeps,
+  { instance, method }: Invocation,
+  spec: StateMachineSpec,
+  { items, tentative = false, snapshot = false, index }: DirectiveByKind<"apply">
+): Decision => {
+  const machine = machines.get(method.protocol.id)!
+  const { lane } = machine
+  if (index !== undefined) checkDecisionIndex(lane, index)
+  else if (instance?.lane !== lane) {
+    throw new InvalidStepError(
+      `returned apply without an index outside the state machine's lane "${lane.key}"; ` +
+        "pass { index }"
+    )
+  }
+  if (tentative && !machine.allowsTentative) {
+    throw new InvalidStepError(
+      'applied tentatively, which requires "tentative: true" and a state made of tables'
+    )
+  }
+  if (items.length > limits.applyItemsMax) {
+    throw new InvalidStepError(
+      `applied too many commands at one index: ${items.length} (limit: ${limits.applyItemsMax})`
+    )
+  }
+  const encoded = encodedBatches.get(items) ?? items.map((command) => encodeItem(spec, command))
+  // Minor garbage collections never free the values of a `WeakMap`, so cache only what is reused.
+  if (tentative) encodedBatches.set(items, encoded)
+  const bytes = encoded.reduce((sum, { command }) => sum + command.length, 0)
+  if (bytes > limits.bodyBytesMax) throw makeTooLargeError(limits, bytes)
+  return { index: index ?? instance!.index, items: encoded, tentative, snapshot }
+}
+
+/** The window bounds the decisions that a node holds while it waits for a lower index. */
+const checkDecisionIndex = (lane: Lane, index: number): void => {
+  if (!Number.isSafeInteger(index) || index < 1) {
+    throw new InvalidStepError(
+      `applied at invalid index ${index}: expected an integer of at least 1`
+    )
+  }
+  if (lane.inWindow(index) || lane.open.has(index)) return
+  throw new LaneFullError(
+    `applied at index ${index}, which is beyond the window of lane "${lane.key}" ` +
+      `(last: ${lane.lowWatermark + lane.window - 1})`
+  )
+}
+
+export const getReadCall = (
+  { call, method }: Invocation,
+  directive: DirectiveByKind<"read">
+): ParsedCallId => {
+  const ownCall = call && { session: call.session.key, index: call.index, method: method.spec.name }
+  const callId = directive.call === undefined ? ownCall : parseCallId(directive.call)
+  if (callId !== undefined && method.protocol.methods.has(callId.method)) return callId
+  throw new InvalidStepError("returned read without a valid call to reply to")
+}
+
+export const checkIndex = (index: number): number => {
+  if (Number.isSafeInteger(index) && index >= 0 && index <= COUNT_MAX) return index
+  throw new InvalidStepError(
+    `used invalid state machine index ${index}: expected a non-negative integer`
+  )
+}
