@@ -15,15 +15,15 @@ import {
   openFileDisk,
   syncDirectory
 } from "../../src/platform-node/files/fileDisk.ts"
-import type { AppliedIndex } from "../../src/replica/recovery.ts"
-import { encodeRecord } from "../../src/replica/wal/recordCodec.ts"
-import { type StorageProblem as Problem, Wal } from "../../src/replica/wal/wal.ts"
 import { StorageError } from "../../src/runtime/group/errors.ts"
 import type { GroupPlan } from "../../src/runtime/group/groupPlan.ts"
 import { formatOwner } from "../../src/runtime/server/epochRuntime.ts"
 import { EpochStore } from "../../src/runtime/server/epochStore.ts"
 import { randomBytes } from "../../src/runtime/transport/clocks.ts"
 import type { WalRecord } from "../../src/server/engine/types/walRecord.ts"
+import type { AppliedIndex } from "../../src/server/membership/recovery.ts"
+import { encodeRecord } from "../../src/server/wal/recordCodec.ts"
+import { type StorageProblem as Problem, Wal } from "../../src/server/wal/wal.ts"
 import { STORE_ID_BYTES } from "../../src/wire/channelHello.ts"
 import { CommandError } from "../lib/errors.ts"
 

@@ -138,8 +138,9 @@ const LIBRARY: ReadonlyArray<readonly [part: string, need: string, ...files: Arr
   [
     "Voting, quorums, retransmission and deduplication",
     "Every protocol",
-    "src/server",
-    ":(glob)src/replica/*.ts",
+    "src/server/engine",
+    "src/server/membership",
+    ":(glob)src/server/*.ts",
     "src/quorum",
     "src/client",
     "src/state",
@@ -149,10 +150,10 @@ const LIBRARY: ReadonlyArray<readonly [part: string, need: string, ...files: Arr
   [
     "Write-ahead log and state transfer",
     "Protocols that recover from crashes",
-    "src/replica/wal",
-    "src/replica/transfer"
+    "src/server/wal",
+    "src/server/transfer"
   ],
-  ["Signatures and certificates", "Byzantine protocols", "src/replica/signing"],
+  ["Signatures and certificates", "Byzantine protocols", "src/server/signing"],
   [
     "Typed services, servers and clients",
     "Every protocol; gRPC or Gorums provides most",

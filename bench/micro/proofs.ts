@@ -8,7 +8,7 @@
  */
 import { LatencyHistogram } from "#internal/platform-node"
 import { makeSigner, nodeVerifier, verify } from "../../src/platform-node/keys/nodeKeys.ts"
-import { isSameJob } from "../../src/replica/signing/verifiedCache.ts"
+import { isSameJob } from "../../src/server/signing/verifiedCache.ts"
 import { buildMerkleBatch, toRootJob } from "../../src/wire/merkleBatch.ts"
 import { encodePhasePreimage, type SigningScope } from "../../src/wire/signedBytes.ts"
 import type { LocalBench, Measurement, Settings } from "../harness/types.ts"

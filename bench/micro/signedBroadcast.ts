@@ -6,14 +6,14 @@ import { LIMITS } from "../../src/base/limits.ts"
 import { ClientKey } from "../../src/client/clientKey.ts"
 import { makeSigner, nodeVerifier } from "../../src/platform-node/keys/nodeKeys.ts"
 import { makeQuorumSystem } from "../../src/quorum/QuorumSystem.ts"
-import type { ReplicaPorts } from "../../src/replica/ports.ts"
-import { ReplicaCore } from "../../src/replica/replicaCore.ts"
 import type {
   AnyHandler,
   Codec,
   MethodSpec,
   ProtocolSpec
 } from "../../src/server/engine/types/protocol.ts"
+import type { ReplicaPorts } from "../../src/server/ports.ts"
+import { ReplicaCore } from "../../src/server/replicaCore.ts"
 import { decodeMessage, encodeMessage } from "../../src/wire/envelope.ts"
 import type { LaneKey } from "../../src/wire/messages/laneKey.ts"
 import { getMethodId, type PeerMessage, type Request } from "../../src/wire/messages/message.ts"

@@ -20,12 +20,12 @@ import {
 import { dirname } from "node:path"
 import { concatAll, concatBytes, NO_BYTES } from "../base/bytes.ts"
 import { LIMITS } from "../base/limits.ts"
-import type { SavedState } from "../replica/recovery.ts"
+import type { SavedState } from "../server/membership/recovery.ts"
 import { makeBlob } from "../state/blob.ts"
 import { syncDirectory } from "./files/fileDisk.ts"
 import { getSystemErrorCode } from "./files/systemError.ts"
 
-export type { SavedState } from "../replica/recovery.ts"
+export type { SavedState } from "../server/membership/recovery.ts"
 
 /** The contents of a backup. Any other properties are written to the file's JSON header. */
 interface WithState {

@@ -39,7 +39,6 @@ import { findViolatedConstraint } from "../base/checkLimits.ts"
 import { LIMITS } from "../base/limits.ts"
 import { isNodeId, type NodeId } from "../base/NodeId.ts"
 import type { Signer } from "../base/ports.ts"
-import { describeDiskError, isStoreFile, QUARANTINE } from "../replica/wal/scan.ts"
 import {
   GroupConfigError,
   makeConfigError,
@@ -61,6 +60,7 @@ import type { Reconfigurator } from "../runtime/server/Reconfigurator.ts"
 import { makeSharedHost, SharedHost } from "../runtime/server/SharedHost.ts"
 import { makeLogPrinter } from "../runtime/telemetry/operatorLog.ts"
 import { type ClientChannelOptions, Transport } from "../runtime/transport/Transport.ts"
+import { describeDiskError, isStoreFile, QUARANTINE } from "../server/wal/scan.ts"
 import { type Discovery, withDiscovery } from "./discovery/discovery.ts"
 import { tryConfig } from "./files/readText.ts"
 import type { DialTlsFiles, ListenTlsFiles } from "./files/tlsFiles.ts"

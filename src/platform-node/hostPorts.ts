@@ -7,9 +7,9 @@
  */
 import * as Context from "effect/Context"
 import type { Disk, Signer, Verifier } from "../base/ports.ts"
-import type { StorageProblem } from "../replica/wal/wal.ts"
 import type { Member } from "../runtime/server/Member.ts"
 import type { Transport } from "../runtime/transport/Transport.ts"
+import type { StorageProblem } from "../server/wal/wal.ts"
 import { type FileDiskOptions, openFileDisk } from "./files/fileDisk.ts"
 import { readJson, readKeyFile } from "./files/readText.ts"
 import { makeConnectTransport } from "./http2/connectTransport.ts"

@@ -2,7 +2,7 @@
  * Implements the service classes that generated code extends. Their types are in Service.ts. Start
  * here to read src/runtime, because a service class leads to both the client and the server.
  *
- * The pure core (src/client, src/server, src/replica and src/link) makes all decisions but performs
+ * The pure core (src/client, src/server and src/link) makes all decisions but performs
  * no I/O. src/runtime supplies it with clocks, timers and connections, and wraps it in a typed API
  * of Effect layers:
  *

@@ -7,7 +7,7 @@ import {
   encodeFetchCall,
   encodeFetchReply
 } from "../../src/platform-node/http2/fetchMessage.ts"
-import { Offers } from "../../src/replica/transfer/offers.ts"
+import { Offers } from "../../src/server/transfer/offers.ts"
 import { getChunkDigest, makeBlob, parseChunkEnds } from "../../src/state/blob.ts"
 import { arbBytes } from "../support/models/messages.ts"
 import type { Target } from "./fuzz.ts"

@@ -5,8 +5,6 @@ import { assert, describe, it, onTestFinished } from "vitest"
 import { LIMITS } from "../../src/base/limits.ts"
 import { makeConnectTransport } from "../../src/platform-node/http2/connectTransport.ts"
 import { encodeFetchCall, FETCH_PATH } from "../../src/platform-node/http2/fetchMessage.ts"
-import type { FetchResult } from "../../src/replica/transfer/download.ts"
-import type { RangeReply } from "../../src/replica/transfer/offers.ts"
 import { makeMemoryNetwork } from "../../src/runtime/transport/memoryTransport.ts"
 import type {
   FetchCall,
@@ -14,6 +12,8 @@ import type {
   Listener,
   Transport
 } from "../../src/runtime/transport/Transport.ts"
+import type { FetchResult } from "../../src/server/transfer/download.ts"
+import type { RangeReply } from "../../src/server/transfer/offers.ts"
 import type { Goodbye } from "../../src/wire/goodbye.ts"
 import { FaultProxy } from "../../tools/lib/faultProxy.ts"
 import { eventually } from "../support/eventually.ts"

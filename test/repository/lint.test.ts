@@ -59,7 +59,7 @@ it("docs/project/architecture.md lists every folder of src", () => {
 describe("Biome", () => {
   it("reports imports that break the layering, and accepts imports of lower layers", () => {
     const allowed: ReadonlyArray<Sample> = [
-      importFolder("src/replica", "src/server/engine"),
+      importFolder("src/server", "src/server/engine"),
       importFolder("apps/paxos", "gen/paxos/v1"),
       ["src/base/*.ts", 'import "@noble/hashes/sha2.js"'],
       ["examples/bus/*.ts", 'import "quorate/server"']

@@ -9,11 +9,11 @@ import {
 import type { NodeId } from "../../src/base/NodeId.ts"
 import type { QuorumSystem } from "../../src/quorum/QuorumSystem.ts"
 import type { Quorum } from "../../src/quorum/quorumPredicate.ts"
-import type { EndpointChannel } from "../../src/replica/endpoint.ts"
-import type { ReplicaEngine } from "../../src/replica/replicaCore.ts"
+import type { EndpointChannel } from "../../src/server/endpoint.ts"
 import type { Engine } from "../../src/server/engine/engine.ts"
 import type { Input } from "../../src/server/engine/types/input.ts"
 import type { Output } from "../../src/server/engine/types/output.ts"
+import type { ReplicaEngine } from "../../src/server/replicaCore.ts"
 import { makeHello, type PortFactory } from "../../src/testing/simulator/network/endpoints.ts"
 import { encodeMessage } from "../../src/wire/envelope.ts"
 

@@ -6,10 +6,10 @@ export type Target = readonly [files: string, functions?: RegExp]
 
 export const AREAS: { readonly [area: string]: ReadonlyArray<Target> } = {
   durability: [
-    ["src/replica/wal/*.ts"],
-    ["src/replica/startupBarrier.ts"],
+    ["src/server/wal/*.ts"],
+    ["src/server/startupBarrier.ts"],
     [
-      "src/replica/replicaCore.ts",
+      "src/server/replicaCore.ts",
       /^(boot|isBarrierDue|passBarriers|step|hold|getRequiredRecord|persist|checkpoint|release)$/
     ],
     ["src/server/**/{restart,peerProgress}.ts"]
@@ -20,9 +20,9 @@ export const AREAS: { readonly [area: string]: ReadonlyArray<Target> } = {
     ["apps/paxos/kv/roles.ts"],
     ["src/platform-node/http2/tls.ts", /^isPathAllowed$/]
   ],
-  membership: [["src/replica/epochs.ts"], ["src/server/**/stopSign.ts"]],
+  membership: [["src/server/membership/epochs.ts"], ["src/server/**/stopSign.ts"]],
   "wake-ups": [["src/server/**/waits.ts"]],
-  restore: [["src/replica/recovery.ts"], ["src/platform-node/Backup.ts"]],
+  restore: [["src/server/membership/recovery.ts"], ["src/platform-node/Backup.ts"]],
   table: [["src/state/Table.ts"]]
 }
 

@@ -11,7 +11,7 @@ import { assert } from "../../../src/base/assert.ts"
 import { NO_BYTES } from "../../../src/base/bytes.ts"
 import type { Prng } from "../../../src/base/prng.ts"
 import type { LockedDisk } from "../../../src/platform-node/hostPorts.ts"
-import { parseSegmentName } from "../../../src/replica/wal/format.ts"
+import { parseSegmentName } from "../../../src/server/wal/format.ts"
 import type { SimProcess } from "./scheduler.ts"
 
 /** Files are immutable, so that a copy of a directory can share them. */

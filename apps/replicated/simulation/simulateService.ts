@@ -12,7 +12,7 @@
  */
 import type { Limits } from "../../../src/base/limits.ts"
 import type { Prng } from "../../../src/base/prng.ts"
-import { ReplicaCore, type ReplicaCoreOptions } from "../../../src/replica/replicaCore.ts"
+import { ReplicaCore, type ReplicaCoreOptions } from "../../../src/server/replicaCore.ts"
 import type { Operation } from "../../../src/testing/linearizability/operation.ts"
 import type { InjectedFault } from "../../../src/testing/report/formatFaults.ts"
 import { drawSkipped, skipAhead } from "../../../src/testing/simulator/run/highIndexes.ts"

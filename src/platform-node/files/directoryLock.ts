@@ -12,7 +12,7 @@
 import * as fs from "node:fs"
 import { join } from "node:path"
 import type { DatabaseSync } from "node:sqlite"
-import type { StorageProblem } from "../../replica/wal/wal.ts"
+import type { StorageProblem } from "../../server/wal/wal.ts"
 import { formatSystemError, getSystemErrorCode } from "./systemError.ts"
 
 const LOCK_FILE = "lock"

@@ -18,9 +18,9 @@ import { join } from "node:path"
 import { fileURLToPath } from "node:url"
 import { afterAll, afterEach, describe, expect, it, vi } from "vitest"
 import { FileDisk, openFileDisk } from "../../../src/platform-node/files/fileDisk.ts"
-import { type StorageProblem, Wal } from "../../../src/replica/wal/wal.ts"
 import { findExposedPaths } from "../../../test/support/storage/filePermissions.ts"
 import { getReplayed, openWal } from "../../../test/support/storage/wal.ts"
+import { type StorageProblem, Wal } from "../../server/wal/wal.ts"
 
 const LOG = "wal-0000000001"
 const root = mkdtempSync(join(tmpdir(), "quorate-disk-"))

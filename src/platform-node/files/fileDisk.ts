@@ -14,7 +14,7 @@ import { dirname, join, resolve } from "node:path"
 import { assert } from "../../base/assert.ts"
 import { sumLengths } from "../../base/bytes.ts"
 import type { Disk, DiskFailure } from "../../base/ports.ts"
-import { checkDataDir, describeMissingStore, type StorageProblem } from "../../replica/wal/wal.ts"
+import { checkDataDir, describeMissingStore, type StorageProblem } from "../../server/wal/wal.ts"
 import { isLockFile, lockDirectory } from "./directoryLock.ts"
 import { formatSystemError, getSystemErrorCode, getSystemErrorHint } from "./systemError.ts"
 

@@ -6,9 +6,9 @@ import {
   FetchRequestSchema
 } from "../../../gen/quorate/v1/link_pb.ts"
 import { NODE_ID_MAX } from "../../base/NodeId.ts"
-import { FETCH_SEAL_BYTES } from "../../replica/transfer/fetchCipher.ts"
-import type { RangeReply } from "../../replica/transfer/offers.ts"
 import type { FetchCall } from "../../runtime/transport/Transport.ts"
+import { FETCH_SEAL_BYTES } from "../../server/transfer/fetchCipher.ts"
+import type { RangeReply } from "../../server/transfer/offers.ts"
 
 export const FETCH_PATH = "/quorate.v1.Peer/Fetch"
 /** A request contains only two digests, a token and a few numbers. */

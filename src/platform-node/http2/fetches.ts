@@ -2,14 +2,14 @@
 import { constants, type ServerHttp2Stream } from "node:http2"
 import type { Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
-import type { FetchResult } from "../../replica/transfer/download.ts"
-import { getRangeBytesMax, type RangeReply } from "../../replica/transfer/offers.ts"
 import {
   type FetchCall,
   type FetchChannel,
   type HostServices,
   makeUnaryError
 } from "../../runtime/transport/Transport.ts"
+import type { FetchResult } from "../../server/transfer/download.ts"
+import { getRangeBytesMax, type RangeReply } from "../../server/transfer/offers.ts"
 import { ClientSessions } from "./clientSessions.ts"
 import {
   decodeFetchCall,

@@ -14,7 +14,7 @@ import { bytesEqual } from "../../base/bytes.ts"
 import { LIMITS } from "../../base/limits.ts"
 import { Prng } from "../../base/prng.ts"
 import { WrappingWriter } from "../../base/wrappingWriter.ts"
-import { encodeRecord } from "../../replica/wal/recordCodec.ts"
+import { encodeRecord } from "../../server/wal/recordCodec.ts"
 import type { PhaseMessage } from "../../wire/messages/message.ts"
 import { FrameStream } from "./frameStream.ts"
 

@@ -8,7 +8,7 @@ import {
 } from "../../../gen/quorate/v1/application_pb.ts"
 import { bytesEqual } from "../../base/bytes.ts"
 import { Prng } from "../../base/prng.ts"
-import { encodeRecord } from "../../replica/wal/recordCodec.ts"
+import { encodeRecord } from "../../server/wal/recordCodec.ts"
 import { encodePhaseMessage } from "../../wire/envelope.ts"
 import { getCodec } from "./codec.ts"
 import { takeBatch } from "./Replication.ts"

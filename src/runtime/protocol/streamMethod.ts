@@ -13,8 +13,8 @@ import {
   ReadStreamResponseSchema
 } from "../../../gen/quorate/v1/stream_pb.ts"
 import { LIMITS } from "../../base/limits.ts"
-import { ITEM_OVERHEAD_BYTES } from "../../replica/streamBuffer.ts"
 import type { Codec, HandlerFunction, MethodSpec } from "../../server/engine/types/protocol.ts"
+import { ITEM_OVERHEAD_BYTES } from "../../server/streamBuffer.ts"
 import type { CallResponse } from "../../wire/status.ts"
 import { HandlerStreams } from "../server/handlerStreams.ts"
 import { getCodec } from "./codec.ts"

@@ -7,7 +7,7 @@
  */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
-import { ReplicaCore, type ReplicaCoreOptions } from "../../replica/replicaCore.ts"
+import { ReplicaCore, type ReplicaCoreOptions } from "../../server/replicaCore.ts"
 import { getCodec } from "../protocol/codec.ts"
 import type { Input, InputInit, KeyOf } from "../protocol/method.ts"
 import { getMethods } from "../protocol/methodOptions.ts"

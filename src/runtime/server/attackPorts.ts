@@ -1,9 +1,9 @@
 /** Applies an `Attack` by intercepting the messages that a correct node sends. */
 
 import type { NodeId } from "../../base/NodeId.ts"
-import type { ReplicaPorts } from "../../replica/ports.ts"
-import type { ReplicaCoreOptions } from "../../replica/replicaCore.ts"
 import type { ProtocolSpec } from "../../server/engine/types/protocol.ts"
+import type { ReplicaPorts } from "../../server/ports.ts"
+import type { ReplicaCoreOptions } from "../../server/replicaCore.ts"
 import { getMethodId, type MethodId } from "../../wire/messages/message.ts"
 import { encodePhasePreimage, isThresholdSignature } from "../../wire/signedBytes.ts"
 

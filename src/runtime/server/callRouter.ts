@@ -9,7 +9,7 @@
 import type { DescService } from "@bufbuild/protobuf"
 import { bytesEqual, NO_BYTES } from "../../base/bytes.ts"
 import type { Connection, ConnectionEvents, UnaryEndpoints } from "../../base/ports.ts"
-import type { RangeReply } from "../../replica/transfer/offers.ts"
+import type { RangeReply } from "../../server/transfer/offers.ts"
 import type { Hello } from "../../wire/channelHello.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import type { Group } from "../group/Group.ts"

@@ -18,15 +18,15 @@ import type { Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Disk } from "../../base/ports.ts"
 import type { Channel } from "../../link/channel.ts"
-import type { EndpointPorts, ReplicaEndpoint } from "../../replica/endpoint.ts"
-import { WalScrubber } from "../../replica/wal/scrubber.ts"
-import { Wal } from "../../replica/wal/wal.ts"
+import type { EndpointPorts, ReplicaEndpoint } from "../../server/endpoint.ts"
 import { ANONYMOUS_CLIENTS, LOCAL_CLIENT } from "../../server/engine/calls/sessions.ts"
 import { ProtocolDefinitionError } from "../../server/engine/handlers/registry.ts"
 import {
   withDeterminismCheck,
   withMutationCheck
 } from "../../server/engine/handlers/wrapHandlers.ts"
+import { WalScrubber } from "../../server/wal/scrubber.ts"
+import { Wal } from "../../server/wal/wal.ts"
 import { FsyncTimer } from "../../telemetry/diskLatency.ts"
 import { checkCheckpointSize, HealthMonitor } from "../../telemetry/replicaMonitor.ts"
 import { STORE_ID_BYTES } from "../../wire/channelHello.ts"

@@ -17,8 +17,8 @@ import { bytesEqual, fromHex, toHex } from "../../base/bytes.ts"
 import { getErrorHint, getErrorMessage, isDataLoss } from "../../base/errorMessage.ts"
 import { LIMITS } from "../../base/limits.ts"
 import type { Disk, DiskFailure } from "../../base/ports.ts"
-import { encodeMetadataFile, readMetadataFile } from "../../replica/wal/metadataFile.ts"
-import type { StorageProblem } from "../../replica/wal/wal.ts"
+import { encodeMetadataFile, readMetadataFile } from "../../server/wal/metadataFile.ts"
+import type { StorageProblem } from "../../server/wal/wal.ts"
 import { decodePlan, type GroupPlan, toEpochPlan } from "../group/groupPlan.ts"
 
 /** The third argument of {@link decodePlan}. */

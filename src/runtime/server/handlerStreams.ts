@@ -22,7 +22,7 @@ import * as Stream from "effect/Stream"
 import { toHex } from "../../base/bytes.ts"
 import { withinFairShare } from "../../base/fairShare.ts"
 import { LIMITS } from "../../base/limits.ts"
-import { StreamBuffer } from "../../replica/streamBuffer.ts"
+import { StreamBuffer } from "../../server/streamBuffer.ts"
 import { type CallResponse, ResponseBuilder } from "../../wire/status.ts"
 import { HandlerError } from "../protocol/HandlerError.ts"
 

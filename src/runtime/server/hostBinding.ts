@@ -10,13 +10,13 @@ import * as Effect from "effect/Effect"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Channel } from "../../link/channel.ts"
 import type { PersistentChannelPort } from "../../link/linkPool.ts"
-import { type DialTarget, shouldDial } from "../../replica/dialOrder.ts"
+import { type DialTarget, shouldDial } from "../../server/dialOrder.ts"
 import {
   type EndpointOptions,
   type EndpointPorts,
   ReplicaEndpoint,
   STOPPING
-} from "../../replica/endpoint.ts"
+} from "../../server/endpoint.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import { DELAY_MS_MAX } from "../duration.ts"
 import type { Group } from "../group/Group.ts"

@@ -1,5 +1,5 @@
 /**
- * Performs the I/O for state transfer (src/replica/transfer). It downloads snapshots and their
+ * Performs the I/O for state transfer (src/server/transfer). It downloads snapshots and their
  * content-addressed parts from other members, and serves the same requests for them.
  *
  * Transfers use their own connections instead of the *link* that carries protocol messages between
@@ -10,14 +10,14 @@
 import { timingSafeEqual } from "../../base/bytes.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Channel } from "../../link/channel.ts"
-import type { EndpointOptions, ReplicaEndpoint } from "../../replica/endpoint.ts"
-import type { FetchResult, PeerFetch } from "../../replica/transfer/download.ts"
+import type { EndpointOptions, ReplicaEndpoint } from "../../server/endpoint.ts"
+import type { FetchResult, PeerFetch } from "../../server/transfer/download.ts"
 import {
   type FetchCredential,
   makePlaintextCredential,
   makeSealedCredential
-} from "../../replica/transfer/fetchCipher.ts"
-import type { RangeReply } from "../../replica/transfer/offers.ts"
+} from "../../server/transfer/fetchCipher.ts"
+import type { RangeReply } from "../../server/transfer/offers.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import type { Group } from "../group/Group.ts"
 import type { FetchCall, FetchChannel, Transport } from "../transport/Transport.ts"

@@ -1,6 +1,6 @@
 /** Validates a member's `penalties` option and converts it to the form that the core uses. */
 
-import type { PenaltyOptions, PenaltyPolicy } from "../../replica/penalties.ts"
+import type { PenaltyOptions, PenaltyPolicy } from "../../server/penalties.ts"
 import type { Evidence as Kept } from "../../wire/messages/signedMessage.ts"
 import { toSignedMessage } from "../../wire/messages/signedMessage.ts"
 import type { Evidence } from "../protocol/Proof.ts"

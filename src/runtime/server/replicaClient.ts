@@ -8,7 +8,7 @@
 import type { NodeId } from "../../base/NodeId.ts"
 import type { CallPort, CallSpec } from "../../client/callTypes.ts"
 import type { Channel } from "../../link/channel.ts"
-import type { ReplicaEndpoint } from "../../replica/endpoint.ts"
+import type { ReplicaEndpoint } from "../../server/endpoint.ts"
 import type { ANONYMOUS_CLIENTS, LOCAL_CLIENT } from "../../server/engine/calls/sessions.ts"
 import type { ClientMessage } from "../../wire/messages/message.ts"
 import { GroupClient, type GroupClientOptions } from "../client/groupClient.ts"

@@ -6,7 +6,7 @@
  * has its own *store* (a directory with a write-ahead log, or WAL) and its own *channels* (message
  * streams to peers and clients).
  *
- * The pure `Epochs` state machine in src/replica/epochs.ts decides when an epoch opens, is canceled
+ * The pure `Epochs` state machine in src/server/membership/epochs.ts decides when an epoch opens, is canceled
  * or ends. This file validates proposed configurations, starts and stops an `EpochRuntime` for each
  * epoch, and records every transition in the *manifest*, a file that `EpochStore` maintains.
  *
@@ -24,8 +24,8 @@ import type { NodeId } from "../../base/NodeId.ts"
 import { RankSet } from "../../base/rankSet.ts"
 import { runToEnd } from "../../base/runToEnd.ts"
 import { listQuorums } from "../../quorum/QuorumSystem.ts"
-import { type EpochPorts, Epochs } from "../../replica/epochs.ts"
 import { inheritsState } from "../../server/engine/types/protocol.ts"
+import { type EpochPorts, Epochs } from "../../server/membership/epochs.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import type { EpochPlan } from "../../wire/messages/epochState.ts"
 import type { EpochStatus } from "../../wire/messages/epochStatus.ts"

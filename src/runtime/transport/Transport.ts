@@ -25,8 +25,8 @@ import type {
   Signer,
   UnaryEndpoints
 } from "../../base/ports.ts"
-import type { FetchResult } from "../../replica/transfer/download.ts"
-import type { FetchRange, RangeReply } from "../../replica/transfer/offers.ts"
+import type { FetchResult } from "../../server/transfer/download.ts"
+import type { FetchRange, RangeReply } from "../../server/transfer/offers.ts"
 import type { Hello } from "../../wire/channelHello.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import type { LaneKey } from "../../wire/messages/laneKey.ts"

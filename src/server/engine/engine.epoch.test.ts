@@ -8,9 +8,9 @@ import {
 } from "../../../test/support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../../test/support/stepped/steppedGroup.ts"
 import type { NodeId } from "../../base/NodeId.ts"
-import { decodeRecord, encodeRecord } from "../../replica/wal/recordCodec.ts"
 import type { EpochState } from "../../wire/messages/epochStatus.ts"
 import { decodeLane } from "../../wire/messages/laneKey.ts"
+import { decodeRecord, encodeRecord } from "../wal/recordCodec.ts"
 
 const NEXT = latin1Bytes("two")
 const setEpochState = (nodes: SteppedGroup, id: NodeId, state: EpochState): void =>

@@ -13,7 +13,6 @@ import { jsonCodec, latin1Bytes } from "../../../test/support/stepped/jsonProtoc
 import { LIMITS, type Limits } from "../../base/limits.ts"
 import { Prng } from "../../base/prng.ts"
 import { makeQuorumSystem } from "../../quorum/QuorumSystem.ts"
-import { decodeRecord, encodeRecord } from "../../replica/wal/recordCodec.ts"
 import { computeMemoryBounds } from "../../testing/invariants/worstCase.ts"
 import { encodeMessage } from "../../wire/envelope.ts"
 import type { EpochStatus } from "../../wire/messages/epochStatus.ts"
@@ -23,6 +22,7 @@ import {
   type PeerMessage,
   type PhaseMessage
 } from "../../wire/messages/message.ts"
+import { decodeRecord, encodeRecord } from "../wal/recordCodec.ts"
 import { Engine } from "./engine.ts"
 import type { Input } from "./types/input.ts"
 import type { Output } from "./types/output.ts"

@@ -4,7 +4,7 @@
  * A protocol author writes handlers that map votes to directives. The engine does the rest of a
  * node's work: it deduplicates calls, counts votes, runs the handlers, decides what to persist and
  * retransmits lost messages. It is a synchronous state machine. {@link Engine.step} consumes one
- * input and returns outputs as plain data, and the host (src/replica) performs the I/O. The engine
+ * input and returns outputs as plain data, and the host (src/server) performs the I/O. The engine
  * has no clock, entropy source or promises, so the simulator and the model checker run the same
  * code as production.
  *

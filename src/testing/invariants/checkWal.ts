@@ -1,9 +1,9 @@
 import { bytesEqual, concatAll } from "../../base/bytes.ts"
 import { formatCount } from "../../base/formatCount.ts"
-import type { Dedup } from "../../replica/wal/dedup.ts"
-import { decodeRecord } from "../../replica/wal/recordCodec.ts"
-import type { Wal } from "../../replica/wal/wal.ts"
 import type { WalEntry, WalRecord } from "../../server/engine/types/walRecord.ts"
+import type { Dedup } from "../../server/wal/dedup.ts"
+import { decodeRecord } from "../../server/wal/recordCodec.ts"
+import type { Wal } from "../../server/wal/wal.ts"
 
 /** Receives the events of a node's WAL, across restarts. */
 export interface WalObserver {

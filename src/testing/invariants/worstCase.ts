@@ -7,7 +7,7 @@
  * of each limit, see src/base/limits.ts.
  */
 import type { Limits } from "../../base/limits.ts"
-import { getRangeBytesMax } from "../../replica/transfer/offers.ts"
+import { getRangeBytesMax } from "../../server/transfer/offers.ts"
 
 export interface GroupShape {
   readonly members: number

@@ -12,7 +12,7 @@ import {
 } from "#internal/testing"
 import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
 import type { Limits } from "../../../src/base/limits.ts"
-import type { PenaltyPolicy } from "../../../src/replica/penalties.ts"
+import type { PenaltyPolicy } from "../../../src/server/penalties.ts"
 import { makeClientChannels } from "../../../src/testing/simulator/network/endpoints.ts"
 import { START_MS } from "../../../src/testing/simulator/network/world.ts"
 import { encodeMessage } from "../../../src/wire/envelope.ts"

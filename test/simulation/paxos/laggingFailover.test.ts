@@ -1,8 +1,8 @@
 /** Tests Paxos failover when the only remaining quorum includes a follower that is lagging. */
 import { describe, expect, it } from "vitest"
 import { LIMITS } from "../../../src/base/limits.ts"
-import type { PeerFetch } from "../../../src/replica/transfer/download.ts"
-import { StateTransfer } from "../../../src/replica/transfer/stateTransfer.ts"
+import type { PeerFetch } from "../../../src/server/transfer/download.ts"
+import { StateTransfer } from "../../../src/server/transfer/stateTransfer.ts"
 import { PaxosGroup, RETAINED_SLOTS } from "../../support/stepped/paxosGroup.ts"
 
 const STEP_MS = 50

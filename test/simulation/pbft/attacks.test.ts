@@ -24,7 +24,7 @@ import { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
 import { CertificateSchema } from "../../../gen/quorate/v1/proof_pb.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
 import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
-import { SIGNING_BATCH_SIZE } from "../../../src/replica/signing/batchSigner.ts"
+import { SIGNING_BATCH_SIZE } from "../../../src/server/signing/batchSigner.ts"
 import { START_MS } from "../../../src/testing/simulator/network/world.ts"
 import { buildMerkleBatch, SIGNATURE_BYTES_MAX } from "../../../src/wire/merkleBatch.ts"
 import {

@@ -9,8 +9,8 @@ import {
 } from "#internal/testing"
 import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
 import type { Limits } from "../../../src/base/limits.ts"
-import type { ReplicaPorts } from "../../../src/replica/ports.ts"
 import type { Output } from "../../../src/server/engine/types/output.ts"
+import type { ReplicaPorts } from "../../../src/server/ports.ts"
 import { scaleSeeds } from "../../support/seeds.ts"
 import { wrapStep } from "../mutations.ts"
 

@@ -7,8 +7,8 @@ import {
   Downloader,
   type FetchResult,
   type PeerFetch
-} from "../../../src/replica/transfer/download.ts"
-import { Offers } from "../../../src/replica/transfer/offers.ts"
+} from "../../../src/server/transfer/download.ts"
+import { Offers } from "../../../src/server/transfer/offers.ts"
 import { type Blob, makeBlob } from "../../../src/state/blob.ts"
 
 export const TINY_LIMITS = {

@@ -1,8 +1,8 @@
 /** Simulated keys, and a node whose asynchronous cryptography runs when the test calls `work`. */
 import { LIMITS } from "../../../src/base/limits.ts"
 import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
-import { ReplicaCore, type ReplicaCoreOptions } from "../../../src/replica/replicaCore.ts"
 import type { ProtocolSpec } from "../../../src/server/engine/types/protocol.ts"
+import { ReplicaCore, type ReplicaCoreOptions } from "../../../src/server/replicaCore.ts"
 import { type Defer, SimKeys } from "../../../src/testing/simulator/network/simKeys.ts"
 import type { PeerMessage, PhaseMessage } from "../../../src/wire/messages/message.ts"
 import { encodePhasePreimage, type Keyring } from "../../../src/wire/signedBytes.ts"

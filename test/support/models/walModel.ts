@@ -1,7 +1,7 @@
 /**
  * A reference model of the WAL format for differential tests. It favors simplicity over speed: it
  * computes the CRC bit by bit, uses plain arrays, and looks for blocks at every offset. It shares
- * no code with src/replica/wal.
+ * no code with src/server/wal.
  */
 const MAGIC = [...Buffer.from("\xf7QUORBLK", "latin1")]
 const SEGMENT_MAGIC = [...Buffer.from("\xf7QUORLOG", "latin1")]

@@ -6,7 +6,7 @@
 import { writeSync } from "node:fs"
 import { LIMITS } from "../../../src/base/limits.ts"
 import { openFileDisk } from "../../../src/platform-node/files/fileDisk.ts"
-import { Wal } from "../../../src/replica/wal/wal.ts"
+import { Wal } from "../../../src/server/wal/wal.ts"
 import { OWNER } from "../storage/wal.ts"
 
 const fail = (invalid: { location: string; reason: string; hint: string }): never => {

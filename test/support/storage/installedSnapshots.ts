@@ -1,7 +1,7 @@
 import { LIMITS } from "../../../src/base/limits.ts"
 import { FileDisk, openFileDisk } from "../../../src/platform-node/files/fileDisk.ts"
-import { decodeRecord } from "../../../src/replica/wal/recordCodec.ts"
-import { Wal } from "../../../src/replica/wal/wal.ts"
+import { decodeRecord } from "../../../src/server/wal/recordCodec.ts"
+import { Wal } from "../../../src/server/wal/wal.ts"
 
 /**
  * Reads a stopped node's WAL, and returns the indexes of the snapshots that it installed.

@@ -1,7 +1,7 @@
 /** Helpers for WAL tests, including a disk whose writes complete under test control. */
 import { LIMITS } from "../../../src/base/limits.ts"
 import type { Disk, DiskFailure } from "../../../src/base/ports.ts"
-import { type StorageProblem, Wal } from "../../../src/replica/wal/wal.ts"
+import { type StorageProblem, Wal } from "../../../src/server/wal/wal.ts"
 import { MemoryDisk } from "./memoryDisk.ts"
 
 export const OWNER = 'node 3 of group "reg"'

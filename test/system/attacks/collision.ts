@@ -9,8 +9,8 @@ import { Proof } from "quorate"
 import { NodeGroup } from "quorate/platform-node"
 import { BatchSchema, VoteSchema } from "../../../gen/pbft/v1/pbft_pb.ts"
 import { nodeVerifier, parseSigner, verify } from "../../../src/platform-node/keys/nodeKeys.ts"
-import { BatchSigner } from "../../../src/replica/signing/batchSigner.ts"
 import { type GroupConfig, parseGroup } from "../../../src/runtime/group/Group.ts"
+import { BatchSigner } from "../../../src/server/signing/batchSigner.ts"
 import {
   getMethodId,
   type MethodId,

@@ -173,7 +173,7 @@ export const getLeader = ({ self, system, outbox }: ReplyDeps, protocol: Protoco
 /**
  * Emits a reply, unless no client is waiting or the WAL is being replayed. An `epoch_ended` reply
  * carries the description of the next epoch. If another node is designated to send a large reply in
- * full, the reply names that node, and src/replica/endpoint.ts replaces the body with its digest.
+ * full, the reply names that node, and src/server/endpoint.ts replaces the body with its digest.
  */
 export const sendReply = (
   state: ReplyDeps,

@@ -1,7 +1,7 @@
 /**
  * Brings a lagging state machine up to date by fetching and installing a snapshot.
  *
- * The protocol decides which snapshot to trust, and the host downloads it (src/replica/transfer).
+ * The protocol decides which snapshot to trust, and the host downloads it (src/server/transfer).
  * This module tracks the fetch, decodes the result over several ticks and installs it.
  *
  * Invariants:

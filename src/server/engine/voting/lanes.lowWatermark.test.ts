@@ -9,7 +9,7 @@ import {
   makeRequest
 } from "../../../../test/support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../../../test/support/stepped/steppedGroup.ts"
-import { decodeRecord, encodeRecord } from "../../../replica/wal/recordCodec.ts"
+import { decodeRecord, encodeRecord } from "../../wal/recordCodec.ts"
 
 /** `do` votes or sets the low watermark. Two matching votes in a round decide a slot. */
 const slots = makeProtocol(

@@ -8,7 +8,7 @@ import { NO_BYTES } from "../../../base/bytes.ts"
 import { NODE_ID_MAX, type NodeId } from "../../../base/NodeId.ts"
 import { sha256 } from "../../../base/sha256.ts"
 import { type ChannelPort, SENDER_ROLE } from "../../../link/channel.ts"
-import type { EndpointChannel } from "../../../replica/endpoint.ts"
+import type { EndpointChannel } from "../../../server/endpoint.ts"
 import {
   type Hello,
   INCARNATION_BYTES,

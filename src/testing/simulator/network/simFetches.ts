@@ -1,7 +1,7 @@
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
-import type { FetchResult, PeerFetch } from "../../../replica/transfer/download.ts"
-import type { FetchRange, RangeReply } from "../../../replica/transfer/offers.ts"
+import type { FetchResult, PeerFetch } from "../../../server/transfer/download.ts"
+import type { FetchRange, RangeReply } from "../../../server/transfer/offers.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
 import type { Network } from "./simNetwork.ts"
 

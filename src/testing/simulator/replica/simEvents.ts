@@ -1,8 +1,8 @@
 /** Records node and client events in the run's event log, with virtual timestamps. */
 import type { NodeId } from "../../../base/NodeId.ts"
-import { ReplicaObservers } from "../../../replica/observers.ts"
-import type { ReplicaCoreOptions } from "../../../replica/replicaCore.ts"
 import type { ProtocolSpec } from "../../../server/engine/types/protocol.ts"
+import { ReplicaObservers } from "../../../server/observers.ts"
+import type { ReplicaCoreOptions } from "../../../server/replicaCore.ts"
 import { ClientEventRecorder, ReplicaEventRecorder } from "../../../telemetry/eventRecorders.ts"
 import { recordHandlers } from "../../../telemetry/recordHandlers.ts"
 import type { World } from "../network/world.ts"

@@ -14,17 +14,17 @@ import { idleTickMs } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { ChannelPort, LinkEnd } from "../../../link/channel.ts"
 import { isGraceful } from "../../../link/linkPool.ts"
+import { makeAttackPorts } from "../../../runtime/server/attackPorts.ts"
 import {
   type EndpointChannel,
   type EndpointPorts,
   ReplicaEndpoint
-} from "../../../replica/endpoint.ts"
-import type { Penalty } from "../../../replica/penalties.ts"
-import type { ReplicaPorts } from "../../../replica/ports.ts"
-import { ReplicaCore, type ReplicaEngine } from "../../../replica/replicaCore.ts"
-import type { Wal } from "../../../replica/wal/wal.ts"
-import { makeAttackPorts } from "../../../runtime/server/attackPorts.ts"
+} from "../../../server/endpoint.ts"
 import type { Engine } from "../../../server/engine/engine.ts"
+import type { Penalty } from "../../../server/penalties.ts"
+import type { ReplicaPorts } from "../../../server/ports.ts"
+import { ReplicaCore, type ReplicaEngine } from "../../../server/replicaCore.ts"
+import type { Wal } from "../../../server/wal/wal.ts"
 import { encodeMessage } from "../../../wire/envelope.ts"
 import type { PeerMessage } from "../../../wire/messages/message.ts"
 import { GROUP, getEndpoint } from "../network/endpoints.ts"

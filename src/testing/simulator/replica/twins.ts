@@ -8,7 +8,7 @@
  */
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
-import type { EndpointChannel } from "../../../replica/endpoint.ts"
+import type { EndpointChannel } from "../../../server/endpoint.ts"
 import type { Hello } from "../../../wire/channelHello.ts"
 import { type Endpoint, getEndpoint, type PortFactory, type SimPort } from "../network/endpoints.ts"
 import type { ReplicaNetwork } from "../network/simNetwork.ts"

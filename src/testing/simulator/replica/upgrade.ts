@@ -3,8 +3,8 @@
  * run of the new version, so an old node that misinterprets an operation fails the run.
  */
 import type { Prng } from "../../../base/prng.ts"
-import type { ReplicaPorts } from "../../../replica/ports.ts"
 import type { ProtocolSpec } from "../../../server/engine/types/protocol.ts"
+import type { ReplicaPorts } from "../../../server/ports.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
 
 /** Every node is upgraded within this time, which is before the faults end. */

@@ -1,0 +1,585 @@
+/**
+ * The endpoint, which connects a {@link ReplicaCore} to the channels of its peers and clients.
+ *
+ * A *link* is a connection between two hosts, and a *channel* is one group's share of a link. The
+ * two ends open a channel by exchanging *hellos*, and close it with a *goodbye* that gives the
+ * reason.
+ *
+ * The core knows peers only by node ID, and clients only by a number called a *route*. The endpoint
+ * maps both to channels, decides who may open a channel, and feeds the peers' hellos to the startup
+ * barrier and to the estimate of *cluster time*, a shared time derived from the members' clocks. It
+ * also applies backpressure, by granting flow-control credit only while the core is keeping up.
+ * Both the production host and the simulator drive this class. Each epoch (one version of the
+ * membership) has its own endpoint.
+ *
+ * Invariants:
+ * - A peer has at most one open channel. A new channel replaces the old channel.
+ * - Until the node has passed the startup barrier, it processes no input, not even a membership
+ *   change, and client channels are rejected.
+ * - A message with a caller's identity is accepted only on the *relay channel* of the member that
+ *   it names, which is the channel on which that member makes calls for standard clients.
+ * - In a durable group, a peer is rejected if its *store ID*, the random ID of its data directory,
+ *   has changed. That peer has lost its write-ahead log (WAL) and could equivocate.
+ */
+import { assert } from "../base/assert.ts"
+import { bytesEqual, NO_BYTES, toHex } from "../base/bytes.ts"
+import { mark } from "../base/coverageMark.ts"
+import type { NodeId } from "../base/NodeId.ts"
+import { RankSet } from "../base/rankSet.ts"
+import { runToEnd } from "../base/runToEnd.ts"
+import { sha256 } from "../base/sha256.ts"
+import { type Channel, type ChannelPort, isPeerViolation, type LinkEnd } from "../link/channel.ts"
+import { checkHello, checkNodeId, checkRollback, checkStoreId } from "../link/checkHello.ts"
+import type { LinkSession } from "../link/security/handshake.ts"
+import { ClusterClock } from "../quorum/clusterClock.ts"
+import {
+  FETCH_TOKEN_BYTES,
+  type Hello,
+  INCARNATION_BYTES,
+  LINK_VERSION,
+  STORE_ID_BYTES
+} from "../wire/channelHello.ts"
+import type { Goodbye } from "../wire/goodbye.ts"
+import type {
+  Cancel,
+  ClientMessage,
+  Message,
+  OneWay,
+  PeerMessage,
+  Reply,
+  Request
+} from "../wire/messages/message.ts"
+import type { SigningScope } from "../wire/signedBytes.ts"
+import { type DialTarget, shouldDial } from "./dialOrder.ts"
+import { ANONYMOUS_CLIENTS, getProxiedIdentity } from "./engine/calls/sessions.ts"
+import type { Engine } from "./engine/engine.ts"
+import { digestProtocols } from "./engine/protocolsDigest.ts"
+import type { Route } from "./engine/types/input.ts"
+import { inheritsState } from "./engine/types/protocol.ts"
+import type { Penalty } from "./penalties.ts"
+import type { ReplicaPorts } from "./ports.ts"
+import { ReplicaCore, type ReplicaCoreOptions } from "./replicaCore.ts"
+import { SessionOwnerCache } from "./signing/verifiedCache.ts"
+import { StartupBarrier } from "./startupBarrier.ts"
+import type { StorageProblem } from "./wal/wal.ts"
+
+export const STOPPING: Goodbye = { code: "not_ready", detail: "node is shutting down" }
+
+const STARTING: Goodbye = {
+  code: "not_ready",
+  detail: "node is starting and waiting for its peers"
+}
+
+/** The part of a {@link Channel} that a node uses. */
+export type EndpointChannel = Pick<
+  Channel,
+  "id" | "client" | "localHello" | "peerHello" | "remote" | "session" | "send" | "release" | "close"
+>
+
+export interface EndpointPorts
+  extends Omit<ReplicaPorts, "sendToPeer" | "sendToClient" | "penalize"> {
+  readonly randomBytes: (length: number) => Uint8Array
+  /** Called when a channel is closed or rejected. */
+  readonly onChannelClosed?: (remote: string, end: LinkEnd, wasOpen: boolean) => void
+  /** Called when a member's goodbye reports that the epoch has ended on that member. */
+  readonly onEpochEnded?: (member: NodeId, goodbye: Goodbye) => void
+}
+
+export interface EndpointOptions<C extends EndpointChannel>
+  extends Omit<ReplicaCoreOptions, "ports"> {
+  readonly group: {
+    readonly name: string
+    readonly digest: Uint8Array
+    readonly durable: boolean
+    /** The members' public keys. The map is empty if the group has no keys. */
+    readonly keys: ReadonlyMap<NodeId, Uint8Array>
+    /** With `"mounted"`, every call on a relay channel must come from a mounted route. */
+    readonly allowAnonymous?: boolean | "mounted" | undefined
+  }
+  /**
+   * Returns a goodbye unless the link authenticates the identity that the hello claims. If this is
+   * absent, links are treated as unauthenticated.
+   */
+  readonly checkLink?: (peerHello: Hello, channel: C) => Goodbye | undefined
+  readonly ports: EndpointPorts
+  /** Lets the simulator intercept the core's ports. */
+  readonly makeCore?: ((options: ReplicaCoreOptions) => ReplicaCore) | undefined
+}
+
+/** Receives the replies of one client. */
+export interface ReplySink {
+  readonly send: (reply: Reply) => void
+  readonly close?: (goodbye: Goodbye) => void
+}
+
+const COIN_SECRET_BYTES = 16
+
+/**
+ * The time that a restarted node is given, once it has links to a quorum, to learn whether it is
+ * lagging. If it reported readiness too early, a rolling upgrade could stop the next node and leave
+ * two nodes unavailable at once.
+ */
+const READY_DELAY_MS = 1_500
+
+const FOREIGN_SESSION = {
+  code: "aborted",
+  detail: "session belongs to a different client"
+} as const
+
+const NOT_MOUNTED =
+  "rejected a relayed call that did not come from a mounted route; " +
+  'set "allowAnonymous": "mounted" in every group file'
+
+/** The route of messages that get no reply. */
+const NO_ROUTE: Route = 0
+
+export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
+  readonly core: ReplicaCore
+  private readonly options: EndpointOptions<C>
+  private readonly protocolsDigest: Uint8Array
+  /** The WAL's store ID, or a random ID if there is no WAL. */
+  private readonly storeId: Uint8Array
+  /** A random ID for this run of the process. */
+  private readonly incarnation: Uint8Array
+  /** All open channels. */
+  private readonly channels = new Set<C>()
+  private readonly peers = new Map<NodeId, C>()
+  /** When the node last gained links to a quorum. A single-node group never needs any. */
+  private quorumSinceMs = Number.NEGATIVE_INFINITY
+  /** The channels that have delivered messages since they were last granted credit. */
+  private readonly awaitingCredit = new Set<C>()
+  /** The first store ID that each member presented. Only durable groups record them. */
+  private readonly storeIds = new Map<NodeId, string>()
+  /** The time until which credit is withheld from each throttled member. */
+  private readonly throttled = new Map<NodeId, number>()
+  /** This node's estimate of cluster time. */
+  private readonly clusterClock: ClusterClock
+  private readonly startupBarrier: StartupBarrier
+  /** Set once peers have shown that the WAL is stale. The node then halts on its next turn. */
+  private staleWal: ReturnType<typeof checkRollback>
+  private readonly routes = new Map<Route, ReplySink>()
+  private routeCount = 0
+  /** Caches reply digests, because a client may request the same reply many times. */
+  private readonly digests = new WeakMap<Uint8Array, Uint8Array>()
+  private stopping = false
+  private readonly scope: SigningScope
+  private readonly sessions: SessionOwnerCache
+
+  /** @throws ProtocolDefinitionError */
+  constructor(options: EndpointOptions<C>) {
+    this.options = options
+    const { ports, protocols, makeCore = (core) => new ReplicaCore(core) } = options
+    this.protocolsDigest = digestProtocols(protocols)
+    this.scope = { digest: options.group.digest, epoch: 0 }
+    this.sessions = new SessionOwnerCache(this.scope)
+    this.storeId = options.wal?.storeId ?? ports.randomBytes(STORE_ID_BYTES)
+    this.incarnation = ports.randomBytes(INCARNATION_BYTES)
+    const { system, self, limits, epoch = 1 } = options
+    const { clock } = ports
+    this.clusterClock = new ClusterClock(system, clock)
+    const { durable } = options.group
+    this.startupBarrier = new StartupBarrier(system, system.rank(self), limits, clock, durable)
+    this.startupBarrier.awaitsState = epoch > 1 && inheritsState(protocols)
+    this.core = makeCore({
+      ...options,
+      secret: () => ports.randomBytes(COIN_SECRET_BYTES),
+      ports: {
+        ...ports,
+        sendToPeer: (peer, message) => this.peers.get(peer)?.send(message),
+        sendToClient: (route, reply) => this.routes.get(route)?.send(this.toDigestReply(reply)),
+        penalize: (penalty) => this.penalize(penalty)
+      }
+    })
+  }
+
+  /** Replays the WAL. Call this once, before any other method. */
+  boot(): StorageProblem | undefined {
+    return runToEnd(this.bootSteps())
+  }
+  /** The incremental form of {@link boot}. See {@link ReplicaCore.bootSteps}. */
+  *bootSteps(): Generator<number, StorageProblem | undefined> {
+    const { group, ports, self, system } = this.options
+    const problem = yield* this.core.bootSteps(false)
+    if (problem !== undefined) return problem
+    const { evictedMs, storeIds } = this.core.engine
+    // Evicting a client session proves that cluster time had reached `evictedMs`. The local clock
+    // may have been set back since then, so take the later of the two.
+    this.clusterClock.record(system.rank(self), Math.max(ports.clock.nowMs(), evictedMs))
+    if (group.durable) for (const [node, storeId] of storeIds) this.storeIds.set(node, storeId)
+    this.tryBegin()
+    return undefined
+  }
+
+  /** Whether the node is waiting for a call to {@link inherit}. */
+  get awaitsState(): boolean {
+    return this.startupBarrier.awaitsState
+  }
+  /** @param previous the previous epoch's engine, or `undefined` to start without its state */
+  inherit(previous: Pick<Engine, "stoppedMachines"> | undefined): void {
+    const ended = previous?.stoppedMachines
+    assert(ended?.length !== 0, "an ended epoch must leave a state to inherit")
+    if (ended !== undefined) this.core.inherit(ended)
+    this.core.transfer.release()
+    this.startupBarrier.awaitsState = false
+    this.tryBegin()
+  }
+
+  /** Lets a new member download the snapshots that its peers offer before the epoch begins. */
+  prefetch(): void {
+    this.core.transfer.prefetch([...this.peers.keys()].sort((a, b) => a - b))
+  }
+
+  /** Whether the startup barrier is still closed although `startWaitMs` has elapsed. */
+  get isStalled(): boolean {
+    return !this.core.hasStarted && this.startupBarrier.hasTimedOut && !this.startupBarrier.isOpen
+  }
+
+  /** Starts the core if the barrier is open. No other code may start an endpoint's core. */
+  private tryBegin(): void {
+    if (this.core.hasStarted || !this.startupBarrier.isOpen) return
+    const { self, system } = this.options
+    this.clusterClock.makeMonotonic()
+    this.core.begin(this.clusterClock.nowMs(), this.clusterClock.getStartMs(system.rank(self)))
+  }
+
+  /** The goodbye with which clients are rejected, or `undefined` once the node has started. */
+  get notReadyReason(): Goodbye | undefined {
+    if (this.core.hasStarted) return undefined
+    const status = this.core.engine.epoch?.status
+    if (status?.state !== "over" || !this.startupBarrier.hasTimedOut) return STARTING
+    // The other members may have left permanently, in which case the barrier will never open.
+    const detail = "epoch has ended and too few of its members remain"
+    return { code: "epoch_gone", detail, nextEpoch: status.next }
+  }
+
+  /** Whether the node is running, has links to a quorum, and is not known to be lagging. */
+  get isParticipating(): boolean {
+    const { hasStarted, stopped, engine } = this.core
+    return hasStarted && !stopped && !this.stopping && !engine.isLagging && this.hasQuorumLinks
+  }
+
+  /**
+   * Whether the node is participating and has been connected for long enough to learn of any lag.
+   * A rolling upgrade stops the next node as soon as this is true.
+   */
+  get isReady(): boolean {
+    return (
+      this.isParticipating &&
+      this.options.ports.clock.nowMs() >= this.quorumSinceMs + READY_DELAY_MS
+    )
+  }
+
+  private get hasQuorumLinks(): boolean {
+    const { self, system } = this.options
+    const reached = [self, ...this.peers.keys()].map((node) => system.rank(node))
+    return system.quorum.has(RankSet.of(system.size, reached))
+  }
+
+  /** Processes a batch of inputs, and grants senders more credit if the core has caught up. */
+  drain(): void {
+    if (this.staleWal !== undefined) this.core.halt(this.staleWal.reason, this.staleWal.hint, true)
+    this.tryBegin()
+    this.core.drain()
+    if (!this.core.isCaughtUp) return
+    for (const channel of this.awaitingCredit) {
+      if (this.isThrottled(channel)) continue
+      if (channel.client === "" && this.core.isBacklogged(channel.id)) continue
+      this.awaitingCredit.delete(channel)
+      channel.release()
+    }
+  }
+
+  /** Rejects all further channels. */
+  stopAccepting(): void {
+    this.stopping = true
+  }
+
+  /** Stops all output and closes every channel. */
+  stop(goodbye: Goodbye = STOPPING): void {
+    this.stopAccepting()
+    this.core.stop()
+    for (const channel of [...this.channels]) channel.close(goodbye)
+    this.routes.clear()
+  }
+
+  /** Opens a route for a caller that has no channel, such as one unary call. */
+  openRoute(sink: ReplySink): Route {
+    const route = ++this.routeCount
+    this.routes.set(route, sink)
+    return route
+  }
+  handleClientMessage(route: Route, message: ClientMessage, client = ""): void {
+    this.core.handleClientMessage(route, message, client)
+  }
+  closeRoute(route: Route): void {
+    this.routes.delete(route)
+    this.core.penalties.forgetClient(route)
+  }
+  handleOneWay(message: OneWay, client = ""): void {
+    this.core.handleClientMessage(NO_ROUTE, message, client)
+  }
+
+  /** The members whose store IDs this node has recorded. */
+  get knownMembers(): ReadonlyArray<NodeId> {
+    return [...this.storeIds.keys()]
+  }
+  /** The open channel to a member. */
+  channelTo(member: NodeId): C | undefined {
+    return this.peers.get(member)
+  }
+  /** The number of connected clients. */
+  get clientCount(): number {
+    return [...this.channels].filter(({ client }) => client !== "").length
+  }
+
+  /** @param to the member that will receive the hello, or 0 for a client */
+  makeHello(to: NodeId | 0 = 0): Hello {
+    const { group, self } = this.options
+    return {
+      version: LINK_VERSION,
+      group: group.name,
+      groupDigest: group.digest,
+      node: self,
+      clientKey: NO_BYTES,
+      storeId: this.storeId,
+      incarnation: this.incarnation,
+      expiryWatermarkMs: this.core.expiryWatermarkMs,
+      protocols: this.protocolsDigest,
+      receivedSequence: group.durable ? this.core.engine.getHeard(to).from : 0,
+      clockMs: this.clusterClock.nowMs(),
+      applied: this.applied
+    }
+  }
+
+  /** The highest index that any of this node's state machines has applied. */
+  get applied(): number {
+    return Math.max(0, ...Object.values(this.core.engine.applied))
+  }
+
+  /** Returns the port for outgoing channels to `dialed`, or by default for incoming channels. */
+  makePort(dialed?: DialTarget): ChannelPort<C> {
+    const { ports, checkLink } = this.options
+    return {
+      hello: (peerHello) => ({
+        ...this.makeHello(dialed?.node ?? peerHello?.node),
+        fetchToken: ports.randomBytes(FETCH_TOKEN_BYTES)
+      }),
+      check: (peerHello, channel) =>
+        checkHello(channel.localHello, peerHello) ??
+        checkLink?.(peerHello, channel) ??
+        this.check(peerHello, dialed),
+      onOpen: (channel, peerHello) => this.handleOpened(channel, peerHello),
+      receive: (channel, message) => this.receive(channel, message),
+      onClose: (channel, end) => {
+        this.handleClosed(channel, end)
+        const member = dialed?.node ?? channel.peerHello?.node
+        const { goodbye } = end
+        if (end.by === "peer" && goodbye?.code === "epoch_gone" && member)
+          this.handleEpochEnded(member, goodbye)
+      }
+    }
+  }
+
+  /** Records that a member has ended the epoch, and so needs no more messages from this node. */
+  handleEpochEnded(member: NodeId, goodbye: Goodbye): void {
+    const { ports, system } = this.options
+    this.startupBarrier.confirm(system.rank(member))
+    ports.onEpochEnded?.(member, goodbye)
+  }
+
+  private check(peerHello: Hello, dialed: DialTarget | undefined): Goodbye | undefined {
+    const { group, self, limits, system } = this.options
+    const { node } = peerHello
+    if (this.stopping) return STOPPING
+    const banReason = this.core.penalties.getBanReason(node, this.options.ports.clock.nowMs())
+    if (banReason !== undefined) return { code: "resource_exhausted", detail: banReason }
+    if (dialed !== undefined) {
+      const mismatch = checkNodeId(dialed.node, dialed.address, peerHello)
+      return mismatch ?? this.checkStores(peerHello)
+    }
+    if (node === 0) {
+      if (this.notReadyReason !== undefined) return this.notReadyReason
+      if (this.clientCount < limits.clientLinksMax) return undefined
+      return {
+        code: "resource_exhausted",
+        detail: `too many connected clients (limit: ${limits.clientLinksMax})`
+      }
+    }
+    if (system.rank(node) < 0) {
+      return {
+        code: "wrong_group",
+        detail: `node ${node} is not a member of group "${group.name}"`
+      }
+    }
+    if (shouldDial(group.keys, node, self)) return this.checkStores(peerHello)
+    // By the dial order, this node should dial the peer. The peer dials anyway only to find out
+    // whether the epoch has ended on this node. See src/runtime/server/hostBinding.ts.
+    return {
+      code: "not_ready",
+      detail: `wrong dial direction: node ${self} initiates the link to node ${node}`
+    }
+  }
+
+  /**
+   * Checks that the peer has kept its WAL, and that this node's WAL covers what the peer received.
+   */
+  private checkStores(peerHello: Hello): Goodbye | undefined {
+    const { group, self, system, ports } = this.options
+    const { node } = peerHello
+    if (!group.durable) return undefined
+    const changed = checkStoreId(this.storeIds.get(node), peerHello)
+    if (changed !== undefined) return changed
+    const rollback = checkRollback(self, peerHello, this.core.engine.getHeard(node).by)
+    if (rollback === undefined) return undefined
+    if (this.startupBarrier.dispute(system.rank(node))) {
+      this.staleWal = rollback
+      ports.wake()
+    }
+    return { code: "wrong_store", detail: `${rollback.reason}; ${rollback.hint}` }
+  }
+
+  private handleOpened(channel: C, peerHello: Hello): void {
+    this.channels.add(channel)
+    if (peerHello.node === 0) {
+      channel.id = this.openRoute(channel)
+      const key = toHex(peerHello.clientKey)
+      channel.client = this.hasClientKey(channel, peerHello.clientKey)
+        ? key
+        : getProxiedIdentity(key)
+      return
+    }
+    const storeId = toHex(peerHello.storeId)
+    if (this.options.group.durable && !this.storeIds.has(peerHello.node)) {
+      this.storeIds.set(peerHello.node, storeId)
+    }
+    const old = this.peers.get(peerHello.node)
+    channel.id = peerHello.node
+    const hadQuorum = this.hasQuorumLinks
+    this.peers.set(peerHello.node, channel)
+    if (!hadQuorum && this.hasQuorumLinks) this.quorumSinceMs = this.options.ports.clock.nowMs()
+    if (old !== undefined) {
+      mark("node: channel replaced")
+      old.close({ code: "replaced", detail: "replaced by a newer link" })
+    }
+    const { system, self } = this.options
+    const rank = system.rank(peerHello.node)
+    // A node without a WAL rejects the client sessions that were opened before it started, because
+    // it may have executed their calls and forgotten them. If the node started without a quorum, it
+    // took that cutoff (the expiry watermark) from its own clock. A slow clock would let old
+    // sessions reopen, so the cutoff is corrected as peers report cluster time.
+    const beganEarly = this.core.hasStarted && this.clusterClock.countMissing() > 0
+    this.clusterClock.record(rank, peerHello.clockMs)
+    const startMs = beganEarly ? this.clusterClock.getStartMs(system.rank(self)) : undefined
+    this.core.peerUp(peerHello.node, storeId, this.clusterClock.nowMs(), startMs)
+    this.startupBarrier.confirm(rank)
+    this.tryBegin()
+  }
+
+  /**
+   * The casts are safe because the channel has checked the message kind against the peer's role.
+   */
+  private receive(channel: C, message: Message): void {
+    const { id, client } = channel
+    this.awaitingCredit.add(channel)
+    if (client === "") return this.core.receive(id, message as PeerMessage)
+    const clientMessage = message as ClientMessage
+    const problem = this.checkRelay(channel, clientMessage)
+    if (problem !== undefined) return channel.close({ code: "unauthenticated", detail: problem })
+    if (clientMessage.kind === "oneWay" || this.ownsSession(channel, clientMessage))
+      return this.core.handleClientMessage(id, clientMessage, client)
+    mark("node: session belongs to another client")
+    if (clientMessage.kind === "cancel") return
+    const { session, index } = clientMessage
+    channel.send({ kind: "reply", session, index, body: NO_BYTES, ...FOREIGN_SESSION })
+  }
+
+  /** Returns the reason to reject a call because its identity is forged or missing. */
+  private checkRelay({ client, session }: C, message: ClientMessage): string | undefined {
+    if (message.kind === "cancel") return undefined
+    const { identity } = message
+    const { keys, allowAnonymous } = this.options.group
+    if (identity === undefined && allowAnonymous !== "mounted") return undefined
+    // A channel has this name only on an authenticated link; see `hasClientKey`.
+    const isRelay = client.startsWith(ANONYMOUS_CLIENTS)
+    // A member with a different group file may serve standard clients on its own port.
+    if (identity === undefined) return isRelay ? NOT_MOUNTED : undefined
+    if (isRelay && bytesEqual(session!.auth!.peerKey, keys.get(identity.by) ?? NO_BYTES))
+      return undefined
+    return `forged identity: the call did not arrive on the relay channel of node ${identity.by}`
+  }
+
+  private isAuthenticated(link: LinkSession | undefined): boolean {
+    return link?.auth !== undefined && this.options.checkLink !== undefined
+  }
+
+  /**
+   * Returns true if the peer is the client that its hello names, which is assumed on an
+   * unauthenticated link. The keys differ when a member proxies calls for clients without a key.
+   */
+  private hasClientKey({ session }: C, clientKey: Uint8Array): boolean {
+    if (!this.isAuthenticated(session)) return true
+    return bytesEqual(session!.auth!.peerKey, clientKey)
+  }
+
+  /**
+   * Checks that a session ID was derived from the client's key. Otherwise, an attacker who learned
+   * the ID could use it before the real client does, for example right after this node restarts,
+   * and the node would take the attacker for the session's owner.
+   */
+  private ownsSession({ session: link, peerHello }: C, message: Request | Cancel): boolean {
+    if (!this.isAuthenticated(link)) return true
+    const nonce = (message.kind === "request" && message.proof?.nonce) || message.nonce
+    return this.sessions.ownsSession(
+      this.scope,
+      message.session,
+      peerHello!.clientKey,
+      nonce ?? NO_BYTES
+    )
+  }
+
+  private handleClosed(channel: C, end: LinkEnd): void {
+    this.awaitingCredit.delete(channel)
+    const wasOpen = this.channels.delete(channel)
+    if (wasOpen && channel.client !== "") this.closeRoute(channel.id)
+    else if (wasOpen && this.peers.get(channel.id) === channel) {
+      this.peers.delete(channel.id)
+      this.core.peerDown(channel.id)
+      if (isPeerViolation(channel, end)) {
+        this.core.penalties.recordFault(channel.id, "bad_link", this.options.ports.clock.nowMs())
+      }
+    }
+    // The link pool reports a closed link once, on behalf of all its channels.
+    if (end.scope === "channel") this.options.ports.onChannelClosed?.(channel.remote, end, wasOpen)
+  }
+
+  /** Replaces the body with its digest if another node is designated to send the full reply. */
+  private toDigestReply(reply: Reply): Reply {
+    const { code, node, body } = reply
+    if (code !== undefined || node === undefined) return reply
+    const digest = this.digests.get(body) ?? sha256(body)
+    this.digests.set(body, digest)
+    return { ...reply, body: digest }
+  }
+
+  private penalize(penalty: Penalty): void {
+    if (penalty.kind === "throttle") {
+      this.throttled.set(penalty.member, penalty.untilMs)
+      return
+    }
+    const { detail } = penalty
+    if (penalty.kind === "disconnectClient") {
+      this.routes.get(penalty.route)?.close?.({ code: "resource_exhausted", detail })
+      return
+    }
+    this.peers.get(penalty.member)?.close({ code: "resource_exhausted", detail })
+  }
+
+  /** A throttled member may spend its remaining credit, but is granted no more. */
+  private isThrottled({ id, client }: C): boolean {
+    const untilMs = client === "" ? this.throttled.get(id) : undefined
+    if (untilMs === undefined) return false
+    if (this.options.ports.clock.nowMs() < untilMs) return true
+    this.throttled.delete(id)
+    return false
+  }
+}

@@ -1,0 +1,791 @@
+/**
+ * The replica core, which runs the protocol engine and persists its state before anything that
+ * depends on that state leaves the node. Start here to read src/server.
+ *
+ * The engine (src/server/engine/engine.ts) is a state machine that maps each input to a list of outputs.
+ * {@link ReplicaCore} queues the inputs in an *inbox* and processes them in batches called *turns*.
+ * It appends the engine's records to the write-ahead log (WAL), and holds the other outputs at the
+ * *durability barrier* until the records that they depend on are synced. All I/O goes through
+ * ports.ts, so the production host and the simulator run the same code.
+ *
+ * A message passes through the modules of this directory in this order:
+ * 1. endpoint.ts receives it on a channel, which is the group's share of a connection (a *link*)
+ *    between two hosts, and manages flow-control credit.
+ * 2. penalties.ts and duplicateFilter.ts detect floods and protocol violations.
+ * 3. signing/batchVerifier.ts verifies its signatures.
+ * 4. This file passes it to the engine, and observers.ts reports the step to telemetry.
+ * 5. wal/ persists the resulting records with group commit.
+ * 6. signing/batchSigner.ts signs the messages that the barrier releases, and endpoint.ts sends
+ *    them. signing/thresholdSigner.ts creates and combines the shares of threshold signatures.
+ *
+ * The other modules support the node's lifecycle and its streams:
+ * - startupBarrier.ts keeps a starting node out of the protocol until its peers have checked in.
+ * - dialOrder.ts decides which of two members opens their link.
+ * - transfer/ serves and downloads snapshots for lagging and new members.
+ * - epochs.ts reconfigures the membership, and runs one endpoint and core for each version of the
+ *   membership (an *epoch*).
+ * - recovery.ts builds a new WAL after permanent quorum loss, or from a backup.
+ * - streamBuffer.ts retains a stream's items until the reader acknowledges them.
+ *
+ * Invariants:
+ * - No output is released until the records that it depends on are durable (P11), so a node cannot
+ *   equivocate after a restart. A protocol can opt out for safe cases with `sendBeforeSync`.
+ * - Messages to each peer are released in order, and only on the link for which they were produced.
+ * - A node that has stopped or halted releases no further output from the barrier.
+ *
+ * See docs/decisions/0004-log-before-send.md for the rationale.
+ */
+import { NO_BYTES } from "../base/bytes.ts"
+import { mark } from "../base/coverageMark.ts"
+import { formatThrown } from "../base/errorMessage.ts"
+import { Fifo } from "../base/fifo.ts"
+import type { Limits } from "../base/limits.ts"
+import type { NodeId } from "../base/NodeId.ts"
+import { runToEnd } from "../base/runToEnd.ts"
+import type { EpochStatus } from "../wire/messages/epochStatus.ts"
+import { formatLane, isSession } from "../wire/messages/laneKey.ts"
+import {
+  type ClientMessage,
+  getMethodId,
+  type MethodId,
+  type PeerMessage,
+  type PhaseMessage
+} from "../wire/messages/message.ts"
+import type { Keyring } from "../wire/signedBytes.ts"
+import { DuplicateFilter } from "./duplicateFilter.ts"
+import { getClientIdentity } from "./engine/calls/sessions.ts"
+import { Engine } from "./engine/engine.ts"
+import type { EngineOptions } from "./engine/engineState.ts"
+import { CallView } from "./engine/types/batch.ts"
+import type { Input, Route } from "./engine/types/input.ts"
+import type { Output, ThresholdVote } from "./engine/types/output.ts"
+import { type EffectOutcome, type ProtocolSpec, sendsBeforeSync } from "./engine/types/protocol.ts"
+import type { DeliveredEntry, WalEntry, WalRecord } from "./engine/types/walRecord.ts"
+import type { ReplicaObservers } from "./observers.ts"
+import { getMeteredBytes, HEADER_BYTES, Penalties, type PenaltyOptions } from "./penalties.ts"
+import type { ReplicaPorts } from "./ports.ts"
+import {
+  BatchSigner,
+  indexMethods,
+  type OutgoingMessage,
+  requireKeys
+} from "./signing/batchSigner.ts"
+import { BatchVerifier, type IncomingInput, toIncomingInput } from "./signing/batchVerifier.ts"
+import { ThresholdSigner } from "./signing/thresholdSigner.ts"
+import { StateTransfer } from "./transfer/stateTransfer.ts"
+import { Dedup } from "./wal/dedup.ts"
+import { decodeRecord, encodeParts, encodeRecord } from "./wal/recordCodec.ts"
+import { describeBadRecord } from "./wal/scan.ts"
+import type { StorageProblem, Wal } from "./wal/wal.ts"
+
+/** The part of an {@link Engine} that a {@link ReplicaCore} uses. */
+export type ReplicaEngine = Omit<Engine, "state">
+
+export interface ReplicaCoreOptions extends Omit<EngineOptions, "sign" | "keys" | "hasWal"> {
+  /** Absent in a group without durability. */
+  readonly wal: Wal | undefined
+  readonly ports: ReplicaPorts
+  /** Required if any method is signed or carries proofs. */
+  readonly keyring?: Keyring | undefined
+  readonly observers?: ReplicaObservers | undefined
+  readonly penalties?: PenaltyOptions | undefined
+  /** Lets the simulator wrap the engine. */
+  readonly makeEngine?: ((make: () => Engine) => ReplicaEngine) | undefined
+}
+
+/**
+ * The time budget per tick for retrying reads that are waiting for a newer state. Reads that do not
+ * fit in the budget are retried later, in round-robin order by client.
+ */
+export const READ_RETRY_BUDGET_MS = 3
+/**
+ * A turn checks its deadline only once per this many bytes of input, because reading the clock
+ * costs more than processing a small input.
+ */
+const BYTES_PER_CLOCK_READ = 65_536
+/** The fixed cost of processing an input, expressed as an equivalent message size. */
+const INPUT_BYTES = 1_024
+
+/**
+ * How long a node keeps ticking at the full rate after a call or a new link. Both start work, such
+ * as retries and timeouts, that advances only on ticks.
+ */
+const IDLE_AFTER_MS = 2_000
+
+const REPLAY_HINT = "keep the data directory, and start a program that can execute its log"
+
+/** An output that is held at the durability barrier until `requiredRecord` is durable. */
+interface HeldOutput {
+  readonly requiredRecord: number
+  /** The number of the link for which the engine produced the message, or 0 for other outputs. */
+  readonly link: number
+  readonly output: Output
+}
+
+export class ReplicaCore {
+  readonly engine: ReplicaEngine
+  readonly penalties: Penalties
+  readonly transfer: StateTransfer
+  private readonly limits: Limits
+  private readonly wal: Wal | undefined
+  private readonly dedup = new Dedup()
+  private readonly ports: ReplicaPorts
+  private readonly observers: ReplicaObservers | undefined
+  private readonly deliveries: DeliveryDispatcher
+  /** The IDs of the phases, and of the protocols with state machines, that set `sendBeforeSync`. */
+  private readonly sentBeforeSync: ReadonlySet<MethodId>
+  /** The number of the last record that must be durable before a reply or decision takes effect. */
+  private lastMustSync = 0
+  /** The number of the last record that replaced a sent message with one of a higher round. */
+  private lastReplacing = 0
+  /** The signer and the verifier are both absent if the node has no keyring. */
+  private readonly signer: BatchSigner | undefined
+  private readonly verifier: BatchVerifier | undefined
+  private readonly thresholdSigner: ThresholdSigner | undefined
+  private readonly inbox = new Fifo<Input>()
+  private readonly held = new Fifo<HeldOutput>()
+  /** The number of messages for each peer that are waiting at the durability barrier. */
+  private readonly heldByPeer = new Map<NodeId, number>()
+  /**
+   * The engine's requests to be told when decisions are durable. Each `token` is passed back to the
+   * engine, which may then apply the decisions, once the WAL is durable up to record `needs`.
+   */
+  private readonly barriers = new Fifo<{ readonly needs: number; readonly token: number }>()
+  /** The number of each peer's open link. Every new link gets a higher number. */
+  private readonly links = new Map<NodeId, number>()
+  /**
+   * The number of each peer's newest link that the engine knows of. It differs from `links` while
+   * the new link's `peerUp` input is waiting in the inbox.
+   */
+  private readonly engineLinks = new Map<NodeId, number>()
+  private linkCount = 0
+  /** The filter of the open link to each peer. */
+  private readonly filters = new Map<NodeId, DuplicateFilter>()
+  /** The numbers of the links whose `peerUp` input is still in the inbox. */
+  private readonly linksUp = new Fifo<number>()
+  private ticked = false
+  private lastActiveMs = 0
+  /** What remains of this tick's budget for read retries. An overrun carries over as a deficit. */
+  private readBudgetMs = 0
+  private isWakeScheduled = false
+  /** Whether the node has started participating. Until then, inputs accumulate in the inbox. */
+  hasStarted = false
+  /** Whether the node is shutting down or has halted. */
+  stopped = false
+  /** Why the engine has halted. It disables checkpoints, as the state may be half updated. */
+  private haltReason: string | undefined
+  private logFull = false
+  /** The time at which the host will call `handleTimer`. */
+  private wakeAtMs = Number.POSITIVE_INFINITY
+  /**
+   * The durable expiry watermark, which is reported to clients. The node refuses client sessions
+   * that were opened at or before this time, because it may have forgotten their calls.
+   */
+  expiryWatermarkMs = 0
+
+  /** @throws ProtocolDefinitionError */
+  constructor(options: ReplicaCoreOptions) {
+    const { keyring, limits, ports, self } = options
+    this.limits = limits
+    this.wal = options.wal
+    this.ports = ports
+    this.observers = options.observers
+    this.deliveries = new DeliveryDispatcher(options.self, options.protocols)
+    const methods = indexMethods(options.protocols)
+    const phases = [...methods.values()].filter(sendsBeforeSync).map(({ fullName }) => fullName)
+    const decided = options.protocols.filter(
+      (it) => it.stateful?.stateMachine?.sendBeforeSync === true
+    )
+    this.sentBeforeSync = new Set([...phases, ...decided.map(({ name }) => name)].map(getMethodId))
+    requireKeys(methods, keyring)
+    const { clock, requestRange } = ports
+    const deliver = (input: Input): void => this.push(input)
+    const withStateMachine = options.protocols.filter(
+      ({ stateful }) => stateful?.stateMachine !== undefined
+    )
+    const fetched = withStateMachine.map(({ name }) => getMethodId(name))
+    this.transfer = new StateTransfer({
+      protocols: fetched,
+      limits,
+      clock,
+      request: requestRange,
+      deliver
+    })
+    this.penalties = new Penalties({
+      system: options.system,
+      limits,
+      options: options.penalties ?? {},
+      penalize: (penalty) => ports.penalize?.(penalty),
+      report: (detail, about) =>
+        ports.report(about === undefined ? "penalty" : "event", detail, about)
+    })
+    if (keyring !== undefined) {
+      const send = (message: OutgoingMessage): void => this.send(message)
+      const { scope, threshold } = keyring
+      const shares = threshold && new ThresholdSigner(scope, threshold)
+      const signShare =
+        shares && ((message: PhaseMessage) => shares.sign(message, () => this.wake()))
+      this.thresholdSigner = shares
+      this.signer = new BatchSigner({ self, keyring, methods, send, signShare })
+      this.verifier = new BatchVerifier({ limits, keyring, methods, deliver })
+    }
+    const sign = (envelope: PhaseMessage): Uint8Array => this.signer!.signNow(envelope)
+    const hasWal = this.wal !== undefined
+    const signing = keyring && { sign, keys: keyring.keys }
+    const make = (): Engine => new Engine({ ...options, hasWal, ...signing })
+    this.engine = options.makeEngine === undefined ? make() : options.makeEngine(make)
+  }
+
+  /**
+   * Replays the WAL, and calls {@link begin} unless `begins` is false. Call this first, and once.
+   */
+  boot(begins = true): StorageProblem | undefined {
+    return runToEnd(this.bootSteps(begins))
+  }
+  /** The incremental form of {@link boot}. See {@link Wal.replaySteps}. */
+  *bootSteps(begins = true): Generator<number, StorageProblem | undefined> {
+    const { wal } = this
+    if (wal !== undefined) {
+      const problem = yield* replayWal(wal, (record) => this.step({ kind: "replay", record }))
+      if (problem !== undefined) return problem
+      // The engine has ignored the rest of its log, which its peers would mistake for data loss.
+      if (this.haltReason !== undefined)
+        return { location: "write-ahead log", reason: this.haltReason, hint: REPLAY_HINT }
+      wal.listen({
+        onDurable: () => this.wake(),
+        onFailure: (failure) => this.halt(`failed to write to the write-ahead log: ${failure}`)
+      })
+    }
+    const { epoch: output } = this.engine
+    if (output !== undefined) this.emit({ output, link: 0, requiredRecord: 0 })
+    if (begins) this.begin()
+    return undefined
+  }
+
+  /** See {@link Engine.inherit}. Halts the node if it cannot apply its replayed decisions. */
+  inherit(ended: Engine["stoppedMachines"]): void {
+    this.handleOutputs(this.engine.inherit(ended), false)
+    if (this.haltReason !== undefined) this.release()
+  }
+
+  /**
+   * Starts participating in the protocol.
+   *
+   * @param clusterTimeMs the current cluster time, which is derived from the members' clocks
+   * @param startMs the cluster time at which this process started
+   */
+  begin(clusterTimeMs = this.ports.clock.nowMs(), startMs = clusterTimeMs): void {
+    const atMs = this.ports.clock.nowMs()
+    const expiryWatermarkMs = this.watermarkAt(startMs)
+    this.hasStarted = true
+    this.step({ kind: "started", atMs, expiryWatermarkMs, clusterTimeMs })
+    this.release()
+  }
+
+  /**
+   * Returns the initial expiry watermark. A node without a WAL does not know what it sent before a
+   * restart, so it must reject every session that could have been opened by then.
+   */
+  private watermarkAt(startMs: number): number {
+    return this.wal === undefined ? startMs + this.limits.sessionAheadMsMax : 0
+  }
+
+  /** @param startMs a correction to the value that was passed to {@link begin} */
+  peerUp(
+    peer: NodeId,
+    storeId: string,
+    clusterTimeMs = this.ports.clock.nowMs(),
+    startMs?: number
+  ): void {
+    if (this.stopped) return
+    this.verifier?.dropSender(peer)
+    this.transfer.forget(peer)
+    this.links.set(peer, ++this.linkCount)
+    this.filters.set(peer, new DuplicateFilter())
+    this.linksUp.push(this.linkCount)
+    const corrected = startMs !== undefined && { expiryWatermarkMs: this.watermarkAt(startMs) }
+    const atMs = this.ports.clock.nowMs()
+    this.push({ kind: "peerUp", atMs, peer, storeId, clusterTimeMs, ...corrected })
+    this.penalties.recordReconnect(peer, atMs)
+  }
+
+  peerDown(peer: NodeId): void {
+    this.links.delete(peer)
+    this.filters.delete(peer)
+    this.verifier?.dropSender(peer)
+    this.push({ kind: "peerDown", atMs: this.ports.clock.nowMs(), peer })
+  }
+
+  /** Accepts every message except excess duplicates. Flow control bounds the peer's backlog. */
+  receive(from: NodeId, message: PeerMessage): void {
+    const atMs = this.ports.clock.nowMs()
+    const bytes = HEADER_BYTES + ("body" in message ? message.body.length : 0)
+    this.penalties.recordMessage(from, bytes, atMs)
+    const isDuplicate = this.filters.get(from)?.isDuplicate(message) === true
+    if (isDuplicate && !this.penalties.admitDuplicate(from, atMs)) return
+    this.verify(from, { kind: "message", atMs, from, message })
+  }
+
+  handleClientMessage(route: Route, message: ClientMessage, client = ""): void {
+    const atMs = this.ports.clock.nowMs()
+    // A route identifies a client's connection, but each unary call gets a new route. Anonymous
+    // callers are therefore rate limited by address, or they would never reach a limit.
+    const name = (message.kind === "request" && message.caller) || client
+    const sender = getClientIdentity(name) === "" ? name : route
+    if (!this.penalties.admitClient(sender, name, getMeteredBytes(message), atMs))
+      return this.rejectOverloaded(route, message)
+    // Count held outputs too, so that a stalled disk cannot make the barrier grow without bound.
+    // Ignore members' unverified messages, or one Byzantine member could lock out every client.
+    const unverified = this.verifier?.clientsWaiting ?? 0
+    const waiting = Math.max(this.inbox.length, this.held.length, unverified)
+    if (waiting >= this.limits.inboxMax) return this.rejectOverloaded(route, message)
+    if (!this.verify(-route, toIncomingInput(atMs, route, message, client)))
+      this.rejectOverloaded(route, message)
+  }
+
+  /** Queues an input, after verifying any signatures. Returns false if a client is over quota. */
+  private verify(from: number, input: IncomingInput): boolean {
+    if (this.verifier === undefined || this.stopped) {
+      this.push(input)
+      return true
+    }
+    this.wake()
+    return this.verifier.enqueue(from, input)
+  }
+
+  /** Handles the outcome of an Effect that {@link ReplicaPorts.run} started. */
+  handleEffectResult(token: number, result: EffectOutcome): void {
+    this.push({ kind: "effectResult", atMs: this.ports.clock.nowMs(), token, result })
+  }
+
+  /** Queues a change of the epoch's status. Like every input, it waits for {@link begin}. */
+  advanceEpoch(status: EpochStatus): void {
+    this.push({ kind: "epoch", atMs: this.ports.clock.nowMs(), status })
+  }
+
+  /** See {@link Wal.ensureCheckpoint}. */
+  ensureCheckpoint(): boolean {
+    return this.wal?.ensureCheckpoint() === true
+  }
+
+  /** Whether all calls have finished and every member has received all of this node's messages. */
+  get isDrained(): boolean {
+    const { instances, running, effects, sent } = this.engine.size()
+    return instances! + running! + effects! + sent! + this.inbox.length === 0
+  }
+
+  /** Whether the inbox is empty and few outputs are held, so that senders may be granted credit. */
+  get isCaughtUp(): boolean {
+    return this.inbox.length === 0 && this.held.length < this.limits.drainInputsMax
+  }
+
+  /** Whether so many of the peer's messages await verification that it must get no more credit. */
+  isBacklogged(peer: NodeId): boolean {
+    return this.verifier?.isBacklogged(peer) === true
+  }
+
+  /**
+   * Whether the host may tick less often. Phase and progress messages do not count as activity,
+   * because an idle leader's heartbeats would otherwise keep every node busy.
+   */
+  get isIdle(): boolean {
+    return this.ports.clock.nowMs() >= this.lastActiveMs + IDLE_AFTER_MS && this.engine.isIdle
+  }
+
+  /** Call this every `tickMs`, or every `idleTickMs` while the node {@link isIdle}. */
+  tick(): void {
+    this.ticked = true
+    if (!this.stopped) this.transfer.tick()
+    this.wake()
+  }
+
+  /** Call this at the time that was passed to {@link ReplicaPorts.wakeAt}. */
+  handleTimer(): void {
+    this.wakeAtMs = Number.POSITIVE_INFINITY
+    this.wake()
+  }
+
+  /**
+   * Runs one turn, which lasts about `turnMs` at most. A turn processes up to `drainInputsMax`
+   * inputs, or the whole excess over `inboxMax` if that is larger, because peer messages are never
+   * rejected and can overfill the inbox.
+   *
+   * @returns true if work remains, in which case another turn has been scheduled
+   */
+  drain(): boolean {
+    this.isWakeScheduled = false
+    if (this.stopped || !this.hasStarted) return false
+    this.verifier?.flush()
+    this.checkWalSpace()
+    this.passBarriers()
+    const { inboxMax, drainInputsMax, turnMs } = this.limits
+    const untilMs = this.ports.clock.nowMs() + turnMs
+    let bytesSinceClockRead = 0
+    for (let left = Math.max(drainInputsMax, this.inbox.length - inboxMax); left > 0; left--) {
+      if (bytesSinceClockRead >= BYTES_PER_CLOCK_READ) {
+        if (this.ports.clock.nowMs() >= untilMs) break
+        bytesSinceClockRead = 0
+      }
+      const input = this.inbox.shift()
+      if (input === undefined) break
+      bytesSinceClockRead += INPUT_BYTES + ("message" in input ? getMeteredBytes(input.message) : 0)
+      // This link may already have closed, so its number cannot be looked up in `links`.
+      if (input.kind === "peerUp") this.engineLinks.set(input.peer, this.linksUp.shift()!)
+      this.step(input)
+      this.passBarriers()
+    }
+    const atMs = this.ports.clock.nowMs()
+    const isTick = this.ticked
+    this.step({ kind: isTick ? "tick" : "turnEnd", atMs })
+    if (isTick)
+      this.readBudgetMs = Math.min(this.readBudgetMs + READ_RETRY_BUDGET_MS, READ_RETRY_BUDGET_MS)
+    this.ticked = false
+    if (this.wal?.checkpointDue === true && this.haltReason === undefined) this.checkpoint(this.wal)
+    if (isTick) this.wal?.requestSync()
+    this.wal?.flush()
+    this.release()
+    this.retryReads()
+    this.scheduleWake()
+    const hasWork = this.inbox.length > 0 || this.isBarrierDue
+    if (hasWork) this.wake()
+    return hasWork
+  }
+
+  private get isBarrierDue(): boolean {
+    const next = this.barriers.peek()
+    return next !== undefined && next.needs <= this.wal!.durable
+  }
+
+  /** Tells the engine which decisions a power failure can no longer undo. */
+  private passBarriers(): void {
+    if (!this.isBarrierDue) return
+    let token = 0
+    while (this.isBarrierDue) token = this.barriers.shift()!.token
+    this.step({ kind: "durable", atMs: this.ports.clock.nowMs(), token })
+  }
+
+  /** Retries waiting reads after all other work in the turn, within `READ_RETRY_BUDGET_MS`. */
+  private retryReads(): void {
+    if (!this.engine.readsDue) return
+    const { clock } = this.ports
+    for (let atMs = clock.nowMs(); this.readBudgetMs > 0 && this.engine.readsDue; ) {
+      this.step({ kind: "retryReads", atMs })
+      const endMs = clock.nowMs()
+      this.readBudgetMs -= endMs - atMs
+      atMs = endMs
+    }
+    this.release()
+  }
+
+  /** Stops all output. The WAL still writes the records that are already queued. */
+  stop(): void {
+    this.stopped = true
+    this.wal?.requestSync()
+    this.wal?.flush()
+  }
+
+  /** Returns the queue lengths, keyed by the `queue` label of `quorate_node_queue_entries`. */
+  queues(): { readonly [queue: string]: number } {
+    const { inbox, held, verifier } = this
+    return {
+      inbox: inbox.length,
+      durability_barrier: held.length,
+      verifying: verifier?.waiting ?? 0
+    }
+  }
+
+  private push(input: Input): void {
+    if (this.stopped) return
+    const kind = input.kind === "message" ? input.message.kind : input.kind
+    if (kind !== "phase" && kind !== "progress" && "atMs" in input) this.lastActiveMs = input.atMs
+    this.inbox.push(input)
+    this.wake()
+  }
+
+  /** Only ever moves the wakeup earlier. If a timer was postponed, the early wakeup is harmless. */
+  private scheduleWake(): void {
+    const { dueMs } = this.engine
+    if (dueMs === undefined || dueMs >= this.wakeAtMs || this.stopped) return
+    this.wakeAtMs = dueMs
+    this.ports.wakeAt(dueMs)
+  }
+
+  private wake(): void {
+    if (this.isWakeScheduled) return
+    this.isWakeScheduled = true
+    this.ports.wake()
+  }
+
+  private step(input: Input): void {
+    this.observers?.beforeStep(input)
+    const { replacements } = this.engine
+    const outputs = this.engine.step(input)
+    this.observers?.afterStep(outputs, this.engine.counters)
+    this.handleOutputs(outputs, this.engine.replacements > replacements)
+  }
+
+  /**
+   * Appends the engine's records to the WAL, and holds its other outputs at the durability barrier.
+   * @param isReplacing whether a new message supersedes one of this node's messages from a lower
+   * round; see {@link getRequiredRecord}
+   */
+  private handleOutputs(outputs: ReadonlyArray<Output>, isReplacing: boolean): void {
+    for (const output of outputs) {
+      if (output.kind === "halt") this.haltReason = output.reason
+      if (output.kind === "store") {
+        this.persist(output.record)
+        if (isReplacing) this.lastReplacing = this.wal?.appended ?? 0
+      } else if (output.kind === "barrier") {
+        this.barriers.push({ needs: this.lastMustSync, token: output.token })
+      } else {
+        const link = output.kind === "send" ? (this.engineLinks.get(output.to) ?? 0) : 0
+        const requiredRecord = this.getRequiredRecord(output)
+        this.wal?.requestSync(requiredRecord)
+        this.hold({ requiredRecord, link, output })
+      }
+    }
+  }
+
+  /** Holds an output. A message that needs no record skips the queue if its peer has none held. */
+  private hold(heldOutput: HeldOutput): void {
+    const { requiredRecord, output } = heldOutput
+    if (output.kind === "send") {
+      const waiting = this.heldByPeer.get(output.to) ?? 0
+      if (requiredRecord === 0 && waiting === 0 && this.held.length > 0 && this.wal !== undefined)
+        return this.emit(heldOutput)
+      this.heldByPeer.set(output.to, waiting + 1)
+    }
+    this.held.push(heldOutput)
+  }
+
+  /** Returns the number of the last record that the output depends on. */
+  private getRequiredRecord(output: Output): number {
+    if (output.kind === "reply") return this.lastMustSync
+    const mayPrecedeSync =
+      output.kind === "send" &&
+      output.message.kind === "phase" &&
+      this.sentBeforeSync.has(output.message.method)
+    // When a message of a higher round replaces an earlier message, the earlier one is no longer
+    // sent. Suppose that a later message went out before the replacement was durable. A crash could
+    // then undo the replacement, and the peer would receive the earlier message out of order.
+    if (mayPrecedeSync)
+      return this.lastReplacing > (this.wal?.durable ?? 0) ? this.lastReplacing : 0
+    // A step's `store` output comes first, so this covers the step's own record and all before it.
+    return this.wal?.appended ?? 0
+  }
+
+  private persist(record: WalRecord): void {
+    const { wal, sentBeforeSync } = this
+    if (wal === undefined) return
+    const { entries } = record
+    const canWait = entries.every((entry) => {
+      const { kind } = entry
+      if (kind === "decided") return sentBeforeSync.has(entry.protocol)
+      return kind === "heard" || kind === "heardBy"
+    })
+    if (entries.some(({ kind }) => kind === "installed")) wal.queueParts(this.encodeInParts(record))
+    else wal.queue(encodeRecord(record, this.dedup), canWait)
+    if (!canWait) this.lastMustSync = wal.appended
+  }
+
+  private checkpoint(log: Wal): void {
+    const record = makeCheckpoint(this.engine, this.held.toArray())
+    if (typeof record === "string") this.halt(record)
+    else log.checkpoint(this.encodeInParts(record))
+  }
+
+  /**
+   * Encodes a checkpoint or snapshot as several records. Later records must not refer back to bytes
+   * before this one, because replay may start here. Deduplication is therefore reset.
+   */
+  private encodeInParts(record: WalRecord): Iterable<Uint8Array> {
+    this.dedup.clear()
+    return encodeParts(record, this.limits.logPartBytes)
+  }
+
+  /** Releases held outputs in order, stopping at the first whose record is not durable. */
+  private release(): void {
+    const durable = this.wal?.durable ?? 0
+    for (let next = this.held.peek(); next !== undefined; next = this.held.peek()) {
+      if (next.requiredRecord > durable || this.stopped) break
+      this.held.shift()
+      const { output } = next
+      if (output.kind === "send")
+        this.heldByPeer.set(output.to, this.heldByPeer.get(output.to)! - 1)
+      this.emit(next)
+    }
+    this.signer?.flush()
+  }
+
+  private send({ to, link, message }: OutgoingMessage): void {
+    // Drop a message that was produced for an earlier link. The peer requests what it is missing on
+    // the new link.
+    if (this.links.get(to) !== link || this.stopped) return
+    this.filters.get(to)!.recordSent(message)
+    this.ports.sendToPeer(to, this.observers?.onSend(to, message) ?? message)
+  }
+
+  private emit({ output, link }: HeldOutput): void {
+    const { ports } = this
+    switch (output.kind) {
+      case "send": {
+        const { to, message } = output
+        if (this.signer === undefined) return this.send({ to, link, message })
+        return this.signer.enqueue({ to, link, message })
+      }
+      case "reply":
+        this.observers?.onReply(output.route, output.reply)
+        return ports.sendToClient(output.route, output.reply)
+      case "deliver": {
+        const failure = this.deliveries.deliver(output.delivered)
+        return failure && this.halt(failure.reason, undefined, false, failure.thrown)
+      }
+      case "combine":
+        return this.combine(output.votes)
+      case "offer":
+        return this.transfer.offer(output.protocol, output.blob)
+      case "fetch":
+        return this.transfer.start(output)
+      case "fetchWaiting":
+        return this.transfer.failIfStuck(output.protocol)
+      case "run": {
+        const effect = this.observers?.traceEffect(output) ?? output.effect
+        return ports.run(output.token, effect, output.about)
+      }
+      case "interrupt":
+        return ports.interrupt(output.token)
+      case "expiryWatermark":
+        return void (this.expiryWatermarkMs = output.expiryWatermarkMs)
+      case "epoch":
+        return ports.epoch?.(output.of, output.status)
+      case "report":
+        return ports.report(output.type, output.detail, output.about, output.thrown)
+      case "fault": {
+        const { of, fault, evidence } = output
+        return this.penalties.recordFault(of, fault, ports.clock.nowMs(), evidence)
+      }
+      case "halt":
+        return this.halt(output.reason, undefined, false, output.thrown)
+      case "store":
+      case "barrier":
+        return
+    }
+  }
+
+  private combine(votes: ReadonlyArray<ThresholdVote>): void {
+    this.thresholdSigner!.combine(votes, (signature) => {
+      if (signature === undefined) {
+        return this.halt(
+          "failed to combine signature shares: the result does not match the group's public key",
+          'use the "thresholdKeys" and the share files from a single run of quorate keygen'
+        )
+      }
+      const { message } = votes[0]!
+      this.push({ kind: "combined", atMs: this.ports.clock.nowMs(), message, signature })
+    })
+  }
+
+  halt(reason: string, hint?: string, dataLoss?: boolean, thrown?: unknown): void {
+    if (this.stopped) return
+    this.stopped = true
+    this.ports.halt(reason, hint, dataLoss, thrown)
+  }
+
+  private checkWalSpace(): void {
+    const full = this.wal?.full ?? false
+    if (full === this.logFull) return
+    this.logFull = full
+    this.step({ kind: "logFull", atMs: this.ports.clock.nowMs(), full })
+  }
+
+  private rejectOverloaded(route: Route, message: ClientMessage): void {
+    if (message.kind !== "request") return
+    const { session, index } = message
+    const reply = {
+      kind: "reply",
+      session,
+      index,
+      body: NO_BYTES,
+      code: "resource_exhausted"
+    } as const
+    this.observers?.onReject(route, reply)
+    this.ports.sendToClient(route, reply)
+  }
+}
+
+/** Passes the messages that protocols deliver to the application's `deliver` callback. */
+export class DeliveryDispatcher {
+  private readonly self: NodeId
+  private readonly specs: ReadonlyMap<MethodId, ProtocolSpec>
+
+  constructor(self: NodeId, protocols: ReadonlyArray<ProtocolSpec>) {
+    this.self = self
+    this.specs = new Map(protocols.map((spec) => [getMethodId(spec.name), spec]))
+  }
+
+  /** @returns the reason for halting the node, if decoding failed or the callback threw */
+  deliver({
+    protocol,
+    lane,
+    index,
+    call,
+    body
+  }: DeliveredEntry): { readonly reason: string; readonly thrown: unknown } | undefined {
+    const spec = this.specs.get(protocol)
+    const target = spec?.stateful?.deliver
+    if (spec === undefined || target === undefined) return undefined
+    const view = isSession(lane) ? new CallView(lane, index, call) : undefined
+    try {
+      const message = target.message.decode(body)
+      target.to(message, { self: this.self, lane: formatLane(lane), index, call: view })
+      return undefined
+    } catch (thrown) {
+      return { reason: `"deliver" callback of ${spec.name} threw: ${formatThrown(thrown)}`, thrown }
+    }
+  }
+}
+
+/**
+ * Returns a checkpoint of the engine as a WAL record, or an error message if encoding fails.
+ *
+ * @param waiting the outputs at the durability barrier. Pending deliveries are copied into the
+ * checkpoint, because it replaces the records that contain them.
+ */
+const makeCheckpoint = (
+  engine: Pick<Engine, "checkpoint">,
+  waiting: ReadonlyArray<{ readonly output: Output }>
+): WalRecord | string => {
+  let record: WalRecord
+  try {
+    record = engine.checkpoint()
+  } catch (thrown) {
+    return `failed to checkpoint the state: ${(thrown as Error).message}`
+  }
+  const delivered = waiting.flatMap(
+    ({ output }): ReadonlyArray<WalEntry> => (output.kind === "deliver" ? [output.delivered] : [])
+  )
+  mark("node: checkpoint")
+  return { entries: [...record.entries, ...delivered] }
+}
+
+/**
+ * Decodes each WAL record and passes it to `each`, stopping at the first invalid record. Yields the
+ * fraction of the WAL that has been read.
+ *
+ * @returns the problem, if the WAL is unreadable or a record is invalid
+ */
+export function* replayWal(
+  log: Wal,
+  each: (record: WalRecord) => void
+): Generator<number, StorageProblem | undefined> {
+  let count = 0
+  let invalid: StorageProblem | undefined
+  const dedup = new Dedup()
+  const unreadable = yield* log.replaySteps((bytes) => {
+    count++
+    const record = invalid === undefined ? decodeRecord(bytes, dedup) : undefined
+    if (record !== undefined) each(record)
+    else invalid ??= describeBadRecord(count)
+  })
+  return unreadable ?? invalid
+}

@@ -1,0 +1,333 @@
+/**
+ * Verifies the signatures of incoming messages, and of the proofs nested in them, before they reach
+ * the engine.
+ *
+ * Verification may be asynchronous, so each sender has a queue that preserves the order of its
+ * messages. Each sender's signatures form a separate batch, so that one sender cannot hold up
+ * another. A message with an invalid signature is still delivered, but is marked `forged` so that
+ * the engine can reject it.
+ *
+ * A threshold signature or share takes about 50 times as long to verify as an Ed25519 signature.
+ * Each sender therefore has only one in flight, so that the senders take turns.
+ *
+ * Invariant: a member's message is never dropped while its link is open, because the member would
+ * not send it again. The queue is instead bounded by withholding flow-control credit.
+ */
+
+import { Fifo } from "../../base/fifo.ts"
+import type { Limits } from "../../base/limits.ts"
+import type { NodeId } from "../../base/NodeId.ts"
+import type { VerifyJob } from "../../base/ports.ts"
+import { toRootJob } from "../../wire/merkleBatch.ts"
+import { type ClientMessage, getPayloadBytes, type MethodId } from "../../wire/messages/message.ts"
+import {
+  type GroupKeys,
+  isThresholdSignature,
+  type Keyring,
+  makePhaseJob,
+  makeProofJobs,
+  makeRequestJobs,
+  makeThresholdJob
+} from "../../wire/signedBytes.ts"
+import type { Input, Route } from "../engine/types/input.ts"
+import { collectProofs } from "../engine/types/nestedProofs.ts"
+import type { MethodSpec } from "../engine/types/protocol.ts"
+import { isSameJob, SessionOwnerCache, VerifiedCache } from "./verifiedCache.ts"
+
+/** The inputs that can carry signatures, or that must stay in order with those that do. */
+export type IncomingInput = Extract<Input, { kind: "message" | "request" | "oneWay" | "cancel" }>
+
+interface PendingMessage {
+  readonly input: IncomingInput
+  readonly bytes: number
+  /** The number of signatures that have not been verified yet. */
+  remaining: number
+  forged: boolean
+}
+interface PendingJob {
+  readonly waiting: PendingMessage
+  readonly job: VerifyJob
+}
+interface Sender {
+  readonly queue: Fifo<PendingMessage>
+  bytes: number
+  /** The signatures to verify in the next batch. */
+  due: Array<PendingJob>
+  /** The threshold signatures to verify. The first is in flight. */
+  thresholdJobs: Fifo<PendingJob> | undefined
+}
+
+/** The estimated memory overhead of a queued message. */
+const EXTRA_BYTES = 64
+const NO_JOBS: ReadonlyArray<VerifyJob> = []
+
+export interface BatchVerifierOptions {
+  readonly limits: Limits
+  readonly keyring: Keyring
+  readonly methods: ReadonlyMap<MethodId, MethodSpec>
+  /**
+   * Receives each sender's messages in order. Those with invalid signatures are marked `forged`.
+   */
+  readonly deliver: (input: IncomingInput) => void
+}
+
+export class BatchVerifier {
+  /** The number of queued messages. */
+  waiting = 0
+  /** The number of queued messages that come from clients. */
+  clientsWaiting = 0
+  private readonly options: BatchVerifierOptions
+  private readonly senders = new Map<number, Sender>()
+  private readonly verified: VerifiedCache
+  private readonly keys: GroupKeys
+  /** The total size of all clients' queued messages. */
+  private clientsBytes = 0
+
+  constructor(options: BatchVerifierOptions) {
+    this.options = options
+    this.verified = new VerifiedCache(options.limits.verifiedBytesMax)
+    const { scope, keys, threshold } = options.keyring
+    const { ownsSession } = new SessionOwnerCache(scope)
+    this.keys = { scope, keys, ownsSession, thresholdKeys: threshold?.keys }
+  }
+
+  /**
+   * Queues a message. It is delivered immediately if it needs no verification and no earlier
+   * message from the same sender is queued.
+   *
+   * @param from a member's node ID, or the negated number (route) of a client's connection
+   * @returns false if the sender is a client whose queue is at capacity
+   */
+  enqueue(from: number, input: IncomingInput): boolean {
+    const signed = this.collectJobs(input)
+    const forged = signed === undefined
+    let sender = this.senders.get(from)
+    const bytes = estimateBytes(input)
+    // Check the capacity first, so that a rejected message costs no hashing.
+    const mayWait = sender !== undefined || (!forged && signed.length > 0)
+    if (mayWait && from < 0 && !this.hasClientCapacity(sender?.bytes ?? 0, bytes)) return false
+    const jobs = this.findUnverified(signed ?? NO_JOBS)
+    if (sender === undefined && jobs.length === 0) {
+      this.options.deliver(forged ? markForged(input) : input)
+      return true
+    }
+    if (sender === undefined) {
+      sender = { queue: new Fifo(), bytes: 0, due: [], thresholdJobs: undefined }
+      this.senders.set(from, sender)
+    }
+    const waiting = { input, bytes, remaining: jobs.length, forged }
+    sender.queue.push(waiting)
+    this.charge(from, sender, 1, bytes)
+    for (const job of jobs) {
+      if (isThresholdSignature(job.signature)) {
+        sender.thresholdJobs ??= new Fifo()
+        sender.thresholdJobs.push({ waiting, job })
+        if (sender.thresholdJobs.length === 1) this.verifyThreshold(from, sender)
+      } else sender.due.push({ waiting, job })
+    }
+    return true
+  }
+
+  /** Replaces each job with its signed Merkle root, and omits the roots that are known valid. */
+  private findUnverified(jobs: ReadonlyArray<VerifyJob>): ReadonlyArray<VerifyJob> {
+    const roots: Array<VerifyJob> = []
+    for (const job of jobs) {
+      const root = toRootJob(job)
+      if (!this.verified.has(root)) roots.push(root)
+    }
+    return roots
+  }
+
+  /** Verifies a sender's threshold signatures one at a time, until none is left. */
+  private verifyThreshold(from: number, sender: Sender): void {
+    const jobs = sender.thresholdJobs!
+    // A scheme may complete synchronously. Looping instead of recursing keeps the stack shallow.
+    for (let isNextDue = true; isNextDue; ) {
+      isNextDue = false
+      let hasReturned = false
+      const { waiting, job } = jobs.peek()!
+      const done = (isValid: boolean): void => {
+        if (this.senders.get(from) !== sender) return
+        jobs.shift()
+        waiting.remaining--
+        if (isValid) this.verified.add(job)
+        else waiting.forged = true
+        this.release(from, sender)
+        isNextDue = jobs.length > 0
+        if (isNextDue && hasReturned) this.verifyThreshold(from, sender)
+      }
+      // A message can hold thousands of certificates, so skip those that cannot change the result.
+      if (waiting.forged || this.verified.has(job)) done(!waiting.forged)
+      else this.options.keyring.threshold!.scheme.verify(job, done)
+      hasReturned = true
+    }
+  }
+
+  /** Whether the member has queued so much that it must be granted no further credit. */
+  isBacklogged(member: NodeId): boolean {
+    return (this.senders.get(member)?.bytes ?? 0) > this.options.limits.peerInFlightBytesMax
+  }
+
+  /** Drops the waiting messages of a sender whose connection has ended. */
+  dropSender(from: number): void {
+    const sender = this.senders.get(from)
+    if (sender === undefined) return
+    this.charge(from, sender, -sender.queue.length, -sender.bytes)
+    this.senders.delete(from)
+  }
+
+  /** Starts verifying the messages that have arrived since the last call. */
+  flush(): void {
+    const batches = []
+    for (const [from, sender] of this.senders) {
+      if (sender.due.length === 0) continue
+      batches.push({ from, sender, roots: groupByRoot(sender.due) })
+      sender.due = []
+    }
+    const turnJobs = batches.reduce((sum, { roots }) => sum + roots.length, 0)
+    for (const { from, sender, roots } of batches) {
+      const done = (valid: ReadonlyArray<boolean>): void => {
+        for (const [i, { root, due }] of roots.entries()) {
+          const isValid = valid[i] === true
+          if (isValid) this.verified.add(root)
+          for (const { waiting } of due) {
+            waiting.remaining--
+            waiting.forged ||= !isValid
+          }
+        }
+        if (this.senders.get(from) === sender) this.release(from, sender)
+      }
+      const jobs = roots.map(({ root }) => root)
+      this.options.keyring.verifier.verify(jobs, done, turnJobs)
+    }
+  }
+
+  /**
+   * Clients share one budget under a dynamic threshold: a client's queue may not grow beyond the
+   * unused part of the budget, so some space is always left for the next client.
+   *
+   * @source Choudhury and Hahne, Dynamic queue length thresholds for shared-memory packet switches,
+   * IEEE/ACM Transactions on Networking, 1998
+   */
+  private hasClientCapacity(held: number, bytes: number): boolean {
+    const { peerInFlightBytesMax, unverifiedBytesMax } = this.options.limits
+    if (held > 0 && held + bytes > 2 * peerInFlightBytesMax) return false
+    return held + bytes <= unverifiedBytesMax - this.clientsBytes
+  }
+
+  private charge(from: number, sender: Sender, count: number, bytes: number): void {
+    sender.bytes += bytes
+    this.waiting += count
+    if (from >= 0) return
+    this.clientsBytes += bytes
+    this.clientsWaiting += count
+  }
+
+  private release(from: number, sender: Sender): void {
+    const { queue } = sender
+    for (let next = queue.peek(); next?.remaining === 0; next = queue.peek()) {
+      queue.shift()
+      this.charge(from, sender, -1, -next.bytes)
+      this.options.deliver(next.forged ? markForged(next.input) : next.input)
+    }
+    if (queue.length === 0) this.senders.delete(from)
+  }
+
+  /** Returns the signatures to verify, or `undefined` if the message is certainly forged. */
+  private collectJobs(input: IncomingInput): ReadonlyArray<VerifyJob> | undefined {
+    if (input.kind === "cancel") return NO_JOBS
+    const message = input.kind === "request" ? input.request : input.message
+    const method = "method" in message ? this.options.methods.get(message.method) : undefined
+    if (method === undefined || !("body" in message)) return NO_JOBS
+    const outer = method.signed === true ? this.ownJobs(method, input) : NO_JOBS
+    if (outer === undefined || method.proofs === undefined) return outer
+    const nested = this.nestedJobs(method, message.body)
+    return nested && (outer.length === 0 ? nested : [...outer, ...nested])
+  }
+
+  /** Returns the jobs that verify the message's own signature. */
+  private ownJobs(method: MethodSpec, input: IncomingInput): ReadonlyArray<VerifyJob> | undefined {
+    const { keys } = this
+    if (input.kind === "message" && input.message.kind === "phase") {
+      const { author = input.from, signature } = input.message
+      if (signature === undefined) return undefined
+      const signed = { ...input.message, author, signature }
+      const job =
+        method.isThreshold === true
+          ? makeThresholdJob(keys.scope, keys.thresholdKeys?.publicShares.get(author), signed)
+          : makePhaseJob(keys, signed)
+      return job && [job]
+    }
+    if (input.kind !== "request" || input.request.proof === undefined) return undefined
+    return makeRequestJobs(keys, input.request.session, input.request, input.request.proof)
+  }
+
+  /** Returns the jobs that verify the proofs nested in the message. */
+  private nestedJobs(method: MethodSpec, body: Uint8Array): ReadonlyArray<VerifyJob> | undefined {
+    let message: object
+    try {
+      message = method.input.decode(body)
+    } catch {
+      // The engine counts it as malformed.
+      return NO_JOBS
+    }
+    const { limits, methods } = this.options
+    const proofs = collectProofs(
+      (id) => methods.get(id),
+      method,
+      message,
+      limits.signaturesPerMessageMax
+    )
+    if (proofs === undefined) return undefined
+    const jobs: Array<VerifyJob> = []
+    for (const proof of proofs) {
+      const proofJobs = makeProofJobs(this.keys, proof)
+      if (proofJobs === undefined) return undefined
+      for (const job of proofJobs) jobs.push(job)
+    }
+    return jobs
+  }
+}
+
+/** Groups consecutive identical jobs, so that each Merkle root is verified only once. */
+const groupByRoot = (due: ReadonlyArray<PendingJob>) => {
+  const roots: Array<{ readonly root: VerifyJob; readonly due: Array<PendingJob> }> = []
+  for (const pending of due) {
+    const root = pending.job
+    const last = roots.at(-1)
+    if (last !== undefined && isSameJob(last.root, root)) last.due.push(pending)
+    else roots.push({ root, due: [pending] })
+  }
+  return roots
+}
+
+export const toIncomingInput = (
+  atMs: number,
+  route: Route,
+  message: ClientMessage,
+  client: string
+): IncomingInput => {
+  switch (message.kind) {
+    case "request":
+      return { kind: "request", atMs, route, request: message, client }
+    case "oneWay":
+      return { kind: "oneWay", atMs, route, message, client }
+    case "cancel": {
+      const { session, index } = message
+      return { kind: "cancel", atMs, route, session, index }
+    }
+  }
+}
+
+const markForged = (input: IncomingInput): IncomingInput => {
+  if (input.kind === "cancel") return input
+  return input.kind === "request"
+    ? { ...input, request: { ...input.request, forged: true } }
+    : ({ ...input, message: { ...input.message, forged: true } } as IncomingInput)
+}
+
+const estimateBytes = (input: IncomingInput): number => {
+  if (input.kind === "cancel") return EXTRA_BYTES
+  const message = input.kind === "request" ? input.request : input.message
+  return EXTRA_BYTES + getPayloadBytes(message)
+}

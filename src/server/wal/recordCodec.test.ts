@@ -1,0 +1,237 @@
+import fc from "fast-check"
+import { describe, expect, it } from "vitest"
+import { arbEntry, arbEnvelope, mutate } from "../../../test/support/models/messages.ts"
+import { scaleSeeds } from "../../../test/support/seeds.ts"
+import { NO_BYTES } from "../../base/bytes.ts"
+import { Prng } from "../../base/prng.ts"
+import { encodeMessage } from "../../wire/envelope.ts"
+import { decodeLane, SESSION_BYTES } from "../../wire/messages/laneKey.ts"
+import type { PhaseMessage } from "../../wire/messages/message.ts"
+import type { Batch } from "../engine/types/batch.ts"
+import type { Snapshot } from "../engine/types/snapshot.ts"
+import type { WalEntry, WalRecord } from "../engine/types/walRecord.ts"
+import { Dedup } from "./dedup.ts"
+import {
+  decodeDecisions,
+  decodeRecord,
+  encodeParts,
+  encodeRecord,
+  RECORD_VERSION
+} from "./recordCodec.ts"
+
+const record = fc.record({ entries: fc.array(arbEntry, { maxLength: 5 }) })
+const { trace: _, ...message }: PhaseMessage = fc.sample(arbEnvelope, { seed: 5, numRuns: 1 })[0]!
+const getBody = (e: WalEntry): Uint8Array =>
+  e.kind === "decided"
+    ? (e.items[0]?.command ?? NO_BYTES)
+    : e.kind === "epoch"
+      ? e.next
+      : "body" in e
+        ? e.body
+        : NO_BYTES
+const withoutWire = ({ entries }: WalRecord): WalRecord => ({
+  entries: entries.map((e) => {
+    if (e.kind !== "phase") return e
+    const { wire: _, ...plain } = e
+    return plain
+  })
+})
+
+describe("WAL record codec", () => {
+  it("round-trips the entries of a record in order", () => {
+    fc.assert(
+      fc.property(record, (r) => {
+        expect(decodeRecord(encodeRecord(r))).toEqual(withoutWire(r))
+      }),
+      { numRuns: 400 }
+    )
+  })
+
+  it("preserves the recipients of a phase message: all, some or none", () => {
+    for (const to of [undefined, [], [1], [3, 65_535]]) {
+      const sent: PhaseMessage = to === undefined ? { ...message } : { ...message, to }
+      const read = decodeRecord(encodeRecord({ entries: [sent] }))!.entries[0] as PhaseMessage
+      expect(read.to).toEqual(to)
+      expect("to" in read).toBe(to !== undefined)
+    }
+  })
+
+  it("stores a phase message in its wire encoding and caches that encoding", () => {
+    const sent: PhaseMessage = { ...message }
+    const bytes = encodeRecord({ entries: [sent] })
+    expect(sent.wire).toBeDefined()
+    expect(Buffer.from(bytes).indexOf(encodeMessage(sent))).toBeGreaterThan(0)
+  })
+
+  it("omits the trace context", () => {
+    const trace = new Uint8Array(25).fill(7)
+    const bytes = encodeRecord({ entries: [{ ...message, trace }] })
+    expect(bytes).toEqual(encodeRecord({ entries: [message] }))
+  })
+
+  it("decodes into copies that do not alias the segment buffer", () => {
+    fc.assert(
+      fc.property(record, (r) => {
+        const bytes = encodeRecord(r)
+        const read = decodeRecord(bytes)!
+        bytes.fill(0xff)
+        expect(read).toEqual(withoutWire(r))
+        for (const e of read.entries) {
+          if (getBody(e).length > 0) expect(getBody(e).buffer).not.toBe(bytes.buffer)
+        }
+      }),
+      { numRuns: 50 }
+    )
+  })
+
+  it.each([0, RECORD_VERSION + 1])("rejects a record with unknown version %i", (version) => {
+    const bytes = encodeRecord({ entries: [message] })
+    expect(bytes[0]).toBe(1)
+    bytes[0] = version
+    expect(decodeRecord(bytes)).toBeUndefined()
+  })
+
+  it("rejects a command whose call presence flag is invalid", () => {
+    const encodeCommand = (item: Batch[number]): Uint8Array =>
+      encodeRecord({
+        entries: [{ kind: "decided", protocol: 1, lane: "a", index: 1, items: [item] }]
+      })
+    const call = { session: decodeLane(new Uint8Array(SESSION_BYTES)), index: 3, method: "put" }
+    const bytes = encodeCommand({ command: NO_BYTES, call })
+    // The flag is the last byte of a command that has no call.
+    const flagAt = encodeCommand({ command: NO_BYTES }).length - 1
+    expect(decodeRecord(bytes.with(flagAt, 1))).toBeDefined()
+    expect(decodeRecord(bytes.with(flagAt, 2))).toBeUndefined()
+  })
+
+  it("refuses to encode a lane key that is too long to decode", () => {
+    const lane = "a".repeat(SESSION_BYTES + 1)
+    expect(() => encodeRecord({ entries: [{ kind: "lowWatermark", lane, index: 1 }] })).toThrow(
+      "lane key must be"
+    )
+  })
+
+  it("rejects a record that is truncated in the middle of an entry", () => {
+    const entries: ReadonlyArray<WalEntry> = fc.sample(arbEntry, { seed: 6, numRuns: 12 })
+    const whole = new Set(
+      entries.map((_, i) => encodeRecord({ entries: entries.slice(0, i) }).length)
+    )
+    const bytes = encodeRecord({ entries }).subarray(0, 3000)
+    for (let length = 0; length < bytes.length; length++) {
+      const read = decodeRecord(bytes.subarray(0, length))
+      expect(read !== undefined, `cut at ${length}`).toBe(whole.has(length))
+    }
+  })
+})
+
+describe("encodeParts", () => {
+  it("starts a new record once the current record has reached partBytes", () => {
+    const entry: WalEntry = { kind: "stored", protocol: 1, body: new Uint8Array(10) }
+    const record = encodeRecord({ entries: [entry] })
+    expect([...encodeParts({ entries: [entry, entry] }, record.length)]).toEqual([record, record])
+  })
+
+  it("stores a small snapshot in one entry, and splits a large snapshot into parts", () => {
+    const pieces = [Uint8Array.of(1, 2), Uint8Array.of(3, 4), Uint8Array.of(5)]
+    const snapshot = { encode: () => pieces.values() } as unknown as Snapshot
+    const installed = { kind: "installed", protocol: 1, lane: "a", index: 1 } as const
+    const roundTrip = (partBytes: number) =>
+      [
+        ...encodeParts({ entries: [{ ...installed, body: NO_BYTES, snapshot }] }, partBytes)
+      ].flatMap((record) => decodeRecord(record)!.entries)
+    expect(roundTrip(6)).toEqual([{ ...installed, body: Uint8Array.of(1, 2, 3, 4, 5) }])
+    expect(roundTrip(4)).toEqual([
+      ...pieces.map((body, partNumber) => ({ kind: "part", protocol: 1, partNumber, body })),
+      { ...installed, body: NO_BYTES }
+    ])
+  })
+})
+
+describe("WAL deduplication", () => {
+  const body = Uint8Array.from({ length: 3000 }, (_, i) => i)
+  const call = { session: decodeLane(new Uint8Array(SESSION_BYTES)), index: 3, method: "put" }
+  const stored: WalEntry = { kind: "stored", protocol: 1, body }
+  const decided = (...commands: ReadonlyArray<Uint8Array>): WalEntry => {
+    const items = commands.map((command) => ({ command, call }))
+    return { kind: "decided", protocol: 1, lane: "slots", index: 9, items }
+  }
+  const batch = decided(body.subarray(10, 1500), body.subarray(1500, 2990))
+  /** Encodes each entry as its own record, and then decodes all the records. */
+  const roundTrip = (entries: ReadonlyArray<WalEntry>, written = new Dedup()) => {
+    const records = entries.map((entry) => encodeRecord({ entries: [entry] }, written))
+    const read = new Dedup()
+    return { records, entries: records.flatMap((one) => decodeRecord(one, read)?.entries) }
+  }
+
+  it("encodes commands as back-references to an earlier record and resolves them on decode", () => {
+    const { records, entries } = roundTrip([stored, batch])
+    expect(entries).toEqual([stored, batch])
+    expect(records[1]!.length).toBeLessThan(120)
+    expect(decodeRecord(records[1]!), "without that record").toBeUndefined()
+  })
+
+  it("emits a back-reference only if the payload is among the last 16 records", () => {
+    const between = (count: number): Array<WalEntry> =>
+      Array.from({ length: count }, () => ({ ...stored, body: body.slice() }))
+    for (const count of [15, 16]) {
+      const { records, entries } = roundTrip([stored, ...between(count), batch])
+      expect(entries.at(-1)).toEqual(batch)
+      expect(records.at(-1)!.length < 120).toBe(count === 15)
+    }
+  })
+
+  it("forgets a payload once it is decided, and still references the others", () => {
+    const next = { ...stored, body: body.slice() }
+    const written = [stored, next, decided(next.body), batch, batch, decided(NO_BYTES)]
+    const { records, entries } = roundTrip(written)
+    expect(entries).toEqual(written)
+    expect(records.slice(2, 5).map(({ length }) => length < 120)).toEqual([true, true, false])
+  })
+
+  it("round-trips a batch whose commands are not all within one earlier record", () => {
+    const mixed = decided(body.subarray(0, 1100), new Uint8Array(9))
+    const other = decided(body.slice())
+    expect(roundTrip([stored, mixed, other]).entries).toEqual([stored, mixed, other])
+  })
+
+  it("encodes a stored value as a reference to a sent message with the same trailing bytes", () => {
+    const [sent] = withoutWire({ entries: [{ ...message, body: body.slice(4) }] }).entries
+    const other = { ...stored, body: body.with(2999, 0) }
+    const { records, entries } = roundTrip([sent!, stored, batch, other])
+    expect(entries.slice(1)).toEqual([stored, batch, other])
+    expect(records.map(({ length }) => length > 2000)).toEqual([true, false, false, true])
+    expect(decodeRecord(records[1]!), "without that message").toBeUndefined()
+  })
+
+  it("lists a record's decisions without the earlier records that it references", () => {
+    const dedup = new Dedup()
+    encodeRecord(withoutWire({ entries: [{ ...message, body: body.slice(4) }] }), dedup)
+    const record = encodeRecord({ entries: [stored, batch] }, dedup)
+    expect(decodeRecord(record)).toBeUndefined()
+    expect(decodeDecisions(record)).toMatchObject([{ lane: "slots", index: 9 }])
+  })
+
+  it("does not reference records from before a checkpoint", () => {
+    const written = new Dedup()
+    roundTrip([stored], written)
+    written.clear()
+    expect(roundTrip([batch], written).entries).toEqual([batch])
+  })
+})
+
+describe("WAL record codec fuzzing", () => {
+  it("never throws on a mutated record, and round-trips every record that it accepts", () => {
+    const prng = new Prng(13)
+    const valid = fc.sample(record, { seed: 13, numRuns: 300 }).map((it) => encodeRecord(it))
+    const small = valid.filter((bytes) => bytes.length < 1000)
+    let accepted = 0
+    for (let i = 0; i < scaleSeeds(60_000); i++) {
+      const read = decodeRecord(mutate(prng, prng.pick(small)))
+      if (read === undefined) continue
+      accepted++
+      if (i % 8 === 0) expect(decodeRecord(encodeRecord(read))).toEqual(withoutWire(read))
+    }
+    expect(accepted).toBeGreaterThan(scaleSeeds(5_000))
+    expect(accepted).toBeLessThan(55_000)
+  })
+})

@@ -1,0 +1,365 @@
+/**
+ * The encoding of write-ahead log (WAL) records. A record is a version byte followed by entries,
+ * and an entry is its kind's number followed by its fields, in the order given by {@link ENTRIES}.
+ * Changing that table requires a new {@link RECORD_VERSION}.
+ */
+import { assert } from "../../base/assert.ts"
+import { Reader, SHARED_BYTES_MAX, Writer } from "../../base/binary.ts"
+import { concatAll, NO_BYTES } from "../../base/bytes.ts"
+import { type ErrorCode, fromErrorNumber, toErrorNumber } from "../../base/errorCode.ts"
+import { isNodeId, type NodeId } from "../../base/NodeId.ts"
+import { WrappingWriter } from "../../base/wrappingWriter.ts"
+import { decodeMessage, encodePhaseMessage, readLane } from "../../wire/envelope.ts"
+import { EPOCH_STATES, type EpochState } from "../../wire/messages/epochStatus.ts"
+import { isSession, type LaneKey, SESSION_BYTES } from "../../wire/messages/laneKey.ts"
+import type { PhaseMessage } from "../../wire/messages/message.ts"
+import type { Batch, EncodedCommand, ParsedCallId } from "../engine/types/batch.ts"
+import type {
+  DecidedEntry,
+  InstalledEntry,
+  WalEntry,
+  WalRecord
+} from "../engine/types/walRecord.ts"
+import { type BackReference, type CommandSlice, Dedup } from "./dedup.ts"
+
+/** The first byte of every record. */
+export const RECORD_VERSION = 1
+
+/** The maximum length of a field, which no segment could exceed. */
+const BLOCK_BYTES_MAX = 0x7fff_ffff
+/** Enough space for a number, a length prefix, or a short name with its length prefix. */
+const SMALL_BYTES_MAX = 32
+
+/** The codec for one field. `read` reports an invalid value by marking the reader as failed. */
+interface Field<T> {
+  readonly write: (to: Writer, value: T) => void
+  readonly read: (from: Reader) => T
+}
+
+const uint: Field<number> = {
+  write: (to, value) => {
+    to.reserve(SMALL_BYTES_MAX)
+    to.uint(value)
+  },
+  read: (from) => from.uint()
+}
+const protocol: Field<number> = {
+  write: (to, value) => {
+    to.reserve(SMALL_BYTES_MAX)
+    to.fixed32(value)
+  },
+  read: (from) => from.fixed32()
+}
+const block: Field<Uint8Array> = {
+  write: (to, value) => {
+    to.reserve(SMALL_BYTES_MAX + value.length)
+    to.block(value)
+  },
+  read: (from) => from.copy(from.blockLength(BLOCK_BYTES_MAX))
+}
+const text: Field<string> = {
+  write: (to, value) => {
+    to.reserve(SMALL_BYTES_MAX + 3 * value.length)
+    to.text(value)
+  },
+  read: (from) => from.text(BLOCK_BYTES_MAX)
+}
+const lane: Field<LaneKey> = {
+  write: (to, value) => {
+    const fits = value.length >= 1 && value.length <= SESSION_BYTES
+    assert(fits, "lane key must be a session key or a short name")
+    to.reserve(SMALL_BYTES_MAX)
+    to.latin1(value)
+  },
+  read: readLane
+}
+
+const withCheck = <T>(
+  field: Field<T>,
+  holds: (value: T) => boolean,
+  message: string
+): Field<T> => ({
+  write: (to, value) => {
+    assert(holds(value), message)
+    field.write(to, value)
+  },
+  read: (from) => {
+    const value = field.read(from)
+    if (!holds(value)) from.fail()
+    return value
+  }
+})
+const index = withCheck(uint, (value) => value >= 1, "index must be at least 1")
+const session = withCheck(lane, isSession, "invalid session key")
+const node = withCheck(uint, isNodeId, "invalid node ID")
+/** This is empty if the member has not presented a store ID yet. */
+const storeId = withCheck(
+  text,
+  (value) => /^[ -~]{0,256}$/.test(value),
+  "store ID must be a short ASCII string"
+)
+
+/** 0 means that the call succeeded. */
+const code: Field<ErrorCode | undefined> = {
+  write: (to, value) => uint.write(to, value === undefined ? 0 : toErrorNumber(value)),
+  read: (from) => {
+    const number = from.uint()
+    return number === 0 ? undefined : (fromErrorNumber(number) ?? failRead(from))
+  }
+}
+const detail: Field<string | undefined> = {
+  write: (to, value) => text.write(to, value ?? ""),
+  read: (from) => text.read(from) || undefined
+}
+const status: Field<Uint8Array | undefined> = {
+  write: (to, value) => block.write(to, value ?? NO_BYTES),
+  read: (from) => {
+    const bytes = block.read(from)
+    return bytes.length === 0 ? undefined : bytes
+  }
+}
+const epochState: Field<EpochState> = {
+  write: (to, value) => uint.write(to, EPOCH_STATES.indexOf(value) + 1),
+  read: (from) => EPOCH_STATES[from.uint() - 1] ?? failRead(from)
+}
+const failRead = (from: Reader): never => from.fail() as never
+
+/** The number of items, then the items. */
+const list = <T>({ write, read }: Field<T>): Field<ReadonlyArray<T>> => ({
+  write: (to, items) => {
+    uint.write(to, items.length)
+    for (const item of items) write(to, item)
+  },
+  read: (from) => {
+    const items: Array<T> = []
+    for (let left = from.uint(); left > 0 && from.ok; left--) items.push(read(from))
+    return items
+  }
+})
+const distances = list(index)
+/** A strictly increasing list of numbers, which is delta-encoded. */
+const ascending: Field<ReadonlyArray<number>> = {
+  write: (to, numbers) => {
+    const steps = numbers.map((number, i) => number - (numbers[i - 1] ?? 0))
+    assert(
+      steps.every((step) => step > 0),
+      "numbers must be strictly increasing"
+    )
+    distances.write(to, steps)
+  },
+  read: (from) => {
+    let number = 0
+    const numbers = distances.read(from).map((step) => (number += step))
+    return number <= Number.MAX_SAFE_INTEGER ? numbers : failRead(from)
+  }
+}
+/** The call that submitted a command, if there is one. */
+const optionalCall: Field<{ readonly call?: ParsedCallId }> = {
+  write: (to, { call }) => {
+    uint.write(to, call === undefined ? 0 : 1)
+    if (call === undefined) return
+    session.write(to, call.session)
+    index.write(to, call.index)
+    text.write(to, call.method)
+  },
+  read: (from) => {
+    const calls = from.uint()
+    if (calls === 0) return {}
+    if (calls > 1) return failRead(from)
+    const call = { session: session.read(from), index: index.read(from), method: text.read(from) }
+    return { call }
+  }
+}
+const items: Field<Batch> = list<EncodedCommand>({
+  write: (to, item) => {
+    block.write(to, item.command)
+    optionalCall.write(to, item)
+  },
+  read: (from) => ({ command: block.read(from), ...optionalCall.read(from) })
+})
+const commandSlices: Field<ReadonlyArray<CommandSlice>> = list<CommandSlice>({
+  write: (to, place) => {
+    uint.write(to, place.start)
+    uint.write(to, place.length)
+    optionalCall.write(to, place)
+  },
+  read: (from) => ({ start: from.uint(), length: from.uint(), ...optionalCall.read(from) })
+})
+
+type Fields<E> = { readonly [K in Exclude<keyof E, "kind" | "snapshot">]-?: Field<E[K]> }
+type OtherEntry = Exclude<WalEntry, PhaseMessage> | BackReference
+type Entries = {
+  readonly [K in OtherEntry["kind"]]: readonly [
+    number: number,
+    fields: Fields<Extract<OtherEntry, { readonly kind: K }>>
+  ]
+}
+
+const PHASE = 1
+const ENTRIES: Entries = {
+  final: [2, { session, index, code, detail, body: block, status }],
+  stored: [3, { protocol, body: block }],
+  decided: [4, { protocol, lane, index: uint, items }],
+  checkpoint: [5, { firstSent: uint, lastSent: uint }],
+  session: [6, { session, ackedBelow: uint, unfinished: ascending }],
+  lane: [7, { lane, lowWatermark: uint, ahead: ascending }],
+  state: [8, { protocol, body: block }],
+  lowWatermark: [9, { lane, index }],
+  delivered: [10, { protocol, lane, index, call: text, body: block }],
+  expiryWatermark: [11, { expiryWatermarkMs: uint }],
+  member: [12, { node, storeId, finished: uint }],
+  installed: [13, { protocol, lane, index: uint, body: block }],
+  epoch: [14, { state: epochState, next: block }],
+  heard: [15, { node, sequence: uint }],
+  heardBy: [16, { node, sequence: uint }],
+  offered: [17, { protocol, index: uint }],
+  part: [18, { protocol, partNumber: uint, body: block }],
+  recovered: [19, { name: text }],
+  snapshotDue: [20, { protocol, index }],
+  storedSent: [21, { protocol, head: block }],
+  decidedStored: [22, { protocol, lane, index: uint, distance: index, slices: commandSlices }]
+}
+
+interface Layout {
+  readonly kind: string
+  readonly number: number
+  readonly fields: ReadonlyArray<readonly [name: string, field: Field<unknown>]>
+}
+const layouts = Object.entries(ENTRIES).map(([kind, [number, fields]]): Layout => {
+  return { kind, number, fields: Object.entries(fields) }
+})
+const byKind = new Map(layouts.map((layout) => [layout.kind, layout]))
+const byNumber = new Map(layouts.map((layout) => [layout.number, layout]))
+
+const scratch = new WrappingWriter(4096)
+
+/**
+ * Encodes a record. The result may share memory with the body of one of its entries.
+ *
+ * @param dedup the WAL's deduplication state; without it, every entry is written in full
+ */
+export const encodeRecord = ({ entries }: WalRecord, dedup?: Dedup): Uint8Array => {
+  beginRecord(scratch)
+  for (const entry of entries) writeEntry(scratch, dedup?.compress(entry) ?? entry)
+  return scratch.take()
+}
+
+/**
+ * Lazily encodes a large record as several records of about `partBytes` each. Replaying them in
+ * order is equivalent to replaying the original record.
+ *
+ * @throws NotSerializableError if a state is not plain data
+ */
+export function* encodeParts({ entries }: WalRecord, partBytes: number): Generator<Uint8Array> {
+  const writer = new Writer(4096, SHARED_BYTES_MAX)
+  beginRecord(writer)
+  for (const entry of entries) {
+    const parts = entry.kind === "installed" ? splitSnapshotEntry(entry, partBytes) : [entry]
+    for (const part of parts) {
+      if (writer.length >= partBytes) {
+        yield writer.take()
+        beginRecord(writer)
+      }
+      writeEntry(writer, part)
+    }
+  }
+  yield writer.take()
+}
+
+/** Splits a large snapshot into `part` entries, followed by an `installed` entry without a body. */
+function* splitSnapshotEntry(entry: InstalledEntry, partBytes: number): Generator<WalEntry> {
+  const { snapshot, kind, protocol, lane, index } = entry
+  if (snapshot === undefined) return yield entry
+  let buffered: Array<Uint8Array> = []
+  let [partNumber, bytes] = [0, 0]
+  for (const piece of snapshot.encode()) {
+    buffered.push(piece)
+    bytes += piece.length
+    if (bytes < partBytes) continue
+    for (const body of buffered) yield { kind: "part", protocol, partNumber: partNumber++, body }
+    buffered = []
+  }
+  yield { kind, protocol, lane, index, body: partNumber > 0 ? NO_BYTES : concatAll(buffered) }
+}
+
+const beginRecord = (to: Writer): void => {
+  to.clear()
+  to.reserve(1)
+  to.byte(RECORD_VERSION)
+}
+
+const writeEntry = (to: Writer, entry: WalEntry | BackReference): void => {
+  if (entry.kind === "phase") return writePhaseMessage(to, entry)
+  const { number, fields } = byKind.get(entry.kind)!
+  uint.write(to, number)
+  const values = entry as unknown as Record<string, unknown>
+  for (const [name, field] of fields) field.write(to, values[name])
+}
+
+/** The WAL stores the message's wire envelope, so that the message is encoded only once. */
+const writePhaseMessage = (to: Writer, message: PhaseMessage): void => {
+  uint.write(to, PHASE)
+  // Write 0 for a broadcast, and otherwise the number of receivers plus 1.
+  uint.write(to, message.to === undefined ? 0 : message.to.length + 1)
+  for (const receiver of message.to ?? []) node.write(to, receiver)
+  block.write(to, encodePhaseMessage(message))
+}
+
+/**
+ * Decodes a record, which shares no memory with `bytes`. Returns `undefined` if the record is
+ * malformed or has a different version.
+ *
+ * @param dedup the deduplication state that results from decoding the preceding records
+ */
+export const decodeRecord = (
+  bytes: Uint8Array,
+  dedup: Pick<Dedup, "restore"> = new Dedup()
+): WalRecord | undefined => {
+  const reader = new Reader()
+  reader.set(bytes, 0, bytes.length)
+  if (reader.byte() !== RECORD_VERSION) return undefined
+  const entries: Array<WalEntry> = []
+  while (reader.hasMore) {
+    const number = reader.uint()
+    const read = number === PHASE ? readPhaseMessage(reader) : readEntry(reader, number)
+    const entry = read && dedup.restore(read)
+    if (entry === undefined || !reader.ok) return undefined
+    entries.push(entry)
+  }
+  return reader.ok ? { entries } : undefined
+}
+
+/** Returns the positions that a record decides, without needing the records that it refers to. */
+export const decodeDecisions = (
+  bytes: Uint8Array
+): ReadonlyArray<Pick<DecidedEntry, "lane" | "index">> => {
+  const restore = (read: WalEntry | BackReference): WalEntry => {
+    if (read.kind === "decidedStored") return { ...read, kind: "decided", items: [] }
+    return read.kind === "storedSent" ? { ...read, kind: "stored", body: read.head } : read
+  }
+  return decodeRecord(bytes, { restore })?.entries.filter((it) => it.kind === "decided") ?? []
+}
+
+const readEntry = (from: Reader, number: number): WalEntry | BackReference | undefined => {
+  const layout = byNumber.get(number)
+  if (layout === undefined) return undefined
+  const entry: Record<string, unknown> = { kind: layout.kind }
+  for (const [name, field] of layout.fields) {
+    const value = field.read(from)
+    if (value !== undefined) entry[name] = value
+  }
+  return entry as unknown as WalEntry | BackReference
+}
+
+const readPhaseMessage = (from: Reader): PhaseMessage | undefined => {
+  const receiverTag = from.uint()
+  const to: Array<NodeId> = []
+  for (let i = 1; i < receiverTag && from.ok; i++) to.push(node.read(from))
+  const length = from.blockLength(BLOCK_BYTES_MAX)
+  const start = from.at
+  from.at = start + length
+  const options = { bodyBytesMax: BLOCK_BYTES_MAX, copy: true }
+  const message = from.ok ? decodeMessage(from.bytes, start, start + length, options) : undefined
+  if (message?.kind !== "phase") return undefined
+  return receiverTag === 0 ? message : { ...message, to }
+}
