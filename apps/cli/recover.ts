@@ -24,7 +24,7 @@ import { formatSystemError, getSystemErrorHint } from "../../src/platform-node/f
 import { formatCause, GroupConfigError, StorageError } from "../../src/runtime/group/errors.ts"
 import { type GroupConfig, parseGroup } from "../../src/runtime/group/Group.ts"
 import { type GroupPlan, toEpochPlan, toGroupConfig } from "../../src/runtime/group/groupPlan.ts"
-import { EpochStore, QUARANTINED_EPOCHS_DIR } from "../../src/runtime/server/epochStore.ts"
+import { EpochStore, QUARANTINED_EPOCHS_DIR } from "../../src/runtime/host/epochStore.ts"
 import { randomBytes } from "../../src/runtime/transport/clocks.ts"
 import { parseLastEndedEpoch } from "../../src/server/engine/replication/stateMachine.ts"
 import { buildRecoveryWal, buildRestoreWal } from "../../src/server/membership/recovery.ts"

@@ -5,7 +5,7 @@ import { Upgrades } from "../../gen/replicated/v1/upgrades_quorate.ts"
 import { bytesEqual } from "../../src/base/bytes.ts"
 import { getErrorMessage } from "../../src/base/errorMessage.ts"
 import type { GroupConfig } from "../../src/runtime/group/Group.ts"
-import type { Reconfigurator } from "../../src/runtime/server/Reconfigurator.ts"
+import type { Reconfigurator } from "../../src/runtime/host/Reconfigurator.ts"
 import type { ServiceReplica } from "./replica.ts"
 import {
   type CommitUpgrade,

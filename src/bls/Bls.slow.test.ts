@@ -5,7 +5,7 @@ import { Effect } from "effect"
 import { Bls } from "quorate/bls"
 import { afterAll, describe, expect, it } from "vitest"
 import type { SignatureShare, ThresholdScheme } from "../base/ports.ts"
-import { ThresholdCrypto } from "../runtime/server/ThresholdCrypto.ts"
+import { ThresholdCrypto } from "../runtime/host/ThresholdCrypto.ts"
 import { startWorkerScheme } from "./workerScheme.ts"
 
 const CIPHERSUITE = "BLS_SIG_BLS12381G1_XMD:SHA-256_SSWU_RO_POP_"

@@ -1,7 +1,7 @@
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import { isNodeId, type NodeId } from "../base/NodeId.ts"
-import { ThresholdCrypto } from "../runtime/server/ThresholdCrypto.ts"
+import { ThresholdCrypto } from "../runtime/host/ThresholdCrypto.ts"
 import { loadCurve } from "./curve.ts"
 import { hashMessage, startWorkerScheme } from "./workerScheme.ts"
 

@@ -5,7 +5,7 @@ import { Config, ConfigProvider, Effect, Layer } from "effect"
 import { describe, expect, it } from "vitest"
 import { makeTempDir } from "../../test/support/processes/program.ts"
 import { Group, type GroupConfig } from "../runtime/group/Group.ts"
-import { Member } from "../runtime/server/Member.ts"
+import { Member } from "../runtime/host/Member.ts"
 import * as NodeGroup from "./NodeGroup.ts"
 
 const KEYS = ["1", "2", "3"].map((digit) => digit.repeat(64))

@@ -7,7 +7,7 @@
  */
 import * as Context from "effect/Context"
 import type { Disk, Signer, Verifier } from "../base/ports.ts"
-import type { Member } from "../runtime/server/Member.ts"
+import type { Member } from "../runtime/host/Member.ts"
 import type { Transport } from "../runtime/transport/Transport.ts"
 import type { StorageProblem } from "../server/wal/wal.ts"
 import { type FileDiskOptions, openFileDisk } from "./files/fileDisk.ts"

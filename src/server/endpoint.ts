@@ -413,7 +413,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     }
     if (shouldDial(group.keys, node, self)) return this.checkStores(peerHello)
     // By the dial order, this node should dial the peer. The peer dials anyway only to find out
-    // whether the epoch has ended on this node. See src/runtime/server/hostBinding.ts.
+    // whether the epoch has ended on this node. See src/runtime/host/hostBinding.ts.
     return {
       code: "not_ready",
       detail: `wrong dial direction: node ${self} initiates the link to node ${node}`

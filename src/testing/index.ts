@@ -16,7 +16,7 @@
 /**
  * Byzantine behavior for tests and demonstrations: equivocate, or drop, delay and repeat messages.
  */
-export * as Attack from "../runtime/server/Attack.ts"
+export * as Attack from "../runtime/host/Attack.ts"
 export { History, operation } from "./History.ts"
 export { formatViolation } from "./linearizability/formatViolation.ts"
 export {

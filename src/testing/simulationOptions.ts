@@ -4,8 +4,8 @@ import type { Limits } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import type { QuorumRules } from "../quorum/QuorumSystem.ts"
 import type { GroupConfig } from "../runtime/group/Group.ts"
+import type { Attack } from "../runtime/host/Attack.ts"
 import type { InputInit, KeyOf, MethodsOf, Protocol } from "../runtime/Service.ts"
-import type { Attack } from "../runtime/server/Attack.ts"
 import type { RecoveryBound } from "./simulator/run/recovery.ts"
 import type {
   Faults,

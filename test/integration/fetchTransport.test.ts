@@ -5,7 +5,6 @@ import { assert, describe, it, onTestFinished } from "vitest"
 import { LIMITS } from "../../src/base/limits.ts"
 import { makeConnectTransport } from "../../src/platform-node/http2/connectTransport.ts"
 import { encodeFetchCall, FETCH_PATH } from "../../src/platform-node/http2/fetchMessage.ts"
-import { makeMemoryNetwork } from "../../src/runtime/transport/memoryTransport.ts"
 import type {
   FetchCall,
   FetchChannel,
@@ -19,6 +18,7 @@ import { FaultProxy } from "../../tools/lib/faultProxy.ts"
 import { eventually } from "../support/eventually.ts"
 import { makeTransportTls } from "../support/network/certificates.ts"
 import { findFreeAddress, makeHostServices } from "../support/network/connections.ts"
+import { makeMemoryNetwork } from "../support/network/memoryTransport.ts"
 
 const limits = { ...LIMITS, fetchTimeoutMs: 500 }
 const bytes = Uint8Array.from({ length: 262_144 }, (_, i) => (i * 7) % 251)

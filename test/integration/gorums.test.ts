@@ -6,7 +6,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Context, Effect, Exit, Fiber, Layer, Ref, Schedule, Scope } from "effect"
 import * as Quorum from "../../src/quorum/Policy.ts"
-import * as Replica from "../../src/runtime/server/Replica.ts"
+import * as Replica from "../../src/runtime/host/Replica.ts"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { Kv } from "../support/protocols/services.ts"
 import { Proofs } from "../support/protocols/signedProtocol.ts"

@@ -2,7 +2,7 @@
 import { expect, it } from "@effect/vitest"
 import { Context, Effect, Exit, Fiber, Layer, Logger, Scope, Stream } from "effect"
 import { HandlerError, Interceptor } from "../../src/index.ts"
-import * as Replica from "../../src/runtime/server/Replica.ts"
+import * as Replica from "../../src/runtime/host/Replica.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { Feed } from "../support/golden/ts/feed/v1/feed_quorate.ts"
 import { Kv, unusedHandlers } from "../support/protocols/services.ts"

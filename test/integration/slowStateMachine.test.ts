@@ -2,7 +2,7 @@
 import { assert, it } from "@effect/vitest"
 import { Context, Deferred, Effect, Layer } from "effect"
 import * as Quorum from "../../src/quorum/Policy.ts"
-import * as Replica from "../../src/runtime/server/Replica.ts"
+import * as Replica from "../../src/runtime/host/Replica.ts"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { CommandSchema, NoteSchema, Slots } from "../support/golden/ts/slots/v1/slots_quorate.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"

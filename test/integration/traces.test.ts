@@ -4,7 +4,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Exit, Layer, Option, Schedule, Tracer } from "effect"
 import * as Quorum from "../../src/quorum/Policy.ts"
-import * as Replica from "../../src/runtime/server/Replica.ts"
+import * as Replica from "../../src/runtime/host/Replica.ts"
 import * as Telemetry from "../../src/runtime/telemetry/Telemetry.ts"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { CommandSchema, Slots } from "../support/golden/ts/slots/v1/slots_quorate.ts"

@@ -8,7 +8,6 @@ import { LIMITS } from "../../src/base/limits.ts"
 import type { Packet } from "../../src/base/ports.ts"
 import { makeConnectTransport } from "../../src/platform-node/http2/connectTransport.ts"
 import { forceHttp2 } from "../../src/platform-node/http2/tcpLinks.ts"
-import { makeMemoryNetwork } from "../../src/runtime/transport/memoryTransport.ts"
 import type { Transport } from "../../src/runtime/transport/Transport.ts"
 import { makeTransportTls } from "../support/network/certificates.ts"
 import {
@@ -18,6 +17,7 @@ import {
   listen,
   makeHostServices
 } from "../support/network/connections.ts"
+import { makeMemoryNetwork } from "../support/network/memoryTransport.ts"
 import { findFreePorts } from "../support/processes/program.ts"
 
 /** The length is not a power of two, so that the blocks of a frame differ from each other. */

@@ -5,7 +5,7 @@ import { expect, it, vi } from "vitest"
 import { AppliedIndexSchema } from "../../../gen/replicated/v1/replicated_quorate.ts"
 import { CallError } from "../../../src/client/effect/CallError.ts"
 import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
-import type { Reconfigurator } from "../../../src/runtime/server/Reconfigurator.ts"
+import type { Reconfigurator } from "../../../src/runtime/host/Reconfigurator.ts"
 import { Paxos } from "../../paxos/protocol.ts"
 import { CrashGroupPort } from "./groupPort.ts"
 

@@ -7,7 +7,7 @@
  */
 import { toHex } from "../../../src/base/bytes.ts"
 import { getErrorMessage } from "../../../src/base/errorMessage.ts"
-import { EpochStore } from "../../../src/runtime/server/epochStore.ts"
+import { EpochStore } from "../../../src/runtime/host/epochStore.ts"
 import { SimCrypto } from "../../../src/testing/simulator/network/simCrypto.ts"
 import { SimKeys } from "../../../src/testing/simulator/network/simKeys.ts"
 import { mergeEpochs } from "../../paxos/members.ts"

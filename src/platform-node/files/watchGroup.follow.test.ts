@@ -5,9 +5,9 @@ import { Effect } from "effect"
 import { afterEach, beforeEach, expect, it, vi } from "vitest"
 import { readJson } from "../../../src/platform-node/files/readText.ts"
 import { followGroup } from "../../../src/platform-node/files/watchGroup.ts"
-import type { EpochInfo, Reconfigurator } from "../../../src/runtime/server/Reconfigurator.ts"
 import { eventually } from "../../../test/support/eventually.ts"
 import { makeTempDir } from "../../../test/support/processes/program.ts"
+import type { EpochInfo, Reconfigurator } from "../../runtime/host/Reconfigurator.ts"
 
 /** Moves the clock past the period during which a node waits for missing members. */
 beforeEach(() => void vi.spyOn(performance, "now").mockReturnValue(1e9))

@@ -11,7 +11,7 @@ import { getErrorMessage } from "../../base/errorMessage.ts"
 import { GroupConfigError, makeConfigError } from "../../runtime/group/errors.ts"
 import type { Group, GroupConfig } from "../../runtime/group/Group.ts"
 import { toEpochPlan } from "../../runtime/group/groupPlan.ts"
-import type { EpochInfo, Reconfigurator } from "../../runtime/server/Reconfigurator.ts"
+import type { EpochInfo, Reconfigurator } from "../../runtime/host/Reconfigurator.ts"
 
 /** The interval at which a client rereads its group file. */
 export const CLIENT_POLL_MS = 2_000

@@ -15,12 +15,12 @@ import { checkWeights, makeQuorumSystem } from "../../quorum/QuorumSystem.ts"
 import { toFailureReply } from "../../server/engine/handlers/directives.ts"
 import type { HandlerFunction } from "../../server/engine/types/protocol.ts"
 import { ResponseBuilder } from "../../wire/status.ts"
+import { HandlerStreams, OpenStreams } from "../host/handlerStreams.ts"
 import type { MockOptions } from "../protocol/call.ts"
 import { getCodec } from "../protocol/codec.ts"
 import { HandlerError } from "../protocol/HandlerError.ts"
 import { getMethods, type MethodInfo } from "../protocol/methodOptions.ts"
 import { makeStreamMethod } from "../protocol/streamMethod.ts"
-import { HandlerStreams, OpenStreams } from "../server/handlerStreams.ts"
 
 interface AnyMock {
   readonly [method: string]: (request: object, node: NodeId) => object | undefined

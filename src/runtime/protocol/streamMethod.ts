@@ -16,7 +16,7 @@ import { LIMITS } from "../../base/limits.ts"
 import type { Codec, HandlerFunction, MethodSpec } from "../../server/engine/types/protocol.ts"
 import { ITEM_OVERHEAD_BYTES } from "../../server/streamBuffer.ts"
 import type { CallResponse } from "../../wire/status.ts"
-import { HandlerStreams } from "../server/handlerStreams.ts"
+import { HandlerStreams } from "../host/handlerStreams.ts"
 import { getCodec } from "./codec.ts"
 import type { HandlerError } from "./HandlerError.ts"
 

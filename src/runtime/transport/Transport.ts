@@ -1,6 +1,6 @@
 /**
  * The interface through which hosts (processes) open connections and serve calls. Production uses
- * the sockets in src/platform-node, and tests can use memoryTransport.ts.
+ * the sockets in src/platform-node.
  *
  * A transport carries three kinds of traffic:
  * - *Links* are long-lived connections, on which src/link runs Quorate's own wire protocol. A

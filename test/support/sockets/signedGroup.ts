@@ -1,7 +1,7 @@
 /** A `SocketGroup` whose nodes have keys and run a service with signed methods. */
 import { Effect, Layer } from "effect"
 import { makeConnectTransport } from "../../../src/platform-node/http2/connectTransport.ts"
-import * as Replica from "../../../src/runtime/server/Replica.ts"
+import * as Replica from "../../../src/runtime/host/Replica.ts"
 import { Transport } from "../../../src/runtime/transport/Transport.ts"
 import { BYZANTINE } from "../groupFiles.ts"
 import { type Committed, makeProofProtocol } from "../protocols/signedProtocol.ts"

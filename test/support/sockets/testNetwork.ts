@@ -4,12 +4,9 @@ import type { NodeId } from "../../../src/base/NodeId.ts"
 import type { Prng } from "../../../src/base/prng.ts"
 import { makeConnectTransport } from "../../../src/platform-node/http2/connectTransport.ts"
 import { openUnaryChannel } from "../../../src/platform-node/http2/unaryClient.ts"
-import {
-  type MemoryNetwork,
-  makeMemoryNetwork
-} from "../../../src/runtime/transport/memoryTransport.ts"
 import type { Transport } from "../../../src/runtime/transport/Transport.ts"
 import { type ConnectionFaults, FaultProxy } from "../../../tools/lib/faultProxy.ts"
+import { type MemoryNetwork, makeMemoryNetwork } from "../network/memoryTransport.ts"
 
 /**
  * `tcp` runs links without HTTP/2. With `unary`, clients make unary calls, and with `all unary`,

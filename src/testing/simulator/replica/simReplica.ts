@@ -14,7 +14,7 @@ import { idleTickMs } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { ChannelPort, LinkEnd } from "../../../link/channel.ts"
 import { isGraceful } from "../../../link/linkPool.ts"
-import { makeAttackPorts } from "../../../runtime/server/attackPorts.ts"
+import { makeAttackPorts } from "../../../runtime/host/attackPorts.ts"
 import {
   type EndpointChannel,
   type EndpointPorts,

@@ -1,11 +1,11 @@
 /** Tests how a host schedules turns and ticks among its nodes. */
 import { assert, describe, it, onTestFinished, vi } from "vitest"
-import { LIMITS } from "../../../src/base/limits.ts"
-import type { Group } from "../../../src/runtime/group/Group.ts"
-import { Host, type HostedReplica } from "../../../src/runtime/server/host.ts"
-import { makeMemoryNetwork } from "../../../src/runtime/transport/memoryTransport.ts"
 import { eventually } from "../../../test/support/eventually.ts"
+import { makeMemoryNetwork } from "../../../test/support/network/memoryTransport.ts"
+import { LIMITS } from "../../base/limits.ts"
 import { STOPPING } from "../../server/endpoint.ts"
+import type { Group } from "../group/Group.ts"
+import { Host, type HostedReplica } from "./host.ts"
 
 const makeHost = (): Host => {
   const { transport } = makeMemoryNetwork()

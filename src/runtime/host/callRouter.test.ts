@@ -1,10 +1,10 @@
 /** Tests how a host that runs several nodes routes a call that arrives without a link. */
 import type { DescService } from "@bufbuild/protobuf"
 import { assert, describe, it } from "vitest"
-import { CallRouter, type ReplicaServices } from "../../../src/runtime/server/callRouter.ts"
-import type { Host } from "../../../src/runtime/server/host.ts"
-import type { FetchCall, UnaryCall } from "../../../src/runtime/transport/Transport.ts"
 import { Kv, ReliableBroadcast } from "../../../test/support/protocols/services.ts"
+import type { FetchCall, UnaryCall } from "../transport/Transport.ts"
+import { CallRouter, type ReplicaServices } from "./callRouter.ts"
+import type { Host } from "./host.ts"
 
 const METHOD = "rb.v1.ReliableBroadcast/Broadcast"
 const IDS = { session: "", index: 1, ackedBelow: 1 }

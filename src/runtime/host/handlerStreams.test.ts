@@ -1,8 +1,8 @@
 import { Effect, Stream } from "effect"
 import { afterEach, beforeEach, expect, it, vi } from "vitest"
-import { LIMITS } from "../../../src/base/limits.ts"
-import { OpenStreams } from "../../../src/runtime/server/handlerStreams.ts"
+import { LIMITS } from "../../base/limits.ts"
 import { ResponseBuilder } from "../../wire/status.ts"
+import { OpenStreams } from "./handlerStreams.ts"
 
 beforeEach(() => void vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] }))
 afterEach(() => void vi.useRealTimers())

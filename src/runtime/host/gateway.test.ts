@@ -2,11 +2,11 @@
 
 import { Exit, Tracer } from "effect"
 import { expect, it } from "vitest"
-import { NO_BYTES } from "../../../src/base/bytes.ts"
-import { LIMITS } from "../../../src/base/limits.ts"
-import { Gateway, type GatewayOptions } from "../../../src/runtime/server/gateway.ts"
 import { makeHello } from "../../../test/support/harnesses/link.ts"
 import { bracha, makeProtocol, makeSession } from "../../../test/support/stepped/jsonProtocol.ts"
+import { NO_BYTES } from "../../base/bytes.ts"
+import { LIMITS } from "../../base/limits.ts"
+import { Gateway, type GatewayOptions } from "./gateway.ts"
 
 it("Gateway moves an address's excess pending calls to separate sessions until they end", () => {
   const apart: Array<boolean> = []

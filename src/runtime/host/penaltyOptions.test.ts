@@ -1,9 +1,6 @@
 /** Tests the validation of the `penalties` option. */
 import { describe, expect, it } from "vitest"
-import {
-  type PenaltyConfig,
-  validatePenalties
-} from "../../../src/runtime/server/penaltyOptions.ts"
+import { type PenaltyConfig, validatePenalties } from "./penaltyOptions.ts"
 
 const problem = (penalties: object): string | undefined => {
   const found = validatePenalties(penalties as PenaltyConfig)

@@ -2,13 +2,13 @@
 import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { assert, describe, it } from "vitest"
-import { toHex } from "../../../src/base/bytes.ts"
-import { FileDisk, openFileDisk } from "../../../src/platform-node/files/fileDisk.ts"
-import { type Group, type GroupConfig, parseGroup } from "../../../src/runtime/group/Group.ts"
-import { decodePlan, toEpochPlan } from "../../../src/runtime/group/groupPlan.ts"
-import { EpochStore } from "../../../src/runtime/server/epochStore.ts"
 import { eventually } from "../../../test/support/eventually.ts"
 import { makeTempDir } from "../../../test/support/processes/program.ts"
+import { toHex } from "../../base/bytes.ts"
+import { FileDisk, openFileDisk } from "../../platform-node/files/fileDisk.ts"
+import { type Group, type GroupConfig, parseGroup } from "../group/Group.ts"
+import { decodePlan, toEpochPlan } from "../group/groupPlan.ts"
+import { EpochStore } from "./epochStore.ts"
 
 const config = (epoch: number, ...ids: ReadonlyArray<number>): GroupConfig => ({
   group: "demo",

@@ -1,9 +1,15 @@
 /** An in-memory transport, for tests and for groups whose nodes all run in one process. */
 import * as Effect from "effect/Effect"
-import { LIMITS } from "../../base/limits.ts"
-import type { Connection, ConnectionEvents, Packet } from "../../base/ports.ts"
-import type { FetchChannel, HostServices, Listener, ListenFailure, Transport } from "./Transport.ts"
-import { NODE_TASKS } from "./turn.ts"
+import { LIMITS } from "../../../src/base/limits.ts"
+import type { Connection, ConnectionEvents, Packet } from "../../../src/base/ports.ts"
+import type {
+  FetchChannel,
+  HostServices,
+  Listener,
+  ListenFailure,
+  Transport
+} from "../../../src/runtime/transport/Transport.ts"
+import { NODE_TASKS } from "../../../src/runtime/transport/turn.ts"
 
 export interface MemoryNetwork {
   readonly transport: Transport["Service"]
