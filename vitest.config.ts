@@ -6,13 +6,14 @@ import { BaseSequencer, type TestSpecification } from "vitest/node"
 // CONTRIBUTING.md describes the suites.
 const API_REPORT = "test/repository/apiReport.test.ts"
 const QUICK = [
-  "{apps,bench,packages,src,tools}/**/*.test.ts",
+  "{apps,bench,src,tools}/**/*.test.ts",
+  "packages/*/{,src/**/}*.test.ts",
   "test/smoke/**/*.test.ts",
   API_REPORT
 ]
 const SLOW = "{apps,bench,packages,src,tools}/**/*.slow.test.ts"
-const INTEGRATION = ["{examples,test}/**/*.test.ts", SLOW]
-const SYSTEM = "test/system/**/*.test.ts"
+const INTEGRATION = ["{examples,test,packages/*/test}/**/*.test.ts", SLOW]
+const SYSTEM = "{,packages/*/}test/system/**/*.test.ts"
 const NIGHTLY = "test/nightly/**/*.test.ts"
 const BUNDLE_PROGRAMS = "test/support/processes/bundlePrograms.setup.ts"
 const NOT_SOURCES = ["**/node_modules/**", "packages/*/dist/**"]

@@ -36,7 +36,7 @@ const PORTABLE: Plugin = {
 }
 
 const bundleLibrary = () => {
-  const input = ENTRY_POINTS.map((name) => [name, join(SOURCE, `${name}.ts`)])
+  const input = ENTRY_POINTS.map((name) => [name, join(SOURCE, `src/${name}.ts`)])
   const options = makePublishOptions(Object.fromEntries(input), dist)
   return build({ ...options, cwd: ROOT, plugins: [PORTABLE, ...options.plugins] })
 }
@@ -50,7 +50,7 @@ const writeDeclarations = (emitted: string): void => {
   const tsc = join(ROOT, "node_modules/typescript/bin/tsc")
   const args = [tsc, "-p", join(SOURCE, "tsconfig.build.json"), "--outDir", emitted]
   execFileSync(process.execPath, args, { stdio: "inherit" })
-  const entryPoints = ENTRY_POINTS.map((name) => `apps/replicated/${name}.d.ts`)
+  const entryPoints = ENTRY_POINTS.map((name) => `packages/quorate-replicated/src/${name}.d.ts`)
   const files = pruneDeclarations(entryPoints, (path) => readFileSync(join(emitted, path), "utf8"))
   for (const [path, text] of files) {
     const commonJs = text
@@ -62,7 +62,7 @@ const writeDeclarations = (emitted: string): void => {
     write(join("types", path.replace(/ts$/, "cts")), commonJs)
   }
   for (const name of ENTRY_POINTS)
-    write(`${name}.d.cts`, `export * from "./types/apps/replicated/${name}.cjs";\n`)
+    write(`${name}.d.cts`, `export * from "./types/packages/quorate-replicated/src/${name}.cjs";\n`)
 }
 
 rmSync(dist, { recursive: true, force: true })

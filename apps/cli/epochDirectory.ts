@@ -93,7 +93,8 @@ export const writeEpoch = <A extends ReadonlyArray<AppliedIndex> | undefined>(
     const store = unwrapStorage(EpochStore.open(disk, plan.group.name))
     for (const ended of previous) store.end(ended, () => {})
     // A joining replica picks an ID above those in the epochs that its peers report. Listing the
-    // old epochs keeps it from reusing an old member's ID. See apps/replicated/crash/identity.ts.
+    // old epochs keeps it from reusing an old member's ID. See
+    // packages/quorate-replicated/src/cluster/identity.ts.
     for (const ended of previous) store.cancel(ended)
     const log = openWal(withSyncWrites(store.getDisk(plan.number)), id, plan.group.name, true)
     let bytes = 0

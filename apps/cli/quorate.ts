@@ -1,17 +1,18 @@
 /** The `quorate` command and its subcommands. */
+// biome-ignore-all lint/style/noRestrictedImports: the service commands are in their package
 import * as Command from "effect/cli/Command"
+import { BACKUP, RESTORE } from "../../packages/quorate-replicated/src/cli/backup.ts"
+import { BOOTSTRAP } from "../../packages/quorate-replicated/src/cli/bootstrap.ts"
+import { CLIENT_KEY } from "../../packages/quorate-replicated/src/cli/clientKey.ts"
+import { FINALIZE_UPGRADE } from "../../packages/quorate-replicated/src/cli/finalizeUpgrade.ts"
+import { REMOVE } from "../../packages/quorate-replicated/src/cli/remove.ts"
+import { STATE } from "../../packages/quorate-replicated/src/cli/state.ts"
 import { makeDebugCommand } from "../lib/debug.ts"
 import { withHelp } from "../lib/help.ts"
 import { EXIT_CODES_HELP } from "../lib/run.ts"
 import { DIAGRAM } from "./diagram.ts"
 import { KEYGEN } from "./keygen.ts"
 import { RECOVER } from "./recover.ts"
-import { BACKUP, RESTORE } from "./replicated/backup.ts"
-import { BOOTSTRAP } from "./replicated/bootstrap.ts"
-import { CLIENT_KEY } from "./replicated/clientKey.ts"
-import { FINALIZE_UPGRADE } from "./replicated/finalizeUpgrade.ts"
-import { REMOVE } from "./replicated/remove.ts"
-import { STATE } from "./replicated/state.ts"
 
 export const QUORATE = Command.make("quorate").pipe(
   withHelp({

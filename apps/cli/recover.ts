@@ -118,7 +118,9 @@ interface Survivor extends Member {
   readonly address?: string | undefined
 }
 
-/** Stores a replica's member ID and group. See apps/replicated/crash/identity.ts. */
+/**
+ * Stores a replica's member ID and group. See packages/quorate-replicated/src/cluster/identity.ts.
+ */
 const IDENTITY_FILE = "identity.json"
 
 const readSurvivor = (directory: string, file?: string, id?: number): Survivor => {

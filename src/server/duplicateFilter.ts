@@ -94,7 +94,8 @@ export class DuplicateFilter {
 
   /**
    * Checks a message without a sequence number. Such a message either answers RETRANSMIT_BY_DIGEST
-   * or is relayed through the vote tree (src/server/engine/peers/voteTree.ts), in which case it has `voters`.
+   * or is relayed through the vote tree (src/server/engine/peers/voteTree.ts), in which case it has
+   * `voters`.
    */
   private isUnrequested({ voters }: PhaseMessage): boolean {
     // Only crash-tolerant groups have vote trees. In a Byzantine group, the engine counts a message

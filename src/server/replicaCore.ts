@@ -2,11 +2,11 @@
  * The replica core, which runs the protocol engine and persists its state before anything that
  * depends on that state leaves the node. Start here to read src/server.
  *
- * The engine (src/server/engine/engine.ts) is a state machine that maps each input to a list of outputs.
- * {@link ReplicaCore} queues the inputs in an *inbox* and processes them in batches called *turns*.
- * It appends the engine's records to the write-ahead log (WAL), and holds the other outputs at the
- * *durability barrier* until the records that they depend on are synced. All I/O goes through
- * ports.ts, so the production host and the simulator run the same code.
+ * The engine (src/server/engine/engine.ts) is a state machine that maps each input to a list of
+ * outputs. {@link ReplicaCore} queues the inputs in an *inbox* and processes them in batches called
+ * *turns*. It appends the engine's records to the write-ahead log (WAL), and holds the other
+ * outputs at the *durability barrier* until the records that they depend on are synced. All I/O
+ * goes through ports.ts, so the production host and the simulator run the same code.
  *
  * A message passes through the modules of this directory in this order:
  * 1. endpoint.ts receives it on a channel, which is the group's share of a connection (a *link*)

@@ -1,7 +1,7 @@
 /** Tests the lock service that docs/services/idempotency.md shows. */
 import { assert, it } from "vitest"
-import { RejectedError, replicated } from "../../apps/replicated/index.ts"
-import { checkReplicated } from "../../apps/replicated/testing.ts"
+import { RejectedError, replicated } from "../../packages/quorate-replicated/src/index.ts"
+import { checkReplicated } from "../../packages/quorate-replicated/src/testing.ts"
 
 interface Lock {
   readonly owner: string

@@ -1,7 +1,7 @@
 /** Tests the service with per-user permissions that docs/services/commands.md shows. */
 import { assert, it } from "vitest"
-import { RejectedError, replicated } from "../../apps/replicated/index.ts"
-import { checkReplicated } from "../../apps/replicated/testing.ts"
+import { RejectedError, replicated } from "../../packages/quorate-replicated/src/index.ts"
+import { checkReplicated } from "../../packages/quorate-replicated/src/testing.ts"
 
 interface Notes {
   /** Maps each writer to the user who granted the permission. */

@@ -8,7 +8,10 @@ export interface Block {
   /** The path in the `<!-- file: PATH -->` or `<!-- part of: PATH -->` marker above the block. */
   readonly file: string | undefined
   readonly whole: boolean
-  /** The `NAME/PATH` in a `<!-- recipe: NAME/PATH -->` marker. test/nightly/recipes runs it. */
+  /**
+   * The `NAME/PATH` in a `<!-- recipe: NAME/PATH -->` marker.
+   * packages/quorate-replicated/test/system/recipes runs it.
+   */
   readonly recipe: string | undefined
 }
 

@@ -24,7 +24,7 @@ describe("the documentation", () => {
   })
 
   it("marks only recipes that the nightly suite runs", () => {
-    const { text } = readSource("test/nightly/recipes/recipes.test.ts")
+    const { text } = readSource("packages/quorate-replicated/test/system/recipes/recipes.test.ts")
     const names = readmes
       .flatMap((source) => parseCodeBlocks(source.text))
       .flatMap(({ recipe }) => recipe?.split("/")[0] ?? [])

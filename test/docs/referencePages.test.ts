@@ -61,7 +61,9 @@ describe("the default state size limit", () => {
   const limit = `${LIMITS.stateBytesMax / 2 ** 20} MiB`
 
   it("is the same in the API comment and on the limits page", () => {
-    expect(readSource("apps/replicated/startOptions.ts").text).toContain(`@defaultValue ${limit}`)
+    expect(readSource("packages/quorate-replicated/src/startOptions.ts").text).toContain(
+      `@defaultValue ${limit}`
+    )
     expect(readSource("docs/reference/limits.md").text).toContain(`default is ${limit}`)
   })
 

@@ -66,7 +66,7 @@ describe("Biome", () => {
     ]
     const forbidden: ReadonlyArray<Sample> = [
       ...folders.flatMap((from, i) =>
-        [...folders.slice(i + 1), "apps/replicated/state", "test"].map((to) =>
+        [...folders.slice(i + 1), "packages/quorate-replicated/src/state", "test"].map((to) =>
           importFolder(from, to)
         )
       ),

@@ -17,7 +17,7 @@ export default { test: { ...template.test, ...fromSource } }
 
 const TESTS = `
 import { it } from "${import.meta.resolve("@effect/vitest")}"
-import { checkReplicated } from "${ROOT}/apps/replicated/testing.ts"
+import { checkReplicated } from "${ROOT}/packages/quorate-replicated/src/testing.ts"
 import { seats } from "${ROOT}/examples/booking/seats.ts"
 import { ModelChecker, Simulation } from "${ROOT}/src/testing/index.ts"
 import { WeakBroadcast } from "${ROOT}/test/support/protocols/buggyBroadcast.ts"

@@ -2,13 +2,13 @@
 import { Table } from "quorate"
 import { RejectedError, replicated } from "quorate/replicated"
 import { checkLinearizability, formatViolation, type Model } from "quorate/testing"
-import type { Inputs } from "../../apps/replicated/simulation/clients.ts"
-import { formatReport } from "../../apps/replicated/simulation/report.ts"
+import type { Inputs } from "../../packages/quorate-replicated/src/simulation/clients.ts"
+import { formatReport } from "../../packages/quorate-replicated/src/simulation/report.ts"
 import {
   type ServiceRun,
   type ServiceSimulation,
   simulateService
-} from "../../apps/replicated/simulation/simulateService.ts"
+} from "../../packages/quorate-replicated/src/simulation/simulateService.ts"
 import type { BatchResult, SeedBatch } from "./seedBatch.ts"
 
 export const REPLICATED_MODES: { readonly [protocol: string]: ServiceSimulation["mode"] } = {

@@ -17,7 +17,7 @@ export const file_replicated_v1_replicated: GenFile = /*@__PURE__*/
 
 /**
  * The changes that commands made, in order. Each entry is encoded as plain data; see
- * apps/replicated/stateMachine.ts.
+ * packages/quorate-replicated/src/stateMachine.ts.
  *
  * @generated from message replicated.v1.Entries
  */
@@ -242,7 +242,7 @@ export const CommandRequestSchema: GenMessage<CommandRequest> = /*@__PURE__*/
   messageDesc(file_replicated_v1_replicated, 5);
 
 /**
- * A vote on the service's version. See apps/replicated/byzantine/votes.ts.
+ * A vote on the service's version. See packages/quorate-replicated/src/byzantine/votes.ts.
  *
  * @generated from message replicated.v1.Vote
  */

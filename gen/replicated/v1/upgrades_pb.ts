@@ -85,7 +85,7 @@ export const FinalizeResponseSchema: GenMessage<FinalizeResponse> = /*@__PURE__*
   messageDesc(file_replicated_v1_upgrades, 2);
 
 /**
- * Finalizes the rolling upgrade of a service. See apps/replicated/upgrade.ts.
+ * Finalizes the rolling upgrade of a service. See packages/quorate-replicated/src/upgrade.ts.
  *
  * @generated from service replicated.v1.Upgrades
  */

@@ -10,7 +10,7 @@ import type { Empty } from "@bufbuild/protobuf/wkt";
 export * from "./upgrades_pb.ts";
 
 /**
- * Finalizes the rolling upgrade of a service. See apps/replicated/upgrade.ts.
+ * Finalizes the rolling upgrade of a service. See packages/quorate-replicated/src/upgrade.ts.
  *
  * @generated from service replicated.v1.Upgrades
  */

@@ -6,9 +6,10 @@
  * has its own *store* (a directory with a write-ahead log, or WAL) and its own *channels* (message
  * streams to peers and clients).
  *
- * The pure `Epochs` state machine in src/server/membership/epochs.ts decides when an epoch opens, is canceled
- * or ends. This file validates proposed configurations, starts and stops an `EpochRuntime` for each
- * epoch, and records every transition in the *manifest*, a file that `EpochStore` maintains.
+ * The pure `Epochs` state machine in src/server/membership/epochs.ts decides when an epoch opens,
+ * is canceled or ends. This file validates proposed configurations, starts and stops an
+ * `EpochRuntime` for each epoch, and records every transition in the *manifest*, a file that
+ * `EpochStore` maintains.
  *
  * Invariants:
  * - An epoch is in the manifest before the node sends any message in it, so a restart resumes it.

@@ -11,9 +11,9 @@
  * - `over`: the epoch lingers for slow clients and members, and is then deleted.
  *
  * In a group with state machines (`inheritsState`), an epoch ends by deciding a *stop sign*, a
- * final command that names the successor (see src/server/engine/replication/stopSign.ts). The successor starts from
- * the old epoch's final state, which new members obtain by state transfer. In other groups,
- * consecutive epochs run side by side while the old epoch finishes its calls.
+ * final command that names the successor (see src/server/engine/replication/stopSign.ts). The
+ * successor starts from the old epoch's final state, which new members obtain by state transfer. In
+ * other groups, consecutive epochs run side by side while the old epoch finishes its calls.
  *
  * An epoch's *description* is its encoded configuration, and its *plan* is the parsed form. A
  * member's *rank* is its index in an epoch's sorted member list, so ranks differ between epochs.

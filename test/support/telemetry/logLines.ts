@@ -1,5 +1,5 @@
 /** Loggers for the `logger` option of a replicated service. */
-import { formatEntry, type ServiceLogger } from "../../../apps/replicated/log.ts"
+import { formatEntry, type ServiceLogger } from "../../../packages/quorate-replicated/src/log.ts"
 
 const ignore = (): void => {}
 

@@ -1,0 +1,258 @@
+/**
+ * The `quorate backup` and `quorate restore` commands.
+ *
+ * In crash mode, a backup is a linearizable snapshot that is streamed from one replica. Restoring
+ * it creates a single-member group, which the other replicas then join. Neither command decodes the
+ * state. Backups of Byzantine groups are restored by `quorate recover` instead.
+ */
+import { join } from "node:path"
+import * as Argument from "effect/cli/Argument"
+import * as Command from "effect/cli/Command"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import { type Output, toHandler } from "../../../../apps/cli/command.ts"
+import { AUTHENTICATION_HELP } from "../../../../apps/cli/dialReplica.ts"
+import { createDataDirectory, writeEpoch } from "../../../../apps/cli/epochDirectory.ts"
+import { CommandError, UsageError } from "../../../../apps/lib/errors.ts"
+import { integerFlag, optional, stringArgument, stringFlag } from "../../../../apps/lib/flags.ts"
+import { withHelp } from "../../../../apps/lib/help.ts"
+import { backup as pbftBackup } from "../../../../apps/pbft/backup.ts"
+import { Pbft } from "../../../../apps/pbft/protocol.ts"
+import { Paxos } from "../../../../gen/paxos/v1/paxos_pb.ts"
+import type { StateInfo } from "../../../../gen/replicated/v1/inspection_pb.ts"
+import { toHex } from "../../../../src/base/bytes.ts"
+import { getErrorMessage } from "../../../../src/base/errorMessage.ts"
+import { open, writeStream } from "../../../../src/platform-node/Backup.ts"
+import { formatValue } from "../../../../src/platform-node/CommandLine.ts"
+import { openDirectory } from "../../../../src/platform-node/files/fileDisk.ts"
+import {
+  formatSystemError,
+  getSystemErrorHint
+} from "../../../../src/platform-node/files/systemError.ts"
+import * as NodeGroup from "../../../../src/platform-node/NodeGroup.ts"
+import { GroupConfigError } from "../../../../src/runtime/group/errors.ts"
+import { type GroupConfig, parseGroup } from "../../../../src/runtime/group/Group.ts"
+import {
+  type GroupPlan,
+  toEpochPlan,
+  toGroupConfig
+} from "../../../../src/runtime/group/groupPlan.ts"
+import { isLoopback } from "../../../../src/runtime/group/linkPolicy.ts"
+import { randomBytes } from "../../../../src/runtime/transport/clocks.ts"
+import { ReplyCache } from "../../../../src/server/engine/replication/replyCache.ts"
+import { buildRestoreWal } from "../../../../src/server/membership/recovery.ts"
+import { EncodedValue, encodePieces } from "../../../../src/state/stateCodec.ts"
+import { saveIdentity } from "../cluster/identity.ts"
+import { makeMachine } from "../stateMachine.ts"
+import { Inspector, SOURCE_FLAGS } from "./source.ts"
+
+/** The header of a backup file. */
+interface BackupHeader extends Pick<StateInfo, "name" | "version" | "timeMs" | "addresses"> {
+  readonly index: number
+  readonly stateBytesMax: number
+}
+
+export const BACKUP = Command.make(
+  "backup",
+  {
+    args: stringArgument(
+      "args",
+      'HOST:PORT FILE, or only FILE with --group. Use "-" as FILE to write to standard output'
+    ).pipe(Argument.between(1, 2)),
+    ...SOURCE_FLAGS
+  },
+  toHandler(async ({ args, ...flags }): Promise<Output> => {
+    const { group, key } = flags
+    if (args.length !== (group === undefined ? 2 : 1))
+      throw new UsageError("expected an endpoint and a file, or a file with --group and --key")
+    const file = args.at(-1)!
+    const { description, bytes, isFile } = await (group === undefined
+      ? saveReplicaState(file, new Inspector(args[0]!, flags))
+      : saveAgreedState(file, group, key))
+    const summary = `Backed up ${description} (${bytes} bytes).\n`
+    return isFile ? { stdout: summary } : { stderr: summary }
+  })
+).pipe(
+  withHelp({
+    summary: "Write a consistent snapshot of a replicated service to a file.",
+    details: `The service remains available. The backup contains every command that was acknowledged
+before it began; if the replica cannot reach a quorum, the backup fails. An existing file is
+replaced only after the new backup is on disk. Symbolic links are followed.
+
+In Byzantine mode, more than two thirds of the replicas must agree on the state, and you restore
+the backup with quorate recover --backup. Groups with learners do not support backups.
+
+${AUTHENTICATION_HELP}`,
+    examples: [
+      "quorate backup 10.0.0.1:7100 seats.backup",
+      "quorate backup seats.backup --group group.json --key node-1.pem"
+    ]
+  })
+)
+
+const toHeader = ({
+  name,
+  version,
+  index,
+  timeMs,
+  addresses,
+  stateBytesMax
+}: StateInfo): BackupHeader => {
+  return {
+    name,
+    version,
+    index: Number(index),
+    timeMs,
+    addresses,
+    stateBytesMax: Number(stateBytesMax)
+  }
+}
+
+/**
+ * Requires a linearizable snapshot, because a partitioned replica could otherwise overwrite a good
+ * backup with an older state.
+ */
+const saveReplicaState = (file: string, source: Inspector) =>
+  source.stream({ linearizable: true }, async ({ info, state }) => {
+    const header = toHeader(info)
+    let bytes = 0
+    async function* countBytes() {
+      for await (const piece of state) {
+        bytes += piece.length
+        yield piece
+      }
+    }
+    const isFile = await writeStream(file, header, countBytes()).catch((error) => {
+      if (error instanceof CommandError) throw error
+      throw new CommandError(`${file}: ${formatSystemError(error)}; ${getSystemErrorHint(error)}`)
+    })
+    return { description: describeBackup(header), bytes, isFile }
+  })
+
+/** Saves a Byzantine group's state. No replica is trusted, so a quorum must agree on it. */
+const saveAgreedState = (file: string, group: string, key: string | undefined) =>
+  pbftBackup(file).pipe(
+    Effect.provide(Pbft.layer.pipe(Layer.provideMerge(NodeGroup.layerFile(group, { key })))),
+    Effect.map((saved) => ({ ...saved, description: `the state after slot ${saved.index}` })),
+    Effect.mapError((error) => {
+      const prefix = error._tag === "BackupWriteError" ? "" : `${group}: `
+      return new CommandError(prefix + getErrorMessage(error))
+    }),
+    Effect.runPromise
+  )
+
+const describeBackup = ({ name, index, timeMs }: BackupHeader): string =>
+  `the state of ${formatValue(name)} after command ${index} at ${new Date(timeMs).toISOString()}`
+
+export const RESTORE = Command.make(
+  "restore",
+  {
+    file: stringArgument("file", "A file written by quorate backup"),
+    out: stringFlag("out", "DIR", "The first replica's data directory, which must be new or empty"),
+    address: optional(
+      stringFlag("address", "HOST:PORT", "The first replica's address (default: from the backup)")
+    ),
+    limit: optional(
+      integerFlag(
+        "state-bytes-max",
+        1,
+        Number.MAX_SAFE_INTEGER,
+        "The state size limit in bytes (default: from the backup)"
+      )
+    )
+  },
+  toHandler(({ file, out, limit, ...flags }) => {
+    const { header, state } = tryFile(file, () => open<BackupHeader & { state: Uint8Array }>(file))
+    if ("service" in header)
+      throw new CommandError(`${file} is a backup of a Byzantine group; see quorate recover --help`)
+    if (!("addresses" in header))
+      throw new CommandError(
+        `${file} is not a backup of a replicated service; see quorate-kv restore --help`
+      )
+    const address = flags.address ?? header.addresses[0]!
+    const restored = { ...header, stateBytesMax: limit ?? header.stateBytesMax }
+    try {
+      createDataDirectory(out, (staging) =>
+        tryFile(file, () => initDataDir(staging, restored, state, address))
+      )
+    } catch (error) {
+      if (error instanceof CommandError) throw error
+      if (error instanceof GroupConfigError) throw new CommandError(error.message)
+      throw new CommandError(`${formatSystemError(error)}; ${getSystemErrorHint(error)}`)
+    }
+    const next =
+      `Start the replica at ${address} with this directory, ` +
+      "and the other replicas with empty directories."
+    return { stdout: `Restored ${describeBackup(header)} to ${out}.\n${next}\n` }
+  })
+).pipe(
+  withHelp({
+    summary: "Create a replica's data directory from a backup.",
+    details: `First stop all old replicas, and never restart them with their old data directories.
+Then start one replica with the new directory, and the other replicas with empty directories. They
+receive the state from the first replica.
+
+This command replaces the whole state, unlike quorate-kv restore, which writes items into a
+running store.`,
+    examples: ["quorate restore seats.backup --out data-1"]
+  })
+)
+
+/** Creates a single-member group. The other replicas join it as they would after disk loss. */
+const initDataDir = (
+  directory: string,
+  { name, version, index, timeMs, stateBytesMax }: BackupHeader,
+  state: Iterable<Uint8Array>,
+  address: string
+): void => {
+  const first: GroupConfig = {
+    group: name,
+    faults: "crash",
+    f: 0,
+    durable: true,
+    ...(stateBytesMax > 0 && { stateBytesMax }),
+    ...(!isLoopback(address) && { security: "plaintext" }),
+    nodes: [{ id: 1, address }]
+  }
+  const plan = toPlan({ ...first, epoch: 2 })
+  // A snapshot contains the whole `Machine`, of which the backup holds only the service's state.
+  // Encode a machine with a placeholder state, then replace the placeholder with those bytes.
+  const base = { state: new EncodedValue(undefined) }
+  const machine = { ...makeMachine(), base, version, index, timeMs }
+  const machinePieces = encodePieces([0, new ReplyCache().data, machine])
+  function* pieces(): Generator<Uint8Array, void> {
+    for (const piece of machinePieces) {
+      if (piece === base.state.bytes) yield* state
+      else yield piece
+    }
+  }
+  const installed = { service: Paxos.typeName, lane: "slots", index: 1 }
+  const epoch = {
+    id: 1,
+    plan,
+    previous: [toPlan(first)],
+    recoveryName: toHex(randomBytes(NAME_BYTES))
+  }
+  writeEpoch(join(directory, "1"), epoch, (append) => {
+    for (const record of buildRestoreWal(installed, pieces())) append(record)
+    return [installed]
+  })
+  saveIdentity(openDirectory(directory), { id: 1, group: toGroupConfig(plan), hasJoined: true })
+}
+const NAME_BYTES = 6
+
+/** @throws GroupConfigError */
+const toPlan = (config: GroupConfig): GroupPlan => {
+  const group = parseGroup(config, "group configuration")
+  if (group instanceof GroupConfigError) throw group
+  return toEpochPlan(group)
+}
+
+/** @throws CommandError with the file's name if `read` throws */
+const tryFile = <A>(file: string, read: () => A): A => {
+  try {
+    return read()
+  } catch (error) {
+    throw new CommandError(`${file}: ${formatSystemError(error)}`)
+  }
+}

@@ -1,0 +1,244 @@
+/**
+ * The client of the `Inspection` service, from which `quorate state` and `quorate backup` read.
+ *
+ * In crash mode it makes standard Connect calls, authenticated by the shared secret or by TLS
+ * certificates. In Byzantine mode it connects over a link, Quorate's own connection protocol, whose
+ * handshake authenticates the caller's key.
+ */
+import type { MessageInitShape } from "@bufbuild/protobuf"
+import { Code, ConnectError, createClient } from "@connectrpc/connect"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import * as Stream from "effect/Stream"
+import {
+  checkAddress,
+  resolveDialTls,
+  TLS_FLAGS,
+  type TlsFlags
+} from "../../../../apps/cli/dialReplica.ts"
+import { CommandError } from "../../../../apps/lib/errors.ts"
+import { optional, stringFlag } from "../../../../apps/lib/flags.ts"
+import { Inspection as Described } from "../../../../gen/replicated/v1/inspection_pb.ts"
+import {
+  type ExecutedCommand,
+  type GetStateRequestSchema,
+  Inspection,
+  type InspectionClient,
+  Role,
+  type StateChunk,
+  type StateInfo
+} from "../../../../gen/replicated/v1/inspection_quorate.ts"
+import type { CallError } from "../../../../src/client/effect/CallError.ts"
+import { readJson } from "../../../../src/platform-node/files/readText.ts"
+import { formatSystemError } from "../../../../src/platform-node/files/systemError.ts"
+import {
+  makeRpcTransport,
+  mayRequireTls
+} from "../../../../src/platform-node/http2/controlTransport.ts"
+import { formatNetworkError } from "../../../../src/platform-node/http2/http2Sessions.ts"
+import type { DialTls } from "../../../../src/platform-node/http2/tls.ts"
+import * as NodeGroup from "../../../../src/platform-node/NodeGroup.ts"
+import type { GroupConfig, GroupConfigError } from "../../../../src/runtime/group/Group.ts"
+
+export const SOURCE_FLAGS = {
+  ...TLS_FLAGS,
+  group: optional(stringFlag("group", "FILE", "The group file (Byzantine mode only)")),
+  key: optional(stringFlag("key", "FILE", "A replica or operator key (Byzantine mode only)"))
+}
+export type SourceFlags = TlsFlags & {
+  readonly group?: string | undefined
+  readonly key?: string | undefined
+}
+
+export interface StateSnapshot {
+  readonly info: StateInfo
+  /** The selected part of the state, encoded by `encodeState`. */
+  readonly state: AsyncIterable<Uint8Array>
+}
+
+interface Selection {
+  /** The keys that lead to a part of the state. Default: the whole state. */
+  readonly path?: ReadonlyArray<string>
+  /** Truncates a collection to its first entries. Default: all entries. */
+  readonly entriesMax?: number | undefined
+  /** The address of the replica. Default: the address of the source. */
+  readonly at?: string
+  /** Fails unless a quorum confirms that the replica is up to date. Default: only warns. */
+  readonly linearizable?: boolean
+}
+
+/** The inspection methods of one replica. */
+interface ReplicaConnection {
+  readonly getState: (
+    request: MessageInitShape<typeof GetStateRequestSchema>,
+    options: Cancelable
+  ) => AsyncIterable<StateChunk>
+  readonly watch: (request: object, options: Cancelable) => AsyncIterable<ExecutedCommand>
+}
+
+interface Cancelable {
+  readonly signal: AbortSignal
+}
+
+export class Inspector {
+  readonly address: string
+  private readonly tls: DialTls | undefined
+  private readonly connect: (address: string) => ReplicaConnection
+
+  /** @throws CommandError */
+  constructor(address: string, flags: SourceFlags) {
+    checkAddress(address)
+    const { group, key } = flags
+    this.address = address
+    this.tls = group === undefined ? resolveDialTls(flags) : undefined
+    this.connect =
+      group === undefined
+        ? (at) => createClient(Described, makeRpcTransport(at, this.tls))
+        : (at) => connectOverLink(at, group, key)
+  }
+
+  /** Returns a replica's status and a summary of its state. @throws CommandError */
+  describe(at = this.address): Promise<StateInfo> {
+    return this.stream({ entriesMax: 0, at }, async ({ info }) => info)
+  }
+
+  /**
+   * Passes a consistent snapshot to `use` piece by piece, with backpressure. The request is
+   * canceled when `use` settles.
+   * @throws CommandError
+   */
+  async stream<A>(
+    { path = [], entriesMax, at = this.address, linearizable = false }: Selection,
+    use: (snapshot: StateSnapshot) => Promise<A>
+  ): Promise<A> {
+    const query = { path: [...path], ...(entriesMax !== undefined && { entriesMax }) }
+    const request = new AbortController()
+    const timer = setTimeout(() => request.abort(TIMEOUT_ERROR), RESPONSE_TIMEOUT_MS)
+    const { signal } = request
+    const pieces = this.read(at, (connection) => connection.getState(query, { signal }))
+    try {
+      const { value: first } = await pieces.next().finally(() => clearTimeout(timer))
+      const info = first?.info
+      if (info === undefined)
+        throw new CommandError(`${at} closed the stream before sending its state; try again`)
+      if (info.role === Role.PARTITIONED && linearizable)
+        throw new CommandError(
+          `${at} cannot reach a quorum, so its state may be stale: use another replica`
+        )
+      if (!info.found) throw new CommandError(await this.describeMissing(path, at))
+      if (info.role === Role.PARTITIONED && at === this.address) this.warn(info)
+      return await use({ info, state: streamBytes(pieces) })
+    } finally {
+      request.abort()
+      await pieces.return()
+    }
+  }
+
+  /** Warns once, on standard error, so that the warning is visible even when output is piped. */
+  private warn({ address, timeMs }: StateInfo): void {
+    if (this.isWarned) return
+    this.isWarned = true
+    const last = new Date(timeMs).toISOString()
+    process.stderr.write(
+      `Warning: ${address} cannot reach a quorum, so its state may be stale (last command: ` +
+        `${last}); use another replica.\n`
+    )
+  }
+  private isWarned = false
+
+  private async describeMissing(path: ReadonlyArray<string>, at: string): Promise<string> {
+    const [name] = path
+    const { parts } = await this.describe(at)
+    if (parts.some((part) => part.name === name))
+      return (
+        `key not found in ${name}: ${path.slice(1).join(" ")}; ` +
+        `to list the entries, run: quorate state ${at} ${name}`
+      )
+    return (
+      `unknown state field "${name}": ` +
+      `expected one of ${parts.map((part) => part.name).join(", ")}`
+    )
+  }
+
+  /**
+   * Yields each command that is executed from now on.
+   * @throws CommandError if the stream fails
+   */
+  async *follow(): AsyncGenerator<ExecutedCommand, void> {
+    const request = new AbortController()
+    try {
+      yield* this.read(this.address, (connection) =>
+        connection.watch({}, { signal: request.signal })
+      )
+    } finally {
+      request.abort()
+    }
+  }
+
+  private async *read<A>(
+    at: string,
+    items: (connection: ReplicaConnection) => AsyncIterable<A>
+  ): AsyncGenerator<A, void> {
+    try {
+      yield* items(this.connect(at))
+    } catch (error) {
+      throw error instanceof CommandError
+        ? error
+        : new CommandError(`${at}: ${describeError(error)}`)
+    }
+  }
+}
+
+async function* streamBytes(pieces: AsyncIterable<StateChunk>): AsyncGenerator<Uint8Array, void> {
+  for await (const { bytes } of pieces) yield bytes
+}
+
+/**
+ * A partitioned replica tries to reach a quorum for `STALENESS_MS_MAX` before it responds, so this
+ * timeout must be longer than that.
+ */
+const RESPONSE_TIMEOUT_MS = 10_000
+const TIMEOUT_ERROR = new ConnectError("timed out", Code.DeadlineExceeded)
+
+export const describeError = (error: unknown): string => {
+  if (!(error instanceof ConnectError)) return formatSystemError(error)
+  const { cause, code, rawMessage } = error
+  if (code === Code.DeadlineExceeded) return "timed out waiting for a response"
+  if (mayRequireTls(error)) return NO_TLS
+  if (rawMessage === "Protocol error") return NOT_HTTP2
+  return cause === undefined ? rawMessage : formatNetworkError(cause)
+}
+const NOT_HTTP2 =
+  'the server uses HTTP/1; use an address from "nodes", not the address of your web server'
+const NO_TLS =
+  "the replica closed the connection and may require TLS; " +
+  "set QUORATE_SECRET, or pass --ca, --cert and --cert-key"
+
+/** @throws CommandError unless the group file lists a replica at `address` */
+export const findNodeId = (file: string, address: string): number => {
+  const { nodes } = readJson(file) as GroupConfig
+  const node = nodes.find((one) => one.address === address)?.id
+  if (node !== undefined) return node
+  throw new CommandError(`${file} lists no replica at ${address}; use an address from that file`)
+}
+
+/** Connects to a replica in Byzantine mode, where only a link can authenticate the caller. */
+const connectOverLink = (
+  address: string,
+  file: string,
+  key: string | undefined
+): ReplicaConnection => {
+  const node = findNodeId(file, address)
+  const client = Inspection.layer.pipe(Layer.provide(NodeGroup.layerFile(file, { key })))
+  const read = <A>(
+    items: (client: InspectionClient) => Stream.Stream<A, CallError>
+  ): AsyncIterable<A> =>
+    Stream.unwrap(Inspection.use((it) => Effect.succeed(items(it)))).pipe(
+      Stream.provide(client),
+      (all: Stream.Stream<A, CallError | GroupConfigError>) => Stream.toAsyncIterable(all)
+    )
+  return {
+    getState: (request) => read((it) => it.getState(node, request)),
+    watch: () => read((it) => it.watch(node, {}))
+  }
+}

@@ -1,0 +1,172 @@
+/** Creates remote clients: validates the options, selects the mode and exposes the commands. */
+import { readTls } from "../../../../src/platform-node/files/tlsFiles.ts"
+import { TLS_RELOAD_MS } from "../../../../src/platform-node/files/watchTls.ts"
+import type { DialTls } from "../../../../src/platform-node/http2/tls.ts"
+import { parseClientKey } from "../../../../src/platform-node/keys/sharedSecret.ts"
+import { isLoopback } from "../../../../src/runtime/group/linkPolicy.ts"
+import { formatPrometheus } from "../../../../src/telemetry/prometheusText.ts"
+import { makeConsensusClient } from "../byzantine/join.ts"
+import { checkInput } from "../command.ts"
+import { CommandTelemetry } from "../commandTelemetry.ts"
+import type { Call, CommandEvent } from "../commandTypes.ts"
+import { declareErrors, RejectedError } from "../errors.ts"
+import { checkKeyFormat, KEY_TTL_MS_DEFAULT } from "../idempotency.ts"
+import { makeLog } from "../log.ts"
+import { loadTracer } from "../openTelemetry.ts"
+import { parseStart } from "../position.ts"
+import type { CallOptions } from "../replica.ts"
+import { type ChangesOptions, raceSignal } from "../signals.ts"
+import { parseNodes } from "../startOptions.ts"
+import { findCommand, type Program } from "../versions.ts"
+import { ByzantineChannel } from "./byzantineChannel.ts"
+import type { Channel } from "./channel.ts"
+import type { ConnectOptions, CrashConnectOptions, ServiceIdentity } from "./connectOptions.ts"
+import { CrashChannel } from "./crashChannel.ts"
+import { RemoteClient } from "./remoteClient.ts"
+
+/**
+ * A client of a service, which `connect` returns. It is not a replica and has no copy of the state.
+ *
+ * Each command is a method with the signature `(input, options?) => Promise<result>`. The client
+ * retries a call at other replicas until its timeout, and the command executes at most once. A call
+ * rejects with `RejectedError` if it had no effect, and otherwise with `OutcomeUnknownError`.
+ */
+export type ServiceClient<State, C> = {
+  readonly [Name in keyof C]: Call<C[Name], Omit<CallOptions, "fencingToken">>
+} & {
+  /**
+   * Yields each committed command and its result, in log order, and resumes automatically after a
+   * failure. If the feed cannot continue from a position, it yields the whole state as a `reset`
+   * event. The iteration ends when `signal` aborts or the client is closed.
+   *
+   * @throws RejectedError if the group rejects the client, or if 64 feeds are already open
+   */
+  readonly changes: (options?: ChangesOptions) => AsyncGenerator<CommandEvent<State, C>, void>
+  /** Returns the metrics of this client's calls in the Prometheus text format. */
+  readonly metrics: () => string
+  /** Closes the connections and ends the feeds. Pending calls fail with `OutcomeUnknownError`. */
+  readonly close: () => Promise<void>
+}
+
+/**
+ * Creates a remote client from a service's type alone, so that the calling process does not load
+ * the service's code. The replicas validate the input. If you can import the service itself, call
+ * its `connect` method instead.
+ *
+ * @typeParam Service the type of the service, as in `typeof counter`
+ * @throws TypeError if the options are invalid
+ * @example
+ * ```ts
+ * import { connect, replicated } from "quorate/replicated"
+ *
+ * // In the caller's project, use `import type { counter } from "./counter.ts"` instead.
+ * const counter = replicated({
+ *   name: "counter",
+ *   state: () => ({ total: 0 }),
+ *   commands: { add: (state, amount: number) => (state.total += amount) }
+ * })
+ *
+ * const client = connect<typeof counter>({ name: "counter", nodes: "127.0.0.1:7101" })
+ * const total = await client.add(2)
+ * await client.close()
+ * ```
+ */
+export const connect = <Service extends { readonly connect: (options: never) => unknown }>(
+  options: ServiceIdentity & ConnectOptions
+): ReturnType<Service["connect"]> => {
+  const { name, errors, idempotencyKeyTtlMs: keyTtlMs = KEY_TTL_MS_DEFAULT } = options
+  if (typeof name !== "string") throw new TypeError('missing "name": set it to the service\'s name')
+  const program = { ...UNKNOWN_PROGRAM, keyTtlMs, errors: declareErrors(name, errors) }
+  const { methods, getCommand } = openClient(name, program, options)
+  // `await` and `JSON.stringify` look for these methods, which must not become commands.
+  const isCommand = (key: string | symbol): key is string =>
+    typeof key === "string" && !(key in methods) && key !== "then" && key !== "toJSON"
+  return new Proxy(methods, {
+    get: (_, key) => (isCommand(key) ? getCommand(key) : Reflect.get(methods, key))
+  }) as ReturnType<Service["connect"]>
+}
+
+const UNKNOWN_PROGRAM: Program<unknown> = { version: 0, initial: () => ({}), commands: {} }
+
+/** Implements the `connect` method of a service. */
+export const connectService = (name: string, program: Program<any>, options: ConnectOptions) => {
+  const { methods, getCommand } = openClient(name, program, options)
+  const commands = Object.keys(program.commands).map((command) => [command, getCommand(command)])
+  return { ...Object.fromEntries(commands), ...methods }
+}
+
+const openClient = (service: string, program: Program<any>, options: ConnectOptions) => {
+  const client = new RemoteClient(openChannel(service, program, options), program.errors)
+  const telemetry = new CommandTelemetry({ service }, Object.keys(program.commands), loadTracer())
+  const getCommand = (name: string) => (input: unknown, call?: CallOptions) =>
+    telemetry.call(name, call?.signal, async (traceparent) => {
+      if (call?.fencingToken !== undefined)
+        throw new RejectedError("a remote client cannot use a fencing token", "permission_denied")
+      const command = findCommand(program, name) ?? {}
+      const checked = checkInput(command, input, options.group !== undefined)
+      const bytes = await raceSignal(checked, call?.signal)
+      if (call?.idempotencyKey !== undefined) checkKeyFormat(call.idempotencyKey)
+      return client.call(name, bytes, { ...call, traceparent })
+    })
+  const methods = {
+    changes: (feed: ChangesOptions = {}) => client.changes(parseStart(feed), feed.signal),
+    metrics: () => formatPrometheus(telemetry.readMetrics()),
+    close: () => client.close()
+  }
+  return { methods, getCommand }
+}
+
+const openChannel = (service: string, program: Program<any>, options: ConnectOptions): Channel => {
+  if ((options.group === undefined) === (options.nodes === undefined))
+    throw new TypeError('expected either "nodes" or, in Byzantine mode, "group"')
+  if (options.group !== undefined) {
+    const { group, key, learner } = options
+    const { keyTtlMs = KEY_TTL_MS_DEFAULT } = program
+    const log = makeLog(options.logger, { service })
+    const consensus = makeConsensusClient(program, group, { key, learner, log })
+    return new ByzantineChannel({ ...consensus, service, keyTtlMs })
+  }
+  const addresses = parseNodes(options.nodes)
+  if (addresses.length === 0) throw new TypeError('invalid "nodes": expected at least one address')
+  const getTls = loadCredential(options, addresses)
+  return new CrashChannel({ service, version: program.version, addresses, getTls })
+}
+
+const loadCredential = (
+  { clientKey, tls, security }: CrashConnectOptions,
+  addresses: ReadonlyArray<string>
+): (() => DialTls | undefined) => {
+  if ([clientKey, tls, security].filter(Boolean).length > 1)
+    throw new TypeError('"clientKey", "tls" and "security" are mutually exclusive: set only one')
+  if (tls !== undefined) return loadCertificates(tls)
+  const text = security ? undefined : (clientKey || process.env["QUORATE_CLIENT_KEY"])?.trim()
+  const hint = "print the key with: npx quorate client-key"
+  if (text) {
+    // This also rejects the replicas' secret, which would let the client act as a replica.
+    if (!/^client-[0-9a-f]{64}$/.test(text)) throw new TypeError(`invalid "clientKey": ${hint}`)
+    const dial = { shared: parseClientKey(text) }
+    return () => dial
+  }
+  if (security === "plaintext" || addresses.every(isLoopback)) return () => undefined
+  throw new TypeError(`missing "clientKey", "tls" or security: "plaintext"; ${hint}`)
+}
+
+/** Returns a function that rereads the files periodically, to pick up renewed certificates. */
+const loadCertificates = (files: NonNullable<CrashConnectOptions["tls"]>): (() => DialTls) => {
+  const missing = (["ca", "cert", "key"] as const).find((file) => !files[file])
+  if (missing !== undefined)
+    throw new TypeError(`missing "tls.${missing}": expected the path of a PEM file`)
+  const read = (): DialTls => readTls({ dial: files }, Date.now()).dial!
+  const dial = read()
+  let readAtMs = performance.now()
+  return () => {
+    if (performance.now() - readAtMs < TLS_RELOAD_MS) return dial
+    try {
+      Object.assign(dial, read())
+      readAtMs = performance.now()
+    } catch {
+      // A renewal may have written only one file so far, so keep the previous contents for now.
+    }
+    return dial
+  }
+}

@@ -1,0 +1,179 @@
+/** Validates the input of commands against their schemas and the size limit. */
+
+import { isThenable } from "../../../src/base/realm.ts"
+import { decodeState, encodeState, NotSerializableError } from "../../../src/state/stateCodec.ts"
+import { FIELDS_BYTES_MAX, RejectedError, type ValidationIssue } from "./errors.ts"
+import { readAll, trackReads } from "./inputFields.ts"
+
+/**
+ * A validation schema from any library that implements Standard Schema, such as Zod, Valibot or
+ * Effect.
+ *
+ * @source Standard Schema, version 1: https://standardschema.dev
+ */
+export interface InputSchema<Input, Output> {
+  /** The Standard Schema interface, which the schema library implements. */
+  readonly "~standard": {
+    readonly validate: (
+      value: unknown
+    ) => ValidationResult<Output> | Promise<ValidationResult<Output>>
+    readonly types?: { readonly input: Input; readonly output: Output } | undefined
+  }
+}
+type ValidationResult<Output> =
+  | { readonly value: Output; readonly issues?: undefined }
+  | { readonly issues: ReadonlyArray<Issue> }
+interface Issue {
+  readonly message: string
+  readonly path?: ReadonlyArray<PropertyKey | { readonly key: PropertyKey }> | undefined
+}
+
+/** A command with an input schema, which {@link command} returns. */
+export type CheckedCommand<State, Input, Output, Result> = {
+  (state: State, input: Output): Result
+  /** The schema that validates the command's input. */
+  readonly schema: InputSchema<Input, Output>
+}
+
+/**
+ * Adds input validation to a command. Both the caller's replica and the replica that executes the
+ * command validate the input, which must be plain data. A call fails with `RejectedError` (status
+ * 400) if the input is invalid or has a field that the schema would drop. The error's `issues`
+ * list the path and the message of each violation.
+ *
+ * @param schema a Standard Schema. In Byzantine mode, it must validate synchronously.
+ * @param run the command, which receives the schema's output
+ * @example
+ * ```ts
+ * import { Schema } from "effect"
+ * import { command, replicated } from "quorate/replicated"
+ *
+ * const Deposit = Schema.toStandardSchemaV1(Schema.Struct({ amount: Schema.Int }))
+ *
+ * const account = replicated({
+ *   name: "account",
+ *   state: () => ({ balance: 0 }),
+ *   commands: { deposit: command(Deposit, (state, { amount }) => (state.balance += amount)) }
+ * })
+ * ```
+ */
+export const command = <State, Input, Output, Result>(
+  schema: InputSchema<Input, Output>,
+  run: (state: State, input: Output) => Result
+): CheckedCommand<State, Input, Output, Result> =>
+  Object.assign((state: State, input: Output) => run(state, input), { schema, wrapped: run })
+
+type WithSchema = { readonly schema: InputSchema<unknown, unknown> }
+
+export const hasSchema = (command: object): command is WithSchema => "schema" in command
+
+/**
+ * Returns the schema's output, or a promise of it if the schema is asynchronous.
+ *
+ * @throws RejectedError with `issues` if the schema rejects the input or ignores one of its fields
+ */
+export const validate = ({ schema }: WithSchema, rawInput: unknown): unknown => {
+  const { input, unread } = trackReads(rawInput)
+  const outputOf = (checked: ValidationResult<unknown>): unknown => {
+    if (checked.issues !== undefined)
+      throw makeInputError(checked.issues.slice(0, ISSUES_MAX).map(normalizeIssue))
+    readAll(checked.value)
+    const field = unread()
+    if (field === undefined) return checked.value
+    const message = `unknown field "${field}": remove it, or add it to the schema`
+    throw makeInputError([{ path: field.split("."), message }], message)
+  }
+  const checked = schema["~standard"].validate(input)
+  return isThenable(checked) ? checked.then(outputOf) : outputOf(checked)
+}
+
+const ISSUES_MAX = 100
+
+/** Creates the error for input that violates a command's schema. */
+export const makeInputError = (
+  issues: ReadonlyArray<ValidationIssue>,
+  message = issues.map(formatIssue).join("; ")
+): RejectedError => {
+  // Issues that do not fit would turn the error into "error data is too large".
+  if (encodeState({ issues }).length > FIELDS_BYTES_MAX)
+    return makeInputError(issues.slice(0, issues.length >> 1), message)
+  return Object.assign(new RejectedError(message, 400), { issues })
+}
+
+/** Like {@link validate}, but for Byzantine mode, where validation is part of consensus. */
+export const validateSync = (command: WithSchema, input: unknown): unknown => {
+  const output = validate(command, input)
+  if (!isThenable(output)) return output
+  output.catch(() => {})
+  throw new TypeError(
+    "asynchronous schemas are not supported in Byzantine mode: " +
+      "remove the schema's asynchronous steps"
+  )
+}
+
+/**
+ * Returns whether the command's schema rejects or drops unknown fields. If such a schema accepts an
+ * input, it declares all of the input's fields. Standard Schema has no introspection, so this
+ * function validates a copy of the input that has one extra field. An asynchronous schema is
+ * assumed to reject it.
+ */
+export const declaresFields = (command: object, input: Uint8Array): boolean => {
+  if (!hasSchema(command)) return false
+  try {
+    validateSync(command, { ...(decodeState(input) as object), "(unknown)": true })
+    return false
+  } catch {
+    return true
+  }
+}
+
+/** The maximum size of an encoded input, which must fit in one message. */
+const INPUT_BYTES_MAX = 1_000_000
+
+/** @throws RejectedError if an encoded input is too large */
+export const checkInputSize = ({ length }: Uint8Array): void => {
+  if (length <= INPUT_BYTES_MAX) return
+  const problem = `command input is too large: ${length} bytes (limit: ${INPUT_BYTES_MAX})`
+  throw new RejectedError(`${problem}; split it into several commands`, 413)
+}
+
+/**
+ * Validates a caller's input, and returns it encoded but otherwise unchanged.
+ *
+ * @throws RejectedError if the input is invalid or too large
+ * @throws NotSerializableError if the input is not plain data
+ */
+export const checkInput = async (
+  command: object,
+  input: unknown,
+  isByzantine: boolean
+): Promise<Uint8Array> => {
+  const bytes = encodeInput(input)
+  checkInputSize(bytes)
+  const validating = isByzantine ? validateSync : validate
+  await (hasSchema(command) ? validating(command, input) : undefined)
+  return bytes
+}
+
+const encodeInput = (input: unknown): Uint8Array => {
+  try {
+    return encodeState(input)
+  } catch (error) {
+    // The encoder's messages refer to the root value as `$`.
+    throw error instanceof NotSerializableError
+      ? new NotSerializableError(error.message.replace("$", "the input"))
+      : error
+  }
+}
+
+/** Omits the properties that are specific to a schema library, such as the invalid value. */
+const normalizeIssue = ({ message, path = [] }: Issue): ValidationIssue => ({
+  path: Array.from(path, (part) => {
+    const key = typeof part === "object" ? part.key : part
+    return typeof key === "number" ? key : String(key)
+  }),
+  message
+})
+
+const formatIssue = ({ message, path }: ValidationIssue): string =>
+  path.length === 0 ? message : `${path.join(".")}: ${message}`

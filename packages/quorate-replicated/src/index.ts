@@ -1,0 +1,29 @@
+/**
+ * The exports that `quorate/replicated` shares with the package `quorate-replicated`. Their types
+ * must not mention Effect, Protobuf or Connect, because that package has no dependencies.
+ */
+
+export type { ReadOnly } from "../../../src/runtime/protocol/stateful.ts"
+export { type KeyRange, Table } from "../../../src/state/Table.ts"
+export { connect, type ServiceClient } from "./client/connect.ts"
+export type {
+  ByzantineConnectOptions,
+  ConnectOptions,
+  CrashConnectOptions,
+  ServiceIdentity
+} from "./client/connectOptions.ts"
+export { type CheckedCommand, command, type InputSchema } from "./command.ts"
+export { OutcomeUnknownError, RejectedError, type ValidationIssue } from "./errors.ts"
+export type { ServiceLogger } from "./log.ts"
+export type { CallOptions } from "./replica.ts"
+export {
+  type Definition,
+  type Replica,
+  type ReplicatedService,
+  replicated
+} from "./replicated.ts"
+export type { ChangesOptions, ReadOptions, WaitOptions } from "./signals.ts"
+export type { ByzantineStartOptions, CrashStartOptions, StartOptions } from "./startOptions.ts"
+export { type Index, type IndexKey, type IndexRange, indexBy } from "./state/secondaryIndex.ts"
+export { snapshot } from "./state/snapshot.ts"
+export type { FinalizeOptions, UpgradeStatus } from "./upgrade.ts"

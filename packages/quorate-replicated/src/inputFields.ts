@@ -1,0 +1,120 @@
+/**
+ * Finds the fields of a command's input that a replica would silently ignore.
+ *
+ * During a rolling upgrade, a caller may send a field that older code does not know. Commands are
+ * plain functions that do not declare their fields, so this file offers two ways to infer them:
+ * - Observing which fields are read while a schema or a command runs.
+ * - Inspecting the command's source text, for the field names that it mentions, or for a checksum
+ *   that shows whether the caller and the replica run the same code.
+ *
+ * Invariant: a replica that runs the same code as the caller never reports a mismatch.
+ */
+import { crc32 } from "../../../src/base/crc32.ts"
+import { isPlainObject } from "../../../src/base/realm.ts"
+import { encodeState } from "../../../src/state/stateCodec.ts"
+
+export interface TrackedInput {
+  /** A deep copy of the input that records which of its fields are read. */
+  readonly input: unknown
+  /** Returns the path of the first field that has not been read, such as `items.price`. */
+  readonly unread: () => string | undefined
+}
+
+/** The fields of an object by name, or those of all objects in a list. */
+type Fields = Map<string, { isUnread: boolean; readonly nested: Fields }>
+
+/** Error messages show at most this many characters of a path. */
+const PATH_LENGTH_MAX = 200
+
+/**
+ * Tracks reads of plain data. A field of list items counts as read if it is read in any item.
+ * @param sent the value from which a schema produced `input`. Only its fields are reported.
+ */
+export const trackReads = (input: unknown, sent = input): TrackedInput => {
+  const fields: Fields = new Map()
+  const sentFields: Fields = sent === input ? fields : new Map()
+  if (sent !== input) copyTracked(sent, sentFields)
+  return {
+    input: copyTracked(input, fields),
+    unread: () => findUnread(fields, sentFields)?.slice(0, PATH_LENGTH_MAX)
+  }
+}
+
+const copyTracked = (value: unknown, fields: Fields): unknown => {
+  if (Array.isArray(value)) return value.map((item) => copyTracked(item, fields))
+  if (!isPlainObject(value)) return value
+  const copy = {}
+  for (const [name, item] of Object.entries(value)) {
+    const field = fields.get(name) ?? { isUnread: false, nested: new Map() }
+    fields.set(name, field)
+    field.isUnread ||= item !== undefined
+    let current = copyTracked(item, field.nested)
+    const get = () => {
+      field.isUnread = false
+      return current
+    }
+    const set = (next: unknown) => void (current = next)
+    Object.defineProperty(copy, name, { get, set, enumerable: true, configurable: true })
+  }
+  return copy
+}
+
+const findUnread = (fields: Fields, sentFields: Fields): string | undefined => {
+  for (const [name, { isUnread, nested }] of fields) {
+    const sent = sentFields.get(name)
+    if (sent === undefined) continue
+    if (isUnread && sent.isUnread) return name
+    const path = findUnread(nested, sent.nested)
+    if (path !== undefined) return `${name}.${path}`
+  }
+  return undefined
+}
+
+/** Returns the names of the fields of plain data, at any depth. */
+export const getFieldNames = (value: unknown, names = new Set<string>()): Set<string> => {
+  if (Array.isArray(value)) for (const item of value) getFieldNames(item, names)
+  if (!isPlainObject(value)) return names
+  for (const [name, item] of Object.entries(value))
+    if (item !== undefined) getFieldNames(item, names.add(name))
+  return names
+}
+
+/** Reads every field of a value, including the tracked parts of an input that it contains. */
+export const readAll = (value: unknown): void => {
+  const objects = new Set([value])
+  for (const object of objects) {
+    if (typeof object !== "object" || object === null || ArrayBuffer.isView(object)) continue
+    const isCollection = object instanceof Map || object instanceof Set
+    for (const part of isCollection ? object.values() : Object.values(object)) objects.add(part)
+  }
+}
+
+/** A function that wraps a command exposes the command as `wrapped`. */
+const getSourceText = (command: object): string =>
+  "wrapped" in command ? getSourceText(command.wrapped as object) : String(command)
+
+interface Source {
+  readonly digest: number
+  readonly words: ReadonlySet<string>
+}
+const WORD = /[\p{ID_Continue}$]+/gu
+const sources = new WeakMap<object, Source>()
+
+const parseSource = (command: object): Source => {
+  let source = sources.get(command)
+  if (source === undefined) {
+    const text = getSourceText(command)
+    const bytes = encodeState(text)
+    source = { digest: crc32(bytes, 0, bytes.length) >>> 0, words: new Set(text.match(WORD)) }
+    sources.set(command, source)
+  }
+  return source
+}
+
+/** Returns a checksum of the command's source text, or 0 if there is no such command. */
+export const digestSource = (command: object | undefined): number =>
+  command === undefined ? 0 : parseSource(command).digest
+
+/** Whether the command's source text contains a field name. Minifiers preserve such names. */
+export const mentionsField = (command: object, field: string): boolean =>
+  parseSource(command).words.has(field)

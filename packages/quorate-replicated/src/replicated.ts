@@ -1,0 +1,579 @@
+/**
+ * The public API of `quorate/replicated`. This file validates definitions and options, starts a
+ * replica in crash or Byzantine mode, and exposes the service's commands as methods.
+ */
+import { once } from "node:events"
+import { type AddressInfo, createServer } from "node:net"
+import * as Context from "effect/Context"
+import * as Layer from "effect/Layer"
+import * as Logger from "effect/Logger"
+import * as ManagedRuntime from "effect/ManagedRuntime"
+import { LIMITS } from "../../../src/base/limits.ts"
+import { HostPorts } from "../../../src/platform-node/hostPorts.ts"
+import { splitHostPort } from "../../../src/platform-node/http2/http2Sessions.ts"
+import { readSecretFromEnv } from "../../../src/platform-node/keys/sharedSecret.ts"
+import { layerPrometheus } from "../../../src/platform-node/Metrics.ts"
+import { formatCause, isDataLossError } from "../../../src/runtime/group/errors.ts"
+import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
+import { isLocalGroup, isLoopback } from "../../../src/runtime/group/linkPolicy.ts"
+import type { ReadOnly } from "../../../src/runtime/protocol/stateful.ts"
+import { CurrentMetrics } from "../../../src/runtime/telemetry/metricsRegistry.ts"
+import { Metrics } from "../../../src/telemetry/metrics.ts"
+import { joinByzantineGroup } from "./byzantine/join.ts"
+import { connectService, type ServiceClient } from "./client/connect.ts"
+import type { ConnectOptions } from "./client/connectOptions.ts"
+import { canRejoinAfter, RemovedError } from "./cluster/departure.ts"
+import { resolveIdentity, restrictToService } from "./cluster/identity.ts"
+import { joinCrashGroup } from "./cluster/join.ts"
+import { CommandTelemetry, formatMetrics, listCommands } from "./commandTelemetry.ts"
+import type { Call, CommandEvent } from "./commandTypes.ts"
+import { declareErrors, type ErrorClasses } from "./errors.ts"
+import { KEY_TTL_MS_DEFAULT, KEY_TTL_MS_MAX } from "./idempotency.ts"
+import { type Log, makeLog } from "./log.ts"
+import { makeNodeLogger } from "./nodeLog.ts"
+import { makeNodePlatform, type Platform } from "./platform.ts"
+import { parseStart } from "./position.ts"
+import type { CallOptions } from "./replica.ts"
+import type { RunningReplica } from "./runReplica.ts"
+import { guardScheduled, hasSchedules, runScheduler } from "./scheduled.ts"
+import { type ChangesOptions, type ReadOptions, raceSignal, type WaitOptions } from "./signals.ts"
+import {
+  type ByzantineStartOptions,
+  type InternalStartOptions,
+  parseNodes,
+  type StartOptions
+} from "./startOptions.ts"
+import { CurrentStartup, Startup } from "./startup.ts"
+import { layerSecret, layerTls, ReplicaTls } from "./tls.ts"
+import type { FinalizeOptions, UpgradeStatus } from "./upgrade.ts"
+import {
+  checkCallerInput,
+  checkUpgrade,
+  type DueTime,
+  type Schedules,
+  type TypedProgram
+} from "./versions.ts"
+
+/** The commands of a service, by name. Each command declares its own input type. */
+export type Commands<State> = {
+  readonly [name: string]: (state: State, input: any) => CommandResult
+}
+/** A command must be synchronous, because its draft of the state is valid only until it returns. */
+type CommandResult =
+  | void
+  | undefined
+  | null
+  | boolean
+  | number
+  | bigint
+  | string
+  | (object & { readonly then?: never })
+
+/**
+ * The definition of a replicated service: its initial state, and the commands that change it.
+ *
+ * @typeParam State the replicated state
+ * @typeParam C the commands, by name
+ * @typeParam Previous the state of `previous`
+ * @typeParam Older the states of the versions before `previous`
+ */
+export interface Definition<State, C extends Commands<State>, Previous = never, Older = never> {
+  /** The name of the service, which consists of letters, digits and hyphens. */
+  readonly name: string
+  /** Creates the initial state, which must be plain data. Use a `Table` for large collections. */
+  readonly state: () => State
+  /**
+   * The commands, by name. A command is a synchronous function that receives a mutable draft of the
+   * state and the caller's input, and returns the result. If it throws, its changes are discarded.
+   *
+   * In crash mode only the leader executes commands, so they need not be deterministic. In
+   * Byzantine mode every replica executes them, so they must be deterministic; `Date` and
+   * `Math.random` are made deterministic for you.
+   */
+  readonly commands: C
+  /**
+   * The subclasses of `RejectedError` that the commands throw, such as `{ RoomFull }`. Every caller
+   * then receives an instance of the same class. The constructor does not run for the caller's
+   * instance, so the class must not have private fields.
+   */
+  readonly errors?: ErrorClasses
+  /**
+   * The version of the service, a positive integer. When the shape of the state changes, increment
+   * it, and set `previous` and `migrate`. A new group starts at this version.
+   * @defaultValue 1
+   */
+  readonly version?: number
+  /**
+   * The service of the preceding version. Until you call `finalizeUpgrade`, every replica runs that
+   * version's commands, schemas, schedules and gauges on the unmigrated state, so you can roll
+   * back. Reads are typed as the state of either version.
+   */
+  readonly previous?: ReplicatedService<Previous, any, Older>
+  /**
+   * Converts the state of `previous` to this version's state, once, when the upgrade is finalized.
+   * It receives a mutable draft, so it can update a large `Table` in place, and must return the
+   * whole new state. It must be synchronous and, in Byzantine mode, deterministic.
+   */
+  readonly migrate?: (old: NoInfer<Previous>) => NoInfer<State>
+  /**
+   * Schedules commands to run automatically. Each function returns the time or times at which its
+   * command is due, as dates or in milliseconds since the Unix epoch. It is reevaluated after every
+   * state change, so it should be cheap. The command runs at the earliest time, and does nothing if
+   * it is called before then.
+   */
+  readonly scheduled?: { readonly [Name in keyof C]?: (state: State) => DueTime }
+  /**
+   * Computes Prometheus gauges from the state, such as `{ shop_open_orders: 12 }`. It is called
+   * whenever the metrics are scraped.
+   */
+  readonly gauges?: (state: State) => { readonly [metric: string]: number }
+  /**
+   * The minimum time for which the group keeps an idempotency key (see
+   * {@link CallOptions.idempotencyKey}), in milliseconds of cluster time, up to seven days. Each
+   * key is kept for the time configured in the process that first sent it, so a rolling upgrade can
+   * change this value.
+   *
+   * @defaultValue 600,000 (10 minutes)
+   */
+  readonly idempotencyKeyTtlMs?: number
+}
+
+/**
+ * A running replica of a service, which `start` returns.
+ *
+ * Each command is a method with the signature `(input, options?) => Promise<result>`, which you can
+ * call on any replica. The promise resolves once the command is committed and this replica has
+ * applied it, so `state` reflects your own writes. It rejects with `RejectedError` if the command
+ * was rejected, and with `OutcomeUnknownError` if the call timed out.
+ */
+export type Replica<State, C> = { readonly [Name in keyof C]: Call<C[Name]> } & {
+  /**
+   * An immutable snapshot of this replica's local state, which may be stale. For a linearizable
+   * read, use `read`. Never modify a byte array in the state, because byte arrays cannot be
+   * frozen.
+   */
+  readonly state: ReadOnly<State>
+  /**
+   * The active version of the service, which is the version of `state`. Only `finalizeUpgrade`
+   * changes it.
+   */
+  readonly version: number
+  /** The log index of the last command that `state` reflects. */
+  readonly index: number
+  /** The position of `state` in the change feed. Pass it to `changes` to resume. */
+  readonly position: string
+  /**
+   * An upper bound on the staleness of `state`: the milliseconds since this replica last knew
+   * that it had every committed command. It grows while the replica is partitioned, and is
+   * `undefined` in Byzantine mode.
+   */
+  readonly stalenessMs: number | undefined
+  /**
+   * Performs a linearizable read: the result reflects every command that was acknowledged, by any
+   * replica, before this call. For a local read that may be stale, use `state`.
+   *
+   * @param of selects the result from the state
+   * @throws OutcomeUnknownError if no quorum responds in time, or if the replica has stopped
+   * @throws the signal's reason if `signal` aborts
+   */
+  readonly read: <A>(of: (state: State) => A, options?: ReadOptions) => Promise<A>
+  /**
+   * Yields the current state, then the new state after each change. A slow consumer skips
+   * intermediate states, but always receives the latest one. Use `changes` to see every
+   * command. The iteration ends when `signal` aborts or the replica stops.
+   */
+  readonly states: (options?: WaitOptions) => AsyncGenerator<State, void>
+  /**
+   * Yields each committed command and its result, in log order.
+   *
+   * If the feed cannot continue from a position, it yields the current state as a `reset` event and
+   * continues from that state. This happens when the position has left the group's history (the
+   * last 65,536 commands, up to 32 MiB), or when this group did not issue the position, for example
+   * because the group has since been bootstrapped again, recovered or restored from a backup. A
+   * migration also causes a `reset`.
+   *
+   * The iteration ends when `signal` aborts or the replica stops.
+   */
+  readonly changes: (options?: ChangesOptions) => AsyncGenerator<CommandEvent<State, C>, void>
+  /**
+   * Runs a job on the leader only, for leader election in your application. `job` starts whenever
+   * this replica becomes the leader, and must return when its signal aborts. The signal also aborts
+   * if the replica loses contact with a majority for three seconds, and a new leader waits that
+   * long before it starts its job. In Byzantine mode, the job never starts.
+   *
+   * A paused process can still overlap with its successor. To guard against that, pass the job's
+   * fencing token to its commands: `node.book(input, { fencingToken })`. They are rejected once
+   * leadership has moved.
+   *
+   * @returns a promise that stays pending until you call `stop` or abort `options.signal`, and then
+   * resolves once the job has returned. If the job throws, the promise rejects with its error.
+   */
+  readonly whileLeader: (
+    job: (signal: AbortSignal, fencingToken: number) => Promise<unknown>,
+    options?: WaitOptions
+  ) => Promise<void>
+  /**
+   * Returns the metrics of this replica and its commands in the Prometheus text format, for your
+   * application's metrics endpoint. They include the service's `gauges`, but no process metrics.
+   */
+  readonly metrics: () => string
+  /**
+   * Ends a rolling upgrade: migrates the state and activates this program's version. Afterward, you
+   * cannot roll back. Commands wait while the migration runs. A repeated call has no effect.
+   *
+   * In Byzantine mode, the call casts this replica's vote, and the upgrade takes effect when a
+   * quorum of replicas has voted. Until then, the result lists the missing votes in `waitingFor`.
+   *
+   * @throws RejectedError if a replica is unreachable or is running an older version, or if the
+   * migration fails. The old version stays active.
+   * @throws OutcomeUnknownError if no quorum responds within 45 seconds, or if the replica stops
+   */
+  readonly finalizeUpgrade: (options?: FinalizeOptions) => Promise<UpgradeStatus>
+  /**
+   * Shuts this replica down gracefully. It rejects new calls and waits up to five seconds for calls
+   * in flight. In crash mode, a leader transfers leadership before it stops.
+   */
+  readonly stop: () => Promise<void>
+  /**
+   * Resolves after `stop`, or rejects if the replica halts because of a fatal error, such as
+   * a full disk. In that case, exit the process and restart it.
+   */
+  readonly stopped: Promise<void>
+}
+const RESERVED_NAMES: ReadonlyArray<string> = [
+  "state",
+  "version",
+  "finalizeUpgrade",
+  "index",
+  "position",
+  "stalenessMs",
+  "states",
+  "changes",
+  "read",
+  "whileLeader",
+  "metrics",
+  "stop",
+  "stopped",
+  "close"
+]
+
+/**
+ * A service that {@link replicated} has defined, from which you start replicas and connect clients.
+ *
+ * @typeParam Older the states of the previous versions, which reads return until finalization
+ */
+export interface ReplicatedService<State, C extends Commands<State>, Older = never> {
+  /** The definition that was passed to {@link replicated}. */
+  readonly definition: Definition<State, C, never, Older>
+  /** The code of this version, which a later version runs until its upgrade is finalized. */
+  readonly program: TypedProgram<State, C>
+  /**
+   * Starts a replica in this process, and resolves once it has joined the group. It waits for the
+   * other replicas as long as necessary, unless you abort it with the `signal` option.
+   *
+   * The promise rejects if the options are invalid, if the address or the data directory is
+   * unusable, or if the definition lacks the version of the group's state.
+   */
+  readonly start: (options: StartOptions) => Promise<Replica<State | Older, C>>
+  /**
+   * Creates a remote client, which calls the service from a process that is not a replica. The
+   * client connects on its first call.
+   *
+   * @throws TypeError if the options are invalid
+   */
+  readonly connect: (options: ConnectOptions) => ServiceClient<State | Older, C>
+}
+
+/**
+ * Defines a replicated service: an initial state, and the commands that change it. Nothing runs
+ * until you call `start`. A command resolves once a quorum of replicas has persisted it.
+ *
+ * @throws TypeError if a command has a reserved name, such as `state` or `stop`, if `version` or
+ * `idempotencyKeyTtlMs` is invalid, if only one of `previous` and `migrate` is set, or if
+ * `previous` is not the preceding version of the same service
+ * @example
+ * ```ts
+ * import { replicated } from "quorate/replicated"
+ *
+ * const counter = replicated({
+ *   name: "counter",
+ *   state: () => ({ total: 0 }),
+ *   commands: { add: (state, amount: number) => (state.total += amount) }
+ * })
+ *
+ * // Start replicas 2 and 3 in other processes, each with its own `id` and `dataDir`.
+ * const nodes = ["127.0.0.1:7101", "127.0.0.1:7102", "127.0.0.1:7103"]
+ * const node = await counter.start({ nodes, id: 1, dataDir: "data-1" })
+ *
+ * await node.add(2)
+ * const total = await node.read((state) => state.total)
+ * await node.stop()
+ * ```
+ */
+export const replicated = <State, C extends Commands<State>, Previous = never, Older = never>(
+  definition: Definition<State, C, Previous, Older>
+): ReplicatedService<State, C, Previous | Older> => {
+  const { name, commands, state: initial, version = 1, migrate, previous } = definition
+  const { gauges, idempotencyKeyTtlMs: keyTtlMs = KEY_TTL_MS_DEFAULT } = definition
+  const scheduled = (definition.scheduled ?? {}) as Schedules<State>
+  const reservedName = RESERVED_NAMES.find((reserved) => Object.hasOwn(commands, reserved))
+  if (reservedName !== undefined)
+    throw new TypeError(
+      `invalid command name "${reservedName}": the name is reserved; rename the command`
+    )
+  checkUpgrade(definition)
+  if (!Number.isInteger(keyTtlMs) || keyTtlMs < 1 || keyTtlMs > KEY_TTL_MS_MAX)
+    throw new TypeError(
+      `invalid idempotencyKeyTtlMs ${keyTtlMs}: expected an integer from 1 to ${KEY_TTL_MS_MAX}`
+    )
+  const program = {
+    version,
+    initial,
+    migrate,
+    scheduled,
+    gauges,
+    keyTtlMs,
+    errors: declareErrors(name, definition.errors),
+    commands: guardScheduled(commands, scheduled) as C,
+    previous: previous?.program
+  }
+  const join = async (
+    options: StartOptions,
+    log: Log,
+    { observe }: CommandTelemetry,
+    platform: Platform,
+    context: Context.Context<never>
+  ): Promise<RunningReplica<State>> => {
+    const guarded = { ...program, guard: platform.guard, observe }
+    if (options.group !== undefined) {
+      const byzantineOptions = {
+        ...toByzantineOptions(name, options),
+        name,
+        context,
+        platform,
+        log
+      }
+      return joinByzantineGroup(guarded, byzantineOptions)
+    }
+    const tls = Context.get(context, ReplicaTls)
+    const { group, self } = makeCrashGroup(name, options)
+    const addresses = group.nodes.map(({ address }) => address)
+    const {
+      listen,
+      bootstrap: canBootstrap = addresses.every(isLoopback),
+      signal,
+      security
+    } = options
+    if (!isLocalGroup(addresses, listen) && tls === undefined && security !== "plaintext")
+      throw new TypeError(INSECURE_MESSAGE)
+    const data = platform.openDirectory(options.dataDir)
+    const control = restrictToService(platform.controlPlane(tls), name, log.warn)
+    const joinOptions = { data, control, listen, canBootstrap }
+    let dataLoss: string | undefined
+    let isRemoved = false
+    for (;;) {
+      const identity = await resolveIdentity({
+        ...joinOptions,
+        report: log.warn,
+        initialGroup: group,
+        self,
+        tls,
+        signal,
+        dataLoss,
+        isRemoved
+      })
+      checkStateLimit(options, identity.group, log)
+      try {
+        return await joinCrashGroup(guarded, identity, { ...joinOptions, context, log })
+      } catch (error) {
+        if (!canRejoinAfter(error)) throw error
+        const removal = error instanceof RemovedError ? error : undefined
+        dataLoss = isDataLossError(error) ? formatCause(error) : removal?.dataLoss
+        isRemoved = removal !== undefined
+      }
+    }
+  }
+  return {
+    definition: definition as object as Definition<State, C>,
+    program,
+    start: async ({ platform = makeNodePlatform(), ...userOptions }: InternalStartOptions) => {
+      const options = { ...userOptions, listen: await resolveListenPort(userOptions.listen) }
+      if (typeof options.dataDir !== "string")
+        throw new TypeError(
+          'missing "dataDir": set it to the directory where this replica stores its state'
+        )
+      checkTls(options)
+      const secret = resolveSecret(options, platform)
+      // Start the metrics server first, so that a replica answers health checks while it waits.
+      const { metrics, tls, id = 1, signal } = options
+      const source = { service: name, replica: Number(id) }
+      const log = makeLog(options.logger, source)
+      const telemetry = new CommandTelemetry(source, listCommands(program), platform.loadTracer?.())
+      await telemetry.loading
+      const registry = new Metrics()
+      registry.add(telemetry.readMetrics)
+      signal?.throwIfAborted()
+      const startup = new Startup(log.warn, signal)
+      const observers = Layer.mergeAll(
+        Layer.succeed(HostPorts, platform),
+        Layer.succeed(CurrentStartup, startup),
+        metrics === undefined ? Layer.empty : layerPrometheus({ listen: metrics })
+      ).pipe(Layer.provideMerge(Layer.succeed(CurrentMetrics, registry)))
+      const logName = `replica ${id}`
+      const secretLayer = secret === undefined ? Layer.empty : layerSecret(secret, logName)
+      const securityLayer = tls === undefined ? secretLayer : layerTls(tls, logName)
+      const runtime = ManagedRuntime.make(
+        Layer.provideMerge(securityLayer, observers).pipe(
+          Layer.provideMerge(Logger.layer([startup.logger, makeNodeLogger(log)]))
+        )
+      )
+      const running = await runtime
+        .context()
+        .then((context) => join(options, log, telemetry, platform, context))
+        .catch(async (error) => {
+          await runtime.dispose()
+          signal?.throwIfAborted()
+          throw error
+        })
+      running.stopped.catch(() => {}).then(() => runtime.dispose())
+      const { replica, stopping } = running
+      if (hasSchedules(program)) void runScheduler(replica, stopping, log.error)
+      return makeReplica(commands, running, telemetry, registry, options.group !== undefined)
+    },
+    connect: (options) => connectService(name, program, options)
+  }
+}
+
+/**
+ * Resolves port 0 to a free port, by binding a port and releasing it. The OS rotates through its
+ * free ports, so another process is unlikely to take this port before the replica binds it.
+ */
+const resolveListenPort = async (listen: string | undefined): Promise<string | undefined> => {
+  if (listen === undefined || !listen.endsWith(":0")) return listen
+  const { host } = splitHostPort(listen)
+  const server = createServer().listen({ host, port: 0 })
+  await once(server, "listening")
+  const { port } = server.address() as AddressInfo
+  await new Promise((closed) => server.close(closed))
+  return listen.replace(/0$/, `${port}`)
+}
+
+/** Warns if `stateBytesMax` differs from the limit that the group fixed at its bootstrap. */
+const checkStateLimit = ({ stateBytesMax }: StartOptions, group: GroupConfig, log: Log): void => {
+  const actual = group.stateBytesMax ?? LIMITS.stateBytesMax
+  if (stateBytesMax === undefined || stateBytesMax === actual) return
+  const hint = "to change it, take a backup and run quorate restore --state-bytes-max"
+  log.warn(`ignoring stateBytesMax ${stateBytesMax}: the group's limit is ${actual}; ${hint}`)
+}
+
+const checkTls = ({ tls, group }: StartOptions): void => {
+  if (tls === undefined) return
+  if (group !== undefined)
+    throw new TypeError(
+      '"tls" cannot be combined with "group": set "security": "encrypted" in the group file instead'
+    )
+  // Despite the types, a caller may pass an environment variable that is unset.
+  const missing = (["ca", "cert", "key"] as const).find((file) => !tls[file])
+  if (missing !== undefined)
+    throw new TypeError(`missing "tls.${missing}": expected the path of a PEM file`)
+}
+
+const INSECURE_MESSAGE =
+  'missing "secret": any client that can reach these addresses could modify the state; set ' +
+  'the same "secret" on every replica (generate it with openssl rand -hex 32), configure ' +
+  '"tls", or set security: "plaintext" on a trusted network'
+
+/** Returns the shared secret, if any. An unset variable may yield "", which counts as no secret. */
+const resolveSecret = (
+  { secret, tls, group, security }: StartOptions,
+  { environment }: Platform
+): string | undefined => {
+  const resolved = secret || (tls || group ? undefined : readSecretFromEnv(environment))
+  const conflicting = [
+    resolved && (secret ? '"secret"' : "QUORATE_SECRET"),
+    tls && '"tls"',
+    group && '"group"',
+    security && '"security"'
+  ].filter(Boolean)
+  if (conflicting.length < 2) return resolved
+  throw new TypeError(`${conflicting.join(" and ")} are mutually exclusive: set only one of them`)
+}
+
+const toByzantineOptions = (name: string, options: ByzantineStartOptions) => {
+  const { group, id = 1, dataDir, listen, key, bootstrap } = options
+  const hint = `npx quorate keygen --group ${name} --nodes 4 --durable --out keys`
+  if (key === undefined) throw new TypeError(`missing "key"; to generate keys, run: ${hint}`)
+  return { group, id: Number(id), dataDir, listen, key, bootstrap }
+}
+
+const makeCrashGroup = (
+  name: string,
+  { nodes = "127.0.0.1:7100", id = 1, stateBytesMax, listen }: StartOptions
+): { readonly group: GroupConfig; readonly self: number } => {
+  const addresses = parseNodes(nodes)
+  const position = Number(id)
+  if (!Number.isInteger(position) || position < 1 || position > addresses.length)
+    throw new TypeError(`invalid id ${id}: expected an integer from 1 to ${addresses.length}`)
+  return {
+    self: position,
+    group: {
+      group: name,
+      faults: "crash",
+      f: Math.floor((addresses.length - 1) / 2),
+      durable: true,
+      ...(stateBytesMax !== undefined && { stateBytesMax }),
+      // Crash-mode replicas have no key pairs, so the node's own protocol is plaintext. Any
+      // encryption is added beneath it, in the transport: see tls.ts.
+      ...(!isLocalGroup(addresses, listen) && { security: "plaintext" }),
+      nodes: addresses.map((address, i) => ({ id: i + 1, address }))
+    }
+  }
+}
+
+const makeReplica = <State, C extends Commands<State>>(
+  commands: C,
+  { replica, staleness, stopping, stop, stopped, finalizeUpgrade }: RunningReplica<State>,
+  telemetry: CommandTelemetry,
+  registry: Metrics,
+  isByzantine = false
+): Replica<State, C> => {
+  const calls = Object.keys(commands).map((name) => [
+    name,
+    (input: unknown, options?: CallOptions) =>
+      telemetry.call(name, options?.signal, async (traceparent) => {
+        const checked = checkCallerInput(replica, name, input, isByzantine)
+        const bytes = await raceSignal(checked, options?.signal)
+        return replica.call(name, bytes, { ...options, traceparent })
+      })
+  ])
+  const node = {
+    ...Object.fromEntries(calls),
+    stop,
+    stopped,
+    metrics: () => formatMetrics(registry),
+    finalizeUpgrade,
+    states: ({ signal }: WaitOptions = {}) => replica.states(signal),
+    changes: (options: ChangesOptions = {}) =>
+      replica.changes(parseStart(options) ?? replica.position, options.signal),
+    whileLeader: (
+      job: (signal: AbortSignal, fencingToken: number) => Promise<unknown>,
+      { signal = stopping }: WaitOptions = {}
+    ) =>
+      replica.whileLeader(
+        job,
+        AbortSignal.any([stopping, signal]),
+        () => staleness?.isStale() === true
+      ),
+    read: async <A>(select: (state: State) => A, options?: ReadOptions) => {
+      await replica.confirmRead(options)
+      return select(replica.state)
+    }
+  }
+  return Object.defineProperties(node, {
+    state: { get: () => replica.state },
+    version: { get: () => replica.version },
+    index: { get: () => replica.index },
+    position: { get: () => replica.position },
+    stalenessMs: { get: () => staleness?.stalenessMs }
+  }) as Replica<State, C>
+}

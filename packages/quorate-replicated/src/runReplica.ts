@@ -1,0 +1,198 @@
+/**
+ * Manages the lifecycle of a replica's node in both modes: startup, graceful shutdown and halting.
+ * This is the bridge between the promise-based API and the Effect layers that run the node.
+ */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Layer from "effect/Layer"
+import * as Scope from "effect/Scope"
+import { HostPorts } from "../../../src/platform-node/hostPorts.ts"
+import * as NodeGroup from "../../../src/platform-node/NodeGroup.ts"
+import { Member } from "../../../src/runtime/host/Member.ts"
+import type { Reconfigurator } from "../../../src/runtime/host/Reconfigurator.ts"
+import * as Replica from "../../../src/runtime/host/Replica.ts"
+import type { Protocol } from "../../../src/runtime/Service.ts"
+import { CurrentMetrics } from "../../../src/runtime/telemetry/Telemetry.ts"
+import { Transport } from "../../../src/runtime/transport/Transport.ts"
+import { StalenessTracker } from "./cluster/staleness.ts"
+import { OutcomeUnknownError } from "./errors.ts"
+import type { Log } from "./log.ts"
+import { makeStatusReporter } from "./nodeLog.ts"
+import type { ServiceReplica } from "./replica.ts"
+import { CurrentStartup } from "./startup.ts"
+import { makeSecureTransport, ReplicaTls } from "./tls.ts"
+import type { FinalizeOptions, UpgradeStatus } from "./upgrade.ts"
+import { makeUpgrades, type UpgradeOptions } from "./upgradeService.ts"
+import { describeShapeMismatch, formatMissingVersion } from "./versions.ts"
+
+export interface RunningReplica<State> {
+  readonly replica: ServiceReplica<State>
+  /** `undefined` in Byzantine mode. */
+  readonly staleness: StalenessTracker | undefined
+  /** Aborts when the replica begins to shut down. */
+  readonly stopping: AbortSignal
+  readonly stop: () => Promise<void>
+  readonly stopped: Promise<void>
+  readonly finalizeUpgrade: (options?: FinalizeOptions) => Promise<UpgradeStatus>
+}
+
+interface RunOptions<State> {
+  readonly replica: ServiceReplica<State>
+  /** The loggers, metrics, TLS files and host ports of the node. */
+  readonly context: Context.Context<never>
+  readonly stopping: AbortController
+  readonly protocols: ReadonlyArray<Protocol<any, never>>
+  readonly upgrade: UpgradeOptions
+  readonly member: Parameters<typeof NodeGroup.layerMember>
+  readonly log: Log
+  /** Runs once the node is listening. */
+  readonly onListening?: () => Promise<void>
+  /** Runs once the replica has caught up with the group. */
+  readonly onCaughtUp?: () => void | Promise<void>
+  /** Runs while the replica catches up, until `signal` aborts. If it rejects, the start fails. */
+  readonly watch?: ((signal: AbortSignal) => Promise<never>) | undefined
+  /** Runs when the start has failed, before the node is stopped. Must not reject. */
+  readonly onStartFailed?: (error: unknown) => Promise<void>
+  /** Runs when the node halts, before the application learns of the failure. */
+  readonly onHalt?: (failure: Error) => void
+  /** Runs at the start of a graceful shutdown. */
+  readonly onStopping?: () => Promise<void>
+  /** Runs after the node has shut down, for any reason. */
+  readonly onClosed?: () => Promise<void>
+}
+
+export const runReplica = async <State>({
+  replica,
+  context,
+  stopping,
+  protocols,
+  upgrade,
+  member: options,
+  log,
+  onListening,
+  onCaughtUp,
+  watch,
+  onStartFailed,
+  onHalt,
+  onStopping,
+  onClosed
+}: RunOptions<State>): Promise<RunningReplica<State>> => {
+  const scope = Effect.runSync(Scope.make())
+  const { promise: stopped, resolve, reject } = Promise.withResolvers<void>()
+  stopped.catch(() => {})
+  const leaving = new AbortController()
+  let closed: Promise<void> | undefined
+  /**
+   * Shuts the node down once. All callers receive the same promise, so a `stop` that follows a halt
+   * still waits until the data directory has been unlocked.
+   */
+  const close = (reason: Error): Promise<void> => {
+    leaving.abort()
+    stopping.abort()
+    replica.close(reason)
+    closed ??= Effect.runPromise(Scope.close(scope, Exit.void)).then(() => onClosed?.())
+    return closed
+  }
+  const halt = (failure: Error): void => {
+    onHalt?.(failure)
+    reject(failure)
+    void close(failure)
+  }
+  const member = NodeGroup.layerMember(...options)
+  const tls = Context.get(context, ReplicaTls)
+  let reconfigurator: Reconfigurator | undefined
+  const upgrades = makeUpgrades(replica, upgrade, () => reconfigurator)
+  const overrides = Layer.merge(
+    Layer.effect(
+      Member,
+      Effect.map(Member, (it) => ({
+        ...it,
+        onStart: (running: Reconfigurator) => {
+          reconfigurator = running
+          it.onStart?.(running)
+        },
+        onHalt: halt,
+        onLeave: halt,
+        onStatus: makeStatusReporter(log)
+      }))
+    ),
+    Layer.effect(
+      Transport,
+      Effect.map(Transport, (it) =>
+        tls === undefined ? it : makeSecureTransport(tls, Context.get(context, HostPorts))
+      )
+    )
+  ).pipe(Layer.provide(member))
+  // The node becomes ready before `start` resolves, so the replica adds its own readiness check.
+  let isReady = (): boolean => false
+  const status = { name: "this replica", isReady: () => isReady(), config: { nodes: {} } }
+  const unobserve = Context.get(context, CurrentMetrics)?.add(() => [], status)
+  stopping.signal.addEventListener("abort", () => unobserve?.())
+  const node = Replica.layer(...protocols, upgrades.protocol).pipe(
+    Layer.provide(overrides),
+    Layer.provide(member)
+  )
+  const startup = Context.get(context, CurrentStartup)
+  // Race each wait against `stopped`, because a node that has halted would never end the wait.
+  const waitFor = (what: string, promise: Promise<unknown>) =>
+    startup.waitFor(what, Promise.race([promise, stopped]))
+  const building = Layer.buildWithScope(node, scope).pipe(
+    Effect.provideContext(context),
+    (effect) => Effect.runPromise(effect, { signal: startup.signal })
+  )
+  const catchUp = async (): Promise<void> => {
+    const done = new AbortController()
+    const watching = watch?.(AbortSignal.any([done.signal, stopping.signal])) ?? stopped
+    await Promise.race([replica.ready(), watching]).finally(() => done.abort())
+  }
+  try {
+    await startup.waitFor("the write-ahead log to be replayed", building)
+    if (onListening !== undefined)
+      await waitFor("the group to add this replica as a member", onListening())
+    await waitFor("a quorum of replicas to respond and for this replica to catch up", catchUp())
+    const mismatch = describeShapeMismatch(replica.activeProgram, replica.state)
+    if (mismatch !== undefined) log.error(mismatch)
+    await onCaughtUp?.()
+  } catch (error) {
+    // The caller may retry with the same data directory, so every lock must be released first.
+    await building.catch(() => {})
+    await onStartFailed?.(error)
+    await close(error as Error)
+    throw error
+  }
+  const { program } = replica
+  // The node is in the middle of applying an entry, so it halts afterward.
+  replica.onOutdated = () =>
+    queueMicrotask(() => halt(new Error(formatMissingVersion(program, replica.version))))
+  if (replica.version > program.version) replica.onOutdated()
+  if (replica.version < program.version)
+    log.warn(
+      `upgrade awaits finalization: this replica has version ${program.version}, but version ` +
+        `${replica.version} is active; once every replica is upgraded, run: ` +
+        "npx quorate finalize-upgrade HOST:PORT"
+    )
+  // In Byzantine mode, every staleness probe would add a no-op to the log.
+  const staleness = replica.isByzantine ? undefined : new StalenessTracker(replica, stopping.signal)
+  isReady = () => staleness?.isStale() !== true
+  const stop = async (): Promise<void> => {
+    leaving.abort()
+    const drained = replica.drain()
+    // Transfer leadership while draining, so that the new leader completes the calls in flight.
+    await onStopping?.()
+    await drained
+    await close(
+      new OutcomeUnknownError("the replica has stopped; the command may have been executed")
+    )
+    resolve()
+  }
+  let ending: Promise<void> | undefined
+  return {
+    replica,
+    staleness,
+    stopping: leaving.signal,
+    stopped,
+    stop: () => (ending ??= stop()),
+    finalizeUpgrade: upgrades.finalize
+  }
+}

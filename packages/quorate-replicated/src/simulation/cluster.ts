@@ -1,0 +1,215 @@
+/**
+ * A simulated cluster, and the documented procedures by which an operator changes it.
+ *
+ * In crash mode, replicas join by themselves and leave through `quorate remove`. In Byzantine mode,
+ * the operator distributes the next group file, and every new member has a new id and key. In both
+ * modes, each change starts a new epoch, which is a numbered membership of the group.
+ */
+
+import { mergeEpochs } from "../../../../apps/paxos/members.ts"
+import { toHex } from "../../../../src/base/bytes.ts"
+import { getErrorMessage } from "../../../../src/base/errorMessage.ts"
+import { EpochStore } from "../../../../src/runtime/host/epochStore.ts"
+import { SimCrypto } from "../../../../src/testing/simulator/network/simCrypto.ts"
+import { SimKeys } from "../../../../src/testing/simulator/network/simKeys.ts"
+import { broadcastStep } from "../cluster/identity.ts"
+import { removeReplicas } from "../cluster/removeReplicas.ts"
+import type { StartOptions } from "../startOptions.ts"
+import { SimNetwork } from "./network.ts"
+import {
+  type AnyService,
+  type Release,
+  type ReplicaProcess,
+  type SimEnvironment,
+  SimReplica
+} from "./replica.ts"
+import type { Scheduler } from "./scheduler.ts"
+
+export type Mode = "crash" | "byzantine"
+
+/** The smallest cluster that tolerates one fault. */
+export const SIZE_MIN = { crash: 3, byzantine: 4 }
+const SPARE_MACHINES = 2
+/** Transient faults last a few seconds, so a wait of this length indicates a liveness bug. */
+const LIVENESS_TIMEOUT_MS = 120_000
+const REMOVE_RETRY_MS = 500
+
+interface ClusterOptions
+  extends Pick<SimEnvironment, "scheduler" | "member" | "guard" | "onStarted" | "findSuccessor"> {
+  readonly mode: Mode
+  /** The version that the cluster starts with. */
+  readonly service: AnyService
+}
+
+export class Cluster {
+  readonly mode: Mode
+  readonly scheduler: Scheduler
+  readonly network: SimNetwork
+  readonly machines: ReadonlyArray<SimReplica>
+  /** The replicas that the operator wants to be members. */
+  members: ReadonlyArray<SimReplica>
+  /** The machines that the operator has taken out of service. */
+  private readonly parked = new Map<SimReplica, Release>()
+  private readonly groupName: string
+  private readonly keys = new SimKeys()
+  /** The member ids in the group file, which only Byzantine mode uses. */
+  private readonly ids = new Map<SimReplica, number>()
+  private epoch = 1
+
+  constructor({ mode, service, ...options }: ClusterOptions) {
+    const { scheduler } = options
+    this.mode = mode
+    this.scheduler = scheduler
+    this.network = new SimNetwork(scheduler)
+    this.groupName = service.definition.name
+    const environment: SimEnvironment = {
+      ...options,
+      network: this.network,
+      keys: this.keys,
+      crypto: new SimCrypto(scheduler.random.fork(), this.keys),
+      optionsFor: (replica) => this.optionsFor(replica),
+      groupFile: () => this.groupFile()
+    }
+    const length = SIZE_MIN[mode] + SPARE_MACHINES
+    this.machines = Array.from({ length }, (_, i) => new SimReplica(i + 1, service, environment))
+    this.members = this.machines.slice(0, SIZE_MIN[mode])
+    for (const [i, replica] of this.members.entries()) this.ids.set(replica, i + 1)
+    for (const replica of this.machines) this.parked.set(replica, replica.kill())
+  }
+
+  get spares(): ReadonlyArray<SimReplica> {
+    return this.machines.filter((replica) => !this.members.includes(replica))
+  }
+  get running(): ReadonlyArray<ReplicaProcess> {
+    return this.members.flatMap(({ running }) => running ?? [])
+  }
+
+  /** Waits for a condition that must eventually hold, and fails the run if it does not. */
+  async eventually(
+    violation: () => string,
+    condition: () => boolean | Promise<boolean>
+  ): Promise<void> {
+    if (!(await this.scheduler.until(condition, LIVENESS_TIMEOUT_MS)))
+      this.scheduler.fail(`liveness violation: ${violation()} after ${LIVENESS_TIMEOUT_MS} ms`)
+  }
+
+  /** Waits until `start()` has resolved at each of the replicas. */
+  async ready(replicas = this.members): Promise<void> {
+    for (const replica of replicas)
+      await this.eventually(
+        () => `${replica.name} is not ready`,
+        () => replica.running !== undefined
+      )
+  }
+
+  /** Returns a machine to service, so that its supervisor (see replica.ts) starts a replica. */
+  unpark(replica: SimReplica): void {
+    this.parked.get(replica)?.()
+    this.parked.delete(replica)
+  }
+  park(replica: SimReplica, release: Release): void {
+    this.parked.set(replica, release)
+  }
+
+  /** Adds a spare machine. In crash mode, it still has its data if it was a member before. */
+  async add(replica: SimReplica): Promise<void> {
+    this.members = [...this.members, replica]
+    if (this.mode === "byzantine") this.renew(replica)
+    this.unpark(replica)
+    await this.ready([replica])
+  }
+
+  /** Restarts a member with an empty disk. */
+  async replaceDisk(replica: SimReplica): Promise<void> {
+    const release = replica.cutPower()
+    if (this.mode === "byzantine") this.renew(replica)
+    else replica.files.wipe()
+    release()
+    await this.ready([replica])
+  }
+
+  async remove(replica: SimReplica): Promise<void> {
+    this.park(replica, await replica.stop())
+    this.members = this.members.filter((member) => member !== replica)
+    if (this.mode === "crash")
+      return this.eventually(
+        () => `quorate remove has not removed ${replica.name}`,
+        () => this.tryToRemove(replica)
+      )
+    this.epoch++
+    await this.waitUntilSettled()
+  }
+
+  /** Waits until every member runs exactly one epoch, which has the intended members. */
+  waitUntilSettled(): Promise<void> {
+    const wanted = formatAddresses(this.members.map(({ address }) => address))
+    const problem = (): string | undefined => {
+      for (const replica of this.members) {
+        const epochs = this.describeEpochs(replica)
+        if (epochs !== wanted)
+          return `${replica.name} is running epochs ${epochs} instead of only ${wanted}`
+      }
+      return undefined
+    }
+    return this.eventually(
+      () => problem()!,
+      () => problem() === undefined
+    )
+  }
+
+  /** Returns the addresses in each epoch that the replica's disk lists as running. */
+  private describeEpochs({ files, logDirectory }: SimReplica): string {
+    const disk = files.inspect(logDirectory, this.scheduler.driver)
+    const store = EpochStore.open(disk, this.groupName)
+    if (!(store instanceof EpochStore)) return `(${store.reason})`
+    return store.live.map(({ group }) => formatAddresses(group.addresses.values())).join(" ")
+  }
+
+  private async tryToRemove({ address }: SimReplica): Promise<boolean> {
+    const { scheduler, network } = this
+    const control = network.controlPlane({ process: scheduler.driver, address: "operator" })
+    const remaining = this.members.map((member) => member.address)
+    const responses = await broadcastStep(remaining, { case: undefined }, control)
+    const active = mergeEpochs(responses).findLast(({ state }) => state === "active")
+    const addresses = active?.group.nodes.map((node) => node.address) ?? [...remaining, address]
+    // An earlier attempt may have taken effect although it reported an error.
+    if (!addresses.includes(address)) return true
+    try {
+      await removeReplicas(addresses, [address], control)
+      return true
+    } catch (error) {
+      scheduler.trace(`quorate remove: ${getErrorMessage(error)}`)
+      await scheduler.sleep(REMOVE_RETRY_MS)
+      return false
+    }
+  }
+
+  /** Does what `quorate keygen --replace` does, and gives the new member an empty disk. */
+  private renew(replica: SimReplica): void {
+    replica.files.wipe()
+    this.ids.set(replica, Math.max(...this.ids.values()) + 1)
+    this.epoch++
+  }
+
+  private optionsFor(replica: SimReplica): StartOptions {
+    const dataDir = "/data"
+    const id = this.ids.get(replica)
+    if (this.mode === "byzantine") return { group: "group.json", id, key: getKeyPath(id!), dataDir }
+    const nodes = [...new Set([...this.members, replica])].map(({ address }) => address)
+    return { nodes, id: nodes.indexOf(replica.address) + 1, dataDir }
+  }
+
+  private groupFile(): unknown {
+    const nodes = this.members.map((replica) => {
+      const id = this.ids.get(replica)!
+      const { publicKey } = this.keys.signer(getKeyPath(id))
+      return { id, address: replica.address, key: toHex(publicKey) }
+    })
+    const { groupName: group, epoch } = this
+    return { group, epoch, faults: "byzantine", durable: true, security: "encrypted", nodes }
+  }
+}
+
+const getKeyPath = (id: number): string => `node-${id}.pem`
+const formatAddresses = (addresses: Iterable<string>): string =>
+  `[${[...addresses].sort().join(", ")}]`

@@ -1,0 +1,229 @@
+/**
+ * Checks that everything a service's users can observe fits one history that is never undone.
+ *
+ * The observer uses only the public API, and knows nothing about the service's commands. Every
+ * state, change event, fencing token and read carries an index into that history.
+ *
+ * Invariants that it checks:
+ * - An index never has two different changes, states or fencing tokens, even across restarts.
+ * - Every replica ends up with every change that any process has observed.
+ * - Every acknowledged command has its own change, between its invocation and its acknowledgment.
+ * - No command executes more often than it was called.
+ * - A read reflects every index that was observed before the read began.
+ */
+
+import { once } from "node:events"
+import { crc32 } from "node:zlib"
+import { formatCount } from "../../../../src/base/formatCount.ts"
+import type { AnyService, ReplicaProcess } from "./replica.ts"
+import type { Scheduler } from "./scheduler.ts"
+import type { VersionObserver } from "./versionObserver.ts"
+
+/** Longer strings are abbreviated, because the observer retains the text of every state. */
+const STRING_LENGTH_MAX = 4_096
+
+export const formatValue = (value: unknown): string =>
+  JSON.stringify(value, replaceForJson) ?? "undefined"
+const replaceForJson = (_: string, part: unknown): unknown => {
+  if (typeof part === "string" && part.length > STRING_LENGTH_MAX)
+    return `${part.slice(0, 32)}… (${part.length} characters, CRC-32 ${crc32(part)})`
+  return typeof part === "bigint" ? `${part}n` : part
+}
+
+interface Observation {
+  readonly text: string
+  readonly by: string
+}
+interface Acknowledgment {
+  readonly text: string
+  /** The command's index is above `after` and at most `upTo`. */
+  readonly after: number
+  readonly upTo: number
+  readonly feed: Feed
+}
+/** What the change feed of one process has emitted. */
+interface Feed {
+  /** The index of the last event. */
+  index: number
+  readonly seen: Set<number>
+  /** The ranges of indexes that resets have skipped: above `after`, and at most `upTo`. */
+  readonly gaps: Array<{ readonly after: number; readonly upTo: number }>
+}
+
+export class Observer {
+  /** The highest index that any process has observed. */
+  newest = 0
+  private readonly scheduler: Scheduler
+  private readonly current: AnyService
+  private readonly versions: VersionObserver
+  private readonly invariant: ((state: any) => unknown) | undefined
+  private readonly runsJobs: boolean
+  /** The change or the fencing token at each index. */
+  private readonly events = new Map<number, Observation>()
+  private readonly commands = new Map<number, string>()
+  private readonly states = new Map<number, Observation>()
+  private readonly feeds = new Map<ReplicaProcess, Feed>()
+  private readonly acknowledged: Array<Acknowledgment> = []
+  private checkedIndex = -1
+
+  constructor(
+    scheduler: Scheduler,
+    current: AnyService,
+    versions: VersionObserver,
+    invariant?: (state: any) => unknown
+  ) {
+    this.scheduler = scheduler
+    this.current = current
+    this.versions = versions
+    this.invariant = invariant
+    // A `whileLeader` job makes a new leader write its first log entry immediately, rather than at
+    // its first command. Half of the runs have a job, so that both cases are covered.
+    this.runsJobs = scheduler.random.chance(500)
+  }
+
+  /** Follows a replica until its process ends. */
+  watch(running: ReplicaProcess): void {
+    this.followChanges(running).catch(running.halt)
+    this.followStates(running).catch(running.halt)
+    if (this.runsJobs) this.followFencingTokens(running).catch(running.halt)
+  }
+
+  /** Records a command's result. `after` is {@link newest} from before the first attempt. */
+  acknowledge(command: string, result: unknown, after: number, running: ReplicaProcess): void {
+    const [upTo, feed] = [running.node.index, this.feeds.get(running)!]
+    this.acknowledged.push({ text: formatChange(command, result), after, upTo, feed })
+    this.newest = Math.max(this.newest, upTo)
+  }
+
+  /** Checks a read that returned the state at `index`. */
+  read(index: number, after: number, { process }: ReplicaProcess): void {
+    if (index < after)
+      this.scheduler.fail(
+        `stale read: ${process.name} returned index ${index} after index ${after} was observed`
+      )
+    this.newest = Math.max(this.newest, index)
+  }
+
+  /**
+   * Checks the final history, once all replicas have caught up.
+   * @param callsOf returns how often a command may have executed
+   */
+  finish(replicas: ReadonlyArray<ReplicaProcess>, callsOf: (command: string) => number): void {
+    const { scheduler, commands, events } = this
+    for (const running of replicas) {
+      this.observeState(running)
+      const feed = this.feeds.get(running)!
+      const lost = [...commands.keys()].find((it) => !feed.seen.has(it) && !isSkipped(feed, it))
+      if (lost === undefined) continue
+      const { text, by } = events.get(lost)!
+      scheduler.fail(
+        `lost command: ${running.process.name} is missing index ${lost}, ${text} (${by})`
+      )
+    }
+    // Match each acknowledgment to a distinct change within its range of indexes. The greedy order
+    // (earliest upper bound first, lowest free index) finds a complete matching if one exists.
+    const free = [...commands.keys()].sort((a, b) => a - b)
+    const acknowledged = this.acknowledged.toSorted((a, b) => a.upTo - b.upTo)
+    for (const { text, after, upTo, feed } of acknowledged) {
+      const at = free.findIndex((it) => it > after && it <= upTo && events.get(it)!.text === text)
+      if (at >= 0) free.splice(at, 1)
+      else if (!this.hasBlindSpot(feed, after, upTo))
+        scheduler.fail(`lost command: ${text} was not found at indexes ${after + 1} to ${upTo}`)
+    }
+    for (const [command, { length }] of Map.groupBy(commands.values(), (name) => name))
+      if (length > callsOf(command))
+        scheduler.fail(
+          `duplicate execution: ${command} executed ${formatCount(length, "time")} ` +
+            `for ${formatCount(callsOf(command), "call")}`
+        )
+  }
+
+  /**
+   * Returns whether a range may contain a command that no feed has emitted. The reset that reports
+   * a migration also covers the commands that were applied together with the migration.
+   */
+  private hasBlindSpot(feed: Feed, after: number, upTo: number): boolean {
+    for (let index = after + 1; index <= upTo; index++)
+      if (isSkipped(feed, index) && !this.hasPassed(index)) return true
+    return false
+  }
+
+  /** Returns whether any feed has reached an index without skipping it. */
+  private hasPassed(index: number): boolean {
+    return [...this.feeds.values()].some((feed) => feed.index >= index && !isSkipped(feed, index))
+  }
+
+  private async followChanges(running: ReplicaProcess): Promise<void> {
+    const feed: Feed = { index: 0, seen: new Set(), gaps: [] }
+    this.feeds.set(running, feed)
+    for await (const change of running.node.changes({ after: 0 })) {
+      if (!running.process.isAlive) return
+      const { index } = change
+      if ("command" in change) {
+        feed.seen.add(index)
+        this.commands.set(index, change.command)
+        this.observe(this.events, index, formatChange(change.command, change.result), running)
+      } else feed.gaps.push({ after: feed.index, upTo: index })
+      feed.index = index
+    }
+  }
+
+  private async followStates(running: ReplicaProcess): Promise<void> {
+    for await (const _ of running.node.states()) {
+      if (!running.process.isAlive) return
+      this.observeState(running)
+    }
+  }
+
+  private followFencingTokens(running: ReplicaProcess): Promise<void> {
+    const { node, process } = running
+    const text = `the fencing token of ${process.name}, started at ${process.timeOrigin}`
+    return node.whileLeader(async (signal, fencingToken) => {
+      if (process.isAlive) this.observe(this.events, fencingToken, text, running)
+      if (!signal.aborted) await once(signal, "abort")
+    })
+  }
+
+  private observeState(running: ReplicaProcess): void {
+    const { state, index, version } = running.node
+    const isCurrent = running.service === this.current && version === this.current.program.version
+    this.versions.observe(index, version, running.process.name)
+    this.observe(this.states, index, formatValue(state), running)
+    // An invariant may be stateful, so it receives the states in order and only once.
+    if (!isCurrent || index <= this.checkedIndex) return
+    this.checkedIndex = index
+    const fail = (what: string): void => {
+      const command = this.commands.has(index) ? this.events.get(index)?.text : undefined
+      const last =
+        command === undefined ? "" : `\nLast command applied: ${command} (index ${index})`
+      this.scheduler.fail(`${what} in state ${formatValue(state)}${last}`)
+    }
+    try {
+      if (this.invariant?.(state) === false) fail("invariant violated")
+    } catch (error) {
+      fail(`invariant threw ${String(error)}`)
+    }
+  }
+
+  private observe(
+    known: Map<number, Observation>,
+    index: number,
+    text: string,
+    { process }: ReplicaProcess
+  ): void {
+    const by = this.scheduler.stamp(process.name)
+    const first = known.get(index) ?? { text, by }
+    known.set(index, first)
+    this.newest = Math.max(this.newest, index)
+    if (first.text !== text)
+      this.scheduler.fail(
+        `conflict at index ${index}: ${first.text} (${first.by}) and ${text} (${by})`
+      )
+  }
+}
+
+const isSkipped = ({ gaps }: Feed, index: number): boolean =>
+  gaps.some(({ after, upTo }) => index > after && index <= upTo)
+
+const formatChange = (command: string, result: unknown): string =>
+  `${command} → ${formatValue(result)}`

@@ -1,0 +1,439 @@
+/**
+ * Immutable states with copy-on-write drafts.
+ *
+ * Commands are written as mutations, but the leader must be able to discard their effects, and
+ * readers need stable snapshots. A command therefore receives a draft, a proxy that records writes.
+ * Finalizing the draft produces a new state that shares all unchanged parts with the old state.
+ *
+ * Invariants:
+ * - A command never modifies the state that it started from, even if it throws.
+ * - A state contains only plain data.
+ * - Objects in a state have no prototype, so keys such as `constructor` are ordinary keys.
+ * - A command sees copies of the state's dates, which it creates while it runs. In Byzantine mode,
+ *   creating a date selects the time zone that all replicas share (see deterministic.ts).
+ */
+import { bytesEqual } from "../../../../src/base/bytes.ts"
+import { isDate, isPlainObject, isThenable } from "../../../../src/base/realm.ts"
+import { copyFields, INSPECT } from "../../../../src/state/printable.ts"
+import { decodeState, encodeState, NotSerializableError } from "../../../../src/state/stateCodec.ts"
+import { Table } from "../../../../src/state/Table.ts"
+import {
+  freezeDate,
+  hasUnfreezable,
+  isInState,
+  markInState,
+  markWithUnfreezable
+} from "./frozen.ts"
+import {
+  applyWrites,
+  DELETED,
+  type FrozenRecord,
+  getProperty,
+  hasProperty,
+  LargeObject
+} from "./largeObject.ts"
+
+/** The maximum nesting depth, which also rejects cyclic data. */
+const DEPTH_MAX = 100
+
+/**
+ * Protects a table entry from in-place mutation by a command. A packed entry, which the table
+ * stores as bytes, is decoded anew on each read. A write to the decoded value would be silently
+ * lost, so the value is frozen to make the write fail. An entry that contains byte arrays or dates
+ * is copied, because freezing does not fully protect them.
+ */
+const protectEntry = (value: unknown, isPacked: boolean): unknown => {
+  if (typeof value !== "object" || value === null) return value
+  if (isInState(value))
+    return hasUnfreezable(value) ? freeze(decodeState(encodeState(value))) : value
+  return isPacked ? freeze(value) : value
+}
+
+interface Draft {
+  readonly base: object
+  /** Returns the working copy. It is unused for an {@link ObjectDraft}. */
+  readonly current: () => object
+  /** Caches the finalized value, because the new state may reference a draft more than once. */
+  finalized?: object | undefined
+  readonly revoke?: () => void
+}
+/** One command's drafts other than object drafts, keyed by the object that the command sees. */
+class Drafts extends Map<object, Draft> {
+  /** Whether the command has ended. */
+  isRevoked = false
+
+  find(value: object): Draft | undefined {
+    return this.get(value) ?? (Reflect.get(value, DRAFT) as Draft | undefined)
+  }
+}
+const NO_DRAFTS = new Drafts()
+/** Reading this key from an object's proxy returns its {@link ObjectDraft}. */
+const DRAFT = Symbol("draft")
+
+/**
+ * Wraps the state in an object. An object with many properties is cheap to update only as a
+ * `LargeObject` (see largeObject.ts), and application code must see a plain object. A parent
+ * object makes that conversion in a getter, so the box serves as the parent of the state itself.
+ */
+export interface Box<State> {
+  readonly state: State
+}
+/** The box's path is empty, so that paths in error messages start at `state`. */
+const BOX_PATH: Path = []
+
+/** Freezes a state as {@link freeze} does, and wraps it in a box. */
+export const makeBox = <State>(state: State): Box<State> =>
+  finalize({ state }, NO_DRAFTS, BOX_PATH) as Box<State>
+
+/** Runs a command as {@link runOnDraft} does, on the state in a box. */
+export const runInBox = <State, Result>(
+  before: Box<State>,
+  command: (draft: State, box: { state: State }) => Result
+): { readonly box: Box<State>; readonly result: Result } => {
+  const { state: box, result } = runOnDraft(
+    before,
+    (draft) => command(draft.state, draft),
+    BOX_PATH
+  )
+  return { box, result }
+}
+
+/**
+ * Runs a command on a draft, and returns the new state and the frozen result.
+ * @throws NotSerializableError if the new state or the result is not plain data
+ */
+export const runOnDraft = <State, Result>(
+  state: State,
+  command: (draft: State) => Result,
+  path: Path = ["state"]
+): { readonly state: State; readonly result: Result } => {
+  const drafts = new Drafts()
+  origins.clear()
+  try {
+    const draft = createDraft(freeze(state) as object, drafts)
+    const result = command(draft as State)
+    if (isThenable(result)) {
+      // Suppress the rejection that occurs when the command next accesses its revoked draft.
+      result.then(undefined, () => {})
+      throw new NotSerializableError("command returned a promise: commands must be synchronous")
+    }
+    return {
+      state: materialize(finalize(draft, drafts, path)) as State,
+      result: materialize(finalize(result, drafts, ["result"])) as Result
+    }
+  } finally {
+    drafts.isRevoked = true
+    for (const { revoke } of drafts.values()) revoke?.()
+  }
+}
+
+/**
+ * Converts plain data to the deeply frozen form that states contain.
+ * @throws NotSerializableError for other data, such as class instances, functions and maps
+ */
+export const freeze = <Value>(value: Value, name = "state"): Value =>
+  materialize(finalize(value, NO_DRAFTS, [name])) as Value
+
+/**
+ * The target of every object draft's proxy. The traps ignore it, but `console.log` bypasses the
+ * traps: it looks up this method on the target, and calls it on the proxy.
+ */
+const PROXY_TARGET: object = Object.assign(Object.create(null), {
+  [INSPECT](this: { readonly [DRAFT]?: ObjectDraft }) {
+    return this[DRAFT]?.drafts.isRevoked ? "[expired draft: see snapshot()]" : copyFields(this)
+  }
+})
+
+/** @param parent the object draft that contains this draft, and the key within it */
+const createDraft = (base: object, drafts: Drafts, parent?: ParentRef): object => {
+  const isLeaf = base instanceof Uint8Array || base instanceof Date
+  if (!(isLeaf || base instanceof Table || Array.isArray(base)))
+    return new Proxy(PROXY_TARGET, new ObjectDraft(base as FrozenRecord, drafts, parent))
+  // The other kinds of draft do not report writes, so assume that they will be modified.
+  parent?.draft.markDirty(parent.key)
+  if (base instanceof Table) return createTableDraft(base, drafts)
+  if (Array.isArray(base)) return createArrayDraft(base, drafts)
+  const copy = base instanceof Uint8Array ? new Uint8Array(base) : new Date(base)
+  drafts.set(copy, { base, current: () => copy })
+  return copy
+}
+
+/** Converts a {@link LargeObject} to a plain frozen object. Other values are returned unchanged. */
+export const materialize = (value: unknown): unknown => {
+  if (!(value instanceof LargeObject)) return value
+  const record = value.materialized
+  if (hasUnfreezable(value)) markWithUnfreezable(record)
+  return record
+}
+
+const createTableDraft = (base: Table<unknown>, drafts: Drafts): Table<unknown> => {
+  const draft = base.copy()
+  const track = (table: Table<unknown>): void => {
+    table.draftHooks = { onRead: protectEntry, onCopy: track }
+    const revoke = (): void => {
+      table.draftHooks = undefined
+      // A copy that the command made, such as a snapshot, stays writable.
+      if (table === draft) table.freeze()
+    }
+    drafts.set(table, { base, current: () => table, revoke })
+  }
+  track(draft)
+  return draft
+}
+
+const createArrayDraft = (base: ReadonlyArray<unknown>, drafts: Drafts): object => {
+  const copy = [...base]
+  const { proxy, revoke } = Proxy.revocable(copy, {
+    get: (target, key) => {
+      const value = Reflect.get(target, key)
+      if (!isInState(value)) return value
+      const draft = createDraft(value, drafts)
+      Reflect.set(target, key, draft)
+      return draft
+    }
+  })
+  drafts.set(proxy, { base, current: () => copy, revoke })
+  return proxy
+}
+
+/**
+ * The proxy handler of an object draft. It records only the properties that the command accesses,
+ * because most commands touch few of many. A loop over a collection creates one handler per entry,
+ * so the maps and sets are allocated lazily.
+ */
+class ObjectDraft implements Draft, ProxyHandler<object> {
+  readonly base: FrozenRecord | LargeObject
+  finalized: object | undefined
+  readonly drafts: Drafts
+  private readonly parent: ParentRef | undefined
+  /** False while the command has only read this object and its descendants. */
+  private isDirty = false
+  /** The values that the command has assigned, or {@link DELETED}. */
+  private written: Map<PropertyKey, unknown> | undefined
+  /** The keys that were deleted and then reinserted, which moves them to the end. */
+  private moved: Set<PropertyKey> | undefined
+  /** The drafts of the nested values that the command has read. */
+  private children: Map<PropertyKey, object> | undefined
+  /** The keys of the child drafts that may have changed. */
+  private dirtyKeys: Set<PropertyKey> | undefined
+
+  constructor(base: FrozenRecord | LargeObject, drafts: Drafts, parent: ParentRef | undefined) {
+    this.base = base
+    this.drafts = drafts
+    this.parent = parent
+  }
+
+  /** Marks this draft and its ancestors as dirty. `childKey` identifies the dirty child, if any. */
+  markDirty(childKey?: PropertyKey): void {
+    this.dirtyKeys ??= new Set()
+    if (childKey !== undefined) this.dirtyKeys.add(childKey)
+    if (this.isDirty) return
+    this.isDirty = true
+    this.parent?.draft.markDirty(this.parent.key)
+  }
+  current(): object {
+    return this.base
+  }
+
+  get(_: object, key: PropertyKey): unknown {
+    if (key === DRAFT) return this
+    if (this.drafts.isRevoked)
+      throw new TypeError(
+        "cannot read the state draft after its command has returned; copy it with snapshot()"
+      )
+    const known = this.children?.get(key)
+    if (known !== undefined) return known
+    const isWritten = this.written?.has(key) === true
+    const value = isWritten ? this.written!.get(key) : getProperty(this.base, key)
+    if (value === DELETED) return undefined
+    if (typeof value !== "object" || value === null || !isInState(value)) return value
+    const draft = createDraft(value, this.drafts, { draft: this, key })
+    this.children ??= new Map()
+    this.children.set(key, draft)
+    return draft
+  }
+  set(_: object, key: PropertyKey, value: unknown): true {
+    if (this.drafts.isRevoked)
+      throw new TypeError("cannot modify the state draft after its command has returned")
+    this.markDirty()
+    this.written ??= new Map()
+    if (this.written.get(key) === DELETED) {
+      this.written.delete(key)
+      this.moved ??= new Set()
+      this.moved.add(key)
+    }
+    this.children?.delete(key)
+    this.written.set(key, value)
+    return true
+  }
+  has(_: object, key: PropertyKey): boolean {
+    return this.written?.has(key) ? this.written.get(key) !== DELETED : hasProperty(this.base, key)
+  }
+  ownKeys(): Array<string | symbol> {
+    const keys = Object.keys(materialize(this.base) as object)
+    if (this.written === undefined) return keys
+    const unmovedKeys = keys.filter((key) => this.moved?.has(key) !== true)
+    // Insert the keys into an object to get JavaScript's order, in which integer keys come first.
+    const ordered = Object.create(null)
+    for (const key of [...unmovedKeys, ...this.written.keys()])
+      if (this.has(ordered, key)) ordered[key] = true
+    return Reflect.ownKeys(ordered)
+  }
+  getOwnPropertyDescriptor(target: object, key: PropertyKey): PropertyDescriptor | undefined {
+    if (!this.has(target, key)) return undefined
+    return { value: this.get(target, key), configurable: true, enumerable: true, writable: true }
+  }
+  defineProperty(target: object, key: PropertyKey, { value, get }: PropertyDescriptor): boolean {
+    return this.set(target, key, get ? get() : value)
+  }
+  deleteProperty(target: object, key: PropertyKey): boolean {
+    return this.set(target, key, DELETED)
+  }
+  preventExtensions(): boolean {
+    return false
+  }
+  setPrototypeOf(): boolean {
+    return false
+  }
+
+  /** Returns the resulting immutable object, visiting only written keys and dirty children. */
+  finalize(finalizeChild: (item: unknown, at: string) => unknown): object {
+    const { base, moved = NO_KEYS } = this
+    if (!this.isDirty) return base
+    const written = new Map(this.written)
+    for (const key of this.dirtyKeys ?? []) {
+      const draft = this.children?.get(key)
+      if (draft !== undefined) written.set(key, draft)
+    }
+    const changed: Array<readonly [string, unknown]> = []
+    for (const [key, value] of written) {
+      // Symbol keys are not plain data, and are dropped.
+      if (typeof key !== "string") continue
+      const next = value === DELETED ? DELETED : finalizeChild(value, `.${key}`)
+      const before = hasProperty(base, key) ? getProperty(base, key) : DELETED
+      if (moved.has(key)) changed.push([key, DELETED])
+      else if (Object.is(next, before)) continue
+      changed.push([key, next])
+    }
+    if (changed.length === 0) return base
+    const next = applyWrites(base, changed)
+    origins.set(next, { base, keys: [...new Set(changed.map(([key]) => key))], moved })
+    return next
+  }
+}
+interface ParentRef {
+  readonly draft: ObjectDraft
+  readonly key: PropertyKey
+}
+const NO_KEYS: ReadonlySet<PropertyKey> = new Set()
+
+/**
+ * Maps each object that the last command produced to its original and to the changed keys, so that
+ * diffing the two objects need not compare every key.
+ */
+const origins = new Map<
+  object,
+  {
+    readonly base: object
+    readonly keys: ReadonlyArray<string>
+    /** See {@link ObjectDraft.moved}. */
+    readonly moved: ReadonlySet<PropertyKey>
+  }
+>()
+
+/** Returns the changed keys if the last command derived `after` from `before`. */
+export const getChangedKeys = (
+  before: object,
+  after: object
+): ReadonlyArray<string> | undefined => {
+  const origin = origins.get(after)
+  return origin?.base === before ? origin.keys : undefined
+}
+
+/** Returns the deleted and reinserted keys if the last command derived `after` from `before`. */
+export const getReinsertedKeys = (
+  before: object,
+  after: object
+): ReadonlySet<PropertyKey> | undefined => {
+  const origin = origins.get(after)
+  return origin?.base === before ? origin.moved : undefined
+}
+
+type Path = ReadonlyArray<string>
+const throwNotSerializable = (path: Path, description: string): never => {
+  throw new NotSerializableError(`${path.join("").replace(/^\./, "")} is ${description}`)
+}
+
+const finalize = (value: unknown, drafts: Drafts, path: Path): unknown => {
+  if (typeof value === "function" || typeof value === "symbol")
+    return throwNotSerializable(path, `a ${typeof value}`)
+  if (typeof value !== "object" || value === null || isInState(value)) return value
+  if (path.length > DEPTH_MAX)
+    return throwNotSerializable(path.slice(0, 3), `more than ${DEPTH_MAX} levels deep`)
+  const draft = drafts.find(value)
+  if (draft?.finalized !== undefined) return draft.finalized
+  let holdsUnfreezable =
+    value instanceof Uint8Array || (draft !== undefined && hasUnfreezable(draft.base))
+  const finalizeChild = (item: unknown, at: string) => {
+    if (typeof item === "string" || typeof item === "number") return item
+    const part = finalize(item, drafts, [...path, at])
+    holdsUnfreezable ||= typeof part === "object" && part !== null && hasUnfreezable(part)
+    return part
+  }
+  let next: object
+  if (draft instanceof ObjectDraft) next = draft.finalize(finalizeChild)
+  else {
+    next = finalizeChildren(draft?.current() ?? value, finalizeChild, path)
+    if (draft !== undefined && isShallowEqual(draft.base, next)) next = draft.base
+    holdsUnfreezable ||= next instanceof Date
+  }
+  if (holdsUnfreezable) markWithUnfreezable(next)
+  else markInState(next)
+  if (draft !== undefined) draft.finalized = next
+  return next
+}
+
+const finalizeChildren = (
+  value: object,
+  finalizeChild: (item: unknown, at: string) => unknown,
+  path: Path
+): object => {
+  // Copy with the constructor, because `slice` on a `Buffer` shares memory with the original.
+  if (value instanceof Uint8Array) return new Uint8Array(value)
+  if (value instanceof Table) {
+    for (const [cursor] of value.diff(value.base ?? new Table())) {
+      // A packed entry needs no check, because it has already been part of a state.
+      const entry = cursor?.decoded
+      if (entry !== undefined)
+        entry.value = materialize(finalizeChild(entry.value, `.get(${entry.key})`))
+    }
+    return value.freeze()
+  }
+  if (Array.isArray(value)) {
+    // `map` would skip holes.
+    const list = Array.from(value, (item, i) => materialize(finalizeChild(item, `[${i}]`)))
+    markInState(list)
+    return Object.freeze(list)
+  }
+  if (!isPlainObject(value)) {
+    if (isDate(value)) return freezeDate(value)
+    const instance = value as { readonly constructor?: { readonly name?: unknown } }
+    const name = String(instance.constructor?.name)
+    return throwNotSerializable(
+      path,
+      `an instance of ${name}: use plain objects, arrays, strings, numbers, Date or Uint8Array`
+    )
+  }
+  const entries = Object.keys(value).map(
+    (key) => [key, finalizeChild(value[key], `.${key}`)] as const
+  )
+  return applyWrites({}, entries)
+}
+
+const isShallowEqual = (a: object, b: object): boolean => {
+  if (a instanceof Uint8Array) return bytesEqual(a, b as Uint8Array)
+  if (a instanceof Date) return Object.is(a.getTime(), (b as Date).getTime())
+  if (a instanceof Table) return a.isCopyOf(b as Table<unknown>)
+  const [left, right] = [a, b] as ReadonlyArray<ReadonlyArray<unknown>>
+  return left!.length === right!.length && left!.every((item, i) => Object.is(item, right![i]))
+}

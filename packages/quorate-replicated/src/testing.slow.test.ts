@@ -1,0 +1,143 @@
+import { assert, describe, it } from "vitest"
+import { seats } from "../../../examples/booking/seats.ts"
+import { RejectedError, replicated } from "./index.ts"
+import { checkReplicated } from "./testing.ts"
+
+const message = (checked: Promise<unknown>): Promise<string> =>
+  checked.then(
+    () => assert.fail("nothing was found"),
+    (error: Error) => error.message
+  )
+
+const book = (draw: <const T>(...items: ReadonlyArray<T>) => T) => ({
+  seat: draw("A1", "A2", "A3"),
+  user: draw("ann", "bob")
+})
+
+describe("checkReplicated", () => {
+  it("names a command that loops forever, in both modes", async () => {
+    const endless = replicated({
+      name: "endless",
+      state: () => ({ count: 0 }),
+      commands: {
+        loop: (state) => {
+          while (true) state.count++
+        }
+      }
+    })
+    const real = Date
+    for (const faults of ["crash", "byzantine"] as const) {
+      const found = await message(checkReplicated(endless, { loop: () => undefined }, { faults }))
+      assert.match(found, /^command "loop" exceeded its CPU time limit of 300 ms/)
+      assert.strictEqual(Date, real)
+    }
+  })
+
+  it("reports an invariant violation with a short, reproducible counterexample", async () => {
+    const twice = replicated({
+      name: "seats",
+      state: () => ({ owners: {} as Record<string, string>, bookings: 0 }),
+      commands: {
+        book: (state, { seat, user }: { seat: string; user: string }) => {
+          // Bug: the command does not check whether the seat is free.
+          state.owners[seat] = user
+          return ++state.bookings
+        }
+      }
+    })
+    const invariant = ({ owners, bookings }: { owners: object; bookings: number }) =>
+      Object.keys(owners).length === bookings
+    const found = await message(checkReplicated(twice, { book }, { invariant }))
+    assert.match(found, /^invariant violated in state \{"owners":.*"bookings":[23]\}\n/)
+    assert.match(found, /^Last command applied: book → [23] \(index \d+\)$/m)
+    assert.match(found, /\{ invariant, seed: \d+, runs: 1 \}$/)
+    const pasted = new Function("invariant", `return ${found.split("\n").at(-1)}`)(invariant)
+    assert.strictEqual(await message(checkReplicated(twice, { book }, pasted)), found)
+  })
+
+  it("reports a command that throws an error other than RejectedError, in both modes", async () => {
+    const broken = replicated({
+      name: "broken",
+      state: () => ({ lists: {} as Record<string, Array<number>> }),
+      commands: { push: ({ lists }, name: string) => lists[name]!.push(1) }
+    })
+    for (const faults of ["crash", "byzantine"] as const) {
+      const found = await message(checkReplicated(broken, { push: () => "a" }, { faults }))
+      assert.match(found, /^push\("a"\) threw TypeError/)
+    }
+  })
+
+  it("reports why a command failed if it stored a value that is not plain data", async () => {
+    const invalid = replicated({
+      name: "invalid",
+      state: () => ({ at: undefined as unknown }),
+      commands: { touch: (state, _: null) => void (state.at = /a/) }
+    })
+    assert.match(await message(checkReplicated(invalid, { touch: () => null })), /at is .*RegExp/)
+  })
+
+  it("detects a nondeterministic command, but allows Date and Math.random", async () => {
+    let calls = 0
+    const ticketsWith = (ticket: () => object | string | number) =>
+      replicated({
+        name: "tickets",
+        state: () => ({ last: undefined as unknown }),
+        commands: { take: (state, _: null) => (state.last = ticket()) }
+      })
+    const check = (ticket: () => object | string | number) =>
+      checkReplicated(ticketsWith(ticket), { take: () => null }, { faults: "byzantine", runs: 1 })
+    await check(() => {
+      // biome-ignore lint/nursery/noJsRestrictedProperties: tests Math.random in a command
+      const { random } = Math
+      return [new Date(), Date.now(), random()]
+    })
+    assert.match(await message(check(() => ++calls)), /requires deterministic commands/)
+    // Replicas store a rejection's data too.
+    const reject = () => {
+      throw new RejectedError("sold out", 409, ++calls)
+    }
+    assert.match(await message(check(reject)), /"data":\d+.*requires deterministic commands/)
+  })
+
+  it("reports a state that has changed its shape without a new version", async () => {
+    const state = () => ({ ...seats.definition.state(), refunds: 0 })
+    const changed = replicated({ name: "seats", state, commands: {} })
+    const found = await message(checkReplicated(changed, {}, { previous: seats }))
+    assert.match(found, /^stored state does not match .*: state.refunds is missing/)
+  })
+
+  it("upgrades the replicas, and detects a migration that breaks an invariant", async () => {
+    const sold = (leftOf: (old: { readonly bookings: number }) => number) =>
+      replicated({
+        name: "seats",
+        version: 2,
+        previous: seats,
+        migrate: (old) => ({ sold: old.bookings, left: leftOf(old) }),
+        state: () => ({ sold: 0, left: 3 }),
+        commands: {
+          book: (state, _: { seat: string; user: string }) => {
+            if (state.left === 0) throw new RejectedError("all are sold")
+            state.left--
+            return ++state.sold
+          }
+        }
+      })
+    const options = {
+      runs: 1,
+      invariant: (state: { sold: number; left: number }) => state.sold + state.left === 3
+    }
+    await checkReplicated(
+      sold(({ bookings }) => 3 - bookings),
+      { book },
+      options
+    )
+    const found = await message(
+      checkReplicated(
+        sold(() => 3),
+        { book },
+        options
+      )
+    )
+    assert.match(found, /^invariant violated in state \{"sold":/)
+  })
+})

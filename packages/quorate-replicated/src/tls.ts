@@ -1,0 +1,98 @@
+/**
+ * TLS between replicas in crash mode. It is applied in the transport and is not part of the group's
+ * configuration, so an existing group can be restarted with or without it.
+ */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import { Clients } from "../../../gen/replicated/v1/clients_pb.ts"
+import { Inspection } from "../../../gen/replicated/v1/inspection_pb.ts"
+import type { DialTlsFiles } from "../../../src/platform-node/files/tlsFiles.ts"
+import {
+  type LiveTls,
+  makeTlsReporter,
+  openTls
+} from "../../../src/platform-node/files/watchTls.ts"
+import type { HostPorts } from "../../../src/platform-node/hostPorts.ts"
+import { deriveKeys, deriveRestrictedKey } from "../../../src/platform-node/keys/sharedSecret.ts"
+import type { GroupConfigError } from "../../../src/runtime/group/errors.ts"
+import { makeLogPrinter } from "../../../src/runtime/telemetry/operatorLog.ts"
+import type { Transport } from "../../../src/runtime/transport/Transport.ts"
+
+/** The paths of a replica's TLS files, in PEM format. */
+export interface ReplicaTlsFiles extends DialTlsFiles {
+  /** The path of the certificate authority (CA) that issued the certificates of all replicas. */
+  readonly ca: string
+  /** The path of this replica's certificate, which must be valid for the host in its address. */
+  readonly cert: string
+  /** The path of the private key that belongs to `cert`. */
+  readonly key: string
+  /**
+   * The path of a separate CA that issues the certificates of remote clients. Such a certificate
+   * only permits executing commands and reading the change feed. The file must include its root CA,
+   * which must not be in `ca`.
+   * @defaultValue none, so that only certificates from `ca` are accepted
+   */
+  readonly clientCa?: string | undefined
+}
+
+const CLIENT_PATH = `/${Clients.typeName}/`
+const READ_ONLY_PATH = `/${Inspection.typeName}/`
+
+/** The current credentials for new connections, or `undefined` if the replica uses plaintext. */
+export const ReplicaTls = Context.Reference<Required<LiveTls> | undefined>("quorate/ReplicaTls", {
+  defaultValue: () => undefined
+})
+
+/**
+ * Provides TLS from certificate files, and reloads the files when they change. TLS is mutual,
+ * because crash-mode replicas have no other keys with which to prove that they belong to the group.
+ * @param name the prefix of log lines
+ */
+export const layerTls = (
+  files: ReplicaTlsFiles,
+  name: string
+): Layer.Layer<never, GroupConfigError> =>
+  Layer.effect(
+    ReplicaTls,
+    Effect.gen(function* () {
+      const print = makeLogPrinter(yield* Effect.context<never>(), {})
+      const { ca, cert, key, clientCa } = files
+      const restricted = clientCa === undefined ? undefined : { ca: clientCa, path: CLIENT_PATH }
+      const tlsFiles = { dial: files, listen: { cert, key, clientCa: ca }, restricted }
+      const { dial, listen } = yield* openTls(tlsFiles, { name, print, isNode: true })
+      return { dial: dial!, listen: listen! }
+    })
+  )
+
+/** Provides TLS from a shared secret. Each derived key can call only one service. */
+export const layerSecret = (secret: string, name: string): Layer.Layer<never> =>
+  Layer.effect(
+    ReplicaTls,
+    Effect.gen(function* () {
+      const print = makeLogPrinter(yield* Effect.context<never>(), {})
+      const shared = deriveKeys(secret)
+      const restricted = shared.flatMap((key) => [
+        { ...deriveRestrictedKey(key, "read-only"), path: READ_ONLY_PATH },
+        { ...deriveRestrictedKey(key, "client"), path: CLIENT_PATH }
+      ])
+      return {
+        dial: { shared: shared[0], ...makeTlsReporter({ name, print }) },
+        listen: { shared: [...shared, ...restricted] }
+      }
+    })
+  )
+
+/** Creates a transport that dials every address over TLS, although the addresses have no scheme. */
+export const makeSecureTransport = (
+  tls: Required<LiveTls>,
+  ports: HostPorts
+): Transport["Service"] => {
+  const transport = ports.makeTransport(tls)
+  return {
+    ...transport,
+    isSecure: true,
+    dial: (address, events) => transport.dial(`https://${address}`, events),
+    openFetchChannel: (address, limits) => transport.openFetchChannel(`https://${address}`, limits)
+  }
+}

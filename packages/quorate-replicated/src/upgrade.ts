@@ -1,0 +1,131 @@
+/**
+ * Finalization, the step with which an operator ends a rolling upgrade.
+ *
+ * Until that step, every replica runs the previous version's code on the unmigrated state (see
+ * versions.ts). Finalization checks that the replicas have the new program, pauses commands with a
+ * log entry, runs the migration, and resumes commands with another entry. The pause keeps the state
+ * from changing while the migration is running, so the migration runs only once. The pause has a
+ * deadline, so a replica that crashes cannot block the group. The two modes differ in who writes
+ * these entries: see cluster/migration.ts and byzantine/votes.ts.
+ *
+ * Invariant: once a group has a state, only finalization changes the state's version.
+ */
+import { OutcomeUnknownError, RejectedError } from "./errors.ts"
+import type { ServiceReplica } from "./replica.ts"
+import { raceSignal } from "./signals.ts"
+
+/** The options of `finalizeUpgrade`. */
+export interface FinalizeOptions {
+  /**
+   * Finalizes even if a minority of the replicas is unreachable or is running an older version.
+   * Such a replica halts until you upgrade it.
+   * @defaultValue false
+   */
+  readonly force?: boolean | undefined
+  /** Stops waiting, and rejects with the signal's reason. A migration that has begun continues. */
+  readonly signal?: AbortSignal | undefined
+}
+
+/** The result of `finalizeUpgrade`. */
+export interface UpgradeStatus {
+  /** The active version, which is the new version once the upgrade is finalized. */
+  readonly version: number
+  /**
+   * In Byzantine mode, the addresses of the replicas that have not yet voted for the upgrade. The
+   * array is empty once the upgrade is finalized.
+   */
+  readonly waitingFor: ReadonlyArray<string>
+}
+
+/** The longest time for which a migration can pause commands. */
+export const PAUSE_MS_MAX = 30_000
+/** This exceeds the pause, so that the caller normally learns how the migration ended. */
+export const FINALIZE_TIMEOUT_MS = PAUSE_MS_MAX + 15_000
+const CATCH_UP_TIMEOUT_MS = 1_000
+
+/** A member of the group, and the version of its program unless the member is unreachable. */
+export interface MemberVersion {
+  readonly address: string
+  readonly version: number | undefined
+}
+
+/**
+ * Makes the replica's own version the active version, or in Byzantine mode votes to do so. Resolves
+ * with the addresses of the replicas whose votes are missing.
+ * @param catchUp brings the replica up to date, and rejects once the finalization has timed out
+ */
+export type CommitUpgrade = (catchUp: () => Promise<void>) => Promise<ReadonlyArray<string>>
+
+export interface UpgradePort {
+  readonly fetchVersions: () => Promise<ReadonlyArray<MemberVersion>>
+  readonly commit: CommitUpgrade
+}
+
+/** Implements `Replica.finalizeUpgrade`. */
+export const finalizeUpgrade = async (
+  replica: ServiceReplica<any>,
+  { fetchVersions, commit }: UpgradePort,
+  { force = false, signal }: FinalizeOptions = {}
+): Promise<UpgradeStatus> => {
+  const { group, program } = replica
+  const { promise: timedOut, reject } = Promise.withResolvers<never>()
+  let timeout: Error | undefined
+  const cancel = group.startTimer(FINALIZE_TIMEOUT_MS, () => {
+    timeout = new OutcomeUnknownError(
+      "finalization timed out waiting for a quorum, and may still take effect; run it again"
+    )
+    reject(timeout)
+  })
+  const catchUp = async (): Promise<void> => {
+    do {
+      if (timeout !== undefined) throw timeout
+      if (replica.closed !== undefined)
+        throw new OutcomeUnknownError(`finalization was interrupted: ${replica.closed.message}`)
+    } while (!(await replica.catchUpWithin(CATCH_UP_TIMEOUT_MS)))
+  }
+  const finalize = async (): Promise<UpgradeStatus> => {
+    // Without a quorum, go on to the check, which names the replicas that are unreachable.
+    await replica.catchUpWithin(CATCH_UP_TIMEOUT_MS)
+    const members = await fetchVersions()
+    // An outdated replica must not report success while its peers are waiting for a later version.
+    const newest = Math.max(program.version, ...members.map(({ version = 0 }) => version))
+    const target = force ? program.version : newest
+    if (replica.version < target) checkMembers(members, target, force)
+    await catchUp()
+    signal?.throwIfAborted()
+    const waitingFor = replica.version < target ? await commit(catchUp) : []
+    return { version: replica.version, waitingFor }
+  }
+  return raceSignal(Promise.race([finalize(), timedOut]).finally(cancel), signal)
+}
+
+/** @throws RejectedError unless all members, or with `force` a majority, can run the version */
+const checkMembers = (
+  members: ReadonlyArray<MemberVersion>,
+  target: number,
+  force: boolean
+): void => {
+  const problems = members
+    .filter(({ version = 0 }) => version < target)
+    .map(({ address, version }) =>
+      version === undefined
+        ? `${address} is unreachable`
+        : `${address} is still running version ${version}`
+    )
+  const isMinority = 2 * problems.length < members.length
+  if (problems.length === 0 || (force && isMinority)) return
+  const hint = isMinority ? ", or force the finalization to leave those replicas behind" : ""
+  throw new RejectedError(
+    `cannot finalize version ${target}: ${problems.join(", ")}; ` +
+      `start every replica with version ${target}${hint}`,
+    "failed_precondition"
+  )
+}
+
+/** Creates the error for a migration after which the group has resumed the old version. */
+export const migrationError = (replica: ServiceReplica<any>, reason: string): RejectedError =>
+  new RejectedError(
+    `migration to version ${replica.program.version} failed: ${reason}; ` +
+      `the group is still running version ${replica.version}`,
+    "failed_precondition"
+  )

@@ -1,0 +1,66 @@
+/** The `Upgrades` service, which connects upgrade.ts to a replica's peers and to the CLI. */
+import type * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import { Upgrades } from "../../../gen/replicated/v1/upgrades_quorate.ts"
+import { bytesEqual } from "../../../src/base/bytes.ts"
+import { getErrorMessage } from "../../../src/base/errorMessage.ts"
+import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
+import type { Reconfigurator } from "../../../src/runtime/host/Reconfigurator.ts"
+import type { ServiceReplica } from "./replica.ts"
+import {
+  type CommitUpgrade,
+  type FinalizeOptions,
+  finalizeUpgrade,
+  type MemberVersion
+} from "./upgrade.ts"
+
+export interface UpgradeOptions {
+  readonly commit: CommitUpgrade
+  /** Returns the group's current configuration. */
+  readonly group: () => Pick<GroupConfig, "nodes">
+  /**
+   * In Byzantine mode, the only key that may ask this replica to vote. Operator keys are excluded,
+   * because one operator could otherwise cast the votes of all replicas.
+   */
+  readonly ownerKey?: Uint8Array
+}
+
+/** A replica that does not report its version within this time counts as unreachable. */
+const VERSION_TIMEOUT_MS = 2_000
+const NOT_OWNER = "permission denied: finalizing an upgrade requires this replica's own key"
+
+/** @param node returns the replica's node, once it is listening */
+export const makeUpgrades = (
+  replica: ServiceReplica<any>,
+  { commit, group, ownerKey }: UpgradeOptions,
+  node: () => Reconfigurator | undefined
+) => {
+  const fetchVersion = async (id: number): Promise<number | undefined> => {
+    const clients = node()?.clients() as Context.Context<Upgrades> | undefined
+    if (clients === undefined) return undefined
+    return Upgrades.use((it) => it.getVersion(id, {}, { timeout: VERSION_TIMEOUT_MS })).pipe(
+      Effect.match({ onSuccess: ({ version }) => version, onFailure: () => undefined }),
+      Effect.provide(clients),
+      Effect.runPromise
+    )
+  }
+  const fetchVersions = (): Promise<ReadonlyArray<MemberVersion>> =>
+    Promise.all(
+      group().nodes.map(async ({ id, address }) => ({ address, version: await fetchVersion(id) }))
+    )
+  const finalize = (options?: FinalizeOptions) =>
+    finalizeUpgrade(replica, { fetchVersions, commit }, options)
+  const protocol = Upgrades.protocol({
+    getVersion: ({ reply }) => reply({ version: replica.program.version }),
+    finalize: ({ call, message: { force }, reply }) =>
+      Effect.promise(async () => {
+        if (ownerKey !== undefined && !bytesEqual(call.clientKey, ownerKey))
+          return { error: NOT_OWNER }
+        return finalize({ force }).then(
+          ({ version, waitingFor }) => ({ version, waitingFor: [...waitingFor] }),
+          (error) => ({ error: getErrorMessage(error) })
+        )
+      }).pipe(Effect.map((response) => reply(response)))
+  })
+  return { protocol, finalize }
+}

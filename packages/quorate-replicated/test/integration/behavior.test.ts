@@ -1,0 +1,326 @@
+/**
+ * One suite of behavioral tests, which runs unchanged against every kind of caller. The tests share
+ * one crash-tolerant group and one Byzantine group, so each test uses its own rooms.
+ */
+import { randomUUID } from "node:crypto"
+import { getEventListeners } from "node:events"
+import { Effect, Schema } from "effect"
+import {
+  acquire,
+  type ConnectOptions,
+  command,
+  RejectedError,
+  replicated
+} from "quorate/replicated"
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest"
+import { eventually, LONG_TIMEOUT } from "../../../../test/support/eventually.ts"
+import { BYZANTINE } from "../../../../test/support/groupFiles.ts"
+import { makeTempDir } from "../../../../test/support/processes/program.ts"
+import { SocketGroup } from "../../../../test/support/sockets/socketGroup.ts"
+import { SILENT } from "../../../../test/support/telemetry/logLines.ts"
+
+class RoomFull extends RejectedError<{ readonly players: ReadonlyArray<string> }> {
+  readonly room: string
+  constructor(room: string, players: ReadonlyArray<string>) {
+    super(`room ${room} is full`, "resource_exhausted", { players })
+    this.room = room
+  }
+}
+class Undeclared extends RejectedError {}
+
+const Seating = Schema.toStandardSchemaV1(
+  Schema.Struct({ room: Schema.String, players: Schema.Array(Schema.String) }),
+  { parseOptions: { errors: "all" } }
+)
+
+/** Converts a string to a date, like `z.coerce.date()`. */
+const Closing = Schema.toStandardSchemaV1(
+  Schema.Struct({ room: Schema.String, at: Schema.DateFromString })
+)
+
+const rooms = replicated({
+  name: "rooms",
+  state: () => ({ rooms: {} as Record<string, Array<string>>, ends: {} as Record<string, Date> }),
+  errors: { RoomFull },
+  commands: {
+    join: ({ rooms }, { room, player }: { room: string; player: string }) => {
+      const players = (rooms[room] ??= [])
+      // The error's data is part of the draft.
+      if (players.length === 2) throw new RoomFull(room, players)
+      return players.push(player)
+    },
+    seat: command(Seating, ({ rooms }, { room, players }) => void (rooms[room] = [...players])),
+    /** Sets a room's closing time, and extends it in place by one second. */
+    extend: command(Closing, ({ ends }, { room, at }) => {
+      const end = (ends[room] ??= at)
+      end.setTime(end.getTime() + 1_000)
+      return { end, now: new Date() }
+    }),
+    echo: (_, value: unknown) => value as {},
+    /** Throws a rejection of an undeclared class, with the given properties. */
+    reject: (_, properties: object): void => {
+      throw Object.assign(new Undeclared("no"), properties)
+    },
+    rejectWithFunction: (_, __: null): void => {
+      throw new RejectedError("no", 409, { retry: () => {} })
+    },
+    fail: (_, __: null): void => {
+      throw new TypeError("a secret")
+    }
+  }
+})
+type Node = Awaited<ReturnType<typeof rooms.start>>
+/** What replicas and remote clients have in common. */
+type Caller = Pick<Node, keyof typeof rooms.definition.commands | "changes">
+
+let crashGroup: SocketGroup
+let byzantineGroup: SocketGroup
+let crashNodes: ReadonlyArray<Node> = []
+let byzantineNodes: ReadonlyArray<Node> = []
+
+beforeAll(async () => {
+  crashGroup = await SocketGroup.make({ autoClose: false })
+  const keys = { keys: true, durable: true, autoClose: false }
+  byzantineGroup = await SocketGroup.make({ ...BYZANTINE, ...keys })
+  byzantineGroup.update({ clients: [byzantineGroup.makeKey("client")] })
+  const startCrash = (id: number) =>
+    rooms.start({
+      nodes: crashGroup.addresses,
+      id,
+      dataDir: crashGroup.dataDir(id),
+      logger: SILENT
+    })
+  const startByzantine = (id: number) =>
+    rooms.start({
+      group: byzantineGroup.groupFile,
+      id,
+      key: byzantineGroup.keyFile(id),
+      dataDir: byzantineGroup.dataDir(id),
+      logger: SILENT
+    })
+  ;[crashNodes, byzantineNodes] = await Promise.all([
+    Promise.all(crashGroup.ids.map(startCrash)),
+    Promise.all(byzantineGroup.ids.map(startByzantine))
+  ])
+})
+afterAll(async () => {
+  await Promise.all(clients.map((client) => client.close()))
+  await Promise.all([...crashNodes, ...byzantineNodes].map((node) => node.stop()))
+  await Promise.all([crashGroup.close(), byzantineGroup.close()])
+})
+
+const findLeader = async (): Promise<Node> => {
+  const found = new AbortController()
+  const { signal } = found
+  await Promise.all(
+    crashNodes.map((node) => node.whileLeader(async () => found.abort(node), { signal }))
+  )
+  return signal.reason
+}
+const findFollower = async (): Promise<Node> => {
+  const leader = await findLeader()
+  return crashNodes.find((node) => node !== leader)!
+}
+
+type Targets<A> = ReadonlyArray<readonly [name: string, get: () => Promise<A>]>
+const REPLICAS: Targets<Node> = [
+  ["the leader", findLeader],
+  ["a follower", findFollower],
+  ["a replica in Byzantine mode", async () => byzantineNodes[1]!]
+]
+const clients: Array<ReturnType<typeof rooms.connect>> = []
+const connect = async (options: ConnectOptions): Promise<Caller> => {
+  clients.push(rooms.connect(options))
+  return clients.at(-1)!
+}
+const CALLERS: Targets<Caller> = [
+  ...REPLICAS,
+  ["a remote client", () => connect({ nodes: crashGroup.addresses })],
+  [
+    "a remote client in Byzantine mode",
+    () => connect({ group: byzantineGroup.groupFile, key: byzantineGroup.keyFile("client") })
+  ]
+]
+
+const getError = (call: Promise<unknown>): Promise<any> =>
+  call.then(
+    () => expect.unreachable(),
+    (error) => error
+  )
+const nextTurn = () => new Promise((resolve) => setImmediate(resolve))
+const DONE = { done: true, value: undefined }
+const countListeners = (signal: AbortSignal): number => getEventListeners(signal, "abort").length
+
+describe.each(CALLERS)("a call through %s", (_, getCaller) => {
+  let caller: Caller
+  beforeAll(async () => {
+    caller = await getCaller()
+  })
+  const join = (room: string, player: string, options = {}) =>
+    caller.join({ room, player }, { ...LONG_TIMEOUT, ...options })
+
+  it("executes once if it is retried with the same idempotency key", async () => {
+    const [room, idempotencyKey] = [randomUUID(), randomUUID()]
+    expect(await join(room, "ann", { idempotencyKey })).toBe(1)
+    expect(await join(room, "ann", { idempotencyKey })).toBe(1)
+    const reused = await getError(join(room, "bob", { idempotencyKey }))
+    expect(reused).toBeInstanceOf(RejectedError)
+    expect(reused).toMatchObject({ code: "invalid_argument", statusCode: 422 })
+    expect(await join(room, "bob")).toBe(2)
+  })
+
+  it("rejects with the declared class, its code and its data, and so does a retry", async () => {
+    const [room, idempotencyKey] = [randomUUID(), randomUUID()]
+    await caller.seat({ room, players: ["ann", "bob"] }, LONG_TIMEOUT)
+    for (let attempt = 0; attempt < 2; attempt++) {
+      const error = await getError(join(room, "eve", { idempotencyKey }))
+      expect(error.constructor).toBe(RoomFull)
+      expect(String(error)).toBe(`RoomFull: room ${room} is full`)
+      expect({ ...error }).toEqual({
+        _tag: "RejectedError",
+        code: "resource_exhausted",
+        statusCode: 429,
+        data: { players: ["ann", "bob"] },
+        room
+      })
+    }
+  })
+
+  it("keeps the properties of an undeclared class, except for its cause", async () => {
+    const kept = { code: "ROOM_FULL", statusCode: 402, data: { bytes: Uint8Array.of(1), n: 2n } }
+    const error = await getError(caller.reject({ ...kept, cause: "a secret" }, LONG_TIMEOUT))
+    expect(error.constructor).toBe(RejectedError)
+    expect({ ...error }).toEqual({ _tag: "RejectedError", ...kept })
+  })
+
+  it("limits the size of an error's message and data", async () => {
+    const message = `\ud800${"x".repeat(5_000)}`
+    const truncated = await getError(caller.reject({ message }, LONG_TIMEOUT))
+    expect(truncated.message).toBe(`\ufffd${"x".repeat(4_095)}`)
+    const replaced = await getError(caller.reject({ data: "x".repeat(16_384) }, LONG_TIMEOUT))
+    expect(replaced.message).toMatch(/^error data is too large: 16\d+ bytes \(limit: 16384\)/)
+    expect(replaced.statusCode).toBe(413)
+  })
+
+  it("hides an exception, and a rejection that cannot be sent", async () => {
+    for (const error of [
+      await getError(caller.fail(null, LONG_TIMEOUT)),
+      await getError(caller.rejectWithFunction(null, LONG_TIMEOUT)),
+      await getError(caller.reject({ statusCode: -1 }, LONG_TIMEOUT))
+    ]) {
+      expect(error.constructor).toBe(Error)
+      expect(error.message).toMatch(/^command "\w+" failed with an internal error/)
+    }
+  })
+
+  it("rejects invalid input with the path of each issue", async () => {
+    const invalid = await getError(caller.seat({ room: 1, players: ["ann", 2] } as never))
+    expect(invalid.constructor).toBe(RejectedError)
+    expect(invalid).toMatchObject({ code: "invalid_argument", statusCode: 400 })
+    expect(invalid.issues).toEqual([
+      { path: ["room"], message: expect.stringMatching(/^Expected string/) },
+      { path: ["players", 1], message: expect.stringMatching(/^Expected string/) }
+    ])
+    const unknown = await getError(caller.seat({ room: "", players: [], size: 2 } as never))
+    expect(unknown.issues).toEqual([{ path: ["size"], message: unknown.message }])
+  })
+
+  it("carries dates in its input, its result and the state", async () => {
+    const dates = { at: new Date(-1), invalid: [new Date(Number.NaN)] }
+    expect(await caller.echo(dates, LONG_TIMEOUT)).toStrictEqual(dates)
+    const closing = { room: randomUUID(), at: "2030-01-01T00:00:00Z" }
+    await caller.extend(closing, LONG_TIMEOUT)
+    const { end, now } = await caller.extend(closing, LONG_TIMEOUT)
+    expect(end).toStrictEqual(new Date("2030-01-01T00:00:02Z"))
+    expect(now).toBeInstanceOf(Date)
+    const isCrashMode = await crashNodes[0]!.read(({ ends }) => closing.room in ends)
+    for (const node of isCrashMode ? crashNodes : byzantineNodes)
+      expect(await node.read(({ ends }) => ends[closing.room])).toEqual(end)
+  })
+
+  it("is not sent if its signal has aborted, and stops waiting when it aborts", async () => {
+    const [room, reason] = [randomUUID(), new Error("the user has left")]
+    expect(await getError(join(room, "ann", { signal: AbortSignal.abort(reason) }))).toBe(reason)
+    const controller = new AbortController()
+    const { signal } = controller
+    expect(await join(room, "bob", { signal })).toBe(1)
+    expect(countListeners(signal)).toBe(0)
+    const pending = getError(join(room, "eve", { signal }))
+    // No call can complete within one turn of the event loop.
+    await nextTurn()
+    controller.abort(reason)
+    expect(await pending).toBe(reason)
+  })
+
+  it.each(["abort", "return()"])("ends an idle change feed at once on %s", async (how) => {
+    const controller = new AbortController()
+    const changes = caller.changes({ after: 0, signal: controller.signal })
+    const marker = randomUUID()
+    await caller.echo(marker, LONG_TIMEOUT)
+    while (((await changes.next()).value as { result?: unknown }).result !== marker);
+    const pending = changes.next()
+    await nextTurn()
+    if (how === "abort") controller.abort()
+    else expect(await changes.return()).toEqual(DONE)
+    expect(await pending).toEqual(DONE)
+    expect(countListeners(controller.signal)).toBe(0)
+  })
+})
+
+describe.each(REPLICAS)("a wait at %s", (_, getNode) => {
+  it("ends states() at once on abort or return(), although the service is idle", async () => {
+    const node = await getNode()
+    await node.read(() => {}, LONG_TIMEOUT)
+    const controller = new AbortController()
+    const [aborted, returned] = [node.states({ signal: controller.signal }), node.states()]
+    await Promise.all([aborted.next(), returned.next()])
+    const pending = [aborted.next(), returned.next()]
+    await nextTurn()
+    controller.abort()
+    expect(await Promise.all([...pending, returned.return()])).toEqual([DONE, DONE, DONE])
+    expect(countListeners(controller.signal)).toBe(0)
+  })
+
+  it("rejects a read with its signal's reason", async () => {
+    const node = await getNode()
+    const controller = new AbortController()
+    const options = { ...LONG_TIMEOUT, signal: controller.signal }
+    expect(await node.read(() => 1, options)).toBe(1)
+    expect(countListeners(controller.signal)).toBe(0)
+    const pending = getError(node.read(() => 1, options))
+    controller.abort()
+    expect(await pending).toBe(controller.signal.reason)
+  })
+
+  it("ends whileLeader, and aborts its job, when its signal aborts", async () => {
+    const node = await getNode()
+    const controller = new AbortController()
+    const job = (signal: AbortSignal) => eventually(() => signal.aborted)
+    const ended = node.whileLeader(job, { signal: controller.signal })
+    await nextTurn()
+    controller.abort()
+    expect(await ended).toBeUndefined()
+  })
+})
+
+it("acquire fails with the declared class and its data", async () => {
+  const error = await Effect.gen(function* () {
+    const { run } = yield* acquire(rooms, { listen: "127.0.0.1:0", dataDir: makeTempDir() })
+    yield* run.seat({ room: "a", players: ["ann", "bob"] }, LONG_TIMEOUT)
+    const join = run.join({ room: "a", player: "eve" }, LONG_TIMEOUT)
+    return yield* Effect.catchTag(join, "RejectedError", Effect.succeed)
+  }).pipe(Effect.scoped, Effect.runPromise)
+  expect(error).toBeInstanceOf(RoomFull)
+  expect(error).toMatchObject({ statusCode: 429, data: { players: ["ann", "bob"] } })
+})
+
+it("a call stops waiting for an asynchronous schema when its signal aborts", async () => {
+  const stuck = command({ "~standard": { validate: () => new Promise<never>(() => {}) } }, () => {})
+  const service = replicated({ name: "stuck", state: () => ({}), commands: { stuck } })
+  const node = await service.start({ listen: "127.0.0.1:0", dataDir: makeTempDir() })
+  onTestFinished(node.stop)
+  const controller = new AbortController()
+  const pending = getError(node.stuck(null, { signal: controller.signal }))
+  controller.abort()
+  expect(await pending).toBe(controller.signal.reason)
+})

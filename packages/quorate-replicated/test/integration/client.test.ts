@@ -1,0 +1,340 @@
+/**
+ * The remote client of a replicated service, over real sockets. replicatedBehavior.test.ts covers
+ * what it has in common with a replica, and replicatedClientAccess.test.ts covers its credentials.
+ */
+import { once } from "node:events"
+import { type AddressInfo, connect as connectTcp, createServer } from "node:net"
+import { setFlagsFromString } from "node:v8"
+import { runInNewContext } from "node:vm"
+import { createClient } from "@connectrpc/connect"
+import { Schema } from "effect"
+import { Table } from "quorate"
+import {
+  command,
+  connect,
+  OutcomeUnknownError,
+  replicated,
+  type StartOptions
+} from "quorate/replicated"
+import { afterAll, beforeAll, describe, expect, expectTypeOf, it, onTestFinished, vi } from "vitest"
+import { Change_Kind, Clients } from "../../../../gen/replicated/v1/clients_pb.ts"
+import { makeRpcTransport } from "../../../../src/platform-node/http2/controlTransport.ts"
+import { encodeState } from "../../../../src/state/stateCodec.ts"
+import { eventually, LONG_TIMEOUT } from "../../../../test/support/eventually.ts"
+import { BYZANTINE } from "../../../../test/support/groupFiles.ts"
+import { SocketGroup } from "../../../../test/support/sockets/socketGroup.ts"
+import { SILENT } from "../../../../test/support/telemetry/logLines.ts"
+import { StallDetector } from "../../src/client/stallDetector.ts"
+import { ServiceReplica } from "../../src/replica.ts"
+
+const Order = Schema.toStandardSchemaV1(Schema.Struct({ seat: Schema.String, user: Schema.String }))
+
+const define = (name: string, step: number) =>
+  replicated({
+    name,
+    state: () => ({ count: 0, owners: new Table<string>() }),
+    commands: {
+      add: (state, _: null) => (state.count += step),
+      book: command(Order, ({ owners }, { seat, user }) => void owners.set(seat, user)),
+      pad: (_, length: number) => "x".repeat(length)
+    }
+  })
+const seats = define("seats", 1)
+type Node = Awaited<ReturnType<typeof seats.start>>
+type Client = ReturnType<typeof seats.connect>
+
+const closing = <A extends { readonly close: () => Promise<void> }>(client: A): A => {
+  onTestFinished(client.close)
+  return client
+}
+/** An object that repeats its key, so that it decodes to a small value. */
+const PADDED_INPUT = Buffer.from(encodeState({ a: "x".repeat(1_040_000), b: 0 }))
+PADDED_INPUT.write("a", PADDED_INPUT.lastIndexOf("b"))
+const range = (from: number, count: number) => Array.from({ length: count }, (_, i) => from + i)
+
+/** Takes the results of the next `count` commands from a feed. */
+const take = async (feed: ReturnType<Client["changes"]>, count: number) => {
+  const results: Array<unknown> = []
+  for await (const event of feed) {
+    results.push("result" in event ? event.result : event)
+    if (results.length === count) break
+  }
+  return results
+}
+
+/** Checks that a feed resets to a large state under load, and continues exactly from there. */
+const expectReset = async (client: Client, node: Node): Promise<void> => {
+  const user = "u".repeat(150_000)
+  for (const seat of ["a", "b", "c", "d"]) await node.book({ seat, user }, LONG_TIMEOUT)
+  let isLoading = true
+  const load = async () => {
+    while (isLoading) await node.add(null, LONG_TIMEOUT)
+  }
+  const loading = Promise.all([load(), load()])
+  const [first, ...rest] = await take(client.changes({ after: "1@another group" }), 4)
+  isLoading = false
+  await loading
+  const { reset } = first as { readonly reset: Node["state"] }
+  expect(reset.owners.get("d")).toBe(user)
+  expect(rest).toEqual(range(reset.count + 1, 3))
+}
+
+describe("a remote client in crash mode", () => {
+  let group: SocketGroup
+  let nodes: Array<Node>
+  const start = (id: number) =>
+    seats.start({ nodes: group.addresses, id, dataDir: group.dataDir(id), logger: SILENT })
+  beforeAll(async () => {
+    group = await SocketGroup.make({ autoClose: false })
+    nodes = await Promise.all(group.ids.map(start))
+  })
+  afterAll(async () => {
+    await Promise.all(nodes.map((node) => node.stop()))
+    await group.close()
+  })
+
+  it("works as its guide shows", async () => {
+    const [addresses, signal] = [group.addresses, AbortSignal.timeout(LONG_TIMEOUT.timeoutMs)]
+    let position = nodes[0]!.position
+    const [replaceAll, apply] = [vi.fn(), vi.fn((..._: Array<unknown>) => void client.close())]
+    const client = seats.connect({ nodes: addresses })
+    await client.book({ seat: "1A", user: "ann" }, { idempotencyKey: "order-7" })
+    for await (const event of client.changes({ after: position, signal })) {
+      if (event.reset !== undefined) await replaceAll(event.reset)
+      else await apply(event.command, event.result)
+      position = event.position
+    }
+    expect(apply.mock.calls).toEqual([["book", undefined]])
+    expect(await nodes[0]!.read(() => nodes[0]!.position)).toBe(position)
+  })
+
+  it("needs only the service's type, in which case a replica validates the input", async () => {
+    const addresses = group.addresses
+    const client = connect<typeof seats>({ name: "seats", nodes: addresses })
+    expect(await Promise.resolve(closing(client))).toBe(client)
+    expect((await client.pad(900_000, LONG_TIMEOUT)).length).toBe(900_000)
+    expectTypeOf(client).toEqualTypeOf<Client>()
+    const invalid = client.book({ seat: 1 as never, user: "ann" })
+    await expect(invalid).rejects.toMatchObject({ statusCode: 400, issues: [{ path: ["seat"] }] })
+    await expect(Reflect.get(client, "cancel")(null)).rejects.toThrow(/has no command "cancel"/)
+  })
+
+  it("moves to the leader, whichever replica it was given", async () => {
+    const call = vi.spyOn(ServiceReplica.prototype, "call")
+    onTestFinished(() => call.mockRestore())
+    for (const address of group.addresses) {
+      const client = closing(seats.connect({ nodes: address }))
+      await eventually(async () => {
+        await client.add(null)
+        return (call.mock.contexts.at(-1) as ServiceReplica<unknown>).isExecutor
+      })
+    }
+  })
+
+  it.each(["closes", "stalls"])("executes a command once if its connection %s", async (fault) => {
+    const before = await nodes[0]!.add(null)
+    let isDropping = false
+    const proxy = createServer((client) => {
+      const server = connectTcp(group.port(1), "127.0.0.1").on("error", () => {})
+      client.on("error", () => {}).on("close", () => server.destroy())
+      client.pipe(server).on("data", (chunk) => {
+        isDropping ||= nodes[0]!.state.count > before
+        if (!isDropping) client.write(chunk)
+        else if (fault === "closes") client.destroy()
+      })
+    }).listen(0, "127.0.0.1")
+    onTestFinished(() => void proxy.close())
+    await once(proxy, "listening")
+    const { port } = proxy.address() as AddressInfo
+    const client = closing(seats.connect({ nodes: `127.0.0.1:${port}` }))
+    const watch = vi.spyOn(StallDetector.prototype, "watch")
+    onTestFinished(() => watch.mockRestore())
+    expect(await client.add(null, LONG_TIMEOUT)).toBe(before + 1)
+    // The client must abandon a stalled connection instead of waiting for the attempt to time out.
+    const [attempt] = watch.mock.settledResults
+    if (fault === "stalls") expect(String(attempt!.value)).toContain("replica is unresponsive")
+    expect([isDropping, await nodes[0]!.read(({ count }) => count)]).toEqual([true, before + 1])
+  })
+
+  it("loses and repeats no command or event while every replica restarts", async () => {
+    const client = closing(seats.connect({ nodes: group.address(1) }))
+    const before = await client.add(null, LONG_TIMEOUT)
+    const [feed, results] = [client.changes(), [] as Array<number>]
+    const followed: Array<unknown> = []
+    const follow = async () => {
+      for await (const event of feed) followed.push("result" in event && event.result)
+    }
+    const following = follow()
+    let isRestarting = true
+    const load = async () => {
+      while (isRestarting) results.push(await client.add(null, LONG_TIMEOUT))
+    }
+    const loading = Promise.all([load(), load(), load()])
+    for (const id of group.ids) {
+      await nodes[id - 1]!.stop()
+      const count = results.length
+      await eventually(() => results.length > count + 3)
+      nodes[id - 1] = await start(id)
+    }
+    isRestarting = false
+    await loading
+    const expected = range(before + 1, results.length)
+    expect(results.sort((a, b) => a - b)).toEqual(expected)
+    await eventually(() => expect(followed).toEqual(expected))
+    await client.close()
+    await following
+  })
+
+  it("resets its feed if the position is unknown", () =>
+    expectReset(closing(seats.connect({ nodes: group.addresses })), nodes[0]!))
+
+  it("does not make a replica keep the state of a reset while the feed stays open", async () => {
+    setFlagsFromString("--expose-gc")
+    const collectGarbage: () => void = runInNewContext("gc")
+    const raw = createClient(Clients, makeRpcTransport(group.address(1), undefined))
+    const done = new AbortController()
+    onTestFinished(() => done.abort())
+    await nodes[0]!.add(null)
+    const state = new WeakRef(nodes[0]!.state)
+    const feed = raw.changes({ start: { case: "resetAt", value: 0n } }, { signal: done.signal })
+    const messages = feed[Symbol.asyncIterator]()
+    while ((await messages.next()).value.kind !== Change_Kind.RESET);
+    await eventually(async () => {
+      await nodes[0]!.add(null)
+      collectGarbage()
+      return state.deref() === undefined
+    })
+  })
+
+  it("rejects a group that runs a different service", async () => {
+    const client = closing(define("trains", 1).connect({ nodes: group.addresses }))
+    const message = /wrong service: the group runs "seats", not "trains"/
+    await expect(client.add(null, LONG_TIMEOUT)).rejects.toThrow(message)
+    await expect(client.changes({ after: 0 }).next()).rejects.toThrow(message)
+  })
+
+  it("rejects the group file of a crash group, as a replica does", async () => {
+    const message = /invalid "group": .* in crash mode, set "nodes" instead/
+    expect(() => seats.connect({ group: group.groupFile })).toThrow(message)
+    group.makeKey(4)
+    const options = { group: group.groupFile, key: group.keyFile(4), dataDir: group.dataDir(4) }
+    await expect(seats.start(options)).rejects.toThrow(message)
+  })
+
+  it("explains a timeout", async () => {
+    const client = closing(seats.connect({ nodes: "127.0.0.1:1" }))
+    await eventually(async () => {
+      const error = await client.add(null, { timeoutMs: 50 }).catch((error) => error)
+      expect(error).toBeInstanceOf(OutcomeUnknownError)
+      expect(error.message).toMatch(/timed out .*127\.0\.0\.1:1: connection refused/)
+    })
+  })
+
+  it.each([
+    [{ id: "" }, /invalid call ID/],
+    [{ id: "x".repeat(65) }, /invalid call ID/],
+    [{ name: "x".repeat(256) }, /invalid command name/],
+    [{ idempotencyKey: "" }, /invalid idempotency key/],
+    [{ input: Uint8Array.of(255, 255) }, /malformed input/],
+    [{ input: encodeState("x".repeat(1_000_001)) }, /input is too large/],
+    [{ input: PADDED_INPUT }, /input is too large/],
+    [{ name: "book", version: 1 }, /rejects the input of "book"/]
+  ])("is not trusted by the replica, which rejects invalid request %#", async (fields, message) => {
+    const raw = createClient(Clients, makeRpcTransport(group.address(2), undefined))
+    const { outcome } = await raw.execute({
+      id: "1",
+      name: "add",
+      input: encodeState(null),
+      ...fields
+    })
+    expect(outcome).toMatchObject({
+      case: "rejection",
+      value: { message: expect.stringMatching(message) }
+    })
+  })
+})
+
+describe("a remote client in Byzantine mode", () => {
+  let group: SocketGroup
+  let nodes: ReadonlyArray<Node>
+  const getOptions = () => ({ group: group.groupFile })
+  beforeAll(async () => {
+    group = await SocketGroup.make({ ...BYZANTINE, keys: true, durable: true, autoClose: false })
+    group.update({ clients: "any", allowAnonymous: true })
+    const start = (id: number) => {
+      const options = { group: group.groupFile, id, key: group.keyFile(id), logger: SILENT }
+      // Replica 2 is Byzantine, and reports different results and a different state.
+      return define("seats", id === 2 ? 100 : 1).start({ ...options, dataDir: group.dataDir(id) })
+    }
+    nodes = await Promise.all(group.ids.map(start))
+  })
+  afterAll(async () => {
+    await Promise.all(nodes.map((node) => node.stop()))
+    await group.close()
+  })
+
+  it("accepts only the results and events that enough replicas confirm", async () => {
+    const client = closing(connect<typeof seats>({ name: "seats", ...getOptions() }))
+    const feed = client.changes()
+    for (const count of range(1, 5)) expect(await client.add(null, LONG_TIMEOUT)).toBe(count)
+    expect(await take(feed, 5)).toEqual(range(1, 5))
+    expect(await nodes[1]!.read(({ count }) => count)).toBe(500)
+  })
+
+  it("resets its feed to a state that enough replicas confirm", () =>
+    expectReset(closing(seats.connect(getOptions())), nodes[0]!))
+
+  it("rejects a group that runs a different service", async () => {
+    const client = closing(define("trains", 1).connect(getOptions()))
+    await expect(client.add(null, LONG_TIMEOUT)).rejects.toThrow(/wrong service/)
+  })
+
+  it("cannot make a replica submit a command on its behalf", async () => {
+    const raw = createClient(Clients, makeRpcTransport(group.address(1), undefined))
+    const executed = raw.execute({ id: "1", name: "add", input: encodeState(null) })
+    await expect(executed).rejects.toThrow(/must submit its commands through consensus/)
+  })
+})
+
+it.each(["crash", "byzantine"])("old clients keep working across an upgrade (%s)", async (mode) => {
+  const byzantine = { ...BYZANTINE, keys: true, durable: true, clients: "any", f: 0 } as const
+  const group = await SocketGroup.make({ ...(mode === "byzantine" && byzantine), size: 1 })
+  const access = mode === "crash" ? { nodes: group.addresses } : { group: group.groupFile }
+  const key = mode === "crash" ? undefined : group.keyFile(1)
+  const options = { ...access, key, dataDir: group.dataDir(1), logger: SILENT } as StartOptions
+  const next = replicated({
+    name: "seats",
+    version: 2,
+    previous: seats,
+    state: () => ({ total: 0 }),
+    migrate: ({ count }) => ({ total: 100 * count }),
+    commands: { add: (state, _: null) => ++state.total }
+  })
+  const old = await seats.start(options)
+  const client = closing(seats.connect(access))
+  const typed = closing(connect<typeof seats>({ name: "seats", ...access }))
+  const feed = client.changes()
+  expect(await client.add(null, LONG_TIMEOUT)).toBe(1)
+  await old.stop()
+  const node = await next.start(options)
+  onTestFinished(node.stop)
+  expect(await client.add(null, LONG_TIMEOUT)).toBe(2)
+  await node.finalizeUpgrade()
+  for (const event of [{ result: 1 }, { result: 2 }, { reset: { total: 200 } }])
+    expect((await feed.next()).value).toMatchObject(event)
+  expect(await client.add(null, LONG_TIMEOUT)).toBe(201)
+  expect(await typed.add(null, LONG_TIMEOUT)).toBe(202)
+  expect(await take(feed, 2)).toEqual([201, 202])
+})
+
+it.each([
+  [{}, /expected either "nodes" or/],
+  [{ nodes: [] }, /at least one address/],
+  [{ nodes: "http://a:1" }, /invalid address/],
+  [{ nodes: "10.0.0.1:7100" }, /missing "clientKey"/],
+  [{ nodes: "a:1", clientKey: "the replicas' own long secret" }, /invalid "clientKey"/],
+  [{ nodes: "a:1", clientKey: "a", security: "plaintext" }, /mutually exclusive/],
+  [{ nodes: "a:1", tls: { ca: "ca.pem" } }, /missing "tls.cert"/]
+])("connect rejects the options %o", (options, message) => {
+  expect(() => seats.connect(options as never)).toThrow(message)
+})

@@ -1,0 +1,182 @@
+/** What `start()` reports about its waits and the stored state, and how a signal ends a wait. */
+import { writeFileSync } from "node:fs"
+import { join } from "node:path"
+import * as Effect from "effect/Effect"
+import { describe, expect, it, onTestFinished } from "vitest"
+import { runKeygen } from "../../../../test/support/cli.ts"
+import { eventually } from "../../../../test/support/eventually.ts"
+import { findFreePorts, makeTempDir } from "../../../../test/support/processes/program.ts"
+import { logTo, SILENT } from "../../../../test/support/telemetry/logLines.ts"
+import type { BootstrapHandler, ControlPlane } from "../../src/cluster/controlPlane.ts"
+import { makeNodePlatform } from "../../src/platform.ts"
+import {
+  acquire,
+  type ReplicatedService,
+  replicated,
+  type StartOptions
+} from "../../src/withEffect.ts"
+
+const serviceNamed = (name: string) =>
+  replicated({ name, state: () => ({ count: 0 }), commands: { add: (state) => ++state.count } })
+const carts = serviceNamed("carts")
+const addresses = async (count: number) =>
+  (await findFreePorts(count)).map((it) => `127.0.0.1:${it}`)
+
+/** Starts a replica, waits for a report that matches `pattern`, and then aborts the start. */
+const expectWait = async (options: StartOptions, pattern: RegExp, service = carts) => {
+  const lines: Array<string> = []
+  const abort = new AbortController()
+  const fail = (_: object, line: string) => {
+    lines.push(line)
+    // An exception in a timer would surface as an unhandled error and fail the test run.
+    throw new Error("the logger is broken")
+  }
+  const logger = { ...SILENT, warn: fail }
+  const outcome = service.start({ ...options, logger, signal: abort.signal }).catch((it) => it)
+  await eventually(() => expect(lines).toContainEqual(expect.stringMatching(pattern)))
+  const reason = new Error("the caller gave up")
+  abort.abort(reason)
+  expect(await outcome).toBe(reason)
+}
+
+/** Returns the options of a replica that waits for one peer, which the test plays. */
+const withPeer = (peer: Partial<ControlPlane>): StartOptions => {
+  const unreachable = () => Promise.reject(new Error("connection refused"))
+  const control: ControlPlane = {
+    changeMembers: unreachable,
+    callBootstrap: unreachable,
+    serveBootstrap: async () => async () => {},
+    ...peer
+  }
+  const internal = { platform: { ...makeNodePlatform(), controlPlane: () => control } }
+  return { ...internal, nodes: "127.0.0.1:1,127.0.0.1:2", dataDir: makeTempDir(), bootstrap: false }
+}
+
+/** Returns the options of the first replica of a new Byzantine group. */
+const makeByzantineOptions = async (size: number): Promise<StartOptions> => {
+  const folder = makeTempDir()
+  const nodes = (await addresses(size)).map((address, at) => ({ id: at + 1, address }))
+  const [from, keys] = [join(folder, "group.json"), join(folder, "keys")]
+  const config = { group: "carts", faults: "byzantine", f: Math.floor(size / 4), durable: true }
+  writeFileSync(from, JSON.stringify({ ...config, nodes }))
+  runKeygen(["--from", from, "--out", keys])
+  const [group, key] = [join(keys, "group.json"), join(keys, "node-1.pem")]
+  return { group, key, dataDir: join(folder, "data") }
+}
+
+const QUORUM = /^startup is waiting for a quorum of replicas/
+
+describe("start", () => {
+  it("reports a missing quorum after a restart, and releases its data when aborted", async () => {
+    const nodes = await addresses(3)
+    const options = [1, 2, 3].map((id) => ({ nodes, id, dataDir: makeTempDir() }))
+    const startAll = () => Promise.all(options.map((it) => carts.start({ ...it, logger: SILENT })))
+    const first = await startAll()
+    await Promise.all(first.map((node) => node.stop()))
+    await expectWait(options[0]!, QUORUM)
+    const second = await startAll()
+    await Promise.all(second.map((node) => node.stop()))
+  })
+
+  it("reports a missing quorum in Byzantine mode, and rejects when aborted", async () => {
+    await expectWait(await makeByzantineOptions(4), QUORUM)
+  })
+
+  it("reports a peer that is waiting to bootstrap a different service", async () => {
+    const nodes = await addresses(2)
+    const abort = new AbortController()
+    const other = { nodes, id: 2, dataDir: makeTempDir(), signal: abort.signal, logger: SILENT }
+    const users = serviceNamed("users")
+      .start(other)
+      .catch(() => {})
+    onTestFinished(async () => {
+      abort.abort()
+      await users
+    })
+    const mismatch = /^configuration mismatch: \S+ is waiting for service "users"/
+    await expectWait({ nodes, dataDir: makeTempDir() }, mismatch)
+  })
+
+  it("reports a different service that starts waiting after the first report", async () => {
+    let probes = 0
+    const callBootstrap = async () => {
+      if (++probes === 1) throw new Error("connection refused")
+      return 'service "users"'
+    }
+    await expectWait(withPeer({ callBootstrap }), /^configuration mismatch: .* service "users"/)
+  })
+
+  it("stops probing when aborted, even if other replicas keep waking it", async () => {
+    const abort = new AbortController()
+    let handler: BootstrapHandler
+    let probes = 0
+    const options = withPeer({
+      serveBootstrap: async (_, served) => {
+        handler = served
+        return async () => {}
+      },
+      changeMembers: async () => {
+        abort.abort()
+        if (++probes < 10) handler.onProbe()
+        throw new Error("timed out")
+      }
+    })
+    const outcome = await carts.start({ ...options, signal: abort.signal }).catch((it) => it)
+    expect(outcome).toBe(abort.signal.reason)
+    expect(probes).toBe(1)
+  })
+
+  it("reports a running replica of a different service instead of joining its group", async () => {
+    const nodes = await addresses(2)
+    const users = await serviceNamed("users").start({ nodes: [nodes[0]!], dataDir: makeTempDir() })
+    onTestFinished(() => users.stop())
+    const mismatch = /^configuration mismatch: \S+ runs service "users", not "carts"/
+    await expectWait({ nodes, id: 2, dataDir: makeTempDir() }, mismatch)
+    expect(await users.add(undefined)).toBe(1)
+  })
+})
+
+describe("acquire", () => {
+  it("passes the caller's signal to start", async () => {
+    const reason = new Error("the caller gave up")
+    const options = { nodes: await addresses(3), dataDir: makeTempDir() }
+    const acquired = acquire(carts, { ...options, signal: AbortSignal.abort(reason) })
+    expect(await Effect.runPromise(Effect.flip(Effect.scoped(acquired)))).toBe(reason)
+  })
+})
+
+describe("start with a stored state", () => {
+  /** Returns the entries about the state's shape that a replica logs when it starts. */
+  const restart = async (service: ReplicatedService<any, any, any>, options: StartOptions) => {
+    const lines: Array<string> = []
+    await (await service.start({ ...options, logger: logTo(lines) })).stop()
+    return lines.filter((line) => line.startsWith("stored state does not match"))
+  }
+
+  it("reports a field that was added without a migration, and explains the fix", async () => {
+    const options = { nodes: await addresses(1), dataDir: makeTempDir() }
+    expect(await restart(carts, options)).toEqual([])
+    const changed = { name: "carts", state: () => ({ count: 0, total: 0 }), commands: {} }
+    expect(await restart(replicated(changed), options)).toEqual([
+      expect.stringMatching(/state\.total is missing; .* version 2 with "previous" and "migrate"$/)
+    ])
+    const migrate = ({ count }: { count: number }) => ({ count, total: 0 })
+    const fixed = replicated({ ...changed, version: 2, previous: carts, migrate })
+    expect(await restart(fixed, options)).toEqual([])
+  })
+
+  it("reports a value of the wrong kind in Byzantine mode", async () => {
+    const options = await makeByzantineOptions(1)
+    const service = replicated({
+      name: "carts",
+      state: () => ({ items: [] as object }),
+      commands: { clear: (state) => (state.items = {}) }
+    })
+    const node = await service.start({ ...options, logger: SILENT })
+    await node.clear(undefined)
+    await node.stop()
+    expect(await restart(service, options)).toEqual([
+      expect.stringContaining("state.items is an object instead of an array")
+    ])
+  })
+})
