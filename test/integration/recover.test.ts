@@ -1,6 +1,6 @@
 /**
  * Covers backup files and the errors of `quorate recover`. Recovery of a running group is tested in
- * test/nightly/processes/recover.test.ts.
+ * test/system/processes/recover.test.ts.
  */
 import {
   existsSync,

@@ -1,14 +1,14 @@
 /** Samples every 151st crash point. `npm run tool -- crash-points` tests all of them. */
 import { describe, expect, it } from "vitest"
 import { crashAt, listCrashPoints, type SimulationRun, simulate } from "#internal/testing"
-import { recordMarks } from "../../../src/base/coverageMark.ts"
-import type { NodeId } from "../../../src/base/NodeId.ts"
-import { wrapHandlers } from "../../../src/server/engine/handlers/wrapHandlers.ts"
-import type { ProtocolSpec } from "../../../src/server/engine/types/protocol.ts"
-import { getMethodId } from "../../../src/wire/messages/message.ts"
-import { makeFaultFreeRun } from "../../../tools/sim/protocols.ts"
-import { SCENARIOS } from "../../../tools/sim/scenarios.ts"
-import { skipOnReplay } from "../../simulation/mutations.ts"
+import { recordMarks } from "../../src/base/coverageMark.ts"
+import type { NodeId } from "../../src/base/NodeId.ts"
+import { wrapHandlers } from "../../src/server/engine/handlers/wrapHandlers.ts"
+import type { ProtocolSpec } from "../../src/server/engine/types/protocol.ts"
+import { getMethodId } from "../../src/wire/messages/message.ts"
+import { makeFaultFreeRun } from "../../tools/sim/protocols.ts"
+import { SCENARIOS } from "../../tools/sim/scenarios.ts"
+import { skipOnReplay } from "./mutations.ts"
 
 describe.each(Object.entries(SCENARIOS))("crash point scenario %s", (_, scenario) => {
   it("preserves all guarantees when a node crashes at a sampled point", () => {

@@ -1,7 +1,7 @@
 /** Simulates a member whose links have a higher latency than those of its peers. */
 import { describe, expect, it } from "vitest"
 import type { ScriptContext } from "#internal/testing"
-import { LIMITS } from "../../../src/base/limits.ts"
+import { LIMITS } from "../../src/base/limits.ts"
 import {
   BRACHA,
   type Group,
@@ -9,7 +9,7 @@ import {
   PAXOS,
   runWatched,
   type WatchedRun
-} from "../../simulation/instrumentedRun.ts"
+} from "./instrumentedRun.ts"
 
 const WINDOW = 8
 const LOAD = {

@@ -1,12 +1,12 @@
 /** Partitions a group until both halves have a large backlog for each other, and then heals it. */
 import { describe, expect, it } from "vitest"
-import { LIMITS, type Limits } from "../../../src/base/limits.ts"
+import { LIMITS, type Limits } from "../../src/base/limits.ts"
 import {
   diffTraffic,
   sumTrafficByKind,
   type Traffic
-} from "../../../src/testing/simulator/network/traffic.ts"
-import { BRACHA, type Group, runWatched } from "../../simulation/instrumentedRun.ts"
+} from "../../src/testing/simulator/network/traffic.ts"
+import { BRACHA, type Group, runWatched } from "./instrumentedRun.ts"
 
 const [PARTED_MS, HEALED_MS] = [1_500, 5_000]
 const LOAD = {

@@ -6,15 +6,15 @@ import {
   type SimulateOptions,
   simulate
 } from "#internal/testing"
-import { compareAndSet, put } from "../../../apps/paxos/kv/commands.ts"
-import { encodeCommand, ReplicatedStore } from "../../../apps/paxos/kv/replicatedStore.ts"
-import { CounterNode } from "../../../examples/counter/counter.ts"
-import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
-import { recordMarks } from "../../../src/base/coverageMark.ts"
-import type { Engine } from "../../../src/server/engine/engine.ts"
-import type { WalEntry } from "../../../src/server/engine/types/walRecord.ts"
-import { findFirstFailure, overrideEngine } from "../../simulation/mutations.ts"
-import { scaleSeeds } from "../../support/seeds.ts"
+import { compareAndSet, put } from "../../apps/paxos/kv/commands.ts"
+import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
+import { CounterNode } from "../../examples/counter/counter.ts"
+import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
+import { recordMarks } from "../../src/base/coverageMark.ts"
+import type { Engine } from "../../src/server/engine/engine.ts"
+import type { WalEntry } from "../../src/server/engine/types/walRecord.ts"
+import { scaleSeeds } from "../support/seeds.ts"
+import { findFirstFailure, overrideEngine } from "./mutations.ts"
 
 const guarantees = { totality: true, quorums: true }
 const text = "a".repeat(300)

@@ -1,7 +1,7 @@
 /** During a member's long outage, its peers must not slow down or buffer without bound. */
 import { describe, expect, it } from "vitest"
 import type { ScriptContext } from "#internal/testing"
-import type { Engine } from "../../../src/server/engine/engine.ts"
+import type { Engine } from "../../src/server/engine/engine.ts"
 import {
   BRACHA,
   type Group,
@@ -14,7 +14,7 @@ import {
   TINY_LIMITS,
   truncateSilently,
   type WatchedRun
-} from "../../simulation/instrumentedRun.ts"
+} from "./instrumentedRun.ts"
 
 const [LEFT_MS, BACK_MS, END_MS] = [2_000, 12_000, 24_000]
 const LOAD = {

@@ -1,12 +1,12 @@
 /** Fuzzes every decoder, replays earlier findings, and tests the fuzzer with injected bugs. */
 import { fileURLToPath } from "node:url"
 import { describe, expect, it } from "vitest"
-import { fuzz, type Outcome, readFindings, type Target } from "../fuzz/fuzz.ts"
-import { TARGETS } from "../fuzz/targets.ts"
 import { execute, makeTempDir } from "../support/processes/program.ts"
 import { scaleSeeds } from "../support/seeds.ts"
+import { fuzz, type Outcome, readFindings, type Target } from "./fuzz.ts"
+import { TARGETS } from "./targets.ts"
 
-const MAIN = fileURLToPath(new URL("../fuzz/main.ts", import.meta.url))
+const MAIN = fileURLToPath(new URL("./main.ts", import.meta.url))
 const INPUTS = scaleSeeds(25_000)
 const PROCESSES = 2
 

@@ -24,7 +24,7 @@ import {
   replyBeforeDurable,
   skipOnReplay,
   wrapStep
-} from "../../simulation/mutations.ts"
+} from "../mutations.ts"
 
 const SEEDS = 300
 

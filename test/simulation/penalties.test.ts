@@ -10,20 +10,20 @@ import {
   type SimulationRun,
   simulate
 } from "#internal/testing"
-import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
-import type { Limits } from "../../../src/base/limits.ts"
-import type { PenaltyPolicy } from "../../../src/server/penalties.ts"
-import { makeClientChannels } from "../../../src/testing/simulator/network/endpoints.ts"
-import { START_MS } from "../../../src/testing/simulator/network/world.ts"
-import { encodeMessage } from "../../../src/wire/envelope.ts"
-import { makeSessionKey } from "../../../src/wire/messages/laneKey.ts"
+import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
+import type { Limits } from "../../src/base/limits.ts"
+import type { PenaltyPolicy } from "../../src/server/penalties.ts"
+import { makeClientChannels } from "../../src/testing/simulator/network/endpoints.ts"
+import { START_MS } from "../../src/testing/simulator/network/world.ts"
+import { encodeMessage } from "../../src/wire/envelope.ts"
+import { makeSessionKey } from "../../src/wire/messages/laneKey.ts"
 import {
   type ClientMessage,
   getMethodId,
   type PeerMessage
-} from "../../../src/wire/messages/message.ts"
-import { PROTOCOLS } from "../../../tools/sim/protocols.ts"
-import { scaleSeeds } from "../../support/seeds.ts"
+} from "../../src/wire/messages/message.ts"
+import { PROTOCOLS } from "../../tools/sim/protocols.ts"
+import { scaleSeeds } from "../support/seeds.ts"
 
 const STRICT: PenaltyPolicy = { onSpam: "disconnect", onFault: "disconnect" }
 /** Penalizes a member for its first fault. */

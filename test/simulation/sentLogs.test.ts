@@ -1,7 +1,8 @@
 /** Simulates partitions that outlast sent logs of only a few dozen messages. */
 import { describe, expect, it } from "vitest"
 import type { ScriptContext } from "#internal/testing"
-import type { Engine } from "../../../src/server/engine/engine.ts"
+import type { Engine } from "../../src/server/engine/engine.ts"
+import { scaleSeeds } from "../support/seeds.ts"
 import {
   BRACHA,
   type Group,
@@ -11,8 +12,7 @@ import {
   TINY_LIMITS,
   truncateEarly,
   truncateSilently
-} from "../../simulation/instrumentedRun.ts"
-import { scaleSeeds } from "../../support/seeds.ts"
+} from "./instrumentedRun.ts"
 
 const WILD = { faults: "all", crash: true, callsPerClient: 80, limits: TINY_LIMITS } as const
 
