@@ -14,12 +14,11 @@ const QUICK = [
 const SLOW = "{apps,bench,packages,src,tools}/**/*.slow.test.ts"
 const INTEGRATION = ["{examples,test,packages/*/test}/**/*.test.ts", SLOW]
 const SYSTEM = "{,packages/*/}test/system/**/*.test.ts"
-const NIGHTLY = "test/nightly/**/*.test.ts"
 const BUNDLE_PROGRAMS = "test/support/processes/bundlePrograms.setup.ts"
 const NOT_SOURCES = ["**/node_modules/**", "packages/*/dist/**"]
 
 /** The suites from the slowest files to the fastest. */
-const SUITE_ORDER = ["nightly", "system", "integration", "quick"]
+const SUITE_ORDER = ["system", "integration", "quick"]
 
 /** Starts the slowest suites first, so that shorter files fill the gaps at the end of a run. */
 class SlowestFirstSequencer extends BaseSequencer {
@@ -59,19 +58,17 @@ export default defineConfig({
         test: {
           name: "integration",
           include: INTEGRATION,
-          exclude: ["test/smoke/**", API_REPORT, SYSTEM, NIGHTLY, ...NOT_SOURCES],
+          exclude: ["test/smoke/**", API_REPORT, SYSTEM, ...NOT_SOURCES],
           isolate: false
         }
       },
-      { extends: true, test: { name: "system", include: [SYSTEM], globalSetup: BUNDLE_PROGRAMS } },
       {
         extends: true,
         test: {
-          name: "nightly",
-          include: [NIGHTLY],
-          globalSetup: BUNDLE_PROGRAMS,
-          // Some of these tests need every seed to reach the faults that they check for.
-          env: { SEEDS_TIMES: process.env["SEEDS_TIMES"] ?? "1" }
+          name: "system",
+          include: [SYSTEM],
+          exclude: NOT_SOURCES,
+          globalSetup: BUNDLE_PROGRAMS
         }
       }
     ]

@@ -3,8 +3,6 @@ on:
   push:
     branches: [main]
   pull_request:
-  schedule:
-    - cron: "17 3 * * *"
   workflow_call:
 permissions:
   contents: read
@@ -28,5 +26,4 @@ jobs:
           cache-dependency-path: test/support/connectConformance/go.sum
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: apt-get -qq update && apt-get -qq install -y python3-pip
-      # Scheduled runs and releases also run the nightly suite.
-      - run: .ci/run ${{ (github.event_name == 'schedule' || github.ref_type == 'tag') && '--nightly' || '' }}
+      - run: .ci/run

@@ -1,5 +1,5 @@
 /**
- * Checks the Buf configuration of docs/guides/code-generation.md without a registry. The nightly
+ * Checks the Buf configuration of docs/guides/code-generation.md without a registry. The
  * release test installs the project with npm and pnpm.
  */
 import { cpSync, mkdirSync, symlinkSync, writeFileSync } from "node:fs"

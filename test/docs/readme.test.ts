@@ -23,7 +23,7 @@ describe("the documentation", () => {
     expect(formatViolations(readmes.flatMap((source) => checkCodeBlocks(source, read)))).toEqual([])
   })
 
-  it("marks only recipes that the nightly suite runs", () => {
+  it("marks only recipes that the system suite runs", () => {
     const { text } = readSource("packages/quorate-replicated/test/system/recipes/recipes.test.ts")
     const names = readmes
       .flatMap((source) => parseCodeBlocks(source.text))

@@ -1,7 +1,6 @@
 /** Tests WAL checkpoints with a crash at every disk operation and a torn write at every byte. */
 import { describe, expect, it } from "vitest"
 import { MODEL_HEADER as HEADER } from "../../../test/support/models/walModel.ts"
-import { sampleCases } from "../../../test/support/seeds.ts"
 import {
   changeFile,
   type Files,
@@ -174,7 +173,7 @@ describe("Wal checkpoints", () => {
       return [...ROW.slice(0, covered), ...values.slice(parts.length)]
     }
     const check = (): void => {
-      for (const [i, crash] of sampleCases(disk.crashes.slice(checked)).entries()) {
+      for (const [i, crash] of disk.crashes.slice(checked).entries()) {
         const left = new CrashingDisk(crash)
         const booted = openWal(left, { segment: SEGMENT })
         const values = getReplayed(booted).map(([value]) => value!)

@@ -35,7 +35,7 @@ export const preparePackages = async (): Promise<() => void> => {
   const folder = mkdtempSync(join(tmpdir(), "quorate-recipes-"))
   await sh("node tools/install.js packages/quorate-replicated/test/system/recipes", shell)
   if (tarball === undefined) {
-    // Build in a private directory, because other nightly tests pack the workspaces meanwhile.
+    // Build in a private directory, because other tests pack the workspaces meanwhile.
     await sh(`node tools/buildReplicated.ts '${folder}/package'`, shell)
     await sh("npm pack --ignore-scripts ./package && mv *.tgz packed.tgz", {
       ...shell,
