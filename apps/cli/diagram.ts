@@ -5,10 +5,10 @@ import * as Flag from "effect/cli/Flag"
 import { formatSystemError, getSystemErrorHint } from "../../src/platform-node/files/systemError.ts"
 import { parseRun } from "../../src/telemetry/recordedRun.ts"
 import { renderRunPage } from "../../src/telemetry/runPage.ts"
-import { CommandError } from "../lib/errors.ts"
-import { optional, stringArgument, stringFlag } from "../lib/flags.ts"
-import { withHelp } from "../lib/help.ts"
 import { toHandler } from "./command.ts"
+import { CommandError } from "./shared/errors.ts"
+import { optional, stringArgument, stringFlag } from "./shared/flags.ts"
+import { withHelp } from "./shared/help.ts"
 
 export const DIAGRAM = Command.make(
   "diagram",

@@ -4,8 +4,8 @@ import { readTls } from "../../src/platform-node/files/tlsFiles.ts"
 import type { DialTls } from "../../src/platform-node/http2/tls.ts"
 import { parseClientKey, readSecretFromEnv } from "../../src/platform-node/keys/sharedSecret.ts"
 import { GroupConfigError } from "../../src/runtime/group/errors.ts"
-import { CommandError, UsageError } from "../lib/errors.ts"
-import { tlsFlag } from "../lib/flags.ts"
+import { CommandError, UsageError } from "./shared/errors.ts"
+import { tlsFlag } from "./shared/flags.ts"
 
 export const TLS_FLAGS = { ca: tlsFlag("ca"), cert: tlsFlag("cert"), certKey: tlsFlag("cert-key") }
 export type TlsFlags = Command.Command.Config.Infer<typeof TLS_FLAGS>

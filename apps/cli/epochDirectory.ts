@@ -25,7 +25,7 @@ import type { AppliedIndex } from "../../src/server/membership/recovery.ts"
 import { encodeRecord } from "../../src/server/wal/recordCodec.ts"
 import { type StorageProblem as Problem, Wal } from "../../src/server/wal/wal.ts"
 import { STORE_ID_BYTES } from "../../src/wire/channelHello.ts"
-import { CommandError } from "../lib/errors.ts"
+import { CommandError } from "./shared/errors.ts"
 
 /** Holds the files of {@link createDataDirectory} until they are complete. */
 const STAGING = ".quorate-staging"

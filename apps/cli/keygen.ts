@@ -26,10 +26,10 @@ import { CLIENT_KEY_FILE, generateKey } from "../../src/platform-node/keys/nodeK
 import { GroupConfigError } from "../../src/runtime/group/errors.ts"
 import { type GroupConfig, type ParsedGroup, parseGroup } from "../../src/runtime/group/Group.ts"
 import { formatThresholdKeys, getThreshold } from "../../src/runtime/group/thresholdKeys.ts"
-import { CommandError, UsageError } from "../lib/errors.ts"
-import { booleanFlag, integerFlag, optional, stringFlag } from "../lib/flags.ts"
-import { withHelp } from "../lib/help.ts"
 import { type Output, toHandler } from "./command.ts"
+import { CommandError, UsageError } from "./shared/errors.ts"
+import { booleanFlag, integerFlag, optional, stringFlag } from "./shared/flags.ts"
+import { withHelp } from "./shared/help.ts"
 
 const countFlag = (name: string, min: number, description: string) =>
   optional(integerFlag(name, min, LIMITS.membersMax, description))

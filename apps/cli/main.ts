@@ -1,6 +1,6 @@
 #!/usr/bin/env node
-/** The entry point of `quorate`. */
-import { runCli } from "../lib/run.ts"
 import { QUORATE } from "./quorate.ts"
+/** The entry point of `quorate`. */
+import { runCli } from "./shared/run.ts"
 
 runCli(QUORATE)

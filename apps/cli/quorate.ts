@@ -7,12 +7,12 @@ import { CLIENT_KEY } from "../../packages/quorate-replicated/src/cli/clientKey.
 import { FINALIZE_UPGRADE } from "../../packages/quorate-replicated/src/cli/finalizeUpgrade.ts"
 import { REMOVE } from "../../packages/quorate-replicated/src/cli/remove.ts"
 import { STATE } from "../../packages/quorate-replicated/src/cli/state.ts"
-import { makeDebugCommand } from "../lib/debug.ts"
-import { withHelp } from "../lib/help.ts"
-import { EXIT_CODES_HELP } from "../lib/run.ts"
 import { DIAGRAM } from "./diagram.ts"
 import { KEYGEN } from "./keygen.ts"
 import { RECOVER } from "./recover.ts"
+import { makeDebugCommand } from "./shared/debug.ts"
+import { withHelp } from "./shared/help.ts"
+import { EXIT_CODES_HELP } from "./shared/run.ts"
 
 export const QUORATE = Command.make("quorate").pipe(
   withHelp({

@@ -29,9 +29,6 @@ import { randomBytes } from "../../src/runtime/transport/clocks.ts"
 import { parseLastEndedEpoch } from "../../src/server/engine/replication/stateMachine.ts"
 import { buildRecoveryWal, buildRestoreWal } from "../../src/server/membership/recovery.ts"
 import { encodeMetadataFile, readMetadataFile } from "../../src/server/wal/metadataFile.ts"
-import { CommandError, UsageError } from "../lib/errors.ts"
-import { optional, stringFlag } from "../lib/flags.ts"
-import { withHelp } from "../lib/help.ts"
 import { toHandler } from "./command.ts"
 import {
   createDataDirectory,
@@ -39,6 +36,9 @@ import {
   unwrapStorage,
   writeEpoch
 } from "./epochDirectory.ts"
+import { CommandError, UsageError } from "./shared/errors.ts"
+import { optional, stringFlag } from "./shared/flags.ts"
+import { withHelp } from "./shared/help.ts"
 import { SurvivorWals } from "./survivorWals.ts"
 
 export const RECOVER = Command.make(

@@ -10,9 +10,9 @@ import {
   optional,
   stringArgument,
   stringFlag
-} from "../lib/flags.ts"
-import { withHelp } from "../lib/help.ts"
-import { EXIT_CODES_HELP, runCli } from "../lib/run.ts"
+} from "../cli/shared/flags.ts"
+import { withHelp } from "../cli/shared/help.ts"
+import { EXIT_CODES_HELP, runCli } from "../cli/shared/run.ts"
 import { append, check, follow, serve } from "./run.ts"
 
 const GROUP = stringArgument("group", "The group file")

@@ -23,9 +23,9 @@ import {
   ItemSchema,
   Result_Outcome
 } from "../../../../gen/paxos/v1/store_pb.ts"
-import { failIfInterrupted } from "../../../lib/errors.ts"
-import { stringArgument } from "../../../lib/flags.ts"
-import { withHelp } from "../../../lib/help.ts"
+import { failIfInterrupted } from "../../../cli/shared/errors.ts"
+import { stringArgument } from "../../../cli/shared/flags.ts"
+import { withHelp } from "../../../cli/shared/help.ts"
 import { formatRevision, readInOrder, readPages, submit } from "../client.ts"
 import {
   COMMAND_BYTES_MAX,

@@ -7,7 +7,7 @@ import * as Option from "effect/Option"
 import { NodeGroup } from "quorate/platform-node"
 import { CommandLine } from "#internal/platform-node"
 import { Paxos } from "../../../../gen/paxos/v1/paxos_quorate.ts"
-import { booleanFlag, optional, stringFlag, tlsFlag } from "../../../lib/flags.ts"
+import { booleanFlag, optional, stringFlag, tlsFlag } from "../../../cli/shared/flags.ts"
 
 export const GroupFile = GlobalFlag.Setting("group")({
   flag: stringFlag("group", "FILE", "The group file (default: group.json)").pipe(

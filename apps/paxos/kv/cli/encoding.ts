@@ -3,7 +3,7 @@ import * as CliError from "effect/cli/CliError"
 import * as GlobalFlag from "effect/cli/GlobalFlag"
 import * as Effect from "effect/Effect"
 import { CommandLine } from "#internal/platform-node"
-import { booleanFlag } from "../../../lib/flags.ts"
+import { booleanFlag } from "../../../cli/shared/flags.ts"
 import { ZERO_REVISION } from "../client.ts"
 import { toBytes } from "../commands.ts"
 

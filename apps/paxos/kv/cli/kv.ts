@@ -1,9 +1,9 @@
 /** Assembles the `quorate-kv` command from its subcommands. */
 import * as Command from "effect/cli/Command"
 import * as Layer from "effect/Layer"
-import { makeDebugCommand } from "../../../lib/debug.ts"
-import { withHelp } from "../../../lib/help.ts"
-import { EXIT_CODES_HELP, runCli } from "../../../lib/run.ts"
+import { makeDebugCommand } from "../../../cli/shared/debug.ts"
+import { withHelp } from "../../../cli/shared/help.ts"
+import { EXIT_CODES_HELP, runCli } from "../../../cli/shared/run.ts"
 import { BACKUP, RESTORE } from "./backup.ts"
 import { ACCESS_FLAGS, Client, Discover } from "./connect.ts"
 import { DEMO } from "./demo.ts"

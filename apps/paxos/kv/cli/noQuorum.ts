@@ -3,7 +3,7 @@ import * as Effect from "effect/Effect"
 import { Group, type PeerStatus, type QuorumSystem } from "quorate"
 import { formatCount, RankSet } from "#internal/runtime"
 import { Paxos } from "../../../../gen/paxos/v1/paxos_quorate.ts"
-import { CommandError } from "../../../lib/errors.ts"
+import { CommandError } from "../../../cli/shared/errors.ts"
 import { isTransient } from "../client.ts"
 
 /**

@@ -8,9 +8,9 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"
 import { ItemSchema } from "../../../../gen/paxos/v1/store_pb.ts"
-import { ReportedError } from "../../../lib/errors.ts"
-import { booleanFlag, stringArgument, stringFlag } from "../../../lib/flags.ts"
-import { withHelp } from "../../../lib/help.ts"
+import { ReportedError } from "../../../cli/shared/errors.ts"
+import { booleanFlag, stringArgument, stringFlag } from "../../../cli/shared/flags.ts"
+import { withHelp } from "../../../cli/shared/help.ts"
 import {
   formatRevision,
   REVISION_QUERY,

@@ -8,7 +8,7 @@ import {
   Result_Outcome,
   ResultSchema
 } from "../../../../gen/paxos/v1/store_pb.ts"
-import { ReportedError } from "../../../lib/errors.ts"
+import { ReportedError } from "../../../cli/shared/errors.ts"
 import { formatEscaped, Json } from "./encoding.ts"
 
 /** Prints a result as JSON, or as the lines that `text` returns. Fails unless the outcome is OK. */

@@ -10,7 +10,7 @@ import { Group, type GroupConfig } from "quorate"
 import { NodeGroup } from "quorate/platform-node"
 import { Replica, ReplicaError } from "quorate/server"
 import { CommandLine, parseSigner } from "#internal/platform-node"
-import { CommandError } from "../../../lib/errors.ts"
+import { CommandError } from "../../../cli/shared/errors.ts"
 import {
   booleanFlag,
   CLIENT_CA,
@@ -18,9 +18,9 @@ import {
   NODE_FLAGS,
   optional,
   stringFlag
-} from "../../../lib/flags.ts"
-import { withHelp } from "../../../lib/help.ts"
-import { exitWithParent, layerMetrics } from "../../../lib/node.ts"
+} from "../../../cli/shared/flags.ts"
+import { withHelp } from "../../../cli/shared/help.ts"
+import { exitWithParent, layerMetrics } from "../../../cli/shared/node.ts"
 import { makeMembership } from "../../members.ts"
 import { ReplicatedStore } from "../replicatedStore.ts"
 import { runTtlTicker } from "../ttlTicker.ts"

@@ -13,9 +13,14 @@ import * as Layer from "effect/Layer"
 import { type Output, toHandler } from "../../../../apps/cli/command.ts"
 import { AUTHENTICATION_HELP } from "../../../../apps/cli/dialReplica.ts"
 import { createDataDirectory, writeEpoch } from "../../../../apps/cli/epochDirectory.ts"
-import { CommandError, UsageError } from "../../../../apps/lib/errors.ts"
-import { integerFlag, optional, stringArgument, stringFlag } from "../../../../apps/lib/flags.ts"
-import { withHelp } from "../../../../apps/lib/help.ts"
+import { CommandError, UsageError } from "../../../../apps/cli/shared/errors.ts"
+import {
+  integerFlag,
+  optional,
+  stringArgument,
+  stringFlag
+} from "../../../../apps/cli/shared/flags.ts"
+import { withHelp } from "../../../../apps/cli/shared/help.ts"
 import { backup as pbftBackup } from "../../../../apps/pbft/backup.ts"
 import { Pbft } from "../../../../apps/pbft/protocol.ts"
 import { Paxos } from "../../../../gen/paxos/v1/paxos_pb.ts"

@@ -9,9 +9,9 @@ import {
   resolveDialTls,
   TLS_FLAGS
 } from "../../../../apps/cli/dialReplica.ts"
-import { CommandError } from "../../../../apps/lib/errors.ts"
-import { stringArgument } from "../../../../apps/lib/flags.ts"
-import { withHelp } from "../../../../apps/lib/help.ts"
+import { CommandError } from "../../../../apps/cli/shared/errors.ts"
+import { stringArgument } from "../../../../apps/cli/shared/flags.ts"
+import { withHelp } from "../../../../apps/cli/shared/help.ts"
 import { Bootstrap } from "../../../../gen/replicated/v1/bootstrap_pb.ts"
 import {
   makeRpcTransport,

@@ -1,8 +1,8 @@
 /** The `quorate client-key` command, which prints the credential of a service's remote clients. */
 import * as Command from "effect/cli/Command"
 import { type Output, toHandler } from "../../../../apps/cli/command.ts"
-import { CommandError } from "../../../../apps/lib/errors.ts"
-import { withHelp } from "../../../../apps/lib/help.ts"
+import { CommandError } from "../../../../apps/cli/shared/errors.ts"
+import { withHelp } from "../../../../apps/cli/shared/help.ts"
 import { getErrorMessage } from "../../../../src/base/errorMessage.ts"
 import {
   formatRestrictedKey,

@@ -10,9 +10,14 @@ import {
   ENDPOINT_HELP,
   resolveDialTls
 } from "../../../../apps/cli/dialReplica.ts"
-import { CommandError } from "../../../../apps/lib/errors.ts"
-import { booleanFlag, optional, stringArgument, stringFlag } from "../../../../apps/lib/flags.ts"
-import { withHelp } from "../../../../apps/lib/help.ts"
+import { CommandError } from "../../../../apps/cli/shared/errors.ts"
+import {
+  booleanFlag,
+  optional,
+  stringArgument,
+  stringFlag
+} from "../../../../apps/cli/shared/flags.ts"
+import { withHelp } from "../../../../apps/cli/shared/help.ts"
 import { Upgrades as Described } from "../../../../gen/replicated/v1/upgrades_pb.ts"
 import { type FinalizeResponse, Upgrades } from "../../../../gen/replicated/v1/upgrades_quorate.ts"
 import { makeRpcTransport } from "../../../../src/platform-node/http2/controlTransport.ts"

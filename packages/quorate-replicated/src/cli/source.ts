@@ -16,8 +16,8 @@ import {
   TLS_FLAGS,
   type TlsFlags
 } from "../../../../apps/cli/dialReplica.ts"
-import { CommandError } from "../../../../apps/lib/errors.ts"
-import { optional, stringFlag } from "../../../../apps/lib/flags.ts"
+import { CommandError } from "../../../../apps/cli/shared/errors.ts"
+import { optional, stringFlag } from "../../../../apps/cli/shared/flags.ts"
 import { Inspection as Described } from "../../../../gen/replicated/v1/inspection_pb.ts"
 import {
   type ExecutedCommand,

@@ -16,7 +16,7 @@ import { VERSION } from "quorate"
 import { runMain } from "quorate/platform-node"
 import { CommandLine } from "#internal/platform-node"
 import { formatFatalError } from "#internal/runtime"
-import { isError } from "../../src/base/realm.ts"
+import { isError } from "../../../src/base/realm.ts"
 import { ReportedError, UsageError } from "./errors.ts"
 
 const EXIT_FAILED = 1
