@@ -95,7 +95,7 @@ const PROGRAMS: ReadonlyArray<Program> = [
       "apps/paxos/proposing.ts",
       "apps/paxos/lease.ts",
       "apps/paxos/state.ts",
-      "apps/paxos/members.ts",
+      "apps/membership.ts",
       "apps/paxos/protocol.ts",
       "proto/paxos/v1/paxos.proto",
       "proto/paxos/v1/members.proto"

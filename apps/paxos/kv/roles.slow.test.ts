@@ -12,11 +12,11 @@ import {
   validateCommand
 } from "../../../apps/paxos/kv/commands.ts"
 import { apply, read } from "../../../apps/paxos/kv/store.ts"
-import { makeMembership } from "../../../apps/paxos/members.ts"
 import { CommandSchema, Result_Outcome, ResultSchema } from "../../../gen/paxos/v1/store_pb.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
 import { decodeState, encodeState } from "../../../src/state/stateCodec.ts"
 import { formatCanonical } from "../../../src/testing/linearizability/formatValue.ts"
+import { makeMembership } from "../../membership.ts"
 import { initialState, type State } from "./state.ts"
 
 const { DENIED, OK } = Result_Outcome

@@ -8,10 +8,10 @@ import type { Role } from "../../../../gen/paxos/v1/store_pb.ts"
 import { ReportedError } from "../../../cli/shared/errors.ts"
 import { stringArgument } from "../../../cli/shared/flags.ts"
 import { withHelp } from "../../../cli/shared/help.ts"
+import { currentMembers, reconfigure } from "../../../cli/shared/members.ts"
 import { submit } from "../client.ts"
 import { makeCommand, type OperationInit } from "../commands.ts"
 import { formatEscaped, makeUsageError, parseBytes } from "./encoding.ts"
-import { currentMembers, reconfigure } from "./members.ts"
 import { explainNoQuorum } from "./noQuorum.ts"
 
 const CLIENT = stringArgument("CLIENT", 'A client public key, or "everyone"')

@@ -10,6 +10,7 @@ import { Group, type GroupConfig } from "quorate"
 import { NodeGroup } from "quorate/platform-node"
 import { Replica, ReplicaError } from "quorate/server"
 import { CommandLine, parseSigner } from "#internal/platform-node"
+import { credentials, discovery, GroupFile, StoreClient } from "../../../cli/shared/connect.ts"
 import { CommandError } from "../../../cli/shared/errors.ts"
 import {
   booleanFlag,
@@ -20,19 +21,18 @@ import {
   stringFlag
 } from "../../../cli/shared/flags.ts"
 import { withHelp } from "../../../cli/shared/help.ts"
-import { exitWithParent, layerMetrics } from "../../../cli/shared/node.ts"
-import { makeMembership } from "../../members.ts"
-import { ReplicatedStore } from "../replicatedStore.ts"
-import { runTtlTicker } from "../ttlTicker.ts"
-import { credentials, discovery, GroupFile, StoreClient } from "./connect.ts"
-import { parseSeconds } from "./encoding.ts"
 import {
   currentMembersAsOperator,
   MembersClient,
   makeNotMemberError,
   reconfigure,
   TIMEOUT
-} from "./members.ts"
+} from "../../../cli/shared/members.ts"
+import { exitWithParent, layerMetrics } from "../../../cli/shared/serve.ts"
+import { makeMembership } from "../../../membership.ts"
+import { ReplicatedStore } from "../replicatedStore.ts"
+import { runTtlTicker } from "../ttlTicker.ts"
+import { parseSeconds } from "./encoding.ts"
 import { layerTraceToParent } from "./trace.ts"
 import { stepDown } from "./transferLeadership.ts"
 

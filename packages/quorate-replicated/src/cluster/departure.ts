@@ -10,7 +10,7 @@
  * - A replica that the group has removed never waits in its old epoch. It rejoins as a new member.
  */
 import { setTimeout as sleep } from "node:timers/promises"
-import { type EpochView, mergeEpochs } from "../../../../apps/paxos/members.ts"
+import { type EpochView, mergeEpochs } from "../../../../apps/membership.ts"
 import type { ChangeResponse } from "../../../../gen/paxos/v1/members_pb.ts"
 import { isDataLossError, ReplicaError } from "../../../../src/runtime/group/errors.ts"
 import type { GroupConfig } from "../../../../src/runtime/group/Group.ts"

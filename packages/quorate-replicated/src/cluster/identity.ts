@@ -14,7 +14,7 @@
  *   `quorate recover` can salvage the data if no majority is left.
  */
 import { setTimeout as sleep } from "node:timers/promises"
-import { type EpochView, mergeEpochs } from "../../../../apps/paxos/members.ts"
+import { type EpochView, mergeEpochs } from "../../../../apps/membership.ts"
 import type { ChangeRequest, ChangeResponse } from "../../../../gen/paxos/v1/members_pb.ts"
 import { getErrorMessage } from "../../../../src/base/errorMessage.ts"
 import type { Disk } from "../../../../src/base/ports.ts"

@@ -4,7 +4,7 @@
  */
 import { join } from "node:path"
 import * as Context from "effect/Context"
-import { makeMembership } from "../../../../apps/paxos/members.ts"
+import { makeMembership } from "../../../../apps/membership.ts"
 import { getErrorMessage } from "../../../../src/base/errorMessage.ts"
 import type { Disk } from "../../../../src/base/ports.ts"
 import { formatCause, isDataLossError } from "../../../../src/runtime/group/errors.ts"

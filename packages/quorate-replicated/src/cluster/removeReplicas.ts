@@ -1,5 +1,5 @@
 /** Removes stopped replicas from a crash-tolerant group, on behalf of `quorate remove`. */
-import { mergeEpochs } from "../../../../apps/paxos/members.ts"
+import { mergeEpochs } from "../../../../apps/membership.ts"
 import type { ControlPlane } from "./controlPlane.ts"
 import { activateEpoch, broadcastStep, isStaleChange, makeNextGroup } from "./identity.ts"
 

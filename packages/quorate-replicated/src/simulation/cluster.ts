@@ -6,7 +6,7 @@
  * modes, each change starts a new epoch, which is a numbered membership of the group.
  */
 
-import { mergeEpochs } from "../../../../apps/paxos/members.ts"
+import { mergeEpochs } from "../../../../apps/membership.ts"
 import { toHex } from "../../../../src/base/bytes.ts"
 import { getErrorMessage } from "../../../../src/base/errorMessage.ts"
 import { EpochStore } from "../../../../src/runtime/host/epochStore.ts"

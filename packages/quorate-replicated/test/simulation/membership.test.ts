@@ -1,6 +1,6 @@
 /** Scripted membership changes of `quorate/replicated`, run on the deterministic simulator. */
 import { assert, describe, it } from "vitest"
-import { mergeEpochs } from "../../../../apps/paxos/members.ts"
+import { mergeEpochs } from "../../../../apps/membership.ts"
 import type { ChangeRequest, ChangeResponse } from "../../../../gen/paxos/v1/members_pb.ts"
 import type { ControlPlane } from "../../src/cluster/controlPlane.ts"
 import { broadcastStep, JOIN_JITTER_MS_MAX, makeNextGroup } from "../../src/cluster/identity.ts"

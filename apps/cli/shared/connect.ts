@@ -6,8 +6,8 @@ import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import { NodeGroup } from "quorate/platform-node"
 import { CommandLine } from "#internal/platform-node"
-import { Paxos } from "../../../../gen/paxos/v1/paxos_quorate.ts"
-import { booleanFlag, optional, stringFlag, tlsFlag } from "../../../cli/shared/flags.ts"
+import { Paxos } from "../../../gen/paxos/v1/paxos_quorate.ts"
+import { booleanFlag, optional, stringFlag, tlsFlag } from "./flags.ts"
 
 export const GroupFile = GlobalFlag.Setting("group")({
   flag: stringFlag("group", "FILE", "The group file (default: group.json)").pipe(

@@ -7,9 +7,9 @@ import * as Effect from "effect/Effect"
 import type { GroupConfig } from "quorate"
 import type { Reconfigurator } from "quorate/server"
 import { getTotalWeight } from "#internal/runtime"
-import type { ChangeResponse, Epoch } from "../../gen/paxos/v1/members_pb.ts"
-import { type ChangeRequest, Members } from "../../gen/paxos/v1/members_quorate.ts"
-import { formatClient, formatNotOperator } from "./kv/roles.ts"
+import type { ChangeResponse, Epoch } from "../gen/paxos/v1/members_pb.ts"
+import { type ChangeRequest, Members } from "../gen/paxos/v1/members_quorate.ts"
+import { formatClient, formatNotOperator } from "./paxos/kv/roles.ts"
 
 /** Creates a node's membership service and the `onStart` hook that supplies its reconfigurator. */
 export const makeMembership = () => {
