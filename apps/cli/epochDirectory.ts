@@ -1,7 +1,6 @@
 /**
- * Creates the data directory of a member that starts a new epoch (a numbered membership of the
- * group) from a recovered or restored state. The files are staged first, so that a failed command
- * leaves no partial WAL in place.
+ * Creates the data directory of a member that starts a new epoch from a recovered or restored
+ * state. The files are staged first, so that a failed command leaves no partial WAL in place.
  */
 import { appendFileSync, existsSync, readdirSync, renameSync, rmdirSync, rmSync } from "node:fs"
 import { join } from "node:path"
@@ -79,8 +78,7 @@ interface RecoveredEpoch {
  * Writes the WAL and the metadata of a recovered epoch.
  *
  * @param directory an empty directory
- * @param copy appends the WAL records, and returns the applied index of each lane (a protocol's
- * sequence of consensus instances)
+ * @param copy appends the WAL records, and returns the applied index of each lane
  * @returns the result of `copy`
  */
 export const writeEpoch = <A extends ReadonlyArray<AppliedIndex> | undefined>(

@@ -1,7 +1,7 @@
 /**
  * The `quorate keygen` command. It never overwrites a file, and generates one of the following:
  * - A group file, with private keys for its nodes and clients.
- * - A group file for the next epoch (the next membership), in which a new node replaces an old one.
+ * - A group file for the next epoch, in which a new node replaces an old one.
  * - Threshold keys: their public parts in the group file, and a secret share for each node.
  * - A single key.
  */

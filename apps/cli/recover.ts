@@ -2,8 +2,8 @@
  * The `quorate recover` command, for disaster recovery after permanent quorum loss.
  *
  * It builds a new data directory from one surviving member's WAL, or from a backup. The recovered
- * state starts a new epoch (a numbered membership of the group). Its number is above every known
- * epoch, so that members and clients of the old group learn on contact that their epoch has ended.
+ * state starts a new epoch, numbered above every known epoch so that members and clients of the old
+ * group learn on contact that their epoch has ended.
  *
  * Invariant: the survivor's WAL is never modified, so recovery can be attempted again.
  *

@@ -1,6 +1,6 @@
 /**
  * Opens a surviving member's write-ahead logs for `quorate recover`. There is one log for each
- * epoch (membership of the group) that the member was running. Corrupt logs are salvaged in part.
+ * epoch that the member was running. Corrupt logs are salvaged in part.
  *
  * Invariant: whatever is discarded from a log appears in {@link SurvivorWals.describeLosses}.
  */
@@ -21,7 +21,7 @@ export class SurvivorWals {
   readonly logs: ReadonlyArray<EpochWal>
   private readonly salvaged: Array<SalvageResult> = []
   private readonly truncations = new Set<string>()
-  /** For each lane (a sequence of consensus instances), the highest index known to be decided. */
+  /** For each lane, the highest index known to be decided. */
   private readonly lastDecided = new Map<LaneKey, number>()
 
   /** @param disks the disk of each epoch by its number, oldest first; writes must be disabled */

@@ -2,8 +2,8 @@
  * Checkpoints, which let nodes discard old messages and let lagging nodes fetch a snapshot.
  *
  * Nodes periodically broadcast the digest of their state. A checkpoint is stable once a quorum has
- * sent the same digest. A node that has not reached a checkpoint treats it as an offer, meaning a
- * snapshot that it may fetch, as soon as a correct node must be among the senders.
+ * sent the same digest. A node that has not reached a checkpoint treats it as a snapshot offer as
+ * soon as a correct node must be among the senders.
  */
 
 import type { Service } from "quorate"

@@ -7,9 +7,8 @@
  * This file instead summarizes that past in a {@link Vertex}, which it derives once from the direct
  * references, so that the cost of a message does not grow with the history.
  *
- * Acceptors and learners are identified by rank, which is their index in the learner graph. An
- * acceptor's "chain" is the sequence of its own messages, each of which references the previous
- * one.
+ * Acceptors and learners are identified by their index in the learner graph. An acceptor's "chain"
+ * is the sequence of its own messages, each of which references the previous one.
  *
  * @source Sheff et al., Heterogeneous Paxos, OPODIS 2020. Terms in quotes are the paper's.
  */

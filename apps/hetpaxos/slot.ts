@@ -11,7 +11,7 @@ import { type Bits, containsSet, type LearnerGraph } from "./learnerGraph.ts"
 const PARENTS_PER_AUTHOR_MAX = 2
 
 export interface Slot {
-  /** This acceptor's rank, which is its index in the learner graph. */
+  /** This acceptor's index in the learner graph. */
   readonly self: number
   /** The DAG's vertices, keyed by message name. */
   readonly nodes: Map<string, Vertex>

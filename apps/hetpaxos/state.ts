@@ -50,10 +50,10 @@ export interface State {
   /** The messages of the slots decided since the last checkpoint, which peers may still request. */
   readonly decided: Map<number, SignedMessages>
   /**
-   * A sample of cluster time, the clock that the nodes agree on. It pairs a decided batch's
-   * timestamp with this node's local time at that decision, and is `undefined` before the first
-   * decision. A local clock may be wrong by years, so it only measures the time that has elapsed
-   * since the sample; see `Batches.estimateTime`.
+   * A sample of cluster time. It pairs a decided batch's timestamp with this node's local time at
+   * that decision, and is `undefined` before the first decision. A local clock may be wrong by
+   * years, so it only measures the time that has elapsed since the sample; see
+   * `Batches.estimateTime`.
    */
   time: Pick<ClockSample, "timeMs" | "atMs"> | undefined
 }

@@ -186,7 +186,7 @@ export const requestTransfer: When = (context) => startPreVote(context, true)
 
 /**
  * Starts a ballot once the leader has stepped down in this node's favor. Runs at the end of each
- * turn (one batch of the event loop).
+ * turn.
  *
  * The old leader sent its last proposals before it stepped down. This node applies them first,
  * because peers ignore a `Prepare` that starts at a slot they have already discarded.

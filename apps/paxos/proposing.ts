@@ -1,7 +1,6 @@
 /**
  * Batches pending operations into slots at the leader, and compacts the log at every node. Both
- * happen at the end of each turn (one batch of the event loop), so that operations that arrive
- * together share a slot.
+ * happen at the end of each turn, so that operations that arrive together share a slot.
  */
 import type { DescMessage } from "@bufbuild/protobuf"
 import { Replication } from "#internal/runtime"
@@ -67,10 +66,9 @@ const propose = <Op extends DescMessage>(
 }
 
 /**
- * Discards old slots by raising the low watermark, the first slot that the node retains. Recently
- * applied slots are kept so that lagging members can catch up without a snapshot. Compaction starts
- * when they fill half of the slot window, or when the stored batches exceed the size of one
- * message.
+ * Discards old slots by raising the low watermark. Recently applied slots are kept so that lagging
+ * members can catch up without a snapshot. Compaction starts when they fill half of the slot
+ * window, or when the stored batches exceed the size of one message.
  */
 export const compactSlots: When = ({
   state,

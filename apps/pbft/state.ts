@@ -41,7 +41,7 @@ export interface Durable {
   stable: Certificate | undefined
   /** The number of this replica's last `Relay` message. */
   relayed: number
-  /** The latest sample of cluster time, the clock that the replicas agree on; see ordering.ts. */
+  /** The latest sample of cluster time; see ordering.ts. */
   time: Omit<ClockSample, "$typeName"> | undefined
 }
 

@@ -2,10 +2,9 @@ import type { LoggedEvent, ParticipantId } from "../../src/telemetry/eventLog.ts
 import type { EventIndex, Message } from "./records.ts"
 
 /**
- * Finds the messages that can no longer arrive. A link, the connection between two participants,
- * delivers in order. An undelivered message is therefore lost if a later message on its link has
- * arrived, its link has closed, or its receiver has stopped. Any other undelivered message may
- * still have been in flight when the run ended.
+ * Finds the messages that can no longer arrive. A link delivers in order, so an undelivered message
+ * is lost if a later message on its link has arrived, its link has closed, or its receiver has
+ * stopped. Any other undelivered message may still have been in flight when the run ended.
  */
 export const findLost = (
   events: ReadonlyArray<LoggedEvent>,

@@ -12,10 +12,7 @@ export const toLocalName = (method: string): string => method.slice(method.lastI
 
 export const formatMs = (ms: number): string => `${Math.round(ms * 10) / 10} ms`
 
-/**
- * Identifies an event's call or consensus instance as `lane/index`. A lane is a numbered sequence,
- * such as one client's calls or the slots of a replicated log.
- */
+/** Identifies an event's call or consensus instance as `lane/index`. */
 export const getInstanceKey = (event: LoggedEvent): string | undefined =>
   "lane" in event && event.lane !== undefined ? `${event.lane}/${event.index ?? 0}` : undefined
 

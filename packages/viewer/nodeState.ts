@@ -27,8 +27,8 @@ export interface ReplicaView {
 }
 
 /**
- * Returns the last event of the step that contains `at`. A step is one input and all its effects,
- * which follow the input in the event log with the same participant and timestamp.
+ * Returns the last event of the step that contains `at`. The effects of an input follow it in the
+ * event log with the same participant and timestamp.
  */
 export const findStepEnd = ({ events }: Run, at: EventIndex): EventIndex => {
   const { at: place, atMs } = events[at]!

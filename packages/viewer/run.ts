@@ -2,8 +2,7 @@
  * Indexes a recorded run for the trace viewer. The recording is a flat list of events, so this
  * module pairs each send with its receipt and determines which instances belong to each call.
  *
- * An instance is a call or one run of consensus, and is identified as `lane/index`. A lane is a
- * numbered sequence of instances, such as a log's slots or a session (one client's calls).
+ * Instances, including calls, are identified as `lane/index`.
  */
 import type { LoggedEvent, ParticipantId } from "../../src/telemetry/eventLog.ts"
 import { formatInstance } from "../../src/telemetry/formatInstance.ts"
@@ -145,7 +144,7 @@ const toMessageKey = (
   to: ParticipantId
 ): string => {
   const { message, lane = "", index = 0, method = "", round = 0, sequence = 0 } = event
-  // A node may not know a client's name, but the lane (the session) identifies the client anyway.
+  // A node may not know a client's name, but the session identifies the client anyway.
   const name = (place: ParticipantId): ParticipantId =>
     typeof place === "string" && lane !== "" ? "client" : place
   return [name(from), name(to), message, lane, index, method, round, sequence].join(" ")

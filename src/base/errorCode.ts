@@ -48,9 +48,6 @@ export const HTTP_STATUS: { readonly [C in Code]: number } = {
  * The wire protocol's error codes, with the same numbers as the enum `quorate.v1.ErrorCode`. If
  * `retry` is true, the client retries the call until its deadline. Otherwise the code is the node's
  * final response. Applications see the Connect `code`, and the wire code as its *reason*.
- *
- * Some codes concern a *session*, a numbered sequence of one client's calls, or an *epoch*, the
- * period during which a group has one particular membership.
  */
 export const ERROR_CODES = {
   /** The client rejected the call's arguments or options. */

@@ -1,15 +1,6 @@
 /**
  * The default resource limits of nodes and clients. Each comment states what is limited and what
  * happens at the limit. Names that contain `Ms` are in milliseconds.
- *
- * The comments use these terms:
- * - An *epoch* is the period during which a group has one particular membership.
- * - An *instance* is one run of a protocol. A *lane* is a numbered sequence of instances, such as
- *   the slots of a log, and its *window* is the range of instances that may be open at once.
- * - A *phase message*, or vote, is a message that one member sends to others within an instance.
- * - A *session* is a numbered sequence of one client's calls, by which nodes deduplicate retries.
- * - A *host* is a process that runs the nodes of one or more groups. A *link* is the connection
- *   between two hosts, and it carries one *channel* for each group that they share.
  */
 export const LIMITS = {
   // ---------------------------------------------------------------- Groups
@@ -157,8 +148,8 @@ export const LIMITS = {
    */
   sessionsPerClientMax: 64,
   /**
-   * How far a session's opening time may be ahead of *cluster time*, the shared time that nodes
-   * derive from their clocks. The calls of a session that is further ahead receive `too_early`.
+   * How far a session's opening time may be ahead of cluster time. The calls of a session that is
+   * further ahead receive `too_early`.
    */
   sessionAheadMsMax: 60_000,
   /**
@@ -182,7 +173,7 @@ export const LIMITS = {
    */
   peerInFlightBytesMax: 4_194_304,
   /**
-   * The maximum size of the *sent log*, in which a node keeps each of its phase messages until the
+   * The maximum size of the sent log, in which a node keeps each of its phase messages until the
    * other members have finished the message's instance. At the limit, the node discards the oldest
    * messages that enough members have received. If the log is still full, calls receive
    * `resource_exhausted`.
@@ -195,10 +186,9 @@ export const LIMITS = {
    */
   peerUnfinishedMax: 65_536,
   /**
-   * The maximum number of *early votes* that a node buffers from one member, up to
-   * `peerInFlightBytesMax` in total. An early vote is a message for an instance that the node has
-   * not opened yet. At the limit, the node drops the oldest message, and requests that message
-   * again when its instance opens.
+   * The maximum number of early votes that a node buffers from one member, up to
+   * `peerInFlightBytesMax` in total. At the limit, the node drops the oldest message, and requests
+   * that message again when its instance opens.
    */
   earlyVotesMax: 4096,
   /**
@@ -354,8 +344,8 @@ export const LIMITS = {
    */
   inboxMax: 65_536,
   /**
-   * The maximum number of inputs that a node processes in one *turn* (one batch of the event loop).
-   * The other nodes on the same host wait during that time.
+   * The maximum number of inputs that a node processes in one turn. The other nodes on the same
+   * host wait during that time.
    */
   drainInputsMax: 1024,
   /** The maximum duration of a turn. */

@@ -1,8 +1,8 @@
 /**
- * The *ports*: interfaces through which Quorate's protocol logic, which performs no I/O itself,
- * reaches the clock, the disk, cryptography and connections. The runtime and the Node.js adapters
- * implement them in production. The simulator substitutes deterministic implementations, which is
- * why a seed can reproduce a run.
+ * The interfaces through which Quorate's protocol logic, which performs no I/O itself, reaches the
+ * clock, the disk, cryptography and connections. The runtime and the Node.js adapters implement
+ * them in production. The simulator substitutes deterministic implementations, which is why a seed
+ * can reproduce a run.
  *
  * Start reading src/base here. The directory depends on no other part of Quorate, and contains:
  * - Shared definitions: NodeId.ts, errorCode.ts, version.ts, and limits.ts, which bounds every
@@ -94,10 +94,7 @@ export interface Disk {
   readonly close: () => void
 }
 
-/**
- * The cryptographic primitives for encrypted *links*, the long-lived connections between hosts. All
- * functions are synchronous.
- */
+/** The cryptographic primitives for encrypted links. All functions are synchronous. */
 export interface Crypto {
   /** Returns `length` cryptographically secure random bytes. */
   readonly random: (length: number) => Uint8Array

@@ -4,8 +4,8 @@ import { LIMITS } from "./limits.ts"
 const WORD_BITS = 32
 
 /**
- * A mutable set of members, each identified by its *rank*: its index in `QuorumSystem.members`. It
- * is a bit set that takes at most 128 bytes. Only sets of the same `size` can be combined.
+ * A mutable set of members, each identified by its index in `QuorumSystem.members`. It is a bit set
+ * that takes at most 128 bytes. Only sets of the same `size` can be combined.
  */
 export class RankSet {
   /** The number of members in the group. For the number of ranks in the set, use `count`. */

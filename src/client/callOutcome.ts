@@ -5,13 +5,11 @@
  * Callers retry non-idempotent calls based on this diagnosis, so it must be conservative. A call
  * is reported to have had no effect only if no node has executed it and no node ever will.
  *
- * Three terms recur below:
- * - A call's *targets* are the nodes that it is sent to, and a *slot* is an index into that list.
- * - In a *multiparty* call, the nodes run a protocol among themselves before they reply. A node can
- *   thus execute the call without ever receiving the request from the client.
- * - An *epoch* is the period during which the group has one particular membership. A node responds
- *   with `epoch_ended` if the epoch ended before the node executed the call. It responds with
- *   `epoch_gone` if it has deleted the epoch's state and cannot tell whether it executed the call.
+ * Two cases need care:
+ * - A node can execute a multiparty call without ever receiving the request from the client.
+ * - A node responds with `epoch_ended` if the epoch ended before the node executed the call. It
+ *   responds with `epoch_gone` if it has deleted the epoch's state and cannot tell whether it
+ *   executed the call.
  */
 import { toHex } from "../base/bytes.ts"
 import { type ErrorCode, isRetryable } from "../base/errorCode.ts"
@@ -251,10 +249,9 @@ const findRejecting = (call: PendingCall, system: QuorumSystem): RankSet => {
 const EVICTED_CODES: ReadonlyArray<ErrorCode> = ["session_expired", "epoch_gone"]
 
 /**
- * Returns the nodes that have discarded the call's session (the record by which they deduplicate
- * calls) or its epoch, and therefore cannot tell whether the call took effect. Returns `undefined`
- * if there are no such nodes. For a multiparty call, it also returns `undefined` if there are so
- * few that they could all be Byzantine.
+ * Returns the nodes that have discarded the call's session or its epoch, and therefore cannot tell
+ * whether the call took effect. Returns `undefined` if there are no such nodes. For a multiparty
+ * call, it also returns `undefined` if there are so few that they could all be Byzantine.
  */
 export const findEvicted = (call: PendingCall, system: QuorumSystem): RankSet | undefined => {
   const expired = findFailedWith(call, system, EVICTED_CODES)

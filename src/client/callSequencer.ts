@@ -2,21 +2,18 @@
  * Assigns each call the session and index by which nodes deduplicate it, and queues calls while no
  * session has capacity.
  *
- * A *session* is a numbered sequence of calls, of which only a window may be pending at once. A
- * node bounds its memory by evicting old sessions. It then rejects every session that was opened at
- * or before a certain time, its *expiry watermark*. Each node reports its watermark and its clock
- * in the *hello* that it sends when the client connects.
+ * Only a window of a session's calls may be pending at once. A node bounds its memory by evicting
+ * old sessions, and then rejects every session that was opened at or before its expiry watermark.
+ * Each node reports its watermark and its clock in its hello.
  *
  * There are three kinds of session:
- * - A *group session* carries multiparty calls. The nodes exchange messages about such a call, so
- *   it needs the same session and index on every node. The client opens a group session only after
- *   a quorum has reported watermarks, so that it can choose an opening time above all of them.
+ * - A group session carries multiparty calls. The nodes exchange messages about such a call, so it
+ *   needs the same session and index on every node. The client opens a group session only after a
+ *   quorum has reported watermarks, so that it can choose an opening time above all of them.
  * - Other calls use a separate session with each target, so that a node that is stuck or has
  *   evicted its sessions does not delay calls to other nodes (P14 in docs/concepts/guarantees.md).
  * - Long polls use their own per-node sessions. A long poll stays pending, which stops its
  *   session's window from advancing and would block ordinary calls in the same session.
- *
- * A *rank* is a node's index among the members, and a *slot* is its index among a call's targets.
  */
 
 import { mark } from "../base/coverageMark.ts"

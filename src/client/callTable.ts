@@ -1,26 +1,23 @@
 /**
- * The client's call table, which holds the pending calls. It sends each call to its *targets* (the
- * nodes being called), and passes their replies to the call's *policy*, which decides when there
- * are enough replies and combines them into a result.
+ * The client's call table, which holds the pending calls. It sends each call to its targets, and
+ * passes their replies to the call's policy.
  *
  * The table is a synchronous state machine. src/runtime/client feeds it replies, timer ticks and
- * changes to its *links* (the connections to nodes), and performs its I/O through `CallPorts`.
+ * changes to its links, and performs its I/O through `CallPorts`.
  *
  * Start reading src/client here. A call passes through these modules:
- * 1. pendingCall.ts holds the call's state on each target, in arrays that are indexed by *slot*:
- *    the target's position among the call's targets. timerHeap.ts orders the calls' timers.
+ * 1. pendingCall.ts holds the call's state on each target, in arrays that are indexed by slot.
+ *    timerHeap.ts orders the calls' timers.
  * 2. hedging.ts may defer some targets, based on latencies.ts or leaderRouter.ts.
- * 3. callSequencer.ts assigns the call an index in a *session* (clientSession.ts), which is a
- *    numbered sequence of calls by which nodes detect retries. sessionClock.ts chooses the opening
- *    times of sessions, and clientKey.ts derives their keys and signs requests.
+ * 3. callSequencer.ts assigns the call an index in a session (clientSession.ts). sessionClock.ts
+ *    chooses the opening times of sessions, and clientKey.ts derives their keys and signs requests.
  * 4. retries.ts sends the request. It resends after a reconnection, because the old link may have
  *    lost the request or reply, and after a backoff if the node returned a retryable error.
  * 5. replyDigests.ts resolves replies that contain only a digest, before the policy counts them.
  * 6. callOutcome.ts diagnoses the call if it fails.
  *
- * A table serves one *epoch*, the period during which the group has one particular membership.
- * clientEpochs.ts moves calls between tables when the membership changes, and effect/ exposes calls
- * as Effects and Streams.
+ * A table serves one epoch. clientEpochs.ts moves calls between tables when the membership changes,
+ * and effect/ exposes calls as Effects and Streams.
  *
  * Invariants (P9 and P10 refer to docs/concepts/guarantees.md):
  * - All attempts that a node could execute have the same session, index and body, so the node

@@ -1,9 +1,4 @@
-/**
- * The types of the client's `CallTable`, which sends calls to nodes and collects their replies.
- *
- * A *link* is the connection to one node. A *session* is a numbered sequence of calls, by which
- * nodes detect retries. An *epoch* is the period during which a group has one membership.
- */
+/** The types of the client's `CallTable`, which sends calls to nodes and collects their replies. */
 
 import type { Code, ErrorCode, ExecutionStatus } from "../base/errorCode.ts"
 import type { NodeId } from "../base/NodeId.ts"

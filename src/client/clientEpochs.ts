@@ -1,14 +1,14 @@
 /**
  * Keeps a client working across membership changes.
  *
- * Each membership of a group is an *epoch*. The client has one call table for each epoch with
- * pending calls, and starts new calls in the newest epoch. A call that fails with `epoch_ended` is
- * safe to retry, so the client restarts it in the newest epoch with the remainder of its timeout.
+ * The client has one call table for each epoch with pending calls, and starts new calls in the
+ * newest epoch. A call that fails with `epoch_ended` is safe to retry, so the client restarts it in
+ * the newest epoch with the remainder of its timeout.
  *
  * The client learns about the next epoch from the current nodes, which send that epoch's
- * *description* (its encoded group file). A Byzantine node could send a false description to
- * redirect the client. The client therefore accepts a description only once enough nodes have sent
- * identical bytes to guarantee that one of these nodes is correct.
+ * description. A Byzantine node could send a false description to redirect the client. The client
+ * therefore accepts a description only once enough nodes have sent identical bytes to guarantee
+ * that one of these nodes is correct.
  */
 import { assert } from "../base/assert.ts"
 import { bytesEqual } from "../base/bytes.ts"

@@ -24,12 +24,12 @@ interface CachedProof {
 /**
  * Derives session keys from a client's public key, and signs the client's requests.
  *
- * A *session* is a numbered sequence of calls, and nodes must not let one client make calls in
- * another client's session. A session's key therefore contains a digest of the client's public key
- * and a random nonce. Given the nonce, a node can recompute the digest and so verify the owner.
+ * Nodes must not let one client make calls in another client's session. A session's key therefore
+ * contains a digest of the client's public key and a random nonce. Given the nonce, a node can
+ * recompute the digest and so verify the owner.
  *
  * Signing is expensive, so one signature covers the root of a Merkle tree over a batch of requests.
- * A request's *proof* consists of its signature, the public key and the session's nonce.
+ * A request's proof consists of its signature, the public key and the session's nonce.
  */
 export class ClientKey {
   readonly publicKey: Uint8Array

@@ -5,8 +5,8 @@
  * can answer a retry without executing the call again. Each request acknowledges the indexes below
  * the session's oldest pending call, which lets the node discard those replies.
  *
- * A new call's index must be within a fixed *window* that starts at the oldest pending call. One
- * slow call can therefore block a whole session, so a pool spreads calls over several sessions.
+ * A new call's index must be within a fixed window that starts at the oldest pending call. One slow
+ * call can therefore block a whole session, so a pool spreads calls over several sessions.
  */
 import { assert } from "../base/assert.ts"
 import type { Limits } from "../base/limits.ts"

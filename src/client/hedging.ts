@@ -1,13 +1,10 @@
 /**
  * Hedged requests, which reduce the load on a group without exposing calls to a slow node.
  *
- * A request first goes to just enough nodes to satisfy the call's *policy*, the rule that decides
- * which replies complete the call. These are normally the fastest nodes. For a *multiparty* call,
- * in which the nodes run a protocol before they reply, leaderRouter.ts chooses them instead. The
- * remaining targets are *deferred*. They receive the request after a delay, or as soon as the first
- * targets can no longer satisfy the policy by themselves.
- *
- * A *rank* is a node's index among the members, and a *slot* is its index among a call's targets.
+ * A request first goes to just enough nodes to satisfy the call's policy. These are normally the
+ * fastest nodes. For a multiparty call, leaderRouter.ts chooses them instead. The remaining targets
+ * are *deferred*. They receive the request after a delay, or as soon as the first targets can no
+ * longer satisfy the policy by themselves.
  *
  * @source Dean and Barroso, The Tail at Scale, CACM 2013
  */

@@ -4,7 +4,7 @@
  * The client times at most one request per member at once, and identifies that request by its
  * session and its index in the session. Each sample has a weight of 1/8 and is capped at twice the
  * average, so a single slow handler barely moves the estimate, whereas a slow node is detected
- * within a few calls. Members are identified by *rank*, their index in the sorted list of members.
+ * within a few calls. Members are identified by rank.
  *
  * @source RFC 6298, section 2 (the average) and section 3 (timing one request at a time)
  */

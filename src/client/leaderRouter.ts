@@ -13,7 +13,7 @@
  * - Followers keep receiving probes, because they rely on requests to discard acknowledged replies
  *   and to detect that the group is not idle.
  *
- * A *rank* is a node's index among the members. See docs/decisions/0079-leader-routing.md.
+ * See docs/decisions/0079-leader-routing.md.
  */
 import { mark } from "../base/coverageMark.ts"
 import { RankSet } from "../base/rankSet.ts"

@@ -1,10 +1,8 @@
 /**
  * The state of one pending call in the client's call table.
  *
- * A call progresses independently on each of its *targets*, the nodes that it is sent to. The
- * targets are ordered by *rank*, their index among the group's members. Per-target state is stored
- * in parallel arrays, which are indexed by *slot*: the target's position among the call's targets.
- * These slots are unrelated to the slots of a consensus log. State that only failed or unusual
+ * A call progresses independently on each of its targets, which are ordered by rank. Per-target
+ * state is stored in parallel arrays, which are indexed by slot. State that only failed or unusual
  * calls need is allocated lazily.
  */
 import { assert } from "../base/assert.ts"

@@ -21,7 +21,7 @@ type TargetReply = readonly [slot: number, reply: Reply]
 
 /**
  * Matches one call's digests with its full replies. It keeps the latest digest and full reply from
- * each node, keyed by *slot*: the node's index among the call's targets.
+ * each node, keyed by slot.
  */
 export class DigestMatcher {
   /** The digests that match no full reply yet, by slot. Their targets are still pending. */

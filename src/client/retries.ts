@@ -1,13 +1,10 @@
 /**
- * Sends and retries the requests of a client's calls, and tracks which *links* (the connections to
- * nodes) are up. Each transmission of a call to one node is an *attempt*.
+ * Sends and retries the requests of a client's calls, and tracks which links are up.
  *
  * A link that breaks may lose requests and replies, so every pending request is resent when its
  * link reconnects. After a retryable error, the next attempt follows an exponential backoff with
  * jitter: a random delay from `retryMsMin` to a bound that doubles with each rejection, up to
  * `retryMsMax`.
- *
- * A *rank* is a node's index among the members, and a *slot* is its index among a call's targets.
  */
 
 import { mark } from "../base/coverageMark.ts"

@@ -1,20 +1,20 @@
 /**
  * Chooses the opening times of a client's sessions.
  *
- * A *session* is a numbered sequence of calls, and its ID contains its opening time. A node accepts
- * only a certain range of opening times (see src/server/engine/calls/sessions.ts):
- * - The time must be above the node's *expiry watermark*. The node may have forgotten sessions up
- *   to the watermark, so accepting one of them could execute a call twice.
+ * A session's ID contains its opening time. A node accepts only a certain range of opening times
+ * (see src/server/engine/calls/sessions.ts):
+ * - The time must be above the node's expiry watermark. The node may have forgotten sessions up to
+ *   the watermark, so accepting one of them could execute a call twice.
  * - The time must be at most `sessionAheadMsMax` ahead of the node's own time.
  *
  * A node that starts without a write-ahead log has forgotten every session that it accepted, so its
  * watermark starts at the top of that range, ahead of the current time.
  *
  * The client's own clock may be wrong, so it derives opening times from the clock and the watermark
- * in each node's *hello*, the first message on a connection. A *group session* is shared by all
- * nodes, and is based on *cluster time*, which combines their clocks (src/quorum/clusterClock.ts).
- * It ignores implausibly high watermarks, because a faulty node could otherwise push the opening
- * time so far ahead that the correct nodes would reject the session.
+ * in each node's hello. A group session is shared by all nodes, and is based on cluster time
+ * (src/quorum/clusterClock.ts). The client ignores implausibly high watermarks, because a faulty
+ * node could otherwise push the opening time so far ahead that the correct nodes would reject the
+ * session.
  */
 import type { Limits } from "../base/limits.ts"
 import type { Clock } from "../base/ports.ts"

@@ -3,7 +3,7 @@
  *
  * Any host with network access can open connections, start handshakes and cancel requests, so each
  * of these is limited per source address. Connections and pending handshakes are also limited in
- * total. A connection carries a *link* once its handshake has succeeded. Throughout this file,
+ * total. A connection carries a link once its handshake has succeeded. Throughout this file,
  * `remote` is the `address:port` of a connection's other end.
  *
  * Invariant: a connection that carries an established link is never evicted to admit another.

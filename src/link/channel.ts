@@ -1,12 +1,10 @@
 /**
- * A channel carries one group's messages over a *link*, which is the single connection between two
- * hosts. Groups share the link, so a group that is slow or misconfigured must not block or
- * disconnect the other groups.
+ * A channel carries one group's messages over a link. Groups share the link, so a group that is
+ * slow or misconfigured must not block or disconnect the other groups.
  *
  * Each channel therefore has its own send queue and credit-based flow control. It opens with an
- * exchange of *hellos*, which identify the group and the two ends, and it closes with a *goodbye*,
- * which gives the reason, while the link stays open. The link pulls frames with
- * {@link Channel.next}, and the channel passes incoming messages to its {@link ChannelPort}.
+ * exchange of hellos, and closes with a goodbye while the link stays open. The link pulls frames
+ * with {@link Channel.next}, and the channel passes incoming messages to its {@link ChannelPort}.
  *
  * Invariants:
  * - The port receives messages only while the channel is open, in the order of their arrival, and

@@ -1,7 +1,6 @@
 /**
- * Checks on the *hellos* that two hosts exchange before they send each other a group's messages. A
- * hello identifies the sender, its group and its storage. A failed check yields a *goodbye*, which
- * is the error that the peer receives.
+ * Checks on the hellos that two hosts exchange before they send each other a group's messages. A
+ * failed check yields the goodbye that the peer receives.
  */
 import { bytesEqual, toHex } from "../base/bytes.ts"
 import type { NodeId } from "../base/NodeId.ts"
@@ -55,8 +54,8 @@ export const checkHello = (local: Hello, peer: Hello): Goodbye | undefined => {
 }
 
 /**
- * Rejects a member whose store ID, the random ID of its data directory, has changed. That member
- * has lost its write-ahead log (WAL), and could contradict its earlier messages.
+ * Rejects a member whose store ID has changed. That member has lost its WAL, and could contradict
+ * its earlier messages.
  *
  * @param first the first store ID that the member presented, in hexadecimal, if one is known
  */

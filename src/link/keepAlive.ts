@@ -1,6 +1,6 @@
 /**
- * Failure detection for one link, which is the connection between two hosts. A connection can break
- * without either end being notified, and proxies close connections that carry no traffic.
+ * Failure detection for one link. A connection can break without either end being notified, and
+ * proxies close connections that carry no traffic.
  *
  * Each end sends an empty frame after `keepAliveMs` without sending, and closes the link after
  * `silenceMsMax` without receiving. A frame only sets a flag, which the next tick converts into a

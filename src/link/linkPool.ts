@@ -1,7 +1,6 @@
 /**
- * The link pool, which owns all of a host's *links* (its connections to other hosts). Groups share
- * links, so a pair of hosts needs only one, on which each group opens its own *channel*. A channel
- * opens with a *hello* that names its group, and is rejected or closed with a *goodbye*.
+ * The link pool, which owns all of a host's links. Groups share links, so a pair of hosts needs
+ * only one, on which each group opens its own channel.
  *
  * For incoming links, the pool routes each new channel to the group that its hello names. For
  * outgoing links, a {@link PooledLink} redials with exponential backoff, and a
@@ -39,7 +38,7 @@ export interface LinkPoolOptions extends BackoffOptions {
   readonly dial: (address: string, events: ConnectionEvents, target: LinkTarget) => Connection
   /** Creates the handshake for an incoming link. It is absent on a host that only dials. */
   readonly makeAcceptHandshake?: () => Handshake
-  /** Requests a call to {@link LinkPool.flush} after the host's current batch of work (a turn). */
+  /** Requests a call to {@link LinkPool.flush} after the host's current turn. */
   readonly scheduleFlush: () => void
   /** Called when a link ends, and when the pool rejects a channel. */
   readonly onLinkEnd: (remote: string, end: LinkEnd, wasOpen: boolean) => void

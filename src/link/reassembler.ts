@@ -1,7 +1,7 @@
 /**
- * Reassembly of encoded messages (*envelopes*) that are too large for one frame. A sender transmits
- * all fragments of one envelope before it starts the next, and each fragment states how many bytes
- * remain, so one buffer per channel (one group's share of a connection) is sufficient.
+ * Reassembly of envelopes that are too large for one frame. A sender transmits all fragments of one
+ * envelope before it starts the next, and each fragment states how many bytes remain, so one buffer
+ * per channel is sufficient.
  *
  * Invariants:
  * - All fragments of an envelope agree on its total size, which is within the caller's limit.

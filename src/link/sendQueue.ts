@@ -1,12 +1,10 @@
 /**
- * The outgoing half of a *channel*, which is one group's share of a connection (a *link*). One
- * frame per message would be expensive for small messages, and would let a large message delay
- * every other channel of the link.
+ * The outgoing half of a channel. One frame per message would be expensive for small messages, and
+ * would let a large message delay every other channel of the link.
  *
- * The queue therefore packs small encoded messages (*envelopes*) into batches, and splits large
- * ones into fragments. Each batch reserves space for its frame header, so the link can frame it
- * without a copy. Frames consume *credit*, the number of bytes that the receiver has allowed.
- * Control messages are queued separately, because they must be sent even without credit.
+ * The queue therefore packs small envelopes into batches, and splits large ones into fragments.
+ * Each batch reserves space for its frame header, so the link can frame it without a copy. Control
+ * messages are queued separately, because they must be sent even without flow-control credit.
  *
  * Invariants:
  * - Ordinary messages are sent in the order in which they were queued.

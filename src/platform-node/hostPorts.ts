@@ -1,9 +1,8 @@
 /**
  * The sockets, files and thread pool that the `NodeGroup` layers use.
  *
- * The simulator of `quorate/replicated` replaces these interfaces (*ports*), so that it runs the
- * same layers as a real process. Any I/O that those layers perform for a replica must therefore go
- * through a port.
+ * The simulator of `quorate/replicated` replaces these ports, so that it runs the same layers as a
+ * real process. Any I/O that those layers perform for a replica must therefore go through a port.
  */
 import * as Context from "effect/Context"
 import type { Disk, Signer, Verifier } from "../base/ports.ts"

@@ -1,9 +1,9 @@
 /**
  * The layer that connects a browser client to its group. Start here to read src/platform-web.
  *
- * The client is the same as on Node.js, and so is its *link*, the encrypted connection to each
- * node. Only the ports differ: webSocketTransport.ts carries a link's packets, and webCrypto.ts
- * implements its cryptography. See docs/decisions/0066-browser-client.md.
+ * The client is the same as on Node.js, and so are its encrypted links. Only the ports differ:
+ * webSocketTransport.ts carries a link's packets, and webCrypto.ts implements its cryptography. See
+ * docs/decisions/0066-browser-client.md.
  */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"

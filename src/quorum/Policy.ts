@@ -29,7 +29,7 @@ export interface Policy<in R, out A, out Kind = unknown> {
   /**
    * Creates the collector for one call.
    *
-   * @param targets the nodes that are being called, each identified by its *rank*: its index in
+   * @param targets the nodes that are being called, each identified by its index in
    * `system.members`
    */
   readonly start: (system: QuorumSystem, targets: RankSet) => Collector<R, A>

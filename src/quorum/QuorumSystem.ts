@@ -8,8 +8,7 @@
  * Start reading src/quorum here. These modules define and validate quorums:
  * - FaultModel.ts computes the thresholds for crash faults and Byzantine faults.
  * - quorumRule.ts expresses custom quorums as nested thresholds.
- * - learners.ts derives rules for *learners*: parties that trust different members of one group,
- *   and therefore have different quorums.
+ * - learners.ts derives the rules of groups with learners.
  * - intersection.ts verifies that the quorums of such rules intersect.
  *
  * These modules use quorums:
@@ -46,9 +45,8 @@ export interface QuorumRules {
  * Every member has a weight of 1 unless the group file assigns weights, such as stakes. A number of
  * members in these formulas then stands for the sum of their weights.
  *
- * The formulas do not apply to a group with *learners*, which are parties with their own trust
- * assumptions. Such a group has one *view* of the quorum system for each learner, with quorums that
- * follow from that learner's rules.
+ * The formulas do not apply to a group with learners. Such a group has one *view* of the quorum
+ * system for each learner, with quorums that follow from that learner's rules.
  *
  * @source Malkhi and Reiter, Byzantine Quorum Systems, 1998
  * @example
@@ -61,7 +59,7 @@ export interface QuorumRules {
  * ```
  */
 export interface QuorumSystem {
-  /** The members' IDs in ascending order. A member's *rank* is its index in this array. */
+  /** The members' IDs in ascending order. A member's rank is its index in this array. */
   readonly members: ReadonlyArray<NodeId>
   /** The number of members. */
   readonly size: number

@@ -3,9 +3,9 @@ import { RankSet } from "../base/rankSet.ts"
 import { getQuorumValue, type QuorumSystem } from "./QuorumSystem.ts"
 
 /**
- * Computes *cluster time*, a shared time that does not rely on any single machine's clock. Clients
- * stamp each session (a numbered sequence of calls) with its opening time, and nodes evict sessions
- * by that stamp, so clients and nodes must roughly agree on the time.
+ * Computes cluster time, a shared time that does not rely on any single machine's clock. Clients
+ * stamp each session with its opening time, and nodes evict sessions by that stamp, so clients and
+ * nodes must roughly agree on the time.
  *
  * A machine's clock may be wrong by years, so nodes report their time to each other and to clients.
  * Cluster time is the latest time that enough nodes have reached to include a correct node: the
@@ -13,7 +13,7 @@ import { getQuorumValue, type QuorumSystem } from "./QuorumSystem.ts"
  * Byzantine nodes therefore cannot advance it by themselves. Until a quorum has reported, cluster
  * time equals the local time.
  *
- * Nodes are identified by *rank*, their index in `system.members`.
+ * Nodes are identified by rank.
  */
 export class ClusterClock implements Clock {
   private readonly system: QuorumSystem

@@ -3,7 +3,7 @@
  *
  * Each author has at most one vote in a tally. A Byzantine member therefore cannot be counted for
  * two values, and the size of a tally is bounded by the number of members. Authors are identified
- * by *rank*, their index in the sorted list of members.
+ * by rank.
  */
 import { assert } from "../base/assert.ts"
 import { bytesEqual } from "../base/bytes.ts"

@@ -2,22 +2,21 @@
  * Implements the service classes that generated code extends. Their types are in Service.ts. Start
  * here to read src/runtime, because a service class leads to both the client and the server.
  *
- * The pure core (src/client, src/server and src/link) makes all decisions but performs
- * no I/O. src/runtime supplies it with clocks, timers and connections, and wraps it in a typed API
- * of Effect layers:
+ * The pure core (src/client, src/server and src/link) makes all decisions but performs no I/O.
+ * src/runtime supplies it with clocks, timers and connections, and wraps it in a typed API of
+ * Effect layers:
  *
  * - group/ parses the group file into the `Group` service, and decides who may connect.
- * - transport/ defines the `Transport` service, which opens connections. It also schedules *turns*,
- *   which process inputs in batches, and *ticks*, which run periodic work. src/platform-node
- *   implements `Transport` with sockets.
+ * - transport/ defines the `Transport` service, which opens connections. It also schedules turns
+ *   and ticks. src/platform-node implements `Transport` with sockets.
  * - protocol/ is the API for protocol authors. A service's `protocol` function compiles typed
  *   handlers and Protobuf descriptors into the untyped `ProtocolSpec` that the engine runs.
  * - client/ implements a service's `layer`. A method call passes through callFunctions.ts and
- *   `GroupClient` to the `EpochClient` of the current *epoch* (version of the membership), and from
- *   there to the call table in src/client.
- * - server/ implements `Replica.layer`, which runs compiled protocols as a node. `ReplicaEpochs`
+ *   `GroupClient` to the `EpochClient` of the current epoch, and from there to the call table in
+ *   src/client.
+ * - host/ implements `Replica.layer`, which runs compiled protocols as a node. `ReplicaEpochs`
  *   keeps one `EpochRuntime` per epoch, and a `HostBinding` attaches each runtime to the `Host`,
- *   which owns the *links* (long-lived connections) and drives the turns.
+ *   which owns the links and drives the turns.
  * - telemetry/ attaches logs, metrics and traces to clients and nodes.
  *
  * Effect manages configuration, resource lifetimes and application code. Messages travel through

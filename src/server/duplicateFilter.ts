@@ -7,10 +7,9 @@
  * - This node sends RETRANSMIT. The peer answers with REWIND, and streams all of its messages from
  *   that sequence number on.
  * - This node sends RETRANSMIT_LANE. The peer searches the messages that it has already sent, and
- *   resends those of one lane (a numbered sequence of consensus instances).
+ *   resends those of one lane.
  *
- * Within a pass, sequence numbers increase and no *position* (lane, index, phase, round and author)
- * occurs twice.
+ * Within a pass, sequence numbers increase and no position occurs twice.
  *
  * Invariant: the filter never flags a message from a correct peer. The simulator checks this in
  * every run. The filter flags every unrequested repeat of a sequence number. It can miss copies

@@ -1,16 +1,11 @@
 /**
  * The endpoint, which connects a {@link ReplicaCore} to the channels of its peers and clients.
  *
- * A *link* is a connection between two hosts, and a *channel* is one group's share of a link. The
- * two ends open a channel by exchanging *hellos*, and close it with a *goodbye* that gives the
- * reason.
- *
- * The core knows peers only by node ID, and clients only by a number called a *route*. The endpoint
- * maps both to channels, decides who may open a channel, and feeds the peers' hellos to the startup
- * barrier and to the estimate of *cluster time*, a shared time derived from the members' clocks. It
- * also applies backpressure, by granting flow-control credit only while the core is keeping up.
- * Both the production host and the simulator drive this class. Each epoch (one version of the
- * membership) has its own endpoint.
+ * The core knows peers only by node ID, and clients only by route. The endpoint maps both to
+ * channels, decides who may open a channel, and feeds the peers' hellos to the startup barrier and
+ * to the estimate of cluster time. It also applies backpressure, by granting flow-control credit
+ * only while the core is keeping up. Both the production host and the simulator drive this class.
+ * Each epoch has its own endpoint.
  *
  * Invariants:
  * - A peer has at most one open channel. A new channel replaces the old channel.
@@ -18,8 +13,8 @@
  *   change, and client channels are rejected.
  * - A message with a caller's identity is accepted only on the *relay channel* of the member that
  *   it names, which is the channel on which that member makes calls for standard clients.
- * - In a durable group, a peer is rejected if its *store ID*, the random ID of its data directory,
- *   has changed. That peer has lost its write-ahead log (WAL) and could equivocate.
+ * - In a durable group, a peer is rejected if its store ID has changed. That peer has lost its WAL
+ *   and could equivocate.
  */
 import { assert } from "../base/assert.ts"
 import { bytesEqual, NO_BYTES, toHex } from "../base/bytes.ts"

@@ -2,9 +2,9 @@
  * Reports, throttles and disconnects members and clients that send too much or break the protocol.
  *
  * Each sender has token buckets for its traffic and its faults, which tolerate short bursts. A
- * member that exceeds its rate is throttled: this node withholds flow-control credit, which is the
- * permission to send more bytes, so the member slows down and none of its messages are lost. A
- * member that keeps committing faults is banned for exponentially increasing periods.
+ * member that exceeds its rate is throttled: this node withholds flow-control credit, so the member
+ * slows down and none of its messages are lost. A member that keeps committing faults is banned for
+ * exponentially increasing periods.
  *
  * Invariants:
  * - A correct member is never disconnected. It commits no faults, so it can only be throttled.
@@ -109,8 +109,8 @@ interface MemberState {
   readonly quietUntilMs: Map<PenaltyEvent, number>
 }
 /**
- * The key of a client's rate limit: the number of its connection (its route), or the name shared by
- * all anonymous clients at one address.
+ * The key of a client's rate limit: its route, or the name shared by all anonymous clients at one
+ * address.
  */
 type Sender = Route | string
 interface ClientState {

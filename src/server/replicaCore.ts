@@ -3,14 +3,13 @@
  * depends on that state leaves the node. Start here to read src/server.
  *
  * The engine (src/server/engine/engine.ts) is a state machine that maps each input to a list of
- * outputs. {@link ReplicaCore} queues the inputs in an *inbox* and processes them in batches called
- * *turns*. It appends the engine's records to the write-ahead log (WAL), and holds the other
- * outputs at the *durability barrier* until the records that they depend on are synced. All I/O
- * goes through ports.ts, so the production host and the simulator run the same code.
+ * outputs. {@link ReplicaCore} queues the inputs in an inbox and processes them each turn. It
+ * appends the engine's records to the WAL, and holds the other outputs at the durability barrier
+ * until the records that they depend on are synced. All I/O goes through ports.ts, so the
+ * production host and the simulator run the same code.
  *
  * A message passes through the modules of this directory in this order:
- * 1. endpoint.ts receives it on a channel, which is the group's share of a connection (a *link*)
- *    between two hosts, and manages flow-control credit.
+ * 1. endpoint.ts receives it on a channel, and manages flow-control credit.
  * 2. penalties.ts and duplicateFilter.ts detect floods and protocol violations.
  * 3. signing/batchVerifier.ts verifies its signatures.
  * 4. This file passes it to the engine, and observers.ts reports the step to telemetry.
@@ -22,9 +21,8 @@
  * - startupBarrier.ts keeps a starting node out of the protocol until its peers have checked in.
  * - dialOrder.ts decides which of two members opens their link.
  * - transfer/ serves and downloads snapshots for lagging and new members.
- * - epochs.ts reconfigures the membership, and runs one endpoint and core for each version of the
- *   membership (an *epoch*).
- * - recovery.ts builds a new WAL after permanent quorum loss, or from a backup.
+ * - membership/epochs.ts reconfigures the group, and runs one endpoint and core for each epoch.
+ * - membership/recovery.ts builds a new WAL after permanent quorum loss, or from a backup.
  * - streamBuffer.ts retains a stream's items until the reader acknowledges them.
  *
  * Invariants:
@@ -328,8 +326,8 @@ export class ReplicaCore {
 
   handleClientMessage(route: Route, message: ClientMessage, client = ""): void {
     const atMs = this.ports.clock.nowMs()
-    // A route identifies a client's connection, but each unary call gets a new route. Anonymous
-    // callers are therefore rate limited by address, or they would never reach a limit.
+    // Each unary call gets a new route. Anonymous callers are therefore rate limited by address, or
+    // they would never reach a limit.
     const name = (message.kind === "request" && message.caller) || client
     const sender = getClientIdentity(name) === "" ? name : route
     if (!this.penalties.admitClient(sender, name, getMeteredBytes(message), atMs))

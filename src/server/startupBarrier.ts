@@ -2,11 +2,11 @@
  * The startup barrier, which keeps a node out of the protocol until its peers have checked in.
  *
  * A starting node cannot rely on its local state alone, for three reasons:
- * - Its data directory may have been restored from an older copy. The write-ahead log (WAL) would
- *   then be missing messages that peers have received, and the node could contradict them.
- * - Its clock may be wrong. Client sessions are opened and evicted by *cluster time*, a shared time
- *   that the node derives from its peers' clocks.
- * - After a reconfiguration, it may need the final state of the previous membership (*epoch*).
+ * - Its data directory may have been restored from an older copy. The WAL would then be missing
+ *   messages that peers have received, and the node could contradict them.
+ * - Its clock may be wrong. Client sessions are opened and evicted by cluster time, which the node
+ *   derives from its peers' clocks.
+ * - After a reconfiguration, it may need the final state of the previous epoch.
  *
  * When a peer connects, it reports its clock and the last message that it received from this
  * node. The peer confirms the WAL if the WAL accounts for that message, and disputes it otherwise.

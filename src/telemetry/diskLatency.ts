@@ -1,4 +1,4 @@
-/** Measures how long the disk takes to persist each write to the write-ahead log (WAL). */
+/** Measures how long the disk takes to persist each write to the WAL. */
 import { Histogram } from "./metrics.ts"
 
 export class FsyncTimer {

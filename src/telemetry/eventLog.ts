@@ -14,8 +14,7 @@ export type ParticipantId = NodeId | string
 
 /**
  * The call or protocol instance that an event concerns, to the extent that it is known. An instance
- * is identified by its index in a *lane*, such as the slots of a log. A call is identified by its
- * index in a *session*, a numbered sequence of one client's calls.
+ * is identified by its lane and index, and a call by its session and index.
  */
 export interface EventDetails {
   /** The lane's name, or the session ID in hexadecimal. */
@@ -24,7 +23,7 @@ export interface EventDetails {
   readonly index?: number
   /** The method's full name (`package.Service/Method`), or its ID if the method is unknown. */
   readonly method?: string
-  /** The round (ballot or view) of a phase message, which is a vote that members exchange. */
+  /** The round (ballot or view) of a phase message. */
   readonly round?: number
   /** A phase message's position among all the phase messages of its sender. */
   readonly sequence?: number

@@ -1,10 +1,9 @@
 /**
  * Translates the activity of nodes and clients into events in the event log.
  *
- * A node's protocol engine works in *steps*, each of which consumes one input and produces outputs.
- * The node calls its recorder's `before` with the input and `after` with the outputs, and calls
- * `sent` or `replied` when a message actually leaves the node. A client's recorder observes the
- * client's calls and messages directly.
+ * For each engine step, the node calls its recorder's `before` with the input and `after` with the
+ * outputs, and calls `sent` or `replied` when a message actually leaves the node. A client's
+ * recorder observes the client's calls and messages directly.
  */
 import type { NodeId } from "../base/NodeId.ts"
 import type { CallObserver, CallStatus } from "../client/callTypes.ts"
@@ -51,9 +50,8 @@ class EventRecorder {
   }
 
   /**
-   * Formats the position of a protocol instance or a call: its lane (the named sequence of
-   * instances or the client's session that it belongs to) and its index. Consecutive events usually
-   * concern the same lane, so the last formatted lane is cached.
+   * Formats the position of a protocol instance or a call: its lane or session, and its index.
+   * Consecutive events usually concern the same lane, so the last formatted lane is cached.
    */
   getPosition(lane: LaneKey, index: number): { readonly lane: string; readonly index: number } {
     if (lane !== this.lastLane) {
@@ -107,7 +105,7 @@ class EventRecorder {
 
 export class ReplicaEventRecorder {
   private readonly recorder: EventRecorder
-  /** The names of recent clients, by *route*: the number that identifies a client's connection. */
+  /** The names of recent clients, by route. */
   private readonly clients = new Map<number, string>()
   private readonly methods = new Map<MethodId, MethodSpec>()
   /** The method of each recent call. A reply does not name its method, yet decoding needs it. */

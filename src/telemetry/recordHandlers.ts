@@ -1,7 +1,6 @@
 /**
  * Instruments a protocol, so that the event log records each change to its state and each run of
- * its handlers, hooks and timers. An event lists the *directives* that the run returned, which are
- * instructions to the node such as `forward` and `reply`.
+ * its handlers, hooks and timers. An event lists the directives that the run returned.
  */
 
 import { wrapHandlers } from "../server/engine/handlers/wrapHandlers.ts"

@@ -4,10 +4,9 @@
  * queues and the links already maintain. The code that drops a message chooses its `reason` label
  * (see `count` in src/server/engine/outbox.ts).
  *
- * The protocol engine works in *steps*, each of which consumes one input, and the node runs steps
- * in batches called *turns*. The node calls `before` and `after` around each step. A step's replies
- * are held until the step's writes are durable, so `replied` runs later, in the same order. A
- * call's latency is measured from the `before` of its request to the `replied` of its reply.
+ * The node calls `before` and `after` around each engine step. A step's replies are held until the
+ * step's writes are durable, so `replied` runs later, in the same order. A call's latency is
+ * measured from the `before` of its request to the `replied` of its reply.
  */
 import { Fifo } from "../base/fifo.ts"
 import type { NodeId } from "../base/NodeId.ts"
@@ -238,7 +237,7 @@ export interface EventCount {
   readonly peer: NodeId | undefined
   readonly count: number
 }
-/** The counters of a running node and its *links*, the connections to its peers and clients. */
+/** The counters of a running node and its links. */
 export interface HostStats {
   readonly group: { readonly system: QuorumSystem }
   /** The number of links that closed with an error, by reason. */

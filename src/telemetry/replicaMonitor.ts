@@ -1,9 +1,9 @@
 /**
  * Monitors a node's health, and explains slow calls to the operator.
  *
- * Timing each call would slow calls down, so the monitor takes a sample on each *tick* of a
- * periodic timer instead. A sample records the leader, the connected peers, the reason why calls
- * are waiting, and the number of the newest call.
+ * Timing each call would slow calls down, so the monitor takes a sample on each tick instead. A
+ * sample records the leader, the connected peers, the reason why calls are waiting, and the number
+ * of the newest call.
  *
  * Calls are numbered in arrival order. If the oldest pending call had already arrived when the
  * sample from a second ago was taken, that call has been waiting for at least a second and is slow.
@@ -69,9 +69,9 @@ interface TickSample {
 }
 
 /**
- * Returns a warning if the last checkpoint, which is a copy of the node's state, is close to the
- * size limit for state transfer. Beyond that limit, a lagging node could no longer catch up. If the
- * application does not report the size of its state, the operator receives no other warning.
+ * Returns a warning if the last checkpoint is close to the size limit for state transfer. Beyond
+ * that limit, a lagging node could no longer catch up. If the application does not report the size
+ * of its state, the operator receives no other warning.
  */
 export const checkCheckpointSize = (bytes: number, fetchBytesMax: number): string | undefined =>
   bytes < 0.8 * fetchBytesMax

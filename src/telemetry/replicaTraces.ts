@@ -2,10 +2,6 @@
  * Records the events of each traced call at one node until the call ends there. The runtime then
  * converts them to spans. An untraced message costs one comparison and one lookup in a small table.
  *
- * A call is served by protocol *instances*, in which the members exchange phase messages (votes).
- * An instance is identified by a *lane* and an index. The lane is either the client's session, if
- * the instance belongs to the call itself, or a named sequence such as the slots of a log.
- *
  * A traced request carries a trace context. The node attaches the context of its own span to the
  * phase messages of the call's instance, so that its peers join the trace. If handling the call
  * creates a message in another instance, as when a leader proposes the call in a log slot, that

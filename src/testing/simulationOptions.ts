@@ -95,8 +95,7 @@ export interface Options<Self, R = never, M = MethodsOf<Self>>
   /** Named quorum rules, in the same form as `quorums` in a group file. */
   readonly quorums?: QuorumRules
   /**
-   * The number of epochs in each run. An epoch is a period with a fixed membership, so a run with
-   * n epochs has n - 1 membership changes.
+   * The number of epochs in each run. A run with n epochs has n - 1 membership changes.
    * @defaultValue 1
    */
   readonly epochs?: number

@@ -1,10 +1,9 @@
 /**
  * Encodes and decodes `quorate.v1.Frame` and `quorate.v1.Packet`.
  *
- * A frame is the unit of transmission on a *link*, the single connection between two hosts. The
- * link carries one *channel* for each group, and a frame belongs either to one channel or to the
- * link itself. A packet pairs a frame with its authentication tag. Like the envelope codec, these
- * codecs are handwritten because they run for all traffic.
+ * A frame belongs either to one channel or to the link itself. A packet pairs a frame with its
+ * authentication tag. Like the envelope codec, these codecs are handwritten because they run for
+ * all traffic.
  */
 import { assert } from "../base/assert.ts"
 import { Reader, Writer } from "../base/binary.ts"

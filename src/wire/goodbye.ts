@@ -1,7 +1,4 @@
-/**
- * Encodes and decodes `quorate.v1.Goodbye`, which rejects or closes either a *link* (the connection
- * between two hosts) or a *channel* (one group's share of that connection).
- */
+/** Encodes and decodes `quorate.v1.Goodbye`, which rejects or closes a link or a channel. */
 import { create, toBinary } from "@bufbuild/protobuf"
 import type { ErrorCode as WireErrorCode } from "../../gen/quorate/v1/error_pb.ts"
 import { GoodbyeSchema } from "../../gen/quorate/v1/link_pb.ts"
@@ -17,8 +14,8 @@ export interface Goodbye {
   /** A human-readable explanation of what happened and how to fix it. */
   readonly detail: string
   /**
-   * The code `epoch_gone` means that the channel was for an *epoch*, or version of the group's
-   * membership, that has ended. This field then holds the encoded configuration of its successor.
+   * The code `epoch_gone` means that the channel was for an epoch that has ended. This field then
+   * holds the encoded configuration of its successor.
    */
   readonly nextEpoch?: Uint8Array
   /**

@@ -1,7 +1,7 @@
 /**
- * Encodes and decodes the handshake messages of a *link*, the connection between two hosts. Each
- * host sends a `quorate.v1.LinkHello` with its keys. On an encrypted link, each host then sends a
- * `quorate.v1.LinkProof` to show that it holds the corresponding private keys.
+ * Encodes and decodes the handshake messages of a link. Each host sends a `quorate.v1.LinkHello`
+ * with its keys. On an encrypted link, each host then sends a `quorate.v1.LinkProof` to show that
+ * it holds the corresponding private keys.
  */
 import { create, toBinary } from "@bufbuild/protobuf"
 import {
@@ -29,7 +29,7 @@ export const LINK_NONCE_BYTES = 32
 const MAC_BYTES = 32
 /** The maximum size of a handshake message. It leaves room for fields of later versions. */
 const MESSAGE_BYTES_MAX = 1024
-/** The maximum number of versions that the *dialer*, the host that opens the link, may offer. */
+/** The maximum number of versions that the dialer may offer. */
 const VERSIONS_MAX = 16
 
 export interface LinkHello {

@@ -1,11 +1,10 @@
 /**
- * Defines the bytes that each kind of signature covers (its *preimage*), and converts *proofs*,
- * which are signed messages embedded in other messages, into signature verification jobs.
+ * Defines the bytes that each kind of signature covers (its *preimage*), and converts proofs into
+ * signature verification jobs.
  *
- * Every preimage starts with a domain separation tag. The preimages of votes (phase messages) and
- * requests also contain the group's digest and its *epoch*, the version number of its membership.
- * These signatures therefore cannot be replayed in another group or epoch. Section 15 of
- * docs/reference/wire-protocol.md contains test vectors.
+ * Every preimage starts with a domain separation tag. The preimages of votes and requests also
+ * contain the group's digest and its epoch. These signatures therefore cannot be replayed in
+ * another group or epoch. Section 15 of docs/reference/wire-protocol.md contains test vectors.
  */
 
 import { Slab } from "../base/buffers.ts"
@@ -135,8 +134,8 @@ export const encodeRequestPreimage = (
 }
 
 /**
- * Computes the digest in a session ID. A *session* is a numbered sequence of one client's calls,
- * and the digest covers that client's key so that no other client can claim the session.
+ * Computes the digest in a session ID. The digest covers the client's key so that no other client
+ * can claim the session.
  */
 export const computeSessionDigest = (
   clientKey: Uint8Array,
@@ -186,8 +185,7 @@ export const makeRequestJobs = (
   { index, method, body }: Pick<SignedRequest, "index" | "method" | "body">,
   { clientKey: key, nonce, signature }: RequestProof
 ): Jobs => {
-  // The stop sign is the synthetic call with which the members end an epoch. No client sends or
-  // signs it, so its proof must be empty and has nothing to verify.
+  // No client sends or signs a stop sign, so its proof must be empty and has nothing to verify.
   if (isSession(session) && isStopSignSession(session))
     return key.length + nonce.length + signature.length + body.length === 0 ? [] : undefined
   if (!(group.ownsSession ?? ownsSession)(group.scope, session, key, nonce)) return undefined

@@ -48,7 +48,7 @@ export class Connection {
 
 export interface AcceptorOptions {
   readonly learners: Learners
-  /** Returns the rank (index in the configuration) of the message's signer, or -1 if unknown. */
+  /** Returns the rank of the message's signer, or -1 if unknown. */
   readonly findSigner: (message: Message) => number
   /** Absent for learners and proposers, which never sign messages. */
   readonly signer?: {

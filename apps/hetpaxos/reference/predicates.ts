@@ -10,7 +10,7 @@ import type { Ballot } from "./message.ts"
 
 /**
  * A list of sets of acceptors, each of which also stands for all of its supersets. An acceptor is
- * identified by its rank, which is its index in the configuration.
+ * identified by its rank.
  */
 export type Sets = ReadonlyArray<ReadonlySet<number>>
 

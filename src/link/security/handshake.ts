@@ -1,6 +1,6 @@
 /**
- * The handshake that opens a *link*, which is the connection between two hosts. It negotiates a
- * version, authenticates both hosts and derives session keys.
+ * The handshake that opens a link. It negotiates a version, authenticates both hosts and derives
+ * session keys.
  *
  * The handshake follows SIGMA. Each hello carries the sender's host key and an ephemeral X25519
  * key, which provides forward secrecy. Each proof consists of a signature, which shows possession

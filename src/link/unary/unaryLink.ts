@@ -5,9 +5,9 @@
  * them by frame sequence number. It responds to a call only after delivering the frame, so the
  * limit on calls in flight provides backpressure. Any failed call closes the connection.
  *
- * The *dialer* opens the connection, and the *acceptor* cannot call it until the handshake has
- * completed. The acceptor's first frame, and any other frame before that point, therefore travels
- * in the response to a handshake call.
+ * The acceptor cannot call the dialer until the handshake has completed. The acceptor's first
+ * frame, and any other frame before that point, therefore travels in the response to a handshake
+ * call.
  */
 import { NO_BYTES } from "../../base/bytes.ts"
 import { mark } from "../../base/coverageMark.ts"

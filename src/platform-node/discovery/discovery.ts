@@ -1,10 +1,9 @@
 /**
  * Connects a source of addresses, such as multicast DNS, to the transport of a node or client.
  *
- * Discovery works like a name resolver below the *links*, which are the long-lived connections
- * between hosts. The group's configuration and quorums never see a discovered address, and nothing
- * waits for discovery: a member that has not been found is unreachable like any other, and its link
- * is redialed until the member appears.
+ * Discovery works like a name resolver below the links. The group's configuration and quorums never
+ * see a discovered address, and nothing waits for discovery: a member that has not been found is
+ * unreachable like any other, and its link is redialed until the member appears.
  *
  * Invariant: links and state transfers dial only addresses from the address book
  * (src/link/addressBook.ts), which decides what to accept.

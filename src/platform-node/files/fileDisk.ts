@@ -1,5 +1,5 @@
 /**
- * Implements the `Disk` port on a locked directory, which holds a node's write-ahead log (WAL).
+ * Implements the `Disk` port on a locked directory, which holds a node's WAL.
  *
  * Invariants:
  * - An operation completes only when its effect is durable. Operations that create, rename or

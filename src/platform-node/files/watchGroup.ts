@@ -1,8 +1,7 @@
 /**
- * Watches a group file. Each version of the membership in that file has a number, its *epoch*.
- * Clients pick up new addresses and epochs, and nodes perform membership changes. Both poll,
- * because editors and container runtimes replace files in ways that file system notifications do
- * not reliably report.
+ * Watches a group file. Clients pick up new addresses and epochs, and nodes perform membership
+ * changes. Both poll, because editors and container runtimes replace files in ways that file system
+ * notifications do not reliably report.
  */
 import { setTimeout as sleep } from "node:timers/promises"
 import * as Effect from "effect/Effect"

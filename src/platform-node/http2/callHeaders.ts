@@ -12,7 +12,7 @@ import { KEY_BYTES, NONCE_BYTES } from "../../wire/signedBytes.ts"
 export const HEADER = {
   /** `request` or `oneWay`. Its presence identifies a call from a Quorate client. */
   call: "quorate-call",
-  /** The ID of the client's session, which is a numbered sequence of calls: 44 hex digits. */
+  /** The ID of the client's session: 44 hex digits. */
   lane: "quorate-lane",
   /** The call's index in its session. */
   index: "quorate-index",

@@ -2,8 +2,8 @@
  * The production `Transport`: Connect over HTTP/2, with or without TLS.
  *
  * A host serves all traffic on one port, and `NodeServer` dispatches it as follows:
- * - A *link*, the long-lived connection between two hosts, is one bidirectional stream
- *   (frameStream.ts). It runs in its own HTTP/2 session or directly on a TCP socket (tcpLinks.ts).
+ * - A link is one bidirectional stream (frameStream.ts). It runs in its own HTTP/2 session or
+ *   directly on a TCP socket (tcpLinks.ts).
  * - The *unary transport* is for networks that block streaming. Members send link frames as unary
  *   calls (memberCallServer.ts), and clients make one unary call per request (unaryServer.ts).
  * - State transfers fetch ranges of a snapshot (fetches.ts).

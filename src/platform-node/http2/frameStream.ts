@@ -1,6 +1,6 @@
 /**
- * Implements the `Connection` under a *link*, which carries all protocol traffic between two hosts.
- * It is a Connect stream of `quorate.v1.Packet` messages, over HTTP/2 or a plain TCP socket.
+ * Implements the `Connection` under a link. It is a Connect stream of `quorate.v1.Packet` messages,
+ * over HTTP/2 or a plain TCP socket.
  *
  * This module frames messages itself, because all traffic between hosts passes through it and
  * connect-node costs several times as much per message. The bytes conform to the Connect protocol,

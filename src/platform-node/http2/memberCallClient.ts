@@ -1,6 +1,6 @@
 /**
- * The sending half of a connection between two members (a *link*) on networks that block streaming.
- * Each frame is sent as a unary call, and each link has its own HTTP/2 session.
+ * The sending half of a link between two members on networks that block streaming. Each frame is
+ * sent as a unary call, and each link has its own HTTP/2 session.
  */
 import { type ClientHttp2Stream, constants } from "node:http2"
 import type { ErrorCode } from "../../base/errorCode.ts"

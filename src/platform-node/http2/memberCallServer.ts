@@ -1,6 +1,5 @@
 /**
- * Emulates the long-lived connection between two members (a *link*) with unary calls, for networks
- * that block streaming.
+ * Emulates a link between two members with unary calls, for networks that block streaming.
  *
  * Each host sends its frames as unary calls over a session that it dials (memberCallClient.ts), and
  * receives the peer's frames through its listener. A random link ID joins the two directions.

@@ -1,7 +1,6 @@
 /**
- * Runs a *link*, the long-lived connection between two hosts, over plain TCP. It carries the same
- * messages as an HTTP/2 link, without the HTTP/2 framing. A host accepts both kinds on one port,
- * and distinguishes them by the first byte.
+ * Runs a link over plain TCP. It carries the same messages as an HTTP/2 link, without the HTTP/2
+ * framing. A host accepts both kinds on one port, and distinguishes them by the first byte.
  */
 import { createServer, type Server, type Socket } from "node:net"
 import type { Limits } from "../../base/limits.ts"

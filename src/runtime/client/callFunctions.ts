@@ -5,9 +5,6 @@
  * function validates the options, encodes the request and passes the call to a `CallPort`, which
  * may be a real group client or a mock. Invalid arguments fail the call with `invalid_argument`
  * before anything is sent.
- *
- * A call usually goes to several nodes. Its *policy* decides when enough nodes have replied, and
- * combines their replies into the result.
  */
 
 import type { DescService } from "@bufbuild/protobuf"

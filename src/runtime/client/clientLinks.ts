@@ -1,6 +1,6 @@
 /**
- * The Effect service that holds a client's links (long-lived connections) to the nodes of a group.
- * The clients of all services in that group share these links.
+ * The Effect service that holds a client's links to the nodes of a group. The clients of all
+ * services in that group share these links.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"

@@ -1,14 +1,12 @@
 /**
- * Performs a client's I/O for one *epoch*, which is one version of the group's membership.
+ * Performs a client's I/O for one epoch.
  *
  * The pure `CallTable` tracks the pending calls and decides what to send to which node. This class
- * gives it timers and one *channel* per member. A channel carries one group's messages over a
- * *link*, the long-lived connection to a host. It opens with an exchange of `Hello` messages, and
- * closes with a `Goodbye` that states the reason.
+ * gives it timers and one channel per member.
  *
- * Signing is expensive, so signed requests are queued until the end of the *turn* (one batch of
- * event-loop work), when one signature covers all of them. While the queue is not empty, unsigned
- * messages join it too. Otherwise a cancellation could overtake the request that it cancels.
+ * Signing is expensive, so signed requests are queued until the end of the turn, when one signature
+ * covers all of them. While the queue is not empty, unsigned messages join it too. Otherwise a
+ * cancellation could overtake the request that it cancels.
  */
 import { NO_BYTES, toHex } from "../../base/bytes.ts"
 import type { ErrorCode } from "../../base/errorCode.ts"
@@ -204,9 +202,9 @@ export class EpochClient {
   }
 
   /**
-   * On an authenticated link, attaches the nonce of the session (the numbered sequence of calls) to
-   * which the message belongs. A session's ID is a digest of that nonce and the client's key, so
-   * the node can recompute the ID and reject a client that uses another client's session.
+   * On an authenticated link, attaches the nonce of the session to which the message belongs. A
+   * session's ID is a digest of that nonce and the client's key, so the node can recompute the ID
+   * and reject a client that uses another client's session.
    */
   private withNonce(message: ClientMessage): ClientMessage {
     const skipsNonce = this.group.security === "plaintext" || message.kind === "oneWay"

@@ -1,15 +1,13 @@
 /**
  * A client that follows one group through its membership changes.
  *
- * Each version of the membership is an *epoch*, and an `EpochPlan` describes its configuration.
  * During a change, calls may still be pending in the old epoch while new calls start in the next
  * epoch. `ClientEpochs` in src/client decides which epoch serves each call, and when an epoch opens
  * or closes. This file carries out those decisions by keeping an `EpochClient` for each live epoch.
  *
  * It also owns what the epochs share:
- * - The pool of *links*, which are long-lived connections to hosts. Each epoch opens its own
- *   *channel* to each member over these links.
- * - The scheduler of *turns*. A turn sends all messages queued since the last turn as one batch.
+ * - The pool of links, over which each epoch opens its own channel to each member.
+ * - The scheduler of turns, which batches outgoing messages.
  * - The ticker, which runs periodic work such as reconnecting.
  */
 import { LIMITS, type Limits } from "../../base/limits.ts"
@@ -65,8 +63,8 @@ export class GroupClient implements CallPort {
   private readonly ticker: Ticker
   private readonly unsubscribeTicks: (() => void) | undefined
   /**
-   * Makes a later epoch's group use the quorums of the client's current *learner* (a named set of
-   * trust assumptions), so that a membership change does not alter whom the client trusts.
+   * Makes a later epoch's group use the quorums of the client's current learner, so that a
+   * membership change does not alter whom the client trusts.
    */
   private readonly view = (next: Group["Service"]) => withLearnerView(next, this.system.learner)
 

@@ -1,9 +1,8 @@
 /**
- * Implements `ClientChannel`, through which a client talks to one node, on top of a *link*.
+ * Implements `ClientChannel`, through which a client talks to one node, on top of a link.
  *
- * A link is a long-lived connection between two hosts, and carries a separate `Channel` for each
- * group. A `Channel` is lost when its link breaks. A `LinkChannel` outlives such failures: it sends
- * on whichever `Channel` is currently open, and reports each change through `onUp` and `onDown`.
+ * A `Channel` is lost when its link breaks. A `LinkChannel` outlives such failures: it sends on
+ * whichever `Channel` is currently open, and reports each change through `onUp` and `onDown`.
  */
 import type { Channel } from "../../link/channel.ts"
 import type { PersistentChannelPort } from "../../link/linkPool.ts"

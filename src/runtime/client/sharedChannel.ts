@@ -1,9 +1,9 @@
 /**
  * Lets a node call its peers as a client, without opening more connections.
  *
- * A node already has a *link* (a long-lived connection) to each peer, and a link can multiplex
- * several *channels*. The node's *main channel* carries its protocol messages. Client calls use a
- * *sibling channel*, which is a second channel on the same link.
+ * A node already has a link to each peer, and a link can multiplex several channels. The node's
+ * *main channel* carries its protocol messages. Client calls use a *sibling channel*, which is a
+ * second channel on the same link.
  */
 import type { Clock } from "../../base/ports.ts"
 import type { Channel } from "../../link/channel.ts"

@@ -1,9 +1,4 @@
-/**
- * The cluster configuration: a group's members, addresses, fault model and security settings.
- *
- * Nodes and clients communicate over *links*, which are long-lived connections. Each version of the
- * membership is an *epoch*.
- */
+/** The cluster configuration: a group's members, addresses, fault model and security settings. */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"

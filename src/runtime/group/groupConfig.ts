@@ -11,7 +11,7 @@ import type { ThresholdKeys } from "../../wire/signedBytes.ts"
 export type TransportKind = "http2" | "tcp" | "unary"
 
 /**
- * The configuration of a group (a cluster of nodes), as stored in a *group file* such as
+ * The configuration of a group (a cluster of nodes), as stored in a group file such as
  * `group.json`. All members and clients must agree on the name, epoch, members, keys, weights,
  * fault model, quorums, durability and state limit.
  *
@@ -60,7 +60,7 @@ export interface GroupConfig {
    */
   readonly quorums?: QuorumRules
   /**
-   * The group's *learners*, by name, as an alternative to `f`. A learner is a party with its own
+   * The group's learners, by name, as an alternative to `f`. A learner is a party with its own
    * quorums and its own assumptions about which nodes may fail. A client uses the first learner's
    * quorums unless it selects another learner. Nodes accept a quorum of any learner if that is
    * safe; see `QuorumSystem.merged`.
@@ -98,7 +98,7 @@ export interface GroupConfig {
    */
   readonly transport?: TransportKind
   /**
-   * How votes (the messages of a protocol's phases) are disseminated:
+   * How votes are disseminated:
    * - With 0, every node sends its vote to every other node.
    * - With the number of nodes, one node collects and redistributes the votes, which takes one
    *   extra message delay but far fewer messages.

@@ -1,6 +1,6 @@
 /**
  * Converts between a parsed group and an `EpochPlan`, the form in which the pure core handles one
- * *epoch* (one version of the group's membership).
+ * epoch.
  *
  * A plan's `encodedConfig` is the group file in canonical JSON. After a membership change, nodes
  * send these bytes to the members and clients that do not have the new file, which can then rebuild

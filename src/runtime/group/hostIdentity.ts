@@ -1,11 +1,11 @@
 /**
- * Checks that hosts (processes) are the members or clients that they claim to be.
+ * Checks that hosts are the members or clients that they claim to be.
  *
- * Authentication has two steps. First, two hosts establish a *link*, a connection that all of their
- * groups share. On an encrypted link, the handshake in src/link/security/handshake.ts proves which
- * key each host holds. Second, each group opens a *channel* on the link with a hello message that
- * claims an identity: a node ID, or 0 and a key for a client. {@link checkIdentity} compares that
- * claim with the key that the handshake proved.
+ * Authentication has two steps. First, two hosts establish a link, which all of their groups share.
+ * On an encrypted link, the handshake in src/link/security/handshake.ts proves which key each host
+ * holds. Second, each group opens a channel on the link with a hello message that claims an
+ * identity: a node ID, or 0 and a key for a client. {@link checkIdentity} compares that claim with
+ * the key that the handshake proved.
  */
 import { bytesEqual, toHex } from "../../base/bytes.ts"
 import type { NodeId } from "../../base/NodeId.ts"

@@ -1,7 +1,6 @@
 /**
  * Selects the quorums that a client or node uses in a group with learners.
  *
- * A *learner* is a party with its own quorums and its own assumptions about which nodes may fail.
  * A learner's *view* is the group with that learner's quorums. In the *merged view*, a quorum of
  * any learner counts as a quorum. The merged view exists only if the quorums of all learners are
  * known to intersect in a correct node.

@@ -2,8 +2,8 @@
  * Decides who may connect to a group, and where a node may listen.
  *
  * A group is *open* if its `clients` is `"any"`. Otherwise it is *closed*, and admits only the
- * members, operators and clients whose keys its file lists. Plaintext *links* (connections between
- * hosts) cannot authenticate a key, so a group with plaintext links is always open.
+ * members, operators and clients whose keys its file lists. Plaintext links cannot authenticate a
+ * key, so a group with plaintext links is always open.
  *
  * Invariant: a group with encrypted links is closed unless its file opens it. {@link canConnect}
  * decides for every authenticated caller, and {@link allowsAnonymous} for standard gRPC and Connect

@@ -6,7 +6,7 @@
  * {@link parseGroup} catches and returns.
  *
  * Defaults are safe. The file must explicitly request each of the following:
- * - Plaintext *links* (connections between hosts) that leave this machine.
+ * - Plaintext links that leave this machine.
  * - Access for unlisted clients to a group with encrypted links.
  * - A group that tolerates no faults.
  */

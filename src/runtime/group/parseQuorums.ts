@@ -1,8 +1,8 @@
 /**
  * Checks a group file's custom quorums and learners against its members.
  *
- * A *learner* is a party that decides values with its own quorums. An *agreement* lists learners
- * that must decide the same value as long as the correct nodes satisfy its `while` rule.
+ * An *agreement* lists learners that must decide the same value as long as the correct nodes
+ * satisfy its `while` rule.
  */
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Learners } from "../../quorum/learners.ts"

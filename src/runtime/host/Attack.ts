@@ -1,9 +1,8 @@
 /**
  * Byzantine behavior for tests and demonstrations, in a simulation or in a real group.
  *
- * An attacking node runs the correct protocol, but its replies and *phase messages* (the messages
- * that nodes exchange) are altered as they leave. A phase message's *position* consists of its lane
- * (a numbered sequence of protocol instances), its index in that lane, and its round.
+ * An attacking node runs the correct protocol, but its replies and phase messages are altered as
+ * they leave.
  */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"

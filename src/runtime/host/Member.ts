@@ -47,9 +47,8 @@ export class Member extends Context.Service<
      */
     readonly init: boolean
     /**
-     * The *learner* (a party with its own trust assumptions, listed in the group file) whose
-     * quorums this node uses. It is ignored if one quorum system can safely serve all learners; see
-     * `QuorumSystem.merged`.
+     * The learner in the group file whose quorums this node uses. It is ignored if one quorum
+     * system can safely serve all learners; see `QuorumSystem.merged`.
      *
      * @defaultValue the first learner whose quorum rule includes this node
      */
@@ -94,13 +93,13 @@ export class Member extends Context.Service<
      */
     readonly onHalt?: (failure: ReplicaError) => void
     /**
-     * Called when an epoch (version of the membership) becomes active on this node, and whenever
-     * that epoch's leader changes. During a membership change, two epochs can report their status.
+     * Called when an epoch becomes active on this node, and whenever that epoch's leader changes.
+     * During a membership change, two epochs can report their status.
      */
     readonly onStatus?: (status: MemberStatus) => void
     /**
-     * Called when the node is no longer a member of the group, because the last epoch (version of
-     * the membership) that included the node has ended.
+     * Called when the node is no longer a member of the group, because the last epoch that included
+     * the node has ended.
      */
     readonly onLeave?: (failure: ReplicaError) => void
   }

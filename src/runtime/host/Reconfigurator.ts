@@ -8,7 +8,7 @@ import type { GroupConfig } from "../group/Group.ts"
 /**
  * Changes the membership of a running group. A node passes it to its `onStart` callback.
  *
- * Each configuration of a group is an *epoch*. A membership change has two steps: {@link announce}
+ * Each configuration of a group is an epoch. A membership change has two steps: {@link announce}
  * the next epoch on all old and new members, then {@link activate} it.
  *
  * @source Lamport, Malkhi and Zhou, Stoppable Paxos, 2008
@@ -58,7 +58,7 @@ export interface Reconfigurator {
   readonly epochs: () => ReadonlyArray<EpochInfo>
 }
 
-/** The status of one epoch (one configuration of the group) on one node. */
+/** The status of one epoch on one node. */
 export interface EpochInfo {
   /** The epoch's number. */
   readonly epoch: number

@@ -2,10 +2,9 @@
  * Runs a node of a group as an Effect layer.
  *
  * Startup validates the protocols and the member, replays the write-ahead logs (WALs), and only
- * then starts listening. A node has one WAL for each live *epoch* (version of the membership), so
- * there are several during a membership change. Shutdown rejects new work, lets the calls of
- * standard clients finish, interrupts handlers, waits for pending writes and then disconnects from
- * peers and clients.
+ * then starts listening. A node has one WAL for each live epoch, so there are several during a
+ * membership change. Shutdown rejects new work, lets the calls of standard clients finish,
+ * interrupts handlers, waits for pending writes and then disconnects from peers and clients.
  */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"

@@ -11,9 +11,9 @@ import { Host, type HostOptions } from "./host.ts"
 
 /**
  * The Effect service that lets nodes of several groups in one process share an address, a key and a
- * single *link* (long-lived connection) to each remote host. Create it with `NodeGroup.layerHost`
- * from `quorate/platform-node`, and provide it to each node's layer. A node without this service
- * creates its own host.
+ * single connection to each remote host. Create it with `NodeGroup.layerHost` from
+ * `quorate/platform-node`, and provide it to each node's layer. A node without this service creates
+ * its own host.
  */
 export class SharedHost extends Context.Service<
   SharedHost,

@@ -66,8 +66,8 @@ export interface AttackedMessage {
 }
 
 /**
- * Wraps a node's *ports*, the interfaces through which it sends messages, so that they alter what
- * it sends. The `schedule` function is injected so that the simulator can use virtual time.
+ * Wraps a node's ports so that they alter what it sends. The `schedule` function is injected so
+ * that the simulator can use virtual time.
  */
 export const makeAttackPorts = (
   { toMember, toClient, delayMs = 0, copies = 1, isActive = () => true }: Attack,

@@ -1,10 +1,10 @@
 /**
  * Routes the traffic that arrives at a host's address.
  *
- * One host (process) can serve nodes of several groups. During a membership change, it also runs a
- * separate node for each *epoch* (version of the membership) of a group. Incoming *links*, the
- * long-lived connections that all groups share, go to the host's link pool. Unary calls, state
- * transfer requests and health checks go to the node of the matching group and epoch.
+ * One host can serve nodes of several groups. During a membership change, it also runs a separate
+ * node for each epoch of a group. Incoming links, which all groups share, go to the host's link
+ * pool. Unary calls, state transfer requests and health checks go to the node of the matching group
+ * and epoch.
  */
 import type { DescService } from "@bufbuild/protobuf"
 import { bytesEqual, NO_BYTES } from "../../base/bytes.ts"

@@ -1,9 +1,9 @@
 /**
- * Stands in for a node whose *epoch* (version of the group's membership) has ended.
+ * Stands in for a node whose epoch has ended.
  *
- * A member or client that missed a membership change keeps trying to open a *channel*, its message
- * stream for that epoch, to this host. The port in this file rejects each attempt with `epoch_gone`
- * and attaches the current configuration if it is known, so that the caller can catch up.
+ * A member or client that missed a membership change keeps trying to open a channel for that epoch
+ * to this host. The port in this file rejects each attempt with `epoch_gone` and attaches the
+ * current configuration if it is known, so that the caller can catch up.
  */
 import { bytesEqual, NO_BYTES } from "../../base/bytes.ts"
 import type { NodeId } from "../../base/NodeId.ts"

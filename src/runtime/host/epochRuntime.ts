@@ -1,15 +1,14 @@
 /**
- * Assembles and owns everything that a node runs for one *epoch*, which is one version of the
- * group's membership:
+ * Assembles and owns everything that a node runs for one epoch:
  * - The protocol engine, and the `HostBinding` that connects it to timers and to its peers.
- * - The write-ahead log (WAL).
+ * - The WAL.
  * - The gateway, which serves calls that arrive as ordinary unary RPCs.
  * - The clients with which the node calls its own group.
  * - The fibers that run the handlers' Effects.
  *
- * Each epoch has its own set of these components, and its own *channel* (message stream) to each
- * peer and client. A vote from one membership therefore never counts toward a quorum of another.
- * The lifecycle is `open` (replay the WAL), `listen`, `stopAccepting` and `end`.
+ * Each epoch has its own set of these components, and its own channel to each peer and client. A
+ * vote from one membership therefore never counts toward a quorum of another. The lifecycle is
+ * `open` (replay the WAL), `listen`, `stopAccepting` and `end`.
  */
 
 import * as Context from "effect/Context"

@@ -1,9 +1,9 @@
 /**
  * Manages the layout of a node's data directory across membership changes.
  *
- * Each *epoch* (version of the membership) has its own *store*, the directory that contains its
- * write-ahead log (WAL). The first epoch's store is the data directory itself, and each later epoch
- * has a subdirectory named `epoch-N`. A `GroupPlan` holds an epoch's number and configuration.
+ * Each epoch has its own store. The first epoch's store is the data directory itself, and each
+ * later epoch has a subdirectory named `epoch-N`. A `GroupPlan` holds an epoch's number and
+ * configuration.
  *
  * The manifest file `epochs` lists the live, canceled and ended epochs, and is replaced atomically.
  * An epoch is durably marked as ended before its store is deleted, so the next start can finish a

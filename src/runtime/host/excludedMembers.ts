@@ -1,9 +1,9 @@
 /**
  * Tracks the members that disaster recovery (`quorate recover`) excluded from the group.
  *
- * Recovery abandons the old *epoch* (version of the membership) and resumes from the last log index
- * that the survivors know. A member that was presumed lost may have applied later writes. If it
- * reconnects, this node logs both indexes, so that the operator can tell whether writes were lost.
+ * Recovery abandons the old epoch and resumes from the last log index that the survivors know. A
+ * member that was presumed lost may have applied later writes. If it reconnects, this node logs
+ * both indexes, so that the operator can tell whether writes were lost.
  */
 import { bytesEqual } from "../../base/bytes.ts"
 import type { NodeId } from "../../base/NodeId.ts"

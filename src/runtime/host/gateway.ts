@@ -1,11 +1,9 @@
 /**
- * Serves calls that arrive as unary RPCs instead of over a *link*, the long-lived connection that
- * Quorate clients normally use. There are two kinds of caller:
+ * Serves calls that arrive as unary RPCs instead of over a link. There are two kinds of caller:
  *
  * - A Quorate client on the unary transport contacts each node itself. It sends its own call IDs,
- *   which consist of a *session* (a numbered sequence of calls, used to deduplicate retries) and an
- *   index. The engine addresses replies to a *route*, which normally stands for a client's link, so
- *   the gateway opens a temporary route for each such call.
+ *   which consist of a session and an index. The engine addresses replies to a route, which
+ *   normally stands for a client's link, so the gateway opens a temporary route for each such call.
  * - A standard gRPC or Connect client, also called an *anonymous* client, knows nothing about
  *   sessions or quorums. The gateway makes the call on its behalf, as a client of the node's own
  *   group, and returns the combined result.

@@ -1,13 +1,12 @@
 /**
- * A *host* is the part of a process that its nodes share, even if they belong to different groups.
- * It owns the *links*, which are the long-lived connections to other hosts. A link carries one
- * *channel* for each group that both hosts serve.
+ * The part of a process that its nodes share, even if they belong to different groups. It owns the
+ * links to other hosts.
  *
  * The host drives its nodes in two ways:
- * - A *turn* processes inputs. A node that has inputs asks for a turn with `wake`. In each turn,
+ * - A turn processes inputs. A node that has inputs asks for a turn with `wake`. In each turn,
  *   every woken node processes a bounded part of its inbox, so that a busy group cannot starve the
  *   others. The links are flushed once at the end, which batches the output of all nodes.
- * - A *tick* runs periodic work, such as checking timeouts and reconnecting.
+ * - A tick runs periodic work, such as checking timeouts and reconnecting.
  */
 
 import { assert } from "../../base/assert.ts"

@@ -1,10 +1,10 @@
 /**
- * Attaches a node to the `Host` that owns the process's *links* (long-lived connections).
+ * Attaches a node to the `Host` that owns the process's links.
  *
- * The node's `ReplicaEndpoint` is pure, and reaches the outside world only through interfaces
- * called *ports*. The binding implements those ports with the real clock, timers, state transfer
- * and logging. It also keeps open a *channel*, the group's message stream on a link, to every other
- * member. Of each pair of members, one dials and the other accepts; see `shouldDial`.
+ * The node's `ReplicaEndpoint` is pure, and reaches the outside world only through ports. The
+ * binding implements those ports with the real clock, timers, state transfer and logging. It also
+ * keeps a channel open to every other member. Of each pair of members, one dials and the other
+ * accepts; see `shouldDial`.
  */
 import * as Effect from "effect/Effect"
 import type { NodeId } from "../../base/NodeId.ts"
@@ -107,9 +107,9 @@ export class HostBinding {
   /**
    * Dials each disconnected member that would normally dial this node.
    *
-   * The member may have moved to a new *epoch* (version of the membership) while this node was
-   * down. It then no longer dials anyone in the old epoch, so this node would wait indefinitely.
-   * The member answers a probe with `epoch_gone`, from which this node learns of the change.
+   * The member may have moved to a new epoch while this node was down. It then no longer dials
+   * anyone in the old epoch, so this node would wait indefinitely. The member answers a probe with
+   * `epoch_gone`, from which this node learns of the change.
    */
   private probeInboundPeers(): void {
     for (const [node, address] of this.inboundPeers) {

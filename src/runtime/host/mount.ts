@@ -2,7 +2,7 @@
  * Connects a running node to the routes that an application has mounted on its own server.
  *
  * The routes outlive the node: the application registers them once, whereas the node's layer can
- * restart, and the node runs a separate gateway for each *epoch* (version of the membership).
+ * restart, and the node runs a separate gateway for each epoch.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"

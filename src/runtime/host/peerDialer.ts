@@ -1,5 +1,5 @@
 /**
- * Adapts a node's *links* (connections to its peers) to the group's transport.
+ * Opens a node's links to its peers over the group's transport.
  *
  * A link normally uses one long-lived stream. With the "unary" transport, it is instead tunneled
  * through ordinary RPCs, which each member sends to the other's address. This file determines what

@@ -2,10 +2,10 @@
  * Performs the I/O for state transfer (src/server/transfer). It downloads snapshots and their
  * content-addressed parts from other members, and serves the same requests for them.
  *
- * Transfers use their own connections instead of the *link* that carries protocol messages between
- * two members, so they must be authenticated separately. Each member sends a token in its hello on
- * the link, and the peer presents that token with every request. If the link is encrypted, each
- * response is also encrypted and authenticated, with a key derived from the link's handshake.
+ * Transfers use their own connections instead of the link between two members, so they must be
+ * authenticated separately. Each member sends a token in its hello on the link, and the peer
+ * presents that token with every request. If the link is encrypted, each response is also encrypted
+ * and authenticated, with a key derived from the link's handshake.
  */
 import { timingSafeEqual } from "../../base/bytes.ts"
 import type { NodeId } from "../../base/NodeId.ts"

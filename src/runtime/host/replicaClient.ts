@@ -2,8 +2,8 @@
  * Lets a node act as a client of its own group, on behalf of its handlers or of standard gRPC and
  * Connect clients.
  *
- * The client needs a *channel* (message stream) to each member. Channels to peers share the node's
- * existing *links* (connections) to those peers, and the channel to the node itself is in process.
+ * The client needs a channel to each member. Channels to peers share the node's existing links to
+ * those peers, and the channel to the node itself is in process.
  */
 import type { NodeId } from "../../base/NodeId.ts"
 import type { CallPort, CallSpec } from "../../client/callTypes.ts"

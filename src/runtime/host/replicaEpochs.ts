@@ -1,10 +1,8 @@
 /**
  * Carries out membership changes on one node, and implements the `Reconfigurator` API.
  *
- * Each version of the membership is an *epoch*, and a *plan* holds an epoch's number and
- * configuration. During a change, the node runs the old and the new epoch side by side. Each epoch
- * has its own *store* (a directory with a write-ahead log, or WAL) and its own *channels* (message
- * streams to peers and clients).
+ * During a change, the node runs the old and the new epoch side by side, each with its own store
+ * and its own channels.
  *
  * The pure `Epochs` state machine in src/server/membership/epochs.ts decides when an epoch opens,
  * is canceled or ends. This file validates proposed configurations, starts and stops an

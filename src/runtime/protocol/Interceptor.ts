@@ -62,9 +62,9 @@ export interface Interceptor<R = never> {
  */
 export interface ServerInterceptor<R = never> {
   /**
-   * Intercepts a call. `next` runs the handler and succeeds with the *directives* that the handler
-   * returned, which are instructions such as `reply` that the node has not executed yet. Change
-   * them with {@link mapReply}, or fail with `HandlerError` to reject the call.
+   * Intercepts a call. `next` runs the handler and succeeds with the directives that the handler
+   * returned, such as `reply`, before the node executes them. Change them with {@link mapReply}, or
+   * fail with `HandlerError` to reject the call.
    *
    * For a streaming method, `next` succeeds without directives once the stream has opened. The
    * stream's items and its later errors do not pass through the interceptor.

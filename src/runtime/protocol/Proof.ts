@@ -1,13 +1,9 @@
 /**
- * Decoding and verification of *proofs*: signed messages, signed requests, quorum certificates and
+ * Decoding and verification of proofs: signed messages, signed requests, quorum certificates and
  * evidence of equivocation.
  *
  * A signature covers a message's position as well as its body, so that the message cannot be
- * replayed elsewhere. The position consists of:
- * - The *lane* and *index*, which identify one instance of the protocol. A lane is a numbered
- *   sequence of instances, such as the slots of a log or the calls in a client's session.
- * - The *phase*, which is the type of the message, such as `prepare`.
- * - The *round*, which is the ballot or view within the instance.
+ * replayed elsewhere.
  */
 import type { DescService } from "@bufbuild/protobuf"
 import { bytesEqual } from "../../base/bytes.ts"

@@ -1,16 +1,6 @@
 /**
  * The types of handler contexts. A context is a handler's only argument, and each kind of handler
  * receives its own context type. {@link BaseContext} lists them.
- *
- * The comments in this file use these terms:
- * - A *directive* is an instruction that a handler returns to its node, such as `reply`. A *step*
- *   is the directives that one run of a handler returns.
- * - A *phase* is a type of message that nodes exchange, and a *vote* is one such message.
- * - An *instance* is one run of the protocol: either one call, or one index of a lane.
- * - A *lane* is a numbered sequence of instances, such as the slots of a replicated log. Its
- *   *window* is the range of indexes for which the node currently accepts votes.
- * - A *round* is one attempt within an instance, such as a Paxos ballot or a PBFT view.
- * - A *session* is a numbered sequence of calls from one client, used to deduplicate retries.
  */
 
 import type { Metadata } from "../../base/metadata.ts"
@@ -169,9 +159,9 @@ export interface WholeMessage {
 export type Value = VoteValue | readonly [] | WholeMessage
 
 /**
- * The votes that this node has received for one phase, instance and round. A *vote* is a phase
- * message, and each member has at most one vote. Most properties describe the votes that match the
- * *current vote*, which is the vote that triggered the handler.
+ * The votes that this node has received for one phase, instance and round. Each member has at most
+ * one vote. Most properties describe the votes that match the *current vote*, which is the vote
+ * that triggered the handler.
  *
  * The properties are getters, so a spread such as `{ ...votes }` does not copy them.
  *
@@ -254,7 +244,7 @@ export interface ValueVotes<V> {
  */
 export interface HandlerClock {
   /**
-   * This node's estimate of *cluster time*, a shared time that is derived from the members' clocks,
+   * This node's estimate of cluster time, a shared time that is derived from the members' clocks,
    * in milliseconds since the Unix epoch.
    */
   readonly nowMs: number
@@ -269,7 +259,7 @@ export interface HandlerClock {
  * The properties that are common to the contexts of handlers, hooks and timers.
  *
  * A handler receives a context as its only argument. The context contains the handler's inputs,
- * such as `message`, `votes` and `state`, and functions that create *directives*, such as `forward`
+ * such as `message`, `votes` and `state`, and functions that create directives, such as `forward`
  * and `reply`. A directive is plain data and has no effect until the handler returns it, alone or
  * in an array.
  *
@@ -318,8 +308,8 @@ export interface IncomingCall extends CallIdentity {
   /** The client has acknowledged every call in this session whose index is below this value. */
   readonly acknowledgedBelow: number
   /**
-   * Identifies the client, normally by its public key in hexadecimal. A plaintext link (connection)
-   * does not authenticate that key, so use {@link clientKey} for authorization instead.
+   * Identifies the client, normally by its public key in hexadecimal. A plaintext link does not
+   * authenticate that key, so use {@link clientKey} for authorization instead.
    *
    * There are three special cases:
    * - The value is empty if the call did not arrive over a link, or was relayed by another member.
@@ -565,10 +555,7 @@ export interface CallPhaseContext<M, K extends keyof M> extends Pick<Directives,
    */
   readonly reply: Reply<M, K>
 }
-/**
- * The additional context of a phase handler in a *lane*: a numbered sequence of protocol instances,
- * such as the slots of a replicated log.
- */
+/** The additional context of a phase handler in a protocol with lanes. */
 export interface LanePhaseContext<M, K extends keyof M, Command>
   extends Pick<Directives, "reject"> {
   /** The index of this instance in its lane, starting at 1. */

@@ -7,8 +7,7 @@
  *
  * Invariants:
  * - Every counter that a codec encodes or decodes is an integer from 0 to 2^53 - 1.
- * - No protocol starts if it would number an unbounded *lane* (a sequence of protocol instances,
- *   such as the slots of a log) with 32-bit fields alone.
+ * - No protocol starts if it would number an unbounded lane with 32-bit fields alone.
  */
 import {
   create,

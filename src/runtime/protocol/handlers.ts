@@ -1,9 +1,6 @@
 /**
  * The types of a protocol's handlers, and the helpers that TypeScript needs to infer them.
  *
- * A handler returns *directives*, which are instructions to its node such as `reply`. A *phase* is
- * a method that carries messages between nodes, and its optional `agreeOn` function extracts the
- * value by which those messages are tallied. A *lane* is a numbered sequence of protocol instances.
  * {@link Handlers} documents the type parameters that recur throughout this file.
  */
 import type * as Effect from "effect/Effect"

@@ -2,9 +2,6 @@
  * Parses the Protobuf options of a service's methods at run time. `protoc-gen-quorate` parses the
  * same options to generate the service's types, so the two parsers must agree. Otherwise a handler
  * could compile and still be rejected by the node.
- *
- * A *phase* is a method that carries messages between nodes. The `forwards` option lists the phases
- * in which a method's handler may send messages.
  */
 
 import { type DescMethod, type DescService, getOption } from "@bufbuild/protobuf"

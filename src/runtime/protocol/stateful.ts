@@ -1,14 +1,4 @@
-/**
- * The types of stateful protocols, which keep state across calls. They use these terms:
- *
- * - A *directive* is an instruction that a handler returns to its node, such as `persist`. A *step*
- *   is the directives that one run of a handler returns.
- * - A *record* is a change to the durable state, which the node appends to its write-ahead log.
- * - A *lane* is a numbered sequence of protocol instances, such as the slots of a replicated log.
- *   Its *window* is the range of indexes that may be open, starting at the *low watermark*.
- * - A *hook* is a handler for an event in the node's lifecycle rather than for a message.
- * - To *offer* a snapshot is to make it available for lagging members to download.
- */
+/** The types of stateful protocols, which keep state across calls. */
 import type { DescMessage, Message, MessageInitShape, MessageShape } from "@bufbuild/protobuf"
 import type * as Effect from "effect/Effect"
 import type { NodeId } from "../../base/NodeId.ts"

@@ -24,7 +24,7 @@ export interface LogAnnotations {
   readonly remote?: string | undefined
   /**
    * What the line concerns: a client's call as `session/index`, or a consensus instance as
-   * `lane/index`. A session is a client's sequence of calls, and a lane is a sequence of instances.
+   * `lane/index`.
    */
   readonly call?: string | undefined
   /** The exception behind the line. Loggers receive it as the entry's `Cause`. */

@@ -2,8 +2,8 @@
  * Creates the spans of traced calls through Effect's tracer, so that any exporter can be used.
  *
  * A call is sampled once, where it starts. Each node then adds a server span under the client's
- * span. The server span has a child span for each *phase* (one exchange of votes among the nodes),
- * separately for each consensus instance and round.
+ * span. The server span has a child span for each phase, separately for each consensus instance and
+ * round.
  *
  * While the call runs, the node only records events. It creates the phase spans from those events
  * when the server span ends, and links each phase span to the spans of the nodes that voted.

@@ -1,15 +1,12 @@
 /**
- * The interface through which hosts (processes) open connections and serve calls. Production uses
- * the sockets in src/platform-node.
+ * The interface through which hosts open connections and serve calls. Production uses the sockets
+ * in src/platform-node.
  *
  * A transport carries three kinds of traffic:
- * - *Links* are long-lived connections, on which src/link runs Quorate's own wire protocol. A
- *   client's messages for one group form a *channel*, which opens with an exchange of `Hello`
- *   messages and closes with a `Goodbye` that states the reason.
- * - *Unary calls* are ordinary RPCs. Standard gRPC and Connect clients use them, and so does the
+ * - Links run Quorate's own wire protocol (src/link).
+ * - Unary calls are ordinary RPCs. Standard gRPC and Connect clients use them, and so does the
  *   "unary" transport, which replaces streams on networks that block streaming.
- * - *Fetches* download byte ranges of a snapshot that another member has made available (offered)
- *   for state transfer.
+ * - Fetches download byte ranges of a snapshot that another member has offered for state transfer.
  */
 import type { DescService } from "@bufbuild/protobuf"
 import * as Context from "effect/Context"
@@ -35,7 +32,7 @@ import type { TaskQueues } from "./turn.ts"
 
 /** The identity of a call on the unary transport, which is sent in request headers. */
 export interface UnaryIds {
-  /** The ID of the client's *session*, a numbered sequence of calls used to deduplicate retries. */
+  /** The ID of the client's session. */
   readonly session: LaneKey
   /** The call's sequence number within its session. */
   readonly index: number

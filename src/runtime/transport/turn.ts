@@ -1,5 +1,5 @@
 /**
- * Schedules *turns*. A turn processes all inputs that have arrived since the previous turn, so that
+ * Schedules turns. A turn processes all inputs that have arrived since the previous turn, so that
  * one disk write and one write per socket can serve many messages.
  *
  * Starting a turn at once gives the lowest latency, whereas waiting for more inputs gives the

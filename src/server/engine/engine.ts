@@ -4,19 +4,11 @@
  * A protocol author writes handlers that map votes to directives. The engine does the rest of a
  * node's work: it deduplicates calls, counts votes, runs the handlers, decides what to persist and
  * retransmits lost messages. It is a synchronous state machine. {@link Engine.step} consumes one
- * input and returns outputs as plain data, and the host (src/server) performs the I/O. The engine
- * has no clock, entropy source or promises, so the simulator and the model checker run the same
- * code as production.
+ * input and returns outputs as plain data, and its caller (src/server/replicaCore.ts) acts on them.
+ * The engine has no clock, entropy source or promises, so the simulator and the model checker run
+ * the same code as production.
  *
- * ## Terms
- * - A *directive* is an instruction, as plain data, that a handler returns to the engine.
- * - An *instance* is one run of a protocol's phases, and a *vote* is a member's message in a phase.
- * - A *lane* is a numbered sequence of instances, such as the slots of a log.
- * - A *session* is the lane that consists of one client's numbered calls.
- * - A *turn* is a batch of inputs. The turn's phase messages are sent together at its end.
- * - An *epoch* is one membership of the group. Its last call is the *stop sign* (stopSign.ts).
- * - A *step* is the processing of one input. The type `Step` is different: it holds the directives
- *   that one handler returns, and one input can run many handlers.
+ * docs/reference/glossary.md defines the terms, such as lane, instance, session and turn.
  *
  * ## Modules
  * The imports have no cycles. Tables such as lanes, sessions and peer progress own their state and
@@ -24,46 +16,46 @@
  * ends in `Deps`. Only the dispatchers take the whole {@link EngineState}: this file,
  * peerMessages.ts, restart.ts and fingerprint.ts.
  *
- * Interfaces
+ * This directory
  * - engineState.ts: constructs the tables and connects the modules
  * - outbox.ts: collects a step's outputs and counts dropped messages
- * - types/: inputs, outputs, directives, write-ahead log (WAL) records and protocol definitions
+ * - protocolState.ts, timers.ts: a protocol's durable and volatile state, and its armed timers
+ * - restart.ts: checkpoints and WAL replay
+ * - protocolsDigest.ts: the digest that shows whether two members run the same protocols
+ * - fingerprint.ts: the state that the model checker compares
+ * - types/: inputs, outputs, directives, WAL records and protocol definitions
  * - handlers/: the registry of a node's protocols, and what handlers receive and return
  *
- * Calls
+ * calls/
  * - calls.ts: admits requests, runs their handlers, and handles retries and cancellation
  * - sessions.ts: client sessions, which provide at-most-once execution and enforce quotas
  * - pendingCalls.ts, effects.ts: the calls that await a reply, and their handlers' Effects
  * - replies.ts: completes calls and emits their replies
  *
- * Voting
+ * voting/
  * - lanes.ts: lanes, their windows and their instances
  * - votes.ts: validates and counts votes, and records this node's own messages
  * - steps.ts: runs handlers
  * - plan.ts, validation.ts: validate and execute the directives that handlers return
- * - timers.ts, evidence.ts: the armed timers, and the evidence of equivocation
+ * - evidence.ts: the evidence of equivocation
  * - thresholdVotes.ts: has the shares in a threshold-signed phase combined before its rules run
  * - waits.ts: reruns handlers that returned `wait`
  * - earlyVotes.ts, dependencies.ts: buffer messages that cannot be processed yet
- * - protocolState.ts: a protocol's durable and volatile state
  *
- * Peers
+ * peers/
  * - peerMessages.ts: dispatches incoming messages
  * - voteRouting.ts: counts, buffers or drops a peer's vote
  * - lagging.ts: detects that this node has fallen behind
  * - peers.ts, peerProgress.ts, sentLog.ts: reliable delivery, flow control and retransmission
  * - voteTree.ts: the optional overlay that aggregates votes in large groups
- * - protocolsDigest.ts: the digest that shows whether two members run the same protocols
  *
- * Replication and recovery
+ * replication/
  * - stateMachine.ts, execution.ts: a replicated state, to which decided commands apply in order
  * - reads.ts, readQueue.ts: serve queries of that state
  * - snapshots.ts, stateTransfer.ts, snapshotDecoder.ts: offer, fetch and install snapshots
  * - replyCache.ts: deduplicates commands that were decided more than once
  * - stateDigests.ts: hashes the state so that replicas can detect divergence
- * - restart.ts: checkpoints and WAL replay
  * - stopSign.ts: ends an epoch for a membership change
- * - fingerprint.ts: the state that the model checker compares
  *
  * ## Life of a call
  * 1. A `request` input reaches `handleRequest` (calls.ts), which looks up the client's session. If
@@ -78,8 +70,8 @@
  *    hooks, and `flushPeer` (peers.ts) then emits a `send` output for each new message and peer.
  * 5. On each peer, a `message` input reaches `handlePeerMessage` (peerMessages.ts) and then
  *    `routeVote` (voteRouting.ts). If the call's instance is not open there yet, the peer buffers
- *    the message as an *early vote*. The instance opens when the client's request arrives, or when
- *    so many members have voted that one of them must be correct.
+ *    the message as an early vote. The instance opens when the client's request arrives, or when so
+ *    many members have voted that one of them must be correct.
  * 6. `handleVote` (steps.ts) counts the vote, and runs each of the phase's handlers whose trigger
  *    now holds, such as a quorum of matching votes. Steps 2 to 6 repeat for each phase.
  * 7. A handler returns `reply`. `completeCall` (replies.ts) ends the instance, logs and caches the

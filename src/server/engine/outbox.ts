@@ -1,8 +1,8 @@
 /**
  * Collects everything that the engine produces while it processes one input.
  *
- * The engine performs no I/O. Its modules append write-ahead log (WAL) entries, messages, replies
- * and reports here, and `Engine.step` returns them to the host as plain data.
+ * The engine performs no I/O. Its modules append WAL entries, messages, replies and reports here,
+ * and `Engine.step` returns them to the host as plain data.
  *
  * Invariants:
  * - A step's WAL entries form one record, which precedes all of the step's other outputs.
@@ -31,7 +31,7 @@ export class Outbox {
   readonly counters: { [reason: string]: number } = {}
   /** A halted engine ignores all further inputs. */
   halted = false
-  /** Whether any WAL entry has been added in this turn (batch of inputs). `logHeard` resets it. */
+  /** Whether any WAL entry has been added in this turn. `logHeard` resets it. */
   logged = false
   private readonly ignoreReasons = new Set<string>()
   private token = 0

@@ -1,5 +1,5 @@
 /**
- * Crash recovery: builds checkpoints and replays the write-ahead log (WAL).
+ * Crash recovery: builds checkpoints and replays the WAL.
  *
  * A restart replays the latest checkpoint and then every later record. A checkpoint is an ordinary
  * record that describes the whole durable state, so one function replays both. Replay runs no

@@ -1,8 +1,8 @@
 /**
  * The timers that handlers arm with the `setTimer` directive.
  *
- * The engine has no clock. It exposes the earliest deadline to the host, which ends a turn (one
- * batch of inputs) at that time, and the due timers then fire.
+ * The engine has no clock. It exposes the earliest deadline to the host, which ends a turn at that
+ * time, and the due timers then fire.
  *
  * Invariant: each timer has at most one deadline, and fires at most once per turn.
  */

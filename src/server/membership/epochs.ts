@@ -1,22 +1,20 @@
 /**
  * Membership reconfiguration: the lifecycle of one group's epochs on one host.
  *
- * Each membership is a numbered *epoch* with its own replica core, write-ahead log (WAL) and
- * channels (connections to peers), so a vote never counts in a different membership. This file
- * advances each epoch through four states, based on operator commands and on the statuses that the
- * members exchange:
+ * Each epoch has its own replica core, WAL and channels, so a vote never counts in a different
+ * membership. This file advances each epoch through four states, based on operator commands and on
+ * the statuses that the members exchange:
  * - `announced`: the members connect, but the epoch takes no part in any protocol.
  * - `active`: the epoch accepts calls.
  * - `closing`: this node has picked a successor, and the epoch is winding down.
  * - `over`: the epoch lingers for slow clients and members, and is then deleted.
  *
- * In a group with state machines (`inheritsState`), an epoch ends by deciding a *stop sign*, a
- * final command that names the successor (see src/server/engine/replication/stopSign.ts). The
- * successor starts from the old epoch's final state, which new members obtain by state transfer. In
- * other groups, consecutive epochs run side by side while the old epoch finishes its calls.
+ * In a group with state machines (`inheritsState`), an epoch ends by deciding a stop sign that
+ * names the successor (see src/server/engine/replication/stopSign.ts). The successor starts from
+ * the old epoch's final state, which new members obtain by state transfer. In other groups,
+ * consecutive epochs run side by side while the old epoch finishes its calls.
  *
- * An epoch's *description* is its encoded configuration, and its *plan* is the parsed form. A
- * member's *rank* is its index in an epoch's sorted member list, so ranks differ between epochs.
+ * An epoch's plan is the parsed form of its description. A member's rank can differ between epochs.
  *
  * An operator may abandon a change at any point, so an announced epoch can be canceled or replaced.
  * If some members have begun an epoch that others have canceled, all of them eventually converge on

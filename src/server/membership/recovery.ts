@@ -1,8 +1,8 @@
 /**
- * Disaster recovery: builds the write-ahead log (WAL) from which a group starts over.
+ * Disaster recovery: builds the WAL from which a group starts over.
  *
- * A member keeps one WAL per *epoch*, which is one version of the group's membership. An epoch ends
- * with a *stop sign*, a final command in each state machine's *lane* (its sequence of decisions).
+ * A member keeps one WAL per epoch, and an epoch ends with a stop sign in each state machine's
+ * lane.
  *
  * After permanent quorum loss, {@link buildRecoveryWal} converts one surviving member's WALs into
  * the WAL of a new epoch in which that member is alone. Being a quorum by itself, the member then

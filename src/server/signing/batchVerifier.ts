@@ -95,7 +95,7 @@ export class BatchVerifier {
    * Queues a message. It is delivered immediately if it needs no verification and no earlier
    * message from the same sender is queued.
    *
-   * @param from a member's node ID, or the negated number (route) of a client's connection
+   * @param from a member's node ID, or the negated route of a client
    * @returns false if the sender is a client whose queue is at capacity
    */
   enqueue(from: number, input: IncomingInput): boolean {

@@ -1,5 +1,5 @@
 /**
- * Downloads snapshots (*blobs*) from several peers in parallel.
+ * Downloads snapshots, as blobs, from several peers in parallel.
  *
  * A blob's digest covers its *manifest*, which lists the digests of its chunks. The downloader
  * fetches the manifest first and verifies each chunk on arrival, so a Byzantine peer is detected at

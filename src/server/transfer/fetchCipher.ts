@@ -1,7 +1,7 @@
 /**
  * Authentication and encryption for state transfer. Fetches use separate connections that have no
  * handshake. Their keys are instead derived from the *exporter secret*, which the two hosts share
- * from the handshake of their main connection (their *link*).
+ * from the handshake of their link.
  */
 import { concatBytes, encodeAscii, toBigEndian } from "../../base/bytes.ts"
 import { CIPHER_KEY_BYTES, type Crypto, NONCE_BYTES, TAG_BYTES } from "../../base/ports.ts"

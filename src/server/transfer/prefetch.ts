@@ -1,6 +1,5 @@
 /**
- * Prefetching, by which a new member downloads the group's state before its epoch (the membership
- * that includes it) begins.
+ * Prefetching, by which a new member downloads the group's state before its first epoch begins.
  *
  * A new member counts toward quorums as soon as its epoch is active, so the existing members delay
  * activation while it prefetches. Afterward, it needs to download only the chunks that have changed

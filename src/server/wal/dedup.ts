@@ -1,5 +1,5 @@
 /**
- * Deduplicates command bytes in the write-ahead log (WAL).
+ * Deduplicates command bytes in the WAL.
  *
  * A Paxos leader would otherwise log each proposal three times: when it sends the proposal (a
  * `phase` entry), when it accepts the proposal (`stored`), and when the proposal is decided

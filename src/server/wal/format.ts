@@ -1,7 +1,6 @@
 /**
- * The on-disk format of the write-ahead log (WAL). The log is a sequence of files called
- * *segments*. Each segment consists of a header followed by *blocks*, and each block holds one
- * write's records.
+ * The on-disk format of the WAL. The log is a sequence of files called segments. Each segment
+ * consists of a header followed by *blocks*, and each block holds one write's records.
  *
  * ```text
  * segment header, 144 bytes            block header, 28 bytes
@@ -22,8 +21,8 @@
  * opens a new segment, which commits the checkpoint by naming the segment of its first block as the
  * start. Until then, segments still name the previous start.
  *
- * Block checksums are seeded with the *store ID*, a random ID that is chosen when the log is
- * created. Stale blocks that a different log left on the same disk are therefore not accepted.
+ * Block checksums are seeded with the store ID. Stale blocks that a different log left on the same
+ * disk are therefore not accepted.
  *
  * A block's payload is a sequence of records, each of which consists of one or more *pieces*. A
  * piece is a flag byte, a three-byte length, a zero byte and the data. Flag `80` means that more

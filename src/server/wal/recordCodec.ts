@@ -1,7 +1,7 @@
 /**
- * The encoding of write-ahead log (WAL) records. A record is a version byte followed by entries,
- * and an entry is its kind's number followed by its fields, in the order given by {@link ENTRIES}.
- * Changing that table requires a new {@link RECORD_VERSION}.
+ * The encoding of WAL records. A record is a version byte followed by entries, and an entry is its
+ * kind's number followed by its fields, in the order given by {@link ENTRIES}. Changing that table
+ * requires a new {@link RECORD_VERSION}.
  */
 import { assert } from "../../base/assert.ts"
 import { Reader, SHARED_BYTES_MAX, Writer } from "../../base/binary.ts"

@@ -1,5 +1,5 @@
 /**
- * Salvages the intact prefix of a corrupt write-ahead log (WAL), for `quorate recover`.
+ * Salvages the intact prefix of a corrupt WAL, for `quorate recover`.
  *
  * Salvaging hides everything from the first corrupt byte on, and lets the ordinary reader open
  * what remains. The reader's own checks therefore decide whether the prefix is usable.

@@ -1,15 +1,14 @@
 /**
- * Reads and verifies a write-ahead log (WAL) at startup, without modifying it.
+ * Reads and verifies a WAL at startup, without modifying it.
  *
  * The reader must distinguish a torn write from corruption. A torn write was never acknowledged and
  * can be discarded, whereas discarding durable data could make the node equivocate. Only one write
  * is in flight at a time, so only the end of the last segment can be torn. Invalid data anywhere
  * else is corruption, and the store is rejected instead of being repaired.
  *
- * A *store* is the set of WAL files (*segments*) in one data directory. {@link findStore} reads the
- * segment headers, and {@link readStore} then passes on the records as it verifies them. The caller
- * must not act on any record until the whole WAL has been verified. format.ts defines the layout of
- * segments, blocks and checkpoints.
+ * {@link findStore} reads the segment headers, and {@link readStore} then passes on the records as
+ * it verifies them. The caller must not act on any record until the whole WAL has been verified.
+ * format.ts defines the layout of segments, blocks and checkpoints.
  */
 import { getErrorHint, getErrorMessage, isDataLoss } from "../../base/errorMessage.ts"
 import type { Disk } from "../../base/ports.ts"

@@ -1,5 +1,5 @@
 /**
- * The scrubber, which verifies a running node's write-ahead log (WAL) in the background.
+ * The scrubber, which verifies a running node's WAL in the background.
  *
  * A node reads its WAL only when it starts. Without scrubbing, corruption would accumulate unseen
  * on several disks and surface all at once after a power cut. A running node still holds everything

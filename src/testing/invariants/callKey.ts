@@ -2,7 +2,7 @@
 import { formatInstance } from "../../telemetry/formatInstance.ts"
 import { formatLane, type LaneKey } from "../../wire/messages/laneKey.ts"
 
-/** Identifies a call by its session (one client's numbered sequence of calls) and its index. */
+/** Identifies a call by its session and its index. */
 export type CallKey = string
 
 export const toCallKey = (session: LaneKey, index: number): CallKey => `${session}/${index}`

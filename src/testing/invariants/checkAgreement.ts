@@ -9,9 +9,9 @@ import { ReplyChecker } from "./checkReplies.ts"
 /**
  * Checks that a set of nodes and clients agree on replies and decisions.
  *
- * Usually the set is the whole group. In a group with learners (parties that each have their own
- * trust assumptions), faulty nodes can make two learners disagree legitimately. trust.ts therefore
- * sorts the learners into classes that must still agree, and each class has its own checker.
+ * Usually the set is the whole group. In a group with learners, faulty nodes can make two learners
+ * disagree legitimately. trust.ts therefore sorts the learners into classes that must still agree,
+ * and each class has its own checker.
  */
 export class AgreementChecker {
   readonly replies: ReplyChecker

@@ -39,15 +39,13 @@ interface Execution {
 /**
  * Checks the safety and liveness of state machine replication.
  *
- * A lane is a numbered sequence of consensus instances, such as the slots of a replicated log. The
- * checker collects decisions from the WALs of correct nodes. All of these nodes must decide the
+ * The checker collects decisions from the WALs of correct nodes. All of these nodes must decide the
  * same commands at each index of a lane, and each node must decide every index exactly once. At the
  * end of the run, the checker executes the decided commands sequentially on a reference state
  * machine, which must reproduce the nodes' replies and states.
  *
- * Each epoch (a period with a fixed membership) has its own checker. An epoch ends when it decides
- * a special command, the stop sign. The next epoch continues at the following index, with the state
- * that the commands before the stop sign produced.
+ * Each epoch has its own checker. The next epoch continues at the index after the stop sign, with
+ * the state that the commands before the stop sign produced.
  */
 export class DecisionChecker {
   private readonly fail: (reason: string) => void
@@ -374,7 +372,7 @@ export class DecisionChecker {
   }
 }
 
-/** The indexes of the executed calls, by session (one client's numbered sequence of calls). */
+/** The indexes of the executed calls, by session. */
 type ExecutedCalls = Map<LaneKey, Set<number>>
 
 /**

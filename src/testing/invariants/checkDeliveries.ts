@@ -5,9 +5,8 @@ import { formatLane, isSession } from "../../wire/messages/laneKey.ts"
 
 /**
  * Checks deliveries, in which a node passes the outcome of a protocol instance to the protocol's
- * `deliver` callback. An instance is identified by its lane (a numbered sequence of instances) and
- * its index. A correct node must deliver each instance at most once, and must log the delivery
- * before it invokes the callback.
+ * `deliver` callback. A correct node must deliver each instance at most once, and must log the
+ * delivery before it invokes the callback.
  */
 export class DeliveryChecker {
   private readonly fail: (reason: string) => void

@@ -3,7 +3,7 @@ import type { LaneKey } from "../../wire/messages/laneKey.ts"
 import type { CallFormatter, CallKey } from "./callKey.ts"
 import type { DecisionChecker } from "./checkDecisions.ts"
 
-/** Describes one epoch of a run, which is a period with a fixed membership. */
+/** Describes one epoch of a run. */
 export interface EpochOptions {
   readonly number: number
   /** The epoch in which a correct node first processed each session. All epochs share this map. */
@@ -19,9 +19,9 @@ export interface EpochOptions {
 /**
  * Checks that a membership change does not make a call execute twice.
  *
- * Nodes deduplicate calls by session (one client's numbered sequence of calls), so each session
- * must be processed in a single epoch. A client may also retry a call in the next epoch after it is
- * rejected with `epoch_ended`, so a node must never both reject and process the same call.
+ * Nodes deduplicate calls by session, so each session must be processed in a single epoch. A client
+ * may also retry a call in the next epoch after it is rejected with `epoch_ended`, so a node must
+ * never both reject and process the same call.
  */
 export class EpochChecker {
   private readonly fail: (reason: string) => void

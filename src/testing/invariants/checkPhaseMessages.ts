@@ -19,9 +19,8 @@ interface PhaseMessageContext extends CheckerContext {
 type ValuesByPosition = Map<string, Array<PhaseMessage>>
 
 /**
- * Checks three guarantees about the phase messages of correct nodes. Each message belongs to a
- * protocol instance, which is identified by a lane (a numbered sequence of instances) and an index.
- * The labels refer to docs/concepts/guarantees.md.
+ * Checks three guarantees about the phase messages of correct nodes. The labels refer to
+ * docs/concepts/guarantees.md.
  *
  * - Non-equivocation (P4): a node sends one value per lane, index, phase and round, even across
  *   restarts. In a `perNode` phase, this applies to each recipient separately.

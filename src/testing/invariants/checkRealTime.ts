@@ -1,8 +1,8 @@
 /**
  * Checks real-time order: if call B is invoked after call A has completed, B must follow A in the
- * lane (the replicated log). Together with the sequential execution in `DecisionChecker`, this
- * shows that the run is linearizable. Reads that use the `read` directive are not checked, because
- * they bypass the log and have no position in it.
+ * lane. Together with the sequential execution in `DecisionChecker`, this shows that the run is
+ * linearizable. Reads that use the `read` directive are not checked, because they bypass the log
+ * and have no position in it.
  */
 import type { LaneKey } from "../../wire/messages/laneKey.ts"
 import type { CallKey } from "./callKey.ts"

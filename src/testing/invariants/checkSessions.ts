@@ -5,10 +5,9 @@ import { type CallFormatter, type CallKey, toCallKey } from "./callKey.ts"
 /**
  * Checks that a node never processes a call in a session that it has evicted (guarantee P7).
  *
- * A session is one client's numbered sequence of calls, which nodes track in order to deduplicate
- * retries. A node frees memory by raising its expiry watermark, which evicts all sessions that were
- * opened up to that time. The node then no longer knows which of their calls it has processed, so
- * processing a retry could execute a call twice.
+ * A node frees memory by raising its expiry watermark, which evicts sessions. The node then no
+ * longer knows which of their calls it has processed, so processing a retry could execute a call
+ * twice.
  */
 export class SessionChecker {
   /** The number of times that a correct node has raised its expiry watermark. */

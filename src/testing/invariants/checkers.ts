@@ -6,14 +6,9 @@
  * maintain their own state instead of reusing the engine's logic, so that an engine bug cannot hide
  * itself. Labels such as P4 refer to docs/concepts/guarantees.md.
  *
- * The checkers share these terms:
- * - An instance is one run of a protocol. It is identified by a lane, which is a numbered sequence
- *   of instances, and by its index in that lane.
- * - A session is the lane of one client's calls. Nodes track sessions to deduplicate retries, and
- *   evict all sessions that were opened up to a time called the expiry watermark.
- * - An epoch is a period with a fixed membership. Each epoch has its own `Checkers`.
- * - A learner class is a set of nodes and clients that must agree. See trust.ts.
- * - A node truncates its messages when it stops keeping them for retransmission.
+ * Each epoch has its own `Checkers`. A *learner class* is a set of nodes and clients that must
+ * agree (see trust.ts). A node *truncates* its messages when it stops keeping them for
+ * retransmission.
  *
  * To add a checker, create a file in this directory and call it from the events that it needs.
  */

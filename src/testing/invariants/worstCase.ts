@@ -2,9 +2,7 @@
  * Computes a node's worst-case memory use, table by table, from the limits and the group's size.
  * The simulator checks real table sizes against these bounds (checkBounds.ts).
  *
- * A lane is a numbered sequence of protocol instances, and its window is the number of instances
- * that may be open at once. A session is one client's numbered sequence of calls. For the meaning
- * of each limit, see src/base/limits.ts.
+ * For the meaning of each limit, see src/base/limits.ts.
  */
 import type { Limits } from "../../base/limits.ts"
 import { getRangeBytesMax } from "../../server/transfer/offers.ts"

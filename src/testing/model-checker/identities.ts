@@ -1,8 +1,8 @@
 /**
  * Creates keys and client sessions deterministically, so that every search sees the same bytes.
  *
- * A session is one client's numbered sequence of calls, so a session and an index identify a call.
- * When a simulation run is replayed, its calls already have sessions, which are only registered.
+ * A session and an index identify a call. When a simulation run is replayed, its calls already have
+ * sessions, which are only registered.
  */
 
 import type { NodeId } from "../../base/NodeId.ts"

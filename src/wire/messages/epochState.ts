@@ -1,10 +1,8 @@
 /**
- * The lifecycle of an *epoch*, the period during which a group has one particular membership.
- * epochStatus.ts defines its states.
+ * The lifecycle of an epoch. epochStatus.ts defines its states.
  *
  * If a protocol has a state machine, all members must leave the epoch in the same state. They
- * therefore agree on a *stop sign*: a synthetic call that identifies the next epoch, and that is
- * ordered like any other call. It is the last call that executes in the epoch.
+ * therefore agree on a stop sign, which also identifies the next epoch.
  */
 import { bytesEqual, NO_BYTES } from "../../base/bytes.ts"
 import { RankSet } from "../../base/rankSet.ts"
@@ -16,7 +14,7 @@ import type { MethodId } from "./message.ts"
 /**
  * Returns the members that have reported `description` as the configuration of an epoch.
  *
- * @param reported each member's report, indexed by *rank*: its position among the members
+ * @param reported each member's report, indexed by rank
  */
 export const findMatchingRanks = (
   reported: ReadonlyArray<Uint8Array | undefined>,

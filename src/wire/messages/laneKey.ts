@@ -1,9 +1,8 @@
 /**
  * Represents lanes and sessions as strings, so that both can serve as map keys.
  *
- * A *lane* is a named sequence of protocol instances, such as the slots of a log. A *session* is a
- * numbered sequence of one client's calls. A call can be a protocol instance too, so messages
- * identify either kind of instance in the same way: by a key and an index.
+ * A call can be a protocol instance, just like an index of a named lane, so messages identify both
+ * kinds of instance in the same way: by a key and an index.
  */
 import { assert } from "../../base/assert.ts"
 import { sha256 } from "../../base/sha256.ts"
@@ -81,9 +80,8 @@ export const decodeSession = (bytes: Uint8Array, at: number): LaneKey => {
 }
 
 /**
- * Returns the session of a *stop sign*: the synthetic last call with which the members end an epoch
- * (one version of the group's membership). The session belongs to no client and never expires. Its
- * ID contains a digest of the next epoch, so agreeing on the call also selects that epoch.
+ * Returns the session of a stop sign. The session belongs to no client and never expires. Its ID
+ * contains a digest of the next epoch, so agreeing on the call also selects that epoch.
  *
  * @param next the encoded configuration of the next epoch
  */

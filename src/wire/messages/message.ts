@@ -2,10 +2,6 @@
  * The decoded messages that nodes and clients exchange. `encodeMessage` serializes each message as
  * a `quorate.v1.Envelope`.
  *
- * Members run protocol *instances*, and exchange *phase messages* (votes) within each instance. An
- * instance is identified by a *lane* and an index. The lane is either a named sequence, such as the
- * slots of a log, or a *session*, which is a numbered sequence of one client's calls.
- *
  * A member numbers all of its phase messages consecutively, and keeps each message until its peers
  * have *finished* the message's instance and no longer need it. The other messages between members
  * mostly acknowledge phase messages or recover lost ones.

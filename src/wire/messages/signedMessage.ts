@@ -1,10 +1,6 @@
 /**
  * Proofs: signed messages that members embed in other messages (proto/quorate/v1/proof.proto). A
  * node verifies their signatures before a handler receives the enclosing message.
- *
- * A *phase message* is a member's vote in a protocol instance. The instance is identified by an
- * index in either a *lane* (a named sequence, such as the slots of a log) or a *session* (a
- * numbered sequence of one client's calls).
  */
 import { concatBytes, toBigEndian } from "../../base/bytes.ts"
 import type { NodeId } from "../../base/NodeId.ts"

@@ -116,7 +116,7 @@ const checkOwnKey = Effect.fnUntraced(function* (member: GroupConfig["nodes"][nu
 /**
  * Replaces a node that has lost data with an empty node at the same address. An empty node could
  * contradict the votes that it has forgotten, so it joins through a membership change. That change
- * starts a new epoch, a separate run of consensus in which the old votes do not count.
+ * starts a new epoch, in which the old votes do not count.
  */
 export const REJOIN = Command.make(
   "rejoin",

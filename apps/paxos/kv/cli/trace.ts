@@ -123,8 +123,8 @@ const isComplete = (messages: ReadonlyArray<Sent>): boolean =>
 export const formatMessages = (messages: ReadonlyArray<Sent>): ReadonlyArray<string> => {
   if (messages.length === 0) return ["  none, because no node was reachable"]
   const sorted = messages.toSorted((a, b) => a.atMs - b.atMs || getStage(a) - getStage(b))
-  // Group the copies of each broadcast. The key omits the lane (the message sequence that `index`
-  // refers to), because each copy of a quorum call's request travels in a different lane.
+  // Group the copies of each broadcast. The key omits the lane, because each copy of a quorum
+  // call's request travels in a different lane.
   const broadcasts = Map.groupBy(sorted, (it) => [it.at, it.index, it.round, describe(it)].join())
   return Array.from(broadcasts.values(), (copies) => {
     const first = copies[0]!

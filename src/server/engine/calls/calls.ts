@@ -1,14 +1,14 @@
 /**
  * Handles client requests: deduplication, admission control, request handlers and cancellation.
  *
- * A client numbers its calls within a *session* (sessions.ts), and retries a call under the same
+ * A client numbers its calls within a session (sessions.ts), and retries a call under the same
  * session and index, so a node can receive many attempts. The first attempt opens the call and runs
  * its handler. A later attempt receives the cached reply if the call has finished. Otherwise the
- * eventual reply goes to that attempt's *route*, which identifies the client's connection. The
- * handler runs again only if the previous attempt was rejected without effect.
+ * eventual reply goes to that attempt's route. The handler runs again only if the previous attempt
+ * was rejected without effect.
  *
- * A *multiparty* call is one in which the members exchange votes. It normally continues after its
- * client stops waiting, because other members may still need this node's votes.
+ * A multiparty call normally continues after its client stops waiting, because other members may
+ * still need this node's votes.
  */
 
 import { bytesEqual, NO_BYTES } from "../../../base/bytes.ts"
@@ -201,10 +201,10 @@ const createSession = (
 }
 
 /**
- * Returns how far a new session's opening time is ahead of the cluster time (the time that members
- * derive from each other's clocks), or 0 if the session may open. Sessions are evicted by age, so a
- * session that is dated in the future occupies the table for a long time. A few such sessions are
- * allowed nevertheless, because the nodes may not agree on the cluster time yet.
+ * Returns how far a new session's opening time is ahead of cluster time, or 0 if the session may
+ * open. Sessions are evicted by age, so a session that is dated in the future occupies the table
+ * for a long time. A few such sessions are allowed nevertheless, because the nodes may not agree on
+ * the cluster time yet.
  */
 const computeEarlyMs = (
   { sessions, limits, atMs }: CallDeps,

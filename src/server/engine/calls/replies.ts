@@ -7,7 +7,7 @@
  *
  * Invariants:
  * - A call has at most one final reply, because only its first completion counts.
- * - No reply is sent during write-ahead log (WAL) replay.
+ * - No reply is sent during WAL replay.
  */
 
 import { NO_BYTES } from "../../../base/bytes.ts"

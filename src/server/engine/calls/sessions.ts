@@ -9,7 +9,7 @@
  * - A finished call stays finished, even after its reply is acknowledged or dropped to free memory.
  * - Acknowledgment does not finish a call, because other members may still need this node's votes.
  * - An evicted session never reopens. A session's key contains its opening time, and eviction
- *   raises the *expiry watermark*, and sessions opened at or before that time are rejected.
+ *   raises the expiry watermark to at least that time.
  *
  * @source Lee et al., Implementing linearizability at large scale and low latency (RIFL), SOSP 2015
  */

@@ -2,9 +2,9 @@
  * Detects that this node has fallen behind its peers, and notifies the peers that are behind.
  *
  * A node is lagging when its peers have deleted messages that it needs. Recovery depends on the
- * kind of *lane* (numbered sequence of instances) that the messages belong to:
- * - In a lane that a protocol declares, peers report their *low watermarks*, the first indexes that
- *   they have not finished. If they are ahead, the `onLagging` hook starts a state transfer.
+ * kind of lane that the messages belong to:
+ * - In a lane that a protocol declares, peers report their low watermarks. If they are ahead, the
+ *   `onLagging` hook starts a state transfer.
  * - A client's session has no state to transfer. A call is therefore lost on this node once the
  *   messages that can still arrive cannot form a quorum.
  *

@@ -1,10 +1,10 @@
 /**
  * The state of the exchange of phase messages between this node and one peer. {@link Outbound}
  * tracks what this node sends, and {@link Inbound} tracks what it receives. Both outlive individual
- * *links* (connections to the peer). The functions in peers.ts drive their transitions.
+ * links. The functions in peers.ts drive their transitions.
  *
- * Each node numbers its messages consecutively, and keeps them in a *sent log* for retransmission.
- * A receiver has *finished* a message once the message's consensus instance has finished there, so
+ * Each node numbers its messages consecutively, and keeps them in a sent log for retransmission. A
+ * receiver has *finished* a message once the message's consensus instance has finished there, so
  * that it never needs the message again. Names in capitals, such as REWIND, are control messages.
  */
 

@@ -1,12 +1,11 @@
 /**
  * Reliable delivery of phase messages between this node and its peers.
  *
- * A message can be lost in three ways: a link (the connection to a peer) fails, the receiver
- * restarts, or the receiver lacks the capacity for the message. To recover from all three, a node
- * numbers its messages consecutively and keeps them in a single sent log (sentLog.ts), into which
- * each peer has a cursor. Recovery is driven by the receiver, which requests messages by sequence
- * number, by digest, or by index in a lane (a numbered sequence of consensus instances).
- * peerProgress.ts defines the state that is kept for each peer.
+ * A message can be lost in three ways: a link fails, the receiver restarts, or the receiver lacks
+ * the capacity for the message. To recover from all three, a node numbers its messages
+ * consecutively and keeps them in a single sent log (sentLog.ts), into which each peer has a
+ * cursor. Recovery is driven by the receiver, which requests messages by sequence number, by
+ * digest, or by index in a lane. peerProgress.ts defines the state that is kept for each peer.
  *
  * A peer acknowledges two sequence numbers in its `progress` messages:
  * - `received` drives flow control, by limiting the bytes in flight to that peer.
@@ -112,7 +111,7 @@ export const handleLinkUp = (state: ReceiverDeps, peer: PeerProgress, storeId: s
 
 /**
  * Logs how far this node and each peer have received each other's messages. A restarted node uses
- * these numbers to detect a stale write-ahead log (WAL).
+ * these numbers to detect a stale WAL.
  *
  * The numbers normally join a write that happens anyway, so that they are durable together with the
  * entries that depend on those messages. They force a write only when a peer could receive a

@@ -2,7 +2,7 @@
  * Routes a peer's vote to its instance, or keeps it until the instance can open.
  *
  * A vote counts if its consensus instance is open or can be opened. A peer's vote can overtake the
- * client's request, in which case it is buffered as an *early vote* until the call opens. Any other
+ * client's request, in which case it is buffered as an early vote until the call opens. Any other
  * vote is dropped, recorded in a metric, and requested again later if it may still become useful.
  *
  * Invariant: no single peer of a Byzantine group is trusted. Peers can open a call without the

@@ -1,6 +1,5 @@
 /**
- * State machine replication: executes the commands that a protocol decides in one lane (a numbered
- * sequence of consensus instances).
+ * State machine replication: executes the commands that a protocol decides in one lane.
  *
  * Indexes can be decided in any order. This module logs each decision, and drives the lane's
  * `StateMachineRunner` (stateMachine.ts) through the decisions in index order. Each command's

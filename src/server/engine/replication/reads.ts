@@ -5,8 +5,7 @@
  * that index has been applied, and otherwise waits in the state machine's queue (readQueue.ts).
  *
  * Invariants:
- * - A query never runs before its index is applied. It also never runs after the stop sign, the
- *   last command of an epoch (one membership of the group).
+ * - A query never runs before its index is applied. It also never runs after the stop sign.
  * - A query that throws fails only its own call.
  */
 

@@ -102,10 +102,7 @@ export class ReplyCache {
   private bytes = 0
   /** The eviction watermark. An unknown session opened at or before this time cannot execute. */
   private expiredMs = -1
-  /**
-   * The most recent stop sign: the call that ends an epoch (one membership of the group). Its index
-   * is the number of that epoch.
-   */
+  /** The most recent stop sign. Its index is the number of the epoch that it ended. */
   private lastStopSign: Pick<ParsedCallId, "session" | "index"> | undefined
 
   /** @param saved the {@link data} of a cache, as decoded from a snapshot */

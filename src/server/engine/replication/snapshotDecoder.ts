@@ -1,5 +1,5 @@
 /**
- * Decodes the snapshots that a node fetches from peers or replays from the write-ahead log (WAL).
+ * Decodes the snapshots that a node fetches from peers or replays from the WAL.
  *
  * A large snapshot takes too long to decode in one turn, so a fetched snapshot is decoded in steps.
  *

@@ -2,9 +2,9 @@
  * Takes snapshots of a state machine and offers them to lagging members.
  *
  * A protocol requests a snapshot at a decided index, and the node takes it as soon as that index is
- * applied. The node then *offers* the snapshot, which makes it available for members to download. A
- * snapshot that a handler requests with `recentSnapshot` is instead encoded and hashed in steps,
- * one per tick, so that the node stays responsive. stateTransfer.ts is the receiving side.
+ * applied. The node then offers the snapshot for download. A snapshot that a handler requests with
+ * `recentSnapshot` is instead encoded and hashed in steps, one per tick, so that the node stays
+ * responsive. stateTransfer.ts is the receiving side.
  *
  * Invariant: the index of an offer is logged, so that a restarted node offers that snapshot again.
  */

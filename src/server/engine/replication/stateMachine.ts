@@ -10,8 +10,7 @@
  * Invariants:
  * - Batches are applied in index order, and a call executes at most once (replyCache.ts).
  * - Reads, snapshots and digests never observe tentative commands, which are rolled back first.
- * - No command executes after the *stop sign*, the call that ends an epoch (one membership of the
- *   group). See stopSign.ts.
+ * - No command executes after the stop sign (stopSign.ts).
  *
  * See docs/decisions/0011-state-machine.md.
  */

@@ -1,10 +1,10 @@
 /**
- * Ends an *epoch*, the period of one membership, so that the group can change its members.
+ * Ends an epoch, so that the group can change its members.
  *
  * All members must agree on the state in which one epoch ends and the next begins. They reach that
- * agreement with a *stop sign*: a synthetic call that each node opens when the epoch starts
- * closing, and that the protocol orders like any other call. The epoch is over once every
- * reconfigurable state machine has applied the stop sign, and no command executes after it.
+ * agreement with a stop sign: a synthetic call that each node opens when the epoch starts closing,
+ * and that the protocol orders like any other call. The epoch is over once every reconfigurable
+ * state machine has applied the stop sign, and no command executes after it.
  *
  * The stop sign's session ID is derived from the description of the next epoch. Operators may have
  * announced different successors to different members, so several stop signs can compete. The first

@@ -97,7 +97,7 @@ export type Input =
     }
   /** While the WAL is full, new multiparty calls are rejected with `resource_exhausted`. */
   | { readonly kind: "logFull"; readonly atMs: number; readonly full: boolean }
-  /** Moves this engine's epoch (one membership of the group) to a state such as `closing`. */
+  /** Moves this engine's epoch to a state such as `closing`. */
   | {
       readonly kind: "epoch"
       readonly atMs: number

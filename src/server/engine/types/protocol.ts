@@ -299,10 +299,7 @@ export interface Hooks<Context = any, Result = unknown> {
    * choose the same indexes.
    */
   readonly onStateDigest?: (context: Context & StateDigest) => Result
-  /**
-   * Runs at the end of a turn (one batch of the event loop) in which one of the protocol's handlers
-   * ran. Form batches here.
-   */
+  /** Runs at the end of a turn in which one of the protocol's handlers ran. Form batches here. */
   readonly onTurnEnd?: (context: Context) => Result
 }
 
@@ -353,9 +350,8 @@ export interface Declarations<
    */
   readonly record?: Type
   /**
-   * The protocol's lanes, by name. A *lane* is a numbered sequence of instances that is independent
-   * of client calls, such as the slots of a replicated log. A name has 1 to 20 letters or digits,
-   * and starts with a lowercase letter.
+   * The protocol's lanes, by name. A name has 1 to 20 letters or digits, and starts with a
+   * lowercase letter.
    */
   readonly lanes?: { readonly [Name in L]: LaneSpec }
   /**

@@ -1,4 +1,4 @@
-/** The entries of the write-ahead log (WAL). One step's entries form a single atomic record. */
+/** The entries of the WAL. One step's entries form a single atomic record. */
 import type { ErrorCode } from "../../../base/errorCode.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { EpochStatus } from "../../../wire/messages/epochStatus.ts"

@@ -10,8 +10,8 @@
  *
  * A parent may be a message that does not count as a vote on this node. Its handler then runs only
  * if an orphan references it, because that orphan would otherwise wait forever:
- * - A Byzantine author can send two values for one position (the same instance, phase and round).
- *   This node counts the *first value*, but a correct member may have referenced a *second value*.
+ * - A Byzantine author can send two values for one position. This node counts the *first value*,
+ *   but a correct member may have referenced a *second value*.
  * - In a lane with `rounds: "latest"`, the author may have voted in a higher round since. Such a
  *   parent is *detached*: it is the only vote in a tally of its own.
  * - In a phase with a `digest` function, a peer supplies an unsigned copy of the parent. The copy

@@ -16,9 +16,9 @@ interface MemberQuota<T> {
 }
 
 /**
- * Buffers messages that cannot be processed yet. An *early vote* waits for its consensus instance
- * to open on this node, and an *orphan* waits for a parent message that it references. Each member
- * has its own quota, so a Byzantine member cannot displace the messages of correct members.
+ * Buffers messages that cannot be processed yet. An early vote waits for its instance to open, and
+ * an orphan waits for a parent. Each member has its own quota, so a Byzantine member cannot
+ * displace the messages of correct members.
  */
 export class MessageBuffer<T> {
   private readonly waiting = new Map<string, Map<number, Array<BufferedMessage<T>>>>()

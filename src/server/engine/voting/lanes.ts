@@ -1,13 +1,10 @@
 /**
  * Lanes and instances, which give every vote a position and bound the votes that a node stores.
  *
- * An *instance* is one run of a protocol's phases, and holds a tally for each phase and round. A
- * *lane* is a numbered sequence of instances, such as the slots of a log, the views of a primary or
- * the calls of a client's session. A lane accepts votes only within a window of indexes that starts
- * at its *low watermark*, the first unfinished index. It records the messages that were dropped
- * above the window, so that the node can request them again when the window advances.
- *
- * A member is identified by its *rank*, its zero-based position in the list of members.
+ * An instance holds a tally for each phase and round. A lane holds the instances of a log's slots,
+ * a primary's views or a session's calls, and accepts votes only within a window of indexes that
+ * starts at its low watermark. The lane records the messages that were dropped above the window, so
+ * that the node can request them again when the window advances.
  *
  * Invariants:
  * - The window alone bounds memory. Votes never expire with age.
@@ -256,7 +253,7 @@ type VoteKey = number | string
 const toVoteKey = (phase: number, round: number): VoteKey =>
   round < 2 ** 53 / PHASES_MAX ? round * PHASES_MAX + phase : `${round}/${phase}`
 
-/** Returns true for a *standing* lane, whose instances never finish. */
+/** Returns true for a standing lane, whose instances never finish. */
 export const isStanding = (lane: LaneSpec): boolean =>
   lane.rounds === "latest" && lane.manualWatermark !== true
 

@@ -1,10 +1,10 @@
 /**
  * Dispatches each directive to the module that executes it.
  *
- * A handler returns a *step*, which is a list of directives such as `forward` and `persist`. If the
- * `forward` executed and the `persist` then proved invalid, the node would have sent a message that
- * its state does not justify. Execution therefore has two stages: {@link planStep} validates and
- * encodes every directive (validation.ts), and `Plan.execute` then performs the resulting actions.
+ * A handler returns a list of directives, such as `forward` and `persist`. If the `forward`
+ * executed and the `persist` then proved invalid, the node would have sent a message that its state
+ * does not justify. Execution therefore has two stages: {@link planStep} validates and encodes
+ * every directive (validation.ts), and `Plan.execute` then performs the resulting actions.
  *
  * Invariants:
  * - Planning has no side effects.

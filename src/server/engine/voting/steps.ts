@@ -1,10 +1,10 @@
 /**
  * Decides when handlers run, runs them and contains their failures.
  *
- * A *rule* is one handler of a phase, together with its trigger: `each` vote, a quorum that has
- * `agreed` on one value, or a quorum that has been `heard` with any values. Each counted vote runs
- * the rules of its phase whose triggers hold. A handler's result is called a *step*, which plan.ts
- * validates and executes. A step can produce further votes, which are queued and counted after it.
+ * Each counted vote runs the rules of its phase whose triggers hold: `each` vote, a quorum that has
+ * `agreed` on one value, or a quorum that has been `heard` with any values. plan.ts validates and
+ * executes the step that a handler returns. A step can produce further votes, which are queued and
+ * counted after it.
  *
  * Invariants:
  * - An invalid step has the same effect as a handler that throws: none of its directives execute,

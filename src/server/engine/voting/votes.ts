@@ -1,7 +1,6 @@
 /**
  * Validates phase messages and counts them as votes. A vote can come from a peer, from a signed
- * proof or from this node, whose own message counts without passing through the network. A vote's
- * *position* is its lane (a numbered sequence of instances), index, phase and round.
+ * proof or from this node, whose own message counts without passing through the network.
  *
  * Invariants:
  * - A tally counts one vote per author. A conflicting second vote is evidence of equivocation.

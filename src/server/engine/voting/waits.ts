@@ -8,8 +8,8 @@
  *
  * Instead, the engine records what each phase handler (a `PhaseRule`) reads: top-level fields of
  * the protocol state, lanes, pending calls and votes. A handler that returns `wait` is suspended
- * with this read set. At the end of each turn (one batch of the event loop), before any message is
- * sent, the engine reruns the handlers whose read sets overlap with what has changed.
+ * with this read set. At the end of each turn, before any message is sent, the engine reruns the
+ * handlers whose read sets overlap with what has changed.
  *
  * Invariants:
  * - Rerunning terminates, because a handler that waits changes nothing, and a handler that returns

@@ -1,7 +1,6 @@
 /**
- * A Byzantine client that attacks the nodes' handling of sessions. A session is one client's
- * numbered sequence of calls. Its ID contains the time at which it was opened, and nodes track only
- * a limited window of its call indexes.
+ * A Byzantine client that attacks the nodes' handling of sessions. A session's ID contains the time
+ * at which it was opened, and nodes track only a limited window of its call indexes.
  *
  * This client opens many sessions with false times, uses indexes far beyond the window,
  * acknowledges calls that it never made, sends different requests under one index, and calls

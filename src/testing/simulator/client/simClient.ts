@@ -4,7 +4,7 @@
  * make.
  *
  * The client has one `CallTable`, which sends and retries calls, for each epoch that it is
- * connected to. An epoch is a period in which the group has a fixed membership.
+ * connected to.
  */
 
 import type { Limits } from "../../../base/limits.ts"

@@ -1,6 +1,6 @@
 /**
  * Generates random link properties, limits and faults for the simulator's `links` network, which
- * runs the production code for links (the connections between hosts) over simulated byte streams.
+ * runs the production link layer over simulated byte streams.
  */
 import { unreachable } from "../../../base/assert.ts"
 import { LIMITS, type Limits } from "../../../base/limits.ts"

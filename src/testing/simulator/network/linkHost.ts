@@ -2,9 +2,8 @@
  * One process on the `links` network. It runs the production `LinkPool` over simulated streams, and
  * reports every channel event to the stream's checker.
  *
- * A stream stands in for a TCP connection. A link is the connection protocol that runs on a stream,
- * and its session is the result of its handshake. A link carries one channel for each group that
- * the two processes share, and reports that channel's events to a set of callbacks called a port.
+ * A stream stands in for a TCP connection. In this file, a session is the result of a link's
+ * handshake, not a client's session.
  */
 import type { Limits } from "../../../base/limits.ts"
 import type { Connection, ConnectionEvents, Signer } from "../../../base/ports.ts"

@@ -1,6 +1,5 @@
 /**
- * The `links` network, in which nodes and clients communicate through the production link layer. A
- * link is an authenticated connection between two hosts, which carries one channel per group.
+ * The `links` network, in which nodes and clients communicate through the production link layer.
  *
  * The underlying streams (simStream.ts) can be throttled, reset at any byte, silently lost, drained
  * by a proxy, or tampered with. Besides delivering messages, this network checks that endpoints

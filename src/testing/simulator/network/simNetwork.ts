@@ -1,13 +1,10 @@
 /**
  * The `Network` interface, and its default implementation: the `envelopes` network.
  *
- * Running the production link layer, which implements the connections between hosts, makes a
- * simulation about ten times slower. This network therefore delivers whole messages, and models
- * only what a node can observe of a connection: the opening exchange of hello messages, delays,
- * flow control and breaks. simLinks.ts runs the real link layer instead.
- *
- * A channel is one endpoint's end of a connection, and a port is the set of callbacks through which
- * the endpoint receives the channel's events.
+ * Running the production link layer makes a simulation about ten times slower. This network
+ * therefore delivers whole messages, and models only what a node can observe of a connection: the
+ * opening exchange of hello messages, delays, flow control and breaks. simLinks.ts runs the real
+ * link layer instead.
  *
  * Invariant: each direction of a connection delivers a prefix of its messages, in order.
  */

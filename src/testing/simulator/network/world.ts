@@ -8,7 +8,7 @@ import type { Network } from "./simNetwork.ts"
 /** The Unix time at virtual time 0, in milliseconds: midnight UTC on January 1, 2026. */
 export const START_MS = 1_767_225_600_000
 
-/** The environment that all nodes and clients of one epoch (one fixed membership) share. */
+/** The environment that all nodes and clients of one epoch share. */
 export interface World {
   readonly time: VirtualTime
   readonly network: Network

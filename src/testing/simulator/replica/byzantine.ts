@@ -4,7 +4,7 @@
  * Random bytes rarely get past a decoder, so they test little. Instead, a Byzantine node runs the
  * unmodified `ReplicaCore` (the core), and the adversary rewrites the core's outgoing messages,
  * mostly by reusing valid bodies that it has observed. The adversary prefers bodies from the same
- * instance, which is one run of the protocol, such as a call or a slot of the log.
+ * instance.
  *
  * See twins.ts for a different kind of Byzantine node, and simProofs.ts for forged signatures.
  */

@@ -10,7 +10,7 @@ import type { Checkers } from "../../invariants/checkers.ts"
 import { START_MS, type World } from "../network/world.ts"
 import type { SimReplica } from "./simReplica.ts"
 
-/** One epoch (a period with a fixed membership). Each epoch has its own network and checkers. */
+/** One epoch, with its own network and checkers. */
 export interface SimEpoch {
   /** True if the operator abandons the membership change that leads to this epoch. */
   readonly abandoned: boolean

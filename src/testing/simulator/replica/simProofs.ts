@@ -1,9 +1,4 @@
-/**
- * The signing keys of a simulated group, and the forgeries that its Byzantine nodes attempt.
- *
- * A proof is a signed request, a signed message or a quorum certificate that is embedded in the
- * body of another message.
- */
+/** The signing keys of a simulated group, and the forgeries that its Byzantine nodes attempt. */
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
 import { sha256 } from "../../../base/sha256.ts"
@@ -35,7 +30,7 @@ import { type Defer, SimKeys, SimThreshold } from "../network/simKeys.ts"
 /** The number of signed messages that a Byzantine node remembers. */
 const SEEN_MAX = 16
 
-/** Binds signatures to one epoch (one membership), by varying the digest as production does. */
+/** Binds signatures to one epoch, by varying the digest as production does. */
 const makeScope = (epoch = 1): SigningScope => ({ digest: sha256(Uint8Array.of(epoch)), epoch: 0 })
 
 export class SimProofs {

@@ -1,13 +1,12 @@
 /**
- * One simulated node in one epoch (a period with a fixed membership). It runs the production
- * `ReplicaEndpoint` and `ReplicaCore`, which perform all I/O through callbacks called ports. This
- * file connects those ports to virtual time, the simulated network and a simulated disk.
+ * One simulated node in one epoch. It runs the production `ReplicaEndpoint` and `ReplicaCore`, and
+ * connects their ports to virtual time, the simulated network and a simulated disk.
  *
  * The simulator also uses the ports to observe and interfere. Every message is reported to the
  * checkers, and a Byzantine node's messages are first rewritten by its adversary (byzantine.ts).
  *
  * Invariant: only the disk carries a node's state across a crash. Each boot builds a new core, and
- * the timers and callbacks of earlier incarnations (earlier processes of this node) never run.
+ * the timers and callbacks of earlier incarnations never run.
  */
 import * as Context from "effect/Context"
 import { idleTickMs } from "../../../base/limits.ts"

@@ -38,8 +38,8 @@ export class RollingUpgrade {
   /** Returns the version that the node runs if it starts now. */
   selectVersion(current: ProtocolSpec): ProtocolSpec {
     if (this.isUpgraded) return current
-    // The simulator may have shrunk the current version's windows (how many instances of a lane
-    // may be open at once). All nodes must use the same windows, so the old version adopts them.
+    // The simulator may have shrunk the current version's windows. All nodes must use the same
+    // windows, so the old version adopts them.
     const { previous } = this
     const lanes = current.stateful?.lanes
     return lanes === undefined

@@ -1,8 +1,7 @@
 /**
  * Validates a run's options, and derives its configuration from the seed: the members of each
- * epoch (a period with a fixed membership), the faulty nodes, the clients' behavior and the
- * resource limits. Varying the configuration lets short runs reach states, such as full buffers,
- * that production defaults make rare.
+ * epoch, the faulty nodes, the clients' behavior and the resource limits. Varying the configuration
+ * lets short runs reach states, such as full buffers, that production defaults make rare.
  */
 import { assert } from "../../../base/assert.ts"
 import { checkLimits } from "../../../base/checkLimits.ts"
@@ -276,10 +275,7 @@ export const drawBehavior = (random: Prng, options: SimulateOptions): ClientBeha
   }
 }
 
-/**
- * In one run in three, shrinks the lanes' windows so that they fill up quickly. A lane is a
- * numbered sequence of protocol instances, and its window limits how many may be open at once.
- */
+/** In one run in three, shrinks the lanes' windows so that they fill up quickly. */
 export const drawWindows = (options: SimulateOptions): SimulateOptions => {
   const { seed, spec, byzantineSpec, windows = {} } = options
   // A separate generator keeps the protocol's lanes from affecting the run's other choices.

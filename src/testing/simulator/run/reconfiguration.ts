@@ -1,10 +1,10 @@
 /**
  * A simulated operator who changes the group's membership while faults occur.
  *
- * Each membership is called an epoch. The operator first announces a new epoch, so that the hosts
- * prepare for it, and then activates it. The old epoch lingers for a while to finish its calls, and
- * then ends. Hosts can be down or partitioned at any step, so the operator repeats both commands
- * until the new epoch is active and all older epochs have ended.
+ * The operator first announces a new epoch, so that the hosts prepare for it, and then activates
+ * it. The old epoch lingers for a while to finish its calls, and then ends. Hosts can be down or
+ * partitioned at any step, so the operator repeats both commands until the new epoch is active and
+ * all older epochs have ended.
  */
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"

@@ -25,9 +25,8 @@ export interface SimulatedReply<A> {
 /**
  * The outcome of one simulation run, which a property inspects.
  *
- * A group may define learners, which are parties with their own trust assumptions. The property is
- * then evaluated once for each set of learners that must agree despite the nodes in `byzantine`,
- * and sees only the nodes and clients of that set.
+ * In a group with learners, the property is evaluated once for each set of learners that must agree
+ * despite the nodes in `byzantine`, and sees only the nodes and clients of that set.
  */
 export interface Run<M> {
   /** The seed that reproduces this run. */

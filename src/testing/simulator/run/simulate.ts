@@ -14,8 +14,7 @@
  *    and fails if that takes too long. An optional check then measures failover (recovery.ts).
  * 4. The checkers compare the nodes' final states.
  *
- * A run may change the group's membership. Each membership is called an epoch, and has its own
- * network and checkers.
+ * A run may change the group's membership. Each epoch has its own network and checkers.
  *
  * The public entry points are directly in src/testing. Simulation.ts runs this simulator once per
  * seed, ModelChecker.ts explores interleavings exhaustively, measure.ts estimates performance in
@@ -239,8 +238,8 @@ class Simulator {
   }
 
   /**
-   * Returns the epochs as a node or client sees them. If the group has learners (parties with their
-   * own trust assumptions), the quorums depend on the learner as which the endpoint acts.
+   * Returns the epochs as a node or client sees them. If the group has learners, the quorums depend
+   * on the learner as which the endpoint acts.
    */
   private getEpochViews(end: Endpoint): ReadonlyArray<SimEpoch> {
     const learner = this.trust.getLearner(end)

@@ -58,10 +58,7 @@ export type NetworkKind = "envelopes" | "links"
 
 /** The `learners`, `agree` and `allowStalls` settings, in the same form as in a group file. */
 export interface LearnerOptions {
-  /**
-   * The learners, which are parties that each have their own quorums and trust assumptions, as in a
-   * group file. Setting this option selects the Byzantine fault model.
-   */
+  /** The learners, as in a group file. Setting this option selects the Byzantine fault model. */
   readonly learners?: GroupConfig["learners"] | undefined
   /** The conditions under which learners must agree, as in a group file. */
   readonly agree?: GroupConfig["agree"] | undefined
@@ -108,7 +105,7 @@ export interface SimulateOptions extends LearnerOptions {
    */
   readonly allowBlocking?: boolean | undefined
   readonly seed: number
-  /** The number of epochs, which are periods with a fixed membership. Defaults to 1. */
+  /** The number of epochs. Defaults to 1. */
   readonly epochs?: number
   /**
    * Makes the simulated operator also start membership changes that it abandons at an arbitrary
@@ -165,8 +162,8 @@ export interface SimulateOptions extends LearnerOptions {
   /** The penalties for misbehavior. Defaults to the fault model's policy. */
   readonly policy?: PenaltyPolicy
   /**
-   * The smallest window that the simulator may choose for each lane, by lane name. A lane's window
-   * is the number of its instances that may be open at once, and some runs shrink it.
+   * The smallest window that the simulator may choose for each lane, by lane name. Some runs shrink
+   * the windows.
    * @defaultValue 1, or the declared window if the protocol advances the lane's low watermark
    * itself
    */
