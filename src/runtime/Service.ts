@@ -35,7 +35,7 @@ import type {
   StreamResult
 } from "./protocol/handlers.ts"
 import type { Input, KeyOf, Method } from "./protocol/method.ts"
-import type { CaseReducers, HookContext, Stateful, StatefulContext } from "./protocol/stateful.ts"
+import type { HookContext, Stateful, StatefulContext } from "./protocol/stateful.ts"
 import * as internal from "./serviceClass.ts"
 import type { Transport } from "./transport/Transport.ts"
 
@@ -296,13 +296,6 @@ export type HandlerOf<Self, D extends Declaration, K extends keyof MethodsOf<Sel
   (MethodsOf<Self>[K] extends { readonly call: "phase" }
     ? { readonly lane: D["lanes"]; readonly index: (message: Input<MethodsOf<Self>, K>) => number }
     : unknown)
-/**
- * The type of an `evolve` object that is defined outside the call to `protocol`.
- *
- * @typeParam State the durable state
- * @typeParam Rec the type of the record schema
- */
-export type EvolveOf<State, Rec extends DescMessage> = CaseReducers<State, Rec>
 
 /**
  * The type of a hook or timer handler that is defined outside the call to `protocol`.

@@ -17,7 +17,7 @@ const FILES = {
   "negativeTimers.ts": 10,
   "negativeStateMachines.ts": 12,
   "negativeReplicated.ts": 18,
-  "negativeRecords.ts": 8
+  "negativeRecords.ts": 10
 }
 const EXPECTED = /^\s*\/\/ @ts-expect-error (?<reason>.+)$/
 

@@ -1,5 +1,11 @@
 /** Type tests for protocols whose record is a `oneof` with several cases. */
-import { Decree, RecordSchema } from "../../examples/single-decree/gen/decree/v1/decree_quorate.ts"
+import type { Message } from "@bufbuild/protobuf"
+import type { GenMessage } from "@bufbuild/protobuf/codegenv2"
+import {
+  Decree,
+  type Record,
+  RecordSchema
+} from "../../examples/single-decree/gen/decree/v1/decree_quorate.ts"
 import { idle } from "./assertions.ts"
 
 const lane = { lane: "decree", index: () => 1 } as const
@@ -35,6 +41,8 @@ Decree.protocol(
       update.asked("1")
       // @ts-expect-error Property 'promised' does not exist: update cannot write durable state
       update.promised(1)
+      // @ts-expect-error This expression is not callable: persist has one function per case
+      persist({ record: { case: "promised", value: 1 } })
       return persist.accepted({ ballot: 1 })
     },
     ...rest
@@ -47,6 +55,11 @@ Decree.protocol(
 )
 // @ts-expect-error 'chosn' does not exist
 Decree.protocol({ ...base, evolve: { ...evolve, chosn: idle } }, { propose: idle, ...rest })
+Decree.protocol(
+  // @ts-expect-error expected one function per case
+  { ...base, evolve: (_: { promised: number }, record: Record) => void record },
+  { propose: idle, ...rest }
+)
 
 // The state is also inferred from a function with a parameter, whichever form the reducers have.
 Decree.protocol(
@@ -71,4 +84,12 @@ Decree.protocol(
   // @ts-expect-error Property 'chosen' is missing: the state has no field of that name
   { ...base, state: ({ self }) => ({ promised: self }), evolve: { accepted: change } },
   { propose: idle, ...rest }
+)
+
+// A record with two `oneof` fields has no single list of cases, so it is persisted as a whole.
+type Choice = Record["record"]
+declare const PairSchema: GenMessage<Message<"Pair"> & { left: Choice; right: Choice }>
+Decree.protocol(
+  { ...base, record: PairSchema, evolve: (_, { left, right }) => void [left.case, right.case] },
+  { propose: ({ persist }) => persist({ left: { case: "promised", value: 1 } }), ...rest }
 )

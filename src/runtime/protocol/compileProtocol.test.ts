@@ -2,6 +2,7 @@
 import {
   create,
   createFileRegistry,
+  type DescMessage,
   type DescService,
   type MessageInitShape,
   toBinary
@@ -54,13 +55,13 @@ const getRejection = (body: () => unknown): string => {
 }
 
 describe("oneof records", () => {
-  const changes = (evolve: object) =>
+  const changes = (evolve: object, record: DescMessage = RecordSchema) =>
     compileProtocol(
       decree,
       all(decree, { prepare: lane, promise: lane, accept: lane, accepted: lane }),
       {
         state: () => ({ promised: 0, accepted: undefined }),
-        record: RecordSchema,
+        record,
         lanes: { decree: { rounds: "latest" } },
         evolve: evolve as {}
       }
@@ -76,6 +77,22 @@ describe("oneof records", () => {
     decode({ case: "chosen", value: create(ProposalSchema, { text: "a" }) })
     decode({ case: undefined })
     assert.deepEqual(state, { promised: 4, text: "a" })
+  })
+
+  it("reject a single evolve function", () => {
+    assert.equal(
+      getRejection(() => changes(() => {})),
+      'invalid "evolve" for decree.v1.Decree: expected one function per case, ' +
+        "because decree.v1.Record is a single oneof"
+    )
+  })
+
+  it("are the only records that accept one evolve function per case", () => {
+    assert.equal(
+      getRejection(() => changes({ text: () => {} }, ProposalSchema)),
+      'invalid "evolve" for decree.v1.Decree: expected a function, ' +
+        "because decree.v1.Proposal is not a single oneof"
+    )
   })
 
   it("prevent the node from starting if a case has no effect on the state", () => {

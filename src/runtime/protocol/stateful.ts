@@ -84,8 +84,9 @@ export interface Stateful<
    * Applies a persisted record to the durable state, in place. It must be deterministic, because a
    * restarting node replays its records through it. If it throws, the node halts.
    *
-   * If the record consists of a single `oneof`, pass an object with one function per case. A case
-   * without a function replaces the state field of the same name.
+   * If the record consists of a single `oneof`, it is an object with one function per case, and a
+   * case without a function replaces the state field of the same name. For any other record, it is
+   * a function of the state and the record.
    */
   readonly evolve?: Evolve<NoInfer<State>, NoInfer<Rec>>
   /** The replicated state machine that executes the commands passed to the `apply` directive. */
@@ -245,13 +246,15 @@ interface Case {
   readonly case: string
   readonly value?: unknown
 }
-type CasesIn<Fields> = [Exclude<Fields[keyof Fields], Case | NoCase>] extends [never]
-  ? Extract<Fields[keyof Fields], Case>
-  : never
-type NoCase = { readonly case: undefined } | undefined
+/** The cases of the only field in `Fields`, or `never` if there are other fields. */
+type CasesIn<Fields> = {
+  [Name in keyof Fields]-?: [keyof Fields] extends [Name] ? Extract<Fields[Name], Case> : never
+}[keyof Fields]
 /** The `oneof` cases of a decoded record, or `never` if the record is not a single `oneof`. */
 type CasesOf<Rec extends DescMessage> = CasesIn<Omit<MessageShape<Rec>, keyof Message>>
-type InitsOf<Rec extends DescMessage> = CasesIn<Exclude<MessageInitShape<Rec>, Message>>
+type InitsOf<Rec extends DescMessage> = CasesIn<
+  Omit<Exclude<MessageInitShape<Rec>, Message>, keyof Message>
+>
 
 /** A message that appears in the compiler error if a protocol does not declare `record`. */
 type Undeclared = "missing record schema: declare `record: …Schema` first"
@@ -261,18 +264,20 @@ type ExpectedFunction = "expected a function: (state, record) => …"
 // `Evolve` is a union of both forms, because selecting one form with a conditional type would keep
 // TypeScript from inferring `State`. The form that does not suit the record contains one of the
 // strings above, so a user who writes that form sees the string in the compiler error.
-/**
- * The type of {@link Stateful.evolve}: a reducer for whole records or, if the record consists of a
- * single `oneof`, an object with one reducer per case.
- */
-export type Evolve<State, Rec extends DescMessage> =
+type Evolve<State, Rec extends DescMessage> =
   | ((state: State, record: WholeRecord<Rec>) => void)
-  | CaseReducers<State, Rec>
+  | EvolveOf<State, Rec>
 /**
- * One reducer for each case of a record's `oneof`. A reducer modifies the state in place. It is
- * optional if the state has a field with the case's name and type, which the record then replaces.
+ * The type of `evolve` for a record that consists of a single `oneof`: one reducer per case. Use it
+ * to define `evolve` outside the call to `protocol`.
+ *
+ * A reducer modifies the state in place. It is optional if the state has a field with the case's
+ * name and type, which the record then replaces.
+ *
+ * @typeParam State the durable state
+ * @typeParam Rec the type of the record schema
  */
-export type CaseReducers<State, Rec extends DescMessage> = {
+export type EvolveOf<State, Rec extends DescMessage> = {
   readonly [Name in CasesOf<Rec>["case"]]?:
     | ((state: State, value: ValueOf<Rec, Name>) => void)
     | undefined
@@ -316,7 +321,8 @@ export interface HasState<State, Rec extends DescMessage, L extends string> {
   readonly lanes: { readonly [Name in L]: LaneView }
   /**
    * Appends a record to the write-ahead log and applies it to the durable state through `evolve`.
-   * Write `persist(record)`, or `persist.CASE(value)` if the record consists of a single `oneof`.
+   * It is `persist.CASE(value)` if the record consists of a single `oneof`, and `persist(record)`
+   * for any other record.
    *
    * The messages of the same step are sent only once the record is durable. In a group with
    * `"durable": false`, the state changes but nothing is written to disk.
