@@ -12,7 +12,7 @@
  * - A decision is applied only once it is durable, because `apply` can have visible effects.
  * - Voting does not wait for execution until the backlog reaches `applyAheadMax` indexes.
  *
- * See docs/decisions/0011-state-machine.md and docs/decisions/0045-durable-decisions.md.
+ * See docs/decisions/0011-state-machine.md.
  */
 
 import type { LaneKey } from "../../../wire/messages/laneKey.ts"

@@ -20,7 +20,7 @@
  * Invariant: while a vote counts, no copy of it runs `each` again, even if `lookup` does not find
  * it and even if this node is its author (guarantee P1).
  *
- * See docs/decisions/0031-causal-dependencies.md and 0069-parents-across-indexes.md.
+ * See docs/decisions/0031-causal-dependencies.md.
  */
 
 import { bytesEqual, concatAll, NO_BYTES } from "../../../base/bytes.ts"
