@@ -117,7 +117,7 @@ const parseDecision = (lines: ReadonlyArray<string>): string | undefined => {
 
 /** Runs a cluster until both learners have decided and traffic has stopped. Returns a summary. */
 const run = async (cluster: Cluster, folder: string, typescript: number): Promise<string> => {
-  const ports = await findFreePorts(ACCEPTORS, "::1")
+  const ports = await findFreePorts(ACCEPTORS)
   const files = makeConfigs(ports).map((text, i) => {
     const file = join(folder, `${i}.json`)
     writeFileSync(file, text)

@@ -1,42 +1,48 @@
-/** Finds free loopback ports for nodes that run in other processes. */
-import { createServer } from "node:net"
-
 /**
- * The ports lie below the ephemeral range, so that no outgoing connection can occupy a port before
- * its node listens on it. Tests run in two processes that need hundreds of ports, so each process
- * has its own range of this size.
+ * Finds loopback ports for nodes that run in other processes.
+ *
+ * A port that is free now may belong to another test's node that is starting or restarting. Each
+ * process therefore hands out ports only from blocks that it has locked, by listening on the first
+ * port of the block. The operating system releases these locks when the process exits.
  */
-const RANGE_SIZE = 11_000
-const PORTS_FROM = 10_000 + RANGE_SIZE * (Number(process.env["VITEST_POOL_ID"] ?? 0) % 2)
-const PORTS_UNTIL = PORTS_FROM + RANGE_SIZE
-/**
- * The distance between the first ports of processes with consecutive IDs. If all processes started
- * at the same port, a client that outlived its own nodes could reconnect to another process's node.
- */
-const PORTS_PER_PROCESS = 50
-let nextPort = PORTS_FROM + ((PORTS_PER_PROCESS * process.pid) % RANGE_SIZE)
+import { once } from "node:events"
+import { createServer, type Server } from "node:net"
 
-/** Returns ports that are currently free. The ports are not reserved. */
-export const findFreePorts = async (
-  count: number,
-  host = "127.0.0.1"
-): Promise<ReadonlyArray<number>> => {
-  const ports: Array<number> = []
-  while (ports.length < count) {
-    const port = nextPort++
-    if (nextPort === PORTS_UNTIL) nextPort = PORTS_FROM
-    if (await isFree(port, host)) ports.push(port)
+/** The ports lie below the ephemeral range, so that no outgoing connection can occupy one. */
+const FIRST_PORT = 10_000
+const BLOCKS = 440
+const PORTS_PER_BLOCK = 50
+
+/** Returns `undefined` if the port is in use. */
+const listen = (port: number): Promise<Server | undefined> =>
+  new Promise((resolve) => {
+    const server = createServer((socket) => socket.destroy())
+    server.once("error", () => resolve(undefined))
+    server.listen(port, "127.0.0.1", () => resolve(server))
+  })
+
+async function* reservePorts(): AsyncGenerator<number, never> {
+  for (let i = 0; i < BLOCKS; i++) {
+    // Processes start at different blocks, so that a client that outlives its own nodes is unlikely
+    // to reconnect to the nodes of the next process.
+    const first = FIRST_PORT + PORTS_PER_BLOCK * ((process.pid + i) % BLOCKS)
+    if ((await listen(first))?.unref() === undefined) continue
+    for (let port = first + 1; port < first + PORTS_PER_BLOCK; port++) {
+      const probe = await listen(port)
+      if (probe === undefined) continue
+      await once(probe.close(), "close")
+      yield port
+    }
   }
-  return ports
+  throw new Error(`no free ports: all ${BLOCKS} blocks from port ${FIRST_PORT} are in use`)
 }
 
-/** Returns loopback addresses whose ports were free a moment ago. */
+const reserved = reservePorts()
+
+/** Returns free ports that no other call returns, in any process, until this process exits. */
+export const findFreePorts = (count: number): Promise<ReadonlyArray<number>> =>
+  Promise.all(Array.from({ length: count }, async () => (await reserved.next()).value))
+
+/** Like {@link findFreePorts}, but returns loopback addresses. */
 export const findFreeAddresses = async (count: number): Promise<ReadonlyArray<string>> =>
   (await findFreePorts(count)).map((port) => `127.0.0.1:${port}`)
-
-const isFree = (port: number, host: string): Promise<boolean> =>
-  new Promise((resolve) => {
-    const server = createServer()
-    server.once("error", () => resolve(false))
-    server.listen(port, host, () => server.close(() => resolve(true)))
-  })
