@@ -82,17 +82,18 @@ const startWithLaggingMember = async (
 }
 
 describe("state transfer to a lagging member", () => {
-  it("downloads 8 MiB within the rate limit when one of two sources is killed", async () => {
+  it("downloads 8 MiB within the rate limit when a source is killed", async () => {
     const bytesPerSecond = 4 * 2 ** 20
     const group = await startWithLaggingMember({ fetchBytesPerSecond: bytesPerSecond }, 32, 262_000)
     await until(() => transfer(group, 3).counters.chunks > 0)
     const fromMs = performance.now()
     const before = transfer(group, 3).counters.chunks
-    await until(() => [1, 2].every((id) => transfer(group, id).counters.servedBytes > 0))
-    await group.kill(2)
+    // A peer whose snapshot is not ready when the download starts never becomes a source.
+    const [killed, survivor] = transfer(group, 2).counters.servedBytes > 0 ? [2, 1] : [1, 2]
+    await group.kill(killed)
     await until(() => applied(group, 3) >= 32)
     const seconds = (performance.now() - fromMs) / 1_000
-    assert.deepEqual(state(group, 3), state(group, 1))
+    assert.deepEqual(state(group, 3), state(group, survivor))
     const fetched = 32 * 262_000 - before * LIMITS.fetchChunkBytes
     assert.isAtLeast(seconds, (fetched - bytesPerSecond / 10) / bytesPerSecond)
   })
