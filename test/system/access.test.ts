@@ -114,7 +114,7 @@ const KINDS = [
     config: { faults: "byzantine" },
     size: 4,
     protocol: pbft(sum),
-    client: clientWith(Pbft.layer, makePbftClient(sum)),
+    client: clientWith(Pbft.layer, makePbftClient(sum, LONG_TIMEOUT)),
     service: PbftService
   },
   {
@@ -126,7 +126,7 @@ const KINDS = [
     },
     size: 4,
     protocol: hetpaxos(sum),
-    client: clientWith(HetPaxos.layer, makeHetPaxosClient(sum)),
+    client: clientWith(HetPaxos.layer, makeHetPaxosClient(sum, LONG_TIMEOUT)),
     service: HetPaxosService
   }
 ] as const
