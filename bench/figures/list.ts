@@ -301,19 +301,6 @@ export const FIGURES: ReadonlyArray<Figure> = [
     measures: ["opsPerSec", "p50Us"],
     args: ["--logs=disk"],
     curves: { Quorate: ["bus", "--transport=tcp"], NATS: ["nats"] }
-  },
-  {
-    name: "routes",
-    title: "Reliable broadcast by group size and vote routing, in virtual time",
-    x: { label: "Nodes", option: "nodes", values: [4, 16, 31, 100] },
-    measures: ["p50Us", NODES_CPU, "messagesPerOp"],
-    args: ["--virtual", "--inflight=1", "--warmup=0.05"],
-    // Each duration is long enough for more than 100 broadcasts among 100 nodes.
-    curves: {
-      "All-to-all": ["crash-broadcast", "--seconds=0.7"],
-      "Single relay": ["crash-broadcast", "--fan-out=one", "--seconds=2.5"],
-      "Relay tree": ["crash-broadcast", "--fan-out=tree", "--seconds=0.5"]
-    }
   }
 ]
 

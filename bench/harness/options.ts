@@ -45,7 +45,6 @@ const OPTIONS = {
   transport: { type: "string" },
   security: { type: "string" },
   fault: { type: "string" },
-  "fan-out": { type: "string" },
   hedge: { type: "string" },
   clients: { type: "string" },
   sites: { type: "string" },
@@ -183,7 +182,6 @@ const parseSettings = (name: string, bench: Bench, values: Values): Settings => 
     logs: parseLogs(values.logs),
     stopped: parseInteger("stopped", values.stopped, 0, NODES_MAX) ?? 0,
     ...(values.fault !== undefined && { fault: parseFault(name, bench, values.fault) }),
-    voteFanOut: parseFanOut(values["fan-out"], nodes),
     ...(values.hedge !== undefined && { hedgeMs: parseInteger("hedge", values.hedge, 0, 60_000)! }),
     clients: parseInteger("clients", values.clients, 1, INFLIGHT_MAX) ?? 1,
     ...(sites !== undefined && { sites: withUsageError(() => readSites(sites, site)) }),
@@ -226,13 +224,6 @@ const parseFault = (name: string, bench: Bench, given: string): Fault => {
   if (fault !== undefined) return fault
   if (known.length === 0) throw new UsageError(`${name} does not support --fault`)
   throw new UsageError(`invalid --fault "${given}" for ${name}: expected ${known.join(" or ")}`)
-}
-
-const parseFanOut = (given: string | undefined, nodes: number): number => {
-  if (given === "one") return nodes
-  // A fan-out of √n yields a tree with two levels below the root.
-  if (given === "tree") return Math.ceil(Math.sqrt(nodes))
-  return parseInteger("fan-out", given, 0, NODES_MAX) ?? 0
 }
 
 const parseSecurity = (name: string, bench: Bench, given: string | undefined): SecurityLevel => {
@@ -310,8 +301,6 @@ Options:
   --security NAME   Link security: plaintext or encrypted (default: set per benchmark)
   --fault NAME      Inject a fault after a third of the measurement: crash, pause or byzantine. The
                     target is node 1, or for crash and pause the leader if known (default: no fault)
-  --fan-out N       The group's voteFanOut limit, "one" to gather all votes at one node, or "tree"
-                    to relay votes along a tree (default: 0, all to all)
   --hedge MS        Wait MS milliseconds for the leader before calling the other nodes, or call all
                     nodes at once if MS is 0 (paxos only; default: the client's adaptive delay)
   --clients N       Number of clients that share the operations (paxos and etcd only; default: 1)

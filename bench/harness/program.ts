@@ -78,16 +78,16 @@ const attackOnSignal = (attack: Attack.Attack): Attack.Attack => {
 }
 
 /**
- * The simulator's CPU cost model. It was fitted to `crash-broadcast` on 4 and 16 real nodes, which
+ * The simulator's CPU cost model. It was fitted to reliable broadcast on 4 and 16 real nodes, which
  * it matches to within a third, and is used for all other programs without refitting.
  */
-const COST_US = { turn: 60, frame: 12, message: 1.5, vote: 1, signature: 80 }
+const COST_US = { turn: 60, frame: 12, message: 1.5, signature: 80 }
 
 const measureSimulated = async <Self>(
   program: Program<Self>,
   settings: Settings
 ): Promise<Measurement> => {
-  const { nodes, inflight, ratePerSec, voteFanOut = 0, seconds, warmupSeconds, sites } = settings
+  const { nodes, inflight, ratePerSec, seconds, warmupSeconds, sites } = settings
   const attack = settings.fault === "byzantine" ? { attack: program.attack! } : {}
   const { opsPerSec, nodesUsPerOp, messagesPerOp, ...measured } = await Effect.runPromise(
     Simulation.measure(
@@ -100,7 +100,6 @@ const measureSimulated = async <Self>(
         warmupSeconds,
         costUs: COST_US,
         model: program.faults,
-        limits: { voteFanOut },
         ...(ratePerSec !== undefined && { ratePerSec }),
         ...(sites && { sites, site: sites.names[sites.client]! }),
         ...(settings.fault && { faults: [{ node: 1, afterSeconds: seconds / 3, ...attack }] })

@@ -45,16 +45,7 @@ export const writeGroup = async (
     "unary-only": "unary"
   } as const
   const transport = peerTransports[settings.transport]
-  const { voteFanOut = 0 } = settings
-  const config = {
-    group: "bench",
-    faults,
-    durable,
-    security,
-    clients: "any",
-    transport,
-    voteFanOut
-  }
+  const config = { group: "bench", faults, durable, security, clients: "any", transport }
   const shape = { ...config, ...(isTooSmall && { f: 0 }) }
   const nodes = keys.map((key, i) => ({ id: i + 1, ...key }))
   await writeFile(join(settings.directory, GROUP_FILE), JSON.stringify({ ...shape, nodes }))

@@ -6,7 +6,6 @@ const loaders: { readonly [name: string]: () => Promise<Bench> } = {
   "quorum-call": async () => (await import("../workloads/quorumCall.ts")).quorumCall,
   "hedged-call": async () => (await import("../workloads/quorumCall.ts")).hedgedCall,
   "all-to-all": async () => (await import("../workloads/allToAll.ts")).allToAll,
-  "crash-broadcast": async () => (await import("../workloads/allToAll.ts")).crashBroadcast,
   "untyped-broadcast": async () => (await import("../workloads/ablations.ts")).untyped,
   paxos: async () => (await import("../workloads/paxos.ts")).paxos,
   "paxos-leader": async () => (await import("../workloads/paxos.ts")).paxosLeader,

@@ -30,8 +30,6 @@ export interface Settings {
   readonly logs: "memory" | "disk"
   /** The number of nodes that are paused with SIGSTOP during the measurement. */
   readonly stopped: number
-  /** The fan-out of the tree along which nodes relay votes, or 0 to send votes to all nodes. */
-  readonly voteFanOut?: number
   /** If set, calls go to the leader first, and to the other nodes only after this delay. */
   readonly hedgeMs?: number
   /** The number of clients that share the operations, each with its own connections. */

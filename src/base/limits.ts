@@ -160,13 +160,6 @@ export const LIMITS = {
 
   // ---------------------------------------------------------------- Delivery to members
   /**
-   * The fan-out of the vote aggregation tree in a crash-tolerant group. With 0, every node sends
-   * its vote to every other node. With `membersMax`, one node collects and redistributes the votes,
-   * which takes one extra message delay but far fewer messages. A value in between is the number of
-   * children per node.
-   */
-  voteFanOut: 0,
-  /**
    * The maximum size of the phase messages in flight to one member. Further messages wait in the
    * sent log (see `sentLogBytesMax`). A member is granted no credit (see `creditBytes`) while more
    * than this size of its messages is waiting for signature verification.

@@ -137,21 +137,6 @@ export class RankSet {
     return ranks
   }
 
-  /** Encodes the set as a bitmap, in which rank 0 is the lowest bit of the first byte. */
-  toBytes(): Uint8Array {
-    const bytes = new Uint8Array(Math.ceil(this.size / 8))
-    for (const rank of this.ranks()) bytes[rank >>> 3]! |= 1 << (rank & 7)
-    return bytes
-  }
-
-  /** Decodes the result of {@link toBytes}, ignoring ranks of `size` or higher. */
-  static fromBytes(size: number, bytes: Uint8Array): RankSet {
-    const set = new RankSet(size)
-    for (let rank = 0; rank < Math.min(size, 8 * bytes.length); rank++)
-      if ((bytes[rank >>> 3]! & (1 << (rank & 7))) !== 0) set.add(rank)
-    return set
-  }
-
   private isRank(rank: number): boolean {
     // `>>> 0` changes any value that is not an unsigned 32-bit integer, such as -1, 1.5 or NaN.
     return rank >>> 0 === rank && rank < this.size

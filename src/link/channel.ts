@@ -72,7 +72,6 @@ export const SENDER_ROLE: { readonly [Kind in Message["kind"]]: Role } = {
   rewind: "member",
   retransmitLane: "member",
   retransmitByDigest: "member",
-  finished: "member",
   truncated: "member",
   lagging: "member",
   progress: "member",

@@ -74,7 +74,7 @@ export class DuplicateFilter {
   isDuplicate(message: PeerMessage): boolean {
     switch (message.kind) {
       case "phase":
-        return message.sequence === 0 ? this.isUnrequested(message) : this.isRepeated(message)
+        return message.sequence === 0 ? this.isUnrequested() : this.isRepeated(message)
       case "rewind":
         if (!this.outstanding.rewind) return true
         this.outstanding.rewind = false
@@ -91,15 +91,8 @@ export class DuplicateFilter {
     }
   }
 
-  /**
-   * Checks a message without a sequence number. Such a message either answers RETRANSMIT_BY_DIGEST
-   * or is relayed through the vote tree (src/server/engine/peers/voteTree.ts), in which case it has
-   * `voters`.
-   */
-  private isUnrequested({ voters }: PhaseMessage): boolean {
-    // Only crash-tolerant groups have vote trees. In a Byzantine group, the engine counts a message
-    // with `voters` as a fault, so a peer cannot use the field to flood unnoticed.
-    if (voters !== undefined) return false
+  /** Checks a message without a sequence number, which must answer RETRANSMIT_BY_DIGEST. */
+  private isUnrequested(): boolean {
     if (this.outstanding.names === 0) return true
     this.outstanding.names--
     return false

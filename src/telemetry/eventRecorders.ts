@@ -89,8 +89,6 @@ class EventRecorder {
         return this.getPosition(message.lane, message.lowWatermark)
       case "retransmitByDigest":
         return this.getPosition(message.lane, message.index)
-      case "finished":
-        return this.getPosition(message.lane, message.below)
       case "retransmitLane":
         return this.getPosition(message.lane, message.from)
       default:

@@ -10,7 +10,6 @@ import { LIMITS, type Limits } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import type { ThresholdScheme } from "../base/ports.ts"
 import { Prng } from "../base/prng.ts"
-import { RankSet } from "../base/rankSet.ts"
 import { sha256 } from "../base/sha256.ts"
 import { CallTable } from "../client/callTable.ts"
 import type { CallSpec } from "../client/callTypes.ts"
@@ -65,11 +64,6 @@ export interface Costs {
    */
   readonly byte?: number
   /**
-   * The cost of each vote in a message that aggregates the votes of several members.
-   * @defaultValue 0
-   */
-  readonly vote?: number
-  /**
    * The cost of creating or verifying one signature.
    * @defaultValue 0
    */
@@ -102,7 +96,7 @@ export interface MeasureOptions extends Pick<Options<never>, "f" | "quorums" | "
   readonly model?: FaultModel
   /** The CPU costs of each node, in microseconds. */
   readonly costUs: Costs
-  /** Overrides for the nodes' resource limits, including the group file's `voteFanOut`. */
+  /** Overrides for the nodes' resource limits. */
   readonly limits?: Partial<Limits>
   /**
    * The network topology.
@@ -591,17 +585,7 @@ class MeasuredReplica {
   }
 
   private computeCostMs(messages: Frame, bytes: number): number {
-    const { message, frame = 0, vote = 0, byte = 0 } = this.group.options.costUs
-    const votes = vote === 0 ? 0 : this.countVotes(messages)
-    return (frame + messages.length * message + votes * vote + bytes * byte) / 1000
-  }
-
-  private countVotes(messages: Frame): number {
-    const { size } = this.group.system
-    return messages.reduce(
-      (sum, it) =>
-        sum + ("voters" in it && it.voters ? RankSet.fromBytes(size, it.voters).count : 0),
-      0
-    )
+    const { message, frame = 0, byte = 0 } = this.group.options.costUs
+    return (frame + messages.length * message + bytes * byte) / 1000
   }
 }

@@ -255,7 +255,6 @@ const normalizeWithProtobuf = (bytes: Uint8Array, read: Message): Uint8Array => 
     retransmitLane: ["lane", "index", "indexEnd"],
     retransmitByDigest: ["lane", "index", "body"],
     progress: ["sequence", "finished"],
-    finished: ["lane", "index", "sequence"],
     epoch: ["sequence", "body"],
     request: ["lane", "index", "method", "acknowledgedBelow", "deadlineMs", "body"],
     oneWay: ["method", "body"],

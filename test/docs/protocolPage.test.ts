@@ -85,7 +85,7 @@ describe("the wire protocol page", () => {
     const documented = /in this order: ([^.]*)\./.exec(text)![1]!.replaceAll("`", "").split(/,\s/)
     const key = (digit: number) => `${digit}`.repeat(64)
     const nodes = [1, 2, 3, 4, 5].map((id) => ({ id, address: `10.0.0.${id}:1`, key: key(id) }))
-    const optional = { security: "encrypted", voteFanOut: 2, stateBytesMax: 9e6 }
+    const optional = { security: "encrypted", stateBytesMax: 9e6 }
     const file = { group: "all", faults: "crash", durable: true, nodes, ...optional }
     const rule = { needed: 4, of: [1, 2, 3, 4, 5] }
     const publicKey = key(7).repeat(3)

@@ -27,11 +27,9 @@ const small = { nodes: 2, calls }
 const holds = () => ({ holds: true }) as const
 
 describe("a perNode phase", () => {
-  it.effect.each([0, 2])("delivers each node's own message with voteFanOut %i", (voteFanOut) =>
-    Simulation.check(
-      makeAnswers(true),
-      { nodes: 4, runs: 1, faults: "none", limits: { voteFanOut }, calls },
-      (run) => run.replied("broadcast", 4)
+  it.effect("delivers each node's own message", () =>
+    Simulation.check(makeAnswers(true), { nodes: 4, runs: 1, faults: "none", calls }, (run) =>
+      run.replied("broadcast", 4)
     )
   )
 

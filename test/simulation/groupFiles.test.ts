@@ -40,7 +40,6 @@ describe("the `group` option of Simulation", () => {
     group: "deployed",
     faults: "byzantine",
     durable: false,
-    voteFanOut: 2,
     stateBytesMax: 2_000_000,
     quorums: { pair: { needed: 2, of: [7, 20] } },
     nodes: ids.map((id) => ({ id, address: `node-${id}.example.com:7001` }))
@@ -57,7 +56,7 @@ describe("the `group` option of Simulation", () => {
     expect(run.failure).toBeUndefined()
     expect(run.correct).toEqual(ids)
     expect(run.epochs[0]!.plan.system.rules).toEqual(group.quorums)
-    expect(run.limits).toMatchObject({ voteFanOut: 2, stateBytesMax: 2_000_000 })
+    expect(run.limits).toMatchObject({ stateBytesMax: 2_000_000 })
   })
 
   it.effect("reads a file by its path", () =>

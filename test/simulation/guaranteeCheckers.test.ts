@@ -81,7 +81,7 @@ describe("OrderChecker (P6)", () => {
   ): OrderChecker =>
     new OrderChecker({
       fail: (what) => failures.push(what),
-      messages: { getSent: () => sent, isSuperseded, canOmit: () => false },
+      messages: { getSent: () => sent, isSuperseded },
       options: {}
     })
   const failureOf = (...received: ReadonlyArray<number | "rewind 1" | "rewind 2">): string => {

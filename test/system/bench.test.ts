@@ -61,15 +61,16 @@ describe("npm run tool -- figures", () => {
     const folder = await newFolder()
     const read = (file: string) => readFile(join(folder, file), "utf8")
     await cp(join(ROOT, "docs/project/figures"), join(folder, "figures"), { recursive: true })
-    const lines = (await read("figures/routes.csv")).split("\n")
-    const others = lines.filter((line) => !line.startsWith(",Relay tree,4,"))
-    await writeFile(join(folder, "figures/routes.csv"), others.join("\n"))
+    const csv = "figures/uplinks-broadcast.csv"
+    const lines = (await read(csv)).split("\n")
+    const others = lines.filter((line) => !line.startsWith(",AVID,4,"))
+    await writeFile(join(folder, csv), others.join("\n"))
 
-    const printed = await figures("--only", "routes", "--out", folder)
-    expect(printed).toMatch(/^routes 1\/1: Relay tree, 4\nwrote .*benchmarks\.md\n$/)
-    expect((await read("figures/routes.csv")).split("\n")).toHaveLength(lines.length)
-    expect(await read("figures/routes.svg")).toMatch(/^<svg .*Relay tree.*<\/svg>$/s)
-    expect(await read("benchmarks.md")).toMatch(/^\| Relay tree \| [\d.,]+ \|$/m)
+    const printed = await figures("--only", "uplinks-broadcast", "--out", folder)
+    expect(printed).toMatch(/^uplinks-broadcast 1\/1: AVID, 4\nwrote .*benchmarks\.md\n$/)
+    expect((await read(csv)).split("\n")).toHaveLength(lines.length)
+    expect(await read("figures/uplinks-broadcast.svg")).toMatch(/^<svg .*AVID.*<\/svg>$/s)
+    expect(await read("benchmarks.md")).toMatch(/^\| AVID \| [\d.,]+ \|$/m)
   })
 
   it("measures an external protocol over an emulated WAN and in virtual time", async () => {

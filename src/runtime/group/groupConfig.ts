@@ -98,16 +98,6 @@ export interface GroupConfig {
    */
   readonly transport?: TransportKind
   /**
-   * How votes are disseminated:
-   * - With 0, every node sends its vote to every other node.
-   * - With the number of nodes, one node collects and redistributes the votes, which takes one
-   *   extra message delay but far fewer messages.
-   * - With a value in between, votes are aggregated along a tree with that many children per node.
-   *
-   * @defaultValue 0
-   */
-  readonly voteFanOut?: number
-  /**
    * The maximum size of a replicated state machine's state, in bytes, from 1 MiB to 2 GiB. Each
    * node needs at least twice the state's size in memory.
    *
@@ -204,8 +194,6 @@ export interface ParsedGroup {
   readonly hasExplicitSecurity: boolean
   /** How members connect to each other. */
   readonly transport: TransportKind
-  /** The fan-out of the vote aggregation tree, or 0 for all-to-all voting. */
-  readonly voteFanOut: number
   /** The maximum size of a replicated state machine's state, in bytes. */
   readonly stateBytesMax: number
   /** The keys of the listed clients, in hexadecimal, or `"any"` if the group is open. */

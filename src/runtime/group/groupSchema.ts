@@ -160,7 +160,6 @@ export const GroupFile = Schema.Struct({
   thresholdKeys: Schema.optional(ThresholdKeys),
   allowAnonymous: Schema.optional(choice("value", true, false, "mounted")),
   transport: Schema.optional(choice("transport", "http2", "tcp", "unary")),
-  voteFanOut: Schema.optional(integer("fan-out", 0, LIMITS.membersMax)),
   stateBytesMax: Schema.optional(
     integer("size", STATE_BYTES_MIN, STATE_BYTES_MAX, {
       expected: `a number of bytes from ${STATE_BYTES_MIN} to ${STATE_BYTES_MAX}`

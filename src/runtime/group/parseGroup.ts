@@ -41,7 +41,7 @@ export const parseGroup = (value: unknown, location: string): ParsedGroup | Grou
 }
 
 const toParsedGroup = (config: GroupFile, location: string): ParsedGroup => {
-  const { group: name, epoch = 1, faults, durable, transport = "http2", voteFanOut = 0 } = config
+  const { group: name, epoch = 1, faults, durable, transport = "http2" } = config
   const { stateBytesMax = LIMITS.stateBytesMax } = config
   const { addresses, keys } = parseNodes(config, location)
   if (transport === "tcp" && config.nodes.some(({ tls }) => tls)) {
@@ -67,7 +67,6 @@ const toParsedGroup = (config: GroupFile, location: string): ParsedGroup => {
     security,
     hasExplicitSecurity,
     transport,
-    voteFanOut,
     clients,
     allowAnonymous,
     operators,

@@ -47,7 +47,6 @@
  * - voteRouting.ts: counts, buffers or drops a peer's vote
  * - lagging.ts: detects that this node has fallen behind
  * - peers.ts, peerProgress.ts, sentLog.ts: reliable delivery, flow control and retransmission
- * - voteTree.ts: the optional overlay that aggregates votes in large groups
  *
  * replication/
  * - stateMachine.ts, execution.ts: a replicated state, to which decided commands apply in order
@@ -118,7 +117,6 @@ import {
   trimSent
 } from "./peers/peers.ts"
 import { retryEarlyVotes } from "./peers/voteRouting.ts"
-import { flushTreeVotes, releaseAll, releaseOld } from "./peers/voteTree.ts"
 import { applyDurable, handleApplyResult, startStateMachines } from "./replication/execution.ts"
 import { retryReads } from "./replication/reads.ts"
 import { prepareSnapshots, warnIfNearlyFull } from "./replication/snapshots.ts"
@@ -193,8 +191,6 @@ export class Engine {
       state.booted &&
       sessions.openCount + effects.size + orphans.count + missingVotes.count + deferred.size ===
         0 &&
-      // The vote tree relies on ticks to send votes directly when relaying has failed.
-      state.limits.voteFanOut === 0 &&
       peers.every(({ up, inbound }) => up && inbound.missing.kind === "nothing") &&
       [...machines.values()].every(({ isPreparing }) => !isPreparing) &&
       !this.isLagging
@@ -355,7 +351,6 @@ const handleInput = (state: EngineState, input: Input): void => {
       return peer && handleLinkUp(state, peer, input.storeId)
     }
     case "peerDown":
-      releaseAll(state)
       return state.peer(input.peer)?.linkDown(state.sent.last)
     case "message": {
       const peer = state.peer(input.from)
@@ -424,7 +419,6 @@ const boot = (state: EngineState, expiryWatermarkMs: number): void => {
   state.sent.lastReplayed = state.sent.last
   state.outbox.emit({ kind: "expiryWatermark", expiryWatermarkMs: sessions.expiryWatermarkMs })
   for (const peer of state.peers) peer.resetAfterRestart(state.sent.last)
-  releaseAll(state)
   startStateMachines(state)
   const ownVotes = getOwnVotes(state)
   for (const protocol of handlers.protocols.values()) runHook(state, protocol, "onStart")
@@ -460,11 +454,7 @@ const endTurn = (state: EngineState, tick: boolean): void => {
   }
   // Between ticks, the sent log needs trimming only after a burst of messages.
   if (tick || state.sent.bytes > state.limits.sentLogBytesMax / 2) trimSent(state)
-  if (tick) {
-    detectLagging(state)
-    releaseOld(state)
-  }
-  flushTreeVotes(state, tick)
+  if (tick) detectLagging(state)
   for (const peer of state.peers) {
     if (!peer.up) continue
     flushPeer(state, peer)

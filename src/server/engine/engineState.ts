@@ -45,7 +45,6 @@ import { type MessageRef, PeerProgress } from "./peers/peerProgress.ts"
 import { requestDroppedIn } from "./peers/peers.ts"
 import { SentLog } from "./peers/sentLog.ts"
 import { handleEarlyVotes } from "./peers/voteRouting.ts"
-import { scheduleSend, trackVote, VoteTree } from "./peers/voteTree.ts"
 import type { StateDigest } from "./replication/stateDigests.ts"
 import { StateMachineRunner } from "./replication/stateMachine.ts"
 import { Timers } from "./timers.ts"
@@ -102,8 +101,6 @@ export class EngineState {
   /** The other members, in ascending order of rank. */
   readonly peers: ReadonlyArray<PeerProgress>
   readonly sent = new SentLog()
-  /** Tracks the votes that are relayed through the tree instead of being broadcast. */
-  readonly voteTree = new VoteTree()
   /** Votes that arrived before their instance could open on this node. */
   readonly earlyVotes: MessageBuffer<PhaseMessage>
   /** Unopened instances that a member has voted in, for which other votes may have been dropped. */
@@ -219,12 +216,6 @@ export class EngineState {
   }
   findRequestedMessage(wanted: MessageRef): PhaseMessage | undefined {
     return findRequestedMessage(this, wanted)
-  }
-  scheduleSend(method: Method, lane: Lane, message: PhaseMessage): void {
-    scheduleSend(this, method, lane, message)
-  }
-  trackVote(vote: ReceivedVote): void {
-    trackVote(this, vote)
   }
   handleVote(vote: ReceivedVote): void {
     handleVote(this, vote)

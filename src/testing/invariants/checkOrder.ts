@@ -15,7 +15,7 @@ const toPairKey = (node: NodeId, author: NodeId): number => node * (NODE_ID_MAX 
 /** The part of {@link Checkers} that {@link OrderChecker} needs. */
 export interface OrderCheckerRun {
   readonly fail: (reason: string) => void
-  readonly messages: Pick<PhaseMessageChecker, "getSent" | "isSuperseded" | "canOmit">
+  readonly messages: Pick<PhaseMessageChecker, "getSent" | "isSuperseded">
   readonly options: { readonly sentLogBytesMax?: number }
 }
 
@@ -29,7 +29,6 @@ export interface OrderCheckerRun {
  * - The receiver has reported that it has finished with the message.
  * - The author has announced that it has truncated the message from its sent log.
  * - The author's message for a higher round has superseded the message.
- * - `PhaseMessageChecker.canOmit` allows the omission.
  */
 export class OrderChecker {
   private readonly run: OrderCheckerRun
@@ -78,7 +77,7 @@ export class OrderChecker {
     const sent = this.run.messages.getSent(from) ?? []
     const needed = sent
       .slice(this.finished.get(toPairKey(node, from)) ?? 0, sequence - 1)
-      .find((it) => it.to?.includes(node) !== false && !this.run.messages.canOmit(node, it))
+      .find((it) => it.to?.includes(node) !== false)
     if (needed === undefined) return
     const bytes = sent.reduce((sum, { body }) => sum + body.length + OVERHEAD_BYTES, 0)
     if (2 * bytes >= (this.run.options.sentLogBytesMax ?? LIMITS.sentLogBytesMax)) return
@@ -99,10 +98,7 @@ export class OrderChecker {
     const earlier = (messages.getSent(author) ?? []).slice(0, sequence - 1)
     // A superseded message is never sent, so it needs no acknowledgment.
     const last = earlier.findLast(
-      (it) =>
-        it.to?.includes(node) !== false &&
-        !messages.canOmit(node, it) &&
-        !messages.isSuperseded(author, it)
+      (it) => it.to?.includes(node) !== false && !messages.isSuperseded(author, it)
     )
     return (last?.sequence ?? 0) <= (this.lastReceived.get(toPairKey(node, author)) ?? 0)
   }
@@ -133,7 +129,6 @@ export class OrderChecker {
       const skipped = sent[sequence - 1]
       if (skipped === undefined || skipped.to?.includes(node) === false) continue
       if (this.run.messages.isSuperseded(from, skipped)) continue
-      if (this.run.messages.canOmit(node, skipped)) continue
       const detail = `node ${node} received message ${message.sequence} from node ${from}`
       return this.run.fail(`P6: ${detail} before message ${sequence}`)
     }

@@ -105,17 +105,6 @@ export class PhaseMessageChecker {
     return latest !== undefined && latest.round > message.round
   }
 
-  /**
-   * Returns true if the message does not have to reach `node`. When votes are relayed along a tree
-   * instead of being broadcast, senders may omit votes for instances that `node` has finished.
-   */
-  canOmit(node: NodeId, { lane, index }: PhaseMessage): boolean {
-    if (this.run.options.voteTree !== true) return false
-    // Without a WAL, the checkers cannot observe which instances a node has finished, so they allow
-    // every omission.
-    return !this.durable || this.run.hasFinished(node, lane, index)
-  }
-
   /** Returns a correct node's durable messages, with sequence number i at position i - 1. */
   getSent(node: NodeId): ReadonlyArray<PhaseMessage> | undefined {
     return this.durable ? this.messages.get(node) : undefined
@@ -184,7 +173,6 @@ export class PhaseMessageChecker {
         for (const node of mustProgress) {
           if (node === author || message.to?.includes(node) === false) continue
           if (this.hasReceived(node, author, message)) continue
-          if (this.canOmit(node, message)) continue
           if (loggedMs > (epochEndedMs.get(node) ?? untilMs)) continue
           if (this.run.hasFinished(node, message.lane, message.index)) continue
           if (message.sequence < order.getTruncationPoint(node, author)) continue

@@ -43,8 +43,6 @@ export interface CheckersOptions {
   readonly skipped?: number
   /** Defaults to the value in `LIMITS`. */
   readonly sentLogBytesMax?: number
-  /** Whether votes may be relayed by other members instead of arriving from their author. */
-  readonly voteTree?: boolean
   /** Runs an Effect that `apply` returned, and returns other values unchanged. */
   readonly resolveEffect?: (result: unknown) => unknown
   /** Absent if the group is never reconfigured. */

@@ -74,9 +74,8 @@ export const listByzantineActivity = (
   }
   const isEquivocation = ({ receivers, isRequest, instance }: Multicast): boolean =>
     receivers.size > 1 &&
-    // Differing copies are legitimate in two cases: a quorum call may send each node a different
-    // request, and a node that relays votes along a tree forwards those of several members.
-    (isRequest ? calls.get(instance)?.method.call === "multiparty" : run.limits.voteFanOut === 0)
+    // A quorum call may legitimately send each node a different request.
+    (!isRequest || calls.get(instance)?.method.call === "multiparty")
   const format = (multicast: Multicast): string => {
     const where = identify(multicast.instance)
     const sent = [...multicast.receivers].map(([value, to]) => `${value} to ${formatNodes(to)}`)

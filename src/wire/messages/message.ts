@@ -30,7 +30,7 @@ export interface PhaseMessage {
   readonly kind: "phase"
   /**
    * The message's position among its sender's phase messages, starting at 1. It is 0 if the message
-   * relays other members' votes or responds to {@link RetransmitByDigest}.
+   * responds to {@link RetransmitByDigest}.
    */
   readonly sequence: number
   readonly lane: LaneKey
@@ -42,15 +42,8 @@ export interface PhaseMessage {
   readonly body: Uint8Array
   /** The recipients, by default all members. This field is logged but not transmitted. */
   readonly to?: ReadonlyArray<NodeId>
-  /**
-   * Marks a message that has explicit recipients. If `voteFanOut` is set, members relay each
-   * other's votes along a tree, but they must not relay a message with this mark.
-   */
-  readonly addressed?: true
   /** The member that created the message, by default its sender. */
   readonly author?: NodeId
-  /** The members who cast this vote, as an encoded `RankSet`; by default only the author. */
-  readonly voters?: Uint8Array
   /** The sender, if it is not the author. This field is not transmitted. */
   readonly relayedBy?: NodeId
   /** If the phase is signed, the author's signature. It is added on sending, and is not logged. */
@@ -126,15 +119,6 @@ export interface Progress {
   /** The sender has durably finished the instances of all messages up to this sequence number. */
   readonly finished: number
 }
-/** Reports the instances of a lane for which the sender needs no further messages. */
-export interface Finished {
-  readonly kind: "finished"
-  readonly lane: LaneKey
-  /** The lowest index that the sender has not finished. */
-  readonly below: number
-  /** The sequence number of the sender's latest phase message. */
-  readonly sequence: number
-}
 /** A message from one member to another. */
 export type PeerMessage =
   | PhaseMessage
@@ -145,7 +129,6 @@ export type PeerMessage =
   | RetransmitLane
   | RetransmitByDigest
   | Progress
-  | Finished
   | EpochStatus
 
 /** One attempt of a client's call. */

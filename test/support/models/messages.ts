@@ -101,12 +101,6 @@ export const arbMessage: fc.Arbitrary<Message> = fc.oneof(
     })
     .filter(({ from, to }) => from < to),
   fc.record({ kind: fc.constant("retransmitByDigest" as const), lane, index: arbCounter(1), body }),
-  fc.record({
-    kind: fc.constant("finished" as const),
-    lane,
-    below: arbCounter(1),
-    sequence: arbCounter(0)
-  }),
   fc.record({ kind: fc.constant("truncated" as const), sequence: arbCounter(1) }),
   fc.record({ kind: fc.constant("lagging" as const), lane, lowWatermark: arbCounter(1) }),
   fc.record({
@@ -298,13 +292,6 @@ export const toProtobuf = (m: Message): Envelope => {
         lane: encodeLane(m.lane),
         index: BigInt(m.index),
         body: m.body
-      })
-    case "finished":
-      return create(EnvelopeSchema, {
-        kind: Envelope_Kind.FINISHED,
-        lane: encodeLane(m.lane),
-        index: BigInt(m.below),
-        sequence: BigInt(m.sequence)
       })
     case "progress":
       return create(EnvelopeSchema, {

@@ -46,7 +46,7 @@ const MOUNTING = container("--mount")
 
 const KEYS =
   "group, faults, durable, nodes, f, epoch, quorums, learners, agree, allowStalls, security, " +
-  "clients, operators, thresholdKeys, allowAnonymous, transport, voteFanOut, stateBytesMax, $schema"
+  "clients, operators, thresholdKeys, allowAnonymous, transport, stateBytesMax, $schema"
 const GOOD = {
   group: "kv",
   faults: "crash",

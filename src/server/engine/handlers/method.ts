@@ -45,8 +45,6 @@ export interface Method {
   /** The handler. Phases use `rules` instead. */
   readonly run: HandlerFunction
   readonly rules: ReadonlyArray<PhaseRule>
-  /** Whether the method is a phase that has only quorum functions, and no `each` handler. */
-  readonly isTallyOnly: boolean
   /** Whether the method is a phase whose signatures are shares of a threshold signature. */
   readonly isThreshold: boolean
   readonly phaseSpec: PhaseSpec

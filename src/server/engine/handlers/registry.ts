@@ -280,7 +280,6 @@ export class Registry {
         bit: 1 << position,
         quorum: resolveQuorum(this.node.system, quorum, spec.fullName, protocol.spec)
       })),
-      isTallyOnly,
       isThreshold,
       phaseSpec,
       isReferable: isReferable(spec, protocol.spec),

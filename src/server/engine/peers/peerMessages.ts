@@ -5,14 +5,12 @@
  * messages for retransmission and progress go to peers.ts, and notices about deleted messages to
  * lagging.ts.
  *
- * Invariant: a vote counts for a member other than its sender only if it is signed, or if the vote
- * tree of a crash-tolerant group relayed it.
+ * Invariant: a vote counts for a member other than its sender only if it is signed.
  */
 
 import { unreachable } from "../../../base/assert.ts"
-import { RankSet } from "../../../base/rankSet.ts"
 import { COUNT_MAX, formatLane } from "../../../wire/messages/laneKey.ts"
-import type { Finished, PeerMessage, PhaseMessage } from "../../../wire/messages/message.ts"
+import type { PeerMessage, PhaseMessage } from "../../../wire/messages/message.ts"
 import type { EngineState } from "../engineState.ts"
 import type { Method } from "../handlers/method.ts"
 import { getVotableInstance, matchesPhase } from "../voting/votes.ts"
@@ -24,11 +22,9 @@ import {
   handleRetransmit,
   handleRetransmitLane,
   handleRewind,
-  pinStoreId,
   recordReceived
 } from "./peers.ts"
-import { acceptVote, getPeer, reportFault, routeVote } from "./voteRouting.ts"
-import { relayToChildren } from "./voteTree.ts"
+import { acceptVote, reportFault, routeVote } from "./voteRouting.ts"
 
 export const handlePeerMessage = (
   state: EngineState,
@@ -52,8 +48,6 @@ export const handlePeerMessage = (
       return handleDigestRequest(peer, message)
     case "progress":
       return handleProgress(peer, message)
-    case "finished":
-      return handleFinished(state, peer, message)
     case "epoch":
       return state.outbox.emit({ kind: "epoch", of: peer.node, status: message })
     default:
@@ -77,7 +71,6 @@ const handlePhaseMessage = (
   if (message.forged === true) return reportForged(state, peer, method, message)
   if (message.author !== undefined && message.author !== node)
     return handleRelayed(state, peer, method, message)
-  if (message.voters !== undefined) return handleTreeVotes(state, peer, method, message)
   if (message.sequence === 0 && method.phaseSpec.digest !== undefined)
     return handleCopy(state, peer, method, message)
   routeVote(state, rank, method, message, isNew)
@@ -93,26 +86,6 @@ const handleCopy = (
   const instance = getVotableInstance(state.lane(message.lane)!, message.index)
   if (instance === undefined || !state.handleDetached(instance, method, rank, message))
     state.outbox.count("relayed_dropped")
-}
-
-/** Handles the identical votes of several members, which the vote tree relayed as one message. */
-const handleTreeVotes = (
-  state: EngineState,
-  peer: PeerProgress,
-  method: Method,
-  message: PhaseMessage
-): void => {
-  const { system } = state
-  if (system.model === "byzantine" || method.spec.signed === true)
-    return reportFault(state, peer, "unsigned_author")
-  relayToChildren(state, peer, message)
-  if (state.isFinished(message.lane, message.index)) return state.outbox.count("late_message")
-  const { voters, ...vote } = message
-  for (const rank of RankSet.fromBytes(system.size, voters!).ranks())
-    if (rank !== state.rank) {
-      pinStoreId(state, getPeer(state, rank))
-      routeVote(state, rank, method, vote, false)
-    }
 }
 
 const reportForged = (
@@ -154,16 +127,4 @@ const handleRelayed = (
   if (rank !== state.rank) return acceptVote(state, instance, method, rank, relayed)
   // This node's own message is a missing parent if it was superseded before its handler could run.
   if (!state.handleDetached(instance, method, rank, relayed)) state.outbox.count("no_author")
-}
-
-/** Records that the peer no longer needs a lane's messages below an index. */
-const handleFinished = (state: EngineState, peer: PeerProgress, message: Finished): void => {
-  const { below, sequence } = message
-  if (Math.max(below, sequence) > COUNT_MAX) return reportFault(state, peer, "malformed")
-  // Others may have relayed the peer's votes, so this node can depend on them without having
-  // received them directly. Record them as heard, in case the peer restarts from a stale WAL.
-  pinStoreId(state, peer)
-  peer.inbound.heard = Math.max(peer.inbound.heard, sequence)
-  const lane = state.lane(message.lane)
-  lane?.finishedBy.set(peer.rank, Math.max(lane.finishedBy.get(peer.rank) ?? 1, below))
 }

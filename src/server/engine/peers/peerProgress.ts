@@ -139,8 +139,6 @@ export class Outbound {
   stage: DownStage | StartingStage | StreamingStage = { kind: "down", heardBy: COUNT_MAX }
   /** The cursor into the sent log: the next sequence number to send. */
   next = 1
-  /** Messages up to here are sent to this peer even if the vote tree holds them back for others. */
-  due = 0
   /** The peer has received the messages up to here. */
   received = 0
   /** The peer has durably finished the instances of the messages up to here. */

@@ -45,7 +45,7 @@ import {
 import { getMessageBytes, type SentLog } from "./sentLog.ts"
 
 /** What flow control needs. */
-export interface FlowDeps {
+interface FlowDeps {
   readonly limits: Limits
   readonly outbox: Outbox
   readonly sent: SentLog
@@ -63,27 +63,12 @@ export interface SenderDeps extends FlowDeps, LaneLookup {
   readonly system: QuorumSystem
   readonly atMs: number
   readonly peers: ReadonlyArray<PeerProgress>
-  readonly voteTree: { readonly releasedUpTo: number }
   /** Looks up a message that a peer has requested by digest. */
   findRequestedMessage(request: MessageRef): PhaseMessage | undefined
 }
 
 export const isAddressedTo = ({ to }: PhaseMessage, node: NodeId): boolean =>
   to === undefined || to.includes(node)
-
-/**
- * Returns false if the message is not addressed to the peer or, when the vote tree is in use, if
- * both the peer and this node have finished its instance.
- */
-const isNeededBy = (
-  state: SenderDeps,
-  { node, rank }: PeerProgress,
-  message: PhaseMessage
-): boolean => {
-  if (!isAddressedTo(message, node)) return false
-  if (state.limits.voteFanOut === 0 || !state.isFinished(message.lane, message.index)) return true
-  return (state.lane(message.lane)?.finishedBy.get(rank) ?? 1) <= message.index
-}
 
 // ---------------------------------------------------------------- messages from a peer
 
@@ -169,7 +154,7 @@ export const handleRewind = (
  * Logs the peer's store ID, which identifies its data directory, once this node's state starts to
  * depend on the peer's messages.
  */
-export const pinStoreId = (state: ReceiverDeps, peer: PeerProgress): void => {
+const pinStoreId = (state: ReceiverDeps, peer: PeerProgress): void => {
   if (peer.isStorePinned || peer.storeId === "") return
   peer.isStorePinned = true
   state.outbox.log(peer.entry)
@@ -398,13 +383,12 @@ const sendWatermarks = (state: SenderDeps, peer: PeerProgress): void => {
 
 /** Sends the peer its retransmissions and then new messages, as far as flow control allows. */
 export const flushPeer = (state: SenderDeps, peer: PeerProgress): void => {
-  const { sent, voteTree } = state
+  const { sent } = state
   const { outbound } = peer
   const { stage } = outbound
   if (stage.kind !== "streaming") return
-  const last = Math.max(voteTree.releasedUpTo, outbound.due)
   // In most turns, there is nothing to send to most peers.
-  if (outbound.next > last && !stage.hasRequests) return
+  if (outbound.next > sent.last && !stage.hasRequests) return
   advanceReceived(state, peer)
   sendTruncated(state, peer, stage)
   // The rate limit applies only to retransmissions. New messages must wait for it only if a rewind
@@ -416,14 +400,14 @@ export const flushPeer = (state: SenderDeps, peer: PeerProgress): void => {
   const start = sent.findPosition(outbound.next)
   for (let slot = start; slot < start + FLUSH_MESSAGES_MAX; slot++) {
     const message = sent.at(slot)
-    if (message === undefined || message.sequence > last) {
-      outbound.next = Math.max(outbound.next, last + 1)
+    if (message === undefined) {
+      outbound.next = Math.max(outbound.next, sent.last + 1)
       return
     }
     outbound.next = message.sequence
     if (slot > start && sent.bytesBefore(slot + 1) - sent.bytesBefore(start) > windowBytes) return
     outbound.next++
-    if (isNeededBy(state, peer, message)) sendMetered(state, peer, message)
+    if (isAddressedTo(message, peer.node)) sendMetered(state, peer, message)
   }
 }
 
@@ -460,14 +444,6 @@ const getSendWindow = (
   { received, next }: Outbound,
   { resentBytes }: { readonly resentBytes: number }
 ): number => limits.peerInFlightBytesMax - sent.bytesBetween(received + 1, next) - resentBytes
-
-/** Relays votes if flow control allows. Dropping them is safe, as their authors send them too. */
-export const sendTreeVotes = (state: FlowDeps, peer: PeerProgress, message: PhaseMessage): void => {
-  const { stage } = peer.outbound
-  if (stage.kind === "down" || getSendWindow(state, peer.outbound, stage) <= 0) return
-  stage.resentBytes += getMessageBytes(message)
-  state.outbox.send(peer, message)
-}
 
 const resend = (state: SenderDeps, peer: PeerProgress, streaming: StreamingStage): void => {
   const { standing, digestRequests, retransmissions } = streaming
@@ -532,7 +508,7 @@ const skipUnneeded = (state: SenderDeps, peer: PeerProgress, from: number, end: 
   for (let slot = sent.findPosition(from + 1); ; slot++) {
     const message = sent.at(slot)
     if (message === undefined || message.sequence > end) return Math.max(from, end)
-    if (isNeededBy(state, peer, message)) return Math.max(from, message.sequence - 1)
+    if (isAddressedTo(message, peer.node)) return Math.max(from, message.sequence - 1)
   }
 }
 

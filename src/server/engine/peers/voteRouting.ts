@@ -86,7 +86,7 @@ export const acceptVote = (
 }
 
 /** @param rank the rank of a member other than this node */
-export const getPeer = (state: RoutingDeps, rank: number): PeerProgress =>
+const getPeer = (state: RoutingDeps, rank: number): PeerProgress =>
   state.peer(state.system.member(rank))!
 
 /** Counts and reports a protocol violation that no correct member would commit. */

@@ -64,8 +64,6 @@ export interface VoteSet {
    * in a `perNode` phase.
    */
   sent: ReadonlyArray<PhaseMessage>
-  /** The ranks whose votes this node does not need to relay through the `VoteTree`. */
-  relayed: RankSet | undefined
   /** The bitmask of the `heard` rules that have fired. */
   firedRules: number
 }
@@ -76,7 +74,7 @@ const NO_ROUNDS = new Map<number, number>()
 export const makeVoteSet = (phase: number, round: number, members: number): VoteSet => {
   const tally = new Tally<StoredVote>(members)
   const sent = NOTHING_SENT
-  return { phase, round, tally, last: undefined, sent, relayed: undefined, firedRules: 0 }
+  return { phase, round, tally, last: undefined, sent, firedRules: 0 }
 }
 
 /** The part of an instance's call that determines the node's future behavior. */
@@ -279,10 +277,6 @@ export abstract class Lane<Call extends InstanceCall = InstanceCall> {
   private readonly requested = new Map<number, Range>()
   /** The start of the window. In a session, the lowest unfinished index from `ackedBelow` on. */
   lowWatermark = 1
-  /** By peer rank, the index below which the peer has finished. Used only with `voteFanOut`. */
-  readonly finishedBy = new Map<number, number>()
-  /** The value of `lowest` that this node last reported to its peers. */
-  lowestSent = 1
 
   constructor(key: LaneKey, window: number, isLatestOnly = false) {
     this.key = key

@@ -67,8 +67,6 @@ export interface StepDeps extends TallyDeps, OrphanDeps, CallCompleter, WindowLi
   /** Guards `countDueVotes` against reentry. */
   countingVotes: boolean
   votedLanes(): ReadonlyArray<Lane>
-  /** Records a counted vote for relaying through the vote tree. */
-  trackVote(vote: ReceivedVote): void
   rejectAttempt(call: CallState, code: ErrorCode): void
   /** @throws InvalidStepError, or any error that a codec throws */
   planStep(invocation: Invocation, step: Step): PlannedStep
@@ -85,10 +83,7 @@ export interface PlannedStep {
 export const handleVote = (state: StepDeps, received: ReceivedVote): void => {
   const { method, instance } = received
   const counted = countVote(state, received)
-  if (counted !== undefined) {
-    state.trackVote(received)
-    instance.votesCounted++
-  }
+  if (counted !== undefined) instance.votesCounted++
   const group = counted ?? (method.isReferable ? admitSecondValue(state, received) : undefined)
   if (group !== undefined) runUnlessOrphan(state, received, group)
 }

@@ -1,7 +1,6 @@
 import { describe, expect, it } from "vitest"
 import { makeProtocol } from "../../../../test/support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../../../test/support/stepped/steppedGroup.ts"
-import type { Limits } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Target } from "../types/directive.ts"
 import type { ProtocolSpec } from "../types/protocol.ts"
@@ -9,7 +8,7 @@ import type { ProtocolSpec } from "../types/protocol.ts"
 type Parts = ReadonlyArray<readonly [text: string, to: Target]>
 
 /** Each call forwards its `parts` to index 1 of a lane, and `received` records their arrival. */
-const start = (perNode: boolean, limits: Partial<Limits> = {}) => {
+const start = (perNode: boolean) => {
   const received = new Set<string>()
   const record = ({ self, votes, wait }: any) => {
     for (const { message } of votes.all) received.add(`${self}: ${message.text}`)
@@ -27,7 +26,7 @@ const start = (perNode: boolean, limits: Partial<Limits> = {}) => {
     },
     { lanes: { slots: { window: 1 } } }
   )
-  const group = new SteppedGroup(protocol, 3, "crash", limits)
+  const group = new SteppedGroup(protocol, 3, "crash")
   let index = 0
   const deal = (parts: Parts, node: NodeId = 1) =>
     group.call(node, "deal", { parts }, { index: ++index })
@@ -86,17 +85,6 @@ describe("a perNode phase", () => {
     expect(deliver()).toEqual(["1: a1", "2: a2", "3: a3"])
     expect(group.counts(1)).toMatchObject({ other_value: 3 })
     expect(group.reports(1)).toEqual([])
-  })
-
-  it("is never relayed through the vote tree, even if its sender has no tree", () => {
-    const { group, deal, deliver } = start(true, { voteFanOut: 2 })
-    // A sender without a tree does not mark its messages as addressed.
-    for (const to of [2, 3]) group.send(1, to, "part", { text: `a${to}` }, { lane: "slots" })
-    for (const node of [2, 3]) deal([[`own${node}`, "all"]], node)
-    expect(deliver().filter((line) => line.includes(": a"))).toEqual(["2: a2", "3: a3"])
-    const isRelayed = ({ output }: (typeof group.outputs)[number]) =>
-      output.kind === "send" && "voters" in output.message
-    expect(group.outputs.filter(isRelayed)).toEqual([])
   })
 
   it("cannot be signed", () => {

@@ -49,8 +49,6 @@ export interface VoteDeps extends TallyDeps {
   /** The votes to count before the step ends. */
   readonly dueVotes: Array<ReceivedVote>
   lane(key: LaneKey): Lane | undefined
-  /** Chooses which peers receive a new message immediately. */
-  scheduleSend(method: Method, lane: Lane, message: PhaseMessage): void
 }
 
 type VotePosition = Pick<PhaseMessage, "lane" | "index" | "method" | "round">
@@ -276,13 +274,11 @@ export const recordMessage = (state: VoteDeps, outgoing: OutgoingVote): void => 
     round,
     ackedBelow: lane instanceof Session ? lane.ackedBelow : 0,
     body,
-    ...(to && { to }),
-    ...(to && state.limits.voteFanOut > 0 && { addressed: true })
+    ...(to && { to })
   }
   voteSet.sent = first === undefined ? [envelope] : [...voteSet.sent, envelope]
   state.sent.push(envelope)
   state.outbox.log(envelope)
-  state.scheduleSend(method, lane, envelope)
   if (to === undefined || to.includes(state.self))
     state.dueVotes.push({ method, instance, voteSet, round, rank, message, envelope })
 }

@@ -258,7 +258,7 @@ class Simulator {
     const { seed, services = Context.empty() } = this.options
     const machine = makeSimServices(new Prng(seed), () => START_MS)
     const runEffect = makeEffectRunner(Context.merge(services, machine))
-    const { windowCalls, sentLogBytesMax, voteFanOut } = this.limits
+    const { windowCalls, sentLogBytesMax } = this.limits
     const system = buildQuorumSystem(this.options, members)
     const trust = this.trust
     const learners = Object.keys(system.learners?.named ?? {})
@@ -272,7 +272,6 @@ class Simulator {
       windowCalls,
       skipped: this.skipped,
       sentLogBytesMax,
-      voteTree: voteFanOut > 0,
       trust,
       members: members.length,
       totalWeight: system.totalWeight,
