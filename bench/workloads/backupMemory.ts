@@ -80,31 +80,19 @@ const main = async (): Promise<void> => {
   // Compiling TypeScript takes more memory than a backup, so fill the compile cache first.
   process.env["NODE_COMPILE_CACHE"] ??= join(directory, "cache")
   for (const program of [QUORATE, KV]) await run(program, "--help")
-  const [address, second, third] = (await findFreeAddresses(3)) as [string, string, string]
+  const [address, second] = (await findFreeAddresses(2)) as [string, string]
   const stateBytesMax = 2 ** 29
-  const writeGroup = (faults: string, address: string): void => {
-    const group = { group: "papers", faults, f: 0, durable: true, stateBytesMax }
-    writeFileSync("group.json", JSON.stringify({ ...group, nodes: [{ id: 1, address }] }))
-  }
   const startReplica = (options: object) =>
     serve(import.meta.filename, MEGABYTES, JSON.stringify({ id: 1, ...options }))
 
-  const crash = await startReplica({ nodes: address, dataDir: "crash", stateBytesMax })
-  await measure("backup", crash, QUORATE, "backup", address, "backup")
+  const replica = await startReplica({ nodes: address, dataDir: "replica", stateBytesMax })
+  await measure("backup", replica, QUORATE, "backup", address, "backup")
   for (const flag of ["--jsonl", "--json", "--csv", "--all"])
-    await measure(`state ${flag}`, crash, QUORATE, "state", address, "papers", flag)
-  crash.kill("SIGKILL")
+    await measure(`state ${flag}`, replica, QUORATE, "state", address, "papers", flag)
+  replica.kill("SIGKILL")
 
-  writeGroup("byzantine", second)
-  await run(QUORATE, "keygen", "--from", "group.json", "--out", "keys")
-  const [group, key] = ["keys/group.json", "keys/node-1.pem"] as const
-  const byzantine = await startReplica({ group, key, dataDir: "byzantine" })
-  const flags = ["--group", group, "--key", key]
-  await measure("Byzantine backup", byzantine, QUORATE, "backup", "backup", ...flags)
-  await measure("Byzantine state --json", byzantine, QUORATE, "state", second, "--json", ...flags)
-  byzantine.kill("SIGKILL")
-
-  writeGroup("crash", third)
+  const group = { group: "papers", faults: "crash", f: 0, durable: true, stateBytesMax }
+  writeFileSync("group.json", JSON.stringify({ ...group, nodes: [{ id: 1, address: second }] }))
   const store = await serve(
     KV,
     ..."serve --group group.json --id 1 --data-dir kv --init".split(" ")

@@ -62,7 +62,7 @@ import { makeLogPrinter } from "../runtime/telemetry/operatorLog.ts"
 import { type ClientChannelOptions, Transport } from "../runtime/transport/Transport.ts"
 import { describeDiskError, isStoreFile, QUARANTINE } from "../server/wal/scan.ts"
 import { type Discovery, withDiscovery } from "./discovery/discovery.ts"
-import { tryConfig } from "./files/readText.ts"
+import { readJson, readKeyFile, tryConfig } from "./files/readText.ts"
 import type { DialTlsFiles, ListenTlsFiles } from "./files/tlsFiles.ts"
 import { followGroup, watchGroup } from "./files/watchGroup.ts"
 import { openTls } from "./files/watchTls.ts"
@@ -72,7 +72,7 @@ import { forceHttp2 } from "./http2/tcpLinks.ts"
 import { isTlsAddress } from "./http2/tls.ts"
 import { openUnaryChannel } from "./http2/unaryClient.ts"
 import { getSharePath, readKeyShares } from "./keys/keyShares.ts"
-import { CLIENT_KEY_FILE } from "./keys/nodeKeys.ts"
+import { CLIENT_KEY_FILE, nodeVerifier } from "./keys/nodeKeys.ts"
 
 export type { Announcement } from "../link/addressBook.ts"
 export type { Discovery, DiscoveryListener, DiscoverySession } from "./discovery/discovery.ts"
@@ -618,7 +618,7 @@ const makeMember = Effect.fnUntraced(function* (
     id,
     init,
     onHalt: exitOnHalt,
-    verifier: ports.verifier,
+    verifier: nodeVerifier,
     ...listen,
     development: process.env["NODE_ENV"] === "development",
     signer,
@@ -642,7 +642,6 @@ const makeMember = Effect.fnUntraced(function* (
 
 /** Returns an `onStart` callback that makes the node poll its group file until the scope closes. */
 const followGroupFile = Effect.fnUntraced(function* (path: string, { onStart }: MemberOptions) {
-  const { readJson } = yield* HostPorts
   const controller = yield* Effect.acquireRelease(
     Effect.sync(() => new AbortController()),
     (acquired) => Effect.sync(() => acquired.abort())
@@ -689,7 +688,7 @@ const makeFileError = (path: string, reason: string, hint: string) =>
   makeConfigError(resolve(path), reason, hint)
 
 const readKey = (path: string): Effect.Effect<Signer, GroupConfigError> =>
-  Effect.flatMap(HostPorts, (ports) => tryConfig(() => ports.readKey(path)))
+  tryConfig(() => readKeyFile(path))
 
 const checkMemberKey = Effect.fnUntraced(function* (
   group: Group["Service"],
@@ -758,19 +757,17 @@ const loadGroup = (
   source: string | GroupConfig,
   learner: string | undefined
 ): Effect.Effect<Group["Service"], GroupConfigError> =>
-  Effect.flatMap(HostPorts, ({ readJson }) =>
-    tryConfig(() => {
-      const location = typeof source === "string" ? source : INLINE_GROUP
-      const group = parseGroup(typeof source === "string" ? readJson(source) : source, location)
-      if (group instanceof GroupConfigError) throw group
-      const problem = validateLearner(group, learner)
-      if (problem !== undefined) throw new GroupConfigError({ location, ...problem })
-      return withLearnerView(group, learner)
-    })
-  )
+  tryConfig(() => {
+    const location = typeof source === "string" ? source : INLINE_GROUP
+    const group = parseGroup(typeof source === "string" ? readJson(source) : source, location)
+    if (group instanceof GroupConfigError) throw group
+    const problem = validateLearner(group, learner)
+    if (problem !== undefined) throw new GroupConfigError({ location, ...problem })
+    return withLearnerView(group, learner)
+  })
 
 const loadWatchedGroup = Effect.fnUntraced(function* (path: string, learner: string | undefined) {
-  const read = Effect.provideService(loadGroup(path, learner), HostPorts, yield* HostPorts)
+  const read = loadGroup(path, learner)
   const group = yield* read
   return Group.of({ ...group, watch: (changed) => watchGroup(group, path, read, changed) })
 })

@@ -1,18 +1,16 @@
 /**
- * The sockets, files and thread pool that the `NodeGroup` layers use.
+ * The sockets and disks that the `NodeGroup` layers use.
  *
  * The simulator of `quorate/replicated` replaces these ports, so that it runs the same layers as a
  * real process. Any I/O that those layers perform for a replica must therefore go through a port.
  */
 import * as Context from "effect/Context"
-import type { Disk, Signer, Verifier } from "../base/ports.ts"
+import type { Disk } from "../base/ports.ts"
 import type { Member } from "../runtime/host/Member.ts"
 import type { Transport } from "../runtime/transport/Transport.ts"
 import type { StorageProblem } from "../server/wal/wal.ts"
 import { type FileDiskOptions, openFileDisk } from "./files/fileDisk.ts"
-import { readJson, readKeyFile } from "./files/readText.ts"
 import { makeConnectTransport } from "./http2/connectTransport.ts"
-import { nodeVerifier } from "./keys/nodeKeys.ts"
 
 /** A directory that this process has locked. */
 export interface LockedDisk extends Disk {
@@ -26,21 +24,13 @@ export interface HostPorts {
   ) => Transport["Service"]
   /** Opens and locks the directory of a write-ahead log. */
   readonly openDisk: (options: FileDiskOptions) => LockedDisk | StorageProblem
-  /** Reads a group file. @throws GroupConfigError */
-  readonly readJson: (path: string) => unknown
-  /** Reads a private key. @throws GroupConfigError */
-  readonly readKey: (path: string) => Signer
-  readonly verifier: Verifier
   /** Adjusts every node, so that a short simulation reaches states that take days in production. */
   readonly member?: Pick<Member["Service"], "limits" | "makeCore">
 }
 
 export const nodeHostPorts: HostPorts = {
   makeTransport: (options) => makeConnectTransport(undefined, options),
-  openDisk: openFileDisk,
-  readJson,
-  readKey: readKeyFile,
-  verifier: nodeVerifier
+  openDisk: openFileDisk
 }
 
 export const HostPorts = Context.Reference<HostPorts>("quorate/HostPorts", {

@@ -1,7 +1,6 @@
-/** Runs the code of docs/services/monitoring.md, and checks what the page says, in both modes. */
+/** Runs the code of docs/services/monitoring.md, and checks what the page says. */
 
-import { readFileSync, writeFileSync } from "node:fs"
-import { join } from "node:path"
+import { readFileSync } from "node:fs"
 import { context, propagation, SpanStatusCode, trace } from "@opentelemetry/api"
 import { AsyncLocalStorageContextManager } from "@opentelemetry/context-async-hooks"
 import {
@@ -12,17 +11,11 @@ import {
 } from "@opentelemetry/sdk-trace-base"
 import Fastify from "fastify"
 import { pino } from "pino"
-import {
-  type ByzantineStartOptions,
-  RejectedError,
-  replicated,
-  type StartOptions
-} from "quorate/replicated"
+import { RejectedError, replicated, type StartOptions } from "quorate/replicated"
 import { beforeAll, describe, expect, it, onTestFinished, vi } from "vitest"
 import { formatRestrictedKey } from "../../src/platform-node/keys/sharedSecret.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
-import { SocketGroup } from "../support/sockets/socketGroup.ts"
 
 const PAGE = readFileSync("docs/services/monitoring.md", "utf8")
 const SLOW_MS = 30
@@ -94,32 +87,16 @@ const sum = (sources: ReadonlyArray<Pick<Seats, "metrics">>, name: string, label
     .reduce((total, line) => total + Number(line.split(" ").at(-1)), 0)
 
 const SECRET = "a long and unguessable secret"
-const MODES = {
-  crash: async (): Promise<ReadonlyArray<StartOptions>> => {
-    // `127.1` is a loopback address, but Quorate does not recognize it as local.
-    const nodes = (await findFreePorts(3)).map((port) => `127.1:${port}`)
-    const common = { nodes, secret: SECRET, bootstrap: true }
-    return nodes.map((_, i) => ({ ...common, id: i + 1, dataDir: makeTempDir() }))
-  },
-  byzantine: async (): Promise<ReadonlyArray<StartOptions>> => {
-    const group = await SocketGroup.make({
-      size: 4,
-      faults: "byzantine",
-      keys: true,
-      durable: true
-    })
-    return group.ids.map((id) => {
-      const dataDir = join(makeTempDir(), "data")
-      return { group: group.groupFile, id, key: group.keyFile(id), dataDir }
-    })
-  }
-}
 
-it.each(["crash", "byzantine"] as const)("a %s group reports its commands", async (mode) => {
-  const executors = mode === "crash" ? 1 : 4
+it("a group reports its commands", async () => {
   const entries: Array<Entry> = []
   const [port] = await findFreePorts(1)
-  const options = (await MODES[mode]()).map((it, i) => (i === 0 ? { ...it, metrics: port } : it))
+  // `127.1` is a loopback address, but Quorate does not recognize it as local.
+  const addresses = (await findFreePorts(3)).map((it) => `127.1:${it}`)
+  const shared = { nodes: addresses, secret: SECRET, bootstrap: true }
+  const options = addresses.map((_, i) => {
+    return { ...shared, id: i + 1, dataDir: makeTempDir(), metrics: i === 0 ? port : undefined }
+  })
   const metricsUrl = `http://127.0.0.1:${port}/metrics`
   // These variables must not make a replica print its own logs, or export its own spans.
   vi.stubEnv("QUORATE_LOG", "text")
@@ -140,11 +117,10 @@ it.each(["crash", "byzantine"] as const)("a %s group reports its commands", asyn
 
   // On a busy machine, an unplanned failover can repeat an execution.
   const waitForExecutions = (command: string) =>
-    eventually(() => getSpans(`execute seats/${command}`).length >= executors)
+    eventually(() => getSpans(`execute seats/${command}`).length > 0)
 
-  const { nodes: addresses, group, key } = options[0]!
   const clientKey = formatRestrictedKey(SECRET, "client")
-  const client = seats.connect(group ? { group, key } : { nodes: addresses!, clientKey })
+  const client = seats.connect({ nodes: addresses, clientKey })
   onTestFinished(client.close)
   // Every replica makes a call, so the callers include the leader and a follower.
   const callers = [...nodes, client]
@@ -166,9 +142,6 @@ it.each(["crash", "byzantine"] as const)("a %s group reports its commands", asyn
       expect(parentSpanContext).toMatchObject({ traceId, spanId })
       expect(attributes).toMatchObject(common)
     }
-    // The replicas' span IDs would be equal if they came from the command's random numbers.
-    const ids = new Set(exporter.getFinishedSpans().map((span) => span.spanContext().spanId))
-    expect(ids.size).toBe(2 + getSpans("execute seats/book").length)
   }
 
   const caller = nodes[1]!
@@ -254,21 +227,4 @@ describe("the security warning", () => {
       expect(getNoticeLevels(entries)).toEqual(levels)
     }
   )
-
-  it.each([
-    { security: "plaintext", levels: [WARN] },
-    { security: "encrypted", levels: [] }
-  ])("has the levels $levels in a Byzantine group with $security links", async (expected) => {
-    const entries: Array<Entry> = []
-    const [options] = (await MODES.byzantine()) as [ByzantineStartOptions]
-    const config = JSON.parse(readFileSync(options.group, "utf8").replaceAll("127.0.0.1", "127.1"))
-    writeFileSync(options.group, JSON.stringify({ ...config, security: expected.security }))
-    const abort = new AbortController()
-    const { signal } = abort
-    const starting = startLogged({ ...options, bootstrap: true, signal }, collect(entries))
-    await eventually(() => entries.some(({ reason }) => reason === "listening"))
-    abort.abort()
-    await expect(starting).rejects.toBe(signal.reason)
-    expect(getNoticeLevels(entries)).toEqual(expected.levels)
-  })
 })

@@ -83,27 +83,15 @@ export const checked = checkReplicated(seats, {
 const dataDir = "data"
 const nodes = "a:1,b:1,c:1"
 const tls = { ca: "ca.pem", cert: "node.pem", key: "node.key" }
-const byzantine = { dataDir, group: "group.json", key: "node-1.pem" }
 export const startOptions: ReadonlyArray<StartOptions> = [
   { dataDir },
   { dataDir, nodes, id: 1, secret: process.env["SECRET"], stateBytesMax: 2 ** 20 },
   { dataDir, nodes, tls },
   { dataDir, nodes, security: "plaintext" },
-  { ...byzantine, id: 1 },
   // @ts-expect-error `secret` and `tls` are mutually exclusive
   { dataDir, secret: "s", tls },
   // @ts-expect-error `secret` and `security` are mutually exclusive
   { dataDir, secret: "s", security: "plaintext" },
   // @ts-expect-error `tls` and `security` are mutually exclusive
-  { dataDir, tls, security: "plaintext" },
-  // @ts-expect-error `group` requires `key`
-  { dataDir, group: "group.json" },
-  // @ts-expect-error `key` requires `group`
-  { dataDir, key: "node-1.pem" },
-  // @ts-expect-error the group file lists the members
-  { ...byzantine, nodes },
-  // @ts-expect-error the group file sets the link security
-  { ...byzantine, tls },
-  // @ts-expect-error the group file sets the state size limit
-  { ...byzantine, stateBytesMax: 2 ** 20 }
+  { dataDir, tls, security: "plaintext" }
 ]

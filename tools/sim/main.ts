@@ -28,7 +28,7 @@ import {
 import { GROUP_FILES, loadSimulation } from "./groupFiles.ts"
 import { modelCheckAll } from "./modelCheck.ts"
 import { RUNS } from "./protocols.ts"
-import { REPLICATED_MODES } from "./replicatedSeeds.ts"
+import { REPLICATED } from "./replicatedSeeds.ts"
 import type { BatchResult, SeedBatch } from "./seedBatch.ts"
 import { runSeeds } from "./seeds.ts"
 import { SMALL_GROUPS } from "./smallGroups.ts"
@@ -45,11 +45,11 @@ Run a protocol in the deterministic simulator, once per seed, and check every ru
 Options:
   --protocol NAME   Protocol to simulate, or "all" for each of these in sequence:
 ${formatChoices(Object.keys(RUNS), 22)}
-                    "replicated" and "replicated-byzantine" simulate the production stack of
-                    quorate/replicated; its faults are power loss, torn writes, corruption,
-                    partitions, disk loss, resizing, and in every third run an upgrade with
-                    rollbacks. These two are not part of "all", and do not support --nodes,
-                    --network, --traffic, --diagram or a fault list
+                    "replicated" simulates the production stack of quorate-replicated; its
+                    faults are power loss, torn writes, corruption, partitions, disk loss,
+                    resizing, and in every third run an upgrade with rollbacks. It is not part
+                    of "all", and does not support --nodes, --network, --traffic, --diagram or
+                    a fault list
   --group FILE      Simulate a group file, or "all" for every group file in this repository.
                     A file that is not listed in tools/sim/groupFiles.ts requires --protocol
   --nodes N         Number of nodes (default: set per protocol, usually 3, or 4 if Byzantine)
@@ -335,7 +335,7 @@ const modelCheck = async (protocol: string | undefined, seconds: number): Promis
 }
 
 const protocolTargets = (protocol: string | undefined): ReadonlyArray<Target> => {
-  const names = [...Object.keys(RUNS), ...Object.keys(REPLICATED_MODES), "all"]
+  const names = [...Object.keys(RUNS), REPLICATED, "all"]
   if (protocol === undefined)
     return usage(`missing option --protocol: expected one of ${names.join(", ")}`)
   if (!names.includes(protocol))
@@ -376,7 +376,7 @@ const main = async (): Promise<void> => {
     values.nodes ??
     values.diagram ??
     (values.traffic || values.network !== "envelopes")
-  if (protocol !== undefined && protocol in REPLICATED_MODES && hasEngineOnlyOption)
+  if (protocol === REPLICATED && hasEngineOnlyOption)
     return usage(
       `--protocol ${protocol} does not support --nodes, --network, --traffic, --diagram ` +
         "or a list of --faults"

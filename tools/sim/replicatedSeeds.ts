@@ -6,15 +6,12 @@ import type { Inputs } from "../../packages/quorate-replicated/src/simulation/cl
 import { formatReport } from "../../packages/quorate-replicated/src/simulation/report.ts"
 import {
   type ServiceRun,
-  type ServiceSimulation,
   simulateService
 } from "../../packages/quorate-replicated/src/simulation/simulateService.ts"
 import type { BatchResult, SeedBatch } from "./seedBatch.ts"
 
-export const REPLICATED_MODES: { readonly [protocol: string]: ServiceSimulation["mode"] } = {
-  replicated: "crash",
-  "replicated-byzantine": "byzantine"
-}
+/** The value of `--protocol` that selects this simulation. */
+export const REPLICATED = "replicated"
 
 interface Seats {
   readonly owners: Table<string>
@@ -46,7 +43,7 @@ const makeSecond = (padding: string) =>
     commands: { add: (state, amount: number) => (state.cents += 100 * amount) / 100, book }
   })
 const second = makeSecond("")
-/** In crash mode, this migration needs several log entries, between which a fault can strike. */
+/** This migration needs several log entries, between which a fault can strike. */
 const secondLarge = makeSecond("x".repeat(600_000))
 
 const DIGITS = [0, 1, 2, 3, 4, 5, 6, 7, 8, 9]
@@ -79,17 +76,14 @@ const findViolation = ({ history }: ServiceRun): string | undefined => {
   return result.kind === "not-linearizable" ? formatViolation(result.violation) : undefined
 }
 
-type ReplicatedSeeds = SeedBatch & { readonly protocol: string }
-type RunOptions = Pick<ReplicatedSeeds, "protocol" | "faults"> &
-  Partial<Pick<SeedBatch, "drop" | "trace">>
+type RunOptions = Pick<SeedBatch, "faults"> & Partial<Pick<SeedBatch, "drop" | "trace">>
 
 /** With faults, every third seed includes a rolling upgrade, and every ninth a large one. */
 export const runReplicated = async (options: RunOptions, seed: number): Promise<ServiceRun> => {
-  const { protocol, faults, drop } = options
+  const { faults, drop } = options
   const upgrades = faults === "all" && seed % 3 === 0
   const run = await simulateService({
     seed,
-    mode: REPLICATED_MODES[protocol]!,
     definition: upgrades ? (seed % 9 === 0 ? secondLarge : second).definition : first.definition,
     previous: upgrades ? first.definition : undefined,
     inputs,
@@ -101,7 +95,7 @@ export const runReplicated = async (options: RunOptions, seed: number): Promise<
   return { ...run, failure: run.failure ?? findViolation(run) }
 }
 
-export const runReplicatedSeeds = async (seeds: ReplicatedSeeds): Promise<BatchResult> => {
+export const runReplicatedSeeds = async (seeds: SeedBatch): Promise<BatchResult> => {
   const failures: Array<string> = []
   const hashes: Array<string> = []
   const reached: Array<string> = []
@@ -121,7 +115,7 @@ export const runReplicatedSeeds = async (seeds: ReplicatedSeeds): Promise<BatchR
 
 /** Returns the violation, the faults that led to it, and the command that reproduces it. */
 const describeFailure = async (
-  seeds: ReplicatedSeeds,
+  seeds: SeedBatch,
   seed: number,
   failed: ServiceRun
 ): Promise<string> => {
@@ -132,7 +126,7 @@ const describeFailure = async (
     if (smaller.failure !== undefined) [run, drop] = [smaller, candidateDrop]
   }
   const command =
-    `npm run sim -- --protocol ${seeds.protocol} --seed ${seed} --runs 1 --faults ${seeds.faults}` +
+    `npm run sim -- --protocol ${REPLICATED} --seed ${seed} --runs 1 --faults ${seeds.faults}` +
     (drop.size > 0 ? ` --drop ${[...drop].sort((a, b) => a - b).join(",")}` : "")
   return `seed ${seed}: ${formatReport(run)}\nTo reproduce the run:\n  ${command}\n`
 }

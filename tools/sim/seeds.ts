@@ -17,14 +17,12 @@ import {
 } from "#internal/testing"
 import { loadSimulation } from "./groupFiles.ts"
 import { RUNS, type SimulatedProtocol } from "./protocols.ts"
-import { REPLICATED_MODES, runReplicatedSeeds } from "./replicatedSeeds.ts"
+import { REPLICATED, runReplicatedSeeds } from "./replicatedSeeds.ts"
 import type { BatchResult, SeedBatch } from "./seedBatch.ts"
 import { drawWeights } from "./weights.ts"
 
 export const runSeeds = async (seeds: SeedBatch): Promise<BatchResult> =>
-  seeds.protocol !== undefined && seeds.protocol in REPLICATED_MODES
-    ? runReplicatedSeeds({ ...seeds, protocol: seeds.protocol })
-    : runProtocolSeeds(seeds)
+  seeds.protocol === REPLICATED ? runReplicatedSeeds(seeds) : runProtocolSeeds(seeds)
 
 const runProtocolSeeds = (seeds: SeedBatch): BatchResult => {
   const { first, count } = seeds

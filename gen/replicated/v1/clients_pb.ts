@@ -15,7 +15,7 @@ import type { Message, UnknownEnum } from "@bufbuild/protobuf";
  * Describes the file replicated/v1/clients.proto.
  */
 export const file_replicated_v1_clients: GenFile = /*@__PURE__*/
-  fileDesc("ChtyZXBsaWNhdGVkL3YxL2NsaWVudHMucHJvdG8SDXJlcGxpY2F0ZWQudjEiUgoLRGVzY3JpcHRpb24SDwoHc2VydmljZRgBIAEoCRINCgVpbmRleBgCIAEoBBIQCghwb3NpdGlvbhgDIAEoCRIRCglhZGRyZXNzZXMYBCADKAkitwEKDUNsaWVudENvbW1hbmQSCgoCaWQYASABKAkSHAoPaWRlbXBvdGVuY3lfa2V5GAIgASgJSACIAQESDAoEbmFtZRgDIAEoCRINCgVpbnB1dBgEIAEoDBITCgtzaW5jZV9pbmRleBgFIAEoBBIQCghpc19yZXRyeRgGIAEoCBIPCgd2ZXJzaW9uGAcgASgNEhMKC3RyYWNlcGFyZW50GAggASgJQhIKEF9pZGVtcG90ZW5jeV9rZXkiogEKDUNsaWVudE91dGNvbWUSDQoFaW5kZXgYASABKAQSDgoGbGVhZGVyGAIgASgJEhAKBnJlc3VsdBgDIAEoDEgAEisKCXJlamVjdGlvbhgEIAEoCzIWLnJlcGxpY2F0ZWQudjEuRmFpbHVyZUgAEhEKB2V4cGlyZWQYBSABKAhIABIVCgt1bmF2YWlsYWJsZRgGIAEoCEgAQgkKB291dGNvbWUiPgoOQ2hhbmdlc1JlcXVlc3QSDwoFYWZ0ZXIYASABKAlIABISCghyZXNldF9hdBgCIAEoBEgAQgcKBXN0YXJ0IqwBCgZDaGFuZ2USKAoEa2luZBgBIAEoDjIaLnJlcGxpY2F0ZWQudjEuQ2hhbmdlLktpbmQSDQoFaW5kZXgYAiABKAQSEAoIcG9zaXRpb24YAyABKAkSDwoHY29tbWFuZBgEIAEoCRIMCgRkYXRhGAUgASgMIjgKBEtpbmQSCwoHQ09NTUFORBAAEg8KC1NUQVRFX1BJRUNFEAESCQoFUkVTRVQQAhIHCgNHQVAQAzLlAQoHQ2xpZW50cxJECghEZXNjcmliZRIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoaLnJlcGxpY2F0ZWQudjEuRGVzY3JpcHRpb24iBPjjGAQSSwoHRXhlY3V0ZRIcLnJlcGxpY2F0ZWQudjEuQ2xpZW50Q29tbWFuZBocLnJlcGxpY2F0ZWQudjEuQ2xpZW50T3V0Y29tZSIE+OMYARJHCgdDaGFuZ2VzEh0ucmVwbGljYXRlZC52MS5DaGFuZ2VzUmVxdWVzdBoVLnJlcGxpY2F0ZWQudjEuQ2hhbmdlIgT44xgBMAFiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_options, file_replicated_v1_replicated]);
+  fileDesc("ChtyZXBsaWNhdGVkL3YxL2NsaWVudHMucHJvdG8SDXJlcGxpY2F0ZWQudjEiUgoLRGVzY3JpcHRpb24SDwoHc2VydmljZRgBIAEoCRINCgVpbmRleBgCIAEoBBIQCghwb3NpdGlvbhgDIAEoCRIRCglhZGRyZXNzZXMYBCADKAkitwEKDUNsaWVudENvbW1hbmQSCgoCaWQYASABKAkSHAoPaWRlbXBvdGVuY3lfa2V5GAIgASgJSACIAQESDAoEbmFtZRgDIAEoCRINCgVpbnB1dBgEIAEoDBITCgtzaW5jZV9pbmRleBgFIAEoBBIQCghpc19yZXRyeRgGIAEoCBIPCgd2ZXJzaW9uGAcgASgNEhMKC3RyYWNlcGFyZW50GAggASgJQhIKEF9pZGVtcG90ZW5jeV9rZXkiogEKDUNsaWVudE91dGNvbWUSDQoFaW5kZXgYASABKAQSDgoGbGVhZGVyGAIgASgJEhAKBnJlc3VsdBgDIAEoDEgAEisKCXJlamVjdGlvbhgEIAEoCzIWLnJlcGxpY2F0ZWQudjEuRmFpbHVyZUgAEhEKB2V4cGlyZWQYBSABKAhIABIVCgt1bmF2YWlsYWJsZRgGIAEoCEgAQgkKB291dGNvbWUiLgoOQ2hhbmdlc1JlcXVlc3QSEgoFYWZ0ZXIYASABKAlIAIgBAUIICgZfYWZ0ZXIirAEKBkNoYW5nZRIoCgRraW5kGAEgASgOMhoucmVwbGljYXRlZC52MS5DaGFuZ2UuS2luZBINCgVpbmRleBgCIAEoBBIQCghwb3NpdGlvbhgDIAEoCRIPCgdjb21tYW5kGAQgASgJEgwKBGRhdGEYBSABKAwiOAoES2luZBILCgdDT01NQU5EEAASDwoLU1RBVEVfUElFQ0UQARIJCgVSRVNFVBACEgcKA0dBUBADMuUBCgdDbGllbnRzEkQKCERlc2NyaWJlEhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5GhoucmVwbGljYXRlZC52MS5EZXNjcmlwdGlvbiIE+OMYBBJLCgdFeGVjdXRlEhwucmVwbGljYXRlZC52MS5DbGllbnRDb21tYW5kGhwucmVwbGljYXRlZC52MS5DbGllbnRPdXRjb21lIgT44xgBEkcKB0NoYW5nZXMSHS5yZXBsaWNhdGVkLnYxLkNoYW5nZXNSZXF1ZXN0GhUucmVwbGljYXRlZC52MS5DaGFuZ2UiBPjjGAEwAWIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_options, file_replicated_v1_replicated]);
 
 /**
  * @generated from message replicated.v1.Description
@@ -29,7 +29,7 @@ export type Description = Message<"replicated.v1.Description"> & {
   service: string;
 
   /**
-   * In crash mode, the index and change-feed position of the latest committed entry.
+   * The index and change-feed position of the latest committed entry.
    *
    * @generated from field: uint64 index = 2;
    */
@@ -41,7 +41,7 @@ export type Description = Message<"replicated.v1.Description"> & {
   position: string;
 
   /**
-   * In crash mode, the addresses of all replicas.
+   * The addresses of all replicas.
    *
    * @generated from field: repeated string addresses = 4;
    */
@@ -182,26 +182,11 @@ export const ClientOutcomeSchema: GenMessage<ClientOutcome> = /*@__PURE__*/
  */
 export type ChangesRequest = Message<"replicated.v1.ChangesRequest"> & {
   /**
-   * @generated from oneof replicated.v1.ChangesRequest.start
+   * Starts with the command after this position. If it is absent, starts with the current state.
+   *
+   * @generated from field: optional string after = 1;
    */
-  start: {
-    /**
-     * Starts with the command after this position.
-     *
-     * @generated from field: string after = 1;
-     */
-    value: string;
-    case: "after";
-  } | {
-    /**
-     * Starts with the state. In Byzantine mode, it is the state at this index, at which the client
-     * has committed a marker. In crash mode, it is the current state.
-     *
-     * @generated from field: uint64 reset_at = 2;
-     */
-    value: bigint;
-    case: "resetAt";
-  } | { case: undefined; value?: undefined };
+  after?: string | undefined;
 };
 
 /**
@@ -300,7 +285,7 @@ export const Change_KindSchema: GenEnum<Change_Kind> = /*@__PURE__*/
  */
 export const Clients: GenService<{
   /**
-   * Identifies the service. In crash mode, it fails unless the replica can reach a quorum.
+   * Identifies the service. It fails unless the replica can reach a quorum.
    *
    * @generated from rpc replicated.v1.Clients.Describe
    */
@@ -310,7 +295,7 @@ export const Clients: GenService<{
     output: typeof DescriptionSchema;
   },
   /**
-   * Makes one attempt to execute a command. In Byzantine mode, clients use consensus instead.
+   * Makes one attempt to execute a command.
    *
    * @generated from rpc replicated.v1.Clients.Execute
    */
@@ -320,7 +305,7 @@ export const Clients: GenService<{
     output: typeof ClientOutcomeSchema;
   },
   /**
-   * Streams the change feed. All correct replicas send the same sequence of messages.
+   * Streams the change feed.
    *
    * @generated from rpc replicated.v1.Clients.Changes
    */

@@ -23,19 +23,19 @@ export class Clients extends Service.make<Clients, ClientsMethods, ClientsClient
  */
 export interface ClientsClient {
   /**
-   * Identifies the service. In crash mode, it fails unless the replica can reach a quorum.
+   * Identifies the service. It fails unless the replica can reach a quorum.
    *
    * @generated from rpc replicated.v1.Clients.Describe
    */
   readonly describe: Service.QuorumCall<Empty, Description>;
   /**
-   * Makes one attempt to execute a command. In Byzantine mode, clients use consensus instead.
+   * Makes one attempt to execute a command.
    *
    * @generated from rpc replicated.v1.Clients.Execute
    */
   readonly execute: Service.RpcCall<ClientCommand, ClientOutcome>;
   /**
-   * Streams the change feed. All correct replicas send the same sequence of messages.
+   * Streams the change feed.
    *
    * @generated from rpc replicated.v1.Clients.Changes
    */
@@ -48,19 +48,19 @@ export interface ClientsClient {
  */
 export interface ClientsMethods {
   /**
-   * Identifies the service. In crash mode, it fails unless the replica can reach a quorum.
+   * Identifies the service. It fails unless the replica can reach a quorum.
    *
    * @generated from rpc replicated.v1.Clients.Describe
    */
   readonly describe: Service.Unary<Empty, Description>;
   /**
-   * Makes one attempt to execute a command. In Byzantine mode, clients use consensus instead.
+   * Makes one attempt to execute a command.
    *
    * @generated from rpc replicated.v1.Clients.Execute
    */
   readonly execute: Service.Unary<ClientCommand, ClientOutcome>;
   /**
-   * Streams the change feed. All correct replicas send the same sequence of messages.
+   * Streams the change feed.
    *
    * @generated from rpc replicated.v1.Clients.Changes
    */

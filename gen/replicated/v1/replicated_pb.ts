@@ -13,7 +13,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file replicated/v1/replicated.proto.
  */
 export const file_replicated_v1_replicated: GenFile = /*@__PURE__*/
-  fileDesc("Ch5yZXBsaWNhdGVkL3YxL3JlcGxpY2F0ZWQucHJvdG8SDXJlcGxpY2F0ZWQudjEiGgoHRW50cmllcxIPCgdlbnRyaWVzGAEgAygMIh0KDEFwcGxpZWRJbmRleBINCgVpbmRleBgBIAEoBCIfCgxDbG9ja1JlYWRpbmcSDwoHdGltZV9tcxgBIAEoASJ1CgxDb21tYW5kQmF0Y2gSLwoIcmVxdWVzdHMYASADKAsyHS5yZXBsaWNhdGVkLnYxLkNvbW1hbmRSZXF1ZXN0Eg4KBnNlbmRlchgCIAEoCRIQCghzZXF1ZW5jZRgDIAEoBBISCgpyZXNwb25kX3RvGAQgASgNImQKDVJlc3BvbnNlQmF0Y2gSMQoJcmVzcG9uc2VzGAEgAygLMh4ucmVwbGljYXRlZC52MS5Db21tYW5kUmVzcG9uc2USDgoGc2VuZGVyGAIgASgJEhAKCHNlcXVlbmNlGAMgASgEIo4CCg5Db21tYW5kUmVxdWVzdBIMCgRjYWxsGAEgASgJEgwKBG5hbWUYAiABKAkSDQoFaW5wdXQYAyABKAwSFQoNZmVuY2luZ190b2tlbhgEIAEoBBIQCghpc19yZXRyeRgFIAEoCBITCgtzaW5jZV9pbmRleBgGIAEoBBIPCgd2ZXJzaW9uGAcgASgNEhIKCmtleV90dGxfbXMYCSABKA0SFQoNc291cmNlX2RpZ2VzdBgKIAEoBxIOCgZmaWVsZHMYCyADKAkSDwoHdGltZV9tcxgMIAEoARITCgt0cmFjZXBhcmVudBgUIAEoCRIhCgR2b3RlGA0gASgLMhMucmVwbGljYXRlZC52MS5Wb3RlIiQKBFZvdGUSDQoFcm91bmQYASABKA0SDQoFdmFsdWUYAiABKA0igQEKD0NvbW1hbmRSZXNwb25zZRIPCgVpbmRleBgBIAEoBEgAEikKB2ZhaWx1cmUYAiABKAsyFi5yZXBsaWNhdGVkLnYxLkZhaWx1cmVIABIUCgpub3RfbGVhZGVyGAMgASgISAASEQoHZXhwaXJlZBgEIAEoCEgAQgkKB291dGNvbWUitwEKD0V4ZWN1dGlvblJlc3VsdBINCgVpbmRleBgBIAEoBBIOCgZyZXN1bHQYAiABKAwSJwoHZmFpbHVyZRgDIAEoCzIWLnJlcGxpY2F0ZWQudjEuRmFpbHVyZRIpCglyZWplY3Rpb24YBCABKAsyFi5yZXBsaWNhdGVkLnYxLkZhaWx1cmUSDwoHZXhwaXJlZBgFIAEoCBIOCgZwYXVzZWQYBiABKAgSEAoIcG9zaXRpb24YByABKAkiWwoHRmFpbHVyZRIPCgdtZXNzYWdlGAEgASgJEhMKC3N0YXR1c19jb2RlGAIgASgNEgwKBGNvZGUYAyABKAkSDAoEdHlwZRgEIAEoCRIOCgZmaWVsZHMYBSABKAwyqQIKCFJlcGxpY2FzEkQKB0ZvcndhcmQSGy5yZXBsaWNhdGVkLnYxLkNvbW1hbmRCYXRjaBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYAhJFCgdSZXNwb25kEhwucmVwbGljYXRlZC52MS5SZXNwb25zZUJhdGNoGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgCEkoKB0V4ZWN1dGUSGy5yZXBsaWNhdGVkLnYxLkNvbW1hbmRCYXRjaBocLnJlcGxpY2F0ZWQudjEuUmVzcG9uc2VCYXRjaCIE+OMYARJECgdHZXRUaW1lEhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5GhsucmVwbGljYXRlZC52MS5DbG9ja1JlYWRpbmciBPjjGAFiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_options]);
+  fileDesc("Ch5yZXBsaWNhdGVkL3YxL3JlcGxpY2F0ZWQucHJvdG8SDXJlcGxpY2F0ZWQudjEiGgoHRW50cmllcxIPCgdlbnRyaWVzGAEgAygMIh0KDEFwcGxpZWRJbmRleBINCgVpbmRleBgBIAEoBCIfCgxDbG9ja1JlYWRpbmcSDwoHdGltZV9tcxgBIAEoASJ1CgxDb21tYW5kQmF0Y2gSLwoIcmVxdWVzdHMYASADKAsyHS5yZXBsaWNhdGVkLnYxLkNvbW1hbmRSZXF1ZXN0Eg4KBnNlbmRlchgCIAEoCRIQCghzZXF1ZW5jZRgDIAEoBBISCgpyZXNwb25kX3RvGAQgASgNImQKDVJlc3BvbnNlQmF0Y2gSMQoJcmVzcG9uc2VzGAEgAygLMh4ucmVwbGljYXRlZC52MS5Db21tYW5kUmVzcG9uc2USDgoGc2VuZGVyGAIgASgJEhAKCHNlcXVlbmNlGAMgASgEIsoBCg5Db21tYW5kUmVxdWVzdBIMCgRjYWxsGAEgASgJEgwKBG5hbWUYAiABKAkSDQoFaW5wdXQYAyABKAwSFQoNZmVuY2luZ190b2tlbhgEIAEoBBIQCghpc19yZXRyeRgFIAEoCBITCgtzaW5jZV9pbmRleBgGIAEoBBIPCgd2ZXJzaW9uGAcgASgNEhIKCmtleV90dGxfbXMYCCABKA0SFQoNc291cmNlX2RpZ2VzdBgJIAEoBxITCgt0cmFjZXBhcmVudBgKIAEoCSKBAQoPQ29tbWFuZFJlc3BvbnNlEg8KBWluZGV4GAEgASgESAASKQoHZmFpbHVyZRgCIAEoCzIWLnJlcGxpY2F0ZWQudjEuRmFpbHVyZUgAEhQKCm5vdF9sZWFkZXIYAyABKAhIABIRCgdleHBpcmVkGAQgASgISABCCQoHb3V0Y29tZSJbCgdGYWlsdXJlEg8KB21lc3NhZ2UYASABKAkSEwoLc3RhdHVzX2NvZGUYAiABKA0SDAoEY29kZRgDIAEoCRIMCgR0eXBlGAQgASgJEg4KBmZpZWxkcxgFIAEoDDKpAgoIUmVwbGljYXMSRAoHRm9yd2FyZBIbLnJlcGxpY2F0ZWQudjEuQ29tbWFuZEJhdGNoGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgCEkUKB1Jlc3BvbmQSHC5yZXBsaWNhdGVkLnYxLlJlc3BvbnNlQmF0Y2gaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAISSgoHRXhlY3V0ZRIbLnJlcGxpY2F0ZWQudjEuQ29tbWFuZEJhdGNoGhwucmVwbGljYXRlZC52MS5SZXNwb25zZUJhdGNoIgT44xgBEkQKB0dldFRpbWUSFi5nb29nbGUucHJvdG9idWYuRW1wdHkaGy5yZXBsaWNhdGVkLnYxLkNsb2NrUmVhZGluZyIE+OMYAWIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_options]);
 
 /**
  * The changes that commands made, in order. Each entry is encoded as plain data; see
@@ -195,43 +195,23 @@ export type CommandRequest = Message<"replicated.v1.CommandRequest"> & {
   /**
    * How long the group keeps the call's idempotency key, if the call has a key.
    *
-   * @generated from field: uint32 key_ttl_ms = 9;
+   * @generated from field: uint32 key_ttl_ms = 8;
    */
   keyTtlMs: number;
 
   /**
-   * In a crash-tolerant group: a checksum of the source text of the caller's command.
+   * A checksum of the source text of the caller's command.
    *
-   * @generated from field: fixed32 source_digest = 10;
+   * @generated from field: fixed32 source_digest = 9;
    */
   sourceDigest: number;
 
   /**
-   * In a Byzantine group: the input's fields that the caller's command accesses by name, and the
-   * caller's Unix time in milliseconds, at which replicas validate the input before ordering it.
-   *
-   * @generated from field: repeated string fields = 11;
-   */
-  fields: string[];
-
-  /**
-   * @generated from field: double time_ms = 12;
-   */
-  timeMs: number;
-
-  /**
    * If the call is traced, the W3C trace context of the caller's span.
    *
-   * @generated from field: string traceparent = 20;
+   * @generated from field: string traceparent = 10;
    */
   traceparent: string;
-
-  /**
-   * In a Byzantine group: a replica's vote, in place of a command.
-   *
-   * @generated from field: replicated.v1.Vote vote = 13;
-   */
-  vote?: Vote | undefined;
 };
 
 /**
@@ -240,32 +220,6 @@ export type CommandRequest = Message<"replicated.v1.CommandRequest"> & {
  */
 export const CommandRequestSchema: GenMessage<CommandRequest> = /*@__PURE__*/
   messageDesc(file_replicated_v1_replicated, 5);
-
-/**
- * A vote on the service's version. See packages/quorate-replicated/src/byzantine/votes.ts.
- *
- * @generated from message replicated.v1.Vote
- */
-export type Vote = Message<"replicated.v1.Vote"> & {
-  /**
-   * @generated from field: uint32 round = 1;
-   */
-  round: number;
-
-  /**
-   * A version or, while commands are paused, the checksum of the migrated state.
-   *
-   * @generated from field: uint32 value = 2;
-   */
-  value: number;
-};
-
-/**
- * Describes the message replicated.v1.Vote.
- * Use `create(VoteSchema)` to create a new message.
- */
-export const VoteSchema: GenMessage<Vote> = /*@__PURE__*/
-  messageDesc(file_replicated_v1_replicated, 6);
 
 /**
  * @generated from message replicated.v1.CommandResponse
@@ -314,69 +268,7 @@ export type CommandResponse = Message<"replicated.v1.CommandResponse"> & {
  * Use `create(CommandResponseSchema)` to create a new message.
  */
 export const CommandResponseSchema: GenMessage<CommandResponse> = /*@__PURE__*/
-  messageDesc(file_replicated_v1_replicated, 7);
-
-/**
- * The outcome of a command in Byzantine mode, in which every replica executes it.
- *
- * @generated from message replicated.v1.ExecutionResult
- */
-export type ExecutionResult = Message<"replicated.v1.ExecutionResult"> & {
-  /**
-   * The index of the latest entry when the command finished.
-   *
-   * @generated from field: uint64 index = 1;
-   */
-  index: bigint;
-
-  /**
-   * The command's result, encoded as plain data.
-   *
-   * @generated from field: bytes result = 2;
-   */
-  result: Uint8Array;
-
-  /**
-   * @generated from field: replicated.v1.Failure failure = 3;
-   */
-  failure?: Failure | undefined;
-
-  /**
-   * The group did not admit the command. Unlike a failure, a rejection is not recorded, so a retry
-   * can succeed.
-   *
-   * @generated from field: replicated.v1.Failure rejection = 4;
-   */
-  rejection?: Failure | undefined;
-
-  /**
-   * The group did not execute the command, because an earlier attempt may have left the history.
-   *
-   * @generated from field: bool expired = 5;
-   */
-  expired: boolean;
-
-  /**
-   * The group did not execute the command, because it is migrating. The caller should retry.
-   *
-   * @generated from field: bool paused = 6;
-   */
-  paused: boolean;
-
-  /**
-   * For a no-op, the change-feed position of the latest entry.
-   *
-   * @generated from field: string position = 7;
-   */
-  position: string;
-};
-
-/**
- * Describes the message replicated.v1.ExecutionResult.
- * Use `create(ExecutionResultSchema)` to create a new message.
- */
-export const ExecutionResultSchema: GenMessage<ExecutionResult> = /*@__PURE__*/
-  messageDesc(file_replicated_v1_replicated, 8);
+  messageDesc(file_replicated_v1_replicated, 6);
 
 /**
  * @generated from message replicated.v1.Failure
@@ -421,7 +313,7 @@ export type Failure = Message<"replicated.v1.Failure"> & {
  * Use `create(FailureSchema)` to create a new message.
  */
 export const FailureSchema: GenMessage<Failure> = /*@__PURE__*/
-  messageDesc(file_replicated_v1_replicated, 9);
+  messageDesc(file_replicated_v1_replicated, 7);
 
 /**
  * The calls that the replicas of a replicated service make to each other.

@@ -13,7 +13,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file replicated/v1/upgrades.proto.
  */
 export const file_replicated_v1_upgrades: GenFile = /*@__PURE__*/
-  fileDesc("ChxyZXBsaWNhdGVkL3YxL3VwZ3JhZGVzLnByb3RvEg1yZXBsaWNhdGVkLnYxIiEKDlByb2dyYW1WZXJzaW9uEg8KB3ZlcnNpb24YASABKA0iIAoPRmluYWxpemVSZXF1ZXN0Eg0KBWZvcmNlGAEgASgIIkcKEEZpbmFsaXplUmVzcG9uc2USDQoFZXJyb3IYASABKAkSDwoHdmVyc2lvbhgCIAEoDRITCgt3YWl0aW5nX2ZvchgDIAMoCTKoAQoIVXBncmFkZXMSSQoKR2V0VmVyc2lvbhIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRodLnJlcGxpY2F0ZWQudjEuUHJvZ3JhbVZlcnNpb24iBPjjGAESUQoIRmluYWxpemUSHi5yZXBsaWNhdGVkLnYxLkZpbmFsaXplUmVxdWVzdBofLnJlcGxpY2F0ZWQudjEuRmluYWxpemVSZXNwb25zZSIE+OMYAWIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_options]);
+  fileDesc("ChxyZXBsaWNhdGVkL3YxL3VwZ3JhZGVzLnByb3RvEg1yZXBsaWNhdGVkLnYxIiEKDlByb2dyYW1WZXJzaW9uEg8KB3ZlcnNpb24YASABKA0iIAoPRmluYWxpemVSZXF1ZXN0Eg0KBWZvcmNlGAEgASgIIjIKEEZpbmFsaXplUmVzcG9uc2USDQoFZXJyb3IYASABKAkSDwoHdmVyc2lvbhgCIAEoDTKoAQoIVXBncmFkZXMSSQoKR2V0VmVyc2lvbhIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRodLnJlcGxpY2F0ZWQudjEuUHJvZ3JhbVZlcnNpb24iBPjjGAESUQoIRmluYWxpemUSHi5yZXBsaWNhdGVkLnYxLkZpbmFsaXplUmVxdWVzdBofLnJlcGxpY2F0ZWQudjEuRmluYWxpemVSZXNwb25zZSIE+OMYAWIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_options]);
 
 /**
  * @generated from message replicated.v1.ProgramVersion
@@ -56,7 +56,7 @@ export const FinalizeRequestSchema: GenMessage<FinalizeRequest> = /*@__PURE__*/
  */
 export type FinalizeResponse = Message<"replicated.v1.FinalizeResponse"> & {
   /**
-   * The reason for which the call failed. If it is set, the other fields are not.
+   * The reason for which the call failed. If it is set, `version` is not.
    *
    * @generated from field: string error = 1;
    */
@@ -68,13 +68,6 @@ export type FinalizeResponse = Message<"replicated.v1.FinalizeResponse"> & {
    * @generated from field: uint32 version = 2;
    */
   version: number;
-
-  /**
-   * In Byzantine mode, the addresses of the replicas that have not voted, until a quorum has.
-   *
-   * @generated from field: repeated string waiting_for = 3;
-   */
-  waitingFor: string[];
 };
 
 /**

@@ -1,4 +1,4 @@
-/** The real-time timers that the `GroupPort` implementations of both modes share. */
+/** The real-time timers that replicas and remote clients use. */
 import { setTimeout as sleep } from "node:timers/promises"
 
 const PAUSE_MS = 20

@@ -6,25 +6,22 @@ const slow: InputSchema<string, string> = {
   "~standard": { validate: async (value) => ({ value: String(value) }) }
 }
 
-it("checkInput rejects an asynchronous schema only in Byzantine mode", async () => {
+it("checkInput accepts an asynchronous schema", async () => {
   const greet = command(slow, (_: object, name) => name)
-  await expect(checkInput(greet, "ann", true)).rejects.toThrow(
-    "asynchronous schemas are not supported"
-  )
-  await expect(checkInput(greet, "ann", false)).resolves.toBeInstanceOf(Uint8Array)
+  await expect(checkInput(greet, "ann")).resolves.toBeInstanceOf(Uint8Array)
 })
 
 it("checkInput rejects oversized input with status 413", async () => {
   const large = "x".repeat(1_000_000)
   const why = { statusCode: 413, message: expect.stringContaining("(limit: 1000000)") }
-  await expect(checkInput(() => {}, large, false)).rejects.toMatchObject(why)
+  await expect(checkInput(() => {}, large)).rejects.toMatchObject(why)
 })
 
 it.each([200, 50_000])("keeps status 400 for 500 issues of %i characters", async (length) => {
   const message = "é".repeat(length)
   const issues = Array.from({ length: 500 }, (_, at) => ({ path: [at], message }))
   const strict = command({ "~standard": { validate: () => ({ issues }) } }, () => {})
-  const thrown = await checkInput(strict, [], false).catch((error) => error)
+  const thrown = await checkInput(strict, []).catch((error) => error)
   expect(toError(toFailure(thrown), {})).toMatchObject({
     statusCode: 400,
     issues: length === 200 ? expect.arrayContaining(issues.slice(0, 20)) : [],

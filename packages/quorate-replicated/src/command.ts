@@ -41,7 +41,7 @@ export type CheckedCommand<State, Input, Output, Result> = {
  * 400) if the input is invalid or has a field that the schema would drop. The error's `issues`
  * list the path and the message of each violation.
  *
- * @param schema a Standard Schema. In Byzantine mode, it must validate synchronously.
+ * @param schema a Standard Schema
  * @param run the command, which receives the schema's output
  * @example
  * ```ts
@@ -90,7 +90,7 @@ export const validate = ({ schema }: WithSchema, rawInput: unknown): unknown => 
 const ISSUES_MAX = 100
 
 /** Creates the error for input that violates a command's schema. */
-export const makeInputError = (
+const makeInputError = (
   issues: ReadonlyArray<ValidationIssue>,
   message = issues.map(formatIssue).join("; ")
 ): RejectedError => {
@@ -98,17 +98,6 @@ export const makeInputError = (
   if (encodeState({ issues }).length > FIELDS_BYTES_MAX)
     return makeInputError(issues.slice(0, issues.length >> 1), message)
   return Object.assign(new RejectedError(message, 400), { issues })
-}
-
-/** Like {@link validate}, but for Byzantine mode, where validation is part of consensus. */
-export const validateSync = (command: WithSchema, input: unknown): unknown => {
-  const output = validate(command, input)
-  if (!isThenable(output)) return output
-  output.catch(() => {})
-  throw new TypeError(
-    "asynchronous schemas are not supported in Byzantine mode: " +
-      "remove the schema's asynchronous steps"
-  )
 }
 
 /**
@@ -120,8 +109,10 @@ export const validateSync = (command: WithSchema, input: unknown): unknown => {
 export const declaresFields = (command: object, input: Uint8Array): boolean => {
   if (!hasSchema(command)) return false
   try {
-    validateSync(command, { ...(decodeState(input) as object), "(unknown)": true })
-    return false
+    const output = validate(command, { ...(decodeState(input) as object), "(unknown)": true })
+    if (!isThenable(output)) return false
+    output.catch(() => {})
+    return true
   } catch {
     return true
   }
@@ -143,15 +134,10 @@ export const checkInputSize = ({ length }: Uint8Array): void => {
  * @throws RejectedError if the input is invalid or too large
  * @throws NotSerializableError if the input is not plain data
  */
-export const checkInput = async (
-  command: object,
-  input: unknown,
-  isByzantine: boolean
-): Promise<Uint8Array> => {
+export const checkInput = async (command: object, input: unknown): Promise<Uint8Array> => {
   const bytes = encodeInput(input)
   checkInputSize(bytes)
-  const validating = isByzantine ? validateSync : validate
-  await (hasSchema(command) ? validating(command, input) : undefined)
+  await (hasSchema(command) ? validate(command, input) : undefined)
   return bytes
 }
 

@@ -3,7 +3,7 @@
  *
  * A *call* lasts from the invocation of a command's method until its promise settles. It is counted
  * once, by the replica or client whose method was invoked. An *execution* is one run of the
- * command's function, at the leader or, in Byzantine mode, at every replica.
+ * command's function at the leader.
  */
 import {
   Histogram,
@@ -103,7 +103,7 @@ export class CommandTelemetry {
   }
 
   /** Measures an execution, and traces it if its call is traced. */
-  readonly observe: ExecutionObserver = ({ name, traceparent }, run, getError) => {
+  readonly observe: ExecutionObserver = ({ name, traceparent }, run) => {
     const label = this.executions.has(name) ? name : OTHER
     const title = `execute ${this.service}/${label}`
     const span = traceparent
@@ -112,8 +112,7 @@ export class CommandTelemetry {
     const end = getStats(this.executions, label).start(span)
     try {
       const result = run()
-      const error = getError?.(result)
-      end(error === undefined ? "ok" : getOutcome(error), error)
+      end("ok")
       return result
     } catch (error) {
       end(error instanceof RejectedError ? "rejected" : "failed", error)

@@ -5,7 +5,6 @@
  * group's shared clock, which never goes backward. A term is the period during which one leader
  * executes all commands (see term.ts).
  */
-import type { Failure } from "./errors.ts"
 import type { Patch } from "./state/patches.ts"
 
 /** An interval in which no command executes, so that a migration can run. See upgrade.ts. */
@@ -37,8 +36,6 @@ export interface Entry {
   /** The command's name. It is absent from entries that the change feed omits. */
   readonly name?: string
   readonly result: unknown
-  /** The error that the command threw, which retries also receive. Only Byzantine mode sets it. */
-  readonly failure?: Failure
   /** Marks the first entry of a term, and specifies the state's version from this entry on. */
   readonly termVersion?: number
   /** Ends the current term and pauses commands. Such an entry can follow any parent. */

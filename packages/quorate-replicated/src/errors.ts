@@ -155,7 +155,7 @@ export const declareErrors = (service: string, classes: ErrorClasses = {}): Erro
   return classes
 }
 
-/** A command's error, in the form that log entries and messages carry. */
+/** A command's error, in the form that messages carry. */
 export interface Failure {
   readonly message: string
   /** The status code of a `RejectedError`, or 0 for any other error. */
@@ -170,7 +170,7 @@ export interface Failure {
 
 /** A longer message is truncated. */
 const MESSAGE_LENGTH_MAX = 4_096
-/** The maximum size of `Failure.fields`. In Byzantine mode, the group stores every failure. */
+/** The maximum size of `Failure.fields`. */
 export const FIELDS_BYTES_MAX = 16_384
 /** The properties that are sent separately, or that may be confidential. */
 const NOT_FIELDS = new Set(["_tag", "message", "statusCode", "code", "stack", "cause"])

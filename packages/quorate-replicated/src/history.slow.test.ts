@@ -18,7 +18,6 @@ type Owner = ReturnType<typeof makeOwner>
 const makeRecord = (index: number) => ({
   result: new Uint8Array(index % 1_000 === 50 ? 9_000 : 1).fill(index),
   name: `command ${index}`,
-  failure: index % 7 === 0 ? { message: "taken", statusCode: 409 } : undefined,
   isMigration: index % 11 === 0
 })
 const append = (owner: Owner): void =>
@@ -39,6 +38,12 @@ it("the history finds exactly its newest records, before and after a snapshot", 
       }
     }
   }
+})
+
+it("the history's size limit counts call IDs as well as results", () => {
+  const history = makeHistory()
+  for (let i = 0; i < 18; i++) appendRecord(history, `${i}`.padEnd(1_000_000), makeRecord(i))
+  expect(history.size).toBe(16)
 })
 
 it("the history has the same bytes regardless of reads, snapshots and copies", () => {

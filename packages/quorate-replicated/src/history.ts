@@ -10,19 +10,17 @@
  */
 import { decodeState, encodeState } from "../../../src/state/stateCodec.ts"
 import { Table } from "../../../src/state/Table.ts"
-import type { Failure } from "./errors.ts"
 import { measure } from "./state/stateSize.ts"
 
 export interface HistoryRecord {
   /** The result is stored encoded, so that each caller decodes a private copy. */
   readonly result: Uint8Array
   readonly name: string | undefined
-  readonly failure: Failure | undefined
   /** Marks the entry that migrated the state. */
   readonly isMigration: boolean
 }
 /** A record without its field names, which would take more space than most results. */
-type Row = readonly [Uint8Array, string | undefined, Failure | undefined, boolean]
+type Row = readonly [Uint8Array, string | undefined, boolean]
 
 interface Block<Rows> {
   readonly calls: Array<string>
@@ -101,7 +99,7 @@ export const getRecord = (owner: HistoryOwner, index: number): HistoryRecord | u
   const age = owner.index - index
   if (age < 0 || age >= history.size) return undefined
   const row = history.tail.rows.at(-1 - age) ?? readRow(history, history.next - 1 - age)
-  return { result: row[0], name: row[1], failure: row[2], isMigration: row[3] }
+  return { result: row[0], name: row[1], isMigration: row[2] }
 }
 
 const readRow = (history: History, number: number): Row => {
@@ -125,7 +123,7 @@ export const appendRecord = (history: History, call: string, record: HistoryReco
     history.tail = makeTail()
     cache.decoded = { first, rows }
   }
-  const row: Row = [record.result, record.name, record.failure, record.isMigration]
+  const row: Row = [record.result, record.name, record.isMigration]
   // The call ID counts twice, because it is held as a string and in its page's cached encoding.
   const addedBytes = measure(row) + 2 * measure(call)
   history.tail.calls.push(call)

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest"
-import { awaitStatus, FakeConsensus, MODES } from "../test/support/fakeConsensus.ts"
+import { awaitStatus, FakeConsensus } from "../test/support/fakeConsensus.ts"
 import { RejectedError, replicated } from "./index.ts"
 
 const TTL_MS = 60_000
@@ -31,16 +31,16 @@ it.each([0, 1.5, 604_800_001])("replicated() rejects an idempotencyKeyTtlMs of %
   expect(() => serviceWith(ttlMs)).toThrow(/invalid idempotencyKeyTtlMs/)
 })
 
-describe.each(MODES)("idempotency keys in %s mode", (mode) => {
+describe("idempotency keys", () => {
   it("rejects an empty, null, oversized or malformed key", async () => {
-    const group = new FakeConsensus(mode, bank)
+    const group = new FakeConsensus(bank)
     for (const idempotencyKey of ["", null as never, "k".repeat(256), "\ud800"])
       expect(await awaitStatus(group.call(1, "pay", 1, { idempotencyKey }))).toBe(400)
     expect(await group.call(1, "pay", 1, { idempotencyKey: "k".repeat(255) })).toBe(1)
   })
 
   it("rejects a key that is reused with a different input, at every replica", async () => {
-    const group = new FakeConsensus(mode, bank)
+    const group = new FakeConsensus(bank)
     await group.call(2, "pay", 1, { idempotencyKey: "a" })
     for (const id of [1, 2, 3]) {
       expect(await awaitStatus(group.call(id, "pay", 2, { idempotencyKey: "a" }))).toBe(422)
@@ -50,7 +50,7 @@ describe.each(MODES)("idempotency keys in %s mode", (mode) => {
   })
 
   it("executes only one of several concurrent calls with the same key", async () => {
-    const group = new FakeConsensus(mode, bank)
+    const group = new FakeConsensus(bank)
     await group.call(1, "pay", 0)
     const calls = [5, 7, 5].map((amount) =>
       awaitStatus(group.call(2, "pay", amount, { idempotencyKey: "a" }))
@@ -60,7 +60,7 @@ describe.each(MODES)("idempotency keys in %s mode", (mode) => {
   })
 
   it("keeps a key after history overflow, failover, restart and recovery", async () => {
-    const group = new FakeConsensus(mode, bank)
+    const group = new FakeConsensus(bank)
     await group.call(2, "pay", 1, { idempotencyKey: "a" })
     await overflowHistory(group)
     const recover = () => group.recover(group.snapshot(), "0a")
@@ -73,7 +73,7 @@ describe.each(MODES)("idempotency keys in %s mode", (mode) => {
   })
 
   it("expires a key at the same time at replicas that are configured differently", async () => {
-    const group = new FakeConsensus(mode, bank)
+    const group = new FakeConsensus(bank)
     group.restart(1, serviceWith(1))
     await group.call(2, "pay", 1, { idempotencyKey: "a" })
     group.timeMs += TTL_MS - 1
@@ -86,7 +86,7 @@ describe.each(MODES)("idempotency keys in %s mode", (mode) => {
   })
 
   it("rejects new keys while the store is full, and admits them after others expire", async () => {
-    const group = new FakeConsensus(mode, bank)
+    const group = new FakeConsensus(bank)
     const keys = ["a", "b", "c", "d"]
     const statuses = await Promise.all(keys.map((once) => reportWithKey(group, once)))
     expect(statuses).toEqual(["ok", "ok", "ok", 503])
@@ -98,7 +98,7 @@ describe.each(MODES)("idempotency keys in %s mode", (mode) => {
   })
 
   it("frees expired keys as later commands are applied", async () => {
-    const group = new FakeConsensus(mode, bank)
+    const group = new FakeConsensus(bank)
     for (const once of ["a", "b"]) await reportWithKey(group, once)
     group.timeMs += TTL_MS
     for (let i = 0; i < 2; i++) await group.call(1, "pay", 1)
@@ -107,7 +107,7 @@ describe.each(MODES)("idempotency keys in %s mode", (mode) => {
   })
 
   it("does not execute a duplicate of a call without a key after history overflow", async () => {
-    const group = new FakeConsensus(mode, bank)
+    const group = new FakeConsensus(bank)
     await group.call(2, "pay", 1)
     const order = group.lastOrder!
     expect(await group.resend(order)).toMatchObject({ kind: "executed" })

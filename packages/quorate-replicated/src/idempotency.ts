@@ -21,11 +21,11 @@ import {
   NotSerializableError
 } from "../../../src/state/stateCodec.ts"
 import type { Table } from "../../../src/state/Table.ts"
-import { type Failure, RejectedError } from "./errors.ts"
+import { RejectedError } from "./errors.ts"
 import { measure } from "./state/stateSize.ts"
 
 export const KEY_TTL_MS_DEFAULT = 600_000
-/** Seven days. The limit keeps a faulty client from occupying the store indefinitely. */
+/** Seven days. The limit keeps keys from occupying the store indefinitely. */
 export const KEY_TTL_MS_MAX = 604_800_000
 const KEY_LENGTH_MAX = 255
 
@@ -52,22 +52,15 @@ export interface ExecutionRecord {
   readonly index: number
   /** The encoded result. */
   readonly result: Uint8Array
-  readonly failure?: Failure | undefined
 }
 
-type KeyRecord = readonly [
-  bytes: number,
-  digest: string,
-  index: number,
-  result: Uint8Array,
-  failure: Failure | undefined
-]
+type KeyRecord = readonly [bytes: number, digest: string, index: number, result: Uint8Array]
 
 /**
  * Returns the suffix of a call ID, which binds the ID to one command and one input. Inputs that
  * differ only in the order of object keys are equal.
  */
-export const digestCall = (name: string, input: Uint8Array): string =>
+const digestCall = (name: string, input: Uint8Array): string =>
   ` ${toHex(sha256(concatBytes(encodeState(name), withSortedKeys(input))))}`
 
 /** Returns malformed bytes, which only a faulty client sends, unchanged. */
@@ -112,8 +105,8 @@ export const findRetained = (store: KeyStore, call: string): ExecutionRecord | u
   const key = parseKey(call)
   const expiresMs = store.keys.get(key)
   if (expiresMs === undefined) return undefined
-  const [, digest, index, result, failure] = store.keyExpiries.get(toExpiryKey(expiresMs, key))!
-  return call.endsWith(digest) ? { index, result, failure } : undefined
+  const [, digest, index, result] = store.keyExpiries.get(toExpiryKey(expiresMs, key))!
+  return call.endsWith(digest) ? { index, result } : undefined
 }
 
 /** A keyed call that the leader has executed, and that is not committed yet. */
@@ -156,7 +149,7 @@ export const checkKey = (
   throw new RejectedError(`idempotency key store is full (limit: ${capacity} bytes): ${hint}`, 503)
 }
 
-/** Returns when a key expires that is stored at `timeMs`. A client chooses `ttlMs`. */
+/** Returns when a key expires that is stored at `timeMs`. The calling replica chooses `ttlMs`. */
 export const computeExpiry = (timeMs: number, ttlMs: number): number =>
   Math.ceil(timeMs) + Math.min(ttlMs, KEY_TTL_MS_MAX)
 
@@ -164,8 +157,8 @@ export const computeExpiry = (timeMs: number, ttlMs: number): number =>
 const RECORD_BYTES = 96
 
 /** Returns the bytes that a keyed call occupies in the store. */
-export const getKeyBytes = (call: string, result: Uint8Array, failure?: Failure): number =>
-  RECORD_BYTES + measure(call) + measure(parseKey(call)) + result.length + measure(failure)
+export const getKeyBytes = (call: string, result: Uint8Array): number =>
+  RECORD_BYTES + measure(call) + measure(parseKey(call)) + result.length
 
 /**
  * Stores the key of an applied entry, if the entry has one, and sweeps expired keys. The sweep
@@ -174,19 +167,19 @@ export const getKeyBytes = (call: string, result: Uint8Array, failure?: Failure)
 export const retain = (
   store: KeyStore,
   entry: { readonly call: string; readonly timeMs: number; readonly keyExpiresMs?: number },
-  { index, result, failure }: ExecutionRecord
+  { index, result }: ExecutionRecord
 ): void => {
   const { call, timeMs, keyExpiresMs: expiresMs } = entry
   const targetBytes = store.keyBytes - SWEEP_BYTES
   if (expiresMs !== undefined) {
     const key = parseKey(call)
-    const bytes = getKeyBytes(call, result, failure)
+    const bytes = getKeyBytes(call, result)
     const previousMs = store.keys.get(key)
     if (previousMs !== undefined) {
       const expiryKey = toExpiryKey(previousMs, key)
       remove(store, expiryKey, store.keyExpiries.get(expiryKey)!)
     }
-    const record = [bytes, call.slice(-DIGEST_LENGTH), index, result, failure] as const
+    const record = [bytes, call.slice(-DIGEST_LENGTH), index, result] as const
     store.keys.set(key, expiresMs)
     store.keyExpiries.set(toExpiryKey(expiresMs, key), record)
     store.keyBytes += bytes

@@ -7,9 +7,7 @@ export type { ReadOnly } from "../../../src/runtime/protocol/stateful.ts"
 export { type KeyRange, Table } from "../../../src/state/Table.ts"
 export { connect, type ServiceClient } from "./client/connect.ts"
 export type {
-  ByzantineConnectOptions,
   ConnectOptions,
-  CrashConnectOptions,
   ServiceIdentity
 } from "./client/connectOptions.ts"
 export { type CheckedCommand, command, type InputSchema } from "./command.ts"
@@ -23,7 +21,7 @@ export {
   replicated
 } from "./replicated.ts"
 export type { ChangesOptions, ReadOptions, WaitOptions } from "./signals.ts"
-export type { ByzantineStartOptions, CrashStartOptions, StartOptions } from "./startOptions.ts"
+export type { StartOptions } from "./startOptions.ts"
 export { type Index, type IndexKey, type IndexRange, indexBy } from "./state/secondaryIndex.ts"
 export { snapshot } from "./state/snapshot.ts"
-export type { FinalizeOptions, UpgradeStatus } from "./upgrade.ts"
+export type { FinalizeOptions } from "./upgrade.ts"

@@ -2,10 +2,10 @@
  * Finds the fields of a command's input that a replica would silently ignore.
  *
  * During a rolling upgrade, a caller may send a field that older code does not know. Commands are
- * plain functions that do not declare their fields, so this file offers two ways to infer them:
+ * plain functions that do not declare their fields, so this file combines two techniques:
  * - Observing which fields are read while a schema or a command runs.
- * - Inspecting the command's source text, for the field names that it mentions, or for a checksum
- *   that shows whether the caller and the replica run the same code.
+ * - Comparing checksums of the command's source text, which show whether the caller and the replica
+ *   run the same code.
  *
  * Invariant: a replica that runs the same code as the caller never reports a mismatch.
  */
@@ -70,15 +70,6 @@ const findUnread = (fields: Fields, sentFields: Fields): string | undefined => {
   return undefined
 }
 
-/** Returns the names of the fields of plain data, at any depth. */
-export const getFieldNames = (value: unknown, names = new Set<string>()): Set<string> => {
-  if (Array.isArray(value)) for (const item of value) getFieldNames(item, names)
-  if (!isPlainObject(value)) return names
-  for (const [name, item] of Object.entries(value))
-    if (item !== undefined) getFieldNames(item, names.add(name))
-  return names
-}
-
 /** Reads every field of a value, including the tracked parts of an input that it contains. */
 export const readAll = (value: unknown): void => {
   const objects = new Set([value])
@@ -93,28 +84,16 @@ export const readAll = (value: unknown): void => {
 const getSourceText = (command: object): string =>
   "wrapped" in command ? getSourceText(command.wrapped as object) : String(command)
 
-interface Source {
-  readonly digest: number
-  readonly words: ReadonlySet<string>
-}
-const WORD = /[\p{ID_Continue}$]+/gu
-const sources = new WeakMap<object, Source>()
-
-const parseSource = (command: object): Source => {
-  let source = sources.get(command)
-  if (source === undefined) {
-    const text = getSourceText(command)
-    const bytes = encodeState(text)
-    source = { digest: crc32(bytes, 0, bytes.length) >>> 0, words: new Set(text.match(WORD)) }
-    sources.set(command, source)
-  }
-  return source
-}
+const digests = new WeakMap<object, number>()
 
 /** Returns a checksum of the command's source text, or 0 if there is no such command. */
-export const digestSource = (command: object | undefined): number =>
-  command === undefined ? 0 : parseSource(command).digest
-
-/** Whether the command's source text contains a field name. Minifiers preserve such names. */
-export const mentionsField = (command: object, field: string): boolean =>
-  parseSource(command).words.has(field)
+export const digestSource = (command: object | undefined): number => {
+  if (command === undefined) return 0
+  let digest = digests.get(command)
+  if (digest === undefined) {
+    const bytes = encodeState(getSourceText(command))
+    digest = crc32(bytes, 0, bytes.length) >>> 0
+    digests.set(command, digest)
+  }
+  return digest
+}

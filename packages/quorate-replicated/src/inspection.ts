@@ -15,7 +15,7 @@ import {
   type StateChunkSchema,
   type StateInfoSchema
 } from "../../../gen/replicated/v1/inspection_quorate.ts"
-import { bytesEqual, concatAll } from "../../../src/base/bytes.ts"
+import { concatAll } from "../../../src/base/bytes.ts"
 import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
 import { HandlerError } from "../../../src/runtime/protocol/HandlerError.ts"
 import type { Protocol } from "../../../src/runtime/Service.ts"
@@ -35,8 +35,6 @@ export interface InspectionOptions {
   readonly group: () => Pick<GroupConfig, "nodes" | "stateBytesMax">
   /** Shared with the resets of remote clients, so that one limit covers both. */
   readonly throttle: Throttle
-  /** Restricts access to this key and to operators. If unset, any connected client has access. */
-  readonly ownerKey?: Uint8Array | undefined
 }
 
 /** The size of one response message, which is also how much one throttled step encodes. */
@@ -50,30 +48,16 @@ export const makeInspection = <State>(
   replica: ServiceReplica<State>,
   options: InspectionOptions
 ): Protocol<Inspection, never> => {
-  const { ownerKey } = options
-  const authorize = <A>(
-    { isOperator, clientKey }: { readonly isOperator: boolean | undefined; clientKey: Uint8Array },
-    items: Stream.Stream<A, HandlerError>
-  ): Stream.Stream<A, HandlerError> =>
-    ownerKey === undefined || isOperator === true || bytesEqual(clientKey, ownerKey)
-      ? items
-      : Stream.fail(new HandlerError({ code: "invalid_argument", detail: NOT_OWNER }))
   const [show, follow] = [makeShow(replica, options), makeFollow(replica)]
   const protocol = Inspection.protocol({
-    getState: ({ call, message }) => authorize(call, show(message)),
-    watch: ({ call }) =>
-      authorize(
-        call,
-        Stream.fromAsyncIterable(follow(), (error) => error).pipe(
-          Stream.catch((error) => Stream.fromEffect(failOrDie(error)))
-        )
+    getState: ({ message }) => show(message),
+    watch: () =>
+      Stream.fromAsyncIterable(follow(), (error) => error).pipe(
+        Stream.catch((error) => Stream.fromEffect(failOrDie(error)))
       )
   })
   return { ...protocol, spec: { ...protocol.spec, isForClients: true } }
 }
-
-export const NOT_OWNER =
-  "permission denied: inspecting a replica requires that replica's key or an operator key"
 
 /** Passes a rejection to the client. Any other error is a defect, which the node hides and logs. */
 const failOrDie = (error: unknown): Effect.Effect<never, HandlerError> =>
@@ -155,10 +139,7 @@ const takeSnapshot = <State>(
   return { info, part }
 }
 
-/**
- * Cuts the bytes into pieces of {@link PIECE_BYTES}, except for the last piece. Replicas with equal
- * states thus send equal pieces, which a client in Byzantine mode compares one by one.
- */
+/** Cuts the bytes into pieces of {@link PIECE_BYTES}, except for the last piece. */
 function* rechunk(pieces: Iterable<Uint8Array>): Generator<Uint8Array, void> {
   let buffered: Array<Uint8Array> = []
   let length = 0
@@ -177,8 +158,7 @@ function* rechunk(pieces: Iterable<Uint8Array>): Generator<Uint8Array, void> {
 
 const getRole = (replica: ServiceReplica<any>, isUpToDate: boolean): Role => {
   if (!isUpToDate) return Role.PARTITIONED
-  if (replica.isByzantine) return Role.BYZANTINE_MODE
-  return replica.isExecutor ? Role.LEADER : Role.FOLLOWER
+  return replica.isLeader ? Role.LEADER : Role.FOLLOWER
 }
 
 const resolvePath = (state: unknown, path: ReadonlyArray<string>): unknown => {

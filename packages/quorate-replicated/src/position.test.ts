@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest"
-import { FakeConsensus, MODES } from "../test/support/fakeConsensus.ts"
+import { FakeConsensus } from "../test/support/fakeConsensus.ts"
 import { replicated } from "./index.ts"
 import { FIRST_POSITION } from "./position.ts"
 
@@ -18,9 +18,9 @@ const order = async (group: Group, count: number): Promise<string> => {
 const eventAfter = async (group: Group, position: string) =>
   (await group.replica(2).instance.changes(position).next()).value!
 
-describe.each(MODES)("the change feed in %s mode", (mode) => {
+describe("the change feed", () => {
   it("resumes from a position at another replica, after a restart and failover", async () => {
-    const group = new FakeConsensus(mode, shop)
+    const group = new FakeConsensus(shop)
     await order(group, 1)
     const { position } = await eventAfter(group, FIRST_POSITION)
     group.restart(2)
@@ -30,8 +30,8 @@ describe.each(MODES)("the change feed in %s mode", (mode) => {
   })
 
   it.each([1, 2, 3])("resets for another group's position, after %i orders", async (count) => {
-    const position = await order(new FakeConsensus(mode, shop), 2)
-    const group = new FakeConsensus(mode, shop)
+    const position = await order(new FakeConsensus(shop), 2)
+    const group = new FakeConsensus(shop)
     await order(group, count)
     const reset = await eventAfter(group, position)
     expect(reset).toMatchObject({ reset: { orders: count } })
@@ -40,7 +40,7 @@ describe.each(MODES)("the change feed in %s mode", (mode) => {
   })
 
   it("resets after each restore, even if the same backup is restored twice", async () => {
-    const group = new FakeConsensus(mode, shop)
+    const group = new FakeConsensus(shop)
     await order(group, 1)
     const backup = group.snapshot()
     for (const count of [2, 5]) {
@@ -54,7 +54,7 @@ describe.each(MODES)("the change feed in %s mode", (mode) => {
   })
 
   it("resets for a bare index, which does not identify a group", async () => {
-    const group = new FakeConsensus(mode, shop)
+    const group = new FakeConsensus(shop)
     await order(group, 3)
     expect(await eventAfter(group, "2")).toMatchObject({ reset: { orders: 3 } })
   })

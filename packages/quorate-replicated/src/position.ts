@@ -43,14 +43,9 @@ export const parseStart = (options: {
 const ID_BYTES = 6
 
 /** Returns the lineage after an entry has been applied. Only the first entry changes it. */
-export const advanceLineage = (
-  lineage: Lineage,
-  entry: { readonly id: string; readonly timeMs: number }
-): Lineage => {
+export const advanceLineage = (lineage: Lineage, entry: { readonly id: string }): Lineage => {
   if (lineage.id !== "") return lineage
-  // Hash the time as well as the ID. In Byzantine mode a client chooses the entry's ID, and could
-  // reuse that ID after a restore, which would give two different histories the same lineage ID.
-  const digest = sha256(encodeState([entry.id, entry.timeMs]))
+  const digest = sha256(encodeState(entry.id))
   return { ...lineage, id: toHex(digest.subarray(0, ID_BYTES)) }
 }
 

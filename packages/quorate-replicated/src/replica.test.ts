@@ -1,7 +1,7 @@
 import { expect, it, vi } from "vitest"
 import { encodeState } from "../../../src/state/stateCodec.ts"
 import { OutcomeUnknownError, RejectedError, toFailure } from "./errors.ts"
-import { ALL_REPLICAS, type GroupPort, ServiceReplica } from "./replica.ts"
+import { type GroupPort, ServiceReplica } from "./replica.ts"
 import { applyEntry, makeMachine } from "./stateMachine.ts"
 
 const program = { version: 1, initial: () => ({ bookings: 0 }), commands: {} }
@@ -20,7 +20,6 @@ const makeReplica = (port: Partial<GroupPort>) => {
     stateBytesMax: 2 ** 20,
     makeId: never,
     runWithCpuLimit: never,
-    makeCallId: (id) => id,
     pause: never,
     startTimer: () => () => {}
   }
@@ -44,6 +43,19 @@ it("catchUpWithin() returns false on a timeout and true when the replica is curr
   })
   expect(await partitioned.catchUpWithin(1_000)).toBe(false)
   expect(await makeReplica({ readIndex: async () => 0 }).catchUpWithin(1_000)).toBe(true)
+})
+
+it("a read fails with OutcomeUnknownError if no quorum responds in time", async () => {
+  const partitioned = makeReplica({
+    readIndex: () => new Promise(() => {}),
+    startTimer: (_, late) => {
+      setImmediate(late)
+      return () => {}
+    }
+  })
+  const error = await partitioned.confirmRead().catch((it) => it)
+  expect(error).toBeInstanceOf(OutcomeUnknownError)
+  expect(error.message).toBe("read failed: timed out waiting for a quorum of replicas")
 })
 
 it("a read on a halted replica fails with the cause of the halt, not a timeout", async () => {
@@ -115,13 +127,12 @@ it("reports an unknown outcome if the replica becomes outdated after sending a c
 
 const REMOTE = { sinceIndex: 0, version: 1, isRetry: false }
 it.each([
-  ["a follower's caller", 2, undefined],
-  ["a Byzantine replica's caller", ALL_REPLICAS, undefined],
-  ["a remote client", 2, REMOTE]
-])("%s gets an unknown outcome if a rejection follows a lost attempt", async (_, id, remote) => {
+  ["a follower's caller", undefined],
+  ["a remote client", REMOTE]
+])("%s gets an unknown outcome if a rejection follows a lost attempt", async (_, remote) => {
   const failure = toFailure(new RejectedError("sold out"))
   const forward = vi.fn<GroupPort["forward"]>().mockResolvedValue({ kind: "failed", failure })
-  const replica = makeReplica({ leader: () => id, forward, pause: async () => {} })
+  const replica = makeReplica({ leader: () => 2, forward, pause: async () => {} })
   const call = (fields = remote) => replica.call("book", encodeState(null), {}, "1", fields)
   await expect(call()).rejects.toBeInstanceOf(RejectedError)
   forward.mockRejectedValueOnce(new Error("leader has changed"))

@@ -1,11 +1,10 @@
 /**
  * One replica of a service: its calls, reads, change feed and leader-only jobs.
  *
- * A call may arrive at any replica. In crash mode, the replica forwards it to the leader, which
- * executes the command and replicates the resulting changes (see term.ts). In Byzantine mode, the
- * replica submits it to consensus. In both modes, the replica retries until it finds the call in
- * its own copy of the history, and returns the result from there. {@link GroupPort} hides the
- * consensus protocol, the network and the clock.
+ * A call may arrive at any replica. The replica forwards it to the leader, which executes the
+ * command and replicates the resulting changes (see term.ts). The replica retries until it finds
+ * the call in its own copy of the history, and returns the result from there. {@link GroupPort}
+ * hides the consensus protocol, the network and the clock.
  *
  * A term is the period during which one leader executes commands. Cluster time is the shared
  * clock, which timestamps the log entries. The machine holds the replicated state and a bounded
@@ -96,28 +95,23 @@ export type Outcome =
   | { readonly kind: "executed"; readonly index: number }
   /** The command threw, and changed nothing. The error is safe to show to the caller. */
   | { readonly kind: "failed"; readonly failure: Failure }
-  /** The command may have been executed, and a retry would not show whether it was. */
-  | { readonly kind: "unknown"; readonly message: string }
   /** The replica cannot execute the command now, usually because it is not the leader. Retry. */
   | { readonly kind: "notLeader" }
   /** The history no longer reaches back to `sinceIndex`, so the command may have been executed. */
   | { readonly kind: "expired" }
-
-/** Stands in for the leader's ID in Byzantine mode, where every replica executes commands. */
-export const ALL_REPLICAS = -1
 
 /** A replica's interface to its group. A rejected promise means that the outcome is unknown. */
 export interface GroupPort {
   readonly self: number
   /** The limit that this replica enforces on the state while it is the leader. */
   readonly stateBytesMax: number
-  /** Returns the leader's ID, 0 if there is no leader, or {@link ALL_REPLICAS}. */
+  /** Returns the leader's ID, or 0 if there is no leader. */
   readonly leader: () => number
   /** Appends an entry to the log. Resolves with the index after it was applied or skipped. */
   readonly submit: (entry: Entry) => Promise<number>
   /** Resolves with an index that covers every entry that was committed before the call. */
   readonly readIndex: () => Promise<number>
-  /** Sends a request to the leader or, in Byzantine mode, submits it to consensus. */
+  /** Sends a request to the leader. */
   readonly forward: (replica: number, request: CommandRequest) => Promise<Outcome>
   /** Runs a command, and throws `CpuLimitError` if it exceeds the CPU time limit. */
   readonly runWithCpuLimit: <A>(name: string, run: () => A, attempt: Attempt) => A
@@ -126,8 +120,6 @@ export interface GroupPort {
   /** Synchronizes {@link now} with the peers' clocks, so that one wrong clock is outvoted. */
   readonly syncClock: () => Promise<void>
   readonly makeId: () => string
-  /** Returns the call ID of a call that has no idempotency key. */
-  readonly makeCallId: (id: string, name: string, input: Uint8Array) => string
   /** Resolves after a short polling interval. */
   readonly pause: () => Promise<void>
   /** Calls `onTimeout` after `ms` milliseconds. Returns a function that cancels the timer. */
@@ -332,7 +324,7 @@ export class ServiceReplica<State> {
     await this.catchUp()
     while (this.machine.version === 0) {
       if (this.closed !== undefined) throw this.closed
-      if (this.group.leader() === this.group.self && (await this.canLead())) this.getOrStartTerm()
+      if (this.isLeader && (await this.canLead())) this.getOrStartTerm()
       await this.group.pause()
     }
     this.checkVersion()
@@ -362,7 +354,7 @@ export class ServiceReplica<State> {
       )
     const call =
       idempotencyKey === undefined
-        ? this.group.makeCallId(id ?? this.group.makeId(), name, input)
+        ? (id ?? this.group.makeId())
         : makeKeyedCallId(name, idempotencyKey, input)
     const isCovered = remote === undefined || hasHistoryAfter(this.machine, remote.sinceIndex)
     if (!isCovered && findCallIndex(this.machine, call) === undefined)
@@ -458,20 +450,18 @@ export class ServiceReplica<State> {
             `and the retry failed: ${outcome.failure.message}`
         )
       }
-      if (outcome?.kind === "unknown") throw new OutcomeUnknownError(outcome.message)
       if (outcome === undefined || outcome.kind === "notLeader") {
         await this.group.pause()
         continue
       }
       if (outcome.kind === "executed") await this.waitForIndex(outcome.index)
-      const recorded = findResult(this.machine, request.call)
+      const result = findResult(this.machine, request.call)
       // A retry without the deduplication record could execute the command a second time.
-      if (recorded === undefined)
+      if (result === undefined)
         throw new OutcomeUnknownError(
           `outcome of command "${request.name}" is unknown: its deduplication record has expired`
         )
-      if (recorded.failure !== undefined) throw fail(recorded.failure)
-      return recorded.result
+      return decodeState(result)
     }
     return undefined
   }
@@ -583,13 +573,13 @@ export class ServiceReplica<State> {
   }
 
   private get hasActiveTerm(): boolean {
-    return this.term?.hasEnded === false && this.group.leader() === this.group.self
+    return this.term?.hasEnded === false && this.isLeader
   }
 
   /** Returns whether this replica may start a term, and if so, synchronizes its clock. */
   private async canLead(): Promise<boolean> {
     const { group } = this
-    if (group.leader() !== group.self || isPaused(this.machine, group.now())) return false
+    if (!this.isLeader || isPaused(this.machine, group.now())) return false
     await group.syncClock()
     return true
   }
@@ -645,13 +635,8 @@ export class ServiceReplica<State> {
   get leader(): number {
     return this.group.leader()
   }
-  /** Whether the group runs in Byzantine mode, where every replica executes every command. */
-  get isByzantine(): boolean {
-    return this.group.leader() === ALL_REPLICAS
-  }
-  /** Whether this replica currently executes commands. */
-  get isExecutor(): boolean {
-    return this.isByzantine || this.group.leader() === this.group.self
+  get isLeader(): boolean {
+    return this.group.leader() === this.group.self
   }
   /** This replica's estimate of cluster time, which is never earlier than the last entry. */
   get now(): number {

@@ -1,6 +1,6 @@
 /**
  * The public API of `quorate/replicated`. This file validates definitions and options, starts a
- * replica in crash or Byzantine mode, and exposes the service's commands as methods.
+ * replica, and exposes the service's commands as methods.
  */
 import { once } from "node:events"
 import { type AddressInfo, createServer } from "node:net"
@@ -19,7 +19,6 @@ import { isLocalGroup, isLoopback } from "../../../src/runtime/group/linkPolicy.
 import type { ReadOnly } from "../../../src/runtime/protocol/stateful.ts"
 import { CurrentMetrics } from "../../../src/runtime/telemetry/metricsRegistry.ts"
 import { Metrics } from "../../../src/telemetry/metrics.ts"
-import { joinByzantineGroup } from "./byzantine/join.ts"
 import { connectService, type ServiceClient } from "./client/connect.ts"
 import type { ConnectOptions } from "./client/connectOptions.ts"
 import { canRejoinAfter, RemovedError } from "./cluster/departure.ts"
@@ -37,15 +36,10 @@ import type { CallOptions } from "./replica.ts"
 import type { RunningReplica } from "./runReplica.ts"
 import { guardScheduled, hasSchedules, runScheduler } from "./scheduled.ts"
 import { type ChangesOptions, type ReadOptions, raceSignal, type WaitOptions } from "./signals.ts"
-import {
-  type ByzantineStartOptions,
-  type InternalStartOptions,
-  parseNodes,
-  type StartOptions
-} from "./startOptions.ts"
+import { type InternalStartOptions, parseNodes, type StartOptions } from "./startOptions.ts"
 import { CurrentStartup, Startup } from "./startup.ts"
 import { layerSecret, layerTls, ReplicaTls } from "./tls.ts"
-import type { FinalizeOptions, UpgradeStatus } from "./upgrade.ts"
+import type { FinalizeOptions } from "./upgrade.ts"
 import {
   checkCallerInput,
   checkUpgrade,
@@ -86,9 +80,7 @@ export interface Definition<State, C extends Commands<State>, Previous = never, 
    * The commands, by name. A command is a synchronous function that receives a mutable draft of the
    * state and the caller's input, and returns the result. If it throws, its changes are discarded.
    *
-   * In crash mode only the leader executes commands, so they need not be deterministic. In
-   * Byzantine mode every replica executes them, so they must be deterministic; `Date` and
-   * `Math.random` are made deterministic for you.
+   * Only the leader executes commands, so they need not be deterministic.
    */
   readonly commands: C
   /**
@@ -112,7 +104,7 @@ export interface Definition<State, C extends Commands<State>, Previous = never, 
   /**
    * Converts the state of `previous` to this version's state, once, when the upgrade is finalized.
    * It receives a mutable draft, so it can update a large `Table` in place, and must return the
-   * whole new state. It must be synchronous and, in Byzantine mode, deterministic.
+   * whole new state. It must be synchronous.
    */
   readonly migrate?: (old: NoInfer<Previous>) => NoInfer<State>
   /**
@@ -164,10 +156,9 @@ export type Replica<State, C> = { readonly [Name in keyof C]: Call<C[Name]> } & 
   readonly position: string
   /**
    * An upper bound on the staleness of `state`: the milliseconds since this replica last knew
-   * that it had every committed command. It grows while the replica is partitioned, and is
-   * `undefined` in Byzantine mode.
+   * that it had every committed command. It grows while the replica is partitioned.
    */
-  readonly stalenessMs: number | undefined
+  readonly stalenessMs: number
   /**
    * Performs a linearizable read: the result reflects every command that was acknowledged, by any
    * replica, before this call. For a local read that may be stale, use `state`.
@@ -199,7 +190,7 @@ export type Replica<State, C> = { readonly [Name in keyof C]: Call<C[Name]> } & 
    * Runs a job on the leader only, for leader election in your application. `job` starts whenever
    * this replica becomes the leader, and must return when its signal aborts. The signal also aborts
    * if the replica loses contact with a majority for three seconds, and a new leader waits that
-   * long before it starts its job. In Byzantine mode, the job never starts.
+   * long before it starts its job.
    *
    * A paused process can still overlap with its successor. To guard against that, pass the job's
    * fencing token to its commands: `node.book(input, { fencingToken })`. They are rejected once
@@ -221,17 +212,15 @@ export type Replica<State, C> = { readonly [Name in keyof C]: Call<C[Name]> } & 
    * Ends a rolling upgrade: migrates the state and activates this program's version. Afterward, you
    * cannot roll back. Commands wait while the migration runs. A repeated call has no effect.
    *
-   * In Byzantine mode, the call casts this replica's vote, and the upgrade takes effect when a
-   * quorum of replicas has voted. Until then, the result lists the missing votes in `waitingFor`.
-   *
+   * @returns the active version
    * @throws RejectedError if a replica is unreachable or is running an older version, or if the
    * migration fails. The old version stays active.
    * @throws OutcomeUnknownError if no quorum responds within 45 seconds, or if the replica stops
    */
-  readonly finalizeUpgrade: (options?: FinalizeOptions) => Promise<UpgradeStatus>
+  readonly finalizeUpgrade: (options?: FinalizeOptions) => Promise<number>
   /**
    * Shuts this replica down gracefully. It rejects new calls and waits up to five seconds for calls
-   * in flight. In crash mode, a leader transfers leadership before it stops.
+   * in flight. A leader transfers leadership before it stops.
    */
   readonly stop: () => Promise<void>
   /**
@@ -345,16 +334,6 @@ export const replicated = <State, C extends Commands<State>, Previous = never, O
     context: Context.Context<never>
   ): Promise<RunningReplica<State>> => {
     const guarded = { ...program, guard: platform.guard, observe }
-    if (options.group !== undefined) {
-      const byzantineOptions = {
-        ...toByzantineOptions(name, options),
-        name,
-        context,
-        platform,
-        log
-      }
-      return joinByzantineGroup(guarded, byzantineOptions)
-    }
     const tls = Context.get(context, ReplicaTls)
     const { group, self } = makeCrashGroup(name, options)
     const addresses = group.nodes.map(({ address }) => address)
@@ -438,7 +417,7 @@ export const replicated = <State, C extends Commands<State>, Previous = never, O
       running.stopped.catch(() => {}).then(() => runtime.dispose())
       const { replica, stopping } = running
       if (hasSchedules(program)) void runScheduler(replica, stopping, log.error)
-      return makeReplica(commands, running, telemetry, registry, options.group !== undefined)
+      return makeReplica(commands, running, telemetry, registry)
     },
     connect: (options) => connectService(name, program, options)
   }
@@ -466,12 +445,8 @@ const checkStateLimit = ({ stateBytesMax }: StartOptions, group: GroupConfig, lo
   log.warn(`ignoring stateBytesMax ${stateBytesMax}: the group's limit is ${actual}; ${hint}`)
 }
 
-const checkTls = ({ tls, group }: StartOptions): void => {
+const checkTls = ({ tls }: StartOptions): void => {
   if (tls === undefined) return
-  if (group !== undefined)
-    throw new TypeError(
-      '"tls" cannot be combined with "group": set "security": "encrypted" in the group file instead'
-    )
   // Despite the types, a caller may pass an environment variable that is unset.
   const missing = (["ca", "cert", "key"] as const).find((file) => !tls[file])
   if (missing !== undefined)
@@ -485,25 +460,17 @@ const INSECURE_MESSAGE =
 
 /** Returns the shared secret, if any. An unset variable may yield "", which counts as no secret. */
 const resolveSecret = (
-  { secret, tls, group, security }: StartOptions,
+  { secret, tls, security }: StartOptions,
   { environment }: Platform
 ): string | undefined => {
-  const resolved = secret || (tls || group ? undefined : readSecretFromEnv(environment))
+  const resolved = secret || (tls ? undefined : readSecretFromEnv(environment))
   const conflicting = [
     resolved && (secret ? '"secret"' : "QUORATE_SECRET"),
     tls && '"tls"',
-    group && '"group"',
     security && '"security"'
   ].filter(Boolean)
   if (conflicting.length < 2) return resolved
   throw new TypeError(`${conflicting.join(" and ")} are mutually exclusive: set only one of them`)
-}
-
-const toByzantineOptions = (name: string, options: ByzantineStartOptions) => {
-  const { group, id = 1, dataDir, listen, key, bootstrap } = options
-  const hint = `npx quorate keygen --group ${name} --nodes 4 --durable --out keys`
-  if (key === undefined) throw new TypeError(`missing "key"; to generate keys, run: ${hint}`)
-  return { group, id: Number(id), dataDir, listen, key, bootstrap }
 }
 
 const makeCrashGroup = (
@@ -522,7 +489,7 @@ const makeCrashGroup = (
       f: Math.floor((addresses.length - 1) / 2),
       durable: true,
       ...(stateBytesMax !== undefined && { stateBytesMax }),
-      // Crash-mode replicas have no key pairs, so the node's own protocol is plaintext. Any
+      // Replicas have no key pairs, so the node's own protocol is plaintext. Any
       // encryption is added beneath it, in the transport: see tls.ts.
       ...(!isLocalGroup(addresses, listen) && { security: "plaintext" }),
       nodes: addresses.map((address, i) => ({ id: i + 1, address }))
@@ -534,14 +501,13 @@ const makeReplica = <State, C extends Commands<State>>(
   commands: C,
   { replica, staleness, stopping, stop, stopped, finalizeUpgrade }: RunningReplica<State>,
   telemetry: CommandTelemetry,
-  registry: Metrics,
-  isByzantine = false
+  registry: Metrics
 ): Replica<State, C> => {
   const calls = Object.keys(commands).map((name) => [
     name,
     (input: unknown, options?: CallOptions) =>
       telemetry.call(name, options?.signal, async (traceparent) => {
-        const checked = checkCallerInput(replica, name, input, isByzantine)
+        const checked = checkCallerInput(replica, name, input)
         const bytes = await raceSignal(checked, options?.signal)
         return replica.call(name, bytes, { ...options, traceparent })
       })
@@ -558,12 +524,7 @@ const makeReplica = <State, C extends Commands<State>>(
     whileLeader: (
       job: (signal: AbortSignal, fencingToken: number) => Promise<unknown>,
       { signal = stopping }: WaitOptions = {}
-    ) =>
-      replica.whileLeader(
-        job,
-        AbortSignal.any([stopping, signal]),
-        () => staleness?.isStale() === true
-      ),
+    ) => replica.whileLeader(job, AbortSignal.any([stopping, signal]), () => staleness.isStale()),
     read: async <A>(select: (state: State) => A, options?: ReadOptions) => {
       await replica.confirmRead(options)
       return select(replica.state)
@@ -574,6 +535,6 @@ const makeReplica = <State, C extends Commands<State>>(
     version: { get: () => replica.version },
     index: { get: () => replica.index },
     position: { get: () => replica.position },
-    stalenessMs: { get: () => staleness?.stalenessMs }
+    stalenessMs: { get: () => staleness.stalenessMs }
   }) as Replica<State, C>
 }

@@ -1,5 +1,5 @@
 /**
- * Manages the lifecycle of a replica's node in both modes: startup, graceful shutdown and halting.
+ * Manages the lifecycle of a replica's node: startup, graceful shutdown and halting.
  * This is the bridge between the promise-based API and the Effect layers that run the node.
  */
 import * as Context from "effect/Context"
@@ -22,19 +22,18 @@ import { makeStatusReporter } from "./nodeLog.ts"
 import type { ServiceReplica } from "./replica.ts"
 import { CurrentStartup } from "./startup.ts"
 import { makeSecureTransport, ReplicaTls } from "./tls.ts"
-import type { FinalizeOptions, UpgradeStatus } from "./upgrade.ts"
+import type { FinalizeOptions } from "./upgrade.ts"
 import { makeUpgrades, type UpgradeOptions } from "./upgradeService.ts"
 import { describeShapeMismatch, formatMissingVersion } from "./versions.ts"
 
 export interface RunningReplica<State> {
   readonly replica: ServiceReplica<State>
-  /** `undefined` in Byzantine mode. */
-  readonly staleness: StalenessTracker | undefined
+  readonly staleness: StalenessTracker
   /** Aborts when the replica begins to shut down. */
   readonly stopping: AbortSignal
   readonly stop: () => Promise<void>
   readonly stopped: Promise<void>
-  readonly finalizeUpgrade: (options?: FinalizeOptions) => Promise<UpgradeStatus>
+  readonly finalizeUpgrade: (options?: FinalizeOptions) => Promise<number>
 }
 
 interface RunOptions<State> {
@@ -47,19 +46,17 @@ interface RunOptions<State> {
   readonly member: Parameters<typeof NodeGroup.layerMember>
   readonly log: Log
   /** Runs once the node is listening. */
-  readonly onListening?: () => Promise<void>
+  readonly onListening: () => Promise<void>
   /** Runs once the replica has caught up with the group. */
-  readonly onCaughtUp?: () => void | Promise<void>
+  readonly onCaughtUp: () => Promise<void>
   /** Runs while the replica catches up, until `signal` aborts. If it rejects, the start fails. */
-  readonly watch?: ((signal: AbortSignal) => Promise<never>) | undefined
+  readonly watch: ((signal: AbortSignal) => Promise<never>) | undefined
   /** Runs when the start has failed, before the node is stopped. Must not reject. */
-  readonly onStartFailed?: (error: unknown) => Promise<void>
+  readonly onStartFailed: (error: unknown) => Promise<void>
   /** Runs when the node halts, before the application learns of the failure. */
-  readonly onHalt?: (failure: Error) => void
+  readonly onHalt: (failure: Error) => void
   /** Runs at the start of a graceful shutdown. */
-  readonly onStopping?: () => Promise<void>
-  /** Runs after the node has shut down, for any reason. */
-  readonly onClosed?: () => Promise<void>
+  readonly onStopping: () => Promise<void>
 }
 
 export const runReplica = async <State>({
@@ -75,8 +72,7 @@ export const runReplica = async <State>({
   watch,
   onStartFailed,
   onHalt,
-  onStopping,
-  onClosed
+  onStopping
 }: RunOptions<State>): Promise<RunningReplica<State>> => {
   const scope = Effect.runSync(Scope.make())
   const { promise: stopped, resolve, reject } = Promise.withResolvers<void>()
@@ -91,11 +87,11 @@ export const runReplica = async <State>({
     leaving.abort()
     stopping.abort()
     replica.close(reason)
-    closed ??= Effect.runPromise(Scope.close(scope, Exit.void)).then(() => onClosed?.())
+    closed ??= Effect.runPromise(Scope.close(scope, Exit.void))
     return closed
   }
   const halt = (failure: Error): void => {
-    onHalt?.(failure)
+    onHalt(failure)
     reject(failure)
     void close(failure)
   }
@@ -148,16 +144,15 @@ export const runReplica = async <State>({
   }
   try {
     await startup.waitFor("the write-ahead log to be replayed", building)
-    if (onListening !== undefined)
-      await waitFor("the group to add this replica as a member", onListening())
+    await waitFor("the group to add this replica as a member", onListening())
     await waitFor("a quorum of replicas to respond and for this replica to catch up", catchUp())
     const mismatch = describeShapeMismatch(replica.activeProgram, replica.state)
     if (mismatch !== undefined) log.error(mismatch)
-    await onCaughtUp?.()
+    await onCaughtUp()
   } catch (error) {
     // The caller may retry with the same data directory, so every lock must be released first.
     await building.catch(() => {})
-    await onStartFailed?.(error)
+    await onStartFailed(error)
     await close(error as Error)
     throw error
   }
@@ -172,14 +167,13 @@ export const runReplica = async <State>({
         `${replica.version} is active; once every replica is upgraded, run: ` +
         "npx quorate finalize-upgrade HOST:PORT"
     )
-  // In Byzantine mode, every staleness probe would add a no-op to the log.
-  const staleness = replica.isByzantine ? undefined : new StalenessTracker(replica, stopping.signal)
-  isReady = () => staleness?.isStale() !== true
+  const staleness = new StalenessTracker(replica, stopping.signal)
+  isReady = () => !staleness.isStale()
   const stop = async (): Promise<void> => {
     leaving.abort()
     const drained = replica.drain()
     // Transfer leadership while draining, so that the new leader completes the calls in flight.
-    await onStopping?.()
+    await onStopping()
     await drained
     await close(
       new OutcomeUnknownError("the replica has stopped; the command may have been executed")

@@ -1,7 +1,5 @@
 /** Tests scheduled commands. docs/services/commands.md shows the `theatre` service. */
 import { assert, it } from "vitest"
-import { encodeState } from "../../../src/state/stateCodec.ts"
-import { FakeConsensus } from "../test/support/fakeConsensus.ts"
 import { replicated } from "./index.ts"
 import { runScheduler } from "./scheduled.ts"
 import { checkReplicated } from "./testing.ts"
@@ -73,7 +71,7 @@ it("runScheduler warns and continues if computing a due time throws", async () =
   const waitForApplyWithin = async (): Promise<void> => {
     if (warnings.length === 2) over.abort()
   }
-  const instance = { isExecutor: true, state: {}, now: 0, waitForApplyWithin }
+  const instance = { isLeader: true, state: {}, now: 0, waitForApplyWithin }
   const activeProgram = { scheduled: { release: () => assert.fail("no holds") } }
   await runScheduler({ ...instance, activeProgram } as never, over.signal, (line) =>
     warnings.push(line)
@@ -90,24 +88,11 @@ it("runScheduler runs the other due commands when one command fails", async () =
     if (name === "free") over.abort()
     else throw new Error("the price list lacks this item")
   }
-  const instance = { isExecutor: true, state: {}, now: 5, waitForApplyWithin: async () => {}, call }
+  const instance = { isLeader: true, state: {}, now: 5, waitForApplyWithin: async () => {}, call }
   const activeProgram = { scheduled: { bill: () => 1, free: () => 2 } }
   await runScheduler({ ...instance, activeProgram } as never, over.signal, (line) =>
     warnings.push(line)
   )
   assert.deepEqual(called, ["bill", "free"])
   assert.match(String(warnings), /^scheduled command failed: "bill": .*lacks this item/)
-})
-
-it("a Byzantine caller cannot suppress a scheduled call by using its ID in advance", async () => {
-  const group = new FakeConsensus("byzantine", theatre)
-  await group.call(1, "hold", "1A")
-  const { instance } = group.replica(1)
-  const dueMs = instance.state.holds["1A"]!
-  const release = () =>
-    instance.call("release", encodeState(undefined), {}, `due release ${dueMs} 0`)
-  await release().catch(() => {})
-  group.timeMs = dueMs
-  await release()
-  assert.isEmpty(Object.keys(instance.state.holds))
 })

@@ -4,7 +4,6 @@
  */
 import { formatThrown } from "../../../src/base/errorMessage.ts"
 import { encodeState } from "../../../src/state/stateCodec.ts"
-import { RejectedError } from "./errors.ts"
 import type { ServiceReplica } from "./replica.ts"
 import type { DueTime, Program, Schedules } from "./versions.ts"
 
@@ -58,24 +57,9 @@ const NO_INPUT = encodeState(undefined)
 /** The interval at which a command is called again if it is still due after it ran. */
 const RETRY_MS = 1_000
 
-/** The HTTP status code "Too Early". */
-const TOO_EARLY = 425
-
 /**
- * Refuses the ID of a scheduled call before its due time. In Byzantine mode, any caller can predict
- * such an ID. If the group recorded the early call, it would skip the real call as a duplicate.
- *
- * @throws RejectedError if the call is early
- */
-export const checkDueTime = (call: string, name: string, timeMs: number): void => {
-  const prefix = `due ${name} `
-  if (call.startsWith(prefix) && Number.parseFloat(call.slice(prefix.length)) > timeMs)
-    throw new RejectedError("scheduled command is not due yet", TOO_EARLY)
-}
-
-/**
- * Calls the active version's scheduled commands as they become due, whenever this replica executes
- * commands. A command that keeps failing does not starve the other commands.
+ * Calls the active version's scheduled commands as they become due, whenever this replica is the
+ * leader. A command that keeps failing does not starve the other commands.
  */
 export const runScheduler = async <State>(
   replica: ServiceReplica<State>,
@@ -88,14 +72,14 @@ export const runScheduler = async <State>(
     let dues: ReadonlyArray<DueCommand> = []
     try {
       const { scheduled = {} } = replica.activeProgram
-      if (replica.isExecutor) dues = getDueCommands(scheduled, replica.state)
+      if (replica.isLeader) dues = getDueCommands(scheduled, replica.state)
     } catch (error) {
       warn(`failed to evaluate "scheduled": ${formatThrown(error)}`)
     }
     const nowMs = replica.now
     const due = dues
-      // In Byzantine mode every replica makes the call. They all derive the same ID, so the group
-      // executes it once. The ID changes every `RETRY_MS`, so a command that stays due runs again.
+      // Successive leaders derive the same ID, so the group executes the call once. The ID changes
+      // every `RETRY_MS`, so a command that stays due runs again.
       .map(({ name, atMs }) => {
         return { name, atMs, id: `due ${name} ${atMs} ${Math.floor((nowMs - atMs) / RETRY_MS)}` }
       })
@@ -107,8 +91,6 @@ export const runScheduler = async <State>(
     }
     lastCallIds.set(due.name, due.id)
     await replica.call(due.name, NO_INPUT, {}, due.id).catch((error) => {
-      // This replica's clock may be slightly ahead of the group's.
-      if (error instanceof RejectedError && error.statusCode === TOO_EARLY) return
       if (!signal.aborted) warn(`scheduled command failed: "${due.name}": ${formatThrown(error)}`)
     })
   }

@@ -1,7 +1,7 @@
 /** Requests that stay the same while a deployment adds defaults to their command's schema. */
 import { describe, expect, it } from "vitest"
 import { z } from "zod"
-import { FakeConsensus, MODES } from "../test/support/fakeConsensus.ts"
+import { FakeConsensus } from "../test/support/fakeConsensus.ts"
 import { command, replicated } from "./index.ts"
 
 const state = () => ({ joined: [] as Array<unknown> })
@@ -64,10 +64,8 @@ describe.each<{ added: string; before: Schema; after: Schema; input: object }>([
 ])("an unchanged request to a command with a new $added", ({ before, after, input }) => {
   const { old, same, next } = makeVersions(before, after)
 
-  it.each(
-    MODES.flatMap((mode) => [same, next].map((it) => [mode, it.program.version, it] as const))
-  )("succeeds at every replica of a %s group that deploys version %i", async (mode, _, service) => {
-    const group = new FakeConsensus(mode, old)
+  it.each([same, next])("succeeds while version $program.version is deployed", async (service) => {
+    const group = new FakeConsensus(old)
     const keyed = (id: number) => group.call(id, "join", input, { idempotencyKey: "first" })
     let count = Number(await keyed(3))
     const callAll = async (): Promise<void> => {
@@ -81,15 +79,15 @@ describe.each<{ added: string; before: Schema; after: Schema; input: object }>([
       group.restart(deployed, service)
       await callAll()
     }
-    expect((await group.finalize()).version).toBe(service.program.version)
+    expect(await group.finalizeAt(2)).toBe(service.program.version)
     await callAll()
   })
 })
 
-it.each(MODES)("a %s group accepts a declared field that only a helper reads", async (mode) => {
+it("a group accepts a declared field that only a helper reads", async () => {
   const schema = z.object({ user, coupon })
   const { old, same } = makeVersions(schema, schema, (members, input) => enroll(members, input))
-  const group = new FakeConsensus(mode, old)
+  const group = new FakeConsensus(old)
   group.restart(1, same)
   expect(await group.call(2, "join", { user: "ann", coupon: "spring" })).toBe(1)
 })
@@ -97,7 +95,7 @@ it.each(MODES)("a %s group accepts a declared field that only a helper reads", a
 describe("an old leader whose schema accepts unknown fields", () => {
   it("rejects a new field that the caller sends and that its command would ignore", async () => {
     const { old, same } = makeVersions(z.looseObject({ user }), z.looseObject({ user, region }))
-    const group = new FakeConsensus("crash", old)
+    const group = new FakeConsensus(old)
     group.restart(2, same)
     await expect(group.call(2, "join", { user: "ann", region: "us" })).rejects.toThrow(
       'ignores field "region"'

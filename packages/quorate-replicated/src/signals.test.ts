@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest"
-import { FakeConsensus, MODES } from "../test/support/fakeConsensus.ts"
+import { FakeConsensus } from "../test/support/fakeConsensus.ts"
 import { OutcomeUnknownError, replicated } from "./index.ts"
 import { makeCancelable, shareNextCall } from "./signals.ts"
 
@@ -11,9 +11,9 @@ const counter = replicated({
 
 const nextTurn = () => new Promise((resolve) => setImmediate(resolve))
 
-describe.each(MODES)("an idle replica in %s mode", (mode) => {
+describe("an idle replica", () => {
   it("forgets the iterators that have ended, and the waits that have timed out", async () => {
-    const group = new FakeConsensus(mode, counter)
+    const group = new FakeConsensus(counter)
     await group.call(1, "add", undefined)
     const { instance } = group.replica(2)
     const controller = new AbortController()
@@ -28,11 +28,11 @@ describe.each(MODES)("an idle replica in %s mode", (mode) => {
   })
 
   it("retries a read until its timeout", async () => {
-    const group = new FakeConsensus(mode, counter)
-    const { instance, port } = group.replica(2)
+    const group = new FakeConsensus(counter)
+    const { instance } = group.replica(2)
     let attempts = 0
     const readIndex = async () => (++attempts === 2 ? 0 : Promise.reject(new Error("no quorum")))
-    Object.assign(port, { readIndex })
+    Object.assign(instance.group, { readIndex })
     await instance.confirmRead({ timeoutMs: 300_000 })
     await expect(instance.confirmRead({ timeoutMs: 1 })).rejects.toThrow(OutcomeUnknownError)
   })

@@ -3,22 +3,22 @@ import type { Platform } from "./platform.ts"
 import type { ReplicaTlsFiles } from "./tls.ts"
 
 /**
- * The options of `start`. Set `nodes` for a service that tolerates crashes, or `group` and `key`
- * for one that tolerates Byzantine faults.
- */
-export type StartOptions = CrashStartOptions | ByzantineStartOptions
-
-/**
- * The options of `start` in crash mode. At most one of `secret`, `tls` and `security` can be set,
- * and one is required unless all addresses are loopback addresses.
+ * The options of `start`. At most one of `secret`, `tls` and `security` can be set, and one is
+ * required unless all addresses are loopback addresses.
  *
  * @interface
  */
-export type CrashStartOptions = SecretStartOptions | TlsStartOptions | PlaintextStartOptions
+export type StartOptions = SecretStartOptions | TlsStartOptions | PlaintextStartOptions
 
 interface CommonOptions {
   /**
-   * This replica's position in `nodes`, starting at 1, or its node ID in the group file.
+   * The `host:port` addresses of all replicas, as an array or a comma-separated string. Every
+   * replica must list them in the same order.
+   * @defaultValue `"127.0.0.1:7100"`, which runs a single replica
+   */
+  readonly nodes?: string | ReadonlyArray<string> | undefined
+  /**
+   * This replica's position in `nodes`, starting at 1.
    * @defaultValue 1
    */
   readonly id?: string | number | undefined
@@ -26,7 +26,7 @@ interface CommonOptions {
    * The `host:port` address to listen on, if it differs from the address that other replicas dial,
    * as behind a proxy or in a container. A single-replica service can use port 0 to select a free
    * port.
-   * @defaultValue this replica's address in `nodes` or in the group file
+   * @defaultValue this replica's address in `nodes`
    */
   readonly listen?: string | undefined
   /**
@@ -34,9 +34,9 @@ interface CommonOptions {
    */
   readonly dataDir: string
   /**
-   * Whether replicas without any data may bootstrap a new cluster. In crash mode, they do so once
-   * all replicas are running and none has data. If it is false, they wait until an operator runs
-   * `quorate bootstrap`; in Byzantine mode, `start` fails instead.
+   * Whether replicas without any data may bootstrap a new cluster. They do so once all replicas are
+   * running and none has data. If it is false, they wait until an operator runs
+   * `quorate bootstrap`.
    *
    * Do not leave it enabled in production, because a cluster that has lost its disks would restart
    * with an empty state.
@@ -61,32 +61,18 @@ interface CommonOptions {
    * the signal's reason. The signal has no effect once `start` has resolved.
    */
   readonly signal?: AbortSignal | undefined
-}
-
-interface CrashOptions extends CommonOptions {
-  /**
-   * The `host:port` addresses of all replicas, as an array or a comma-separated string. Every
-   * replica must list them in the same order.
-   * @defaultValue `"127.0.0.1:7100"`, which runs a single replica
-   */
-  readonly nodes?: string | ReadonlyArray<string> | undefined
   /**
    * The maximum size of the state in bytes, from 1 MiB to 2 GiB. Each replica reports a warning at
    * 80% of the limit. A command that would grow the state beyond the limit is rejected with status
    * 507, but commands that shrink the state still succeed.
    *
-   * The value is fixed when the group is bootstrapped, and must be the same at every replica. In
-   * Byzantine mode, set it in the group file instead.
+   * The value is fixed when the group is bootstrapped, and must be the same at every replica.
    * @defaultValue 112 MiB
    */
   readonly stateBytesMax?: number | undefined
-  /** Not allowed in crash mode. Set `group` and `key` to select Byzantine mode. */
-  readonly group?: undefined
-  /** Not allowed in crash mode. Use `secret` or `tls` to authenticate the replicas. */
-  readonly key?: undefined
 }
 
-interface SecretStartOptions extends CrashOptions {
+interface SecretStartOptions extends CommonOptions {
   /**
    * A shared secret with which the replicas authenticate each other and encrypt their traffic. It
    * must have at least 16 characters and no commas. Generate it with `openssl rand -hex 32`.
@@ -100,19 +86,18 @@ interface SecretStartOptions extends CrashOptions {
   readonly security?: undefined
 }
 
-interface TlsStartOptions extends CrashOptions {
+interface TlsStartOptions extends CommonOptions {
   /**
    * Enables mutual TLS 1.3 between the replicas, which then reject any peer without a certificate
    * issued by `ca`. To admit remote clients, also set `clientCa`. Renewed files are reloaded
-   * without a restart. Set it on all replicas or on none. In Byzantine mode, set
-   * `"security": "encrypted"` in the group file instead.
+   * without a restart. Set it on all replicas or on none.
    */
   readonly tls?: ReplicaTlsFiles | undefined
   readonly secret?: undefined
   readonly security?: undefined
 }
 
-interface PlaintextStartOptions extends CrashOptions {
+interface PlaintextStartOptions extends CommonOptions {
   /**
    * Allows replicas on different machines to run without `secret` or `tls`. Any client with network
    * access to a replica can then read and change the state.
@@ -120,30 +105,6 @@ interface PlaintextStartOptions extends CrashOptions {
   readonly security?: "plaintext" | undefined
   readonly secret?: undefined
   readonly tls?: undefined
-}
-
-/**
- * The options of `start` in Byzantine mode. The group file determines the members, the link
- * security and the state size limit.
- */
-export interface ByzantineStartOptions extends CommonOptions {
-  /**
-   * The path of the group file, which `quorate keygen` creates. Fewer than a third of the members
-   * may be Byzantine.
-   */
-  readonly group: string
-  /** The path of this replica's private key (PEM). */
-  readonly key: string
-  /** Not allowed in Byzantine mode, where the group file lists the members. */
-  readonly nodes?: undefined
-  /** Not allowed in Byzantine mode. Set `stateBytesMax` in the group file. */
-  readonly stateBytesMax?: undefined
-  /** Not allowed in Byzantine mode, where each replica authenticates with its own key. */
-  readonly secret?: undefined
-  /** Not allowed in Byzantine mode. Set `"security": "encrypted"` in the group file. */
-  readonly tls?: undefined
-  /** Not allowed in Byzantine mode. Set `security` in the group file. */
-  readonly security?: undefined
 }
 
 /** The options of `start`, including the one that only the simulator sets. */

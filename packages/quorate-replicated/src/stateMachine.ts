@@ -16,11 +16,10 @@
  * DSN 2011, section 2: the primary order
  */
 import { concatAll } from "../../../src/base/bytes.ts"
-import { decodeState, encodeState, packPages } from "../../../src/state/stateCodec.ts"
+import { encodeState, packPages } from "../../../src/state/stateCodec.ts"
 import { Table } from "../../../src/state/Table.ts"
 import { decodePatches } from "./cluster/entries.ts"
 import type { Entry, Pause } from "./entry.ts"
-import type { Failure } from "./errors.ts"
 import {
   appendRecord,
   findInHistory,
@@ -29,21 +28,14 @@ import {
   isInHistory,
   makeHistory
 } from "./history.ts"
-import { type ExecutionRecord, findRetained, type KeyStore, retain } from "./idempotency.ts"
+import { findRetained, type KeyStore, retain } from "./idempotency.ts"
 import { advanceLineage, BOOTSTRAPPED, type Lineage } from "./position.ts"
 import { type Box, makeBox } from "./state/draft.ts"
 import { getProperty } from "./state/largeObject.ts"
 import { applyPatches, isRecord, type Patch } from "./state/patches.ts"
 import { measure } from "./state/stateSize.ts"
 
-/** The current round of votes on the service's version. See byzantine/votes.ts. */
-export interface Voting {
-  readonly round: number
-  /** The latest vote of each member, with the member's public key in hexadecimal. */
-  votes: ReadonlyArray<{ readonly key: string; readonly value: number }>
-}
-
-/** The replicated data. In crash mode, only the functions in this file modify it. */
+/** The replicated data. Only the functions in this file modify it. */
 export interface Machine<State> extends KeyStore {
   /** The state before `pendingPatches`. The box holds `undefined` until the first term begins. */
   base: Box<State>
@@ -55,8 +47,6 @@ export interface Machine<State> extends KeyStore {
   version: number
   /** The pause that the latest entries belong to, if any. It may have expired. */
   pause: Pause | null
-  /** Unused in crash mode. */
-  voting: Voting
   /** The fragments received so far of patches that are too large for one entry. */
   parts: ReadonlyArray<Uint8Array>
   /** The index of the last applied entry, whose ID is `lastId`. */
@@ -80,7 +70,6 @@ export const makeMachine = <State>(): Machine<State> => ({
   stateBytes: measure(undefined),
   version: 0,
   pause: null,
-  voting: { round: 0, votes: [] },
   parts: [],
   index: 0,
   lastId: "",
@@ -100,24 +89,10 @@ const getOldestIndex = ({ history, index }: Machine<unknown>): number => index +
 export const findCallIndex = (machine: Machine<unknown>, call: string): number | undefined =>
   findInHistory(machine, call) ?? findRetained(machine, call)?.index
 
-/** Returns the outcome of a call, from the history or from the store of idempotency keys. */
-export const findExecution = (
-  machine: Machine<unknown>,
-  call: string
-): ExecutionRecord | undefined => {
+/** Returns a call's encoded result, if the group still remembers the call. */
+export const findResult = (machine: Machine<unknown>, call: string): Uint8Array | undefined => {
   const index = findInHistory(machine, call)
-  if (index === undefined) return findRetained(machine, call)
-  const { result, failure } = getRecord(machine, index)!
-  return { index, result, failure }
-}
-
-/** Returns a call's decoded result, if the group still remembers the call. */
-export const findResult = (
-  machine: Machine<unknown>,
-  call: string
-): { readonly result: unknown; readonly failure: Failure | undefined } | undefined => {
-  const outcome = findExecution(machine, call)
-  return outcome && { result: decodeState(outcome.result), failure: outcome.failure }
+  return (index === undefined ? findRetained(machine, call) : getRecord(machine, index))?.result
 }
 
 /**
@@ -210,10 +185,10 @@ export const applyEntry = <State>(machine: Machine<State>, entry: Entry): void =
   if (termVersion !== undefined || pause !== undefined) machine.term = machine.index
   const isMigration = machine.version > 0 && (termVersion ?? 0) > machine.version
   machine.version = termVersion ?? machine.version
-  const { call, name, failure } = entry
+  const { call, name } = entry
   const result = encodeState(entry.result)
-  appendRecord(machine.history, call, { result, name, failure, isMigration })
-  retain(machine, entry, { index: machine.index, result, failure })
+  appendRecord(machine.history, call, { result, name, isMigration })
+  retain(machine, entry, { index: machine.index, result })
 }
 
 /** An upper bound on the number of entries that a recovery can lose. */
@@ -231,7 +206,6 @@ export const recover = (machine: Machine<unknown>, name: string): void => {
   machine.lineage = { startIndex: machine.index, startId: name, id: "" }
   // The operators must finalize any unfinished upgrade again.
   machine.pause = null
-  machine.voting = { round: machine.voting.round + 1, votes: [] }
   // A backup contains the state, but not its size.
   machine.stateBytes = measure(getState(machine))
 }

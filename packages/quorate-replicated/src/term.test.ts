@@ -288,9 +288,9 @@ describe("Term", () => {
           // A rejected call must never take effect later.
           expect(group.refused.has(call)).toBe(!isBooked)
         }
-        const answers = [...group.seatsOf.keys()].flatMap(
-          (one) => findResult(first!, one)?.result ?? []
-        )
+        const answers = [...group.seatsOf.keys()]
+          .flatMap((one) => findResult(first!, one) ?? [])
+          .flatMap((result) => decodeState(result) ?? [])
         expect(new Set(answers).size).toBe(answers.length)
       }),
       { numRuns: scaleSeeds(300) }

@@ -1,8 +1,8 @@
 /**
- * A term is the period during which one leader executes all commands, in crash mode. It begins with
- * a log entry, which in a new group creates the initial state. It ends when another term's first
- * entry or a pause (see upgrade.ts) is applied. Any entries that the old leader still has in flight
- * are then skipped. The state has the same version throughout a term.
+ * A term is the period during which one leader executes all commands. It begins with a log entry,
+ * which in a new group creates the initial state. It ends when another term's first entry or a
+ * pause (see upgrade.ts) is applied. Any entries that the old leader still has in flight are then
+ * skipped. The state has the same version throughout a term.
  *
  * Execution is pipelined: each command runs tentatively on the state that its uncommitted
  * predecessors produced. If an entry is lost, all pending commands are executed again.

@@ -15,7 +15,7 @@ const book = (draw: <const T>(...items: ReadonlyArray<T>) => T) => ({
 })
 
 describe("checkReplicated", () => {
-  it("names a command that loops forever, in both modes", async () => {
+  it("names a command that loops forever", async () => {
     const endless = replicated({
       name: "endless",
       state: () => ({ count: 0 }),
@@ -26,11 +26,9 @@ describe("checkReplicated", () => {
       }
     })
     const real = Date
-    for (const faults of ["crash", "byzantine"] as const) {
-      const found = await message(checkReplicated(endless, { loop: () => undefined }, { faults }))
-      assert.match(found, /^command "loop" exceeded its CPU time limit of 300 ms/)
-      assert.strictEqual(Date, real)
-    }
+    const found = await message(checkReplicated(endless, { loop: () => undefined }))
+    assert.match(found, /^command "loop" exceeded its CPU time limit of 300 ms/)
+    assert.strictEqual(Date, real)
   })
 
   it("reports an invariant violation with a short, reproducible counterexample", async () => {
@@ -55,16 +53,14 @@ describe("checkReplicated", () => {
     assert.strictEqual(await message(checkReplicated(twice, { book }, pasted)), found)
   })
 
-  it("reports a command that throws an error other than RejectedError, in both modes", async () => {
+  it("reports a command that throws an error other than RejectedError", async () => {
     const broken = replicated({
       name: "broken",
       state: () => ({ lists: {} as Record<string, Array<number>> }),
       commands: { push: ({ lists }, name: string) => lists[name]!.push(1) }
     })
-    for (const faults of ["crash", "byzantine"] as const) {
-      const found = await message(checkReplicated(broken, { push: () => "a" }, { faults }))
-      assert.match(found, /^push\("a"\) threw TypeError/)
-    }
+    const found = await message(checkReplicated(broken, { push: () => "a" }))
+    assert.match(found, /^push\("a"\) threw TypeError/)
   })
 
   it("reports why a command failed if it stored a value that is not plain data", async () => {
@@ -74,29 +70,6 @@ describe("checkReplicated", () => {
       commands: { touch: (state, _: null) => void (state.at = /a/) }
     })
     assert.match(await message(checkReplicated(invalid, { touch: () => null })), /at is .*RegExp/)
-  })
-
-  it("detects a nondeterministic command, but allows Date and Math.random", async () => {
-    let calls = 0
-    const ticketsWith = (ticket: () => object | string | number) =>
-      replicated({
-        name: "tickets",
-        state: () => ({ last: undefined as unknown }),
-        commands: { take: (state, _: null) => (state.last = ticket()) }
-      })
-    const check = (ticket: () => object | string | number) =>
-      checkReplicated(ticketsWith(ticket), { take: () => null }, { faults: "byzantine", runs: 1 })
-    await check(() => {
-      // biome-ignore lint/nursery/noJsRestrictedProperties: tests Math.random in a command
-      const { random } = Math
-      return [new Date(), Date.now(), random()]
-    })
-    assert.match(await message(check(() => ++calls)), /requires deterministic commands/)
-    // Replicas store a rejection's data too.
-    const reject = () => {
-      throw new RejectedError("sold out", 409, ++calls)
-    }
-    assert.match(await message(check(reject)), /"data":\d+.*requires deterministic commands/)
   })
 
   it("reports a state that has changed its shape without a new version", async () => {

@@ -1,5 +1,5 @@
 /**
- * TLS between replicas in crash mode. It is applied in the transport and is not part of the group's
+ * TLS between replicas. It is applied in the transport and is not part of the group's
  * configuration, so an existing group can be restarted with or without it.
  */
 import * as Context from "effect/Context"
@@ -46,7 +46,7 @@ export const ReplicaTls = Context.Reference<Required<LiveTls> | undefined>("quor
 
 /**
  * Provides TLS from certificate files, and reloads the files when they change. TLS is mutual,
- * because crash-mode replicas have no other keys with which to prove that they belong to the group.
+ * because replicas have no other keys with which to prove that they belong to the group.
  * @param name the prefix of log lines
  */
 export const layerTls = (

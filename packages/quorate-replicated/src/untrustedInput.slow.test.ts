@@ -1,10 +1,10 @@
-/** Requests that only a malicious client or a Byzantine replica would send. */
+/** Requests that only a malicious client would send. */
 import { describe, expect, it } from "vitest"
 import { PACKED_SIZE_MIN, Table } from "../../../src/state/Table.ts"
-import { FakeConsensus, MODES } from "../test/support/fakeConsensus.ts"
+import { FakeConsensus } from "../test/support/fakeConsensus.ts"
 import { command, replicated } from "./index.ts"
 
-describe.each(MODES)("a large table in a command's input in %s mode", (mode) => {
+describe("a large table in a command's input", () => {
   const store = (state: { value: unknown }, input: unknown) => void (state.value = input)
   const anything = { "~standard": { validate: (value: unknown) => ({ value }) } }
   const service = replicated({
@@ -24,7 +24,7 @@ describe.each(MODES)("a large table in a command's input in %s mode", (mode) => 
     ["storeChecked", "a map", new Map()],
     ["store", "a value that would be too deep to decode", nest(126)]
   ])("cannot make %s write %s", async (name, _, value) => {
-    const group = new FakeConsensus(mode, service)
+    const group = new FakeConsensus(service)
     const stored = group.call(1, name, makeTable(value))
     await expect(stored).rejects.toThrow("internal error")
     await group.call(1, name, makeTable("valid"))

@@ -1,10 +1,8 @@
-/** Rolling upgrades in both modes, on replicas that share an in-memory log. */
+/** Rolling upgrades, on replicas that share an in-memory log. */
 import * as Schema from "effect/Schema"
 import { describe, expect, it, vi } from "vitest"
 import { Table } from "../../../src/state/Table.ts"
-import { eventually } from "../../../test/support/eventually.ts"
-import { awaitStatus, FakeConsensus, MODES } from "../test/support/fakeConsensus.ts"
-import { describeCaller } from "./byzantine/admission.ts"
+import { awaitStatus, FakeConsensus } from "../test/support/fakeConsensus.ts"
 import { command, RejectedError, replicated } from "./index.ts"
 import { applyEntry, makePauseEntry } from "./stateMachine.ts"
 import { PAUSE_MS_MAX } from "./upgrade.ts"
@@ -38,10 +36,10 @@ const deploy = (group: FakeConsensus<any>, service: Service): void => {
 const getVersions = (group: FakeConsensus<any>) =>
   [1, 2, 3].map((id) => group.replica(id).instance.version)
 
-describe.each(MODES)("an upgrade in %s mode", (mode) => {
+describe("an upgrade", () => {
   /** Starts the first version, executes one command, and deploys `service` on every replica. */
   const start = async (service: Service = second) => {
-    const group = new FakeConsensus<any>(mode, first, 2 ** 22)
+    const group = new FakeConsensus<any>(first, 2 ** 22)
     await group.call(1, "add", null)
     deploy(group, service)
     return group
@@ -71,10 +69,15 @@ describe.each(MODES)("an upgrade in %s mode", (mode) => {
         await new Promise(setImmediate)
       }
     }
-    const [status] = await Promise.all([group.finalize(), group.finalizeAt(3), load(1), load(3)])
-    expect([status, await group.finalizeAt(1)]).toEqual([{ version: 2, waitingFor: [] }, status])
+    const [version] = await Promise.all([
+      group.finalizeAt(2),
+      group.finalizeAt(3),
+      load(1),
+      load(3)
+    ])
+    expect([version, await group.finalizeAt(1)]).toEqual([2, 2])
     expect(group.replica(3).instance.state.count).toBe(1 + results.length)
-    expect(migrate).toHaveBeenCalledTimes(mode === "crash" ? 1 : 3)
+    expect(migrate).toHaveBeenCalledOnce()
   })
 
   it("lets a migration modify a table by more than one log entry holds", async () => {
@@ -83,7 +86,7 @@ describe.each(MODES)("an upgrade in %s mode", (mode) => {
       return convert(old)
     }
     const group = await start(makeSecond(fill))
-    await group.finalize()
+    await group.finalizeAt(2)
     expect(group.replica(3).instance.state.notes.get("c")).toHaveLength(400_000)
   })
 
@@ -91,7 +94,7 @@ describe.each(MODES)("an upgrade in %s mode", (mode) => {
     const migrate = (old: ReturnType<typeof convert>) => ({ ...old, count: 10 * old.count })
     const third = replicated({ ...second.definition, version: 3, previous: second, migrate })
     const group = await start(third)
-    await group.finalize()
+    await group.finalizeAt(2)
     expect([await group.call(3, "add", null), getVersions(group)]).toEqual(["v2: 11", [3, 3, 3]])
   })
 
@@ -103,9 +106,9 @@ describe.each(MODES)("an upgrade in %s mode", (mode) => {
     await expect(group.finalizeAt(1)).rejects.toThrow(problems)
     await expect(group.finalizeAt(2, { force: true })).rejects.toThrow(problems)
     group.restart(1, second)
-    await expect(group.finalize()).rejects.toThrow(/replica:3 is unreachable; .* or force/)
+    await expect(group.finalizeAt(2)).rejects.toThrow(/replica:3 is unreachable; .* or force/)
     expect(getVersions(group)).toEqual([1, 1, 1])
-    expect(await group.finalize({ force: true })).toEqual({ version: 2, waitingFor: [] })
+    expect(await group.finalizeAt(2, { force: true })).toBe(2)
   })
 
   it("keeps the old version if the migration throws, and accepts a corrected one", async () => {
@@ -114,13 +117,13 @@ describe.each(MODES)("an upgrade in %s mode", (mode) => {
       throw new Error("no such user")
     }
     const group = await start(makeSecond(broken))
-    const error = await group.finalize().catch((error) => error)
+    const error = await group.finalizeAt(2).catch((error) => error)
     expect(error).toBeInstanceOf(RejectedError)
     expect(error.message).toMatch(/failed: no such user; the group is still running version 1/)
     expect(group.warnings[0]).toMatch(/^state migration failed: version 2/)
     expect(await group.call(3, "add", null)).toBe("v1: 2")
     deploy(group, second)
-    await group.finalize()
+    await group.finalizeAt(2)
     expect(await group.call(3, "add", null)).toBe("v2: 3")
   })
 
@@ -141,7 +144,7 @@ describe.each(MODES)("an upgrade in %s mode", (mode) => {
     const { instance } = group.replica(3)
     const changes = instance.changes(instance.position)
     await group.call(2, "add", null)
-    await group.finalize()
+    await group.finalizeAt(2)
     expect((await changes.next()).value).toMatchObject({ result: "v1: 2" })
     expect((await changes.next()).value).toMatchObject({ reset: { count: 2 } })
     await group.call(2, "add", null)
@@ -154,33 +157,12 @@ describe.each(MODES)("an upgrade in %s mode", (mode) => {
     group.restart(3, replicated(alone))
     await expect(group.replica(3).instance.ready()).rejects.toThrow('set "previous" and "migrate"')
     group.restart(3, second)
-    await group.finalize()
+    await group.finalizeAt(2)
     group.restart(3, first)
     await expect(group.replica(3).instance.ready()).rejects.toThrow("upgrade this replica")
     group.restart(3, replicated(alone))
     expect(await group.call(3, "add", null)).toBe("v2: 2")
   })
-})
-
-it("a Byzantine group does not commit a nondeterministic migration", async () => {
-  const group = new FakeConsensus<any>("byzantine", first)
-  let runs = 0
-  deploy(
-    group,
-    makeSecond((old) => ({ ...convert(old), count: runs++ }))
-  )
-  await expect(group.finalize()).rejects.toThrow("check that the migration is deterministic")
-  expect(await group.call(3, "add", null)).toBe("v1: 1")
-})
-
-it("a Byzantine replica withdraws its vote when it is rolled back", async () => {
-  const group = new FakeConsensus<any>("byzantine", first)
-  deploy(group, second)
-  await group.finalizeAt(1)
-  group.restart(1, first)
-  await eventually(() => expect(group.replica(2).machine.voting.votes[0]!.value).toBe(0))
-  group.restart(1, second)
-  expect(await group.finalizeAt(2)).toEqual({ version: 1, waitingFor: ["replica:1", "replica:3"] })
 })
 
 it("accepts an input that lacks a new required field, but only until finalization", async () => {
@@ -192,8 +174,8 @@ it("accepts an input that lacks a new required field, but only until finalizatio
   const next = { version: 2, previous, migrate: (old: First) => old }
   const { program } = replicated({ ...withFields({ by: Schema.Int, at: Schema.Int }), ...next })
   const check = (activeProgram: Program<First>) =>
-    checkCallerInput({ program, activeProgram }, "add", { by: 1 }, true)
-  expect(describeCaller(program, "add", await check(previous.program)).version).toBe(1)
+    checkCallerInput({ program, activeProgram }, "add", { by: 1 })
+  expect(await awaitStatus(check(previous.program))).toBe("ok")
   expect(await awaitStatus(check(program))).toBe(400)
 })
 

@@ -5,8 +5,8 @@
  * versions.ts). Finalization checks that the replicas have the new program, pauses commands with a
  * log entry, runs the migration, and resumes commands with another entry. The pause keeps the state
  * from changing while the migration is running, so the migration runs only once. The pause has a
- * deadline, so a replica that crashes cannot block the group. The two modes differ in who writes
- * these entries: see cluster/migration.ts and byzantine/votes.ts.
+ * deadline, so a replica that crashes cannot block the group.
+ * cluster/migration.ts writes these entries.
  *
  * Invariant: once a group has a state, only finalization changes the state's version.
  */
@@ -26,17 +26,6 @@ export interface FinalizeOptions {
   readonly signal?: AbortSignal | undefined
 }
 
-/** The result of `finalizeUpgrade`. */
-export interface UpgradeStatus {
-  /** The active version, which is the new version once the upgrade is finalized. */
-  readonly version: number
-  /**
-   * In Byzantine mode, the addresses of the replicas that have not yet voted for the upgrade. The
-   * array is empty once the upgrade is finalized.
-   */
-  readonly waitingFor: ReadonlyArray<string>
-}
-
 /** The longest time for which a migration can pause commands. */
 export const PAUSE_MS_MAX = 30_000
 /** This exceeds the pause, so that the caller normally learns how the migration ended. */
@@ -50,11 +39,10 @@ export interface MemberVersion {
 }
 
 /**
- * Makes the replica's own version the active version, or in Byzantine mode votes to do so. Resolves
- * with the addresses of the replicas whose votes are missing.
+ * Makes the replica's own version the active version.
  * @param catchUp brings the replica up to date, and rejects once the finalization has timed out
  */
-export type CommitUpgrade = (catchUp: () => Promise<void>) => Promise<ReadonlyArray<string>>
+export type CommitUpgrade = (catchUp: () => Promise<void>) => Promise<void>
 
 export interface UpgradePort {
   readonly fetchVersions: () => Promise<ReadonlyArray<MemberVersion>>
@@ -66,7 +54,7 @@ export const finalizeUpgrade = async (
   replica: ServiceReplica<any>,
   { fetchVersions, commit }: UpgradePort,
   { force = false, signal }: FinalizeOptions = {}
-): Promise<UpgradeStatus> => {
+): Promise<number> => {
   const { group, program } = replica
   const { promise: timedOut, reject } = Promise.withResolvers<never>()
   let timeout: Error | undefined
@@ -83,7 +71,7 @@ export const finalizeUpgrade = async (
         throw new OutcomeUnknownError(`finalization was interrupted: ${replica.closed.message}`)
     } while (!(await replica.catchUpWithin(CATCH_UP_TIMEOUT_MS)))
   }
-  const finalize = async (): Promise<UpgradeStatus> => {
+  const finalize = async (): Promise<number> => {
     // Without a quorum, go on to the check, which names the replicas that are unreachable.
     await replica.catchUpWithin(CATCH_UP_TIMEOUT_MS)
     const members = await fetchVersions()
@@ -93,8 +81,8 @@ export const finalizeUpgrade = async (
     if (replica.version < target) checkMembers(members, target, force)
     await catchUp()
     signal?.throwIfAborted()
-    const waitingFor = replica.version < target ? await commit(catchUp) : []
-    return { version: replica.version, waitingFor }
+    if (replica.version < target) await commit(catchUp)
+    return replica.version
   }
   return raceSignal(Promise.race([finalize(), timedOut]).finally(cancel), signal)
 }

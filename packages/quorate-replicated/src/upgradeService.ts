@@ -2,7 +2,6 @@
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import { Upgrades } from "../../../gen/replicated/v1/upgrades_quorate.ts"
-import { bytesEqual } from "../../../src/base/bytes.ts"
 import { getErrorMessage } from "../../../src/base/errorMessage.ts"
 import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
 import type { Reconfigurator } from "../../../src/runtime/host/Reconfigurator.ts"
@@ -18,21 +17,15 @@ export interface UpgradeOptions {
   readonly commit: CommitUpgrade
   /** Returns the group's current configuration. */
   readonly group: () => Pick<GroupConfig, "nodes">
-  /**
-   * In Byzantine mode, the only key that may ask this replica to vote. Operator keys are excluded,
-   * because one operator could otherwise cast the votes of all replicas.
-   */
-  readonly ownerKey?: Uint8Array
 }
 
 /** A replica that does not report its version within this time counts as unreachable. */
 const VERSION_TIMEOUT_MS = 2_000
-const NOT_OWNER = "permission denied: finalizing an upgrade requires this replica's own key"
 
 /** @param node returns the replica's node, once it is listening */
 export const makeUpgrades = (
   replica: ServiceReplica<any>,
-  { commit, group, ownerKey }: UpgradeOptions,
+  { commit, group }: UpgradeOptions,
   node: () => Reconfigurator | undefined
 ) => {
   const fetchVersion = async (id: number): Promise<number | undefined> => {
@@ -52,15 +45,13 @@ export const makeUpgrades = (
     finalizeUpgrade(replica, { fetchVersions, commit }, options)
   const protocol = Upgrades.protocol({
     getVersion: ({ reply }) => reply({ version: replica.program.version }),
-    finalize: ({ call, message: { force }, reply }) =>
-      Effect.promise(async () => {
-        if (ownerKey !== undefined && !bytesEqual(call.clientKey, ownerKey))
-          return { error: NOT_OWNER }
-        return finalize({ force }).then(
-          ({ version, waitingFor }) => ({ version, waitingFor: [...waitingFor] }),
+    finalize: ({ message: { force }, reply }) =>
+      Effect.promise(() =>
+        finalize({ force }).then(
+          (version) => ({ version }),
           (error) => ({ error: getErrorMessage(error) })
         )
-      }).pipe(Effect.map((response) => reply(response)))
+      ).pipe(Effect.map((response) => reply(response)))
   })
   return { protocol, finalize }
 }

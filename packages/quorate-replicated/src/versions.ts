@@ -52,16 +52,10 @@ export interface Program<State> {
   readonly observe?: ExecutionObserver | undefined
 }
 
-/**
- * Wraps one execution of a command. Call it outside the command's clock and random numbers: a
- * tracer uses both, and a replica whose tracer drew the command's random numbers would diverge.
- *
- * @param getError returns the command's error, if `run` returns that error instead of throwing it
- */
+/** Wraps one execution of a command. Call it outside `runAtTime`: a tracer reads the clock. */
 export type ExecutionObserver = <A>(
   request: { readonly name: string; readonly traceparent?: string | undefined },
-  run: () => A,
-  getError?: (result: A) => Error | undefined
+  run: () => A
 ) => A
 
 /** Runs a command, possibly more than once, and throws if the command takes too long. */
@@ -215,20 +209,12 @@ export const getProgram = (program: Program<any>, version: number): Program<any>
 }
 
 /**
- * Returns the newest version that has a command and accepts a call to it. Until finalization, a
- * replica can make calls that only a previous version understands, such as that version's
- * scheduled commands.
+ * Returns the newest version that has a command. Until finalization, a replica can call a command
+ * that only a previous version has, such as one of that version's scheduled commands.
  */
-export const getCallerProgram = (
-  program: Program<any>,
-  name: string,
-  accepts: (command: object) => boolean = () => true
-): Program<any> => {
-  if (program.previous === undefined) return program
-  for (let it: Program<any> | undefined = program; it !== undefined; it = it.previous) {
-    const command = findCommand(it, name)
-    if (command !== undefined && accepts(command)) return it
-  }
+export const getCallerProgram = (program: Program<any>, name: string): Program<any> => {
+  for (let it: Program<any> | undefined = program; it !== undefined; it = it.previous)
+    if (findCommand(it, name) !== undefined) return it
   return program
 }
 
@@ -239,13 +225,12 @@ export const getCallerProgram = (
 export const checkCallerInput = (
   replica: { readonly program: Program<any>; readonly activeProgram: Program<any> },
   name: string,
-  input: unknown,
-  isByzantine: boolean
+  input: unknown
 ): Promise<Uint8Array> => {
   const [own, active] = [replica.program, replica.activeProgram].map((it) => findCommand(it, name))
-  const checked = checkInput(own!, input, isByzantine)
+  const checked = checkInput(own!, input)
   if (active === undefined || active === own) return checked
-  return checked.catch(() => checkInput(active, input, isByzantine))
+  return checked.catch(() => checkInput(active, input))
 }
 
 /** Evaluates the gauges of the active version, if the program includes that version. */

@@ -2,9 +2,8 @@
  * Replicates the state of a Node.js service across several machines, for high availability. This
  * entry point uses promises, and requires no knowledge of Effect or of consensus protocols.
  *
- * Define the state and its commands with {@link replicated}, then call `start` on each machine. By
- * default, the replicas run Multi-Paxos and tolerate the crash of a minority. In Byzantine mode
- * they run PBFT, and fewer than a third of them may be malicious.
+ * Define the state and its commands with {@link replicated}, then call `start` on each machine. The
+ * replicas run Multi-Paxos, and tolerate the crash of a minority.
  *
  * {@link command} adds input validation, {@link indexBy} adds secondary indexes, and
  * {@link acquire} adapts a service to Effect.

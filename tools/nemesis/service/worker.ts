@@ -63,11 +63,7 @@ const handlers = {
   },
   read: () => node.read(summarize).catch((error) => void toOutcome(error)),
   /** Returns the active version, or `undefined` if the finalization has failed. */
-  finalize: () =>
-    node.finalizeUpgrade().then(
-      ({ version }) => version,
-      (error) => void toOutcome(error)
-    ),
+  finalize: () => node.finalizeUpgrade().catch((error) => void toOutcome(error)),
   /** Executes a command, with `input.id` as its idempotency key. */
   execute: (command: "book" | "pay" | "load", input: any) =>
     node[command](input, { idempotencyKey: input.id }).then(() => "done" as const, toOutcome)

@@ -1,19 +1,15 @@
 /**
  * The `quorate backup` and `quorate restore` commands.
  *
- * In crash mode, a backup is a linearizable snapshot that is streamed from one replica. Restoring
- * it creates a single-member group, which the other replicas then join. Neither command decodes the
- * state. Backups of Byzantine groups are restored by `quorate recover` instead.
+ * A backup is a linearizable snapshot that is streamed from one replica. Restoring it creates a
+ * single-member group, which the other replicas then join. Neither command decodes the state.
  */
 import { join } from "node:path"
-import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
-import * as Effect from "effect/Effect"
-import * as Layer from "effect/Layer"
 import { type Output, toHandler } from "../../../../apps/cli/command.ts"
-import { AUTHENTICATION_HELP } from "../../../../apps/cli/dialReplica.ts"
+import { AUTHENTICATION_HELP, ENDPOINT_HELP, TLS_FLAGS } from "../../../../apps/cli/dialReplica.ts"
 import { createDataDirectory, writeEpoch } from "../../../../apps/cli/epochDirectory.ts"
-import { CommandError, UsageError } from "../../../../apps/cli/shared/errors.ts"
+import { CommandError } from "../../../../apps/cli/shared/errors.ts"
 import {
   integerFlag,
   optional,
@@ -21,12 +17,9 @@ import {
   stringFlag
 } from "../../../../apps/cli/shared/flags.ts"
 import { withHelp } from "../../../../apps/cli/shared/help.ts"
-import { backup as pbftBackup } from "../../../../apps/pbft/backup.ts"
-import { Pbft } from "../../../../apps/pbft/protocol.ts"
 import { Paxos } from "../../../../gen/paxos/v1/paxos_pb.ts"
 import type { StateInfo } from "../../../../gen/replicated/v1/inspection_pb.ts"
 import { toHex } from "../../../../src/base/bytes.ts"
-import { getErrorMessage } from "../../../../src/base/errorMessage.ts"
 import { open, writeStream } from "../../../../src/platform-node/Backup.ts"
 import { formatValue } from "../../../../src/platform-node/CommandLine.ts"
 import { openDirectory } from "../../../../src/platform-node/files/fileDisk.ts"
@@ -34,7 +27,6 @@ import {
   formatSystemError,
   getSystemErrorHint
 } from "../../../../src/platform-node/files/systemError.ts"
-import * as NodeGroup from "../../../../src/platform-node/NodeGroup.ts"
 import { GroupConfigError } from "../../../../src/runtime/group/errors.ts"
 import { type GroupConfig, parseGroup } from "../../../../src/runtime/group/Group.ts"
 import {
@@ -49,7 +41,7 @@ import { buildRestoreWal } from "../../../../src/server/membership/recovery.ts"
 import { EncodedValue, encodePieces } from "../../../../src/state/stateCodec.ts"
 import { saveIdentity } from "../cluster/identity.ts"
 import { makeMachine } from "../stateMachine.ts"
-import { Inspector, SOURCE_FLAGS } from "./source.ts"
+import { Inspector } from "./source.ts"
 
 /** The header of a backup file. */
 interface BackupHeader extends Pick<StateInfo, "name" | "version" | "timeMs" | "addresses"> {
@@ -60,20 +52,13 @@ interface BackupHeader extends Pick<StateInfo, "name" | "version" | "timeMs" | "
 export const BACKUP = Command.make(
   "backup",
   {
-    args: stringArgument(
-      "args",
-      'HOST:PORT FILE, or only FILE with --group. Use "-" as FILE to write to standard output'
-    ).pipe(Argument.between(1, 2)),
-    ...SOURCE_FLAGS
+    address: stringArgument("endpoint", ENDPOINT_HELP),
+    file: stringArgument("file", 'The file to write, or "-" for standard output'),
+    ...TLS_FLAGS
   },
-  toHandler(async ({ args, ...flags }): Promise<Output> => {
-    const { group, key } = flags
-    if (args.length !== (group === undefined ? 2 : 1))
-      throw new UsageError("expected an endpoint and a file, or a file with --group and --key")
-    const file = args.at(-1)!
-    const { description, bytes, isFile } = await (group === undefined
-      ? saveReplicaState(file, new Inspector(args[0]!, flags))
-      : saveAgreedState(file, group, key))
+  toHandler(async ({ address, file, ...flags }): Promise<Output> => {
+    const source = new Inspector(address, flags)
+    const { description, bytes, isFile } = await saveState(file, source)
     const summary = `Backed up ${description} (${bytes} bytes).\n`
     return isFile ? { stdout: summary } : { stderr: summary }
   })
@@ -84,14 +69,8 @@ export const BACKUP = Command.make(
 before it began; if the replica cannot reach a quorum, the backup fails. An existing file is
 replaced only after the new backup is on disk. Symbolic links are followed.
 
-In Byzantine mode, more than two thirds of the replicas must agree on the state, and you restore
-the backup with quorate recover --backup. Groups with learners do not support backups.
-
 ${AUTHENTICATION_HELP}`,
-    examples: [
-      "quorate backup 10.0.0.1:7100 seats.backup",
-      "quorate backup seats.backup --group group.json --key node-1.pem"
-    ]
+    examples: ["quorate backup 10.0.0.1:7100 seats.backup"]
   })
 )
 
@@ -117,7 +96,7 @@ const toHeader = ({
  * Requires a linearizable snapshot, because a partitioned replica could otherwise overwrite a good
  * backup with an older state.
  */
-const saveReplicaState = (file: string, source: Inspector) =>
+const saveState = (file: string, source: Inspector) =>
   source.stream({ linearizable: true }, async ({ info, state }) => {
     const header = toHeader(info)
     let bytes = 0
@@ -133,18 +112,6 @@ const saveReplicaState = (file: string, source: Inspector) =>
     })
     return { description: describeBackup(header), bytes, isFile }
   })
-
-/** Saves a Byzantine group's state. No replica is trusted, so a quorum must agree on it. */
-const saveAgreedState = (file: string, group: string, key: string | undefined) =>
-  pbftBackup(file).pipe(
-    Effect.provide(Pbft.layer.pipe(Layer.provideMerge(NodeGroup.layerFile(group, { key })))),
-    Effect.map((saved) => ({ ...saved, description: `the state after slot ${saved.index}` })),
-    Effect.mapError((error) => {
-      const prefix = error._tag === "BackupWriteError" ? "" : `${group}: `
-      return new CommandError(prefix + getErrorMessage(error))
-    }),
-    Effect.runPromise
-  )
 
 const describeBackup = ({ name, index, timeMs }: BackupHeader): string =>
   `the state of ${formatValue(name)} after command ${index} at ${new Date(timeMs).toISOString()}`
@@ -169,7 +136,7 @@ export const RESTORE = Command.make(
   toHandler(({ file, out, limit, ...flags }) => {
     const { header, state } = tryFile(file, () => open<BackupHeader & { state: Uint8Array }>(file))
     if ("service" in header)
-      throw new CommandError(`${file} is a backup of a Byzantine group; see quorate recover --help`)
+      throw new CommandError(`${file} is a backup of a PBFT group; see quorate recover --help`)
     if (!("addresses" in header))
       throw new CommandError(
         `${file} is not a backup of a replicated service; see quorate-kv restore --help`

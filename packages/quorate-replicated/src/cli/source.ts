@@ -1,35 +1,18 @@
 /**
  * The client of the `Inspection` service, from which `quorate state` and `quorate backup` read.
  *
- * In crash mode it makes standard Connect calls, authenticated by the shared secret or by TLS
- * certificates. In Byzantine mode it connects over a link, Quorate's own connection protocol, whose
- * handshake authenticates the caller's key.
+ * It makes standard Connect calls, authenticated by the shared secret or by TLS certificates.
  */
-import type { MessageInitShape } from "@bufbuild/protobuf"
-import { Code, ConnectError, createClient } from "@connectrpc/connect"
-import * as Effect from "effect/Effect"
-import * as Layer from "effect/Layer"
-import * as Stream from "effect/Stream"
-import {
-  checkAddress,
-  resolveDialTls,
-  TLS_FLAGS,
-  type TlsFlags
-} from "../../../../apps/cli/dialReplica.ts"
+import { type Client, Code, ConnectError, createClient } from "@connectrpc/connect"
+import { checkAddress, resolveDialTls, type TlsFlags } from "../../../../apps/cli/dialReplica.ts"
 import { CommandError } from "../../../../apps/cli/shared/errors.ts"
-import { optional, stringFlag } from "../../../../apps/cli/shared/flags.ts"
-import { Inspection as Described } from "../../../../gen/replicated/v1/inspection_pb.ts"
 import {
   type ExecutedCommand,
-  type GetStateRequestSchema,
   Inspection,
-  type InspectionClient,
   Role,
   type StateChunk,
   type StateInfo
-} from "../../../../gen/replicated/v1/inspection_quorate.ts"
-import type { CallError } from "../../../../src/client/effect/CallError.ts"
-import { readJson } from "../../../../src/platform-node/files/readText.ts"
+} from "../../../../gen/replicated/v1/inspection_pb.ts"
 import { formatSystemError } from "../../../../src/platform-node/files/systemError.ts"
 import {
   makeRpcTransport,
@@ -37,18 +20,6 @@ import {
 } from "../../../../src/platform-node/http2/controlTransport.ts"
 import { formatNetworkError } from "../../../../src/platform-node/http2/http2Sessions.ts"
 import type { DialTls } from "../../../../src/platform-node/http2/tls.ts"
-import * as NodeGroup from "../../../../src/platform-node/NodeGroup.ts"
-import type { GroupConfig, GroupConfigError } from "../../../../src/runtime/group/Group.ts"
-
-export const SOURCE_FLAGS = {
-  ...TLS_FLAGS,
-  group: optional(stringFlag("group", "FILE", "The group file (Byzantine mode only)")),
-  key: optional(stringFlag("key", "FILE", "A replica or operator key (Byzantine mode only)"))
-}
-export type SourceFlags = TlsFlags & {
-  readonly group?: string | undefined
-  readonly key?: string | undefined
-}
 
 export interface StateSnapshot {
   readonly info: StateInfo
@@ -67,34 +38,15 @@ interface Selection {
   readonly linearizable?: boolean
 }
 
-/** The inspection methods of one replica. */
-interface ReplicaConnection {
-  readonly getState: (
-    request: MessageInitShape<typeof GetStateRequestSchema>,
-    options: Cancelable
-  ) => AsyncIterable<StateChunk>
-  readonly watch: (request: object, options: Cancelable) => AsyncIterable<ExecutedCommand>
-}
-
-interface Cancelable {
-  readonly signal: AbortSignal
-}
-
 export class Inspector {
   readonly address: string
   private readonly tls: DialTls | undefined
-  private readonly connect: (address: string) => ReplicaConnection
 
   /** @throws CommandError */
-  constructor(address: string, flags: SourceFlags) {
+  constructor(address: string, flags: TlsFlags) {
     checkAddress(address)
-    const { group, key } = flags
     this.address = address
-    this.tls = group === undefined ? resolveDialTls(flags) : undefined
-    this.connect =
-      group === undefined
-        ? (at) => createClient(Described, makeRpcTransport(at, this.tls))
-        : (at) => connectOverLink(at, group, key)
+    this.tls = resolveDialTls(flags)
   }
 
   /** Returns a replica's status and a summary of its state. @throws CommandError */
@@ -177,10 +129,10 @@ export class Inspector {
 
   private async *read<A>(
     at: string,
-    items: (connection: ReplicaConnection) => AsyncIterable<A>
+    items: (connection: Client<typeof Inspection>) => AsyncIterable<A>
   ): AsyncGenerator<A, void> {
     try {
-      yield* items(this.connect(at))
+      yield* items(createClient(Inspection, makeRpcTransport(at, this.tls)))
     } catch (error) {
       throw error instanceof CommandError
         ? error
@@ -213,32 +165,3 @@ const NOT_HTTP2 =
 const NO_TLS =
   "the replica closed the connection and may require TLS; " +
   "set QUORATE_SECRET, or pass --ca, --cert and --cert-key"
-
-/** @throws CommandError unless the group file lists a replica at `address` */
-export const findNodeId = (file: string, address: string): number => {
-  const { nodes } = readJson(file) as GroupConfig
-  const node = nodes.find((one) => one.address === address)?.id
-  if (node !== undefined) return node
-  throw new CommandError(`${file} lists no replica at ${address}; use an address from that file`)
-}
-
-/** Connects to a replica in Byzantine mode, where only a link can authenticate the caller. */
-const connectOverLink = (
-  address: string,
-  file: string,
-  key: string | undefined
-): ReplicaConnection => {
-  const node = findNodeId(file, address)
-  const client = Inspection.layer.pipe(Layer.provide(NodeGroup.layerFile(file, { key })))
-  const read = <A>(
-    items: (client: InspectionClient) => Stream.Stream<A, CallError>
-  ): AsyncIterable<A> =>
-    Stream.unwrap(Inspection.use((it) => Effect.succeed(items(it)))).pipe(
-      Stream.provide(client),
-      (all: Stream.Stream<A, CallError | GroupConfigError>) => Stream.toAsyncIterable(all)
-    )
-  return {
-    getState: (request) => read((it) => it.getState(node, request)),
-    watch: () => read((it) => it.watch(node, {}))
-  }
-}

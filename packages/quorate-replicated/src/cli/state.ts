@@ -6,7 +6,7 @@ import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Option from "effect/Option"
 import { type Output, toHandler } from "../../../../apps/cli/command.ts"
-import { AUTHENTICATION_HELP, ENDPOINT_HELP } from "../../../../apps/cli/dialReplica.ts"
+import { AUTHENTICATION_HELP, ENDPOINT_HELP, TLS_FLAGS } from "../../../../apps/cli/dialReplica.ts"
 import { CommandError, UsageError } from "../../../../apps/cli/shared/errors.ts"
 import { booleanFlag, stringArgument } from "../../../../apps/cli/shared/flags.ts"
 import { withHelp } from "../../../../apps/cli/shared/help.ts"
@@ -17,11 +17,10 @@ import {
   getSystemErrorCode
 } from "../../../../src/platform-node/files/systemError.ts"
 import { decodeState } from "../../../../src/state/stateCodec.ts"
-import { NOT_OWNER } from "../inspection.ts"
 import { printKey } from "./clientKey.ts"
 import { toJson, toJsonLines, toRows, withSpool } from "./exportState.ts"
 import { formatJson, formatTable } from "./print.ts"
-import { Inspector, SOURCE_FLAGS } from "./source.ts"
+import { Inspector } from "./source.ts"
 
 const ENTRIES_SHOWN = 20
 
@@ -41,7 +40,7 @@ export const STATE = Command.make(
     jsonl: booleanFlag("jsonl", "Stream a collection as JSON Lines, from one consistent snapshot"),
     follow: booleanFlag("follow", "Print each command and its result as it executes"),
     readOnlyKey: booleanFlag("read-only-key", "Print a read-only key derived from QUORATE_SECRET"),
-    ...SOURCE_FLAGS
+    ...TLS_FLAGS
   },
   toHandler(async ({ address, path, ...flags }): Promise<Output> => {
     if (flags.readOnlyKey) return printKey("read-only")
@@ -116,8 +115,7 @@ const print = async (text: string): Promise<boolean> => {
 const ROLES: { readonly [role: number]: string } = {
   [Role.FOLLOWER]: "follower",
   [Role.LEADER]: "leader",
-  [Role.PARTITIONED]: "partitioned",
-  [Role.BYZANTINE_MODE]: "active"
+  [Role.PARTITIONED]: "partitioned"
 }
 
 /** Describes which replica the snapshot came from, and at which index and time. */
@@ -138,10 +136,8 @@ const showOverview = async (source: Inspector): Promise<Output> => {
         const pending =
           programVersion > version ? `${version} (${programVersion} pending)` : version
         return { replica, status: ROLES[role], index: Number(index), version: pending }
-      } catch (error) {
-        const reason = error instanceof CommandError ? error.message : ""
-        const status = reason.includes(NOT_OWNER) ? "access denied" : "unreachable"
-        return { replica, status, index: "unknown" }
+      } catch {
+        return { replica, status: "unreachable", index: "unknown" }
       }
     })
   )

@@ -23,16 +23,12 @@ export interface Attempt {
 /** The group's response to an attempt. `index` is the latest index that the response reveals. */
 export type Reply = { readonly index?: number } & (
   | { readonly kind: "executed"; readonly result: Uint8Array }
-  /** The group has recorded the failure, so every other attempt of the call fails as well. */
-  | { readonly kind: "failed"; readonly failure: Failure }
   /** This attempt changed nothing, but the group would still execute another attempt. */
   | { readonly kind: "rejected"; readonly failure: Failure }
   /** This attempt changed nothing, because the history no longer reaches back to `sinceIndex`. */
   | { readonly kind: "expired" }
   /** This attempt changed nothing, and a later attempt may succeed. */
   | { readonly kind: "unavailable"; readonly problem: string }
-  /** This attempt may have been executed, and a retry would not show whether it was. */
-  | { readonly kind: "unknown"; readonly problem: string }
 )
 
 /**
@@ -51,12 +47,12 @@ export interface Channel {
   readonly close: () => Promise<void>
 }
 
-/** The maximum time that a replica spends on one client request in crash mode. */
+/** The maximum time that a replica spends on one client request. */
 export const ATTEMPT_TIMEOUT_MS = 3_000
 
 /** @throws RejectedError if the client has reached a different service */
 export const checkService = (actual: string, expected: string): void => {
   if (actual === expected) return
   const problem = `wrong service: the group runs "${actual}", not "${expected}"`
-  throw new RejectedError(`${problem}; check "nodes" or "group"`, "failed_precondition")
+  throw new RejectedError(`${problem}; check "nodes"`, "failed_precondition")
 }

@@ -1,26 +1,23 @@
-/** Creates remote clients: validates the options, selects the mode and exposes the commands. */
+/** Creates remote clients: validates the options and exposes the commands. */
 import { readTls } from "../../../../src/platform-node/files/tlsFiles.ts"
 import { TLS_RELOAD_MS } from "../../../../src/platform-node/files/watchTls.ts"
 import type { DialTls } from "../../../../src/platform-node/http2/tls.ts"
 import { parseClientKey } from "../../../../src/platform-node/keys/sharedSecret.ts"
 import { isLoopback } from "../../../../src/runtime/group/linkPolicy.ts"
 import { formatPrometheus } from "../../../../src/telemetry/prometheusText.ts"
-import { makeConsensusClient } from "../byzantine/join.ts"
 import { checkInput } from "../command.ts"
 import { CommandTelemetry } from "../commandTelemetry.ts"
 import type { Call, CommandEvent } from "../commandTypes.ts"
 import { declareErrors, RejectedError } from "../errors.ts"
-import { checkKeyFormat, KEY_TTL_MS_DEFAULT } from "../idempotency.ts"
-import { makeLog } from "../log.ts"
+import { checkKeyFormat } from "../idempotency.ts"
 import { loadTracer } from "../openTelemetry.ts"
 import { parseStart } from "../position.ts"
 import type { CallOptions } from "../replica.ts"
 import { type ChangesOptions, raceSignal } from "../signals.ts"
 import { parseNodes } from "../startOptions.ts"
 import { findCommand, type Program } from "../versions.ts"
-import { ByzantineChannel } from "./byzantineChannel.ts"
 import type { Channel } from "./channel.ts"
-import type { ConnectOptions, CrashConnectOptions, ServiceIdentity } from "./connectOptions.ts"
+import type { ConnectOptions, ServiceIdentity } from "./connectOptions.ts"
 import { CrashChannel } from "./crashChannel.ts"
 import { RemoteClient } from "./remoteClient.ts"
 
@@ -74,9 +71,9 @@ export type ServiceClient<State, C> = {
 export const connect = <Service extends { readonly connect: (options: never) => unknown }>(
   options: ServiceIdentity & ConnectOptions
 ): ReturnType<Service["connect"]> => {
-  const { name, errors, idempotencyKeyTtlMs: keyTtlMs = KEY_TTL_MS_DEFAULT } = options
+  const { name, errors } = options
   if (typeof name !== "string") throw new TypeError('missing "name": set it to the service\'s name')
-  const program = { ...UNKNOWN_PROGRAM, keyTtlMs, errors: declareErrors(name, errors) }
+  const program = { ...UNKNOWN_PROGRAM, errors: declareErrors(name, errors) }
   const { methods, getCommand } = openClient(name, program, options)
   // `await` and `JSON.stringify` look for these methods, which must not become commands.
   const isCommand = (key: string | symbol): key is string =>
@@ -103,7 +100,7 @@ const openClient = (service: string, program: Program<any>, options: ConnectOpti
       if (call?.fencingToken !== undefined)
         throw new RejectedError("a remote client cannot use a fencing token", "permission_denied")
       const command = findCommand(program, name) ?? {}
-      const checked = checkInput(command, input, options.group !== undefined)
+      const checked = checkInput(command, input)
       const bytes = await raceSignal(checked, call?.signal)
       if (call?.idempotencyKey !== undefined) checkKeyFormat(call.idempotencyKey)
       return client.call(name, bytes, { ...call, traceparent })
@@ -117,23 +114,15 @@ const openClient = (service: string, program: Program<any>, options: ConnectOpti
 }
 
 const openChannel = (service: string, program: Program<any>, options: ConnectOptions): Channel => {
-  if ((options.group === undefined) === (options.nodes === undefined))
-    throw new TypeError('expected either "nodes" or, in Byzantine mode, "group"')
-  if (options.group !== undefined) {
-    const { group, key, learner } = options
-    const { keyTtlMs = KEY_TTL_MS_DEFAULT } = program
-    const log = makeLog(options.logger, { service })
-    const consensus = makeConsensusClient(program, group, { key, learner, log })
-    return new ByzantineChannel({ ...consensus, service, keyTtlMs })
-  }
-  const addresses = parseNodes(options.nodes)
+  // Despite the types, a caller may pass an environment variable that is unset.
+  const addresses = parseNodes(options.nodes ?? [])
   if (addresses.length === 0) throw new TypeError('invalid "nodes": expected at least one address')
   const getTls = loadCredential(options, addresses)
   return new CrashChannel({ service, version: program.version, addresses, getTls })
 }
 
 const loadCredential = (
-  { clientKey, tls, security }: CrashConnectOptions,
+  { clientKey, tls, security }: ConnectOptions,
   addresses: ReadonlyArray<string>
 ): (() => DialTls | undefined) => {
   if ([clientKey, tls, security].filter(Boolean).length > 1)
@@ -152,7 +141,7 @@ const loadCredential = (
 }
 
 /** Returns a function that rereads the files periodically, to pick up renewed certificates. */
-const loadCertificates = (files: NonNullable<CrashConnectOptions["tls"]>): (() => DialTls) => {
+const loadCertificates = (files: NonNullable<ConnectOptions["tls"]>): (() => DialTls) => {
   const missing = (["ca", "cert", "key"] as const).find((file) => !files[file])
   if (missing !== undefined)
     throw new TypeError(`missing "tls.${missing}": expected the path of a PEM file`)

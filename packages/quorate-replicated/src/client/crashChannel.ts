@@ -1,5 +1,5 @@
 /**
- * Connects a remote client to a group in crash mode, with standard Connect calls.
+ * Connects a remote client to a group, with standard Connect calls.
  *
  * The client uses one replica at a time. Any replica can serve it, because a follower forwards
  * commands to the leader. The client moves to the leader to save that hop, and after a failure it
@@ -109,7 +109,6 @@ export class CrashChannel implements Channel {
         throw new Error(getCode(error) === "unimplemented" ? NOT_SERVING : error.rawMessage)
       })
     checkService(service, this.options.service)
-    if (position === "") throw new RejectedError(BYZANTINE, "failed_precondition")
     this.members = addresses
     return { connection, location: { index: Number(index), position } }
   }
@@ -175,12 +174,8 @@ export class CrashChannel implements Channel {
   async *openFeed(after: string | undefined, signal: AbortSignal) {
     const { connection } = await this.connect()
     signal.throwIfAborted()
-    const start =
-      after === undefined
-        ? ({ case: "resetAt", value: 0n } as const)
-        : ({ case: "after", value: after } as const)
     try {
-      yield* connection.client.changes({ start }, { signal })
+      yield* connection.client.changes(after === undefined ? {} : { after }, { signal })
     } catch (error) {
       throw signal.aborted ? error : new Error(this.leave(connection, String(error)))
     }
@@ -196,4 +191,3 @@ export class CrashChannel implements Channel {
 const getCode = ({ code }: ConnectError): Code | undefined => CODES[code - 1]
 
 const NOT_SERVING = "the server is not a replica, or is waiting to join a group"
-const BYZANTINE = 'the group runs in Byzantine mode; connect with "group" instead of "nodes"'

@@ -49,7 +49,6 @@ describe("a remote client's call", () => {
   it.each([
     ["a rejection", [UNAVAILABLE, REJECTED], RejectedError],
     ["a lost response and a rejection", [LOST, REJECTED], OutcomeUnknownError],
-    ["a lost response and a recorded failure", [LOST, { kind: "failed", failure }], RejectedError],
     ["a lost response and an expired history", [LOST, EXPIRED], OutcomeUnknownError]
   ] as const)("reports the right class of error after %s", async (_, replies, type) => {
     await expect(makeClient([...replies]).client.call("book", INPUT)).rejects.toBeInstanceOf(type)

@@ -1,5 +1,5 @@
 /**
- * The retries, timeouts and change feed of a remote client, in both modes.
+ * The retries, timeouts and change feed of a remote client.
  *
  * All attempts of a call share a random ID, by which the group deduplicates them while the call is
  * in its bounded history. Each attempt also carries `sinceIndex`, an index at which the call had
@@ -11,7 +11,7 @@
  * Invariants:
  * - A call executes at most once, because its `sinceIndex` never changes while it is in doubt.
  * - `RejectedError` means that the call had no effect. A call that is in doubt therefore reports a
- *   rejection as `OutcomeUnknownError`, unless the group has recorded the rejection.
+ *   rejection as `OutcomeUnknownError`.
  */
 import { randomUUID } from "node:crypto"
 import { setTimeout as sleep } from "node:timers/promises"
@@ -130,10 +130,9 @@ export class RemoteClient {
       if (reply === undefined) isInDoubt = true
       else if (reply.kind === "executed") return decodeState(reply.result)
       else if (reply.kind === "unavailable") this.problem = reply.problem
-      else if (reply.kind === "unknown") throw unknown(reply.problem)
       else if (reply.kind === "expired") {
         if (isInDoubt) throw unknown("its deduplication record may have expired")
-      } else if (reply.kind === "rejected" && isInDoubt)
+      } else if (isInDoubt)
         throw unknown(`an attempt got no response, and the retry failed: ${reply.failure.message}`)
       else throw toError(reply.failure, this.errors)
     }

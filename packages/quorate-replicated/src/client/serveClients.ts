@@ -32,13 +32,10 @@ import type { ServiceReplica } from "../replica.ts"
 import { makeCancelable } from "../signals.ts"
 import { findCommand } from "../versions.ts"
 import { ATTEMPT_TIMEOUT_MS } from "./channel.ts"
-import type { Snapshot, Snapshots } from "./snapshots.ts"
 
 export interface ClientServiceOptions
   extends Pick<InspectionOptions, "name" | "group" | "throttle"> {
   readonly warn: ExceptionHandler
-  /** Present in Byzantine mode. */
-  readonly snapshots?: Snapshots
 }
 
 const ID_LENGTH_MAX = 64
@@ -49,36 +46,29 @@ type Outcome = NonNullable<MessageInitShape<typeof ClientOutcomeSchema>["outcome
 
 export const serveClients = <State>(
   replica: ServiceReplica<State>,
-  { name: service, group, throttle, warn, snapshots }: ClientServiceOptions
+  { name: service, group, throttle, warn }: ClientServiceOptions
 ): Protocol<Clients, never> => {
   // Clients have their own export slots, so that their resets cannot crowd out a backup.
   const exportState = makeExporter(throttle)
   const describe = async (signal: AbortSignal) => {
-    if (replica.isByzantine) return { service }
     if (!replica.isServing) throw new Error("replica is starting or shutting down")
     if (!(await replica.catchUpWithin(ATTEMPT_TIMEOUT_MS, signal)))
       throw new Error("replica cannot reach a quorum")
     const addresses = group().nodes.map(({ address }) => address)
     return { service, index: BigInt(replica.index), position: replica.position, addresses }
   }
-  const findSnapshot = async (index: number, signal: AbortSignal): Promise<Snapshot> => {
-    // The client's index may never be reached, so wait only for the group's latest entry.
-    if (snapshots !== undefined && replica.index < index) await replica.catchUp(signal)
-    if (snapshots === undefined || replica.index === index)
-      return { index: replica.index, position: replica.position, state: replica.state }
-    const snapshot = snapshots.get(index)
-    if (snapshot === undefined) throw new Error(`no snapshot at index ${index}`)
-    return snapshot
-  }
   const follow = (after: string): Stream.Stream<Change, HandlerError> =>
     Stream.fromAsyncIterable(
       makeCancelable(undefined, (signal) => listChanges(replica, after, signal)),
       () => new HandlerError({ code: "unavailable", detail: "replica cannot reach a quorum" })
     )
-  const changes = ({ start }: ChangesRequest): Stream.Stream<Change, HandlerError> => {
-    if (start.case !== "resetAt") return follow(start.value ?? "")
-    const found = orUnavailable((signal) => findSnapshot(Number(start.value), signal))
-    return Effect.map(found, ({ index, position, state }) =>
+  const changes = ({ after }: ChangesRequest): Stream.Stream<Change, HandlerError> => {
+    if (after !== undefined) return follow(after)
+    const current = orUnavailable(async () => {
+      const { index, position, state } = replica
+      return { index, position, state }
+    })
+    return Effect.map(current, ({ index, position, state }) =>
       Stream.unwrap(exportState(state)).pipe(
         Stream.map((data): Change => ({ kind: Kind.STATE_PIECE, data })),
         Stream.concat(Stream.succeed<Change>({ kind: Kind.RESET, index: BigInt(index), position })),
@@ -89,11 +79,9 @@ export const serveClients = <State>(
   const protocol = Clients.protocol({
     describe: ({ reply }) => Effect.map(orUnavailable(describe), (it) => reply(it)),
     execute: ({ message, reply }) => {
-      // The replica would submit the command under its own key, on behalf of a client without one.
-      if (replica.isByzantine) return Effect.fail(USE_CONSENSUS)
       const executed = orUnavailable((signal) => execute(replica, message, warn, signal))
       return Effect.map(executed, (outcome) => {
-        const other = !replica.isExecutor && group().nodes.find(({ id }) => id === replica.leader)
+        const other = !replica.isLeader && group().nodes.find(({ id }) => id === replica.leader)
         return reply({ index: BigInt(replica.index), leader: other ? other.address : "", outcome })
       })
     },
@@ -101,11 +89,6 @@ export const serveClients = <State>(
   })
   return { ...protocol, spec: { ...protocol.spec, isForClients: true } }
 }
-
-const USE_CONSENSUS = new HandlerError({
-  code: "unimplemented",
-  detail: "in Byzantine mode, a client must submit its commands through consensus"
-})
 
 const orUnavailable = <A>(run: (signal: AbortSignal) => Promise<A>) =>
   Effect.tryPromise({
@@ -159,7 +142,7 @@ const checkCommand = async <State>(
   // the input, their versions differ, which the leader reports.
   const command = version === 0 ? findCommand(replica.activeProgram, name) : undefined
   try {
-    await checkInput(command ?? {}, decodeState(input), false)
+    await checkInput(command ?? {}, decodeState(input))
   } catch (error) {
     if (!(error instanceof NotSerializableError)) throw error
     throw new RejectedError(`malformed input: ${error.message}`, 400)

@@ -54,7 +54,7 @@ export interface ControlPlane {
   ) => Promise<() => Promise<void>>
 }
 
-/** Loads Connect lazily, because it has about 80 files and Byzantine mode never uses it. */
+/** Loads Connect lazily, because it has about 80 files and a simulated replica never uses it. */
 export const loadClient = () => import("./controlClient.ts")
 
 export const makeHttpControlPlane = (tls: LiveTls | undefined): ControlPlane => ({

@@ -1,5 +1,5 @@
 /**
- * Decodes the log entries of a crash-tolerant group. A newer release may add fields to an entry. A
+ * Decodes the log entries of a replicated service. A newer release may add fields to an entry. A
  * replica that ignored such a field would diverge from its peers, so unknown fields are invalid.
  */
 import { decodeState, NotSerializableError } from "../../../../src/state/stateCodec.ts"
@@ -37,14 +37,6 @@ const PATCH_SHAPES = [
 ]
 const isPatchList = array((change) => PATCH_SHAPES.some((check) => check(change)))
 
-const isFailure = struct({
-  message: isString,
-  statusCode: isNumber,
-  code: optional(isString),
-  type: optional(isString),
-  fields: optional((value) => value instanceof Uint8Array)
-})
-
 const ENTRY_FIELDS: Record<keyof Entry, Check> = {
   id: isString,
   parent: isString,
@@ -56,7 +48,6 @@ const ENTRY_FIELDS: Record<keyof Entry, Check> = {
   part: optional(struct({ index: isNumber, bytes: (value) => value instanceof Uint8Array })),
   name: optional(isString),
   result: isAnything,
-  failure: optional(isFailure),
   termVersion: optional(isNumber),
   pause: optional(struct({ version: isNumber, untilMs: isNumber }))
 }

@@ -1,5 +1,5 @@
 /**
- * Implements `GroupPort` for crash mode, over the connections of the replica's own Paxos node.
+ * Implements `GroupPort` over the connections of the replica's own Paxos node.
  *
  * Log entries and forwarded commands are batched. A call is aborted when the leader or the epoch
  * (the group's membership) changes, so that the caller can retry without waiting for a timeout.
@@ -225,7 +225,6 @@ export class CrashGroupPort implements GroupPort {
   readonly runWithCpuLimit = this.cpuLimiter.run
   /** Every entry contains three IDs, so they are shorter than UUIDs. */
   readonly makeId = (): string => this.processId + (this.idCount++).toString(36)
-  readonly makeCallId = (id: string): string => id
   readonly pause = pause
   readonly startTimer = startTimer
 

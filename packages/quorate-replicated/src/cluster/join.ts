@@ -1,5 +1,5 @@
 /**
- * Starts a replica in crash mode, under the identity that identity.ts has resolved. It connects a
+ * Starts a replica under the identity that identity.ts has resolved. It connects a
  * `ServiceReplica` to a Multi-Paxos node, and completes or withdraws the replica's join.
  */
 import { join } from "node:path"

@@ -1,5 +1,5 @@
 /**
- * Commits a migration in crash mode. See upgrade.ts for the steps that both modes share.
+ * Commits a migration, as the last step of a finalization (see upgrade.ts).
  *
  * The replica that finalizes the upgrade runs the migration itself, whether or not it is the
  * leader. A long migration blocks its event loop, so a leader would lose its leadership anyway. The
@@ -43,7 +43,6 @@ export const commitMigration =
       await submit(entries.slice(next))
     }
     if (replica.version < program.version) throw migrationError(replica, failure)
-    return []
   }
 
 /** Returns the entries that end the pause. If the migration fails, they change nothing. */

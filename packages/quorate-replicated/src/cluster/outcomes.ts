@@ -48,7 +48,6 @@ const decodeOutcome = (outcome: CommandResponse["outcome"]): Outcome => {
 
 export const encodeOutcome = (outcome: Outcome): CommandResponse["outcome"] => {
   if (outcome.kind === "executed") return { case: "index", value: BigInt(outcome.index) }
-  if (outcome.kind === "unknown") return { case: "expired", value: true }
   if (outcome.kind !== "failed") return { case: outcome.kind, value: true }
   return { case: "failure", value: create(FailureSchema, outcome.failure) }
 }

@@ -1,5 +1,5 @@
 /**
- * The protocols that a replica's node runs in crash mode. Multi-Paxos orders the log entries, and
+ * The protocols that a replica's node runs. Multi-Paxos orders the log entries, and
  * the `Replicas` service receives forwarded commands and reports the time.
  */
 import * as Effect from "effect/Effect"

@@ -1,13 +1,11 @@
 /**
  * A simulated cluster, and the documented procedures by which an operator changes it.
  *
- * In crash mode, replicas join by themselves and leave through `quorate remove`. In Byzantine mode,
- * the operator distributes the next group file, and every new member has a new id and key. In both
- * modes, each change starts a new epoch, which is a numbered membership of the group.
+ * Replicas join by themselves and leave through `quorate remove`. Each change starts a new epoch,
+ * which is a numbered membership of the group.
  */
 
 import { mergeEpochs } from "../../../../apps/membership.ts"
-import { toHex } from "../../../../src/base/bytes.ts"
 import { getErrorMessage } from "../../../../src/base/errorMessage.ts"
 import { EpochStore } from "../../../../src/runtime/host/epochStore.ts"
 import { SimCrypto } from "../../../../src/testing/simulator/network/simCrypto.ts"
@@ -25,10 +23,8 @@ import {
 } from "./replica.ts"
 import type { Scheduler } from "./scheduler.ts"
 
-export type Mode = "crash" | "byzantine"
-
 /** The smallest cluster that tolerates one fault. */
-export const SIZE_MIN = { crash: 3, byzantine: 4 }
+export const SIZE_MIN = 3
 const SPARE_MACHINES = 2
 /** Transient faults last a few seconds, so a wait of this length indicates a liveness bug. */
 const LIVENESS_TIMEOUT_MS = 120_000
@@ -36,13 +32,11 @@ const REMOVE_RETRY_MS = 500
 
 interface ClusterOptions
   extends Pick<SimEnvironment, "scheduler" | "member" | "guard" | "onStarted" | "findSuccessor"> {
-  readonly mode: Mode
   /** The version that the cluster starts with. */
   readonly service: AnyService
 }
 
 export class Cluster {
-  readonly mode: Mode
   readonly scheduler: Scheduler
   readonly network: SimNetwork
   readonly machines: ReadonlyArray<SimReplica>
@@ -52,13 +46,9 @@ export class Cluster {
   private readonly parked = new Map<SimReplica, Release>()
   private readonly groupName: string
   private readonly keys = new SimKeys()
-  /** The member ids in the group file, which only Byzantine mode uses. */
-  private readonly ids = new Map<SimReplica, number>()
-  private epoch = 1
 
-  constructor({ mode, service, ...options }: ClusterOptions) {
+  constructor({ service, ...options }: ClusterOptions) {
     const { scheduler } = options
-    this.mode = mode
     this.scheduler = scheduler
     this.network = new SimNetwork(scheduler)
     this.groupName = service.definition.name
@@ -67,13 +57,11 @@ export class Cluster {
       network: this.network,
       keys: this.keys,
       crypto: new SimCrypto(scheduler.random.fork(), this.keys),
-      optionsFor: (replica) => this.optionsFor(replica),
-      groupFile: () => this.groupFile()
+      optionsFor: (replica) => this.optionsFor(replica)
     }
-    const length = SIZE_MIN[mode] + SPARE_MACHINES
+    const length = SIZE_MIN + SPARE_MACHINES
     this.machines = Array.from({ length }, (_, i) => new SimReplica(i + 1, service, environment))
-    this.members = this.machines.slice(0, SIZE_MIN[mode])
-    for (const [i, replica] of this.members.entries()) this.ids.set(replica, i + 1)
+    this.members = this.machines.slice(0, SIZE_MIN)
     for (const replica of this.machines) this.parked.set(replica, replica.kill())
   }
 
@@ -111,10 +99,9 @@ export class Cluster {
     this.parked.set(replica, release)
   }
 
-  /** Adds a spare machine. In crash mode, it still has its data if it was a member before. */
+  /** Adds a spare machine. It still has its data if it was a member before. */
   async add(replica: SimReplica): Promise<void> {
     this.members = [...this.members, replica]
-    if (this.mode === "byzantine") this.renew(replica)
     this.unpark(replica)
     await this.ready([replica])
   }
@@ -122,8 +109,7 @@ export class Cluster {
   /** Restarts a member with an empty disk. */
   async replaceDisk(replica: SimReplica): Promise<void> {
     const release = replica.cutPower()
-    if (this.mode === "byzantine") this.renew(replica)
-    else replica.files.wipe()
+    replica.files.wipe()
     release()
     await this.ready([replica])
   }
@@ -131,13 +117,10 @@ export class Cluster {
   async remove(replica: SimReplica): Promise<void> {
     this.park(replica, await replica.stop())
     this.members = this.members.filter((member) => member !== replica)
-    if (this.mode === "crash")
-      return this.eventually(
-        () => `quorate remove has not removed ${replica.name}`,
-        () => this.tryToRemove(replica)
-      )
-    this.epoch++
-    await this.waitUntilSettled()
+    await this.eventually(
+      () => `quorate remove has not removed ${replica.name}`,
+      () => this.tryToRemove(replica)
+    )
   }
 
   /** Waits until every member runs exactly one epoch, which has the intended members. */
@@ -184,32 +167,11 @@ export class Cluster {
     }
   }
 
-  /** Does what `quorate keygen --replace` does, and gives the new member an empty disk. */
-  private renew(replica: SimReplica): void {
-    replica.files.wipe()
-    this.ids.set(replica, Math.max(...this.ids.values()) + 1)
-    this.epoch++
-  }
-
   private optionsFor(replica: SimReplica): StartOptions {
-    const dataDir = "/data"
-    const id = this.ids.get(replica)
-    if (this.mode === "byzantine") return { group: "group.json", id, key: getKeyPath(id!), dataDir }
     const nodes = [...new Set([...this.members, replica])].map(({ address }) => address)
-    return { nodes, id: nodes.indexOf(replica.address) + 1, dataDir }
-  }
-
-  private groupFile(): unknown {
-    const nodes = this.members.map((replica) => {
-      const id = this.ids.get(replica)!
-      const { publicKey } = this.keys.signer(getKeyPath(id))
-      return { id, address: replica.address, key: toHex(publicKey) }
-    })
-    const { groupName: group, epoch } = this
-    return { group, epoch, faults: "byzantine", durable: true, security: "encrypted", nodes }
+    return { nodes, id: nodes.indexOf(replica.address) + 1, dataDir: "/data" }
   }
 }
 
-const getKeyPath = (id: number): string => `node-${id}.pem`
 const formatAddresses = (addresses: Iterable<string>): string =>
   `[${[...addresses].sort().join(", ")}]`

@@ -11,7 +11,7 @@
 import { Prng } from "../../../../src/base/prng.ts"
 import { getDueCommands } from "../scheduled.ts"
 import { findProgram } from "../versions.ts"
-import { type Mode, SIZE_MIN } from "./cluster.ts"
+import { SIZE_MIN } from "./cluster.ts"
 import type { Release, SimReplica } from "./replica.ts"
 import { planUpgrade, UPGRADE_STEPS, type UpgradeContext } from "./upgrades.ts"
 
@@ -142,26 +142,17 @@ const OPERATIONS = {
 
   corruption: async ({ cluster, random, log }) => {
     const replica = random.pick(cluster.members)
-    const { failures } = replica
-    // A Byzantine replica rejects corrupt data, and the operator then replaces it.
-    replica.mayFail = cluster.mode === "byzantine"
     log(`a bit flips at ${replica.name}: ${replica.files.corrupt() ?? "its disk is empty"}`)
     // The scrubber may repair the damage before the next start finds it.
     await cluster.scheduler.sleep(drawDurationMs(random))
     log(`${replica.name} loses power`)
     replica.cutPower()()
-    await cluster.eventually(
-      () => `${replica.name} is not ready`,
-      () => replica.running !== undefined || (replica.mayFail && replica.failures > failures)
-    )
-    replica.mayFail = false
-    if (replica.running === undefined && cluster.mode === "byzantine")
-      await cluster.replaceDisk(replica)
+    await cluster.ready([replica])
   },
 
   resize: async (context) => {
     const { cluster, random, log } = context
-    const isSmallest = cluster.members.length === SIZE_MIN[cluster.mode]
+    const isSmallest = cluster.members.length === SIZE_MIN
     if (isSmallest || (cluster.spares.length > 0 && random.chance(400))) return grow(context)
     const replica = random.pick(cluster.members)
     log(`${replica.name} is removed`)
@@ -235,7 +226,6 @@ export interface PlannedFault {
 }
 
 interface PlanOptions {
-  readonly mode: Mode
   readonly hasFaults: boolean
   readonly hasUpgrade: boolean
   /** Whether the service has scheduled commands, which run only if enough time passes. */
@@ -243,7 +233,7 @@ interface PlanOptions {
 }
 
 export const planFaults = (random: Prng, options: PlanOptions): ReadonlyArray<PlannedFault> => {
-  const { mode, hasFaults, hasUpgrade, needsTime } = options
+  const { hasFaults, hasUpgrade, needsTime } = options
   const some = <Name>(count: number, mix: ReadonlyArray<Name>): Array<Name> =>
     Array.from({ length: hasFaults ? count : 0 }, () => random.pick(mix))
   const names: Array<PlannedFault["name"]> = random.shuffled([
@@ -252,7 +242,7 @@ export const planFaults = (random: Prng, options: PlanOptions): ReadonlyArray<Pl
     ...some<OperationName>(needsTime ? 2 : 0, ["nextDue"])
   ])
   const steps: Array<OperationName> = hasUpgrade ? [...planUpgrade(random, hasFaults)] : []
-  if (hasFaults && hasUpgrade && mode === "crash" && random.chance(500)) steps.push("rejectedStart")
+  if (hasFaults && hasUpgrade && random.chance(500)) steps.push("rejectedStart")
   // The steps keep their order, at random positions among the other faults.
   const positions = steps.map(() => random.below(names.length + 1)).sort((a, b) => a - b)
   for (const [i, step] of steps.entries()) names.splice(positions[i]! + i, 0, step)

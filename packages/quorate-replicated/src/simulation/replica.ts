@@ -37,7 +37,6 @@ export interface SimEnvironment {
   readonly member: NonNullable<Platform["member"]>
   readonly guard: CommandGuard
   readonly optionsFor: (replica: SimReplica) => StartOptions
-  readonly groupFile: () => unknown
   /** Called in the replica's process when `start()` resolves. */
   readonly onStarted: (running: ReplicaProcess) => void
   /** Returns the version that replaces an outdated one, or `undefined` if none can be outdated. */
@@ -180,7 +179,7 @@ export class SimReplica {
   }
 
   private makePlatform(process: SimProcess): Platform {
-    const { network, keys, crypto, member, guard, groupFile } = this.environment
+    const { network, keys, crypto, member, guard } = this.environment
     const endpoint = { process, address: this.address }
     const open = this.files.mount(process)
     return {
@@ -195,9 +194,6 @@ export class SimReplica {
         if (process.isAlive) this.logDirectory = directory
         return open(directory)
       },
-      readJson: groupFile,
-      readKey: (path) => keys.signer(path),
-      verifier: keys.verifier((verify) => process.after(0, verify)),
       environment: {},
       member,
       guard

@@ -21,7 +21,7 @@ import { type Definition, replicated } from "../replicated.ts"
 import { hasSchedules } from "../scheduled.ts"
 import { type CommandGuard, describeShapeMismatch, type Program } from "../versions.ts"
 import { Clients, type Inputs, PROBE } from "./clients.ts"
-import { Cluster, type Mode, SIZE_MIN } from "./cluster.ts"
+import { Cluster } from "./cluster.ts"
 import { injectFaults, planFaults } from "./faults.ts"
 import { withSimulatedGlobals } from "./globals.ts"
 import { formatValue, Observer } from "./observer.ts"
@@ -33,7 +33,6 @@ type AnyDefinition = AnyService["definition"]
 
 export interface ServiceSimulation {
   readonly seed: number
-  readonly mode: Mode
   readonly definition: AnyDefinition
   /** The version that the cluster starts with. The run upgrades it to `definition`. */
   readonly previous?: AnyDefinition | undefined
@@ -66,12 +65,10 @@ export interface ServiceRun {
 const LOAD_MS_MIN = 1_000
 
 export const simulateService = async (options: ServiceSimulation): Promise<ServiceRun> => {
-  const { seed, mode, definition, previous: before, drop } = options
+  const { seed, definition, previous: before, drop } = options
   const scheduler = new Scheduler(seed, options.trace)
   const { random } = scheduler
-  // No Byzantine quorum is smaller than the quorum of the smallest cluster.
-  const votesNeeded = mode === "crash" ? 1 : SIZE_MIN.byzantine - 1
-  const versions = new VersionObserver(scheduler, (before ?? definition).version ?? 1, votesNeeded)
+  const versions = new VersionObserver(scheduler, (before ?? definition).version ?? 1)
   const current = instrument(definition, scheduler, versions)
   const previous = before === undefined ? current : instrument(before, scheduler, versions)
   const observer = new Observer(scheduler, current, versions, options.invariant)
@@ -81,7 +78,6 @@ export const simulateService = async (options: ServiceSimulation): Promise<Servi
   }
   const cluster = new Cluster({
     scheduler,
-    mode,
     service: previous,
     member: {
       limits: drawLimits(random.fork()),
@@ -93,7 +89,6 @@ export const simulateService = async (options: ServiceSimulation): Promise<Servi
   })
   const clients = new Clients(cluster, observer, options.inputs)
   const plan = planFaults(random.fork(), {
-    mode,
     hasFaults: options.faults === "all",
     hasUpgrade: before !== undefined,
     needsTime: hasSchedules(current.program)

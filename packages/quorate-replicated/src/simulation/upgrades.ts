@@ -83,16 +83,15 @@ const finalizeAt = async (
   const { process, node, exited } = running
   log(`${name} is asked to finalize the upgrade${force ? " by force" : ""}`)
   // An attempt that must be rejected is not recorded, so the run fails if it has any effect.
-  const attempt = isTooEarly ? undefined : versions.beginAttempt(name)
+  const attempt = isTooEarly ? undefined : versions.beginAttempt()
   const { isFinal } = versions
   try {
-    const status = await Promise.race([process.run(() => node.finalizeUpgrade({ force })), exited])
-    if (status === undefined || !process.isAlive) reach("finalization, caller crashed")
-    else if (status.waitingFor.length > 0) reach("finalization, waiting for votes")
-    else if (status.version === current.program.version)
+    const active = await Promise.race([process.run(() => node.finalizeUpgrade({ force })), exited])
+    if (active === undefined || !process.isAlive) reach("finalization, caller crashed")
+    else if (active === current.program.version)
       reach(isFinal ? "finalization, repeated" : "finalization, succeeded")
     else if (running.service === current)
-      cluster.scheduler.fail(`${name} has finalized, but version ${status.version} is active`)
+      cluster.scheduler.fail(`${name} has finalized, but version ${active} is active`)
     return undefined
   } catch (error) {
     if (error instanceof OutcomeUnknownError) reach("finalization, outcome unknown")
@@ -161,10 +160,7 @@ export const UPGRADE_STEPS = {
     const force = random.chance(300)
     const left = findMembers(context, previous).length
     const isTooEarly = force ? 2 * left >= cluster.members.length : left > 0
-    const callers =
-      cluster.mode === "byzantine" && random.chance(700)
-        ? random.shuffled(cluster.members)
-        : random.shuffled(cluster.members).slice(0, 1 + random.below(2))
+    const callers = random.shuffled(cluster.members).slice(0, 1 + random.below(2))
     // A replica must be able to repeat a migration that may have been committed.
     versions.isMigrationBroken = !versions.mayBeFinal && random.chance(200)
     await clients.burst()

@@ -1,13 +1,12 @@
 import { runInNewContext } from "node:vm"
-import { describe, expect, it, onTestFinished, vi } from "vitest"
+import { describe, expect, it } from "vitest"
 import { decodeState, encodeState, splitAtValues } from "../../../../src/state/stateCodec.ts"
 import { PACKED_SIZE_MIN, Table } from "../../../../src/state/Table.ts"
-import { runAtTime, runDeterministic } from "../deterministic.ts"
+import { runAtTime } from "../deterministic.ts"
 import { getDueCommands } from "../scheduled.ts"
 import { freeze, runOnDraft } from "./draft.ts"
 import { applyPatches, diffStates } from "./patches.ts"
 import { indexBy } from "./secondaryIndex.ts"
-import { snapshot } from "./snapshot.ts"
 
 type Row = { at: Date }
 const makeRows = (count: number): Table<Row> => {
@@ -95,19 +94,5 @@ describe("Date in a command", () => {
     ])
     expect(Object.getPrototypeOf(now)).toBe(Date.prototype)
     expect([now, text, isDate]).toEqual([new Date(5_000), String(new Date(5_000)), true])
-  })
-
-  it.each<[string, (draft: State) => number]>([
-    ["a field", ({ at }) => at.getHours()],
-    ["an array", ({ list }) => list[0]!.getHours()],
-    ["a small table", ({ small }) => small.get("0")!.at.getHours()],
-    ["a packed table", ({ packed }) => packed.get("0")!.at.getHours()],
-    ["a table's snapshot", ({ small }) => snapshot(small).get("0")!.at.getHours()],
-    ["Date.parse", () => Date.parse("1970-01-01T00:00")]
-  ])("uses UTC in Byzantine mode for a date from %s", (_, command) => {
-    vi.stubEnv("TZ", "Asia/Tokyo")
-    onTestFinished(() => void vi.unstubAllEnvs())
-    expect(before.at.getHours()).toBe(9)
-    expect(runDeterministic(0, "", () => runOnDraft(before, command)).result).toBe(0)
   })
 })

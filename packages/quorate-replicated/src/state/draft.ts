@@ -9,8 +9,7 @@
  * - A command never modifies the state that it started from, even if it throws.
  * - A state contains only plain data.
  * - Objects in a state have no prototype, so keys such as `constructor` are ordinary keys.
- * - A command sees copies of the state's dates, which it creates while it runs. In Byzantine mode,
- *   creating a date selects the time zone that all replicas share (see deterministic.ts).
+ * - A command sees copies of the state's dates.
  */
 import { bytesEqual } from "../../../../src/base/bytes.ts"
 import { isDate, isPlainObject, isThenable } from "../../../../src/base/realm.ts"

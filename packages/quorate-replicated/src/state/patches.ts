@@ -1,8 +1,8 @@
 /**
  * Computes and applies patches, which describe how a command changed the state.
  *
- * In crash mode the log contains patches rather than commands, so replicas reach the same state
- * even if their code or clocks differ. Patches also preserve the order of object keys.
+ * The log contains patches rather than commands, so replicas reach the same state even if their
+ * code or clocks differ. Patches also preserve the order of object keys.
  */
 import { bytesEqual } from "../../../../src/base/bytes.ts"
 import { type Cursor, Table } from "../../../../src/state/Table.ts"

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest"
 import { Table } from "../../../../src/state/Table.ts"
-import { FakeConsensus, MODES } from "../../test/support/fakeConsensus.ts"
+import { FakeConsensus } from "../../test/support/fakeConsensus.ts"
 import { replicated } from "../index.ts"
 import { freeze } from "./draft.ts"
 import { findShapeMismatches, formatMismatches } from "./shape.ts"
@@ -41,7 +41,7 @@ it("formatMismatches shortens a long list", () => {
   expect(formatMismatches([..."abcdefg"])).toBe("a, b, c, d, e and 2 more")
 })
 
-describe.each(MODES)("finalizing an upgrade in %s mode", (mode) => {
+describe("finalizing an upgrade", () => {
   type Shop = { n: number; banner?: string; total?: number }
   const previous = replicated({
     name: "shop",
@@ -51,7 +51,7 @@ describe.each(MODES)("finalizing an upgrade in %s mode", (mode) => {
   const deploy = async (migrate: (old: Shop) => Shop) => {
     const state = (): Shop => ({ n: 0, banner: "new", total: 0 })
     const next = replicated({ name: "shop", version: 2, previous, migrate, state, commands: {} })
-    const group = new FakeConsensus<Shop>(mode, previous)
+    const group = new FakeConsensus<Shop>(previous)
     await group.call(2, "hide", undefined)
     for (const id of [1, 2, 3]) group.restart(id, next)
     return group
@@ -59,12 +59,12 @@ describe.each(MODES)("finalizing an upgrade in %s mode", (mode) => {
 
   it("fails and keeps the old version if the migration omits a field", async () => {
     const group = await deploy((old) => old)
-    await expect(group.finalize()).rejects.toThrow("version 2: state.total is missing; return")
+    await expect(group.finalizeAt(2)).rejects.toThrow("version 2: state.total is missing; return")
     expect(group.replica(3).instance.version).toBe(1)
   })
 
   it("accepts the absence of a field that a command has deleted", async () => {
     const group = await deploy((old) => ({ ...old, total: 0 }))
-    expect((await group.finalize()).version).toBe(2)
+    expect(await group.finalizeAt(2)).toBe(2)
   })
 })

@@ -2,7 +2,7 @@ import fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { decodeState, encodeState } from "../../../../src/state/stateCodec.ts"
 import { Table } from "../../../../src/state/Table.ts"
-import { awaitStatus, FakeConsensus, MODES } from "../../test/support/fakeConsensus.ts"
+import { awaitStatus, FakeConsensus } from "../../test/support/fakeConsensus.ts"
 import { replicated } from "../index.ts"
 import { makeBox, runInBox } from "./draft.ts"
 import { diffStates } from "./patches.ts"
@@ -69,12 +69,12 @@ const definition = {
 }
 const files = replicated(definition)
 
-describe.each(MODES)("stateBytesMax in %s mode", (mode) => {
+describe("stateBytesMax", () => {
   const write = (group: FakeConsensus<any>, name: string, bytes: number, idempotencyKey?: string) =>
     awaitStatus(group.call(2, "write", [name, bytes], { idempotencyKey }))
 
   it("rejects concurrent writes beyond the limit, even after a restart and failover", async () => {
-    const group = new FakeConsensus(mode, files, 1_000)
+    const group = new FakeConsensus(files, 1_000)
     const statuses = await Promise.all(["a", "b", "c"].map((name) => write(group, name, 400)))
     expect(statuses).toEqual(["ok", "ok", 507])
     group.restart(3)
@@ -84,7 +84,7 @@ describe.each(MODES)("stateBytesMax in %s mode", (mode) => {
   })
 
   it("accepts a retry with the same idempotency key once space is freed", async () => {
-    const group = new FakeConsensus(mode, files, 1_000)
+    const group = new FakeConsensus(files, 1_000)
     await write(group, "a", 900)
     expect(await write(group, "b", 400, "key")).toBe(507)
     await write(group, "a", 0)
@@ -92,11 +92,11 @@ describe.each(MODES)("stateBytesMax in %s mode", (mode) => {
   })
 
   it("accepts only writes that do not grow a restored state that exceeds the limit", async () => {
-    const source = new FakeConsensus(mode, files)
+    const source = new FakeConsensus(files)
     await write(source, "a", 5_000)
     // A backup does not contain the size.
     source.replica(1).machine.stateBytes = 0
-    const group = new FakeConsensus(mode, files, 1_000)
+    const group = new FakeConsensus(files, 1_000)
     group.recover(source.snapshot(), "0a")
     const statuses = []
     for (const bytes of [5_001, 5_000, 4_000]) statuses.push(await write(group, "a", bytes))
@@ -104,7 +104,7 @@ describe.each(MODES)("stateBytesMax in %s mode", (mode) => {
   })
 
   it("does not commit a migration that exceeds the limit", async () => {
-    const group = new FakeConsensus(mode, files, 1_000)
+    const group = new FakeConsensus(files, 1_000)
     await write(group, "a", 1)
     const next = replicated({
       ...definition,
@@ -113,7 +113,7 @@ describe.each(MODES)("stateBytesMax in %s mode", (mode) => {
       migrate: (old) => ({ ...old, padding: "x".repeat(1_000) })
     })
     for (const id of [1, 2, 3]) group.restart(id, next)
-    await expect(group.finalize()).rejects.toThrow("state is full")
+    await expect(group.finalizeAt(2)).rejects.toThrow("state is full")
     expect(await write(group, "b", 1)).toBe("ok")
     expect(group.replica(1).machine.version).toBe(1)
   })

@@ -1,20 +1,13 @@
 /**
  * One suite of behavioral tests, which runs unchanged against every kind of caller. The tests share
- * one crash-tolerant group and one Byzantine group, so each test uses its own rooms.
+ * one group, so each test uses its own rooms.
  */
 import { randomUUID } from "node:crypto"
 import { getEventListeners } from "node:events"
 import { Effect, Schema } from "effect"
-import {
-  acquire,
-  type ConnectOptions,
-  command,
-  RejectedError,
-  replicated
-} from "quorate/replicated"
+import { acquire, command, RejectedError, replicated } from "quorate/replicated"
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest"
 import { eventually, LONG_TIMEOUT } from "../../../../test/support/eventually.ts"
-import { BYZANTINE } from "../../../../test/support/groupFiles.ts"
 import { makeTempDir } from "../../../../test/support/processes/program.ts"
 import { SocketGroup } from "../../../../test/support/sockets/socketGroup.ts"
 import { SILENT } from "../../../../test/support/telemetry/logLines.ts"
@@ -73,74 +66,42 @@ type Node = Awaited<ReturnType<typeof rooms.start>>
 /** What replicas and remote clients have in common. */
 type Caller = Pick<Node, keyof typeof rooms.definition.commands | "changes">
 
-let crashGroup: SocketGroup
-let byzantineGroup: SocketGroup
-let crashNodes: ReadonlyArray<Node> = []
-let byzantineNodes: ReadonlyArray<Node> = []
+let group: SocketGroup
+let nodes: ReadonlyArray<Node>
+let client: ReturnType<typeof rooms.connect>
 
 beforeAll(async () => {
-  crashGroup = await SocketGroup.make({ autoClose: false })
-  const keys = { keys: true, durable: true, autoClose: false }
-  byzantineGroup = await SocketGroup.make({ ...BYZANTINE, ...keys })
-  byzantineGroup.update({ clients: [byzantineGroup.makeKey("client")] })
-  const startCrash = (id: number) =>
-    rooms.start({
-      nodes: crashGroup.addresses,
-      id,
-      dataDir: crashGroup.dataDir(id),
-      logger: SILENT
-    })
-  const startByzantine = (id: number) =>
-    rooms.start({
-      group: byzantineGroup.groupFile,
-      id,
-      key: byzantineGroup.keyFile(id),
-      dataDir: byzantineGroup.dataDir(id),
-      logger: SILENT
-    })
-  ;[crashNodes, byzantineNodes] = await Promise.all([
-    Promise.all(crashGroup.ids.map(startCrash)),
-    Promise.all(byzantineGroup.ids.map(startByzantine))
-  ])
+  group = await SocketGroup.make({ autoClose: false })
+  const start = (id: number) =>
+    rooms.start({ nodes: group.addresses, id, dataDir: group.dataDir(id), logger: SILENT })
+  nodes = await Promise.all(group.ids.map(start))
+  client = rooms.connect({ nodes: group.addresses })
 })
 afterAll(async () => {
-  await Promise.all(clients.map((client) => client.close()))
-  await Promise.all([...crashNodes, ...byzantineNodes].map((node) => node.stop()))
-  await Promise.all([crashGroup.close(), byzantineGroup.close()])
+  await client.close()
+  await Promise.all(nodes.map((node) => node.stop()))
+  await group.close()
 })
 
 const findLeader = async (): Promise<Node> => {
   const found = new AbortController()
   const { signal } = found
   await Promise.all(
-    crashNodes.map((node) => node.whileLeader(async () => found.abort(node), { signal }))
+    nodes.map((node) => node.whileLeader(async () => found.abort(node), { signal }))
   )
   return signal.reason
 }
 const findFollower = async (): Promise<Node> => {
   const leader = await findLeader()
-  return crashNodes.find((node) => node !== leader)!
+  return nodes.find((node) => node !== leader)!
 }
 
 type Targets<A> = ReadonlyArray<readonly [name: string, get: () => Promise<A>]>
 const REPLICAS: Targets<Node> = [
   ["the leader", findLeader],
-  ["a follower", findFollower],
-  ["a replica in Byzantine mode", async () => byzantineNodes[1]!]
+  ["a follower", findFollower]
 ]
-const clients: Array<ReturnType<typeof rooms.connect>> = []
-const connect = async (options: ConnectOptions): Promise<Caller> => {
-  clients.push(rooms.connect(options))
-  return clients.at(-1)!
-}
-const CALLERS: Targets<Caller> = [
-  ...REPLICAS,
-  ["a remote client", () => connect({ nodes: crashGroup.addresses })],
-  [
-    "a remote client in Byzantine mode",
-    () => connect({ group: byzantineGroup.groupFile, key: byzantineGroup.keyFile("client") })
-  ]
-]
+const CALLERS: Targets<Caller> = [...REPLICAS, ["a remote client", async () => client]]
 
 const getError = (call: Promise<unknown>): Promise<any> =>
   call.then(
@@ -233,9 +194,7 @@ describe.each(CALLERS)("a call through %s", (_, getCaller) => {
     const { end, now } = await caller.extend(closing, LONG_TIMEOUT)
     expect(end).toStrictEqual(new Date("2030-01-01T00:00:02Z"))
     expect(now).toBeInstanceOf(Date)
-    const isCrashMode = await crashNodes[0]!.read(({ ends }) => closing.room in ends)
-    for (const node of isCrashMode ? crashNodes : byzantineNodes)
-      expect(await node.read(({ ends }) => ends[closing.room])).toEqual(end)
+    for (const node of nodes) expect(await node.read(({ ends }) => ends[closing.room])).toEqual(end)
   })
 
   it("is not sent if its signal has aborted, and stops waiting when it aborts", async () => {

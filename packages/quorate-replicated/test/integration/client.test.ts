@@ -1,6 +1,6 @@
 /**
- * The remote client of a replicated service, over real sockets. replicatedBehavior.test.ts covers
- * what it has in common with a replica, and replicatedClientAccess.test.ts covers its credentials.
+ * The remote client of a replicated service, over real sockets. behavior.test.ts covers what it has
+ * in common with a replica, and clientAccess.test.ts covers its credentials.
  */
 import { once } from "node:events"
 import { type AddressInfo, connect as connectTcp, createServer } from "node:net"
@@ -9,19 +9,12 @@ import { runInNewContext } from "node:vm"
 import { createClient } from "@connectrpc/connect"
 import { Schema } from "effect"
 import { Table } from "quorate"
-import {
-  command,
-  connect,
-  OutcomeUnknownError,
-  replicated,
-  type StartOptions
-} from "quorate/replicated"
+import { command, connect, OutcomeUnknownError, replicated } from "quorate/replicated"
 import { afterAll, beforeAll, describe, expect, expectTypeOf, it, onTestFinished, vi } from "vitest"
 import { Change_Kind, Clients } from "../../../../gen/replicated/v1/clients_pb.ts"
 import { makeRpcTransport } from "../../../../src/platform-node/http2/controlTransport.ts"
 import { encodeState } from "../../../../src/state/stateCodec.ts"
 import { eventually, LONG_TIMEOUT } from "../../../../test/support/eventually.ts"
-import { BYZANTINE } from "../../../../test/support/groupFiles.ts"
 import { SocketGroup } from "../../../../test/support/sockets/socketGroup.ts"
 import { SILENT } from "../../../../test/support/telemetry/logLines.ts"
 import { StallDetector } from "../../src/client/stallDetector.ts"
@@ -62,24 +55,7 @@ const take = async (feed: ReturnType<Client["changes"]>, count: number) => {
   return results
 }
 
-/** Checks that a feed resets to a large state under load, and continues exactly from there. */
-const expectReset = async (client: Client, node: Node): Promise<void> => {
-  const user = "u".repeat(150_000)
-  for (const seat of ["a", "b", "c", "d"]) await node.book({ seat, user }, LONG_TIMEOUT)
-  let isLoading = true
-  const load = async () => {
-    while (isLoading) await node.add(null, LONG_TIMEOUT)
-  }
-  const loading = Promise.all([load(), load()])
-  const [first, ...rest] = await take(client.changes({ after: "1@another group" }), 4)
-  isLoading = false
-  await loading
-  const { reset } = first as { readonly reset: Node["state"] }
-  expect(reset.owners.get("d")).toBe(user)
-  expect(rest).toEqual(range(reset.count + 1, 3))
-}
-
-describe("a remote client in crash mode", () => {
+describe("a remote client", () => {
   let group: SocketGroup
   let nodes: Array<Node>
   const start = (id: number) =>
@@ -126,7 +102,7 @@ describe("a remote client in crash mode", () => {
       const client = closing(seats.connect({ nodes: address }))
       await eventually(async () => {
         await client.add(null)
-        return (call.mock.contexts.at(-1) as ServiceReplica<unknown>).isExecutor
+        return (call.mock.contexts.at(-1) as ServiceReplica<unknown>).isLeader
       })
     }
   })
@@ -185,8 +161,22 @@ describe("a remote client in crash mode", () => {
     await following
   })
 
-  it("resets its feed if the position is unknown", () =>
-    expectReset(closing(seats.connect({ nodes: group.addresses })), nodes[0]!))
+  it("resets its feed to a large state under load if the position is unknown", async () => {
+    const [client, node] = [closing(seats.connect({ nodes: group.addresses })), nodes[0]!]
+    const user = "u".repeat(150_000)
+    for (const seat of ["a", "b", "c", "d"]) await node.book({ seat, user }, LONG_TIMEOUT)
+    let isLoading = true
+    const load = async () => {
+      while (isLoading) await node.add(null, LONG_TIMEOUT)
+    }
+    const loading = Promise.all([load(), load()])
+    const [first, ...rest] = await take(client.changes({ after: "1@another group" }), 4)
+    isLoading = false
+    await loading
+    const { reset } = first as { readonly reset: Node["state"] }
+    expect(reset.owners.get("d")).toBe(user)
+    expect(rest).toEqual(range(reset.count + 1, 3))
+  })
 
   it("does not make a replica keep the state of a reset while the feed stays open", async () => {
     setFlagsFromString("--expose-gc")
@@ -196,7 +186,7 @@ describe("a remote client in crash mode", () => {
     onTestFinished(() => done.abort())
     await nodes[0]!.add(null)
     const state = new WeakRef(nodes[0]!.state)
-    const feed = raw.changes({ start: { case: "resetAt", value: 0n } }, { signal: done.signal })
+    const feed = raw.changes({}, { signal: done.signal })
     const messages = feed[Symbol.asyncIterator]()
     while ((await messages.next()).value.kind !== Change_Kind.RESET);
     await eventually(async () => {
@@ -211,14 +201,6 @@ describe("a remote client in crash mode", () => {
     const message = /wrong service: the group runs "seats", not "trains"/
     await expect(client.add(null, LONG_TIMEOUT)).rejects.toThrow(message)
     await expect(client.changes({ after: 0 }).next()).rejects.toThrow(message)
-  })
-
-  it("rejects the group file of a crash group, as a replica does", async () => {
-    const message = /invalid "group": .* in crash mode, set "nodes" instead/
-    expect(() => seats.connect({ group: group.groupFile })).toThrow(message)
-    group.makeKey(4)
-    const options = { group: group.groupFile, key: group.keyFile(4), dataDir: group.dataDir(4) }
-    await expect(seats.start(options)).rejects.toThrow(message)
   })
 
   it("explains a timeout", async () => {
@@ -254,54 +236,10 @@ describe("a remote client in crash mode", () => {
   })
 })
 
-describe("a remote client in Byzantine mode", () => {
-  let group: SocketGroup
-  let nodes: ReadonlyArray<Node>
-  const getOptions = () => ({ group: group.groupFile })
-  beforeAll(async () => {
-    group = await SocketGroup.make({ ...BYZANTINE, keys: true, durable: true, autoClose: false })
-    group.update({ clients: "any", allowAnonymous: true })
-    const start = (id: number) => {
-      const options = { group: group.groupFile, id, key: group.keyFile(id), logger: SILENT }
-      // Replica 2 is Byzantine, and reports different results and a different state.
-      return define("seats", id === 2 ? 100 : 1).start({ ...options, dataDir: group.dataDir(id) })
-    }
-    nodes = await Promise.all(group.ids.map(start))
-  })
-  afterAll(async () => {
-    await Promise.all(nodes.map((node) => node.stop()))
-    await group.close()
-  })
-
-  it("accepts only the results and events that enough replicas confirm", async () => {
-    const client = closing(connect<typeof seats>({ name: "seats", ...getOptions() }))
-    const feed = client.changes()
-    for (const count of range(1, 5)) expect(await client.add(null, LONG_TIMEOUT)).toBe(count)
-    expect(await take(feed, 5)).toEqual(range(1, 5))
-    expect(await nodes[1]!.read(({ count }) => count)).toBe(500)
-  })
-
-  it("resets its feed to a state that enough replicas confirm", () =>
-    expectReset(closing(seats.connect(getOptions())), nodes[0]!))
-
-  it("rejects a group that runs a different service", async () => {
-    const client = closing(define("trains", 1).connect(getOptions()))
-    await expect(client.add(null, LONG_TIMEOUT)).rejects.toThrow(/wrong service/)
-  })
-
-  it("cannot make a replica submit a command on its behalf", async () => {
-    const raw = createClient(Clients, makeRpcTransport(group.address(1), undefined))
-    const executed = raw.execute({ id: "1", name: "add", input: encodeState(null) })
-    await expect(executed).rejects.toThrow(/must submit its commands through consensus/)
-  })
-})
-
-it.each(["crash", "byzantine"])("old clients keep working across an upgrade (%s)", async (mode) => {
-  const byzantine = { ...BYZANTINE, keys: true, durable: true, clients: "any", f: 0 } as const
-  const group = await SocketGroup.make({ ...(mode === "byzantine" && byzantine), size: 1 })
-  const access = mode === "crash" ? { nodes: group.addresses } : { group: group.groupFile }
-  const key = mode === "crash" ? undefined : group.keyFile(1)
-  const options = { ...access, key, dataDir: group.dataDir(1), logger: SILENT } as StartOptions
+it("old clients keep working across an upgrade", async () => {
+  const group = await SocketGroup.make({ size: 1 })
+  const access = { nodes: group.addresses }
+  const options = { ...access, dataDir: group.dataDir(1), logger: SILENT }
   const next = replicated({
     name: "seats",
     version: 2,
@@ -328,7 +266,7 @@ it.each(["crash", "byzantine"])("old clients keep working across an upgrade (%s)
 })
 
 it.each([
-  [{}, /expected either "nodes" or/],
+  [{}, /at least one address/],
   [{ nodes: [] }, /at least one address/],
   [{ nodes: "http://a:1" }, /invalid address/],
   [{ nodes: "10.0.0.1:7100" }, /missing "clientKey"/],

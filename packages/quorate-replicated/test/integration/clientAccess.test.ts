@@ -1,4 +1,4 @@
-/** Attacks a service in crash mode with the credential of a remote client. */
+/** Attacks a service with the credential of a remote client. */
 import { connect as connectHttp2, type OutgoingHttpHeaders } from "node:http2"
 import { request as requestHttp1 } from "node:https"
 import { connect as connectTls } from "node:tls"

@@ -1,4 +1,4 @@
-/** `quorate/replicated` in crash mode, with replicas in one process and real sockets. */
+/** `quorate/replicated` with replicas in one process and real sockets. */
 import { join } from "node:path"
 import { Effect, Layer, Option, Schema } from "effect"
 import { NodeGroup } from "quorate/platform-node"

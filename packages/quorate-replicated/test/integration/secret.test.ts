@@ -22,7 +22,7 @@ import {
 } from "../../../../test/support/network/connections.ts"
 import { findFreePorts, makeTempDir } from "../../../../test/support/processes/program.ts"
 import { logTo } from "../../../../test/support/telemetry/logLines.ts"
-import { type CrashStartOptions, replicated, type StartOptions } from "../../src/index.ts"
+import { replicated, type StartOptions } from "../../src/index.ts"
 
 const [SECRET, OTHER] = ["a long and unguessable secret", "a different secret of an attacker"]
 const proving = (secret: string): DialTls => ({ shared: deriveKeys(secret)[0] })
@@ -40,7 +40,7 @@ const makeGroup = async (host = "127.1") => {
   const nodes = (await findFreePorts(3)).map((port) => `${host}:${port}`)
   const lines: Array<string> = []
   const started = new Set<{ readonly stop: () => Promise<void> }>()
-  const start = async (id: number, dataDir: string, options: Partial<CrashStartOptions>) => {
+  const start = async (id: number, dataDir: string, options: Partial<StartOptions>) => {
     const logger = logTo(lines)
     const node = await seats.start({ nodes, id, dataDir, logger, ...options })
     started.add(node)
@@ -235,7 +235,6 @@ it.each([
   [{}, { secret: "0123456789abcde" }, /expected at least 16 characters; .*openssl rand -hex 32/],
   [{ QUORATE_SECRET: `${SECRET},` }, {}, /expected at least 16 characters/],
   [{}, { secret: SECRET, tls: TLS }, /"secret" and "tls" are mutually exclusive/],
-  [{}, { secret: SECRET, group: "group.json" }, /"secret" and "group" are mutually exclusive/],
   [
     { QUORATE_SECRET: SECRET },
     { security: "plaintext" },

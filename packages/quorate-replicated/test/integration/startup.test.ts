@@ -1,9 +1,6 @@
 /** What `start()` reports about its waits and the stored state, and how a signal ends a wait. */
-import { writeFileSync } from "node:fs"
-import { join } from "node:path"
 import * as Effect from "effect/Effect"
 import { describe, expect, it, onTestFinished } from "vitest"
-import { runKeygen } from "../../../../test/support/cli.ts"
 import { eventually } from "../../../../test/support/eventually.ts"
 import { findFreePorts, makeTempDir } from "../../../../test/support/processes/program.ts"
 import { logTo, SILENT } from "../../../../test/support/telemetry/logLines.ts"
@@ -52,18 +49,6 @@ const withPeer = (peer: Partial<ControlPlane>): StartOptions => {
   return { ...internal, nodes: "127.0.0.1:1,127.0.0.1:2", dataDir: makeTempDir(), bootstrap: false }
 }
 
-/** Returns the options of the first replica of a new Byzantine group. */
-const makeByzantineOptions = async (size: number): Promise<StartOptions> => {
-  const folder = makeTempDir()
-  const nodes = (await addresses(size)).map((address, at) => ({ id: at + 1, address }))
-  const [from, keys] = [join(folder, "group.json"), join(folder, "keys")]
-  const config = { group: "carts", faults: "byzantine", f: Math.floor(size / 4), durable: true }
-  writeFileSync(from, JSON.stringify({ ...config, nodes }))
-  runKeygen(["--from", from, "--out", keys])
-  const [group, key] = [join(keys, "group.json"), join(keys, "node-1.pem")]
-  return { group, key, dataDir: join(folder, "data") }
-}
-
 const QUORUM = /^startup is waiting for a quorum of replicas/
 
 describe("start", () => {
@@ -76,10 +61,6 @@ describe("start", () => {
     await expectWait(options[0]!, QUORUM)
     const second = await startAll()
     await Promise.all(second.map((node) => node.stop()))
-  })
-
-  it("reports a missing quorum in Byzantine mode, and rejects when aborted", async () => {
-    await expectWait(await makeByzantineOptions(4), QUORUM)
   })
 
   it("reports a peer that is waiting to bootstrap a different service", async () => {
@@ -165,8 +146,8 @@ describe("start with a stored state", () => {
     expect(await restart(fixed, options)).toEqual([])
   })
 
-  it("reports a value of the wrong kind in Byzantine mode", async () => {
-    const options = await makeByzantineOptions(1)
+  it("reports a value of the wrong kind", async () => {
+    const options = { nodes: await addresses(1), dataDir: makeTempDir() }
     const service = replicated({
       name: "carts",
       state: () => ({ items: [] as object }),

@@ -5,7 +5,7 @@ import { eventually } from "../../../../test/support/eventually.ts"
 import { makeAuthority } from "../../../../test/support/network/certificates.ts"
 import { findFreePorts, makeTempDir } from "../../../../test/support/processes/program.ts"
 import { logTo } from "../../../../test/support/telemetry/logLines.ts"
-import { type CrashStartOptions, replicated, type StartOptions } from "../../src/index.ts"
+import { replicated, type StartOptions } from "../../src/index.ts"
 
 const authority = makeAuthority()
 const HOST = "127.0.0.1"
@@ -26,7 +26,7 @@ const makeGroup = async () => {
   const nodes = (await findFreePorts(3)).map((port) => `${HOST}:${port}`)
   const lines: Array<string> = []
   const started: Array<{ readonly stop: () => Promise<void> }> = []
-  const start = async (id: number, dataDir: string, options: Partial<CrashStartOptions>) => {
+  const start = async (id: number, dataDir: string, options: Partial<StartOptions>) => {
     const logger = logTo(lines)
     const node = await seats.start({ nodes, id, dataDir, logger, ...options })
     started.push(node)
@@ -108,7 +108,6 @@ it("a replica keeps its state when TLS is enabled and then disabled again", asyn
 
 it.each([
   [{ tls: { ca: "ca.pem", cert: "node.pem", key: "" } }, /missing "tls.key": expected the path/],
-  [{ tls: makeTlsFiles(), group: "group.json" }, /set "security": "encrypted" in the group file/],
   [
     { tls: { ...makeTlsFiles(), cert: "none.pem" } },
     /none\.pem: failed to read the file: .*; check the path of the PEM file/

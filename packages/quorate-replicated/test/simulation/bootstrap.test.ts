@@ -10,7 +10,6 @@ it.each([1, 2])("replicas complete a bootstrap that only replica %i persisted", 
   const scheduler = new Scheduler(1)
   const cluster = new Cluster({
     scheduler,
-    mode: "crash",
     service,
     member: {},
     guard: (_, run) => run(),

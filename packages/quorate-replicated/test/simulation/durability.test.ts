@@ -21,7 +21,6 @@ describe("a command that only one replica has persisted", () => {
     const scheduler = new Scheduler(1)
     const cluster = new Cluster({
       scheduler,
-      mode: "crash",
       service,
       member: {},
       guard: (_, run) => run(),

@@ -1,22 +1,17 @@
 // biome-ignore-all lint/nursery/noJsRestrictedProperties: these sleeps use virtual time
 import { randomUUID } from "node:crypto"
 import { assert, describe, it } from "vitest"
-import { REPLICATED_MODES, runReplicated } from "../../../../tools/sim/replicatedSeeds.ts"
+import { runReplicated } from "../../../../tools/sim/replicatedSeeds.ts"
 import { withSimulatedGlobals } from "../../src/simulation/globals.ts"
 import { Scheduler, SimProcess } from "../../src/simulation/scheduler.ts"
 
 const UPGRADE_RUNS_MAX = 40
 
 describe("the simulation of a replicated service", () => {
-  it.each([
-    ["replicated", [6, 6, 2, 4]],
-    // In this run, one replica leaves its view alone and advances only by snapshots.
-    ["replicated-byzantine", [14, 14]]
-  ])("finds no violation in %s, and reproduces a run from its seed", async (protocol, seeds) => {
+  it("finds no violation, and reproduces a run from its seed", async () => {
+    const seeds = [6, 6, 2, 4]
     // The runs are concurrent, because simulations that share a thread must not affect each other.
-    const runs = await Promise.all(
-      seeds.map((seed) => runReplicated({ protocol, faults: "all" }, seed))
-    )
+    const runs = await Promise.all(seeds.map((seed) => runReplicated({ faults: "all" }, seed)))
     for (const { failure, schedule, history } of runs) {
       assert.isUndefined(failure, schedule.map(({ text }) => text).join("\n"))
       assert.isNotEmpty(schedule)
@@ -25,24 +20,21 @@ describe("the simulation of a replicated service", () => {
     assert.strictEqual(new Set(runs.map(({ hash }) => hash)).size, new Set(seeds).size)
   })
 
-  it.each(Object.keys(REPLICATED_MODES))(
-    "finds no violation in upgrades of %s",
-    async (protocol) => {
-      const missing = new Set([
-        "rollback of a replica",
-        "fault during a migration",
-        "finalization, precondition failed",
-        "finalization, succeeded"
-      ])
-      // Any change to the replicas changes the runs, so search for the situations.
-      for (let seed = 3; missing.size > 0 && seed <= 3 * UPGRADE_RUNS_MAX; seed += 3) {
-        const { failure, reached } = await runReplicated({ protocol, faults: "all" }, seed)
-        assert.isUndefined(failure, `seed ${seed}`)
-        for (const situation of reached) missing.delete(situation)
-      }
-      assert.deepEqual([...missing], [])
+  it("finds no violation in upgrades", async () => {
+    const missing = new Set([
+      "rollback of a replica",
+      "fault during a migration",
+      "finalization, precondition failed",
+      "finalization, succeeded"
+    ])
+    // Any change to the replicas changes the runs, so search for the situations.
+    for (let seed = 3; missing.size > 0 && seed <= 3 * UPGRADE_RUNS_MAX; seed += 3) {
+      const { failure, reached } = await runReplicated({ faults: "all" }, seed)
+      assert.isUndefined(failure, `seed ${seed}`)
+      for (const situation of reached) missing.delete(situation)
     }
-  )
+    assert.deepEqual([...missing], [])
+  })
 })
 
 describe("the scheduler", () => {

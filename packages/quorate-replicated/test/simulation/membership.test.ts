@@ -32,7 +32,6 @@ const simulate = async (
   const scheduler = new Scheduler(1, (line) => lines.push(line))
   const cluster = new Cluster({
     scheduler,
-    mode: "crash",
     service: CURRENT,
     member: { limits: { epochLingerMs } },
     guard: (_, run) => run(),

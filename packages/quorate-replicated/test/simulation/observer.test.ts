@@ -14,7 +14,7 @@ const findViolation = async (
   ) => Promise<unknown>
 ): Promise<string> => {
   const scheduler = new Scheduler(1)
-  const observer = new Observer(scheduler, service, new VersionObserver(scheduler, 1, 1))
+  const observer = new Observer(scheduler, service, new VersionObserver(scheduler, 1))
   await script(observer, async (answers, state = "") => {
     const node = {
       index: answers.length,

@@ -185,10 +185,10 @@ describe("the recipes for bundlers and runtimes", () => {
       test("three replicas", async () =>
         expect(await require("./cluster.js").bookEverywhere(structuredClone)).toBe("A0,A1,A2"))
       const make = (put) => replicated({ name: "a", state: () => ({}), commands: { put } })
-      test("Byzantine mode", () => {
+      test("a simulation", () => {
         const value = () => structuredClone({ at: new Date(), bytes: Buffer.from("a") })
         const service = make((state) => (state.value = value()))
-        return checkReplicated(service, { put: () => 1 }, { runs: 1, faults: "byzantine" })
+        return checkReplicated(service, { put: () => 1 }, { runs: 1 })
       })
       test("an endless command", () =>
         expect(checkReplicated(make(() => { for (;;); }), { put: () => 1 })).rejects.toThrow("CPU"))

@@ -2,7 +2,6 @@
 import { expect, it } from "vitest"
 import { formatRestrictedKey } from "../../../../../src/platform-node/keys/sharedSecret.ts"
 import { eventually } from "../../../../../test/support/eventually.ts"
-import { BYZANTINE } from "../../../../../test/support/groupFiles.ts"
 import { runSource } from "../../../../../test/support/processes/program.ts"
 import { SocketGroup } from "../../../../../test/support/sockets/socketGroup.ts"
 
@@ -16,49 +15,40 @@ const run = (role: string, options: object) =>
     }
   )
 
-it.each(["crash", "byzantine"])(
-  "a client executes each call once, misses no event and exits after close (%s)",
-  { timeout: 300_000 },
-  async (mode) => {
-    const isCrash = mode === "crash"
-    const group = await SocketGroup.make(isCrash ? {} : { ...BYZANTINE, keys: true, durable: true })
-    if (!isCrash) group.update({ clients: [group.makeKey("client")] })
-    const start = (id: number) => {
-      const access = isCrash
-        ? { nodes: group.addresses, secret: SECRET }
-        : { group: group.groupFile, key: group.keyFile(id) }
-      return run("replica", { ...access, id, dataDir: group.dataDir(id) })
-    }
-    const replicas = group.ids.map(start)
-    await Promise.all(replicas.map(({ started }) => started))
-    const clientKey = formatRestrictedKey(SECRET, "client")
-    const client = run(
-      "client",
-      isCrash ? { nodes: group.address(1), clientKey } : { group: group.groupFile }
-    )
-    const progress = () => {
-      const { length } = client.stdout
-      return eventually(() =>
-        expect(client.stdout.length, client.stderr).toBeGreaterThan(length + 10)
-      )
-    }
-    await progress()
-    for (const id of [1, 2, 3]) {
-      await replicas[id - 1]!.stop("SIGKILL")
-      await progress()
-      replicas[id - 1] = start(id)
-      await replicas[id - 1]!.started
-    }
-    for (const { child } of replicas.slice(0, 3)) {
-      child.kill("SIGSTOP")
-      await progress()
-      child.kill("SIGCONT")
-    }
-    client.child.stdin!.end()
-    const { code, stdout, stderr } = await client.ended
-    expect({ code, stderr }).toEqual({ code: 0, stderr: "" })
-    const { results, events } = JSON.parse(stdout.trim().split("\n").at(-1)!)
-    expect(results).toEqual(Array.from(results, (_, i) => i + 1))
-    expect(events).toEqual(results)
+it("a client executes each call once, misses no event and exits after close", {
+  timeout: 300_000
+}, async () => {
+  const group = await SocketGroup.make()
+  const start = (id: number) => {
+    const access = { nodes: group.addresses, secret: SECRET }
+    return run("replica", { ...access, id, dataDir: group.dataDir(id) })
   }
-)
+  const replicas = group.ids.map(start)
+  await Promise.all(replicas.map(({ started }) => started))
+  const clientKey = formatRestrictedKey(SECRET, "client")
+  const client = run("client", { nodes: group.address(1), clientKey })
+  const progress = () => {
+    const { length } = client.stdout
+    return eventually(() =>
+      expect(client.stdout.length, client.stderr).toBeGreaterThan(length + 10)
+    )
+  }
+  await progress()
+  for (const id of [1, 2, 3]) {
+    await replicas[id - 1]!.stop("SIGKILL")
+    await progress()
+    replicas[id - 1] = start(id)
+    await replicas[id - 1]!.started
+  }
+  for (const { child } of replicas.slice(0, 3)) {
+    child.kill("SIGSTOP")
+    await progress()
+    child.kill("SIGCONT")
+  }
+  client.child.stdin!.end()
+  const { code, stdout, stderr } = await client.ended
+  expect({ code, stderr }).toEqual({ code: 0, stderr: "" })
+  const { results, events } = JSON.parse(stdout.trim().split("\n").at(-1)!)
+  expect(results).toEqual(Array.from(results, (_, i) => i + 1))
+  expect(events).toEqual(results)
+})
