@@ -229,8 +229,7 @@ export class ReplicaCore {
     }
     const sign = (envelope: PhaseMessage): Uint8Array => this.signer!.signNow(envelope)
     const hasWal = this.wal !== undefined
-    const signing = keyring && { sign, keys: keyring.keys }
-    const make = (): Engine => new Engine({ ...options, hasWal, ...signing })
+    const make = (): Engine => new Engine({ ...options, hasWal, ...(keyring && { sign }) })
     this.engine = options.makeEngine === undefined ? make() : options.makeEngine(make)
   }
 

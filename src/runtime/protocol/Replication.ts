@@ -30,26 +30,23 @@ export type OperationValidator<Op extends DescMessage> = Pick<
   StateMachine<never, Op, never>,
   "operation" | "validate"
 >
-type GroupContext = Pick<OperationContext, "stateBytesMax" | "memberKeys">
 
 class CommandContext implements OperationContext {
   readonly clientKey: Uint8Array
   readonly isOperator: boolean
   readonly timeMs: number
   readonly stateBytesMax: number
-  readonly memberKeys: GroupContext["memberKeys"]
   private readonly callId: { readonly key: string } | undefined
 
   constructor(
     { clientKey, isOperator, timeMs }: Command,
     callId: { readonly key: string } | undefined,
-    { stateBytesMax, memberKeys }: GroupContext
+    stateBytesMax: number
   ) {
     this.clientKey = clientKey
     this.isOperator = isOperator
     this.timeMs = timeMs
     this.stateBytesMax = stateBytesMax
-    this.memberKeys = memberKeys
     this.callId = callId
   }
   /** Computed lazily, because it is rarely read and costs more than executing a small operation. */
@@ -86,7 +83,7 @@ export const toSpec = <State, Op extends DescMessage, Res extends DescMessage>(
     apply: (
       state: State,
       command: Command,
-      about: GroupContext & { readonly call: { readonly key: string } | undefined }
+      about: { readonly stateBytesMax: number; readonly call: { readonly key: string } | undefined }
     ) => {
       const { call, stateBytesMax } = about
       if (command.rejection !== "") throw new OperationRejectedError(command.rejection)
@@ -98,7 +95,7 @@ export const toSpec = <State, Op extends DescMessage, Res extends DescMessage>(
         if (exceedsStateLimit(bytes, added, stateBytesMax))
           throw new OperationRejectedError(formatStateFull(bytes + added, stateBytesMax))
       }
-      const context = new CommandContext(command, call, about)
+      const context = new CommandContext(command, call, stateBytesMax)
       return { content: encode(apply(state, decoded, context)) }
     },
     read: (

@@ -2,13 +2,12 @@
 import type { DescMessage, MessageInitShape, MessageShape } from "@bufbuild/protobuf"
 import type { Result } from "../../../gen/quorate/v1/application_pb.ts"
 import { disown } from "../../base/wrappingWriter.ts"
-import type { MemberKeys } from "../../quorum/memberKeys.ts"
 import { OperationRejectedError } from "../../server/engine/types/operationRejectedError.ts"
 import type { Gauges } from "../../server/engine/types/protocol.ts"
 import { getCodec } from "./codec.ts"
 import type { ReadOnly } from "./stateful.ts"
 
-export { type MemberKeys, OperationRejectedError }
+export { OperationRejectedError }
 
 /**
  * A deterministic application that any protocol in `quorate/consensus` can replicate.
@@ -155,11 +154,6 @@ export interface OperationContext extends Caller {
    * The group's limit on the size of the state, in bytes. Reject operations that would exceed it.
    */
   readonly stateBytesMax: number
-  /**
-   * The keys of the group's current members, if the group has keys. Compare them with `clientKey`
-   * to count the operations that members have submitted as votes.
-   */
-  readonly memberKeys?: MemberKeys | undefined
 }
 
 /**

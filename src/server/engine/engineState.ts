@@ -17,7 +17,6 @@ import type { ErrorCode } from "../../base/errorCode.ts"
 import type { Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import { sha256 } from "../../base/sha256.ts"
-import { type MemberKeys, makeMemberKeys } from "../../quorum/memberKeys.ts"
 import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
 import { EpochProgress, isKnownStopSign } from "../../wire/messages/epochState.ts"
 import { encodeLane, isStopSignSession, type LaneKey } from "../../wire/messages/laneKey.ts"
@@ -73,8 +72,6 @@ export interface EngineOptions extends RegistryOptions {
   readonly secret?: (() => Uint8Array) | undefined
   /** Looks up a client's key and role. By default, all clients are unauthenticated. */
   readonly getCaller?: CallerLookup | undefined
-  /** The members' public keys, if the group has keys. */
-  readonly keys?: ReadonlyMap<NodeId, Uint8Array>
   /**
    * Whether the host persists the log and answers each `barrier` output with the input `durable`.
    * Default: false, and decisions are applied immediately.
@@ -88,7 +85,6 @@ export class EngineState {
   /** The rank of `self`: its zero-based position in the list of members. */
   readonly rank: number
   readonly system: QuorumSystem
-  readonly memberKeys: MemberKeys | undefined
   readonly limits: Limits
   readonly isEffect: IsEffect
   readonly hasWal: boolean
@@ -151,7 +147,6 @@ export class EngineState {
     this.self = self
     this.rank = system.rank(self)
     this.system = system
-    this.memberKeys = options.keys && makeMemberKeys(system, options.keys)
     this.limits = limits
     this.isEffect = options.isEffect
     this.hasWal = options.hasWal === true

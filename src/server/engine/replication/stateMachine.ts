@@ -21,7 +21,6 @@ import { formatThrown } from "../../../base/errorMessage.ts"
 import type { Limits } from "../../../base/limits.ts"
 import { RingMap } from "../../../base/ringMap.ts"
 import { runToEnd } from "../../../base/runToEnd.ts"
-import type { MemberKeys } from "../../../quorum/memberKeys.ts"
 import { ManifestBuilder } from "../../../state/blob.ts"
 import { cloneState } from "../../../state/clone.ts"
 import { captureState, decodeSteps, packPages } from "../../../state/stateCodec.ts"
@@ -58,7 +57,6 @@ import { type StateDigest, StateHasher } from "./stateDigests.ts"
 
 export interface RunnerDeps {
   readonly limits: Limits
-  readonly memberKeys?: MemberKeys | undefined
   readonly outbox: Outbox
   readonly isEffect: IsEffect
   readonly epoch: EpochProgress
@@ -355,7 +353,6 @@ export class StateMachineRunner {
       index,
       call: view,
       stateBytesMax,
-      memberKeys: this.node.memberKeys,
       tentative
     }
     try {

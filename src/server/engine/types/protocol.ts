@@ -5,7 +5,6 @@
  */
 
 import type { NodeId } from "../../../base/NodeId.ts"
-import type { MemberKeys } from "../../../quorum/memberKeys.ts"
 import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
 import type { VoteValue } from "../../../quorum/tally.ts"
 import type { CallKind } from "../../../wire/messages/message.ts"
@@ -571,8 +570,6 @@ export interface ApplyContext<Call = CallView> {
   readonly call: Call | undefined
   /** The group's limit on the size of the state, in bytes. Reject commands that would exceed it. */
   readonly stateBytesMax: number
-  /** The keys of the members that decided the command, if the group has keys. */
-  readonly memberKeys?: MemberKeys | undefined
   /** Whether the command is executing before its decision, and may therefore be rolled back. */
   readonly tentative: boolean
 }
