@@ -13,7 +13,7 @@
  * confirmed that the state was current.
  */
 import { encodeState } from "../../../src/state/stateCodec.ts"
-import { runAtTime } from "./deterministic.ts"
+import { runAtTime } from "./clusterDate.ts"
 import type { Entry } from "./entry.ts"
 import { HistoryExpiredError } from "./errors.ts"
 import { findInHistory } from "./history.ts"

@@ -7,7 +7,7 @@
  * begins a term first, every replica skips them.
  */
 import { getErrorMessage } from "../../../../src/base/errorMessage.ts"
-import { runAtTime } from "../deterministic.ts"
+import { runAtTime } from "../clusterDate.ts"
 import type { Entry } from "../entry.ts"
 import type { ExceptionHandler } from "../errors.ts"
 import { isInHistory } from "../history.ts"
