@@ -180,7 +180,7 @@ interface IndexWaiter {
 export class ServiceReplica<State> {
   readonly group: GroupPort
   readonly program: Program<State>
-  private readonly warn: ExceptionHandler
+  readonly warn: ExceptionHandler
   /** The machine that this replica has most recently adopted. Only `onApplied` assigns it. */
   machine: Machine<State> = makeMachine()
   /** Stands in for the state until the group has a state. */

@@ -23,7 +23,7 @@ import { connectService, type ServiceClient } from "./client/connect.ts"
 import type { ConnectOptions } from "./client/connectOptions.ts"
 import { canRejoinAfter, RemovedError } from "./cluster/departure.ts"
 import { resolveIdentity, restrictToService } from "./cluster/identity.ts"
-import { joinCrashGroup } from "./cluster/join.ts"
+import { joinGroup } from "./cluster/join.ts"
 import { CommandTelemetry, formatMetrics, listCommands } from "./commandTelemetry.ts"
 import type { Call, CommandEvent } from "./commandTypes.ts"
 import { declareErrors, type ErrorClasses } from "./errors.ts"
@@ -335,7 +335,7 @@ export const replicated = <State, C extends Commands<State>, Previous = never, O
   ): Promise<RunningReplica<State>> => {
     const guarded = { ...program, guard: platform.guard, observe }
     const tls = Context.get(context, ReplicaTls)
-    const { group, self } = makeCrashGroup(name, options)
+    const { group, self } = makeInitialGroup(name, options)
     const addresses = group.nodes.map(({ address }) => address)
     const {
       listen,
@@ -363,7 +363,7 @@ export const replicated = <State, C extends Commands<State>, Previous = never, O
       })
       checkStateLimit(options, identity.group, log)
       try {
-        return await joinCrashGroup(guarded, identity, { ...joinOptions, context, log })
+        return await joinGroup(guarded, identity, { ...joinOptions, context, log })
       } catch (error) {
         if (!canRejoinAfter(error)) throw error
         const removal = error instanceof RemovedError ? error : undefined
@@ -473,7 +473,7 @@ const resolveSecret = (
   throw new TypeError(`${conflicting.join(" and ")} are mutually exclusive: set only one of them`)
 }
 
-const makeCrashGroup = (
+const makeInitialGroup = (
   name: string,
   { nodes = "127.0.0.1:7100", id = 1, stateBytesMax, listen }: StartOptions
 ): { readonly group: GroupConfig; readonly self: number } => {

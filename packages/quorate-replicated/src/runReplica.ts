@@ -9,6 +9,7 @@ import * as Layer from "effect/Layer"
 import * as Scope from "effect/Scope"
 import { HostPorts } from "../../../src/platform-node/hostPorts.ts"
 import * as NodeGroup from "../../../src/platform-node/NodeGroup.ts"
+import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
 import { Member } from "../../../src/runtime/host/Member.ts"
 import type { Reconfigurator } from "../../../src/runtime/host/Reconfigurator.ts"
 import * as Replica from "../../../src/runtime/host/Replica.ts"
@@ -23,7 +24,7 @@ import type { ServiceReplica } from "./replica.ts"
 import { CurrentStartup } from "./startup.ts"
 import { makeSecureTransport, ReplicaTls } from "./tls.ts"
 import type { FinalizeOptions } from "./upgrade.ts"
-import { makeUpgrades, type UpgradeOptions } from "./upgradeService.ts"
+import { makeUpgrades } from "./upgradeService.ts"
 import { describeShapeMismatch, formatMissingVersion } from "./versions.ts"
 
 export interface RunningReplica<State> {
@@ -42,7 +43,8 @@ interface RunOptions<State> {
   readonly context: Context.Context<never>
   readonly stopping: AbortController
   readonly protocols: ReadonlyArray<Protocol<any, never>>
-  readonly upgrade: UpgradeOptions
+  /** Returns the group's current configuration. */
+  readonly group: () => GroupConfig
   readonly member: Parameters<typeof NodeGroup.layerMember>
   readonly log: Log
   /** Runs once the node is listening. */
@@ -64,7 +66,7 @@ export const runReplica = async <State>({
   context,
   stopping,
   protocols,
-  upgrade,
+  group,
   member: options,
   log,
   onListening,
@@ -98,7 +100,7 @@ export const runReplica = async <State>({
   const member = NodeGroup.layerMember(...options)
   const tls = Context.get(context, ReplicaTls)
   let reconfigurator: Reconfigurator | undefined
-  const upgrades = makeUpgrades(replica, upgrade, () => reconfigurator)
+  const upgrades = makeUpgrades(replica, group, () => reconfigurator)
   const overrides = Layer.merge(
     Layer.effect(
       Member,

@@ -1,5 +1,6 @@
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
+import { decodeState } from "../../../src/state/stateCodec.ts"
 import { scaleSeeds } from "../../../test/support/seeds.ts"
 import type { Entry } from "./entry.ts"
 import { isInHistory } from "./history.ts"

@@ -6,13 +6,24 @@
  * log entry, runs the migration, and resumes commands with another entry. The pause keeps the state
  * from changing while the migration is running, so the migration runs only once. The pause has a
  * deadline, so a replica that crashes cannot block the group.
- * cluster/migration.ts writes these entries.
+ *
+ * The replica that finalizes the upgrade runs the migration itself, whether or not it is the
+ * leader. A long migration blocks its event loop, so a leader would lose its leadership anyway. The
+ * migration's entries follow the entry that paused commands. If the pause expires and a leader
+ * begins a term first, every replica skips them.
  *
  * Invariant: once a group has a state, only finalization changes the state's version.
  */
+import { getErrorMessage } from "../../../src/base/errorMessage.ts"
+import { runAtTime } from "./clusterDate.ts"
+import type { Entry } from "./entry.ts"
 import { OutcomeUnknownError, RejectedError } from "./errors.ts"
+import { isInHistory } from "./history.ts"
 import type { ServiceReplica } from "./replica.ts"
 import { raceSignal } from "./signals.ts"
+import { ENTRY_BYTES_MAX, flushPatches, isPaused, makePauseEntry } from "./stateMachine.ts"
+import { makeTermStart } from "./term.ts"
+import { migrateBox } from "./versions.ts"
 
 /** The options of `finalizeUpgrade`. */
 export interface FinalizeOptions {
@@ -38,21 +49,10 @@ export interface MemberVersion {
   readonly version: number | undefined
 }
 
-/**
- * Makes the replica's own version the active version.
- * @param catchUp brings the replica up to date, and rejects once the finalization has timed out
- */
-export type CommitUpgrade = (catchUp: () => Promise<void>) => Promise<void>
-
-export interface UpgradePort {
-  readonly fetchVersions: () => Promise<ReadonlyArray<MemberVersion>>
-  readonly commit: CommitUpgrade
-}
-
 /** Implements `Replica.finalizeUpgrade`. */
 export const finalizeUpgrade = async (
   replica: ServiceReplica<any>,
-  { fetchVersions, commit }: UpgradePort,
+  fetchVersions: () => Promise<ReadonlyArray<MemberVersion>>,
   { force = false, signal }: FinalizeOptions = {}
 ): Promise<number> => {
   const { group, program } = replica
@@ -81,7 +81,7 @@ export const finalizeUpgrade = async (
     if (replica.version < target) checkMembers(members, target, force)
     await catchUp()
     signal?.throwIfAborted()
-    if (replica.version < target) await commit(catchUp)
+    if (replica.version < target) await commitMigration(replica, catchUp)
     return replica.version
   }
   return raceSignal(Promise.race([finalize(), timedOut]).finally(cancel), signal)
@@ -110,8 +110,62 @@ const checkMembers = (
   )
 }
 
+/**
+ * Makes the replica's own version the active version.
+ * @param catchUp brings the replica up to date, and rejects once the finalization has timed out
+ */
+const commitMigration = async (
+  replica: ServiceReplica<any>,
+  catchUp: () => Promise<void>
+): Promise<void> => {
+  const { group, program } = replica
+  const submit = async (entries: ReadonlyArray<Entry>): Promise<void> => {
+    await Promise.allSettled(entries.map(group.submit))
+    await group.pause()
+    await catchUp()
+  }
+  await group.syncClock()
+  const pauseId = group.makeId()
+  while (replica.version < program.version && !isInHistory(replica.machine, pauseId)) {
+    const { machine, now } = replica
+    const pause = { version: program.version, untilMs: now + PAUSE_MS_MAX }
+    // If another finalization has paused the group, wait for its outcome.
+    await submit(isPaused(machine, now) ? [] : [makePauseEntry(pauseId, now, pause)])
+  }
+  const { entries, failure = `it did not complete within ${PAUSE_MS_MAX} ms` } =
+    replica.machine.lastId === pauseId ? migrate(replica) : { entries: [] }
+  // Resubmit the same entries until they are applied or can no longer be applied.
+  for (;;) {
+    const next = entries.findIndex(({ parent }) => parent === replica.machine.lastId)
+    if (next < 0) break
+    await submit(entries.slice(next))
+  }
+  if (replica.version < program.version) throw migrationError(replica, failure)
+}
+
+/** Returns the entries that end the pause. If the migration fails, they change nothing. */
+const migrate = ({
+  machine,
+  program,
+  group,
+  now: timeMs,
+  warn
+}: ServiceReplica<any>): { readonly entries: ReadonlyArray<Entry>; readonly failure?: string } => {
+  const { makeId, stateBytesMax } = group
+  const options = { machine, makeId, stateBytesMax, partBytes: ENTRY_BYTES_MAX / 2 }
+  const start = { call: makeId(), parent: machine.lastId, timeMs }
+  try {
+    const state = runAtTime(timeMs, () => migrateBox(program, machine))
+    return { entries: makeTermStart(options, { ...start, state, version: program.version }) }
+  } catch (error) {
+    warn(`state migration failed: version ${program.version}`, error)
+    const unchanged = { ...start, state: flushPatches(machine), version: machine.version }
+    return { entries: makeTermStart(options, unchanged), failure: getErrorMessage(error) }
+  }
+}
+
 /** Creates the error for a migration after which the group has resumed the old version. */
-export const migrationError = (replica: ServiceReplica<any>, reason: string): RejectedError =>
+const migrationError = (replica: ServiceReplica<any>, reason: string): RejectedError =>
   new RejectedError(
     `migration to version ${replica.program.version} failed: ${reason}; ` +
       `the group is still running version ${replica.version}`,

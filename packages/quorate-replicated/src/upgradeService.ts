@@ -6,26 +6,18 @@ import { getErrorMessage } from "../../../src/base/errorMessage.ts"
 import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
 import type { Reconfigurator } from "../../../src/runtime/host/Reconfigurator.ts"
 import type { ServiceReplica } from "./replica.ts"
-import {
-  type CommitUpgrade,
-  type FinalizeOptions,
-  finalizeUpgrade,
-  type MemberVersion
-} from "./upgrade.ts"
-
-export interface UpgradeOptions {
-  readonly commit: CommitUpgrade
-  /** Returns the group's current configuration. */
-  readonly group: () => Pick<GroupConfig, "nodes">
-}
+import { type FinalizeOptions, finalizeUpgrade, type MemberVersion } from "./upgrade.ts"
 
 /** A replica that does not report its version within this time counts as unreachable. */
 const VERSION_TIMEOUT_MS = 2_000
 
-/** @param node returns the replica's node, once it is listening */
+/**
+ * @param group returns the group's current configuration
+ * @param node returns the replica's node, once it is listening
+ */
 export const makeUpgrades = (
   replica: ServiceReplica<any>,
-  { commit, group }: UpgradeOptions,
+  group: () => Pick<GroupConfig, "nodes">,
   node: () => Reconfigurator | undefined
 ) => {
   const fetchVersion = async (id: number): Promise<number | undefined> => {
@@ -41,8 +33,7 @@ export const makeUpgrades = (
     Promise.all(
       group().nodes.map(async ({ id, address }) => ({ address, version: await fetchVersion(id) }))
     )
-  const finalize = (options?: FinalizeOptions) =>
-    finalizeUpgrade(replica, { fetchVersions, commit }, options)
+  const finalize = (options?: FinalizeOptions) => finalizeUpgrade(replica, fetchVersions, options)
   const protocol = Upgrades.protocol({
     getVersion: ({ reply }) => reply({ version: replica.program.version }),
     finalize: ({ message: { force }, reply }) =>

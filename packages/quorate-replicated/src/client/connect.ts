@@ -16,9 +16,8 @@ import type { CallOptions } from "../replica.ts"
 import { type ChangesOptions, raceSignal } from "../signals.ts"
 import { parseNodes } from "../startOptions.ts"
 import { findCommand, type Program } from "../versions.ts"
-import type { Channel } from "./channel.ts"
+import { Channel } from "./channel.ts"
 import type { ConnectOptions, ServiceIdentity } from "./connectOptions.ts"
-import { CrashChannel } from "./crashChannel.ts"
 import { RemoteClient } from "./remoteClient.ts"
 
 /**
@@ -118,7 +117,7 @@ const openChannel = (service: string, program: Program<any>, options: ConnectOpt
   const addresses = parseNodes(options.nodes ?? [])
   if (addresses.length === 0) throw new TypeError('invalid "nodes": expected at least one address')
   const getTls = loadCredential(options, addresses)
-  return new CrashChannel({ service, version: program.version, addresses, getTls })
+  return new Channel({ service, version: program.version, addresses, getTls })
 }
 
 const loadCredential = (

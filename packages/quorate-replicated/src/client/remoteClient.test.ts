@@ -1,8 +1,8 @@
 import { describe, expect, it, onTestFinished, vi } from "vitest"
 import { encodeState } from "../../../../src/state/stateCodec.ts"
 import { OutcomeUnknownError, RejectedError } from "../errors.ts"
-import type { Attempt, Channel, Reply } from "./channel.ts"
-import { FEEDS_MAX, RemoteClient, SENDING_MAX } from "./remoteClient.ts"
+import type { Attempt, Reply } from "./channel.ts"
+import { type ChannelPort, FEEDS_MAX, RemoteClient, SENDING_MAX } from "./remoteClient.ts"
 
 const nextTurn = () => new Promise(setImmediate)
 const INPUT = encodeState(null)
@@ -16,10 +16,10 @@ const LOST = new Error("connection reset")
 /** Creates a client whose attempts receive the given replies in order, and then never finish. */
 const makeClient = (
   replies: Array<Reply | Error | Promise<Reply>>,
-  overrides?: Partial<Channel>
+  overrides?: Partial<ChannelPort>
 ) => {
   const attempts: Array<Attempt> = []
-  const channel: Channel = {
+  const channel: ChannelPort = {
     isConnected: true,
     locate: async () => ({ index: 5, position: "5@a" }),
     execute: async (attempt) => {
@@ -55,7 +55,9 @@ describe("a remote client's call", () => {
   })
 
   it("has an unknown outcome if the credential is refused after a lost response", async () => {
-    const locate = vi.fn<Channel["locate"]>().mockRejectedValue(new RejectedError("revoked", 401))
+    const locate = vi
+      .fn<ChannelPort["locate"]>()
+      .mockRejectedValue(new RejectedError("revoked", 401))
     locate.mockResolvedValueOnce({ index: 5, position: "5@a" })
     const now = vi.spyOn(performance, "now")
     onTestFinished(() => now.mockRestore())
@@ -102,7 +104,7 @@ describe("a remote client's feed", () => {
     onTestFinished(() => void vi.useRealTimers())
     const silent = { [Symbol.asyncIterator]: () => ({ next: () => new Promise<never>(() => {}) }) }
     const reopened = Promise.withResolvers<void>()
-    const openFeed = vi.fn<Channel["openFeed"]>(() => {
+    const openFeed = vi.fn<ChannelPort["openFeed"]>(() => {
       if (openFeed.mock.calls.length === 2) reopened.resolve()
       return silent
     })

@@ -38,9 +38,11 @@ const RETRY_MS_MIN = 50
 const RETRY_MS_MAX = 1_000
 
 type Call = Omit<Attempt, "sinceIndex" | "isRetry">
+/** The public members of a channel, which a test can replace. */
+export type ChannelPort = Pick<Channel, keyof Channel>
 
 export class RemoteClient {
-  private readonly channel: Channel
+  private readonly channel: ChannelPort
   private readonly errors: ErrorClasses | undefined
   private readonly closing = new AbortController()
   private closed: Promise<void> | undefined
@@ -56,7 +58,7 @@ export class RemoteClient {
   /** The latest reason for a retry, which explains a timeout. */
   private problem = ""
 
-  constructor(channel: Channel, errors: ErrorClasses | undefined) {
+  constructor(channel: ChannelPort, errors: ErrorClasses | undefined) {
     this.channel = channel
     this.errors = errors
   }

@@ -4,6 +4,7 @@
  * members yet, so they use plain RPCs. The decisions are made in bootstrap.ts and identity.ts.
  */
 import { create, toBinary } from "@bufbuild/protobuf"
+import { createClient } from "@connectrpc/connect"
 import * as Effect from "effect/Effect"
 import {
   type ChangeRequest,
@@ -16,6 +17,10 @@ import { Upgrades } from "../../../../gen/replicated/v1/upgrades_pb.ts"
 import { LIMITS } from "../../../../src/base/limits.ts"
 import type { LiveTls } from "../../../../src/platform-node/files/watchTls.ts"
 import { makeConnectTransport } from "../../../../src/platform-node/http2/connectTransport.ts"
+import {
+  makeRpcTransport,
+  mayRequireTls
+} from "../../../../src/platform-node/http2/controlTransport.ts"
 import { type HostServices, makeUnaryError } from "../../../../src/runtime/transport/Transport.ts"
 
 /** The timeout of a membership call. */
@@ -54,13 +59,9 @@ export interface ControlPlane {
   ) => Promise<() => Promise<void>>
 }
 
-/** Loads Connect lazily, because it has about 80 files and a simulated replica never uses it. */
-export const loadClient = () => import("./controlClient.ts")
-
 export const makeHttpControlPlane = (tls: LiveTls | undefined): ControlPlane => ({
   changeMembers: async (address, step, closed) => {
-    const { makeControlClient, mayRequireTls } = await loadClient()
-    const members = makeControlClient(Members, address, tls?.dial)
+    const members = createClient(Members, makeRpcTransport(address, tls?.dial))
     try {
       return await members.change({ step }, { timeoutMs: MEMBERSHIP_TIMEOUT_MS })
     } catch (error) {
@@ -69,8 +70,7 @@ export const makeHttpControlPlane = (tls: LiveTls | undefined): ControlPlane => 
     }
   },
   callBootstrap: async (address, method) => {
-    const { makeControlClient } = await loadClient()
-    const bootstrap = makeControlClient(Bootstrap, address, tls?.dial)
+    const bootstrap = createClient(Bootstrap, makeRpcTransport(address, tls?.dial))
     return (await bootstrap[method]({}, { timeoutMs: BOOTSTRAP_TIMEOUT_MS })).message
   },
   serveBootstrap: async (address, handler) => {

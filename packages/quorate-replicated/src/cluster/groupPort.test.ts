@@ -7,10 +7,10 @@ import { AppliedIndexSchema } from "../../../../gen/replicated/v1/replicated_quo
 import { CallError } from "../../../../src/client/effect/CallError.ts"
 import type { GroupConfig } from "../../../../src/runtime/group/Group.ts"
 import type { Reconfigurator } from "../../../../src/runtime/host/Reconfigurator.ts"
-import { CrashGroupPort } from "./groupPort.ts"
+import { PaxosGroupPort } from "./groupPort.ts"
 
 it.each([{ reason: "epoch_ended" }, { code: "canceled" }])(
-  "CrashGroupPort retries a read that fails with %o because its epoch ended",
+  "PaxosGroupPort retries a read that fails with %o because its epoch ended",
   async (fields) => {
     const content = toBinary(AppliedIndexSchema, create(AppliedIndexSchema, { index: 7n }))
     const read = vi
@@ -18,7 +18,7 @@ it.each([{ reason: "epoch_ended" }, { code: "canceled" }])(
       .mockReturnValueOnce(Effect.fail(Object.setPrototypeOf({ ...fields }, CallError.prototype)))
       .mockReturnValue(Effect.succeed([{ message: { content } }]))
     const clients = () => Context.make(Paxos, { read } as never)
-    const port = new CrashGroupPort(1, {} as GroupConfig, new AbortController().signal)
+    const port = new PaxosGroupPort(1, {} as GroupConfig, new AbortController().signal)
     port.reconfigurator = { clients } as object as Reconfigurator
     expect(await port.readIndex()).toBe(7)
   }

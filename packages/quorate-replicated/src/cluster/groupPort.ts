@@ -59,7 +59,7 @@ const CONTROL_TIMEOUT_MS = 500
 /** How often the leader compares clocks with its peers, since any clock may have been adjusted. */
 const CLOCK_SYNC_MS = 2_000
 
-export class CrashGroupPort implements GroupPort {
+export class PaxosGroupPort implements GroupPort {
   readonly self: number
   readonly stateBytesMax: number
   /** Set once the node is listening. */

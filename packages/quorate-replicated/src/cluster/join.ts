@@ -20,17 +20,16 @@ import { type Program, readGauges } from "../versions.ts"
 import { Bootstrapper, resumeBootstrap } from "./bootstrap.ts"
 import type { ControlPlane } from "./controlPlane.ts"
 import { cancelAbandonedJoins, canRejoinAfter, watchForRemoval, withdraw } from "./departure.ts"
-import { CrashGroupPort } from "./groupPort.ts"
+import { PaxosGroupPort } from "./groupPort.ts"
 import {
   activateEpoch,
   type ReplicaIdentity,
   removeFormerMembers,
   saveIdentity
 } from "./identity.ts"
-import { commitMigration } from "./migration.ts"
 import { makeProtocols } from "./protocol.ts"
 
-export const joinCrashGroup = <State>(
+export const joinGroup = <State>(
   program: Program<State>,
   identity: ReplicaIdentity,
   {
@@ -52,7 +51,7 @@ export const joinCrashGroup = <State>(
 ): Promise<RunningReplica<State>> => {
   const { id, group, hasJoined } = identity
   const stopping = new AbortController()
-  const port = new CrashGroupPort(id, group, stopping.signal)
+  const port = new PaxosGroupPort(id, group, stopping.signal)
   const replica = new ServiceReplica(program, port, log.exception)
   const protocols = makeProtocols<State>({
     onApplied: (machine) => {
@@ -97,10 +96,7 @@ export const joinCrashGroup = <State>(
     log,
     stopping,
     protocols: [...protocols, changes, inspection, clients],
-    upgrade: {
-      commit: commitMigration(replica, log.exception),
-      group: () => port.group ?? group
-    },
+    group: served.group,
     member: [
       group,
       id,

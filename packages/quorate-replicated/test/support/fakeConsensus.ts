@@ -8,7 +8,6 @@ import { EntriesSchema } from "../../../../gen/replicated/v1/replicated_pb.ts"
 import { NO_BYTES } from "../../../../src/base/bytes.ts"
 import { decodeState, encodeState } from "../../../../src/state/stateCodec.ts"
 import { pause, startTimer } from "../../src/clock.ts"
-import { commitMigration } from "../../src/cluster/migration.ts"
 import { makeLogMachine } from "../../src/cluster/protocol.ts"
 import type { Entry } from "../../src/entry.ts"
 import { formatEntry } from "../../src/log.ts"
@@ -20,7 +19,7 @@ import {
   ServiceReplica
 } from "../../src/replica.ts"
 import type { Machine } from "../../src/stateMachine.ts"
-import { type CommitUpgrade, type FinalizeOptions, finalizeUpgrade } from "../../src/upgrade.ts"
+import { type FinalizeOptions, finalizeUpgrade } from "../../src/upgrade.ts"
 import type { Program } from "../../src/versions.ts"
 
 const IDS = [1, 2, 3]
@@ -33,7 +32,6 @@ interface Replica<State> {
   readonly application: ReturnType<typeof makeLogMachine<State>>
   readonly machine: Machine<State>
   readonly instance: ServiceReplica<State>
-  readonly commitUpgrade: CommitUpgrade
 }
 
 export class FakeConsensus<State> {
@@ -63,13 +61,12 @@ export class FakeConsensus<State> {
 
   /** Calls `finalizeUpgrade` at one replica. */
   finalizeAt(id: number, options?: FinalizeOptions): Promise<number> {
-    const { instance, commitUpgrade: commit } = this.replica(id)
     const fetchVersions = async () =>
       IDS.map((id) => {
         const { version } = this.replica(id).program
         return { address: `replica:${id}`, version: this.unreachable.has(id) ? undefined : version }
       })
-    return finalizeUpgrade(instance, { fetchVersions, commit }, options)
+    return finalizeUpgrade(this.replica(id).instance, fetchVersions, options)
   }
 
   /** Delivers a duplicate of a command request, as the network might. */
@@ -100,12 +97,11 @@ export class FakeConsensus<State> {
   ): Replica<State> {
     const warn = (line: string, err: unknown) => this.warnings.push(formatEntry({ err }, line))
     const instance = new ServiceReplica(program, this.makePort(id), warn)
-    const commitUpgrade = commitMigration(instance, warn)
     const application = makeLogMachine<State>((machine) => instance.onApplied(machine))
     const machine = snapshot ? (decodeState(snapshot) as Machine<State>) : application.initial()
     if (recovery !== undefined) application.onRecovered?.(machine, recovery)
     instance.onApplied(machine)
-    return { program, application, machine, instance, commitUpgrade }
+    return { program, application, machine, instance }
   }
 
   private async commit(entry: Entry): Promise<number> {
