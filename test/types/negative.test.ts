@@ -16,7 +16,7 @@ const FILES = {
   "negativeDirectives.ts": 11,
   "negativeTimers.ts": 10,
   "negativeStateMachines.ts": 12,
-  "negativeReplicated.ts": 18,
+  "negativeReplicated.ts": 13,
   "negativeRecords.ts": 10
 }
 const EXPECTED = /^\s*\/\/ @ts-expect-error (?<reason>.+)$/
