@@ -44,7 +44,7 @@ describe("the CLI reference", () => {
 
 describe("the troubleshooting page", () => {
   it("quotes only messages that exist in the source code", () => {
-    const code = PATHS.filter((path) => /^(src|apps)\/.*(?<!\.test)\.ts$/.test(path))
+    const code = PATHS.filter((path) => /^(src|apps|packages)\/.*(?<!\.test)\.ts$/.test(path))
       .map((path) => readSource(path).text)
       .join("\n")
     const page = readSource("docs/operations/troubleshooting.md").text
