@@ -1,9 +1,8 @@
 /**
  * The log entries of a replicated service, which its state machine applies.
  *
- * An entry records a command's effect on the state as patches. Its times are in cluster time, the
- * group's shared clock, which never goes backward. A term is the period during which one leader
- * executes all commands (see term.ts).
+ * An entry records a command's effect on the state as patches. Its times are in cluster time, which
+ * never goes backward.
  */
 import type { Patch } from "./state/patches.ts"
 

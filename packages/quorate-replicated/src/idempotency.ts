@@ -8,8 +8,8 @@
  * Invariants:
  * - A key is kept at least until it expires. If the store is full, new keys are rejected.
  * - Until a key expires, it admits no other input for the same command.
- * - Expiry times come from the log, never from a replica's configuration, and are in cluster time
- *   (the timestamps of log entries). Every replica therefore expires a key at the same entry.
+ * - Expiry times come from the log, never from a replica's configuration, and are in cluster time.
+ *   Every replica therefore expires a key at the same entry.
  */
 import { concatAll, concatBytes, toHex } from "../../../src/base/bytes.ts"
 import { sha256 } from "../../../src/base/sha256.ts"

@@ -6,9 +6,8 @@
  * the call in its own copy of the history, and returns the result from there. {@link GroupPort}
  * hides the consensus protocol, the network and the clock.
  *
- * A term is the period during which one leader executes commands. Cluster time is the shared
- * clock, which timestamps the log entries. The machine holds the replicated state and a bounded
- * history of recent calls (see stateMachine.ts).
+ * The machine holds the replicated state and a bounded history of recent calls (see
+ * stateMachine.ts).
  *
  * Invariants:
  * - A call executes at most once. Its retries share one call ID, and the group refuses to execute a

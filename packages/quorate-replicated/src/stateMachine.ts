@@ -7,9 +7,6 @@
  * If another entry has followed that parent, every replica skips the entry, and the leader executes
  * its command again.
  *
- * A term is the period during which one leader executes commands (see term.ts). Cluster time is the
- * group's shared clock, which timestamps the entries.
- *
  * Invariant: the applied entries form a single chain, and `index` counts only applied entries.
  *
  * @source Junqueira, Reed and Serafini, Zab: high-performance broadcast for primary-backup systems,

@@ -54,7 +54,7 @@ interface TermOptions<State> {
   readonly program: Program<State>
   /** The fragment size. If the first entry's patches are larger, they are split into fragments. */
   readonly partBytes: number
-  /** Returns this replica's estimate of cluster time, the shared clock that commands see. */
+  /** Returns this replica's estimate of cluster time. */
   readonly now: () => number
   /** Commands that would grow the state beyond this size fail. */
   readonly stateBytesMax: number

@@ -2,10 +2,10 @@
  * Versioning and state migration, for rolling upgrades.
  *
  * Both the replicated state and each replica's program have a version. A program includes the
- * programs of its previous versions, and a replica always runs the one that matches the state, the
- * *active* version. An upgraded replica thus behaves like an old replica until an operator
- * finalizes the upgrade (see upgrade.ts). The active version rejects any command or input field
- * that it does not know.
+ * programs of its previous versions, and a replica always runs the active version, which matches
+ * the state. An upgraded replica thus behaves like an old replica until an operator finalizes the
+ * upgrade (see upgrade.ts). The active version rejects any command or input field that it does not
+ * know.
  */
 
 import { isThenable } from "../../../src/base/realm.ts"

@@ -1,7 +1,7 @@
 /**
  * Transports bootstrap requests and membership changes. Members normally communicate over links,
- * which are long-lived connections between the nodes of a known group. These callers are not
- * members yet, so they use plain RPCs. The decisions are made in bootstrap.ts and identity.ts.
+ * but these callers are not members yet, so they use plain RPCs. The decisions are made in
+ * bootstrap.ts and identity.ts.
  */
 import { create, toBinary } from "@bufbuild/protobuf"
 import { createClient } from "@connectrpc/connect"

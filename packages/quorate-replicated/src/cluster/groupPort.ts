@@ -2,9 +2,9 @@
  * Implements `GroupPort` over the connections of the replica's own Paxos node.
  *
  * Log entries and forwarded commands are batched. A call is aborted when the leader or the epoch
- * (the group's membership) changes, so that the caller can retry without waiting for a timeout.
+ * changes, so that the caller can retry without waiting for a timeout.
  *
- * The port also estimates cluster time, the clock that commands see, from the replicas' clocks.
+ * The port also estimates cluster time from the replicas' clocks.
  */
 import { setTimeout as sleep } from "node:timers/promises"
 import * as Context from "effect/Context"

@@ -3,8 +3,7 @@
  *
  * Each replica persists its identity (its member ID and group) next to its WAL. A replica that has
  * lost its disk must not reuse its ID, because it has forgotten its promises and votes. It instead
- * announces a new epoch (a numbered membership of the group) in which a new ID replaces the old ID,
- * and then activates that epoch.
+ * announces a new epoch in which a new ID replaces the old ID, and then activates that epoch.
  *
  * A replica whose data is corrupt or stale also needs a new ID. Such a replica is quarantined:
  * - It runs only under a new member ID, which a majority of the group must announce first.

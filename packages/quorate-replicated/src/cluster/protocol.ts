@@ -22,7 +22,7 @@ import { decodeBatch, decodeResponses, encodeResponses } from "./outcomes.ts"
 export interface ReplicaPort<State> {
   /** Called after entries are applied and on each read. The machine may be a new object. */
   readonly onApplied: (machine: Machine<State>) => void
-  /** Called when the node starts an epoch (one membership of the group), including the first. */
+  /** Called when the node starts an epoch, including the first. */
   readonly onEpochStart: () => void
   /** Called when the node has installed a snapshot from its peers. */
   readonly onSnapshotInstalled: () => void

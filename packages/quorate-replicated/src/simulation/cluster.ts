@@ -1,8 +1,7 @@
 /**
  * A simulated cluster, and the documented procedures by which an operator changes it.
  *
- * Replicas join by themselves and leave through `quorate remove`. Each change starts a new epoch,
- * which is a numbered membership of the group.
+ * Replicas join by themselves and leave through `quorate remove`. Each change starts a new epoch.
  */
 
 import { mergeEpochs } from "../../../../apps/membership.ts"

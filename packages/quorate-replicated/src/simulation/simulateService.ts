@@ -4,8 +4,7 @@
  * Every replica is started through the public `start()`, and runs the production code for
  * bootstrap, connections, consensus, the write-ahead log and membership changes. Only the platform
  * below it is simulated. Clients call the service while faults are injected. When the faults have
- * healed, the cluster must serve commands and reads, converge, and end all of its old epochs (its
- * superseded memberships).
+ * healed, the cluster must serve commands and reads, converge, and end all of its old epochs.
  *
  * Invariant: the options determine the run, including its hash.
  * See docs/decisions/0047-replicated-simulation.md for the design and its limits.
