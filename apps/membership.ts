@@ -1,5 +1,5 @@
 /**
- * Membership changes for a running store. Each membership is a numbered epoch with its own group
+ * Membership changes for a running group. Each membership is a numbered epoch with its own group
  * file. A client announces the next epoch and then activates or cancels it, with one call per step.
  * Every reply lists the epochs that the node knows, and {@link mergeEpochs} combines these lists.
  */
@@ -9,7 +9,6 @@ import type { Reconfigurator } from "quorate/server"
 import { getTotalWeight } from "#internal/runtime"
 import type { ChangeResponse, Epoch } from "../gen/paxos/v1/members_pb.ts"
 import { type ChangeRequest, Members } from "../gen/paxos/v1/members_quorate.ts"
-import { formatClient, formatNotOperator } from "./paxos/kv/roles.ts"
 
 /** Creates a node's membership service and the `onStart` hook that supplies its reconfigurator. */
 export const makeMembership = () => {
@@ -46,6 +45,20 @@ export const makeMembership = () => {
   })
   return { changes, onStart: (reconfigurator: Reconfigurator) => void (running = reconfigurator) }
 }
+
+/** Formats the error for an operator-only action, with instructions for becoming an operator. */
+export const formatNotOperator = (clientKey: Uint8Array): string => {
+  const list = 'add its key to "operators" in each group file and restart the nodes'
+  if (clientKey.length > 0)
+    return `permission denied: ${formatClient(clientKey)} is not an operator; ${list}`
+  const hint = 'set "security": "encrypted" and "operators" in each group file'
+  return `permission denied: an unauthenticated client cannot be an operator; ${hint}`
+}
+
+export const formatClient = (clientKey: Uint8Array): string =>
+  clientKey.length === 0
+    ? "an unauthenticated client"
+    : `client ${Buffer.from(clientKey).toString("hex")}`
 
 const applyStep = (node: Reconfigurator, { step }: ChangeRequest): Effect.Effect<void, Error> => {
   switch (step.case) {

@@ -82,7 +82,7 @@ describe("a learner graph that can stall", () => {
     const file = join(makeTempDir(), "group.json")
     const check = (allowStalls: boolean) => {
       writeFileSync(file, JSON.stringify({ ...FILE, allowStalls }))
-      return runSource("apps/hetpaxos/main.ts", ["check", file]).ended
+      return runSource("apps/hetpaxos/main.ts", ["check", "--group", file]).ended
     }
     const stall = 'learner "bank" can stall permanently'
     expect(await check(false)).toMatchObject({ code: 1, stdout: expect.stringContaining(stall) })

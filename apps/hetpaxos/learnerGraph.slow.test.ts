@@ -1,6 +1,7 @@
 import { readFileSync } from "node:fs"
 import * as Effect from "effect/Effect"
-import type { Learners, QuorumRule } from "quorate"
+import { Group, type Learners, type QuorumRule } from "quorate"
+import { NodeGroup } from "quorate/platform-node"
 import { describe, expect, it } from "vitest"
 import { Prng } from "../../src/base/prng.ts"
 import { makeQuorumSystem } from "../../src/quorum/QuorumSystem.ts"
@@ -22,12 +23,15 @@ import {
   merge,
   type SetFamily
 } from "./learnerGraph.ts"
-import { readGraph } from "./run.ts"
 
 const read = (name: string): string => readFileSync(`apps/hetpaxos/${name}`, "utf8")
 
 describe("the README's example graph", () => {
-  const graph = Effect.runPromise(readGraph("apps/hetpaxos/payments.json"))
+  const graph = Effect.runPromise(
+    Group.useSync(({ system }) => graphOfGroup(system)).pipe(
+      Effect.provide(NodeGroup.layerFile("apps/hetpaxos/payments.json"))
+    )
+  )
 
   it("has the description that the README shows", async () => {
     const { text, accepted } = describeGraph(await graph)

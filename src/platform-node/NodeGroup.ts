@@ -12,13 +12,12 @@
  * - discovery/ wraps a transport so that it dials addresses found through mDNS or DNS SRV.
  * - hostPorts.ts is the seam between the layers and their I/O, which a simulator can replace.
  *
- * These modules are independent tools for operators and CLIs:
+ * These modules are independent tools for operators:
  *
  * - Metrics.ts serves metrics, health checks and the debug report (debugPage.ts), which
  *   readDebug.ts fetches.
  * - Backup.ts reads and writes backup files.
  * - Benchmark.ts measures a running group with loadGenerator.ts.
- * - CommandLine.ts and lines.ts parse the input of interactive CLIs.
  *
  * Three modules integrate Quorate with other servers:
  *

@@ -2,7 +2,7 @@
 import { existsSync } from "node:fs"
 import { join } from "node:path"
 import { assert, it, onTestFinished } from "vitest"
-import { CommandLine } from "#internal/platform-node"
+import { split } from "../../apps/cli/shared/quoting.ts"
 import { queue } from "../../examples/queue/queue.ts"
 import { readSource } from "../repository/sources.ts"
 import { runQuorate } from "../support/cli.ts"
@@ -23,7 +23,7 @@ it("the inspection guide's commands inspect, back up and restore a queue service
     const here = line
       .replace("10.0.0.1:7100", address)
       .replace(/\S+\.backup|data-1/g, `${folder}/$&`)
-    const [npx, program, ...args] = CommandLine.split(here)!
+    const [npx, program, ...args] = split(here)!
     assert.deepEqual([npx, program], ["npx", "quorate"])
     const { code, stdout, stderr } = await runQuorate(args)
     assert.strictEqual(code, 0, stderr)

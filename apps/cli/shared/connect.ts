@@ -3,10 +3,7 @@ import * as Flag from "effect/cli/Flag"
 import * as GlobalFlag from "effect/cli/GlobalFlag"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
-import * as Option from "effect/Option"
 import { NodeGroup } from "quorate/platform-node"
-import { CommandLine } from "#internal/platform-node"
-import { Paxos } from "../../../gen/paxos/v1/paxos_quorate.ts"
 import { booleanFlag, optional, stringFlag, tlsFlag } from "./flags.ts"
 
 export const GroupFile = GlobalFlag.Setting("group")({
@@ -29,40 +26,36 @@ const CertFile = GlobalFlag.Setting("cert")({ flag: tlsFlag("cert", "QUORATE_CER
 const CertKeyFile = GlobalFlag.Setting("cert-key")({
   flag: tlsFlag("cert-key", "QUORATE_CERT_KEY")
 })
-export const ACCESS_FLAGS = [GroupFile, KeyFile, CaFile, CertFile, CertKeyFile] as const
-
-export const Discover = GlobalFlag.Setting("discover")({
+const Discover = GlobalFlag.Setting("discover")({
   flag: booleanFlag("discover", "Discover nodes on the local network with mDNS")
 })
 
-/** The discovery mechanism, if enabled. Other CLIs reuse this code without a `--discover` flag. */
-export const discovery = Effect.map(Effect.serviceOption(Discover), (flag) =>
-  Option.contains(flag, true) ? NodeGroup.multicastDns() : undefined
-)
+/** The global flags of every program that runs or calls a group. */
+export const ACCESS_FLAGS = [GroupFile, KeyFile, CaFile, CertFile, CertKeyFile, Discover] as const
 
-/** The paths of this host's private key and TLS files. */
-export const credentials = Effect.gen(function* () {
+/** The `NodeGroup` options that both nodes and clients take from {@link ACCESS_FLAGS}. */
+export const accessOptions = Effect.gen(function* () {
+  const tls = { ca: yield* CaFile, cert: yield* CertFile, key: yield* CertKeyFile }
   return {
     key: yield* KeyFile,
-    ca: yield* CaFile,
-    cert: yield* CertFile,
-    certKey: yield* CertKeyFile
+    tls: (tls.ca ?? tls.cert ?? tls.key) === undefined ? undefined : tls,
+    discovery: (yield* Discover) ? NodeGroup.multicastDns() : undefined
   }
 })
 
-/** Connects to the group's members as a client. */
-export const GroupLayer = Layer.unwrap(
-  Effect.gen(function* () {
-    const { key, ...files } = yield* credentials
-    const { tls } = CommandLine.toTlsOptions(files)
-    return NodeGroup.layerFile(yield* GroupFile, { key, tls, discovery: yield* discovery })
-  })
-)
-export const StoreClient = Paxos.layer.pipe(Layer.provideMerge(GroupLayer))
+/** Connects to the group's members as a client that trusts the quorums of `learner`. */
+export const layerGroup = Effect.fnUntraced(function* (learner: string | undefined) {
+  return NodeGroup.layerFile(yield* GroupFile, { ...(yield* accessOptions), learner })
+}, Layer.unwrap)
+
+/** Connects to the group's members as a client. All clients of a command share its links. */
+export const GroupLayer = layerGroup(undefined)
 
 /** Exits when standard output is closed, as in `… | head -1`. */
 export const exitOnBrokenPipe = Effect.sync(() => {
   process.stdout.once("error", () => process.kill(process.pid, "SIGTERM"))
 })
 
-export const Client = Layer.unwrap(Effect.as(exitOnBrokenPipe, StoreClient))
+/** Provides a service's client to a command that prints the results of its calls. */
+export const layerClient = <A, E, R>(client: Layer.Layer<A, E, R>, group = GroupLayer) =>
+  Layer.unwrap(Effect.as(exitOnBrokenPipe, Layer.provideMerge(client, group)))

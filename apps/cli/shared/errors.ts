@@ -1,4 +1,5 @@
 /** The errors that end a command. `runCli` maps them to exit codes. */
+import * as CliError from "effect/cli/CliError"
 import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
 
@@ -8,6 +9,10 @@ export class UsageError extends Data.TaggedError("UsageError")<{ readonly messag
     super({ message: `${problem}; try --help` })
   }
 }
+
+/** Like `UsageError`, for an invalid value whose message already says what is expected. */
+export const makeUsageError = (message: string) =>
+  new CliError.ValidationError({ message: message.replaceAll(/\s*\n\s*/g, " ") })
 
 /** The command failed. The program prints the message and exits with code 1. */
 export class CommandError extends Data.TaggedError("CommandError")<{ readonly message: string }> {
@@ -35,3 +40,5 @@ const EXIT_TERMINATED = 143
  */
 export const failIfInterrupted = <A, E, R>(command: Effect.Effect<A, E, R>) =>
   Effect.onInterrupt(command, () => Effect.sync(() => void (process.exitCode = EXIT_TERMINATED)))
+
+export const NO_QUORUM_HINT = "restart or reconnect these nodes"

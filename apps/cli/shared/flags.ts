@@ -1,8 +1,11 @@
-/** Constructors for flags and arguments, and the flags that several programs share. */
+/** Constructors for flags and arguments, and parsers for their values. */
+
 import * as Config from "effect/Config"
 import * as Argument from "effect/cli/Argument"
 import * as Flag from "effect/cli/Flag"
+import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
+import { makeUsageError } from "./errors.ts"
 
 /** A required positional argument. */
 export const stringArgument = (name: string, description: string) =>
@@ -47,21 +50,14 @@ export const tlsFlag = (name: keyof typeof TLS_DESCRIPTIONS, variable?: string) 
   )
 }
 
-/** The flags of every command that runs a node. */
-export const NODE_FLAGS = {
-  id: Flag.Int("id").pipe(Flag.withMetavar("N"), Flag.withDescription("This node's ID")),
-  dataDir: stringFlag("data-dir", "DIR", "This node's data directory"),
-  metrics: optional(
-    stringFlag(
-      "metrics",
-      "[HOST:]PORT",
-      "Serve /metrics, /healthz and /readyz at this address (default: disabled)"
+const UNITS: { readonly [unit: string]: number } = { s: 1, m: 60, h: 3_600, d: 86_400 }
+
+/** Parses a duration such as "30s" into seconds. */
+export const parseSeconds = Effect.fnUntraced(function* (text: string) {
+  const [, count, unit] = /^([1-9]\d{0,3})([smhd])$/.exec(text) ?? []
+  if (count === undefined || unit === undefined)
+    return yield* makeUsageError(
+      `invalid duration "${text}": expected a value such as 30s, 5m, 2h or 7d`
     )
-  )
-}
-
-export const INIT = booleanFlag("init", "Create the data directory on the node's first start")
-
-export const CLIENT_CA = optional(
-  stringFlag("client-ca", "FILE", "Require clients and peers to present a certificate from this CA")
-)
+  return Number(count) * UNITS[unit]!
+})

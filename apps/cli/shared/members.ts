@@ -1,5 +1,5 @@
 /**
- * `quorate-kv members`, which lists and changes the membership while the group remains available.
+ * The `members` command, which lists and changes the membership while the group remains available.
  *
  * Each membership is a numbered epoch with its own group file. A change announces the next epoch,
  * waits for any new member to connect, activates the epoch, and waits for the state transfer. Every
@@ -20,11 +20,9 @@ import { formatCount } from "#internal/runtime"
 import type { ChangeResponse } from "../../../gen/paxos/v1/members_pb.ts"
 import { Members } from "../../../gen/paxos/v1/members_quorate.ts"
 import { type EpochView, isMajority, mergeEpochs, withNodes } from "../../membership.ts"
-import { makeUsageError, parseSeconds } from "../../paxos/kv/cli/encoding.ts"
-import { NO_QUORUM_HINT } from "../../paxos/kv/cli/noQuorum.ts"
 import { GroupFile, GroupLayer } from "./connect.ts"
-import { ReportedError } from "./errors.ts"
-import { stringArgument, stringFlag } from "./flags.ts"
+import { makeUsageError, NO_QUORUM_HINT, ReportedError } from "./errors.ts"
+import { parseSeconds, stringArgument, stringFlag } from "./flags.ts"
 import { withHelp } from "./help.ts"
 
 type MemberConfig = GroupConfig["nodes"][number]
@@ -369,7 +367,7 @@ const ATTEMPTS_MAX = 10
 const REPLY_TIMEOUT_MS = 1_000
 
 /** The command that starts a member. */
-export const ServeCommand = Context.Reference("quorate-kv/Serve", {
+export const ServeCommand = Context.Reference("quorate/cli/ServeCommand", {
   defaultValue: () => "quorate-kv serve"
 })
 

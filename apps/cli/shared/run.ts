@@ -14,10 +14,10 @@ import * as Stdio from "effect/Stdio"
 import * as Terminal from "effect/Terminal"
 import { VERSION } from "quorate"
 import { runMain } from "quorate/platform-node"
-import { CommandLine } from "#internal/platform-node"
 import { formatFatalError } from "#internal/runtime"
 import { isError } from "../../../src/base/realm.ts"
 import { ReportedError, UsageError } from "./errors.ts"
+import { findInvalidUtf8 } from "./quoting.ts"
 
 const EXIT_FAILED = 1
 const EXIT_USAGE = 2
@@ -36,11 +36,8 @@ export const runCli = <Name extends string, Input, Context, E>(
 ): void =>
   Effect.gen(function* () {
     const args = process.argv.slice(2)
-    // Node.js has already replaced the invalid bytes, so the argument is not what the user passed.
-    const invalid = args.find(CommandLine.hasInvalidUtf8)
-    if (invalid === undefined) return yield* runArgs(command, args)
-    const hint = binaryHint === undefined ? "" : `; ${binaryHint}`
-    return yield* new UsageError(`invalid UTF-8 in argument "${invalid}"${hint}`)
+    const problem = findInvalidUtf8(args, binaryHint)
+    return yield* problem === undefined ? runArgs(command, args) : new UsageError(problem)
   }).pipe(
     toExitCode,
     // A successful command may have set its own exit code.

@@ -4,7 +4,7 @@ import { writeFileSync } from "node:fs"
 import { setTimeout } from "node:timers/promises"
 import type { JsonValue } from "@bufbuild/protobuf"
 import * as Effect from "effect/Effect"
-import { CommandLine } from "#internal/platform-node"
+import { readJson } from "#internal/platform-node"
 import { CommandError } from "../../cli/shared/errors.ts"
 import { Acceptor, type Entry, MESSAGES_MAX } from "./acceptor.ts"
 import { type Config, parseConfig } from "./config.ts"
@@ -121,7 +121,7 @@ export const runReference = (task: Role | "keygen", path: string) =>
       if (task === "keygen") return keygen(path)
       const stop = new AbortController()
       interrupted.addEventListener("abort", () => stop.abort())
-      await runRole(task, parseConfig(CommandLine.readJson(path) as JsonValue), stop)
+      await runRole(task, parseConfig(readJson(path) as JsonValue), stop)
     },
     catch: (error) => new CommandError((error as Error).message)
   })

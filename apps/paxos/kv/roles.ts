@@ -2,6 +2,7 @@
  * Role-based access control. A role grants a client read or write access to a key prefix. The roles
  * and their audit log are part of the replicated state, so every node reaches the same decision.
  */
+
 import type { ReadOnly, StateMachine } from "quorate"
 import type {
   Command,
@@ -9,6 +10,7 @@ import type {
   Range,
   Role as RoleMessage
 } from "../../../gen/paxos/v1/store_pb.ts"
+import { formatClient, formatNotOperator } from "../../membership.ts"
 import { fromLatin1, PREFIX_BYTES_MAX, toLatin1 } from "./commands.ts"
 
 /** The maximum number of roles, and of entries in the audit log. */
@@ -64,15 +66,6 @@ export const checkAccess = (
 
 const ROLE_OPERATIONS: ReadonlySet<string | undefined> = new Set(["grant", "revoke", "roles"])
 
-/** Formats the error for an operator-only action, with instructions for becoming an operator. */
-export const formatNotOperator = (clientKey: Uint8Array): string => {
-  const list = 'add its key to "operators" in each group file and restart the nodes'
-  if (clientKey.length > 0)
-    return `permission denied: ${formatClient(clientKey)} is not an operator; ${list}`
-  const hint = 'set "security": "encrypted" and "operators" in each group file'
-  return `permission denied: an unauthenticated client cannot be an operator; ${hint}`
-}
-
 const formatDenial = ({ clientKey }: StateMachine.Caller, { write, from, to }: KeySpan): string => {
   const access = write ? "write" : "read"
   const isKey = to === `${from}\0`
@@ -84,11 +77,6 @@ const formatDenial = ({ clientKey }: StateMachine.Caller, { write, from, to }: K
   const hint = 'ask an operator to run "quorate-kv roles grant"'
   return `permission denied: ${formatClient(clientKey)} may not ${access} ${target}; ${hint}`
 }
-
-export const formatClient = (clientKey: Uint8Array): string =>
-  clientKey.length === 0
-    ? "an unauthenticated client"
-    : `client ${Buffer.from(clientKey).toString("hex")}`
 
 const KEY_DISPLAY_CHARS_MAX = 60
 const formatKey = (key: string): string => {

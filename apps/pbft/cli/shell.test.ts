@@ -1,14 +1,14 @@
 import { PassThrough } from "node:stream"
 import { create } from "@bufbuild/protobuf"
-import { Effect } from "effect"
+import { Console, Effect } from "effect"
 import { CommandSchema } from "quorate/gen/quorate/v1/application_pb.js"
-import { expect, it, vi } from "vitest"
+import { expect, it } from "vitest"
 import { Replication } from "#internal/runtime"
-import { runLines, SHELLS } from "../../../apps/pbft/cli/shell.ts"
-import { store } from "../../../apps/pbft/store.ts"
 import { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
+import { store } from "../store.ts"
+import { runAppShell } from "./shell.ts"
 
-const run = async (app: string, ...lines: ReadonlyArray<string | Uint8Array>) => {
+const run = async (app: "ledger" | "store", ...lines: ReadonlyArray<string | Uint8Array>) => {
   const { initial, apply, read } = Replication.toSpec(store)
   const state = initial()
   const submit = ({ content }: { readonly content: Uint8Array }) =>
@@ -20,15 +20,18 @@ const run = async (app: string, ...lines: ReadonlyArray<string | Uint8Array>) =>
   const input = new PassThrough()
   for (const line of lines) input.write(line)
   input.end()
-  const log = vi.spyOn(console, "log").mockReturnValue()
-  await Effect.runPromise(runLines(SHELLS[app]!, input).pipe(Effect.provide(nodes)))
-  const printed = log.mock.calls.map(([text]) => text)
-  log.mockRestore()
+  const printed: Array<string> = []
+  const recorder = { ...console, log: (text: string) => void printed.push(text), error: () => {} }
+  await Effect.runPromiseExit(
+    runAppShell(app, { input, output: new PassThrough(), interactive: false }).pipe(
+      Effect.provide(nodes),
+      Effect.provideService(Console.Console, recorder)
+    )
+  )
   return printed
 }
 
 it("the pbft shell stores a value verbatim or rejects it, and prints it on one line", async () => {
-  const usage = `error: invalid command: expected one of ${SHELLS["store"]!.usage}`
   expect(
     await run(
       "store",
@@ -38,18 +41,18 @@ it("the pbft shell stores a value verbatim or rejects it, and prints it on one l
   ).toEqual([
     "ok",
     "x  y",
-    usage,
-    usage,
+    expect.stringMatching(/^error: .*"y".* \(line 3\)$/),
+    expect.stringMatching(/^error: .*"b".* \(line 4\)$/),
     "ok",
     "$'1\\n2'",
     "(nil)",
-    "error: invalid UTF-8 in input line",
+    'error: invalid UTF-8 in argument "\uFFFD" (line 9)',
     "x  y"
   ])
 })
 
 it.each(["1e3", "-1", "1.5", "99999999999999999999"])("transfer rejects amount %s", async (sum) => {
   expect(await run("ledger", `transfer a b ${sum}`)).toEqual([
-    `error: invalid amount "${sum}": expected an integer from 0 to 999999999`
+    `error: invalid amount "${sum}": expected an integer from 0 to 999999999 (line 1)`
   ])
 })

@@ -1,21 +1,40 @@
-/** The `pbft client` shell, which executes one operation per input line and prints each result. */
+/** `pbft shell`, which executes one operation of the replicated application per line. */
+import * as Console from "effect/Console"
+import * as Command from "effect/cli/Command"
 import * as Effect from "effect/Effect"
-import { CommandLine } from "#internal/platform-node"
 import { formatCount } from "#internal/runtime"
-import { LedgerResult_Outcome } from "../../../gen/pbft/v1/applications_pb.ts"
-import type { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
+import { type LedgerResult, LedgerResult_Outcome } from "../../../gen/pbft/v1/applications_pb.ts"
+import { makeUsageError } from "../../cli/shared/errors.ts"
+import { stringArgument } from "../../cli/shared/flags.ts"
+import { formatValue } from "../../cli/shared/quoting.ts"
+import { makeShellRoot, runShell, type Terminal, withShellHelp } from "../../cli/shared/shell.ts"
 import { makeClient } from "../client.ts"
 import { ledger } from "../ledger.ts"
 import { store } from "../store.ts"
+import { APP } from "./serve.ts"
 
-type Run = (parts: ReadonlyArray<string>) => Effect.Effect<string, unknown, Pbft>
-interface Shell {
-  readonly usage: string
-  readonly run: Run
-}
+const values = makeClient(store)
+const key = stringArgument("key", "The key")
+const printOk = Effect.andThen(Console.log("ok"))
 
-const storeClient = makeClient(store)
+const STORE = makeShellRoot("pbft", "Read and write the key-value store.", "put a 1").pipe(
+  Command.withSubcommands([
+    Command.make("put", { key, value: stringArgument("value", "The new value") }, (value) =>
+      values.submit({ operation: { case: "put", value } }).pipe(printOk)
+    ).pipe(Command.withDescription("Set the value of a key.")),
+    Command.make("get", { key }, ({ key }) =>
+      Effect.flatMap(values.read({ operation: { case: "get", value: key } }), ({ value }) =>
+        Console.log(value === undefined ? "(nil)" : formatValue(value))
+      )
+    ).pipe(Command.withDescription("Print the value of a key.")),
+    Command.make("del", { key }, ({ key }) =>
+      values.submit({ operation: { case: "delete", value: key } }).pipe(printOk)
+    ).pipe(Command.withDescription("Delete a key."))
+  ])
+)
+
 const bank = makeClient(ledger)
+const name = stringArgument("name", "The account's name")
 const { OK, UNKNOWN_ACCOUNT, NOT_OPENED, NOT_OWNER, OVERDRAFT } = LedgerResult_Outcome
 const REASONS: { readonly [outcome: number]: string } = {
   [UNKNOWN_ACCOUNT]: "unknown account",
@@ -23,79 +42,45 @@ const REASONS: { readonly [outcome: number]: string } = {
   [NOT_OWNER]: "the account belongs to another client",
   [OVERDRAFT]: "insufficient balance"
 }
-const formatTokens = Effect.map(({ outcome, tokens }: { outcome: number; tokens: number }) =>
-  outcome === OK ? `${formatCount(tokens, "token")}` : `rejected: ${REASONS[outcome]}`
+const printTokens = Effect.flatMap(({ outcome, tokens }: LedgerResult) =>
+  Console.log(outcome === OK ? formatCount(tokens, "token") : `rejected: ${REASONS[outcome]}`)
 )
 
-export const SHELLS: { readonly [app: string]: Shell } = {
-  store: {
-    usage: "put KEY VALUE, get KEY, del KEY",
-    run: ([verb, key = "", value = ""]) => {
-      switch (verb) {
-        case "put":
-          return storeClient
-            .submit({ operation: { case: "put", value: { key, value } } })
-            .pipe(Effect.as("ok"))
-        case "get":
-          return storeClient
-            .read({ operation: { case: "get", value: key } })
-            .pipe(
-              Effect.map(({ value }) =>
-                value === undefined ? "(nil)" : CommandLine.formatValue(value)
-              )
-            )
-        default:
-          return storeClient
-            .submit({ operation: { case: "delete", value: key } })
-            .pipe(Effect.as("ok"))
-      }
-    }
+const TRANSFER = Command.make(
+  "transfer",
+  {
+    from: stringArgument("from", "The account to debit, which this client must have opened"),
+    to: stringArgument("to", "The account to credit"),
+    amount: stringArgument("amount", "The number of tokens")
   },
-  ledger: {
-    usage: "open NAME, balance NAME, total, transfer FROM TO TOKENS",
-    run: ([verb, name = "", to = "", amount = ""]) => {
-      switch (verb) {
-        case "open":
-          return bank.submit({ operation: { case: "open", value: name } }).pipe(formatTokens)
-        case "balance":
-          return bank.read({ operation: { case: "balance", value: name } }).pipe(formatTokens)
-        case "total":
-          return bank.read({ operation: { case: "total", value: {} } }).pipe(formatTokens)
-        default: {
-          if (!/^\d{1,9}$/.test(amount))
-            return Effect.succeed(
-              `error: invalid amount "${amount}": expected an integer from 0 to 999999999`
-            )
-          const value = { from: name, to, tokens: Number(amount) }
-          return bank.submit({ operation: { case: "transfer", value } }).pipe(formatTokens)
-        }
-      }
-    }
-  }
-}
-
-/** Returns true if `usage` lists a command with this name and number of arguments. */
-const matchesUsage = (usage: string, [verb, ...args]: ReadonlyArray<string>): boolean =>
-  usage.split(", ").some((form) => {
-    const [name, ...names] = form.split(" ")
-    return name === verb && names.length === args.length
+  Effect.fnUntraced(function* ({ from, to, amount }) {
+    if (!/^\d{1,9}$/.test(amount))
+      yield* makeUsageError(`invalid amount "${amount}": expected an integer from 0 to 999999999`)
+    const value = { from, to, tokens: Number(amount) }
+    yield* bank.submit({ operation: { case: "transfer", value } }).pipe(printTokens)
   })
+).pipe(Command.withDescription("Transfer tokens and print the sender's balance."))
 
-/** Executes lines until the input ends. A failed line prints an error, and the shell continues. */
-export const runLines = ({ usage, run }: Shell, input: NodeJS.ReadableStream) =>
-  Effect.gen(function* () {
-    const nextLine = yield* CommandLine.readLines(CommandLine.makeLineSource(input))
-    for (let line = yield* nextLine; line !== undefined; line = yield* nextLine) {
-      const parts = CommandLine.split(line)
-      if (parts?.length === 0) continue
-      if (CommandLine.hasInvalidUtf8(line)) console.log("error: invalid UTF-8 in input line")
-      else if (parts === undefined || !matchesUsage(usage, parts))
-        console.log(`error: invalid command: expected one of ${usage}`)
-      else
-        console.log(
-          yield* Effect.catch(run(parts), (failure) =>
-            Effect.succeed(`error: ${(failure as Error).message}`)
-          )
-        )
-    }
-  }).pipe(Effect.scoped)
+const LEDGER = makeShellRoot("pbft", "Use the token ledger.", "open ann").pipe(
+  Command.withSubcommands([
+    Command.make("open", { name }, ({ name }) =>
+      bank.submit({ operation: { case: "open", value: name } }).pipe(printTokens)
+    ).pipe(Command.withDescription("Open an account that belongs to this client's key.")),
+    Command.make("balance", { name }, ({ name }) =>
+      bank.read({ operation: { case: "balance", value: name } }).pipe(printTokens)
+    ).pipe(Command.withDescription("Print an account's balance.")),
+    Command.make("total", {}, () =>
+      bank.read({ operation: { case: "total", value: {} } }).pipe(printTokens)
+    ).pipe(Command.withDescription("Print the total supply of tokens.")),
+    TRANSFER
+  ])
+)
+
+export const runAppShell = (app: "ledger" | "store", terminal?: Terminal) =>
+  app === "store"
+    ? runShell(STORE, { title: "PBFT key-value shell", terminal })
+    : runShell(LEDGER, { title: "PBFT ledger shell", terminal })
+
+export const SHELL = Command.make("shell", { app: APP }, ({ app }) => runAppShell(app)).pipe(
+  withShellHelp("pbft")
+)

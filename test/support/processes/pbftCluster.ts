@@ -3,11 +3,14 @@
 import { rmSync } from "node:fs"
 import { type Effect, Layer } from "effect"
 import { NodeGroup } from "quorate/platform-node"
-import { writeGroup } from "../../../apps/pbft/cli/groupFiles.ts"
 import { Pbft } from "../../../apps/pbft/protocol.ts"
+import { keygenWith } from "../cli.ts"
 import { eventually, LONG_TIMEOUT } from "../eventually.ts"
 import { type NodeCommand, ProcessGroup } from "./processGroup.ts"
 import type { Program } from "./program.ts"
+
+/** Writes a group file and keys as the README of apps/pbft does. */
+export const writePbftGroup = keygenWith("--group", "pbft", "--durable")
 
 /** Runs calls as one client, which has its own key. */
 export type Client = <A, E>(calls: Effect.Effect<A, E, Pbft>) => Promise<A>
@@ -21,7 +24,7 @@ export class PbftCluster extends ProcessGroup {
     const cluster = await new PbftCluster().create({
       program: "apps/pbft/cli/main.ts",
       size: 4,
-      keys: writeGroup,
+      keys: writePbftGroup,
       clients: "any"
     })
     rmSync(cluster.keyFile("client"))

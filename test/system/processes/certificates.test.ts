@@ -1,15 +1,16 @@
 /** Tests certificate renewal and rejection in the `quorate-kv` and `pbft` CLIs. */
+
 import { X509Certificate } from "node:crypto"
 import { readFileSync, writeFileSync } from "node:fs"
 import { connect as connectSocket } from "node:net"
 import { join } from "node:path"
 import { connect } from "node:tls"
 import { assert, it } from "vitest"
-import { getKeyPath, writeGroup } from "../../../apps/pbft/cli/groupFiles.ts"
 import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
 import { eventually } from "../../support/eventually.ts"
 import { type Certificate, enableTls, makeAuthority } from "../../support/network/certificates.ts"
 import { PaxosCluster } from "../../support/processes/paxosCluster.ts"
+import { writePbftGroup } from "../../support/processes/pbftCluster.ts"
 import { KV } from "../../support/processes/processGroup.ts"
 import {
   findFreePorts,
@@ -142,7 +143,8 @@ it("quorate-kv uses TLS for a member that joins a TLS cluster", async () => {
 it("the pbft CLI accepts the same TLS flags as quorate-kv", async () => {
   const folder = makeTempDir()
   const addresses = (await findFreePorts(4)).map((port) => `127.0.0.1:${port}`)
-  const group = writeGroup(folder, addresses)
+  writePbftGroup(folder, addresses)
+  const group = join(folder, "group.json")
   enableTls(group)
   const flags = ["--group", group, ...makeTlsFlags(authority.issue())]
   const pbft = (args: ReadonlyArray<string>, input?: string) =>
@@ -152,14 +154,14 @@ it("the pbft CLI accepts the same TLS flags as quorate-kv", async () => {
       "--id",
       `${id}`,
       "--key",
-      getKeyPath(folder, id),
+      join(folder, `node-${id}.pem`),
       "--data-dir",
       join(folder, `${id}`)
     ]
     return pbft(["serve", ...own, "--init", "--client-ca", authority.file])
   })
   await Promise.all(nodes.map((node) => node.prints(/node \d: group pbft, address https:/m)))
-  const { stdout, stderr } = await pbft(["client"], "open ann\n").ended
+  const { stdout, stderr } = await pbft(["shell"], "open ann\n").ended
   assert.strictEqual(stdout, "100 tokens\n", stderr)
   const status = await pbft(["status"]).ended
   assert.match(status.stdout, /^node 1: view /m)

@@ -6,9 +6,8 @@ import { readdirSync, readFileSync } from "node:fs"
 import { join } from "node:path"
 import { assert, it } from "vitest"
 import { WINDOW } from "../../../apps/pbft/checkpoints.ts"
-import { writeGroup } from "../../../apps/pbft/cli/groupFiles.ts"
 import { eventually } from "../../support/eventually.ts"
-import { PbftCluster } from "../../support/processes/pbftCluster.ts"
+import { PbftCluster, writePbftGroup } from "../../support/processes/pbftCluster.ts"
 import { Payers } from "../../support/processes/pbftPayers.ts"
 import { makeTempDir, runSource } from "../../support/processes/program.ts"
 import { readInstalledSnapshots } from "../../support/storage/installedSnapshots.ts"
@@ -52,19 +51,10 @@ it("an empty PBFT replica catches up by state transfer under load", async () => 
   assert.isAbove(installed[0]!, WINDOW)
 })
 
-it("pbft keygen writes a group of the largest supported size", async () => {
-  const cwd = makeTempDir()
-  const args = ["keygen", "--out", ".", "--nodes", "31"]
-  assert.strictEqual((await runSource("apps/pbft/cli/main.ts", args, { cwd }).ended).code, 0)
-  assert.include(readdirSync(cwd), "node-31.pem")
-})
-
 const SERVE = "serve --group group.json --data-dir data --init --id"
 
 it.each([
   ["frob", /^Unknown subcommand "frob" for "pbft"; try --help$/],
-  ["keygen --out .", /^EEXIST: .*node-1\.pem'; pass a new directory to --out$/],
-  ["keygen --out new --nodes 32", /--nodes: "32"\. Expected: an integer from 4 to 31; /],
   [
     `${SERVE} 5 --key node-1.pem`,
     /group\.json: unknown node 5 in group "pbft"; expected one of 1, 2, /
@@ -78,13 +68,13 @@ it.each([
     /--app: "toString"\. Expected: "ledger" \| "store"/
   ],
   [
-    "client --group group.json --key group.json",
+    "shell --group group.json --key group.json",
     /group\.json: invalid key file: .*; generate a key with /
   ],
   ["status --group none.json", /none\.json: .*; check the path of the group file$/]
 ])("the CLI rejects 'pbft %s' with a one-line error", async (args, line) => {
   const cwd = makeTempDir()
-  writeGroup(cwd, ["127.0.0.1:7001", "127.0.0.1:7002", "127.0.0.1:7003", "127.0.0.1:7004"])
+  writePbftGroup(cwd, ["127.0.0.1:7001", "127.0.0.1:7002", "127.0.0.1:7003", "127.0.0.1:7004"])
   const files = readdirSync(cwd)
   const { code, stdout, stderr } = await runSource("apps/pbft/cli/main.ts", args.split(" "), {
     cwd

@@ -3,7 +3,6 @@ import { readFileSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { NodeGroup } from "quorate/platform-node"
 import { assert, it } from "vitest"
-import { getKeyPath } from "../../../apps/pbft/cli/groupFiles.ts"
 import { PbftCluster } from "../../support/processes/pbftCluster.ts"
 import { Payers } from "../../support/processes/pbftPayers.ts"
 import { findFreePorts, runSource } from "../../support/processes/program.ts"
@@ -23,7 +22,7 @@ it("pbft members replaces a replica only when an operator requests it", async ()
     runSource("apps/pbft/cli/main.ts", ["members", ...args, "--group", cluster.groupFile])
   const [port, nobody] = await findFreePorts(2)
   const newcomer = NodeGroup.generateKey()
-  writeFileSync(getKeyPath(cluster.folder, 5), newcomer.privateKey, { mode: 0o600 })
+  writeFileSync(cluster.keyFile(5), newcomer.privateKey, { mode: 0o600 })
   const change = ["replace", "4", `5=127.0.0.1:${port}`, "--public-key", newcomer.publicKey]
   const refused = await members(...change).ended
   assert.strictEqual(refused.code, 1)

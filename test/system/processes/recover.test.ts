@@ -151,7 +151,7 @@ it("quorate recover restores a ledger from a backup taken with a Byzantine repli
     return stdout
   }
   const calls = (...lines: ReadonlyArray<string>) => {
-    const args = ["client", "--group", cluster.groupFile, "--key", key]
+    const args = ["shell", "--group", cluster.groupFile, "--key", key]
     const input = lines.map((line) => `${line}\n`).join("")
     return runSource("apps/pbft/cli/main.ts", args, { input }).ended.then(({ stdout }) => stdout)
   }

@@ -107,7 +107,7 @@ export const HETPAXOS: Protocol<HetPaxos> = {
       : makeUniformGroup(nodes),
   command: (groupFile, attack) =>
     attack === undefined
-      ? makeSourceCommand("apps/hetpaxos/main.ts", "serve", groupFile)
+      ? makeSourceCommand("apps/hetpaxos/main.ts", "serve", "--group", groupFile)
       : makeSourceCommand(HETPAXOS_ATTACKER, "--strategy", attack, "--group", groupFile),
   attacks: ["silent", "equivocate", "delay", "flood"],
   client: HetPaxos.layer,

@@ -11,7 +11,7 @@ import { exitOnBrokenPipe } from "../../../cli/shared/connect.ts"
 import { withHelp } from "../../../cli/shared/help.ts"
 import { layer as layerClient } from "../layer.ts"
 import { type LocalCluster, startNodes } from "./nodes.ts"
-import { stdioShell } from "./shell.ts"
+import { runStoreShell } from "./shell.ts"
 import { Tracer } from "./trace.ts"
 
 const NODES = 3
@@ -34,7 +34,9 @@ export const DEMO = Command.make("demo", {}, () =>
     const client = layerClient(nodes.groupFile).pipe(
       Layer.provide(Telemetry.layerEventLog(tracer.eventLog))
     )
-    yield* stdioShell({ tracer, suggestions: suggestCommands(nodes) }).pipe(Effect.provide(client))
+    yield* runStoreShell({ tracer, suggestions: suggestCommands(nodes) }).pipe(
+      Effect.provide(client)
+    )
   }).pipe(Effect.scoped)
 ).pipe(
   withHelp({

@@ -1,9 +1,9 @@
 /** Parses and formats command-line values. Keys and values are UTF-8, or base64 for binary data. */
-import * as CliError from "effect/cli/CliError"
 import * as GlobalFlag from "effect/cli/GlobalFlag"
 import * as Effect from "effect/Effect"
-import { CommandLine } from "#internal/platform-node"
+import { makeUsageError } from "../../../cli/shared/errors.ts"
 import { booleanFlag } from "../../../cli/shared/flags.ts"
+import { formatValue, parseWords } from "../../../cli/shared/quoting.ts"
 import { ZERO_REVISION } from "../client.ts"
 import { toBytes } from "../commands.ts"
 
@@ -15,10 +15,6 @@ export const Json = GlobalFlag.Setting("json")({
 })
 export const OUTPUT_FLAGS = [Base64, Json] as const
 
-/** Creates a one-line error for invalid input. The program exits with code 2. */
-export const makeUsageError = (message: string) =>
-  new CliError.ValidationError({ message: message.replaceAll(/\s*\n\s*/g, " ") })
-
 export const parseBytes = Effect.fnUntraced(function* (text: string) {
   if (yield* Base64) {
     const bytes = Buffer.from(text, "base64")
@@ -27,14 +23,6 @@ export const parseBytes = Effect.fnUntraced(function* (text: string) {
       : yield* makeUsageError(`invalid base64 "${text}": expected padded base64, such as aGk=`)
   }
   return toBytes(text)
-})
-
-/** Fails if any argument is not valid UTF-8. */
-const validateArgs = Effect.fnUntraced(function* (words: ReadonlyArray<string>) {
-  const altered = words.find(CommandLine.hasInvalidUtf8)
-  if (altered !== undefined)
-    return yield* makeUsageError(`invalid UTF-8 in argument "${altered}"; use --base64`)
-  return words
 })
 
 /** Parses the output of `formatRevision`, or "0", which precedes every store's first revision. */
@@ -46,18 +34,6 @@ export const parseRevision = Effect.fnUntraced(function* (text: string) {
     return yield* makeUsageError(`invalid revision "${text}": ${hint}`)
   }
   return { revision: BigInt(revision), clusterId }
-})
-
-const UNITS: { readonly [unit: string]: number } = { s: 1, m: 60, h: 3_600, d: 86_400 }
-
-/** Parses a duration such as "30s" into seconds. */
-export const parseSeconds = Effect.fnUntraced(function* (text: string) {
-  const [, count, unit] = /^([1-9]\d{0,3})([smhd])$/.exec(text) ?? []
-  if (count === undefined || unit === undefined)
-    return yield* makeUsageError(
-      `invalid duration "${text}": expected a value such as 30s, 5m, 2h or 7d`
-    )
-  return Number(count) * UNITS[unit]!
 })
 
 const utf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true })
@@ -74,13 +50,10 @@ export const formatRaw = Effect.fnUntraced(function* (bytes: Uint8Array) {
 
 /** Formats arbitrary bytes so that they can be embedded in a line. */
 export const formatEscaped = Effect.fnUntraced(function* (bytes: Uint8Array) {
-  return (yield* Base64) ? Buffer.from(bytes).toString("base64") : CommandLine.formatValue(bytes)
+  return (yield* Base64) ? Buffer.from(bytes).toString("base64") : formatValue(bytes)
 })
 
-/** Splits a line into arguments as a shell does, preserving spaces within quotes. */
-export const splitArgs = Effect.fnUntraced(function* (line: string) {
-  const words = CommandLine.split(line)
-  if (words === undefined)
-    return yield* makeUsageError("invalid quoting: unterminated quote or unknown escape sequence")
-  return yield* validateArgs(words)
-})
+export const BINARY_HINT = "use --base64"
+
+/** Splits a line, or the value of a flag that contains several words, into arguments. */
+export const splitArgs = (line: string) => parseWords(line, BINARY_HINT)

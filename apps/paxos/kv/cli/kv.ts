@@ -1,14 +1,16 @@
 /** Assembles the `quorate-kv` command from its subcommands. */
+
 import * as Command from "effect/cli/Command"
 import * as Layer from "effect/Layer"
-import { ACCESS_FLAGS, Client, Discover } from "../../../cli/shared/connect.ts"
+import { Paxos } from "../../../../gen/paxos/v1/paxos_quorate.ts"
+import { ACCESS_FLAGS, layerClient } from "../../../cli/shared/connect.ts"
 import { makeDebugCommand } from "../../../cli/shared/debug.ts"
 import { withHelp } from "../../../cli/shared/help.ts"
 import { MembersClient, makeMembersCommand } from "../../../cli/shared/members.ts"
 import { EXIT_CODES_HELP, runCli } from "../../../cli/shared/run.ts"
 import { BACKUP, RESTORE } from "./backup.ts"
 import { DEMO } from "./demo.ts"
-import { OUTPUT_FLAGS } from "./encoding.ts"
+import { BINARY_HINT, OUTPUT_FLAGS } from "./encoding.ts"
 import { HOLD, LOCK } from "./lock.ts"
 import { GET, RANGE, WATCH } from "./readCommands.ts"
 import { ROLES } from "./roles.ts"
@@ -17,6 +19,8 @@ import { SHELL } from "./shell.ts"
 import { STATUS } from "./status.ts"
 import { MOVE_LEADER } from "./transferLeadership.ts"
 import { CAS, DEL, PUT, TXN } from "./writeCommands.ts"
+
+const Client = layerClient(Paxos.layer)
 
 export const KV = Command.make("quorate-kv").pipe(
   withHelp({
@@ -46,7 +50,7 @@ export const KV = Command.make("quorate-kv").pipe(
     makeDebugCommand("quorate-kv"),
     DEMO
   ]),
-  Command.withGlobalFlags([...ACCESS_FLAGS, Discover, ...OUTPUT_FLAGS])
+  Command.withGlobalFlags([...ACCESS_FLAGS, ...OUTPUT_FLAGS])
 )
 
-export const main = (): void => runCli(KV, "use --base64")
+export const main = (): void => runCli(KV, BINARY_HINT)

@@ -3,7 +3,7 @@ import * as Effect from "effect/Effect"
 import { Group, type PeerStatus, type QuorumSystem } from "quorate"
 import { formatCount, RankSet } from "#internal/runtime"
 import { Paxos } from "../../../../gen/paxos/v1/paxos_quorate.ts"
-import { CommandError } from "../../../cli/shared/errors.ts"
+import { CommandError, NO_QUORUM_HINT } from "../../../cli/shared/errors.ts"
 import { isTransient } from "../client.ts"
 
 /**
@@ -35,8 +35,6 @@ export const describeNoQuorum = (
 export const findNoQuorum = Effect.gen(function* () {
   return describeNoQuorum((yield* Group).system, yield* Paxos.nodes)
 })
-
-export const NO_QUORUM_HINT = "restart or reconnect these nodes"
 
 /** Replaces a transient call error with a "no quorum" error if too few nodes are reachable. */
 export const explainNoQuorum = <A, E extends { readonly _tag: string }, R>(

@@ -9,17 +9,11 @@ import * as Layer from "effect/Layer"
 import { Group, type GroupConfig } from "quorate"
 import { NodeGroup } from "quorate/platform-node"
 import { Replica, ReplicaError } from "quorate/server"
-import { CommandLine, parseSigner } from "#internal/platform-node"
-import { credentials, discovery, GroupFile, StoreClient } from "../../../cli/shared/connect.ts"
+import { parseSigner } from "#internal/platform-node"
+import { Paxos } from "../../../../gen/paxos/v1/paxos_quorate.ts"
+import { accessOptions, GroupLayer } from "../../../cli/shared/connect.ts"
 import { CommandError } from "../../../cli/shared/errors.ts"
-import {
-  booleanFlag,
-  CLIENT_CA,
-  INIT,
-  NODE_FLAGS,
-  optional,
-  stringFlag
-} from "../../../cli/shared/flags.ts"
+import { booleanFlag, parseSeconds } from "../../../cli/shared/flags.ts"
 import { withHelp } from "../../../cli/shared/help.ts"
 import {
   currentMembersAsOperator,
@@ -28,45 +22,35 @@ import {
   reconfigure,
   TIMEOUT
 } from "../../../cli/shared/members.ts"
-import { exitWithParent, layerMetrics } from "../../../cli/shared/serve.ts"
+import {
+  layerMember,
+  NODE_FLAGS,
+  runNode,
+  SERVE_FLAGS,
+  type ServeFlags,
+  withServeHelp
+} from "../../../cli/shared/serve.ts"
 import { makeMembership } from "../../../membership.ts"
 import { ReplicatedStore } from "../replicatedStore.ts"
 import { runTtlTicker } from "../ttlTicker.ts"
-import { parseSeconds } from "./encoding.ts"
 import { layerTraceToParent } from "./trace.ts"
 import { stepDown } from "./transferLeadership.ts"
 
-const SERVER_FLAGS = {
-  ...NODE_FLAGS,
-  listen: optional(
-    stringFlag("listen", "HOST:PORT", "The address to bind (default: from the group file)")
-  ),
-  clientCa: CLIENT_CA,
-  trace: booleanFlag("trace-to-parent", "Send message events to the demo's shell").pipe(
-    Flag.withHidden
-  )
-}
+const TRACE = booleanFlag("trace-to-parent", "Send message events to the demo's shell").pipe(
+  Flag.withHidden
+)
 
-/** Runs a node until the process receives a signal. */
-const serve = Effect.fnUntraced(function* (
-  group: string | GroupConfig,
-  init: boolean,
-  flags: Command.Command.Config.Infer<typeof SERVER_FLAGS>
-) {
-  const { id, dataDir, metrics, clientCa, listen, trace } = flags
-  const { key, ...files } = yield* credentials
-  const tls = CommandLine.toTlsOptions({ ...files, clientCa })
-  yield* exitWithParent
-  const network = { listen, discovery: yield* discovery, ...tls }
+/** Runs a node of the store, with its TTL ticker, until the process receives a signal. */
+const serve = (flags: ServeFlags & { readonly trace?: boolean }, group?: GroupConfig) => {
   const { changes, onStart } = makeMembership()
-  const options = { init, key, onStart, ...network }
   const server = Replica.layer(ReplicatedStore, changes).pipe(
-    Layer.provide(NodeGroup.layerMember(group, id, { dataDir, ...options }))
+    Layer.provide(layerMember(flags, { group, onStart })),
+    Layer.provide(flags.trace ? layerTraceToParent : Layer.empty)
   )
   // A leader transfers leadership before it stops, unless a parent is stopping all nodes at once.
   const stopping = process.connected
     ? Effect.void
-    : stepDown(id).pipe(
+    : stepDown(flags.id).pipe(
         Effect.catch(({ message }) =>
           Effect.logWarning(`leadership transfer failed during shutdown: ${message}`)
         )
@@ -76,13 +60,10 @@ const serve = Effect.fnUntraced(function* (
     yield* Effect.addFinalizer(() => stopping)
     yield* Effect.forkScoped(runTtlTicker)
   })
-  yield* Layer.effectDiscard(background).pipe(
-    Layer.provide(StoreClient),
-    Layer.provide(trace ? Layer.provide(server, layerTraceToParent) : server),
-    Layer.provide(layerMetrics(metrics)),
-    Layer.launch
-  )
-})
+  const client = Layer.provideMerge(Paxos.layer, GroupLayer)
+  const node = Layer.effectDiscard(background).pipe(Layer.provide(client), Layer.provide(server))
+  return runNode(flags, node)
+}
 
 /** Adds the command that resolves a data loss to the error's hint. */
 const withRejoinHint = (failure: ReplicaError): ReplicaError => {
@@ -92,22 +73,14 @@ const withRejoinHint = (failure: ReplicaError): ReplicaError => {
   return new ReplicaError({ location, reason, hint: `${hint}; ${rejoin}`, dataLoss })
 }
 
-export const SERVE = Command.make("serve", { ...SERVER_FLAGS, init: INIT }, ({ init, ...flags }) =>
-  Effect.flatMap(GroupFile, (group) => serve(group, init, flags)).pipe(
-    Effect.catchTag("ReplicaError", (failure) => Effect.fail(withRejoinHint(failure)))
-  )
-).pipe(
-  withHelp({
-    summary: "Run one node.",
-    details: `Set QUORATE_LOG=json for structured logs.`,
-    examples: ["quorate-kv serve --group group.json --id 1 --data-dir data/1 --init"]
-  })
-)
+export const SERVE = Command.make("serve", { ...SERVE_FLAGS, trace: TRACE }, (flags) =>
+  Effect.catchTag(serve(flags), "ReplicaError", (failure) => Effect.fail(withRejoinHint(failure)))
+).pipe(withServeHelp("quorate-kv"))
 
 /** Fails if the group lists a key for the member, and `--key` is not its private key. */
 const checkOwnKey = Effect.fnUntraced(function* (member: GroupConfig["nodes"][number]) {
   if (member.key === undefined || (yield* Group).security === "plaintext") return
-  const { key } = yield* credentials
+  const { key } = yield* accessOptions
   const signer = key === undefined ? undefined : parseSigner(readFileSync(key, "utf8"))
   if (signer !== undefined && Buffer.from(member.key, "hex").equals(signer.publicKey)) return
   yield* new CommandError(`wrong private key for node ${member.id}; pass that node's key to --key`)
@@ -120,7 +93,7 @@ const checkOwnKey = Effect.fnUntraced(function* (member: GroupConfig["nodes"][nu
  */
 export const REJOIN = Command.make(
   "rejoin",
-  { ...SERVER_FLAGS, wait: TIMEOUT },
+  { ...NODE_FLAGS, wait: TIMEOUT },
   Effect.fnUntraced(function* ({ wait, ...flags }) {
     const { id, dataDir } = flags
     const start = yield* Deferred.make<GroupConfig>()
@@ -136,7 +109,9 @@ export const REJOIN = Command.make(
       yield* reconfigure(known, newest.group, { id, start, wait })
       yield* Console.log(`node ${id} rejoined the group; from now on, start it with "serve"`)
     })
-    const run = Effect.flatMap(Deferred.await(start), (group) => serve(group, true, flags))
+    const run = Effect.flatMap(Deferred.await(start), (group) =>
+      serve({ ...flags, init: true }, group)
+    )
     yield* Effect.all([Effect.provide(replace, MembersClient), run], { concurrency: 2 })
   })
 ).pipe(

@@ -12,7 +12,7 @@ import { LIMITS } from "../../../../src/base/limits.ts"
 import { initialState } from "../state.ts"
 import { store } from "../store.ts"
 import { makeLocalGroup } from "./localGroup.ts"
-import { runShell } from "./shell.ts"
+import { runStoreShell } from "./shell.ts"
 
 const EXPECTED_COMMANDS = "expected one of get, put, del, cas, txn, range, status"
 
@@ -42,7 +42,7 @@ const shell = async (
   const printed = Promise.all([text(output), text(errors)])
   write(input)
   const exit = await Effect.runPromiseExit(
-    runShell({ input, output, interactive }).pipe(
+    runStoreShell({ terminal: { input, output, interactive } }).pipe(
       Effect.provide(replica(state)),
       Effect.provideService(Console.Console, new NodeConsole(output, errors))
     )
@@ -134,7 +134,7 @@ describe("the quorate-kv shell with piped input", () => {
   it("stops reading when it is interrupted while waiting for a line", async () => {
     const [input, output] = [new PassThrough(), new PassThrough()]
     const running = Effect.runFork(
-      runShell({ input, output, interactive: false }).pipe(
+      runStoreShell({ terminal: { input, output, interactive: false } }).pipe(
         Effect.provide(replica()),
         Effect.provideService(Console.Console, new NodeConsole(output, output))
       )
@@ -142,7 +142,7 @@ describe("the quorate-kv shell with piped input", () => {
     input.write("put a 1\n")
     assert.strictEqual(String(await new Promise((r) => output.once("data", r))), "ok\n")
     await Effect.runPromise(Fiber.interrupt(running))
-    assert.isTrue(input.isPaused())
+    assert.isTrue(input.destroyed)
   })
 })
 
@@ -161,7 +161,7 @@ describe("the quorate-kv shell on a terminal", () => {
   })
 
   it("exits on Ctrl-D", async () => {
-    const { lines } = await shell(true, (input) => input.end("get a\n"))
-    assert.deepEqual(lines.slice(1), ["> (nil)", "> "])
+    const { lines, failed } = await shell(true, (input) => input.end("get a\n"))
+    assert.deepEqual([lines[1], failed], ["> (nil)", false])
   })
 })

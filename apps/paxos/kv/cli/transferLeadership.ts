@@ -4,10 +4,10 @@ import * as Command from "effect/cli/Command"
 import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
 import { Paxos } from "../../../../gen/paxos/v1/paxos_quorate.ts"
-import { CommandError } from "../../../cli/shared/errors.ts"
+import { CommandError, NO_QUORUM_HINT } from "../../../cli/shared/errors.ts"
 import { withHelp } from "../../../cli/shared/help.ts"
 import { isTransient } from "../client.ts"
-import { findNoQuorum, NO_QUORUM_HINT } from "./noQuorum.ts"
+import { findNoQuorum } from "./noQuorum.ts"
 
 /** The node did not become the leader in time. */
 export class LeaderTransferError extends Data.TaggedError("LeaderTransferError")<{

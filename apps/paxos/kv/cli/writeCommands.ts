@@ -1,13 +1,15 @@
 /** The `put`, `del`, `cas` and `txn` subcommands, which go through the replicated log. */
+
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
-import { stringArgument, stringFlag } from "../../../cli/shared/flags.ts"
+import { makeUsageError } from "../../../cli/shared/errors.ts"
+import { parseSeconds, stringArgument, stringFlag } from "../../../cli/shared/flags.ts"
 import { withHelp } from "../../../cli/shared/help.ts"
 import { submit } from "../client.ts"
 import { type CommandInit, compareAndSet, del, get, put, putWithTtl } from "../commands.ts"
-import { makeUsageError, parseBytes, parseRevision, parseSeconds, splitArgs } from "./encoding.ts"
+import { parseBytes, parseRevision, splitArgs } from "./encoding.ts"
 import { explainNoQuorum } from "./noQuorum.ts"
 import { formatItems, formatOutcome, printResult } from "./results.ts"
 

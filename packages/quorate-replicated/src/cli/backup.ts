@@ -17,11 +17,11 @@ import {
   stringFlag
 } from "../../../../apps/cli/shared/flags.ts"
 import { withHelp } from "../../../../apps/cli/shared/help.ts"
+import { formatValue } from "../../../../apps/cli/shared/quoting.ts"
 import { Paxos } from "../../../../gen/paxos/v1/paxos_pb.ts"
 import type { StateInfo } from "../../../../gen/replicated/v1/inspection_pb.ts"
 import { toHex } from "../../../../src/base/bytes.ts"
 import { open, writeStream } from "../../../../src/platform-node/Backup.ts"
-import { formatValue } from "../../../../src/platform-node/CommandLine.ts"
 import { openDirectory } from "../../../../src/platform-node/files/fileDisk.ts"
 import {
   formatSystemError,

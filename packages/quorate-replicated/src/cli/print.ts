@@ -1,7 +1,7 @@
 /** Formats the values and rows of `quorate state` as a table, CSV or JSON. */
 
+import { formatValue } from "../../../../apps/cli/shared/quoting.ts"
 import { formatIsoDate } from "../../../../src/base/dates.ts"
-import { formatValue } from "../../../../src/platform-node/CommandLine.ts"
 import { isRecord } from "../state/patches.ts"
 
 export type Row = Readonly<Record<string, unknown>>

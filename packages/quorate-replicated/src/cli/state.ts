@@ -10,8 +10,8 @@ import { AUTHENTICATION_HELP, ENDPOINT_HELP, TLS_FLAGS } from "../../../../apps/
 import { CommandError, UsageError } from "../../../../apps/cli/shared/errors.ts"
 import { booleanFlag, stringArgument } from "../../../../apps/cli/shared/flags.ts"
 import { withHelp } from "../../../../apps/cli/shared/help.ts"
+import { formatValue } from "../../../../apps/cli/shared/quoting.ts"
 import { Role, type StateInfo } from "../../../../gen/replicated/v1/inspection_pb.ts"
-import { formatValue } from "../../../../src/platform-node/CommandLine.ts"
 import {
   formatSystemError,
   getSystemErrorCode

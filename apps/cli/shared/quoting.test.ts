@@ -1,7 +1,8 @@
 import { execFileSync } from "node:child_process"
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
-import { formatValue, hasInvalidUtf8, split } from "./CommandLine.ts"
+import { hasInvalidUtf8 } from "#internal/platform-node"
+import { formatValue, split } from "./quoting.ts"
 
 const texts = fc.string({ unit: "binary" }).filter((text) => !hasInvalidUtf8(text))
 const bytes = fc.uint8Array({ maxLength: 20 })

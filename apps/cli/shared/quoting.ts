@@ -3,10 +3,9 @@
  * would be ambiguous on one line is printed with ANSI-C quoting, as in `$'one\ntwo'`, which both
  * bash and {@link split} can read back.
  */
-import type { DialTlsFiles, ListenTlsFiles } from "./files/tlsFiles.ts"
-
-export { hasInvalidUtf8, readJson } from "./files/readText.ts"
-export { type LineSource, makeLineSource, readLines } from "./lines.ts"
+import * as Effect from "effect/Effect"
+import { hasInvalidUtf8 } from "#internal/platform-node"
+import { makeUsageError } from "./errors.ts"
 
 const ESCAPES = new Map([
   ["\n", "\\n"],
@@ -30,6 +29,25 @@ export const split = (line: string): ReadonlyArray<string> | undefined => {
       escaped === undefined ? (double ?? single ?? "") : decodeEscapes(escaped)
     )
   )
+}
+
+/**
+ * Like {@link split}, but fails if the quoting is invalid or a word is not valid UTF-8.
+ * @param binaryHint tells the user how to pass data that is not valid UTF-8
+ */
+export const parseWords = Effect.fnUntraced(function* (line: string, binaryHint?: string) {
+  const words = split(line)
+  if (words === undefined)
+    return yield* makeUsageError("invalid quoting: unterminated quote or unknown escape sequence")
+  const problem = findInvalidUtf8(words, binaryHint)
+  return problem === undefined ? words : yield* makeUsageError(problem)
+})
+
+/** Describes the first argument in which Node.js has replaced invalid bytes, if there is one. */
+export const findInvalidUtf8 = (args: ReadonlyArray<string>, binaryHint?: string) => {
+  const invalid = args.find(hasInvalidUtf8)
+  const hint = binaryHint === undefined ? "" : `; ${binaryHint}`
+  return invalid === undefined ? undefined : `invalid UTF-8 in argument "${invalid}"${hint}`
 }
 
 /** Decodes at the byte level, because several `\x` escapes can form one UTF-8 character. */
@@ -68,24 +86,3 @@ const NON_ASCII = /[^ -~]|['\\]/g
 
 const toHexEscape = (char: string, encoding: "utf8" | "latin1"): string =>
   Buffer.from(char, encoding).toString("hex").replaceAll(/../g, "\\x$&")
-
-/** The paths of the PEM files that a CLI's TLS flags specify. */
-export interface TlsFlags {
-  /** `--ca`: the certificate authorities (CAs) that this process trusts. */
-  readonly ca?: string | undefined
-  /** `--cert` and `--cert-key`: this process's certificate and private key. */
-  readonly cert?: string | undefined
-  readonly certKey?: string | undefined
-  /** `--client-ca`: makes a node require client certificates from these CAs (mutual TLS). */
-  readonly clientCa?: string | undefined
-}
-
-/** Converts TLS flags to `NodeGroup` options. Clients need only `tls`. */
-export const toTlsOptions = ({ ca, cert, certKey, clientCa }: TlsFlags) => {
-  const dials = (ca ?? cert ?? certKey) !== undefined
-  const listens = (cert ?? certKey ?? clientCa) !== undefined
-  const tls: DialTlsFiles | undefined = dials ? { ca, cert, key: certKey } : undefined
-  // The cast is safe because `NodeGroup` reports a missing certificate or key.
-  const listenTls = listens ? ({ cert, key: certKey, clientCa } as ListenTlsFiles) : undefined
-  return { tls, listenTls }
-}
