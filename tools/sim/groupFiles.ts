@@ -12,7 +12,6 @@ import { type GroupConfig, StateMachine } from "quorate"
 import { linearizable, Models, operation } from "quorate/testing"
 import { loadGroupOptions, type Property, toPrograms } from "#internal/testing"
 import { makeLocalGroup } from "../../apps/paxos/kv/cli/localGroup.ts"
-import { makePbftGroup } from "../../apps/pbft/cli/groupFiles.ts"
 import { makeWorker } from "../../examples/allreduce/worker.ts"
 import { BenOrNode } from "../../examples/ben-or/benOr.ts"
 import { publish, subscribe } from "../../examples/bus/bus.ts"
@@ -103,11 +102,15 @@ const storage: Workload = {
   property: (run) => linearizable(run.operations, Models.map())
 }
 
-/** `pbft keygen` and `pbft demo` write this file with random keys. */
-const pbftFile = makePbftGroup(
-  [1, 2, 3, 4].map((id) => ({ id, address: `127.0.0.1:${7000 + id}`, key: `${id}`.repeat(64) })),
-  ["5".repeat(64)]
-)
+/** `quorate keygen --nodes 4 --durable` writes this file with random keys. */
+const pbftFile: GroupConfig = {
+  group: "pbft",
+  faults: "byzantine",
+  durable: true,
+  security: "encrypted",
+  clients: ["5".repeat(64)],
+  nodes: [1, 2, 3, 4].map((id) => ({ id, address: `127.0.0.1:700${id}`, key: `${id}`.repeat(64) }))
+}
 
 /** Paths are relative to the repository's root, where npm runs its scripts. */
 export const GROUP_FILES: { readonly [name: string]: ShippedGroup } = {

@@ -3,10 +3,8 @@
  * successor is killed, yet no token is created or lost. The demo then writes a message diagram of
  * the last view change.
  */
-import { type ChildProcess, spawn } from "node:child_process"
-import { once } from "node:events"
+import { execFileSync } from "node:child_process"
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs"
-import { createServer } from "node:net"
 import { tmpdir } from "node:os"
 import { join } from "node:path"
 import { createInterface } from "node:readline"
@@ -17,13 +15,14 @@ import { Group, Telemetry } from "quorate"
 import { NodeGroup, runMain } from "quorate/platform-node"
 import { formatCount } from "#internal/runtime"
 import { renderRunPage } from "#internal/testing"
+import { findFreePorts, NodeProcess } from "../../cli/shared/nodeProcess.ts"
 import { makeClient } from "../client.ts"
 import { ledger, TOKENS } from "../ledger.ts"
 import { Pbft } from "../protocol.ts"
-import { getKeyPath, writeGroup } from "./groupFiles.ts"
 import { describeViewChanges, type LogLine } from "./viewChanges.ts"
 
 const MAIN = fileURLToPath(new URL("main.ts", import.meta.url))
+const QUORATE = fileURLToPath(new URL("../../cli/main.ts", import.meta.url))
 const NODES = [1, 2, 3, 4]
 /** The time that the diagram includes before the kill and after the first reply that follows it. */
 const DIAGRAM_MARGIN_MS = 50
@@ -32,62 +31,45 @@ const startMs = Date.now()
 const log = (message: string): void =>
   console.log(`${((Date.now() - startMs) / 1000).toFixed(1).padStart(5)} s  ${message}`)
 
-const findFreeAddress = async (): Promise<string> => {
-  const server = createServer().listen(0, "127.0.0.1")
-  await once(server, "listening")
-  const { port } = server.address() as { port: number }
-  server.close()
-  return `127.0.0.1:${port}`
-}
-
 /** Runs the replicas as child processes that exit with this process. */
 class LocalCluster {
   readonly dir = mkdtempSync(join(tmpdir(), "quorate-pbft-"))
-  group = ""
+  readonly group = join(this.dir, "group.json")
   /** The log lines of the correct nodes. */
   readonly logs: Array<LogLine> = []
   /** The running nodes that are not Byzantine. */
   readonly correct = new Set<number>()
-  private readonly running = new Map<number, ChildProcess>()
+  private readonly running = new Map<number, NodeProcess>()
 
   async open(): Promise<void> {
-    this.group = writeGroup(this.dir, await Promise.all(NODES.map(findFreeAddress)))
+    const ports = await findFreePorts(NODES.length)
+    const flags = ["--group=pbft", `--nodes=${NODES.length}`, "--durable", `--out=${this.dir}`]
+    const addresses = ports.map((port) => `--address=127.0.0.1:${port}`)
+    execFileSync(process.execPath, [...process.execArgv, QUORATE, "keygen", ...flags, ...addresses])
   }
 
   async start(id: number, attack?: string): Promise<void> {
-    const data = join(this.dir, `data-${id}`)
-    const args = ["--group", this.group, "--id", `${id}`, "--data-dir", data, "--init"]
-    const nodeArgs = ["--key", getKeyPath(this.dir, id), "--events", this.events(id)]
     const command = attack === undefined ? ["serve"] : ["attack", "--strategy", attack]
-    const child = spawn(
-      process.execPath,
-      [...process.execArgv, MAIN, ...command, ...args, ...nodeArgs],
-      {
-        env: { ...process.env, QUORATE_LOG: "json" },
-        stdio: ["ignore", "pipe", "ignore", "ipc"]
-      }
-    )
-    this.running.set(id, child)
-    if (attack === undefined) this.correct.add(id)
-    await new Promise<void>((resolve, reject) => {
-      child.once("exit", (code) =>
-        reject(new Error(`failed to start node ${id}: exit code ${code}`))
-      )
-      createInterface({ input: child.stdout! }).on("line", (text) => {
-        const line: LogLine = JSON.parse(text)
-        if (line.annotations.reason === "listening") resolve()
-        if (attack === undefined) this.logs.push(line)
-      })
-    })
+    const args = [
+      ...["--group", this.group, "--key", join(this.dir, `node-${id}.pem`)],
+      ...["--data-dir", join(this.dir, `data-${id}`), "--init", "--events", this.events(id)]
+    ]
+    const node = new NodeProcess(id, [MAIN, ...command, ...args], { QUORATE_LOG: "json" })
+    this.running.set(id, node)
+    if (attack === undefined) {
+      this.correct.add(id)
+      const lines = createInterface({ input: node.child.stdout! })
+      lines.on("line", (text) => this.logs.push(JSON.parse(text)))
+    }
+    await Effect.runPromise(node.started)
   }
 
   async stop(id: number, signal: "SIGTERM" | "SIGKILL"): Promise<void> {
-    const child = this.running.get(id)
+    const node = this.running.get(id)
     this.running.delete(id)
     this.correct.delete(id)
-    if (child === undefined || child.exitCode !== null) return
-    child.kill(signal)
-    await once(child, "exit")
+    node?.child.kill(signal)
+    await node?.exited
   }
 
   /** Stops all replicas and returns their recorded events. */
