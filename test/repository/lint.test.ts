@@ -61,6 +61,7 @@ describe("Biome", () => {
     const allowed: ReadonlyArray<Sample> = [
       importFolder("src/server", "src/server/engine"),
       importFolder("apps/paxos", "gen/paxos/v1"),
+      importFolder("apps/pbft/cli", "apps/cli/shared"),
       ["src/base/*.ts", 'import "@noble/hashes/sha2.js"'],
       ["examples/bus/*.ts", 'import "quorate/server"']
     ]
@@ -75,6 +76,10 @@ describe("Biome", () => {
       importFolder("apps/paxos", "apps/pbft"),
       importFolder("apps/pbft", "apps/hetpaxos"),
       importFolder("apps/hetpaxos", "apps/paxos"),
+      importFolder("apps/pbft/cli", "apps/paxos/kv/cli"),
+      importFolder("apps/pbft/cli", "apps/cli"),
+      importFolder("apps/cli/shared", "apps/cli"),
+      importFolder("apps/cli/shared", "apps/paxos"),
       importFolder("tools/lib", "bench"),
       importFolder("tools/sim", "test/support"),
       importFolder("bench/harness", "test/support"),
