@@ -48,7 +48,7 @@ const startService: Workload["start"] = async (directory) => {
     [1, 2, 3].map((id) => service.start({ nodes, id, dataDir: join(directory, `${id}`) }))
   )
   let calls = 0
-  return () => replicas[++calls % replicas.length]!.set(calls)
+  return () => replicas[++calls % replicas.length]!.commands.set(calls)
 }
 
 export const WORKLOADS: { readonly [name: string]: Workload } = {

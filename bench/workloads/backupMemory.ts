@@ -40,7 +40,7 @@ const runReplica = async (options: string): Promise<void> => {
     state: () => ({ papers: new Table<string>() }),
     commands: { add: ({ papers }, key: string) => void papers.set(key, VALUE) }
   }).start(JSON.parse(options))
-  for (const key of KEYS) await node.add(key, { timeoutMs: 60_000 })
+  for (const key of KEYS) await node.commands.add(key, { timeoutMs: 60_000 })
   console.log("ready")
 }
 

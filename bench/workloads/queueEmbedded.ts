@@ -36,14 +36,14 @@ const runReplica = async (): Promise<void> => {
   const [options] = await once(process, "message")
   const node = await queue.start(options)
   let added = 0
-  const add = () => node.add({ id: `${options.id}-${added++}`, payload: { to: "ann" } })
+  const add = () => node.commands.add({ id: `${options.id}-${added++}`, payload: { to: "ann" } })
   await add()
   process.send!("answered")
   const work = async (worker: string): Promise<void> => {
     await Promise.all([add(), add()])
     for (;;) {
-      const job = await node.take({ worker })
-      if (job !== null) await add().then(() => node.finish(job))
+      const job = await node.commands.take({ worker })
+      if (job !== null) await add().then(() => node.commands.finish(job))
     }
   }
   for (let i = 0; i < WORKERS / REPLICAS; i++) void work(`worker ${i}`)

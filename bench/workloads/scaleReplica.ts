@@ -23,7 +23,8 @@ process.on("disconnect", () => process.exit())
 process.send!("loaded")
 const [options] = await once(process, "message")
 const node = await rows.start(options)
-const put = (from: number, count: number) => node.put({ from, count }, { timeoutMs: 60_000 })
+const put = (from: number, count: number) =>
+  node.commands.put({ from, count }, { timeoutMs: 60_000 })
 const measure = async (inFlight: number, ms: number): Promise<number> => {
   const startMs = performance.now()
   let done = 0

@@ -57,7 +57,7 @@ const runReplica = async (): Promise<void> => {
   const node = await counter.start(JSON.parse(process.env["OPTIONS"]!))
   process.send!("ready")
   await once(process, "message")
-  process.send!(await runLoad(() => node.add(null)))
+  process.send!(await runLoad(() => node.commands.add(null)))
 }
 
 const main = async (): Promise<void> => {
@@ -73,10 +73,10 @@ const main = async (): Promise<void> => {
   })
   await Promise.all(replicas.map((replica) => once(replica, "message")))
   const client = counter.connect({ nodes })
-  let leader = await client.add(null)
+  let leader = await client.commands.add(null)
   const leaders = new Set([leader])
   for (const replica of replicas) replica.send("start")
-  const remote = runLoad(async () => leaders.add((leader = await client.add(null))))
+  const remote = runLoad(async () => leaders.add((leader = await client.commands.add(null))))
   await sleep(PHASE_MS)
   process.kill(leader, SIGNAL)
   const survivors = replicas.filter(({ pid }) => pid !== leader)

@@ -34,10 +34,12 @@ it("rejects a double booking and keeps all bookings when a replica stops", async
     rmSync(folder, { recursive: true })
   })
 
-  assert.deepEqual(await ann.book({ seat: "A1", user: "ann" }), { seat: "A1", number: 1 })
-  const rejection = await bob.book({ seat: "A1", user: "bob" }).then(String, (error) => error)
+  assert.deepEqual(await ann.commands.book({ seat: "A1", user: "ann" }), { seat: "A1", number: 1 })
+  const rejection = await bob.commands
+    .book({ seat: "A1", user: "bob" })
+    .then(String, (error) => error)
   assert.instanceOf(rejection, RejectedError)
   await ann.stop()
-  await bob.book({ seat: "A2", user: "bob" })
+  await bob.commands.book({ seat: "A2", user: "bob" })
   assert.deepEqual({ ...(await eve.read(({ owners }) => owners)) }, { A1: "ann", A2: "bob" })
 })

@@ -22,7 +22,7 @@ const server = createServer(async ({ method, url = "/" }, response) => {
   if (!server.listening) response.setHeader("connection", "close")
   if (method === "POST" && pathname === "/book") {
     const order = { seat: searchParams.get("seat") ?? "", user: searchParams.get("user") ?? "" }
-    const [status, answer] = await node.book(order).then(
+    const [status, answer] = await node.commands.book(order).then(
       (booking) => [200, booking],
       (error) => [error.statusCode ?? 500, { error: error.message }]
     )

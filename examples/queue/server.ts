@@ -20,7 +20,7 @@ const natural = { type: "integer", minimum: 0 }
 const withBody = (required: ReadonlyArray<string>, properties: object) => ({
   schema: { body: { type: "object", required, properties } }
 })
-type Input<Name extends "add" | "take"> = Parameters<(typeof node)[Name]>[0]
+type Input<Name extends "add" | "take"> = Parameters<(typeof node.commands)[Name]>[0]
 interface JobRoute {
   readonly Params: { readonly id: string }
 }
@@ -33,28 +33,28 @@ const app = Fastify({ routerOptions: { maxParamLength: 12 * id.maxLength } })
 app.post<{ Body: Input<"add"> }>(
   "/jobs",
   withBody(["id", "payload"], { id, delayMs: natural, attemptsMax: natural }),
-  ({ body }) => node.add(body)
+  ({ body }) => node.commands.add(body)
 )
 app.post<{ Body: Input<"take"> }>(
   "/take",
   withBody(["worker"], { worker: text, leaseMs: natural }),
-  async ({ body }, reply) => (await node.take(body)) ?? reply.code(204).send()
+  async ({ body }, reply) => (await node.commands.take(body)) ?? reply.code(204).send()
 )
 app.post<LeaseRoute>(
   "/jobs/:id/finish",
   withBody(["lease"], { lease: natural }),
   async ({ params, body }, reply) => {
-    await node.finish({ ...params, lease: body.lease })
+    await node.commands.finish({ ...params, lease: body.lease })
     return reply.code(204).send()
   }
 )
 app.post<LeaseRoute>(
   "/jobs/:id/fail",
   withBody(["lease", "error"], { lease: natural, error: text }),
-  ({ params, body }) => node.fail({ ...body, ...params })
+  ({ params, body }) => node.commands.fail({ ...body, ...params })
 )
 app.post<JobRoute>("/jobs/:id/revive", async ({ params }, reply) => {
-  await node.revive(params)
+  await node.commands.revive(params)
   return reply.code(204).send()
 })
 /**

@@ -16,8 +16,9 @@ it("the inspection guide's commands inspect, back up and restore a queue service
   const address = `127.0.0.1:${port}`
   const node = await queue.start({ nodes: address, dataDir: join(folder, "data") })
   onTestFinished(() => node.stop())
-  for (const id of ["mail-7", "mail-8", "mail-9"]) await node.add({ id, payload: { to: "ann" } })
-  await node.take({ worker: "bob" })
+  for (const id of ["mail-7", "mail-8", "mail-9"])
+    await node.commands.add({ id, payload: { to: "ann" } })
+  await node.commands.take({ worker: "bob" })
 
   const run = async (line: string): Promise<string> => {
     const here = line

@@ -52,10 +52,10 @@ const enableTracing = (exporter: SpanExporter) => {
   context.setGlobalContextManager(new AsyncLocalStorageContextManager().enable())
 }
 
-const checkout = (node: Pick<Seats, "book">, seat: string) =>
+const checkout = (node: Pick<Seats, "commands">, seat: string) =>
   trace
     .getTracer("shop")
-    .startActiveSpan("checkout", (span) => node.book(seat).finally(() => span.end()))
+    .startActiveSpan("checkout", (span) => node.commands.book(seat).finally(() => span.end()))
 
 const exporter = new InMemorySpanExporter()
 const getSpans = (name: string) => exporter.getFinishedSpans().filter((it) => it.name === name)
@@ -146,10 +146,12 @@ it("a group reports its commands", async () => {
 
   const caller = nodes[1]!
   exporter.reset()
-  await caller.audit(null, LONG_TIMEOUT)
-  await expect(caller.book("0A", LONG_TIMEOUT)).rejects.toThrow("the seat is taken")
-  await expect(caller.fail(null, LONG_TIMEOUT)).rejects.toThrow("internal error")
-  await expect(caller.book("9A", { signal: AbortSignal.abort() })).rejects.toThrow("aborted")
+  await caller.commands.audit(null, LONG_TIMEOUT)
+  await expect(caller.commands.book("0A", LONG_TIMEOUT)).rejects.toThrow("the seat is taken")
+  await expect(caller.commands.fail(null, LONG_TIMEOUT)).rejects.toThrow("internal error")
+  await expect(caller.commands.book("9A", { signal: AbortSignal.abort() })).rejects.toThrow(
+    "aborted"
+  )
   await waitForExecutions("fail")
   expect(getSpans("execute seats/audit")[0]!.duration[1] / 1e6).toBeGreaterThanOrEqual(SLOW_MS)
   for (const prefix of ["", "execute "]) {
@@ -201,7 +203,7 @@ it("a group reports its commands", async () => {
 
   const leader = find("leader change").at(-1)!["leader"] as number
   await nodes[leader - 1]!.stop()
-  await nodes[leader % nodes.length]!.book("9A", LONG_TIMEOUT)
+  await nodes[leader % nodes.length]!.commands.book("9A", LONG_TIMEOUT)
   const msg = expect.stringMatching(`^leader change: node \\d \\(\\S+\\) replaced node ${leader}$`)
   await eventually(() =>
     expect(entries).toContainEqual(expect.objectContaining({ level: INFO, msg }))

@@ -69,7 +69,7 @@ beforeAll(async () => {
   )
   tenants = connectTenants(hosts.addresses.map((nodes) => ({ nodes })))
   for (const tenant of ["acme", "wayne", "acme"])
-    await tenants.of(tenant).add({ id: `${tenant}/7`, cents: 250 }, LONG_TIMEOUT)
+    await tenants.of(tenant).commands.add({ id: `${tenant}/7`, cents: 250 }, LONG_TIMEOUT)
 })
 afterAll(async () => {
   await tenants.close()
@@ -96,8 +96,8 @@ it("the mirror resumes after a failed write, and resets for another group's hist
   const acme = tenants.of("acme")
   await mirrorUntil(acme, [["acme/7", 500]])
 
-  await acme.add({ id: "acme/8", cents: 1 }, LONG_TIMEOUT)
-  await acme.cancel({ id: "acme/7" }, LONG_TIMEOUT)
+  await acme.commands.add({ id: "acme/8", cents: 1 }, LONG_TIMEOUT)
+  await acme.commands.cancel({ id: "acme/7" }, LONG_TIMEOUT)
   db.exec("CREATE TRIGGER fail BEFORE UPDATE ON feed BEGIN SELECT RAISE(ABORT, 'disk full'); END")
   await expect(mirror(acme, db, new AbortController().signal)).rejects.toThrow("disk full")
   expect(getRows()).toEqual([["acme/7", 500]])

@@ -25,11 +25,11 @@ const seats = replicated({
 
 type Commands = (typeof seats)["program"]["commands"]
 export const use = async (node: Replica<{ readonly owners: Record<string, string> }, Commands>) => {
-  is<Awaited<ReturnType<typeof node.book>>, boolean>(true)
+  is<Awaited<ReturnType<typeof node.commands.book>>, boolean>(true)
   // @ts-expect-error `seat` must be a string
-  await node.book({ seat: 7 })
+  await node.commands.book({ seat: 7 })
   // @ts-expect-error the schema requires `seat`
-  await node.free({})
+  await node.commands.free({})
   // @ts-expect-error the state is read-only outside commands
   node.state.owners = {}
 }
@@ -41,7 +41,8 @@ const counters = replicated({
   commands: { add: command(withDefault, (state: { n: number }, { by }) => (state.n += by)) }
 })
 /** A caller may omit a field for which the schema has a default. */
-export const add = async (node: Awaited<ReturnType<typeof counters.start>>) => await node.add({})
+export const add = async (node: Awaited<ReturnType<typeof counters.start>>) =>
+  await node.commands.add({})
 
 const tally = replicated({
   name: "tally",
@@ -51,8 +52,10 @@ const tally = replicated({
 /** A caller may omit the input only if the command does not require it. */
 export const omitInput = async (client: ReturnType<typeof tally.connect>) => {
   // @ts-expect-error `add` requires an input
-  await client.add()
-  return (await client.total()) + (await client.total(undefined, { timeoutMs: 500 }))
+  await client.commands.add()
+  return (
+    (await client.commands.total()) + (await client.commands.total(undefined, { timeoutMs: 500 }))
+  )
 }
 
 replicated({

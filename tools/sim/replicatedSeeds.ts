@@ -2,7 +2,7 @@
 import { Table } from "quorate"
 import { RejectedError, replicated } from "quorate/replicated"
 import { checkLinearizability, formatViolation, type Model } from "quorate/testing"
-import type { Inputs } from "../../packages/quorate-replicated/src/simulation/clients.ts"
+import { type Inputs, READ } from "../../packages/quorate-replicated/src/simulation/clients.ts"
 import { formatReport } from "../../packages/quorate-replicated/src/simulation/report.ts"
 import {
   type ServiceRun,
@@ -58,16 +58,16 @@ const COUNTER: Model<number> = {
   initial: 0,
   operations: {
     add: (total, amount) => ({ state: total + amount, output: total + amount }),
-    read: (total) => ({ state: total, output: total })
+    [READ]: (total) => ({ state: total, output: total })
   },
-  isRead: ({ name }) => name === "read"
+  isRead: ({ name }) => name === READ
 }
 
 const findViolation = ({ history }: ServiceRun): string | undefined => {
   const operations = history.flatMap((operation) => {
     const { name, outcome } = operation
     if (name === "add") return [operation]
-    if (name !== "read" || outcome.kind !== "ok") return []
+    if (name !== READ || outcome.kind !== "ok") return []
     const state = outcome.output as { total: number } | { cents: number }
     const output = "total" in state ? state.total : state.cents / 100
     return [{ ...operation, outcome: { ...outcome, output } }]

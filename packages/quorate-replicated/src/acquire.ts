@@ -22,7 +22,7 @@ export interface EffectReplica<State, C> {
    * The service's commands. They fail with `RejectedError` or `OutcomeUnknownError`; any other
    * error becomes a defect. Interrupting a command stops its retries, but it may still execute.
    */
-  readonly run: { readonly [Name in keyof C]: EffectCommand<Replica<State, C>[Name]> }
+  readonly run: { readonly [Name in keyof C]: EffectCommand<Replica<State, C>["commands"][Name]> }
   /** The underlying promise-based replica, for reads, the change feed and leader election. */
   readonly node: Replica<State, C>
 }
@@ -74,7 +74,10 @@ const toEffectCommands = <State, C>(
   { program }: { readonly program: { readonly commands: object } },
   node: Replica<State, C>
 ) => {
-  const calls = node as Record<string, (input: unknown, options?: CallOptions) => Promise<unknown>>
+  const calls = node.commands as Record<
+    string,
+    (input: unknown, options?: CallOptions) => Promise<unknown>
+  >
   const effects = Object.keys(program.commands).map((name) => [
     name,
     (input: unknown, options?: CallOptions) =>

@@ -1,4 +1,4 @@
-/** The types through which replicas and remote clients expose the commands of a service. */
+/** How replicas and remote clients expose the commands of a service. */
 import type { InputSchema } from "./command.ts"
 import type { CallOptions } from "./replica.ts"
 
@@ -8,13 +8,22 @@ type Method<Input, Result, Options> = undefined extends Input
   : (input: Input, options?: Options) => Promise<Awaited<Result>>
 
 /** The method that calls a command. */
-export type Call<Command, Options = CallOptions> = Command extends {
+type Call<Command, Options> = Command extends {
   readonly schema: InputSchema<infer Input, any>
 } & ((...args: never) => infer Result)
   ? Method<Input, Result, Options>
   : Command extends (state: never, input: infer Input) => infer Result
     ? Method<Input, Result, Options>
     : never
+
+/** The methods that call a service's commands, by name. */
+export type Calls<C, Options = CallOptions> = { readonly [Name in keyof C]: Call<C[Name], Options> }
+
+/** Creates a method for each command, in an object that inherits no names such as `toString`. */
+export const makeCalls = (commands: object, makeCall: (name: string) => unknown): object => {
+  const calls = Object.fromEntries(Object.keys(commands).map((name) => [name, makeCall(name)]))
+  return Object.setPrototypeOf(calls, null)
+}
 
 /** An event in the change feed: a committed command, or a `reset` to the current state. */
 export type CommandEvent<State, C> =

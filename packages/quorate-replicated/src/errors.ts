@@ -106,11 +106,11 @@ export class HistoryExpiredError extends Error {}
  * ```ts
  * import { type CallOptions, OutcomeUnknownError } from "quorate/replicated"
  *
- * declare const node: { add: (amount: number, options?: CallOptions) => Promise<number> }
+ * declare const commands: { add: (amount: number, options?: CallOptions) => Promise<number> }
  *
  * const options = { idempotencyKey: crypto.randomUUID() }
- * const total = await node.add(2, options).catch((error) => {
- *   if (error instanceof OutcomeUnknownError) return node.add(2, options)
+ * const total = await commands.add(2, options).catch((error) => {
+ *   if (error instanceof OutcomeUnknownError) return commands.add(2, options)
  *   throw error
  * })
  * ```

@@ -25,7 +25,7 @@ import { canRejoinAfter, RemovedError } from "./cluster/departure.ts"
 import { resolveIdentity, restrictToService } from "./cluster/identity.ts"
 import { joinGroup } from "./cluster/join.ts"
 import { CommandTelemetry, formatMetrics, listCommands } from "./commandTelemetry.ts"
-import type { Call, CommandEvent } from "./commandTypes.ts"
+import { type Calls, type CommandEvent, makeCalls } from "./commandTypes.ts"
 import { declareErrors, type ErrorClasses } from "./errors.ts"
 import { KEY_TTL_MS_DEFAULT, KEY_TTL_MS_MAX } from "./idempotency.ts"
 import { type Log, makeLog } from "./log.ts"
@@ -130,15 +130,15 @@ export interface Definition<State, C extends Commands<State>, Previous = never, 
   readonly idempotencyKeyTtlMs?: number
 }
 
-/**
- * A running replica of a service, which `start` returns.
- *
- * Each command is a method with the signature `(input, options?) => Promise<result>`, which you can
- * call on any replica. The promise resolves once the command is committed and this replica has
- * applied it, so `state` reflects your own writes. It rejects with `RejectedError` if the command
- * was rejected, and with `OutcomeUnknownError` if the call timed out.
- */
-export type Replica<State, C> = { readonly [Name in keyof C]: Call<C[Name]> } & {
+/** A running replica of a service, which `start` returns. */
+export interface Replica<State, C> {
+  /**
+   * The service's commands, as methods with the signature `(input, options?) => Promise<result>`,
+   * which you can call on any replica. The promise resolves once the command is committed and this
+   * replica has applied it, so `state` reflects your own writes. It rejects with `RejectedError` if
+   * the command was rejected, and with `OutcomeUnknownError` if the call timed out.
+   */
+  readonly commands: Calls<C>
   /**
    * An immutable snapshot of this replica's local state, which may be stale. For a linearizable
    * read, use `read`. Never modify a byte array in the state, because byte arrays cannot be
@@ -193,8 +193,8 @@ export type Replica<State, C> = { readonly [Name in keyof C]: Call<C[Name]> } & 
    * long before it starts its job.
    *
    * A paused process can still overlap with its successor. To guard against that, pass the job's
-   * fencing token to its commands: `node.book(input, { fencingToken })`. They are rejected once
-   * leadership has moved.
+   * fencing token to its commands: `node.commands.book(input, { fencingToken })`. They are rejected
+   * once leadership has moved.
    *
    * @returns a promise that stays pending until you call `stop` or abort `options.signal`, and then
    * resolves once the job has returned. If the job throws, the promise rejects with its error.
@@ -229,22 +229,6 @@ export type Replica<State, C> = { readonly [Name in keyof C]: Call<C[Name]> } & 
    */
   readonly stopped: Promise<void>
 }
-const RESERVED_NAMES: ReadonlyArray<string> = [
-  "state",
-  "version",
-  "finalizeUpgrade",
-  "index",
-  "position",
-  "stalenessMs",
-  "states",
-  "changes",
-  "read",
-  "whileLeader",
-  "metrics",
-  "stop",
-  "stopped",
-  "close"
-]
 
 /**
  * A service that {@link replicated} has defined, from which you start replicas and connect clients.
@@ -277,9 +261,8 @@ export interface ReplicatedService<State, C extends Commands<State>, Older = nev
  * Defines a replicated service: an initial state, and the commands that change it. Nothing runs
  * until you call `start`. A command resolves once a quorum of replicas has persisted it.
  *
- * @throws TypeError if a command has a reserved name, such as `state` or `stop`, if `version` or
- * `idempotencyKeyTtlMs` is invalid, if only one of `previous` and `migrate` is set, or if
- * `previous` is not the preceding version of the same service
+ * @throws TypeError if `version` or `idempotencyKeyTtlMs` is invalid, if only one of `previous` and
+ * `migrate` is set, or if `previous` is not the preceding version of the same service
  * @example
  * ```ts
  * import { replicated } from "quorate/replicated"
@@ -294,7 +277,7 @@ export interface ReplicatedService<State, C extends Commands<State>, Older = nev
  * const nodes = ["127.0.0.1:7101", "127.0.0.1:7102", "127.0.0.1:7103"]
  * const node = await counter.start({ nodes, id: 1, dataDir: "data-1" })
  *
- * await node.add(2)
+ * await node.commands.add(2)
  * const total = await node.read((state) => state.total)
  * await node.stop()
  * ```
@@ -305,11 +288,6 @@ export const replicated = <State, C extends Commands<State>, Previous = never, O
   const { name, commands, state: initial, version = 1, migrate, previous } = definition
   const { gauges, idempotencyKeyTtlMs: keyTtlMs = KEY_TTL_MS_DEFAULT } = definition
   const scheduled = (definition.scheduled ?? {}) as Schedules<State>
-  const reservedName = RESERVED_NAMES.find((reserved) => Object.hasOwn(commands, reserved))
-  if (reservedName !== undefined)
-    throw new TypeError(
-      `invalid command name "${reservedName}": the name is reserved; rename the command`
-    )
   checkUpgrade(definition)
   if (!Number.isInteger(keyTtlMs) || keyTtlMs < 1 || keyTtlMs > KEY_TTL_MS_MAX)
     throw new TypeError(
@@ -503,17 +481,13 @@ const makeReplica = <State, C extends Commands<State>>(
   telemetry: CommandTelemetry,
   registry: Metrics
 ): Replica<State, C> => {
-  const calls = Object.keys(commands).map((name) => [
-    name,
-    (input: unknown, options?: CallOptions) =>
-      telemetry.call(name, options?.signal, async (traceparent) => {
-        const checked = checkCallerInput(replica, name, input)
-        const bytes = await raceSignal(checked, options?.signal)
-        return replica.call(name, bytes, { ...options, traceparent })
-      })
-  ])
+  const makeCall = (name: string) => (input: unknown, options?: CallOptions) =>
+    telemetry.call(name, options?.signal, async (traceparent) => {
+      const checked = checkCallerInput(replica, name, input)
+      const bytes = await raceSignal(checked, options?.signal)
+      return replica.call(name, bytes, { ...options, traceparent })
+    })
   const node = {
-    ...Object.fromEntries(calls),
     stop,
     stopped,
     metrics: () => formatMetrics(registry),
@@ -531,6 +505,7 @@ const makeReplica = <State, C extends Commands<State>>(
     }
   }
   return Object.defineProperties(node, {
+    commands: { value: makeCalls(commands, makeCall) },
     state: { get: () => replica.state },
     version: { get: () => replica.version },
     index: { get: () => replica.index },

@@ -72,6 +72,17 @@ describe("checkReplicated", () => {
     assert.match(await message(checkReplicated(invalid, { touch: () => null })), /at is .*RegExp/)
   })
 
+  it("calls a command named read, and does not mistake it for a linearizable read", async () => {
+    const mail = replicated({
+      name: "mail",
+      state: () => ({ unread: 2 }),
+      commands: { read: (state) => --state.unread }
+    })
+    const invariant = ({ unread }: { unread: number }) => unread >= 0
+    const found = await message(checkReplicated(mail, { read: () => undefined }, { invariant }))
+    assert.match(found, /^Last command applied: read → -\d/m)
+  })
+
   it("reports a state that has changed its shape without a new version", async () => {
     const state = () => ({ ...seats.definition.state(), refunds: 0 })
     const changed = replicated({ name: "seats", state, commands: {} })

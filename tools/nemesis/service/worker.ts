@@ -66,7 +66,10 @@ const handlers = {
   finalize: () => node.finalizeUpgrade().catch((error) => void toOutcome(error)),
   /** Executes a command, with `input.id` as its idempotency key. */
   execute: (command: "book" | "pay" | "load", input: any) =>
-    node[command](input, { idempotencyKey: input.id }).then(() => "done" as const, toOutcome)
+    node.commands[command](input, { idempotencyKey: input.id }).then(
+      () => "done" as const,
+      toOutcome
+    )
 }
 serve(handlers)
 

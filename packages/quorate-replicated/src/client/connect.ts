@@ -7,7 +7,7 @@ import { isLoopback } from "../../../../src/runtime/group/linkPolicy.ts"
 import { formatPrometheus } from "../../../../src/telemetry/prometheusText.ts"
 import { checkInput } from "../command.ts"
 import { CommandTelemetry } from "../commandTelemetry.ts"
-import type { Call, CommandEvent } from "../commandTypes.ts"
+import { type Calls, type CommandEvent, makeCalls } from "../commandTypes.ts"
 import { declareErrors, RejectedError } from "../errors.ts"
 import { checkKeyFormat } from "../idempotency.ts"
 import { loadTracer } from "../openTelemetry.ts"
@@ -20,16 +20,15 @@ import { Channel } from "./channel.ts"
 import type { ConnectOptions, ServiceIdentity } from "./connectOptions.ts"
 import { RemoteClient } from "./remoteClient.ts"
 
-/**
- * A client of a service, which `connect` returns. It is not a replica and has no copy of the state.
- *
- * Each command is a method with the signature `(input, options?) => Promise<result>`. The client
- * retries a call at other replicas until its timeout, and the command executes at most once. A call
- * rejects with `RejectedError` if it had no effect, and otherwise with `OutcomeUnknownError`.
- */
-export type ServiceClient<State, C> = {
-  readonly [Name in keyof C]: Call<C[Name], Omit<CallOptions, "fencingToken">>
-} & {
+/** A client of a service, which `connect` returns. It has no copy of the state. */
+export interface ServiceClient<State, C> {
+  /**
+   * The service's commands, as methods with the signature `(input, options?) => Promise<result>`.
+   * The client retries a call at other replicas until its timeout, and the command executes at most
+   * once. A call rejects with `RejectedError` if it had no effect, and otherwise with
+   * `OutcomeUnknownError`.
+   */
+  readonly commands: Calls<C, Omit<CallOptions, "fencingToken">>
   /**
    * Yields each committed command and its result, in log order, and resumes automatically after a
    * failure. If the feed cannot continue from a position, it yields the whole state as a `reset`
@@ -63,7 +62,7 @@ export type ServiceClient<State, C> = {
  * })
  *
  * const client = connect<typeof counter>({ name: "counter", nodes: "127.0.0.1:7101" })
- * const total = await client.add(2)
+ * const total = await client.commands.add(2)
  * await client.close()
  * ```
  */
@@ -73,28 +72,47 @@ export const connect = <Service extends { readonly connect: (options: never) => 
   const { name, errors } = options
   if (typeof name !== "string") throw new TypeError('missing "name": set it to the service\'s name')
   const program = { ...UNKNOWN_PROGRAM, errors: declareErrors(name, errors) }
-  const { methods, getCommand } = openClient(name, program, options)
-  // `await` and `JSON.stringify` look for these methods, which must not become commands.
-  const isCommand = (key: string | symbol): key is string =>
-    typeof key === "string" && !(key in methods) && key !== "then" && key !== "toJSON"
-  return new Proxy(methods, {
-    get: (_, key) => (isCommand(key) ? getCommand(key) : Reflect.get(methods, key))
-  }) as ReturnType<Service["connect"]>
+  return openClient(name, program, options, makeAnyCalls) as ReturnType<Service["connect"]>
 }
 
 const UNKNOWN_PROGRAM: Program<unknown> = { version: 0, initial: () => ({}), commands: {} }
 
-/** Implements the `connect` method of a service. */
-export const connectService = (name: string, program: Program<any>, options: ConnectOptions) => {
-  const { methods, getCommand } = openClient(name, program, options)
-  const commands = Object.keys(program.commands).map((command) => [command, getCommand(command)])
-  return { ...Object.fromEntries(commands), ...methods }
+type MakeCall = (name: string) => (input: unknown, options?: CallOptions) => Promise<unknown>
+
+/** Returns an object that has a method for every name, because the service's names are unknown. */
+const makeAnyCalls = (makeCall: MakeCall): object => {
+  let isResolving = false
+  // `await` takes this object for a promise, and passes a callback to its `then`. A function is not
+  // a valid input, so the call cannot be meant for a command with that name.
+  const then = (input: unknown, options?: CallOptions) => {
+    if (typeof input !== "function") return makeCall("then")(input, options)
+    isResolving = true
+    input(calls)
+    isResolving = false
+    return undefined
+  }
+  const calls: object = new Proxy(Object.create(null), {
+    get: (_, name) => {
+      if (name === "then") return isResolving ? undefined : then
+      return typeof name === "string" ? makeCall(name) : undefined
+    }
+  })
+  return calls
 }
 
-const openClient = (service: string, program: Program<any>, options: ConnectOptions) => {
+/** Implements the `connect` method of a service. */
+export const connectService = (name: string, program: Program<any>, options: ConnectOptions) =>
+  openClient(name, program, options, (makeCall) => makeCalls(program.commands, makeCall))
+
+const openClient = (
+  service: string,
+  program: Program<any>,
+  options: ConnectOptions,
+  expose: (makeCall: MakeCall) => object
+): ServiceClient<any, any> => {
   const client = new RemoteClient(openChannel(service, program, options), program.errors)
   const telemetry = new CommandTelemetry({ service }, Object.keys(program.commands), loadTracer())
-  const getCommand = (name: string) => (input: unknown, call?: CallOptions) =>
+  const makeCall: MakeCall = (name) => (input, call) =>
     telemetry.call(name, call?.signal, async (traceparent) => {
       if (call?.fencingToken !== undefined)
         throw new RejectedError("a remote client cannot use a fencing token", "permission_denied")
@@ -109,7 +127,9 @@ const openClient = (service: string, program: Program<any>, options: ConnectOpti
     metrics: () => formatPrometheus(telemetry.readMetrics()),
     close: () => client.close()
   }
-  return { methods, getCommand }
+  // The property is not enumerable, because `JSON.stringify` would call a `toJSON` command.
+  const commands = { value: expose(makeCall) }
+  return Object.defineProperties(methods, { commands }) as ServiceClient<any, any>
 }
 
 const openChannel = (service: string, program: Program<any>, options: ConnectOptions): Channel => {

@@ -5,7 +5,6 @@
 import type { Prng } from "../../../../src/base/prng.ts"
 import type { Operation, Outcome } from "../../../../src/testing/linearizability/operation.ts"
 import { OutcomeUnknownError, RejectedError } from "../errors.ts"
-import type { CallOptions } from "../replica.ts"
 import type { Cluster } from "./cluster.ts"
 import { formatValue, type Observer } from "./observer.ts"
 import type { ReplicaProcess } from "./replica.ts"
@@ -16,8 +15,8 @@ export type Inputs = { readonly [command: string]: (draw: Draw) => unknown }
 
 /** A command without effect that the simulator adds to every service, to test for progress. */
 export const PROBE = "(probe)"
-/** The name of a linearizable read in the history. No command can have this name. */
-export const READ = "read"
+/** The name of a linearizable read in the history. */
+export const READ = "(read)"
 
 const READS_PER_MILLE = 200
 /** A call without an idempotency key cannot be retried safely, so it gets one attempt. */
@@ -33,7 +32,6 @@ interface Call {
   /** The highest index that had been observed when the call began. */
   readonly after: number
 }
-type Command = (input: unknown, options: CallOptions) => Promise<unknown>
 /** The attempt has no definite outcome. */
 const RETRY = Symbol("retry")
 
@@ -127,11 +125,11 @@ export class Clients {
   ): Promise<Outcome | typeof RETRY> {
     const { node, process, exited } = running
     const { observer, cluster } = this
-    const command = (node as unknown as Record<string, Command | undefined>)[name]
+    const command = node.commands[name]
     // An older version may not have the command.
-    if (command === undefined || !process.isAlive) return RETRY
+    if ((command === undefined && name !== READ) || !process.isAlive) return RETRY
     const invoke = async (): Promise<unknown> => {
-      if (name === READ) {
+      if (command === undefined) {
         const { state, index } = await node.read((state) => ({ state, index: node.index }))
         if (process.isAlive) observer.read(index, after, running)
         return state

@@ -165,7 +165,7 @@ const checkRecovery = async (
 }
 
 const isScheduled = ({ scheduled = {}, previous }: Program<any>, command: string): boolean =>
-  command in scheduled || (previous !== undefined && isScheduled(previous, command))
+  Object.hasOwn(scheduled, command) || (previous !== undefined && isScheduled(previous, command))
 
 /**
  * Adds the probe, and fails the run if a command throws anything but `RejectedError`, or if the

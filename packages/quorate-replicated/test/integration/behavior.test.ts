@@ -64,7 +64,7 @@ const rooms = replicated({
 })
 type Node = Awaited<ReturnType<typeof rooms.start>>
 /** What replicas and remote clients have in common. */
-type Caller = Pick<Node, keyof typeof rooms.definition.commands | "changes">
+type Caller = Pick<Node, "commands" | "changes">
 
 let group: SocketGroup
 let nodes: ReadonlyArray<Node>
@@ -118,7 +118,7 @@ describe.each(CALLERS)("a call through %s", (_, getCaller) => {
     caller = await getCaller()
   })
   const join = (room: string, player: string, options = {}) =>
-    caller.join({ room, player }, { ...LONG_TIMEOUT, ...options })
+    caller.commands.join({ room, player }, { ...LONG_TIMEOUT, ...options })
 
   it("executes once if it is retried with the same idempotency key", async () => {
     const [room, idempotencyKey] = [randomUUID(), randomUUID()]
@@ -132,7 +132,7 @@ describe.each(CALLERS)("a call through %s", (_, getCaller) => {
 
   it("rejects with the declared class, its code and its data, and so does a retry", async () => {
     const [room, idempotencyKey] = [randomUUID(), randomUUID()]
-    await caller.seat({ room, players: ["ann", "bob"] }, LONG_TIMEOUT)
+    await caller.commands.seat({ room, players: ["ann", "bob"] }, LONG_TIMEOUT)
     for (let attempt = 0; attempt < 2; attempt++) {
       const error = await getError(join(room, "eve", { idempotencyKey }))
       expect(error.constructor).toBe(RoomFull)
@@ -149,25 +149,29 @@ describe.each(CALLERS)("a call through %s", (_, getCaller) => {
 
   it("keeps the properties of an undeclared class, except for its cause", async () => {
     const kept = { code: "ROOM_FULL", statusCode: 402, data: { bytes: Uint8Array.of(1), n: 2n } }
-    const error = await getError(caller.reject({ ...kept, cause: "a secret" }, LONG_TIMEOUT))
+    const error = await getError(
+      caller.commands.reject({ ...kept, cause: "a secret" }, LONG_TIMEOUT)
+    )
     expect(error.constructor).toBe(RejectedError)
     expect({ ...error }).toEqual({ _tag: "RejectedError", ...kept })
   })
 
   it("limits the size of an error's message and data", async () => {
     const message = `\ud800${"x".repeat(5_000)}`
-    const truncated = await getError(caller.reject({ message }, LONG_TIMEOUT))
+    const truncated = await getError(caller.commands.reject({ message }, LONG_TIMEOUT))
     expect(truncated.message).toBe(`\ufffd${"x".repeat(4_095)}`)
-    const replaced = await getError(caller.reject({ data: "x".repeat(16_384) }, LONG_TIMEOUT))
+    const replaced = await getError(
+      caller.commands.reject({ data: "x".repeat(16_384) }, LONG_TIMEOUT)
+    )
     expect(replaced.message).toMatch(/^error data is too large: 16\d+ bytes \(limit: 16384\)/)
     expect(replaced.statusCode).toBe(413)
   })
 
   it("hides an exception, and a rejection that cannot be sent", async () => {
     for (const error of [
-      await getError(caller.fail(null, LONG_TIMEOUT)),
-      await getError(caller.rejectWithFunction(null, LONG_TIMEOUT)),
-      await getError(caller.reject({ statusCode: -1 }, LONG_TIMEOUT))
+      await getError(caller.commands.fail(null, LONG_TIMEOUT)),
+      await getError(caller.commands.rejectWithFunction(null, LONG_TIMEOUT)),
+      await getError(caller.commands.reject({ statusCode: -1 }, LONG_TIMEOUT))
     ]) {
       expect(error.constructor).toBe(Error)
       expect(error.message).toMatch(/^command "\w+" failed with an internal error/)
@@ -175,23 +179,25 @@ describe.each(CALLERS)("a call through %s", (_, getCaller) => {
   })
 
   it("rejects invalid input with the path of each issue", async () => {
-    const invalid = await getError(caller.seat({ room: 1, players: ["ann", 2] } as never))
+    const invalid = await getError(caller.commands.seat({ room: 1, players: ["ann", 2] } as never))
     expect(invalid.constructor).toBe(RejectedError)
     expect(invalid).toMatchObject({ code: "invalid_argument", statusCode: 400 })
     expect(invalid.issues).toEqual([
       { path: ["room"], message: expect.stringMatching(/^Expected string/) },
       { path: ["players", 1], message: expect.stringMatching(/^Expected string/) }
     ])
-    const unknown = await getError(caller.seat({ room: "", players: [], size: 2 } as never))
+    const unknown = await getError(
+      caller.commands.seat({ room: "", players: [], size: 2 } as never)
+    )
     expect(unknown.issues).toEqual([{ path: ["size"], message: unknown.message }])
   })
 
   it("carries dates in its input, its result and the state", async () => {
     const dates = { at: new Date(-1), invalid: [new Date(Number.NaN)] }
-    expect(await caller.echo(dates, LONG_TIMEOUT)).toStrictEqual(dates)
+    expect(await caller.commands.echo(dates, LONG_TIMEOUT)).toStrictEqual(dates)
     const closing = { room: randomUUID(), at: "2030-01-01T00:00:00Z" }
-    await caller.extend(closing, LONG_TIMEOUT)
-    const { end, now } = await caller.extend(closing, LONG_TIMEOUT)
+    await caller.commands.extend(closing, LONG_TIMEOUT)
+    const { end, now } = await caller.commands.extend(closing, LONG_TIMEOUT)
     expect(end).toStrictEqual(new Date("2030-01-01T00:00:02Z"))
     expect(now).toBeInstanceOf(Date)
     for (const node of nodes) expect(await node.read(({ ends }) => ends[closing.room])).toEqual(end)
@@ -215,7 +221,7 @@ describe.each(CALLERS)("a call through %s", (_, getCaller) => {
     const controller = new AbortController()
     const changes = caller.changes({ after: 0, signal: controller.signal })
     const marker = randomUUID()
-    await caller.echo(marker, LONG_TIMEOUT)
+    await caller.commands.echo(marker, LONG_TIMEOUT)
     while (((await changes.next()).value as { result?: unknown }).result !== marker);
     const pending = changes.next()
     await nextTurn()
@@ -279,7 +285,7 @@ it("a call stops waiting for an asynchronous schema when its signal aborts", asy
   const node = await service.start({ listen: "127.0.0.1:0", dataDir: makeTempDir() })
   onTestFinished(node.stop)
   const controller = new AbortController()
-  const pending = getError(node.stuck(null, { signal: controller.signal }))
+  const pending = getError(node.commands.stuck(null, { signal: controller.signal }))
   controller.abort()
   expect(await pending).toBe(controller.signal.reason)
 })

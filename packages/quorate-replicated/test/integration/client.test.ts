@@ -74,7 +74,7 @@ describe("a remote client", () => {
     let position = nodes[0]!.position
     const [replaceAll, apply] = [vi.fn(), vi.fn((..._: Array<unknown>) => void client.close())]
     const client = seats.connect({ nodes: addresses })
-    await client.book({ seat: "1A", user: "ann" }, { idempotencyKey: "order-7" })
+    await client.commands.book({ seat: "1A", user: "ann" }, { idempotencyKey: "order-7" })
     for await (const event of client.changes({ after: position, signal })) {
       if (event.reset !== undefined) await replaceAll(event.reset)
       else await apply(event.command, event.result)
@@ -88,11 +88,13 @@ describe("a remote client", () => {
     const addresses = group.addresses
     const client = connect<typeof seats>({ name: "seats", nodes: addresses })
     expect(await Promise.resolve(closing(client))).toBe(client)
-    expect((await client.pad(900_000, LONG_TIMEOUT)).length).toBe(900_000)
+    expect((await client.commands.pad(900_000, LONG_TIMEOUT)).length).toBe(900_000)
     expectTypeOf(client).toEqualTypeOf<Client>()
-    const invalid = client.book({ seat: 1 as never, user: "ann" })
+    const invalid = client.commands.book({ seat: 1 as never, user: "ann" })
     await expect(invalid).rejects.toMatchObject({ statusCode: 400, issues: [{ path: ["seat"] }] })
-    await expect(Reflect.get(client, "cancel")(null)).rejects.toThrow(/has no command "cancel"/)
+    await expect(Reflect.get(client.commands, "cancel")(null)).rejects.toThrow(
+      /has no command "cancel"/
+    )
   })
 
   it("moves to the leader, whichever replica it was given", async () => {
@@ -101,14 +103,14 @@ describe("a remote client", () => {
     for (const address of group.addresses) {
       const client = closing(seats.connect({ nodes: address }))
       await eventually(async () => {
-        await client.add(null)
+        await client.commands.add(null)
         return (call.mock.contexts.at(-1) as ServiceReplica<unknown>).isLeader
       })
     }
   })
 
   it.each(["closes", "stalls"])("executes a command once if its connection %s", async (fault) => {
-    const before = await nodes[0]!.add(null)
+    const before = await nodes[0]!.commands.add(null)
     let isDropping = false
     const proxy = createServer((client) => {
       const server = connectTcp(group.port(1), "127.0.0.1").on("error", () => {})
@@ -125,7 +127,7 @@ describe("a remote client", () => {
     const client = closing(seats.connect({ nodes: `127.0.0.1:${port}` }))
     const watch = vi.spyOn(StallDetector.prototype, "watch")
     onTestFinished(() => watch.mockRestore())
-    expect(await client.add(null, LONG_TIMEOUT)).toBe(before + 1)
+    expect(await client.commands.add(null, LONG_TIMEOUT)).toBe(before + 1)
     // The client must abandon a stalled connection instead of waiting for the attempt to time out.
     const [attempt] = watch.mock.settledResults
     if (fault === "stalls") expect(String(attempt!.value)).toContain("replica is unresponsive")
@@ -134,7 +136,7 @@ describe("a remote client", () => {
 
   it("loses and repeats no command or event while every replica restarts", async () => {
     const client = closing(seats.connect({ nodes: group.address(1) }))
-    const before = await client.add(null, LONG_TIMEOUT)
+    const before = await client.commands.add(null, LONG_TIMEOUT)
     const [feed, results] = [client.changes(), [] as Array<number>]
     const followed: Array<unknown> = []
     const follow = async () => {
@@ -143,7 +145,7 @@ describe("a remote client", () => {
     const following = follow()
     let isRestarting = true
     const load = async () => {
-      while (isRestarting) results.push(await client.add(null, LONG_TIMEOUT))
+      while (isRestarting) results.push(await client.commands.add(null, LONG_TIMEOUT))
     }
     const loading = Promise.all([load(), load(), load()])
     for (const id of group.ids) {
@@ -164,10 +166,10 @@ describe("a remote client", () => {
   it("resets its feed to a large state under load if the position is unknown", async () => {
     const [client, node] = [closing(seats.connect({ nodes: group.addresses })), nodes[0]!]
     const user = "u".repeat(150_000)
-    for (const seat of ["a", "b", "c", "d"]) await node.book({ seat, user }, LONG_TIMEOUT)
+    for (const seat of ["a", "b", "c", "d"]) await node.commands.book({ seat, user }, LONG_TIMEOUT)
     let isLoading = true
     const load = async () => {
-      while (isLoading) await node.add(null, LONG_TIMEOUT)
+      while (isLoading) await node.commands.add(null, LONG_TIMEOUT)
     }
     const loading = Promise.all([load(), load()])
     const [first, ...rest] = await take(client.changes({ after: "1@another group" }), 4)
@@ -184,13 +186,13 @@ describe("a remote client", () => {
     const raw = createClient(Clients, makeRpcTransport(group.address(1), undefined))
     const done = new AbortController()
     onTestFinished(() => done.abort())
-    await nodes[0]!.add(null)
+    await nodes[0]!.commands.add(null)
     const state = new WeakRef(nodes[0]!.state)
     const feed = raw.changes({}, { signal: done.signal })
     const messages = feed[Symbol.asyncIterator]()
     while ((await messages.next()).value.kind !== Change_Kind.RESET);
     await eventually(async () => {
-      await nodes[0]!.add(null)
+      await nodes[0]!.commands.add(null)
       collectGarbage()
       return state.deref() === undefined
     })
@@ -199,14 +201,14 @@ describe("a remote client", () => {
   it("rejects a group that runs a different service", async () => {
     const client = closing(define("trains", 1).connect({ nodes: group.addresses }))
     const message = /wrong service: the group runs "seats", not "trains"/
-    await expect(client.add(null, LONG_TIMEOUT)).rejects.toThrow(message)
+    await expect(client.commands.add(null, LONG_TIMEOUT)).rejects.toThrow(message)
     await expect(client.changes({ after: 0 }).next()).rejects.toThrow(message)
   })
 
   it("explains a timeout", async () => {
     const client = closing(seats.connect({ nodes: "127.0.0.1:1" }))
     await eventually(async () => {
-      const error = await client.add(null, { timeoutMs: 50 }).catch((error) => error)
+      const error = await client.commands.add(null, { timeoutMs: 50 }).catch((error) => error)
       expect(error).toBeInstanceOf(OutcomeUnknownError)
       expect(error.message).toMatch(/timed out .*127\.0\.0\.1:1: connection refused/)
     })
@@ -252,16 +254,16 @@ it("old clients keep working across an upgrade", async () => {
   const client = closing(seats.connect(access))
   const typed = closing(connect<typeof seats>({ name: "seats", ...access }))
   const feed = client.changes()
-  expect(await client.add(null, LONG_TIMEOUT)).toBe(1)
+  expect(await client.commands.add(null, LONG_TIMEOUT)).toBe(1)
   await old.stop()
   const node = await next.start(options)
   onTestFinished(node.stop)
-  expect(await client.add(null, LONG_TIMEOUT)).toBe(2)
+  expect(await client.commands.add(null, LONG_TIMEOUT)).toBe(2)
   await node.finalizeUpgrade()
   for (const event of [{ result: 1 }, { result: 2 }, { reset: { total: 200 } }])
     expect((await feed.next()).value).toMatchObject(event)
-  expect(await client.add(null, LONG_TIMEOUT)).toBe(201)
-  expect(await typed.add(null, LONG_TIMEOUT)).toBe(202)
+  expect(await client.commands.add(null, LONG_TIMEOUT)).toBe(201)
+  expect(await typed.commands.add(null, LONG_TIMEOUT)).toBe(202)
   expect(await take(feed, 2)).toEqual([201, 202])
 })
 

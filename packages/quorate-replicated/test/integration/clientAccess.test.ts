@@ -105,15 +105,22 @@ describe("a client's credential", () => {
     const { address, connect } = await start({ secret: `${OLD},${NEW}` })
     const keys = [await printKey(OLD, "client-key"), await printKey(`${NEW},${OLD}`, "client-key")]
     const [first, second] = keys.map((clientKey) => connect({ clientKey }))
-    expect([await first!.add(null, LONG_TIMEOUT), await second!.add(null)]).toEqual([1, 2])
+    expect([
+      await first!.commands.add(null, LONG_TIMEOUT),
+      await second!.commands.add(null)
+    ]).toEqual([1, 2])
     expect((await first!.changes({ after: 0 }).next()).value).toMatchObject({ result: 1 })
     await expectRestricted(address, { shared: parseClientKey(keys[0]!) })
-    await expect(first!.add(null, { fencingToken: 1 } as never)).rejects.toThrow(/fencing token/)
+    await expect(first!.commands.add(null, { fencingToken: 1 } as never)).rejects.toThrow(
+      /fencing token/
+    )
     await expect(start({ secret: keys[0] })).rejects.toThrow(/but got a client key/)
 
     const readOnlyKey = await printKey(OLD, "state", "--read-only-key")
     for (const clientKey of [readOnlyKey.replace("readonly", "client"), `client-${"0".repeat(64)}`])
-      await expect(connect({ clientKey }).add(null)).rejects.toMatchObject({ statusCode: 401 })
+      await expect(connect({ clientKey }).commands.add(null)).rejects.toMatchObject({
+        statusCode: 401
+      })
     const control = await send(address, { shared: parseClientKey(OLD) }, FORBIDDEN.slice(-2))
     expect(control).not.toContain(403)
   })
@@ -124,7 +131,7 @@ describe("a client's credential", () => {
     const { cert, key, pem } = clientCa.issue()
     const tls = { ca: authority.file, cert: own.cert, key: own.key }
     const { address, connect } = await start({ tls: { ...tls, clientCa: clientCa.file } })
-    expect(await connect({ tls: { ...tls, cert, key } }).add(null, LONG_TIMEOUT)).toBe(1)
+    expect(await connect({ tls: { ...tls, cert, key } }).commands.add(null, LONG_TIMEOUT)).toBe(1)
     await expectRestricted(address, { ca: authority.pem, ...pem })
     // The certificates of the replicas are public, so an attacker can append them to the chain.
     const chain = pem.cert + own.pem.cert + authority.pem

@@ -60,7 +60,7 @@ it("a command's exception is hidden from callers at every replica and at a clien
   const { addresses, nodes, warnings } = await start(2)
   const client = vault.connect({ nodes: addresses })
   onTestFinished(client.close)
-  for (const caller of [...nodes, client]) await expectHidden(caller, warnings)
+  for (const caller of [...nodes, client]) await expectHidden(caller.commands, warnings)
 })
 
 it("a follower learns of a rejection without resending the command", async () => {
@@ -70,7 +70,8 @@ it("a follower learns of a rejection without resending the command", async () =>
   // A follower also resends when a busy machine delays the response.
   await eventually(async () => {
     resent.mockClear()
-    for (const node of nodes) await expect(node.reject(null)).rejects.toThrow(RejectedError)
+    for (const node of nodes)
+      await expect(node.commands.reject(null)).rejects.toThrow(RejectedError)
     expect(resent).not.toHaveBeenCalled()
   })
 })

@@ -75,7 +75,7 @@ it("a replica makes its data directory inaccessible to other users", async () =>
   const dataDir = join(makeTempDir(), "data")
   const node = await seats.start({ nodes: `127.0.0.1:${port}`, dataDir })
   onTestFinished(() => node.stop())
-  await node.book({ seat: "1A", user: "ann" })
+  await node.commands.book({ seat: "1A", user: "ann" })
   assert.deepEqual(findExposedPaths(dataDir), [])
 })
 
@@ -97,7 +97,10 @@ it("a replica can listen behind a proxy or on an automatically chosen port", asy
   ])
   onTestFinished(() => Promise.all(started.map((node) => node.stop())).then(() => {}))
   for (const node of started.slice(0, 2) as ReadonlyArray<Seats>)
-    assert.deepEqual(await node.book({ seat: "1A", user: "ann" }), { seat: "1A", number: 1 })
+    assert.deepEqual(await node.commands.book({ seat: "1A", user: "ann" }), {
+      seat: "1A",
+      number: 1
+    })
   const taken = seats.start({ nodes: `127.0.0.1:${port}`, dataDir: makeTempDir() })
   assert.match(
     `${await getRejection(taken)}`,
@@ -112,9 +115,9 @@ it("a replica warns when the state is nearly full, and then rejects growth", asy
   const options = { stateBytesMax: 2 ** 20, logger: logTo(lines) }
   const node = await seats.start({ ...options, listen: "127.0.0.1:0", dataDir: makeTempDir() })
   onTestFinished(() => node.stop())
-  await node.fill(900_000)
+  await node.commands.fill(900_000)
   await eventually(() => assert.match(lines.join(), /state is nearly full.* of 1048576 bytes/))
-  const booking = node.book({ seat: "1A", user: "x".repeat(200_000) })
+  const booking = node.commands.book({ seat: "1A", user: "x".repeat(200_000) })
   assert.match(String(await getRejection(booking)), /^RejectedError: state is full/)
 })
 
@@ -134,23 +137,28 @@ it("commands see the correct time after the system clock is corrected", async ()
   const [port] = await findFreePorts(1)
   const node = await clock.start({ nodes: `127.0.0.1:${port}`, dataDir: makeTempDir() })
   onTestFinished(() => node.stop())
-  assert.isAbove(right() - (await node.time(null)), 3_000_000)
+  assert.isAbove(right() - (await node.commands.time(null)), 3_000_000)
   Date.now = right
-  await eventually(async () => assert.isBelow(right() - (await node.time(null)), 60_000))
+  await eventually(async () => assert.isBelow(right() - (await node.commands.time(null)), 60_000))
 })
 
 describe("a replicated service", () => {
   it("sells each seat once across all replicas, and tolerates one failure", async () => {
     const nodes = await startAll(3)
     const [first, second, third] = nodes as [Seats, Seats, Seats]
-    assert.deepEqual(await first.book({ seat: "1A", user: "ann" }), { seat: "1A", number: 1 })
-    const refused = await getRejection(second.book({ seat: "1A", user: "bob" }))
+    assert.deepEqual(await first.commands.book({ seat: "1A", user: "ann" }), {
+      seat: "1A",
+      number: 1
+    })
+    const refused = await getRejection(second.commands.book({ seat: "1A", user: "bob" }))
     assert.instanceOf(refused, RejectedError)
     assert.strictEqual(await third.read(({ owners }) => owners["1A"]), "ann")
 
     // All replicas try to book the same seats concurrently.
     const wanted = nodes.flatMap((node, i) =>
-      Array.from({ length: 20 }, (_, seat) => node.book({ seat: `${seat}`, user: `user ${i}` }))
+      Array.from({ length: 20 }, (_, seat) =>
+        node.commands.book({ seat: `${seat}`, user: `user ${i}` })
+      )
     )
     const ends = await Promise.allSettled(wanted)
     assert.lengthOf(
@@ -159,7 +167,7 @@ describe("a replicated service", () => {
     )
 
     await first.stop()
-    assert.strictEqual((await second.book({ seat: "2B", user: "eve" })).number, 22)
+    assert.strictEqual((await second.commands.book({ seat: "2B", user: "eve" })).number, 22)
     assert.strictEqual(await third.read(({ bookings }) => bookings), 22)
     assert.deepEqual(third.state, second.state)
   })
@@ -167,13 +175,13 @@ describe("a replicated service", () => {
   it("deduplicates a command retried on another replica by its idempotency key", async () => {
     const [first, second] = (await startAll(3)) as [Seats, Seats]
     const order = { seat: "1A", user: "ann" }
-    const booking = await first.book(order, { idempotencyKey: "request 7" })
-    assert.deepEqual(await second.book(order, { idempotencyKey: "request 7" }), booking)
+    const booking = await first.commands.book(order, { idempotencyKey: "request 7" })
+    assert.deepEqual(await second.commands.book(order, { idempotencyKey: "request 7" }), booking)
     assert.strictEqual(await second.read(({ bookings }) => bookings), 1)
     // Idempotency keys are scoped to a command, so one request can use its key for several
     // commands.
     assert.match(
-      String(await getRejection(second.fail(null, { idempotencyKey: "request 7" }))),
+      String(await getRejection(second.commands.fail(null, { idempotencyKey: "request 7" }))),
       /"fail" failed with an internal error/
     )
   })
@@ -190,7 +198,7 @@ describe("a replicated service", () => {
     })
     const node = await Effect.runPromise(Effect.scoped(book))
     await node.stopped
-    const late = await getRejection(node.book({ seat: "1B", user: "ann" }))
+    const late = await getRejection(node.commands.book({ seat: "1B", user: "ann" }))
     assert.match(
       String(late),
       /RejectedError: replica has stopped.*: command "book" was not executed/
@@ -199,12 +207,12 @@ describe("a replicated service", () => {
 
   it("streams changes from a past position, and resets on an unknown position", async () => {
     const [first, second] = (await startAll(3)) as [Seats, Seats]
-    await first.book({ seat: "1A", user: "ann" })
+    await first.commands.book({ seat: "1A", user: "ann" })
     const known = second.changes({ after: 0 })
     const { value: booked } = await known.next()
     assert.deepInclude(booked, { command: "book", result: { seat: "1A", number: 1 } })
     const next = known.next()
-    await first.book({ seat: "1B", user: "bob" })
+    await first.commands.book({ seat: "1B", user: "bob" })
     assert.deepInclude((await next).value, { command: "book", result: { seat: "1B", number: 2 } })
     // A position beyond the end of the log must come from a different group.
     const { value: reset } = await first
@@ -231,10 +239,13 @@ describe("a replicated service", () => {
     assert.isFalse(signal.aborted)
     const order = { seat: "1A", user: "the job" }
     assert.match(
-      String(await getRejection(nodes[second]!.book(order, { fencingToken }))),
+      String(await getRejection(nodes[second]!.commands.book(order, { fencingToken }))),
       /stale fencing token/
     )
-    assert.strictEqual((await nodes[second]!.book(order, { fencingToken: later })).number, 1)
+    assert.strictEqual(
+      (await nodes[second]!.commands.book(order, { fencingToken: later })).number,
+      1
+    )
   })
 
   it("aborts a whileLeader job and reports staleness when the quorum is lost", async () => {
@@ -271,17 +282,17 @@ describe("a replicated service", () => {
     const [first, second, third] = await Promise.all(
       folders.map((folder, i) => start(i + 1, folder))
     )
-    await first!.book({ seat: "1A", user: "ann" })
+    await first!.commands.book({ seat: "1A", user: "ann" })
     await second!.stop()
-    await first!.book({ seat: "1B", user: "bob" })
+    await first!.commands.book({ seat: "1B", user: "bob" })
     const again = await start(2, makeTempDir(), nodesWith(place))
     assert.deepEqual({ ...again.state.owners }, { "1A": "ann", "1B": "bob" })
     // Restart an original member too, which still lists the original addresses.
     await first!.stop()
     const back = await start(1, folders[0]!)
-    assert.strictEqual((await back.book({ seat: "1C", user: "eve" })).number, 3)
+    assert.strictEqual((await back.commands.book({ seat: "1C", user: "eve" })).number, 3)
     await third!.stop()
-    assert.strictEqual((await again.book({ seat: "1D", user: "dan" })).number, 4)
+    assert.strictEqual((await again.commands.book({ seat: "1D", user: "dan" })).number, 4)
   })
 
   it("lets quorate remove drop a stopped replica, but not a running one", async () => {
@@ -301,7 +312,7 @@ describe("a replicated service", () => {
     )
     assert.match((await removeThird()).stderr, /unknown replica .*: expected one of/)
     await eventually(() => assert.match(events.join("\n"), /^membership change: removed node 3 /m))
-    assert.strictEqual((await second!.book({ seat: "1A", user: "ann" })).number, 1)
+    assert.strictEqual((await second!.commands.book({ seat: "1A", user: "ann" })).number, 1)
   })
 
   it("admits a joining replica whose announcement was superseded", async () => {
@@ -323,7 +334,7 @@ describe("a replicated service", () => {
       const value = JSON.stringify(makeNextGroup(last.group, nodes, 3))
       return broadcastStep(three, { case: "announce", value }, control)
     })
-    assert.strictEqual((await (await fourth).book({ seat: "1A", user: "ann" })).number, 1)
+    assert.strictEqual((await (await fourth).commands.book({ seat: "1A", user: "ann" })).number, 1)
   })
 
   it("cancels the join that a replica abandoned before it restarted", async () => {
@@ -366,7 +377,7 @@ describe("a replicated service", () => {
     await eventually(() => reported.length === 2)
     const started = await Promise.all([first, third, start(1)])
     onTestFinished(() => Promise.all(started.map((node) => node.stop())).then(() => {}))
-    assert.strictEqual((await started[1]!.book({ seat: "1A", user: "ann" })).number, 1)
+    assert.strictEqual((await started[1]!.commands.book({ seat: "1A", user: "ann" })).number, 1)
   })
 
   it("waits for quorate bootstrap when its replicas are on several machines", async () => {
@@ -389,7 +400,7 @@ describe("a replicated service", () => {
     await eventually(async () => (await runQuorate(["bootstrap", addresses[1]!])).code === 0)
     const started = await Promise.all([first, ...others])
     onTestFinished(() => Promise.all(started.map((node) => node.stop())).then(() => {}))
-    assert.strictEqual((await started[0]!.book({ seat: "1A", user: "ann" })).number, 1)
+    assert.strictEqual((await started[0]!.commands.book({ seat: "1A", user: "ann" })).number, 1)
     assert.match(
       (await runQuorate(["bootstrap", addresses[0]!])).stderr,
       /so the group is already bootstrapped/
@@ -452,7 +463,7 @@ describe("a replicated service", () => {
     const second = await counted.start({ nodes, id: 2, dataDir: makeTempDir() })
     onTestFinished(() => second.stop())
     const node = await first
-    await node.order(null)
+    await node.commands.order(null)
     await eventually(async () => (await get("/readyz")).status === 200)
     const metrics = parseExposition((await get("/metrics")).text)
     const here = '{group="orders",node="1"}'
@@ -466,12 +477,14 @@ describe("a replicated service", () => {
 
   it("finishes in-flight calls on shutdown and rejects new calls", async () => {
     const [first, second] = await startAll(3)
-    await first!.book({ seat: "0A", user: "ann" })
-    const calls = Array.from({ length: 50 }, (_, i) => first!.book({ seat: `1${i}`, user: "ann" }))
+    await first!.commands.book({ seat: "0A", user: "ann" })
+    const calls = Array.from({ length: 50 }, (_, i) =>
+      first!.commands.book({ seat: `1${i}`, user: "ann" })
+    )
     await new Promise((resolve) => setImmediate(resolve))
     const stopped = first!.stop()
     assert.match(
-      String(await getRejection(first!.book({ seat: "2A", user: "ann" }))),
+      String(await getRejection(first!.commands.book({ seat: "2A", user: "ann" }))),
       /has stopped/
     )
     assert.lengthOf(await Promise.all(calls), 50)
@@ -482,7 +495,7 @@ describe("a replicated service", () => {
   it("fails pending calls with OutcomeUnknownError if it stops without a quorum", async () => {
     const [first, ...others] = await startAll(3)
     await Promise.all(others.map((node) => node.stop()))
-    const call = getRejection(first!.book({ seat: "1A", user: "ann" }))
+    const call = getRejection(first!.commands.book({ seat: "1A", user: "ann" }))
     const read = getRejection(first!.read(({ owners }) => owners))
     // Wait for input validation to finish, so that the call is in flight.
     await new Promise((resolve) => setImmediate(resolve))
@@ -510,10 +523,10 @@ describe("a replicated service", () => {
     const node = await lists.start(options)
     onTestFinished(() => node.stop())
     const input = { items: ["a", "b"] }
-    const answer = await node.move(input, { idempotencyKey: "1" })
-    assert.isTrue(Number.isInteger(await node.now(null)))
+    const answer = await node.commands.move(input, { idempotencyKey: "1" })
+    assert.isTrue(Number.isInteger(await node.commands.now(null)))
     answer.count = 99
-    assert.deepEqual(await node.move(input, { idempotencyKey: "1" }), { count: 2 })
+    assert.deepEqual(await node.commands.move(input, { idempotencyKey: "1" }), { count: 2 })
     assert.deepEqual([...node.state.all], ["b", "a"])
     assert.lengthOf(input.items, 2)
   })
@@ -521,11 +534,11 @@ describe("a replicated service", () => {
   it("rolls back a command that throws or changes too much state", async () => {
     const [node] = await startAll(1)
     assert.match(
-      String(await getRejection(node!.fail(null))),
+      String(await getRejection(node!.commands.fail(null))),
       /"fail" failed with an internal error/
     )
     assert.match(
-      String(await getRejection(node!.fill(1_100_000))),
+      String(await getRejection(node!.commands.fill(1_100_000))),
       /changes too much state: 1100\d+ bytes \(limit/
     )
     assert.strictEqual(await node!.read(({ bookings }) => bookings), 0)
@@ -533,16 +546,16 @@ describe("a replicated service", () => {
 
   it("rejects input that violates the schema or cannot be encoded", async () => {
     const [node] = (await startAll(1)) as [Seats]
-    await node.book({ seat: "1A", user: "ann" })
-    await node.book({ seat: "1B", user: "bob" })
-    await node.swap({ seats: ["1A", "1B"] })
+    await node.commands.book({ seat: "1A", user: "ann" })
+    await node.commands.book({ seat: "1B", user: "bob" })
+    await node.commands.swap({ seats: ["1A", "1B"] })
     assert.deepEqual({ ...node.state.owners }, { "1A": "bob", "1B": "ann" })
-    const refused = await getRejection(node.swap({ seats: ["1A", "B1"] }))
+    const refused = await getRejection(node.commands.swap({ seats: ["1A", "B1"] }))
     assert.instanceOf(refused, RejectedError)
     assert.match(String(refused), /seats\.1: Expected/)
     const pattern = /a/ as unknown as string
     assert.match(
-      String(await getRejection(node.book({ seat: "1C", user: pattern }))),
+      String(await getRejection(node.commands.book({ seat: "1C", user: pattern }))),
       /user is .*RegExp/
     )
   })
@@ -562,7 +575,7 @@ describe("a replicated service", () => {
       const rejected = submit({ entries: [entry] }).pipe(Effect.flip, Effect.provide(client))
       assert.include((await Effect.runPromise(rejected)).message, "invalid log entry")
     }
-    assert.strictEqual((await node.book({ seat: "1A", user: "ann" })).number, 1)
+    assert.strictEqual((await node.commands.book({ seat: "1A", user: "ann" })).number, 1)
   })
 
   it("allows a rollback until the upgrade is finalized, and then rejects it", async () => {
@@ -595,7 +608,7 @@ describe("a replicated service", () => {
     const finalize = (...flags: Array<string>) =>
       runQuorate(["finalize-upgrade", nodes[1]!, ...flags])
     const old = await Promise.all([0, 1, 2].map((i) => start(seats, i)))
-    await old[0]!.book({ seat: "1A", user: "ann" })
+    await old[0]!.commands.book({ seat: "1A", user: "ann" })
     const upgraded: Array<Awaited<ReturnType<typeof priced.start>>> = []
     for (const [i, node] of old.entries()) {
       await node.stop()
@@ -605,7 +618,7 @@ describe("a replicated service", () => {
       warnings.filter((line) => line.includes("upgrade awaits finalization")),
       3
     )
-    await upgraded[0]!.book({ seat: "1B", user: "bob" })
+    await upgraded[0]!.commands.book({ seat: "1B", user: "bob" })
     assert.match((await runQuorate(["state", nodes[0]!])).stdout, /1 \(2 pending\)/)
 
     await upgraded[0]!.stop()
@@ -615,7 +628,7 @@ describe("a replicated service", () => {
     assert.strictEqual(upgraded[1]!.version, 1)
 
     assert.strictEqual((await finalize("--force")).stdout, "Version 2 is active.\n")
-    assert.strictEqual(await upgraded[2]!.book({ seat: "1C", user: "eve" }), 12)
+    assert.strictEqual(await upgraded[2]!.commands.book({ seat: "1C", user: "eve" }), 12)
     const state = await upgraded[1]!.read((state) => state)
     assert.deepEqual(state, { prices: { "1A": 10, "1B": 10, "1C": 12 } })
     assert.match(String(await getRejection(rolledBack.stopped)), /upgrade this replica/)
@@ -640,9 +653,9 @@ describe("a replicated service", () => {
     const [port] = await findFreePorts(1)
     const node = await holds.start({ nodes: `127.0.0.1:${port}`, dataDir: makeTempDir() })
     onTestFinished(() => node.stop())
-    await node.hold("1A")
+    await node.commands.hold("1A")
     // Calling the command before it is due changes nothing.
-    await node.release(null)
+    await node.commands.release(null)
     assert.deepEqual([...node.state.released], [])
     await eventually(() => assert.deepEqual([...node.state.released], ["1A"]))
   })
@@ -651,7 +664,7 @@ describe("a replicated service", () => {
     const [port] = await findFreePorts(1)
     const options = { nodes: `127.0.0.1:${port}`, dataDir: makeTempDir() }
     const before = await seats.start(options)
-    await before.book({ seat: "1A", user: "ann" })
+    await before.commands.book({ seat: "1A", user: "ann" })
     await before.stop()
     const after = await seats.start(options)
     onTestFinished(() => after.stop())

@@ -186,7 +186,7 @@ it("the secret can be rotated in three rolling restarts without failing calls", 
         .then(() => startWith(secret)(i))
         .finally(() => (isBack = true))
       for (; !isBack; booked++)
-        await others[booked % 2]!.book({ seat: `${booked}`, user: "ann" }, LONG_TIMEOUT)
+        await others[booked % 2]!.commands.book({ seat: `${booked}`, user: "ann" }, LONG_TIMEOUT)
       running[i] = await restarted
     }
   const members = REQUESTS[1]

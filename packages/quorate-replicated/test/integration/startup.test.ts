@@ -113,7 +113,7 @@ describe("start", () => {
     onTestFinished(() => users.stop())
     const mismatch = /^configuration mismatch: \S+ runs service "users", not "carts"/
     await expectWait({ nodes, id: 2, dataDir: makeTempDir() }, mismatch)
-    expect(await users.add(undefined)).toBe(1)
+    expect(await users.commands.add(undefined)).toBe(1)
   })
 })
 
@@ -154,7 +154,7 @@ describe("start with a stored state", () => {
       commands: { clear: (state) => (state.items = {}) }
     })
     const node = await service.start({ ...options, logger: SILENT })
-    await node.clear(undefined)
+    await node.commands.clear(undefined)
     await node.stop()
     expect(await restart(service, options)).toEqual([
       expect.stringContaining("state.items is an object instead of an array")

@@ -72,7 +72,7 @@ it("replicas reject a peer with an invalid certificate, and log its address", as
   const all = [...others, start(3, makeTempDir(), options)]
   await eventually(async () => (await runQuorate(["bootstrap", nodes[1]!, ...flags])).code === 0)
   const [first, , third] = await Promise.all(all)
-  assert.strictEqual(await third!.book({ seat: "1A", user: "ann" }), "ann")
+  assert.strictEqual(await third!.commands.book({ seat: "1A", user: "ann" }), "ann")
   const seen = await runQuorate(["state", nodes[1]!, "owners", "--csv", ...flags])
   assert.strictEqual(seen.stdout, "key,value\r\n1A,ann\r\n")
   assert.match(
@@ -88,7 +88,7 @@ it("replicas reject a peer with an invalid certificate, and log its address", as
   const files = makeTlsFiles(authority, "node.example")
   const late = start(3, makeTempDir(), { tls: files })
   await reports(`${named}the server's certificate is valid for DNS:node.example, not ${HOST}`)
-  assert.strictEqual(await first!.book({ seat: "1A", user: "bob" }), "ann")
+  assert.strictEqual(await first!.commands.book({ seat: "1A", user: "bob" }), "ann")
   authority.renew(files)
   process.emit("SIGHUP")
   assert.strictEqual((await late).state.owners["1A"], "ann")
@@ -101,7 +101,7 @@ it("a replica keeps its state when TLS is enabled and then disabled again", asyn
     const lines: Array<string> = []
     const node = await seats.start({ ...options, tls, logger: logTo(lines, lines) })
     assert.strictEqual(/impersonate/.test(lines.join()), tls === undefined)
-    assert.strictEqual(await node.book({ seat: "1A", user: `${tls?.cert}` }), "undefined")
+    assert.strictEqual(await node.commands.book({ seat: "1A", user: `${tls?.cert}` }), "undefined")
     await node.stop()
   }
 })

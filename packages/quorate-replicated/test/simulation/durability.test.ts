@@ -52,7 +52,7 @@ describe("a command that only one replica has persisted", () => {
           assert.deepEqual(observe(), expected(count))
           for (const { files } of cluster.members.filter((it) => it !== working))
             files.stalledUntilMs = scheduler.nowMs + STALL_MS
-          void process.run(() => node["add"]!(undefined).then(() => observed.results++))
+          void process.run(() => node.commands["add"]!(undefined).then(() => observed.results++))
           await scheduler.sleep(STALL_MS / 2)
           assert.deepEqual(observe(), expected(count++))
         }

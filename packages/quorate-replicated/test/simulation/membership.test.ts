@@ -39,7 +39,7 @@ const simulate = async (
     findSuccessor: () => undefined
   })
   const add = ({ running }: SimReplica) =>
-    running!.process.run(() => running!.node["add"]!(undefined))
+    running!.process.run(() => running!.node.commands["add"]!(undefined))
   const main = async (): Promise<void> => {
     for (const replica of cluster.members) cluster.unpark(replica)
     await cluster.ready()

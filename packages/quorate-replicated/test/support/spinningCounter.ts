@@ -20,7 +20,10 @@ const node = await counter.start({ nodes: NODES, id: ID, dataDir: DATA_DIR })
 const LONG_TIMEOUT = { timeoutMs: 300_000 }
 createServer((request, response) => {
   const [, name, idempotencyKey] = request.url!.split("/")
-  const call = node[name as "add" | "spin" | "loop"](null, { ...LONG_TIMEOUT, idempotencyKey })
+  const call = node.commands[name as "add" | "spin" | "loop"](null, {
+    ...LONG_TIMEOUT,
+    idempotencyKey
+  })
   call.then(
     (count) => response.end(`${count}`),
     (error) => response.writeHead(500).end(`${error}`)

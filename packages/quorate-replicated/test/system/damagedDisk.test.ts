@@ -43,7 +43,7 @@ class Cluster {
     const replicas = await cluster.startAll()
     for (const seat of SEATS)
       for (const replica of replicas)
-        await replica.book(seat, { ...LONG_TIMEOUT, idempotencyKey: seat })
+        await replica.commands.book(seat, { ...LONG_TIMEOUT, idempotencyKey: seat })
     await Promise.all(replicas.map((replica) => replica.stop()))
     return cluster
   }
@@ -119,7 +119,7 @@ describe("a replica with a damaged disk", () => {
     await third!.read(() => {})
     // Without the first replica, a quorum needs the new member.
     await first!.stop()
-    await damaged!.book("seat-7", LONG_TIMEOUT)
+    await damaged!.commands.book("seat-7", LONG_TIMEOUT)
     assert.deepEqual(damaged!.state.seats, [...SEATS, "seat-7"])
   })
 

@@ -40,7 +40,7 @@ const startHere = async (bookings: Readonly<Record<string, string>>) => {
   const address = `127.0.0.1:${(await findFreePorts(1))[0]}`
   const node = await seats.start({ nodes: address, dataDir: makeTempDir() })
   onTestFinished(() => node.stop())
-  for (const [seat, user] of Object.entries(bookings)) await node.book({ seat, user })
+  for (const [seat, user] of Object.entries(bookings)) await node.commands.book({ seat, user })
   return { address, node }
 }
 
@@ -120,11 +120,14 @@ it("quorate restore starts a new cluster from a backup", async () => {
   )
   onTestFinished(() => Promise.all(started.map((node) => node.stop())).then(() => {}))
   for (const node of started) assert.deepEqual({ ...node.state.owners }, { A1: "ann" })
-  assert.deepEqual(await started[2]!.book({ seat: "A2", user: "bob" }), { seat: "A2", number: 2 })
+  assert.deepEqual(await started[2]!.commands.book({ seat: "A2", user: "bob" }), {
+    seat: "A2",
+    number: 2
+  })
   assert.match(lines.join(), /ignoring stateBytesMax 1073741824: the group's limit is 1048576/)
   const user = "x".repeat(600_000)
-  await started[1]!.book({ seat: "B1", user })
-  assert.strictEqual(await awaitStatus(started[1]!.book({ seat: "B2", user })), 507)
+  await started[1]!.commands.book({ seat: "B1", user })
+  assert.strictEqual(await awaitStatus(started[1]!.commands.book({ seat: "B2", user })), 507)
 })
 
 it("dates survive quorate state, backup, restore and a restart", async () => {
@@ -138,7 +141,7 @@ it("dates survive quorate state, backup, restore and a restart", async () => {
   const nodes = `127.0.0.1:${(await findFreePorts(1))[0]}`
   let node = await diary.start({ nodes, dataDir: join(folder, "data") })
   onTestFinished(() => node.stop())
-  await node.add(new Date(iso))
+  await node.commands.add(new Date(iso))
   assert.strictEqual((await runQuorate(["state", nodes, "last"])).stdout, `"${iso}"\n`)
   assert.strictEqual(
     (await runQuorate(["state", nodes, "days"])).stdout,
@@ -160,7 +163,7 @@ it("quorate state warns about a partitioned replica, and quorate backup fails", 
     nodes.map((_, i) => seats.start({ nodes, id: i + 1, dataDir: makeTempDir() }))
   )
   onTestFinished(() => first!.stop())
-  await first!.book({ seat: "A1", user: "ann" })
+  await first!.commands.book({ seat: "A1", user: "ann" })
   const folder = makeTempDir()
   const file = join(folder, "seats.backup")
   // On a busy machine, the quorum may respond too late for the first attempt.
@@ -228,7 +231,9 @@ describe("inspection of a large state", () => {
       assert.strictEqual(code, 0)
       return output.trimEnd().split("\n")
     }
-    const rows = await linesOf("rows", () => node.deleteLast(undefined).then(() => undefined))
+    const rows = await linesOf("rows", () =>
+      node.commands.deleteLast(undefined).then(() => undefined)
+    )
     const expected = Array.from({ length: ROWS }, (_, i) => ({ key: `${ROWS + i}`, value: text }))
     assert.deepEqual(
       rows,
@@ -268,7 +273,7 @@ describe("inspection of a large state", () => {
       firstOf(client.watch({}, { signal: end.signal }))
     )
     assert.match(await Promise.race(followers), /too many clients are following/)
-    assert.isTrue(await node.deleteLast(undefined))
+    assert.isTrue(await node.commands.deleteLast(undefined))
     assert.match((await runQuorate(["state", address])).stdout, /^rows +3999$/m)
   })
 })

@@ -38,9 +38,9 @@ class SplitCluster {
   static async make(alone: number): Promise<SplitCluster> {
     const parted = new SplitCluster(alone, await findFreePorts(3))
     const all = await Promise.all([1, 2, 3].map((self) => parted.start(self)))
-    await all[alone - 1]!.book({ seat: "1", user: "ann" })
+    await all[alone - 1]!.commands.book({ seat: "1", user: "ann" })
     await all[alone - 1]!.stop()
-    await all[parted.others[0]! - 1]!.book({ seat: "2", user: "ann" })
+    await all[parted.others[0]! - 1]!.commands.book({ seat: "2", user: "ann" })
     await Promise.all(all.map((one) => one.stop()))
     parted.recover(parted.data(alone), parted.data("left"))
     return parted
@@ -66,7 +66,7 @@ class SplitCluster {
 
   /** Checks that both sides logged their indexes, and that the quarantined data is readable. */
   async check(left: Shop): Promise<void> {
-    assert.strictEqual(await left.book({ seat: "2", user: "bob" }), "bob")
+    assert.strictEqual(await left.commands.book({ seat: "2", user: "bob" }), "bob")
     for (const self of this.others) {
       const aside = join(this.data(self), `${self}`, "quarantined-epochs")
       const wasLogged = (pattern: RegExp) => this.lines.some((line) => pattern.test(line))
@@ -98,13 +98,13 @@ describe.each([1, 3])("a group recovered from replica %i alone", (alone) => {
     const waiting = parted.start(parted.others[0]!)
     await parted.left()
     const again = await waiting
-    assert.strictEqual(await again.book({ seat: "2", user: "cyd" }), "bob")
+    assert.strictEqual(await again.commands.book({ seat: "2", user: "cyd" }), "bob")
   })
 
   it("stops the old replicas if they resumed serving before it started", async () => {
     const parted = await SplitCluster.make(alone)
     const back = await Promise.all(parted.others.map((self) => parted.start(self)))
-    assert.strictEqual(await back[0]!.book({ seat: "3", user: "ann" }), "ann")
+    assert.strictEqual(await back[0]!.commands.book({ seat: "3", user: "ann" }), "ann")
     const left = await parted.left()
     for (const one of back) {
       const why = await one.stopped.then(() => "", String)
@@ -125,8 +125,8 @@ it("a copy recovered at a different address does not affect the original group",
   parted.recover(parted.data(3), parted.data("copy"), "--address", address)
   const copy = await parted.start(1, parted.data("copy"), [address])
   assert.strictEqual(copy.state.seats["1"], "ann")
-  await copy.book({ seat: "9", user: "bob" })
-  for (let i = 0; i < 20; i++) await nodes[0]!.book({ seat: `${i}`, user: "eve" })
+  await copy.commands.book({ seat: "9", user: "bob" })
+  for (let i = 0; i < 20; i++) await nodes[0]!.commands.book({ seat: `${i}`, user: "eve" })
   assert.strictEqual(nodes[0]!.state.seats["9"], "eve")
 })
 

@@ -60,7 +60,8 @@ describe("the Next.js recipe", () => {
     import { getReplica } from "../../replica"
     import { SeatTaken } from "../../seats"
     export async function POST() {
-      const error = await (await getReplica()).book({ seat: "A1", user: "" }).catch((it) => it)
+      const { commands } = await getReplica()
+      const error = await commands.book({ seat: "A1", user: "" }).catch((it) => it)
       const isCopy = error.constructor !== SeatTaken
       return Response.json({ isCopy, isInstance: error instanceof SeatTaken })
     }`
@@ -121,7 +122,7 @@ describe("the recipes for bundlers and runtimes", () => {
         const client = seats.connect({ nodes })
         try {
           for (const [i, node] of [replicas[0], replicas[1], client].entries())
-            await node.book(toInput({ seat: "A" + i, user: "ann" }))
+            await node.commands.book(toInput({ seat: "A" + i, user: "ann" }))
           return await replicas[0].read(({ owners }) => Object.keys(owners).join())
         } finally {
           await client.close()

@@ -23,13 +23,13 @@ if (role === "replica") {
   const feed = client.changes()
   const load = async () => {
     while (isRunning)
-      if (results.push(await client.add(null, { timeoutMs: 60_000 })) % 20 === 0)
+      if (results.push(await client.commands.add(null, { timeoutMs: 60_000 })) % 20 === 0)
         console.log("progress")
   }
   let last = Number.POSITIVE_INFINITY
   const loaded = Promise.all(Array.from({ length: 16 }, load)).then(async () => {
     last = results.length + 1
-    results.push(await client.add(null, { timeoutMs: 60_000 }))
+    results.push(await client.commands.add(null, { timeoutMs: 60_000 }))
   })
   for await (const event of feed) if ("result" in event && events.push(event.result) === last) break
   await loaded
