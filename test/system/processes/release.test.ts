@@ -13,7 +13,7 @@ import {
   writeFileSync
 } from "node:fs"
 import { tmpdir } from "node:os"
-import { join } from "node:path"
+import { join, relative } from "node:path"
 import { gzipSync } from "node:zlib"
 import { build } from "rolldown"
 import { afterAll, expect, it } from "vitest"
@@ -65,6 +65,20 @@ it("a service project installs quorate-replicated alone, in less than 5 MB", asy
 it("a generated protocol project passes its tests and starts its nodes", async () => {
   await newcomer.protocol()
   await inProject("npx buf lint")
+})
+
+it("a new project tests and runs the state machine replication guide's PBFT group", async () => {
+  const blocks = parseCodeBlocks(readSource("docs/guides/state-machine-replication.md").text)
+  const shown = (language: string) =>
+    blocks.flatMap((block) => (block.language === language ? [block.code] : []))
+  const [create, test, ...run] = shown("sh")
+  await sh(create!, newcomer.shell)
+  const cwd = join(newcomer.shell.cwd, "my-names")
+  for (const { file, code } of blocks)
+    if (file !== undefined) writeFileSync(join(cwd, relative("examples/names", file)), code)
+  expect(await sh(test!, { ...newcomer.shell, cwd })).toMatch(/Tests +1 passed/)
+  const printed = await newcomer.runInNamespace("my-names", run)
+  expect(printed.match(/^shop: .*/gm)?.join("\n")).toBe(shown("text")[0])
 })
 
 it.each([
