@@ -106,7 +106,7 @@ describe("Mysticeti", () => {
     expect(run.extraIndexes).toBeGreaterThan(0)
   })
 
-  // test/simulation/examples/mysticeti.longRun.test.ts runs 100,000 rounds, and also measures the heap.
+  // mysticeti.longRun.test.ts runs 100,000 rounds, and also measures the heap.
   it("discards old rounds, and a node that was down catches up by state transfer", () => {
     const samples = [...runWithOutages(300, 8_192)]
     for (const { stateBytes, walBytes, callsBehind } of samples) {
