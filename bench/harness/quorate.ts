@@ -38,13 +38,7 @@ export const writeGroup = async (
   })
   // A group that is too small to tolerate a fault is valid only with an explicit `f: 0`.
   const isTooSmall = keys.length < (faults === "crash" ? 3 : 4)
-  const peerTransports = {
-    http2: "http2",
-    tcp: "tcp",
-    unary: "http2",
-    "unary-only": "unary"
-  } as const
-  const transport = peerTransports[settings.transport]
+  const { transport } = settings
   const config = { group: "bench", faults, durable, security, clients: "any", transport }
   const shape = { ...config, ...(isTooSmall && { f: 0 }) }
   const nodes = keys.map((key, i) => ({ id: i + 1, ...key }))
@@ -96,10 +90,7 @@ export const connect = async <Self, C>(
   { observed = Layer.empty, first = Effect.void, leader }: ConnectOptions<Self> = {}
 ): Promise<Client> => {
   const scope = Scope.makeUnsafe()
-  const { transport } = settings
-  // Without an explicit transport, a client prefers the one in the group file.
-  const options = transport === "http2" || transport === "unary" ? { transport } : {}
-  const group = NodeGroup.layerFile(writeGroupFile(settings, 0), options)
+  const group = NodeGroup.layerFile(writeGroupFile(settings, 0))
   const layer = service.layer.pipe(Layer.provide(group), Layer.provideMerge(observed))
   const make = async () => {
     const context = await Effect.runPromise(Layer.buildWithScope(Layer.fresh(layer), scope))

@@ -3,12 +3,8 @@
 import type { Sites } from "quorate/testing"
 import type { LoadMeasurement, Operation } from "#internal/platform-node"
 
-/**
- * `http2` and `tcp` use links, which are Quorate's long-lived streams, over that transport. With
- * `unary`, clients make standard unary calls instead. With `unary-only`, nodes also use unary calls
- * between themselves.
- */
-export type TransportKind = "http2" | "tcp" | "unary" | "unary-only"
+/** How members connect to each other, as in a group file. */
+export type TransportKind = "http2" | "tcp" | "unary"
 /** The security level of links, as in a group file. */
 export type SecurityLevel = "plaintext" | "encrypted"
 

@@ -98,7 +98,6 @@ const serve = async ({ addresses, security }: ClusterSettings, id: number) => {
     accept: (connection: Parameters<LinkPool["accept"]>[0]) => links.accept(connection),
     services: [],
     unary: () => () => {},
-    exchangeHello: () => ({ code: "not_ready" as const, detail: "" }),
     onProtocolError: () => {}
   }
   await Effect.runPromise(makeConnectTransport().listen(addresses[id - 1]!, services))

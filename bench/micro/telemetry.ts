@@ -26,7 +26,7 @@ const ROUND_MS = 100
 export const telemetry: LocalBench = {
   kind: "local",
   description: "CPU overhead of metrics and of 1% trace sampling on quorum calls",
-  transports: ["http2", "unary"],
+  transports: ["http2"],
   nodes: 3,
   inflight: 64,
   payloadBytes: 16,

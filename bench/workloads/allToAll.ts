@@ -15,7 +15,7 @@ export const allToAll: ClusterBench = {
       return ReliableBroadcast.use((rb) => rb.broadcast({ text }))
     }
   }),
-  transports: ["http2", "tcp", "unary", "unary-only"],
+  transports: ["http2", "tcp", "unary"],
   security: ["plaintext", "encrypted"],
   nodes: 4
 }

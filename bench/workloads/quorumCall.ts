@@ -20,7 +20,7 @@ const makeClient =
 export const quorumCall: ClusterBench = {
   kind: "cluster",
   description: "Quorum calls to every node that wait for a majority",
-  transports: ["http2", "tcp", "unary"],
+  transports: ["http2", "tcp"],
   security: ["plaintext", "encrypted"],
   nodes: 3,
   inflight: 64,

@@ -44,13 +44,7 @@ import {
   type ReplicaError,
   StorageError
 } from "../runtime/group/errors.ts"
-import {
-  Group,
-  type GroupConfig,
-  isAddress,
-  parseGroup,
-  type TransportKind
-} from "../runtime/group/Group.ts"
+import { Group, type GroupConfig, isAddress, parseGroup } from "../runtime/group/Group.ts"
 import { validateLearner, withLearnerView, withMemberView } from "../runtime/group/learnerViews.ts"
 import { checkListenAddress } from "../runtime/group/linkPolicy.ts"
 import { Member } from "../runtime/host/Member.ts"
@@ -58,7 +52,7 @@ import { validatePenalties } from "../runtime/host/penaltyOptions.ts"
 import type { Reconfigurator } from "../runtime/host/Reconfigurator.ts"
 import { makeSharedHost, SharedHost } from "../runtime/host/SharedHost.ts"
 import { makeLogPrinter } from "../runtime/telemetry/operatorLog.ts"
-import { type ClientChannelOptions, Transport } from "../runtime/transport/Transport.ts"
+import { Transport } from "../runtime/transport/Transport.ts"
 import { describeDiskError, isStoreFile, QUARANTINE } from "../server/wal/scan.ts"
 import { type Discovery, withDiscovery } from "./discovery/discovery.ts"
 import { readJson, readKeyFile, tryConfig } from "./files/readText.ts"
@@ -69,7 +63,6 @@ import { HostPorts } from "./hostPorts.ts"
 import { splitHostPort } from "./http2/http2Sessions.ts"
 import { forceHttp2 } from "./http2/tcpLinks.ts"
 import { isTlsAddress } from "./http2/tls.ts"
-import { openUnaryChannel } from "./http2/unaryClient.ts"
 import { getSharePath, readKeyShares } from "./keys/keyShares.ts"
 import { CLIENT_KEY_FILE, nodeVerifier } from "./keys/nodeKeys.ts"
 
@@ -83,13 +76,10 @@ export { type GeneratedKey, generateKey, verify } from "./keys/nodeKeys.ts"
 /** The options of a client's layer; see {@link layerFile}. */
 export interface FileOptions {
   /**
-   * How the client reaches the nodes. `"http2"` multiplexes all calls over one long-lived stream
-   * per node. `"unary"` sends ordinary Connect requests, for networks that block streaming, and
-   * uses about ten times as much CPU.
-   * @defaultValue the group file's transport, which may be `"tcp"`. A group with encrypted
-   * connections never defaults to `"unary"`.
+   * Forces HTTP/2 even if the group file specifies `"tcp"`, as a client behind a proxy must.
+   * @defaultValue TCP if the group file specifies `"tcp"`, and HTTP/2 otherwise
    */
-  readonly transport?: Exclude<TransportKind, "tcp">
+  readonly transport?: "http2"
   /**
    * The TLS files for connecting to nodes that have `"tls": true` in the group file. The layer
    * fails if this option is set and there is no such node.
@@ -293,13 +283,6 @@ const makeTransport = Effect.fnUntraced(function* (
     listen,
     sharedAddress: options?.sharedAddress
   })
-  const defaultTransport = group.security === "plaintext" ? group.transport : "http2"
-  if ((options?.transport ?? defaultTransport) === "unary") {
-    return {
-      ...transport,
-      openUnaryChannel: (channel: ClientChannelOptions) => openUnaryChannel(channel, dial)
-    }
-  }
   return options?.transport === undefined ? transport : forceHttp2(transport)
 })
 

@@ -39,7 +39,6 @@ import type {
   Cancel,
   ClientMessage,
   Message,
-  OneWay,
   PeerMessage,
   Reply,
   Request
@@ -124,9 +123,6 @@ const FOREIGN_SESSION = {
 const NOT_MOUNTED =
   "rejected a relayed call that did not come from a mounted route; " +
   'set "allowAnonymous": "mounted" in every group file'
-
-/** The route of messages that get no reply. */
-const NO_ROUTE: Route = 0
 
 export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
   readonly core: ReplicaCore
@@ -297,7 +293,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     this.routes.clear()
   }
 
-  /** Opens a route for a caller that has no channel, such as one unary call. */
+  /** Opens a route for a caller that has no channel, such as the node's own client. */
   openRoute(sink: ReplySink): Route {
     const route = ++this.routeCount
     this.routes.set(route, sink)
@@ -309,9 +305,6 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
   closeRoute(route: Route): void {
     this.routes.delete(route)
     this.core.penalties.forgetClient(route)
-  }
-  handleOneWay(message: OneWay, client = ""): void {
-    this.core.handleClientMessage(NO_ROUTE, message, client)
   }
 
   /** The members whose store IDs this node has recorded. */

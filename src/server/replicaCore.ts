@@ -325,8 +325,7 @@ export class ReplicaCore {
 
   handleClientMessage(route: Route, message: ClientMessage, client = ""): void {
     const atMs = this.ports.clock.nowMs()
-    // Each unary call gets a new route. Anonymous callers are therefore rate limited by address, or
-    // they would never reach a limit.
+    // Anonymous callers all share the gateway's route, so they are rate limited by address.
     const name = (message.kind === "request" && message.caller) || client
     const sender = getClientIdentity(name) === "" ? name : route
     if (!this.penalties.admitClient(sender, name, getMeteredBytes(message), atMs))

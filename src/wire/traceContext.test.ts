@@ -1,7 +1,6 @@
 import { describe, expect, it } from "vitest"
 import {
   encodeTraceContext,
-  formatTraceparent,
   getSpanId,
   getTraceId,
   isTraced,
@@ -12,12 +11,11 @@ const [traceId, spanId] = ["0af7651916cd43dd8448eb211c80319c", "b7ad6b7169203331
 const HEADER = `00-${traceId}-${spanId}-01`
 
 describe("trace context", () => {
-  it("round-trips through the traceparent header", () => {
+  it("is parsed from the traceparent header", () => {
     const context = parseTraceparent(HEADER)!
     expect(context).toHaveLength(25)
     expect([getTraceId(context), getSpanId(context)]).toEqual([traceId, spanId])
     expect(context).toEqual(encodeTraceContext({ traceId, spanId }))
-    expect(formatTraceparent(context)).toBe(HEADER)
   })
 
   it("parses the known fields of a traceparent header with a later version", () => {

@@ -37,9 +37,6 @@ export const encodeTraceContext = (ids: {
   return parseContext(`${traceId}${spanId}01`)
 }
 
-export const formatTraceparent = (context: Uint8Array): string =>
-  `00-${getTraceId(context)}-${getSpanId(context)}-${toHex(context.subarray(FLAGS_AT))}`
-
 /** Returns `undefined` if the header is missing or malformed, or if the trace is not sampled. */
 export const parseTraceparent = (header: unknown): Uint8Array | undefined => {
   if (typeof header !== "string") return undefined

@@ -1,4 +1,4 @@
-/** Fuzzes the decoders for network input: envelopes, frames, packets, headers and proofs. */
+/** Fuzzes the decoders for network input: envelopes, frames, packets, hellos and proofs. */
 import { EventEmitter } from "node:events"
 import type { ServerHttp2Stream } from "node:http2"
 import type { Duplex } from "node:stream"
@@ -13,10 +13,7 @@ import { LIMITS } from "../../src/base/limits.ts"
 import type { Packet } from "../../src/base/ports.ts"
 import { Prng } from "../../src/base/prng.ts"
 import { decodeUtf8, getUtf8Length } from "../../src/base/utf8.ts"
-import { encodeProofHeader, HEADER } from "../../src/platform-node/http2/callHeaders.ts"
 import { FrameStream } from "../../src/platform-node/http2/frameStream.ts"
-import { hasCallIds, serveWithIds } from "../../src/platform-node/http2/unaryServer.ts"
-import type { HostServices, UnaryCall } from "../../src/runtime/transport/Transport.ts"
 import { decodeHello, encodeHello } from "../../src/wire/channelHello.ts"
 import { decodeMessage, encodeMessage } from "../../src/wire/envelope.ts"
 import { decodeFrame, encodeFrame } from "../../src/wire/frame.ts"
@@ -62,13 +59,6 @@ class FakeStream extends EventEmitter {
   rstCode = 0
   destroyed = false
   closed = false
-  readableEnded = true
-  status: unknown
-  answers = 0
-  respond(headers: { readonly [name: string]: unknown }): void {
-    this.answers++
-    this.status = headers[":status"]
-  }
   write(bytes: Uint8Array): boolean {
     this.written.push(bytes)
     return true
@@ -156,68 +146,7 @@ const batches: Target = {
   }
 }
 
-const text = (bytes: Uint8Array): string => Buffer.from(bytes).toString("latin1")
 const encodeLatin1 = (it: string): Uint8Array => new Uint8Array(Buffer.from(it, "latin1"))
-
-/** Parses lines of the form `name: value`. If a name is repeated, its last value wins. */
-const parseHeaders = (bytes: Uint8Array): { [name: string]: string } =>
-  Object.fromEntries(
-    text(bytes)
-      .split("\n")
-      .map((line) => line.split(": ", 2) as [string, string | undefined])
-      .flatMap(([name, value]) => (value === undefined ? [] : [[name, value] as const]))
-  )
-
-const headerLines = (seed: number): ReadonlyArray<Uint8Array> =>
-  sample(arbMessage, seed).flatMap((it) => {
-    if (it.kind !== "request" && it.kind !== "oneWay") return []
-    const lines = [`:path: /kv.v1.Kv/Put`, "content-type: application/proto"]
-    lines.push(`${HEADER.call}: ${it.kind}`)
-    if (it.kind === "request") {
-      lines.push(`${HEADER.lane}: ${Buffer.from(encodeLane(it.session)).toString("hex")}`)
-      lines.push(`${HEADER.index}: ${it.index}`, `${HEADER.acknowledged}: ${it.ackedBelow}`)
-      lines.push(`connect-timeout-ms: ${it.deadlineMs}`)
-      if (it.proof !== undefined) lines.push(`${HEADER.proof}: ${encodeProofHeader(it.proof)}`)
-    }
-    return [encodeLatin1(lines.join("\n"))]
-  })
-
-const checkCall = ({ ids, deadlineMs }: UnaryCall): void => {
-  const whole = (it: number): boolean => Number.isSafeInteger(it) && it >= 0
-  if (!whole(deadlineMs)) throw new Error("a deadline that is not a natural number")
-  if (ids === undefined || ids === "oneWay") return
-  const { session, index, ackedBelow, proof } = ids
-  if (session.length !== 22 || !whole(index) || index < 1 || !whole(ackedBelow)) {
-    throw new Error("invalid ids were accepted")
-  }
-  if (proof !== undefined && encodeProofHeader(proof).length !== 224)
-    throw new Error("a short proof")
-}
-
-const headers: Target = {
-  name: "headers",
-  cost: 4,
-  corpus: headerLines,
-  run: (bytes) => {
-    const given = parseHeaders(bytes)
-    if (!hasCallIds(given)) return false
-    const stream = new FakeStream()
-    let calls = 0
-    const unary: HostServices["unary"] = (call, done) => {
-      calls++
-      checkCall(call)
-      done({ body: call.body })
-      return () => {}
-    }
-    const host = { unary } as unknown as HostServices
-    serveWithIds(stream as unknown as ServerHttp2Stream, given, { calls: host, limits: LIMITS })
-    stream.emit("data", bytes)
-    stream.emit("end")
-    stream.emit("close")
-    if (stream.answers !== 1) throw new Error(`${stream.answers} answers to one call`)
-    return calls === 1 && stream.status === 200
-  }
-}
 
 const hellos: Target = {
   name: "greeting",
@@ -333,12 +262,4 @@ const utf8: Target = {
   }
 }
 
-export const WIRE_TARGETS: ReadonlyArray<Target> = [
-  envelope,
-  frames,
-  batches,
-  headers,
-  hellos,
-  proofs,
-  utf8
-]
+export const WIRE_TARGETS: ReadonlyArray<Target> = [envelope, frames, batches, hellos, proofs, utf8]

@@ -11,11 +11,17 @@ import {
   findFreeAddress,
   makeHostServices
 } from "../support/network/connections.ts"
+import { Kv } from "../support/protocols/services.ts"
 
+/** A method that always succeeds. */
+const REPLIES = "kv.v1.Kv/Plain"
 /** A method that never responds. */
-const WAITS = "demo.v1.Demo/Wait"
+const WAITS = "kv.v1.Kv/Read"
 /** A method that the node always rejects. */
-const REJECTED_METHOD = "demo.v1.Demo/Refused"
+const REJECTED_METHOD = "kv.v1.Kv/Put"
+
+/** A valid request for each method, whose first field is a string. */
+const BODY = Uint8Array.of(10, 1, 97)
 
 const listening = async (change: Partial<Limits>, sharedAddress = false) => {
   const at = await findFreeAddress()
@@ -33,7 +39,7 @@ const listening = async (change: Partial<Limits>, sharedAddress = false) => {
     return () => {}
   }
   const listener = await Effect.runPromise(
-    transport.listen(at, { ...services, onProtocolError, unary })
+    transport.listen(at, { ...services, services: [Kv.descriptor], onProtocolError, unary })
   )
   onTestFinished(() => Effect.runPromise(listener.close))
   const open = (): ClientHttp2Session => {
@@ -110,13 +116,12 @@ it("admission evicts an idle connection, but not a link, at the per-address limi
 const begin = (
   session: ClientHttp2Session,
   body: Uint8Array,
-  method = "demo.v1.Demo/Call"
+  method = REPLIES
 ): ClientHttp2Stream => {
   const stream = session.request({
     ":method": "POST",
     ":path": `/${method}`,
-    "content-type": "application/proto",
-    "quorate-call": "oneWay"
+    "content-type": "application/proto"
   })
   stream.on("error", () => {})
   stream.write(body)
@@ -128,7 +133,7 @@ const until = (stream: ClientHttp2Stream, event: string): Promise<unknown> =>
 it("admission closes a connection that cancels too many requests", async () => {
   const { open, reported } = await listening({ resetsPerSecond: 8 })
   const begun = async (session: ClientHttp2Session) => {
-    const streams = Array.from({ length: 20 }, () => begin(session, Buffer.alloc(1), WAITS))
+    const streams = Array.from({ length: 20 }, () => begin(session, BODY, WAITS))
     await new Promise((resolve) => session.once("connect", resolve))
     await new Promise((resolve) => session.ping(resolve))
     return streams
@@ -151,25 +156,25 @@ it("admission delays rejections to a client that has received too many", async (
   const session = open()
   const answered: Array<string> = []
   const call = async (method: string) => {
-    const stream = begin(session, Buffer.alloc(1), method)
+    const stream = begin(session, BODY, method)
     stream.end()
     await until(stream, "response")
     answered.push(method)
   }
   await call(REJECTED_METHOD)
   void call(REJECTED_METHOD)
-  await call("demo.v1.Demo/Call")
-  assert.deepStrictEqual(answered, [REJECTED_METHOD, "demo.v1.Demo/Call"])
+  await call(REPLIES)
+  assert.deepStrictEqual(answered, [REJECTED_METHOD, REPLIES])
   await closed(open())
   assert.match(reported.join(), /too many canceled or rejected requests/)
 })
 
 it("admission resets the oldest incomplete request when there are too many", async () => {
   const { open } = await listening({ requestsArrivingMax: 2 })
-  const slow = Array.from({ length: 2 }, () => begin(open(), Buffer.alloc(1)))
+  const slow = Array.from({ length: 2 }, () => begin(open(), BODY))
   const reset = slow.map((stream) => until(stream, "close"))
   for (let i = 0; i < 3; i++) {
-    const whole = begin(open(), Buffer.alloc(1))
+    const whole = begin(open(), BODY)
     whole.end()
     await until(whole, "response")
   }

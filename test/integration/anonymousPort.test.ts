@@ -167,11 +167,7 @@ describe("a node's port", () => {
     ["a cross-site fetch", { "sec-fetch-site": "cross-site" }, 403],
     ["a page on another local port", { "sec-fetch-site": "same-site" }, 403],
     ["a form's content type", { "content-type": "text/plain" }, 415],
-    [
-      "a Quorate client's IDs",
-      { "quorate-call": "request", "content-type": "application/proto" },
-      505
-    ]
+    ["a member's link ID", { "quorate-link": "00".repeat(16) }, 505]
   ])("answers an HTTP/1.1 request with %s", async (_, headers, status) => {
     expect(await getStatus(headers)).toBe(status)
   })

@@ -22,7 +22,7 @@ import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { Bracha, ReliableBroadcast } from "../support/protocols/services.ts"
 import { type NetworkKind, SocketGroup } from "../support/sockets/socketGroup.ts"
 
-const KINDS: ReadonlyArray<NetworkKind> = ["memory", "http2", "tcp", "unary", "all unary"]
+const KINDS: ReadonlyArray<NetworkKind> = ["memory", "http2", "tcp", "unary"]
 const NODES = [1, 2, 3, 4]
 const byText = Quorum.matching((d: { readonly text: string }) => d.text)
 

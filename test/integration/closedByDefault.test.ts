@@ -85,7 +85,6 @@ describe("a group that keygen made with its defaults", () => {
       link: await write(NodeGroup.layer(config)),
       guessedName: await write(NodeGroup.layer({ ...config, group: "guess" })),
       plaintext: await write(NodeGroup.layer({ ...open, security: "plaintext" })),
-      unary: await write(NodeGroup.layer(config, { transport: "unary" })),
       connect: await getFailure(connect(PaxosService).submit(operation)),
       grpc: await getFailure(createClient(PaxosService, createGrpcTransport(at)).submit(operation)),
       phase: await getFailure(connect(PaxosService).prepare({})),

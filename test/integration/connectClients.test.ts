@@ -28,7 +28,7 @@ const FORMS: ReadonlyArray<readonly [string, (baseUrl: string) => Transport]> = 
 ]
 
 /** Starts three nodes and returns the first node's address. */
-const running = (kind: "http2" | "all unary") =>
+const running = (kind: "http2" | "unary") =>
   Effect.gen(function* () {
     const { node, config } = yield* SocketGroup.effect({ network: kind, size: 3 })
     for (const id of [1, 2, 3]) yield* Layer.build(node(id, makeKv()))
@@ -50,7 +50,7 @@ const getOutcome = (call: Promise<unknown>) =>
     )
   )
 
-describe.each(["http2", "all unary"] as const)("a group over %s", (kind) => {
+describe.each(["http2", "unary"] as const)("a group over %s", (kind) => {
   it.live.each(FORMS)("serves %s clients with the same replies and error codes", ([, transport]) =>
     Effect.gen(function* () {
       const client = makeAnonymousClient(yield* running(kind), transport)

@@ -230,7 +230,7 @@ describe('a group with "allowAnonymous": "mounted"', () => {
   })
 
   it("forwards no credentials, and ignores headers that imitate Quorate's own", async () => {
-    const forged = { "quorate-call": "oneWay", "quorate-identity": "bob", mounted: "bob" }
+    const forged = { "quorate-identity": "bob", mounted: "bob" }
     const headers = { ...as("ann").headers, cookie: "session=secret", ...forged }
     await kv.put({}, { ...LONG_TIMEOUT, headers })
     await eventually(() => expect(getIdentities()).toEqual([1, 2, 3].map((id) => [id, ANN])))
@@ -269,12 +269,10 @@ describe('a group with "allowAnonymous": "mounted"', () => {
     expect(names).toEqual(["Put", "Get", "Read", "Info", "Hint", "Tell", "Plain"])
   })
 
-  it("rejects standard clients and the unary transport on a node's own port", async () => {
+  it("rejects standard clients on a node's own port", async () => {
     expect(await getError(connectToPort(1).info({}))).toMatch(
       /^\[unauthenticated\] anonymous clients are not allowed on this port/
     )
-    const oneWay = connectToPort(1).tell({}, { headers: { "quorate-call": "oneWay" } })
-    expect(await getError(oneWay)).toMatch(/^\[unauthenticated\] .* did not use a link/)
     expect(seen).toEqual([])
   })
 

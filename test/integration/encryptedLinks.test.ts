@@ -86,13 +86,6 @@ describe("a group with encrypted links", () => {
     )
     expect(failure).toContain("the remote peer uses plaintext links, but this host uses encrypted")
   })
-
-  it("rejects client calls that do not use a link", async () => {
-    const group = await makeGroup()
-    await startAll(group)
-    const failure = await caller(group.groupFile, { transport: "unary" })(TEXT)
-    expect(failure).toMatch(/this call did not use a link; use transport/)
-  })
 })
 
 /** Starts a proxy that records all traffic in both directions. */

@@ -77,7 +77,6 @@ interface Form {
 
 const ENTRIES = [
   { entry: "a link", isStandard: false },
-  { entry: "the unary transport", isStandard: false },
   { entry: "the bridge", isStandard: false },
   { entry: "a node's port with HTTP/2", isStandard: true },
   { entry: "a node's port with HTTP/1.1", isStandard: true },
@@ -319,13 +318,12 @@ beforeAll(async () => {
   const mounted = { keys: true, security: "encrypted", allowAnonymous: "mounted" } as const
   const group = await SocketGroup.make({ ...mounted, autoClose: false })
   group.update({ clients: [group.makeKey("client"), group.makeKey("page")] })
-  // The unary transport needs plaintext links, and mounted routes close the nodes' own ports.
+  // Mounted routes close the nodes' own ports, so those ports need a second group.
   const plaintext = await SocketGroup.make({ allowAnonymous: true, autoClose: false })
   groups.push(group, plaintext)
   await Promise.all([startNodes(group, routes), startNodes(plaintext, [])])
   await once(router.listen(0, "127.0.0.1"), "listening")
   const { url } = await startBridge(group)
-  const unary = NodeGroup.layerFile(plaintext.groupFile, { transport: "unary" })
   const link = NodeGroup.layerFile(group.groupFile, { key: group.keyFile("client") })
   const page = WebGroup.layer(group.config, {
     url,
@@ -334,7 +332,6 @@ beforeAll(async () => {
   const { port } = router.address() as AddressInfo
   clients = {
     "a link": await makeQuorateClient(group, link),
-    "the unary transport": await makeQuorateClient(plaintext, unary),
     "the bridge": await makeQuorateClient(group, page),
     "a node's port with HTTP/2": makeStandardClient(plaintext.address(1), "2", [atConnectEntry]),
     "a node's port with HTTP/1.1": makeStandardClient(plaintext.address(1), "1.1", [

@@ -12,7 +12,7 @@ type Sent = Extract<Telemetry.LoggedEvent, { readonly kind: "sent" }>
 
 const NODES = [1, 2, 3, 4]
 
-describe.each<NetworkKind>(["memory", "http2", "unary"])("EventLog over %s", (kind) => {
+describe.each<NetworkKind>(["memory", "http2"])("EventLog over %s", (kind) => {
   it.live("records matching send and receive events for messages", () =>
     Effect.gen(function* () {
       const eventLog = new Telemetry.EventLog()

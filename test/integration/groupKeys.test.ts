@@ -40,7 +40,6 @@ const getRejection = (
 describe("a client's key", () => {
   it("is loaded from the key file, or generated anew if none is given", async () => {
     expect(await clientKey({ key: client!.file })).toBe(client!.publicKey)
-    expect(await clientKey({ key: client!.file, transport: "unary" })).toBe(client!.publicKey)
     expect(await clientKey()).not.toBe(await clientKey())
   })
 

@@ -9,10 +9,10 @@ import { type Code, HandlerError } from "../../src/index.ts"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { Kv as KvDescriptor } from "../support/golden/ts/kv/v1/kv_pb.ts"
 import { Kv, unusedHandlers } from "../support/protocols/services.ts"
-import { type NetworkKind, SocketGroup } from "../support/sockets/socketGroup.ts"
+import { SocketGroup } from "../support/sockets/socketGroup.ts"
 
 /** Starts a node that fails with the code in the request's key, and records each execution. */
-const start = Effect.fnUntraced(function* (kind: NetworkKind) {
+const start = Effect.fnUntraced(function* () {
   const executions: Array<string> = []
   const protocol = Kv.protocol({
     ...unusedHandlers,
@@ -23,7 +23,7 @@ const start = Effect.fnUntraced(function* (kind: NetworkKind) {
         return Effect.succeed(executions.length === 1 ? refuse.overloaded() : reply({}))
       })
   })
-  const group = yield* SocketGroup.effect({ network: kind, size: 1, f: 0 })
+  const group = yield* SocketGroup.effect({ size: 1, f: 0 })
   yield* Layer.build(group.node(1, protocol))
   const kv = Context.get(yield* Layer.build(Layer.provide(Kv.layer, group.client)), Kv)
   const baseUrl = `http://${group.config.nodes[0]!.address}`
@@ -42,10 +42,10 @@ const CODES = [
 ] as const
 const KEYS = CODES.map(([key]) => key)
 
-describe.each<NetworkKind>(["http2", "unary"])("a Quorate client over %s", (kind) => {
+describe("a Quorate client", () => {
   it.live("does not retry a handler's error, whatever its code", () =>
     Effect.gen(function* () {
-      const { executions, kv } = yield* start(kind)
+      const { executions, kv } = yield* start()
       for (const [key, code] of CODES) {
         const error = yield* Effect.flip(kv.plain(1, { key }, LONG_TIMEOUT))
         expect([error.code, error.isRetryable, error.tookEffect]).toEqual([code, false, "maybe"])
@@ -56,7 +56,7 @@ describe.each<NetworkKind>(["http2", "unary"])("a Quorate client over %s", (kind
 
   it.live("retries an attempt that the handler refuses", () =>
     Effect.gen(function* () {
-      const { executions, kv } = yield* start(kind)
+      const { executions, kv } = yield* start()
       yield* kv.plain(1, { key: "overloaded" }, LONG_TIMEOUT)
       expect(executions).toEqual(["overloaded", "overloaded"])
     }).pipe(Effect.scoped)
@@ -65,7 +65,7 @@ describe.each<NetworkKind>(["http2", "unary"])("a Quorate client over %s", (kind
 
 it.live("a node does not retry a handler's error on behalf of a Connect client", () =>
   Effect.gen(function* () {
-    const { executions, connect } = yield* start("http2")
+    const { executions, connect } = yield* start()
     for (const [key, code] of CODES) {
       const call = Effect.tryPromise({
         try: () => connect.plain({ key }),

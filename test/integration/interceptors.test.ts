@@ -43,7 +43,7 @@ const Node = Interceptor.protocol(
     })
 )
 
-describe.each<NetworkKind>(["memory", "http2", "tcp", "unary"])("interceptors over %s", (kind) => {
+describe.each<NetworkKind>(["memory", "http2", "tcp"])("interceptors over %s", (kind) => {
   it.live("modify, reject, retry, short-circuit and observe calls, and pass metadata", () =>
     Effect.gen(function* () {
       const group = yield* SocketGroup.effect({ network: kind, size: 3 })

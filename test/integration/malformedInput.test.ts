@@ -387,17 +387,6 @@ it("a node returns 404 for an unknown method and 415 for an unknown content type
   assert.strictEqual((await post([], { "content-type": "text/plain" })).status, 415)
 })
 
-it("a node returns 400 for a call with a malformed lane and index", async () => {
-  const call = {
-    ":path": "/kv.v1.Kv/Plain",
-    "content-type": "application/proto",
-    "quorate-call": "request",
-    "quorate-lane": "00",
-    "quorate-index": "1e9"
-  }
-  assert.strictEqual((await post([], call)).status, 400)
-})
-
 it("a node rate-limits its log of malformed input, and keeps each entry on one line", () => {
   assert.isAtMost(node.printed.length, 20)
   for (const line of node.printed) assert.notInclude(line, "\n")

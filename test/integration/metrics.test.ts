@@ -11,7 +11,7 @@ import { MetricsError } from "../../src/runtime/group/errors.ts"
 import { CurrentMetrics } from "../../src/runtime/telemetry/Telemetry.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { Bracha, Kv, ReliableBroadcast } from "../support/protocols/services.ts"
-import { type NetworkKind, SocketGroup } from "../support/sockets/socketGroup.ts"
+import { SocketGroup } from "../support/sockets/socketGroup.ts"
 import { parseExposition } from "../support/telemetry/prometheusParser.ts"
 
 const NODES = [1, 2, 3, 4]
@@ -35,11 +35,10 @@ const scrapeNow = async (url: string) => {
 }
 const scrape = (url: string) => Effect.promise(() => scrapeNow(url))
 
-describe.each<NetworkKind>(["http2", "unary"])("metrics over %s", (kind) => {
+describe("metrics over HTTP/2", () => {
   it.live("count every call, phase message and reply, by method, phase and code", () =>
     Effect.gen(function* () {
       const { node, client } = yield* SocketGroup.effect({
-        network: kind,
         size: 4,
         faults: "byzantine"
       })

@@ -11,7 +11,7 @@ import { Nested } from "../support/protocols/nestedCalls.ts"
 import { unusedHandlers } from "../support/protocols/services.ts"
 import { type NetworkKind, SocketGroup } from "../support/sockets/socketGroup.ts"
 
-describe.each<NetworkKind>(["memory", "http2", "tcp", "all unary"])("over %s", (kind) => {
+describe.each<NetworkKind>(["memory", "http2", "tcp", "unary"])("over %s", (kind) => {
   it.live("a handler can make quorum calls whose handlers make further calls", () =>
     Effect.gen(function* () {
       const socketGroup = yield* SocketGroup.effect({ network: kind, size: 3 })
@@ -43,7 +43,7 @@ describe.each<NetworkKind>(["memory", "http2", "tcp", "all unary"])("over %s", (
       for (const { labels } of seen) assert.strictEqual(labels["seen"], "1,2,3")
       assert.strictEqual(last.labels["measured"], "3", "the node itself included")
       // Unary links do not go through `Transport.dial`.
-      assert.strictEqual(links.size, kind === "all unary" ? 0 : 3, "one link for each pair")
+      assert.strictEqual(links.size, kind === "unary" ? 0 : 3, "one link for each pair")
     }).pipe(Effect.scoped)
   )
 })

@@ -69,7 +69,6 @@ const open = async (
         accept: (connection) => process.accept(connection),
         services: [],
         unary: () => () => {},
-        exchangeHello: () => host.node.makeHello(),
         onProtocolError: () => {}
       })
     )

@@ -18,7 +18,7 @@ import { verifyCertificate } from "../support/protocols/verifyCertificate.ts"
 import { startSigning } from "../support/sockets/signedGroup.ts"
 import type { NetworkKind } from "../support/sockets/socketGroup.ts"
 
-const KINDS: ReadonlyArray<NetworkKind> = ["memory", "http2", "unary"]
+const KINDS: ReadonlyArray<NetworkKind> = ["memory", "http2"]
 /** Wraps a transport so that it forges the author of every outgoing phase message. */
 const impersonate = (author: number, transport: Transport["Service"]): Transport["Service"] => {
   const forged = (packet: Packet): Packet => {

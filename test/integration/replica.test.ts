@@ -60,7 +60,7 @@ const waitingNode = (socketGroup: SocketGroup, ledger: Ledger["Service"]) =>
 const read = (key: string) =>
   Kv.use((it) => it.read({ key }, { policy: Quorum.first(), to: TO_NODE_1, timeout: 300_000 }))
 const TO_NODE_1 = [1]
-const KINDS: ReadonlyArray<NetworkKind> = ["memory", "http2", "unary"]
+const KINDS: ReadonlyArray<NetworkKind> = ["memory", "http2"]
 
 describe.each(KINDS)("an entry handler's Effect over %s", (kind) => {
   const socketGroup = SocketGroup.effect({ network: kind, size: 3 })

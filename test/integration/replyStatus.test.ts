@@ -23,7 +23,7 @@ import { Feed as FeedDescriptor } from "../support/golden/ts/feed/v1/feed_pb.ts"
 import { Feed } from "../support/golden/ts/feed/v1/feed_quorate.ts"
 import { Kv as KvDescriptor } from "../support/golden/ts/kv/v1/kv_pb.ts"
 import { Kv, unusedHandlers } from "../support/protocols/services.ts"
-import { type NetworkKind, SocketGroup } from "../support/sockets/socketGroup.ts"
+import { SocketGroup } from "../support/sockets/socketGroup.ts"
 
 const details = [{ desc: StringValueSchema, value: { value: "A1" } }]
 const makeError = (code: string) =>
@@ -73,11 +73,8 @@ const FeedNode = Feed.protocol({
     })
 })
 
-const start = Effect.fnUntraced(function* (
-  network: NetworkKind,
-  node: typeof KvNode | typeof FeedNode
-) {
-  const group = yield* SocketGroup.effect({ network, size: 1, f: 0 })
+const start = Effect.fnUntraced(function* (node: typeof KvNode | typeof FeedNode) {
+  const group = yield* SocketGroup.effect({ size: 1, f: 0 })
   yield* Layer.build(group.node(1, node as typeof KvNode))
   const baseUrl = `http://${group.config.nodes[0]!.address}`
   const transports = [
@@ -89,10 +86,10 @@ const start = Effect.fnUntraced(function* (
   return { group, transports }
 })
 
-describe.each<NetworkKind>(["http2", "unary"])("a Quorate client over %s", (network) => {
+describe("a Quorate client", () => {
   it.live("receives every code with its details, and headers and trailers", () =>
     Effect.gen(function* () {
-      const { group } = yield* start(network, KvNode)
+      const { group } = yield* start(KvNode)
       const kv = Context.get(yield* Layer.build(Layer.provide(Kv.layer, group.client)), Kv)
       const sent = { headers: { "x-many": "1, 2" }, trailers: { "x-data-bin": "AP8" } }
       for (const code of CODES) {
@@ -123,7 +120,7 @@ describe.each<NetworkKind>(["http2", "unary"])("a Quorate client over %s", (netw
 
 it.live("a standard client receives a handler's error verbatim, and headers and trailers", () =>
   Effect.gen(function* () {
-    const { transports } = yield* start("http2", KvNode)
+    const { transports } = yield* start(KvNode)
     yield* Effect.promise(async () => {
       for (const transport of transports) {
         const kv = createClient(KvDescriptor, transport)
@@ -164,7 +161,7 @@ it.live("a standard client receives a handler's error verbatim, and headers and 
 
 it.live("a standard client receives a stream's headers before its first message exists", () =>
   Effect.gen(function* () {
-    const { transports } = yield* start("http2", FeedNode)
+    const { transports } = yield* start(FeedNode)
     const cases = [0, 2].flatMap((from) => ["", "out_of_range"].map((name) => ({ name, from })))
     yield* Effect.promise(async () => {
       for (const transport of transports) {
@@ -201,7 +198,7 @@ it.live("a standard client receives a stream's headers before its first message 
 
 it.live("a Quorate client receives a stream's headers and trailers", () =>
   Effect.gen(function* () {
-    const { group } = yield* start("http2", FeedNode)
+    const { group } = yield* start(FeedNode)
     const feed = Context.get(yield* Layer.build(Layer.provide(Feed.layer, group.client)), Feed)
     const sent = { headers: { "x-many": "1, 2" }, trailers: { "x-data-bin": "AP8" } }
     const outcomes: Array<unknown> = []

@@ -16,7 +16,7 @@ import { type NetworkKind, SocketGroup } from "../support/sockets/socketGroup.ts
 const CALLS = 20
 const count = (text: string) => Number(text.slice(1))
 
-describe.each<NetworkKind>(["memory", "http2", "tcp", "unary"])("over %s", (kind) => {
+describe.each<NetworkKind>(["memory", "http2", "tcp"])("over %s", (kind) => {
   it.live("Sequential.perClient runs a client's calls in order, each until `release`", () =>
     Effect.gen(function* () {
       const begun: Array<number> = []
@@ -50,10 +50,8 @@ describe.each<NetworkKind>(["memory", "http2", "tcp", "unary"])("over %s", (kind
         )
       ).pipe(Effect.provide(Layer.provide(Kv.layer, group.client)))
       assert.strictEqual(mostInside, 1)
-      // Unary calls may arrive in any order.
-      const order = kind === "unary" ? begun.toSorted((a, b) => a - b) : begun
       assert.deepStrictEqual(
-        order,
+        begun,
         Array.from({ length: CALLS }, (_, i) => i)
       )
     }).pipe(Effect.scoped)

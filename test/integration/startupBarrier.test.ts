@@ -5,18 +5,11 @@ import { BYZANTINE } from "../support/groupFiles.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"
 import { SHORT_TIMEOUTS } from "../support/sockets/testNetwork.ts"
 
-it("a node rejects a unary client's hello until it has reached a quorum", async () => {
+it("a node rejects clients until it has reached a quorum", async () => {
   const group = await SocketGroup.make({ ...BYZANTINE, durable: true, limits: SHORT_TIMEOUTS })
   await group.start(1, Bracha)
-  const { gateway, binding } = group.running.get(1)!
-  const none = new Uint8Array(0)
-  const client = {
-    ...binding.node.makeHello(),
-    node: 0,
-    storeId: none,
-    clientKey: new Uint8Array(32)
-  }
-  assert.include(gateway.exchangeHello(client), { code: "not_ready" })
+  const { node } = group.running.get(1)!.binding
+  assert.include(node.notReadyReason, { code: "not_ready" })
   for (const id of [2, 3]) await group.start(id, Bracha)
-  await eventually(() => "clockMs" in gateway.exchangeHello(client))
+  await eventually(() => node.notReadyReason === undefined)
 })

@@ -68,7 +68,7 @@ const start = Effect.fnUntraced(function* (kind: NetworkKind, memory = makeMemor
   return { seen, group, client: Feed.layer.pipe(Layer.provide(group.client)) }
 })
 
-const KINDS: ReadonlyArray<NetworkKind> = ["memory", "http2", "tcp", "unary", "all unary"]
+const KINDS: ReadonlyArray<NetworkKind> = ["memory", "http2", "tcp", "unary"]
 
 describe.each(KINDS)("a stream over %s", (kind) => {
   it.live("delivers each node's items in order, reports errors and applies backpressure", () =>

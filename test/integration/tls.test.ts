@@ -15,8 +15,6 @@ import {
   type TransportOptions
 } from "../../src/platform-node/http2/connectTransport.ts"
 import type { DialTls, ListenTls } from "../../src/platform-node/http2/tls.ts"
-import { openUnaryChannel } from "../../src/platform-node/http2/unaryClient.ts"
-import { makeHello } from "../support/harnesses/link.ts"
 import {
   getTestCertificate,
   makeAuthority,
@@ -154,35 +152,6 @@ describe("a TLS dialer", () => {
       assert.match(await failure(at, KNOWN, limits), /HTTP\/2 handshake timed out after 50 ms/)
     }
   })
-})
-
-it("a unary client reports handshake timeouts and an expired server certificate", async () => {
-  const hasty = { ...LIMITS, helloTimeoutMs: 50 }
-  const silent = await serve(createServer((socket) => void socket.resume()))
-  const expired = await listening(authority.issue(undefined, -1).pem)
-  for (const [at, limits, expected] of [
-    [silent, hasty, /HTTP\/2 handshake timed out after 50 ms/],
-    [`https://${silent}`, hasty, /HTTP\/2 handshake timed out after 50 ms/],
-    [`https://${expired.at}`, LIMITS, /server's certificate has expired/]
-  ] as const) {
-    const why = await new Promise<string>((onDown) => {
-      const channel = openUnaryChannel(
-        {
-          address: at,
-          hello: makeHello(0),
-          limits,
-          check: () => undefined,
-          methodName: () => undefined,
-          onUp: () => {},
-          onDown,
-          onReply: () => {}
-        },
-        KNOWN
-      )
-      onTestFinished(() => channel.close())
-    })
-    assert.match(why, expected)
-  }
 })
 
 describe("a listener", () => {

@@ -75,7 +75,7 @@ const all = ReliableBroadcast.use((it) =>
   it.broadcast({ text: "a" }, { ...LONG_TIMEOUT, policy: Quorum.all() })
 )
 
-describe.each<NetworkKind>(["memory", "http2", "unary"])("tracing over %s", (kind) => {
+describe.each<NetworkKind>(["memory", "http2"])("tracing over %s", (kind) => {
   it.live("records client, server and phase spans in one trace, linked to the senders", () =>
     Effect.gen(function* () {
       const { spans, ended, layer } = exporter()

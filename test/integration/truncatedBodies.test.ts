@@ -3,7 +3,6 @@ import { type ClientHttp2Stream, connect } from "node:http2"
 import { Effect } from "effect"
 import { assert, it, onTestFinished } from "vitest"
 import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
-import { HEADER } from "../../src/platform-node/http2/callHeaders.ts"
 import { makeConnectTransport } from "../../src/platform-node/http2/connectTransport.ts"
 import type { UnaryCall } from "../../src/runtime/transport/Transport.ts"
 import { FaultProxy } from "../../tools/lib/faultProxy.ts"
@@ -14,60 +13,53 @@ import {
   makeHostServices
 } from "../support/network/connections.ts"
 
-const IDS = {
-  [HEADER.call]: "request",
-  [HEADER.lane]: "00".repeat(22),
-  [HEADER.index]: "1",
-  [HEADER.acknowledged]: "1"
-}
-
-it.each([
-  ["with call IDs", "application/proto", IDS],
-  ["from a standard client", "application/proto", {}],
-  ["from a standard client using JSON", "application/json", {}]
-])("a node does not execute a truncated call %s", async (_, type, ids) => {
-  const at = await findFreeAddress()
-  const calls: Array<UnaryCall> = []
-  const services = {
-    ...makeHostServices(() => new ConnectionRecorder().events),
-    services: [ReliableBroadcast.descriptor],
-    unary: (call: UnaryCall) => {
-      calls.push(call)
-      return () => {}
+it.each(["application/proto", "application/json"])(
+  "a node does not execute a truncated %s call",
+  async (type) => {
+    const at = await findFreeAddress()
+    const calls: Array<UnaryCall> = []
+    const services = {
+      ...makeHostServices(() => new ConnectionRecorder().events),
+      services: [ReliableBroadcast.descriptor],
+      unary: (call: UnaryCall) => {
+        calls.push(call)
+        return () => {}
+      }
     }
-  }
-  const listener = await Effect.runPromise(makeConnectTransport().listen(at, services))
-  onTestFinished(() => Effect.runPromise(listener.close))
-  const proxy = await FaultProxy.open({ target: at })
-  onTestFinished(() => proxy.close())
-  const session = connect(`http://${proxy.address}`)
-  onTestFinished(() => session.destroy())
-  session.on("error", () => {})
-  const post = (): ClientHttp2Stream => {
-    const stream = session.request({
-      ":method": "POST",
-      ":path": "/rb.v1.ReliableBroadcast/Broadcast",
-      "content-type": type,
-      "connect-protocol-version": "1",
-      ...ids
+    const listener = await Effect.runPromise(makeConnectTransport().listen(at, services))
+    onTestFinished(() => Effect.runPromise(listener.close))
+    const proxy = await FaultProxy.open({ target: at })
+    onTestFinished(() => proxy.close())
+    const session = connect(`http://${proxy.address}`)
+    onTestFinished(() => session.destroy())
+    session.on("error", () => {})
+    const post = (): ClientHttp2Stream => {
+      const stream = session.request({
+        ":method": "POST",
+        ":path": "/rb.v1.ReliableBroadcast/Broadcast",
+        "content-type": type,
+        "connect-protocol-version": "1"
+      })
+      stream.on("error", () => {})
+      return stream
+    }
+    // The first four bytes of each body form a valid message: a two-byte string, or `{}`.
+    const whole = type.endsWith("json")
+      ? Buffer.from("{}")
+      : Buffer.from([10, 2, 97, 98, 10, 1, 99])
+    const [first, cut] = [post(), post()]
+    first.end(whole)
+    const before = proxy.bytes
+    cut.write(whole.subarray(0, 4))
+    await eventually(() => {
+      assert.strictEqual(calls.length, 1)
+      assert.isAbove(proxy.bytes, before)
     })
-    stream.on("error", () => {})
-    return stream
-  }
-  // The first four bytes of each body form a valid message: a two-byte string, or `{}`.
-  const whole = type.endsWith("json") ? Buffer.from("{}") : Buffer.from([10, 2, 97, 98, 10, 1, 99])
-  const [first, cut] = [post(), post()]
-  first.end(whole)
-  const before = proxy.bytes
-  cut.write(whole.subarray(0, 4))
-  await eventually(() => {
+    proxy.cut("end")
+    await eventually(() => assert.strictEqual(proxy.connections, 0))
+    const later = connect(`http://${at}`)
+    onTestFinished(() => later.destroy())
+    await new Promise((pong) => later.ping(pong))
     assert.strictEqual(calls.length, 1)
-    assert.isAbove(proxy.bytes, before)
-  })
-  proxy.cut("end")
-  await eventually(() => assert.strictEqual(proxy.connections, 0))
-  const later = connect(`http://${at}`)
-  onTestFinished(() => later.destroy())
-  await new Promise((pong) => later.ping(pong))
-  assert.strictEqual(calls.length, 1)
-})
+  }
+)

@@ -37,7 +37,7 @@ const makeGroup = async (security: string) => {
 }
 
 describe.each(["plaintext", "encrypted"])("unary members with %s links", (security) => {
-  it("serve small and large requests", async () => {
+  it("serve small and large requests from a Quorate client", async () => {
     const { start, call } = await makeGroup(security)
     for (const id of NODES) await start(id)
     const broadcast = call()

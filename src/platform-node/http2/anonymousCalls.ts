@@ -114,7 +114,6 @@ export const CALLER_ADDRESS = createContextKey("")
 const toUnaryCall = ({ parent, name }: DescMethod, { requestHeader, values }: HandlerContext) => ({
   method: `${parent.typeName}/${name}`,
   address: values.get(CALLER_ADDRESS),
-  ids: undefined,
   trace: parseTraceparent(requestHeader.get("traceparent")),
   metadata: extractMetadata(requestHeader)
 })

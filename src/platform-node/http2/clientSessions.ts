@@ -40,8 +40,6 @@ export interface ClientSessionsOptions {
   readonly idleMs?: number
   /** Called when the server stops accepting new streams on a session. Open streams continue. */
   readonly onGoaway?: (why: string) => void
-  /** Called when the last session has closed. */
-  readonly onClosed?: () => void
 }
 
 export class ClientSessions {
@@ -98,7 +96,7 @@ export class ClientSessions {
   }
 
   private dial(): ClientHttp2Session {
-    const { address, limits, tls, idleMs, onGoaway, onClosed } = this.options
+    const { address, limits, tls, idleMs, onGoaway } = this.options
     const { host, port } = splitHostPort(address)
     const secure = isTlsAddress(address)
     const socket = dialSocket(address, secure ? (tls ?? {}) : undefined)
@@ -135,7 +133,6 @@ export class ClientSessions {
     session.once("close", () => {
       clearTimeout(handshakeTimer)
       this.open.delete(session)
-      if (this.open.size === 0) onClosed?.()
     })
     return session
   }

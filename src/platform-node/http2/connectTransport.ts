@@ -5,7 +5,7 @@
  * - A link is one bidirectional stream (frameStream.ts). It runs in its own HTTP/2 session or
  *   directly on a TCP socket (tcpLinks.ts).
  * - The *unary transport* is for networks that block streaming. Members send link frames as unary
- *   calls (memberCallServer.ts), and clients make one unary call per request (unaryServer.ts).
+ *   calls (memberCallServer.ts).
  * - State transfers fetch ranges of a snapshot (fetches.ts).
  * - All other requests come from standard Connect and gRPC clients (anonymousRoutes.ts), which
  *   may also use HTTP/1.1 (http1Server.ts).
@@ -75,7 +75,7 @@ import {
   reportHandshakeFailures,
   restrictByIssuer
 } from "./tls.ts"
-import { HELLO_PATH, hasCallIds, isCallTo, serveHello, serveWithIds } from "./unaryServer.ts"
+import { isCallTo } from "./unaryCalls.ts"
 
 export interface TransportOptions {
   /**
@@ -403,9 +403,7 @@ class NodeServer implements Listener {
   private checkHttp1(request: IncomingMessage): HttpRejection | undefined {
     const { socket, url = "", headers } = request
     if (!isPathAllowed(this.tls, socket, url)) return PATH_DENIED
-    // A Quorate client's call must not be served as a standard call, which is not deduplicated.
-    if (url.startsWith(PEER_PATH) || isMemberCall(headers) || hasCallIds(headers))
-      return NEEDS_HTTP2
+    if (url.startsWith(PEER_PATH) || isMemberCall(headers)) return NEEDS_HTTP2
     if (this.isDraining) return SHUTTING_DOWN
     const names = (this.host.getAddresses?.() ?? []).map((address) => splitHostPort(address).host)
     return checkBrowserRequest(request, [HOSTNAME, ...names])
@@ -415,8 +413,8 @@ class NodeServer implements Listener {
     const { stream, headers } = request
     // The connection may have closed while the request was queued.
     if (stream.destroyed || stream.closed) return
-    // These headers select Quorate's own protocols at any path, so they need the access of a link.
-    const path = isMemberCall(headers) || hasCallIds(headers) ? LINK_PATH : request.url
+    // Headers select a member call at any path, so such a call needs the access of a link.
+    const path = isMemberCall(headers) ? LINK_PATH : request.url
     if (!isPathAllowed(this.tls, stream.session?.socket, path))
       return stream.respond({ ":status": constants.HTTP_STATUS_FORBIDDEN }, { endStream: true })
     if (isLinkRequest(request) && !this.isDraining) return this.serveHttp2Link(stream)
@@ -425,11 +423,7 @@ class NodeServer implements Listener {
     if (this.isDraining) return stream.respond({ ":status": 503 }, { endStream: true })
     this.partialRequests.add(stream)
     if (isCallTo(FETCH_PATH, headers)) this.fetches.serve(stream)
-    else if (isCallTo(HELLO_PATH, headers)) serveHello(stream, this.host)
-    else if (hasCallIds(headers)) {
-      const address = this.getQuotaAddress(stream.session?.socket)
-      serveWithIds(stream, headers, { calls: this.calls, limits: this.limits, address })
-    } else {
+    else {
       // Some clients send thousands of requests and cancel them in the same packets. Deferring lets
       // the cancellations arrive first, so that those requests are never handled.
       setImmediate(

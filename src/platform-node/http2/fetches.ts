@@ -21,8 +21,7 @@ import {
   FETCH_REQUEST_BYTES_MAX
 } from "./fetchMessage.ts"
 import type { DialTls } from "./tls.ts"
-import { makeRequestHeaders, readReply } from "./unaryClient.ts"
-import { makeResponder, readRequest } from "./unaryServer.ts"
+import { makeRequestHeaders, makeResponder, readReply, readRequest } from "./unaryCalls.ts"
 
 export const openFetchChannel = (
   address: string,

@@ -12,7 +12,7 @@ import { HEADER } from "./callHeaders.ts"
 import { ClientSessions } from "./clientSessions.ts"
 import { formatNetworkError } from "./http2Sessions.ts"
 import type { DialTls } from "./tls.ts"
-import { makeRequestHeaders, readReply } from "./unaryClient.ts"
+import { makeRequestHeaders, readReply } from "./unaryCalls.ts"
 
 export class LinkCaller {
   private readonly limits: Limits

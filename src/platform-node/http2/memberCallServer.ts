@@ -26,7 +26,7 @@ import {
 import type { Goodbye } from "../../wire/goodbye.ts"
 import { LinkCaller } from "./memberCallClient.ts"
 import type { DialTls } from "./tls.ts"
-import { CONTENT_TYPE, makeResponder, readRequest } from "./unaryServer.ts"
+import { CONTENT_TYPE, makeResponder, readRequest } from "./unaryCalls.ts"
 
 /** A link, and the total size of its pending incoming calls. */
 interface ServedLink {

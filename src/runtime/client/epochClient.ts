@@ -22,7 +22,8 @@ import type { ClientMessage, MethodId, Reply, Request } from "../../wire/message
 import type { Group } from "../group/Group.ts"
 import { type ObservedClient, type Observers, observeClient } from "../telemetry/attachObservers.ts"
 import { randomBytes, randomInt } from "../transport/clocks.ts"
-import type { ClientChannel, ClientChannelOptions, Transport } from "../transport/Transport.ts"
+import type { Transport } from "../transport/Transport.ts"
+import type { ClientChannel, ClientChannelOptions } from "./linkChannel.ts"
 
 /**
  * The reasons for rejecting a channel that a retry cannot fix. Calls count a node that gives one of
@@ -47,8 +48,6 @@ export interface ClientDeps {
   readonly wake: () => void
   /** Returns true if the method's requests must be signed. */
   readonly isSigned: (method: MethodId) => boolean
-  /** Returns the full name (`package.Service/Method`) of a method that the client has called. */
-  readonly methodName: (method: MethodId) => string | undefined
 }
 
 export type ChannelOpener = (
@@ -165,7 +164,6 @@ export class EpochClient {
 
   private openChannel(node: NodeId, address: string): ClientChannel {
     const { core, hello, group } = this
-    const { limits, methodName, open } = this.deps
     const check = (peerHello: Hello): Goodbye | undefined =>
       checkHello(hello, peerHello) ?? checkNodeId(node, address, peerHello)
     const onUp = (peerHello: Hello): void => {
@@ -186,8 +184,8 @@ export class EpochClient {
       this.observed.events?.received(node, reply)
       this.onReply(node, reply)
     }
-    const options = { address, hello, limits, check, methodName, onUp, onDown, onReply }
-    return open(group, node, options)
+    const { limits, open } = this.deps
+    return open(group, node, { hello, limits, check, onUp, onDown, onReply })
   }
 
   private send(node: NodeId, message: ClientMessage): boolean {

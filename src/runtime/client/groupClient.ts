@@ -45,7 +45,7 @@ export interface GroupClientOptions {
   readonly signer?: Signer | undefined
   /** Identifies a client that neither authenticates nor signs. If set, `signer` is ignored. */
   readonly publicKey?: Uint8Array | undefined
-  /** Opens a channel to a node. By default, the client dials its own links or uses unary calls. */
+  /** Opens a channel to a node. By default, the client dials its own links. */
   readonly open?: ChannelOpener
 }
 
@@ -58,8 +58,6 @@ export class GroupClient implements CallPort {
   private readonly live = new Map<number, EpochClient>()
   /** The signed methods among those that the client has called. */
   private readonly signed = new Set<MethodId>()
-  /** The full name (`package.Service/Method`) of each method that the client has called. */
-  private readonly names = new Map<MethodId, string>()
   private readonly ticker: Ticker
   private readonly unsubscribeTicks: (() => void) | undefined
   /**
@@ -98,17 +96,11 @@ export class GroupClient implements CallPort {
       publicKey,
       wake: this.turn.wake,
       open: options.open ?? makeDialingOpener(this.links, transport, signer),
-      isSigned: (method) => this.signed.has(method),
-      methodName: (method) => this.names.get(method)
+      isSigned: (method) => this.signed.has(method)
     }
     this.epochs = new ClientEpochs(toEpochPlan(group), {
       clock,
-      // The unary transport sends each request as a separate RPC that carries no epoch number. It
-      // can therefore address only the first epoch, so its client ignores reports of later epochs.
-      read: (text) =>
-        followsEpochs && transport.openUnaryChannel === undefined
-          ? decodePlan(text, group.name, this.view)
-          : undefined,
+      read: (text) => (followsEpochs ? decodePlan(text, group.name, this.view) : undefined),
       // Every plan comes from `toEpochPlan` or `read`, so it is a GroupPlan.
       open: (plan) => this.open(plan as GroupPlan),
       close: (number) => this.closeEpoch(number)
@@ -134,8 +126,7 @@ export class GroupClient implements CallPort {
   /** Adopts a newer version of the group file, which has new addresses or the next epoch. */
   follow(group: Group["Service"]): void {
     this.live.get(group.epoch)?.redial(group)
-    if (this.deps.transport.openUnaryChannel === undefined)
-      this.epochs.moveTo(toEpochPlan(this.view(group)))
+    this.epochs.moveTo(toEpochPlan(this.view(group)))
   }
 
   nodes(): ReadonlyArray<PeerStatus> {
@@ -152,9 +143,7 @@ export class GroupClient implements CallPort {
     return sum
   }
 
-  /** @param spec.name the method's full name, which the unary transport requires */
-  start<R, A>(spec: CallSpec<R, A> & { readonly name?: string }): () => void {
-    if (spec.name !== undefined) this.names.set(spec.method, spec.name)
+  start<R, A>(spec: CallSpec<R, A>): () => void {
     if (spec.signed === true) this.signed.add(spec.method)
     const { system } = this
     return this.epochs.start((plan) => adaptToEpoch(spec, system, plan))
@@ -192,9 +181,7 @@ export class GroupClient implements CallPort {
    */
   private get isIdle(): boolean {
     return (
-      this.live.size === 1 &&
-      this.live.get(this.epochs.newest.number)?.isFullyConnected === true &&
-      this.deps.transport.openUnaryChannel === undefined
+      this.live.size === 1 && this.live.get(this.epochs.newest.number)?.isFullyConnected === true
     )
   }
 
@@ -211,11 +198,10 @@ export class GroupClient implements CallPort {
   }
 }
 
-/** Opens channels on links that the client dials, unless the transport uses unary calls. */
+/** Opens channels on links that the client dials. */
 const makeDialingOpener =
   (links: LinkPool, transport: Transport["Service"], signer: Signer | undefined): ChannelOpener =>
   (group, node, options) => {
-    if (transport.openUnaryChannel !== undefined) return transport.openUnaryChannel(options)
     const handshake = () => makeDialHandshake(group, node, { signer, crypto: transport.crypto })
     const target = { ...getLinkTarget(group, node), handshake }
     return new LinkChannel({

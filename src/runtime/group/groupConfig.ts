@@ -92,7 +92,7 @@ export interface GroupConfig {
    * - `"http2"` uses one long-lived HTTP/2 stream.
    * - `"tcp"` uses a raw TCP stream, which needs less CPU but does not support HTTP proxies or TLS.
    * - `"unary"` uses ordinary Connect calls, for networks that block streaming. If one member uses
-   *   it, all members must.
+   *   it, all members must. Quorate clients still open HTTP/2 streams.
    *
    * @defaultValue `"http2"`
    */

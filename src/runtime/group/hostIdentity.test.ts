@@ -158,7 +158,7 @@ describe("makeDialHandshake and makeAcceptHandshake", () => {
 })
 
 describe("checkUnaryAccess", () => {
-  it("allows session calls only with plaintext links, and anonymous calls if enabled", () => {
+  it("allows calls on a node's own port only if anonymous clients are enabled", () => {
     const serving = (security: SecurityLevel, allowAnonymous: boolean): AccessConfig => ({
       ...group(security),
       allowAnonymous
@@ -167,16 +167,7 @@ describe("checkUnaryAccess", () => {
       serving(security, true),
       serving(security, false)
     ])
-    expect(
-      taken.map((it) => [
-        checkUnaryAccess(it, "unary transport") === undefined,
-        checkUnaryAccess(it, "own port") === undefined
-      ])
-    ).toEqual([
-      [true, true],
-      [true, false],
-      [false, true],
-      [false, false]
-    ])
+    const allowed = taken.map((it) => checkUnaryAccess(it, "own port") === undefined)
+    expect(allowed).toEqual([true, false, true, false])
   })
 })

@@ -132,11 +132,8 @@ export const checkIdentity = (
   return rejectIdentity(`${reason} (${toHex(peerKey)}); check "key" in every group file`)
 }
 
-/**
- * How a call without a link reaches a node: from a Quorate client on the unary transport, or from a
- * standard client, on the node's own port or through the application's router.
- */
-export type UnaryEntry = "unary transport" | "own port" | "mounted route"
+/** How a standard client's call reaches a node: on its port or through the application's router. */
+export type UnaryEntry = "own port" | "mounted route"
 
 /**
  * Returns the reason to reject a call that did not arrive over a link and is therefore
@@ -146,13 +143,8 @@ export const checkUnaryAccess = (group: AccessConfig, entry: UnaryEntry): string
   // A node checks this setting at startup, but a later epoch can change it.
   if (entry === "mounted route")
     return group.allowAnonymous === "mounted" ? undefined : MOUNTS_DISABLED
-  if (entry === "own port") {
-    if (allowsAnonymous(group)) return undefined
-    return group.allowAnonymous === "mounted" ? MOUNTED_ONLY : ANONYMOUS_DENIED
-  }
-  if (group.security === "plaintext") return undefined
-  const hint = 'use transport "http2"'
-  return `the group requires ${group.security} links, but this call did not use a link; ${hint}`
+  if (allowsAnonymous(group)) return undefined
+  return group.allowAnonymous === "mounted" ? MOUNTED_ONLY : ANONYMOUS_DENIED
 }
 
 export const MOUNTED_HINT =

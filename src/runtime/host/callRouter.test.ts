@@ -7,9 +7,7 @@ import { CallRouter, type ReplicaServices } from "./callRouter.ts"
 import type { Host } from "./host.ts"
 
 const METHOD = "rb.v1.ReliableBroadcast/Broadcast"
-const IDS = { session: "", index: 1, ackedBelow: 1 }
-const call = (ids?: object | "oneWay"): UnaryCall =>
-  ({ method: METHOD, body: new Uint8Array(0), deadlineMs: 1, ...(ids && { ids }) }) as UnaryCall
+const CALL: UnaryCall = { method: METHOD, body: new Uint8Array(0), deadlineMs: 1 }
 
 const nodesAt = (
   ...nodes: ReadonlyArray<readonly [name: string, epoch: number, answers?: boolean]>
@@ -29,33 +27,26 @@ const nodesAt = (
     router.add(node as ReplicaServices)
   }
   const refused: Array<string> = []
-  const make = (it: UnaryCall) => router.unary(it, ({ detail }) => refused.push(detail!))
+  const make = () => router.unary(CALL, ({ detail }) => refused.push(detail!))
   return { make, taken, refused }
 }
 
 describe("CallRouter with several epochs of a group", () => {
   it("routes a standard client's call to the newest epoch that accepts calls", () => {
     const { make, taken } = nodesAt(["rb", 2, true], ["rb", 3, false], ["rb", 1, true])
-    make(call())
-    make(call("oneWay"))
-    assert.deepEqual(taken, ["rb 2", "rb 2"])
+    make()
+    assert.deepEqual(taken, ["rb 2"])
   })
 
   it("routes a standard client's call to an announced epoch if there is no other", () => {
     const { make, taken } = nodesAt(["rb", 2, false])
-    make(call())
+    make()
     assert.deepEqual(taken, ["rb 2"])
-  })
-
-  it("routes a call with session IDs to the oldest epoch, which can deduplicate it", () => {
-    const { make, taken } = nodesAt(["rb", 2, true], ["rb", 1, true])
-    make(call(IDS))
-    assert.deepEqual(taken, ["rb 1"])
   })
 
   it("rejects a call as ambiguous if two groups serve its service", () => {
     const { make, taken, refused } = nodesAt(["rb", 1], ["rb", 2], ["other", 1])
-    make(call())
+    make()
     assert.deepEqual(taken, [])
     assert.match(
       refused[0]!,

@@ -10,7 +10,6 @@ import type { DescService } from "@bufbuild/protobuf"
 import { bytesEqual, NO_BYTES } from "../../base/bytes.ts"
 import type { Connection, ConnectionEvents, UnaryEndpoints } from "../../base/ports.ts"
 import type { RangeReply } from "../../server/transfer/offers.ts"
-import type { Hello } from "../../wire/channelHello.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import type { Group } from "../group/Group.ts"
 import type {
@@ -24,7 +23,7 @@ import type { Host } from "./host.ts"
 
 /** The services that one node provides at its host's address. */
 export interface ReplicaServices
-  extends Pick<HostServices, "services" | "unary" | "exchangeHello">,
+  extends Pick<HostServices, "services" | "unary">,
     Required<Pick<HostServices, "peer" | "fetch">> {
   /** Whether gRPC server reflection lists the services. False if clients must authenticate. */
   readonly allowsReflection: boolean
@@ -70,11 +69,6 @@ export class CallRouter implements HostServices {
   readonly peer = (endpoints: UnaryEndpoints): UnaryPeer | Goodbye =>
     this.findByName(endpoints.group)?.peer(endpoints) ?? UNKNOWN_GROUP
 
-  readonly exchangeHello = (peerHello: Hello): Hello | Goodbye =>
-    (this.findByDigest(peerHello.groupDigest) ?? this.findByName(peerHello.group))?.exchangeHello(
-      peerHello
-    ) ?? UNKNOWN_GROUP
-
   readonly fetch = (call: FetchCall): RangeReply | Goodbye =>
     this.findByDigest(call.groupDigest)?.fetch(call) ?? UNKNOWN_GROUP
 
@@ -86,7 +80,7 @@ export class CallRouter implements HostServices {
     const service = call.method.slice(0, call.method.lastIndexOf("/"))
     const running = this.findByService(service)
     const [name, otherName] = new Set(running.map(({ group }) => group.name))
-    const node = selectEpoch(call.ids, running)
+    const node = selectEpoch(running)
     if (node !== undefined && otherName === undefined) return node.unary(call, done)
     const ambiguity =
       `groups "${name}" and "${otherName}" both serve it; use a ` +
@@ -103,7 +97,7 @@ export class CallRouter implements HostServices {
     const running = service === "" ? [...this.nodes] : this.findByService(service)
     if (running.length === 0) return service === "" ? false : undefined
     const groups = Map.groupBy(running, ({ group }) => group.name)
-    return [...groups.values()].every((epochs) => selectEpoch(undefined, epochs)?.isReady())
+    return [...groups.values()].every((epochs) => selectEpoch(epochs)?.isReady())
   }
 
   private findByService(service: string): ReadonlyArray<ReplicaServices> {
@@ -130,19 +124,9 @@ const listServices = (nodes: ReadonlyArray<ReplicaServices>): ReadonlyArray<Desc
   return [...new Map(all.map((service) => [service.typeName, service])).values()]
 }
 
-/**
- * Selects the epoch that serves a unary call, normally the newest epoch that accepts calls.
- *
- * A call that carries its own `ids` comes from a Quorate client on the unary transport, and goes to
- * the oldest epoch instead. Such a client knows only the first epoch, which is where its earlier
- * attempts were recorded. A later epoch would not recognize a retry, and could execute it again.
- */
-const selectEpoch = (
-  ids: UnaryCall["ids"],
-  nodes: ReadonlyArray<ReplicaServices>
-): ReplicaServices | undefined => {
+/** Selects the epoch that serves a unary call: the newest epoch that accepts calls, if any. */
+const selectEpoch = (nodes: ReadonlyArray<ReplicaServices>): ReplicaServices | undefined => {
   const newestFirst = nodes.toSorted((a, b) => b.group.epoch - a.group.epoch)
-  if (ids !== undefined && ids !== "oneWay") return newestFirst.at(-1)
   return newestFirst.find(({ acceptsCalls }) => acceptsCalls?.() !== false) ?? newestFirst[0]
 }
 

@@ -153,7 +153,6 @@ export class EpochRuntime {
     })
     this.gateway = new Gateway({
       ...common,
-      node: this.node,
       client: this.anonymousClient,
       observers,
       protocols: protocols.map(({ spec }) => spec)
@@ -247,7 +246,6 @@ export class EpochRuntime {
       // An epoch that is over rejects calls, even if its successor has not started yet.
       isReady: () => this.node.isReady && state() !== "over",
       unary: (call, done) => this.gateway.call(call, done),
-      exchangeHello: (peerHello) => this.gateway.exchangeHello(peerHello),
       fetch: this.binding.fetches.serve
     })
     return Effect.mapBoth(opened, {

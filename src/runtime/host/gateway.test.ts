@@ -2,8 +2,7 @@
 
 import { Exit, Tracer } from "effect"
 import { expect, it } from "vitest"
-import { makeHello } from "../../../test/support/harnesses/link.ts"
-import { bracha, makeProtocol, makeSession } from "../../../test/support/stepped/jsonProtocol.ts"
+import { bracha, makeProtocol } from "../../../test/support/stepped/jsonProtocol.ts"
 import { NO_BYTES } from "../../base/bytes.ts"
 import { LIMITS } from "../../base/limits.ts"
 import { Gateway, type GatewayOptions } from "./gateway.ts"
@@ -33,7 +32,7 @@ it("Gateway moves an address's excess pending calls to separate sessions until t
     protocols: [protocol]
   } as unknown as GatewayOptions)
   const call = (address: string) => {
-    const ask = { method: "p/ask", address, body: NO_BYTES, deadlineMs: 0, ids: undefined }
+    const ask = { method: "p/ask", address, body: NO_BYTES, deadlineMs: 0 }
     return gateway.call(ask, () => {})
   }
   const cancels = Array.from({ length: 100 }, () => call("10.0.0.1"))
@@ -43,12 +42,10 @@ it("Gateway moves an address's excess pending calls to separate sessions until t
   expect(apart.slice(-2)).toEqual([false, false])
 })
 
-it("Gateway passes the caller's address for quota accounting with every kind of call", () => {
-  const named: Array<string> = []
-  const name = (...call: ReadonlyArray<unknown>) => named.push(String(call.at(-1)))
+it("Gateway passes the caller's address for quota accounting", () => {
+  const named: Array<string | undefined> = []
   const gateway = new Gateway({
-    node: { openRoute: () => 1, handleClientMessage: name, handleOneWay: name },
-    client: { start: ({ caller }: { readonly caller: string }) => name(caller) },
+    client: { start: ({ caller }: { readonly caller: string }) => named.push(caller) },
     group: {
       security: "plaintext",
       clients: "any",
@@ -61,39 +58,9 @@ it("Gateway passes the caller's address for quota accounting with every kind of 
     limits: LIMITS,
     protocols: [bracha]
   } as unknown as GatewayOptions)
-  const ids = { session: makeSession(1), index: 1, ackedBelow: 1 }
-  const call = { method: "rb/broadcast", address: "10.0.0.1", body: NO_BYTES, deadlineMs: 0 }
-  for (const how of [ids, "oneWay", undefined] as const)
-    gateway.call({ ...call, ids: how }, () => {})
-  gateway.call({ ...call, address: "", ids }, () => {})
-  expect(named).toEqual(["at 10.0.0.1", "at 10.0.0.1", "at 10.0.0.1", ""])
-})
-
-it("Gateway cancels a call when its client cancels, but not when the connection breaks", () => {
-  const sent: Array<string> = []
-  const gateway = new Gateway({
-    node: {
-      openRoute: () => 1,
-      closeRoute: () => sent.push("closed"),
-      handleClientMessage: (_: number, { kind }: { readonly kind: string }) => sent.push(kind)
-    },
-    group: {
-      security: "plaintext",
-      clients: "any",
-      allowAnonymous: true,
-      epoch: 1,
-      system: { members: [1] }
-    },
-    observers: {},
-    self: 1,
-    limits: LIMITS,
-    protocols: [bracha]
-  } as unknown as GatewayOptions)
-  const ids = { session: makeSession(1), index: 1, ackedBelow: 1 }
-  const call = { method: "rb/broadcast", address: "", body: NO_BYTES, deadlineMs: 0, ids }
-  gateway.call(call, () => {})("broke")
-  gateway.call(call, () => {})("canceled")
-  expect(sent).toEqual(["request", "closed", "request", "cancel", "closed"])
+  for (const address of ["10.0.0.1", ""])
+    gateway.call({ method: "rb/broadcast", address, body: NO_BYTES, deadlineMs: 0 }, () => {})
+  expect(named).toEqual(["at 10.0.0.1", undefined])
 })
 
 it("Gateway rejects a standard client's call to a signed method instead of signing for it", () => {
@@ -112,21 +79,8 @@ it("Gateway rejects a standard client's call to a signed method instead of signi
   } as unknown as GatewayOptions)
   const details: Array<string | undefined> = []
   const call = { method: "rb/broadcast", address: "", body: NO_BYTES, deadlineMs: 0 }
-  gateway.call({ ...call, ids: undefined }, ({ detail }) => details.push(detail))
+  gateway.call(call, ({ detail }) => details.push(detail))
   expect(details[0]).toMatch(/requires a signed request, but this client has no key/)
-})
-
-it("Gateway rejects an unauthenticated hello without revealing the next epoch", () => {
-  const gateway = new Gateway({
-    node: { notReadyReason: { code: "epoch_gone", detail: "", nextEpoch: Uint8Array.of(1) } },
-    group: { security: "encrypted", clients: new Set(), epoch: 1 },
-    self: 1,
-    protocols: []
-  } as unknown as GatewayOptions)
-  expect(gateway.exchangeHello(makeHello(0))).toEqual({
-    code: "unauthenticated",
-    detail: expect.any(String)
-  })
 })
 
 it("Gateway limits a standard client's missing or excessive timeout to callTimeoutMsMax", () => {
@@ -139,11 +93,11 @@ it("Gateway limits a standard client's missing or excessive timeout to callTimeo
     protocols: [bracha]
   } as unknown as GatewayOptions)
   for (const deadlineMs of [0, 7, 2 ** 31])
-    gateway.call({ method: "rb/broadcast", body: NO_BYTES, deadlineMs, ids: undefined }, () => {})
+    gateway.call({ method: "rb/broadcast", body: NO_BYTES, deadlineMs }, () => {})
   expect(timeouts).toEqual([LIMITS.callTimeoutMsMax, 7, LIMITS.callTimeoutMsMax])
 })
 
-it("Gateway rejects every kind of call whose metadata is too large", () => {
+it("Gateway rejects a call whose metadata is too large", () => {
   const gateway = new Gateway({
     group: { security: "plaintext", clients: "any", allowAnonymous: true, epoch: 1 },
     limits: LIMITS,
@@ -152,10 +106,8 @@ it("Gateway rejects every kind of call whose metadata is too large", () => {
   const metadata = new Uint8Array(LIMITS.metadataBytesMax + 1)
   const call = { method: "rb/broadcast", body: NO_BYTES, deadlineMs: 0, metadata }
   const details: Array<string | undefined> = []
-  const callIds = { session: makeSession(1), index: 1, ackedBelow: 1 }
-  for (const ids of [callIds, "oneWay", undefined] as const)
-    gateway.call({ ...call, ids }, ({ detail }) => details.push(detail))
-  expect(details).toEqual(Array(3).fill("metadata is too large: 4097 bytes (limit: 4096)"))
+  gateway.call(call, ({ detail }) => details.push(detail))
+  expect(details).toEqual(["metadata is too large: 4097 bytes (limit: 4096)"])
 })
 
 it("Gateway ends the span of a standard client's call once, even if the client cancels", () => {
@@ -180,7 +132,7 @@ it("Gateway ends the span of a standard client's call once, even if the client c
     protocols: [bracha]
   } as unknown as GatewayOptions)
   const call = { method: "rb/broadcast", address: "", body: NO_BYTES, deadlineMs: 0 }
-  const cancel = gateway.call({ ...call, ids: undefined }, () => {})
+  const cancel = gateway.call(call, () => {})
   cancel()
   cancel()
   expect(exits).toEqual([Exit.fail("canceled")])

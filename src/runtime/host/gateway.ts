@@ -1,12 +1,7 @@
 /**
- * Serves calls that arrive as unary RPCs instead of over a link. There are two kinds of caller:
- *
- * - A Quorate client on the unary transport contacts each node itself. It sends its own call IDs,
- *   which consist of a session and an index. The engine addresses replies to a route, which
- *   normally stands for a client's link, so the gateway opens a temporary route for each such call.
- * - A standard gRPC or Connect client, also called an *anonymous* client, knows nothing about
- *   sessions or quorums. The gateway makes the call on its behalf, as a client of the node's own
- *   group, and returns the combined result.
+ * Serves standard gRPC and Connect clients, also called *anonymous* clients, which know nothing
+ * about sessions or quorums. The gateway makes each call on the client's behalf, as a client of the
+ * node's own group, and returns the combined result.
  */
 import * as Exit from "effect/Exit"
 import { NO_BYTES } from "../../base/bytes.ts"
@@ -14,38 +9,19 @@ import type { ErrorCode } from "../../base/errorCode.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import { tookEffect } from "../../client/callOutcome.ts"
 import type { FailedCall } from "../../client/callTypes.ts"
-import { checkHello } from "../../link/checkHello.ts"
 import { first, matching, type Policy } from "../../quorum/Policy.ts"
-import type { ReplicaEndpoint } from "../../server/endpoint.ts"
 import { getAddressIdentity } from "../../server/engine/calls/sessions.ts"
 import type { MethodSpec } from "../../server/engine/types/protocol.ts"
-import type { Hello } from "../../wire/channelHello.ts"
-import type { Goodbye } from "../../wire/goodbye.ts"
-import { getMethodId, type Request } from "../../wire/messages/message.ts"
-import { checkUnaryAccess, type UnaryEntry } from "../group/hostIdentity.ts"
+import { getMethodId } from "../../wire/messages/message.ts"
+import { checkUnaryAccess } from "../group/hostIdentity.ts"
 import type { Observers } from "../telemetry/attachObservers.ts"
 import { traceIncoming } from "../telemetry/spans.ts"
-import {
-  makeUnaryError,
-  type UnaryCall,
-  type UnaryHandler,
-  type UnaryIds,
-  type UnaryReply
-} from "../transport/Transport.ts"
+import { makeUnaryError, type UnaryCall, type UnaryReply } from "../transport/Transport.ts"
 import type { HostBindingOptions } from "./hostBinding.ts"
 import type { ReplicaClient } from "./replicaClient.ts"
 
 export interface GatewayOptions
   extends Pick<HostBindingOptions, "group" | "self" | "limits" | "protocols"> {
-  readonly node: Pick<
-    ReplicaEndpoint,
-    | "makeHello"
-    | "notReadyReason"
-    | "handleOneWay"
-    | "openRoute"
-    | "handleClientMessage"
-    | "closeRoute"
-  >
   /** Makes calls on behalf of standard gRPC and Connect clients. */
   readonly client: ReplicaClient
   readonly observers: Observers
@@ -68,8 +44,6 @@ export class Gateway {
   private readonly streams = new Set<AbortSignal>()
   /** The number of pending anonymous calls, by the network address of the caller. */
   private readonly anonymousCalls = new Map<string, number>()
-  /** The callbacks of the pending calls that have their own IDs, which `close` must fail. */
-  private readonly pendingCalls = new Set<ReplyCallback>()
 
   constructor(options: GatewayOptions) {
     this.options = options
@@ -79,10 +53,11 @@ export class Gateway {
     }
   }
 
-  /** See {@link UnaryHandler.unary}. */
-  call(call: UnaryCall, done: ReplyCallback): ReturnType<UnaryHandler["unary"]> {
+  /** See `UnaryHandler.unary`. */
+  call(call: UnaryCall, done: ReplyCallback): () => void {
     // Check access first, so that a rejected caller cannot discover which methods exist.
-    const problem = checkUnaryAccess(this.options.group, getEntry(call))
+    const entry = call.mounted === undefined ? "own port" : "mounted route"
+    const problem = checkUnaryAccess(this.options.group, entry)
     if (problem !== undefined) return replyNow(makeUnaryError("unauthenticated", problem), done)
     const method = this.methods.get(call.method)
     if (method === undefined) {
@@ -90,26 +65,18 @@ export class Gateway {
     }
     const rejection = this.validateCall(call, method)
     if (rejection !== undefined) return replyNow(rejection, done)
-    if (call.ids === "oneWay") {
-      const { body, metadata } = call
-      const message = { kind: "oneWay", method: getMethodId(call.method), body, metadata } as const
-      this.options.node.handleOneWay(message, getAddressIdentity(call.address))
-      return replyNow({ body: NO_BYTES }, done)
-    }
-    if (call.ids !== undefined) return this.callWithIds(call, call.ids, method, done)
     return this.callAnonymously(call, method, done)
   }
 
   private validateCall(call: UnaryCall, method: MethodSpec): UnaryReply | undefined {
-    const { group } = this.options
     if (method.call === "phase") {
       const detail = `${call.method} is a PHASE method, which only group members can send`
       return makeUnaryError("unimplemented", detail)
     }
     const isOpenStream = call.stream !== undefined && this.streams.has(call.stream)
-    if (this.closed || (this.isDraining && call.ids === undefined && !isOpenStream))
+    if (this.closed || (this.isDraining && !isOpenStream))
       return makeUnaryError("not_ready", "node is shutting down")
-    if (method.signed === true && call.ids === undefined) {
+    if (method.signed === true) {
       const problem = `${call.method} requires a signed request, but this client has no key`
       return makeUnaryError("unauthenticated", `${problem}; use a Quorate client`)
     }
@@ -118,20 +85,7 @@ export class Gateway {
       const detail = `metadata is too large: ${metadataBytes} bytes (limit: ${metadataBytesMax})`
       return makeUnaryError("invalid_argument", detail)
     }
-    const hasCallIds = call.ids !== undefined && call.ids !== "oneWay"
-    return hasCallIds && group.epoch > 1 ? makeUnaryError("wrong_group", LATER_EPOCH) : undefined
-  }
-
-  /** Handles the handshake with which a Quorate client on the unary transport starts. */
-  exchangeHello(peerHello: Hello): Hello | Goodbye {
-    const problem = checkUnaryAccess(this.options.group, "unary transport")
-    if (problem !== undefined) return { code: "unauthenticated", detail: problem }
-    if (this.closed) return { code: "not_ready", detail: "node is shutting down" }
-    const notReady = this.options.node.notReadyReason
-    if (notReady !== undefined) return notReady
-    const localHello = this.options.node.makeHello()
-    if (this.options.group.epoch > 1) return { code: "wrong_group", detail: LATER_EPOCH }
-    return checkHello(localHello, peerHello) ?? { ...localHello, version: peerHello.version }
+    return undefined
   }
 
   /** Rejects new anonymous calls from now on, but lets pending calls and open streams continue. */
@@ -146,49 +100,6 @@ export class Gateway {
 
   close(): void {
     this.closed = true
-    for (const done of [...this.pendingCalls])
-      done(makeUnaryError("not_ready", "node is shutting down"))
-  }
-
-  private callWithIds(
-    call: UnaryCall,
-    ids: UnaryIds,
-    method: MethodSpec,
-    done: ReplyCallback
-  ): ReturnType<UnaryHandler["unary"]> {
-    const { node } = this.options
-    const id = getMethodId(method.fullName)
-    const { session, index, ackedBelow, proof } = ids
-    const { address, body, deadlineMs } = call
-    const end = (reply: UnaryReply): void => {
-      if (!this.pendingCalls.delete(end)) return
-      node.closeRoute(route)
-      done(reply)
-    }
-    const route = node.openRoute({
-      // An HTTP call has only one response. Skip tentative replies and notices of an upcoming
-      // membership change, both of which are followed by the final reply.
-      send: (reply) => reply.tentative || reply.code === "epoch_closing" || end(reply)
-    })
-    this.pendingCalls.add(end)
-    const request: Request = {
-      kind: "request",
-      session,
-      index,
-      ackedBelow,
-      method: id,
-      deadlineMs,
-      body,
-      ...(proof && { proof }),
-      ...(call.trace && { trace: call.trace }),
-      ...(call.metadata && { metadata: call.metadata })
-    }
-    node.handleClientMessage(route, request, getAddressIdentity(address))
-    return (reason = "canceled") => {
-      if (!this.pendingCalls.delete(end)) return
-      if (reason === "canceled") node.handleClientMessage(route, { kind: "cancel", session, index })
-      node.closeRoute(route)
-    }
   }
 
   private trackStream(stream: AbortSignal): void {
@@ -253,19 +164,11 @@ export class Gateway {
   }
 }
 
-const getEntry = ({ ids, mounted }: UnaryCall): UnaryEntry => {
-  if (ids !== undefined) return "unary transport"
-  return mounted === undefined ? "own port" : "mounted route"
-}
-
 /** The number of pending calls from one address beyond which its calls use separate sessions. */
 const SHARED_SESSION_CALLS_MAX = 64
 
 const CANCELED = Exit.fail<ErrorCode>("canceled")
 const CUT_OFF = { code: "unavailable", detail: "node is shutting down" } as const
-
-const LATER_EPOCH =
-  'transport "unary" is not supported after a membership change; use transport "http2"'
 
 const matchingBodies: Policy<Uint8Array, Uint8Array> = matching((body) => body)
 const firstReply: Policy<Uint8Array, Uint8Array> = first()

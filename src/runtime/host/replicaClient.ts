@@ -12,9 +12,9 @@ import type { ReplicaEndpoint } from "../../server/endpoint.ts"
 import type { ANONYMOUS_CLIENTS, LOCAL_CLIENT } from "../../server/engine/calls/sessions.ts"
 import type { ClientMessage } from "../../wire/messages/message.ts"
 import { GroupClient, type GroupClientOptions } from "../client/groupClient.ts"
+import type { ClientChannel, ClientChannelOptions } from "../client/linkChannel.ts"
 import { makeSiblingOpener } from "../client/sharedChannel.ts"
 import { makeClock } from "../transport/clocks.ts"
-import type { ClientChannel, ClientChannelOptions } from "../transport/Transport.ts"
 
 export interface ReplicaClientOptions extends GroupClientOptions {
   readonly node: ReplicaEndpoint<Channel>
@@ -40,7 +40,7 @@ export class ReplicaClient implements CallPort {
     return this.options.group.system
   }
 
-  start<R, A>(spec: CallSpec<R, A> & { readonly name?: string }): () => void {
+  start<R, A>(spec: CallSpec<R, A>): () => void {
     return this.getClient().start(spec)
   }
   nodes(): ReturnType<CallPort["nodes"]> {

@@ -15,7 +15,6 @@ import { IsOrdered, Release, Turn } from "./release.ts"
  *
  * No order is guaranteed for:
  * - Server-streaming methods.
- * - One-way messages on the unary transport.
  * - Calls that a node makes to itself, on behalf of its handlers or of standard gRPC and Connect
  *   clients.
  */

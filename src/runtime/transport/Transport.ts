@@ -5,7 +5,7 @@
  * A transport carries three kinds of traffic:
  * - Links run Quorate's own wire protocol (src/link).
  * - Unary calls are ordinary RPCs. Standard gRPC and Connect clients use them, and so does the
- *   "unary" transport, which replaces streams on networks that block streaming.
+ *   "unary" transport, which replaces streams between members on networks that block streaming.
  * - Fetches download byte ranges of a snapshot that another member has offered for state transfer.
  */
 import type { DescService } from "@bufbuild/protobuf"
@@ -24,24 +24,11 @@ import type {
 } from "../../base/ports.ts"
 import type { FetchResult } from "../../server/transfer/download.ts"
 import type { FetchRange, RangeReply } from "../../server/transfer/offers.ts"
-import type { Hello } from "../../wire/channelHello.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
-import type { LaneKey } from "../../wire/messages/laneKey.ts"
-import type { ClientMessage, MethodId, Reply, RequestProof } from "../../wire/messages/message.ts"
+import type { MethodId } from "../../wire/messages/message.ts"
 import type { TaskQueues } from "./turn.ts"
 
-/** The identity of a call on the unary transport, which is sent in request headers. */
-export interface UnaryIds {
-  /** The ID of the client's session. */
-  readonly session: LaneKey
-  /** The call's sequence number within its session. */
-  readonly index: number
-  /** The client has acknowledged every call in this session whose index is below this value. */
-  readonly ackedBelow: number
-  /** The client's signature. Present only for signed methods. */
-  readonly proof?: RequestProof
-}
-/** A call that arrives at a node as a unary RPC instead of over a link. */
+/** A standard client's call, which arrives at a node as a unary RPC instead of over a link. */
 export interface UnaryCall {
   /** The method's full name, in the form `package.Service/Method`. */
   readonly method: string
@@ -51,11 +38,6 @@ export interface UnaryCall {
   readonly deadlineMs: number
   /** The caller's address, which quotas apply to. Absent if it is unknown. */
   readonly address?: string | undefined
-  /**
-   * The call's identity. It is `"oneWay"` for a message without a reply, and `undefined` for a call
-   * from a standard gRPC or Connect client.
-   */
-  readonly ids: UnaryIds | "oneWay" | undefined
   /** The trace context of the caller, if it traces this call. */
   readonly trace?: Uint8Array | undefined
   /** The encoded metadata of the call, if any. */
@@ -87,9 +69,6 @@ export interface UnaryReply {
   readonly code?: ErrorCode
   /** A human-readable explanation of the error. */
   readonly detail?: string
-  readonly node?: NodeId
-  /** With `session_expired`, the time at or before which sessions are too old for this node. */
-  readonly expiryWatermarkMs?: number
 }
 
 export interface UnaryError extends UnaryReply {
@@ -131,13 +110,9 @@ export interface UnaryHandler {
   /**
    * Starts a unary call, and calls `done` once with the response.
    *
-   * @returns a function that abandons the call, after which `done` is never called. If the reason
-   * is `"broke"` (the connection was lost), the call keeps running because its client will retry.
+   * @returns a function that abandons the call, after which `done` is never called
    */
-  readonly unary: (
-    call: UnaryCall,
-    done: (reply: UnaryReply) => void
-  ) => (why?: "canceled" | "broke") => void
+  readonly unary: (call: UnaryCall, done: (reply: UnaryReply) => void) => () => void
 }
 
 /**
@@ -158,10 +133,6 @@ export interface HostServices extends UnaryHandler {
    * not run on this host. The empty string stands for all services. If absent, no service is ready.
    */
   readonly isReady?: (service: string) => boolean | undefined
-  /**
-   * Handles the handshake of a unary client. Returns the node's hello, or the reason for rejection.
-   */
-  readonly exchangeHello: (theirs: Hello) => Hello | Goodbye
   /**
    * Handles a member that connects over the unary transport. Returns how to call that member back,
    * or the reason for rejection.
@@ -190,42 +161,6 @@ export interface ListenFailure {
   readonly reason: string
   /** How to fix the problem. */
   readonly hint: string
-}
-
-/** A client's channel to one node, over a link or through unary calls. */
-export interface ClientChannel {
-  /** Whether the channel is connected. */
-  readonly isOpen: boolean
-  /** Sends a message. Returns false if the channel is down or the method is unknown. */
-  readonly send: (message: ClientMessage) => boolean
-  /** Drops the calls whose deadline has passed. The client calls it every `tickMs`. */
-  readonly tick: () => void
-  /** Closes the channel. */
-  readonly close: () => void
-}
-/** The options and callbacks of a {@link ClientChannel}. */
-export interface ClientChannelOptions {
-  /** The node's address. */
-  readonly address: string
-  /** The handshake message that the client sends to the node. */
-  readonly hello: Hello
-  /** The client's resource limits. */
-  readonly limits: Limits
-  /**
-   * Checks the node's hello. Returns the reason to reject the node, or `undefined` to accept it.
-   */
-  readonly check: (theirs: Hello) => Goodbye | undefined
-  /**
-   * Returns the full name (`package.Service/Method`) for a method ID, or `undefined` if this client
-   * has not called the method.
-   */
-  readonly methodName: (method: number) => string | undefined
-  /** Called with the node's hello when the channel has opened. */
-  readonly onUp: (theirs: Hello) => void
-  /** Called when the channel goes down. `goodbye` is set if one side rejected the other. */
-  readonly onDown: (why: string, goodbye?: Goodbye) => void
-  /** Called for each reply from the node. */
-  readonly onReply: (reply: Reply) => void
 }
 
 /**
@@ -275,8 +210,6 @@ export class Transport extends Context.Service<
      * Starts serving `host` at `address` (`host:port`). Fails if it cannot listen on the address.
      */
     readonly listen: (address: string, host: HostServices) => Effect.Effect<Listener, ListenFailure>
-    /** Opens a client channel that uses unary calls. If absent, clients use links. */
-    readonly openUnaryChannel?: (options: ClientChannelOptions) => ClientChannel
     /** Opens a channel for state transfer from a host. `key` has the same meaning as in `dial`. */
     readonly openFetchChannel: (address: string, limits: Limits, key?: Uint8Array) => FetchChannel
     /** Generates an Ed25519 key for a client. If absent, clients cannot sign requests. */

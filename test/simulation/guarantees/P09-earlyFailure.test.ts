@@ -77,7 +77,7 @@ describe("P9: the call table", () => {
   })
 })
 
-const KINDS: ReadonlyArray<NetworkKind> = ["memory", "http2", "unary", "slow http2"]
+const KINDS: ReadonlyArray<NetworkKind> = ["memory", "http2", "slow http2"]
 describe.each(KINDS)("P9: over %s", (kind) => {
   it.live("fails a call from the wrong group immediately, despite a long timeout", () =>
     Effect.gen(function* () {

@@ -96,7 +96,7 @@ describe("P10: the call table", () => {
   })
 })
 
-const KINDS: ReadonlyArray<NetworkKind> = ["memory", "http2", "tcp", "unary", "slow http2"]
+const KINDS: ReadonlyArray<NetworkKind> = ["memory", "http2", "tcp", "slow http2"]
 describe.each(KINDS)("P10: over %s", (kind) => {
   const held = Deferred.makeUnsafe<void>()
   let inside = 0

@@ -229,5 +229,5 @@ export const TRANSPORTS: ReadonlyArray<TransportCase> = [
   real("HTTP/2 links on real sockets", "http2"),
   real("TCP links on real sockets", "tcp"),
   real("encrypted links on real sockets", "http2", withEncryption),
-  real("unary calls without links on real sockets", "all unary")
+  real("unary calls between members on real sockets", "unary")
 ]

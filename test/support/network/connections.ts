@@ -43,7 +43,6 @@ export const makeHostServices = (accept: HostServices["accept"]): HostServices =
   accept,
   services: [],
   unary: () => () => {},
-  exchangeHello: () => ({ code: "not_ready", detail: "" }),
   onProtocolError: () => {}
 })
 

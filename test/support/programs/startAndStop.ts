@@ -5,13 +5,7 @@ import { Replica } from "quorate/server"
 import { Bracha, ReliableBroadcast } from "../protocols/services.ts"
 
 const node = Replica.layer(Bracha).pipe(Layer.provide(NodeGroup.layerMember("group.json", 1)))
-const client = ReliableBroadcast.layer.pipe(
-  Layer.provide(
-    NodeGroup.layerFile("group.json", {
-      transport: process.argv[2] === "unary" ? "unary" : "http2"
-    })
-  )
-)
+const client = ReliableBroadcast.layer.pipe(Layer.provide(NodeGroup.layerFile("group.json")))
 const call = ReliableBroadcast.use((rb) => rb.broadcast({ text: "a" }))
 const { text } = await Effect.runPromise(call.pipe(Effect.provide(Layer.merge(node, client))))
 process.stdout.write(`${text}\n`)

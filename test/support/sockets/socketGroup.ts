@@ -95,7 +95,7 @@ export class SocketGroup extends GroupFiles {
   static async make(options: SocketGroupOptions = {}): Promise<SocketGroup> {
     const { network, memory, proxySeed, limits, ...rest } = options
     const group = await new SocketGroup(new TestNetwork(options)).create({
-      ...(network === "all unary" && { transport: "unary" }),
+      ...(network === "unary" && { transport: "unary" }),
       ...(network === "tcp" && { transport: "tcp" }),
       ...rest
     })

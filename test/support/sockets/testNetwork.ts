@@ -3,17 +3,16 @@ import { LIMITS, type Limits } from "../../../src/base/limits.ts"
 import type { NodeId } from "../../../src/base/NodeId.ts"
 import type { Prng } from "../../../src/base/prng.ts"
 import { makeConnectTransport } from "../../../src/platform-node/http2/connectTransport.ts"
-import { openUnaryChannel } from "../../../src/platform-node/http2/unaryClient.ts"
 import type { Transport } from "../../../src/runtime/transport/Transport.ts"
 import { type ConnectionFaults, FaultProxy } from "../../../tools/lib/faultProxy.ts"
 import { type MemoryNetwork, makeMemoryNetwork } from "../network/memoryTransport.ts"
 
 /**
- * `tcp` runs links without HTTP/2. With `unary`, clients make unary calls, and with `all unary`,
- * members do too. `slow http2` gives each connection a random delay and bandwidth. `memory`
- * replaces the sockets with the in-memory transport.
+ * `tcp` runs links without HTTP/2, and with `unary`, members make unary calls. `slow http2` gives
+ * each connection a random delay and bandwidth. `memory` replaces the sockets with the in-memory
+ * transport.
  */
-export type NetworkKind = "memory" | "http2" | "tcp" | "unary" | "all unary" | "slow http2"
+export type NetworkKind = "memory" | "http2" | "tcp" | "unary" | "slow http2"
 
 export interface NetworkOptions {
   /** Defaults to `http2`. */
@@ -98,9 +97,7 @@ export class TestNetwork {
     if (this.kind === "memory") return this.memory.transport
     // Shorten the grace period, because clients are often still connected when a test ends.
     const direct = makeConnectTransport({ ...this.limits, shutdownMs: 200 })
-    const isUnary = from === "client" && (this.kind === "unary" || this.kind === "all unary")
-    const transport = isUnary ? { ...direct, openUnaryChannel } : direct
-    return this.proxies.size === 0 ? transport : this.throughProxies(from, transport)
+    return this.proxies.size === 0 ? direct : this.throughProxies(from, direct)
   }
 
   private throughProxies(from: Dialer, direct: Transport["Service"]): Transport["Service"] {
@@ -115,10 +112,6 @@ export class TestNetwork {
       dialUnary: (peer, events) =>
         direct.dialUnary!({ ...peer, address: route(peer.address) }, events),
       openFetchChannel: (address, limits) => direct.openFetchChannel(route(address), limits),
-      ...(direct.openUnaryChannel && {
-        openUnaryChannel: (options) =>
-          openUnaryChannel({ ...options, address: route(options.address) })
-      }),
       // A node that accepts a unary link sends its own calls to the address that `peer` returns.
       listen: (address, server) => {
         const peer: typeof server.peer = (ends) => {

@@ -88,13 +88,10 @@ it("a node exits with code 130 on SIGINT and releases its data directory", async
   assert.strictEqual((await stopped(second, "SIGTERM")).code, 0)
 })
 
-it.each(["http2", "unary"])(
-  "a process exits on its own after closing its node and its %s client",
-  async (transport) => {
-    const { folder } = await ProcessGroup.make({ ...BYZANTINE, size: 1, f: 0 })
-    const program = runSource("test/support/programs/startAndStop.ts", [transport], { cwd: folder })
-    const { code, stdout, stderr } = await program.ended
-    assert.strictEqual(code, 0, stderr)
-    assert.strictEqual(stdout.split("\n")[2], "a")
-  }
-)
+it("a process exits on its own after closing its node and its client", async () => {
+  const { folder } = await ProcessGroup.make({ ...BYZANTINE, size: 1, f: 0 })
+  const program = runSource("test/support/programs/startAndStop.ts", [], { cwd: folder })
+  const { code, stdout, stderr } = await program.ended
+  assert.strictEqual(code, 0, stderr)
+  assert.strictEqual(stdout.split("\n")[2], "a")
+})

@@ -36,9 +36,9 @@ const start = (more: BroadcastGroupOptions = {}) =>
   })
 
 describe("a group with mutual TLS", () => {
-  it.each(["http2", "unary"] as const)("serves a client over %s", async (transport) => {
+  it("serves a Quorate client", async () => {
     const group = await start()
-    await group.client({ transport, tls }).load(50)
+    await group.client({ tls }).load(50)
   })
 
   it("works when its members use unary calls", async () => {
@@ -76,21 +76,18 @@ describe("a group with mutual TLS", () => {
     assert.strictEqual(reply, "by gRPC")
   })
 
-  it.each(["http2", "unary"] as const)(
-    "reports a missing client certificate to a client over %s",
-    async (transport) => {
-      const group = await start()
-      const client = group.client({ transport, tls: { ca: authority.file } })
-      // On a busy machine, the call may time out before the node rejects it.
-      await eventually(async () => {
-        const failure = await client.call("never", 1_000).then(
-          () => "an answer",
-          (error: Error) => error.message
-        )
-        assert.match(failure, /requires a client certificate/)
-      })
-    }
-  )
+  it("reports a missing client certificate to the client", async () => {
+    const group = await start()
+    const client = group.client({ tls: { ca: authority.file } })
+    // On a busy machine, the call may time out before the node rejects it.
+    await eventually(async () => {
+      const failure = await client.call("never", 1_000).then(
+        () => "an answer",
+        (error: Error) => error.message
+      )
+      assert.match(failure, /requires a client certificate/)
+    })
+  })
 })
 
 it("the secureServer example terminates TLS and serves a client", async () => {

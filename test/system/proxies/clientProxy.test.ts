@@ -48,11 +48,9 @@ const grpcCall = async (address: string, text: string): Promise<string> => {
 }
 
 describe.each(PROXIES)("%s as a reverse proxy", (name) => {
-  it("forwards TLS calls over links and as unary calls", async () => {
+  it("forwards TLS calls over links", async () => {
     const { group } = await fronted(name)
-    for (const transport of ["http2", "unary"] as const) {
-      await group.client({ transport, tls: { ca: authority.file } }).load(50)
-    }
+    await group.client({ tls: { ca: authority.file } }).load(50)
   })
 
   it("forwards calls from Connect and gRPC clients", async () => {

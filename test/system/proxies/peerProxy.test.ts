@@ -13,25 +13,32 @@ import {
   RELOADABLE,
   StockProxy
 } from "../../support/network/reverseProxies.ts"
-import { startBroadcastGroup } from "../../support/sockets/broadcastGroup.ts"
+import {
+  type BroadcastGroupOptions,
+  startBroadcastGroup
+} from "../../support/sockets/broadcastGroup.ts"
 
 /** The options for a node that is reachable only through a proxy. */
 const BEHIND = { sharedAddress: true }
 
-const proxied = async (name: ProxyName, changes: ConfigEdits = []) => {
+const proxied = async (
+  name: ProxyName,
+  changes: ConfigEdits = [],
+  options: BroadcastGroupOptions = {}
+) => {
   const proxy = await StockProxy.start(name, "between", { changes })
   const peerAddresses = proxy.addresses(7000)
   const addresses = proxy.addresses(7100)
-  const group = await startBroadcastGroup({ peerAddresses, addresses, member: BEHIND })
+  const group = await startBroadcastGroup({ peerAddresses, addresses, member: BEHIND, ...options })
   return { proxy, group }
 }
 /** The number of links between four nodes, and from one client to them. */
 const LINKS = 6 + 4
 
 describe.each(PROXIES)("%s between the nodes", (name) => {
-  it.each(["http2", "unary"] as const)("forwards calls over %s", async (transport) => {
+  it("forwards calls", async () => {
     const { group } = await proxied(name)
-    await group.client({ transport }).load(100)
+    await group.client().load(100)
   })
 
   it("closes only idle links, without failing any call", async () => {
@@ -45,20 +52,17 @@ describe.each(PROXIES)("%s between the nodes", (name) => {
     await Promise.all([busy.load(20), idle.load(20)])
   })
 
-  it.each(["http2", "unary"] as const)(
-    "can restart under load over %s without failing any call",
-    async (transport) => {
-      const { proxy, group } = await proxied(name)
-      const client = group.client({ transport })
-      await client.load(20)
-      let isBack = false
-      const load = client.loadUntil(() => isBack)
-      await proxy.restart()
-      isBack = true
-      await load
-      await client.load(20)
-    }
-  )
+  it("can restart under load without failing any call", async () => {
+    const { proxy, group } = await proxied(name)
+    const client = group.client()
+    await client.load(20)
+    let isBack = false
+    const load = client.loadUntil(() => isBack)
+    await proxy.restart()
+    isBack = true
+    await load
+    await client.load(20)
+  })
 })
 
 describe.each(RELOADABLE)("reloading %s", (name) => {
@@ -93,10 +97,7 @@ describe.each(RELOADABLE)("reloading %s", (name) => {
 })
 
 it.each(PROXIES)("%s forwards members' unary calls", async (name) => {
-  const proxy = await StockProxy.start(name, "between")
-  const [peerAddresses, addresses] = [proxy.addresses(7000), proxy.addresses(7100)]
-  const shape = { peerAddresses, addresses, transport: "unary", member: BEHIND } as const
-  const group = await startBroadcastGroup(shape)
+  const { proxy, group } = await proxied(name, [], { transport: "unary" })
   const client = group.client()
   await client.load(30)
   await proxy.restart()
@@ -136,10 +137,8 @@ describe("nginx with its defaults", () => {
   })
 
   it("closes connections at its request limit, without failing any call", async () => {
-    const { group } = await proxied("nginx", [
-      ["keepalive_requests 1000000000;", "keepalive_requests 50;"]
-    ])
-    await group.client({ transport: "unary" }).load(200)
+    const edit = ["keepalive_requests 1000000000;", "keepalive_requests 50;"] as const
+    const { group } = await proxied("nginx", [edit], { transport: "unary" })
     await group.client().load(100)
   })
 })
@@ -167,7 +166,5 @@ it("haproxy forwards calls with TLS from clients and mutual TLS to the nodes", a
       listenTls: { cert: node.cert, key: node.key, clientCa: authority.file }
     }
   })
-  for (const transport of ["http2", "unary"] as const) {
-    await group.client({ transport, tls }).load(50)
-  }
+  await group.client({ tls }).load(50)
 })

@@ -31,11 +31,7 @@ const OPTIONS = {
   inflight: integer("Number of concurrent calls", 64, [1, 512]),
   interrupt: integer("Percentage of calls that the client interrupts", 0, [0, 100]),
   "cut-every": integer("Milliseconds between connection cuts, or 0 for none", 200, [0, 3_600_000]),
-  transport: choice("Client transport (unary-only also applies to the nodes)", "http2", [
-    "http2",
-    "unary",
-    "unary-only"
-  ]),
+  transport: choice("Transport between the nodes", "http2", ["http2", "unary"]),
   security: choice("Link security", "plaintext", ["plaintext", "encrypted"]),
   durable: flag("Persist the nodes' messages")
 }
@@ -52,7 +48,7 @@ const startWorkers = async (run: Run, network: Network, options: Options) => {
     durable,
     security,
     clients: "any",
-    transport: transport === "unary-only" ? "unary" : "http2",
+    transport,
     nodes: network.addresses.map((address, i) => {
       return { id: i + 1, address, ...(isEncrypted && { key: keys[i]!.publicKey }) }
     })
@@ -76,8 +72,7 @@ const startWorkers = async (run: Run, network: Network, options: Options) => {
       return start(id, { kind: "node", id, key, dataDir })
     })
   )
-  const override = transport === "unary-only" ? {} : { transport }
-  return { nodes, client: await start(0, { kind: "client", inflight, interrupt, ...override }) }
+  return { nodes, client: await start(0, { kind: "client", inflight, interrupt }) }
 }
 
 const cutConnections = async (

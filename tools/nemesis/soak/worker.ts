@@ -18,8 +18,6 @@ interface ClientRole {
   readonly inflight: number
   /** The percentage of calls that the client interrupts. */
   readonly interrupt: number
-  /** Default: the transport of the group file. */
-  readonly transport?: "http2" | "unary"
 }
 export interface Settings {
   readonly calls: number
@@ -153,10 +151,7 @@ const runClient = (role: ClientRole) => {
     yield* Effect.all(callers, { concurrency: "unbounded", discard: true })
     publish<Status>({ counts: { started: next, answered, interrupted, failed } })
     return yield* Effect.never
-  }).pipe(
-    Effect.provide(ReliableBroadcast.layer),
-    Effect.provide(NodeGroup.layerFile(groupFile, role.transport && { transport: role.transport }))
-  )
+  }).pipe(Effect.provide(ReliableBroadcast.layer), Effect.provide(NodeGroup.layerFile(groupFile)))
 }
 
 setInterval(updatePeaks, POLL_MS)

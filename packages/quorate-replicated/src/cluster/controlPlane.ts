@@ -109,6 +109,5 @@ const makeBootstrapHost = (handler: BootstrapHandler): HostServices => ({
     connection.close()
     return { onPacket: () => {}, onDrain: () => {}, onGoAway: () => {}, onClose: () => {} }
   },
-  exchangeHello: () => NOT_READY,
   onProtocolError: () => {}
 })

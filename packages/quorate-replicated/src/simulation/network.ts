@@ -107,7 +107,7 @@ export class SimNetwork {
           bootstrap?.onProbe()
           if (host === undefined) return respond(undefined)
           const body = toBinary(input, create(input, { step }))
-          host.unary({ method, body, deadlineMs: MEMBERSHIP_TIMEOUT_MS, ids: undefined }, (reply) =>
+          host.unary({ method, body, deadlineMs: MEMBERSHIP_TIMEOUT_MS }, (reply) =>
             respond(reply.code === undefined ? fromBinary(output, reply.body) : undefined)
           )
         }),

@@ -15,7 +15,7 @@ import { FETCH_PATH } from "../../../../src/platform-node/http2/fetchMessage.ts"
 import { LINK_CONTENT_TYPE, LINK_PATH } from "../../../../src/platform-node/http2/frameStream.ts"
 import { splitHostPort } from "../../../../src/platform-node/http2/http2Sessions.ts"
 import { type DialTls, makeTlsDialOptions } from "../../../../src/platform-node/http2/tls.ts"
-import { CONTENT_TYPE } from "../../../../src/platform-node/http2/unaryServer.ts"
+import { CONTENT_TYPE } from "../../../../src/platform-node/http2/unaryCalls.ts"
 import { parseClientKey } from "../../../../src/platform-node/keys/sharedSecret.ts"
 import { runQuorate } from "../../../../test/support/cli.ts"
 import { LONG_TIMEOUT } from "../../../../test/support/eventually.ts"
@@ -66,8 +66,7 @@ const FORBIDDEN: ReadonlyArray<OutgoingHttpHeaders> = [
     [LINK_HEADER.from]: "2",
     [LINK_HEADER.to]: "1",
     [LINK_HEADER.frame]: "1"
-  },
-  { ":path": ALLOWED_PATH, [LINK_HEADER.call]: "request" }
+  }
 ]
 
 /** Returns the HTTP status of each request. */
