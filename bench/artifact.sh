@@ -11,7 +11,7 @@ results to tmp/artifact/benchmarks.md. Requires Linux and Go. Figures that run o
 either --hosts FILE, or root, iproute2 and sshd.
 
 Arguments:
-  FIGURES  Comma-separated figures to measure (default: ablations)
+  FIGURES  Comma-separated figures to measure (default: baselines)
 
 Options:
   Options after FIGURES are passed on. To list them, run: npm run tool -- figures --help
@@ -42,4 +42,4 @@ for program in swiftpaxos hotstuff; do
 done
 echo "${BFT_SMART:-warning: BFT_SMART is not set; the BFT-SMaRt benchmarks will fail}"
 
-npm run --silent tool -- figures --only "${1:-ablations}" --again --out tmp/artifact "${@:2}"
+npm run --silent tool -- figures --only "${1:-baselines}" --again --out tmp/artifact "${@:2}"

@@ -1,7 +1,7 @@
 /**
- * Hand-written baselines that exchange the messages of a benchmark over bare TCP sockets. They omit
- * recovery, sessions, elections and typed messages, so they show how far Quorate is from the best
- * that Node.js can achieve on this machine.
+ * A hand-written Paxos that exchanges the messages of the `paxos` benchmark over bare TCP sockets.
+ * It omits recovery, sessions, elections and typed messages, so it shows how far Quorate is from
+ * the best that Node.js can achieve on this machine.
  *
  * A frame consists of its total length (4 bytes), its kind (1 byte), a call or batch number
  * (4 bytes) and a body.
@@ -21,15 +21,7 @@ const FILE_BYTES_MAX = 2 ** 26
 const REQUEST = 0
 const REPLY = 1
 const PROPOSAL = 2
-/** The frame kind of a first-phase vote. Votes of later phases use `VOTE + phase`. */
 const VOTE = 3
-
-// The baselines must not depend on the library, so they compute their own quorum sizes.
-const majoritySize = (nodes: number): number => Math.floor(nodes / 2) + 1
-/** The smallest size at which any two quorums intersect in a correct node. */
-const byzantineQuorumSize = (nodes: number): number =>
-  Math.floor((nodes + maxByzantine(nodes)) / 2) + 1
-const maxByzantine = (nodes: number): number => Math.floor((nodes - 1) / 3)
 
 type FrameHandler = (kind: number, number: number, body: Buffer) => void
 
@@ -107,26 +99,22 @@ class Outbox {
   }
 }
 
-/** Creates a client that sends each request to all nodes and waits for `needed` replies. */
-const connectClient = async (
-  { addresses, payloadBytes }: ClusterSettings,
-  needed: number
-): Promise<Client> => {
+/** Creates a client that sends each request to all nodes and waits for the first reply. */
+const connectClient = async ({ addresses, payloadBytes }: ClusterSettings): Promise<Client> => {
   const body = Buffer.alloc(1 + payloadBytes, "a")
-  const waiting = new Map<number, { done: (failed: boolean) => void; answers: number }>()
+  const waiting = new Map<number, (failed: boolean) => void>()
   const outbox = new Outbox()
   let lastCall = 0
   const sockets = await Promise.all(addresses.map(dial))
   const flush = (): void => outbox.flush(sockets)
   const onReply: FrameHandler = (_, number) => {
-    const call = waiting.get(number)
-    if (call === undefined || ++call.answers < needed) return
+    const done = waiting.get(number)
     waiting.delete(number)
-    call.done(false)
+    done?.(false)
   }
   for (const socket of sockets) readFrames(socket, onReply, flush)
   const operation: Client["operation"] = (done) => {
-    waiting.set(++lastCall, { done, answers: 0 })
+    waiting.set(++lastCall, done)
     outbox.add(REQUEST, lastCall, body)
     process.nextTick(flush)
   }
@@ -139,68 +127,10 @@ const connectClient = async (
   }
 }
 
-const serveEcho = async ({ addresses }: ClusterSettings, id: number): Promise<void> =>
-  listen(addresses[id - 1]!, (socket) => {
-    const outbox = new Outbox()
-    readFrames(
-      socket,
-      (_, number, body) => outbox.add(REPLY, number, body),
-      () => outbox.flush([socket])
-    )
-  })
-
-/** Listens for the peers and the client, then dials every peer and adds its socket to `peers`. */
-const joinGroup = async (
-  { addresses }: ClusterSettings,
-  id: number,
-  peers: Array<Socket>,
-  accept: (socket: Socket) => void
-): Promise<void> => {
-  await listen(addresses[id - 1]!, accept)
-  const others = addresses.filter((_, i) => i !== id - 1)
-  peers.push(...(await Promise.all(others.map(dial))))
-}
-
-/** Runs two all-to-all phases on each request, and replies at a quorum of second-phase votes. */
-const serveBroadcast = async (settings: ClusterSettings, id: number): Promise<void> => {
-  const { nodes } = settings
-  const calls = new Map<number, { body: Buffer; votes: [number, number] }>()
-  const peers: Array<Socket> = []
-  const outbox = new Outbox()
-  const replies = new Outbox()
-  let client: Socket | undefined
-  const vote = (phase: number, number: number, body: Buffer): void => {
-    let call = calls.get(number)
-    if (call === undefined) calls.set(number, (call = { body, votes: [0, 0] }))
-    const count = ++call.votes[phase]!
-    if (count === byzantineQuorumSize(nodes)) {
-      if (phase === 0) broadcastVote(1, number, body)
-      else replies.add(REPLY, number, body)
-    }
-    if (phase === 1 && count === nodes) calls.delete(number)
-  }
-  const broadcastVote = (phase: number, number: number, body: Buffer): void => {
-    outbox.add(VOTE + phase, number, body)
-    vote(phase, number, body)
-  }
-  await joinGroup(settings, id, peers, (socket) => {
-    const onFrame: FrameHandler = (kind, number, body) => {
-      if (kind !== REQUEST) return vote(kind - VOTE, number, body)
-      client = socket
-      broadcastVote(0, number, body)
-    }
-    readFrames(socket, onFrame, () => {
-      outbox.flush(peers)
-      if (client !== undefined) replies.flush([client])
-    })
-  })
-}
-
 /**
  * A replica of a key-value map, with node 1 as the permanent leader. A vote for a batch also counts
- * for all earlier batches. In the first phase, each node broadcasts the number of the last batch
- * that it has persisted. In the optional second phase, which mimics PBFT's commit, each node
- * broadcasts the number of the last batch that a quorum has persisted.
+ * for all earlier batches, so each node broadcasts the number of the last batch that it has
+ * persisted.
  */
 class Replica {
   readonly peers: Array<Socket> = []
@@ -217,26 +147,21 @@ class Replica {
   private readonly batches = new Map<number, Buffer>()
   private proposed = 0
   private applied = 0
-  /** For each phase, the last batch that each node has voted for. */
-  private readonly votes: ReadonlyArray<Array<number>>
+  /** The last batch that each node has voted for. */
+  private readonly votes: Array<number>
   private toWrite: Array<Buffer> = []
   /** The number of the last batch that was queued for writing. */
   private lastQueued = 0
   private isWriting = false
   private writtenTo = 0
 
-  constructor(
-    { addresses, directory }: ClusterSettings,
-    id: number,
-    phases: number,
-    quorum: number
-  ) {
+  constructor({ addresses, directory }: ClusterSettings, id: number) {
     const { O_WRONLY, O_CREAT, O_DSYNC = 0 } = constants
     this.disk = openSync(`${directory}/baseline-${id}`, O_WRONLY | O_CREAT | O_DSYNC)
     this.id = id
     this.isLeader = id === 1
-    this.quorum = quorum
-    this.votes = Array.from({ length: phases }, () => addresses.map(() => 0))
+    this.quorum = Math.floor(addresses.length / 2) + 1
+    this.votes = addresses.map(() => 0)
   }
 
   accept(socket: Socket): void {
@@ -245,7 +170,7 @@ class Replica {
         this.client = socket
         if (this.isLeader) this.unproposed.push(encodeFrame(REQUEST, number, body))
       } else if (kind === PROPOSAL) this.storeBatch(number, body)
-      else this.votes[kind - VOTE]![body[0]! - 1] = number
+      else this.votes[body[0]! - 1] = number
     }
     readFrames(socket, onFrame, () => this.turn())
   }
@@ -257,12 +182,7 @@ class Replica {
   }
 
   private turn(): void {
-    const decided = this.votes.reduce((_, votes, phase) => {
-      const agreed = votes.toSorted((a, b) => b - a)[this.quorum - 1]!
-      if (phase + 1 < this.votes.length) this.vote(phase + 1, agreed)
-      return agreed
-    }, 0)
-    this.apply(decided)
+    this.apply(this.votes.toSorted((a, b) => b - a)[this.quorum - 1]!)
     if (
       this.isLeader &&
       this.unproposed.length > 0 &&
@@ -277,13 +197,6 @@ class Replica {
     this.write()
   }
 
-  private vote(phase: number, upTo: number): void {
-    const votes = this.votes[phase]!
-    if (votes[this.id - 1]! >= upTo) return
-    votes[this.id - 1] = upTo
-    this.outbox.add(VOTE + phase, upTo, Uint8Array.of(this.id))
-  }
-
   private write(): void {
     if (this.isWriting || this.toWrite.length === 0) return
     this.isWriting = true
@@ -295,7 +208,8 @@ class Replica {
     write(this.disk, bytes, 0, bytes.length, from, (error) => {
       if (error !== null) throw error
       this.isWriting = false
-      this.vote(0, upTo)
+      this.votes[this.id - 1] = upTo
+      this.outbox.add(VOTE, upTo, Uint8Array.of(this.id))
       this.turn()
     })
   }
@@ -316,49 +230,19 @@ class Replica {
   }
 }
 
-const replicate =
-  (phases: number, quorum: (nodes: number) => number) =>
-  async (settings: ClusterSettings, id: number): Promise<void> => {
-    const replica = new Replica(settings, id, phases, quorum(settings.nodes))
-    await joinGroup(settings, id, replica.peers, (socket) => replica.accept(socket))
-  }
-
-const common = {
+export const baselinePaxos: ClusterBench = {
   kind: "cluster",
+  description: "Durable baseline for paxos, hand-written on bare sockets",
   transports: ["tcp"],
   nodes: 3,
   inflight: 64,
   payloadBytes: 16,
-  // The baselines have few functions for V8 to optimize, so a short warm-up suffices.
-  warmupSeconds: 2
-} as const
-const suffix = "hand-written on bare sockets"
-
-export const baselines = {
-  "baseline-call": {
-    ...common,
-    description: `Baseline for quorum-call, ${suffix}`,
-    node: serveEcho,
-    client: (settings) => connectClient(settings, majoritySize(settings.nodes))
+  // The baseline has few functions for V8 to optimize, so a short warm-up suffices.
+  warmupSeconds: 2,
+  node: async (settings, id) => {
+    const replica = new Replica(settings, id)
+    await listen(settings.addresses[id - 1]!, (socket) => replica.accept(socket))
+    replica.peers.push(...(await Promise.all(settings.addresses.toSpliced(id - 1, 1).map(dial))))
   },
-  "baseline-broadcast": {
-    ...common,
-    description: `Baseline for all-to-all, ${suffix}`,
-    nodes: 4,
-    node: serveBroadcast,
-    client: (settings) => connectClient(settings, maxByzantine(settings.nodes) + 1)
-  },
-  "baseline-paxos": {
-    ...common,
-    description: `Durable baseline for paxos, ${suffix}`,
-    node: replicate(1, majoritySize),
-    client: (settings) => connectClient(settings, 1)
-  },
-  "baseline-pbft": {
-    ...common,
-    description: `Durable, unsigned baseline for pbft, ${suffix}`,
-    nodes: 4,
-    node: replicate(2, byzantineQuorumSize),
-    client: (settings) => connectClient(settings, maxByzantine(settings.nodes) + 1)
-  }
-} satisfies { readonly [name: string]: ClusterBench }
+  client: connectClient
+}

@@ -62,37 +62,6 @@ const FIVE_PROTOCOLS = {
 const FOUR_NODES = ["--nodes=4", "--transport=tcp"]
 
 const STORE = ["paxos", "--transport=tcp"]
-const NO_DISK = "Paxos: TCP"
-const ABLATIONS = {
-  "Paxos: encrypted HTTP/2 + disk": ["paxos", "--logs=disk", "--security=encrypted"],
-  "Paxos: HTTP/2 + disk": ["paxos", "--logs=disk"],
-  "Paxos: TCP + disk": [...STORE, "--logs=disk"],
-  [NO_DISK]: STORE,
-  "Paxos: hand-written baseline": ["baseline-paxos"]
-}
-/**
- * Measures the cost of deduplication. Both runs are hedged, which sends requests only to the leader
- * at first. Without deduplication, a follower would not recognize a request whose command it had
- * already applied, and that request would stay pending indefinitely.
- */
-const SESSIONS = {
-  "Paxos: hedged TCP": [...STORE, "--hedge=500"],
-  "Paxos: hedged TCP without deduplication": ["paxos-no-sessions", "--transport=tcp", "--hedge=500"]
-}
-const SIGNED = {
-  "PBFT: TCP": ["pbft", "--transport=tcp"],
-  "PBFT: TCP without signatures": ["pbft-unsigned", "--transport=tcp"],
-  "PBFT: hand-written baseline": ["baseline-pbft"]
-}
-const TYPED = {
-  "Broadcast: TCP": ["all-to-all", "--transport=tcp"],
-  "Broadcast: TCP without the typed layer": ["untyped-broadcast", "--transport=tcp"],
-  "Broadcast: hand-written baseline": ["baseline-broadcast"]
-}
-const UNBATCHED = "Paxos: TCP without batching"
-/** Pairs each ablation with the previous one, so that each ratio isolates a single feature. */
-const pairAdjacent = (ladder: object) =>
-  Object.keys(ladder).flatMap((name, i, all) => (i === 0 ? [] : [[name, all[i - 1]!] as const]))
 
 /** The settings that the figures about uplinks share. PBFT supports at most 31 nodes. */
 const BEHIND_UPLINKS = {
@@ -207,26 +176,7 @@ export const FIGURES: ReadonlyArray<Figure> = [
       EPaxos: ["epaxos", ON_HOSTS]
     }
   },
-  {
-    name: "ablations",
-    title: "CPU time and throughput with individual features removed",
-    measures: ["cpuUsPerOp", "opsPerSec"],
-    args: ["--seconds=2"],
-    curves: {
-      ...ABLATIONS,
-      [UNBATCHED]: ["paxos-call", "--transport=tcp"],
-      ...SESSIONS,
-      ...SIGNED,
-      ...TYPED
-    },
-    ratios: [
-      ...pairAdjacent(ABLATIONS),
-      [UNBATCHED, NO_DISK],
-      ...[SESSIONS, SIGNED, TYPED].flatMap(pairAdjacent)
-    ]
-  },
 
-  // The remaining figures appear in the appendix.
   {
     name: "hotstuff",
     title: "HotStuff throughput: Quorate and relab/hotstuff",

@@ -19,9 +19,8 @@ import { BASELINE_ARGS, formatBaselines, toBaselinesCsv } from "./baselines.ts"
 import { readRows } from "./csv.ts"
 import { drawFigure, formatFigure, formatPredictionErrors, selectRuns } from "./figure.ts"
 import { FIGURES, type Figure, listNetworks, listXValues, PROTOCOLS, type XValue } from "./list.ts"
-import { formatLibraryTable, formatSizeTable } from "./size.ts"
 
-const PARTS = ["baselines", ...FIGURES.map(({ name }) => name), "size"]
+const PARTS = ["baselines", ...FIGURES.map(({ name }) => name)]
 const HELP = `Usage: npm run tool -- figures [options]
 
 Run the benchmarks of docs/project/benchmarks.md, and update its charts and tables.
@@ -273,15 +272,6 @@ const main = async (): Promise<number> => {
       texts.set("baselines", await measureBaselines())
     } catch (error) {
       process.stderr.write(`failed to measure baselines: ${error}\n`)
-      isComplete = false
-    }
-  }
-  if (SELECTED.includes("size")) {
-    try {
-      texts.set("library", formatLibraryTable())
-      texts.set("size", formatSizeTable())
-    } catch (error) {
-      process.stderr.write(`failed to measure code size; keeping the previous tables: ${error}\n`)
       isComplete = false
     }
   }

@@ -287,13 +287,11 @@ const measure = async (
     )
   const measureMsMax = seconds * 1000 + START_MS_MAX
   const before = await usages()
-  const stopped = nodes.slice(nodes.length - settings.stopped)
-  for (const node of stopped) node.signal("SIGSTOP")
   const faultTimer = fault && setTimeout(() => target.signal(SIGNALS[fault]), (seconds * 1000) / 3)
   const measured = await client.request({ kind: "measure" }, "measured", measureMsMax)
   clearTimeout(faultTimer)
   if (fault === "crash") await target.waitForExit()
-  for (const node of fault === "pause" ? [target, ...stopped] : stopped) node.signal("SIGCONT")
+  if (fault === "pause") target.signal("SIGCONT")
   const { kind: _, ...loadMeasurement } = measured
   return { ...loadMeasurement, ...diffUsage(before, await usages()) }
 }

@@ -8,12 +8,7 @@ interface Comparison {
   readonly description: string
   readonly runs: ReadonlyArray<Partial<Settings> & { readonly bench: string }>
 }
-const SATURATION = { nodes: 1, inflight: 1024 }
 export const COMPARISONS: { readonly [name: string]: Comparison } = {
-  compare: {
-    description: "Quorum calls vs. standard Connect and bare HTTP/2",
-    runs: [{ bench: "quorum-call" }, { bench: "unary" }, { bench: "raw" }]
-  },
   "compare-tcp": {
     description: "Sequential quorum calls over TCP vs. HTTP/2",
     runs: [
@@ -36,43 +31,17 @@ export const COMPARISONS: { readonly [name: string]: Comparison } = {
     description: "Quorum calls vs. Gorums",
     runs: [{ bench: "quorum-call" }, { bench: "gorums" }]
   },
-  "compare-broadcast": {
-    description: "Reliable broadcast vs. a hand-written baseline",
-    runs: [{ bench: "all-to-all" }, { bench: "baseline-broadcast" }]
+  "compare-baseline": {
+    description: "Paxos puts vs. a hand-written baseline",
+    runs: [{ bench: "paxos" }, { bench: "baseline-paxos" }]
   },
   "compare-bftsmart": {
     description: "PBFT puts vs. BFT-SMaRt",
     runs: [{ bench: "pbft" }, { bench: "bftsmart" }]
   },
-  "compare-variants": {
-    description: "Paxos with all-to-all voting vs. leader-based voting and no batching",
-    runs: [{ bench: "paxos" }, { bench: "paxos-leader" }, { bench: "paxos-call" }]
-  },
   "compare-byzantine": {
     description: "Heterogeneous Paxos appends vs. PBFT puts",
     runs: [{ bench: "hetpaxos" }, { bench: "pbft" }]
-  },
-  "compare-stopped": {
-    description: "Quorum calls to five nodes with one paused vs. five healthy nodes",
-    runs: [
-      { bench: "quorum-call", nodes: 5, stopped: 1 },
-      { bench: "quorum-call", nodes: 5 }
-    ]
-  },
-  "compare-hedged": {
-    description: "Hedged quorum calls to five nodes vs. calling all five at once",
-    runs: [
-      { bench: "hedged-call", nodes: 5 },
-      { bench: "quorum-call", nodes: 5 }
-    ]
-  },
-  "compare-link": {
-    description: "Echo over a plaintext link vs. bare HTTP/2 and an encrypted link",
-    runs: [
-      { bench: "link", ...SATURATION },
-      { bench: "raw", ...SATURATION },
-      { bench: "link", ...SATURATION, security: "encrypted" }
-    ]
   }
 }
 

@@ -40,7 +40,6 @@ const OPTIONS = {
   pairs: { type: "string" },
   logs: { type: "string" },
   keep: { type: "string" },
-  stopped: { type: "string" },
   rate: { type: "string" },
   transport: { type: "string" },
   security: { type: "string" },
@@ -180,7 +179,6 @@ const parseSettings = (name: string, bench: Bench, values: Values): Settings => 
     payloadBytes:
       parseInteger("payload", values.payload, 0, PAYLOAD_BYTES_MAX) ?? bench.payloadBytes,
     logs: parseLogs(values.logs),
-    stopped: parseInteger("stopped", values.stopped, 0, NODES_MAX) ?? 0,
     ...(values.fault !== undefined && { fault: parseFault(name, bench, values.fault) }),
     ...(values.hedge !== undefined && { hedgeMs: parseInteger("hedge", values.hedge, 0, 60_000)! }),
     clients: parseInteger("clients", values.clients, 1, INFLIGHT_MAX) ?? 1,
@@ -286,7 +284,6 @@ Options:
   --inflight N      Number of operations in flight, in a closed loop (default: set per benchmark)
   --rate N          Start N operations per second, in an open loop (default: closed loop)
   --payload BYTES   Size of each request's payload (default: set per benchmark)
-  --stopped N       Pause N nodes with SIGSTOP during the measurement (default: 0)
   --pairs N         Number of rounds in a comparison, in alternating order. Reports medians, with
                     confidence intervals for 6 or more rounds (default: 1)
   --keep FILE       Save results to FILE and reuse those of the same commit, so that an interrupted

@@ -46,8 +46,6 @@ export const writeGroup = async (
 }
 
 interface ServeOptions {
-  /** The telemetry layer. By default, there is no telemetry. */
-  readonly observed?: Layer.Layer<never>
   /** Makes the node Byzantine by altering its outgoing messages. */
   readonly attack?: Attack.Attack | undefined
 }
@@ -57,14 +55,14 @@ export const serve = async <Self>(
   settings: ClusterSettings,
   id: number,
   protocol: Protocol<Self, never>,
-  { observed = Layer.empty, attack }: ServeOptions = {}
+  { attack }: ServeOptions = {}
 ): Promise<void> => {
   const dataDir = join(settings.directory, `node-${id}`)
   const key = settings.security === "plaintext" ? {} : { key: getKeyPath(settings, id) }
   const options = { dataDir, init: true, ...key }
   const member = NodeGroup.layerMember(writeGroupFile(settings, id), id, options)
   const node = attack === undefined ? member : Layer.provideMerge(Attack.layer(attack), member)
-  const replica = Replica.layer(protocol).pipe(Layer.provide(node), Layer.provide(observed))
+  const replica = Replica.layer(protocol).pipe(Layer.provide(node))
   await Effect.runPromise(Layer.buildWithScope(replica, Scope.makeUnsafe()))
 }
 
@@ -75,7 +73,6 @@ export interface ServiceKey<Self, C> extends Context.Service<Self, C> {
 type Provided = Layer.Success<ReturnType<typeof NodeGroup.layerFile>>
 
 interface ConnectOptions<Self> {
-  readonly observed?: Layer.Layer<never>
   /** Setup that each client runs before its first call. */
   readonly first?: Effect.Effect<unknown, unknown, Self>
   /** Looks up the ID of the current leader. */
@@ -87,11 +84,11 @@ export const connect = async <Self, C>(
   settings: ClusterSettings,
   service: ServiceKey<Self, C>,
   call: (client: C) => Effect.Effect<unknown, unknown, Self>,
-  { observed = Layer.empty, first = Effect.void, leader }: ConnectOptions<Self> = {}
+  { first = Effect.void, leader }: ConnectOptions<Self> = {}
 ): Promise<Client> => {
   const scope = Scope.makeUnsafe()
   const group = NodeGroup.layerFile(writeGroupFile(settings, 0))
-  const layer = service.layer.pipe(Layer.provide(group), Layer.provideMerge(observed))
+  const layer = service.layer.pipe(Layer.provide(group))
   const make = async () => {
     const context = await Effect.runPromise(Layer.buildWithScope(Layer.fresh(layer), scope))
     const client = await Effect.runPromise(Effect.provideContext(service, context))

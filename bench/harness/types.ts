@@ -24,8 +24,6 @@ export interface Settings {
   readonly payloadBytes: number
   /** The location of the nodes' data directories. */
   readonly logs: "memory" | "disk"
-  /** The number of nodes that are paused with SIGSTOP during the measurement. */
-  readonly stopped: number
   /** If set, calls go to the leader first, and to the other nodes only after this delay. */
   readonly hedgeMs?: number
   /** The number of clients that share the operations, each with its own connections. */

@@ -64,7 +64,7 @@ const makeMethod = (
   handler
 })
 /** @source Bracha, Asynchronous Byzantine agreement protocols, 1987 */
-export const untypedBracha: ProtocolSpec = {
+const untypedBracha: ProtocolSpec = {
   name: SERVICE,
   methods: [
     makeMethod("broadcast", ({ message, forward }) => forward.echo(message), ["echo"]),

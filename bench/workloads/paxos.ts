@@ -4,11 +4,11 @@
  */
 import { Effect } from "effect"
 import { put } from "../../apps/paxos/kv/commands.ts"
-import { encodeCommand } from "../../apps/paxos/kv/replicatedStore.ts"
+import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
 import { Paxos } from "../../apps/paxos/protocol.ts"
 import { makeBench } from "../harness/program.ts"
 import type { ClusterBench } from "../harness/types.ts"
-import { PAXOS_VARIANTS } from "./variants.ts"
+import { LeaderBasedStore } from "./variants.ts"
 
 const KEYS = 1000
 
@@ -21,10 +21,10 @@ const electFirstNode = Effect.flatMap(
   ({ transferLeadershipTo, TRANSFER_TIMEOUT_MS }) => transferLeadershipTo(1, TRANSFER_TIMEOUT_MS)
 )
 
-const makePaxosBench = (variant: keyof typeof PAXOS_VARIANTS, about: string): ClusterBench => ({
+const makePaxosBench = (protocol: typeof ReplicatedStore, about: string): ClusterBench => ({
   ...makeBench(about, {
     service: Paxos,
-    protocol: PAXOS_VARIANTS[variant],
+    protocol,
     faults: "crash",
     leader: Paxos.use((paxos) => Effect.map(paxos.status({}), ([reply]) => reply!.message.leader)),
     call: ({ payloadBytes, hedgeMs }) => {
@@ -42,16 +42,12 @@ const makePaxosBench = (variant: keyof typeof PAXOS_VARIANTS, about: string): Cl
 })
 
 export const paxos = makePaxosBench(
-  "all-to-all",
+  ReplicatedStore,
   "Durable Multi-Paxos puts with all-to-all voting (apps/paxos)"
 )
 export const paxosLeader = makePaxosBench(
-  "leader",
+  LeaderBasedStore,
   "Durable Multi-Paxos puts with leader-based voting"
-)
-export const paxosCall = makePaxosBench(
-  "call",
-  "Durable Multi-Paxos puts without batching (one phase per call)"
 )
 
 /** Measures an idle cluster. Each operation only sleeps for one second. */

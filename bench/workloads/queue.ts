@@ -18,6 +18,7 @@ import {
   mkdirSync,
   mkdtempSync,
   readdirSync,
+  readFileSync,
   rmSync,
   writeFileSync
 } from "node:fs"
@@ -28,7 +29,6 @@ import { fileURLToPath } from "node:url"
 import { promisify } from "node:util"
 import { findFreePorts } from "../../tools/lib/freePorts.ts"
 import { exitIfHelpRequested } from "../../tools/lib/options.ts"
-import { countLines } from "../figures/size.ts"
 import { formatMarkdownTable, getMachineInfo } from "../harness/report.ts"
 
 exitIfHelpRequested(`Usage:
@@ -334,6 +334,12 @@ for (let window = 1; window <= WINDOWS; window++)
       `${window}/${WINDOWS} ${system.name}: ${formatNumber(rates.at(-1)!)} jobs/s\n`
     )
   }
+/** Counts the lines that are neither blank nor comments. */
+const countLines = (files: ReadonlyArray<string>): number =>
+  files
+    .flatMap((file) => readFileSync(file, "utf8").split("\n"))
+    .filter((line) => !/^\s*($|\/\/|\/?\*)/.test(line)).length
+
 const rows: Array<ReadonlyArray<string>> = []
 for (const { system, jobs, rates } of all) {
   const { known, pauseMs, lost, twice } = await measureFailover(system, jobs)

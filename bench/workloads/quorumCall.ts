@@ -8,15 +8,6 @@ const EchoProtocol = Service.protocol({
   echo: ({ message, reply }) => reply(message)
 })
 
-const makeClient =
-  (options?: { readonly hedge: number }): ClusterBench["client"] =>
-  (settings) => {
-    const body = new Uint8Array(settings.payloadBytes).fill(1)
-    return connect(settings, Service, (bench) =>
-      bench.echo({ body }, { ...options, policy: Quorum.majority() })
-    )
-  }
-
 export const quorumCall: ClusterBench = {
   kind: "cluster",
   description: "Quorum calls to every node that wait for a majority",
@@ -27,11 +18,10 @@ export const quorumCall: ClusterBench = {
   payloadBytes: 16,
   prepare: (settings) => writeGroup(settings, { faults: "crash", durable: false }),
   node: (settings, id) => serve(settings, id, EchoProtocol),
-  client: makeClient()
-}
-
-export const hedgedCall: ClusterBench = {
-  ...quorumCall,
-  description: "Quorum calls to the nearest majority, hedged to the rest after 20 ms",
-  client: makeClient({ hedge: 20 })
+  client: (settings) => {
+    const body = new Uint8Array(settings.payloadBytes).fill(1)
+    return connect(settings, Service, (bench) =>
+      bench.echo({ body }, { policy: Quorum.majority() })
+    )
+  }
 }

@@ -1,15 +1,13 @@
 /**
- * Three variants of the key-value store's Paxos protocol. They share all other code, so a benchmark
- * isolates the effect of the voting pattern or of batching.
+ * A variant of the key-value store's Paxos protocol with leader-based voting. It shares all other
+ * code, so a benchmark isolates the effect of the voting pattern.
  */
 import { Ballot } from "quorate"
 import { Replication } from "#internal/runtime"
-import { ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
 import { store } from "../../apps/paxos/kv/store.ts"
 import { slots } from "../../apps/paxos/paxos.ts"
-import { compactSlots } from "../../apps/paxos/proposing.ts"
 import { makePaxosParts, Paxos } from "../../apps/paxos/protocol.ts"
-import { isLeader, type On, type When } from "../../apps/paxos/state.ts"
+import type { On } from "../../apps/paxos/state.ts"
 
 const { declarations, handlers } = makePaxosParts(store)
 
@@ -41,31 +39,5 @@ const learn: On<"learn"> = {
   }
 }
 
-/** Proposes each new call in its own slot, without batching. */
-const onTurnEnd: When = (context) => {
-  const { state, lanes, calls, clock, bodyBytesMax, update, forward } = context
-  const steps = [compactSlots(context)].flat()
-  if (!isLeader(state)) return steps
-  let slot = state.next
-  for (const call of calls.after(state.proposed.lastCall)) {
-    if (slot > lanes.slots.last) break
-    const room = { bytes: bodyBytesMax, countMax: 1 }
-    const atMs = clock.nowMs
-    const { batch, last: lastCall } = Replication.takeBatch([call], room, atMs)
-    steps.push(
-      forward.accept({ ballot: state.promised, slot: slot++, batch }),
-      update.next(slot),
-      update.proposed({ lastCall, atMs })
-    )
-  }
-  return steps
-}
-
-export const PAXOS_VARIANTS = {
-  /** The unmodified apps/paxos, which broadcasts votes and batches calls. */
-  "all-to-all": ReplicatedStore,
-  /** The leader collects the votes and announces the result, as in a Gorums program. */
-  leader: Paxos.protocol(declarations, { ...handlers, accept, learn }),
-  /** Each call gets its own all-to-all phase. */
-  call: Paxos.protocol({ ...declarations, onTurnEnd }, handlers)
-} as const
+/** The leader collects the votes and announces the result, as in a Gorums program. */
+export const LeaderBasedStore = Paxos.protocol(declarations, { ...handlers, accept, learn })

@@ -95,30 +95,25 @@ describe("npm run tool -- figures", () => {
 
 describe("npm run bench", () => {
   it.each([
-    ["quorum-call", "http2", 3],
-    ["link", "http2", 1],
-    ["engine", "http2", 4],
-    ["proofs", "http2", 1]
-  ])(
-    "reports throughput, latency and resource usage for %s on %s",
-    async (name, transport, nodes) => {
-      const result = await measure(name, "--transport", transport, "--inflight", "8")
-      expect(result).toMatchObject({ bench: name, transport, nodes, inflight: 8, errors: 0 })
-      expect(result["payloadBytes"]).toBe(16)
-      for (const field of POSITIVE) expect(result[field], field).toBeGreaterThan(0)
-    }
-  )
+    ["link", 1],
+    ["engine", 4]
+  ])("reports throughput, latency and resource usage for %s", async (name, nodes) => {
+    const result = await measure(name, "--inflight", "8")
+    expect(result).toMatchObject({ bench: name, nodes, inflight: 8, errors: 0 })
+    expect(result["payloadBytes"]).toBe(16)
+    for (const field of POSITIVE) expect(result[field], field).toBeGreaterThan(0)
+  })
 
   it("interleaves a comparison's runs, reports the ratio and reuses saved results", async () => {
     const kept = join(await newFolder(), "kept.jsonl")
     const pairs = ["--pairs", "2", "--nodes", "1", "--keep", kept, "--json"]
-    const compare = () => bench("compare-broadcast", ...SHORT_RUN, ...pairs)
+    const compare = () => bench("compare-baseline", ...SHORT_RUN, ...pairs)
     const first = await compare()
     expect(first).toMatchObject({ code: 0, errors: "" })
     const found = first.lines.map((line) => JSON.parse(line))
     const [ours, baseline] = [
-      { bench: "all-to-all", transport: "http2", errors: 0 },
-      { bench: "baseline-broadcast", errors: 0 }
+      { bench: "paxos", transport: "http2", errors: 0 },
+      { bench: "baseline-paxos", errors: 0 }
     ]
     expect(found.slice(0, 4)).toMatchObject([ours, baseline, baseline, ours])
     const [one, two] = [
@@ -126,21 +121,8 @@ describe("npm run bench", () => {
       found[3].opsPerSec / found[2].opsPerSec
     ]
     const opsPerSec = { median: (one + two) / 2, low: Math.min(one, two), high: Math.max(one, two) }
-    expect(found.slice(4)).toMatchObject([
-      { ratio: "all-to-all/baseline-broadcast", rounds: 2, opsPerSec }
-    ])
+    expect(found.slice(4)).toMatchObject([{ ratio: "paxos/baseline-paxos", rounds: 2, opsPerSec }])
     expect(await compare()).toEqual(first)
-  })
-
-  // Use as few nodes as possible, because each node is a process that takes a second to start.
-  it.each([
-    ["baseline-call", 1],
-    ["baseline-pbft", 2],
-    ["paxos-no-sessions", 1],
-    ["pbft-unsigned", 1],
-    ["untyped-broadcast", 1]
-  ])("runs %s without errors", async (name, nodes) => {
-    expect(await measure(name, "--nodes", `${nodes}`)).toMatchObject({ bench: name, errors: 0 })
   })
 
   it("runs nodes on the hosts from --hosts and crashes the leader there", async () => {
@@ -154,28 +136,17 @@ describe("npm run bench", () => {
     expect(JSON.parse(result.lines[0]!).operations).toBeGreaterThan(0)
   })
 
-  it("measures each value of an --inflight list in order", async () => {
-    const { code, lines } = await bench(
-      "baseline-paxos",
-      "--inflight",
-      "8,1",
-      ...SHORT_RUN,
-      "--json"
-    )
-    expect(code).toBe(0)
-    expect(lines.map((line) => JSON.parse(line).inflight)).toEqual([8, 1])
-  })
-
   it("runs an open-loop workload when --rate is set", async () => {
-    const result = await measure("raw", "--rate", "500", "--payload", "100")
+    const result = await measure("quorum-call", "--nodes", "1", "--rate", "500", "--payload", "100")
     expect(result).toMatchObject({ ratePerSec: 500, payloadBytes: 100, errors: 0 })
-    expect(result["operations"]).toBeGreaterThan(0)
+    for (const field of POSITIVE) expect(result[field], field).toBeGreaterThan(0)
   })
 
-  it("prints a table, the machine, the Node.js version and the commit without --json", async () => {
-    const { code, lines, errors } = await bench("raw", ...SHORT_RUN)
+  it("prints a table row per --inflight value, the machine and the commit", async () => {
+    const { code, lines, errors } = await bench("baseline-paxos", "--inflight", "8,1", ...SHORT_RUN)
     expect(code).toBe(0)
-    expect(lines).toHaveLength(2)
+    const rows = lines.slice(1).map((line) => line.split(/ +/).slice(0, 5).join(" "))
+    expect(rows).toEqual(["baseline-paxos tcp plaintext 3 8", "baseline-paxos tcp plaintext 3 1"])
     expect(lines[0]).toMatch(/^Benchmark +Transport +Security +Nodes .* Not warm$/)
     expect(errors).toMatch(/ x .* with Node [\d.]+, commit \w+/)
   })
@@ -188,9 +159,9 @@ describe("npm run bench", () => {
   })
 
   it("rejects an unknown benchmark with a one-line error and exit code 2", async () => {
-    const { code, lines, errors } = await bench("rwa")
+    const { code, lines, errors } = await bench("paxso")
     expect({ code, lines }).toEqual({ code: 2, lines: [] })
-    expect(errors).toMatch(/^bench: unknown benchmark "rwa".*run with --help for usage\n$/)
+    expect(errors).toMatch(/^bench: unknown benchmark "paxso".*run with --help for usage\n$/)
   })
 
   it("expands the baselines suite into comparisons with default settings", async () => {
@@ -204,23 +175,23 @@ describe("npm run bench", () => {
 
   it.each([
     [[], "missing benchmark name"],
-    [["raw", "unary"], 'too many arguments "raw unary"'],
-    [["raw", "--nodes", "0"], 'invalid --nodes "0": expected an integer'],
-    [["raw", "--seconds", "soon"], 'invalid --seconds "soon": expected seconds'],
-    [["raw", "--transport", "unary"], 'invalid --transport "unary" for raw: expected http2'],
-    [["raw", "--security", "encrypted"], '"encrypted" for raw: expected plaintext'],
-    [["raw", "--sites", "bench/none.json"], "no such file"],
+    [["paxos", "pbft"], 'too many arguments "paxos pbft"'],
+    [["engine", "--nodes", "0"], 'invalid --nodes "0": expected an integer'],
+    [["engine", "--seconds", "soon"], 'invalid --seconds "soon": expected seconds'],
+    [["engine", "--transport", "unary"], 'invalid --transport "unary" for engine: expected http2'],
+    [["engine", "--security", "encrypted"], '"encrypted" for engine: expected plaintext'],
+    [["paxos", "--sites", "bench/none.json"], "no such file"],
     [
-      ["raw", "--sites", "bench/world.json", "--site", "Mars"],
+      ["paxos", "--sites", "bench/world.json", "--site", "Mars"],
       'unknown site "Mars": expected one of Ireland'
     ],
     [["paxos", "--site", "Tokyo"], "--site requires --sites FILE"],
     [["etcd", "--sites", "bench/world.json"], "etcd does not support --sites"],
-    [["compare-link", "--security", "encrypted"], "compare-link does not support --security"],
-    [["raw", "--logs", "tape"], 'invalid --logs "tape": expected memory or disk'],
-    [["raw", "--pairs", "2"], "raw does not support --pairs"],
+    [["compare-tcp", "--security", "encrypted"], "compare-tcp does not support --security"],
+    [["engine", "--logs", "tape"], 'invalid --logs "tape": expected memory or disk'],
+    [["engine", "--pairs", "2"], "engine does not support --pairs"],
     [["paxos", "--inflight", "1,64", "--fault", "crash"], "a list of values cannot be combined"],
-    [["raw", "--virtual"], "raw does not support --virtual"],
+    [["engine", "--virtual"], "engine does not support --virtual"],
     [["pbft", "--virtual", "--fault", "pause"], "--virtual cannot be combined"],
     [["epaxos"], "epaxos requires --hosts"],
     [["pbft", "--hosts", "bench/world.json"], 'expected "folder", "client" with "ssh"'],
@@ -229,7 +200,7 @@ describe("npm run bench", () => {
       "--hosts cannot be combined"
     ],
     [["bench/harness/usage.ts"], "missing service, protocol, faults, call"],
-    [["raw", "--speed", "9"], "unknown option '--speed'"]
+    [["engine", "--speed", "9"], "unknown option '--speed'"]
   ])("rejects the arguments %j with an explanation", async (args, message) => {
     await expect(readCommand(args)).rejects.toThrow(message)
   })

@@ -3,18 +3,15 @@
 //
 //	nats serve FOLDER ADDRESS ROUTES
 //
-// With the arguments of bench/peers/load, it runs the load generator. An extra argument makes it
-// measure the time until each event is delivered to a subscriber.
+// With the arguments of bench/peers/load, it runs the load generator.
 package main
 
 import (
-	"encoding/binary"
 	"fmt"
 	"log"
 	"net/url"
 	"os"
 	"strconv"
-	"sync"
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
@@ -57,7 +54,8 @@ func main() {
 			log.Fatal(err)
 		}
 	}
-	publish := func(payload []byte) error {
+	payload := make([]byte, options.Bytes)
+	load.Measure(options, func(int) error {
 		published, err := stream.PublishAsync(subject, payload)
 		if err != nil {
 			return err
@@ -68,38 +66,7 @@ func main() {
 		case err := <-published.Err():
 			return err
 		}
-	}
-	if len(os.Args) > 6 {
-		load.Measure(options, delivered(stream, publish, options.Bytes))
-		return
-	}
-	payload := make([]byte, options.Bytes)
-	load.Measure(options, func(int) error { return publish(payload) })
-}
-
-// delivered returns a call that publishes an event and waits until a subscriber receives it.
-func delivered(stream nats.JetStreamContext, publish func([]byte) error, bytes int) func(int) error {
-	var waiting sync.Map
-	arrived := func(event *nats.Msg) {
-		number := binary.BigEndian.Uint64(event.Data)
-		if done, found := waiting.LoadAndDelete(number); found {
-			close(done.(chan struct{}))
-		}
-	}
-	if _, err := stream.Subscribe(subject, arrived, nats.OrderedConsumer()); err != nil {
-		log.Fatal(err)
-	}
-	return func(number int) error {
-		payload := make([]byte, max(bytes, 8))
-		binary.BigEndian.PutUint64(payload, uint64(number))
-		done := make(chan struct{})
-		waiting.Store(uint64(number), done)
-		err := publish(payload)
-		if err == nil {
-			<-done
-		}
-		return err
-	}
+	})
 }
 
 func serve(folder, address string, routes []*url.URL) {

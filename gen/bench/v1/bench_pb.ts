@@ -31,7 +31,7 @@ export const PayloadSchema: GenMessage<Payload> = /*@__PURE__*/
   messageDesc(file_bench_v1_bench, 0);
 
 /**
- * The service that the benchmarks call. Standard Connect clients ignore the `call` option.
+ * The service that the benchmarks call.
  *
  * @generated from service bench.v1.Bench
  */

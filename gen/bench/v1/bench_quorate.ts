@@ -9,7 +9,7 @@ import { Bench as Bench$1 } from "./bench_pb.ts";
 export * from "./bench_pb.ts";
 
 /**
- * The service that the benchmarks call. Standard Connect clients ignore the `call` option.
+ * The service that the benchmarks call.
  *
  * @generated from service bench.v1.Bench
  */

@@ -1,19 +1,19 @@
-/** Checks the correctness of the Paxos variants that the benchmarks compare. */
+/** Checks the correctness of the Paxos variant that the benchmarks measure. */
 import { expect, it } from "vitest"
 import { encodeCalls } from "#internal/testing"
 import { compareAndSet, get, put } from "../../../apps/paxos/kv/commands.ts"
 import { encodeCommand } from "../../../apps/paxos/kv/replicatedStore.ts"
-import { PAXOS_VARIANTS } from "../../../bench/workloads/variants.ts"
+import { LeaderBasedStore } from "../../../bench/workloads/variants.ts"
 import { scaleSeeds } from "../../support/seeds.ts"
 import { findFirstFailure } from "../mutations.ts"
 
 const submit = [put("k", "v"), get("k"), compareAndSet("k", "v", "w")].map(encodeCommand)
 
-it.each(["leader", "call"] as const)("the %s variant is correct under all faults", (way) => {
-  const { spec } = PAXOS_VARIANTS[way]
+it("Paxos with leader-based voting is correct under all faults", () => {
+  const { spec } = LeaderBasedStore
   const group = { nodes: 3, byzantine: 0, model: "crash", crash: true, faults: "all" } as const
-  // In the leader variant, only the leader sees a quorum, and its decisions carry no votes.
-  const guarantees = { totality: true, quorums: way !== "leader" }
+  // Only the leader sees a quorum, and its decisions carry no votes.
+  const guarantees = { totality: true, quorums: false }
   const choices = encodeCalls(spec, { submit })
   const run = findFirstFailure({ ...group, spec, choices, guarantees }, scaleSeeds(4))
   expect(run?.failure).toBeUndefined()
