@@ -1,3 +1,4 @@
+import { resolve } from "node:path"
 import { build } from "rolldown"
 import { expect, it } from "vitest"
 import manifest from "../../package.json" with { type: "json" }
@@ -22,7 +23,7 @@ it("optional peer dependencies and Node.js modules load only where they are need
         moduleParsed: ({ id, importedIds, dynamicallyImportedIds }) => {
           imports.set(id, [...importedIds, ...dynamicallyImportedIds])
           for (const [name, path] of Object.entries(input))
-            if (id.endsWith(path.slice(1))) entries.set(name, id)
+            if (id === resolve(path)) entries.set(name, id)
         }
       }
     ]
