@@ -1,6 +1,6 @@
 /**
  * State machine replication with three consensus protocols. Each protocol replicates any
- * `StateMachine` from `quorate` and has a typed client.
+ * `StateMachine` from `quorate`. Their typed clients are in `quorate/consensus/client`.
  *
  * - {@link paxos} runs Multi-Paxos, which tolerates f crashes among 2f + 1 nodes.
  * - {@link pbft} runs PBFT, which tolerates f Byzantine nodes among 3f + 1.
@@ -16,12 +16,9 @@
  * checkpoints.
  */
 export * as Batches from "../src/runtime/protocol/Batches.ts"
-/** Building blocks for consensus protocols: state machine hosting, validation and batching. */
+/** Building blocks for consensus protocols: state machine hosting and validation. */
 export * as Replication from "../src/runtime/protocol/Replication.ts"
-export { makeClient as makeHetPaxosClient } from "./hetpaxos/client.ts"
 export { HetPaxos, hetpaxos } from "./hetpaxos/protocol.ts"
-export { makeClient as makePaxosClient } from "./paxos/client.ts"
 export { Paxos, paxos } from "./paxos/protocol.ts"
 export { backup as pbftBackup } from "./pbft/backup.ts"
-export { makeClient as makePbftClient } from "./pbft/client.ts"
 export { Pbft, pbft } from "./pbft/protocol.ts"

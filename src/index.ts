@@ -20,11 +20,10 @@
  */
 export type { Code, ErrorCode as ErrorReason } from "./base/errorCode.ts"
 export type { NodeId } from "./base/NodeId.ts"
-export { VERSION } from "./base/version.ts"
 export type { MemberOutcome, PeerStatus } from "./client/callTypes.ts"
 export { CallError } from "./client/effect/CallError.ts"
 /**
- * Set operations on configurations. A *configuration* is an array of node IDs, as accepted by the
+ * Removes nodes from configurations. A *configuration* is an array of node IDs, as accepted by the
  * `to` option of a call.
  *
  * The functions do not modify their arguments. They return a new array without duplicates, in the
@@ -52,13 +51,7 @@ export * as Quorum from "./client/effect/Quorum.ts"
 export * as Ballot from "./quorum/Ballot.ts"
 export type { Correctable } from "./quorum/correctable.ts"
 export type { FaultModel } from "./quorum/FaultModel.ts"
-export {
-  findDisjointQuorums,
-  type IntersectionBudget,
-  makeIntersectionBudget
-} from "./quorum/intersection.ts"
-export type { Agreement, Learner, Learners } from "./quorum/learners.ts"
-export type { QuorumRules, QuorumSystem } from "./quorum/QuorumSystem.ts"
+export type { QuorumSystem } from "./quorum/QuorumSystem.ts"
 export type { QuorumRule } from "./quorum/quorumRule.ts"
 export type { VoteValue } from "./quorum/tally.ts"
 export type { Vote } from "./quorum/Vote.ts"
@@ -67,8 +60,7 @@ export { rejectWeights } from "./runtime/group/requirements.ts"
 export type {
   CallerIdentity,
   CallIdentity,
-  IncomingCall,
-  IncomingUnaryCall
+  IncomingCall
 } from "./runtime/protocol/context.ts"
 export { HandlerError } from "./runtime/protocol/HandlerError.ts"
 /**
@@ -89,6 +81,7 @@ export * as Interceptor from "./runtime/protocol/Interceptor.ts"
  * {@link Proof.verifyEvidence}, which verify them.
  */
 export * as Proof from "./runtime/protocol/Proof.ts"
+export type { Protocol } from "./runtime/protocol/protocol.ts"
 /** Per-client FIFO ordering for handlers that return Effects, which otherwise run concurrently. */
 export * as Sequential from "./runtime/protocol/Sequential.ts"
 /**
@@ -101,7 +94,6 @@ export * as Sequential from "./runtime/protocol/Sequential.ts"
  */
 export * as StateMachine from "./runtime/protocol/StateMachine.ts"
 export type { ReadOnly } from "./runtime/protocol/stateful.ts"
-export type { Protocol } from "./runtime/Service.ts"
 /**
  * The types behind generated service classes, and the types of their handlers and clients.
  *
@@ -118,7 +110,7 @@ export * as Service from "./runtime/Service.ts"
 export * as Telemetry from "./runtime/telemetry/Telemetry.ts"
 export { Transport } from "./runtime/transport/Transport.ts"
 export { ProtocolDefinitionError } from "./server/engine/handlers/registry.ts"
-export type { CallId, Directive, Step, Target } from "./server/engine/types/directive.ts"
-export type { GroupProblem, LookupResult, ParentRef } from "./server/engine/types/protocol.ts"
+export type { CallId, Directive, Step } from "./server/engine/types/directive.ts"
+export type { GroupProblem } from "./server/engine/types/protocol.ts"
 export { type KeyRange, Table } from "./state/Table.ts"
-export type { CallResponse, ErrorDetail, ErrorDetailInit } from "./wire/status.ts"
+export type { CallResponse, ErrorDetail } from "./wire/status.ts"

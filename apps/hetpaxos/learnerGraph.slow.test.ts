@@ -1,9 +1,10 @@
 import { readFileSync } from "node:fs"
 import * as Effect from "effect/Effect"
-import { Group, type Learners, type QuorumRule } from "quorate"
+import { Group, type QuorumRule } from "quorate"
 import { NodeGroup } from "quorate/platform-node"
 import { describe, expect, it } from "vitest"
 import { Prng } from "../../src/base/prng.ts"
+import type { Learners } from "../../src/quorum/learners.ts"
 import { makeQuorumSystem } from "../../src/quorum/QuorumSystem.ts"
 import {
   agree,

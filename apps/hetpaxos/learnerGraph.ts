@@ -7,8 +7,8 @@
  *
  * @source Sheff, Wang, van Renesse, Myers, Heterogeneous Paxos, OPODIS 2020: the learner graph
  */
-import { findDisjointQuorums, type GroupProblem, makeIntersectionBudget } from "quorate"
-import { toBlockingRule } from "#internal/runtime"
+import type { GroupProblem } from "quorate"
+import { findDisjointQuorums, makeIntersectionBudget, toBlockingRule } from "#internal/runtime"
 import {
   allOf,
   anyOf,

@@ -12,7 +12,7 @@
  * @source Howard, Malkhi and Spiegelman, Flexible Paxos, OPODIS 2016
  */
 import type { NodeId, QuorumSystem } from "quorate"
-import { Replication } from "#internal/runtime"
+import { decodeBatch } from "#internal/runtime"
 import type { Accepted } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { compareFields } from "./knownFields.ts"
 import { grantLease, isFollowing } from "./lease.ts"
@@ -150,7 +150,7 @@ export const learn: On<"learn"> = {
       if (slot <= lanes.slots.applied) return []
       const proposal = state.accepted.get(slot)
       // If the proposal is missing, the node waits for it or requests the slot (see election.ts).
-      return proposal?.ballot === ballot ? apply(Replication.decodeBatch(proposal.batch)) : wait
+      return proposal?.ballot === ballot ? apply(decodeBatch(proposal.batch)) : wait
     }
   }
 }

@@ -6,8 +6,8 @@
  * @source Lamport, Paxos made simple, 2001
  */
 import type { DescMessage } from "@bufbuild/protobuf"
-import { type StateMachine, VERSION } from "quorate"
-import { Replication } from "#internal/runtime"
+import type { StateMachine } from "quorate"
+import { listFieldIds, Replication, VERSION } from "#internal/runtime"
 import { Paxos, RecordSchema } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { checkpoint, dispute, onDigest } from "./divergence.ts"
 import {
@@ -77,7 +77,7 @@ export const makePaxosParts = <State, Op extends DescMessage, Res extends DescMe
       hasLeaderTimedOut(node.state, node.system) ? 0 : getLeader(node),
     routeToLeader: true,
     onStart: (context: Parameters<When>[0]) =>
-      [announceFields(context, Replication.getFieldIds(stateMachine)), onStart(context)].flat(),
+      [announceFields(context, listFieldIds(stateMachine.operation)), onStart(context)].flat(),
     onLagging,
     onSnapshotInstalled,
     onStateDigest: onDigest,

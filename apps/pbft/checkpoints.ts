@@ -8,7 +8,7 @@
  */
 import * as Stream from "effect/Stream"
 import { HandlerError, Proof, type QuorumSystem, type Service } from "quorate"
-import { Batches, toDownloadParts } from "#internal/runtime"
+import { Batches, checkDivergence, toDownloadParts } from "#internal/runtime"
 import { Pbft } from "../../gen/pbft/v1/pbft_quorate.ts"
 import type { On, When } from "./state.ts"
 
@@ -74,7 +74,7 @@ export const checkpoint: On<"checkpoint"> = {
   index: () => 1,
   round: (m) => m.slot,
   each: ({ votes, round: slot, state, self, system, lanes: { slots }, ...directives }) => {
-    const diverged = Batches.checkDivergence(self, system, votes.all)
+    const diverged = checkDivergence(self, system, votes.all)
     if (diverged !== undefined) return directives.halt(diverged)
     if (!votes.agreed(system.oneCorrect) || slot <= (state.stable?.round ?? 0)) return []
     if (slot > slots.applied) return directives.update.offered(toSnapshotOffer(votes.certificate))

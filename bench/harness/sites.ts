@@ -2,7 +2,7 @@
 import { once } from "node:events"
 import { readFileSync } from "node:fs"
 import { type AddressInfo, connect, createServer, type Socket } from "node:net"
-import type { Sites } from "quorate/testing"
+import type { Sites } from "#internal/testing"
 import { checkSites, findSiteIndex, getNodeSite, type Uplinks, WanPath } from "#internal/testing"
 import type { Settings } from "./types.ts"
 

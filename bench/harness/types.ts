@@ -1,7 +1,7 @@
 /** The interfaces between the harness and the benchmarks, which registry.ts lists. */
 
-import type { Sites } from "quorate/testing"
 import type { LoadMeasurement, Operation } from "#internal/platform-node"
+import type { Sites } from "#internal/testing"
 
 /** How members connect to each other, as in a group file. */
 export type TransportKind = "http2" | "tcp" | "unary"

@@ -3,7 +3,7 @@
  * code, so a benchmark isolates the effect of the voting pattern.
  */
 import { Ballot } from "quorate"
-import { Replication } from "#internal/runtime"
+import { decodeBatch } from "#internal/runtime"
 import { store } from "../../apps/paxos/kv/store.ts"
 import { slots } from "../../apps/paxos/paxos.ts"
 import { makePaxosParts, Paxos } from "../../apps/paxos/protocol.ts"
@@ -31,10 +31,7 @@ const learn: On<"learn"> = {
     accept: ({ index: slot, round: ballot, state, apply, forward, wait }) => {
       const proposal = state.accepted.get(slot)
       if (proposal?.ballot !== ballot) return wait
-      return [
-        apply(Replication.decodeBatch(proposal.batch)),
-        forward.chosen(proposal, { to: "others" })
-      ]
+      return [apply(decodeBatch(proposal.batch)), forward.chosen(proposal, { to: "others" })]
     }
   }
 }

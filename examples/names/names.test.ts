@@ -1,6 +1,7 @@
 import { it } from "@effect/vitest"
 import { Effect } from "effect"
-import { makePbftClient, pbft } from "quorate/consensus"
+import { pbft } from "quorate/consensus"
+import { makePbftClient } from "quorate/consensus/client"
 import { atMostOnce, operation, Simulation } from "quorate/testing"
 import { names } from "./names.ts"
 

@@ -42,7 +42,7 @@ import {
   GroupConfigError,
   makeConfigError,
   type ReplicaError,
-  StorageError
+  type StorageError
 } from "../runtime/group/errors.ts"
 import { Group, type GroupConfig, isAddress, parseGroup } from "../runtime/group/Group.ts"
 import { validateLearner, withLearnerView, withMemberView } from "../runtime/group/learnerViews.ts"
@@ -53,7 +53,7 @@ import type { Reconfigurator } from "../runtime/host/Reconfigurator.ts"
 import { makeSharedHost, SharedHost } from "../runtime/host/SharedHost.ts"
 import { makeLogPrinter } from "../runtime/telemetry/operatorLog.ts"
 import { Transport } from "../runtime/transport/Transport.ts"
-import { describeDiskError, isStoreFile, QUARANTINE } from "../server/wal/scan.ts"
+import { openDisk } from "./dataDirectory.ts"
 import { type Discovery, withDiscovery } from "./discovery/discovery.ts"
 import { readJson, readKeyFile, tryConfig } from "./files/readText.ts"
 import type { DialTlsFiles, ListenTlsFiles } from "./files/tlsFiles.ts"
@@ -70,7 +70,6 @@ export type { Announcement } from "../link/addressBook.ts"
 export type { Discovery, DiscoveryListener, DiscoverySession } from "./discovery/discovery.ts"
 export { type DnsSrvOptions, dnsSrv } from "./discovery/dnsSrv.ts"
 export { multicastDns } from "./discovery/mdns.ts"
-export type { DialTlsFiles, ListenTlsFiles } from "./files/tlsFiles.ts"
 export { type GeneratedKey, generateKey, verify } from "./keys/nodeKeys.ts"
 
 /** The options of a client's layer; see {@link layerFile}. */
@@ -178,7 +177,7 @@ export const layer = (
   layerClient(INLINE_GROUP, options, loadGroup(config, options?.learner))
 
 /** The settings that {@link layerConfig} reads. */
-export interface ClientSettings extends FileOptions {
+interface ClientSettings extends FileOptions {
   /** The path of the group file, or its parsed contents. `watch` requires a path. */
   readonly group: string | GroupConfig
 }
@@ -366,8 +365,11 @@ export interface MemberOptions
   readonly limits?: ReplicaLimits
 }
 
-/** The resource limits that an operator can set for each node. */
-export interface ReplicaLimits {
+/**
+ * The resource limits that an operator can set for each node.
+ * @inline
+ */
+interface ReplicaLimits {
   /**
    * The maximum number of connected clients, up to 1,024. Further connections are rejected.
    * @defaultValue 1,024
@@ -511,7 +513,7 @@ export const layerMember = (
 }
 
 /** The settings that {@link layerMemberConfig} reads. */
-export interface MemberSettings extends MemberOptions {
+interface MemberSettings extends MemberOptions {
   /** The path of the group file, or its parsed contents. */
   readonly group: string | GroupConfig
   /** This node's ID in the group. */
@@ -687,48 +689,6 @@ const checkMemberKey = Effect.fnUntraced(function* (
   const hint = `use node ${id}'s key file, or set "key": "${key}" in every copy of the group file`
   return yield* makeFileError(path, reason, hint)
 })
-
-/**
- * Moves the contents of a data directory into its subdirectory `quarantine`, which no node reads.
- * Use it before a node with corrupt or stale data joins the group's next membership (epoch) with
- * `init: true`. The node must never start with `init` in an epoch in which it has run, because it
- * could vote twice.
- *
- * Fails with `StorageError` if a node is using the directory, or if the disk rejects the move.
- * @returns the path of the subdirectory, or `undefined` if there was nothing to move
- */
-export const quarantine = (dataDir: string): Effect.Effect<string | undefined, StorageError> =>
-  Effect.scoped(
-    Effect.flatMap(openDisk(dataDir, true), (disk) =>
-      Effect.try({
-        try: () => {
-          const names = disk.list().filter((name) => isStoreFile(name) && name !== QUARANTINE)
-          if (names.length === 0) return undefined
-          const { path } = disk.openDirectory!(QUARANTINE)
-          disk.moveInto!(QUARANTINE, names)
-          return path
-        },
-        catch: (thrown) => new StorageError(describeDiskError(disk.path, thrown))
-      })
-    )
-  )
-
-const openDisk = (directory: string, init: boolean) =>
-  Effect.acquireRelease(
-    Effect.flatMap(HostPorts, (ports) => {
-      const disk = ports.openDisk({ directory, init })
-      return "reason" in disk ? Effect.fail(new StorageError(disk)) : Effect.succeed(disk)
-    }),
-    (disk) =>
-      Effect.callback<void>((resume) => {
-        // Closing waits for the write in flight, which never completes if the disk hangs.
-        const timer = setTimeout(() => resume(Effect.void), LIMITS.shutdownMs)
-        disk.close(() => {
-          clearTimeout(timer)
-          resume(Effect.void)
-        })
-      })
-  )
 
 /**
  * Loads and validates a group.

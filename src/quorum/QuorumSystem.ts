@@ -34,7 +34,10 @@ import { getOneCorrectRule, getQuorumRule, type Learners } from "./learners.ts"
 import type { Quorum } from "./quorumPredicate.ts"
 import { type QuorumRule, RuleQuorum, toBlockingRule } from "./quorumRule.ts"
 
-/** Custom quorum rules, keyed by the name that protocols and clients use to look them up. */
+/**
+ * Custom quorum rules, keyed by the name that protocols and clients use to look them up.
+ * @inline
+ */
 export interface QuorumRules {
   readonly [name: string]: QuorumRule
 }

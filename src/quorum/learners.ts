@@ -13,6 +13,7 @@ import { listRuleMembers, type QuorumRule, satisfiesRule, toBlockingRule } from 
  * A party with its own trust assumptions about a group's members, and therefore its own quorums.
  *
  * @source Sheff, Wang, van Renesse and Myers, Heterogeneous Paxos, OPODIS 2020
+ * @inline
  */
 export interface Learner {
   /** The sets of members whose votes are sufficient for this learner to decide. */
@@ -23,6 +24,7 @@ export interface Learner {
  * An edge of the learner graph: the condition under which some learners must decide the same value.
  *
  * @source Sheff, Wang, van Renesse and Myers, Heterogeneous Paxos, OPODIS 2020
+ * @inline
  */
 export interface Agreement {
   /** The names of the learners that must agree. Each learner also agrees with itself. */
@@ -31,7 +33,10 @@ export interface Agreement {
   readonly while: QuorumRule
 }
 
-/** A group's learner graph: its learners, and the conditions under which they agree. */
+/**
+ * A group's learner graph: its learners, and the conditions under which they agree.
+ * @inline
+ */
 export interface Learners {
   /** The learners, by name. By default, a client uses the first learner's quorums. */
   readonly named: { readonly [name: string]: Learner }

@@ -9,7 +9,10 @@ import type { CallStatus } from "../client/callTypes.ts"
 import type { Message } from "../wire/messages/message.ts"
 import type { Json } from "./json.ts"
 
-/** Identifies a participant in an event: a member by its node ID, or a client by its name. */
+/**
+ * Identifies a participant in an event: a member by its node ID, or a client by its name.
+ * @inline
+ */
 export type ParticipantId = NodeId | string
 
 /**
@@ -111,7 +114,10 @@ export type LoggedEvent = {
   /** The participant that recorded the event. */
   readonly at: ParticipantId
 } & EventBody
-/** The kinds of {@link LoggedEvent}, such as `"sent"`, `"handled"` and `"decided"`. */
+/**
+ * The kinds of {@link LoggedEvent}, such as `"sent"`, `"handled"` and `"decided"`.
+ * @inline
+ */
 export type EventKind = LoggedEvent["kind"]
 
 /** The default capacity of an event log. An event takes about 300 bytes. */

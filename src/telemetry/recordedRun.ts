@@ -1,7 +1,10 @@
 /** The type of a recorded run, and its JSON file format. */
 import type { LoggedEvent } from "./eventLog.ts"
 
-/** The recorded events of a real or simulated run, from which Quorate can render a diagram. */
+/**
+ * The recorded events of a real or simulated run, from which Quorate can render a diagram.
+ * @inline
+ */
 export interface RecordedRun {
   /** A description of the run, such as the protocol's name and the seed. */
   readonly title: string

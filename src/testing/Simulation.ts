@@ -8,7 +8,8 @@
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
-import type { MethodsOf, Protocol } from "../runtime/Service.ts"
+import type { Protocol } from "../runtime/protocol/protocol.ts"
+import type { MethodsOf } from "../runtime/Service.ts"
 import type { Verdict } from "./linearizability/properties.ts"
 import { explain } from "./report/explain.ts"
 import type { Options, SimulationResult } from "./simulationOptions.ts"
@@ -20,13 +21,11 @@ import type { Run } from "./simulator/run/run.ts"
 import { getCpuMs } from "./simulator/time/cpuMs.ts"
 
 export {
-  type Costs,
-  type Fault,
   type Measurement,
   type MeasureOptions,
   measure
 } from "./measure.ts"
-export type { ByzantineOptions, Options, SimulationResult } from "./simulationOptions.ts"
+export type { Options, SimulationResult } from "./simulationOptions.ts"
 export type { Run } from "./simulator/run/run.ts"
 
 /**

@@ -17,16 +17,16 @@
  * Byzantine behavior for tests and demonstrations: equivocate, or drop, delay and repeat messages.
  */
 export * as Attack from "../runtime/host/Attack.ts"
+export type { AttackedMessage } from "../runtime/host/attackPorts.ts"
 export { History, operation } from "./History.ts"
 export { formatViolation } from "./linearizability/formatViolation.ts"
 export {
   checkLinearizability,
-  type LinearizabilityResult,
-  type SearchLimits
+  type LinearizabilityResult
 } from "./linearizability/linearizability.ts"
 /** Sequential specifications of common objects, for linearizability checking. */
 export * as Models from "./linearizability/Models.ts"
-export type { Model, ModelStep, StepResult } from "./linearizability/model.ts"
+export type { Model } from "./linearizability/model.ts"
 export type { Operation, Outcome } from "./linearizability/operation.ts"
 export {
   allCompleted,
@@ -40,6 +40,3 @@ export type { Violation } from "./linearizability/search.ts"
 export * as ModelChecker from "./ModelChecker.ts"
 /** Deterministic simulation testing and benchmarking of a protocol, in virtual time. */
 export * as Simulation from "./Simulation.ts"
-export type { Sites } from "./simulator/network/sites.ts"
-export type { RecoveryBound } from "./simulator/run/recovery.ts"
-export type { Faults, NetworkKind } from "./simulator/run/simulateOptions.ts"

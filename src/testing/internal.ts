@@ -11,6 +11,7 @@ export {
   findSiteIndex,
   getNodeSite,
   makeUplinks,
+  type Sites,
   type Uplinks,
   WanPath
 } from "./simulator/network/sites.ts"
@@ -21,10 +22,12 @@ export { type CrashPoint, crashAt, listCrashPoints } from "./simulator/run/crash
 export { FAULT_KINDS, formatFault } from "./simulator/run/faults.ts"
 export { loadGroupOptions } from "./simulator/run/groupFile.ts"
 export { recordRun } from "./simulator/run/recordRun.ts"
-export type { GroupAtFailure, Recovery } from "./simulator/run/recovery.ts"
+export type { GroupAtFailure, Recovery, RecoveryBound } from "./simulator/run/recovery.ts"
 export { shrink } from "./simulator/run/shrink.ts"
 export { simulate } from "./simulator/run/simulate.ts"
 export type {
+  Faults,
+  NetworkKind,
   ScriptContext,
   SimulateOptions,
   SimulationRun

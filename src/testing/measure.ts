@@ -17,7 +17,7 @@ import type { FaultModel } from "../quorum/FaultModel.ts"
 import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { Attack } from "../runtime/host/Attack.ts"
 import { makeAttackPorts } from "../runtime/host/attackPorts.ts"
-import type { Protocol } from "../runtime/Service.ts"
+import type { Protocol } from "../runtime/protocol/protocol.ts"
 import type { ProtocolSpec } from "../server/engine/types/protocol.ts"
 import { ReplicaCore, type ReplicaCoreOptions } from "../server/replicaCore.ts"
 import { encodeMessage } from "../wire/envelope.ts"
@@ -44,6 +44,7 @@ import { VirtualTime } from "./simulator/time/virtualTime.ts"
 /**
  * The CPU cost model of {@link measure}, in microseconds. Each node is single-threaded, so messages
  * queue while it is busy. Only `share`, `verifyShare` and `combine` occupy a second thread.
+ * @inline
  */
 export interface Costs {
   /** The cost of sending or receiving one message. */
@@ -132,7 +133,10 @@ export interface MeasureOptions extends Pick<Options<never>, "f" | "quorums" | "
   readonly faults?: ReadonlyArray<Fault>
 }
 
-/** A node failure that {@link measure} injects. */
+/**
+ * A node failure that {@link measure} injects.
+ * @inline
+ */
 export interface Fault {
   /** The ID of the node that fails. */
   readonly node: NodeId

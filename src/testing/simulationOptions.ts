@@ -5,7 +5,9 @@ import type { NodeId } from "../base/NodeId.ts"
 import type { QuorumRules } from "../quorum/QuorumSystem.ts"
 import type { GroupConfig } from "../runtime/group/Group.ts"
 import type { Attack } from "../runtime/host/Attack.ts"
-import type { InputInit, KeyOf, MethodsOf, Protocol } from "../runtime/Service.ts"
+import type { InputInit, KeyOf } from "../runtime/protocol/method.ts"
+import type { Protocol } from "../runtime/protocol/protocol.ts"
+import type { MethodsOf } from "../runtime/Service.ts"
 import type { RecoveryBound } from "./simulator/run/recovery.ts"
 import type {
   Faults,
@@ -135,7 +137,10 @@ export interface Options<Self, R = never, M = MethodsOf<Self>>
   readonly limits?: Partial<Limits>
 }
 
-/** Scripted behavior for the Byzantine nodes of a simulation, which sign with their own keys. */
+/**
+ * Scripted behavior for the Byzantine nodes of a simulation, which sign with their own keys.
+ * @inline
+ */
 export interface ByzantineOptions<Self> {
   /**
    * The number of Byzantine nodes, or their IDs.

@@ -2,7 +2,7 @@
 import * as Context from "effect/Context"
 import type * as Effect from "effect/Effect"
 import { LIMITS } from "../base/limits.ts"
-import type { Protocol } from "../runtime/Service.ts"
+import type { Protocol } from "../runtime/protocol/protocol.ts"
 import type { ProtocolSpec } from "../server/engine/types/protocol.ts"
 import type { ByzantineOptions, Options } from "./simulationOptions.ts"
 import type { Program } from "./simulator/client/clientProgram.ts"

@@ -26,7 +26,10 @@ export interface ErrorDetail {
   /** The message in the binary format. */
   readonly value: Uint8Array
 }
-/** An error detail, either as a schema with a value or already encoded. */
+/**
+ * An error detail, either as a schema with a value or already encoded.
+ * @inline
+ */
 export type ErrorDetailInit =
   | { readonly desc: DescMessage; readonly value: MessageInitShape<DescMessage> }
   | ErrorDetail

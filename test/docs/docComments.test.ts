@@ -71,7 +71,8 @@ const MOST_USED: { readonly [entry: string]: ReadonlyArray<string> } = {
     "snapshot"
   ],
   "quorate/replicated/testing": ["checkReplicated"],
-  "quorate/consensus": ["hetpaxos", "makePaxosClient", "makePbftClient", "paxos", "pbft"],
+  "quorate/consensus": ["hetpaxos", "paxos", "pbft"],
+  "quorate/consensus/client": ["makePaxosClient", "makePbftClient"],
   "quorate/kv": ["layer"],
   "quorate/testing": [
     "Attack.equivocate",

@@ -2,6 +2,7 @@
  * Crosses every form of call with every entry point, and checks interceptors, metadata, errors,
  * deadlines and cancellation in each cell. docs/reference/entry-points.md describes the results.
  */
+
 import { once } from "node:events"
 import { readFileSync } from "node:fs"
 import { createServer } from "node:http"
@@ -29,6 +30,7 @@ import { ConnectRoutes, NodeGroup } from "quorate/platform-node"
 import { WebGroup } from "quorate/platform-web"
 import { Replica } from "quorate/server"
 import { afterAll, beforeAll, describe, expect, it } from "vitest"
+import type { Outcome } from "../../src/runtime/protocol/interceptedCall.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { Feed as FeedService } from "../support/golden/ts/feed/v1/feed_pb.ts"
 import { Feed } from "../support/golden/ts/feed/v1/feed_quorate.ts"
@@ -226,7 +228,7 @@ const makeQuorateClient = async (
   const methods = { ...(await runtime.runPromise(Kv)), ...(await runtime.runPromise(Feed)) }
   return async ({ method, to, variant }, probe, timeout, signal) => {
     const result = new Result()
-    const onOutcome = (outcome: Interceptor.Outcome): void => {
+    const onOutcome = (outcome: Outcome): void => {
       Object.assign(result.headers, outcome.headers)
       Object.assign(result.trailers, outcome.trailers)
       if ("code" in outcome) result.nodeFailures.push(outcome)

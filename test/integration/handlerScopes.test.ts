@@ -1,6 +1,8 @@
 /** Every call and stream has its own `Scope`, which closes however the call or stream ends. */
+
 import { expect, it } from "@effect/vitest"
 import { Context, Effect, Exit, Fiber, Layer, Logger, Scope, Stream } from "effect"
+import type { ReplicaError } from "quorate/server"
 import { HandlerError, Interceptor } from "../../src/index.ts"
 import * as Replica from "../../src/runtime/host/Replica.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
@@ -38,7 +40,7 @@ it.live("a node releases a handler's resources when its call or stream ends for 
       Effect.andThen(acquire("interceptor"), next(call))
     const group = yield* SocketGroup.effect({ network: "memory", size: 1, f: 0 })
     // The annotation checks that the node's layer does not require `Scope`.
-    const node: Layer.Layer<never, Replica.ReplicaError> = Replica.layer(
+    const node: Layer.Layer<never, ReplicaError> = Replica.layer(
       Interceptor.protocol(kvNode, outer),
       Interceptor.protocol(feedNode, outer)
     ).pipe(Layer.provide([group.member(1), Logger.layer([])]))

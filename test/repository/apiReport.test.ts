@@ -6,6 +6,7 @@ import { formatApiReport } from "./apiReport.ts"
 import { ENTRY_POINTS, ROOT, readSource } from "./sources.ts"
 
 const REPORT = `${ROOT}docs/api-report.txt`
+const EXPORTS_MAX = 400
 
 describe("the API report", () => {
   it("matches the exports of the entry points", () => {
@@ -13,6 +14,14 @@ describe("the API report", () => {
     if (process.env["ACCEPT"] === "1") writeFileSync(REPORT, report)
     const hint = "the public API has changed; if that is intended, rerun with ACCEPT=1"
     expect(report, hint).toBe(readFileSync(REPORT, "utf8"))
+  })
+
+  it(`has at most ${EXPORTS_MAX} exports`, () => {
+    const lines = formatApiReport(ENTRY_POINTS, readSource)
+      .split("\n")
+      .filter((line) => line !== "")
+    const hint = "the public API is too large; export only what users need (see CONTRIBUTING.md)"
+    expect(lines.length, hint).toBeLessThanOrEqual(EXPORTS_MAX)
   })
 
   it("has no top-level name that clashes with an export of effect", () => {

@@ -2,14 +2,8 @@
 import { assert, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
 import type { StateMachine } from "quorate"
-import {
-  hetpaxos,
-  makeHetPaxosClient,
-  makePaxosClient,
-  makePbftClient,
-  paxos,
-  pbft
-} from "quorate/consensus"
+import { hetpaxos, paxos, pbft } from "quorate/consensus"
+import { makeHetPaxosClient, makePaxosClient, makePbftClient } from "quorate/consensus/client"
 import { Simulation } from "quorate/testing"
 import { compareAndSet, get, put } from "../../apps/paxos/kv/commands.ts"
 import { store } from "../../apps/paxos/kv/store.ts"

@@ -1,14 +1,8 @@
 /** Replicas with different versions or different states, under each consensus protocol. */
 import * as Effect from "effect/Effect"
 import type { CallError, NodeId, Protocol } from "quorate"
-import {
-  hetpaxos,
-  makeHetPaxosClient,
-  makePaxosClient,
-  makePbftClient,
-  paxos,
-  pbft
-} from "quorate/consensus"
+import { hetpaxos, paxos, pbft } from "quorate/consensus"
+import { makeHetPaxosClient, makePaxosClient, makePbftClient } from "quorate/consensus/client"
 import { describe, expect, it } from "vitest"
 import { encodeCalls, type SimulateOptions, simulate, toPrograms } from "#internal/testing"
 import { DISPUTE_TIMEOUT_MS } from "../../apps/paxos/divergence.ts"

@@ -3,20 +3,18 @@
 import { assert, it } from "@effect/vitest"
 import { Effect, Layer } from "effect"
 import type { GroupConfig, StateMachine } from "quorate"
+import { hetpaxos, paxos, pbft } from "quorate/consensus"
 import {
   HetPaxos,
-  hetpaxos,
   makeHetPaxosClient,
   makePaxosClient,
   makePbftClient,
   Paxos,
-  Pbft,
-  paxos,
-  pbft
-} from "quorate/consensus"
+  Pbft
+} from "quorate/consensus/client"
 import { NodeGroup } from "quorate/platform-node"
 import { AmountSchema, SumSchema } from "../../gen/pbft/v1/normal_pb.ts"
-import type { Protocol } from "../../src/runtime/Service.ts"
+import type { Protocol } from "../../src/runtime/protocol/protocol.ts"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"
 

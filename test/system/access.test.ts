@@ -23,15 +23,8 @@ import {
   StateMachine,
   type Transport
 } from "quorate"
-import {
-  hetpaxos,
-  makeHetPaxosClient,
-  makePaxosClient,
-  makePbftClient,
-  paxos,
-  pbft,
-  pbftBackup
-} from "quorate/consensus"
+import { hetpaxos, paxos, pbft, pbftBackup } from "quorate/consensus"
+import { makeHetPaxosClient, makePaxosClient, makePbftClient } from "quorate/consensus/client"
 import { ConnectRoutes, NodeGroup } from "quorate/platform-node"
 import { WebGroup } from "quorate/platform-web"
 import { Replica } from "quorate/server"

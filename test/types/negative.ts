@@ -8,8 +8,8 @@ import { Effect } from "effect"
 import {
   HandlerError,
   type IncomingCall,
+  type Protocol,
   type QuorumSystem,
-  type Service,
   type Vote
 } from "quorate"
 import { Kv } from "../support/golden/ts/kv/v1/kv_quorate.ts"
@@ -98,7 +98,7 @@ protocol({ broadcast: idle, ...rest, redy: idle })
 // @ts-expect-error Type 'Message' is not assignable to type 'Result'
 export const broken = protocol({ broadcast: ({ message }) => message, ...rest })
 // The error does not cascade: the protocol keeps its type, so code that uses it still compiles.
-is<typeof broken, Service.Protocol<ReliableBroadcast, never>>(true)
+is<typeof broken, Protocol<ReliableBroadcast, never>>(true)
 // @ts-expect-error Type 'undefined' is not assignable to type 'Result'
 protocol({ broadcast: ({ wait, self }) => (self > 1 ? wait : undefined), ...rest })
 // @ts-expect-error the handler returns `forward.echo` instead of calling it
@@ -162,7 +162,7 @@ const effectful = protocol({
   }),
   ...rest
 })
-is<typeof effectful, Service.Protocol<ReliableBroadcast, Ledger>>(true)
+is<typeof effectful, Protocol<ReliableBroadcast, Ledger>>(true)
 protocol({
   // @ts-expect-error Type 'DbError' is missing the following properties from type 'HandlerError'
   broadcast: ({ wait }) => Effect.as(Ledger.use(put), wait),
@@ -244,4 +244,4 @@ export const kv = Kv.protocol({
     }
   }
 })
-is<typeof kv, Service.Protocol<Kv, Audit | Ledger>>(true)
+is<typeof kv, Protocol<Kv, Audit | Ledger>>(true)

@@ -13,7 +13,7 @@ import {
   type Vote
 } from "quorate"
 import { NodeGroup, runMain } from "quorate/platform-node"
-import { type Member, Replica } from "quorate/server"
+import { type Member, Replica, type ReplicaError } from "quorate/server"
 import { Simulation } from "quorate/testing"
 import { Kv as KvJs } from "../support/golden/js/kv/v1/kv_quorate.js"
 import { type GetReply, Kv } from "../support/golden/ts/kv/v1/kv_quorate.ts"
@@ -154,7 +154,7 @@ export const bracha = ReliableBroadcast.protocol({
 })
 const replica = Replica.layer(bracha)
 type Needs = Audit | Group | Member | Transport
-is<typeof replica, Layer.Layer<never, Replica.ReplicaError, Needs>>(true)
+is<typeof replica, Layer.Layer<never, ReplicaError, Needs>>(true)
 // @ts-expect-error the handlers must be passed to `protocol` first
 Replica.layer({ broadcast: idle, echo: idle, ready: idle })
 

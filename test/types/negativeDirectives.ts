@@ -1,4 +1,5 @@
 /** Type tests for tentative replies, access to votes, and the `deliver` directive. */
+import type { Protocol } from "quorate"
 import { type CallIdentity, Quorum, type Service } from "quorate"
 import {
   type Message,
@@ -83,7 +84,7 @@ const inSession = ReliableBroadcast.protocol(
     }
   }
 )
-is<typeof inSession, Service.Protocol<ReliableBroadcast, never>>(true)
+is<typeof inSession, Protocol<ReliableBroadcast, never>>(true)
 const at = { lane: "slots", index: (m: Proposal) => m.slot } as const
 Slots.protocol(
   { lanes: { slots: { window: 8 } }, deliver },

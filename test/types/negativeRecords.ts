@@ -57,7 +57,7 @@ Decree.protocol(
 Decree.protocol({ ...base, evolve: { ...evolve, chosn: idle } }, { propose: idle, ...rest })
 Decree.protocol(
   // @ts-expect-error expected one function per case
-  { ...base, evolve: (_: { promised: number }, record: Record) => void record },
+  { ...base, evolve: (_, record) => void record.record },
   { propose: idle, ...rest }
 )
 

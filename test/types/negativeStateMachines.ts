@@ -1,6 +1,6 @@
 /** Type tests for protocols that have a state machine. */
 import { Effect } from "effect"
-import type { Service } from "quorate"
+import type { Protocol } from "quorate"
 import {
   type Command,
   CommandSchema,
@@ -65,7 +65,7 @@ const slow = Slots.protocol(
     }
   }
 )
-is<typeof slow, Service.Protocol<Slots, Audit>>(true)
+is<typeof slow, Protocol<Slots, Audit>>(true)
 
 Slots.protocol(
   {

@@ -1,7 +1,7 @@
 /** Type tests for the state, records, lanes and state machine of a stateful protocol. */
 import { create } from "@bufbuild/protobuf"
 import { Effect } from "effect"
-import type { CallIdentity, Service, Vote } from "quorate"
+import type { CallIdentity, Protocol, Vote } from "quorate"
 import { SlotSchema } from "../support/golden/ts/kv/v1/types_pb.ts"
 import { ReliableBroadcast } from "../support/golden/ts/rb/v1/broadcast_quorate.ts"
 import {
@@ -63,7 +63,7 @@ export const withState = ReliableBroadcast.protocol(
     ready: ({ message, reply, state }) => reply({ text: message.text + state.seen.size })
   }
 )
-is<typeof withState, Service.Protocol<ReliableBroadcast, Audit>>(true)
+is<typeof withState, Protocol<ReliableBroadcast, Audit>>(true)
 const rest = { echo: idle, ready: idle }
 ReliableBroadcast.protocol(
   { state: () => 1 },
@@ -149,7 +149,7 @@ export const keyed = Slots.protocol(
     }
   }
 )
-is<typeof keyed, Service.Protocol<Slots, never>>(true)
+is<typeof keyed, Protocol<Slots, never>>(true)
 
 const accept = { lane: "slots", index: (m: Proposal) => m.slot, each: idle } as const
 const learn = { lane: "slots", index: (m: Proposal) => m.slot, agreed: idle } as const

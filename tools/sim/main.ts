@@ -8,7 +8,7 @@ import { availableParallelism, tmpdir } from "node:os"
 import { join, relative } from "node:path"
 import { parseArgs } from "node:util"
 import { Worker } from "node:worker_threads"
-import type { NetworkKind } from "quorate/testing"
+import type { NetworkKind } from "#internal/testing"
 import {
   EventHash,
   FAULT_KINDS,

@@ -1,7 +1,8 @@
 /** The protocols that the simulator's tools and tests run. */
 import type * as Effect from "effect/Effect"
 import { type Protocol, type QuorumRule, StateMachine } from "quorate"
-import { makeHetPaxosClient, makePaxosClient, makePbftClient, paxos } from "quorate/consensus"
+import { paxos } from "quorate/consensus"
+import { makeHetPaxosClient, makePaxosClient, makePbftClient } from "quorate/consensus/client"
 import {
   encodeCalls,
   type FAULT_KINDS,

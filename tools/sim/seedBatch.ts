@@ -1,6 +1,11 @@
 /** A batch of simulation runs, which is the unit of work for a worker, and its result. */
-import type { NetworkKind } from "quorate/testing"
-import type { FAULT_KINDS, RecordedRun, Recovery, sumTrafficByKind } from "#internal/testing"
+import type {
+  FAULT_KINDS,
+  NetworkKind,
+  RecordedRun,
+  Recovery,
+  sumTrafficByKind
+} from "#internal/testing"
 
 /** A range of seeds and their options. It is plain data, so that it can be posted to a worker. */
 export interface SeedBatch {

@@ -1,6 +1,6 @@
 /** Simulates a protocol with a range of consecutive seeds in the current thread. */
 
-import type { Faults } from "quorate/testing"
+import type { Faults } from "#internal/testing"
 import {
   type CheckedRun,
   checkRun,

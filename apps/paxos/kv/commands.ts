@@ -16,6 +16,7 @@ import type {
  * `otherwise` if not. To write several keys, concatenate the `operations` of several commands.
  */
 export type CommandInit = MessageInitShape<typeof CommandSchema>
+/** One operation of a {@link CommandInit | command}, such as a write to one key. */
 export type OperationInit = NonNullable<MessageInitShape<typeof OperationSchema>["operation"]>
 
 /** A key or value. Strings are encoded as UTF-8. */

@@ -31,13 +31,13 @@ export {
   compareAndSet,
   del,
   get,
+  type OperationInit,
   put,
   putWithTtl,
   toBytes
 } from "./commands.ts"
 export { layer } from "./layer.ts"
 export {
-  acquireKey,
   ifOwned,
   KeyLostError,
   KeyWriteError,

@@ -4,15 +4,13 @@
 
 import type { GenFile, GenMessage } from "@bufbuild/protobuf/codegenv2";
 import { fileDesc, messageDesc } from "@bufbuild/protobuf/codegenv2";
-import type { CallId } from "./call_pb.ts";
-import { file_quorate_v1_call } from "./call_pb.ts";
 import type { Message } from "@bufbuild/protobuf";
 
 /**
  * Describes the file quorate/v1/application.proto.
  */
 export const file_quorate_v1_application: GenFile = /*@__PURE__*/
-  fileDesc("ChxxdW9yYXRlL3YxL2FwcGxpY2F0aW9uLnByb3RvEgpxdW9yYXRlLnYxIi8KCU9wZXJhdGlvbhIPCgdjb250ZW50GAEgASgMEhEKCWlzX2JhY2t1cBgFIAEoCCIZCgZSZXN1bHQSDwoHY29udGVudBgBIAEoDCJnCgdDb21tYW5kEg8KB2NvbnRlbnQYASABKAwSEgoKY2xpZW50X2tleRgCIAEoDBIPCgd0aW1lX21zGAMgASgBEhMKC2lzX29wZXJhdG9yGAYgASgIEhEKCXJlamVjdGlvbhgHIAEoCSIrCgVCYXRjaBIiCgdlbnRyaWVzGAEgAygLMhEucXVvcmF0ZS52MS5FbnRyeSI6CgVFbnRyeRIgCgRjYWxsGAEgASgLMhIucXVvcmF0ZS52MS5DYWxsSWQSDwoHY29tbWFuZBgCIAEoDCKOAQoLSW5saW5lQmF0Y2gSLgoHZW50cmllcxgBIAMoCzIdLnF1b3JhdGUudjEuSW5saW5lQmF0Y2guRW50cnkaTwoFRW50cnkSIAoEY2FsbBgBIAEoCzISLnF1b3JhdGUudjEuQ2FsbElkEiQKB2NvbW1hbmQYAiABKAsyEy5xdW9yYXRlLnYxLkNvbW1hbmRCIlogcXVvcmF0ZS9nZW4vcXVvcmF0ZS92MTtxdW9yYXRldjFiBnByb3RvMw", [file_quorate_v1_call]);
+  fileDesc("ChxxdW9yYXRlL3YxL2FwcGxpY2F0aW9uLnByb3RvEgpxdW9yYXRlLnYxIi8KCU9wZXJhdGlvbhIPCgdjb250ZW50GAEgASgMEhEKCWlzX2JhY2t1cBgFIAEoCCIZCgZSZXN1bHQSDwoHY29udGVudBgBIAEoDCJnCgdDb21tYW5kEg8KB2NvbnRlbnQYASABKAwSEgoKY2xpZW50X2tleRgCIAEoDBIPCgd0aW1lX21zGAMgASgBEhMKC2lzX29wZXJhdG9yGAYgASgIEhEKCXJlamVjdGlvbhgHIAEoCUIiWiBxdW9yYXRlL2dlbi9xdW9yYXRlL3YxO3F1b3JhdGV2MWIGcHJvdG8z");
 
 /**
  * A client's request to a replicated state machine.
@@ -116,103 +114,4 @@ export type Command = Message<"quorate.v1.Command"> & {
  */
 export const CommandSchema: GenMessage<Command> = /*@__PURE__*/
   messageDesc(file_quorate_v1_application, 2);
-
-/**
- * A sequence of commands that are decided together and executed in order. Protocols treat a batch
- * as opaque bytes until its commands execute.
- *
- * @generated from message quorate.v1.Batch
- */
-export type Batch = Message<"quorate.v1.Batch"> & {
-  /**
-   * The commands, in execution order.
-   *
-   * @generated from field: repeated quorate.v1.Entry entries = 1;
-   */
-  entries: Entry[];
-};
-
-/**
- * Describes the message quorate.v1.Batch.
- * Use `create(BatchSchema)` to create a new message.
- */
-export const BatchSchema: GenMessage<Batch> = /*@__PURE__*/
-  messageDesc(file_quorate_v1_application, 3);
-
-/**
- * One command in a `Batch`.
- *
- * @generated from message quorate.v1.Entry
- */
-export type Entry = Message<"quorate.v1.Entry"> & {
-  /**
-   * The call that receives the command's result.
-   *
-   * @generated from field: quorate.v1.CallId call = 1;
-   */
-  call?: CallId | undefined;
-
-  /**
-   * An encoded `Command`.
-   *
-   * @generated from field: bytes command = 2;
-   */
-  command: Uint8Array;
-};
-
-/**
- * Describes the message quorate.v1.Entry.
- * Use `create(EntrySchema)` to create a new message.
- */
-export const EntrySchema: GenMessage<Entry> = /*@__PURE__*/
-  messageDesc(file_quorate_v1_application, 4);
-
-/**
- * Has the same encoding as `Batch`. A leader uses it to encode all commands in one pass.
- *
- * @generated from message quorate.v1.InlineBatch
- */
-export type InlineBatch = Message<"quorate.v1.InlineBatch"> & {
-  /**
-   * The commands, in execution order.
-   *
-   * @generated from field: repeated quorate.v1.InlineBatch.Entry entries = 1;
-   */
-  entries: InlineBatch_Entry[];
-};
-
-/**
- * Describes the message quorate.v1.InlineBatch.
- * Use `create(InlineBatchSchema)` to create a new message.
- */
-export const InlineBatchSchema: GenMessage<InlineBatch> = /*@__PURE__*/
-  messageDesc(file_quorate_v1_application, 5);
-
-/**
- * Has the same encoding as `quorate.v1.Entry`.
- *
- * @generated from message quorate.v1.InlineBatch.Entry
- */
-export type InlineBatch_Entry = Message<"quorate.v1.InlineBatch.Entry"> & {
-  /**
-   * The call that submitted the command.
-   *
-   * @generated from field: quorate.v1.CallId call = 1;
-   */
-  call?: CallId | undefined;
-
-  /**
-   * The command to execute.
-   *
-   * @generated from field: quorate.v1.Command command = 2;
-   */
-  command?: Command | undefined;
-};
-
-/**
- * Describes the message quorate.v1.InlineBatch.Entry.
- * Use `create(InlineBatch_EntrySchema)` to create a new message.
- */
-export const InlineBatch_EntrySchema: GenMessage<InlineBatch_Entry> = /*@__PURE__*/
-  messageDesc(file_quorate_v1_application, 5, 0);
 

@@ -6,11 +6,8 @@
 export type { ReadOnly } from "../../../src/runtime/protocol/stateful.ts"
 export { type KeyRange, Table } from "../../../src/state/Table.ts"
 export { connect, type ServiceClient } from "./client/connect.ts"
-export type {
-  ConnectOptions,
-  ServiceIdentity
-} from "./client/connectOptions.ts"
-export { type CheckedCommand, command, type InputSchema } from "./command.ts"
+export type { ConnectOptions } from "./client/connectOptions.ts"
+export { type CheckedCommand, command } from "./command.ts"
 export { OutcomeUnknownError, RejectedError, type ValidationIssue } from "./errors.ts"
 export type { ServiceLogger } from "./log.ts"
 export type { CallOptions } from "./replica.ts"
@@ -20,8 +17,8 @@ export {
   type ReplicatedService,
   replicated
 } from "./replicated.ts"
-export type { ChangesOptions, ReadOptions, WaitOptions } from "./signals.ts"
+export type { ChangesOptions, ReadOptions } from "./signals.ts"
 export type { StartOptions } from "./startOptions.ts"
-export { type Index, type IndexKey, type IndexRange, indexBy } from "./state/secondaryIndex.ts"
+export { type Index, type IndexRange, indexBy } from "./state/secondaryIndex.ts"
 export { snapshot } from "./state/snapshot.ts"
 export type { FinalizeOptions } from "./upgrade.ts"

@@ -18,7 +18,7 @@ import {
 import { concatAll } from "../../../src/base/bytes.ts"
 import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
 import { HandlerError } from "../../../src/runtime/protocol/HandlerError.ts"
-import type { Protocol } from "../../../src/runtime/Service.ts"
+import type { Protocol } from "../../../src/runtime/protocol/protocol.ts"
 import { encodeState, encodeSteps } from "../../../src/state/stateCodec.ts"
 import { Table } from "../../../src/state/Table.ts"
 import { RejectedError } from "./errors.ts"

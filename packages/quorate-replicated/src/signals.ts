@@ -5,7 +5,10 @@
  * reference from the event that it waited for. In an idle service, that event may never occur.
  */
 
-/** The options of an operation that you can cancel. */
+/**
+ * The options of an operation that you can cancel.
+ * @inline
+ */
 export interface WaitOptions {
   /** Cancels the operation when it aborts. */
   readonly signal?: AbortSignal | undefined

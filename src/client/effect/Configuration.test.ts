@@ -1,30 +1,12 @@
 import { describe, expect, it } from "vitest"
 import type { MemberOutcome } from "../callTypes.ts"
 import { CallError } from "./CallError.ts"
-import * as Configuration from "./Configuration.ts"
-
-const { union, intersect, except, equals, withoutFailed } = Configuration
+import { except, withoutFailed } from "./Configuration.ts"
 
 describe("Configuration", () => {
-  it("provides set operations that preserve the order of the first argument", () => {
-    expect(union([3, 1], [2, 3, 2])).toEqual([3, 1, 2])
-    expect(intersect([4, 3, 1, 3], [1, 3])).toEqual([3, 1])
-    expect(except([4, 3, 1, 4], [1])).toEqual([4, 3])
+  it("except returns a new array without duplicates, in the order of the first argument", () => {
+    expect(except(Object.freeze([4, 3, 1, 4]), [1])).toEqual([4, 3])
     expect(except([1], [1])).toEqual([])
-    expect(union([], [])).toEqual([])
-  })
-
-  it("compares nodes regardless of order and duplicates", () => {
-    expect(equals([1, 2, 3], [3, 2, 1, 1])).toBe(true)
-    expect(equals([1, 2], [1, 2, 3])).toBe(false)
-    expect(equals([1, 2, 3], [1, 2])).toBe(false)
-    expect(equals([], [])).toBe(true)
-  })
-
-  it("never mutates its arguments", () => {
-    const nodes = Object.freeze([2, 1])
-    for (const change of [union, intersect, except]) expect(change(nodes, [2])).not.toBe(nodes)
-    expect(nodes).toEqual([2, 1])
   })
 
   const failed = (code: "unavailable" | "deadline_exceeded") => {

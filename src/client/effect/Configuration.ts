@@ -1,28 +1,15 @@
 /**
- * Set operations on *configurations*: lists of node IDs, which select the nodes to call in a call's
- * `to` option.
+ * Removes nodes from *configurations*: lists of node IDs, which select the nodes to call in a
+ * call's `to` option.
  */
 import type { NodeId } from "../../base/NodeId.ts"
 import type { CallError } from "./CallError.ts"
 
 type MemberIds = ReadonlyArray<NodeId>
 
-/** Returns the nodes that are in either configuration. */
-export const union = (nodes: MemberIds, others: MemberIds): MemberIds => [
-  ...new Set([...nodes, ...others])
-]
-
-/** Returns the nodes that are in both configurations. */
-export const intersect = (nodes: MemberIds, others: MemberIds): MemberIds =>
-  union(nodes, []).filter((node) => others.includes(node))
-
 /** Returns the nodes that are in `nodes` but not in `others`. */
 export const except = (nodes: MemberIds, others: MemberIds): MemberIds =>
-  union(nodes, []).filter((node) => !others.includes(node))
-
-/** Returns true if both configurations contain the same nodes, in any order. */
-export const equals = (nodes: MemberIds, others: MemberIds): boolean =>
-  except(nodes, others).length === 0 && except(others, nodes).length === 0
+  [...new Set(nodes)].filter((node) => !others.includes(node))
 
 /**
  * Returns `nodes` without the nodes on which a call failed, according to the call's error. If the

@@ -22,8 +22,9 @@ type Collected<B, Eff extends AnyEffect, Rest extends RestMode> = Effect.Effect<
 /**
  * One Effect per node, for 1 to 1,024 nodes. The elements of an array have the node IDs 1, 2, 3 and
  * so on. The keys of a Map are the node IDs.
+ * @inline
  */
-export type Effects<Eff> = ReadonlyArray<Eff> | ReadonlyMap<NodeId, Eff>
+type Effects<Eff> = ReadonlyArray<Eff> | ReadonlyMap<NodeId, Eff>
 
 /** Options for {@link collect} and {@link race}. */
 export interface CollectOptions<Rest extends RestMode = RestMode> {

@@ -8,7 +8,10 @@ import { type DialTls, type ListenTls, parsePemCertificates } from "../http2/tls
 import { parsePrivateKey } from "../keys/nodeKeys.ts"
 import { checkKeyPermissions, readText } from "./readText.ts"
 
-/** The TLS settings for outgoing connections to nodes that have `"tls": true` in the group file. */
+/**
+ * The TLS settings for outgoing connections to nodes that have `"tls": true` in the group file.
+ * @inline
+ */
 export interface DialTlsFiles {
   /**
    * The path of a PEM file with the certificate authorities (CAs) to trust.
@@ -26,7 +29,10 @@ export interface DialTlsFiles {
   readonly serverName?: string | undefined
 }
 
-/** The TLS settings of a node that terminates TLS itself. */
+/**
+ * The TLS settings of a node that terminates TLS itself.
+ * @inline
+ */
 export interface ListenTlsFiles {
   /**
    * The path of a PEM file with the node's certificate, followed by any intermediate certificates.

@@ -8,21 +8,24 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import { ReplicaCore, type ReplicaCoreOptions } from "../../server/replicaCore.ts"
 import { getCodec } from "../protocol/codec.ts"
-import type { Input, InputInit, KeyOf } from "../protocol/method.ts"
+import type { Input, InputInit, KeyOf, ServiceOf } from "../protocol/method.ts"
 import { getMethods } from "../protocol/methodOptions.ts"
-import type { ServiceOf } from "../protocol/Proof.ts"
-import { type Attack, makeAttackPorts } from "./attackPorts.ts"
+import { type Attack, type AttackedMessage, makeAttackPorts } from "./attackPorts.ts"
 import { Member } from "./Member.ts"
 
-export type { Attack, AttackedMessage } from "./attackPorts.ts"
+export type { Attack }
 
-/** The altered messages that a node has already sent for the same index and round, by phase. */
-export type SentMutations<M> = { readonly [K in KeyOf<M, "phase">]?: Input<M, K> }
+/**
+ * The altered messages that a node has already sent for the same index and round, by phase.
+ * @inline
+ */
+type SentMutations<M> = { readonly [K in KeyOf<M, "phase">]?: Input<M, K> }
 /**
  * The functions with which {@link equivocate} alters messages, by phase. Each receives the correct
  * message and returns the fields to replace, or `undefined` to send the message unchanged.
+ * @inline
  */
-export type Mutators<M> = {
+type Mutators<M> = {
   readonly [K in KeyOf<M, "phase">]?: (
     message: Input<M, K>,
     sent: SentMutations<M>
@@ -58,7 +61,7 @@ const POSITIONS_MAX = 1_024
 export const equivocate = <M>(
   { descriptor }: ServiceOf<M>,
   mutators: Mutators<M>
-): Required<Pick<Attack, "toMember">> => {
+): { readonly toMember: (message: AttackedMessage) => Uint8Array | undefined } => {
   const codecs = new Map(getMethods(descriptor).map((it) => [it.name, getCodec(it.desc.input)]))
   const mutatorsByPhase = mutators as { readonly [phase: string]: (message: any, sent: any) => any }
   return {

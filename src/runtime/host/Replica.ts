@@ -14,7 +14,7 @@ import { ReplicaError } from "../group/errors.ts"
 import { Group } from "../group/Group.ts"
 import { validateLearner, withMemberView } from "../group/learnerViews.ts"
 import { getPlaintextWarning, isLocalGroup } from "../group/linkPolicy.ts"
-import type { Protocol } from "../Service.ts"
+import type { Protocol } from "../protocol/protocol.ts"
 import { currentObservers, getPreciseMs } from "../telemetry/attachObservers.ts"
 import { type LogPrinter, makeLogPrinter } from "../telemetry/operatorLog.ts"
 import { Transport } from "../transport/Transport.ts"
@@ -26,8 +26,6 @@ import { ReplicaEpochs } from "./replicaEpochs.ts"
 import { makeSharedHost, SharedHost } from "./SharedHost.ts"
 import { ThresholdCrypto } from "./ThresholdCrypto.ts"
 import { checkKeyShares, type ReplicaSetup, validateMember } from "./validateMember.ts"
-
-export { ReplicaError } from "../group/errors.ts"
 
 type RequirementsOf<P> = P extends Protocol<any, infer R> ? R : never
 type ServiceOf<P> = P extends Protocol<infer Self, any> ? Self : never

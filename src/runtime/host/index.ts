@@ -6,14 +6,11 @@
  * `NodeGroup.layerMember` from `quorate/platform-node` provides all three.
  *
  * Use {@link Reconfigurator} to change the membership of a running group, and {@link SharedHost} to
- * serve several groups from one address. {@link Connection}, {@link HostServices} and
- * {@link Listener} are needed only to implement a custom transport.
+ * serve several groups from one address.
  *
  * @packageDocumentation
  */
-export type { Connection, ConnectionEvents, Packet } from "../../base/ports.ts"
 export { ReplicaError, StorageError } from "../group/errors.ts"
-export type { HostServices, Listener } from "../transport/Transport.ts"
 export { Member, type MemberStatus } from "./Member.ts"
 export type { EpochInfo, Reconfigurator } from "./Reconfigurator.ts"
 /** Runs a node of a group as an Effect layer. */

@@ -9,7 +9,7 @@ import { ReplicaError } from "../group/errors.ts"
 import type { Group } from "../group/Group.ts"
 import { INTERSECTION_HINT, validateGroup } from "../group/requirements.ts"
 import { DEAL_HINT } from "../group/thresholdKeys.ts"
-import type { Protocol } from "../Service.ts"
+import type { Protocol } from "../protocol/protocol.ts"
 import type { Transport } from "../transport/Transport.ts"
 import type { Member } from "./Member.ts"
 

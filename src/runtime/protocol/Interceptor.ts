@@ -13,23 +13,25 @@ import type {
   ProtocolSpec
 } from "../../server/engine/types/protocol.ts"
 import type { CallResponse } from "../../wire/status.ts"
-import type { Class, Protocol } from "../Service.ts"
+import type { Class } from "../Service.ts"
 import type { CallerIdentity } from "./context.ts"
 import type { HandlerError } from "./HandlerError.ts"
 import type { Call, ClientInterceptor } from "./interceptedCall.ts"
 import { CurrentInterceptors, compose } from "./interceptorChain.ts"
 import type { Input, KeyOf } from "./method.ts"
+import type { Protocol } from "./protocol.ts"
 import { releaseUnusedTurn, reserveTurn } from "./release.ts"
 import { makeStreamMethod, type StreamResult } from "./streamMethod.ts"
 
 export type { Metadata } from "../../base/metadata.ts"
-export type { Call, ClientCall, ClientInterceptor, Outcome } from "./interceptedCall.ts"
+export type { Call, ClientCall, ClientInterceptor } from "./interceptedCall.ts"
 
 /**
  * The request of an intercepted call: a message or, in a `perNode` call, a function that returns
  * each node's message. Use {@link mapRequest} to handle both forms.
+ * @inline
  */
-export type Request<I> = I | ((node: NodeId) => I | undefined)
+type Request<I> = I | ((node: NodeId) => I | undefined)
 
 /** An incoming call, as a server interceptor receives it. To change it, pass a copy to `next`. */
 export interface ServerCall<Request = object> extends Call<Request> {
@@ -81,8 +83,9 @@ export interface ServerInterceptor<R = never> {
  *
  * @typeParam I the method's request type
  * @typeParam R the Effect services that the interceptor requires
+ * @inline
  */
-export interface MethodInterceptor<I, R = never> {
+interface MethodInterceptor<I, R = never> {
   /** Intercepts a call. Run `next` to continue it, or fail with `HandlerError` to reject it. */
   <A, E>(
     call: Call<Request<I>>,
@@ -264,8 +267,11 @@ interface RequestContext extends Pick<ServerCall, "metadata" | "response"> {
 
 const NOT_OPENED = "an interceptor succeeded without opening the stream; run next(call) or fail"
 
-/** The reply of an `RPC` or `QUORUM` method, as {@link mapReply} passes it to its callback. */
-export interface Reply<Message = object> {
+/**
+ * The reply of an `RPC` or `QUORUM` method, as {@link mapReply} passes it to its callback.
+ * @inline
+ */
+interface Reply<Message = object> {
   /** The response message. */
   readonly message: Message
 }

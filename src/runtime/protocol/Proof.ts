@@ -28,7 +28,7 @@ import { makeEvidenceJobs, makeProofJobs } from "../../wire/signedBytes.ts"
 import type { Group } from "../group/Group.ts"
 import { isQuorumCertificate, votesAgree } from "./certificateCheck.ts"
 import { getCodec } from "./codec.ts"
-import type { Input, KeyOf } from "./method.ts"
+import type { Input, KeyOf, ServiceOf } from "./method.ts"
 import { getMethods } from "./methodOptions.ts"
 
 export type {
@@ -36,14 +36,6 @@ export type {
   SignedMessage,
   SignedRequest
 } from "../../wire/messages/signedMessage.ts"
-
-/** A generated service class whose methods are `M`. */
-export interface ServiceOf<M> {
-  /** The Protobuf descriptor of the service. */
-  readonly descriptor: DescService
-  /** Carries the method types. Do not instantiate the class. */
-  new (_: never): { readonly "~quorate/Service": { readonly methods: M } }
-}
 
 /** The decoded content of a signed message or certificate. */
 export interface SignedContent<Message> {
@@ -173,8 +165,9 @@ const decode = (
 /**
  * Returns true if `signature` is a valid Ed25519 signature of `message` under the public `key` (32
  * bytes). On Node.js, use `NodeGroup.verify` from `quorate/platform-node`.
+ * @inline
  */
-export type Verify = (key: Uint8Array, message: Uint8Array, signature: Uint8Array) => boolean
+type Verify = (key: Uint8Array, message: Uint8Array, signature: Uint8Array) => boolean
 
 /** Options for {@link verifyCertificate}. */
 export interface CertificateOptions {
@@ -203,8 +196,9 @@ export interface CertificateOptions {
 /**
  * The result of {@link verifyCertificate}: the `authors` of a valid certificate, or the `reason`
  * why the certificate is invalid.
+ * @inline
  */
-export type CertificateVerdict =
+type CertificateVerdict =
   | {
       /** Whether the certificate is valid. */
       readonly isValid: true
@@ -280,8 +274,9 @@ export interface Evidence {
 /**
  * The result of {@link verifyEvidence}: the `author` that equivocated, or the `reason` why the
  * evidence is invalid.
+ * @inline
  */
-export type EvidenceVerdict =
+type EvidenceVerdict =
   | {
       /** Whether the evidence proves an equivocation. */
       readonly isValid: true

@@ -3,7 +3,6 @@ import type { DescMessage, MessageInitShape, MessageShape } from "@bufbuild/prot
 import type { Result } from "../../../gen/quorate/v1/application_pb.ts"
 import { disown } from "../../base/wrappingWriter.ts"
 import { OperationRejectedError } from "../../server/engine/types/operationRejectedError.ts"
-import type { Gauges } from "../../server/engine/types/protocol.ts"
 import { getCodec } from "./codec.ts"
 import type { ReadOnly } from "./stateful.ts"
 
@@ -92,7 +91,7 @@ export interface StateMachine<State, Op extends DescMessage, Res extends DescMes
    * Returns application-specific gauges, keyed by metric name, such as `shop_open_orders`. It runs
    * whenever metrics are collected, and must not modify the state.
    */
-  readonly gauges?: (state: ReadOnly<State>) => Gauges
+  readonly gauges?: (state: ReadOnly<State>) => { readonly [metric: string]: number }
   /**
    * Returns the size of the state in bytes. The node exports the size as a metric, and logs a
    * warning at 80% of {@link OperationContext.stateBytesMax}. It must be deterministic, and should

@@ -31,7 +31,7 @@ export interface CallOptions {
   readonly timeout?: Duration.Input
   /**
    * The nodes to call. Reuse the same array across calls, because the client caches its validation.
-   * The `Configuration` module has set operations for these arrays.
+   * The `Configuration` module removes nodes from these arrays.
    *
    * @defaultValue all members
    */

@@ -49,7 +49,10 @@ export interface ForwardOptions {
    */
   readonly to?: Target
 }
-/** Options for the `reply` directive. */
+/**
+ * Options for the `reply` directive.
+ * @inline
+ */
 export interface ReplyOptions {
   /**
    * The call to reply to.
@@ -241,6 +244,7 @@ export interface ValueVotes<V> {
 /**
  * The clock that handlers read instead of `Date.now()`. Its readings differ between nodes, so a
  * replicated state machine must not depend on them.
+ * @inline
  */
 export interface HandlerClock {
   /**
@@ -272,7 +276,7 @@ export interface HandlerClock {
  * | `agreed` or `heard` function of a phase | {@link VotesContext} |
  *
  * Phase handlers also receive {@link CallPhaseContext} or {@link LanePhaseContext}. A stateful
- * protocol adds `Service.StatefulContext`.
+ * protocol adds `Service.HasState` and, depending on its declarations, the other `Has` interfaces.
  *
  * Phase handlers, hooks and timers must be synchronous and deterministic, and must not modify
  * messages or state. Use `clock` and `random` instead of `Date.now()` and `Math.random()`.

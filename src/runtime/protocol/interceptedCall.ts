@@ -30,6 +30,7 @@ export interface ClientCall<Request = object> extends Call<Request> {
  * One node's response to a call: either its `reply`, or an error `code` with an optional `detail`.
  * A stream also has `opened` and `ended` outcomes. In a Byzantine group, an outcome is only that
  * node's claim.
+ * @inline
  */
 export type Outcome = {
   /** The ID of the node. */

@@ -14,6 +14,7 @@ import { Reader } from "../../base/binary.ts"
 import { encodeAscii } from "../../base/bytes.ts"
 import { crc32 } from "../../base/crc32.ts"
 import { getErrorMessage } from "../../base/errorMessage.ts"
+import type { NodeId } from "../../base/NodeId.ts"
 
 /** Returns the ID of every field and enum value that a message of this type can contain. */
 export const listFieldIds = (schema: DescMessage): Array<number> => {
@@ -189,3 +190,27 @@ const getScalarWireType = (scalar: ScalarType): WireType => {
       return WireType.Varint
   }
 }
+
+/**
+ * Checks that every node can interpret an operation, so that committing it during a rolling upgrade
+ * cannot halt a node that is running an older version.
+ *
+ * @param lacking for each other node, the IDs from this node's {@link listFieldIds} that the other
+ * node does not know
+ * @returns an error message to reject the operation, or `undefined` to accept it
+ */
+export const checkPeerSupport = (
+  schema: DescMessage,
+  operation: Uint8Array,
+  lacking: ReadonlyMap<NodeId, ReadonlySet<number>>
+): string | undefined => {
+  for (const [node, ids] of lacking) {
+    const unknown = findUnknown(schema, operation, ids)
+    if (unknown !== undefined) return formatInvalid(`${unknown} on node ${node}`)
+  }
+  return undefined
+}
+
+/** Formats the message that rejects an operation which a replica cannot interpret. */
+export const formatInvalid = (problem: string): string =>
+  `invalid operation: ${problem}; upgrade every replica before using a new field`

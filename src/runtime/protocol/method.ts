@@ -1,5 +1,5 @@
 /** Type-level descriptions of a service's methods, as emitted by `protoc-gen-quorate`. */
-import type { Message, MessageInitShape } from "@bufbuild/protobuf"
+import type { DescService, Message, MessageInitShape } from "@bufbuild/protobuf"
 import type { GenMessage } from "@bufbuild/protobuf/codegenv2"
 
 /**
@@ -52,13 +52,6 @@ export interface OneWay<I extends Message> {
   /** The message type. */
   readonly input: I
 }
-/** The type-level description of any method of a service. */
-export type Method =
-  | Multiparty<any, any, any>
-  | Phase<any, any, any>
-  | Unary<any, any>
-  | Streaming<any, any>
-  | OneWay<any>
 
 /**
  * An initializer for the Protobuf message `M`: a complete message, or an object with some of its
@@ -98,3 +91,11 @@ export type ForwardKey<M, K extends keyof M> = M[K] extends { readonly forwards:
 export type ReplyKey<M, K extends keyof M> = M[K] extends { readonly replies: infer R }
   ? R & keyof M
   : K
+
+/** A generated service class whose methods are `M`. */
+export interface ServiceOf<M> {
+  /** The Protobuf descriptor of the service. */
+  readonly descriptor: DescService
+  /** Carries the method types. Do not instantiate the class. */
+  new (_: never): { readonly "~quorate/Service": { readonly methods: M } }
+}

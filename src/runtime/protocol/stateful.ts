@@ -100,6 +100,7 @@ export interface Stateful<
 
 /**
  * Declares the message type of the `deliver` directive, and the callback that receives messages.
+ * @inline
  */
 export interface Deliver<Del extends DescMessage>
   extends Spec.DeliverSpec<Del, MessageShape<NoInfer<Del>>, Delivery> {}
@@ -156,6 +157,7 @@ export type HookForward<M, L extends string> = [L] extends [never]
  * instead.
  *
  * @source Schneider, Implementing Fault-Tolerant Services Using the State Machine Approach, 1990
+ * @inline
  */
 export interface StateMachine<M, L extends string, Cmd extends DescMessage, App, R, Q>
   extends Spec.StateMachineOptions<

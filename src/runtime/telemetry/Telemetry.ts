@@ -1,5 +1,4 @@
 /** Opt-in event logging, metrics and trace sampling for nodes and clients. */
-import * as Context from "effect/Context"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -10,29 +9,15 @@ import { Metrics } from "../../telemetry/metrics.ts"
 import { formatDuration, toMillis } from "../duration.ts"
 import { EffectMetricCopies } from "./effectMetrics.ts"
 import { CurrentMetrics, layerExporter } from "./metricsRegistry.ts"
+import { CurrentEventLog, SampleRate } from "./references.ts"
 
 export {
-  type EventKind,
   EventLog,
-  type LoggedEvent,
-  type ParticipantId
+  type LoggedEvent
 } from "../../telemetry/eventLog.ts"
 export type { Metric } from "../../telemetry/metrics.ts"
-export { type RecordedRun, serializeRun } from "../../telemetry/recordedRun.ts"
+export { serializeRun } from "../../telemetry/recordedRun.ts"
 export { CurrentMetrics, Metrics }
-
-/**
- * The context reference for the event log that nodes and clients write to. Set it with
- * {@link layerEventLog}.
- *
- * @defaultValue `undefined`, which disables recording
- */
-export const CurrentEventLog = Context.Reference<EventLog | undefined>(
-  "quorate/Telemetry/EventLog",
-  {
-    defaultValue: () => undefined
-  }
-)
 
 /** Records the events of nodes and clients that are built with this layer in `eventLog`. */
 export const layerEventLog = (eventLog: EventLog): Layer.Layer<never> =>
@@ -88,16 +73,10 @@ export const layerEffectMetrics = (options?: {
   )
 
 /**
- * The context reference for the fraction of calls to trace, from 0 to 1. A call within a span
+ * Sets the fraction of calls to trace, from 0 to 1. The default is 0.01. A call within a span
  * inherits that span's sampling decision instead. Tracing also requires a tracer, which an
  * exporter's layer provides.
- *
- * @defaultValue 0.01
  */
-export const SampleRate = Context.Reference<number>("quorate/Telemetry/SampleRate", {
-  defaultValue: () => 0.01
-})
-/** Sets the fraction of calls to trace, from 0 to 1. See {@link SampleRate}. */
 export const layerSampleRate = (rate: number): Layer.Layer<never> => Layer.succeed(SampleRate, rate)
 
 /** The number of events that {@link events} buffers before it drops the oldest. */

@@ -26,8 +26,9 @@ import {
 import { ReplicaTracer } from "../../telemetry/replicaTraces.ts"
 import type { Group } from "../group/Group.ts"
 import { toEpochPlan, toGroupConfig } from "../group/groupPlan.ts"
+import { CurrentMetrics } from "./metricsRegistry.ts"
+import { CurrentEventLog, SampleRate } from "./references.ts"
 import { getExportingTracer, makeTracePort } from "./spans.ts"
-import { CurrentEventLog, CurrentMetrics, SampleRate } from "./Telemetry.ts"
 
 /** The observers that the context provides. */
 export interface Observers {

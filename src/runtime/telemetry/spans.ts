@@ -23,7 +23,7 @@ import type {
 } from "../../telemetry/replicaTraces.ts"
 import { formatLane } from "../../wire/messages/laneKey.ts"
 import { encodeTraceContext, getSpanId, getTraceId } from "../../wire/traceContext.ts"
-import { SampleRate } from "./Telemetry.ts"
+import { SampleRate } from "./references.ts"
 
 const EMPTY = Context.empty()
 const wallMs = (): number => TIME_ORIGIN_MS + monotonicClock.now()

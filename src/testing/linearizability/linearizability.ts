@@ -13,7 +13,7 @@ import { findLinearization, type Violation } from "./search.ts"
 
 /**
  * The result of {@link checkLinearizability}. The kind `"unknown"` means that the search reached
- * one of its {@link SearchLimits} before it could decide.
+ * one of its limits before it could decide.
  */
 export type LinearizabilityResult =
   | { readonly kind: "linearizable" }
@@ -24,7 +24,10 @@ export type LinearizabilityResult =
     }
   | { readonly kind: "unknown" }
 
-/** Bounds on the search of {@link checkLinearizability}, which can take exponential time. */
+/**
+ * Bounds on the search of {@link checkLinearizability}, which can take exponential time.
+ * @inline
+ */
 export interface SearchLimits {
   /**
    * The maximum number of search steps per partition of the history. A step takes a few

@@ -39,10 +39,16 @@ export interface Model<S = any> {
   readonly isRead?: (operation: Operation<any>) => boolean
 }
 
-/** Applies one operation to a model's state. It must be pure, and must not mutate `state`. */
+/**
+ * Applies one operation to a model's state. It must be pure, and must not mutate `state`.
+ * @inline
+ */
 export type ModelStep<S = any> = (state: S, input: any, operation: Operation<any>) => StepResult<S>
 
-/** The result of a {@link ModelStep}. States and outputs are plain data, compared structurally. */
+/**
+ * The result of a {@link ModelStep}. States and outputs are plain data, compared structurally.
+ * @inline
+ */
 export interface StepResult<S = any> {
   /** The state after the operation. */
   readonly state: S

@@ -16,8 +16,10 @@
  * for (const id of ids) yield* Layer.build(node(id, Bracha))
  * yield* broadcast.pipe(Effect.provide(Layer.provide(ReliableBroadcast.layer, client)))
  */
+
 import { readFileSync } from "node:fs"
 import { Effect, Exit, Layer, Scope } from "effect"
+import type { ReplicaError } from "quorate/server"
 import type { NodeId } from "../../../src/base/NodeId.ts"
 import { nodeVerifier, parseSigner } from "../../../src/platform-node/keys/nodeKeys.ts"
 import * as NodeGroup from "../../../src/platform-node/NodeGroup.ts"
@@ -30,7 +32,7 @@ import type { Reconfigurator } from "../../../src/runtime/host/Reconfigurator.ts
 import * as Replica from "../../../src/runtime/host/Replica.ts"
 import type { ReplicaEpochs } from "../../../src/runtime/host/replicaEpochs.ts"
 import { makeSharedHost, SharedHost } from "../../../src/runtime/host/SharedHost.ts"
-import type { Protocol } from "../../../src/runtime/Service.ts"
+import type { Protocol } from "../../../src/runtime/protocol/protocol.ts"
 import { Transport } from "../../../src/runtime/transport/Transport.ts"
 import { STOPPING } from "../../../src/server/endpoint.ts"
 import { GroupFiles, type GroupOptions } from "../groupFiles.ts"
@@ -133,7 +135,7 @@ export class SocketGroup extends GroupFiles {
   readonly node = (
     id: NodeId,
     ...protocols: ReadonlyArray<AnyProtocol>
-  ): Layer.Layer<never, Replica.ReplicaError> =>
+  ): Layer.Layer<never, ReplicaError> =>
     Layer.fresh(Layer.provide(replicaLayer(protocols), this.member(id)))
 
   /**

@@ -136,27 +136,28 @@ describe("TLS configuration errors at startup", () => {
   const text = join(authority.folder, "text")
   writeFileSync(text, "-----BEGIN CERTIFICATE-----\nabc\n-----END CERTIFICATE-----\n")
   const expired = authority.issue(undefined, -1)
-  const files: ReadonlyArray<[string, NodeGroup.ListenTlsFiles, RegExp]> = [
+  const files: ReadonlyArray<[string, NonNullable<NodeGroup.MemberOptions["listenTls"]>, RegExp]> =
     [
-      "a missing file",
-      { cert: "/nowhere.pem", key },
-      /nowhere\.pem: failed to read .*; check the path/
-    ],
-    ["no certificate", { cert: key, key }, /c1\.key: no PEM certificate found; check the/],
-    ["a malformed certificate", { cert: text, key }, /text: no PEM certificate found/],
-    ["no key", { cert, key: cert }, /c1\.pem: no PEM private key found; check .* key file/],
-    [
-      "a mismatched key",
-      { cert, key: other.key },
-      /private key does not match the certificate in .*c1\.pem/
-    ],
-    [
-      "an expired certificate",
-      { cert: expired.cert, key: expired.key },
-      /certificate expired on .*; renew/
-    ],
-    ["an invalid CA file", { cert, key, clientCa: key }, /c1\.key: no PEM certificate found/]
-  ]
+      [
+        "a missing file",
+        { cert: "/nowhere.pem", key },
+        /nowhere\.pem: failed to read .*; check the path/
+      ],
+      ["no certificate", { cert: key, key }, /c1\.key: no PEM certificate found; check the/],
+      ["a malformed certificate", { cert: text, key }, /text: no PEM certificate found/],
+      ["no key", { cert, key: cert }, /c1\.pem: no PEM private key found; check .* key file/],
+      [
+        "a mismatched key",
+        { cert, key: other.key },
+        /private key does not match the certificate in .*c1\.pem/
+      ],
+      [
+        "an expired certificate",
+        { cert: expired.cert, key: expired.key },
+        /certificate expired on .*; renew/
+      ],
+      ["an invalid CA file", { cert, key, clientCa: key }, /c1\.key: no PEM certificate found/]
+    ]
   it.each(files)("include a hint for %s", async (_, listenTls, expected) => {
     assert.match(await getRejection({ listenTls }), expected)
   })

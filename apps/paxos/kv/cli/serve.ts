@@ -7,9 +7,8 @@ import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import { Group, type GroupConfig } from "quorate"
-import { NodeGroup } from "quorate/platform-node"
 import { Replica, ReplicaError } from "quorate/server"
-import { parseSigner } from "#internal/platform-node"
+import { parseSigner, quarantine } from "#internal/platform-node"
 import { Paxos } from "../../../../gen/paxos/v1/paxos_quorate.ts"
 import { accessOptions, GroupLayer } from "../../../cli/shared/connect.ts"
 import { CommandError } from "../../../cli/shared/errors.ts"
@@ -104,7 +103,7 @@ export const REJOIN = Command.make(
       const member = newest.group.nodes.find((node) => node.id === id)
       if (member === undefined) return yield* makeNotMemberError(id, newest)
       yield* checkOwnKey(member)
-      const moved = yield* NodeGroup.quarantine(dataDir)
+      const moved = yield* quarantine(dataDir)
       if (moved !== undefined) yield* Console.error(`node data quarantined: ${moved}`)
       yield* reconfigure(known, newest.group, { id, start, wait })
       yield* Console.log(`node ${id} rejoined the group; from now on, start it with "serve"`)

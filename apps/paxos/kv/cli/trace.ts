@@ -95,7 +95,7 @@ export const selectMessages = (events: Events): ReadonlyArray<Sent> => {
   const requests = sent.filter(({ message }) => message === "request")
   const calls = new Set(requests.map(getCall))
   const endMs = getEndMs(events)
-  const pending = new Set<Telemetry.ParticipantId>()
+  const pending = new Set<Telemetry.LoggedEvent["at"]>()
   const whilePending = new Set<Sent>()
   for (const event of events) {
     if (event.kind === "received" && event.message === "request" && calls.has(getCall(event)))
@@ -148,5 +148,5 @@ const describe = (event: Sent): string => {
   return lane === "ballots" ? `${getName(event)} (ballot ${round})` : getName(event)
 }
 
-const formatParticipants = (ids: ReadonlyArray<Telemetry.ParticipantId>): string =>
+const formatParticipants = (ids: ReadonlyArray<Telemetry.LoggedEvent["at"]>): string =>
   typeof ids[0] === "string" ? "client" : `${ids.length === 1 ? "node" : "nodes"} ${ids.join(", ")}`

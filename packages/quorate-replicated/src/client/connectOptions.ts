@@ -34,7 +34,10 @@ export interface ConnectOptions {
   readonly security?: "plaintext" | undefined
 }
 
-/** The parts of a service's definition that `connect` needs when it has only the service's type. */
+/**
+ * The parts of a service's definition that `connect` needs when it has only the service's type.
+ * @inline
+ */
 export interface ServiceIdentity {
   /** The `name` of the service. */
   readonly name: string

@@ -17,7 +17,7 @@ import {
   Change_Kind as Kind
 } from "../../../../gen/replicated/v1/clients_quorate.ts"
 import { HandlerError } from "../../../../src/runtime/protocol/HandlerError.ts"
-import type { Protocol } from "../../../../src/runtime/Service.ts"
+import type { Protocol } from "../../../../src/runtime/protocol/protocol.ts"
 import { decodeState, encodeState, NotSerializableError } from "../../../../src/state/stateCodec.ts"
 import { checkInput, checkInputSize } from "../command.ts"
 import {

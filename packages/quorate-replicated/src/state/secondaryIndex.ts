@@ -12,6 +12,7 @@ import { isSameEntry } from "./patches.ts"
 /**
  * The sort key of a secondary index. Numbers sort before strings, and a date sorts as its time in
  * milliseconds. An array is a compound key that is compared element by element.
+ * @inline
  */
 export type IndexKey = number | string | Date | ReadonlyArray<number | string | Date>
 

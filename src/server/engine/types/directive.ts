@@ -84,6 +84,7 @@ export interface FetchOptions extends SnapshotMetadata {
 /**
  * The recipients of a forwarded message: `"all"` members including this node, all `"others"`, one
  * node ID or a list of node IDs.
+ * @inline
  */
 export type Target = "all" | "others" | NodeId | ReadonlyArray<NodeId>
 

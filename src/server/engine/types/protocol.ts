@@ -158,14 +158,20 @@ export interface PhaseSpec<
    */
   readonly fetched?: UponMessage
 }
-/** The result of `lookup`: a signed message, or a message of the phase that sets `digest`. */
+/**
+ * The result of `lookup`: a signed message, or a message of the phase that sets `digest`.
+ * @inline
+ */
 export type LookupResult =
   | SignedMessage
   | {
       /** The message or its encoding, which must belong to the requested index. */
       readonly content: object | Uint8Array
     }
-/** A reference to a message in the same lane. */
+/**
+ * A reference to a message in the same lane.
+ * @inline
+ */
 export interface ParentRef {
   /** The index of the referenced message. A message with a parent above itself is malformed. */
   readonly index: number
@@ -557,7 +563,7 @@ export interface StateMachineOptions<
 export interface StateMachineSpec extends StateMachineOptions {
   /** Returns the call that the command's `quorate.v1.CallId` field references. */
   readonly getCall?: (command: any) => CallId | undefined
-  /** Executes one command. See `apply` of `Service.StateMachine`. */
+  /** Executes one command. See `apply` in a protocol's `stateMachine`. */
   readonly apply: (state: any, command: any, context: ApplyContext) => unknown
 }
 /** Describes the command that a state machine is executing. */

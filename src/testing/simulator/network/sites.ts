@@ -3,6 +3,7 @@
 /**
  * A wide-area network topology. Nodes are assigned to the sites round-robin, starting with node 1
  * at the first site.
+ * @inline
  */
 export interface Sites {
   /** The names of the sites, such as `["virginia", "dublin"]`. */

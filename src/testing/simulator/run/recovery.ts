@@ -24,7 +24,10 @@ import type { Prng } from "../../../base/prng.ts"
 import type { Endpoint } from "../network/endpoints.ts"
 import type { SimEpoch, SimHost } from "../replica/simHost.ts"
 
-/** The time within which a protocol must replace a failed leader, for bounded recovery checks. */
+/**
+ * The time within which a protocol must replace a failed leader, for bounded recovery checks.
+ * @inline
+ */
 export interface RecoveryBound {
   /** The protocol's base timeout, in milliseconds. */
   readonly timeoutMs: number

@@ -47,12 +47,14 @@ import type { Recovery, RecoveryBound } from "./recovery.ts"
  *   safety depends on a timer, as in a lease that is not measured with `clock`.
  * - `clientCrash`: a client is killed or interrupted.
  * - `link`: a fault below the message level, which only the `"links"` transport simulates.
+ * @inline
  */
 export type Faults = "none" | "all" | { readonly [Kind in PlannedFault["kind"]]?: boolean }
 
 /**
  * The level at which the simulator models the network. `"envelopes"` delivers whole messages and is
  * faster. `"links"` runs the production link layer over streams that can break at any byte.
+ * @inline
  */
 export type NetworkKind = "envelopes" | "links"
 

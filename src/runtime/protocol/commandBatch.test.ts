@@ -1,17 +1,14 @@
 import { create, toBinary } from "@bufbuild/protobuf"
 import { describe, expect, it } from "vitest"
 import { ProposalSchema } from "../../../gen/paxos/v1/paxos_pb.ts"
-import {
-  BatchSchema,
-  CommandSchema,
-  OperationSchema
-} from "../../../gen/quorate/v1/application_pb.ts"
+import { CommandSchema, OperationSchema } from "../../../gen/quorate/v1/application_pb.ts"
+import { BatchSchema } from "../../../gen/quorate/v1/batch_pb.ts"
 import { bytesEqual } from "../../base/bytes.ts"
 import { Prng } from "../../base/prng.ts"
 import { encodeRecord } from "../../server/wal/recordCodec.ts"
 import { encodePhaseMessage } from "../../wire/envelope.ts"
 import { getCodec } from "./codec.ts"
-import { takeBatch } from "./Replication.ts"
+import { takeBatch } from "./commandBatch.ts"
 import { encodeOperation } from "./StateMachine.ts"
 
 const id = { session: new Uint8Array(22), index: 1, method: "submit" }
