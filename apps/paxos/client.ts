@@ -3,10 +3,14 @@ import { type DescMessage, equals, type MessageInitShape } from "@bufbuild/proto
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import { type NodeId, Quorum, StateMachine } from "quorate"
-import { Paxos, type Query } from "../../gen/paxos/v1/paxos_quorate.ts"
+import { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
 
-/** The options of one call to a Multi-Paxos group. */
-export interface CallOptions {
+// An unexported alias, so that TypeScript expands it in a user's declarations.
+/**
+ * The options of one call to a Multi-Paxos group.
+ * @inline
+ */
+type CallOptions = {
   /**
    * The time after which the call fails with `deadline_exceeded`.
    * @defaultValue `"5 seconds"`
@@ -35,7 +39,7 @@ export interface CallOptions {
  * ```ts
  * import { Effect } from "effect"
  * import type { StateMachine } from "quorate"
- * import { makePaxosClient, Paxos } from "quorate/consensus"
+ * import { makePaxosClient, Paxos } from "quorate/consensus/client"
  * import { NodeGroup, runMain } from "quorate/platform-node"
  * import type { AmountSchema, TotalSchema } from "./gen/counter/v1/counter_pb.ts"
  *
@@ -81,7 +85,7 @@ export const makeClient = <Op extends DescMessage, Res extends DescMessage>(
   const readFirst = (
     operation: MessageInitShape<Op>,
     options?: CallOptions,
-    consistency?: Partial<Pick<Query, "latest" | "leased">>
+    consistency?: { readonly latest?: boolean; readonly leased?: boolean }
   ) => {
     const query = { ...StateMachine.encodeOperation(stateMachine, operation), ...consistency }
     return Paxos.use((paxos) => paxos.read(query, { ...options, policy: Quorum.first() })).pipe(

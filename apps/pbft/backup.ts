@@ -2,11 +2,12 @@
  * Online backups. The client orders a backup request, after which every replica takes a checkpoint.
  * A quorum must agree on the snapshot's digest, so a Byzantine replica cannot alter the download.
  */
+import type * as Cause from "effect/Cause"
 import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
 import * as Schedule from "effect/Schedule"
 import * as Stream from "effect/Stream"
-import { Group, type NodeId, Quorum, type QuorumSystem } from "quorate"
+import { type CallError, Group, type NodeId, Quorum, type QuorumSystem } from "quorate"
 import type { Result } from "quorate/gen/quorate/v1/application_pb.js"
 import { Backup, formatSystemError, getSystemErrorHint } from "#internal/platform-node"
 import { SnapshotAssembler } from "#internal/runtime"
@@ -19,6 +20,14 @@ class BackupWriteError extends Data.TaggedError("BackupWriteError")<{ readonly m
 class DigestMismatchError extends Data.TaggedError("DigestMismatchError")<{
   readonly message: string
 }> {}
+
+/**
+ * The two errors above, as callers see them. Callers distinguish them by `_tag`.
+ * @inline
+ */
+type BackupError =
+  | (Error & { readonly _tag: "BackupWriteError" })
+  | (Error & { readonly _tag: "DigestMismatchError" })
 
 /**
  * Both `submit` and `getSnapshot` wait for a full quorum, rather than for f + 1 replies. The two
@@ -68,7 +77,13 @@ const RETRY_POLICY = {
  * )
  * ```
  */
-export const backup = Effect.fnUntraced(function* (file: string) {
+export const backup: (
+  file: string
+) => Effect.Effect<
+  { index: number; bytes: number; isFile: boolean },
+  CallError | Cause.TimeoutError | BackupError,
+  Group | Pbft
+> = Effect.fnUntraced(function* (file: string) {
   const pbft = yield* Pbft
   yield* pbft.submit({ isBackup: true }, { policy: EXECUTED })
   return yield* pbft.getSnapshot({}, { policy: OFFERED }).pipe(

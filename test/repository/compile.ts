@@ -8,10 +8,13 @@ import { ROOT } from "./sources.ts"
 const run = promisify(execFile)
 
 /** Returns one line per error, with paths relative to the repository root. */
-export const compile = async (project: string): Promise<ReadonlyArray<string>> => {
+export const compile = async (
+  project: string,
+  ...flags: ReadonlyArray<string>
+): Promise<ReadonlyArray<string>> => {
   const tsc = join(ROOT, "node_modules/typescript/bin/tsc")
   try {
-    await run(process.execPath, [tsc, "-p", project, "--pretty", "false"], { cwd: ROOT })
+    await run(process.execPath, [tsc, "-p", project, "--pretty", "false", ...flags], { cwd: ROOT })
     return []
   } catch (failure) {
     const { stdout } = failure as { readonly stdout?: string }

@@ -17,11 +17,13 @@ import {
   type Result,
   Result_Outcome
 } from "../../../gen/paxos/v1/store_pb.ts"
-import { type CallOptions, makeClient } from "../client.ts"
+import { makeClient } from "../client.ts"
 import { type Data as Bytes, type CommandInit, get, makeCommand, toLatin1 } from "./commands.ts"
 import { store } from "./store.ts"
 
 const client = makeClient(store)
+/** The `timeout`, `hedge` and `to` options of a call. */
+export type CallOptions = NonNullable<Parameters<typeof client.submit>[1]>
 
 export const readEach = client.readEach
 

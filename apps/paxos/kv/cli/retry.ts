@@ -5,7 +5,7 @@
 import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
 import type { CallError } from "quorate"
-import type { CallOptions } from "../../client.ts"
+import type { CallOptions } from "../client.ts"
 import { type AccessDeniedError, isTransient, REVISION_QUERY, read } from "../client.ts"
 import type { CommandInit } from "../commands.ts"
 
