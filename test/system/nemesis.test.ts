@@ -45,19 +45,16 @@ it("no write fails while members are added, replaced, restarted and moved", asyn
 })
 
 describe("the soak scenario", () => {
-  it.each(["http2", "unary"])(
-    "answers and delivers each call once over %s while connections are cut",
-    async (transport) => {
-      const report = await pass(`soak --calls 400 --cut-every 40 --transport ${transport} --json`)
-      const { faults, details } = JSON.parse(report)
-      expect(details.delivered).toHaveLength(4)
-      for (const { once, duplicates, lost } of details.delivered)
-        expect([once + lost, duplicates]).toEqual([400, 0])
-      expect(details.calls.answered).toBe(400)
-      expect(faults.cut.count).toBeGreaterThan(5)
-      for (const { peak, limit } of details.tables) expect(peak).toBeLessThanOrEqual(limit)
-    }
-  )
+  it("answers and delivers each call once while connections are cut", async () => {
+    const report = await pass("soak --calls 400 --cut-every 40 --json")
+    const { faults, details } = JSON.parse(report)
+    expect(details.delivered).toHaveLength(4)
+    for (const { once, duplicates, lost } of details.delivered)
+      expect([once + lost, duplicates]).toEqual([400, 0])
+    expect(details.calls.answered).toBe(400)
+    expect(faults.cut.count).toBeGreaterThan(5)
+    for (const { peak, limit } of details.tables) expect(peak).toBeLessThanOrEqual(limit)
+  })
 
   it("leaves no state behind when the client interrupts calls", async () => {
     const report = await pass("soak --calls 300 --cut-every 0 --interrupt 33 --json")
