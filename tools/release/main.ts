@@ -1,19 +1,19 @@
 /** `npm run tool -- release`: checks, packs and tests the packages before `npm publish`. */
-import { mkdtempSync, rmSync } from "node:fs"
+import { globSync, mkdtempSync, rmSync } from "node:fs"
 import { tmpdir } from "node:os"
 import { join, relative } from "node:path"
 import { parseArgs } from "node:util"
 import manifest from "../../package.json" with { type: "json" }
 import { makeUsage, parseOrExit } from "../lib/options.ts"
 import { FreshInstall, MANAGERS } from "./quickstart.ts"
-import { pack, publish } from "./registry.ts"
+import { startRegistry } from "./registry.ts"
 import { ROOT, sh } from "./shell.ts"
 
 const HELP = `Usage: npm run tool -- release [options]
 
 Check the repository, pack its four packages into tmp/release, and test the packages.
 
-The packages are published to a local registry, and the tutorials are run in empty directories
+The packages are served by a local registry, and the tutorials are run in empty directories
 with Node.js 22 and 24 and with npm, pnpm and yarn. Nothing is published to the public registry:
 the last line of output is the command that does so.
 
@@ -47,8 +47,10 @@ const release = async (folder: string): Promise<void> => {
   const commit = (await sh("git describe --always --dirty", repoShell)).trim()
   print(`Checking and packing version ${version} at commit ${commit}`)
   await sh("npm run check && npx vitest run test/repository && rm -rf tmp/release", repoShell)
-  const archives = await pack(join(ROOT, "tmp/release"))
-  const { url: registry, stop } = await publish(archives, folder)
+  await sh("node tools/release/pack.ts tmp/release", repoShell)
+  const archives = globSync(join(ROOT, "tmp/release/*.tgz"))
+  for (const archive of archives) await sh(`npm publish --dry-run '${archive}'`, repoShell)
+  const { url: registry, stop } = await startRegistry(archives)
 
   print(
     "\n| Node.js | Package manager | Service tutorial (s) | " +

@@ -1,6 +1,7 @@
 /** Follows the tutorials as a new user does, with only a registry and an empty directory. */
 import assert from "node:assert/strict"
-import { cpSync, mkdirSync, readFileSync, realpathSync } from "node:fs"
+import { cpSync, mkdirSync, readFileSync, realpathSync, symlinkSync } from "node:fs"
+import { homedir } from "node:os"
 import { delimiter, dirname, join } from "node:path"
 import { ROOT, type Shell, sh } from "./shell.ts"
 
@@ -18,6 +19,12 @@ export interface Machine {
   readonly home: string
 }
 
+/**
+ * The downloads of the user's own npm. Every installation shares them, which is safe because npm
+ * finds an archive by its hash.
+ */
+const DOWNLOADS = join(process.env["npm_config_cache"] ?? join(homedir(), ".npm"), "_cacache")
+
 /** The examples whose code appears in the guides. */
 const EXAMPLES = ["booking", "bus", "counter", "register", "single-decree", "ben-or", "tendermint"]
 
@@ -26,12 +33,15 @@ export class FreshInstall {
   private readonly manager: string
 
   constructor({ node, manager, registry, home }: Machine) {
-    mkdirSync(home, { recursive: true })
+    for (const folder of [join(home, ".npm"), DOWNLOADS]) mkdirSync(folder, { recursive: true })
+    symlinkSync(DOWNLOADS, join(home, ".npm/_cacache"))
     const outside = process.env["PATH"]!.split(delimiter).filter((it) => !it.startsWith(ROOT))
     const env = {
       HOME: home,
       PATH: [dirname(realpathSync(NODE_BINARIES[node])), PROGRAMS, ...outside].join(delimiter),
       NO_COLOR: "1",
+      // The registry redirects to the user's own, which may have a private certificate authority.
+      NODE_EXTRA_CA_CERTS: process.env["NODE_EXTRA_CA_CERTS"],
       npm_config_registry: registry,
       npm_config_audit: "false",
       pnpm_config_registry: registry,
