@@ -27,6 +27,8 @@ declare module "vitest" {
   interface ProvidedContext {
     /** The path of each bundle, keyed by the program's source file. */
     readonly bundles: { readonly [file: string]: string }
+    /** A directory that the test files share, and that is deleted after the run. */
+    readonly runFolder: string
   }
 }
 
@@ -40,5 +42,6 @@ export default async (project: TestProject): Promise<() => void> => {
     })
   )
   project.provide("bundles", Object.fromEntries(bundles))
+  project.provide("runFolder", folder)
   return () => rmSync(folder, { recursive: true })
 }

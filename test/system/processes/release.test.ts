@@ -20,16 +20,17 @@ import { afterAll, expect, it } from "vitest"
 import { VERSION } from "../../../src/base/version.ts"
 import { serializeRun } from "../../../src/telemetry/recordedRun.ts"
 import { FreshInstall } from "../../../tools/release/quickstart.ts"
-import { pack, publish } from "../../../tools/release/registry.ts"
+import { startRegistry } from "../../../tools/release/registry.ts"
 import { sh } from "../../../tools/release/shell.ts"
 import { parseCodeBlocks } from "../../docs/pages.ts"
 import { checkLinks } from "../../repository/checkTidy.ts"
 import { ENTRY_POINTS, readSource } from "../../repository/sources.ts"
+import { getArchives } from "../../support/processes/archives.ts"
 import { execute } from "../../support/processes/program.ts"
 
 const folder = mkdtempSync(join(tmpdir(), "quorate-release-"))
-const archives = await pack(join(folder, "archives"))
-const { url: registry, stop } = await publish(archives, folder)
+const archives = await getArchives()
+const { url: registry, stop } = await startRegistry(archives)
 afterAll(() => {
   stop()
   rmSync(folder, { recursive: true, force: true })
@@ -111,9 +112,7 @@ it.each([
     expect(readJson("keys/group.json").$schema).toBe(`../${schema}`)
     expect(readJson(schema).title).toBe("Quorate group file")
     await sh(`node -e 'require("quorate/gen/group.schema.json")'`, member)
-  },
-  // Each case downloads all dependencies into an empty cache.
-  360_000
+  }
 )
 
 it("create-quorate prompts for missing arguments and rejects a non-empty directory", async () => {
@@ -141,7 +140,8 @@ it.each([
 
 it("the packages pass publint and attw", async () => {
   for (const archive of archives) await execute("npx", ["publint", archive, "--strict"])
-  const findArchive = (name: string) => join(folder, "archives", `${name}-${VERSION}.tgz`)
+  const findArchive = (name: string) =>
+    archives.find((it) => it.endsWith(`/${name}-${VERSION}.tgz`))!
   await execute("npx", ["attw", findArchive("quorate"), "--profile", "esm-only"])
   await execute("npx", ["attw", findArchive("quorate-replicated")])
 })

@@ -1,19 +1,16 @@
 /**
  * Turns the documentation's recipes into projects outside the repository. A recipe consists of the
- * code blocks that are marked `<!-- recipe: NAME/PATH -->`. Each project installs the packed
- * `quorate-replicated`, and receives the packages that this directory's lock file pins.
+ * code blocks that are marked `<!-- recipe: NAME/PATH -->`. The projects share one installation
+ * of the packed `quorate-replicated` and of the packages that this directory's lock file pins.
  */
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs"
 import { tmpdir } from "node:os"
-import { delimiter, dirname, join } from "node:path"
+import { delimiter, dirname, join, relative } from "node:path"
 import { onTestFinished } from "vitest"
 import { parseCodeBlocks } from "../../../../../test/docs/pages.ts"
 import { PATHS, ROOT, readSource } from "../../../../../test/repository/sources.ts"
-import {
-  getSystemPath,
-  makeTempDir,
-  Program
-} from "../../../../../test/support/processes/program.ts"
+import { getArchives } from "../../../../../test/support/processes/archives.ts"
+import { getSystemPath, Program } from "../../../../../test/support/processes/program.ts"
 import { sh } from "../../../../../tools/release/shell.ts"
 
 /** Every file of every recipe. */
@@ -24,26 +21,23 @@ export const RECIPE_FILES = PATHS.filter((path) => path.endsWith(".md"))
     return name === undefined ? [] : [{ name, path: path.join("/"), code }]
   })
 
-let tarball = process.env["RECIPES_TARBALL"]
+/** Contains node_modules and every project, like the root of a monorepo. */
+const WORKSPACE = mkdtempSync(join(tmpdir(), "quorate-recipes-"))
 
-/**
- * Installs the pinned packages, and packs `quorate-replicated` unless `RECIPES_TARBALL` is the path
- * of a tarball. Returns a function that deletes the packed files.
- */
-export const preparePackages = async (): Promise<() => void> => {
-  const shell = { cwd: ROOT, env: process.env }
-  const folder = mkdtempSync(join(tmpdir(), "quorate-recipes-"))
-  await sh("node tools/install.js packages/quorate-replicated/test/system/recipes", shell)
-  if (tarball === undefined) {
-    // Build in a private directory, because other tests pack the workspaces meanwhile.
-    await sh(`node tools/buildReplicated.ts '${folder}/package'`, shell)
-    await sh("npm pack --ignore-scripts ./package && mv *.tgz packed.tgz", {
-      ...shell,
-      cwd: folder
-    })
-    tarball = join(folder, "packed.tgz")
-  }
-  return () => rmSync(folder, { recursive: true })
+/** Installs the packages for all projects. Returns a function that deletes them. */
+export const installPackages = async (): Promise<() => void> => {
+  const { env } = process
+  await sh(`node tools/install.js ${relative(ROOT, import.meta.dirname)}`, { cwd: ROOT, env })
+  const archive = (await getArchives()).find((path) => /quorate-replicated-[^/]+$/.test(path))
+  // Bundlers reject symbolic links that leave the workspace, so use hard links or else a copy.
+  const pinned = `'${import.meta.dirname}/node_modules/.' node_modules`
+  await sh(
+    `echo {} >package.json
+    npm install --no-audit --no-fund '${archive}'
+    cp -alf ${pinned} 2>/dev/null || cp -af ${pinned}`,
+    { cwd: WORKSPACE, env }
+  )
+  return () => rmSync(WORKSPACE, { recursive: true })
 }
 
 const COMPILER_OPTIONS = {
@@ -56,11 +50,11 @@ const COMPILER_OPTIONS = {
   noEmit: true
 }
 
-/** A user's project, which is deleted when the test finishes. */
+/** A user's project. */
 export class Project {
-  readonly cwd = makeTempDir()
+  readonly cwd = mkdtempSync(join(WORKSPACE, "project-"))
   private readonly env = {
-    PATH: [join(this.cwd, "node_modules/.bin"), dirname(process.execPath), getSystemPath()].join(
+    PATH: [join(WORKSPACE, "node_modules/.bin"), dirname(process.execPath), getSystemPath()].join(
       delimiter
     ),
     // Vitest sets NODE_ENV to "test", which changes the behavior of frameworks.
@@ -106,13 +100,9 @@ export class Project {
 }
 
 /** Creates an ES module project that contains the files of the given recipes. */
-export const createProject = async (...recipes: ReadonlyArray<string>): Promise<Project> => {
+export const createProject = (...recipes: ReadonlyArray<string>): Project => {
   const project = new Project()
   project.write("package.json", JSON.stringify({ private: true, type: "module" }))
-  await project.run(`npm install --no-audit --no-fund '${tarball}'`)
-  // Bundlers reject symbolic links that leave the project, so use hard links or else a copy.
-  const pinned = `'${import.meta.dirname}/node_modules/.' node_modules`
-  await project.run(`cp -alf ${pinned} 2>/dev/null || cp -af ${pinned}`)
   for (const recipe of recipes) {
     const files = RECIPE_FILES.filter(({ name }) => name === recipe)
     if (files.length === 0) throw new Error(`unknown recipe "${recipe}"`)

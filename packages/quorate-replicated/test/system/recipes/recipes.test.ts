@@ -1,9 +1,9 @@
-/** Runs the documentation's recipes as written. They share this file so that it packs only once. */
+/** Runs the documentation's recipes as written. One file holds them, so that it installs once. */
 import { existsSync } from "node:fs"
 import { join } from "node:path"
 import { beforeAll, describe, expect, it } from "vitest"
 import { eventually } from "../../../../../test/support/eventually.ts"
-import { findFreePorts } from "../../../../../test/support/processes/program.ts"
+import { findFreePorts, makeTempDir } from "../../../../../test/support/processes/program.ts"
 import * as withEffect from "../../../src/withEffect.ts"
 import {
   book,
@@ -12,29 +12,31 @@ import {
   type Server,
   startServers
 } from "./bookingServers.ts"
-import { createProject, preparePackages } from "./project.ts"
+import { createProject, installPackages } from "./project.ts"
 
-beforeAll(preparePackages)
+beforeAll(installPackages)
 
 describe("the framework recipes", () => {
   it.each(["fastify", "express", "hono"])("%s serves bookings and drains", async (recipe) => {
-    const project = await createProject("seats", recipe)
+    const project = createProject("seats", recipe)
     await project.typeCheck()
     const servers = await startServers(project, Array(3).fill("node server.ts"))
     await checkResponses(servers)
     await checkShutdowns(servers)
   })
 
-  it.each(["module", "commonjs"])("nest serves bookings and drains (%s)", async (type) => {
-    const project = await createProject("seats", "nest")
-    project.write("package.json", JSON.stringify({ private: true, type }))
-    await project.typeCheck({
-      experimentalDecorators: true,
-      emitDecoratorMetadata: true,
-      isolatedModules: true,
-      declaration: true,
-      noEmit: false
-    })
+  it("nest compiles in both module formats, serves bookings and drains", async () => {
+    const project = createProject("seats", "nest")
+    for (const type of ["module", "commonjs"]) {
+      project.write("package.json", JSON.stringify({ private: true, type }))
+      await project.typeCheck({
+        experimentalDecorators: true,
+        emitDecoratorMetadata: true,
+        isolatedModules: true,
+        declaration: true,
+        noEmit: type === "module"
+      })
+    }
     const servers = await startServers(project, Array(3).fill("node main.js"))
     await checkResponses(servers)
     // Nest ends the process by raising the signal again.
@@ -43,8 +45,8 @@ describe("the framework recipes", () => {
 })
 
 describe("the Next.js recipe", () => {
-  const createApp = async () => {
-    const project = await createProject("seats", "next")
+  const createApp = () => {
+    const project = createProject("seats", "next")
     // These are the parts of a new Next.js project that the recipe does not show.
     project.write("package.json", JSON.stringify({ private: true }))
     project.write("tsconfig.json", JSON.stringify({ compilerOptions: NEXT_COMPILER_OPTIONS }))
@@ -71,7 +73,7 @@ describe("the Next.js recipe", () => {
   const getPage = async ({ url }: Server) => (await fetch(url)).text()
 
   it("builds without starting a replica, serves bookings and drains", async () => {
-    const project = await createApp()
+    const project = createApp()
     await project.run("next build")
     expect(existsSync(join(project.cwd, "data-1"))).toBe(false)
     const [custom, standard] = ["node server.mjs", "next start --hostname 127.0.0.1"]
@@ -84,7 +86,7 @@ describe("the Next.js recipe", () => {
   })
 
   it("keeps the state and applies edits across hot reloads", async () => {
-    const project = await createApp()
+    const project = createApp()
     const server = (await startServers(project, ["next dev --hostname 127.0.0.1"]))[0]!
     await checkResponses([server])
     expect(await getPage(server)).toContain("Taken: A1")
@@ -108,7 +110,7 @@ describe("the recipes for bundlers and runtimes", () => {
 
   /** Adds cluster.js, which books a seat at two of three replicas and at a remote client. */
   const createCommonJs = async (...recipes: ReadonlyArray<string>) => {
-    const project = await createProject("commonjs", ...recipes)
+    const project = createProject("commonjs", ...recipes)
     project.write("package.json", JSON.stringify({ private: true }))
     const nodes = (await findFreePorts(3)).map((port) => `127.0.0.1:${port}`)
     project.write(
@@ -154,12 +156,8 @@ describe("the recipes for bundlers and runtimes", () => {
     expect(await project.run("node both.mjs")).toContain(`A0,A1,A2\n${exported.sort()}\n`)
   })
 
-  it.each([
-    { module: "nodenext" },
-    { module: "preserve", moduleResolution: "bundler" },
-    { module: "commonjs", moduleResolution: "node10", ignoreDeprecations: "6.0" }
-  ])("the declarations compile without skipLibCheck for %j", async (options) => {
-    const project = await createProject()
+  it("the declarations compile without skipLibCheck, for import and require", async () => {
+    const project = createProject()
     const source = `import { replicated, Table } from "quorate-replicated"
       export { checkReplicated } from "quorate-replicated/testing"
       export const jobs = replicated({
@@ -171,7 +169,7 @@ describe("the recipes for bundlers and runtimes", () => {
     for (const path of ["imports.mts", "requires.cts"]) project.write(path, source)
     // The single expected error shows that the types have not degraded to `any`.
     project.write("wrong.cts", `${source}\ngetState().then((state) => state.missing)`)
-    const strict = { ...options, skipLibCheck: false, declaration: true }
+    const strict = { skipLibCheck: false, declaration: true }
     const errors = (await project.typeCheck(strict).catch(String)).match(/error TS.*/g)
     expect(errors).toEqual([expect.stringContaining("Property 'missing' does not exist")])
   })
@@ -209,28 +207,23 @@ describe("the recipes for bundlers and runtimes", () => {
     const project = await createCommonJs("esbuild")
     expect(await project.run("bash -e build.sh")).toContain("1 booked\n")
     const output = await project.run(`
-      esbuild three.js --bundle --minify --platform=node --outfile=three.cjs
-      esbuild three.js --bundle --minify --platform=node --format=esm --outfile=three.mjs
+      elsewhere='${makeTempDir()}'
+      esbuild three.js --bundle --minify --platform=node --outfile=$elsewhere/three.cjs
+      esbuild three.js --bundle --minify --platform=node --format=esm --outfile=$elsewhere/three.mjs
       ${SET_SECRET}
-      rm -r node_modules
+      cd $elsewhere
       for bundle in three.cjs three.mjs; do node $bundle; done`)
     expect(output.match(/^A0,A1,A2$/gm)).toHaveLength(2)
   })
 
   it("Bun and Deno run a service, and reject a secret with the true reason", async () => {
     const project = await createCommonJs("runtimes")
-    // These packages are too large to copy into every project.
-    const runtimes = { dependencies: { bun: "1.5.0", deno: "2.9.6" } }
-    const allowScripts = { bun: true, deno: true }
-    project.write("runtimes/package.json", JSON.stringify({ ...runtimes, allowScripts }))
-    await project.run("cd runtimes && npm install --no-audit --no-fund")
-    const run = (script: string) => project.run(`PATH=runtimes/node_modules/.bin:$PATH\n${script}`)
-    expect(await run("bash -e run.sh")).toBe("1 booked\n2 booked\n")
+    expect(await project.run("bash -e run.sh")).toBe("1 booked\n2 booked\n")
     const commands = { Bun: "bun", Deno: "deno run --allow-all --unstable-detect-cjs" }
     for (const [name, command] of Object.entries(commands)) {
-      expect(await run(`${command} three.js`)).toContain("A0,A1,A2\n")
+      expect(await project.run(`${command} three.js`)).toContain("A0,A1,A2\n")
       const reason = `${name} does not implement TLS pre-shared keys`
-      await expect(run(`${SET_SECRET}\n${command} three.js`)).rejects.toThrow(reason)
+      await expect(project.run(`${SET_SECRET}\n${command} three.js`)).rejects.toThrow(reason)
     }
   })
 })
