@@ -7,7 +7,7 @@ import { BaseSequencer, type TestSpecification } from "vitest/node"
 const API_REPORT = "test/repository/apiReport.test.ts"
 const QUICK = [
   "{apps,bench,src,tools}/**/*.test.ts",
-  "packages/*/{,src/**/}*.test.ts",
+  "packages/*/{,src/**/,tools/}*.test.ts",
   "test/smoke/**/*.test.ts",
   API_REPORT
 ]

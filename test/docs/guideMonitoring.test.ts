@@ -13,7 +13,7 @@ import Fastify from "fastify"
 import { pino } from "pino"
 import { RejectedError, replicated, type StartOptions } from "quorate/replicated"
 import { beforeAll, describe, expect, it, onTestFinished, vi } from "vitest"
-import { formatRestrictedKey } from "../../src/platform-node/keys/sharedSecret.ts"
+import { formatRestrictedKey } from "../../packages/quorate-replicated/src/sharedSecret.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
 

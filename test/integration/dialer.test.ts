@@ -4,9 +4,9 @@ import { createServer } from "node:tls"
 import { Code, createClient } from "@connectrpc/connect"
 import { describe, expect, it, onTestFinished } from "vitest"
 import { Members } from "../../gen/paxos/v1/members_pb.ts"
+import { deriveKeys } from "../../packages/quorate-replicated/src/sharedSecret.ts"
 import { makeRpcTransport } from "../../src/platform-node/http2/controlTransport.ts"
 import { makeTlsServerOptions } from "../../src/platform-node/http2/tls.ts"
-import { deriveKeys } from "../../src/platform-node/keys/sharedSecret.ts"
 import { PATHS, readSource } from "../repository/sources.ts"
 
 const shared = deriveKeys("0123456789abcdef0123456789abcdef")

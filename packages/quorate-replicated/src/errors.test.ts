@@ -1,8 +1,8 @@
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
 import { expect, it } from "vitest"
-import { FailureSchema } from "../../../gen/replicated/v1/replicated_pb.ts"
 import { CODES } from "../../../src/base/errorCode.ts"
 import { declareErrors, OutcomeUnknownError, RejectedError, toError, toFailure } from "./errors.ts"
+import { FailureSchema } from "./gen/replicated/v1/replicated_pb.ts"
 
 it.each([
   [undefined, "aborted", 409],

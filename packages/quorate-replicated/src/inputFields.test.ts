@@ -2,12 +2,12 @@
 import { create } from "@bufbuild/protobuf"
 import * as Schema from "effect/Schema"
 import { describe, expect, it } from "vitest"
-import { EntriesSchema } from "../../../gen/replicated/v1/replicated_pb.ts"
 import { NO_BYTES } from "../../../src/base/bytes.ts"
 import { encodeState } from "../../../src/state/stateCodec.ts"
 import { awaitStatus, FakeConsensus } from "../test/support/fakeConsensus.ts"
 import { makeLogMachine } from "./cluster/protocol.ts"
 import { checkInput } from "./command.ts"
+import { EntriesSchema } from "./gen/replicated/v1/replicated_pb.ts"
 import { command, replicated } from "./index.ts"
 import { getState } from "./stateMachine.ts"
 

@@ -6,6 +6,13 @@
 import type { MessageInitShape } from "@bufbuild/protobuf"
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
+import { concatAll } from "../../../src/base/bytes.ts"
+import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
+import { HandlerError } from "../../../src/runtime/protocol/HandlerError.ts"
+import type { Protocol } from "../../../src/runtime/protocol/protocol.ts"
+import { encodeState, encodeSteps } from "../../../src/state/stateCodec.ts"
+import { Table } from "../../../src/state/Table.ts"
+import { RejectedError } from "./errors.ts"
 import {
   type ExecutedCommandSchema,
   type GetStateRequest,
@@ -14,14 +21,7 @@ import {
   Role,
   type StateChunkSchema,
   type StateInfoSchema
-} from "../../../gen/replicated/v1/inspection_quorate.ts"
-import { concatAll } from "../../../src/base/bytes.ts"
-import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
-import { HandlerError } from "../../../src/runtime/protocol/HandlerError.ts"
-import type { Protocol } from "../../../src/runtime/protocol/protocol.ts"
-import { encodeState, encodeSteps } from "../../../src/state/stateCodec.ts"
-import { Table } from "../../../src/state/Table.ts"
-import { RejectedError } from "./errors.ts"
+} from "./gen/replicated/v1/inspection_quorate.ts"
 import { type Export, Exports, makeExport, type Throttle } from "./inspectionLimits.ts"
 import { type ServiceReplica, STALENESS_MS_MAX } from "./replica.ts"
 import { makeCancelable } from "./signals.ts"

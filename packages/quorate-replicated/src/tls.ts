@@ -5,8 +5,6 @@
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
-import { Clients } from "../../../gen/replicated/v1/clients_pb.ts"
-import { Inspection } from "../../../gen/replicated/v1/inspection_pb.ts"
 import type { DialTlsFiles } from "../../../src/platform-node/files/tlsFiles.ts"
 import {
   type LiveTls,
@@ -14,10 +12,12 @@ import {
   openTls
 } from "../../../src/platform-node/files/watchTls.ts"
 import type { HostPorts } from "../../../src/platform-node/hostPorts.ts"
-import { deriveKeys, deriveRestrictedKey } from "../../../src/platform-node/keys/sharedSecret.ts"
 import type { GroupConfigError } from "../../../src/runtime/group/errors.ts"
 import { makeLogPrinter } from "../../../src/runtime/telemetry/operatorLog.ts"
 import type { Transport } from "../../../src/runtime/transport/Transport.ts"
+import { Clients } from "./gen/replicated/v1/clients_pb.ts"
+import { Inspection } from "./gen/replicated/v1/inspection_pb.ts"
+import { deriveKeys, deriveRestrictedKey } from "./sharedSecret.ts"
 
 /** The paths of a replica's TLS files, in PEM format. */
 export interface ReplicaTlsFiles extends DialTlsFiles {

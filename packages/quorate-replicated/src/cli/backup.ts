@@ -7,7 +7,6 @@
 import { join } from "node:path"
 import * as Command from "effect/cli/Command"
 import { type Output, toHandler } from "../../../../apps/cli/command.ts"
-import { AUTHENTICATION_HELP, ENDPOINT_HELP, TLS_FLAGS } from "../../../../apps/cli/dialReplica.ts"
 import { createDataDirectory, writeEpoch } from "../../../../apps/cli/epochDirectory.ts"
 import { CommandError } from "../../../../apps/cli/shared/errors.ts"
 import {
@@ -19,7 +18,6 @@ import {
 import { withHelp } from "../../../../apps/cli/shared/help.ts"
 import { formatValue } from "../../../../apps/cli/shared/quoting.ts"
 import { Paxos } from "../../../../gen/paxos/v1/paxos_pb.ts"
-import type { StateInfo } from "../../../../gen/replicated/v1/inspection_pb.ts"
 import { toHex } from "../../../../src/base/bytes.ts"
 import { open, writeStream } from "../../../../src/platform-node/Backup.ts"
 import { openDirectory } from "../../../../src/platform-node/files/fileDisk.ts"
@@ -40,7 +38,9 @@ import { ReplyCache } from "../../../../src/server/engine/replication/replyCache
 import { buildRestoreWal } from "../../../../src/server/membership/recovery.ts"
 import { EncodedValue, encodePieces } from "../../../../src/state/stateCodec.ts"
 import { saveIdentity } from "../cluster/identity.ts"
+import type { StateInfo } from "../gen/replicated/v1/inspection_pb.ts"
 import { makeMachine } from "../stateMachine.ts"
+import { AUTHENTICATION_HELP, ENDPOINT_HELP, TLS_FLAGS } from "./dialReplica.ts"
 import { Inspector } from "./source.ts"
 
 /** The header of a backup file. */

@@ -2,21 +2,21 @@
 import { Code, ConnectError, createClient } from "@connectrpc/connect"
 import * as Command from "effect/cli/Command"
 import { toHandler } from "../../../../apps/cli/command.ts"
+import { CommandError } from "../../../../apps/cli/shared/errors.ts"
+import { stringArgument } from "../../../../apps/cli/shared/flags.ts"
+import { withHelp } from "../../../../apps/cli/shared/help.ts"
+import {
+  makeRpcTransport,
+  mayRequireTls
+} from "../../../../src/platform-node/http2/controlTransport.ts"
+import { Bootstrap } from "../gen/replicated/v1/bootstrap_pb.ts"
 import {
   AUTHENTICATION_HELP,
   checkAddress,
   ENDPOINT_HELP,
   resolveDialTls,
   TLS_FLAGS
-} from "../../../../apps/cli/dialReplica.ts"
-import { CommandError } from "../../../../apps/cli/shared/errors.ts"
-import { stringArgument } from "../../../../apps/cli/shared/flags.ts"
-import { withHelp } from "../../../../apps/cli/shared/help.ts"
-import { Bootstrap } from "../../../../gen/replicated/v1/bootstrap_pb.ts"
-import {
-  makeRpcTransport,
-  mayRequireTls
-} from "../../../../src/platform-node/http2/controlTransport.ts"
+} from "./dialReplica.ts"
 
 /** Long enough for the replica to check on its peers and retry its announcement. */
 const TIMEOUT_MS = 15_000

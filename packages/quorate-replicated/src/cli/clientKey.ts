@@ -4,11 +4,7 @@ import { type Output, toHandler } from "../../../../apps/cli/command.ts"
 import { CommandError } from "../../../../apps/cli/shared/errors.ts"
 import { withHelp } from "../../../../apps/cli/shared/help.ts"
 import { getErrorMessage } from "../../../../src/base/errorMessage.ts"
-import {
-  formatRestrictedKey,
-  type KeyRole,
-  readSecretFromEnv
-} from "../../../../src/platform-node/keys/sharedSecret.ts"
+import { formatRestrictedKey, type KeyRole, readSecretFromEnv } from "../sharedSecret.ts"
 
 /** Derives a restricted key from `QUORATE_SECRET`. @throws CommandError */
 export const printKey = (role: KeyRole): Output => {

@@ -2,19 +2,19 @@
 import { createClient } from "@connectrpc/connect"
 import * as Command from "effect/cli/Command"
 import { toHandler } from "../../../../apps/cli/command.ts"
+import { CommandError } from "../../../../apps/cli/shared/errors.ts"
+import { booleanFlag, stringArgument } from "../../../../apps/cli/shared/flags.ts"
+import { withHelp } from "../../../../apps/cli/shared/help.ts"
+import { makeRpcTransport } from "../../../../src/platform-node/http2/controlTransport.ts"
+import { Upgrades } from "../gen/replicated/v1/upgrades_pb.ts"
+import { FINALIZE_TIMEOUT_MS } from "../upgrade.ts"
 import {
   AUTHENTICATION_HELP,
   checkAddress,
   ENDPOINT_HELP,
   resolveDialTls,
   TLS_FLAGS
-} from "../../../../apps/cli/dialReplica.ts"
-import { CommandError } from "../../../../apps/cli/shared/errors.ts"
-import { booleanFlag, stringArgument } from "../../../../apps/cli/shared/flags.ts"
-import { withHelp } from "../../../../apps/cli/shared/help.ts"
-import { Upgrades } from "../../../../gen/replicated/v1/upgrades_pb.ts"
-import { makeRpcTransport } from "../../../../src/platform-node/http2/controlTransport.ts"
-import { FINALIZE_TIMEOUT_MS } from "../upgrade.ts"
+} from "./dialReplica.ts"
 import { describeError } from "./source.ts"
 
 /** Exceeds the replica's own timeout, because the replica's error is more informative. */

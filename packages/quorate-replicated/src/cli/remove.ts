@@ -2,13 +2,13 @@
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import { toHandler } from "../../../../apps/cli/command.ts"
-import { AUTHENTICATION_HELP, resolveDialTls, TLS_FLAGS } from "../../../../apps/cli/dialReplica.ts"
 import { CommandError } from "../../../../apps/cli/shared/errors.ts"
 import { stringArgument, stringFlag } from "../../../../apps/cli/shared/flags.ts"
 import { withHelp } from "../../../../apps/cli/shared/help.ts"
 import { getErrorMessage } from "../../../../src/base/errorMessage.ts"
 import { makeHttpControlPlane } from "../cluster/controlPlane.ts"
 import { removeReplicas } from "../cluster/removeReplicas.ts"
+import { AUTHENTICATION_HELP, resolveDialTls, TLS_FLAGS } from "./dialReplica.ts"
 import { Inspector } from "./source.ts"
 
 export const REMOVE = Command.make(

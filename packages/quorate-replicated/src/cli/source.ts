@@ -4,15 +4,7 @@
  * It makes standard Connect calls, authenticated by the shared secret or by TLS certificates.
  */
 import { type Client, Code, ConnectError, createClient } from "@connectrpc/connect"
-import { checkAddress, resolveDialTls, type TlsFlags } from "../../../../apps/cli/dialReplica.ts"
 import { CommandError } from "../../../../apps/cli/shared/errors.ts"
-import {
-  type ExecutedCommand,
-  Inspection,
-  Role,
-  type StateChunk,
-  type StateInfo
-} from "../../../../gen/replicated/v1/inspection_pb.ts"
 import { formatSystemError } from "../../../../src/platform-node/files/systemError.ts"
 import {
   makeRpcTransport,
@@ -20,6 +12,14 @@ import {
 } from "../../../../src/platform-node/http2/controlTransport.ts"
 import { formatNetworkError } from "../../../../src/platform-node/http2/http2Sessions.ts"
 import type { DialTls } from "../../../../src/platform-node/http2/tls.ts"
+import {
+  type ExecutedCommand,
+  Inspection,
+  Role,
+  type StateChunk,
+  type StateInfo
+} from "../gen/replicated/v1/inspection_pb.ts"
+import { checkAddress, resolveDialTls, type TlsFlags } from "./dialReplica.ts"
 
 export interface StateSnapshot {
   readonly info: StateInfo

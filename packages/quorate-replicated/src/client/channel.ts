@@ -9,7 +9,6 @@
  * that is down, or that belongs to another service, thus never puts the outcome of a call in doubt.
  */
 import { type ConnectError, createClient } from "@connectrpc/connect"
-import { type Change, Clients } from "../../../../gen/replicated/v1/clients_pb.ts"
 import { CODES, type Code } from "../../../../src/base/errorCode.ts"
 import {
   mayRequireTls,
@@ -17,6 +16,7 @@ import {
 } from "../../../../src/platform-node/http2/controlTransport.ts"
 import { type DialTls, isCredentialFailure } from "../../../../src/platform-node/http2/tls.ts"
 import { type Failure, RejectedError } from "../errors.ts"
+import { type Change, Clients } from "../gen/replicated/v1/clients_pb.ts"
 import { StallDetector } from "./stallDetector.ts"
 
 /** The latest committed entry of a group. */

@@ -8,14 +8,6 @@
 import type { MessageInitShape } from "@bufbuild/protobuf"
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
-import {
-  type ChangeSchema,
-  type ChangesRequest,
-  type ClientCommand,
-  type ClientOutcomeSchema,
-  Clients,
-  Change_Kind as Kind
-} from "../../../../gen/replicated/v1/clients_quorate.ts"
 import { HandlerError } from "../../../../src/runtime/protocol/HandlerError.ts"
 import type { Protocol } from "../../../../src/runtime/protocol/protocol.ts"
 import { decodeState, encodeState, NotSerializableError } from "../../../../src/state/stateCodec.ts"
@@ -27,6 +19,14 @@ import {
   RejectedError,
   toFailure
 } from "../errors.ts"
+import {
+  type ChangeSchema,
+  type ChangesRequest,
+  type ClientCommand,
+  type ClientOutcomeSchema,
+  Clients,
+  Change_Kind as Kind
+} from "../gen/replicated/v1/clients_quorate.ts"
 import { type InspectionOptions, makeExporter } from "../inspection.ts"
 import type { ServiceReplica } from "../replica.ts"
 import { makeCancelable } from "../signals.ts"

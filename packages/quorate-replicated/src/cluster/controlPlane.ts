@@ -11,9 +11,6 @@ import {
   type ChangeResponse,
   Members
 } from "../../../../gen/paxos/v1/members_pb.ts"
-import { Bootstrap, BootstrapReplySchema } from "../../../../gen/replicated/v1/bootstrap_pb.ts"
-import { Inspection } from "../../../../gen/replicated/v1/inspection_pb.ts"
-import { Upgrades } from "../../../../gen/replicated/v1/upgrades_pb.ts"
 import { LIMITS } from "../../../../src/base/limits.ts"
 import type { LiveTls } from "../../../../src/platform-node/files/watchTls.ts"
 import { makeConnectTransport } from "../../../../src/platform-node/http2/connectTransport.ts"
@@ -22,6 +19,9 @@ import {
   mayRequireTls
 } from "../../../../src/platform-node/http2/controlTransport.ts"
 import { type HostServices, makeUnaryError } from "../../../../src/runtime/transport/Transport.ts"
+import { Bootstrap, BootstrapReplySchema } from "../gen/replicated/v1/bootstrap_pb.ts"
+import { Inspection } from "../gen/replicated/v1/inspection_pb.ts"
+import { Upgrades } from "../gen/replicated/v1/upgrades_pb.ts"
 
 /** The timeout of a membership call. */
 export const MEMBERSHIP_TIMEOUT_MS = 1_000

@@ -3,10 +3,10 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import { expect, it, vi } from "vitest"
 import { Paxos } from "../../../../apps/paxos/protocol.ts"
-import { AppliedIndexSchema } from "../../../../gen/replicated/v1/replicated_quorate.ts"
 import { CallError } from "../../../../src/client/effect/CallError.ts"
 import type { GroupConfig } from "../../../../src/runtime/group/Group.ts"
 import type { Reconfigurator } from "../../../../src/runtime/host/Reconfigurator.ts"
+import { AppliedIndexSchema } from "../gen/replicated/v1/replicated_quorate.ts"
 import { PaxosGroupPort } from "./groupPort.ts"
 
 it.each([{ reason: "epoch_ended" }, { code: "canceled" }])(

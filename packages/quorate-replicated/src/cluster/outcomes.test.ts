@@ -1,8 +1,8 @@
 import { create, toBinary } from "@bufbuild/protobuf"
 import { expect, it } from "vitest"
-import { ResponseBatchSchema } from "../../../../gen/replicated/v1/replicated_pb.ts"
 import { LIMITS } from "../../../../src/base/limits.ts"
 import { RejectedError, toFailure } from "../errors.ts"
+import { ResponseBatchSchema } from "../gen/replicated/v1/replicated_pb.ts"
 import { encodeOutcome, fitResponse } from "./outcomes.ts"
 
 it("fitResponse asks for a retry of the failures that do not fit in one message", () => {

@@ -5,7 +5,7 @@ import {
   type CommandResponse,
   FailureSchema,
   type ResponseBatch
-} from "../../../../gen/replicated/v1/replicated_quorate.ts"
+} from "../gen/replicated/v1/replicated_quorate.ts"
 import type { Outcome } from "../replica.ts"
 import { measure } from "../state/stateSize.ts"
 import type { Batch, BatchId } from "./forwarding.ts"

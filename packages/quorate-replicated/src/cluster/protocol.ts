@@ -5,12 +5,12 @@
 import * as Effect from "effect/Effect"
 import { makePaxosParts, Paxos } from "../../../../apps/paxos/protocol.ts"
 import { getLeader, type When } from "../../../../apps/paxos/state.ts"
+import type { StateMachine } from "../../../../src/runtime/protocol/StateMachine.ts"
 import {
   AppliedIndexSchema,
   EntriesSchema,
   Replicas
-} from "../../../../gen/replicated/v1/replicated_quorate.ts"
-import type { StateMachine } from "../../../../src/runtime/protocol/StateMachine.ts"
+} from "../gen/replicated/v1/replicated_quorate.ts"
 import type { CommandRequest, Outcome } from "../replica.ts"
 import { applyEntry, flushPatches, type Machine, makeMachine, recover } from "../stateMachine.ts"
 import type { Gauges } from "../versions.ts"

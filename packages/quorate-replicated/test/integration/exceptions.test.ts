@@ -2,12 +2,12 @@
 import { createClient } from "@connectrpc/connect"
 import { command, RejectedError, replicated } from "quorate/replicated"
 import { expect, it, onTestFinished, vi } from "vitest"
-import { Inspection } from "../../../../gen/replicated/v1/inspection_pb.ts"
 import { makeRpcTransport } from "../../../../src/platform-node/http2/controlTransport.ts"
 import { eventually, LONG_TIMEOUT } from "../../../../test/support/eventually.ts"
 import { findFreePorts, makeTempDir } from "../../../../test/support/processes/program.ts"
 import { logTo } from "../../../../test/support/telemetry/logLines.ts"
 import { BatchReceiver } from "../../src/cluster/forwarding.ts"
+import { Inspection } from "../../src/gen/replicated/v1/inspection_pb.ts"
 import { ServiceReplica } from "../../src/replica.ts"
 import { FakeConsensus } from "../support/fakeConsensus.ts"
 

@@ -10,7 +10,6 @@ import { FETCH_PATH } from "../../../../src/platform-node/http2/fetchMessage.ts"
 import { LINK_CONTENT_TYPE, LINK_PATH } from "../../../../src/platform-node/http2/frameStream.ts"
 import { splitHostPort } from "../../../../src/platform-node/http2/http2Sessions.ts"
 import { type DialTls, makeTlsDialOptions } from "../../../../src/platform-node/http2/tls.ts"
-import { deriveKeys, parseClientKey } from "../../../../src/platform-node/keys/sharedSecret.ts"
 import { encodeState } from "../../../../src/state/stateCodec.ts"
 import { runQuorate } from "../../../../test/support/cli.ts"
 import { eventually, LONG_TIMEOUT } from "../../../../test/support/eventually.ts"
@@ -23,6 +22,7 @@ import {
 import { findFreePorts, makeTempDir } from "../../../../test/support/processes/program.ts"
 import { logTo } from "../../../../test/support/telemetry/logLines.ts"
 import { replicated, type StartOptions } from "../../src/index.ts"
+import { deriveKeys, parseClientKey } from "../../src/sharedSecret.ts"
 
 const [SECRET, OTHER] = ["a long and unguessable secret", "a different secret of an attacker"]
 const proving = (secret: string): DialTls => ({ shared: deriveKeys(secret)[0] })

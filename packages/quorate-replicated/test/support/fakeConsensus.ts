@@ -4,12 +4,12 @@
  */
 import { randomUUID } from "node:crypto"
 import { create } from "@bufbuild/protobuf"
-import { EntriesSchema } from "../../../../gen/replicated/v1/replicated_pb.ts"
 import { NO_BYTES } from "../../../../src/base/bytes.ts"
 import { decodeState, encodeState } from "../../../../src/state/stateCodec.ts"
 import { pause, startTimer } from "../../src/clock.ts"
 import { makeLogMachine } from "../../src/cluster/protocol.ts"
 import type { Entry } from "../../src/entry.ts"
+import { EntriesSchema } from "../../src/gen/replicated/v1/replicated_pb.ts"
 import { formatEntry } from "../../src/log.ts"
 import {
   type CallOptions,

@@ -1,11 +1,11 @@
 /** The flags and credentials with which `quorate` commands authenticate to a replica. */
 import type * as Command from "effect/cli/Command"
-import { readTls } from "../../src/platform-node/files/tlsFiles.ts"
-import type { DialTls } from "../../src/platform-node/http2/tls.ts"
-import { parseClientKey, readSecretFromEnv } from "../../src/platform-node/keys/sharedSecret.ts"
-import { GroupConfigError } from "../../src/runtime/group/errors.ts"
-import { CommandError, UsageError } from "./shared/errors.ts"
-import { tlsFlag } from "./shared/flags.ts"
+import { CommandError, UsageError } from "../../../../apps/cli/shared/errors.ts"
+import { tlsFlag } from "../../../../apps/cli/shared/flags.ts"
+import { readTls } from "../../../../src/platform-node/files/tlsFiles.ts"
+import type { DialTls } from "../../../../src/platform-node/http2/tls.ts"
+import { GroupConfigError } from "../../../../src/runtime/group/errors.ts"
+import { parseClientKey, readSecretFromEnv } from "../sharedSecret.ts"
 
 export const TLS_FLAGS = { ca: tlsFlag("ca"), cert: tlsFlag("cert"), certKey: tlsFlag("cert-key") }
 export type TlsFlags = Command.Command.Config.Infer<typeof TLS_FLAGS>

@@ -9,10 +9,10 @@ import { isBuiltin } from "node:module"
 import { tmpdir } from "node:os"
 import { dirname, join, resolve } from "node:path"
 import { build, type Plugin } from "rolldown"
-import { makeCliOptions, makePublishOptions } from "./lib/bundle.ts"
-import { pruneDeclarations } from "./lib/declarations.ts"
+import { makeCliOptions, makePublishOptions } from "../../../tools/lib/bundle.ts"
+import { pruneDeclarations } from "./declarations.ts"
 
-const ROOT = join(import.meta.dirname, "..")
+const ROOT = join(import.meta.dirname, "../../..")
 const SOURCE = join(ROOT, "packages/quorate-replicated")
 const ENTRY_POINTS = ["index", "testing"]
 
