@@ -14,8 +14,10 @@ import {
   openFileDisk,
   syncDirectory
 } from "../../src/platform-node/files/fileDisk.ts"
-import { StorageError } from "../../src/runtime/group/errors.ts"
-import type { GroupPlan } from "../../src/runtime/group/groupPlan.ts"
+import { formatSystemError, getSystemErrorHint } from "../../src/platform-node/files/systemError.ts"
+import { type GroupConfig, parseGroup } from "../../src/runtime/group/Group.ts"
+import { GroupConfigError, StorageError } from "../../src/runtime/group/errors.ts"
+import { type GroupPlan, toEpochPlan } from "../../src/runtime/group/groupPlan.ts"
 import { formatOwner } from "../../src/runtime/host/epochRuntime.ts"
 import { EpochStore } from "../../src/runtime/host/epochStore.ts"
 import { randomBytes } from "../../src/runtime/transport/clocks.ts"
@@ -33,9 +35,20 @@ const STAGING = ".quorate-staging"
  * Creates a data directory with the files that `fill` writes. The directory may already exist if it
  * is empty, like a freshly mounted volume. A mount point cannot be replaced by a rename, so the
  * files are staged inside it. If `fill` throws, the directory is left as it was.
- * @throws CommandError if the directory is not empty
+ * @throws CommandError if the directory is not empty, or if `fill` throws
  */
 export const createDataDirectory = <A>(path: string, fill: (staging: string) => A): A => {
+  try {
+    return createStaged(path, fill)
+  } catch (error) {
+    if (error instanceof CommandError) throw error
+    if (error instanceof GroupConfigError || error instanceof StorageError)
+      throw new CommandError(error.message)
+    throw new CommandError(`${formatSystemError(error)}; ${getSystemErrorHint(error)}`)
+  }
+}
+
+const createStaged = <A>(path: string, fill: (staging: string) => A): A => {
   const existed = existsSync(path)
   const names = existed ? readdirSync(path) : []
   const other = names.find((name) => name !== STAGING && name !== "lost+found")
@@ -65,6 +78,15 @@ export const createDataDirectory = <A>(path: string, fill: (staging: string) => 
   return result
 }
 
+/** @throws GroupConfigError */
+export const parsePlan = (config: GroupConfig): GroupPlan => {
+  const group = parseGroup(config, "group configuration")
+  if (group instanceof GroupConfigError) throw group
+  return toEpochPlan(group)
+}
+
+export const RECOVERY_NAME_BYTES = 6
+
 interface RecoveredEpoch {
   readonly id: NodeId
   readonly plan: GroupPlan
@@ -90,9 +112,8 @@ export const writeEpoch = <A extends ReadonlyArray<AppliedIndex> | undefined>(
   try {
     const store = unwrapStorage(EpochStore.open(disk, plan.group.name))
     for (const ended of previous) store.end(ended, () => {})
-    // A joining replica picks an ID above those in the epochs that its peers report. Listing the
-    // old epochs keeps it from reusing an old member's ID. See
-    // packages/quorate-replicated/src/cluster/identity.ts.
+    // A node that chooses its own ID picks one above those in the epochs that its peers report.
+    // Listing the old epochs keeps it from reusing an old member's ID.
     for (const ended of previous) store.cancel(ended)
     const log = openWal(withSyncWrites(store.getDisk(plan.number)), id, plan.group.name, true)
     let bytes = 0

@@ -29,7 +29,7 @@ Example:
 const [MEGABYTES = "50", REPLICA_OPTIONS] = process.argv.slice(2)
 const VALUE = "v".repeat(100_000)
 const KEYS = Array.from({ length: 10 * Number(MEGABYTES) }, (_, i) => `key-${i}`)
-const QUORATE = join(import.meta.dirname, "../../apps/cli/main.ts")
+const QUORATE = join(import.meta.dirname, "../../packages/quorate-replicated/src/cli/main.ts")
 const KV = join(import.meta.dirname, "../../apps/paxos/kv/cli/main.ts")
 const PRINT_STATUS = `--import=data:text/javascript,${encodeURIComponent(`import fs from "node:fs"
   process.on("exit", () => console.error(fs.readFileSync("/proc/self/status", "utf8")))`)}`

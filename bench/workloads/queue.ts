@@ -159,7 +159,7 @@ const startQuorate = async (): Promise<QueueSystem> => {
     code: ["examples/queue/queue.ts", "examples/queue/server.ts", "bench/workloads/queue/http.ts"],
     queue: fromPullQueue(new HttpQueue(ports.map((port) => `http://127.0.0.1:${port}`))),
     kill: async () => {
-      const main = resolvePath("../../apps/cli/main.ts")
+      const main = resolvePath("../../packages/quorate-replicated/src/cli/main.ts")
       const args = [...SOURCE, main, "state", nodes[0]!]
       const { stdout } = await execute(process.execPath, args)
       const [, leader] = /^(\S+) +leader/m.exec(stdout)!

@@ -87,4 +87,4 @@ process.once("SIGTERM", async () => {
 })
 console.log(await app.listen({ port: Number(PORT), host: "127.0.0.1" }))
 const address = NODES?.split(",")[Number(ID) - 1] ?? "127.0.0.1:7100"
-console.log(`to inspect the state, run: npx quorate state ${address}`)
+console.log(`to inspect the state, run: npx quorate-replicated state ${address}`)

@@ -5,7 +5,7 @@ import { assert, it, onTestFinished } from "vitest"
 import { split } from "../../apps/cli/shared/quoting.ts"
 import { queue } from "../../examples/queue/queue.ts"
 import { readSource } from "../repository/sources.ts"
-import { runQuorate } from "../support/cli.ts"
+import { runCommand } from "../../packages/quorate-replicated/test/support/cli.ts"
 import { findFreePorts, makeTempDir } from "../support/processes/program.ts"
 import { parseCodeBlocks } from "./pages.ts"
 
@@ -25,8 +25,8 @@ it("the inspection guide's commands inspect, back up and restore a queue service
       .replace("10.0.0.1:7100", address)
       .replace(/\S+\.backup|data-1/g, `${folder}/$&`)
     const [npx, program, ...args] = split(here)!
-    assert.deepEqual([npx, program], ["npx", "quorate"])
-    const { code, stdout, stderr } = await runQuorate(args)
+    assert.deepEqual([npx, program], ["npx", "quorate-replicated"])
+    const { code, stdout, stderr } = await runCommand(args)
     assert.strictEqual(code, 0, stderr)
     return stdout.replaceAll(address, "10.0.0.1:7100")
   }

@@ -5,6 +5,7 @@ import * as Effect from "effect/Effect"
 import { describe, expect, it } from "vitest"
 import { QUORATE } from "../../apps/cli/quorate.ts"
 import { KV } from "../../apps/paxos/kv/cli/kv.ts"
+import { PROGRAM } from "../../packages/quorate-replicated/src/cli/program.ts"
 import { LIMITS } from "../../src/base/limits.ts"
 import { PATHS, ROOT, readSource } from "../repository/sources.ts"
 import { captureProgram } from "../support/cli.ts"
@@ -31,6 +32,7 @@ const formatSections = (run: Run, words: ReadonlyArray<string>): ReadonlyArray<s
 describe("the CLI reference", () => {
   it.each<[string, Run]>([
     ["quorate", (args) => captureProgram(QUORATE, args)],
+    ["quorate-replicated", (args) => captureProgram(PROGRAM, args)],
     ["quorate-kv", (args) => captureProgram(KV, args)]
   ])("matches the --help output of every %s command", (name, run) => {
     const path = `docs/reference/${name}-cli.md`

@@ -1,6 +1,5 @@
 /** Runs the commands of `quorate` in the test's own process and captures their output. */
 
-import { AsyncLocalStorage } from "node:async_hooks"
 import * as Console from "effect/Console"
 import type * as Command from "effect/cli/Command"
 import * as Effect from "effect/Effect"
@@ -28,23 +27,6 @@ export const captureProgram = Effect.fnUntraced(function* <Name extends string, 
 })
 
 const capture = (args: Args) => captureProgram(QUORATE, args)
-
-/** `quorate state` bypasses `Console`, because it needs backpressure and write errors. */
-const streamed = new AsyncLocalStorage<Array<string>>()
-const write = process.stdout.write.bind(process.stdout)
-process.stdout.write = (text: string, ...rest: Array<any>): boolean => {
-  const parts = streamed.getStore()
-  if (parts === undefined) return write(text, ...rest)
-  parts.push(text)
-  rest.at(-1)?.()
-  return true
-}
-
-export const runQuorate = async (args: Args) => {
-  const parts: Array<string> = []
-  const result = await streamed.run(parts, () => Effect.runPromise(capture(args)))
-  return { ...result, stdout: parts.join("") + result.stdout }
-}
 
 // These commands only access files, so they run synchronously.
 export const runKeygen = (args: Args) => Effect.runSync(capture(["keygen", ...args]))

@@ -419,7 +419,7 @@ const resolveListenPort = async (listen: string | undefined): Promise<string | u
 const checkStateLimit = ({ stateBytesMax }: StartOptions, group: GroupConfig, log: Log): void => {
   const actual = group.stateBytesMax ?? LIMITS.stateBytesMax
   if (stateBytesMax === undefined || stateBytesMax === actual) return
-  const hint = "to change it, take a backup and run quorate restore --state-bytes-max"
+  const hint = "to change it, take a backup and run quorate-replicated restore --state-bytes-max"
   log.warn(`ignoring stateBytesMax ${stateBytesMax}: the group's limit is ${actual}; ${hint}`)
 }
 

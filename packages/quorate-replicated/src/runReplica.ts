@@ -167,7 +167,7 @@ export const runReplica = async <State>({
     log.warn(
       `upgrade awaits finalization: this replica has version ${program.version}, but version ` +
         `${replica.version} is active; once every replica is upgraded, run: ` +
-        "npx quorate finalize-upgrade HOST:PORT"
+        "npx quorate-replicated finalize-upgrade HOST:PORT"
     )
   const staleness = new StalenessTracker(replica, stopping.signal)
   isReady = () => !staleness.isStale()

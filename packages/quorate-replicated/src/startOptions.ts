@@ -36,7 +36,7 @@ interface CommonOptions {
   /**
    * Whether replicas without any data may bootstrap a new cluster. They do so once all replicas are
    * running and none has data. If it is false, they wait until an operator runs
-   * `quorate bootstrap`.
+   * `quorate-replicated bootstrap`.
    *
    * Do not leave it enabled in production, because a cluster that has lost its disks would restart
    * with an empty state.

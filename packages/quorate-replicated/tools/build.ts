@@ -70,7 +70,9 @@ if (target !== SOURCE)
   for (const name of ["package.json", "README.md", "LICENSE"])
     cpSync(join(SOURCE, name), join(target, name))
 await bundleLibrary()
-await build(makeCliOptions({ quorate: join(ROOT, "apps/cli/main.ts") }, join(dist, "bin")))
+await build(
+  makeCliOptions({ "quorate-replicated": join(SOURCE, "src/cli/main.ts") }, join(dist, "bin"))
+)
 const emitted = mkdtempSync(join(tmpdir(), "quorate-declarations-"))
 try {
   writeDeclarations(emitted)

@@ -16,6 +16,7 @@ const PROGRAMS = [
   "examples/reliable-broadcast/client.ts",
   "examples/reliable-broadcast/server.ts",
   "apps/cli/main.ts",
+  "packages/quorate-replicated/src/cli/main.ts",
   "tools/sim/crashes.ts",
   "tools/linearizability/main.ts",
   "tools/sim/main.ts"

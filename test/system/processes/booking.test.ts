@@ -63,7 +63,7 @@ it("the deployment guide scales a cluster from 3 to 5 to 3 replicas under load",
     commands
       .replace(/10\.0\.0\.(\d):7100/g, (_, i) => `127.1:${ports[i - 1]}`)
       .replace("node server.ts", run("examples/booking/server.ts"))
-      .replace("npx quorate", run("apps/cli/main.ts"))
+      .replace("npx quorate-replicated", run("packages/quorate-replicated/src/cli/main.ts"))
       // Without `exec`, the shell would receive the signals that are meant for the replica.
       .replace(/^NODES=/m, "exec env NODES=")
   const cwd = makeTempDir()

@@ -3,6 +3,7 @@ import { readdirSync, readFileSync, renameSync, rmSync, statSync, writeFileSync 
 import { join } from "node:path"
 import { NodeGroup } from "quorate/platform-node"
 import { assert, it } from "vitest"
+import { runRecover } from "../../../packages/quorate-replicated/test/support/cli.ts"
 import { eventually } from "../../support/eventually.ts"
 import { BookingCluster } from "../../support/processes/bookingCluster.ts"
 import { PaxosCluster } from "../../support/processes/paxosCluster.ts"
@@ -110,7 +111,7 @@ it("quorate recover rebuilds a store from one replica, losing only writes it mis
   assert.strictEqual(await kv(`${second}.json`, "range", ""), values)
 })
 
-it("quorate recover rebuilds a service from one replica, and the others rejoin", async () => {
+it("quorate-replicated recover rebuilds a service from one replica, and others rejoin", async () => {
   const cluster = await BookingCluster.make()
   await cluster.startAll()
   const sold = new Map<string, string>()
@@ -128,7 +129,7 @@ it("quorate recover rebuilds a service from one replica, and the others rejoin",
   await Promise.all(load)
   for (const id of [1, 3]) cluster.loseDisk(id)
   const out = `${cluster.dataDir(2)}-left`
-  const made = await recover("--data-dir", cluster.dataDir(2), "--out", out)
+  const made = runRecover(["--data-dir", cluster.dataDir(2), "--out", out])
   assert.strictEqual(made.code, 0, made.stderr)
   cluster.loseDisk(2)
   renameSync(out, cluster.dataDir(2))

@@ -57,7 +57,7 @@ it("a service project installs quorate-replicated alone, in less than 5 MB", asy
     bundled
   ])
   expect(measureMegabytes(bundled)).toBeLessThan(5)
-  expect(await inService("npx --no quorate -- --version")).toContain(VERSION)
+  expect(await inService("npx --no quorate-replicated -- --version")).toContain(VERSION)
   const notices = readFileSync(join(bundled, "dist/THIRD_PARTY_LICENSES.txt"), "utf8")
   for (const holder of ["Effectful Technologies", "Buf Technologies", "Google", "Connect Authors"])
     expect(notices).toContain(holder)

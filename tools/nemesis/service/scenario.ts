@@ -94,7 +94,10 @@ const FAULTS: Faults<BankGroup> = {
     const { dataDir } = survivor.settings
     survivor.settings.dataDir = `${dataDir}+`
     const recover = ["recover", "--data-dir", dataDir, "--out", survivor.settings.dataDir]
-    await spawnCommand(run, makeSourceCommand("apps/cli/main.ts", ...recover)).succeeded()
+    await spawnCommand(
+      run,
+      makeSourceCommand("packages/quorate-replicated/src/cli/main.ts", ...recover)
+    ).succeeded()
     await survivor.start()
     const lost = await group.forgetLost(survivor, before)
     await group.hold()

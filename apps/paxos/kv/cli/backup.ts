@@ -54,7 +54,9 @@ const decodeItem = (line: Buffer): Item => fromJsonString(ItemSchema, line.toStr
 const readItemLines = (file: string): Iterable<Buffer> => {
   const { header, state } = Backup.open(file)
   if ("contents" in header && header.contents === HEADER.contents) return splitLines(state)
-  throw new Error('not a key-value backup; to restore a service, see "quorate restore --help"')
+  throw new Error(
+    'not a key-value backup; to restore a service, see "quorate-replicated restore --help"'
+  )
 }
 
 const toBackupError = (file: string) => (cause: unknown) =>

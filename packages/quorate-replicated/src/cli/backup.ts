@@ -1,5 +1,5 @@
 /**
- * The `quorate backup` and `quorate restore` commands.
+ * The `quorate-replicated backup` and `quorate-replicated restore` commands.
  *
  * A backup is a linearizable snapshot that is streamed from one replica. Restoring it creates a
  * single-member group, which the other replicas then join. Neither command decodes the state.
@@ -7,7 +7,12 @@
 import { join } from "node:path"
 import * as Command from "effect/cli/Command"
 import { type Output, toHandler } from "../../../../apps/cli/command.ts"
-import { createDataDirectory, writeEpoch } from "../../../../apps/cli/epochDirectory.ts"
+import {
+  createDataDirectory,
+  parsePlan,
+  RECOVERY_NAME_BYTES,
+  writeEpoch
+} from "../../../../apps/cli/epochDirectory.ts"
 import { CommandError } from "../../../../apps/cli/shared/errors.ts"
 import {
   integerFlag,
@@ -25,13 +30,8 @@ import {
   formatSystemError,
   getSystemErrorHint
 } from "../../../../src/platform-node/files/systemError.ts"
-import { GroupConfigError } from "../../../../src/runtime/group/errors.ts"
-import { type GroupConfig, parseGroup } from "../../../../src/runtime/group/Group.ts"
-import {
-  type GroupPlan,
-  toEpochPlan,
-  toGroupConfig
-} from "../../../../src/runtime/group/groupPlan.ts"
+import { type GroupConfig } from "../../../../src/runtime/group/Group.ts"
+import { toGroupConfig } from "../../../../src/runtime/group/groupPlan.ts"
 import { isLoopback } from "../../../../src/runtime/group/linkPolicy.ts"
 import { randomBytes } from "../../../../src/runtime/transport/clocks.ts"
 import { ReplyCache } from "../../../../src/server/engine/replication/replyCache.ts"
@@ -70,7 +70,7 @@ before it began; if the replica cannot reach a quorum, the backup fails. An exis
 replaced only after the new backup is on disk. Symbolic links are followed.
 
 ${AUTHENTICATION_HELP}`,
-    examples: ["quorate backup 10.0.0.1:7100 seats.backup"]
+    examples: ["quorate-replicated backup 10.0.0.1:7100 seats.backup"]
   })
 )
 
@@ -119,7 +119,7 @@ const describeBackup = ({ name, index, timeMs }: BackupHeader): string =>
 export const RESTORE = Command.make(
   "restore",
   {
-    file: stringArgument("file", "A file written by quorate backup"),
+    file: stringArgument("file", "A file written by quorate-replicated backup"),
     out: stringFlag("out", "DIR", "The first replica's data directory, which must be new or empty"),
     address: optional(
       stringFlag("address", "HOST:PORT", "The first replica's address (default: from the backup)")
@@ -143,15 +143,9 @@ export const RESTORE = Command.make(
       )
     const address = flags.address ?? header.addresses[0]!
     const restored = { ...header, stateBytesMax: limit ?? header.stateBytesMax }
-    try {
-      createDataDirectory(out, (staging) =>
-        tryFile(file, () => initDataDir(staging, restored, state, address))
-      )
-    } catch (error) {
-      if (error instanceof CommandError) throw error
-      if (error instanceof GroupConfigError) throw new CommandError(error.message)
-      throw new CommandError(`${formatSystemError(error)}; ${getSystemErrorHint(error)}`)
-    }
+    createDataDirectory(out, (staging) =>
+      tryFile(file, () => initDataDir(staging, restored, state, address))
+    )
     const next =
       `Start the replica at ${address} with this directory, ` +
       "and the other replicas with empty directories."
@@ -166,7 +160,7 @@ receive the state from the first replica.
 
 This command replaces the whole state, unlike quorate-kv restore, which writes items into a
 running store.`,
-    examples: ["quorate restore seats.backup --out data-1"]
+    examples: ["quorate-replicated restore seats.backup --out data-1"]
   })
 )
 
@@ -186,7 +180,7 @@ const initDataDir = (
     ...(!isLoopback(address) && { security: "plaintext" }),
     nodes: [{ id: 1, address }]
   }
-  const plan = toPlan({ ...first, epoch: 2 })
+  const plan = parsePlan({ ...first, epoch: 2 })
   // A snapshot contains the whole `Machine`, of which the backup holds only the service's state.
   // Encode a machine with a placeholder state, then replace the placeholder with those bytes.
   const base = { state: new EncodedValue(undefined) }
@@ -202,22 +196,14 @@ const initDataDir = (
   const epoch = {
     id: 1,
     plan,
-    previous: [toPlan(first)],
-    recoveryName: toHex(randomBytes(NAME_BYTES))
+    previous: [parsePlan(first)],
+    recoveryName: toHex(randomBytes(RECOVERY_NAME_BYTES))
   }
   writeEpoch(join(directory, "1"), epoch, (append) => {
     for (const record of buildRestoreWal(installed, pieces())) append(record)
     return [installed]
   })
   saveIdentity(openDirectory(directory), { id: 1, group: toGroupConfig(plan), hasJoined: true })
-}
-const NAME_BYTES = 6
-
-/** @throws GroupConfigError */
-const toPlan = (config: GroupConfig): GroupPlan => {
-  const group = parseGroup(config, "group configuration")
-  if (group instanceof GroupConfigError) throw group
-  return toEpochPlan(group)
 }
 
 /** @throws CommandError with the file's name if `read` throws */

@@ -1,4 +1,4 @@
-/** The `quorate bootstrap` command, which bootstraps a new `quorate/replicated` group. */
+/** The `quorate-replicated bootstrap` command, which bootstraps a new `quorate/replicated` group. */
 import { Code, ConnectError, createClient } from "@connectrpc/connect"
 import * as Command from "effect/cli/Command"
 import { toHandler } from "../../../../apps/cli/command.ts"
@@ -39,10 +39,10 @@ export const BOOTSTRAP = Command.make(
     summary: "Bootstrap a new replicated service once all its replicas are waiting.",
     details: `Replicas with empty data directories wait for this command, because they cannot tell
 a new group from an existing group that has lost its disks. If the disks were lost, restore a backup
-with quorate restore instead.
+with quorate-replicated restore instead.
 
 ${AUTHENTICATION_HELP}`,
-    examples: ["quorate bootstrap 10.0.0.1:7100"]
+    examples: ["quorate-replicated bootstrap 10.0.0.1:7100"]
   })
 )
 

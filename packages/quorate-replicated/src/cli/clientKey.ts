@@ -1,4 +1,4 @@
-/** The `quorate client-key` command, which prints the credential of a service's remote clients. */
+/** The `quorate-replicated client-key` command, which prints the credential of a service's remote clients. */
 import * as Command from "effect/cli/Command"
 import { type Output, toHandler } from "../../../../apps/cli/command.ts"
 import { CommandError } from "../../../../apps/cli/shared/errors.ts"
@@ -28,6 +28,6 @@ export const CLIENT_KEY = Command.make(
     details: `The key is derived from the first secret in QUORATE_SECRET, and is valid while the
 replicas accept that secret. It only permits executing commands and reading the change feed.
 Pass it to connect() as "clientKey", or set QUORATE_CLIENT_KEY.`,
-    examples: ["quorate client-key"]
+    examples: ["quorate-replicated client-key"]
   })
 )

@@ -1,4 +1,4 @@
-/** The flags and credentials with which `quorate` commands authenticate to a replica. */
+/** The flags and credentials with which commands authenticate to a replica. */
 import type * as Command from "effect/cli/Command"
 import { CommandError, UsageError } from "../../../../apps/cli/shared/errors.ts"
 import { tlsFlag } from "../../../../apps/cli/shared/flags.ts"

@@ -1,4 +1,4 @@
-/** The `quorate finalize-upgrade` command, which ends the rolling upgrade of a service. */
+/** The `quorate-replicated finalize-upgrade` command, which ends the rolling upgrade of a service. */
 import { createClient } from "@connectrpc/connect"
 import * as Command from "effect/cli/Command"
 import { toHandler } from "../../../../apps/cli/command.ts"
@@ -44,6 +44,6 @@ export const FINALIZE_UPGRADE = Command.make(
 Running it again has no effect.
 
 ${AUTHENTICATION_HELP}`,
-    examples: ["quorate finalize-upgrade 10.0.0.1:7100"]
+    examples: ["quorate-replicated finalize-upgrade 10.0.0.1:7100"]
   })
 )

@@ -10,7 +10,7 @@ const collect = async (parts: AsyncIterable<string>, seen: Array<string> = []) =
   return seen.join("")
 }
 
-describe("output of quorate state", () => {
+describe("output of quorate-replicated state", () => {
   it("quotes CSV fields that contain separators", () => {
     assert.strictEqual(formatCsvLine(['a,"b"\n', null]), '"a,""b""\n",\r\n')
   })

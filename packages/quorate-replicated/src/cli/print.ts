@@ -1,4 +1,4 @@
-/** Formats the values and rows of `quorate state` as a table, CSV or JSON. */
+/** Formats the values and rows of `quorate-replicated state` as a table, CSV or JSON. */
 
 import { formatValue } from "../../../../apps/cli/shared/quoting.ts"
 import { formatIsoDate } from "../../../../src/base/dates.ts"

@@ -1,4 +1,4 @@
-/** The `quorate remove` command, which removes stopped replicas from a crash-tolerant service. */
+/** The `quorate-replicated remove` command, which removes stopped replicas from a crash-tolerant service. */
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import { toHandler } from "../../../../apps/cli/command.ts"
@@ -36,6 +36,6 @@ export const REMOVE = Command.make(
 restart a removed replica, it rejoins the group.
 
 ${AUTHENTICATION_HELP}`,
-    examples: ["quorate remove 10.0.0.4:7100 10.0.0.5:7100 --endpoint 10.0.0.1:7100"]
+    examples: ["quorate-replicated remove 10.0.0.4:7100 10.0.0.5:7100 --endpoint 10.0.0.1:7100"]
   })
 )

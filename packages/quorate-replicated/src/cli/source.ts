@@ -1,5 +1,5 @@
 /**
- * The client of the `Inspection` service, from which `quorate state` and `quorate backup` read.
+ * The client of the `Inspection` service, from which `quorate-replicated state` and `quorate-replicated backup` read.
  *
  * It makes standard Connect calls, authenticated by the shared secret or by TLS certificates.
  */
@@ -104,7 +104,7 @@ export class Inspector {
     if (parts.some((part) => part.name === name))
       return (
         `key not found in ${name}: ${path.slice(1).join(" ")}; ` +
-        `to list the entries, run: quorate state ${at} ${name}`
+        `to list the entries, run: quorate-replicated state ${at} ${name}`
       )
     return (
       `unknown state field "${name}": ` +

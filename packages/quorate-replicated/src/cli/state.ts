@@ -1,5 +1,5 @@
 /**
- * The `quorate state` command, which inspects a running service. Data goes to standard output and
+ * The `quorate-replicated state` command, which inspects a running service. Data goes to standard output and
  * summaries go to standard error, so that the data can be piped to other programs.
  */
 import * as Argument from "effect/cli/Argument"
@@ -80,10 +80,10 @@ ${AUTHENTICATION_HELP}
 The secret grants full access. To grant read-only access, share the output of --read-only-key,
 which works as a value of QUORATE_SECRET until the secret changes.`,
     examples: [
-      "quorate state 10.0.0.1:7100",
-      "quorate state 10.0.0.1:7100 jobs mail-7",
-      "quorate state 10.0.0.1:7100 jobs --jsonl | jq .value",
-      "quorate state 10.0.0.1:7100 --follow"
+      "quorate-replicated state 10.0.0.1:7100",
+      "quorate-replicated state 10.0.0.1:7100 jobs mail-7",
+      "quorate-replicated state 10.0.0.1:7100 jobs --jsonl | jq .value",
+      "quorate-replicated state 10.0.0.1:7100 --follow"
     ]
   })
 )

@@ -148,7 +148,7 @@ const loadCredential = (
     throw new TypeError('"clientKey", "tls" and "security" are mutually exclusive: set only one')
   if (tls !== undefined) return loadCertificates(tls)
   const text = security ? undefined : (clientKey || process.env["QUORATE_CLIENT_KEY"])?.trim()
-  const hint = "print the key with: npx quorate client-key"
+  const hint = "print the key with: npx quorate-replicated client-key"
   if (text) {
     // This also rejects the replicas' secret, which would let the client act as a replica.
     if (!/^client-[0-9a-f]{64}$/.test(text)) throw new TypeError(`invalid "clientKey": ${hint}`)

@@ -12,7 +12,7 @@ export interface ConnectOptions {
    */
   readonly nodes: string | ReadonlyArray<string>
   /**
-   * The key that `quorate client-key` prints, for replicas that share a `secret`.
+   * The key that `quorate-replicated client-key` prints, for replicas that share a `secret`.
    * @defaultValue the environment variable `QUORATE_CLIENT_KEY`
    */
   readonly clientKey?: string | undefined

@@ -6,7 +6,7 @@
  *
  * Even that is not proof: a group that has lost all its disks looks like a new group, and would
  * silently restart with an empty state. Only an operator can tell the difference, so by default a
- * group that spans machines also waits for `quorate bootstrap`.
+ * group that spans machines also waits for `quorate-replicated bootstrap`.
  */
 import { setTimeout as sleep } from "node:timers/promises"
 import type { GroupConfig } from "../../../../src/runtime/group/Group.ts"

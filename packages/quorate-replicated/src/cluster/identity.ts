@@ -10,7 +10,7 @@
  * - It never takes part in a bootstrap, so a service whose disks are all corrupt stays down instead
  *   of starting over with an empty state.
  * - Its data is never deleted, and stays in place until the new ID is announced, so that
- *   `quorate recover` can salvage the data if no majority is left.
+ *   `quorate-replicated recover` can salvage the data if no majority is left.
  */
 import { setTimeout as sleep } from "node:timers/promises"
 import { type EpochView, mergeEpochs } from "../../../../apps/membership.ts"
@@ -51,7 +51,7 @@ interface JoinOptions {
   readonly control: ControlPlane
   /** The address to listen on. Default: the replica's address in `nodes`. */
   readonly listen?: string | undefined
-  /** Whether the group bootstraps without `quorate bootstrap` once all replicas are waiting. */
+  /** Whether the group bootstraps without `quorate-replicated bootstrap` once all replicas are waiting. */
   readonly canBootstrap: boolean
   /** Receives warnings, such as what the replica is waiting for. */
   readonly report: (line: string) => void
@@ -64,7 +64,7 @@ interface JoinOptions {
   readonly signal?: AbortSignal | undefined
 }
 
-const IDENTITY_FILE = "identity.json"
+export const IDENTITY_FILE = "identity.json"
 const POLL_MS = 200
 /** The maximum random delay before a replica preempts another replica's stalled join. */
 export const JOIN_JITTER_MS_MAX = 10_000
@@ -154,7 +154,7 @@ const quarantine = async (
   address: string
 ): Promise<ReplicaIdentity> => {
   const { initialGroup, data, control, dataLoss, report } = options
-  const salvage = `npx quorate recover --data-dir ${data.path} --out NEW`
+  const salvage = `npx quorate-replicated recover --data-dir ${data.path} --out NEW`
   if (initialGroup.nodes.length === 1)
     throw new Error(`${dataLoss}; no other replica exists, so restore a backup or run: ${salvage}`)
   report(
@@ -174,7 +174,7 @@ const quarantine = async (
   if (stored !== undefined) {
     // After a crash during the move, the old member must not restart with an empty log.
     saveIdentity(data, { ...stored, dataLoss })
-    // With its own copy of the old identity, the directory is valid input for `quorate recover`.
+    // With its own copy of the old identity, the directory is valid input for `quorate-replicated recover`.
     saveIdentity(quarantineDisk, stored)
   }
   data.moveInto!(QUARANTINE, data.list().filter(isMemberDirectory))
@@ -263,7 +263,7 @@ const waitForIdentity = async (
       quietUntilMs = Number.POSITIVE_INFINITY
       const files = tls?.dial.ca === undefined ? "" : " --ca FILE --cert FILE --cert-key FILE"
       const secret = tls?.dial.shared === undefined ? "" : "set QUORATE_SECRET and "
-      const command = `${secret}run: npx quorate bootstrap ${address}${files}`
+      const command = `${secret}run: npx quorate-replicated bootstrap ${address}${files}`
       const advice =
         responses.length > 0
           ? "this replica will join once a majority of the group is running with its data"

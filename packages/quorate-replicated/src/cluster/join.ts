@@ -43,7 +43,7 @@ export const joinGroup = <State>(
     readonly data: Disk
     readonly control: ControlPlane
     readonly listen: string | undefined
-    /** Whether a new group may be bootstrapped without `quorate bootstrap`. */
+    /** Whether a new group may be bootstrapped without `quorate-replicated bootstrap`. */
     readonly canBootstrap: boolean
     readonly context: Context.Context<never>
     readonly log: Log
@@ -128,7 +128,7 @@ export const joinGroup = <State>(
       const startup = Context.get(context, CurrentStartup)
       log.warn(`withdrawing from the group after a failed start: ${getErrorMessage(error)}`)
       if (await withdraw(identity, control, startup.signal)) return
-      const hint = `restart it, or run: npx quorate remove ${address} --endpoint HOST:PORT`
+      const hint = `restart it, or run: npx quorate-replicated remove ${address} --endpoint HOST:PORT`
       log.warn(
         `failed to withdraw from the group: ${address} may count as a failed member; ${hint}`
       )

@@ -1,4 +1,4 @@
-/** Removes stopped replicas from a crash-tolerant group, on behalf of `quorate remove`. */
+/** Removes stopped replicas from a crash-tolerant group, on behalf of `quorate-replicated remove`. */
 import { mergeEpochs } from "../../../../apps/membership.ts"
 import type { ControlPlane } from "./controlPlane.ts"
 import { activateEpoch, broadcastStep, isStaleChange, makeNextGroup } from "./identity.ts"
@@ -25,7 +25,7 @@ export const removeReplicas = async (
   if (2 * statuses.length <= addresses.length)
     throw new Error(
       `no quorum: only ${statuses.length} of ${addresses.length} replicas are running; ` +
-        "start more replicas, or see quorate recover --help"
+        "start more replicas, or see quorate-replicated recover --help"
     )
   const epochs = mergeEpochs(statuses)
   const newest = epochs.findLast(({ state }) => state === "active")

@@ -1,7 +1,7 @@
 /**
  * A simulated cluster, and the documented procedures by which an operator changes it.
  *
- * Replicas join by themselves and leave through `quorate remove`. Each change starts a new epoch.
+ * Replicas join by themselves and leave through `quorate-replicated remove`. Each change starts a new epoch.
  */
 
 import { mergeEpochs } from "../../../../apps/membership.ts"
@@ -117,7 +117,7 @@ export class Cluster {
     this.park(replica, await replica.stop())
     this.members = this.members.filter((member) => member !== replica)
     await this.eventually(
-      () => `quorate remove has not removed ${replica.name}`,
+      () => `quorate-replicated remove has not removed ${replica.name}`,
       () => this.tryToRemove(replica)
     )
   }
@@ -160,7 +160,7 @@ export class Cluster {
       await removeReplicas(addresses, [address], control)
       return true
     } catch (error) {
-      scheduler.trace(`quorate remove: ${getErrorMessage(error)}`)
+      scheduler.trace(`quorate-replicated remove: ${getErrorMessage(error)}`)
       await scheduler.sleep(REMOVE_RETRY_MS)
       return false
     }

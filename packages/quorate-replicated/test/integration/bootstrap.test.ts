@@ -1,5 +1,5 @@
 import { expect, it } from "vitest"
-import { runQuorate } from "../../../../test/support/cli.ts"
+import { runCommand } from "../support/cli.ts"
 import { findFreePorts } from "../../../../test/support/processes/program.ts"
 import { Bootstrapper } from "../../src/cluster/bootstrap.ts"
 import { makeHttpControlPlane } from "../../src/cluster/controlPlane.ts"
@@ -28,9 +28,9 @@ it("Bootstrapper wakes the first replica on contact, and the other on bootstrap"
 })
 
 it.each(["localhost", "127.0.0.1:99999", "[::1:7100", "http://127.0.0.1:7100"])(
-  "quorate bootstrap rejects the invalid address %s with a usage error",
+  "quorate-replicated bootstrap rejects the invalid address %s with a usage error",
   async (address) => {
-    const { code, stderr } = await runQuorate(["bootstrap", address])
+    const { code, stderr } = await runCommand(["bootstrap", address])
     expect(stderr).toContain(`invalid address "${address}"`)
     expect(code).toBe(2)
   }

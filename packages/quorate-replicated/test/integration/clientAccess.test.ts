@@ -12,7 +12,7 @@ import { LINK_CONTENT_TYPE, LINK_PATH } from "../../../../src/platform-node/http
 import { splitHostPort } from "../../../../src/platform-node/http2/http2Sessions.ts"
 import { type DialTls, makeTlsDialOptions } from "../../../../src/platform-node/http2/tls.ts"
 import { CONTENT_TYPE } from "../../../../src/platform-node/http2/unaryCalls.ts"
-import { runQuorate } from "../../../../test/support/cli.ts"
+import { runCommand } from "../support/cli.ts"
 import { LONG_TIMEOUT } from "../../../../test/support/eventually.ts"
 import { getTestCertificate, makeAuthority } from "../../../../test/support/network/certificates.ts"
 import { findFreeAddress } from "../../../../test/support/network/connections.ts"
@@ -45,7 +45,7 @@ const start = async (options: object) => {
 
 const printKey = async (secret: string, ...args: ReadonlyArray<string>): Promise<string> => {
   vi.stubEnv("QUORATE_SECRET", secret)
-  const { stdout } = await runQuorate([...args]).finally(() => vi.unstubAllEnvs())
+  const { stdout } = await runCommand([...args]).finally(() => vi.unstubAllEnvs())
   return stdout.trim()
 }
 

@@ -7,7 +7,7 @@ import { mergeEpochs } from "../../../../apps/membership.ts"
 import { makeClient } from "../../../../apps/paxos/client.ts"
 import { Paxos } from "../../../../apps/paxos/protocol.ts"
 import { encodeState } from "../../../../src/state/stateCodec.ts"
-import { runQuorate } from "../../../../test/support/cli.ts"
+import { runCommand } from "../support/cli.ts"
 import { eventually } from "../../../../test/support/eventually.ts"
 import { findFreePorts, makeTempDir } from "../../../../test/support/processes/program.ts"
 import { findExposedPaths } from "../../../../test/support/storage/filePermissions.ts"
@@ -295,7 +295,7 @@ describe("a replicated service", () => {
     assert.strictEqual((await again.commands.book({ seat: "1D", user: "dan" })).number, 4)
   })
 
-  it("lets quorate remove drop a stopped replica, but not a running one", async () => {
+  it("lets quorate-replicated remove drop a stopped replica, but not a running one", async () => {
     const addresses = (await findFreePorts(3)).map((port) => `127.0.0.1:${port}`)
     const events: Array<string> = []
     const common = { nodes: addresses, logger: logTo([], events) }
@@ -303,7 +303,7 @@ describe("a replicated service", () => {
       addresses.map((_, i) => seats.start({ ...common, id: i + 1, dataDir: makeTempDir() }))
     )
     onTestFinished(() => Promise.all([first!.stop(), second!.stop()]).then(() => {}))
-    const removeThird = () => runQuorate(["remove", addresses[2]!, "--endpoint", addresses[0]!])
+    const removeThird = () => runCommand(["remove", addresses[2]!, "--endpoint", addresses[0]!])
     assert.match((await removeThird()).stderr, /still running and would rejoin the group: stop it/)
     await third!.stop()
     assert.strictEqual(
@@ -380,7 +380,7 @@ describe("a replicated service", () => {
     assert.strictEqual((await started[1]!.commands.book({ seat: "1A", user: "ann" })).number, 1)
   })
 
-  it("waits for quorate bootstrap when its replicas are on several machines", async () => {
+  it("waits for quorate-replicated bootstrap when its replicas are on several machines", async () => {
     // `127.1` is a loopback address, but Quorate does not recognize it as local.
     const addresses = (await findFreePorts(3)).map((port) => `127.1:${port}`)
     const nodes = addresses.join(",")
@@ -391,18 +391,18 @@ describe("a replicated service", () => {
     const start = (i: number) => seats.start({ nodes, id: i + 1, dataDir: makeTempDir(), logger })
     const first = start(0)
     await eventually(() => reported.length === 1)
-    const command = `set QUORATE_SECRET and run: npx quorate bootstrap ${addresses[0]}`
+    const command = `set QUORATE_SECRET and run: npx quorate-replicated bootstrap ${addresses[0]}`
     assert.include(reported[0], command)
-    const early = await runQuorate(["bootstrap", addresses[0]!])
+    const early = await runCommand(["bootstrap", addresses[0]!])
     assert.match(early.stderr, /is not waiting to be bootstrapped: start every replica/)
 
     const others = [start(1), start(2)]
-    await eventually(async () => (await runQuorate(["bootstrap", addresses[1]!])).code === 0)
+    await eventually(async () => (await runCommand(["bootstrap", addresses[1]!])).code === 0)
     const started = await Promise.all([first, ...others])
     onTestFinished(() => Promise.all(started.map((node) => node.stop())).then(() => {}))
     assert.strictEqual((await started[0]!.commands.book({ seat: "1A", user: "ann" })).number, 1)
     assert.match(
-      (await runQuorate(["bootstrap", addresses[0]!])).stderr,
+      (await runCommand(["bootstrap", addresses[0]!])).stderr,
       /so the group is already bootstrapped/
     )
   })
@@ -606,7 +606,7 @@ describe("a replicated service", () => {
       return node
     }
     const finalize = (...flags: Array<string>) =>
-      runQuorate(["finalize-upgrade", nodes[1]!, ...flags])
+      runCommand(["finalize-upgrade", nodes[1]!, ...flags])
     const old = await Promise.all([0, 1, 2].map((i) => start(seats, i)))
     await old[0]!.commands.book({ seat: "1A", user: "ann" })
     const upgraded: Array<Awaited<ReturnType<typeof priced.start>>> = []
@@ -619,7 +619,7 @@ describe("a replicated service", () => {
       3
     )
     await upgraded[0]!.commands.book({ seat: "1B", user: "bob" })
-    assert.match((await runQuorate(["state", nodes[0]!])).stdout, /1 \(2 pending\)/)
+    assert.match((await runCommand(["state", nodes[0]!])).stdout, /1 \(2 pending\)/)
 
     await upgraded[0]!.stop()
     const rolledBack = await start(seats, 0)

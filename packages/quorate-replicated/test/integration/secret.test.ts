@@ -11,7 +11,7 @@ import { LINK_CONTENT_TYPE, LINK_PATH } from "../../../../src/platform-node/http
 import { splitHostPort } from "../../../../src/platform-node/http2/http2Sessions.ts"
 import { type DialTls, makeTlsDialOptions } from "../../../../src/platform-node/http2/tls.ts"
 import { encodeState } from "../../../../src/state/stateCodec.ts"
-import { runQuorate } from "../../../../test/support/cli.ts"
+import { runCommand } from "../support/cli.ts"
 import { eventually, LONG_TIMEOUT } from "../../../../test/support/eventually.ts"
 import { getTestCertificate } from "../../../../test/support/network/certificates.ts"
 import {
@@ -95,7 +95,7 @@ it("replicas reject clients and peers that do not have the shared secret", async
   onTestFinished(() => void vi.unstubAllEnvs())
   const beginWith = (secret: string) => {
     vi.stubEnv("QUORATE_SECRET", secret)
-    return runQuorate(["bootstrap", nodes[0]!])
+    return runCommand(["bootstrap", nodes[0]!])
   }
   await eventually(async () =>
     assert.match((await beginWith("")).stderr, /failed to bootstrap .*; if .* authentication, set/)
@@ -141,18 +141,18 @@ it("a read-only key allows inspecting the state, and nothing else", async () => 
   const { nodes, start } = await makeGroup("127.0.0.1")
   onTestFinished(() => void vi.unstubAllEnvs())
   vi.stubEnv("QUORATE_SECRET", SECRET)
-  const text = (await runQuorate(["state", "--read-only-key"])).stdout.trim()
+  const text = (await runCommand(["state", "--read-only-key"])).stdout.trim()
   vi.stubEnv("QUORATE_SECRET", text)
   const [at] = nodes
   const first = start(1, makeTempDir(), { secret: SECRET })
   await eventually(async () =>
     assert.match(
-      (await runQuorate(["bootstrap", at!])).stderr,
+      (await runCommand(["bootstrap", at!])).stderr,
       /permission denied: a read-only key/
     )
   )
   await Promise.all([first, ...[2, 3].map((i) => start(i, makeTempDir(), { secret: SECRET }))])
-  const { stdout, stderr } = await runQuorate(["state", at!, "--json"])
+  const { stdout, stderr } = await runCommand(["state", at!, "--json"])
   assert.deepEqual(JSON.parse(stdout || stderr), { owners: {} })
   const tls = { shared: parseClientKey(text) }
   for (const request of REQUESTS) assert.strictEqual(await getStatus(at!, request, tls), 403)

@@ -1,6 +1,6 @@
 /** TLS between the replicas of a service, over real sockets. */
 import { assert, it, onTestFinished } from "vitest"
-import { runQuorate } from "../../../../test/support/cli.ts"
+import { runCommand } from "../support/cli.ts"
 import { eventually } from "../../../../test/support/eventually.ts"
 import { makeAuthority } from "../../../../test/support/network/certificates.ts"
 import { findFreePorts, makeTempDir } from "../../../../test/support/processes/program.ts"
@@ -58,11 +58,11 @@ it("replicas reject a peer with an invalid certificate, and log its address", as
   const flags = ["--ca", tls.ca, "--cert", tls.cert, "--cert-key", tls.key]
   // Until the second replica responds, the error names that replica instead of the third.
   await eventually(async () => {
-    const early = await runQuorate(["bootstrap", nodes[0]!, ...flags])
+    const early = await runCommand(["bootstrap", nodes[0]!, ...flags])
     assert.include(early.stderr, `${nodes[2]} is not waiting to be bootstrapped`)
   })
   assert.match(
-    (await runQuorate(["bootstrap", nodes[0]!])).stderr,
+    (await runCommand(["bootstrap", nodes[0]!])).stderr,
     /failed to bootstrap .*pass --ca, --cert/
   )
   assert.strictEqual((await get("/readyz")).status, 503)
@@ -70,13 +70,13 @@ it("replicas reject a peer with an invalid certificate, and log its address", as
   assert.match(await wrong, /AbortError/)
 
   const all = [...others, start(3, makeTempDir(), options)]
-  await eventually(async () => (await runQuorate(["bootstrap", nodes[1]!, ...flags])).code === 0)
+  await eventually(async () => (await runCommand(["bootstrap", nodes[1]!, ...flags])).code === 0)
   const [first, , third] = await Promise.all(all)
   assert.strictEqual(await third!.commands.book({ seat: "1A", user: "ann" }), "ann")
-  const seen = await runQuorate(["state", nodes[1]!, "owners", "--csv", ...flags])
+  const seen = await runCommand(["state", nodes[1]!, "owners", "--csv", ...flags])
   assert.strictEqual(seen.stdout, "key,value\r\n1A,ann\r\n")
   assert.match(
-    (await runQuorate(["state", nodes[1]!])).stderr,
+    (await runCommand(["state", nodes[1]!])).stderr,
     /may require TLS; .* pass --ca, --cert/
   )
   await eventually(async () => (await get("/readyz")).status === 200)

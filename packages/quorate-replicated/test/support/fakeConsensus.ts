@@ -83,7 +83,7 @@ export class FakeConsensus<State> {
     this.replicas[id - 1] = this.start(id, program, this.snapshot(id))
   }
 
-  /** Restarts all replicas from a snapshot, as `quorate recover` does. */
+  /** Restarts all replicas from a snapshot, as `quorate-replicated recover` does. */
   recover(snapshot: Uint8Array, name: string): void {
     for (const [at, { program }] of this.replicas.entries())
       this.replicas[at] = this.start(at + 1, program, snapshot, name)

@@ -3,7 +3,7 @@ import { appendFileSync, existsSync, readFileSync, rmSync, writeFileSync } from 
 import { join } from "node:path"
 import { assert, describe, it, onTestFinished } from "vitest"
 import type { ChangeRequest } from "../../../../gen/paxos/v1/members_pb.ts"
-import { runRecover } from "../../../../test/support/cli.ts"
+import { runRecover } from "../support/cli.ts"
 import { eventually } from "../../../../test/support/eventually.ts"
 import { findFreePorts, makeTempDir } from "../../../../test/support/processes/program.ts"
 import { logTo } from "../../../../test/support/telemetry/logLines.ts"
@@ -172,7 +172,7 @@ describe("a replica with a damaged disk", () => {
     const failure = await cluster.start(1).then(() => "started", String)
     assert.match(
       failure,
-      /at byte 0: write-ahead log is corrupt.*no other replica exists.*quorate recover/
+      /at byte 0: write-ahead log is corrupt.*no other replica exists.*quorate-replicated recover/
     )
     const { code, stderr } = runRecover([
       "--data-dir",

@@ -1,4 +1,4 @@
-/** Runs `quorate state`, `quorate backup` and `quorate restore` against a live service. */
+/** Runs `quorate-replicated state`, `quorate-replicated backup` and `quorate-replicated restore` against a live service. */
 import { mkdirSync, readdirSync, readFileSync, statSync } from "node:fs"
 import { join } from "node:path"
 import { createClient } from "@connectrpc/connect"
@@ -7,7 +7,8 @@ import { replicated } from "quorate/replicated"
 import { assert, describe, it, onTestFinished, vi } from "vitest"
 import { seats } from "../../../../examples/booking/seats.ts"
 import { makeRpcTransport } from "../../../../src/platform-node/http2/controlTransport.ts"
-import { runQuorate, runRecover } from "../../../../test/support/cli.ts"
+import { CLI, runCommand } from "../support/cli.ts"
+import { runRecover } from "../../../../test/support/cli.ts"
 import { eventually } from "../../../../test/support/eventually.ts"
 import {
   findFreePorts,
@@ -44,12 +45,12 @@ const startHere = async (bookings: Readonly<Record<string, string>>) => {
   return { address, node }
 }
 
-it("quorate state prints and follows the state of a running service", async () => {
+it("quorate-replicated state prints and follows the state of a running service", async () => {
   const { address, program, book } = await startProgram()
   await book("A1", "ann")
   await book("A2", "\u001b[2Jbob")
   const seen = async (...args: ReadonlyArray<string>) =>
-    (await runQuorate(["state", address, ...args])).stdout
+    (await runCommand(["state", address, ...args])).stdout
   assert.strictEqual(
     await seen(),
     `field     entries  value
@@ -66,7 +67,7 @@ ${address}  leader      3        1
   assert.deepEqual(JSON.parse((await seen("--json"))!), all)
 
   const args = ["state", address, "--follow"]
-  const following = runSource("apps/cli/main.ts", args)
+  const following = runSource(CLI, args)
   let isSeen = false
   const printed = following.prints(/^\d+ book \{"seat":"B\d+","number":\d+\}\n/).then(() => {
     isSeen = true
@@ -79,12 +80,12 @@ ${address}  leader      3        1
   assert.strictEqual(stderr, "", "the service says nothing of a visitor who leaves")
 })
 
-it("quorate restore starts a new cluster from a backup", async () => {
+it("quorate-replicated restore starts a new cluster from a backup", async () => {
   const { address } = await startHere({ A1: "ann" })
   const folder = makeTempDir()
   const [file, out] = [join(folder, "seats.backup"), join(folder, "data-1")]
   assert.match(
-    (await runQuorate(["backup", address, file])).stdout,
+    (await runCommand(["backup", address, file])).stdout,
     /the state of seats after command 2 at 20/
   )
   assert.strictEqual(statSync(file).mode & 0o077, 0, "no other user can read it")
@@ -92,18 +93,18 @@ it("quorate restore starts a new cluster from a backup", async () => {
   const recovered = ["--backup", file, "--out", out, "--group", "package.json", "--id", "1"]
   assert.match(
     runRecover(recovered).stderr,
-    /is a backup of a quorate\/replicated service; see quorate restore --help/
+    /is a backup of a replicated service; see quorate-replicated restore --help/
   )
   const nested = join(folder, "missing", "parents")
-  assert.include(await runQuorate(["restore", file, "--out", `${nested}/`]), { code: 0 })
+  assert.include(await runCommand(["restore", file, "--out", `${nested}/`]), { code: 0 })
   assert.match(
-    (await runQuorate(["restore", file, "--out", nested])).stderr,
+    (await runCommand(["restore", file, "--out", nested])).stderr,
     /parents is not empty/
   )
   // The directory is a freshly mounted volume.
   mkdirSync(join(out, "lost+found"), { recursive: true })
   const limit = ["--state-bytes-max", `${2 ** 20}`]
-  const made = await runQuorate(["restore", file, "--out", out, "--address", nodes[0]!, ...limit])
+  const made = await runCommand(["restore", file, "--out", out, "--address", nodes[0]!, ...limit])
   assert.match(
     made.stdout,
     /Start the replica at .* with this directory, and the other replicas with empty/
@@ -130,7 +131,7 @@ it("quorate restore starts a new cluster from a backup", async () => {
   assert.strictEqual(await awaitStatus(started[1]!.commands.book({ seat: "B2", user })), 507)
 })
 
-it("dates survive quorate state, backup, restore and a restart", async () => {
+it("dates survive quorate-replicated state, backup, restore and a restart", async () => {
   const diary = replicated({
     name: "diary",
     state: () => ({ last: new Date(0), days: new Table<Date>() }),
@@ -142,13 +143,13 @@ it("dates survive quorate state, backup, restore and a restart", async () => {
   let node = await diary.start({ nodes, dataDir: join(folder, "data") })
   onTestFinished(() => node.stop())
   await node.commands.add(new Date(iso))
-  assert.strictEqual((await runQuorate(["state", nodes, "last"])).stdout, `"${iso}"\n`)
+  assert.strictEqual((await runCommand(["state", nodes, "last"])).stdout, `"${iso}"\n`)
   assert.strictEqual(
-    (await runQuorate(["state", nodes, "days"])).stdout,
+    (await runCommand(["state", nodes, "days"])).stdout,
     `key  value\na    ${iso}\n`
   )
-  await runQuorate(["backup", nodes, file])
-  await runQuorate(["restore", file, "--out", out])
+  await runCommand(["backup", nodes, file])
+  await runCommand(["restore", file, "--out", out])
   for (const dataDir of [join(folder, "data"), out]) {
     await node.stop()
     node = await diary.start({ nodes, dataDir })
@@ -157,7 +158,7 @@ it("dates survive quorate state, backup, restore and a restart", async () => {
   }
 })
 
-it("quorate state warns about a partitioned replica, and quorate backup fails", async () => {
+it("quorate-replicated state warns about a partitioned replica, and quorate-replicated backup fails", async () => {
   const nodes = (await findFreePorts(3)).map((port) => `127.0.0.1:${port}`)
   const [first, ...others] = await Promise.all(
     nodes.map((_, i) => seats.start({ nodes, id: i + 1, dataDir: makeTempDir() }))
@@ -167,15 +168,15 @@ it("quorate state warns about a partitioned replica, and quorate backup fails", 
   const folder = makeTempDir()
   const file = join(folder, "seats.backup")
   // On a busy machine, the quorum may respond too late for the first attempt.
-  await eventually(async () => (await runQuorate(["backup", nodes[1]!, file])).code === 0)
+  await eventually(async () => (await runCommand(["backup", nodes[1]!, file])).code === 0)
   const saved = readFileSync(file)
   await Promise.all(others.map((node) => node.stop()))
   const stderrWrite = vi.spyOn(process.stderr, "write").mockReturnValue(true)
   onTestFinished(() => stderrWrite.mockRestore())
   const [{ stdout }, overview, failed] = await Promise.all([
-    runQuorate(["state", nodes[0]!, "owners", "--csv"]),
-    runQuorate(["state", nodes[0]!]),
-    runQuorate(["backup", nodes[0]!, file])
+    runCommand(["state", nodes[0]!, "owners", "--csv"]),
+    runCommand(["state", nodes[0]!]),
+    runCommand(["backup", nodes[0]!, file])
   ])
   assert.strictEqual(failed.code, 1)
   assert.match(failed.stderr, /cannot reach a quorum, so its state may be stale/)
@@ -188,10 +189,10 @@ it("quorate state warns about a partitioned replica, and quorate backup fails", 
   )
 })
 
-it("quorate state prints a hint for an unknown field or key", async () => {
+it("quorate-replicated state prints a hint for an unknown field or key", async () => {
   const { address } = await startHere({ A1: "ann" })
   const errorFor = async (...args: ReadonlyArray<string>) =>
-    (await runQuorate(["state", address, ...args])).stderr
+    (await runCommand(["state", address, ...args])).stderr
   assert.match(
     await errorFor("owner"),
     /unknown state field "owner": expected one of owners, bookings/
@@ -226,7 +227,7 @@ describe("inspection of a large state", () => {
         written().then(done)
         return true
       })
-      const { code } = await runQuorate(["state", address, part, "--jsonl"])
+      const { code } = await runCommand(["state", address, part, "--jsonl"])
       write.mockRestore()
       assert.strictEqual(code, 0)
       return output.trimEnd().split("\n")
@@ -242,7 +243,7 @@ describe("inspection of a large state", () => {
     assert.deepEqual(await linesOf("list"), ['{"key":0,"value":"a"}', '{"key":1,"value":"b"}'])
     assert.deepEqual(await linesOf("owners"), ['{"key":"A1","value":"ann"}'])
     assert.match(
-      (await runQuorate(["state", address, "count", "--jsonl"])).stderr,
+      (await runCommand(["state", address, "count", "--jsonl"])).stderr,
       /count is not a collection/
     )
 
@@ -274,6 +275,6 @@ describe("inspection of a large state", () => {
     )
     assert.match(await Promise.race(followers), /too many clients are following/)
     assert.isTrue(await node.commands.deleteLast(undefined))
-    assert.match((await runQuorate(["state", address])).stdout, /^rows +3999$/m)
+    assert.match((await runCommand(["state", address])).stdout, /^rows +3999$/m)
   })
 })

@@ -6,7 +6,7 @@ import { replicated } from "quorate/replicated"
 import { expect, it, onTestFinished } from "vitest"
 import { Backup } from "../../../../src/platform-node/internal.ts"
 import { encodePieces } from "../../../../src/state/stateCodec.ts"
-import { runQuorate } from "../../../../test/support/cli.ts"
+import { CLI, runCommand } from "../support/cli.ts"
 import { eventually } from "../../../../test/support/eventually.ts"
 import {
   findFreePorts,
@@ -44,9 +44,9 @@ const hashContents = (file: string): string => {
   return digest.digest("hex")
 }
 
-/** Runs a `quorate` command, and returns its peak memory usage in MiB. */
+/** Runs a command, and returns its peak memory usage in MiB. */
 const measureMemory = async (...args: ReadonlyArray<string>): Promise<number> => {
-  const { code, stderr } = await runMeasured("apps/cli/main.ts", args).ended
+  const { code, stderr } = await runMeasured(CLI, args).ended
   expect(code, stderr).toBe(0)
   return Number(stderr.trim().split("\n").at(-1))
 }
@@ -63,7 +63,7 @@ it("backup and restore stream 100 MB in bounded memory and reject partial files"
   expect(hashContents(again!)).toBe(hashContents(file!))
 
   const killed = join(folder, "killed")
-  const program = runSource("apps/cli/main.ts", ["backup", address, killed])
+  const program = runSource(CLI, ["backup", address, killed])
   const partial = () => readdirSync(folder).find((name) => name.endsWith(".new"))
   await eventually(() => partial() !== undefined, 1)
   await program.stop("SIGKILL")
@@ -72,7 +72,7 @@ it("backup and restore stream 100 MB in bounded memory and reject partial files"
   for (const part of [join(folder, partial()!), again!]) {
     const out = join(folder, "refused")
     const why = `${part}: the file is corrupt or is not a backup; use a different backup`
-    expect(await runQuorate(["restore", part, "--out", out])).toEqual({
+    expect(await runCommand(["restore", part, "--out", out])).toEqual({
       code: 1,
       stdout: "",
       stderr: `${why}\n`

@@ -1,12 +1,12 @@
 /**
- * Members that `quorate recover` left behind come back with commands that the recovered group
+ * Members that `quorate-replicated recover` left behind come back with commands that the recovered group
  * lacks. Only one group continues and no data is deleted, regardless of which member dials.
  */
 import { mkdirSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { assert, describe, it, onTestFinished } from "vitest"
 import { encodeMetadataFile } from "../../../../src/server/wal/metadataFile.ts"
-import { runRecover } from "../../../../test/support/cli.ts"
+import { runRecover } from "../support/cli.ts"
 import { eventually } from "../../../../test/support/eventually.ts"
 import { findFreePorts, makeTempDir } from "../../../../test/support/processes/program.ts"
 import { logTo } from "../../../../test/support/telemetry/logLines.ts"

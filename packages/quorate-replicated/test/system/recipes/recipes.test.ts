@@ -106,7 +106,7 @@ describe("the Next.js recipe", () => {
 
 describe("the recipes for bundlers and runtimes", () => {
   const SET_SECRET = `export QUORATE_SECRET=a-long-and-unguessable-secret
-    export QUORATE_CLIENT_KEY=$(quorate client-key)`
+    export QUORATE_CLIENT_KEY=$(quorate-replicated client-key)`
 
   /** Adds cluster.js, which books a seat at two of three replicas and at a remote client. */
   const createCommonJs = async (...recipes: ReadonlyArray<string>) => {

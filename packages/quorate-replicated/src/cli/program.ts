@@ -1,0 +1,31 @@
+/** The `quorate-replicated` command and its subcommands. */
+import * as Command from "effect/cli/Command"
+import { makeDebugCommand } from "../../../../apps/cli/shared/debug.ts"
+import { withHelp } from "../../../../apps/cli/shared/help.ts"
+import { EXIT_CODES_HELP } from "../../../../apps/cli/shared/run.ts"
+import { BACKUP, RESTORE } from "./backup.ts"
+import { BOOTSTRAP } from "./bootstrap.ts"
+import { CLIENT_KEY } from "./clientKey.ts"
+import { FINALIZE_UPGRADE } from "./finalizeUpgrade.ts"
+import { RECOVER } from "./recover.ts"
+import { REMOVE } from "./remove.ts"
+import { STATE } from "./state.ts"
+
+export const PROGRAM = Command.make("quorate-replicated").pipe(
+  withHelp({
+    summary: "Operate, inspect and recover a replicated service.",
+    details: EXIT_CODES_HELP,
+    examples: ["quorate-replicated bootstrap --help", "quorate-replicated state 10.0.0.1:7100"]
+  }),
+  Command.withSubcommands([
+    BOOTSTRAP,
+    REMOVE,
+    FINALIZE_UPGRADE,
+    CLIENT_KEY,
+    STATE,
+    BACKUP,
+    RESTORE,
+    RECOVER,
+    makeDebugCommand("quorate-replicated")
+  ])
+)
