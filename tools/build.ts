@@ -21,7 +21,7 @@ tsc("-p", "tsconfig.build.json", "--declaration", "false", "--removeComments", "
 
 // Users can import only the entry points, so delete the declarations that no entry point needs.
 const entryPoints = Object.values(manifest.exports).flatMap((target) =>
-  typeof target === "string" ? [] : [target.types]
+  typeof target === "object" && "types" in target ? [target.types] : []
 )
 const listing = tsc("--ignoreConfig", "--listFilesOnly", "--module", "nodenext", ...entryPoints)
 const reachable = new Set(listing.split(/\r?\n/).map((path) => resolve(path)))

@@ -35,7 +35,7 @@ const startBench =
 
 /** Starts three replicas of a service, which take turns calling a command that updates a table. */
 const startService: Workload["start"] = async (directory) => {
-  const { replicated, Table } = await import("quorate/replicated")
+  const { replicated, Table } = await import("quorate-replicated")
   const service = replicated({
     name: "scores",
     state: () => ({ players: new Table<{ score: number }>() }),

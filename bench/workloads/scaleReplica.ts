@@ -1,6 +1,6 @@
 /** A replica of serviceScale.ts. It starts on its parent's first message. */
 import { once } from "node:events"
-import { replicated, Table } from "quorate/replicated"
+import { replicated, Table } from "quorate-replicated"
 
 const WARMUP_MS = 5_000
 const MEASURED_MS = 5_000

@@ -1,7 +1,7 @@
 /**
  * The sockets and disks that the `NodeGroup` layers use.
  *
- * The simulator of `quorate/replicated` replaces these ports, so that it runs the same layers as a
+ * The simulator of `quorate-replicated` replaces these ports, so that it runs the same layers as a
  * real process. Any I/O that those layers perform for a replica must therefore go through a port.
  */
 import * as Context from "effect/Context"

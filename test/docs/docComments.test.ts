@@ -61,16 +61,15 @@ const MOST_USED: { readonly [entry: string]: ReadonlyArray<string> } = {
   "quorate/platform-node/bridge": ["WebBridge.layer"],
   "quorate/platform-web": ["WebGroup.layer"],
   "quorate/bls": ["Bls.deal", "Bls.layer"],
-  "quorate/replicated": [
+  "quorate-replicated": [
     "OutcomeUnknownError",
     "RejectedError",
-    "acquire",
     "command",
     "indexBy",
     "replicated",
     "snapshot"
   ],
-  "quorate/replicated/testing": ["checkReplicated"],
+  "quorate-replicated/testing": ["checkReplicated"],
   "quorate/consensus": ["hetpaxos", "paxos", "pbft"],
   "quorate/consensus/client": ["makePaxosClient", "makePbftClient"],
   "quorate/kv": ["layer"],
@@ -145,7 +144,7 @@ describe("the public API", () => {
   })
 
   it("has only examples that compile", async () => {
-    const paths = listCodePaths().filter((path) => /^(src|apps)\//.test(path))
+    const paths = listCodePaths().filter((path) => /^(src|apps|packages\/quorate-replicated\/src)\//.test(path))
     expect(await checkExamples(paths.map(readSource).flatMap(listExamples))).toEqual([])
   })
 })

@@ -11,7 +11,7 @@ import {
 } from "@opentelemetry/sdk-trace-base"
 import Fastify from "fastify"
 import { pino } from "pino"
-import { RejectedError, replicated, type StartOptions } from "quorate/replicated"
+import { RejectedError, replicated, type StartOptions } from "quorate-replicated"
 import { beforeAll, describe, expect, it, onTestFinished, vi } from "vitest"
 import { formatRestrictedKey } from "../../packages/quorate-replicated/src/sharedSecret.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"

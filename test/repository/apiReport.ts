@@ -59,7 +59,7 @@ export const listPublicExports = (
       return isAttached ? doc.value : undefined
     }
     const listExportsOf = (specifier: string) =>
-      listExports(posix.join(posix.dirname(path), specifier))
+      listExports(entryPoints.get(specifier) ?? posix.join(posix.dirname(path), specifier))
 
     /** Resolves `export { name }`, where this module imports or declares the name. */
     const resolveLocal = (name: string): ReadonlyArray<Export> =>

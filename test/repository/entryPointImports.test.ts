@@ -1,14 +1,10 @@
 import { resolve } from "node:path"
 import { build } from "rolldown"
 import { expect, it } from "vitest"
-import manifest from "../../package.json" with { type: "json" }
+import { listEntryPoints } from "./sources.ts"
 
 it("optional peer dependencies and Node.js modules load only where they are needed", async () => {
-  const input = Object.fromEntries(
-    Object.entries(manifest.exports).flatMap(([name, target]) =>
-      typeof target === "string" ? [] : [[`quorate${name.slice(1)}`, target["quorate-source"]]]
-    )
-  )
+  const input = Object.fromEntries(listEntryPoints("."))
   const imports = new Map<string, ReadonlyArray<string>>()
   const entries = new Map<string, string>()
   await build({

@@ -1,5 +1,6 @@
 /** Lists and reads the repository's files for the repository checks. */
 import { readdirSync, readFileSync } from "node:fs"
+import { posix } from "node:path"
 import { fileURLToPath } from "node:url"
 
 /** A real or synthetic file. Its path is relative to the repository root and uses `/`. */
@@ -53,15 +54,27 @@ export const formatViolations = (violations: ReadonlyArray<Violation>): Readonly
   violations.map(({ path, line, message }) => `${path}:${line}: ${message}`)
 
 interface PackageJson {
-  readonly exports: { readonly [entry: string]: string | { readonly "quorate-source": string } }
+  readonly name: string
+  readonly exports: {
+    readonly [entry: string]: string | { readonly "quorate-source": string; readonly types?: string }
+  }
 }
 
-/** Maps each entry point of the package, such as `quorate/server`, to its source file. */
-export const ENTRY_POINTS: ReadonlyMap<string, string> = new Map(
-  Object.entries((JSON.parse(readSource("package.json").text) as PackageJson).exports).flatMap(
-    ([entry, target]) =>
-      typeof target === "string"
-        ? []
-        : [[`quorate${entry.slice(1)}`, target["quorate-source"].slice(2)] as const]
+/** Maps a package's published entry points, such as `quorate/server`, to their source files. */
+export const listEntryPoints = (folder: string): ReadonlyMap<string, string> => {
+  const { name, exports }: PackageJson = JSON.parse(
+    readSource(posix.join(folder, "package.json")).text
   )
+  return new Map(
+    Object.entries(exports).flatMap(([entry, target]) =>
+      typeof target === "string" || target.types === undefined
+        ? []
+        : [[posix.join(name, entry), posix.join(folder, target["quorate-source"])] as const]
+    )
+  )
+}
+
+/** The entry points of the public API, in both packages. */
+export const ENTRY_POINTS: ReadonlyMap<string, string> = new Map(
+  [".", "packages/quorate-replicated"].flatMap((folder) => [...listEntryPoints(folder)])
 )

@@ -14,7 +14,7 @@ import { ENTRY_POINTS, PATHS, ROOT, readSource } from "../repository/sources.ts"
 /** A module that exports every public constant, and the result of every public function. */
 const formatResults = (): string => {
   const lines = [...listPublicExports(ENTRY_POINTS, readSource)]
-    .filter(([entry]) => entry !== "quorate/replicated")
+    .filter(([entry]) => entry !== "quorate-replicated")
     .flatMap(([entry, exports], i) => {
       const values = exports.filter(({ kind }) => kind === "function" || kind === "const")
       return [

@@ -1,8 +1,8 @@
 /** Type tests for the commands and options of replicated services. */
 
 import { Schema } from "effect"
-import { command, type Replica, replicated, type StartOptions } from "quorate/replicated"
-import { checkReplicated } from "quorate/replicated/testing"
+import { command, type Replica, replicated, type StartOptions } from "quorate-replicated"
+import { checkReplicated } from "quorate-replicated/testing"
 import type { InputSchema as Standard } from "../../packages/quorate-replicated/src/command.ts"
 import { is } from "./assertions.ts"
 

@@ -1,6 +1,6 @@
-/** `npm run sim -- --protocol replicated`: simulates a sample `quorate/replicated` service. */
+/** `npm run sim -- --protocol replicated`: simulates a sample `quorate-replicated` service. */
 import { Table } from "quorate"
-import { RejectedError, replicated } from "quorate/replicated"
+import { RejectedError, replicated } from "quorate-replicated"
 import { checkLinearizability, formatViolation, type Model } from "quorate/testing"
 import { type Inputs, READ } from "../../packages/quorate-replicated/src/simulation/clients.ts"
 import { formatReport } from "../../packages/quorate-replicated/src/simulation/report.ts"

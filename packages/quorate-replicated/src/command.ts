@@ -46,7 +46,7 @@ export type CheckedCommand<State, Input, Output, Result> = {
  * @example
  * ```ts
  * import { Schema } from "effect"
- * import { command, replicated } from "quorate/replicated"
+ * import { command, replicated } from "quorate-replicated"
  *
  * const Deposit = Schema.toStandardSchemaV1(Schema.Struct({ amount: Schema.Int }))
  *

@@ -21,7 +21,7 @@ import { decodeState, encodeState } from "../../../src/state/stateCodec.ts"
  * @typeParam Data the type of `data`
  * @example
  * ```ts
- * import { RejectedError } from "quorate/replicated"
+ * import { RejectedError } from "quorate-replicated"
  *
  * const withdraw = (account: { balance: number }, amount: number) => {
  *   const { balance } = account
@@ -104,7 +104,7 @@ export class HistoryExpiredError extends Error {}
  *
  * @example
  * ```ts
- * import { type CallOptions, OutcomeUnknownError } from "quorate/replicated"
+ * import { type CallOptions, OutcomeUnknownError } from "quorate-replicated"
  *
  * declare const commands: { add: (amount: number, options?: CallOptions) => Promise<number> }
  *
@@ -124,7 +124,7 @@ export class OutcomeUnknownError extends Error {
   readonly statusCode = 504
 }
 
-const BRAND_PREFIX = "quorate/replicated: error "
+const BRAND_PREFIX = "quorate-replicated: error "
 
 /**
  * Makes `instanceof` accept instances of every class with the same brand. Bundlers and hot

@@ -1,6 +1,13 @@
 /**
- * The exports that `quorate/replicated` shares with the package `quorate-replicated`. Their types
- * must not mention Effect, Protobuf or Connect, because that package has no dependencies.
+ * Replicates the state of a Node.js service across several machines, for high availability. The API
+ * uses promises, and requires no knowledge of consensus protocols.
+ *
+ * Define the state and its commands with {@link replicated}, then call `start` on each machine. The
+ * replicas run Multi-Paxos, and tolerate the crash of a minority.
+ *
+ * {@link command} adds input validation, and {@link indexBy} adds secondary indexes.
+ *
+ * @packageDocumentation
  */
 
 export type { ReadOnly } from "../../../src/runtime/protocol/stateful.ts"

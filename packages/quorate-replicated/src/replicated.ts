@@ -1,5 +1,5 @@
 /**
- * The public API of `quorate/replicated`. This file validates definitions and options, starts a
+ * The public API of `quorate-replicated`. This file validates definitions and options, starts a
  * replica, and exposes the service's commands as methods.
  */
 import { once } from "node:events"
@@ -265,7 +265,7 @@ export interface ReplicatedService<State, C extends Commands<State>, Older = nev
  * `migrate` is set, or if `previous` is not the preceding version of the same service
  * @example
  * ```ts
- * import { replicated } from "quorate/replicated"
+ * import { replicated } from "quorate-replicated"
  *
  * const counter = replicated({
  *   name: "counter",

@@ -27,7 +27,7 @@ const deriveKey = (text: string): PreSharedKey => {
     throw new TypeError(`secret is too short: expected at least ${CHARS_MIN} characters; ${hint}`)
   }
   // A recorded handshake allows an offline brute-force attack. scrypt makes each guess cost 0.1 s.
-  return toPreSharedKey(scryptSync(text, "quorate/replicated", 32))
+  return toPreSharedKey(scryptSync(text, "quorate-replicated", 32))
 }
 
 /**

@@ -56,6 +56,6 @@ export class Startup {
   }
 }
 
-export const CurrentStartup = Context.Reference<Startup>("quorate/replicated/Startup", {
+export const CurrentStartup = Context.Reference<Startup>("quorate-replicated/Startup", {
   defaultValue: () => new Startup(() => {})
 })

@@ -1,5 +1,5 @@
 /**
- * Deterministic simulation testing for services built with `quorate/replicated`.
+ * Deterministic simulation testing for services built with `quorate-replicated`.
  *
  * {@link checkReplicated} runs your commands on a simulated cluster while it injects faults. It
  * checks your invariant, the replication itself, and that commands terminate.
@@ -73,8 +73,8 @@ interface Budget {
  * message lists the faults, the last calls and the seed.
  * @example
  * ```ts
- * import { RejectedError, replicated } from "quorate/replicated"
- * import { checkReplicated } from "quorate/replicated/testing"
+ * import { RejectedError, replicated } from "quorate-replicated"
+ * import { checkReplicated } from "quorate-replicated/testing"
  *
  * const stock = replicated({
  *   name: "stock",

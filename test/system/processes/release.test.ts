@@ -24,7 +24,7 @@ import { startRegistry } from "../../../tools/release/registry.ts"
 import { sh } from "../../../tools/release/shell.ts"
 import { parseCodeBlocks } from "../../docs/pages.ts"
 import { checkLinks } from "../../repository/checkTidy.ts"
-import { ENTRY_POINTS, readSource } from "../../repository/sources.ts"
+import { listEntryPoints, readSource } from "../../repository/sources.ts"
 import { getArchives } from "../../support/processes/archives.ts"
 import { execute } from "../../support/processes/program.ts"
 
@@ -142,7 +142,7 @@ it("the packages pass publint and attw", async () => {
   for (const archive of archives) await execute("npx", ["publint", archive, "--strict"])
   const findArchive = (name: string) =>
     archives.find((it) => it.endsWith(`/${name}-${VERSION}.tgz`))!
-  await execute("npx", ["attw", findArchive("quorate"), "--profile", "esm-only"])
+  await execute("npx", ["attw", findArchive("quorate"), "--profile", "esm-only", "--exclude-entrypoints", "internal"])
   await execute("npx", ["attw", findArchive("quorate-replicated")])
 })
 
@@ -164,16 +164,17 @@ it("the package contains only the build, Quorate's protos and its top-level page
   ])
 })
 
-it("#internal imports resolve inside the package, but not from a user's project", async () => {
+it("#internal imports resolve inside the package, but users cannot import internals", async () => {
   const load = (specifier: string) => `node --input-type=module -e 'import "${specifier}"'`
   const internal = ["runtime", "platform-node", "testing"].map((name) => load(`#internal/${name}`))
   await sh(internal.join("\n"), { ...newcomer.shell, cwd: installed })
   await expect(inProject(internal[0]!)).rejects.toThrow("ERR_PACKAGE_IMPORT_NOT_DEFINED")
+  await expect(inProject(load("quorate/internal"))).rejects.toThrow("ERR_PACKAGE_PATH_NOT_EXPORTED")
 })
 
 /** Returns the errors in the declarations of all entry points, without `skipLibCheck`. */
 const checkDeclarations = async (tsc: string): Promise<ReadonlyArray<string>> => {
-  const imports = [...ENTRY_POINTS.keys()].map((entry, i) => `export * as m${i} from "${entry}"`)
+  const imports = [...listEntryPoints(".").keys()].map((entry, i) => `export * as m${i} from "${entry}"`)
   writeFileSync(join(project, "entryPoints.ts"), imports.join("\n"))
   const compilerOptions = { module: "nodenext", target: "esnext", strict: true, types: ["node"] }
   const config = { compilerOptions, files: ["entryPoints.ts"] }
@@ -223,10 +224,10 @@ const measureMegabytes = (cwd: string): number =>
     .reduce((sum, entry) => sum + (entry.isFile() ? entry.size : 0), 0) / 1e6
 
 // These limits are documented in docs/reference/limits.md.
-it("the package is smaller than 5.5 MB, and than 110 MB with its dependencies", () => {
+it("the package is smaller than 5 MB, and than 110 MB with its dependencies", () => {
   const all = join(newcomer.shell.cwd, "all/lib/node_modules")
   const sizes = [installed, all].map(measureMegabytes)
-  expect(sizes[0]).toBeLessThan(5.5)
+  expect(sizes[0]).toBeLessThan(5)
   expect(sizes[1]).toBeLessThan(110)
 })
 
@@ -253,11 +254,12 @@ process.on("exit", () => {
 
 // Measure CPU time, because wall-clock time depends on the load on this machine.
 it.each([
-  ["quorate-kv", "node_modules/.bin/quorate-kv --version", 10, 1_500],
-  ["an instance", `--input-type=module -e 'import "quorate/replicated"'`, 700, 3_000]
-])("%s starts within its budget of loaded files and CPU time", async (_, args, filesMax, msMax) => {
-  writeFileSync(join(project, "counting.js"), COUNTING)
-  const printed = await inProject(`node --import ./counting.js ${args} | tail -1`)
+  ["quorate-kv", "my-protocol", "node_modules/.bin/quorate-kv --version", 10, 1_500],
+  ["a service", "my-seats", `--input-type=module -e 'import "quorate-replicated"'`, 15, 1_500]
+])("%s starts within its budget of loaded files and CPU time", async (_, name, args, filesMax, msMax) => {
+  const cwd = join(newcomer.shell.cwd, name)
+  writeFileSync(join(cwd, "counting.js"), COUNTING)
+  const printed = await sh(`node --import ./counting.js ${args} | tail -1`, { ...newcomer.shell, cwd })
   const { files, cpuMs } = JSON.parse(printed)
   expect(files).toBeLessThan(filesMax)
   expect(cpuMs).toBeLessThan(msMax)

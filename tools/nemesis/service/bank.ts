@@ -4,7 +4,7 @@
  */
 import { randomBytes } from "node:crypto"
 import { Table } from "quorate"
-import { RejectedError, type ReplicatedService, replicated } from "quorate/replicated"
+import { RejectedError, type ReplicatedService, replicated } from "quorate-replicated"
 
 const ACCOUNTS = ["ann", "bob", "cid", "eve"]
 const MONEY = 1_000

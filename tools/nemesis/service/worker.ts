@@ -1,7 +1,7 @@
 /** The program of a bank replica. */
 
 import { Console } from "node:console"
-import { OutcomeUnknownError, RejectedError } from "quorate/replicated"
+import { OutcomeUnknownError, RejectedError } from "quorate-replicated"
 import { publish, serve } from "../core/workerApi.ts"
 import { makeBank, type ObservedOperation, summarize } from "./bank.ts"
 

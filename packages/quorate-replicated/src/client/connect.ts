@@ -52,7 +52,7 @@ export interface ServiceClient<State, C> {
  * @throws TypeError if the options are invalid
  * @example
  * ```ts
- * import { connect, replicated } from "quorate/replicated"
+ * import { connect, replicated } from "quorate-replicated"
  *
  * // In the caller's project, use `import type { counter } from "./counter.ts"` instead.
  * const counter = replicated({

@@ -74,7 +74,7 @@ interface IndexCache<Value> {
  * @example
  * ```ts
  * import type { Table } from "quorate"
- * import { indexBy } from "quorate/replicated"
+ * import { indexBy } from "quorate-replicated"
  *
  * type Job = { status: "ready" | "done"; dueMs: number }
  * declare const jobs: Table<Job>

@@ -13,7 +13,7 @@ import { Table } from "../../../../src/state/Table.ts"
  * @throws RangeError if the value contains a cycle
  * @example
  * ```ts
- * import { replicated, snapshot } from "quorate/replicated"
+ * import { replicated, snapshot } from "quorate-replicated"
  *
  * const shop = replicated({
  *   name: "shop",

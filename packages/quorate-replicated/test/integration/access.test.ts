@@ -1,4 +1,4 @@
-/** Verifies the `quorate/replicated` column of the access table in SECURITY.md. */
+/** Verifies the `quorate-replicated` column of the access table in SECURITY.md. */
 import { once } from "node:events"
 import { readFileSync } from "node:fs"
 import { type AddressInfo, connect, createServer, type Socket } from "node:net"
@@ -8,7 +8,7 @@ import { Effect, Layer } from "effect"
 import { type Group, Transport as LinkTransport } from "quorate"
 import { NodeGroup } from "quorate/platform-node"
 import { WebGroup } from "quorate/platform-web"
-import { replicated } from "quorate/replicated"
+import { replicated } from "quorate-replicated"
 import { assert, it, onTestFinished } from "vitest"
 import { Members } from "../../../../gen/paxos/v1/members_pb.ts"
 import { Members as MembersClient } from "../../../../gen/paxos/v1/members_quorate.ts"
@@ -202,7 +202,7 @@ it.each(["secret", "tls"] as const)(
         origin: "https://evil.example"
       })
     }
-    assert.deepEqual(found, readColumn("`quorate/replicated`"))
+    assert.deepEqual(found, readColumn("`quorate-replicated`"))
     // Only the two callers with valid credentials have written.
     assert.lengthOf(await node.read(({ all }) => all), 2)
 

@@ -5,7 +5,7 @@
 import { randomUUID } from "node:crypto"
 import { getEventListeners } from "node:events"
 import { Effect, Schema } from "effect"
-import { acquire, command, RejectedError, replicated } from "quorate/replicated"
+import { acquire, command, RejectedError, replicated } from "quorate-replicated"
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest"
 import { eventually, LONG_TIMEOUT } from "../../../../test/support/eventually.ts"
 import { makeTempDir } from "../../../../test/support/processes/program.ts"
@@ -266,17 +266,6 @@ describe.each(REPLICAS)("a wait at %s", (_, getNode) => {
     controller.abort()
     expect(await ended).toBeUndefined()
   })
-})
-
-it("acquire fails with the declared class and its data", async () => {
-  const error = await Effect.gen(function* () {
-    const { run } = yield* acquire(rooms, { listen: "127.0.0.1:0", dataDir: makeTempDir() })
-    yield* run.seat({ room: "a", players: ["ann", "bob"] }, LONG_TIMEOUT)
-    const join = run.join({ room: "a", player: "eve" }, LONG_TIMEOUT)
-    return yield* Effect.catchTag(join, "RejectedError", Effect.succeed)
-  }).pipe(Effect.scoped, Effect.runPromise)
-  expect(error).toBeInstanceOf(RoomFull)
-  expect(error).toMatchObject({ statusCode: 429, data: { players: ["ann", "bob"] } })
 })
 
 it("a call stops waiting for an asynchronous schema when its signal aborts", async () => {

@@ -2,7 +2,7 @@
 import { connect as connectHttp2, type OutgoingHttpHeaders } from "node:http2"
 import { request as requestHttp1 } from "node:https"
 import { connect as connectTls } from "node:tls"
-import { replicated } from "quorate/replicated"
+import { replicated } from "quorate-replicated"
 import { describe, expect, it, onTestFinished, vi } from "vitest"
 import { Members } from "../../../../gen/paxos/v1/members_pb.ts"
 import { Paxos } from "../../../../gen/paxos/v1/paxos_pb.ts"

@@ -1,6 +1,6 @@
 /** A service's exceptions reach the logger with their stacks, and never reach a caller. */
 import { createClient } from "@connectrpc/connect"
-import { command, RejectedError, replicated } from "quorate/replicated"
+import { command, RejectedError, replicated } from "quorate-replicated"
 import { expect, it, onTestFinished, vi } from "vitest"
 import { makeRpcTransport } from "../../../../src/platform-node/http2/controlTransport.ts"
 import { eventually, LONG_TIMEOUT } from "../../../../test/support/eventually.ts"

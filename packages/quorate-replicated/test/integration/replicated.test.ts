@@ -1,4 +1,4 @@
-/** `quorate/replicated` with replicas in one process and real sockets. */
+/** `quorate-replicated` with replicas in one process and real sockets. */
 import { join } from "node:path"
 import { Effect, Layer, Option, Schema } from "effect"
 import { NodeGroup } from "quorate/platform-node"
@@ -186,17 +186,9 @@ describe("a replicated service", () => {
     )
   })
 
-  it("runs commands as Effects, and stops when the scope of acquire closes", async () => {
-    const [port] = await findFreePorts(1)
-    const options = { nodes: `127.0.0.1:${port}`, dataDir: makeTempDir() }
-    const book = Effect.gen(function* () {
-      const { run, node } = yield* acquire(seats, options)
-      yield* run.book({ seat: "1A", user: "ann" })
-      const refused = yield* Effect.flip(run.book({ seat: "1A", user: "bob" }))
-      assert.deepEqual([refused._tag, refused.message], ["RejectedError", "taken"])
-      return node
-    })
-    const node = await Effect.runPromise(Effect.scoped(book))
+  it("rejects a command after the replica has stopped", async () => {
+    const node = await seats.start({ listen: "127.0.0.1:0", dataDir: makeTempDir() })
+    await node.stop()
     await node.stopped
     const late = await getRejection(node.commands.book({ seat: "1B", user: "ann" }))
     assert.match(
@@ -405,13 +397,6 @@ describe("a replicated service", () => {
       (await runCommand(["bootstrap", addresses[0]!])).stderr,
       /so the group is already bootstrapped/
     )
-  })
-
-  it("stops waiting for other replicas when acquire is interrupted", async () => {
-    const nodes = (await findFreePorts(3)).map((port) => `127.0.0.1:${port}`).join(",")
-    const waiting = acquire(seats, { nodes, dataDir: makeTempDir(), bootstrap: false })
-    const started = Effect.timeoutOption(Effect.scoped(waiting), "200 millis")
-    assert.isTrue(Option.isNone(await Effect.runPromise(started)))
   })
 
   it.each([

@@ -11,7 +11,7 @@ import {
   type ReplicatedService,
   replicated,
   type StartOptions
-} from "../../src/withEffect.ts"
+} from "../../src/index.ts"
 
 const serviceNamed = (name: string) =>
   replicated({ name, state: () => ({ count: 0 }), commands: { add: (state) => ++state.count } })
@@ -114,15 +114,6 @@ describe("start", () => {
     const mismatch = /^configuration mismatch: \S+ runs service "users", not "carts"/
     await expectWait({ nodes, id: 2, dataDir: makeTempDir() }, mismatch)
     expect(await users.commands.add(undefined)).toBe(1)
-  })
-})
-
-describe("acquire", () => {
-  it("passes the caller's signal to start", async () => {
-    const reason = new Error("the caller gave up")
-    const options = { nodes: await addresses(3), dataDir: makeTempDir() }
-    const acquired = acquire(carts, { ...options, signal: AbortSignal.abort(reason) })
-    expect(await Effect.runPromise(Effect.flip(Effect.scoped(acquired)))).toBe(reason)
   })
 })
 

@@ -1,5 +1,5 @@
 // biome-ignore-all lint/nursery/noJsRestrictedProperties: these sleeps use virtual time
-/** Tests what `quorate/replicated` exposes while a command is not yet durable on a quorum. */
+/** Tests what `quorate-replicated` exposes while a command is not yet durable on a quorum. */
 import { assert, describe, it } from "vitest"
 import { replicated } from "../../src/index.ts"
 import { Cluster } from "../../src/simulation/cluster.ts"

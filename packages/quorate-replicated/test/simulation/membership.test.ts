@@ -1,4 +1,4 @@
-/** Scripted membership changes of `quorate/replicated`, run on the deterministic simulator. */
+/** Scripted membership changes of `quorate-replicated`, run on the deterministic simulator. */
 import { assert, describe, it } from "vitest"
 import { mergeEpochs } from "../../../../apps/membership.ts"
 import type { ChangeRequest, ChangeResponse } from "../../../../gen/paxos/v1/members_pb.ts"

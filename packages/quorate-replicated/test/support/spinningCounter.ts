@@ -1,6 +1,6 @@
 /** One replica of a counter service whose commands `spin` and `loop` never terminate. */
 import { createServer } from "node:http"
-import { replicated } from "quorate/replicated"
+import { replicated } from "quorate-replicated"
 
 const spin = (state: { count: number }, _: null): void => {
   for (;;) state.count++

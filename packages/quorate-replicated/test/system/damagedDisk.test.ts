@@ -1,4 +1,4 @@
-/** A `quorate/replicated` service recovers from damaged disks, with real files and sockets. */
+/** A `quorate-replicated` service recovers from damaged disks, with real files and sockets. */
 import { appendFileSync, existsSync, readFileSync, rmSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { assert, describe, it, onTestFinished } from "vitest"

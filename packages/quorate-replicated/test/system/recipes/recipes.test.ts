@@ -2,9 +2,10 @@
 import { existsSync } from "node:fs"
 import { join } from "node:path"
 import { beforeAll, describe, expect, it } from "vitest"
+import { ROOT } from "../../../../../test/repository/sources.ts"
 import { eventually } from "../../../../../test/support/eventually.ts"
 import { findFreePorts, makeTempDir } from "../../../../../test/support/processes/program.ts"
-import * as withEffect from "../../../src/withEffect.ts"
+import * as source from "../../../src/index.ts"
 import {
   book,
   checkResponses,
@@ -41,6 +42,32 @@ describe("the framework recipes", () => {
     await checkResponses(servers)
     // Nest ends the process by raising the signal again.
     await checkShutdowns(servers, [{ signal: "SIGTERM" }, { signal: "SIGTERM" }])
+  })
+})
+
+describe("the Effect recipe", () => {
+  it.each([3, 4])("books a seat, and cancels a start, with Effect %i", async (major) => {
+    const project = createProject("seats", "effect")
+    // The workspace has Effect 3, and the repository has Effect 4.
+    if (major === 4) await project.run(`mkdir node_modules && ln -s '${ROOT}node_modules/effect' $_`)
+    const nodes = (await findFreePorts(3)).map((port) => `127.0.0.1:${port}`)
+    const catchDefect = major === 3 ? "catchAllDefect" : "catchDefect"
+    project.write(
+      "failures.ts",
+      `import { Effect } from "effect"
+      import manifest from "effect/package.json" with { type: "json" }
+      import { seats } from "./seats.ts"
+      import { acquire, call } from "./wrapper.ts"
+      const options = { nodes: "${nodes}", id: 1, dataDir: "alone" }
+      const waiting = Effect.scoped(acquire((signal) => seats.start({ ...options, signal })))
+      const started = await Effect.runPromise(Effect.timeoutOption(waiting, 200))
+      const failing = Effect.${catchDefect}(call(() => Promise.reject("defect")), Effect.succeed)
+      console.log(manifest.version[0], started._tag, await Effect.runPromise(failing))`
+    )
+    await project.typeCheck()
+    // Each process exits only if its replica has stopped.
+    expect(await project.run("node main.ts")).toBe("ann booked A1\nA1 is taken\n")
+    expect(await project.run("node failures.ts")).toBe(`${major} None defect\n`)
   })
 })
 
@@ -136,29 +163,28 @@ describe("the recipes for bundlers and runtimes", () => {
     return project
   }
 
-  it("require and import load one copy, which works next to Effect 3", async () => {
+  it("require and import load one copy", async () => {
     const project = await createCommonJs()
     expect(await project.run("node main.js A1")).toBe("1 booked\n")
     project.write(
       "both.mjs",
       `import assert from "node:assert"
       import { createRequire } from "node:module"
-      import { Effect } from "effect"
       import * as imported from "quorate-replicated"
       import { checkReplicated } from "quorate-replicated/testing"
       import { bookEverywhere } from "./cluster.js"
       const required = createRequire(import.meta.url)("quorate-replicated")
       for (const name in required) assert.equal(imported[name], required[name], name)
-      console.log(await Effect.runPromise(Effect.promise(() => bookEverywhere())))
+      console.log(await bookEverywhere())
       console.log(Object.keys(required).sort().join())`
     )
-    const exported = Object.keys(withEffect).filter((name) => name !== "acquire")
+    const exported = Object.keys(source)
     expect(await project.run("node both.mjs")).toContain(`A0,A1,A2\n${exported.sort()}\n`)
   })
 
   it("the declarations compile without skipLibCheck, for import and require", async () => {
     const project = createProject()
-    const source = `import { replicated, Table } from "quorate-replicated"
+    const text = `import { replicated, Table } from "quorate-replicated"
       export { checkReplicated } from "quorate-replicated/testing"
       export const jobs = replicated({
         name: "jobs",
@@ -166,9 +192,9 @@ describe("the recipes for bundlers and runtimes", () => {
         commands: { count: (state) => state.jobs.size }
       })
       export const getState = async () => (await jobs.start({ dataDir: "data" })).state`
-    for (const path of ["imports.mts", "requires.cts"]) project.write(path, source)
+    for (const path of ["imports.mts", "requires.cts"]) project.write(path, text)
     // The single expected error shows that the types have not degraded to `any`.
-    project.write("wrong.cts", `${source}\ngetState().then((state) => state.missing)`)
+    project.write("wrong.cts", `${text}\ngetState().then((state) => state.missing)`)
     const strict = { skipLibCheck: false, declaration: true }
     const errors = (await project.typeCheck(strict).catch(String)).match(/error TS.*/g)
     expect(errors).toEqual([expect.stringContaining("Property 'missing' does not exist")])

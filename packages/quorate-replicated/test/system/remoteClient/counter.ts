@@ -3,7 +3,7 @@
  * The client makes calls until its input ends, and must then exit by itself.
  */
 import { once } from "node:events"
-import { replicated } from "quorate/replicated"
+import { replicated } from "quorate-replicated"
 
 const counter = replicated({
   name: "counter",
