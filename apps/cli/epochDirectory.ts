@@ -15,8 +15,8 @@ import {
   syncDirectory
 } from "../../src/platform-node/files/fileDisk.ts"
 import { formatSystemError, getSystemErrorHint } from "../../src/platform-node/files/systemError.ts"
-import { type GroupConfig, parseGroup } from "../../src/runtime/group/Group.ts"
 import { GroupConfigError, StorageError } from "../../src/runtime/group/errors.ts"
+import { type GroupConfig, parseGroup } from "../../src/runtime/group/Group.ts"
 import { type GroupPlan, toEpochPlan } from "../../src/runtime/group/groupPlan.ts"
 import { formatOwner } from "../../src/runtime/host/epochRuntime.ts"
 import { EpochStore } from "../../src/runtime/host/epochStore.ts"

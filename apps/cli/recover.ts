@@ -10,7 +10,7 @@ import { concatBytes, toHex } from "../../src/base/bytes.ts"
 import { sha256 } from "../../src/base/sha256.ts"
 import { computeStateDigest, read } from "../../src/platform-node/Backup.ts"
 import { readJson } from "../../src/platform-node/files/readText.ts"
-import { type GroupConfig } from "../../src/runtime/group/Group.ts"
+import type { GroupConfig } from "../../src/runtime/group/Group.ts"
 import { toGroupConfig } from "../../src/runtime/group/groupPlan.ts"
 import { parseLastEndedEpoch } from "../../src/server/engine/replication/stateMachine.ts"
 import { buildRestoreWal } from "../../src/server/membership/recovery.ts"
@@ -21,10 +21,10 @@ import {
   RECOVERY_NAME_BYTES,
   writeEpoch
 } from "./epochDirectory.ts"
+import { ADDRESS_FLAG, recoverSurvivor, SURVIVOR_HELP, type Survivor } from "./recoverSurvivor.ts"
 import { CommandError, UsageError } from "./shared/errors.ts"
 import { optional, stringFlag } from "./shared/flags.ts"
 import { withHelp } from "./shared/help.ts"
-import { ADDRESS_FLAG, recoverSurvivor, SURVIVOR_HELP, type Survivor } from "./recoverSurvivor.ts"
 
 export const RECOVER = Command.make(
   "recover",

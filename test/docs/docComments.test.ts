@@ -144,7 +144,9 @@ describe("the public API", () => {
   })
 
   it("has only examples that compile", async () => {
-    const paths = listCodePaths().filter((path) => /^(src|apps|packages\/quorate-replicated\/src)\//.test(path))
+    const paths = listCodePaths().filter((path) =>
+      /^(src|apps|packages\/quorate-replicated\/src)\//.test(path)
+    )
     expect(await checkExamples(paths.map(readSource).flatMap(listExamples))).toEqual([])
   })
 })

@@ -39,6 +39,8 @@ const importFolder = (from: string, to: string): Sample => [
   `import type { X } from "./${posix.relative(from, to)}/x.ts"`.replace("./../", "../")
 ]
 
+const SERVICE = "packages/quorate-replicated/src"
+
 /** The rows for src in the folder table, from the lowest layer to the highest. */
 const layers = [
   ...readSource("docs/project/architecture.md").text.matchAll(
@@ -63,13 +65,14 @@ describe("Biome", () => {
       importFolder("apps/paxos", "gen/paxos/v1"),
       importFolder("apps/pbft/cli", "apps/cli/shared"),
       ["src/base/*.ts", 'import "@noble/hashes/sha2.js"'],
-      ["examples/bus/*.ts", 'import "quorate/server"']
+      ["examples/bus/*.ts", 'import "quorate/server"'],
+      importFolder(`${SERVICE}/cli`, `${SERVICE}/cluster`),
+      [`${SERVICE}/cli/*.ts`, 'import { openDirectory } from "quorate/internal"'],
+      [`${SERVICE}/state/*.ts`, 'import { sha256 } from "quorate/internal"']
     ]
     const forbidden: ReadonlyArray<Sample> = [
       ...folders.flatMap((from, i) =>
-        [...folders.slice(i + 1), "packages/quorate-replicated/src/state", "test"].map((to) =>
-          importFolder(from, to)
-        )
+        [...folders.slice(i + 1), `${SERVICE}/state`, "test"].map((to) => importFolder(from, to))
       ),
       ...inPureFolders('import "effect/Effect"', 'import("node:fs")', 'export * from "quorate"'),
       importFolder("apps/paxos", "src/server"),
@@ -80,6 +83,15 @@ describe("Biome", () => {
       importFolder("apps/pbft/cli", "apps/cli"),
       importFolder("apps/cli/shared", "apps/cli"),
       importFolder("apps/cli/shared", "apps/paxos"),
+      importFolder("apps/cli", `${SERVICE}/cli`),
+      importFolder(SERVICE, "src/base"),
+      importFolder(`${SERVICE}/cli`, "apps/cli"),
+      importFolder(`${SERVICE}/state`, "src/state"),
+      ["apps/cli/*.ts", 'import "quorate-replicated"'],
+      [`${SERVICE}/state/*.ts`, 'import { openDirectory } from "quorate/internal"'],
+      [`${SERVICE}/state/*.ts`, 'import { Transport } from "quorate"'],
+      [`${SERVICE}/state/*.ts`, 'import "node:fs"'],
+      ["examples/bus/*.ts", 'import "quorate/internal"'],
       importFolder("tools/lib", "bench"),
       importFolder("tools/sim", "test/support"),
       importFolder("bench/harness", "test/support"),

@@ -56,7 +56,9 @@ export const formatViolations = (violations: ReadonlyArray<Violation>): Readonly
 interface PackageJson {
   readonly name: string
   readonly exports: {
-    readonly [entry: string]: string | { readonly "quorate-source": string; readonly types?: string }
+    readonly [entry: string]:
+      | string
+      | { readonly "quorate-source": string; readonly types?: string }
   }
 }
 

@@ -1,7 +1,7 @@
 /** `npm run sim -- --protocol replicated`: simulates a sample `quorate-replicated` service. */
 import { Table } from "quorate"
-import { RejectedError, replicated } from "quorate-replicated"
 import { checkLinearizability, formatViolation, type Model } from "quorate/testing"
+import { RejectedError, replicated } from "quorate-replicated"
 import { type Inputs, READ } from "../../packages/quorate-replicated/src/simulation/clients.ts"
 import { formatReport } from "../../packages/quorate-replicated/src/simulation/report.ts"
 import {

@@ -1,7 +1,6 @@
 /** Validates the input of commands against their schemas and the size limit. */
 
-import { isThenable } from "../../../src/base/realm.ts"
-import { decodeState, encodeState, NotSerializableError } from "../../../src/state/stateCodec.ts"
+import { decodeState, encodeState, isThenable, NotSerializableError } from "quorate/internal"
 import { FIELDS_BYTES_MAX, RejectedError, type ValidationIssue } from "./errors.ts"
 import { readAll, trackReads } from "./inputFields.ts"
 

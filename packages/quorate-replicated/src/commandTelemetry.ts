@@ -6,13 +6,13 @@
  * command's function at the leader.
  */
 import {
+  formatPrometheus,
   Histogram,
   type Metric,
   type Metrics,
   makeCounter,
   toSamples
-} from "../../../src/telemetry/metrics.ts"
-import { formatPrometheus } from "../../../src/telemetry/prometheusText.ts"
+} from "quorate/internal"
 import { OutcomeUnknownError, RejectedError } from "./errors.ts"
 import type { CommandSpan, CommandTracer } from "./openTelemetry.ts"
 import type { ExecutionObserver, Program } from "./versions.ts"

@@ -8,7 +8,7 @@
  * watchdog, and it excludes the indexes that a new leader must build first.
  */
 import { type Context, createContext, Script } from "node:vm"
-import { isError } from "../../../src/base/realm.ts"
+import { isError } from "quorate/internal"
 import { RejectedError } from "./errors.ts"
 
 /** Followers would elect a new leader if the leader were unresponsive for much longer. */

@@ -5,8 +5,8 @@
  * {@link Failure}, even in the leader's process. The error thus cannot depend on which replica is
  * the leader.
  */
-import { type Code, HTTP_STATUS } from "../../../src/base/errorCode.ts"
-import { decodeState, encodeState } from "../../../src/state/stateCodec.ts"
+import type { Code } from "quorate"
+import { decodeState, encodeState, HTTP_STATUS } from "quorate/internal"
 
 /**
  * The error for a call that was rejected and did not change the state. Throw it from a command to

@@ -8,8 +8,9 @@
  * Invariant: block boundaries and evictions depend only on the sequence of records. Replicas
  * therefore store identical bytes, whenever they restarted or installed a snapshot.
  */
-import { decodeState, encodeState } from "../../../src/state/stateCodec.ts"
-import { Table } from "../../../src/state/Table.ts"
+
+import { Table } from "quorate"
+import { decodeState, encodeState } from "quorate/internal"
 import { measure } from "./state/stateSize.ts"
 
 export interface HistoryRecord {

@@ -11,16 +11,19 @@
  * - Expiry times come from the log, never from a replica's configuration, and are in cluster time.
  *   Every replica therefore expires a key at the same entry.
  */
-import { concatAll, concatBytes, toHex } from "../../../src/base/bytes.ts"
-import { sha256 } from "../../../src/base/sha256.ts"
+
+import type { Table } from "quorate"
 import {
   captureState,
+  concatAll,
+  concatBytes,
   decodeState,
   encodeCaptured,
   encodeState,
-  NotSerializableError
-} from "../../../src/state/stateCodec.ts"
-import type { Table } from "../../../src/state/Table.ts"
+  NotSerializableError,
+  sha256,
+  toHex
+} from "quorate/internal"
 import { RejectedError } from "./errors.ts"
 import { measure } from "./state/stateSize.ts"
 

@@ -10,8 +10,7 @@
  * @packageDocumentation
  */
 
-export type { ReadOnly } from "../../../src/runtime/protocol/stateful.ts"
-export { type KeyRange, Table } from "../../../src/state/Table.ts"
+export { type KeyRange, type ReadOnly, Table } from "quorate"
 export { connect, type ServiceClient } from "./client/connect.ts"
 export type { ConnectOptions } from "./client/connectOptions.ts"
 export { type CheckedCommand, command } from "./command.ts"

@@ -9,9 +9,7 @@
  *
  * Invariant: a replica that runs the same code as the caller never reports a mismatch.
  */
-import { crc32 } from "../../../src/base/crc32.ts"
-import { isPlainObject } from "../../../src/base/realm.ts"
-import { encodeState } from "../../../src/state/stateCodec.ts"
+import { crc32, encodeState, isPlainObject } from "quorate/internal"
 
 export interface TrackedInput {
   /** A deep copy of the input that records which of its fields are read. */

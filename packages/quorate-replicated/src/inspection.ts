@@ -6,12 +6,8 @@
 import type { MessageInitShape } from "@bufbuild/protobuf"
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
-import { concatAll } from "../../../src/base/bytes.ts"
-import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
-import { HandlerError } from "../../../src/runtime/protocol/HandlerError.ts"
-import type { Protocol } from "../../../src/runtime/protocol/protocol.ts"
-import { encodeState, encodeSteps } from "../../../src/state/stateCodec.ts"
-import { Table } from "../../../src/state/Table.ts"
+import { type GroupConfig, HandlerError, type Protocol, Table } from "quorate"
+import { concatAll, encodeState, encodeSteps } from "quorate/internal"
 import { RejectedError } from "./errors.ts"
 import {
   type ExecutedCommandSchema,

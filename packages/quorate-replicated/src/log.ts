@@ -6,8 +6,7 @@
  */
 import { Console } from "node:console"
 import * as Cause from "effect/Cause"
-import { formatThrown } from "../../../src/base/errorMessage.ts"
-import { formatLogCause } from "../../../src/runtime/telemetry/operatorLog.ts"
+import { formatLogCause, formatThrown } from "quorate/internal"
 import type { ExceptionHandler } from "./errors.ts"
 
 /**

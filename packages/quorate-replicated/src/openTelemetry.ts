@@ -8,8 +8,7 @@
  * `@opentelemetry/api` is an optional dependency, so the exported types must not mention it.
  */
 import type * as Api from "@opentelemetry/api"
-import { VERSION } from "../../../src/base/version.ts"
-import { getSpanId, getTraceId, parseTraceparent } from "../../../src/wire/traceContext.ts"
+import { getSpanId, getTraceId, parseTraceparent, VERSION } from "quorate/internal"
 
 type Attributes = { readonly [name: string]: string | number | undefined }
 

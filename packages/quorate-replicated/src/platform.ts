@@ -6,10 +6,13 @@
  * files and the metrics port, which the simulator does not enable. Timers, clocks and randomness
  * need no port, because the simulator intercepts their globals.
  */
-import type { Disk } from "../../../src/base/ports.ts"
-import { openDirectory } from "../../../src/platform-node/files/fileDisk.ts"
-import type { LiveTls } from "../../../src/platform-node/files/watchTls.ts"
-import { type HostPorts, nodeHostPorts } from "../../../src/platform-node/hostPorts.ts"
+import {
+  type Disk,
+  type HostPorts,
+  type LiveTls,
+  nodeHostPorts,
+  openDirectory
+} from "quorate/internal"
 import { type ControlPlane, makeHttpControlPlane } from "./cluster/controlPlane.ts"
 import { loadTracer } from "./openTelemetry.ts"
 import type { CommandGuard } from "./versions.ts"

@@ -7,9 +7,7 @@
  *
  * Invariant: two positions are equal only if the same commands led up to them.
  */
-import { toHex } from "../../../src/base/bytes.ts"
-import { sha256 } from "../../../src/base/sha256.ts"
-import { encodeState } from "../../../src/state/stateCodec.ts"
+import { encodeState, sha256, toHex } from "quorate/internal"
 
 /** Identifies a group's history since its bootstrap or its latest recovery. */
 export interface Lineage {

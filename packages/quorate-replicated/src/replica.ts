@@ -17,8 +17,7 @@
  * - A call is rejected only if none of its attempts can still execute.
  */
 
-import { isThenable } from "../../../src/base/realm.ts"
-import { decodeState } from "../../../src/state/stateCodec.ts"
+import { decodeState, isThenable } from "quorate/internal"
 import type { Attempt } from "./cpuLimit.ts"
 import type { Entry } from "./entry.ts"
 import {

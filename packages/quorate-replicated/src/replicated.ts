@@ -8,16 +8,19 @@ import * as Context from "effect/Context"
 import * as Layer from "effect/Layer"
 import * as Logger from "effect/Logger"
 import * as ManagedRuntime from "effect/ManagedRuntime"
-import { LIMITS } from "../../../src/base/limits.ts"
-import { HostPorts } from "../../../src/platform-node/hostPorts.ts"
-import { splitHostPort } from "../../../src/platform-node/http2/http2Sessions.ts"
-import { layerPrometheus } from "../../../src/platform-node/Metrics.ts"
-import { formatCause, isDataLossError } from "../../../src/runtime/group/errors.ts"
-import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
-import { isLocalGroup, isLoopback } from "../../../src/runtime/group/linkPolicy.ts"
-import type { ReadOnly } from "../../../src/runtime/protocol/stateful.ts"
-import { CurrentMetrics } from "../../../src/runtime/telemetry/metricsRegistry.ts"
-import { Metrics } from "../../../src/telemetry/metrics.ts"
+import type { GroupConfig, ReadOnly } from "quorate"
+import {
+  CurrentMetrics,
+  formatCause,
+  HostPorts,
+  isDataLossError,
+  isLocalGroup,
+  isLoopback,
+  LIMITS,
+  Metrics,
+  splitHostPort
+} from "quorate/internal"
+import { Metrics as NodeMetrics } from "quorate/platform-node"
 import { connectService, type ServiceClient } from "./client/connect.ts"
 import type { ConnectOptions } from "./client/connectOptions.ts"
 import { canRejoinAfter, RemovedError } from "./cluster/departure.ts"
@@ -374,7 +377,7 @@ export const replicated = <State, C extends Commands<State>, Previous = never, O
       const observers = Layer.mergeAll(
         Layer.succeed(HostPorts, platform),
         Layer.succeed(CurrentStartup, startup),
-        metrics === undefined ? Layer.empty : layerPrometheus({ listen: metrics })
+        metrics === undefined ? Layer.empty : NodeMetrics.layerPrometheus({ listen: metrics })
       ).pipe(Layer.provideMerge(Layer.succeed(CurrentMetrics, registry)))
       const logName = `replica ${id}`
       const secretLayer = secret === undefined ? Layer.empty : layerSecret(secret, logName)

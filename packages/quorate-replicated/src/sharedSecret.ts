@@ -1,6 +1,6 @@
 /** Derives TLS 1.3 pre-shared keys from the secret that all replicas of a service share. */
 import { createHash, createHmac, scryptSync } from "node:crypto"
-import type { PreSharedKey } from "../../../src/platform-node/http2/tls.ts"
+import type { PreSharedKey } from "quorate/internal"
 
 const CHARS_MIN = 16
 

@@ -12,9 +12,9 @@
  * @source Junqueira, Reed and Serafini, Zab: high-performance broadcast for primary-backup systems,
  * DSN 2011, section 2: the primary order
  */
-import { concatAll } from "../../../src/base/bytes.ts"
-import { encodeState, packPages } from "../../../src/state/stateCodec.ts"
-import { Table } from "../../../src/state/Table.ts"
+
+import { Table } from "quorate"
+import { concatAll, encodeState, packPages } from "quorate/internal"
 import { decodePatches } from "./cluster/entries.ts"
 import type { Entry, Pause } from "./entry.ts"
 import {

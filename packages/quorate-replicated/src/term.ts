@@ -12,7 +12,7 @@
  * stale state of a deposed leader. Its error is therefore held back until a linearizable read has
  * confirmed that the state was current.
  */
-import { encodeState } from "../../../src/state/stateCodec.ts"
+import { encodeState } from "quorate/internal"
 import { runAtTime } from "./clusterDate.ts"
 import type { Entry } from "./entry.ts"
 import { HistoryExpiredError } from "./errors.ts"

@@ -7,7 +7,7 @@
  * @packageDocumentation
  */
 
-import { formatReproduction } from "../../../src/testing/report/reproduction.ts"
+import { formatReproduction } from "quorate/internal"
 import { CpuLimitError, runWithCpuLimit } from "./cpuLimit.ts"
 import type { Definition } from "./replicated.ts"
 import type { Draw, Inputs as Draws } from "./simulation/clients.ts"

@@ -5,16 +5,15 @@
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
-import type { DialTlsFiles } from "../../../src/platform-node/files/tlsFiles.ts"
+import type { GroupConfigError, Transport } from "quorate"
 import {
+  type DialTlsFiles,
+  type HostPorts,
   type LiveTls,
+  makeLogPrinter,
   makeTlsReporter,
   openTls
-} from "../../../src/platform-node/files/watchTls.ts"
-import type { HostPorts } from "../../../src/platform-node/hostPorts.ts"
-import type { GroupConfigError } from "../../../src/runtime/group/errors.ts"
-import { makeLogPrinter } from "../../../src/runtime/telemetry/operatorLog.ts"
-import type { Transport } from "../../../src/runtime/transport/Transport.ts"
+} from "quorate/internal"
 import { Clients } from "./gen/replicated/v1/clients_pb.ts"
 import { Inspection } from "./gen/replicated/v1/inspection_pb.ts"
 import { deriveKeys, deriveRestrictedKey } from "./sharedSecret.ts"

@@ -14,7 +14,7 @@
  *
  * Invariant: once a group has a state, only finalization changes the state's version.
  */
-import { getErrorMessage } from "../../../src/base/errorMessage.ts"
+import { getErrorMessage } from "quorate/internal"
 import { runAtTime } from "./clusterDate.ts"
 import type { Entry } from "./entry.ts"
 import { OutcomeUnknownError, RejectedError } from "./errors.ts"

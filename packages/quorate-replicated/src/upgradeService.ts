@@ -1,9 +1,9 @@
 /** The `Upgrades` service, which connects upgrade.ts to a replica's peers and to the CLI. */
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
-import { getErrorMessage } from "../../../src/base/errorMessage.ts"
-import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
-import type { Reconfigurator } from "../../../src/runtime/host/Reconfigurator.ts"
+import type { GroupConfig } from "quorate"
+import { getErrorMessage } from "quorate/internal"
+import type { Reconfigurator } from "quorate/server"
 import { Upgrades } from "./gen/replicated/v1/upgrades_quorate.ts"
 import type { ServiceReplica } from "./replica.ts"
 import { type FinalizeOptions, finalizeUpgrade, type MemberVersion } from "./upgrade.ts"

@@ -8,8 +8,7 @@
  * know.
  */
 
-import { isThenable } from "../../../src/base/realm.ts"
-import { decodeUnpacked, encodeState } from "../../../src/state/stateCodec.ts"
+import { decodeUnpacked, encodeState, isThenable } from "quorate/internal"
 import { checkInput, declaresFields, hasSchema, validate } from "./command.ts"
 import { type ErrorClasses, RejectedError, serializeRejection } from "./errors.ts"
 import { digestSource, trackReads } from "./inputFields.ts"

@@ -142,7 +142,14 @@ it("the packages pass publint and attw", async () => {
   for (const archive of archives) await execute("npx", ["publint", archive, "--strict"])
   const findArchive = (name: string) =>
     archives.find((it) => it.endsWith(`/${name}-${VERSION}.tgz`))!
-  await execute("npx", ["attw", findArchive("quorate"), "--profile", "esm-only", "--exclude-entrypoints", "internal"])
+  await execute("npx", [
+    "attw",
+    findArchive("quorate"),
+    "--profile",
+    "esm-only",
+    "--exclude-entrypoints",
+    "internal"
+  ])
   await execute("npx", ["attw", findArchive("quorate-replicated")])
 })
 
@@ -174,7 +181,9 @@ it("#internal imports resolve inside the package, but users cannot import intern
 
 /** Returns the errors in the declarations of all entry points, without `skipLibCheck`. */
 const checkDeclarations = async (tsc: string): Promise<ReadonlyArray<string>> => {
-  const imports = [...listEntryPoints(".").keys()].map((entry, i) => `export * as m${i} from "${entry}"`)
+  const imports = [...listEntryPoints(".").keys()].map(
+    (entry, i) => `export * as m${i} from "${entry}"`
+  )
   writeFileSync(join(project, "entryPoints.ts"), imports.join("\n"))
   const compilerOptions = { module: "nodenext", target: "esnext", strict: true, types: ["node"] }
   const config = { compilerOptions, files: ["entryPoints.ts"] }
@@ -256,14 +265,20 @@ process.on("exit", () => {
 it.each([
   ["quorate-kv", "my-protocol", "node_modules/.bin/quorate-kv --version", 10, 1_500],
   ["a service", "my-seats", `--input-type=module -e 'import "quorate-replicated"'`, 15, 1_500]
-])("%s starts within its budget of loaded files and CPU time", async (_, name, args, filesMax, msMax) => {
-  const cwd = join(newcomer.shell.cwd, name)
-  writeFileSync(join(cwd, "counting.js"), COUNTING)
-  const printed = await sh(`node --import ./counting.js ${args} | tail -1`, { ...newcomer.shell, cwd })
-  const { files, cpuMs } = JSON.parse(printed)
-  expect(files).toBeLessThan(filesMax)
-  expect(cpuMs).toBeLessThan(msMax)
-})
+])(
+  "%s starts within its budget of loaded files and CPU time",
+  async (_, name, args, filesMax, msMax) => {
+    const cwd = join(newcomer.shell.cwd, name)
+    writeFileSync(join(cwd, "counting.js"), COUNTING)
+    const printed = await sh(`node --import ./counting.js ${args} | tail -1`, {
+      ...newcomer.shell,
+      cwd
+    })
+    const { files, cpuMs } = JSON.parse(printed)
+    expect(files).toBeLessThan(filesMax)
+    expect(cpuMs).toBeLessThan(msMax)
+  }
+)
 
 it("the package runs with the lowest supported versions of its peer dependencies", async () => {
   const { peerDependencies } = JSON.parse(readSource("package.json").text)

@@ -6,37 +6,35 @@
  */
 import { join } from "node:path"
 import * as Command from "effect/cli/Command"
-import { type Output, toHandler } from "../../../../apps/cli/command.ts"
+import type { GroupConfig } from "quorate"
+import { Paxos } from "quorate/consensus/client"
 import {
+  Backup,
+  buildRestoreWal,
+  CommandError,
   createDataDirectory,
+  EncodedValue,
+  encodePieces,
+  formatSystemError,
+  formatValue,
+  getSystemErrorHint,
+  integerFlag,
+  isLoopback,
+  type Output,
+  openDirectory,
+  optional,
   parsePlan,
   RECOVERY_NAME_BYTES,
-  writeEpoch
-} from "../../../../apps/cli/epochDirectory.ts"
-import { CommandError } from "../../../../apps/cli/shared/errors.ts"
-import {
-  integerFlag,
-  optional,
+  ReplyCache,
+  randomBytes,
   stringArgument,
-  stringFlag
-} from "../../../../apps/cli/shared/flags.ts"
-import { withHelp } from "../../../../apps/cli/shared/help.ts"
-import { formatValue } from "../../../../apps/cli/shared/quoting.ts"
-import { Paxos } from "../../../../gen/paxos/v1/paxos_pb.ts"
-import { toHex } from "../../../../src/base/bytes.ts"
-import { open, writeStream } from "../../../../src/platform-node/Backup.ts"
-import { openDirectory } from "../../../../src/platform-node/files/fileDisk.ts"
-import {
-  formatSystemError,
-  getSystemErrorHint
-} from "../../../../src/platform-node/files/systemError.ts"
-import { type GroupConfig } from "../../../../src/runtime/group/Group.ts"
-import { toGroupConfig } from "../../../../src/runtime/group/groupPlan.ts"
-import { isLoopback } from "../../../../src/runtime/group/linkPolicy.ts"
-import { randomBytes } from "../../../../src/runtime/transport/clocks.ts"
-import { ReplyCache } from "../../../../src/server/engine/replication/replyCache.ts"
-import { buildRestoreWal } from "../../../../src/server/membership/recovery.ts"
-import { EncodedValue, encodePieces } from "../../../../src/state/stateCodec.ts"
+  stringFlag,
+  toGroupConfig,
+  toHandler,
+  toHex,
+  withHelp,
+  writeEpoch
+} from "quorate/internal"
 import { saveIdentity } from "../cluster/identity.ts"
 import type { StateInfo } from "../gen/replicated/v1/inspection_pb.ts"
 import { makeMachine } from "../stateMachine.ts"
@@ -106,7 +104,7 @@ const saveState = (file: string, source: Inspector) =>
         yield piece
       }
     }
-    const isFile = await writeStream(file, header, countBytes()).catch((error) => {
+    const isFile = await Backup.writeStream(file, header, countBytes()).catch((error) => {
       if (error instanceof CommandError) throw error
       throw new CommandError(`${file}: ${formatSystemError(error)}; ${getSystemErrorHint(error)}`)
     })
@@ -134,7 +132,9 @@ export const RESTORE = Command.make(
     )
   },
   toHandler(({ file, out, limit, ...flags }) => {
-    const { header, state } = tryFile(file, () => open<BackupHeader & { state: Uint8Array }>(file))
+    const { header, state } = tryFile(file, () =>
+      Backup.open<BackupHeader & { state: Uint8Array }>(file)
+    )
     if ("service" in header)
       throw new CommandError(`${file} is a backup of a PBFT group; see quorate recover --help`)
     if (!("addresses" in header))
@@ -192,7 +192,7 @@ const initDataDir = (
       else yield piece
     }
   }
-  const installed = { service: Paxos.typeName, lane: "slots", index: 1 }
+  const installed = { service: Paxos.descriptor.typeName, lane: "slots", index: 1 }
   const epoch = {
     id: 1,
     plan,

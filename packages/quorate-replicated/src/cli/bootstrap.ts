@@ -1,14 +1,14 @@
 /** The `quorate-replicated bootstrap` command, which bootstraps a new `quorate-replicated` group. */
 import { Code, ConnectError, createClient } from "@connectrpc/connect"
 import * as Command from "effect/cli/Command"
-import { toHandler } from "../../../../apps/cli/command.ts"
-import { CommandError } from "../../../../apps/cli/shared/errors.ts"
-import { stringArgument } from "../../../../apps/cli/shared/flags.ts"
-import { withHelp } from "../../../../apps/cli/shared/help.ts"
 import {
+  CommandError,
   makeRpcTransport,
-  mayRequireTls
-} from "../../../../src/platform-node/http2/controlTransport.ts"
+  mayRequireTls,
+  stringArgument,
+  toHandler,
+  withHelp
+} from "quorate/internal"
 import { Bootstrap } from "../gen/replicated/v1/bootstrap_pb.ts"
 import {
   AUTHENTICATION_HELP,

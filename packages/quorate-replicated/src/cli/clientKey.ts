@@ -1,9 +1,6 @@
 /** The `quorate-replicated client-key` command, which prints the credential of a service's remote clients. */
 import * as Command from "effect/cli/Command"
-import { type Output, toHandler } from "../../../../apps/cli/command.ts"
-import { CommandError } from "../../../../apps/cli/shared/errors.ts"
-import { withHelp } from "../../../../apps/cli/shared/help.ts"
-import { getErrorMessage } from "../../../../src/base/errorMessage.ts"
+import { CommandError, getErrorMessage, type Output, toHandler, withHelp } from "quorate/internal"
 import { formatRestrictedKey, type KeyRole, readSecretFromEnv } from "../sharedSecret.ts"
 
 /** Derives a restricted key from `QUORATE_SECRET`. @throws CommandError */

@@ -1,10 +1,7 @@
 /** The flags and credentials with which commands authenticate to a replica. */
 import type * as Command from "effect/cli/Command"
-import { CommandError, UsageError } from "../../../../apps/cli/shared/errors.ts"
-import { tlsFlag } from "../../../../apps/cli/shared/flags.ts"
-import { readTls } from "../../../../src/platform-node/files/tlsFiles.ts"
-import type { DialTls } from "../../../../src/platform-node/http2/tls.ts"
-import { GroupConfigError } from "../../../../src/runtime/group/errors.ts"
+import { GroupConfigError } from "quorate"
+import { CommandError, type DialTls, readTls, tlsFlag, UsageError } from "quorate/internal"
 import { parseClientKey, readSecretFromEnv } from "../sharedSecret.ts"
 
 export const TLS_FLAGS = { ca: tlsFlag("ca"), cert: tlsFlag("cert"), certKey: tlsFlag("cert-key") }

@@ -3,9 +3,7 @@ import { randomUUID } from "node:crypto"
 import { open, rm } from "node:fs/promises"
 import { tmpdir } from "node:os"
 import { join } from "node:path"
-import { CommandError } from "../../../../apps/cli/shared/errors.ts"
-import { formatSystemError } from "../../../../src/platform-node/files/systemError.ts"
-import { type StateToken, TokenDecoder } from "../../../../src/state/stateCodec.ts"
+import { CommandError, formatSystemError, type StateToken, TokenDecoder } from "quorate/internal"
 import { formatCsvLine, formatJson, type Row, TableLayout, toRow } from "./print.ts"
 
 type Pieces = AsyncIterable<Uint8Array> | Iterable<Uint8Array>

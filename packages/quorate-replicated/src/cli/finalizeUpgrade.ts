@@ -1,11 +1,14 @@
 /** The `quorate-replicated finalize-upgrade` command, which ends the rolling upgrade of a service. */
 import { createClient } from "@connectrpc/connect"
 import * as Command from "effect/cli/Command"
-import { toHandler } from "../../../../apps/cli/command.ts"
-import { CommandError } from "../../../../apps/cli/shared/errors.ts"
-import { booleanFlag, stringArgument } from "../../../../apps/cli/shared/flags.ts"
-import { withHelp } from "../../../../apps/cli/shared/help.ts"
-import { makeRpcTransport } from "../../../../src/platform-node/http2/controlTransport.ts"
+import {
+  booleanFlag,
+  CommandError,
+  makeRpcTransport,
+  stringArgument,
+  toHandler,
+  withHelp
+} from "quorate/internal"
 import { Upgrades } from "../gen/replicated/v1/upgrades_pb.ts"
 import { FINALIZE_TIMEOUT_MS } from "../upgrade.ts"
 import {

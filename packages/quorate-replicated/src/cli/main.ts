@@ -1,6 +1,6 @@
 #!/usr/bin/env node
 /** The entry point of `quorate-replicated`. */
-import { runCli } from "../../../../apps/cli/shared/run.ts"
+import { runCli } from "quorate/internal"
 import { PROGRAM } from "./program.ts"
 
 runCli(PROGRAM)

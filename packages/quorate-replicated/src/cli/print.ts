@@ -1,7 +1,6 @@
 /** Formats the values and rows of `quorate-replicated state` as a table, CSV or JSON. */
 
-import { formatValue } from "../../../../apps/cli/shared/quoting.ts"
-import { formatIsoDate } from "../../../../src/base/dates.ts"
+import { formatIsoDate, formatValue } from "quorate/internal"
 import { isRecord } from "../state/patches.ts"
 
 export type Row = Readonly<Record<string, unknown>>

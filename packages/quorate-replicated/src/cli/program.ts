@@ -1,8 +1,6 @@
 /** The `quorate-replicated` command and its subcommands. */
 import * as Command from "effect/cli/Command"
-import { makeDebugCommand } from "../../../../apps/cli/shared/debug.ts"
-import { withHelp } from "../../../../apps/cli/shared/help.ts"
-import { EXIT_CODES_HELP } from "../../../../apps/cli/shared/run.ts"
+import { EXIT_CODES_HELP, makeDebugCommand, withHelp } from "quorate/internal"
 import { BACKUP, RESTORE } from "./backup.ts"
 import { BOOTSTRAP } from "./bootstrap.ts"
 import { CLIENT_KEY } from "./clientKey.ts"

@@ -2,22 +2,22 @@
 import { existsSync } from "node:fs"
 import { basename, dirname, join, resolve } from "node:path"
 import * as Command from "effect/cli/Command"
-import { toHandler } from "../../../../apps/cli/command.ts"
-import { createDataDirectory } from "../../../../apps/cli/epochDirectory.ts"
 import {
   ADDRESS_FLAG,
+  CommandError,
+  createDataDirectory,
+  formatCause,
+  openDirectory,
+  QUARANTINED_EPOCHS_DIR,
+  readMetadataFile,
   recoverSurvivor,
   SURVIVOR_HELP,
   type Survivor,
+  stringFlag,
+  toHandler,
+  withHelp,
   withoutRepairs
-} from "../../../../apps/cli/recoverSurvivor.ts"
-import { CommandError } from "../../../../apps/cli/shared/errors.ts"
-import { stringFlag } from "../../../../apps/cli/shared/flags.ts"
-import { withHelp } from "../../../../apps/cli/shared/help.ts"
-import { openDirectory } from "../../../../src/platform-node/files/fileDisk.ts"
-import { formatCause } from "../../../../src/runtime/group/errors.ts"
-import { QUARANTINED_EPOCHS_DIR } from "../../../../src/runtime/host/epochStore.ts"
-import { readMetadataFile } from "../../../../src/server/wal/metadataFile.ts"
+} from "quorate/internal"
 import { IDENTITY_FILE, type ReplicaIdentity, saveIdentity } from "../cluster/identity.ts"
 
 export const RECOVER = Command.make(
@@ -35,9 +35,8 @@ export const RECOVER = Command.make(
       saveIdentity(openDirectory(staging), { id, group, hasJoined: true })
       return report
     })
-    const next =
-      `Start this replica with data directory ${out}, ` + "and the others with empty directories."
-    return { stdout: `${report}\n${next}\n` }
+    const next = `Start this replica with data directory ${out}`
+    return { stdout: `${report}\n${next}, and the others with empty directories.\n` }
   })
 ).pipe(
   withHelp({

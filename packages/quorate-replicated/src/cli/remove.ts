@@ -1,11 +1,14 @@
 /** The `quorate-replicated remove` command, which removes stopped replicas from a crash-tolerant service. */
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
-import { toHandler } from "../../../../apps/cli/command.ts"
-import { CommandError } from "../../../../apps/cli/shared/errors.ts"
-import { stringArgument, stringFlag } from "../../../../apps/cli/shared/flags.ts"
-import { withHelp } from "../../../../apps/cli/shared/help.ts"
-import { getErrorMessage } from "../../../../src/base/errorMessage.ts"
+import {
+  CommandError,
+  getErrorMessage,
+  stringArgument,
+  stringFlag,
+  toHandler,
+  withHelp
+} from "quorate/internal"
 import { makeHttpControlPlane } from "../cluster/controlPlane.ts"
 import { removeReplicas } from "../cluster/removeReplicas.ts"
 import { AUTHENTICATION_HELP, resolveDialTls, TLS_FLAGS } from "./dialReplica.ts"

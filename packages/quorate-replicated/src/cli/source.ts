@@ -4,14 +4,14 @@
  * It makes standard Connect calls, authenticated by the shared secret or by TLS certificates.
  */
 import { type Client, Code, ConnectError, createClient } from "@connectrpc/connect"
-import { CommandError } from "../../../../apps/cli/shared/errors.ts"
-import { formatSystemError } from "../../../../src/platform-node/files/systemError.ts"
 import {
+  CommandError,
+  type DialTls,
+  formatNetworkError,
+  formatSystemError,
   makeRpcTransport,
   mayRequireTls
-} from "../../../../src/platform-node/http2/controlTransport.ts"
-import { formatNetworkError } from "../../../../src/platform-node/http2/http2Sessions.ts"
-import type { DialTls } from "../../../../src/platform-node/http2/tls.ts"
+} from "quorate/internal"
 import {
   type ExecutedCommand,
   Inspection,

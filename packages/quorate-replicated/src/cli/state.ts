@@ -5,16 +5,19 @@
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Option from "effect/Option"
-import { type Output, toHandler } from "../../../../apps/cli/command.ts"
-import { CommandError, UsageError } from "../../../../apps/cli/shared/errors.ts"
-import { booleanFlag, stringArgument } from "../../../../apps/cli/shared/flags.ts"
-import { withHelp } from "../../../../apps/cli/shared/help.ts"
-import { formatValue } from "../../../../apps/cli/shared/quoting.ts"
 import {
+  booleanFlag,
+  CommandError,
+  decodeState,
   formatSystemError,
-  getSystemErrorCode
-} from "../../../../src/platform-node/files/systemError.ts"
-import { decodeState } from "../../../../src/state/stateCodec.ts"
+  formatValue,
+  getSystemErrorCode,
+  type Output,
+  stringArgument,
+  toHandler,
+  UsageError,
+  withHelp
+} from "quorate/internal"
 import { Role, type StateInfo } from "../gen/replicated/v1/inspection_pb.ts"
 import { printKey } from "./clientKey.ts"
 import { AUTHENTICATION_HELP, ENDPOINT_HELP, TLS_FLAGS } from "./dialReplica.ts"

@@ -9,12 +9,14 @@
  * that is down, or that belongs to another service, thus never puts the outcome of a call in doubt.
  */
 import { type ConnectError, createClient } from "@connectrpc/connect"
-import { CODES, type Code } from "../../../../src/base/errorCode.ts"
+import type { Code } from "quorate"
 import {
+  CODES,
+  type DialTls,
+  isCredentialFailure,
   mayRequireTls,
   openRpcConnection
-} from "../../../../src/platform-node/http2/controlTransport.ts"
-import { type DialTls, isCredentialFailure } from "../../../../src/platform-node/http2/tls.ts"
+} from "quorate/internal"
 import { type Failure, RejectedError } from "../errors.ts"
 import { type Change, Clients } from "../gen/replicated/v1/clients_pb.ts"
 import { StallDetector } from "./stallDetector.ts"

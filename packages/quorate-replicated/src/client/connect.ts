@@ -1,9 +1,11 @@
 /** Creates remote clients: validates the options and exposes the commands. */
-import { readTls } from "../../../../src/platform-node/files/tlsFiles.ts"
-import { TLS_RELOAD_MS } from "../../../../src/platform-node/files/watchTls.ts"
-import type { DialTls } from "../../../../src/platform-node/http2/tls.ts"
-import { isLoopback } from "../../../../src/runtime/group/linkPolicy.ts"
-import { formatPrometheus } from "../../../../src/telemetry/prometheusText.ts"
+import {
+  type DialTls,
+  formatPrometheus,
+  isLoopback,
+  readTls,
+  TLS_RELOAD_MS
+} from "quorate/internal"
 import { checkInput } from "../command.ts"
 import { CommandTelemetry } from "../commandTelemetry.ts"
 import { type Calls, type CommandEvent, makeCalls } from "../commandTypes.ts"

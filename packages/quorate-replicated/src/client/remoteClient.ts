@@ -15,10 +15,7 @@
  */
 import { randomUUID } from "node:crypto"
 import { setTimeout as sleep } from "node:timers/promises"
-import { concatAll } from "../../../../src/base/bytes.ts"
-import { getErrorMessage } from "../../../../src/base/errorMessage.ts"
-import { LIMITS } from "../../../../src/base/limits.ts"
-import { decodeState } from "../../../../src/state/stateCodec.ts"
+import { concatAll, decodeState, getErrorMessage, LIMITS } from "quorate/internal"
 import { pause, startTimer } from "../clock.ts"
 import { type ErrorClasses, OutcomeUnknownError, RejectedError, toError } from "../errors.ts"
 import { Change_Kind as Kind } from "../gen/replicated/v1/clients_pb.ts"

@@ -8,9 +8,8 @@
 import type { MessageInitShape } from "@bufbuild/protobuf"
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
-import { HandlerError } from "../../../../src/runtime/protocol/HandlerError.ts"
-import type { Protocol } from "../../../../src/runtime/protocol/protocol.ts"
-import { decodeState, encodeState, NotSerializableError } from "../../../../src/state/stateCodec.ts"
+import { HandlerError, type Protocol } from "quorate"
+import { decodeState, encodeState, NotSerializableError } from "quorate/internal"
 import { checkInput, checkInputSize } from "../command.ts"
 import {
   type ExceptionHandler,

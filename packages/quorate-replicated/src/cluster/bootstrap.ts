@@ -9,7 +9,7 @@
  * group that spans machines also waits for `quorate-replicated bootstrap`.
  */
 import { setTimeout as sleep } from "node:timers/promises"
-import type { GroupConfig } from "../../../../src/runtime/group/Group.ts"
+import type { GroupConfig } from "quorate"
 import type { BootstrapHandler, BootstrapMethod, ControlPlane } from "./controlPlane.ts"
 
 const ANNOUNCE_ATTEMPTS = 5

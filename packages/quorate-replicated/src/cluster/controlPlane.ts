@@ -9,16 +9,15 @@ import * as Effect from "effect/Effect"
 import {
   type ChangeRequest,
   type ChangeResponse,
-  Members
-} from "../../../../gen/paxos/v1/members_pb.ts"
-import { LIMITS } from "../../../../src/base/limits.ts"
-import type { LiveTls } from "../../../../src/platform-node/files/watchTls.ts"
-import { makeConnectTransport } from "../../../../src/platform-node/http2/connectTransport.ts"
-import {
+  type HostServices,
+  LIMITS,
+  type LiveTls,
+  Members,
+  makeConnectTransport,
   makeRpcTransport,
+  makeUnaryError,
   mayRequireTls
-} from "../../../../src/platform-node/http2/controlTransport.ts"
-import { type HostServices, makeUnaryError } from "../../../../src/runtime/transport/Transport.ts"
+} from "quorate/internal"
 import { Bootstrap, BootstrapReplySchema } from "../gen/replicated/v1/bootstrap_pb.ts"
 import { Inspection } from "../gen/replicated/v1/inspection_pb.ts"
 import { Upgrades } from "../gen/replicated/v1/upgrades_pb.ts"

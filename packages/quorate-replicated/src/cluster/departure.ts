@@ -10,10 +10,9 @@
  * - A replica that the group has removed never waits in its old epoch. It rejoins as a new member.
  */
 import { setTimeout as sleep } from "node:timers/promises"
-import { type EpochView, mergeEpochs } from "../../../../apps/membership.ts"
-import type { ChangeResponse } from "../../../../gen/paxos/v1/members_pb.ts"
-import { isDataLossError, ReplicaError } from "../../../../src/runtime/group/errors.ts"
-import type { GroupConfig } from "../../../../src/runtime/group/Group.ts"
+import type { GroupConfig } from "quorate"
+import { type ChangeResponse, type EpochView, isDataLossError, mergeEpochs } from "quorate/internal"
+import { ReplicaError } from "quorate/server"
 import type { ControlPlane } from "./controlPlane.ts"
 import {
   broadcastStep,

@@ -2,7 +2,7 @@
  * Decodes the log entries of a replicated service. A newer release may add fields to an entry. A
  * replica that ignored such a field would diverge from its peers, so unknown fields are invalid.
  */
-import { decodeState, NotSerializableError } from "../../../../src/state/stateCodec.ts"
+import { decodeState, NotSerializableError } from "quorate/internal"
 import type { Entry } from "../entry.ts"
 import { isRecord, type Patch } from "../state/patches.ts"
 

@@ -9,20 +9,21 @@
 import { setTimeout as sleep } from "node:timers/promises"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
-import { makeClient } from "../../../../apps/paxos/client.ts"
-import { Paxos } from "../../../../apps/paxos/protocol.ts"
-import type { Result } from "../../../../gen/quorate/v1/application_pb.ts"
-import { LIMITS } from "../../../../src/base/limits.ts"
-import { CallError, toCallError } from "../../../../src/client/effect/CallError.ts"
-import { first } from "../../../../src/quorum/Policy.ts"
-import { getCallPort } from "../../../../src/runtime/client/callFunctions.ts"
-import type { GroupConfig } from "../../../../src/runtime/group/Group.ts"
-import type { EpochInfo, Reconfigurator } from "../../../../src/runtime/host/Reconfigurator.ts"
-import { getCodec } from "../../../../src/runtime/protocol/codec.ts"
-import { getMethods, type MethodInfo } from "../../../../src/runtime/protocol/methodOptions.ts"
-import { decodeResult, encodeOperation } from "../../../../src/runtime/protocol/StateMachine.ts"
-import { randomBytes } from "../../../../src/runtime/transport/clocks.ts"
-import { encodeState } from "../../../../src/state/stateCodec.ts"
+import { CallError, type GroupConfig, StateMachine } from "quorate"
+import { makePaxosClient, Paxos } from "quorate/consensus/client"
+import type { Result } from "quorate/gen/quorate/v1/application_pb.js"
+import {
+  encodeState,
+  getCallPort,
+  getCodec,
+  getMethods,
+  LIMITS,
+  type MethodInfo,
+  Policy,
+  randomBytes,
+  toCallError
+} from "quorate/internal"
+import type { EpochInfo, Reconfigurator } from "quorate/server"
 import { pause, startTimer } from "../clock.ts"
 import { CpuLimiter } from "../cpuLimit.ts"
 import type { Entry } from "../entry.ts"
@@ -37,11 +38,11 @@ import { decodeResponses, encodeBatch, encodeResponses } from "./outcomes.ts"
 import { makeLogMachine } from "./protocol.ts"
 
 const logMachine = makeLogMachine(() => {})
-const log = makeClient(logMachine)
+const log = makePaxosClient(logMachine)
 
 const SUBMIT = getMethods(Paxos.descriptor).find(({ name }) => name === "submit")!
 const FORWARD = getMethods(Replicas.descriptor).find(({ name }) => name === "forward")!
-const FIRST_REPLY = first<object>()
+const FIRST_REPLY = Policy.first<object>()
 
 /**
  * The maximum number of entry batches in flight. With two, a busy group performs more and smaller
@@ -115,9 +116,9 @@ export class PaxosGroupPort implements GroupPort {
     for (; this.leaderId === 0; await this.pause()) this.stopping.throwIfAborted()
     // The request goes only to the leader. Followers need no copy in case of failover, because
     // `Term` (term.ts) resubmits its own entries after a leader change.
-    const operation = encodeOperation(logMachine, { entries: [...entries] })
+    const operation = StateMachine.encodeOperation(logMachine, { entries: [...entries] })
     const result = await this.callDirectly(SUBMIT, this.leaderId, operation)
-    const { index } = decodeResult(logMachine, result as Result)
+    const { index } = StateMachine.decodeResult(logMachine, result as Result)
     return entries.map(() => Number(index))
   }, PROPOSALS_IN_FLIGHT_MAX)
 

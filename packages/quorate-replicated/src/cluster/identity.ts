@@ -13,17 +13,23 @@
  *   `quorate-replicated recover` can salvage the data if no majority is left.
  */
 import { setTimeout as sleep } from "node:timers/promises"
-import { type EpochView, mergeEpochs } from "../../../../apps/membership.ts"
-import type { ChangeRequest, ChangeResponse } from "../../../../gen/paxos/v1/members_pb.ts"
-import { getErrorMessage } from "../../../../src/base/errorMessage.ts"
-import type { Disk } from "../../../../src/base/ports.ts"
-import type { LiveTls } from "../../../../src/platform-node/files/watchTls.ts"
-import { getFaultsMax } from "../../../../src/quorum/FaultModel.ts"
-import { formatCause, StorageError } from "../../../../src/runtime/group/errors.ts"
-import type { GroupConfig } from "../../../../src/runtime/group/Group.ts"
-import { QUARANTINED_EPOCHS_DIR } from "../../../../src/runtime/host/epochStore.ts"
-import { encodeMetadataFile, readMetadataFile } from "../../../../src/server/wal/metadataFile.ts"
-import { QUARANTINE } from "../../../../src/server/wal/scan.ts"
+import type { GroupConfig } from "quorate"
+import {
+  type ChangeRequest,
+  type ChangeResponse,
+  type Disk,
+  type EpochView,
+  encodeMetadataFile,
+  formatCause,
+  getErrorMessage,
+  getFaultsMax,
+  type LiveTls,
+  mergeEpochs,
+  QUARANTINE,
+  QUARANTINED_EPOCHS_DIR,
+  readMetadataFile
+} from "quorate/internal"
+import { StorageError } from "quorate/server"
 import { REPORT_AFTER_MS } from "../startup.ts"
 import { Bootstrapper } from "./bootstrap.ts"
 import type { ControlPlane } from "./controlPlane.ts"

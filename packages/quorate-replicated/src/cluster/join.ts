@@ -4,10 +4,13 @@
  */
 import { join } from "node:path"
 import * as Context from "effect/Context"
-import { makeMembership } from "../../../../apps/membership.ts"
-import { getErrorMessage } from "../../../../src/base/errorMessage.ts"
-import type { Disk } from "../../../../src/base/ports.ts"
-import { formatCause, isDataLossError } from "../../../../src/runtime/group/errors.ts"
+import {
+  type Disk,
+  formatCause,
+  getErrorMessage,
+  isDataLossError,
+  makeMembership
+} from "quorate/internal"
 import { serveClients } from "../client/serveClients.ts"
 import { makeInspection } from "../inspection.ts"
 import { makeThrottle } from "../inspectionLimits.ts"

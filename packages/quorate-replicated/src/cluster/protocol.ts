@@ -3,9 +3,9 @@
  * the `Replicas` service receives forwarded commands and reports the time.
  */
 import * as Effect from "effect/Effect"
-import { makePaxosParts, Paxos } from "../../../../apps/paxos/protocol.ts"
-import { getLeader, type When } from "../../../../apps/paxos/state.ts"
-import type { StateMachine } from "../../../../src/runtime/protocol/StateMachine.ts"
+import type { StateMachine } from "quorate"
+import { Paxos } from "quorate/consensus/client"
+import { getLeader, makePaxosParts, type When } from "quorate/internal"
 import {
   AppliedIndexSchema,
   EntriesSchema,
@@ -38,7 +38,7 @@ export interface ReplicaPort<State> {
 /** Creates the state machine that Multi-Paxos replicates. Each call returns the applied index. */
 export const makeLogMachine = <State>(
   onApplied: ReplicaPort<State>["onApplied"]
-): StateMachine<Machine<State>, typeof EntriesSchema, typeof AppliedIndexSchema> => {
+): StateMachine.StateMachine<Machine<State>, typeof EntriesSchema, typeof AppliedIndexSchema> => {
   const respond = (machine: Machine<State>) => {
     onApplied(machine)
     return { index: BigInt(machine.index) }

@@ -1,5 +1,5 @@
 /** Removes stopped replicas from a crash-tolerant group, on behalf of `quorate-replicated remove`. */
-import { mergeEpochs } from "../../../../apps/membership.ts"
+import { mergeEpochs } from "quorate/internal"
 import type { ControlPlane } from "./controlPlane.ts"
 import { activateEpoch, broadcastStep, isStaleChange, makeNextGroup } from "./identity.ts"
 

@@ -2,8 +2,8 @@
  * The callers of a simulated service. Each call goes to a random replica. If its outcome is
  * unknown, the client retries it elsewhere with the same idempotency key.
  */
-import type { Prng } from "../../../../src/base/prng.ts"
-import type { Operation, Outcome } from "../../../../src/testing/linearizability/operation.ts"
+import type { Prng } from "quorate/internal"
+import type { Operation, Outcome } from "quorate/testing"
 import { OutcomeUnknownError, RejectedError } from "../errors.ts"
 import type { Cluster } from "./cluster.ts"
 import { formatValue, type Observer } from "./observer.ts"

@@ -4,11 +4,7 @@
  * Replicas join by themselves and leave through `quorate-replicated remove`. Each change starts a new epoch.
  */
 
-import { mergeEpochs } from "../../../../apps/membership.ts"
-import { getErrorMessage } from "../../../../src/base/errorMessage.ts"
-import { EpochStore } from "../../../../src/runtime/host/epochStore.ts"
-import { SimCrypto } from "../../../../src/testing/simulator/network/simCrypto.ts"
-import { SimKeys } from "../../../../src/testing/simulator/network/simKeys.ts"
+import { EpochStore, getErrorMessage, mergeEpochs, SimCrypto, SimKeys } from "quorate/internal"
 import { broadcastStep } from "../cluster/identity.ts"
 import { removeReplicas } from "../cluster/removeReplicas.ts"
 import type { StartOptions } from "../startOptions.ts"

@@ -7,11 +7,7 @@
  *
  * Invariant: a byte whose sync has completed changes only through `corrupt` or `wipe`.
  */
-import { assert } from "../../../../src/base/assert.ts"
-import { NO_BYTES } from "../../../../src/base/bytes.ts"
-import type { Prng } from "../../../../src/base/prng.ts"
-import type { LockedDisk } from "../../../../src/platform-node/hostPorts.ts"
-import { parseSegmentName } from "../../../../src/server/wal/format.ts"
+import { assert, type LockedDisk, NO_BYTES, type Prng, parseSegmentName } from "quorate/internal"
 import type { SimProcess } from "./scheduler.ts"
 
 /** Files are immutable, so that a copy of a directory can share them. */

@@ -9,7 +9,7 @@
 import crypto from "node:crypto"
 import { syncBuiltinESMExports } from "node:module"
 import timers from "node:timers/promises"
-import { toHex } from "../../../../src/base/bytes.ts"
+import { toHex } from "quorate/internal"
 import { currentProcess, type SimProcess } from "./scheduler.ts"
 
 /** The virtual duration of one turn of the event loop. */

@@ -9,12 +9,17 @@
  */
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
 import * as Effect from "effect/Effect"
-import { Members } from "../../../../gen/paxos/v1/members_pb.ts"
-import type { Connection, ConnectionEvents, Packet } from "../../../../src/base/ports.ts"
-import type { Prng } from "../../../../src/base/prng.ts"
-import type { HostServices, Transport } from "../../../../src/runtime/transport/Transport.ts"
-import { NODE_TASKS } from "../../../../src/runtime/transport/turn.ts"
-import type { FetchResult } from "../../../../src/server/transfer/download.ts"
+import type { Transport } from "quorate"
+import {
+  type Connection,
+  type ConnectionEvents,
+  type FetchResult,
+  type HostServices,
+  Members,
+  NODE_TASKS,
+  type Packet,
+  type Prng
+} from "quorate/internal"
 import {
   BOOTSTRAP_TIMEOUT_MS,
   type BootstrapHandler,

@@ -6,9 +6,7 @@
  * the replica is too old for a finalized upgrade, the supervisor restarts it with the new version.
  */
 
-import { getErrorMessage } from "../../../../src/base/errorMessage.ts"
-import type { Crypto } from "../../../../src/base/ports.ts"
-import type { SimKeys } from "../../../../src/testing/simulator/network/simKeys.ts"
+import { type Crypto, getErrorMessage, type SimKeys } from "quorate/internal"
 import { UNEXPECTED_ERROR } from "../errors.ts"
 import { formatEntry, type ServiceLogger } from "../log.ts"
 import type { Platform } from "../platform.ts"

@@ -1,8 +1,7 @@
 /** Writes the report of a failed run. The caller appends the code that reproduces the run. */
 
-import { formatCount } from "../../../../src/base/formatCount.ts"
-import type { Operation } from "../../../../src/testing/linearizability/operation.ts"
-import { formatFaults } from "../../../../src/testing/report/formatFaults.ts"
+import { formatCount, formatFaults } from "quorate/internal"
+import type { Operation } from "quorate/testing"
 import { PROBE, READ } from "./clients.ts"
 import { formatValue } from "./observer.ts"
 import type { ServiceRun } from "./simulateService.ts"

@@ -11,10 +11,7 @@
  * - No event of a process fires after the process has been killed.
  */
 import { AsyncLocalStorage } from "node:async_hooks"
-import { Prng } from "../../../../src/base/prng.ts"
-import { isError } from "../../../../src/base/realm.ts"
-import { EventHash } from "../../../../src/testing/simulator/time/eventHash.ts"
-import { VirtualTime } from "../../../../src/testing/simulator/time/virtualTime.ts"
+import { EventHash, isError, Prng, VirtualTime } from "quorate/internal"
 
 /** A run that needs more events is in a livelock. */
 const EVENTS_MAX = 2_000_000

@@ -9,12 +9,16 @@
  * Invariant: the options determine the run, including its hash.
  * See docs/decisions/0047-replicated-simulation.md for the design and its limits.
  */
-import type { Limits } from "../../../../src/base/limits.ts"
-import type { Prng } from "../../../../src/base/prng.ts"
-import { ReplicaCore, type ReplicaCoreOptions } from "../../../../src/server/replicaCore.ts"
-import type { Operation } from "../../../../src/testing/linearizability/operation.ts"
-import type { InjectedFault } from "../../../../src/testing/report/formatFaults.ts"
-import { drawSkipped, skipAhead } from "../../../../src/testing/simulator/run/highIndexes.ts"
+import {
+  drawSkipped,
+  type InjectedFault,
+  type Limits,
+  type Prng,
+  ReplicaCore,
+  type ReplicaCoreOptions,
+  skipAhead
+} from "quorate/internal"
+import type { Operation } from "quorate/testing"
 import { RejectedError } from "../errors.ts"
 import { type Definition, replicated } from "../replicated.ts"
 import { hasSchedules } from "../scheduled.ts"

@@ -3,7 +3,7 @@
  * rolling it back, and finalizing it too early, too often, or with a fault in the middle. The
  * schedule mixes these steps with all other faults, and versionObserver.ts checks their effect.
  */
-import type { Prng } from "../../../../src/base/prng.ts"
+import type { Prng } from "quorate/internal"
 import { OutcomeUnknownError, RejectedError } from "../errors.ts"
 import type { Clients } from "./clients.ts"
 import type { Cluster } from "./cluster.ts"

@@ -11,11 +11,19 @@
  * - Objects in a state have no prototype, so keys such as `constructor` are ordinary keys.
  * - A command sees copies of the state's dates.
  */
-import { bytesEqual } from "../../../../src/base/bytes.ts"
-import { isDate, isPlainObject, isThenable } from "../../../../src/base/realm.ts"
-import { copyFields, INSPECT } from "../../../../src/state/printable.ts"
-import { decodeState, encodeState, NotSerializableError } from "../../../../src/state/stateCodec.ts"
-import { Table } from "../../../../src/state/Table.ts"
+
+import { Table } from "quorate"
+import {
+  bytesEqual,
+  copyFields,
+  decodeState,
+  encodeState,
+  INSPECT,
+  isDate,
+  isPlainObject,
+  isThenable,
+  NotSerializableError
+} from "quorate/internal"
 import {
   freezeDate,
   hasUnfreezable,

@@ -4,8 +4,9 @@
  * The log contains patches rather than commands, so replicas reach the same state even if their
  * code or clocks differ. Patches also preserve the order of object keys.
  */
-import { bytesEqual } from "../../../../src/base/bytes.ts"
-import { type Cursor, Table } from "../../../../src/state/Table.ts"
+
+import { Table } from "quorate"
+import { bytesEqual, type Cursor } from "quorate/internal"
 import { freeze, getChangedKeys, getReinsertedKeys, materialize, runOnDraft } from "./draft.ts"
 import { getProperty, hasProperty } from "./largeObject.ts"
 

@@ -5,7 +5,9 @@
  * adds nothing to the log. It is itself a table that maps encoded sort keys to primary keys. A
  * replica builds it on first use, and updates it by diffing successive versions of the table.
  */
-import { type Cursor, Table } from "../../../../src/state/Table.ts"
+
+import { Table } from "quorate"
+import type { Cursor } from "quorate/internal"
 import { excludeFromLimit } from "../cpuLimit.ts"
 import { isSameEntry } from "./patches.ts"
 

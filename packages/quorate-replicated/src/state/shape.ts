@@ -6,8 +6,9 @@
  * One example cannot show which fields are nullable, which objects are maps, or which variants a
  * union has. The comparison therefore skips everything that those types could explain.
  */
-import { isDate } from "../../../../src/base/realm.ts"
-import { Table } from "../../../../src/state/Table.ts"
+
+import { Table } from "quorate"
+import { isDate } from "quorate/internal"
 
 type Fields = Readonly<Record<string, unknown>>
 

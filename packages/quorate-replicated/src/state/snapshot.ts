@@ -1,6 +1,7 @@
 /** Copies drafts, which are proxies that stop working when their command returns. */
-import { isDate, isPlainObject } from "../../../../src/base/realm.ts"
-import { Table } from "../../../../src/state/Table.ts"
+
+import { Table } from "quorate"
+import { isDate, isPlainObject } from "quorate/internal"
 
 /**
  * Returns a plain, deep copy of a draft or of any part of a state. A draft is valid only until its

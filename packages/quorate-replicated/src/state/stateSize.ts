@@ -8,10 +8,15 @@
  * - Sizes are additive. The size after a command therefore follows from the command's changes, at a
  *   cost that is proportional to the data that the command wrote or deleted.
  */
-import { sumLengths } from "../../../../src/base/bytes.ts"
-import { encodePieces, encodeState } from "../../../../src/state/stateCodec.ts"
-import { exceedsStateLimit, formatStateFull } from "../../../../src/state/stateLimit.ts"
-import { Table } from "../../../../src/state/Table.ts"
+
+import { Table } from "quorate"
+import {
+  encodePieces,
+  encodeState,
+  exceedsStateLimit,
+  formatStateFull,
+  sumLengths
+} from "quorate/internal"
 import { RejectedError } from "../errors.ts"
 import { type Box, materialize } from "./draft.ts"
 import { getProperty, hasProperty } from "./largeObject.ts"

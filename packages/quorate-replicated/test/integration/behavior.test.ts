@@ -4,8 +4,8 @@
  */
 import { randomUUID } from "node:crypto"
 import { getEventListeners } from "node:events"
-import { Effect, Schema } from "effect"
-import { acquire, command, RejectedError, replicated } from "quorate-replicated"
+import { Schema } from "effect"
+import { command, RejectedError, replicated } from "quorate-replicated"
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest"
 import { eventually, LONG_TIMEOUT } from "../../../../test/support/eventually.ts"
 import { makeTempDir } from "../../../../test/support/processes/program.ts"

@@ -1,8 +1,8 @@
 import { expect, it } from "vitest"
-import { runCommand } from "../support/cli.ts"
 import { findFreePorts } from "../../../../test/support/processes/program.ts"
 import { Bootstrapper } from "../../src/cluster/bootstrap.ts"
 import { makeHttpControlPlane } from "../../src/cluster/controlPlane.ts"
+import { runCommand } from "../support/cli.ts"
 
 it("Bootstrapper wakes the first replica on contact, and the other on bootstrap", async () => {
   const nodes = (await findFreePorts(2)).map((port, i) => ({

@@ -12,7 +12,6 @@ import { LINK_CONTENT_TYPE, LINK_PATH } from "../../../../src/platform-node/http
 import { splitHostPort } from "../../../../src/platform-node/http2/http2Sessions.ts"
 import { type DialTls, makeTlsDialOptions } from "../../../../src/platform-node/http2/tls.ts"
 import { CONTENT_TYPE } from "../../../../src/platform-node/http2/unaryCalls.ts"
-import { runCommand } from "../support/cli.ts"
 import { LONG_TIMEOUT } from "../../../../test/support/eventually.ts"
 import { getTestCertificate, makeAuthority } from "../../../../test/support/network/certificates.ts"
 import { findFreeAddress } from "../../../../test/support/network/connections.ts"
@@ -23,6 +22,7 @@ import { Inspection } from "../../src/gen/replicated/v1/inspection_pb.ts"
 import { Replicas } from "../../src/gen/replicated/v1/replicated_pb.ts"
 import { Upgrades } from "../../src/gen/replicated/v1/upgrades_pb.ts"
 import { parseClientKey } from "../../src/sharedSecret.ts"
+import { runCommand } from "../support/cli.ts"
 
 const [OLD, NEW] = ["a long and unguessable secret", "the secret that replaces it"]
 const counter = replicated({

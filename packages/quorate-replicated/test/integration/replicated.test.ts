@@ -1,19 +1,17 @@
 /** `quorate-replicated` with replicas in one process and real sockets. */
 import { join } from "node:path"
-import { Effect, Layer, Option, Schema } from "effect"
+import { Effect, Layer, Schema } from "effect"
 import { NodeGroup } from "quorate/platform-node"
 import { assert, describe, it, onTestFinished, vi } from "vitest"
 import { mergeEpochs } from "../../../../apps/membership.ts"
 import { makeClient } from "../../../../apps/paxos/client.ts"
 import { Paxos } from "../../../../apps/paxos/protocol.ts"
 import { encodeState } from "../../../../src/state/stateCodec.ts"
-import { runCommand } from "../support/cli.ts"
 import { eventually } from "../../../../test/support/eventually.ts"
 import { findFreePorts, makeTempDir } from "../../../../test/support/processes/program.ts"
 import { findExposedPaths } from "../../../../test/support/storage/filePermissions.ts"
 import { logTo } from "../../../../test/support/telemetry/logLines.ts"
 import { parseExposition } from "../../../../test/support/telemetry/prometheusParser.ts"
-import { acquire } from "../../src/acquire.ts"
 import { makeHttpControlPlane } from "../../src/cluster/controlPlane.ts"
 import { broadcastStep, makeNextGroup } from "../../src/cluster/identity.ts"
 import { makeLogMachine } from "../../src/cluster/protocol.ts"
@@ -25,6 +23,7 @@ import {
   type StartOptions
 } from "../../src/index.ts"
 import { ServiceReplica } from "../../src/replica.ts"
+import { runCommand } from "../support/cli.ts"
 
 const Seat = Schema.String.check(Schema.isPattern(/^\d+[A-F]$/))
 const seats = replicated({

@@ -11,7 +11,6 @@ import { LINK_CONTENT_TYPE, LINK_PATH } from "../../../../src/platform-node/http
 import { splitHostPort } from "../../../../src/platform-node/http2/http2Sessions.ts"
 import { type DialTls, makeTlsDialOptions } from "../../../../src/platform-node/http2/tls.ts"
 import { encodeState } from "../../../../src/state/stateCodec.ts"
-import { runCommand } from "../support/cli.ts"
 import { eventually, LONG_TIMEOUT } from "../../../../test/support/eventually.ts"
 import { getTestCertificate } from "../../../../test/support/network/certificates.ts"
 import {
@@ -23,6 +22,7 @@ import { findFreePorts, makeTempDir } from "../../../../test/support/processes/p
 import { logTo } from "../../../../test/support/telemetry/logLines.ts"
 import { replicated, type StartOptions } from "../../src/index.ts"
 import { deriveKeys, parseClientKey } from "../../src/sharedSecret.ts"
+import { runCommand } from "../support/cli.ts"
 
 const [SECRET, OTHER] = ["a long and unguessable secret", "a different secret of an attacker"]
 const proving = (secret: string): DialTls => ({ shared: deriveKeys(secret)[0] })

@@ -1,17 +1,10 @@
-/** What `start()` reports about its waits and the stored state, and how a signal ends a wait. */
-import * as Effect from "effect/Effect"
 import { describe, expect, it, onTestFinished } from "vitest"
 import { eventually } from "../../../../test/support/eventually.ts"
 import { findFreePorts, makeTempDir } from "../../../../test/support/processes/program.ts"
 import { logTo, SILENT } from "../../../../test/support/telemetry/logLines.ts"
 import type { BootstrapHandler, ControlPlane } from "../../src/cluster/controlPlane.ts"
+import { type ReplicatedService, replicated, type StartOptions } from "../../src/index.ts"
 import { makeNodePlatform } from "../../src/platform.ts"
-import {
-  acquire,
-  type ReplicatedService,
-  replicated,
-  type StartOptions
-} from "../../src/index.ts"
 
 const serviceNamed = (name: string) =>
   replicated({ name, state: () => ({ count: 0 }), commands: { add: (state) => ++state.count } })

@@ -1,11 +1,11 @@
 /** TLS between the replicas of a service, over real sockets. */
 import { assert, it, onTestFinished } from "vitest"
-import { runCommand } from "../support/cli.ts"
 import { eventually } from "../../../../test/support/eventually.ts"
 import { makeAuthority } from "../../../../test/support/network/certificates.ts"
 import { findFreePorts, makeTempDir } from "../../../../test/support/processes/program.ts"
 import { logTo } from "../../../../test/support/telemetry/logLines.ts"
 import { replicated, type StartOptions } from "../../src/index.ts"
+import { runCommand } from "../support/cli.ts"
 
 const authority = makeAuthority()
 const HOST = "127.0.0.1"

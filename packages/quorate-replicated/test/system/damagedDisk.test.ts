@@ -3,13 +3,13 @@ import { appendFileSync, existsSync, readFileSync, rmSync, writeFileSync } from 
 import { join } from "node:path"
 import { assert, describe, it, onTestFinished } from "vitest"
 import type { ChangeRequest } from "../../../../gen/paxos/v1/members_pb.ts"
-import { runRecover } from "../support/cli.ts"
 import { eventually } from "../../../../test/support/eventually.ts"
 import { findFreePorts, makeTempDir } from "../../../../test/support/processes/program.ts"
 import { logTo } from "../../../../test/support/telemetry/logLines.ts"
 import { broadcastStep, type ReplicaIdentity } from "../../src/cluster/identity.ts"
 import { replicated } from "../../src/index.ts"
 import { makeNodePlatform } from "../../src/platform.ts"
+import { runRecover } from "../support/cli.ts"
 
 const shop = replicated({
   name: "shop",

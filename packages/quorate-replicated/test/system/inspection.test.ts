@@ -7,7 +7,6 @@ import { replicated } from "quorate-replicated"
 import { assert, describe, it, onTestFinished, vi } from "vitest"
 import { seats } from "../../../../examples/booking/seats.ts"
 import { makeRpcTransport } from "../../../../src/platform-node/http2/controlTransport.ts"
-import { CLI, runCommand } from "../support/cli.ts"
 import { runRecover } from "../../../../test/support/cli.ts"
 import { eventually } from "../../../../test/support/eventually.ts"
 import {
@@ -19,6 +18,7 @@ import { logTo } from "../../../../test/support/telemetry/logLines.ts"
 import { Inspection } from "../../src/gen/replicated/v1/inspection_pb.ts"
 import { SUBSCRIBERS_MAX } from "../../src/inspection.ts"
 import { EXPORTS_MAX } from "../../src/inspectionLimits.ts"
+import { CLI, runCommand } from "../support/cli.ts"
 import { awaitStatus } from "../support/fakeConsensus.ts"
 
 /** Starts a replica of examples/booking as a child process. */

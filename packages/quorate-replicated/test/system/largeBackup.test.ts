@@ -6,7 +6,6 @@ import { replicated } from "quorate-replicated"
 import { expect, it, onTestFinished } from "vitest"
 import { Backup } from "../../../../src/platform-node/internal.ts"
 import { encodePieces } from "../../../../src/state/stateCodec.ts"
-import { CLI, runCommand } from "../support/cli.ts"
 import { eventually } from "../../../../test/support/eventually.ts"
 import {
   findFreePorts,
@@ -14,6 +13,7 @@ import {
   runMeasured,
   runSource
 } from "../../../../test/support/processes/program.ts"
+import { CLI, runCommand } from "../support/cli.ts"
 
 const ENTRIES = 1_000
 const ENTRY_BYTES = 100_000

@@ -6,11 +6,11 @@ import { mkdirSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { assert, describe, it, onTestFinished } from "vitest"
 import { encodeMetadataFile } from "../../../../src/server/wal/metadataFile.ts"
-import { runRecover } from "../support/cli.ts"
 import { eventually } from "../../../../test/support/eventually.ts"
 import { findFreePorts, makeTempDir } from "../../../../test/support/processes/program.ts"
 import { logTo } from "../../../../test/support/telemetry/logLines.ts"
 import { replicated } from "../../src/index.ts"
+import { runRecover } from "../support/cli.ts"
 
 const shop = replicated({
   name: "shop",

@@ -49,7 +49,8 @@ describe("the Effect recipe", () => {
   it.each([3, 4])("books a seat, and cancels a start, with Effect %i", async (major) => {
     const project = createProject("seats", "effect")
     // The workspace has Effect 3, and the repository has Effect 4.
-    if (major === 4) await project.run(`mkdir node_modules && ln -s '${ROOT}node_modules/effect' $_`)
+    if (major === 4)
+      await project.run(`mkdir node_modules && ln -s '${ROOT}node_modules/effect' $_`)
     const nodes = (await findFreePorts(3)).map((port) => `127.0.0.1:${port}`)
     const catchDefect = major === 3 ? "catchAllDefect" : "catchDefect"
     project.write(
