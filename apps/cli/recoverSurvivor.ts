@@ -32,7 +32,8 @@ export const ADDRESS_FLAG = optional(
   stringFlag("address", "HOST:PORT", "The survivor's new address (default: its old address)")
 )
 
-export const SURVIVOR_HELP = `If a majority of the members can still start from their data directories, start them
+export const SURVIVOR_HELP = `\
+If a majority of the members can still start from their data directories, start them
 instead, and no data is lost.
 
 Creates a data directory from which the surviving member continues alone. The original directory

@@ -1,5 +1,5 @@
 /**
- * Serves the state to `quorate-replicated state` and `quorate-replicated backup`. States are immutable, so a request
+ * Serves the state to the `state` and `backup` commands. States are immutable, so a request
  * takes a consistent snapshot by keeping a reference. All work on a snapshot runs in throttled
  * steps: see inspectionLimits.ts.
  */

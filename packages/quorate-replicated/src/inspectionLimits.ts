@@ -1,5 +1,5 @@
 /**
- * Limits the cost of inspection, the service behind `quorate-replicated state` and `quorate-replicated backup`. It shares
+ * Limits the cost of inspection, the service behind the `state` and `backup` commands. It shares
  * a thread with the replica's commands, and even a read-only client can request it.
  *
  * Invariants, whatever the clients send:

@@ -471,7 +471,7 @@ export class ReplicaEpochs implements Reconfigurator {
     const summary =
       `data quarantined: epoch ${number} has ended (${cause}) while this ` +
       `node was at index ${ended.node.applied}`
-    const line = `${summary}; its data was moved to ${directory}, which the recover command can read`
+    const line = `${summary}; its data was moved to ${directory}, for the recover command`
     this.warnExcluded(line)
     this.notifyLeft(line)
   }

@@ -111,7 +111,7 @@ it("quorate recover rebuilds a store from one replica, losing only writes it mis
   assert.strictEqual(await kv(`${second}.json`, "range", ""), values)
 })
 
-it("quorate-replicated recover rebuilds a service from one replica, and others rejoin", async () => {
+it("quorate-replicated recover rebuilds a service, and the other replicas rejoin", async () => {
   const cluster = await BookingCluster.make()
   await cluster.startAll()
   const sold = new Map<string, string>()

@@ -1,4 +1,4 @@
-/** The `quorate-replicated bootstrap` command, which bootstraps a new `quorate-replicated` group. */
+/** The `bootstrap` command, which bootstraps a new group. */
 import { Code, ConnectError, createClient } from "@connectrpc/connect"
 import * as Command from "effect/cli/Command"
 import {

@@ -1,4 +1,4 @@
-/** The `quorate-replicated client-key` command, which prints the credential of a service's remote clients. */
+/** The `client-key` command, which prints the credential of a service's remote clients. */
 import * as Command from "effect/cli/Command"
 import { CommandError, getErrorMessage, type Output, toHandler, withHelp } from "quorate/internal"
 import { formatRestrictedKey, type KeyRole, readSecretFromEnv } from "../sharedSecret.ts"

@@ -1,4 +1,4 @@
-/** The `quorate-replicated finalize-upgrade` command, which ends the rolling upgrade of a service. */
+/** The `finalize-upgrade` command, which ends the rolling upgrade of a service. */
 import { createClient } from "@connectrpc/connect"
 import * as Command from "effect/cli/Command"
 import {

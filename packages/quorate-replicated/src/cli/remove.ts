@@ -1,4 +1,4 @@
-/** The `quorate-replicated remove` command, which removes stopped replicas from a crash-tolerant service. */
+/** The `remove` command, which removes stopped replicas from a crash-tolerant service. */
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import {

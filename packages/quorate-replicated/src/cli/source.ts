@@ -1,5 +1,5 @@
 /**
- * The client of the `Inspection` service, from which `quorate-replicated state` and `quorate-replicated backup` read.
+ * The client of the `Inspection` service, from which the `state` and `backup` commands read.
  *
  * It makes standard Connect calls, authenticated by the shared secret or by TLS certificates.
  */

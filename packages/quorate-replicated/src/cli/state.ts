@@ -1,5 +1,5 @@
 /**
- * The `quorate-replicated state` command, which inspects a running service. Data goes to standard output and
+ * The `state` command, which inspects a running service. Data goes to standard output and
  * summaries go to standard error, so that the data can be piped to other programs.
  */
 import * as Argument from "effect/cli/Argument"

@@ -86,7 +86,8 @@ export const makeHttpControlPlane = (tls: LiveTls | undefined): ControlPlane => 
 const NOT_READY = {
   code: "not_ready",
   detail:
-    "the replica has no state and is waiting to join a group; see quorate-replicated bootstrap --help"
+    "the replica has no state and is waiting to join a group; " +
+    "see quorate-replicated bootstrap --help"
 } as const
 
 /** Serves the `Bootstrap` service, and rejects links and all other calls. */

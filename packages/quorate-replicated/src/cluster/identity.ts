@@ -57,7 +57,7 @@ interface JoinOptions {
   readonly control: ControlPlane
   /** The address to listen on. Default: the replica's address in `nodes`. */
   readonly listen?: string | undefined
-  /** Whether the group bootstraps without `quorate-replicated bootstrap` once all replicas are waiting. */
+  /** Whether the group bootstraps without an operator once all replicas are waiting. */
   readonly canBootstrap: boolean
   /** Receives warnings, such as what the replica is waiting for. */
   readonly report: (line: string) => void
@@ -180,7 +180,7 @@ const quarantine = async (
   if (stored !== undefined) {
     // After a crash during the move, the old member must not restart with an empty log.
     saveIdentity(data, { ...stored, dataLoss })
-    // With its own copy of the old identity, the directory is valid input for `quorate-replicated recover`.
+    // With its own copy of the old identity, the directory is valid input for `recover`.
     saveIdentity(quarantineDisk, stored)
   }
   data.moveInto!(QUARANTINE, data.list().filter(isMemberDirectory))

@@ -131,7 +131,8 @@ export const joinGroup = <State>(
       const startup = Context.get(context, CurrentStartup)
       log.warn(`withdrawing from the group after a failed start: ${getErrorMessage(error)}`)
       if (await withdraw(identity, control, startup.signal)) return
-      const hint = `restart it, or run: npx quorate-replicated remove ${address} --endpoint HOST:PORT`
+      const remove = `npx quorate-replicated remove ${address} --endpoint HOST:PORT`
+      const hint = `restart it, or run: ${remove}`
       log.warn(
         `failed to withdraw from the group: ${address} may count as a failed member; ${hint}`
       )

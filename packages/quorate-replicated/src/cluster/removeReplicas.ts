@@ -1,4 +1,4 @@
-/** Removes stopped replicas from a crash-tolerant group, on behalf of `quorate-replicated remove`. */
+/** Removes stopped replicas from the group, on behalf of `quorate-replicated remove`. */
 import { mergeEpochs } from "quorate/internal"
 import type { ControlPlane } from "./controlPlane.ts"
 import { activateEpoch, broadcastStep, isStaleChange, makeNextGroup } from "./identity.ts"

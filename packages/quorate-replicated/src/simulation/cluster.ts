@@ -1,7 +1,8 @@
 /**
  * A simulated cluster, and the documented procedures by which an operator changes it.
  *
- * Replicas join by themselves and leave through `quorate-replicated remove`. Each change starts a new epoch.
+ * Replicas join by themselves and leave through `quorate-replicated remove`. Each change starts a
+ * new epoch.
  */
 
 import { EpochStore, getErrorMessage, mergeEpochs, SimCrypto, SimKeys } from "quorate/internal"

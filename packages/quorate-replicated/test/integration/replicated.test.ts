@@ -371,7 +371,7 @@ describe("a replicated service", () => {
     assert.strictEqual((await started[1]!.commands.book({ seat: "1A", user: "ann" })).number, 1)
   })
 
-  it("waits for quorate-replicated bootstrap when its replicas are on several machines", async () => {
+  it("waits for the bootstrap command when its replicas are on several machines", async () => {
     // `127.1` is a loopback address, but Quorate does not recognize it as local.
     const addresses = (await findFreePorts(3)).map((port) => `127.1:${port}`)
     const nodes = addresses.join(",")

@@ -1,4 +1,4 @@
-/** Runs the commands of `quorate-replicated` in the test's own process, and captures their output. */
+/** Runs the commands of `quorate-replicated` in this process, and captures their output. */
 import { AsyncLocalStorage } from "node:async_hooks"
 import * as Effect from "effect/Effect"
 import { captureProgram } from "../../../../test/support/cli.ts"

@@ -1,4 +1,4 @@
-/** Runs `quorate-replicated state`, `quorate-replicated backup` and `quorate-replicated restore` against a live service. */
+/** Runs the `state`, `backup` and `restore` commands against a live service. */
 import { mkdirSync, readdirSync, readFileSync, statSync } from "node:fs"
 import { join } from "node:path"
 import { createClient } from "@connectrpc/connect"
@@ -158,7 +158,7 @@ it("dates survive quorate-replicated state, backup, restore and a restart", asyn
   }
 })
 
-it("quorate-replicated state warns about a partitioned replica, and quorate-replicated backup fails", async () => {
+it("the state command warns about a partitioned replica, and backup fails", async () => {
   const nodes = (await findFreePorts(3)).map((port) => `127.0.0.1:${port}`)
   const [first, ...others] = await Promise.all(
     nodes.map((_, i) => seats.start({ nodes, id: i + 1, dataDir: makeTempDir() }))

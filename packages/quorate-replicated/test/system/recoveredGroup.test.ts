@@ -1,6 +1,6 @@
 /**
- * Members that `quorate-replicated recover` left behind come back with commands that the recovered group
- * lacks. Only one group continues and no data is deleted, regardless of which member dials.
+ * Members that `quorate-replicated recover` left behind come back with commands that the recovered
+ * group lacks. Only one group continues and no data is deleted, regardless of which member dials.
  */
 import { mkdirSync, writeFileSync } from "node:fs"
 import { join } from "node:path"

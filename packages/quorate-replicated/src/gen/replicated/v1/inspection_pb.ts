@@ -251,7 +251,7 @@ export const RoleSchema: GenEnum<Role> = /*@__PURE__*/
   enumDesc(file_replicated_v1_inspection, 0);
 
 /**
- * Lets external tools, such as `npx quorate-replicated state`, inspect a service. Replicas never call it.
+ * Lets tools, such as `quorate-replicated state`, inspect a service. Replicas never call it.
  *
  * @generated from service replicated.v1.Inspection
  */

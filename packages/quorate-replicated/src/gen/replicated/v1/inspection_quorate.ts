@@ -10,7 +10,7 @@ import type { Empty } from "@bufbuild/protobuf/wkt";
 export * from "./inspection_pb.ts";
 
 /**
- * Lets external tools, such as `npx quorate-replicated state`, inspect a service. Replicas never call it.
+ * Lets tools, such as `quorate-replicated state`, inspect a service. Replicas never call it.
  *
  * @generated from service replicated.v1.Inspection
  */

@@ -94,7 +94,7 @@ export const Upgrades: GenService<{
     output: typeof ProgramVersionSchema;
   },
   /**
-   * Makes the replica call `finalizeUpgrade`, on behalf of `npx quorate-replicated finalize-upgrade`.
+   * Makes the replica call `finalizeUpgrade`, on behalf of `quorate-replicated finalize-upgrade`.
    *
    * @generated from rpc replicated.v1.Upgrades.Finalize
    */

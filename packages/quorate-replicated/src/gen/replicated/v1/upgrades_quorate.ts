@@ -28,7 +28,7 @@ export interface UpgradesClient {
    */
   readonly getVersion: Service.RpcCall<Empty, ProgramVersion>;
   /**
-   * Makes the replica call `finalizeUpgrade`, on behalf of `npx quorate-replicated finalize-upgrade`.
+   * Makes the replica call `finalizeUpgrade`, on behalf of `quorate-replicated finalize-upgrade`.
    *
    * @generated from rpc replicated.v1.Upgrades.Finalize
    */
@@ -47,7 +47,7 @@ export interface UpgradesMethods {
    */
   readonly getVersion: Service.Unary<Empty, ProgramVersion>;
   /**
-   * Makes the replica call `finalizeUpgrade`, on behalf of `npx quorate-replicated finalize-upgrade`.
+   * Makes the replica call `finalizeUpgrade`, on behalf of `quorate-replicated finalize-upgrade`.
    *
    * @generated from rpc replicated.v1.Upgrades.Finalize
    */
