@@ -1,19 +1,23 @@
-/** Generates the API reference from the doc comments in the package's type declarations. */
+/** Generates the API reference from the doc comments in the packages' type declarations. */
 import { globSync, readFileSync, writeFileSync } from "node:fs"
 import { basename, join } from "node:path"
 import { Application, OptionDefaults, type TypeDocOptions } from "typedoc"
 import type { PluginOptions } from "typedoc-plugin-markdown"
 import ts from "typescript"
 import manifest from "../../package.json" with { type: "json" }
+import service from "../../packages/quorate-replicated/package.json" with { type: "json" }
+import { writeDeclarations } from "../../packages/quorate-replicated/tools/writeDeclarations.ts"
 import { PACKAGE, PAGES, readRepoFile } from "./folders.ts"
+
+const SERVICE = "packages/quorate-replicated"
 
 /**
  * Names an entry point's page after its import path, and gives it the introduction from the top of
  * its source file. Returns the path of the declaration file.
  */
-const addModuleComment = (entry: string, types: string, source: string): string => {
+const addModuleComment = (specifier: string, types: string, source: string): string => {
   const path = join(PACKAGE, types)
-  const name = `quorate${entry.slice(1)}`.replace(/\.js$/, "")
+  const name = specifier.replace(/\.js$/, "")
   const introduction =
     /^\/\*\*([\s\S]*?)@packageDocumentation/.exec(readRepoFile(source))?.[1] ??
     `\n * The generated Protobuf types of \`${basename(name, "_pb")}.proto\`.\n * `
@@ -40,11 +44,15 @@ const declareFunctions = (path: string): void => {
 }
 
 export const writeApi = async (): Promise<void> => {
-  for (const path of globSync(join(PACKAGE, "dist/**/*.d.ts"))) declareFunctions(path)
-  const entryPoints = Object.entries(manifest.exports).flatMap(([entry, target]) =>
-    typeof target === "string"
-      ? []
-      : [addModuleComment(entry, target.types, target["quorate-source"])]
+  writeDeclarations(join(PACKAGE, SERVICE, "dist"))
+  for (const path of globSync(join(PACKAGE, "**/*.d.{ts,cts}"))) declareFunctions(path)
+  const entryPoints = Object.entries({ ".": manifest, [SERVICE]: service }).flatMap(
+    ([folder, { name, exports }]) =>
+      Object.entries(exports).flatMap(([entry, target]) => {
+        if (typeof target === "string" || !("types" in target)) return []
+        const source = join(folder, target["quorate-source"])
+        return [addModuleComment(name + entry.slice(1), join(folder, target.types), source)]
+      })
   )
   const tsconfig = join(PACKAGE, "tsconfig.json")
   const compilerOptions = { module: "nodenext", strict: true, skipLibCheck: true, types: ["node"] }
