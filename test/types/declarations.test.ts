@@ -9,19 +9,19 @@ import { join } from "node:path"
 import { expect, it, onTestFinished } from "vitest"
 import { listPublicExports } from "../repository/apiReport.ts"
 import { compile } from "../repository/compile.ts"
-import { ENTRY_POINTS, PATHS, ROOT, readSource } from "../repository/sources.ts"
+import { listEntryPoints, PATHS, ROOT, readSource } from "../repository/sources.ts"
 
 /** A module that exports every public constant, and the result of every public function. */
 const formatResults = (): string => {
-  const lines = [...listPublicExports(ENTRY_POINTS, readSource)]
-    .filter(([entry]) => entry !== "quorate-replicated")
-    .flatMap(([entry, exports], i) => {
+  const lines = [...listPublicExports(listEntryPoints("."), readSource)].flatMap(
+    ([entry, exports], i) => {
       const values = exports.filter(({ kind }) => kind === "function" || kind === "const")
       return [
         `import * as m${i} from "${entry}"`,
         ...values.map(({ name }, j) => `export const m${i}_${j} = use(m${i}.${name}) // ${name}`)
       ]
-    })
+    }
+  )
   const use = "declare const use: <T>(value: T) => T extends (...args: never) => infer R ? R : T"
   return [use, ...lines].join("\n")
 }
