@@ -6,6 +6,7 @@ import { collectDeclarations } from "../declarations.ts"
 import { PAGES, ROOT, readRepoFile } from "../folders.ts"
 import { toRoute } from "../pages.ts"
 import { FROM_PAPERS, PROTOCOLS } from "../playground/examples.ts"
+import { MINI_SEARCH } from "../search.ts"
 
 const listApiPages = (): Array<DefaultTheme.SidebarItem> =>
   globSync("**/*.md", { cwd: join(PAGES, "reference/api") })
@@ -63,6 +64,14 @@ const playground: Plugin = {
   }
 }
 
+/** Renders a page for the search index. Highlighting its code would be slow and add nothing. */
+const renderForSearch: DefaultTheme.LocalSearchOptions["_render"] = (source, env, markdown) => {
+  const tokens = markdown.parse(source, env)
+  if (env.frontmatter?.["search"] === false) return ""
+  for (const token of tokens) if (token.type === "fence") token.type = "code_block"
+  return markdown.renderer.render(tokens, {}, env)
+}
+
 export default defineConfig({
   title: "Quorate",
   description: manifest.description,
@@ -97,19 +106,7 @@ export default defineConfig({
     outline: [2, 3],
     search: {
       provider: "local",
-      options: {
-        detailedView: true,
-        miniSearch: {
-          // Keep underscores, so that an error code such as wrong_store is a single search term.
-          options: { tokenize: (text) => text.split(/[^\p{L}\p{N}_]+/u) },
-          searchOptions: {
-            combineWith: "AND",
-            // Rank guides above reference material and history.
-            boostDocument: (id) =>
-              /\/(api|decisions)\/|CHANGELOG|wire-protocol/.test(id) ? 0.2 : 1
-          }
-        }
-      }
+      options: { detailedView: true, miniSearch: MINI_SEARCH, _render: renderForSearch }
     },
     footer: { message: `Version ${manifest.version}. MIT license.` }
   },
