@@ -1,7 +1,7 @@
 /** Generates the API reference from the doc comments in the packages' type declarations. */
 import { globSync, readFileSync, writeFileSync } from "node:fs"
 import { basename, join } from "node:path"
-import { Application, OptionDefaults, type TypeDocOptions } from "typedoc"
+import { Application, OptionDefaults, PageEvent, type TypeDocOptions } from "typedoc"
 import type { PluginOptions } from "typedoc-plugin-markdown"
 import ts from "typescript"
 import manifest from "../../package.json" with { type: "json" }
@@ -25,23 +25,38 @@ const addModuleComment = (specifier: string, types: string, source: string): str
   return path
 }
 
+/** Returns the signatures of a function type, or of an object type that only has overloads. */
+const listSignatures = (type: ts.TypeNode | undefined): ReadonlyArray<ts.SignatureDeclaration> => {
+  if (type === undefined) return []
+  if (ts.isFunctionTypeNode(type)) return [type]
+  if (!ts.isTypeLiteralNode(type)) return []
+  return type.members.every(ts.isCallSignatureDeclaration) ? type.members : []
+}
+
 /**
- * Rewrites each `const f: (a: A) => R` in a declaration file as `function f(a: A): R`, because
- * TypeDoc would list the constant as a variable.
+ * Rewrites each `const f: (a: A) => R` in a declaration file as `function f(a: A): R`, once per
+ * overload, because TypeDoc would list the constant as a variable.
  */
 const declareFunctions = (path: string): void => {
   const file = ts.createSourceFile(path, readFileSync(path, "utf8"), ts.ScriptTarget.Latest, true)
   let { text } = file
   // Edit from the end of the file, so that earlier offsets stay valid.
-  for (const { declarationList } of file.statements.filter(ts.isVariableStatement).toReversed()) {
-    const [{ name, type } = {}, ...others] = declarationList.declarations
-    if (type === undefined || !ts.isFunctionTypeNode(type) || others.length > 0) continue
-    const parameters = text.slice(type.getStart(), type.type.pos).replace(/\s*=>$/, "")
-    const head = `function ${name!.getText()}${parameters}:`
-    text = text.slice(0, declarationList.getStart()) + head + text.slice(type.type.pos)
+  for (const statement of file.statements.filter(ts.isVariableStatement).toReversed()) {
+    const [{ name, type } = {}, ...others] = statement.declarationList.declarations
+    const modifiers = text.slice(statement.getStart(), statement.declarationList.getStart())
+    const overloads = listSignatures(type).map((signature) => {
+      const head = text.slice(signature.getStart(), signature.type!.pos).replace(/\s*=>$/, ":")
+      return `${modifiers}function ${name!.getText()}${head}${signature.type!.getFullText()};`
+    })
+    if (overloads.length === 0 || others.length > 0) continue
+    text = text.slice(0, statement.getStart()) + overloads.join("\n") + text.slice(statement.end)
   }
   writeFileSync(path, text)
 }
+
+/** A section whose table only repeats the type parameter names from the signature above it. */
+const EMPTY_TABLE =
+  /^#+ Type Parameters\n\n\| Type Parameter \|\n\| -+ \|\n(\| [^`\n]*`\w+` \|\n)+$\n?/gm
 
 export const writeApi = async (): Promise<void> => {
   writeDeclarations(join(PACKAGE, SERVICE, "dist"))
@@ -90,5 +105,8 @@ export const writeApi = async (): Promise<void> => {
   const application = await Application.bootstrapWithPlugins(options)
   const project = await application.convert()
   if (project === undefined) throw new Error("TypeDoc could not read the declarations")
+  application.renderer.on(PageEvent.END, (page) => {
+    page.contents = page.contents?.replace(EMPTY_TABLE, "") ?? ""
+  })
   await application.generateOutputs(project)
 }
