@@ -36,7 +36,8 @@ else {
   for (const folder of [PACKAGE, PAGES]) rmSync(folder, { recursive: true, force: true })
   // Type-check the site here, because `npm run check` does not install the site's dependencies.
   tsc("-p", "docs/site")
-  tsc("-p", "tsconfig.build.json", "--emitDeclarationOnly", "--outDir", join(PACKAGE, "dist"))
+  const outDir = join(PACKAGE, "dist")
+  tsc("-p", "tsconfig.build.json", "--emitDeclarationOnly", "--noCheck", "--outDir", outDir)
   cpSync(join(ROOT, "package.json"), join(PACKAGE, "package.json"))
   writePages()
   await writeApi()

@@ -25,7 +25,8 @@ export const toRoute = (path: string): string => {
 const renderPage = (path: string): string => {
   if (path === "README.md") return renderHome()
   if (path.endsWith(".md")) return readRepoFile(path)
-  const head = `---\nsearch: false\naside: false\n---\n# ${path}\n`
+  // These pages are half of the site and do not appear in the sidebar, which is slow to render.
+  const head = `---\nsearch: false\naside: false\nsidebar: false\n---\n# ${path}\n`
   if (isDirectory(path)) {
     const names = readdirSync(join(ROOT, path)).filter((name) => !UNLISTED.test(name))
     return head + names.map((name) => `- [${name}](${posix.basename(path)}/${name})\n`).join("")
