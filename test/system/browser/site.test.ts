@@ -4,6 +4,7 @@ import { join } from "node:path"
 import type { Page } from "playwright-core"
 import { afterAll, beforeAll, describe, expect, it } from "vitest"
 import { FROM_PAPERS, PROTOCOLS } from "../../../docs/site/playground/examples.ts"
+import { MINI_SEARCH } from "../../../docs/site/search.ts"
 import { sh } from "../../../tools/release/shell.ts"
 import { ENTRY_POINTS, ROOT, readSource } from "../../repository/sources.ts"
 import { openUrl } from "../../support/browser.ts"
@@ -19,31 +20,51 @@ afterAll(host.close)
 
 const html = (path: string): string => readFileSync(join(DIST, path), "utf8")
 
-const openSearch = async (colorScheme: "light" | "dark" = "light"): Promise<Page> => {
-  const page = await openUrl(host.url, { colorScheme })
-  // The search button has no click handler until Vue has hydrated the page.
-  await page.waitForFunction('document.querySelector("#app").__vue_app__')
-  await page.getByRole("button", { name: "Search" }).click()
-  // Until the index has loaded, every query reports that it has no results.
-  await page.locator(".VPLocalSearchBox input").fill("quorum")
-  await page.locator("a.result").first().waitFor()
-  return page
+const listPages = (folder = "."): ReadonlyArray<string> =>
+  globSync(`${folder}/**/*.html`, { cwd: DIST })
+
+/** Loads the site's index as the search box does. A search returns page URLs, best first. */
+const loadSearch = async (): Promise<(query: string) => ReadonlyArray<string>> => {
+  const [indexFile] = globSync(join(DIST, "assets/chunks/@localSearchIndexroot.*.js"))
+  const theme = join(ROOT, "docs/site/node_modules/vitepress/dist/client/theme-default")
+  const { loadLocalSearchIndex } = await import(join(theme, "support/local-search.js"))
+  const index = loadLocalSearchIndex((await import(indexFile!)).default, MINI_SEARCH)
+  return (query) => index.search(query).map(({ id }: { id: string }) => id.slice(1))
 }
 
-/** Returns the links of a query's results, best first. */
-const search = async (page: Page, query: string): Promise<ReadonlyArray<string>> => {
-  const [input, results] = [page.locator(".VPLocalSearchBox input"), page.locator("a.result")]
-  // The search is debounced, so the previous query's results must disappear first.
-  await input.fill("")
-  await results.first().waitFor({ state: "detached" })
-  await input.fill(query)
-  await results.or(page.locator(".no-results")).first().waitFor()
-  return Promise.all((await results.all()).map(async (it) => (await it.getAttribute("href"))!))
+/** Returns the names that a page of the API reference should list as functions, but does not. */
+const findUnlistedFunctions = (text: string, exports: object): ReadonlyArray<string> => {
+  const section = text.split("<h2 ").find((it) => it.startsWith('id="functions"')) ?? ""
+  // A function that several entry points export is documented once, and linked from the others.
+  const isListed = (name: string) =>
+    section.includes(`>${name}()`) || new RegExp(`Re-exports <a [^>]*>${name}<`).test(text)
+  // Classes are functions too, but their names are capitalized.
+  return Object.entries(exports).flatMap(([name, value]) =>
+    typeof value === "function" && /^[a-z]/.test(name) && !isListed(name) ? [name] : []
+  )
 }
+
+/** A browser script that displays a page's body, and lists its clipped or wrapped code. */
+const MEASURE_CODE = `(body) => {
+  document.body.innerHTML = body
+  const isClipped = (pre) =>
+    pre.scrollWidth > pre.clientWidth || pre.getBoundingClientRect().right > innerWidth
+  const isWrapped = (line) =>
+    line.textContent.length <= 100 &&
+    line.offsetHeight > 1.5 * parseFloat(getComputedStyle(line).lineHeight)
+  const find = (selector, isWrong, problem) =>
+    [...document.querySelectorAll(selector)]
+      .filter(isWrong)
+      .map(({ textContent }) => problem + ": " + textContent.slice(0, 60))
+  const problems = [...find("pre", isClipped, "clipped"), ...find(".line", isWrapped, "wrapped")]
+  // Painting the page would take longer than measuring it.
+  document.body.innerHTML = ""
+  return problems
+}`
 
 describe("the site", () => {
   it("has no broken internal links", () => {
-    const pages = new Map(globSync("**/*.html", { cwd: DIST }).map((path) => [path, html(path)]))
+    const pages = new Map(listPages().map((path) => [path, html(path)]))
     expect(pages.size).toBeGreaterThan(100)
     const isThere = ({ pathname, hash }: URL): boolean => {
       const path = decodeURI(pathname).replace(/\/$/, "/index.html").slice(BASE.length)
@@ -65,23 +86,32 @@ describe("the site", () => {
 
   it.each([...ENTRY_POINTS.keys()])("introduces %s and lists its exports", async (entry) => {
     const page = `reference/api/${entry.replace(/\.js$/, "")}`
-    const text = html(
-      existsSync(join(DIST, `${page}.html`)) ? `${page}.html` : `${page}/index.html`
-    )
+    const file = existsSync(join(DIST, `${page}.html`)) ? `${page}.html` : `${page}/index.html`
+    const text = html(file)
     expect(text).toMatch(/<\/h1>\s*<p>/)
     const exports = await import(entry)
     const names = Object.keys(exports)
     expect(names.filter((name) => !new RegExp(`>${name}\\b`).test(text))).toEqual([])
+    expect(findUnlistedFunctions(text, exports)).toEqual([])
 
-    const section = text.split("<h2 ").find((it) => it.startsWith('id="functions"')) ?? ""
-    // Classes are functions too, but their names are capitalized.
-    const functions = names.filter(
-      (name) => typeof exports[name] === "function" && /^[a-z]/.test(name)
+    for (const [, path, name] of text.matchAll(/<li><a href="([^"]*namespaces[^"]*)">(\w+)</g)) {
+      const { pathname } = new URL(path!, host.url + file)
+      // A namespace that contains only types has no value.
+      const members = exports[name!] ?? {}
+      expect(findUnlistedFunctions(html(pathname.slice(BASE.length)), members), name).toEqual([])
+    }
+  })
+
+  it("has no table in the API reference that is empty or only lists names", () => {
+    const tables = listPages("reference/api").flatMap((path) =>
+      Array.from(html(path).matchAll(/<tbody>.*?<\/tbody>|<\/thead><\/table>/gs), ([body]) => ({
+        path,
+        rows: body.split("<tr>").slice(1)
+      }))
     )
-    // A function that several entry points export is documented once, and linked from the others.
-    const isListed = (name: string) =>
-      section.includes(`>${name}()`) || new RegExp(`Re-exports <a [^>]*>${name}<`).test(text)
-    expect(functions.filter((name) => !isListed(name))).toEqual([])
+    expect(tables.length).toBeGreaterThan(100)
+    const isBareName = (row: string) => /^\w*[\s-]*$/.test(row.replace(/<[^>]*>/g, " ").trim())
+    expect(tables.filter(({ rows }) => rows.every(isBareName))).toEqual([])
   })
 
   it.each(["forward", "reply", "wait", "ignore", "fail", "persist", "apply", "setTimer"])(
@@ -98,22 +128,60 @@ describe("the site", () => {
   )
 
   it("ranks a useful page among the first three results of each common query", async () => {
-    const page = await openSearch()
-    const misses: Array<string> = []
-    for (const [query, pages] of Object.entries(SEARCH_QUERIES)) {
-      const links = (await search(page, query)).slice(0, 3)
-      const isUseful = (link: string) => pages.some((path) => link.startsWith(BASE + path))
-      if (!links.some(isUseful)) misses.push(`${query}: ${links.join(", ")}`)
-    }
+    const search = await loadSearch()
+    const misses = Object.entries(SEARCH_QUERIES).flatMap(([query, pages]) => {
+      const links = search(query).slice(0, 3)
+      const isUseful = (link: string) => pages.some((path) => link.startsWith(path))
+      return links.some(isUseful) ? [] : [`${query}: ${links.join(", ")}`]
+    })
     expect(misses).toEqual([])
   })
 
-  it("finds the resolution of an error code, in dark mode", async () => {
-    const page = await openSearch("dark")
+  it("ranks every user guide above contributor pages and the API reference", async () => {
+    const search = await loadSearch()
+    const isGuide = (link: string) =>
+      /^(getting-started|tutorials|concepts|guides|services|operations)\//.test(link)
+    const isSecondary = (link: string) =>
+      /^(project|decisions|reference\/api)\/|CONTRIBUTING/.test(link)
+    for (const query of [...Object.keys(SEARCH_QUERIES), "testing", "Replica", "decision"]) {
+      const links = search(query)
+      expect(links.slice(0, links.findLastIndex(isGuide) + 1).filter(isSecondary), query).toEqual(
+        []
+      )
+    }
+    // The search box shows 16 results.
+    expect(search("architecture").slice(0, 16)).toContain("project/architecture.html#architecture")
+  })
+
+  it("finds an inflected phrase and the resolution of an error code, in dark mode", async () => {
+    const page = await openUrl(host.url, { colorScheme: "dark" })
+    // The search button has no click handler until Vue has hydrated the page.
+    await page.waitForFunction('document.querySelector("#app").__vue_app__')
     await page.locator("html.dark").waitFor()
+    await page.getByRole("button", { name: "Search" }).click()
+    await page.locator(".VPLocalSearchBox input").fill("retrying with back-off")
+    expect(await page.locator("a.result").first().getAttribute("href")).toBe(
+      BASE + (await loadSearch())("retry backoff")[0]
+    )
     await page.locator(".VPLocalSearchBox input").fill("wrong_store")
     await page.locator('.VPLocalSearchBox a[href*="reference/errors"]').first().click()
     await page.locator("main").getByText("Restore the original directory").waitFor()
+  })
+
+  it("clips no code, and fits 100 columns on a line, in a window 1,366 pixels wide", async () => {
+    // Headless Chromium hides the scrollbar, which is up to 17 pixels wide.
+    const viewport = { width: 1366 - 17, height: 768 }
+    const page = await openUrl(host.url, { viewport, javaScriptEnabled: false })
+    const pages = listPages().filter((path) => html(path).includes("<pre"))
+    expect(pages.length).toBeGreaterThan(100)
+    const problems: Array<string> = []
+    for (const path of pages) {
+      // All pages share one stylesheet, so replacing the content is equivalent to navigating.
+      const body = /<body>(.*)<\/body>/s.exec(html(path))![1]!.replace(/<aside .*?<\/aside>/s, "")
+      const found = await page.evaluate<Array<string>>(`(${MEASURE_CODE})(${JSON.stringify(body)})`)
+      problems.push(...found.map((problem) => `${path}: ${problem}`))
+    }
+    expect(problems).toEqual([])
   })
 
   it("does not scroll horizontally on a phone-sized screen", async () => {
