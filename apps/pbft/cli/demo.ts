@@ -86,7 +86,9 @@ class LocalCluster {
   }
 }
 
-const bank = makeClient(ledger, { timeout: 60_000 })
+const OPTIONS = { timeout: 60_000 }
+const bank = makeClient(ledger, OPTIONS)
+const getStatus = (id: number) => Pbft.use((pbft) => pbft.status(id, {}, OPTIONS))
 const openAccount = (name: string) => bank.submit({ operation: { case: "open", value: name } })
 
 /** Transfers a token back and forth for `forMs`, at least once, and returns a latency summary. */
@@ -112,9 +114,7 @@ let reportedView = 0
 
 /** Prints the view changes that have not been printed yet, and returns the current primary. */
 const reportViewChanges = Effect.gen(function* () {
-  const statuses = yield* Effect.forEach(nodes.correct, (id) =>
-    Pbft.use((pbft) => pbft.status(id, {}))
-  )
+  const statuses = yield* Effect.forEach(nodes.correct, getStatus)
   const { view, primary } = statuses.reduce((a, b) => (a.view < b.view ? b : a))
   if (view > reportedView) {
     const { system } = yield* Group
@@ -126,6 +126,8 @@ const reportViewChanges = Effect.gen(function* () {
 })
 
 const program = Effect.gen(function* () {
+  // A primary that is still waiting for its peers would be replaced before it can equivocate.
+  yield* Effect.forEach(NODES, getStatus)
   yield* openAccount("ann")
   yield* openAccount("bob")
   yield* reportViewChanges
