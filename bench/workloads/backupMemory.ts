@@ -5,10 +5,14 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { text } from "node:stream/consumers"
 import { Effect } from "effect"
+import { NodeGroup } from "quorate/platform-node"
 import { replicated, Table } from "quorate-replicated"
 import { submit } from "../../apps/paxos/kv/client.ts"
 import { put } from "../../apps/paxos/kv/commands.ts"
 import { layer } from "../../apps/paxos/kv/layer.ts"
+import { makeClient } from "../../apps/pbft/client.ts"
+import { Pbft } from "../../apps/pbft/protocol.ts"
+import { store } from "../../apps/pbft/store.ts"
 import { findFreeAddresses } from "../../tools/lib/freePorts.ts"
 import { exitIfHelpRequested } from "../../tools/lib/options.ts"
 import { DATA_ROOTS } from "../harness/cluster.ts"
@@ -29,8 +33,11 @@ Example:
 const [MEGABYTES = "50", REPLICA_OPTIONS] = process.argv.slice(2)
 const VALUE = "v".repeat(100_000)
 const KEYS = Array.from({ length: 10 * Number(MEGABYTES) }, (_, i) => `key-${i}`)
-const QUORATE = join(import.meta.dirname, "../../packages/quorate-replicated/src/cli/main.ts")
+const SERVICE = join(import.meta.dirname, "../../packages/quorate-replicated/src/cli/main.ts")
+const QUORATE = join(import.meta.dirname, "../../apps/cli/main.ts")
 const KV = join(import.meta.dirname, "../../apps/paxos/kv/cli/main.ts")
+const PBFT = join(import.meta.dirname, "../../apps/pbft/cli/main.ts")
+const OPTIONS = { timeout: 60_000 }
 const PRINT_STATUS = `--import=data:text/javascript,${encodeURIComponent(`import fs from "node:fs"
   process.on("exit", () => console.error(fs.readFileSync("/proc/self/status", "utf8")))`)}`
 
@@ -79,27 +86,44 @@ const main = async (): Promise<void> => {
   process.chdir(directory)
   // Compiling TypeScript takes more memory than a backup, so fill the compile cache first.
   process.env["NODE_COMPILE_CACHE"] ??= join(directory, "cache")
-  for (const program of [QUORATE, KV]) await run(program, "--help")
-  const [address, second] = (await findFreeAddresses(2)) as [string, string]
+  for (const program of [SERVICE, KV, PBFT]) await run(program, "--help")
+  const [address, second, third] = (await findFreeAddresses(3)) as [string, string, string]
   const stateBytesMax = 2 ** 29
   const startReplica = (options: object) =>
     serve(import.meta.filename, MEGABYTES, JSON.stringify({ id: 1, ...options }))
 
   const replica = await startReplica({ nodes: address, dataDir: "replica", stateBytesMax })
-  await measure("backup", replica, QUORATE, "backup", address, "backup")
+  await measure("backup", replica, SERVICE, "backup", address, "backup")
   for (const flag of ["--jsonl", "--json", "--csv", "--all"])
-    await measure(`state ${flag}`, replica, QUORATE, "state", address, "papers", flag)
+    await measure(`state ${flag}`, replica, SERVICE, "state", address, "papers", flag)
   replica.kill("SIGKILL")
 
-  const group = { group: "papers", faults: "crash", f: 0, durable: true, stateBytesMax }
-  writeFileSync("group.json", JSON.stringify({ ...group, nodes: [{ id: 1, address: second }] }))
-  const store = await serve(
-    KV,
-    ..."serve --group group.json --id 1 --data-dir kv --init".split(" ")
-  )
-  const fill = Effect.forEach(KEYS, (key) => submit(put(key, VALUE), { timeout: 60_000 }))
+  const writeGroup = (faults: string, address: string): void => {
+    const group = { group: "papers", faults, f: 0, durable: true, stateBytesMax }
+    writeFileSync("group.json", JSON.stringify({ ...group, nodes: [{ id: 1, address }] }))
+  }
+
+  writeGroup("crash", second)
+  const kv = await serve(KV, ..."serve --group group.json --id 1 --data-dir kv --init".split(" "))
+  const fill = Effect.forEach(KEYS, (key) => submit(put(key, VALUE), OPTIONS))
   await Effect.runPromise(Effect.provide(fill, layer("group.json")))
-  await measure("kv backup", store, KV, "backup", "backup", "--group", "group.json")
+  await measure("kv backup", kv, KV, "backup", "backup", "--group", "group.json")
+  kv.kill("SIGKILL")
+
+  writeGroup("byzantine", third)
+  await run(QUORATE, "keygen", "--from", "group.json", "--out", "keys")
+  const [group, key] = ["keys/group.json", "keys/node-1.pem"] as const
+  const flags = ["--group", group, "--key", key]
+  const serveStore = "serve --app store --id 1 --data-dir pbft --init".split(" ")
+  const pbft = await serve(PBFT, ...serveStore, ...flags)
+  await Effect.forEach(KEYS, (key) =>
+    makeClient(store, OPTIONS).submit({ operation: { case: "put", value: { key, value: VALUE } } })
+  ).pipe(
+    Effect.provide(Pbft.layer),
+    Effect.provide(NodeGroup.layerFile(group, { key })),
+    Effect.runPromise
+  )
+  await measure("pbft backup", pbft, PBFT, "backup", "--file", "backup", ...flags)
   process.exit()
 }
 
