@@ -20,10 +20,14 @@ const NOT_SOURCES = ["**/node_modules/**", "packages/*/dist/**"]
 /** The suites from the slowest files to the fastest. */
 const SUITE_ORDER = ["system", "integration", "quick"]
 
-/** Starts the slowest suites first, so that shorter files fill the gaps at the end of a run. */
+/** Files that run for minutes. Vitest would start them late, because it goes by file size. */
+const LONGEST = /\b(longRun|site|recipes|release|nemesis)\.test\.ts$/
+
+/** Starts the slowest files first, so that shorter files fill the gaps at the end of a run. */
 class SlowestFirstSequencer extends BaseSequencer {
   override async sort(files: Array<TestSpecification>): Promise<Array<TestSpecification>> {
-    const rank = ({ project }: TestSpecification) => SUITE_ORDER.indexOf(project.name)
+    const rank = ({ moduleId, project }: TestSpecification) =>
+      LONGEST.test(moduleId) ? -1 : SUITE_ORDER.indexOf(project.name)
     return (await super.sort(files)).sort((a, b) => rank(a) - rank(b))
   }
 }
