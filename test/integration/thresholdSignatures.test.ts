@@ -12,7 +12,7 @@ import { toEpochPlan, toGroupConfig } from "../../src/runtime/group/groupPlan.ts
 import type { Reconfigurator } from "../../src/runtime/host/Reconfigurator.ts"
 import * as Replica from "../../src/runtime/host/Replica.ts"
 import * as Proof from "../../src/runtime/protocol/Proof.ts"
-import { runKeygen } from "../support/cli.ts"
+import { runQuorate } from "../support/cli.ts"
 import type { Outcome } from "../support/golden/ts/coin/v1/coin_pb.ts"
 import { BYZANTINE } from "../support/groupFiles.ts"
 import { Coin, CoinNode, TOSS } from "../support/protocols/coinProtocol.ts"
@@ -22,7 +22,7 @@ import { SocketGroup } from "../support/sockets/socketGroup.ts"
 const deal = async (group: SocketGroup, name: string, change: Partial<GroupConfig> = {}) => {
   const out = join(group.folder, name)
   const from = group.copyGroupFile(change)
-  const { stderr } = runKeygen(["--from", from, "--threshold-keys", "--out", out])
+  const { stderr } = await runQuorate(["keygen", "--from", from, "--threshold-keys", "--out", out])
   expect(stderr).toBe("")
   const config: GroupConfig = JSON.parse(readFileSync(join(out, "group.json"), "utf8"))
   /** Appends a node's new share to the file next to its private key. */
@@ -133,7 +133,7 @@ it("quorate keygen deals shares for a new group, and again when it replaces a no
   const { folder } = await SocketGroup.make()
   const [keys, next] = [join(folder, "keys"), join(folder, "next")]
   const keygen = async (...flags: ReadonlyArray<string>) => {
-    const { shares } = JSON.parse(runKeygen(["--json", ...flags]).stdout)
+    const { shares } = JSON.parse((await runQuorate(["keygen", "--json", ...flags])).stdout)
     return shares.map(({ id }: { id: number }) => id)
   }
   expect(await keygen("--group", "g", "--nodes", "4", "--threshold-keys", "--out", keys)).toEqual([

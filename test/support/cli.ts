@@ -28,6 +28,8 @@ export const captureProgram = Effect.fnUntraced(function* <Name extends string, 
 
 const capture = (args: Args) => captureProgram(QUORATE, args)
 
+export const runQuorate = (args: Args) => Effect.runPromise(capture(args))
+
 // These commands only access files, so they run synchronously.
 export const runKeygen = (args: Args) => Effect.runSync(capture(["keygen", ...args]))
 export const runRecover = (args: Args) => Effect.runSync(capture(["recover", ...args]))
