@@ -19,10 +19,29 @@ type Call<Command, Options> = Command extends {
 /** The methods that call a service's commands, by name. */
 export type Calls<C, Options = CallOptions> = { readonly [Name in keyof C]: Call<C[Name], Options> }
 
-/** Creates a method for each command, in an object that inherits no names such as `toString`. */
-export const makeCalls = (commands: object, makeCall: (name: string) => unknown): object => {
-  const calls = Object.fromEntries(Object.keys(commands).map((name) => [name, makeCall(name)]))
-  return Object.setPrototypeOf(calls, null)
+export type MakeCall = (name: string) => (input: any, options?: CallOptions) => Promise<unknown>
+
+/**
+ * Creates a method for each command, in an object that inherits no names such as `toString`. If the
+ * commands are unknown, the object has a method for every name.
+ */
+export const makeCalls = (commands: object | undefined, makeCall: MakeCall): object => {
+  const names = commands === undefined ? ["then"] : Object.keys(commands)
+  const calls: Record<string, unknown> = Object.fromEntries(names.map((it) => [it, makeCall(it)]))
+  // `await` takes an object with a `then` method for a promise, and passes it a callback. A
+  // function is not a valid input, so that call cannot be meant for the command.
+  const then = (input: unknown, options?: CallOptions) => {
+    if (typeof input !== "function") return makeCall("then")(input, options)
+    setThen(undefined)
+    input(calls)
+    setThen(then)
+    return undefined
+  }
+  const setThen = (then: unknown): void => void Object.assign(calls, { then })
+  if (names.includes("then")) setThen(then)
+  const get = (_: object, name: string | symbol) =>
+    typeof name === "string" ? makeCall(name) : undefined
+  return Object.setPrototypeOf(calls, commands ? null : new Proxy(Object.create(null), { get }))
 }
 
 /** An event in the change feed: a committed command, or a `reset` to the current state. */

@@ -8,7 +8,7 @@ import {
 } from "quorate/internal"
 import { checkInput } from "../command.ts"
 import { CommandTelemetry } from "../commandTelemetry.ts"
-import { type Calls, type CommandEvent, makeCalls } from "../commandTypes.ts"
+import { type Calls, type CommandEvent, type MakeCall, makeCalls } from "../commandTypes.ts"
 import { declareErrors, RejectedError } from "../errors.ts"
 import { checkKeyFormat } from "../idempotency.ts"
 import { loadTracer } from "../openTelemetry.ts"
@@ -74,43 +74,20 @@ export const connect = <Service extends { readonly connect: (options: never) => 
   const { name, errors } = options
   if (typeof name !== "string") throw new TypeError('missing "name": set it to the service\'s name')
   const program = { ...UNKNOWN_PROGRAM, errors: declareErrors(name, errors) }
-  return openClient(name, program, options, makeAnyCalls) as ReturnType<Service["connect"]>
+  return openClient(name, program, options) as ReturnType<Service["connect"]>
 }
 
 const UNKNOWN_PROGRAM: Program<unknown> = { version: 0, initial: () => ({}), commands: {} }
 
-type MakeCall = (name: string) => (input: unknown, options?: CallOptions) => Promise<unknown>
-
-/** Returns an object that has a method for every name, because the service's names are unknown. */
-const makeAnyCalls = (makeCall: MakeCall): object => {
-  let isResolving = false
-  // `await` takes this object for a promise, and passes a callback to its `then`. A function is not
-  // a valid input, so the call cannot be meant for a command with that name.
-  const then = (input: unknown, options?: CallOptions) => {
-    if (typeof input !== "function") return makeCall("then")(input, options)
-    isResolving = true
-    input(calls)
-    isResolving = false
-    return undefined
-  }
-  const calls: object = new Proxy(Object.create(null), {
-    get: (_, name) => {
-      if (name === "then") return isResolving ? undefined : then
-      return typeof name === "string" ? makeCall(name) : undefined
-    }
-  })
-  return calls
-}
-
 /** Implements the `connect` method of a service. */
 export const connectService = (name: string, program: Program<any>, options: ConnectOptions) =>
-  openClient(name, program, options, (makeCall) => makeCalls(program.commands, makeCall))
+  openClient(name, program, options, program.commands)
 
 const openClient = (
   service: string,
   program: Program<any>,
   options: ConnectOptions,
-  expose: (makeCall: MakeCall) => object
+  knownCommands?: object
 ): ServiceClient<any, any> => {
   const client = new RemoteClient(openChannel(service, program, options), program.errors)
   const telemetry = new CommandTelemetry({ service }, Object.keys(program.commands), loadTracer())
@@ -130,7 +107,7 @@ const openClient = (
     close: () => client.close()
   }
   // The property is not enumerable, because `JSON.stringify` would call a `toJSON` command.
-  const commands = { value: expose(makeCall) }
+  const commands = { value: makeCalls(knownCommands, makeCall) }
   return Object.defineProperties(methods, { commands }) as ServiceClient<any, any>
 }
 

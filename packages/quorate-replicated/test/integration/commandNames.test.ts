@@ -60,12 +60,12 @@ describe.each([
     expect(JSON.parse(JSON.stringify(caller))).not.toHaveProperty("commands")
     expect(await readCalls()).toEqual(before)
   })
-})
 
-it("the commands of a client that has only the service's type can be awaited", async () => {
-  const { commands } = clients[1]!
-  expect((await Promise.resolve<unknown>(commands)) === commands).toBe(true)
-  expect(await commands["then"]!("ann", LONG_TIMEOUT)).toBe("then ann")
+  it("has commands that can be awaited, although one of them is named then", async () => {
+    const { commands } = getCaller()
+    expect((await Promise.resolve<unknown>(commands)) === commands).toBe(true)
+    expect(await commands["then"]!("ann", LONG_TIMEOUT)).toBe("then ann")
+  })
 })
 
 it("a name that every object inherits is not a command unless the service defines it", async () => {
