@@ -48,7 +48,7 @@ export const makeEndedEpochPort = (ended: EndedEpoch): ChannelPort => {
     check: (peerHello) => {
       if (!bytesEqual(peerHello.groupDigest, digest)) return checkHello(hello, peerHello)
       const nextEpoch = next()
-      const resumed = `node ${self} resumed from index ${recoveryIndex} with "quorate recover"`
+      const resumed = `node ${self} was recovered from index ${recoveryIndex}`
       const recovered = recoveryIndex !== undefined
       const detail = recovered ? resumed : `epoch has ended on node ${self}`
       if (recovered && peerHello.node !== 0) onMemberReturn(peerHello.node, peerHello.applied ?? 0)

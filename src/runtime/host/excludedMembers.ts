@@ -30,7 +30,7 @@ export class ExcludedMembers {
   reportReturn(member: NodeId, applied: number): void {
     if (this.returned.has(member)) return
     this.returned.add(member)
-    const event = `excluded member reconnected: node ${member} was removed by "quorate recover"`
+    const event = `excluded member reconnected: node ${member} was removed by disaster recovery`
     const indexes =
       `it had reached index ${applied}, and the group resumed ` +
       `from index ${this.recovered?.index}`

@@ -83,7 +83,7 @@ it("quorate recover rebuilds a store from one replica, losing only writes it mis
   assert.strictEqual((await add.ended).stdout, "membership changed: the members are 2, 4\n")
   const old = cluster.run(1)
   await old.prints(/data quarantined: epoch 1 has ended .* with "quorate recover".* moved to /)
-  await survivor.prints(/excluded member reconnected: node 1 was removed by "quorate recover"/)
+  await survivor.prints(/excluded member reconnected: node 1 was removed by disaster recovery/)
   // The lost writes can be recovered from the quarantined data while both nodes are running.
   const [free] = await findFreePorts(1)
   const inspectionDir = join(cluster.folder, "look")
