@@ -114,12 +114,6 @@ export type LoggedEvent = {
   /** The participant that recorded the event. */
   readonly at: ParticipantId
 } & EventBody
-/**
- * The kinds of {@link LoggedEvent}, such as `"sent"`, `"handled"` and `"decided"`.
- * @inline
- */
-export type EventKind = LoggedEvent["kind"]
-
 /** The default capacity of an event log. An event takes about 300 bytes. */
 export const EVENTS_MAX = 65_536
 
