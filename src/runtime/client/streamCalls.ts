@@ -1,5 +1,5 @@
 /**
- * The client side of server-streaming methods. The server side is in ../server/handlerStreams.ts.
+ * The client side of server-streaming methods. The server side is in ../host/handlerStreams.ts.
  *
  * The client reads each node's stream with a sequence of long-poll calls. Every call carries the
  * number of items received so far, so a retry neither loses nor duplicates items. The next call

@@ -1,6 +1,6 @@
 /**
  * Adapts a server-streaming handler to the long-poll calls with which clients read its stream. See
- * ../server/handlerStreams.ts.
+ * ../host/handlerStreams.ts.
  */
 
 import { create, type DescMethod, fromBinary, toBinary } from "@bufbuild/protobuf"
