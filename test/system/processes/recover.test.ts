@@ -82,7 +82,7 @@ it("quorate recover rebuilds a store from one replica, losing only writes it mis
   const newcomer = serve("--group", next!, "--id", "4", "--data-dir", cluster.dataDir(4), "--init")
   assert.strictEqual((await add.ended).stdout, "membership changed: the members are 2, 4\n")
   const old = cluster.run(1)
-  await old.prints(/data quarantined: epoch 1 has ended .* with "quorate recover".* moved to /)
+  await old.prints(/data quarantined: epoch 1 has ended .* was recovered from index .* moved to /)
   await survivor.prints(/excluded member reconnected: node 1 was removed by disaster recovery/)
   // The lost writes can be recovered from the quarantined data while both nodes are running.
   const [free] = await findFreePorts(1)
