@@ -72,7 +72,7 @@ class SplitCluster {
       const wasLogged = (pattern: RegExp) => this.lines.some((line) => pattern.test(line))
       const back = `reconnected: node ${self} .* reached index \\d+, .* resumed from index \\d+`
       await eventually(() => assert.isTrue(wasLogged(new RegExp(back)), this.lines.join("\n")))
-      const gone = `from index \\d+ .* was at index \\d+; its data was moved to ${aside}`
+      const gone = `from index \\d+\\) .* was at index \\d+; its data was moved to ${aside}`
       assert.isTrue(wasLogged(new RegExp(gone)), this.lines.join("\n"))
       const empty = runRecover(["--data-dir", this.data(self), "--out", this.data("none")])
       assert.include(empty.stderr, `has been quarantined; pass --data-dir ${aside}`)
