@@ -72,4 +72,6 @@ it("CpuLimiter watches retries, offenders, and all calls while a peer may be blo
   expect([isWatched("add", "first"), isWatched("add", "retry")]).toEqual([false, true])
   expect(() => limiter.run("slow", () => work(310), "first")).toThrow(CpuLimitError)
   expect([isWatched("add", "first"), isWatched("slow", "first")]).toEqual([false, true])
+  // A command that the watchdog has terminated stays pending, so it runs again after a lost entry.
+  expect([isWatched("add", "again"), isWatched("slow", "again")]).toEqual([false, true])
 })

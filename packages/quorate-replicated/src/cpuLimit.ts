@@ -154,11 +154,12 @@ export class CpuLimiter {
   }
 
   readonly run = <A>(name: string, run: () => A, attempt: Attempt): A => {
-    // After a lost entry, all pending commands run again. Each of them has already returned once,
-    // and a watchdog for each could stall the leader until it is deposed.
+    // After a lost entry, all pending commands run again, and a watchdog for each could stall the
+    // leader until it is deposed. Each of them has either returned once or become an offender.
     const mayBeEndless =
+      this.offenders.has(name) ||
       attempt === "retry" ||
-      (attempt === "first" && (this.mayHaveBlockedPeer || this.offenders.has(name)))
+      (attempt === "first" && this.mayHaveBlockedPeer)
     try {
       return runWithCpuLimit(name, run, mayBeEndless, this.isAlone)
     } catch (error) {
