@@ -35,8 +35,10 @@ export const TESTS = [
   "apps/{paxos,paxos/kv,pbft}/*.test.ts",
   "test/smoke/*.test.ts",
   "test/simulation/{guarantees,scenarios}/*.test.ts",
-  "test/simulation/{bootstrap,durability,membership,recovery}.test.ts",
-  "test/integration/{bootstrap,groupKeys,laterEpochs,recover,replica,startup*}.test.ts"
+  "test/simulation/recovery.test.ts",
+  "test/integration/{groupKeys,laterEpochs,recover,replica,startupBarrier}.test.ts",
+  "packages/quorate-replicated/test/simulation/{bootstrap,durability,membership}.test.ts",
+  "packages/quorate-replicated/test/integration/bootstrap.test.ts"
 ]
 
 export const findSources = (pattern: string): Array<string> =>
