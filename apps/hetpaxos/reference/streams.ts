@@ -91,10 +91,11 @@ export class Streams {
         streamConsensusMessages: (bodies, { signal }) => {
           if (this.acceptor.connections.size >= CONNECTIONS_MAX)
             throw new ConnectError("too many connections", Code.ResourceExhausted)
-          const broken = new AbortController()
+          const ended = new AbortController()
+          signal.addEventListener("abort", () => ended.abort())
           // A learner half-closes its stream immediately and continues to read.
-          this.receiveAll(bodies, signal).catch(() => broken.abort())
-          return this.sendAll(AbortSignal.any([signal, broken.signal]))
+          this.receiveAll(bodies, signal).catch(() => ended.abort())
+          return this.sendAll(ended.signal)
         }
       })
     const server = createServer(connectNodeAdapter({ routes, ...READ_OPTIONS }))

@@ -35,7 +35,14 @@ import { getRecord, isInHistory } from "./history.ts"
 import { KEY_TTL_MS_DEFAULT, makeKeyedCallId } from "./idempotency.ts"
 import { digestSource } from "./inputFields.ts"
 import { formatPosition, parsePosition } from "./position.ts"
-import { makeCancelable, type ReadOptions, raceSignal, shareNextCall, Waiters } from "./signals.ts"
+import {
+  anySignal,
+  makeCancelable,
+  type ReadOptions,
+  raceSignal,
+  shareNextCall,
+  Waiters
+} from "./signals.ts"
 import { freeze } from "./state/draft.ts"
 import {
   canContinue,
@@ -560,7 +567,7 @@ export class ServiceReplica<State> {
         continue
       }
       const ended = new AbortController()
-      const running = job(AbortSignal.any([stopping, ended.signal]), fencingToken)
+      const running = job(anySignal([stopping, ended.signal]), fencingToken)
       let failed = false
       running.catch(() => (failed = true))
       while (!failed && !stopping.aborted && !isPartitioned() && this.machine.term === fencingToken)

@@ -38,7 +38,13 @@ import type { CallOptions } from "./replica.ts"
 import type { RunningReplica } from "./runReplica.ts"
 import { guardScheduled, hasSchedules, runScheduler } from "./scheduled.ts"
 import { readSecretFromEnv } from "./sharedSecret.ts"
-import { type ChangesOptions, type ReadOptions, raceSignal, type WaitOptions } from "./signals.ts"
+import {
+  anySignal,
+  type ChangesOptions,
+  type ReadOptions,
+  raceSignal,
+  type WaitOptions
+} from "./signals.ts"
 import { type InternalStartOptions, parseNodes, type StartOptions } from "./startOptions.ts"
 import { CurrentStartup, Startup } from "./startup.ts"
 import { layerSecret, layerTls, ReplicaTls } from "./tls.ts"
@@ -501,7 +507,7 @@ const makeReplica = <State, C extends Commands<State>>(
     whileLeader: (
       job: (signal: AbortSignal, fencingToken: number) => Promise<unknown>,
       { signal = stopping }: WaitOptions = {}
-    ) => replica.whileLeader(job, AbortSignal.any([stopping, signal]), () => staleness.isStale()),
+    ) => replica.whileLeader(job, anySignal([stopping, signal]), () => staleness.isStale()),
     read: async <A>(select: (state: State) => A, options?: ReadOptions) => {
       await replica.confirmRead(options)
       return select(replica.state)

@@ -16,6 +16,7 @@ import { OutcomeUnknownError } from "./errors.ts"
 import type { Log } from "./log.ts"
 import { makeStatusReporter } from "./nodeLog.ts"
 import type { ServiceReplica } from "./replica.ts"
+import { anySignal } from "./signals.ts"
 import { CurrentStartup } from "./startup.ts"
 import { makeSecureTransport, ReplicaTls } from "./tls.ts"
 import type { FinalizeOptions } from "./upgrade.ts"
@@ -136,7 +137,7 @@ export const runReplica = async <State>({
   )
   const catchUp = async (): Promise<void> => {
     const done = new AbortController()
-    const watching = watch?.(AbortSignal.any([done.signal, stopping.signal])) ?? stopped
+    const watching = watch?.(anySignal([done.signal, stopping.signal])) ?? stopped
     await Promise.race([replica.ready(), watching]).finally(() => done.abort())
   }
   try {

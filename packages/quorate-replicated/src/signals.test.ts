@@ -1,7 +1,9 @@
+import { setFlagsFromString } from "node:v8"
+import { runInNewContext } from "node:vm"
 import { describe, expect, it } from "vitest"
 import { FakeConsensus } from "../test/support/fakeConsensus.ts"
 import { OutcomeUnknownError, replicated } from "./index.ts"
-import { makeCancelable, shareNextCall } from "./signals.ts"
+import { anySignal, makeCancelable, shareNextCall } from "./signals.ts"
 
 const counter = replicated({
   name: "counter",
@@ -62,4 +64,19 @@ it("makeCancelable passes on the errors of its generator and of its consumer", a
   await Promise.all([failing.next(), canceled.next()])
   await expect(failing.next()).rejects.toBe(error)
   await expect(canceled.throw(error)).rejects.toBe(error)
+})
+
+it("anySignal reports the abort of a source that has since been garbage-collected", async () => {
+  const abortOneSource = (): AbortSignal => {
+    const source = new AbortController()
+    const signal = anySignal([source.signal, new AbortController().signal])
+    source.abort("done")
+    return signal
+  }
+  const signal = abortOneSource()
+  // A weak reference keeps its target alive until the current task ends.
+  await nextTurn()
+  setFlagsFromString("--expose-gc")
+  runInNewContext("gc()")
+  expect(signal.reason).toBe("done")
 })

@@ -44,6 +44,17 @@ export const raceSignal = <A>(promise: Promise<A>, signal: AbortSignal | undefin
   return raced.promise.finally(() => signal.removeEventListener("abort", abort))
 }
 
+/** Like `AbortSignal.any`, but the result does not depend on garbage collection. */
+export const anySignal = (signals: Array<AbortSignal>): AbortSignal => {
+  const signal = AbortSignal.any(signals)
+  // Until the signal has had a listener, Node.js 24 only polls its sources through weak references.
+  // It then misses the abort of a source that has been collected.
+  const listener = (): void => {}
+  signal.addEventListener("abort", listener)
+  signal.removeEventListener("abort", listener)
+  return signal
+}
+
 /** The callers that are waiting for an event. Unlike a promise, it releases canceled callers. */
 export class Waiters<A = void> {
   private readonly waiting = new Set<PromiseWithResolvers<A>>()

@@ -20,7 +20,7 @@ import { pause, startTimer } from "../clock.ts"
 import { type ErrorClasses, OutcomeUnknownError, RejectedError, toError } from "../errors.ts"
 import { Change_Kind as Kind } from "../gen/replicated/v1/clients_pb.ts"
 import { type CallOptions, type ChangeEvent, TIMEOUT_MS } from "../replica.ts"
-import { makeCancelable, raceSignal, shareNextCall } from "../signals.ts"
+import { anySignal, makeCancelable, raceSignal, shareNextCall } from "../signals.ts"
 import type { Attempt, Channel, Location } from "./channel.ts"
 
 /** The maximum number of calls that are being sent. Further calls wait in order. */
@@ -165,7 +165,7 @@ export class RemoteClient {
     after: string | undefined,
     signal?: AbortSignal
   ): AsyncGenerator<ChangeEvent<unknown>, void> {
-    const stopped = AbortSignal.any([this.closing.signal, ...(signal ? [signal] : [])])
+    const stopped = anySignal([this.closing.signal, ...(signal ? [signal] : [])])
     const start = after === undefined ? this.findPosition(stopped) : Promise.resolve(after)
     // Later calls wait for the position. Otherwise they could commit before it, and be missed.
     this.feedsStarted = Promise.allSettled([this.feedsStarted, start]).then(() => {})
@@ -210,7 +210,7 @@ export class RemoteClient {
   /** Yields the messages of one stream, until the stream ends, fails or stays idle for too long. */
   private async *read(after: string | undefined, ended: AbortSignal) {
     const stream = new AbortController()
-    const signal = AbortSignal.any([stream.signal, ended])
+    const signal = anySignal([stream.signal, ended])
     const messages = this.channel.openFeed(after, signal)[Symbol.asyncIterator]()
     try {
       for (;;) {

@@ -30,6 +30,7 @@ import type { Entry } from "../entry.ts"
 import { RejectedError } from "../errors.ts"
 import { Replicas } from "../gen/replicated/v1/replicated_quorate.ts"
 import type { CommandRequest, GroupPort, Outcome } from "../replica.ts"
+import { anySignal } from "../signals.ts"
 import { ENTRY_BYTES_MAX } from "../stateMachine.ts"
 import { makeBatcher } from "./batcher.ts"
 import { findMedianOffset } from "./clockOffsets.ts"
@@ -193,7 +194,7 @@ export class PaxosGroupPort implements GroupPort {
   }
 
   private async runClockSync(leadershipLost: AbortSignal): Promise<void> {
-    const signal = AbortSignal.any([leadershipLost, this.stopping])
+    const signal = anySignal([leadershipLost, this.stopping])
     while (!signal.aborted) {
       await sleep(CLOCK_SYNC_MS, undefined, { signal, ref: false }).then(this.syncClock, () => {})
     }
