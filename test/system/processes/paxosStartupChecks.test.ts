@@ -166,22 +166,28 @@ it("quorate-kv serve rejects another node's data directory and names its owner",
 
 it("a node with an empty or stale data directory halts until the latest is restored", async () => {
   const cluster = await PaxosCluster.make()
-  const [leader, third] = [cluster.dataDir(1), cluster.dataDir(3)]
+  const [stale, empty] = [cluster.dataDir(1), cluster.dataDir(3)]
   const backup = join(cluster.folder, "backup")
   const newest = join(cluster.folder, "newest")
+  // Node 2 must have logged messages from both peers, whichever node leads. Each peer therefore
+  // forms the only quorum with it for three writes, because progress is logged with a later entry.
+  const write = async (...values: ReadonlyArray<number>): Promise<void> => {
+    const client = cluster.client()
+    for (const value of values) assert.strictEqual(await client.execute(`put a ${value}`), "ok")
+  }
   await cluster.startAll("--init")
-  for (const value of [0, 1])
-    assert.deepEqual(await cluster.client().everywhere(`put a ${value}`), ["ok", "ok", "ok"])
-  cpSync(leader, backup, { recursive: true })
-  // Node 2 persists its peers' progress only with its next entry, so one more write is not enough.
-  for (const value of [2, 3, 4, 5])
-    assert.deepEqual(await cluster.client().everywhere(`put a ${value}`), ["ok", "ok", "ok"])
-  for (const id of cluster.ids) await cluster.kill(id)
+  await cluster.kill(1)
+  cpSync(stale, backup, { recursive: true })
+  await write(0, 1, 2)
+  await cluster.kill(3)
+  await cluster.start(1)
+  await write(3, 4, 5)
+  await cluster.killAll()
 
   await cluster.start(2)
-  renameSync(leader, newest)
-  cpSync(backup, leader, { recursive: true })
-  rmSync(third, { recursive: true })
+  renameSync(stale, newest)
+  cpSync(backup, stale, { recursive: true })
+  rmSync(empty, { recursive: true })
   for (const program of [cluster.run(1), cluster.run(3, "--init")]) {
     const { code, stderr } = await program.ended
     assert.strictEqual(code, 1)
@@ -192,8 +198,8 @@ it("a node with an empty or stale data directory halts until the latest is resto
     )
   }
 
-  rmSync(leader, { recursive: true })
-  renameSync(newest, leader)
+  rmSync(stale, { recursive: true })
+  renameSync(newest, stale)
   await cluster.start(1)
   assert.strictEqual(await cluster.client().execute("get a"), "5")
 })
