@@ -155,7 +155,7 @@ export class CpuLimiter {
 
   readonly run = <A>(name: string, run: () => A, attempt: Attempt): A => {
     // After a lost entry, all pending commands run again, and a watchdog for each could stall the
-    // leader until it is deposed. Each of them has either returned once or become an offender.
+    // leader until it is deposed. Only those that have exceeded the limit before get one.
     const mayBeEndless =
       this.offenders.has(name) ||
       attempt === "retry" ||

@@ -169,8 +169,8 @@ it("a node with an empty or stale data directory halts until the latest is resto
   const [stale, empty] = [cluster.dataDir(1), cluster.dataDir(3)]
   const backup = join(cluster.folder, "backup")
   const newest = join(cluster.folder, "newest")
-  // Node 2 must have logged messages from both peers, whichever node leads. Each peer therefore
-  // forms the only quorum with it for three writes, because progress is logged with a later entry.
+  // Node 2 detects a stale peer only if it has logged that peer's messages. Stopping the other
+  // peer forces that exchange. It takes several writes, because a receipt is logged one entry late.
   const write = async (...values: ReadonlyArray<number>): Promise<void> => {
     const client = cluster.client()
     for (const value of values) assert.strictEqual(await client.execute(`put a ${value}`), "ok")
