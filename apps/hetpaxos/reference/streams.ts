@@ -74,7 +74,8 @@ export class Streams {
   /** Yields all known messages and then each new message, until `end` or `stop` is aborted. */
   async *messages(end = this.stop): AsyncGenerator<Entry> {
     const signal = AbortSignal.any([this.stop, end])
-    for (let next = 0; !signal.aborted; ) {
+    // Until `signal` has had a listener, it misses the abort of a source that has been collected.
+    for (let next = 0; !this.stop.aborted && !end.aborted; ) {
       const entry = this.known[next]
       if (entry === undefined) await once(this.events, "news", { signal }).catch(() => {})
       else {
