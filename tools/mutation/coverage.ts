@@ -1,9 +1,9 @@
 /** Measures which statements and branches each test executes, with Istanbul's instrumenter. */
 import { hash } from "node:crypto"
-import { existsSync, globSync, readFileSync, writeFileSync } from "node:fs"
+import { existsSync, readFileSync, writeFileSync } from "node:fs"
 import { createRequire, stripTypeScriptTypes } from "node:module"
 import { type Mutant, makeOffsetOf, type Span } from "./mutants.ts"
-import { AREAS, findPureCore, findSources, TESTS } from "./scope.ts"
+import { AREAS, findPureCore, findSources, findTests } from "./scope.ts"
 import { getTestFile, OUTPUT_DIR, type TestRunner } from "./testRunner.ts"
 
 const { createInstrumenter } = createRequire(import.meta.url)("istanbul-lib-instrument")
@@ -60,7 +60,7 @@ export const measureCoverage = async (runner: TestRunner): Promise<Coverage> => 
   const targets = Object.values(AREAS).flatMap((area) => area.flatMap(([it]) => findSources(it)))
   const sources = [...new Set([...findPureCore(), ...targets])]
   const sourceDigest = digestFiles(...sources)
-  const testDigests = Object.fromEntries(globSync(TESTS).map((file) => [file, digestFiles(file)]))
+  const testDigests = Object.fromEntries(findTests().map((file) => [file, digestFiles(file)]))
   const cached: Coverage | undefined = existsSync(CACHE)
     ? JSON.parse(readFileSync(CACHE, "utf8"))
     : undefined

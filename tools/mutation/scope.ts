@@ -30,7 +30,7 @@ export const AREAS: { readonly [area: string]: ReadonlyArray<Target> } = {
  * The test files to run. A mutant exists only in the test's own process, so tests that start other
  * processes are omitted, and so are long simulations and tests that wait for real timeouts.
  */
-export const TESTS = [
+const TESTS = [
   "src/**/*.test.ts",
   "apps/{paxos,paxos/kv,pbft}/*.test.ts",
   "test/smoke/*.test.ts",
@@ -41,8 +41,17 @@ export const TESTS = [
   "packages/quorate-replicated/test/integration/bootstrap.test.ts"
 ]
 
+/** @throws if nothing matches, so that moving a file cannot silently shrink the scope */
+const findFiles = (pattern: string, exclude: Array<string>): Array<string> => {
+  const files = globSync(pattern, { exclude })
+  if (files.length === 0) throw new Error(`no file matches ${pattern}`)
+  return files.sort()
+}
+
 export const findSources = (pattern: string): Array<string> =>
-  globSync(pattern, { exclude: ["**/*.test.ts", "**/gen/**"] }).sort()
+  findFiles(pattern, ["**/*.test.ts", "**/gen/**"])
+
+export const findTests = (): Array<string> => TESTS.flatMap((pattern) => findFiles(pattern, []))
 
 export const findPureCore = (): Array<string> => {
   const { include } = JSON.parse(readFileSync("tsconfig.pure.json", "utf8"))
