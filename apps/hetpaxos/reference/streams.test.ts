@@ -1,3 +1,5 @@
+import { once } from "node:events"
+import { connect } from "node:http2"
 import { expect, it, onTestFinished } from "vitest"
 import { runRole } from "../../../apps/hetpaxos/reference/main.ts"
 import { hashValue } from "../../../apps/hetpaxos/reference/message.ts"
@@ -40,4 +42,22 @@ it("acceptors decide over streams and ignore a proposal with a future timestamp"
     const proposals = known.filter(({ signer }) => signer === undefined)
     expect(new Set(proposals.map(({ ballot }) => ballot.value))).toEqual(new Set([hashValue("v")]))
   }
+})
+
+it("an idle acceptor ends a stream whose deadline had passed on arrival", async () => {
+  const stop = new AbortController()
+  const port = await new Streams(makeAcceptor(EVE, A), stop.signal).listen({ hostname, port: 0 })
+  const session = connect(`http://${hostname}:${port}`)
+  onTestFinished(() => {
+    session.destroy()
+    stop.abort()
+  })
+  const request = session.request({
+    ":method": "POST",
+    ":path": "/hetpaxosref.Acceptor/StreamConsensusMessages",
+    "content-type": "application/grpc",
+    "grpc-timeout": "0m"
+  })
+  const [trailers] = await once(request.end().resume(), "trailers")
+  expect(trailers).toHaveProperty("grpc-status")
 })

@@ -93,6 +93,7 @@ export class Streams {
           if (this.acceptor.connections.size >= CONNECTIONS_MAX)
             throw new ConnectError("too many connections", Code.ResourceExhausted)
           const ended = new AbortController()
+          if (signal.aborted) ended.abort()
           signal.addEventListener("abort", () => ended.abort())
           // A learner half-closes its stream immediately and continues to read.
           this.receiveAll(bodies, signal).catch(() => ended.abort())
