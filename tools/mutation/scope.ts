@@ -41,8 +41,13 @@ const TESTS = [
   "packages/quorate-replicated/test/integration/bootstrap.test.ts"
 ]
 
-/** @throws if nothing matches, so that moving a file cannot silently shrink the scope */
+/** @throws if the pattern or one of its `{a,b}` alternatives matches nothing, as after a move */
 const findFiles = (pattern: string, exclude: Array<string>): Array<string> => {
+  const [braces, alternatives] = /\{(.*?)\}/.exec(pattern) ?? []
+  if (braces !== undefined) {
+    const patterns = alternatives!.split(",").map((it) => pattern.replace(braces, it))
+    return patterns.flatMap((it) => findFiles(it, exclude)).sort()
+  }
   const files = globSync(pattern, { exclude })
   if (files.length === 0) throw new Error(`no file matches ${pattern}`)
   return files.sort()
