@@ -37,6 +37,7 @@ const SERVICE = join(import.meta.dirname, "../../packages/quorate-replicated/src
 const QUORATE = join(import.meta.dirname, "../../apps/cli/main.ts")
 const KV = join(import.meta.dirname, "../../apps/paxos/kv/cli/main.ts")
 const PBFT = join(import.meta.dirname, "../../apps/pbft/cli/main.ts")
+const STATE_BYTES_MAX = 2 ** 29
 const OPTIONS = { timeout: 60_000 }
 const PRINT_STATUS = `--import=data:text/javascript,${encodeURIComponent(`import fs from "node:fs"
   process.on("exit", () => console.error(fs.readFileSync("/proc/self/status", "utf8")))`)}`
@@ -80,38 +81,41 @@ const measure = async (command: string, { pid }: ChildProcess, ...args: Readonly
   console.log(JSON.stringify({ command, cliMiB, nodeAddedMiB: readPeak() - before }))
 }
 
-const main = async (): Promise<void> => {
-  const directory = mkdtempSync(join(DATA_ROOTS.disk, "quorate-backup-"))
-  process.on("exit", () => rmSync(directory, { recursive: true, maxRetries: 3 }))
-  process.chdir(directory)
-  // Compiling TypeScript takes more memory than a backup, so fill the compile cache first.
-  process.env["NODE_COMPILE_CACHE"] ??= join(directory, "cache")
-  for (const program of [SERVICE, KV, PBFT]) await run(program, "--help")
-  const [address, second, third] = (await findFreeAddresses(3)) as [string, string, string]
-  const stateBytesMax = 2 ** 29
-  const startReplica = (options: object) =>
-    serve(import.meta.filename, MEGABYTES, JSON.stringify({ id: 1, ...options }))
+/** Compiling TypeScript takes more memory than a backup, so each program runs once beforehand. */
+const fillCompileCache = (program: string) => run(program, "--help")
 
-  const replica = await startReplica({ nodes: address, dataDir: "replica", stateBytesMax })
-  await measure("backup", replica, SERVICE, "backup", address, "backup")
+const writeGroup = (faults: string, address: string): string => {
+  const file = `${faults}.json`
+  const group = { group: "papers", faults, f: 0, durable: true, stateBytesMax: STATE_BYTES_MAX }
+  writeFileSync(file, JSON.stringify({ ...group, nodes: [{ id: 1, address }] }))
+  return file
+}
+
+const measureService = async (address: string): Promise<void> => {
+  const options = { id: 1, nodes: address, dataDir: "replica", stateBytesMax: STATE_BYTES_MAX }
+  const [replica] = await Promise.all([
+    serve(import.meta.filename, MEGABYTES, JSON.stringify(options)),
+    fillCompileCache(SERVICE)
+  ])
+  await measure("backup", replica, SERVICE, "backup", address, "service.backup")
   for (const flag of ["--jsonl", "--json", "--csv", "--all"])
     await measure(`state ${flag}`, replica, SERVICE, "state", address, "papers", flag)
   replica.kill("SIGKILL")
+}
 
-  const writeGroup = (faults: string, address: string): void => {
-    const group = { group: "papers", faults, f: 0, durable: true, stateBytesMax }
-    writeFileSync("group.json", JSON.stringify({ ...group, nodes: [{ id: 1, address }] }))
-  }
-
-  writeGroup("crash", second)
-  const kv = await serve(KV, ..."serve --group group.json --id 1 --data-dir kv --init".split(" "))
+const measureKv = async (address: string): Promise<void> => {
+  await fillCompileCache(KV)
+  const group = writeGroup("crash", address)
+  const kv = await serve(KV, ..."serve --id 1 --data-dir kv --init --group".split(" "), group)
   const fill = Effect.forEach(KEYS, (key) => submit(put(key, VALUE), OPTIONS))
-  await Effect.runPromise(Effect.provide(fill, layer("group.json")))
-  await measure("kv backup", kv, KV, "backup", "backup", "--group", "group.json")
+  await Effect.runPromise(Effect.provide(fill, layer(group)))
+  await measure("kv backup", kv, KV, "backup", "kv.backup", "--group", group)
   kv.kill("SIGKILL")
+}
 
-  writeGroup("byzantine", third)
-  await run(QUORATE, "keygen", "--from", "group.json", "--out", "keys")
+const measurePbft = async (address: string): Promise<void> => {
+  await fillCompileCache(PBFT)
+  await run(QUORATE, "keygen", "--from", writeGroup("byzantine", address), "--out", "keys")
   const [group, key] = ["keys/group.json", "keys/node-1.pem"] as const
   const flags = ["--group", group, "--key", key]
   const serveStore = "serve --app store --id 1 --data-dir pbft --init".split(" ")
@@ -123,7 +127,18 @@ const main = async (): Promise<void> => {
     Effect.provide(NodeGroup.layerFile(group, { key })),
     Effect.runPromise
   )
-  await measure("pbft backup", pbft, PBFT, "backup", "--file", "backup", ...flags)
+  await measure("pbft backup", pbft, PBFT, "backup", "--file", "pbft.backup", ...flags)
+  pbft.kill("SIGKILL")
+}
+
+const main = async (): Promise<void> => {
+  const directory = mkdtempSync(join(DATA_ROOTS.disk, "quorate-backup-"))
+  process.on("exit", () => rmSync(directory, { recursive: true, maxRetries: 3 }))
+  process.chdir(directory)
+  process.env["NODE_COMPILE_CACHE"] ??= join(directory, "cache")
+  const [first, second, third] = (await findFreeAddresses(3)) as [string, string, string]
+  // Memory is measured per process, so the three programs can run at the same time.
+  await Promise.all([measureService(first), measureKv(second), measurePbft(third)])
   process.exit()
 }
 
