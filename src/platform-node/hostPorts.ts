@@ -1,5 +1,5 @@
 /**
- * The sockets and disks that the `NodeGroup` layers use.
+ * The sockets, disks and signals that the `NodeGroup` layers use.
  *
  * The simulator of `quorate-replicated` replaces these ports, so that it runs the same layers as a
  * real process. Any I/O that those layers perform for a replica must therefore go through a port.
@@ -11,6 +11,7 @@ import type { Transport } from "../runtime/transport/Transport.ts"
 import type { StorageProblem } from "../server/wal/wal.ts"
 import { type FileDiskOptions, openFileDisk } from "./files/fileDisk.ts"
 import { makeConnectTransport } from "./http2/connectTransport.ts"
+import { listenForSighup } from "./sighup.ts"
 
 /** A directory that this process has locked. */
 export interface LockedDisk extends Disk {
@@ -24,13 +25,15 @@ export interface HostPorts {
   ) => Transport["Service"]
   /** Opens and locks the directory of a write-ahead log. */
   readonly openDisk: (options: FileDiskOptions) => LockedDisk | StorageProblem
+  readonly listenForSighup: typeof listenForSighup
   /** Adjusts every node, so that a short simulation reaches states that take days in production. */
   readonly member?: Pick<Member["Service"], "limits" | "makeCore">
 }
 
 export const nodeHostPorts: HostPorts = {
   makeTransport: (options) => makeConnectTransport(undefined, options),
-  openDisk: openFileDisk
+  openDisk: openFileDisk,
+  listenForSighup
 }
 
 export const HostPorts = Context.Reference<HostPorts>("quorate/HostPorts", {

@@ -2,7 +2,6 @@
  * Reloads TLS files when they change, and warns before a certificate expires. New connections use
  * the latest valid files, and open connections are unaffected.
  */
-import { isatty } from "node:tty"
 import { isDeepStrictEqual } from "node:util"
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -13,6 +12,7 @@ import type { LogPrinter } from "../../runtime/telemetry/operatorLog.ts"
 import { RateLimitedLogger } from "../../runtime/telemetry/rateLimitedLog.ts"
 import { CurrentMetrics } from "../../runtime/telemetry/Telemetry.ts"
 import { type Metric, makeGauge } from "../../telemetry/metrics.ts"
+import { HostPorts } from "../hostPorts.ts"
 import type { DialTls, ListenTls } from "../http2/tls.ts"
 import { tryConfig } from "./readText.ts"
 import { formatDate, readPemFiles, readTls, type TlsConfig, type TlsFiles } from "./tlsFiles.ts"
@@ -64,6 +64,7 @@ export const openTls = Effect.fnUntraced(function* (files: TlsFiles, owner: TlsO
     ...(last.listen && { listen: { ...last.listen } })
   }
   const reloadRequests = yield* Queue.sliding<void>(1)
+  const { listenForSighup } = yield* HostPorts
   if (isNode) yield* listenForSighup(() => Queue.offerUnsafe(reloadRequests, undefined))
   if (last.expiries.size === 0) return live
   const metrics = yield* CurrentMetrics
@@ -128,34 +129,6 @@ export const makeTlsReporter = ({
       })
   }
 }
-
-/** All nodes share one SIGHUP listener, because Node.js warns about more than ten listeners. */
-const reloadCallbacks = new Set<() => void>()
-let hadTerminal = false
-const handleSighup = (): void => {
-  if (hadTerminal && !isatty(0)) process.kill(process.pid, "SIGTERM")
-  else for (const reload of reloadCallbacks) reload()
-}
-
-/**
- * Calls `reload` on each SIGHUP instead of exiting. The process still terminates if the signal was
- * caused by its terminal closing.
- */
-const listenForSighup = (reload: () => void) =>
-  Effect.acquireRelease(
-    Effect.sync(() => {
-      if (reloadCallbacks.size === 0) {
-        hadTerminal = isatty(0)
-        process.on("SIGHUP", handleSighup)
-      }
-      reloadCallbacks.add(reload)
-    }),
-    () =>
-      Effect.sync(() => {
-        reloadCallbacks.delete(reload)
-        if (reloadCallbacks.size === 0) process.off("SIGHUP", handleSighup)
-      })
-  )
 
 const makeExpiryGauge = ({ expiries }: TlsConfig): Metric =>
   makeGauge(

@@ -52,6 +52,23 @@ const sleep = (process: SimProcess, ms: number, value: unknown, signal?: AbortSi
     })
   })
 
+/**
+ * Replaces `AbortSignal.any`. Node.js keeps the result alive until it aborts or loses its
+ * listeners. That never happens in a killed process, so the whole run would stay in memory.
+ */
+const followAny = (sources: ReadonlyArray<AbortSignal>): AbortSignal => {
+  const controller = new AbortController()
+  const abortIfDue = (): void => {
+    const aborted = sources.find((source) => source.aborted)
+    if (aborted === undefined) return
+    for (const source of sources) source.removeEventListener("abort", abortIfDue)
+    controller.abort(aborted.reason)
+  }
+  for (const source of sources) source.addEventListener("abort", abortIfDue)
+  abortIfDue()
+  return controller.signal
+}
+
 type Restore = () => void
 type Replacement = (process: SimProcess, args: Array<any>, original: () => unknown) => unknown
 
@@ -108,6 +125,7 @@ const install = (): ReadonlyArray<Restore> => {
       process.after(clampDelay(ms), () => controller.abort(reason()))
       return controller.signal
     }),
+    intercept(AbortSignal, "any", (_, [sources]) => followAny([...sources])),
 
     intercept(Date, "now", (process) => Math.floor(process.timeOrigin + process.uptimeMs)),
     intercept(performance, "now", (process) => process.uptimeMs),

@@ -6,6 +6,7 @@
  * the replica is too old for a finalized upgrade, the supervisor restarts it with the new version.
  */
 
+import * as Effect from "effect/Effect"
 import { type Crypto, getErrorMessage, type SimKeys } from "quorate/internal"
 import { UNEXPECTED_ERROR } from "../errors.ts"
 import { formatEntry, type ServiceLogger } from "../log.ts"
@@ -192,6 +193,7 @@ export class SimReplica {
         if (process.isAlive) this.logDirectory = directory
         return open(directory)
       },
+      listenForSighup: () => Effect.void,
       environment: {},
       member,
       guard

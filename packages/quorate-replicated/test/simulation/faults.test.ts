@@ -1,9 +1,14 @@
 // biome-ignore-all lint/nursery/noJsRestrictedProperties: these sleeps use virtual time
 import { randomUUID } from "node:crypto"
+import { setFlagsFromString } from "node:v8"
+import { runInNewContext } from "node:vm"
+import { replicated } from "quorate-replicated"
 import { assert, describe, it } from "vitest"
+import { eventually } from "../../../../test/support/eventually.ts"
 import { runReplicated } from "../../../../tools/sim/replicatedSeeds.ts"
 import { withSimulatedGlobals } from "../../src/simulation/globals.ts"
-import { Scheduler, SimProcess } from "../../src/simulation/scheduler.ts"
+import { currentProcess, Scheduler, SimProcess } from "../../src/simulation/scheduler.ts"
+import { simulateService } from "../../src/simulation/simulateService.ts"
 
 const UPGRADE_RUNS_MAX = 40
 
@@ -34,6 +39,26 @@ describe("the simulation of a replicated service", () => {
       for (const situation of reached) missing.delete(situation)
     }
     assert.deepEqual([...missing], [])
+  })
+
+  it("releases the memory of a run, although its processes never shut down", async () => {
+    setFlagsFromString("--expose-gc")
+    const collectGarbage: () => void = runInNewContext("gc")
+    let latest: WeakRef<Scheduler> | undefined
+    const tick = (): void => void (latest = new WeakRef(currentProcess()!.scheduler))
+    const { definition } = replicated({ name: "ticks", state: () => ({}), commands: { tick } })
+    const run = async (seed: number): Promise<WeakRef<Scheduler>> => {
+      const inputs = { tick: () => undefined }
+      const { failure } = await simulateService({ seed, definition, inputs, faults: "none" })
+      assert.isUndefined(failure)
+      return latest!
+    }
+    // Lazily created singletons keep the first run alive, and caches keep the last one.
+    const [, middle] = [await run(1), await run(2), await run(3)]
+    await eventually(() => {
+      collectGarbage()
+      return middle.deref() === undefined
+    })
   })
 })
 
