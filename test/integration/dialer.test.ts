@@ -2,9 +2,10 @@ import { once } from "node:events"
 import type { AddressInfo, Socket } from "node:net"
 import { createServer } from "node:tls"
 import { Code, createClient } from "@connectrpc/connect"
-import { describe, expect, it, onTestFinished } from "vitest"
+import { describe, expect, it, onTestFinished, vi } from "vitest"
 import { Members } from "../../gen/paxos/v1/members_pb.ts"
 import { deriveKeys } from "../../packages/quorate-replicated/src/sharedSecret.ts"
+import { ClientSessions } from "../../src/platform-node/http2/clientSessions.ts"
 import { makeRpcTransport } from "../../src/platform-node/http2/controlTransport.ts"
 import { makeTlsServerOptions } from "../../src/platform-node/http2/tls.ts"
 import { PATHS, readSource } from "../repository/sources.ts"
@@ -26,7 +27,7 @@ const callMisbehavingServer = async () => {
     socket.destroy()
     server.close()
   })
-  return { socket, abort, failure }
+  return { client, socket, abort, failure }
 }
 
 // An unhandled error event fails the test run.
@@ -35,6 +36,17 @@ describe("makeRpcTransport", () => {
     const { socket, failure } = await callMisbehavingServer()
     socket.end(HTTP1_RESPONSE)
     expect(await failure).toMatchObject({ code: Code.Unavailable })
+  })
+
+  it("does not keep the connection open for a call that was aborted before it began", async () => {
+    const { client, abort, failure } = await callMisbehavingServer()
+    // The socket itself proves nothing, because the handshake's timeout also closes it.
+    using close = vi.spyOn(ClientSessions.prototype, "close")
+    const late = client.change({}, { signal: AbortSignal.abort() })
+    await expect(late).rejects.toMatchObject({ code: Code.Canceled })
+    abort.abort()
+    await failure
+    expect(close).toHaveBeenCalledOnce()
   })
 
   it("closes the connection of an aborted call and survives a later protocol error", async () => {

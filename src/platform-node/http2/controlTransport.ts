@@ -31,6 +31,7 @@ export const makeDialOptions = (
   const { origin: authority, host } = new URL(baseUrl)
   let inFlight = 0
   const manageConnection: Interceptor = (next) => (request) => {
+    if (request.signal.aborted) return Promise.reject(request.signal.reason)
     inFlight++
     // Connect aborts the signal when a call ends, whether or not the call has succeeded.
     const release = () => --inFlight === 0 && kept === undefined && sessions.close()
