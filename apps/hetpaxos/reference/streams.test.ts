@@ -61,3 +61,11 @@ it("an idle acceptor ends a stream whose deadline had passed on arrival", async 
   const [trailers] = await once(request.end().resume(), "trailers")
   expect(trailers).toHaveProperty("grpc-status")
 })
+
+it.each(["stop", "end"] as const)("a reader that waits for messages ends on %s", async (cause) => {
+  const controllers = { stop: new AbortController(), end: new AbortController() }
+  const streams = new Streams(makeAcceptor(EVE, A), controllers.stop.signal)
+  const waiting = streams.messages(controllers.end.signal).next()
+  controllers[cause].abort()
+  expect(await waiting).toEqual({ done: true, value: undefined })
+})

@@ -56,7 +56,11 @@ export class Streams {
     this.stop = stop
     const cut = new AbortController()
     this.forceClose = cut.signal
-    stop.addEventListener("abort", () => void setTimeout(CLOSE_GRACE_MS).then(() => cut.abort()))
+    stop.addEventListener("abort", () => {
+      // Wake the readers of `messages`, so that they end.
+      this.events.emit("news")
+      void setTimeout(CLOSE_GRACE_MS).then(() => cut.abort())
+    })
   }
 
   /** The known messages, in causal order. */
@@ -73,11 +77,9 @@ export class Streams {
 
   /** Yields all known messages and then each new message, until `end` or `stop` is aborted. */
   async *messages(end = this.stop): AsyncGenerator<Entry> {
-    const signal = AbortSignal.any([this.stop, end])
-    // Until `signal` has had a listener, it misses the abort of a source that has been collected.
     for (let next = 0; !this.stop.aborted && !end.aborted; ) {
       const entry = this.known[next]
-      if (entry === undefined) await once(this.events, "news", { signal }).catch(() => {})
+      if (entry === undefined) await once(this.events, "news", { signal: end }).catch(() => {})
       else {
         next++
         yield entry
