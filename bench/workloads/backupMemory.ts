@@ -41,6 +41,10 @@ const STATE_BYTES_MAX = 2 ** 29
 const OPTIONS = { timeout: 60_000 }
 const PRINT_STATUS = `--import=data:text/javascript,${encodeURIComponent(`import fs from "node:fs"
   process.on("exit", () => console.error(fs.readFileSync("/proc/self/status", "utf8")))`)}`
+/** Ends a node when this process dies, even by SIGKILL, because that closes the node's stdin. */
+const EXIT_WITH_PARENT = `--import=data:text/javascript,${encodeURIComponent(
+  'process.stdin.on("end", () => process.exit(1)).resume()'
+)}`
 
 const runReplica = async (options: string): Promise<void> => {
   const node = await replicated({
@@ -65,7 +69,7 @@ const run = async (...args: ReadonlyArray<string>): Promise<number> => {
 }
 
 const serve = async (...args: ReadonlyArray<string>): Promise<ChildProcess> => {
-  const node = spawn(process.execPath, [...process.execArgv, ...args])
+  const node = spawn(process.execPath, [...process.execArgv, EXIT_WITH_PARENT, ...args])
   process.prependListener("exit", () => node.kill("SIGKILL"))
   node.stderr.pipe(process.stderr)
   await once(node.stdout, "data")
