@@ -1,3 +1,4 @@
+import { inspect } from "node:util"
 import { expect, it, vi } from "vitest"
 import { packPages } from "./stateCodec.ts"
 import { PACKED_SIZE_MIN, Page, Table } from "./Table.ts"
@@ -57,3 +58,11 @@ it.each([
     expect(visited).toEqual(expected)
   }
 )
+
+it("a Table prints like a Map, within the depth and the length that the caller allows", () => {
+  const table = makeTable("a", "b")
+  expect(inspect(table)).toBe("Table(2) { 'a' => 'a', 'b' => 'b' }")
+  expect(inspect(table, { depth: null })).toBe(inspect(table, { depth: 0 }))
+  expect(inspect({ table }, { depth: 0 })).toBe("{ table: [Table] }")
+  expect(inspect(table, { maxArrayLength: 1 })).toBe("Table(2) { 'a' => 'a',   ... 1 more }")
+})

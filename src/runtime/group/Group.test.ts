@@ -9,7 +9,8 @@ import {
   canConnect,
   checkListenAddress,
   getCaller,
-  getPlaintextWarning
+  getPlaintextWarning,
+  requireEncryptedLinks
 } from "../../../src/runtime/group/linkPolicy.ts"
 import {
   ANONYMOUS_CLIENTS,
@@ -482,4 +483,9 @@ it("getPlaintextWarning describes the exposure of plaintext links", () => {
   const { nodes, ...plain } = makeConfig(remote, true, { security: "plaintext" })
   const tls = { ...plain, nodes: nodes.map((node) => ({ ...node, tls: true })) }
   assert.match(getPlaintextWarning(parsed(tls))!, /^links are protected only by TLS, /)
+})
+
+it("requireEncryptedLinks rejects only plaintext links", () => {
+  assert.match(requireEncryptedLinks({ security: "plaintext" })!.reason, /plaintext links/)
+  assert.isUndefined(requireEncryptedLinks({ security: "encrypted" }))
 })
