@@ -154,8 +154,8 @@ export class CpuLimiter {
   }
 
   readonly run = <A>(name: string, run: () => A, attempt: Attempt): A => {
-    // After a lost entry, all pending commands run again, and a watchdog for each could stall the
-    // leader until it is deposed. Only those that have exceeded the limit before get one.
+    // "again" does not enable the watchdog. A lost entry reruns every pending command at once, and
+    // starting a thread for each could stall the leader until it is deposed.
     const mayBeEndless =
       this.offenders.has(name) ||
       attempt === "retry" ||

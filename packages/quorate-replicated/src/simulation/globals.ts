@@ -53,10 +53,10 @@ const sleep = (process: SimProcess, ms: number, value: unknown, signal?: AbortSi
   })
 
 /**
- * Replaces `AbortSignal.any`. Node.js keeps the result alive until it aborts or loses its
- * listeners. That never happens in a killed process, so the whole run would stay in memory.
+ * Like `AbortSignal.any`, but only the sources refer to the result. Node.js itself keeps a combined
+ * signal alive while it has listeners, and a killed process never removes its listeners.
  */
-const followAny = (sources: ReadonlyArray<AbortSignal>): AbortSignal => {
+const combineSignals = (sources: ReadonlyArray<AbortSignal>): AbortSignal => {
   const controller = new AbortController()
   const abortIfDue = (): void => {
     const aborted = sources.find((source) => source.aborted)
@@ -125,7 +125,7 @@ const install = (): ReadonlyArray<Restore> => {
       process.after(clampDelay(ms), () => controller.abort(reason()))
       return controller.signal
     }),
-    intercept(AbortSignal, "any", (_, [sources]) => followAny([...sources])),
+    intercept(AbortSignal, "any", (_, [sources]) => combineSignals([...sources])),
 
     intercept(Date, "now", (process) => Math.floor(process.timeOrigin + process.uptimeMs)),
     intercept(performance, "now", (process) => process.uptimeMs),

@@ -53,7 +53,8 @@ describe("the simulation of a replicated service", () => {
       assert.isUndefined(failure)
       return latest!
     }
-    // Lazily created singletons keep the first run alive, and caches keep the last one.
+    // A leak would keep every run. Two runs may stay without one: objects that are created on first
+    // use refer to the first run, and caches of the latest value refer to the last.
     const [, middle] = [await run(1), await run(2), await run(3)]
     await eventually(() => {
       collectGarbage()
