@@ -36,24 +36,23 @@ Example:
 Exit code: 0 on success, 1 if a workload failed or exceeded its budget, 2 for invalid arguments.
 `)
 
-/** The factor by which {@link slowClockDown} slows the clock. */
-const SLOWDOWN = 20
+const REAL_MS_PER_CLOCK_MS = 20
 
 /**
  * Makes this machine appear very fast to the nodes and the client. On a busy machine, they would
  * otherwise react to delays, for example by sending a call to every node instead of the leader.
  */
-const slowClockDown = (): void => {
+const installSlowClock = (): void => {
   const now = performance.now.bind(performance)
   const startMs = now()
-  performance.now = () => startMs + (now() - startMs) / SLOWDOWN
+  performance.now = () => startMs + (now() - startMs) / REAL_MS_PER_CLOCK_MS
 }
 
 const runChild = async (name: string, directory: string): Promise<void> => {
   process.on("disconnect", () => process.exit())
   const { start, waves, waveSize } = WORKLOADS[name]!
   const operation = await start(directory)
-  slowClockDown()
+  installSlowClock()
   const work = async (): Promise<void> => {
     for (let i = 0; i < waves; i++) await Promise.all(Array.from({ length: waveSize }, operation))
   }
