@@ -154,8 +154,8 @@ export class CpuLimiter {
   }
 
   readonly run = <A>(name: string, run: () => A, attempt: Attempt): A => {
-    // "again" does not enable the watchdog. A lost entry reruns every pending command at once, and
-    // starting a thread for each could stall the leader until it is deposed.
+    // A lost entry reruns every pending command at once, and a watchdog for each could stall the
+    // leader until it is deposed. Among those commands, only earlier offenders get one.
     const mayBeEndless =
       this.offenders.has(name) ||
       attempt === "retry" ||
