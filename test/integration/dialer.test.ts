@@ -40,7 +40,7 @@ describe("makeRpcTransport", () => {
 
   it("does not keep the connection open for a call that was aborted before it began", async () => {
     const { client, abort, failure } = await callMisbehavingServer()
-    // The socket itself proves nothing, because the handshake's timeout also closes it.
+    // Spy on `close` instead of waiting for the socket to close, which a timeout would also cause.
     using close = vi.spyOn(ClientSessions.prototype, "close")
     const late = client.change({}, { signal: AbortSignal.abort() })
     await expect(late).rejects.toMatchObject({ code: Code.Canceled })

@@ -155,7 +155,7 @@ export class CpuLimiter {
 
   readonly run = <A>(name: string, run: () => A, attempt: Attempt): A => {
     // A lost entry reruns every pending command at once, and a watchdog for each could stall the
-    // leader until it is deposed. Among those commands, only earlier offenders get one.
+    // leader until it is deposed. A rerun gets one only if the command exceeded the limit before.
     const mayBeEndless =
       this.offenders.has(name) ||
       attempt === "retry" ||

@@ -53,8 +53,8 @@ describe("the simulation of a replicated service", () => {
       assert.isUndefined(failure)
       return latest!
     }
-    // A leak would keep every run. Two runs may stay without one: objects that are created on first
-    // use refer to the first run, and caches of the latest value refer to the last.
+    // Check the middle run. Even without a leak, global objects that were created during the first
+    // run keep that run in memory, and caches keep the most recent run.
     const [, middle] = [await run(1), await run(2), await run(3)]
     await eventually(() => {
       collectGarbage()
