@@ -3,6 +3,20 @@ import { makeQuorumSystem } from "../../src/quorum/QuorumSystem.ts"
 import { ELECTION_TIMEOUT_MS, PaxosGroup } from "../../test/support/stepped/paxosGroup.ts"
 import { getVoteRecipients } from "./paxos.ts"
 
+describe("Paxos phase 1", () => {
+  it("promises although the acceptor holds more proposals than one message could list", () => {
+    const group = new PaxosGroup(5)
+    const slot = group.applied(1) + 1
+    group.lost.set(4, slot)
+    group.put(300)
+    expect(group.accepted(4).length).toBeGreaterThan(250)
+    const ballot = group.promised(4) + 4
+    const prepare = { ballot, slot, transferBallot: ballot }
+    group.send(5, 4, "prepare", prepare, { lane: "ballots", round: ballot })
+    expect(group.promised(4)).toBe(ballot)
+  })
+})
+
 describe("Paxos phase 2", () => {
   it.each([
     [3, 6],

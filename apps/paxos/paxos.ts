@@ -13,7 +13,6 @@
  */
 import type { NodeId, QuorumSystem } from "quorate"
 import { decodeBatch } from "#internal/runtime"
-import type { Accepted } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { compareFields } from "./knownFields.ts"
 import { grantLease, isFollowing } from "./lease.ts"
 import { isLeader, NO_PROPOSAL, type On } from "./state.ts"
@@ -32,8 +31,8 @@ export const slots = {
 const NO_OP = new Uint8Array(0)
 
 /**
- * Handles phase 1a. The acceptor promises the ballot (1b), and sends each proposal that it has
- * accepted in a separate `Report`.
+ * Handles phase 1a. The acceptor promises the ballot (1b), and sends a separate `Report` for each
+ * slot up to the last in which it has accepted a proposal.
  */
 export const prepare: On<"prepare"> = {
   ...ballots,
@@ -44,14 +43,18 @@ export const prepare: On<"prepare"> = {
       return ignore("another leader holds a lease")
     if (slot < lanes.slots.lowWatermark) return ignore("candidate is missing compacted slots")
     const toCandidate = { to: author }
-    const proposals = [...state.accepted.values()].filter((proposal) => proposal.slot >= slot)
-    const accepted = proposals.map((it) => ({ ballot: it.ballot, slot: it.slot }))
+    const { lastAccepted } = state
+    const reports = []
+    for (let next = slot; next <= lastAccepted; next++) {
+      const proposal = state.accepted.get(next) ?? { ballot: 0, slot: next, batch: NO_OP }
+      reports.push(forward.report({ ballot, proposal }, toCandidate))
+    }
     return [
       persist.promised(ballot),
       // Reset the election timer to give the candidate time to establish itself.
       update.progress({ applied: lanes.slots.applied, stalledTicks: 0 }),
-      ...proposals.map((proposal) => forward.report({ ballot, proposal }, toCandidate)),
-      forward.promise({ ballot, accepted, fields: [...state.own.fields] }, toCandidate)
+      ...reports,
+      forward.promise({ ballot, lastAccepted, fields: [...state.own.fields] }, toCandidate)
     ]
   }
 }
@@ -61,19 +64,22 @@ export const report: On<"report"> = {
   lane: "slots",
   index: (m) => m.proposal?.slot ?? 0,
   round: (m) => m.ballot,
-  each: ({ message: { ballot, proposal }, state, update, ignore }) => {
+  each: ({ message: { ballot, proposal }, author, state, update, ignore }) => {
     if (ballot !== state.preparing || proposal === undefined) return ignore("unsolicited report")
-    // Only the value with the highest ballot in a slot can have been chosen.
-    const highest = state.reported.get(proposal.slot)?.ballot ?? -1
-    if (proposal.ballot <= highest) return []
-    return update.reported(new Map(state.reported).set(proposal.slot, proposal))
+    const { highest = proposal, authors = [] } = state.reported.get(proposal.slot) ?? {}
+    const reports = {
+      // Only the value with the highest ballot in a slot can have been chosen.
+      highest: proposal.ballot > highest.ballot ? proposal : highest,
+      authors: [...authors, author]
+    }
+    return update.reported(new Map(state.reported).set(proposal.slot, reports))
   }
 }
 
 /**
  * Handles phase 1b. With a quorum of promises, the candidate becomes the leader. In each reported
  * slot it proposes (2a) the value with the highest ballot, because no other value can have been
- * chosen. It fills the gaps between those slots with no-ops.
+ * chosen. A slot in which no acceptor has accepted a proposal gets a no-op.
  */
 export const promise: On<"promise"> = {
   ...ballots,
@@ -85,19 +91,17 @@ export const promise: On<"promise"> = {
       // Old promises are retransmitted after a restart. The node must not lead in their ballot
       // again, because it may already have proposed different values in that ballot.
       if (ballot !== state.preparing || ballot !== state.promised || isLeader(state)) return []
-      const accepted = votes.matching
-        .flatMap(({ message }) => message.accepted)
-        .filter(({ slot }) => slot > slots.applied)
-      // A report for a slot too far ahead of this node is dropped on arrival, so a promise may list
-      // a proposal whose value is still missing. Proposing without that value would be unsafe.
-      const isReported = ({ ballot: acceptedBallot, slot }: Accepted): boolean =>
-        (state.reported.get(slot)?.ballot ?? 0) >= acceptedBallot
-      if (!accepted.every(isReported)) return wait
-      const last = Math.max(slots.applied, ...accepted.map(({ slot }) => slot))
+      const last = Math.max(slots.applied, ...votes.matching.map((it) => it.message.lastAccepted))
       const proposals = []
       for (let slot = slots.applied + 1; slot <= last; slot++) {
-        const batch = state.reported.get(slot)?.batch ?? NO_OP
-        proposals.push(forward.accept({ ballot, slot, batch }))
+        const { highest, authors = [] } = state.reported.get(slot) ?? {}
+        // A report for a slot too far ahead of this node is dropped on arrival. Proposing without
+        // its value would be unsafe.
+        const isMissing = votes.matching.some(
+          ({ from, message }) => slot <= message.lastAccepted && !authors.includes(from)
+        )
+        if (isMissing) return wait
+        proposals.push(forward.accept({ ballot, slot, batch: highest!.batch }))
       }
       return [
         update.leading(ballot),

@@ -35,8 +35,8 @@ export interface Volatile {
   catchUpSource: NodeId
   /** The last ballot for which the node has sent `Prepare` since it started. */
   preparing: number
-  /** The highest-ballot proposal that acceptors have reported for each slot during phase 1. */
-  reported: Map<number, Proposal>
+  /** The acceptors that have reported on each slot in phase 1, and their highest proposal. */
+  reported: Map<number, { readonly authors: ReadonlyArray<NodeId>; readonly highest: Proposal }>
   /** The last ballot in which the node received a quorum of promises. */
   leading: number
   /** The next slot that the node proposes while it leads. */

@@ -1,7 +1,7 @@
 /** Simulates state transfer of snapshots that span several messages, with all faults enabled. */
 import { afterEach, describe, expect, it, vi } from "vitest"
 import type { ReplicaDecorator, ScriptContext, SimulationRun } from "#internal/testing"
-import { encodeCalls, simulate, TRIGGERED_STRATEGIES } from "#internal/testing"
+import { encodeCalls, simulate } from "#internal/testing"
 import { put } from "../../apps/paxos/kv/commands.ts"
 import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
 import { Prng } from "../../src/base/prng.ts"
@@ -18,8 +18,6 @@ const LARGE: Group = {
   ...PAXOS,
   choices: encodeCalls(ReplicatedStore.spec, { submit: puts.map(encodeCommand) }),
   faults: "all",
-  // Triggered faults would defer the calls until after the partition that the script makes.
-  without: TRIGGERED_STRATEGIES,
   crash: true,
   callsPerClient: 80,
   limits: {

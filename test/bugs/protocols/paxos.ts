@@ -53,7 +53,7 @@ export const suite = defineSuite(
     "paxos-ignore-reports": {
       summary: "A new leader proposes no-ops instead of the reported values",
       source: "Lamport, 2001, section 2.2, P2c",
-      edits: { [PAXOS]: [["state.reported.get(slot)?.batch ?? NO_OP", "NO_OP"]] },
+      edits: { [PAXOS]: [["highest!.batch", "NO_OP"]] },
       violation: DIVERGENCE,
       seed: 1,
       counterexamples: { "the model checker": checkTwoLeaders(12), "a script": failOver }
@@ -61,7 +61,7 @@ export const suite = defineSuite(
     "paxos-promise-omits-accepted": {
       summary: "A promise reports no accepted proposals",
       source: "Lamport, 2001, section 2.2, phase 1b",
-      edits: { [PAXOS]: [["[...state.accepted.values()]", "[]"]] },
+      edits: { [PAXOS]: [["{ lastAccepted } = state", "lastAccepted = 0"]] },
       violation: DIVERGENCE,
       seed: 1,
       counterexamples: { "the model checker": checkTwoLeaders(12), "a script": failOver }
@@ -71,7 +71,7 @@ export const suite = defineSuite(
       source: "Lamport, 2001, section 3",
       edits: {
         [PAXOS]: [
-          ["proposal.slot >= slot", "proposal.slot >= Math.max(slot, lanes.slots.applied + 1)"]
+          ["state.accepted.get(next)", "state.accepted.get(next > lanes.slots.applied ? next : 0)"]
         ]
       },
       violation: DIVERGENCE,
