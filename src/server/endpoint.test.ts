@@ -197,6 +197,16 @@ describe.each([
     return { node, connect, drain }
   }
 
+  it("does not wait for members on which the epoch has ended", () => {
+    const { node, drain } = boot()
+    drain(LIMITS.startWaitMs)
+    expect(node.isStalled).toBe(true)
+    for (const peer of members.slice(1))
+      node.handleEpochEnded(peer, { code: "epoch_gone", detail: "" })
+    drain()
+    expect(node.isStalled).toBe(false)
+  })
+
   it("does not vote from a stale WAL when its epoch starts closing", () => {
     const { node, connect, drain } = boot()
     // Only the other peers have received the lost vote, which was for a different value.

@@ -320,3 +320,18 @@ describe("the decision checker", () => {
     expect(check(ran, SUMMING, false, false)).toContain("hole: call 1")
   })
 })
+
+it.each([
+  ["a message", envelope(1), /P5/],
+  ["a reply", final(1), /totality/]
+])("a node need not catch up on %s that was logged after its epoch ended", (_, entry, failure) => {
+  const checkEndedAt = (endedMs: number) =>
+    check((checkers, call) => {
+      call.mustComplete = false
+      checkers.epochEndedMs.set(2, endedMs)
+      log(checkers, 1, entry)
+      if (entry.kind === "final") checkers.onReplied(1, reply(1))
+    })
+  expect(checkEndedAt(6)).toBeUndefined()
+  expect(checkEndedAt(8)).toMatch(failure)
+})

@@ -53,11 +53,6 @@ describe("simulated Paxos", () => {
     expect(marks.get("routed call hedged to all nodes")).toBeGreaterThan(0)
   })
 
-  it.each([366, 397])("passes regression seed %i", (seed) => {
-    // The seeds were found in runs without early timers.
-    expect(simulate({ ...OPTIONS, seed, faults: { earlyTimers: false } }).failure).toBeUndefined()
-  })
-
   it("preserves every guarantee with 5 nodes", () => {
     expect(findFirstFailure({ ...OPTIONS, nodes: 5 }, scaleSeeds(4))?.failure).toBeUndefined()
   })

@@ -49,10 +49,6 @@ describe("reliable broadcast with one Byzantine node of four", () => {
     expect(totals.steps).toBeGreaterThan(scaleSeeds(9_000))
   })
 
-  it("finishes a call whose votes are dropped again while other votes are in flight", () => {
-    expect(simulate({ ...OPTIONS, seed: 101_420 }).failure).toBeUndefined()
-  })
-
   it("completes every call when no faults are injected", () => {
     for (let seed = 1; seed <= 12; seed++) {
       const run = simulate({ ...OPTIONS, seed, faults: "none" })

@@ -2,7 +2,9 @@ import { create, toBinary } from "@bufbuild/protobuf"
 import { expect, it } from "@effect/vitest"
 import { encodeCalls, simulate } from "#internal/testing"
 import { VoteSchema } from "../../../examples/tendermint/gen/tendermint/v1/tendermint_pb.ts"
+import { TendermintNode } from "../../../examples/tendermint/tendermint.ts"
 import { RUNS } from "../../../tools/sim/protocols.ts"
+import { SteppedGroup } from "../../support/stepped/steppedGroup.ts"
 
 // A larger command would not fit in a message with its certificate, and the group would stall.
 it("Tendermint rejects a command that fills an entire message", () => {
@@ -14,4 +16,12 @@ it("Tendermint rejects a command that fills an entire message", () => {
   const calm = { faults: "none", crash: false, byzantine: 0, clients: 1 } as const
   const { failure } = simulate({ ...group, ...calm, seed: 1, callsPerClient: 1, choices })
   expect(failure).toMatch(/failed invalid_argument \(command is too large \(limit: 256 bytes\)\)/)
+})
+
+it("a Tendermint node casts both votes before it leaves a round, for its peers to count", () => {
+  const group = new SteppedGroup(TendermintNode.spec, 4, "byzantine")
+  for (const from of [2, 3, 4])
+    group.send(from, 1, "precommit", { height: 1, round: 0 }, { lane: "heights" })
+  group.later(1_100, () => false)
+  expect(group.sent(1).map(({ phase }) => phase)).toEqual(["prevote", "precommit"])
 })

@@ -9,11 +9,13 @@ import { TIMELY_MS } from "../../../src/testing/simulator/run/recovery.ts"
 import type { ScriptContext } from "../../../src/testing/simulator/run/simulateOptions.ts"
 import {
   CHECKPOINT_EVERY,
+  expectView,
   type Handlers,
   overrideHandlers,
   put,
   runScenario,
-  startAfter
+  startAfter,
+  withContext
 } from "./byzantine.ts"
 
 const LAST_VIEW = 5
@@ -117,4 +119,24 @@ describe("PBFT with one replica that times out alone", () => {
     expect(runScenario({ clients: [client] }, handlers).reason).toBeUndefined()
     expect(statuses).toEqual([{ view: 0, active: true }])
   })
+})
+
+it("a new primary whose clock is wrong adopts the time of its peers", () => {
+  const withWrongClock = withContext(({ self, state, clock: { nowMs, uptimeMs } }) =>
+    self === 2
+      ? { state: { ...state, time: undefined }, clock: { nowMs: nowMs + 3_600_000, uptimeMs } }
+      : {}
+  )
+  let parts: ScriptContext
+  const client = Effect.gen(function* () {
+    yield* put("x", "a")
+    parts.nodes[0]!.crash()
+    yield* put("x", "b")
+    yield* expectView(1)
+  })
+  const { reason } = runScenario(
+    { clients: [client], script: (given) => (parts = given) },
+    { onTurnEnd: withWrongClock, suspect: withWrongClock, viewChange: withWrongClock }
+  )
+  expect(reason).toBeUndefined()
 })

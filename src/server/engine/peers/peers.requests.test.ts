@@ -16,6 +16,22 @@ it("a node requests dropped votes again once the client acknowledges the earlier
   expect(wanted).toEqual([1, 2])
 })
 
+it("a node requests the dropped votes of an unopened call three times", () => {
+  const nodes = new SteppedGroup(bracha, 4, "byzantine", { earlyVotesMax: 1 })
+  // The later votes of node 1 displace its first, which node 2 then joins.
+  for (const index of [1, 2, 3]) receive(nodes, 4, 1, echo(index, { index }))
+  receive(nodes, 4, 2, echo(1, { index: 1 }))
+  nodes.outputs.length = 0
+  for (let ticks = 0; ticks < 10; ticks++) nodes.input(4, { kind: "tick" })
+  const requests = nodes.outputs.filter(
+    ({ output }) =>
+      output.kind === "send" &&
+      output.message.kind === "retransmitLane" &&
+      output.message.from === 1
+  )
+  expect(requests).toHaveLength(3)
+})
+
 it("a node does not report a dropped message as finished", () => {
   const some = makeProtocol("rb", {
     broadcast: ["multiparty", ({ message, forward }) => forward.echo(message)],

@@ -43,9 +43,9 @@ const spec = makeLedger(script, readable, {
 })
 
 /** Builds a group in which nodes 1 and 2 have decided three slots and node 3 has decided none. */
-const group = (limits = {}): SteppedGroup => {
+const group = (limits = {}, protocol = spec): SteppedGroup => {
   hookCalls.length = 0
-  const nodes = new SteppedGroup(spec, 3, "crash", limits)
+  const nodes = new SteppedGroup(protocol, 3, "crash", limits)
   for (const id of [1, 2]) nodes.cut(id, 3)
   for (let slot = 1; slot <= 3; slot++) {
     nodes.call(1, put(slot, { slot, value: String.fromCharCode(96 + slot) }))
@@ -191,6 +191,19 @@ describe("state transfer", () => {
     expect(outputs(nodes, 2, "offer")).toEqual([])
     nodes.call(1, ask(900, { prefix: "" }))
     expect(nodes.answers().at(-1)).toMatch(/^1: .*d/)
+  })
+
+  it("keeps an offered snapshot in a checkpoint, although the state has advanced", () => {
+    // Only a lane with a manual watermark retains the batches that follow the snapshot.
+    const lanes = { slots: { window: 8, rounds: 4, manualWatermark: true } }
+    const nodes = group({}, { ...spec, stateful: { ...spec.stateful, lanes } })
+    offers(nodes, 1)
+    const { digest } = outputs(nodes, 1, "offer")[0]!.blob
+    nodes.call(1, put(20, { slot: 4, value: "d", round: 2 }))
+    nodes.compact(1)
+    nodes.outputs.length = 0
+    nodes.boot(1)
+    expect(outputs(nodes, 1, "offer").map(({ blob }) => blob.digest)).toContainEqual(digest)
   })
 
   it("lets a restarted node end its epoch from the WAL alone, without a quorum", () => {
