@@ -128,7 +128,9 @@ export class StreamChecker {
   }
 
   onClosed(side: Side, wasOpen: boolean, { by, goodbye }: LinkEnd): void {
-    if (wasOpen && --this.channels[side] === 0) this.idleSinceMs[side] = this.options.nowMs()
+    if (wasOpen) this.channels[side]--
+    // A link is also in use while its dialer retries a channel that the peer has rejected.
+    if (wasOpen || (side === 0 && by === "peer")) this.idleSinceMs[side] = this.options.nowMs()
     if (goodbye === undefined || by === "peer") return
     if (
       goodbye.detail.startsWith("connection timed out") &&
