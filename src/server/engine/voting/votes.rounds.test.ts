@@ -19,10 +19,14 @@ const InRounds = ReliableBroadcast.protocol({
     round: parseRound,
     rounds: LAST + 1,
     agreeOn: (m) => m.text,
-    agreed: ({ votes, round, forward, reply }) =>
-      round === LAST
-        ? reply({ text: votes.value })
-        : forward.ready({ text: votes.value.replace(/^\d+/, String(round + 1)) })
+    agreed: {
+      // A node that has replied sends nothing more, so the others may need this node's vote.
+      oneCorrect: ({ votes, forward }) => forward.ready({ text: votes.value }),
+      quorum: ({ votes, round, forward, reply }) =>
+        round === LAST
+          ? reply({ text: votes.value })
+          : forward.ready({ text: votes.value.replace(/^\d+/, String(round + 1)) })
+    }
   }
 })
 
