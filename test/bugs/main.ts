@@ -88,14 +88,18 @@ const median = (values: ReadonlyArray<number>): number =>
   values.toSorted((a, b) => a - b)[values.length >> 1]!
 
 const measure = async (bug: ListedBug) => {
-  const results = []
-  for (let i = 0; i < searches; i++) results.push(await search(bug, firstSeed + i * SEED_STEP))
+  const results: Array<typeof MISSED> = []
+  // Once half of the searches have missed the bug, the rest cannot change the median.
+  for (let misses = 0; results.length < searches && 2 * misses < searches; ) {
+    results.push(await search(bug, firstSeed + results.length * SEED_STEP))
+    if (results.at(-1) === MISSED) misses++
+  }
   const found = results.filter((it) => it !== MISSED)
   const runs = median(results.map((it) => it.runs))
   const cpuSeconds = median(results.map((it) => it.cpuSeconds))
   const cost = Number.isFinite(runs) ? `${runs} | ${cpuSeconds.toFixed(1)}` : "Missed | Missed"
   console.log(
-    `| ${bug.name} | ${found.length} of ${searches} | ${cost} | ${found[0]?.seed ?? ""} |`
+    `| ${bug.name} | ${found.length} of ${results.length} | ${cost} | ${found[0]?.seed ?? ""} |`
   )
   return { runs, cpuSeconds }
 }

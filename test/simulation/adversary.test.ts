@@ -7,6 +7,7 @@ import { onTestFinished, vi } from "vitest"
 import {
   EventLog,
   encodeCalls,
+  FAULT_KINDS,
   type SimulateOptions,
   type SimulationRun,
   STRATEGIES,
@@ -19,6 +20,7 @@ import { checkAgreement } from "../../examples/mistakes/singleValue.ts"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { DecreeNode } from "../../examples/single-decree/decree.ts"
+import { DIRECTIVES } from "../../src/server/engine/handlers/directives.ts"
 import { getFaultKind } from "../../src/testing/simulator/adversary/strategies.ts"
 import { RUNS } from "../../tools/sim/protocols.ts"
 import { mutateContext } from "../support/protocols/mutateHandlers.ts"
@@ -80,7 +82,7 @@ describe("triggered faults", () => {
     runUntilUsed(options, ["isolate", "pause", "mirror", "conceal"])
   })
 
-  it.each(["delay", "partition", "crash", "diskLoss"] as const)(
+  it.each(["delay", "partition", "crash", "diskLoss", "lateTimers"] as const)(
     "leave out only the strategies of `%s: false`",
     (kind) => {
       const others = TRIGGERED_STRATEGIES.filter((it) => getFaultKind(it) !== kind)
@@ -89,6 +91,33 @@ describe("triggered faults", () => {
       expect(kinds).not.toContain(kind)
     }
   )
+
+  it("postpone timers until the faults end, but never fire one early", () => {
+    const PERIOD_MS = 100
+    let nowMs = () => 0
+    const lateDueMs: Array<number> = []
+    const arm = () => DIRECTIVES.setTimer("tick", PERIOD_MS, nowMs() + PERIOD_MS)
+    const tick = ({ argument: dueMs }: { argument: number }) => {
+      expect(nowMs()).toBeGreaterThanOrEqual(dueMs)
+      if (nowMs() > dueMs + PERIOD_MS) lateDueMs.push(dueMs)
+      return arm()
+    }
+    const options: Options = {
+      ...BROADCAST,
+      spec: { ...BROADCAST.spec, stateful: { onStart: arm, timers: { tick } } },
+      faults: Object.fromEntries(FAULT_KINDS.map((kind) => [kind, kind === "lateTimers"])),
+      script: ({ world }) => {
+        nowMs = () => world.time.nowMs
+        lateDueMs.length = 0
+      }
+    }
+    const { faults, faultsEndMs, seed } = runUntilUsed(options, ["lateTimers"]).at(-1)!
+    expect(lateDueMs).toHaveLength(1)
+    expect(lateDueMs[0]).toBeLessThanOrEqual(faultsEndMs)
+    const drop = new Set(faults.map(({ position }) => position))
+    expect(simulate({ ...options, seed, drop }).failure).toBeUndefined()
+    expect(lateDueMs).toEqual([])
+  })
 
   it("crash only faulty nodes in a group without disks", () => {
     for (const { faults, byzantine } of runUntilUsed({ ...BROADCAST, durable: false }, ["restart"]))
@@ -144,6 +173,22 @@ describe("a coalition", () => {
     const { faults } = runUntilUsed(options, ["mirror"]).at(-1)!
     const members = faults.flatMap(({ text }) => /^node (\d) repeated/.exec(text)?.[1] ?? [])
     expect(new Set(members)).toEqual(new Set(["6", "7"]))
+  })
+
+  it("makes a rival proposal if the protocol does not check who proposes", () => {
+    const Unchecked = ReliableBroadcast.protocol({
+      broadcast: ({ message, self, forward, wait }) => (self === 1 ? forward.echo(message) : wait),
+      echo: {
+        each: ({ message, votes, forward }) => (votes.count > 1 ? [] : forward.ready(message))
+      },
+      ready: { heard: ({ reply }) => reply({}) }
+    })
+    const options = { ...BROADCAST, spec: Unchecked.spec, byzantine: [4], allowBlocking: true }
+    const isRival = (seed: number): boolean =>
+      simulate({ ...options, seed }).faults.some(({ text }) =>
+        /repeated .* echo .* with /.test(text)
+      )
+    expect(Array.from({ length: 20 }, (_, i) => i + 1).some(isRival)).toBe(true)
   })
 
   it("learns nothing from a message that is not addressed to a member", () => {

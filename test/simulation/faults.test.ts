@@ -12,7 +12,6 @@ import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedSt
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { LIMITS } from "../../src/base/limits.ts"
 import { Prng } from "../../src/base/prng.ts"
-import { DIRECTIVES } from "../../src/server/engine/handlers/directives.ts"
 import { planFaults } from "../../src/testing/simulator/adversary/timedFaults.ts"
 import { SimLinks } from "../../src/testing/simulator/network/simLinks.ts"
 import { SimNetwork } from "../../src/testing/simulator/network/simNetwork.ts"
@@ -160,50 +159,6 @@ describe("planned faults", () => {
     expect(run.plannedFaults - drop.size).toBeLessThan(4)
     expect(simulate({ ...options, seed, drop }).failure).toBe(run.failure)
     expect(shrink({ ...RB, seed: 1 })).toBeUndefined()
-  })
-})
-
-describe("early timers", () => {
-  const PERIOD_MS = 1000
-  /** Runs a protocol with a periodic timer, and returns the firings that came early. */
-  const runClock = (faults: SimulateOptions["faults"], seed: number, drop = new Set<number>()) => {
-    const early: Array<number> = []
-    let nowMs = () => 0
-    const arm = () => DIRECTIVES.setTimer("tick", PERIOD_MS, nowMs())
-    const tick = ({ argument: armedMs }: { argument: number }) => {
-      if (nowMs() < armedMs + PERIOD_MS) early.push(nowMs())
-      return arm()
-    }
-    const spec = { ...RB.spec, stateful: { onStart: arm, timers: { tick } } }
-    const script: SimulateOptions["script"] = ({ world }) => {
-      nowMs = () => world.time.nowMs
-    }
-    const run = simulate({ ...RB, spec, seed, faults, drop, script, clients: 1 })
-    expect(run.failure).toBeUndefined()
-    return { run, early, fault: run.faults.find(({ strategy }) => strategy === "earlyTimers") }
-  }
-
-  it("fire until the faults end, unless the fault is dropped", () => {
-    const { run, early, fault } = runClock({ earlyTimers: true }, 1)
-    expect(early.length).toBeGreaterThan(10)
-    // A timer may fire up to 5 ms after its deadline.
-    expect(Math.max(...early)).toBeLessThan(run.faultsEndMs + 5)
-    expect(fault!.text).toMatch(/timers ran up to \d+ times too fast/)
-    expect(runClock({ earlyTimers: true }, 1, new Set([fault!.position])).early).toEqual([])
-  })
-
-  it("occur in some runs, and leave the other runs and faults unchanged", () => {
-    const affected = [1, 2, 3, 4, 5, 6].filter((seed) => {
-      const [all, without] = [runClock("all", seed), runClock({ earlyTimers: false }, seed)]
-      expect(without.early).toEqual([])
-      expect(all.run.faults.filter(({ strategy }) => strategy !== "earlyTimers")).toEqual(
-        without.run.faults
-      )
-      expect(all.run.hash === without.run.hash).toBe(all.fault === undefined)
-      return all.early.length > 0
-    })
-    expect(affected.length).toBeGreaterThan(0)
-    expect(affected.length).toBeLessThan(5)
   })
 })
 

@@ -1,31 +1,16 @@
-/** Injected bugs that the model checker finds only after a long search. */
+/** Shows that the model checks of tools/sim/smallGroups.ts with attacks and clocks can fail. */
 import { expect, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { ModelChecker } from "quorate/testing"
 import { pbft } from "../../apps/pbft/protocol.ts"
 import { store } from "../../apps/pbft/store.ts"
-import { checkAgreement } from "../../examples/mistakes/singleValue.ts"
-import { DecreeNode } from "../../examples/single-decree/decree.ts"
 import { checkLeaseExclusive, LEASE_GROUP, LeasedLeader } from "../../tools/sim/leasedLeader.ts"
-import { BYZANTINE_PRIMARY, TWO_PROPOSERS } from "../../tools/sim/smallGroups.ts"
-import { withAmnesia } from "../support/protocols/amnesia.ts"
+import { BYZANTINE_PRIMARY } from "../../tools/sim/smallGroups.ts"
 import { mutateContext } from "../support/protocols/mutateHandlers.ts"
 import { withQuorum } from "../support/protocols/withQuorum.ts"
 
 /** A clock that never advances. */
 const STILL = { stepMs: 0, steps: 0 }
-
-it.effect("the model checker finds that Paxos is unsafe if a restart loses a promise", () =>
-  Effect.gen(function* () {
-    const spec = withAmnesia(DecreeNode.spec, (state) => {
-      state.promised = state.accepted?.ballot ?? 0
-    })
-    const wrong = { ...DecreeNode, spec }
-    const options = { ...TWO_PROPOSERS, crashes: 1, cpuSecondsMax: 300 }
-    const found = yield* Effect.flip(ModelChecker.check(wrong, options, checkAgreement))
-    expect(found.trace).toHaveLength(12)
-  })
-)
 
 it.effect("the model checker finds that PBFT is unsafe with quorums of two out of four", () =>
   Effect.gen(function* () {

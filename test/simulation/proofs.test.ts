@@ -3,7 +3,12 @@
  * Byzantine nodes reference calls that do not exist, and modify or fabricate requests.
  */
 import { describe, expect, it } from "vitest"
-import { encodeCalls, type ReplicaDecorator, simulate } from "#internal/testing"
+import {
+  encodeCalls,
+  type ReplicaDecorator,
+  simulate,
+  TRIGGERED_STRATEGIES
+} from "#internal/testing"
 import type { Engine } from "../../src/server/engine/engine.ts"
 import { wrapRules } from "../../src/server/engine/handlers/rules.ts"
 import type { HandlerFunction, MethodSpec } from "../../src/server/engine/types/protocol.ts"
@@ -101,7 +106,9 @@ const OPTIONS = {
 }
 const runSeed = (seed: number, verifies = true) => {
   const watch = new CallRecorder(verifies)
-  const run = simulate({ ...OPTIONS, seed, decorate: watch.decorate })
+  // Only the Byzantine nodes of runs with timed faults corrupt requests.
+  const without = verifies ? [] : TRIGGERED_STRATEGIES
+  const run = simulate({ ...OPTIONS, seed, without, decorate: watch.decorate })
   return { run, watch }
 }
 

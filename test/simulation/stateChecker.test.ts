@@ -72,7 +72,7 @@ describe("the state checker", () => {
         return step({ ...input, record: { entries } })
       })
     }
-    const scenario = { ...SCENARIOS["state transfer"]!(13), decorate: stale }
+    const scenario = { ...SCENARIOS["state transfer"]!(2), decorate: stale }
     // Only the last crash points expose the bug.
     const points = listCrashPoints(scenario)
       .filter(({ node }) => node === 3)

@@ -32,7 +32,7 @@ const NO_OTHER_FAULTS = {
   diskLoss: false,
   diskRollback: false,
   clockJump: false,
-  earlyTimers: false
+  lateTimers: false
 }
 const FAULTS: { readonly [name: string]: Overrides["faults"] } = {
   all: "all",

@@ -379,9 +379,7 @@ export class Checkers implements CheckerContext {
 
   /** Describes a call, message or decision that is still outstanding after the faults ended. */
   checkLiveness(): string | undefined {
-    const open = this.calls.find(
-      (call) => call.mustComplete && call.result === undefined && !this.isCallLost(call)
-    )
+    const open = this.findOpenCall()
     if (open !== undefined) {
       const detail = `never completed${open.key === undefined ? " (it was never sent)" : ""}`
       const stuck = [...this.stuck].map(([node, why]) => `; node ${node} is stuck: ${why}`)
@@ -389,6 +387,11 @@ export class Checkers implements CheckerContext {
     }
     if (this.options.epoch?.mayEndEarly) return undefined
     return this.messages.checkLiveness() ?? this.checkTotality()
+  }
+
+  /** Finds a call that must complete, and has not yet done so. */
+  findOpenCall(): SimCall | undefined {
+    return this.calls.find((it) => it.mustComplete && !it.result && !this.isCallLost(it))
   }
 
   private checkTotality(): string | undefined {

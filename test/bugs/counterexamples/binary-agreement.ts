@@ -174,23 +174,6 @@ export const steerAgainstCoin = (): string | undefined =>
   )
 
 /**
- * In the first round, `RIGHT` collects only yes, and the other nodes collect both values. If the
- * coin is no, the next round decides no.
- */
-export const outvoteSingleValue = (): string | undefined =>
-  attackFirstRound({
-    mayArrive: ({ from, to, phase, yes }, { hasSent }) => {
-      if (from === ATTACKER) return phase !== "bval" || yes || hasSent(LEFT, "aux", 0)
-      const isSplit = hasSent(LEFT, "bval", 1) && hasSent(RIGHT, "bval", 1)
-      return isSplit || (to !== VICTIM && (from !== VICTIM || to === LEFT))
-    },
-    forge: ({ to, phase, yes }) => {
-      if (to === RIGHT && phase === "bval" && !yes) return undefined
-      return to === RIGHT && phase === "conf" ? { values: [true] } : {}
-    }
-  })
-
-/**
  * `LEFT` confirms both values. `VICTIM` cannot count that message until `RIGHT` relays no, which
  * happens only after `RIGHT` has completed the coin with its share. `RIGHT` collects only yes, so
  * if the coin is no, the next round needs the estimate of `VICTIM` to break the tie.

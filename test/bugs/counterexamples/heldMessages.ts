@@ -14,9 +14,9 @@ export type Hold = (from: NodeId, to: NodeId, message: PhaseMessage) => number
 interface Scenario extends Partial<SimulateOptions> {
   /** Sets `script` and `decorate`, so a scenario cannot also set those. */
   readonly hold?: Hold
-  /** The number of seeds to try, 3 by default. */
-  readonly seeds?: number
 }
+
+const SEEDS = 3
 
 /** Delays a client until all nodes have started and connected. */
 // biome-ignore lint/nursery/noJsRestrictedProperties: this delay uses virtual time
@@ -51,9 +51,9 @@ const toHoldingOptions = (hold: Hold): Pick<SimulateOptions, "script" | "decorat
 /** Runs a scenario on an otherwise timely network, and returns the first violation. */
 export const runScenario = (
   { options, property }: Suite,
-  { hold, seeds = 3, ...scenario }: Scenario
+  { hold, ...scenario }: Scenario
 ): string | undefined => {
-  for (let seed = 1; seed <= seeds; seed++) {
+  for (let seed = 1; seed <= SEEDS; seed++) {
     const { reason } = checkRun(
       {
         ...options,

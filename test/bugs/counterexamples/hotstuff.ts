@@ -33,18 +33,3 @@ export const forkAfterHiddenProposal = (height: number, restarted: ReadonlyArray
         time.after(100, () => restarted.forEach(restart))
       })
   )
-
-/** Proposes only the first block. */
-const stalling = mutateHandlers(spec, ["onTurnEnd"], (context, run) =>
-  context.state.proposed.height === 0 ? run(context) : context.wait
-)
-
-/** The Byzantine leader stops proposing, and the other nodes restart before they time out. */
-export const restartUnderStalledLeader = () =>
-  runScript(
-    { ...GROUP, byzantine: [1], byzantineSpec: stalling },
-    ({ world: { time }, restart, beforeSend }) =>
-      beforeSend({ node: 1, phase: "propose" }, () => {
-        time.after(300, () => [2, 3, 4].forEach(restart))
-      })
-  )

@@ -36,16 +36,6 @@ const GROUP = {
 export const checkQuorums = () =>
   runScript({ ...GROUP, guarantees: { totality: true, quorums: true } }, () => {})
 
-/** The leader sends a proposal while its disk is stalled, and restarts without it. */
-export const restartBeforeSync = () =>
-  runScript(GROUP, ({ world: { time }, nodes, clients, hold, restart }) => {
-    const { endpoint } = clients[0]!
-    for (const node of [1, 2, 3]) time.after(CONNECTED_MS, () => hold(endpoint, node, 900))
-    time.after(895, () => nodes[0]!.stallDisk(200))
-    // Without the call, the restarted node proposes a no-op in the same slot.
-    time.after(1050, () => [hold(endpoint, 1), restart(1)])
-  })
-
 /** Node 3 promises node 2's ballot, restarts, and then receives the proposals of node 1. */
 export const restartAfterPromise = () =>
   runScript(GROUP, ({ world: { time, network }, clients, hold, restart, beforeSend }) => {

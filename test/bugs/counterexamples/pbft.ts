@@ -1,7 +1,7 @@
 /** Scripted attacks and model-checker runs that show the bugs of ../protocols/pbft.ts. */
 
 import assert from "node:assert"
-import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
+import { create, toBinary } from "@bufbuild/protobuf"
 import * as Effect from "effect/Effect"
 import { ModelChecker, operation } from "quorate/testing"
 import type { ScriptContext } from "#internal/testing"
@@ -10,12 +10,7 @@ import { pbft } from "../../../apps/pbft/protocol.ts"
 import { NULL_DIGEST } from "../../../apps/pbft/state.ts"
 import { store } from "../../../apps/pbft/store.ts"
 import { startTimer } from "../../../apps/pbft/viewTimer.ts"
-import {
-  RelayedSchema,
-  type ViewChangeMessage,
-  ViewChangeMessageSchema,
-  VoteSchema
-} from "../../../gen/pbft/v1/pbft_pb.ts"
+import { RelayedSchema, VoteSchema } from "../../../gen/pbft/v1/pbft_pb.ts"
 import type { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
 import { withWindow } from "../../../tools/sim/protocols.ts"
 import { BYZANTINE_PRIMARY } from "../../../tools/sim/smallGroups.ts"
@@ -23,7 +18,6 @@ import {
   CHECKPOINT_EVERY,
   dropMessages,
   encodeViewChange,
-  get,
   type Handler,
   invented,
   oneCall,
@@ -121,10 +115,6 @@ const slow =
     Object.assign(network, { send: sendLate })
   }
 
-const isolate = ({ world }: ScriptContext, node: number, ms: number): void => {
-  for (const peer of [1, 2, 3, 4]) if (peer !== node) world.network.cut(node, peer, ms)
-}
-
 const restart = ({ nodes }: ScriptContext, node: number): void => {
   nodes[node - 1]!.crash()
   nodes[node - 1]!.boot()
@@ -195,14 +185,6 @@ export const restartResumesOldView = scripted({
   clients: [startAfter(600, patientPut)]
 })
 
-/** Node 3 misses the write, and node 4 denies it. */
-export const smallReadQuorum = scripted({
-  node: 4,
-  faultyProtocol: overrideHandlers({ read: ({ reply }) => reply({}) }),
-  script: (parts) => parts.world.time.after(500, () => isolate(parts, 3, 3_000)),
-  clients: [startAfter(600, Effect.andThen(put("x", "a"), get("x")))]
-})
-
 export const watermarkOffByOne = modelChecked({ nodes: 1, slots: 2, steps: 1 })
 
 export const smallCheckpointQuorum = modelChecked({
@@ -211,21 +193,6 @@ export const smallCheckpointQuorum = modelChecked({
   recipients: () => [1],
   timers: [1, 0],
   steps: 7
-})
-
-export const unvouchedSnapshot = scripted({
-  faultyProtocol: overrideHandlers({
-    tick: ({ forward }) =>
-      forward.checkpoint({ slot: 1_000, digest: new Uint8Array(32), length: 1 })
-  }),
-  attack: dropMessages((phase) => phase !== "checkpoint")
-})
-
-/** The first primary is partitioned, and the second never starts its view. */
-export const noNewViewTimeout = scripted({
-  node: 2,
-  attack: dropMessages((phase) => phase === "newView"),
-  script: (parts) => isolate(parts, 1, 2_000)
 })
 
 export const noBackoff = scripted({ script: slow(600, () => true), clients: [patientPut] })
@@ -245,11 +212,6 @@ export const viewChangeOmitsPrepared = modelChecked({
   steps: 15
 })
 
-export const smallViewChangeQuorum = scripted({
-  attack: decidedAtNode3,
-  faultyProtocol: overrideHandlers({ tick: leavingEarly })
-})
-
 /** Node 1 presents unsigned certificates for null requests, although node 3 has committed. */
 export const unverifiedPreparedCertificate = scripted({
   faultyProtocol: overrideHandlers({ tick: leavingEarly }),
@@ -266,46 +228,6 @@ export const unverifiedPreparedCertificate = scripted({
   },
   script: ({ world }) => world.network.cut(2, 3, 3_000),
   clients: [put("x", "a")]
-})
-
-/**
- * Only node 1 prepares the first view's batch. It hides the certificate from view 1, in which
- * nodes 2 and 3 commit a different batch, and presents the certificate to view 2.
- */
-export const firstPreparedCertificate = scripted({
-  faultyProtocol: overrideHandlers({
-    tick: ({ state, lanes, forward, persist }, correct) =>
-      lanes.slots.applied > 0 && state.suspected < 2
-        ? [persist.suspected(2), forward.suspect({ view: 2 })]
-        : correct()
-  }),
-  attack: {
-    toMember: ({ phase, to, round, body, memory }) => {
-      const isVote = phase === "prepare" || phase === "commit"
-      if (isVote && (round === 0 || (round === 1 && to === 4))) return undefined
-      if (phase !== "viewChange") return phase === "prePrepare" && to === 2 ? undefined : body
-      if (round > 1)
-        return encodeViewChange({ ...(memory.get("hidden") as ViewChangeMessage), view: round })
-      memory.set("hidden", fromBinary(ViewChangeMessageSchema, body))
-      return encodeViewChange({ view: round })
-    }
-  },
-  script: ({ world }) => world.network.cut(2, 4, 8_000),
-  scriptMs: 8_000,
-  clients: [put("x", "a")]
-})
-
-export const newViewNotEnforced = scripted({
-  node: 2,
-  faultyProtocol: overrideHandlers({
-    tick: leavingEarly,
-    onTurnEnd: ({ state: { view, next, active, viewStart }, forward }, correct) =>
-      active && view === 1 && next <= viewStart.digests.length
-        ? forward.prePrepare({ view, slot: next, batch: {} })
-        : correct()
-  }),
-  attack: dropMessages((phase, to) => phase === "commit" && to !== 1),
-  script: ({ world }) => world.network.cut(1, 3, 4_000)
 })
 
 /** Node 4 has executed nothing when node 2 starts a view above node 1's checkpoint. */
@@ -341,15 +263,4 @@ export const proposalBelowCheckpoint = scripted({
     startAfter(7_000, writer("b"))
   ],
   script: slow(5_000, (from, to) => from === 1 && to === 4)
-})
-
-/** Node 3 commits the first batch and is partitioned, so only node 4 can present a certificate. */
-export const restartForgetsPrepared = scripted({
-  attack: decidedAtNode3,
-  script: (parts) =>
-    parts.world.time.after(1_000, () => {
-      isolate(parts, 3, 3_000)
-      restart(parts, 4)
-    }),
-  clients: [put("x", "a"), startAfter(1_200, put("x", "b"))]
 })

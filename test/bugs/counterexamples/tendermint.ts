@@ -1,5 +1,4 @@
 import { encodeCalls } from "#internal/testing"
-import { equivocating } from "../../../examples/tendermint/faulty.ts"
 import { Tendermint } from "../../../examples/tendermint/gen/tendermint/v1/tendermint_quorate.ts"
 import { TendermintNode } from "../../../examples/tendermint/tendermint.ts"
 import { TWO_ROUNDS } from "../../../tools/sim/smallGroups.ts"
@@ -33,10 +32,6 @@ const GROUP = {
   guarantees: { totality: "decisions", quorums: false },
   limits: { bodyBytesMax: 1_048_576 }
 } as const
-
-/** Node 4 proposes two values, and votes for both. */
-export const equivocate = () =>
-  runScript({ ...GROUP, byzantine: [4], byzantineSpec: spec, attack: equivocating }, () => {})
 
 const twoCalls = callOnceConnected(
   TendermintNode,

@@ -39,7 +39,7 @@ export const suite = defineSuite(
         ]
       },
       violation: /totality|agreement|conflicting/,
-      seed: 7
+      seed: 3
     },
     "avid-large-decoding-threshold": {
       summary: "A node waits for 2f + 1 fragments, although only f + 1 are certain to arrive",

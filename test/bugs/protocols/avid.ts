@@ -53,21 +53,21 @@ export const suite = defineSuite(
       source: "hbbft, commit babbd2f",
       edits: { [AVID]: [["author === system.member(0)", "true"]] },
       violation: ANY_GUARANTEE,
-      seed: 274
+      seed: 198
     },
     "avid-mixed-roots": {
       summary: "A node decodes from all valid echoes, whatever their root",
       source: "Miller et al., 2016, figure 2",
       edits: { [AVID]: [[".for(votes.value).matching", ".all"]] },
       violation: ANY_GUARANTEE,
-      seed: 21
+      seed: 2
     },
     "avid-early-decoding": {
       summary: "A node decodes after a quorum of `ready` messages, from only f fragments",
       source: "Miller et al., 2016, figure 2",
       edits: { [AVID]: [["< getThreshold(system)", "< system.faults"]] },
       violation: ANY_GUARANTEE,
-      seed: 10
+      seed: 12
     },
     "avid-no-late-decoding": {
       summary: "A node never decodes if a quorum of `ready` messages overtakes the fragments",

@@ -1,11 +1,7 @@
 import type { Verdict } from "quorate/testing"
 import { AgreementNode } from "../../../examples/binary-agreement/agreement.ts"
 import { defineSuite } from "../bug.ts"
-import {
-  outvoteSingleValue,
-  revealCoinEarly,
-  steerAgainstCoin
-} from "../counterexamples/binary-agreement.ts"
+import { revealCoinEarly, steerAgainstCoin } from "../counterexamples/binary-agreement.ts"
 
 const AGREEMENT = "examples/binary-agreement/agreement.ts"
 const NODES = [1, 2, 3, 4]
@@ -44,7 +40,7 @@ export const suite = defineSuite(
       source: "Miller et al., 2016, figure 11",
       edits: { [AGREEMENT]: [["[forward.term({ yes }), ...estimate]", "context.reply({ yes })"]] },
       violation: STALL,
-      seed: 8
+      seed: 17
     },
     "binary-agreement-no-confirmation": {
       summary: "A node collects its values from `aux` messages, which can arrive after the coin",
@@ -87,8 +83,7 @@ export const suite = defineSuite(
       source: "Mostéfaoui, Moumen and Raynal, 2014, the decision rule",
       edits: { [AGREEMENT]: [[" && yes === coin", ""]] },
       violation: /agreement:|conflicting|liveness|totality/,
-      seed: 32,
-      counterexamples: { "a script": outvoteSingleValue }
+      seed: 2
     },
     "binary-agreement-no-term-relay": {
       summary: "A node does not relay a decision that f + 1 nodes have sent",
@@ -99,7 +94,7 @@ export const suite = defineSuite(
         ]
       },
       violation: STALL,
-      seed: 9
+      seed: 3
     }
   }
 )

@@ -32,7 +32,7 @@ export const suite = defineSuite(
         [PAXOS]: [["persist.proposal(message)", "persist.proposal(state.proposal ?? message)"]]
       },
       violation: /agreement/,
-      seed: 32,
+      seed: 147,
       counterexamples: { "the model checker": checkThreeRounds(15) }
     },
     "classic-paxos-stale-round": {
@@ -47,6 +47,7 @@ export const suite = defineSuite(
         ]
       },
       violation: /agreement/,
+      seed: 149,
       counterexamples: { "the model checker": checkFourRounds(18) }
     }
   }

@@ -1,8 +1,15 @@
 import { checkAgreement } from "../../../examples/mistakes/singleValue.ts"
 import { DecreeNode } from "../../../examples/single-decree/decree.ts"
+import { TWO_PROPOSERS } from "../../../tools/sim/smallGroups.ts"
 import { defineSuite } from "../bug.ts"
+import { makeModelCheck } from "../counterexamples/makeModelCheck.ts"
 
 const DECREE = "examples/single-decree/decree.ts"
+const checkWithRestart = makeModelCheck(
+  DecreeNode,
+  { ...TWO_PROPOSERS, crashes: 1 },
+  checkAgreement
+)
 
 export const suite = defineSuite(
   {
@@ -16,7 +23,23 @@ export const suite = defineSuite(
       source: "Lamport, 2001, section 2.2, P2c",
       edits: { [DECREE]: [["b.ballot - a.ballot", "a.ballot - b.ballot"]] },
       violation: /agreement/,
-      seed: 32
+      seed: 6
+    },
+    "decree-promise-not-persisted": {
+      summary: "A restarted acceptor remembers only the ballot that it last accepted",
+      source: "Lamport, 2001, section 2.5",
+      edits: {
+        [DECREE]: [
+          [
+            "record: RecordSchema,",
+            `record: RecordSchema,
+            onStart: ({ state, persist }) => persist.promised(state.accepted?.ballot ?? 0),`
+          ]
+        ]
+      },
+      violation: /agreement/,
+      seed: 1418,
+      counterexamples: { "the model checker": checkWithRestart(12) }
     }
   }
 )

@@ -1,6 +1,6 @@
 import { HotStuffNode } from "../../../examples/hotstuff/hotstuff.ts"
 import { defineSuite } from "../bug.ts"
-import { forkAfterHiddenProposal, restartUnderStalledLeader } from "../counterexamples/hotstuff.ts"
+import { forkAfterHiddenProposal } from "../counterexamples/hotstuff.ts"
 
 const HOTSTUFF = "examples/hotstuff/hotstuff.ts"
 
@@ -27,6 +27,7 @@ export const suite = defineSuite(
         ]
       },
       violation: /agreement|durability|conflicting/,
+      seed: 87,
       counterexamples: { "a script": () => forkAfterHiddenProposal(3) }
     },
     "hotstuff-no-lock": {
@@ -34,7 +35,7 @@ export const suite = defineSuite(
       source: "Yin et al., 2019, the safeNode predicate",
       edits: { [HOTSTUFF]: [[" && !isAbove(state.locked, getTip(chain))", ""]] },
       violation: /agreement|durability|conflicting/,
-      seed: 13,
+      seed: 73,
       counterexamples: { "a script": () => forkAfterHiddenProposal(4) }
     },
     "hotstuff-lock-not-persisted": {
@@ -63,8 +64,7 @@ export const suite = defineSuite(
         ]
       },
       violation: /never completed|liveness/,
-      seed: 20,
-      counterexamples: { "a script": restartUnderStalledLeader }
+      seed: 12
     }
   }
 )

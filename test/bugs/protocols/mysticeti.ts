@@ -39,8 +39,7 @@ export const suite: Suite = defineSuite(
         ]
       },
       violation: DIVERGENCE,
-      seed: 3,
-      counterexamples: { "a script": () => scripts.equivocateAsLeader(suite) }
+      seed: 1
     },
     "mysticeti-snapshot-without-ordered": {
       summary: "A node that installs a snapshot keeps its old record of which blocks are ordered",
@@ -54,8 +53,7 @@ export const suite: Suite = defineSuite(
         ]
       },
       violation: DIVERGENCE,
-      seed: 25,
-      counterexamples: { "a script": () => scripts.catchUpBySnapshot(suite) }
+      seed: 1
     },
     "mysticeti-commit-on-support": {
       summary: "A node commits a leader that a quorum supports, without waiting for certificates",
@@ -64,8 +62,7 @@ export const suite: Suite = defineSuite(
         [DAG]: [['getBlocks(dag, round + 2), "certifies"', 'getBlocks(dag, round + 1), "supports"']]
       },
       violation: DIVERGENCE,
-      seed: 12,
-      counterexamples: { "a script": () => scripts.hideThirdSupporter(suite) }
+      seed: 4
     },
     "mysticeti-early-anchor": {
       summary:
@@ -87,15 +84,14 @@ export const suite: Suite = defineSuite(
         ]
       },
       violation: DIVERGENCE,
-      seed: 6,
-      counterexamples: { "a script": () => scripts.hideThirdSupporter(suite) }
+      seed: 4
     },
     "mysticeti-local-garbage-collection": {
       summary: "A leader orders every ancestor that the node has not yet discarded",
       source: "Danezis et al., 2022 (Narwhal): nodes must agree on the garbage collection round",
       edits: { [DAG]: [["round > leader.round - depth && ", ""]] },
       violation: DIVERGENCE,
-      counterexamples: { "a script": () => scripts.deliverAfterCheckpoint(suite) }
+      seed: 17
     },
     "mysticeti-no-leader-timeout": {
       summary: "A node waits for a leader's block for as long as the leader is connected",
@@ -109,8 +105,7 @@ export const suite: Suite = defineSuite(
       source: "Babel et al., 2023: a valid block references a quorum of the previous round",
       edits: { [MYSTICETI]: [["decided.round + 1)", "decided.round + 1, ...dag.keys())"]] },
       violation: /liveness/,
-      seed: 4,
-      counterexamples: { "a script": () => scripts.proposeDistantBlock(suite) }
+      seed: 6
     }
   }
 )

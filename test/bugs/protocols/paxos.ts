@@ -1,13 +1,7 @@
 import { paxos } from "../../../apps/paxos/protocol.ts"
 import { counter, toAddition } from "../../../examples/simplex/counter.ts"
 import { defineSuite } from "../bug.ts"
-import {
-  checkQuorums,
-  checkTwoLeaders,
-  failOver,
-  restartAfterPromise,
-  restartBeforeSync
-} from "../counterexamples/paxos.ts"
+import { checkQuorums, checkTwoLeaders, restartAfterPromise } from "../counterexamples/paxos.ts"
 
 const PAXOS = "apps/paxos/paxos.ts"
 const ELECTION = "apps/paxos/election.ts"
@@ -24,7 +18,7 @@ export const suite = defineSuite(
       source: "Lamport, 2001, section 2.3",
       edits: { [PAXOS]: [["proposal?.ballot === ballot ?", "proposal !== undefined ?"]] },
       violation: DIVERGENCE,
-      seed: 31
+      seed: 3
     },
     "paxos-single-vote": {
       summary: "A learner decides a slot with a single vote",
@@ -40,14 +34,14 @@ export const suite = defineSuite(
       edits: { [PAXOS]: [["elect: ({", "oneCorrect: ({"]] },
       violation: DIVERGENCE,
       seed: 1,
-      counterexamples: { "the model checker": checkTwoLeaders(8), "a script": failOver }
+      counterexamples: { "the model checker": checkTwoLeaders(8) }
     },
     "paxos-accept-old-ballot": {
       summary: "An acceptor accepts a proposal although it has promised a higher ballot",
       source: "Lamport, 2001, section 2.2, P1a",
       edits: { [PAXOS]: [['if (ballot < state.promised) return ignore("stale ballot")', ""]] },
       violation: /agreement|durability|conflicting|at most once|liveness/,
-      seed: 4,
+      seed: 1,
       counterexamples: { "the model checker": checkTwoLeaders(12) }
     },
     "paxos-ignore-reports": {
@@ -55,8 +49,8 @@ export const suite = defineSuite(
       source: "Lamport, 2001, section 2.2, P2c",
       edits: { [PAXOS]: [["highest!.batch", "NO_OP"]] },
       violation: DIVERGENCE,
-      seed: 1,
-      counterexamples: { "the model checker": checkTwoLeaders(12), "a script": failOver }
+      seed: 3,
+      counterexamples: { "the model checker": checkTwoLeaders(12) }
     },
     "paxos-promise-omits-accepted": {
       summary: "A promise reports no accepted proposals",
@@ -64,7 +58,7 @@ export const suite = defineSuite(
       edits: { [PAXOS]: [["{ lastAccepted } = state", "lastAccepted = 0"]] },
       violation: DIVERGENCE,
       seed: 1,
-      counterexamples: { "the model checker": checkTwoLeaders(12), "a script": failOver }
+      counterexamples: { "the model checker": checkTwoLeaders(12) }
     },
     "paxos-promise-omits-applied": {
       summary: "A promise omits the slots that the acceptor has applied",
@@ -75,8 +69,8 @@ export const suite = defineSuite(
         ]
       },
       violation: DIVERGENCE,
-      seed: 4,
-      counterexamples: { "the model checker": checkTwoLeaders(12), "a script": failOver }
+      seed: 97,
+      counterexamples: { "the model checker": checkTwoLeaders(12) }
     },
     "paxos-no-failover": {
       summary: "A node that has followed a leader never starts an election",
@@ -98,6 +92,7 @@ export const suite = defineSuite(
         ]
       },
       violation: DIVERGENCE,
+      seed: 69,
       counterexamples: { "a script": restartAfterPromise }
     },
     "paxos-restart-reuses-ballot": {
@@ -110,8 +105,7 @@ export const suite = defineSuite(
         ]
       },
       violation: /agreement|durability|conflicting|at most once|two values|different value/,
-      seed: 5,
-      counterexamples: { "a script": restartBeforeSync }
+      seed: 18
     }
   }
 )

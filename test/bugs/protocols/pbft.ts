@@ -64,7 +64,7 @@ export const suite = defineSuite(
         ]
       },
       violation: UNSAFE,
-      seed: 7
+      seed: 1
     },
     "pbft-batch-order-differs": {
       summary: "Half of the replicas execute the requests of a batch in reverse order",
@@ -104,29 +104,28 @@ export const suite = defineSuite(
         ]
       },
       violation: UNSAFE,
-      seed: 5
+      seed: 1
     },
     "pbft-read-skips-tentative": {
       summary: "A read does not wait for tentatively executed requests",
       source: "Castro and Liskov, 1999, section 5.1",
       edits: { [ORDERING]: [["while (state.prepared.has(index + 1)) index++", ""]] },
       violation: /not linearizable/,
-      seed: 1
+      seed: 3
     },
     "pbft-read-never-ordered": {
       summary: "A client does not order a read on which the replicas disagree",
       source: "Castro and Liskov, 1999, section 5.1",
       edits: { [CLIENT]: [['Effect.catchTag("CallError", () => submit(operation))', ""]] },
       violation: STALLED,
-      seed: 19
+      seed: 3
     },
     "pbft-small-read-quorum": {
       summary: "A client accepts the result of an unordered read from f + 1 replicas",
       source: "Castro and Liskov, 1999, section 5.1",
       edits: { [CLIENT]: [["system.quorum", "system.oneCorrect"]] },
       violation: /not linearizable/,
-      seed: 46,
-      counterexamples: show.smallReadQuorum
+      seed: 20
     },
     "pbft-watermark-off-by-one": {
       summary: "A stable checkpoint advances the low water mark one slot too far",
@@ -141,7 +140,7 @@ export const suite = defineSuite(
       source: "Castro and Liskov, 1999, section 4.3",
       edits: { [CHECKPOINTS]: [["if (!votes.agreed(system.quorum)) return []", ""]] },
       violation: /"isValid" check|liveness/,
-      seed: 7,
+      seed: 1,
       counterexamples: show.smallCheckpointQuorum
     },
     "pbft-unvouched-snapshot": {
@@ -154,8 +153,7 @@ export const suite = defineSuite(
       },
       // The replica stalls, or installs a snapshot and replies from a state that nobody decided.
       violation: /liveness|P11/,
-      seed: 3,
-      counterexamples: show.unvouchedSnapshot
+      seed: 8
     },
     "pbft-no-request-timeout": {
       summary: "A replica does not suspect a primary that leaves requests waiting",
@@ -169,8 +167,7 @@ export const suite = defineSuite(
       source: "MinBFT#180; Castro and Liskov, 1999, section 4.5.2",
       edits: { [VIEW_CHANGE]: [["hasExpired(timer,", "active && hasExpired(timer,"]] },
       violation: STALLED,
-      seed: 3,
-      counterexamples: show.noNewViewTimeout
+      seed: 3
     },
     "pbft-no-backoff": {
       summary: "The view-change timeout does not grow from one view to the next",
@@ -184,7 +181,7 @@ export const suite = defineSuite(
       source: "Bravo, Chockler and Gotsman, 2022",
       edits: { [VIEW_CHANGE]: [["votes.highestRound(system.quorum)", "state.suspected"]] },
       violation: STALLED,
-      seed: 70
+      seed: 57
     },
     "pbft-no-suspicion-echo": {
       summary: "A replica does not echo a suspicion that f + 1 replicas share",
@@ -213,7 +210,7 @@ export const suite = defineSuite(
         ]
       },
       violation: UNSAFE,
-      seed: 4
+      seed: 1
     },
     "pbft-small-view-change-quorum": {
       summary: "A view starts with f + 1 ViewChange messages",
@@ -223,7 +220,7 @@ export const suite = defineSuite(
         [PROOFS]: [["viewChanges, system, system.quorum", "viewChanges, system, system.oneCorrect"]]
       },
       violation: UNSAFE,
-      counterexamples: show.smallViewChangeQuorum
+      seed: 6
     },
     "pbft-unverified-prepared-certificate": {
       summary: "A replica does not verify the prepared certificates in a ViewChange message",
@@ -241,8 +238,7 @@ export const suite = defineSuite(
         [PROOFS]: [["certificate.round >= (highest.get(slot)?.round ?? 0)", "!highest.has(slot)"]]
       },
       violation: UNSAFE,
-      seed: 45,
-      counterexamples: show.firstPreparedCertificate
+      seed: 6
     },
     "pbft-no-null-requests": {
       summary: "A new primary skips the slots in which nothing was prepared",
@@ -256,14 +252,14 @@ export const suite = defineSuite(
         ]
       },
       violation: STALLED,
-      seed: 6
+      seed: 1
     },
     "pbft-new-view-not-enforced": {
       summary: "A backup accepts a batch that conflicts with the NewView message",
       source: "Castro and Liskov, 1999, section 4.4",
       edits: { [ORDERING]: [['"batch conflicts with the NewView message"', "undefined"]] },
       violation: UNSAFE,
-      counterexamples: show.newViewNotEnforced
+      seed: 21
     },
     "pbft-proposal-below-checkpoint": {
       summary: "A backup ignores a new view's checkpoint, and accepts proposals below it",
@@ -295,8 +291,7 @@ export const suite = defineSuite(
         ]
       },
       violation: UNSAFE,
-      seed: 6,
-      counterexamples: show.restartForgetsPrepared
+      seed: 4
     },
     "pbft-restart-resumes-old-view": {
       summary: "A replica that restarts during a view change returns to the view that it has left",

@@ -19,7 +19,7 @@ export const suite = defineSuite(
         [RAFT]: [["lastLogTerm < ownLastTerm || (lastLogTerm === ownLastTerm && ", "("]]
       },
       violation: /agreement|durability|conflicting/,
-      seed: 78
+      seed: 11
     },
     "raft-stale-vote": {
       summary: "A candidate counts the votes of an earlier term",
@@ -41,7 +41,7 @@ export const suite = defineSuite(
         ]
       },
       violation: /agreement|durability|conflicting/,
-      seed: 5,
+      seed: 73,
       counterexamples: { "a script": restartVoter }
     },
     "raft-ack-before-sync": {
@@ -49,7 +49,6 @@ export const suite = defineSuite(
       source: "Ongaro and Ousterhout, 2014, figure 2",
       edits: { [RAFT]: [["appended: {", "appended: { sendBeforeSync: true,"]] },
       violation: /agreement|durability|conflicting/,
-      seed: 12,
       counterexamples: { "a script": restartBeforeSync }
     },
     "raft-restart-without-timer": {

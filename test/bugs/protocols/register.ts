@@ -24,7 +24,7 @@ export const suite = defineSuite(
       source: "Attiya, Bar-Noy and Dolev, 1995",
       edits: { [CLIENT]: [["yield* register.update(found)", ""]] },
       violation: STALE_READ,
-      seed: 21
+      seed: 36
     },
     "register-value-not-persisted": {
       summary: "A node keeps its value only in memory",
@@ -37,14 +37,14 @@ export const suite = defineSuite(
         ]
       },
       violation: STALE_READ,
-      seed: 3
+      seed: 18
     },
     "register-timestamp-reused": {
       summary: "Concurrent writers use the same timestamp",
       source: "Lynch and Shvartsman, 1997",
       edits: { [CLIENT]: [["tiebreaker: yield* Random.next", "tiebreaker: 0"]] },
       violation: STALE_READ,
-      seed: 69
+      seed: 77
     }
   }
 )

@@ -1,6 +1,6 @@
 import { TendermintNode } from "../../../examples/tendermint/tendermint.ts"
 import { defineSuite } from "../bug.ts"
-import { checkTwoRounds, equivocate, restartLockedNode } from "../counterexamples/tendermint.ts"
+import { checkTwoRounds, restartLockedNode } from "../counterexamples/tendermint.ts"
 
 const TENDERMINT = "examples/tendermint/tendermint.ts"
 
@@ -19,21 +19,21 @@ export const suite = defineSuite(
       source: "Buchman et al., 2018, algorithm 1, line 49",
       edits: { [TENDERMINT]: [["proof?.index !== height ||", "proof === undefined ||"]] },
       violation: /agreement|durability|conflicting/,
-      seed: 3
+      seed: 4
     },
     "tendermint-round-clears-lock": {
       summary: "A node forgets its lock and its valid value in each new round",
       source: "Buchman et al., 2018, algorithm 1, line 53",
       edits: { [TENDERMINT]: [["if (height !== state.height) state.locked", "state.locked"]] },
       violation: /agreement|durability|conflicting/,
-      seed: 4
+      seed: 1
     },
     "tendermint-no-lock": {
       summary: "A node prevotes for a value that conflicts with its lock",
       source: "Buchman et al., 2018, algorithm 1, lines 23 and 29",
       edits: { [TENDERMINT]: [["id: votesFor ? id : NIL", "id"]] },
       violation: /agreement|durability|conflicting/,
-      seed: 45,
+      seed: 42,
       counterexamples: { "the model checker": checkTwoRounds(13) }
     },
     "tendermint-small-quorum": {
@@ -48,8 +48,7 @@ export const suite = defineSuite(
         ]
       },
       violation: /agreement|durability|conflicting|totality|liveness/,
-      seed: 2,
-      counterexamples: { "a script": equivocate }
+      seed: 1
     },
     "tendermint-lock-not-persisted": {
       summary: "A node loses its lock when it restarts",
@@ -63,6 +62,7 @@ export const suite = defineSuite(
         ]
       },
       violation: /agreement|durability|conflicting/,
+      seed: 42,
       counterexamples: { "a script": restartLockedNode }
     }
   }

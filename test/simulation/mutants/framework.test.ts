@@ -237,7 +237,7 @@ const BUGS: ReadonlyArray<Bug> = [
     planted: checkpoints((e) => [
       e.kind === "lane" ? { ...e, lowWatermark: e.lowWatermark + 1 } : e
     ]),
-    first: 248,
+    first: 358,
     breaks: /totality|hole|never completed|at most once|P5/
   },
   {
@@ -278,7 +278,7 @@ const BUGS: ReadonlyArray<Bug> = [
   {
     bug: "a member's progress is retained after it restarts",
     planted: { engine: ackKeptPastRestart },
-    first: 53,
+    first: 627,
     breaks: /totality|P5|P6|never completed/
   },
   {
@@ -307,7 +307,7 @@ const BUGS: ReadonlyArray<Bug> = [
     bug: "messages that were dropped above a window are not requested again",
     options: { ...RB, crash: false, callsPerClient: 16, limits: { windowCalls: 2 } },
     planted: { engine: sending((m) => (m.kind === "retransmitLane" ? undefined : m)) },
-    first: 158,
+    first: 281,
     breaks: /totality|P5|never completed/
   },
   {
@@ -357,7 +357,7 @@ const BUGS: ReadonlyArray<Bug> = [
     bug: "a disk rollback goes undetected",
     options: makeOptions("counter"),
     planted: { engine: nothingHeard },
-    first: 15,
+    first: 59,
     breaks: /P4|P11/
   },
   {

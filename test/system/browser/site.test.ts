@@ -237,13 +237,6 @@ const readDiagram = async (page: Page): Promise<string> => {
 
 const example = (file: string): string => readSource(`examples/reliable-broadcast/${file}`).text
 
-/** Skips seeds that are known to pass. A stale entry only makes the search take longer. */
-const FIRST_SEEDS: { readonly [example: string]: number } = {
-  paxos: 58,
-  "multi-paxos": 45,
-  simplex: 14
-}
-
 describe("the playground", () => {
   it("type-checks and draws every example, and finds its bug", async () => {
     const page = await openPlayground()
@@ -251,7 +244,6 @@ describe("the playground", () => {
     for (const { name } of PROTOCOLS) {
       await page.locator("#example").selectOption(`${name}-mistake`)
       await getDiagram(page).locator("canvas").waitFor()
-      await page.locator("[name=seed]").fill(`${FIRST_SEEDS[name] ?? 1}`)
       expect(await press(page, "#simulate"), name).toMatch(/^failed: Violated property: /)
       await getDiagram(page).locator("canvas").waitFor()
     }

@@ -6,6 +6,7 @@
  * - strategies.ts selects the strategies of each run.
  * - timedFaults.ts injects faults of the network, disks, clocks and clients at random times.
  * - triggeredFaults.ts partitions and crashes nodes at the events that protocolObserver.ts reports.
+ *   stages.ts plans those faults, and lateTimers.ts stops the timers of some nodes.
  * - Byzantine nodes send valid but harmful messages (coalition.ts), run as two copies (twins.ts),
  *   or send malformed messages (corrupter.ts).
  * - faultLog.ts numbers the faults for the shrinker, and records them for the report.
@@ -17,16 +18,17 @@ import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
 import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
 import type { SimClient } from "../client/simClient.ts"
+import type { Endpoint } from "../network/endpoints.ts"
 import type { SimEpoch, SimHost } from "../replica/simHost.ts"
 import type { SimProofs } from "../replica/simProofs.ts"
 import type { SimulateOptions } from "../run/simulateOptions.ts"
 import { planBehaviors } from "./behaviors.ts"
 import { Coalition } from "./coalition.ts"
-import { EarlyTimers, hasTimers } from "./earlyTimers.ts"
 import { FaultLog } from "./faultLog.ts"
+import { LateTimers } from "./lateTimers.ts"
 import { ProtocolObserver } from "./protocolObserver.ts"
 import { FAULTS_FROM_MS, type Strategies } from "./strategies.ts"
-import { type FaultOptions, planEarlyTimers, planFaults, startFaults } from "./timedFaults.ts"
+import { type FaultOptions, planFaults, startFaults } from "./timedFaults.ts"
 import { TriggeredFaults } from "./triggeredFaults.ts"
 import type { Twins } from "./twins.ts"
 
@@ -45,6 +47,10 @@ export interface AdversaryOptions {
 
 /** The longest time that a crashed host takes to start once the faults have ended. */
 const BOOT_MS_MAX = 200
+/** Triggered faults start by this time, even if some endpoints have not connected. */
+const CONNECT_MS_MAX = 1000
+const HEAD_START_MS = 20
+const POLL_MS = 20
 /** The other runs with triggered faults make all of their calls early, and so fill windows. */
 const PACED_PER_MILLE = 800
 
@@ -54,7 +60,7 @@ export class Adversary {
   readonly strategies: Strategies
   readonly log: FaultLog
   readonly observer: ProtocolObserver
-  readonly timers: EarlyTimers
+  readonly timers: LateTimers
   /** The coalition of each epoch, if the Byzantine nodes collude. */
   readonly coalitions: ReadonlyArray<Coalition> = []
   /** The Byzantine nodes that run as two copies, which `makeHosts` adds. */
@@ -71,9 +77,9 @@ export class Adversary {
     this.strategies = strategies
     this.endMs = strategies.endMsMax
     this.log = new FaultLog(world, drop)
+    this.timers = new LateTimers(this.log)
     this.observer = new ProtocolObserver(spec)
     if (strategies.hasTriggered && strategies.random.chance(PACED_PER_MILLE)) this.deferred = []
-    this.timers = new EarlyTimers(world.time)
     if (strategies.byzantine !== "coalition" || byzantine.size === 0 || byzantineSpec) return
     const behaviors = planBehaviors(spec, strategies, this.log)
     this.coalitions = epochs.map(
@@ -109,14 +115,13 @@ export class Adversary {
     const crashing = !crash ? [] : durable ? nodes : [...byzantine, ...losingDisk]
     if (strategies.hasTimed) {
       const planned = this.planTimedFaults(random.fork(), { nodes, crashing, clients: endpoints })
-      startFaults({ time, random: random.fork(), networks, hosts, clients, timers }, planned, log)
+      startFaults({ time, random: random.fork(), networks, hosts, clients }, planned, log)
     }
     const end = (): void => {
-      for (const call of this.deferred ?? []) time.after(0, call)
-      this.deferred = undefined
+      this.resumeCalls()
       this.endMs = Math.max(time.nowMs, strategies.timedEndMs)
       time.at(this.endMs, () => {
-        for (const coalition of coalitions) coalition.fallSilent()
+        if (random.chance(500)) for (const coalition of coalitions) coalition.fallSilent()
         log.note("end", "all faults are healed")
         for (const network of networks) network.heal()
         for (const host of hosts) {
@@ -128,15 +133,41 @@ export class Adversary {
     if (!strategies.hasTriggered) return end()
     const systems = epochs.map(({ plan }) => plan.system)
     const stops = crash && durable && !strategies.hasTimed && strategies.allows("stop")
-    new TriggeredFaults({
+    const triggered = new TriggeredFaults({
       ...{ time, networks, hosts, nodes, crashing, byzantine, twins, coalitions },
-      ...{ clients: endpoints, observer, strategies, log, onEnd: end },
+      ...{ clients: endpoints, observer, timers, strategies, log, onEnd: end },
       stopping: stops ? losingDisk : [],
       deferred: this.deferred ?? [],
       canSpare: (absent) => systems.every((system) => hasQuorumWithout(system, absent)),
       isBusy: () =>
         epochs.some(({ checkers }) => checkers.calls.some((it) => it.consistent && !it.result))
-    }).start()
+    })
+    const { members } = systems[0]!
+    const isConnected = (end: Endpoint) =>
+      members.every((node) => node === end || networks[0]!.isUp(end, node))
+    const startWhenConnected = (): void => {
+      if (time.nowMs < CONNECT_MS_MAX && ![...members, ...endpoints].every(isConnected))
+        return time.after(POLL_MS, startWhenConnected)
+      // Each node receives a different client's request first, so that leaders have rival values.
+      const delay = { delayMs: HEAD_START_MS, untilMs: time.nowMs + HEAD_START_MS }
+      for (const [at, node] of random.shuffled(members).entries())
+        for (const client of endpoints.toSpliced(at % clients.length, 1))
+          networks[0]!.delay(client, node, delay)
+      for (const client of clients) client.start(0)
+      triggered.start()
+    }
+    startWhenConnected()
+  }
+
+  /** Stops deferring calls once the pending ones complete, because new calls could end a stall. */
+  private resumeCalls(): void {
+    const { epochs } = this.parts
+    const { time } = epochs[0]!.world
+    if (this.deferred === undefined) return
+    if (epochs.some(({ checkers }) => checkers.findOpenCall()))
+      return time.after(POLL_MS, () => this.resumeCalls())
+    for (const call of this.deferred) time.after(0, call)
+    this.deferred = undefined
   }
 
   private planTimedFaults(
@@ -144,7 +175,7 @@ export class Adversary {
     targets: Pick<FaultOptions, "nodes" | "clients" | "crashing">
   ) {
     const { options, strategies, limits, losingDisk, decommissions } = this.parts
-    const { crash, durable = true, model, network, faults, script, seed, spec } = options
+    const { crash, durable = true, model, network, faults, script } = options
     const restores = crash && durable && model === "crash" && random.chance(700)
     // A node detects that its disk is stale only if it hears from a peer that has received the lost
     // messages, so it must reach all members before it starts. That requires the full
@@ -164,11 +195,7 @@ export class Adversary {
       links: network === "links",
       delays: typeof faults === "object" && faults.delay === true
     }
-    const forcesTimers = typeof faults === "object" && faults.earlyTimers === true
-    return [
-      ...planFaults(random, run),
-      ...(hasTimers(spec) ? planEarlyTimers(seed, run, forcesTimers) : [])
-    ].filter(({ kind }) => strategies.allows(kind))
+    return planFaults(random, run).filter(({ kind }) => strategies.allows(kind))
   }
 }
 

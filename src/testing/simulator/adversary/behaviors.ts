@@ -12,6 +12,8 @@ export interface Behavior {
   readonly method: string | undefined
   /** The probability that the tactic is applied to a message. */
   readonly perMille: number
+  /** Whether it applies only while the phase appears to be a proposal, with a single sender. */
+  readonly isForProposals: boolean
   readonly random: Prng
   readonly position: number
 }
@@ -22,15 +24,22 @@ export const planBehaviors = (
   log: FaultLog
 ): ReadonlyArray<Behavior> => {
   const random = strategies.random.fork()
-  const make = (tactic: Tactic, method: string | undefined, perMille: number) => {
-    const behavior = { tactic, method, perMille, random: random.fork() }
+  const make = (
+    tactic: Tactic,
+    method: string | undefined,
+    perMille: number,
+    isForProposals = false
+  ) => {
+    const behavior = { tactic, method, perMille, isForProposals, random: random.fork() }
     return perMille > 0 && strategies.allows(tactic) ? [behavior] : []
   }
   // A node that falsifies every phase helps no quorum to form, and is no worse than a crashed one.
   // It therefore mostly supports whatever its peers vote for, and mutates messages with proofs.
   const mirrorsAll = random.chance(800)
-  const plainPerMille = random.pick([0, 0, 150, 400])
+  const plainPerMille = random.pick([0, 0, 150, 300])
   const proofsPerMille = random.pick([400, 1000, 1000])
+  const mutatesProposals = random.chance(600)
+  const omitPerMille = random.chance(120) ? 400 : 0
   const planned = methods.flatMap(({ name, call, proofs }) => {
     const isPhase = call === "phase"
     const mirror = make(
@@ -38,14 +47,16 @@ export const planBehaviors = (
       name,
       !isPhase ? 0 : mirrorsAll ? 1000 : random.pick([0, 500, 1000])
     )
-    if (!random.chance(isPhase && proofs !== undefined ? proofsPerMille : plainPerMille))
-      return mirror
-    if (isPhase && random.chance(150)) return make("omit", name, 500)
-    const mutations = MUTATIONS.filter((it) => random.chance(it === "replay" ? 650 : 300))
+    const isTarget = random.chance(isPhase && proofs !== undefined ? proofsPerMille : plainPerMille)
+    if (!isTarget && !(isPhase && mutatesProposals)) return mirror
+    if (isPhase && random.chance(omitPerMille)) return make("omit", name, 500)
+    const mutations = MUTATIONS.filter((it) => random.chance(it === "replay" ? 800 : 250))
     return [
       ...mirror,
-      ...random.shuffled(mutations).flatMap((it) => make(it, name, random.pick([500, 1000])))
+      ...random
+        .shuffled(mutations)
+        .flatMap((it) => make(it, name, it === "replay" ? 800 : 500, !isTarget))
     ]
   })
-  return log.plan([...planned, ...make("silence", undefined, random.chance(300) ? 1000 : 0)])
+  return log.plan([...planned, ...make("silence", undefined, 1000)])
 }

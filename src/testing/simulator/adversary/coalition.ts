@@ -38,7 +38,7 @@ import { formatMessage } from "./protocolObserver.ts"
 import type { Tactic } from "./strategies.ts"
 
 /** The probability of another mutation in one phase and round, which often undoes the first. */
-const AGAIN_PER_MILLE = 150
+const AGAIN_PER_MILLE = 250
 
 export interface CoalitionOptions {
   readonly members: ReadonlyArray<NodeId>
@@ -78,8 +78,13 @@ export class Coalition {
   private readonly received = new Map<string, Uint8Array | undefined>()
   /** The last sequence number on each link. A mirrored message reuses it, to leave no gap. */
   private readonly sequences = new Map<string, number>()
+  /** The first sender at each position, and the phases that have had several at one position. */
+  private readonly senders = new Map<string, NodeId>()
+  private readonly votes = new Set<MethodSpec>()
   private readonly equivocations: Array<Equivocation> = []
   private readonly mutatedRounds = new Set<string>()
+  /** The round of the last fork. The members leave it to grow, in that round and the next. */
+  private forkRound = Number.NEGATIVE_INFINITY
   /** The rounds in which members have sent messages, and whether they are concealed. */
   private readonly rounds = new Map<string, Concealment | undefined>()
   /** The messages to hide if their round is concealed, and their replacements, by position. */
@@ -116,8 +121,8 @@ export class Coalition {
   /** Returns the messages that a member sends instead of `message`. */
   private falsify(member: NodeId, method: MethodSpec, message: object): ReadonlyArray<object> {
     const { behaviors, system, log } = this.options
-    const own = behaviors.filter((it) => it.method === method.name)
-    if (this.isSilent || !own.some(({ tactic }) => isMutation(tactic))) return [message]
+    const hasMutations = behaviors.some((it) => it.method === method.name && isMutation(it.tactic))
+    if (this.isSilent || !hasMutations) return [message]
     const original = getCodec(method).encode(message)
     if (method.call !== "phase") this.mutator.remember(method, original)
     const round = getOptions(method).round?.(method.input.decode(original))
@@ -125,29 +130,35 @@ export class Coalition {
       method.call !== "phase"
         ? `a reply to ${method.name}`
         : `${method.name}${round ? ` of round ${round}` : ""}`
-    for (const { tactic, random, perMille, position } of own) {
-      if (
-        !isMutation(tactic) ||
-        !random.chance(round && this.mutatedRounds.has(what) ? AGAIN_PER_MILLE : perMille)
-      )
-        continue
-      const mutant = this.mutator.mutate(tactic, method, member, original, random)
-      if (mutant === undefined) continue
-      this.mutatedRounds.add(what)
-      const equivocates = !mutant.isMoved && method.call === "phase" && random.chance(400)
-      const spared = system.members.filter(
-        (it) => equivocates && it !== member && random.chance(500)
-      )
-      if (spared.length > 0)
-        this.equivocations.push({ method, mutant: mutant.body, original, spared })
-      const except = spared.length === 0 ? "" : `, except to ${formatNodes(spared)}`
-      log.add(position, tactic, `node ${member} sent ${what} with ${mutant.change}${except}`)
-      // A nudged index or round usually goes out in addition to the original, as an early message.
-      // A replayed one usually replaces the original, which forks the log at an earlier index.
-      const isExtra = mutant.isMoved && random.chance(tactic === "nudge" ? 700 : 200)
-      return isExtra ? [message, mutant.message] : [mutant.message]
+    if (round !== undefined && [0, 1].includes(round - this.forkRound)) return [message]
+    const result = this.mutate(member, method, original, this.mutatedRounds.has(what))
+    if (result === undefined) return [message]
+    const { mutant, tactic, random, position } = result
+    if (round) this.mutatedRounds.add(what)
+    const equivocates = !mutant.isMoved && method.call === "phase" && random.chance(400)
+    const spared = system.members.filter((it) => equivocates && it !== member && random.chance(500))
+    if (spared.length > 0)
+      this.equivocations.push({ method, mutant: mutant.body, original, spared })
+    const except = spared.length === 0 ? "" : `, except to ${formatNodes(spared)}`
+    log.add(position, tactic, `node ${member} sent ${what} with ${mutant.change}${except}`)
+    // A nudged index or round usually goes out in addition to the original, as an early message.
+    // A replayed one usually replaces the original, which forks the log at an earlier index.
+    const isExtra = mutant.isMoved && random.chance(tactic === "nudge" ? 700 : 100)
+    if (round && mutant.isMoved && tactic === "replay") this.forkRound = round
+    return isExtra ? [message, mutant.message] : [mutant.message]
+  }
+
+  /** Returns the mutant of the first behavior that applies to a message, with that behavior. */
+  private mutate(member: NodeId, method: MethodSpec, body: Uint8Array, isAgain = false) {
+    for (const behavior of this.options.behaviors) {
+      const { tactic, random, perMille, isForProposals } = behavior
+      if (behavior.method !== method.name || !isMutation(tactic)) continue
+      if (isForProposals && this.votes.has(method)) continue
+      if (!random.chance(isAgain ? AGAIN_PER_MILLE : perMille)) continue
+      const mutant = this.mutator.mutate(tactic, method, member, body, random)
+      if (mutant !== undefined) return { ...behavior, mutant }
     }
-    return [message]
+    return undefined
   }
 
   /** Stops all further messages, if that is one of this run's behaviors. */
@@ -162,7 +173,7 @@ export class Coalition {
   /** Hides the members' messages in all rounds so far from every correct node but `witness`. */
   conceal(witness: NodeId, position: number, random: Prng): void {
     this.hasConcealed = true
-    const concealment = { witness, position, random: random.chance(500) ? random : undefined }
+    const concealment = { witness, position, random: random.chance(800) ? random : undefined }
     for (const round of this.rounds.keys()) this.rounds.set(round, concealment)
   }
 
@@ -171,10 +182,13 @@ export class Coalition {
     const { members } = this.options
     const isOwn = members.includes(from)
     if (isOwn) this.sequences.set(`${from} ${to}`, message.sequence)
-    const key = `${from} ${toPosition(message)}`
+    const position = toPosition(message)
+    const method = this.methods.get(message.method)!
+    if ((this.senders.get(position) ?? from) !== from) this.votes.add(method)
+    this.senders.set(position, from)
+    const key = `${from} ${position}`
     if (this.isSilent || (!isOwn && !members.includes(to)) || this.heard.has(key)) return
     this.heard.add(key)
-    const method = this.methods.get(message.method)!
     if (isOwn || this.rounds.get(toRound(message))?.witness === from) this.keepSecret(message)
     else this.mirror(from, method, message)
     this.mutator.remember(method, message.body)
@@ -195,7 +209,12 @@ export class Coalition {
       )
       if (recipients.length === 0 || !this.mutator.isValid(method, member, message.body)) continue
       if (this.rounds.get(toRound(message)) === undefined) this.keepSecret(message)
-      const what = `node ${from}'s ${formatMessage(method.name, message)}`
+      // A rival proposal is harmful if the protocol does not check who may propose.
+      const rival = this.votes.has(method) ? undefined : this.mutate(member, method, message.body)
+      const mutant = rival?.mutant.isMoved === false ? rival.mutant : undefined
+      const body = mutant?.body ?? message.body
+      const change = mutant === undefined ? "" : ` with ${mutant.change}`
+      const what = `node ${from}'s ${formatMessage(method.name, message)}${change}`
       log.add(
         mirror.position,
         "mirror",
@@ -206,7 +225,7 @@ export class Coalition {
         network.send(
           member,
           to,
-          encodeMessage(this.sign(member, { ...message, sequence })),
+          encodeMessage(this.sign(member, { ...message, sequence, body })),
           "phase"
         )
       }
@@ -266,7 +285,7 @@ export class Coalition {
     const { random, position } = concealment
     if (random !== undefined && !this.substitutes.has(at)) {
       const mutant = this.mutator.mutate(
-        random.pick(["trim", "replay"]),
+        method.proofs === undefined ? random.pick(["trim", "replay"]) : "replay",
         method,
         from,
         body,

@@ -44,6 +44,7 @@ interface Field {
 
 /** The number of earlier values that are kept for each phase and for each nested type. */
 const EARLIER_MAX = 8
+const FORK_DEPTH_MAX = 5
 const ATTEMPTS_MAX = 12
 
 /** Returns a phase's options. A bare handler and a method that clients call have none. */
@@ -98,10 +99,11 @@ export class MessageMutator {
     const codec = getCodec(method)
     const { index, round } = getOptions(method)
     const original = codec.decode(body)
+    const isFork = random.chance(600)
     for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
       try {
         const changed = codec.decode(body) as Message
-        const change = this.change(mutation, method, changed, random)
+        const change = this.change(mutation, method, changed, random, isFork)
         if (change === undefined) continue
         const bytes = codec.encode(changed)
         if (bytesEqual(bytes, body) || !this.isValid(method, author, bytes)) continue
@@ -116,29 +118,44 @@ export class MessageMutator {
   }
 
   /** Changes a message in place, and describes the change if there was one. */
-  private change(mutation: Mutation, method: MethodSpec, message: Message, random: Prng) {
+  private change(
+    mutation: Mutation,
+    method: MethodSpec,
+    message: Message,
+    random: Prng,
+    isFork: boolean
+  ) {
     if (mutation === "nudge") return nudge(message, random)
     if (mutation === "trim") return trim(message, random)
     if (mutation === "splice") return splice(message, random, this.nested)
+    const bodies = this.bodies.get(method.name) ?? []
+    const { index, round } = getOptions(method)
+    const decode = (body = NO_BYTES) => getCodec(method).decode(body) as Message
+    // In a lane with rounds, a new leader may go back to an earlier index, which forks the log.
+    if (isFork && index !== undefined && round !== undefined) {
+      const earlier = bodies.map(decode).filter((it) => index(it) < index(message))
+      if (earlier.length > 0) {
+        const other = random.pick(earlier.slice(-FORK_DEPTH_MAX))
+        const change = replay(message, other, [round], () => random.chance(600))
+        return index(message) === index(other) ? change : undefined
+      }
+    }
     // An empty body supplies the default value of every field.
-    const earlier = random.chance(850)
-      ? pickRecent(this.bodies.get(method.name), random)
-      : undefined
-    return replay(
-      message,
-      random,
-      getCodec(method).decode(earlier ?? NO_BYTES) as Message,
-      getOptions(method)
-    )
+    const other = decode(random.chance(850) ? pickRecent(bodies, random) : undefined)
+    const perMille = random.pick([600, 600, 1000])
+    return replay(message, other, [round, index], () => random.chance(perMille))
   }
 }
 
-const replay = (message: Message, random: Prng, earlier: Message, { index, round }: PhaseSpec) => {
-  // In a lane with rounds, a new leader may also go back to an earlier index.
-  const kept = round !== undefined && random.chance(600) ? [round] : [round, index]
-  const perMille = random.pick([600, 600, 1000])
+/** @param kept the functions whose results must not change */
+const replay = (
+  message: Message,
+  earlier: Message,
+  kept: ReadonlyArray<PhaseSpec["index"]>,
+  takesField: () => boolean
+) => {
   const taken = Object.keys({ ...message, ...earlier }).filter((name) => {
-    if (name.startsWith("$") || !random.chance(perMille)) return false
+    if (name.startsWith("$") || !takesField()) return false
     const changed = { ...message, [name]: earlier[name] }
     if (kept.some((get) => get?.(changed) !== get?.(message))) return false
     message[name] = earlier[name]

@@ -5,16 +5,15 @@ import { type Endpoint, formatNodes, isNode } from "../network/endpoints.ts"
 
 /**
  * - isolate: a minority with the actor exchanges no messages with the rest.
- * - mute: that minority receives messages, but its own are held.
  * - deafen: that minority sends messages, but receives none.
  * - funnel: only one minority receives messages, so it alone can complete the next quorum.
- * - split: a minority without the actor is isolated, which leaves the actor a bare quorum.
  * - scatter: random links are held.
  */
-export const SHAPES = ["isolate", "mute", "deafen", "funnel", "split", "scatter"] as const
+export const SHAPES = ["isolate", "deafen", "funnel", "scatter"] as const
 export type Shape = (typeof SHAPES)[number]
 
 export interface Partition {
+  readonly shape: Shape
   readonly isHeld: (from: Endpoint, to: Endpoint) => boolean
   /** Returns true for the minority, and for the clients that are with it. */
   readonly isInside: (end: Endpoint) => boolean
@@ -30,12 +29,13 @@ export interface Endpoints {
   readonly canSpare: (nodes: ReadonlyArray<NodeId>) => boolean
 }
 
-const VERBS = { isolate: "isolated", split: "isolated", mute: "muted", deafen: "deafened" }
-
-/** @param bridges the probability, per mille, that a Byzantine node takes part on both sides */
+/**
+ * @param candidates the nodes to put in the minority for as long as the rest can spare them
+ * @param bridges the probability, per mille, that a Byzantine node takes part on both sides
+ */
 export const drawPartition = (
   shape: Shape,
-  actor: NodeId,
+  candidates: ReadonlyArray<NodeId>,
   { nodes, clients, byzantine, canSpare }: Endpoints,
   bridges: number,
   random: Prng
@@ -52,33 +52,40 @@ export const drawPartition = (
       nodes.filter((b) => a !== b && isHeld(a, b)).map((b) => `${a}→${b}`)
     )
     const text = `messages were held on links ${links.join(", ") || "of clients"}`
-    return { isHeld, isInside: (end) => inside.has(end), text }
+    return { shape, isHeld, isInside: (end) => inside.has(end), text }
   }
+  const [actor, ...preferred] = candidates as [NodeId, ...Array<NodeId>]
   const others = random.shuffled(nodes.filter((it) => it !== actor && !byzantine.has(it)))
-  const hasActor = shape === "funnel" ? random.chance(500) : shape !== "split"
+  const hasActor = shape !== "funnel" || random.chance(500)
   const minority = [hasActor ? actor : (others.pop() ?? actor)]
   // The largest minority leaves a bare quorum, which overlaps least with the previous quorum.
   const growth = random.pick([300, 1000])
-  for (const node of others)
-    if (canSpare([...minority, node]) && random.chance(growth)) minority.push(node)
+  for (const node of new Set([...preferred, ...others]).difference(new Set(minority)))
+    if (canSpare([...minority, node]) && (preferred.includes(node) || random.chance(growth)))
+      minority.push(node)
   const inside = new Set([...minority, ...some(clients, 300)])
   const isInside = (end: Endpoint) => inside.has(end)
   const exempt = new Set([...some(clients, 500), ...some(byzantine, bridges)])
   if (shape === "funnel") {
     const isHeld = (from: Endpoint, to: Endpoint) =>
       isNode(from) && isNode(to) && !isInside(to) && !exempt.has(to)
-    return { isHeld, isInside, text: `only ${formatNodes(minority)} could receive messages` }
+    return { shape, isHeld, isInside, text: `only ${formatNodes(minority)} could receive messages` }
   }
-  const isOneWay = shape === "mute" || shape === "deafen"
+  const isOneWay = shape === "deafen"
   const outsider = others.findLast((it) => !isInside(it))
   if (isOneWay && outsider !== undefined && random.chance(400)) exempt.add(outsider)
   const isHeld = (from: Endpoint, to: Endpoint) =>
     isInside(from) !== isInside(to) &&
     !exempt.has(from) &&
     !exempt.has(to) &&
-    shape !== (isInside(from) ? "deafen" : "mute")
+    !(isOneWay && isInside(from))
   const reached = [...exempt].filter((it) => isNode(it) && !isInside(it))
   const except = reached.length === 0 ? "" : ` (except for ${formatNodes(reached)})`
   const were = minority.length === 1 ? "was" : "were"
-  return { isHeld, isInside, text: `${formatNodes(minority)} ${were} ${VERBS[shape]}${except}` }
+  return {
+    shape,
+    isHeld,
+    isInside,
+    text: `${formatNodes(minority)} ${were} ${isOneWay ? "deafened" : "isolated"}${except}`
+  }
 }

@@ -16,8 +16,12 @@ export interface ProtocolEvent {
   /** The kind of step, such as "sent commit" or {@link DECIDED}. */
   readonly name: string
   readonly node: NodeId
-  /** The number of nodes that have taken this step in the same instance and round. */
-  readonly count: number
+  /** The nodes that have taken this step in the same instance and round, ending with `node`. */
+  readonly nodes: ReadonlyArray<NodeId>
+  /** The recipients, if the step is a message to only some nodes. */
+  readonly to: ReadonlyArray<NodeId> | undefined
+  /** True if the node's previous step was the same, except for its round. */
+  readonly isRetry: boolean
   /** Returns the words that complete "after node 2". */
   readonly describe: () => string
 }
@@ -29,6 +33,7 @@ interface HandlerContext {
   readonly call?: CallId | undefined
 }
 
+const RECENT_MAX = 12
 const ORDINALS = ["first", "second", "third"]
 
 /** Identifies a message among those of its sender, as in "commit of round 3 in slots/7". */
@@ -49,11 +54,15 @@ export class ProtocolObserver {
   /** The latest delay of each timer, by node and name. */
   private readonly timers = new Map<string, number>()
   /** The names of the events other than {@link DECIDED} that the protocol can have. */
-  readonly names: ReadonlyArray<string>
+  private readonly names: ReadonlyArray<string>
   onEvent: ((event: ProtocolEvent) => void) | undefined
   private readonly phases: ReadonlyMap<MethodId, string>
   /** The nodes that have taken each step, by the step's name and position. */
   private readonly steps = new Map<string, Array<NodeId>>()
+  /** The names of the latest steps that a node was the first to take. */
+  private recent: ReadonlyArray<string> = []
+  private hasDecided = false
+  private readonly lastSteps = new Map<NodeId, string>()
   private readonly handlers = new Map<string, { runs: number }>()
   private readonly directives: { [name: string]: number } = {}
   private readonly highestRounds: { [lane: string]: number } = {}
@@ -72,6 +81,16 @@ export class ProtocolObserver {
   /** The longest of the protocol's current timeouts, or 0 if it has set no timer. */
   get timeoutMs(): number {
     return Math.max(0, ...this.timers.values())
+  }
+
+  /** Selects a kind of step. Once a decision has shown which steps it needs, favors those. */
+  pickStep(choice: number): string {
+    const names = this.hasDecided && choice % 4 > 0 ? [...new Set(this.recent)] : this.names
+    return names[(choice >> 2) % names.length] ?? DECIDED
+  }
+
+  get hasPhases(): boolean {
+    return this.names.length > 0
   }
 
   get coverage(): Coverage {
@@ -108,7 +127,7 @@ export class ProtocolObserver {
     const name = directive.kind === "forward" ? `forward.${directive.method}` : directive.kind
     this.directives[name] = (this.directives[name] ?? 0) + 1
     if (directive.kind === "setTimer") this.timers.set(`${node} ${directive.timer}`, directive.ms)
-    if (directive.kind === "apply" || directive.kind === "deliver") {
+    if ((directive.kind === "apply" && !directive.tentative) || directive.kind === "deliver") {
       const index = ("index" in directive ? directive.index : undefined) ?? context.index
       this.emit(DECIDED, `${index}`, node, (nth) => `was the ${nth} to decide index ${index}`)
     }
@@ -126,7 +145,7 @@ export class ProtocolObserver {
     const describe = (nth: string) => `sent the ${nth} ${formatMessage(phase, message)}`
     const name = isSession(lane) ? "calls" : lane
     this.highestRounds[name] = Math.max(this.highestRounds[name] ?? 0, round)
-    this.emit(`sent ${phase}`, `${lane}/${index} ${round}`, node, describe)
+    this.emit(`sent ${phase}`, `${lane}/${index} ${round}`, node, describe, message.to)
   }
 
   /** Observes the result of the protocol's `leader` function, which is 0 during an election. */
@@ -138,13 +157,24 @@ export class ProtocolObserver {
     this.lastLeader = node
   }
 
-  private emit(name: string, position: string, node: NodeId, describe: (nth: string) => string) {
+  private emit(
+    name: string,
+    position: string,
+    node: NodeId,
+    describe: (nth: string) => string,
+    to?: ReadonlyArray<NodeId>
+  ) {
     const key = `${name} ${position}`
     const nodes = this.steps.get(key) ?? []
     if (nodes.includes(node)) return
     this.steps.set(key, nodes)
     const count = nodes.push(node)
+    const step = `${name} ${position.split(" ")[0]}`
+    const isRetry = name !== DECIDED && this.lastSteps.get(node) === step
+    this.lastSteps.set(node, step)
+    if (name === DECIDED) this.hasDecided = true
+    else if (count === 1 && !isRetry) this.recent = [...this.recent.slice(1 - RECENT_MAX), name]
     const nth = ORDINALS[count - 1] ?? `${count}th`
-    this.onEvent?.({ name, node, count, describe: () => describe(nth) })
+    this.onEvent?.({ name, node, nodes: [...nodes], to, isRetry, describe: () => describe(nth) })
   }
 }

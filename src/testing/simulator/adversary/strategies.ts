@@ -13,7 +13,7 @@ export const FAULTS_FROM_MS = 300
 const TRIGGERED_MS_MAX = 60_000
 
 /** The faults that start at random times. Each is also a key of the `faults` option. */
-const TIMED = [
+export const TIMED_FAULTS = [
   "partition",
   "partitionOneWay",
   "delay",
@@ -23,22 +23,20 @@ const TIMED = [
   "diskLoss",
   "diskRollback",
   "clockJump",
-  "earlyTimers",
   "clientCrash",
   "link"
 ] as const
-export type FaultKind = (typeof TIMED)[number]
-export const FAULT_KINDS: ReadonlyArray<FaultKind> = TIMED
+export type FaultKind = (typeof TIMED_FAULTS)[number] | "lateTimers"
+export const FAULT_KINDS: ReadonlyArray<FaultKind> = [...TIMED_FAULTS, "lateTimers"]
 
 /** The faults that start at protocol events, with the key of `faults` that controls each. */
 const TRIGGERED = {
   isolate: "delay",
-  mute: "delay",
   deafen: "delay",
   funnel: "delay",
-  split: "delay",
   scatter: "delay",
   pause: "delay",
+  lateTimers: "lateTimers",
   disconnect: "partition",
   restart: "crash",
   stop: "diskLoss"
@@ -52,7 +50,7 @@ export type Tactic = (typeof TACTICS)[number]
 export type Strategy = FaultKind | Triggered | Tactic | "twins" | "malformed"
 export const TRIGGERED_STRATEGIES = Object.keys(TRIGGERED) as ReadonlyArray<Strategy>
 export const STRATEGIES: ReadonlyArray<Strategy> = [
-  ...TIMED,
+  ...TIMED_FAULTS,
   ...TRIGGERED_STRATEGIES,
   ...TACTICS,
   "twins",
@@ -61,7 +59,7 @@ export const STRATEGIES: ReadonlyArray<Strategy> = [
 
 /** Returns the key of `faults` that controls a strategy. Byzantine behavior has none. */
 export const getFaultKind = (strategy: Strategy): FaultKind | undefined =>
-  TRIGGERED[strategy as Triggered] ?? TIMED.find((kind) => kind === strategy)
+  TRIGGERED[strategy as Triggered] ?? TIMED_FAULTS.find((kind) => kind === strategy)
 
 /**
  * The faults that the simulator injects: `"all"`, `"none"` (only short message delays), or an
@@ -81,9 +79,9 @@ export const getFaultKind = (strategy: Strategy): FaultKind | undefined =>
  * - `diskLoss`: a node loses its disk, and usually fails permanently.
  * - `diskRollback`: a node restarts from an older copy of its disk.
  * - `clockJump`: a machine's clock is set forward or back.
- * - `earlyTimers`: the protocol's timers of up to 5 s run up to 64 times too fast, in some runs.
- *   Clocks are not affected. Disable this fault if safety depends on a timer, as in a lease that is
- *   not measured with `clock`.
+ * - `lateTimers`: the protocol's timers do not fire on some nodes for a while. Clocks are not
+ *   affected. Disable this fault if safety depends on a timer, as in a lease that is not measured
+ *   with `clock`.
  * - `clientCrash`: a client is killed or interrupted.
  * - `link`: a fault below the message level, which only the `"links"` transport simulates.
  * @inline
@@ -120,7 +118,7 @@ export const drawStrategies = (options: {
     return kind === undefined || faults === "all" || (faults !== "none" && faults[kind] !== false)
   }
   const mayTrigger = TRIGGERED_STRATEGIES.some(allows)
-  const hasTriggered = random.chance(700) && mayTrigger
+  const hasTriggered = random.chance(750) && mayTrigger
   const hasTimed = faults !== "none" && (random.chance(70) || !hasTriggered)
   const [isMalformed, isTwins] = [random.chance(hasTriggered ? 0 : 500), random.chance(100)]
   const timedEndMs = hasTimed ? 2750 + 750 * epochs : 0

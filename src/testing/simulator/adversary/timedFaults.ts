@@ -6,7 +6,7 @@
  * parameters, its description in reports, and its effect on the run.
  */
 import type { NodeId } from "../../../base/NodeId.ts"
-import { Prng } from "../../../base/prng.ts"
+import type { Prng } from "../../../base/prng.ts"
 import type { SimClient } from "../client/simClient.ts"
 import { type Endpoint, formatEndpoint, formatPair } from "../network/endpoints.ts"
 import { drawLinkFault, formatLinkFault } from "../network/linkFaults.ts"
@@ -15,9 +15,8 @@ import type { Network } from "../network/simNetwork.ts"
 import type { SimHost } from "../replica/simHost.ts"
 import { drawSkewMs } from "../time/randomTimings.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
-import type { EarlyTimers } from "./earlyTimers.ts"
 import type { FaultLog } from "./faultLog.ts"
-import { FAULT_KINDS } from "./strategies.ts"
+import { TIMED_FAULTS } from "./strategies.ts"
 
 /** Determines which faults a run can have. Times are in virtual milliseconds. */
 export interface FaultOptions {
@@ -60,7 +59,6 @@ export interface FaultTargets {
   >
   readonly hosts: ReadonlyArray<SimHost>
   readonly clients: ReadonlyArray<SimClient>
-  readonly timers: EarlyTimers
 }
 
 interface FaultKind<Drawn> {
@@ -205,20 +203,6 @@ const FAULTS = {
         host.forEachNode((replica) => replica.jumpClock(byMs))
     }
   }),
-  /** The protocol's timers fire early on all nodes. See earlyTimers.ts. */
-  earlyTimers: defineFault({
-    // This fault lasts until all faults end, so `planEarlyTimers` schedules it separately.
-    weight: () => 0,
-    draw: (random, { untilMs }) => {
-      const factor = random.pick([4, 8, 16, 32, 64])
-      // The largest factor is favored, because only it shortens a typical timeout of one second to
-      // two or three message delays, so that the timer fires just as a quorum forms.
-      return { factor: random.chance(500) ? 64 : factor, untilMs }
-    },
-    describe: ({ factor, untilMs }) =>
-      `protocol timers ran up to ${factor} times too fast, until ${untilMs} ms`,
-    inject: (drawn, { timers, random }) => timers.start({ ...drawn, random: random.fork() })
-  }),
   /** A client's process is killed, or its program is interrupted. */
   clientCrash: defineFault({
     weight: () => 3,
@@ -276,11 +260,11 @@ const formatFault = (fault: PlannedFault): string => getFaultKind(fault).describ
 /** Derives a run's fault schedule from the seed. */
 export const planFaults = (random: Prng, run: FaultOptions): ReadonlyArray<PlannedFault> => {
   const { fromMs, untilMs } = run
-  const weights = FAULT_KINDS.map((kind) => FAULTS[kind].weight(run))
+  const weights = TIMED_FAULTS.map((kind) => FAULTS[kind].weight(run))
   const total = weights.reduce((sum, weight) => sum + weight, 0)
   const pick = (): Kind => {
     let roll = random.below(total)
-    return FAULT_KINDS.find((_, i) => (roll -= weights[i]!) < 0)!
+    return TIMED_FAULTS.find((_, i) => (roll -= weights[i]!) < 0)!
   }
   const plan = (atMs: number, kind: Kind, options: FaultOptions): PlannedFault =>
     ({ atMs, kind, drawn: FAULTS[kind].draw(random, options) }) as PlannedFault
@@ -306,18 +290,6 @@ export const planFaults = (random: Prng, run: FaultOptions): ReadonlyArray<Plann
     planned.push(plan(atMs, "delay", { ...run, fromMs: atMs }))
   }
   return planned
-}
-
-/** Plans early timers for one run in three, or for every run if `isForced` is true. */
-export const planEarlyTimers = (
-  seed: number,
-  run: FaultOptions,
-  isForced: boolean
-): ReadonlyArray<PlannedFault> => {
-  // A separate generator keeps the schedules of all other runs unchanged.
-  const random = new Prng(-seed).fork()
-  if (!random.chance(333) && !isForced) return []
-  return [{ atMs: 0, kind: "earlyTimers", drawn: FAULTS.earlyTimers.draw(random, run) }]
 }
 
 export const startFaults = (

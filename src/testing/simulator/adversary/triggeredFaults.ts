@@ -8,9 +8,7 @@
  * acted. The node that was isolated before rejoins, so successive quorums overlap as little as the
  * protocol allows. A stage may first crash nodes, or hold all messages until timers fire.
  *
- * Invariants:
- * - Each stage has its own random numbers, so that the shrinker can remove it.
- * - No link is held, and no crash is pending, once `onEnd` has been called.
+ * Invariant: no link is held, no timer is late and no crash is pending once `onEnd` is called.
  *
  * @source Bano et al., Twins: BFT Systems Made Robust, OPODIS 2021 (partitions per round)
  */
@@ -22,19 +20,23 @@ import type { SimHost } from "../replica/simHost.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
 import type { Coalition } from "./coalition.ts"
 import type { FaultLog } from "./faultLog.ts"
-import { drawPartition, type Endpoints, type Partition, SHAPES, type Shape } from "./partitions.ts"
+import type { LateTimers } from "./lateTimers.ts"
+import { drawPartition, type Endpoints, type Partition, type Shape } from "./partitions.ts"
 import { DECIDED, type ProtocolEvent, type ProtocolObserver } from "./protocolObserver.ts"
-import { FAULTS_FROM_MS, type Strategies, type Strategy } from "./strategies.ts"
+import { type Planned, planStages, type Stage, type StagePlan } from "./stages.ts"
+import type { Strategies } from "./strategies.ts"
 import type { Twins } from "./twins.ts"
 
-/** Short runs leave calls for after the faults, and long runs reach later views. */
-const STAGE_COUNTS = [4, 10, 40, 40]
 /** A stage begins after this many events even if the one that it waits for has not occurred. */
 const EVENTS_MAX = 20
 /** The range of the time scale, which otherwise follows the protocol's longest timeout. */
 const [TIMEOUT_MS_MIN, TIMEOUT_MS_MAX] = [250, 4000]
 /** The longest delay of an action that should race with the messages in flight. */
 const JITTER_MS = 20
+/** The longest additional delay of a slow link. It exceeds the usual time for a node's step. */
+const SLOW_MS_MAX = 40
+/** Enough for a few view changes with backoff. */
+const SILENT_TIMEOUTS_MAX = 8
 
 export interface TriggeredFaultsOptions extends Endpoints {
   readonly time: VirtualTime
@@ -46,6 +48,7 @@ export interface TriggeredFaultsOptions extends Endpoints {
   readonly twins: ReadonlyArray<Twins>
   readonly coalitions: ReadonlyArray<Coalition>
   readonly observer: ProtocolObserver
+  readonly timers: LateTimers
   readonly strategies: Strategies
   readonly log: FaultLog
   /** The calls that are waiting for a stage. The stages remove and start them. */
@@ -55,62 +58,45 @@ export interface TriggeredFaultsOptions extends Endpoints {
   readonly onEnd: () => void
 }
 
-interface Stage {
-  readonly position: number
-  readonly random: Prng
-}
-
-/** Draws the style of a run. Rates are per mille, and apply to each stage. */
-const drawStyle = (random: Prng, { strategies, observer, twins }: TriggeredFaultsOptions) => {
-  const { allows } = strategies
-  const rate = (strategy: Strategy, rates: ReadonlyArray<number>): number =>
-    random.pick(rates) * Number(allows(strategy))
-  // Isolation finds the most bugs, and finds them best if several stages in a row use it.
-  const shapes = SHAPES.filter((it) => random.chance(it === "isolate" ? 900 : 150) && allows(it))
-  return {
-    shapes: [...shapes, ...shapes.filter((it) => it === "isolate")],
-    pause: rate("pause", [200, 600, 900]),
-    restart: rate("restart", [0, 0, 400, 900]),
-    disconnect: rate("disconnect", shapes.length > 0 ? [0, 0, 0, 0, 500] : [1000]),
-    conceal: rate("conceal", [0, 1000, 1000, 1000, 1000]),
-    bridges: twins.length > 0 ? 1000 : random.pick([0, 0, 0, 500, 1000]),
-    decided: random.pick([300, 500, 900, 900]),
-    /** Some bugs need the same step to be interrupted in several rounds. */
-    focus: { name: random.pick([...observer.names, DECIDED]), rate: random.pick([0, 700, 1000]) }
-  }
-}
+/** Completes the description of a fault with the event that triggered it. */
+type Explain = (text: string) => string
 
 export class TriggeredFaults {
   private readonly options: TriggeredFaultsOptions
   private readonly random: Prng
-  private readonly style: ReturnType<typeof drawStyle>
-  private readonly stages: Array<Stage>
+  private readonly plan: StagePlan
   /** The nodes that have yet to stop, with the position of that fault. */
   private readonly stops: Map<NodeId, number>
-  private current: { readonly shape: Shape; readonly partition: Partition } | undefined
+  private current: Partition | undefined
+  /** The node whose step started the current pause. */
+  private paused: NodeId | undefined
   private isCut = false
   private hasBegun = false
   private isOver = false
 
   constructor(options: TriggeredFaultsOptions) {
-    const { strategies, log, stopping } = options
-    const random = strategies.random.fork()
+    const { strategies, log, stopping, timers, nodes } = options
     this.options = options
-    this.random = random
-    this.style = drawStyle(random, options)
-    const length = random.pick(STAGE_COUNTS)
-    this.stages = log.plan(Array.from({ length }, () => ({ random: random.fork() })))
+    this.random = strategies.random.fork()
+    this.plan = planStages(this.random, strategies, log)
     const stops = log.plan(stopping.map((node) => ({ node })))
     this.stops = new Map(stops.map(({ node, position }) => [node, position]))
+    const { lateNode, lateMinority } = this.plan
+    const late = lateNode?.random.pick(nodes)
+    if (lateNode) timers.postpone(lateNode.position, `node ${late}`, (it) => it === late)
+    // A node whose timers stop while it is isolated rejoins as if no time had passed.
+    if (lateMinority)
+      timers.postpone(lateMinority.position, "isolated nodes", (it) =>
+        this.paused === undefined ? this.isIsolated(it) : it === this.paused
+      )
   }
 
   start(): void {
     const { time, strategies } = this.options
-    // A stage that starts before any event leaves the first round with a bare quorum.
-    const isImmediate = this.random.chance(500)
-    time.at(FAULTS_FROM_MS, () =>
-      isImmediate && this.stages[0] ? this.begin(this.stages.shift()!) : this.arm()
-    )
+    const { opening } = this.plan
+    this.slowLinks(this.random)
+    if (opening === undefined) this.arm()
+    else this.begin(opening)
     time.at(strategies.endMsMax, () => this.end())
   }
 
@@ -119,31 +105,31 @@ export class TriggeredFaults {
     return Math.max(TIMEOUT_MS_MIN, Math.min(TIMEOUT_MS_MAX, Math.ceil(timeoutMs)))
   }
 
+  private isIsolated(node: NodeId): boolean {
+    return this.current?.shape === "isolate" && this.current.isInside(node)
+  }
+
   /** Waits for the event that begins the next stage, or for the group to stall. */
   private arm(actor?: NodeId): void {
     const { time, observer, nodes } = this.options
-    const { style, current } = this
-    const stage = this.stages.shift()
+    const stage = this.plan.stages.shift()
     const random = stage?.random ?? this.random
-    const name =
-      stage === undefined || random.chance(style.decided)
-        ? DECIDED
-        : random.chance(style.focus.rate)
-          ? style.focus.name
-          : undefined
-    const count = name === DECIDED || random.chance(700) ? 1 : 1 + random.below(nodes.length)
-    let events =
-      name !== undefined ? EVENTS_MAX : current?.shape === "funnel" ? 1 : 1 + random.below(8)
+    const name = stage?.step === undefined ? DECIDED : observer.pickStep(stage.step)
+    const count = name === DECIDED || random.chance(800) ? 1 : 1 + random.below(nodes.length)
+    // One phase may carry several steps of a protocol.
+    let skipped = name !== DECIDED && random.chance(200) ? 1 + random.below(2) : 0
+    // Only one more step is possible in a funnel.
+    let events = this.current?.shape === "funnel" && name !== DECIDED ? 1 : EVENTS_MAX
     const patience = 2 + random.below(2)
     const armedMs = time.nowMs
     let activeMs: number | undefined
     const onEvent = (event: ProtocolEvent): void => {
       // The actor's own step may have several effects, and an isolated node affects nobody.
-      if (event.node === actor && time.nowMs === armedMs) return
-      if (current?.shape === "isolate" && current.partition.isInside(event.node)) return
-      if (event.name !== DECIDED || observer.names.length === 0) activeMs = time.nowMs
-      const isAwaited = event.name === name && event.count === count
-      if (!isAwaited && (event.count > 1 || --events > 0)) return
+      if ((event.node === actor && time.nowMs === armedMs) || this.isIsolated(event.node)) return
+      const isAwaited = event.name === name && event.nodes.length === count && skipped-- <= 0
+      if (event.isRetry && !isAwaited) return
+      if (event.name !== DECIDED || !observer.hasPhases) activeMs = time.nowMs
+      if (!isAwaited && (event.nodes.length > 1 || --events > 0)) return
       observer.onEvent = undefined
       if (stage === undefined) time.after(0, () => this.end())
       else this.begin(stage, event)
@@ -151,7 +137,7 @@ export class TriggeredFaults {
     const poll = (): void => {
       if (observer.onEvent !== onEvent) return
       const quietMs = patience * this.timeoutMs
-      // Nodes that keep retrying produce events, but make no progress.
+      // A group may keep producing events without making progress.
       const dueMs = Math.min((activeMs ?? armedMs) + quietMs, armedMs + 3 * quietMs)
       if (time.nowMs < dueMs) return time.at(dueMs, poll)
       observer.onEvent = undefined
@@ -178,65 +164,119 @@ export class TriggeredFaults {
   }
 
   private begin(stage: Stage, event?: ProtocolEvent): void {
-    const { time, log, nodes, byzantine, deferred, coalitions, twins } = this.options
-    const { style } = this
-    const { position, random } = stage
+    const { time, log, nodes, byzantine, coalitions } = this.options
+    const { plan } = this
+    const { position, random, restart, pause } = stage
     this.hasBegun = true
     const actor =
       event?.node ?? random.shuffled(nodes).find((it) => !byzantine.has(it)) ?? nodes[0]!
-    const explain = (text: string): string => {
+    const explain: Explain = (text) => {
       if (event === undefined) return text
       const subject = text.startsWith(`node ${actor} `) ? "it" : `node ${actor}`
       return `${text} after ${subject} ${event.describe()}`
     }
-    for (let calls = 1 + random.below(2); calls > 0 && deferred.length > 0; calls--)
-      time.after(random.below(JITTER_MS), deferred.splice(random.below(deferred.length), 1)[0]!)
+    const isSilence = random.chance(plan.silence) && event !== undefined && coalitions.length > 0
+    if (!isSilence) this.releaseCalls(random)
+    this.slowLinks(random)
     if (random.chance(300)) time.after(random.below(JITTER_MS), () => this.stop(actor, explain))
-    if (random.chance(100)) for (const coalition of coalitions) coalition.fallSilent()
-    if (random.chance(style.restart)) {
-      this.restart(stage, actor, explain)
-      if (random.chance(300)) return this.arm(actor)
-    }
-    if (event !== undefined && random.chance(style.conceal))
+    if (restart !== undefined) this.restart(restart, actor, explain)
+    if (restart?.random.chance(200)) return this.arm(actor)
+    if (event !== undefined && random.chance(plan.conceal))
       for (const coalition of coalitions) coalition.conceal(actor, position, random.fork())
-    const shape = random.pick<Shape | undefined>(
-      style.shapes.length > 0 ? style.shapes : [undefined]
-    )
-    const divide = (): void => {
+    const shape = plan.shapes.length > 0 ? random.pick(plan.shapes) : undefined
+    const proceed = (): void => {
+      this.paused = undefined
       if (this.isOver) return
-      const disconnects = random.chance(style.disconnect)
-      const drawn = shape ?? (disconnects ? "isolate" : undefined)
-      const next = drawn && {
-        shape: drawn,
-        partition: drawPartition(drawn, actor, this.options, style.bridges, random)
-      }
-      if (next !== undefined) {
-        const { text, isInside } = next.partition
-        log.add(position, disconnects ? "disconnect" : next.shape, explain(text))
-        if (drawn !== "funnel") for (const pair of twins) pair.divide(isInside, actor)
-      }
-      this.partition(next, random, disconnects)
+      if (isSilence) return this.awaitProgress(stage, explain)
+      this.divide(stage, shape, event ? this.pickMinority(stage, event) : [actor], actor, explain)
       this.arm(actor)
     }
-    if (!random.chance(style.pause) || event === undefined || shape === "funnel") return divide()
-    const pauseMs = random.below(3 * this.timeoutMs)
-    log.add(position, "pause", explain(`all messages between nodes were held for ${pauseMs} ms`))
-    this.hold((from, to) => isNode(from) && isNode(to), random)
-    time.after(pauseMs, divide)
+    if (pause === undefined || event === undefined || shape === "funnel") return proceed()
+    const pauseMs = pause.random.below(3 * this.timeoutMs)
+    const text = `all messages between nodes were held for ${pauseMs} ms`
+    log.add(pause.position, "pause", explain(text))
+    this.hold((from, to) => isNode(from) && isNode(to), pause.random)
+    this.paused = actor
+    time.after(pauseMs, proceed)
+  }
+
+  /** Returns the nodes that have taken a step, or sometimes a node that must not learn of it. */
+  private pickMinority({ step, random }: Stage, event: ProtocolEvent): ReadonlyArray<NodeId> {
+    const { nodes, byzantine } = this.options
+    const { to = nodes } = event
+    const unaware = to.filter((it) => !event.nodes.includes(it) && !byzantine.has(it))
+    const isUnaware = step !== undefined && unaware.length > 0 && random.chance(200)
+    return isUnaware ? [random.pick(unaware)] : event.nodes.toReversed()
+  }
+
+  private divide(
+    { position, random }: Stage,
+    planned: Shape | undefined,
+    minority: ReadonlyArray<NodeId>,
+    actor: NodeId,
+    explain: Explain
+  ): void {
+    const { log, twins } = this.options
+    const disconnects = random.chance(this.plan.disconnect)
+    const shape = planned ?? (disconnects ? "isolate" : undefined)
+    if (shape === undefined) return this.partition(undefined, random)
+    const bridges = twins.length > 0 ? 1000 : this.plan.bridges
+    const partition = drawPartition(shape, minority, this.options, bridges, random)
+    log.add(position, disconnects ? "disconnect" : shape, explain(partition.text))
+    if (shape !== "funnel") for (const pair of twins) pair.divide(partition.isInside, actor)
+    this.partition(partition, random, disconnects)
+  }
+
+  /** Slows each link differently, or several nodes would take a step before a stage can react. */
+  private slowLinks(random: Prng): void {
+    const untilMs = this.isOver ? 0 : this.options.strategies.endMsMax
+    if (!this.plan.hasSlowLinks) return
+    this.forEachLink((network, from, to) => {
+      if (isNode(from) && isNode(to))
+        network.delay(from, to, { delayMs: random.below(SLOW_MS_MAX), untilMs })
+    })
+  }
+
+  private releaseCalls(random: Prng): void {
+    const { time, deferred } = this.options
+    for (let calls = 1 + random.below(2); calls > 0 && deferred.length > 0; calls--)
+      time.after(random.below(JITTER_MS), deferred.splice(random.below(deferred.length), 1)[0]!)
+  }
+
+  /**
+   * Tests liveness: the correct nodes must complete the pending calls without the Byzantine nodes.
+   * If they do not do so soon, the faults end, and the silence becomes permanent.
+   */
+  private awaitProgress({ position, random }: Stage, explain: Explain): void {
+    const { time, log, byzantine, coalitions, isBusy } = this.options
+    const silent = formatNodes([...byzantine])
+    log.add(position, "silence", explain(`the network healed and ${silent} fell silent`))
+    this.partition(undefined, random)
+    this.hold((from) => byzantine.has(from), random)
+    const dueMs = time.nowMs + SILENT_TIMEOUTS_MAX * this.timeoutMs
+    const poll = (): void => {
+      if (this.isOver) return
+      if (!isBusy()) {
+        log.add(position, "silence", `${silent} resumed`)
+        this.partition(undefined, random)
+        this.releaseCalls(random)
+        return this.arm()
+      }
+      if (time.nowMs < dueMs) return time.after(JITTER_MS, poll)
+      for (const coalition of coalitions) coalition.fallSilent()
+      this.end()
+    }
+    poll()
   }
 
   /** Crashes the actor, which may lose its step, or the nodes that must remember their votes. */
-  private restart(
-    { position, random }: Stage,
-    actor: NodeId,
-    explain: (text: string) => string
-  ): void {
+  private restart({ position, random }: Planned, actor: NodeId, explain: Explain): void {
     const { time, log, hosts, nodes, crashing } = this.options
-    const rest = nodes.filter((it) => it !== actor)
+    const voters = nodes.filter((it) => it !== actor && !this.isIsolated(it))
     const victims = random
-      .pick([[actor], [actor], rest, rest, nodes, [random.pick(nodes)]])
+      .pick([[actor], [actor], voters, voters, voters, nodes, [random.pick(nodes)]])
       .filter((it) => crashing.includes(it))
-    const downMs = 1 + random.below(random.chance(700) ? 50 : 3 * this.timeoutMs)
+    const downMs = 1 + random.below(random.chance(800) ? 50 : 3 * this.timeoutMs)
     time.after(random.below(random.pick([1, JITTER_MS])), () => {
       if (this.isOver || victims.length === 0) return
       log.add(position, "restart", explain(`${formatNodes(victims)} crashed for ${downMs} ms`))
@@ -245,7 +285,7 @@ export class TriggeredFaults {
   }
 
   /** Makes a node fail permanently, if it is one of those that may. */
-  private stop(node: NodeId, explain = (text: string) => text): void {
+  private stop(node: NodeId, explain: Explain = (text) => text): void {
     const position = this.stops.get(node)
     if (position === undefined) return
     this.stops.delete(node)
@@ -253,9 +293,9 @@ export class TriggeredFaults {
     for (const host of this.options.hosts) if (host.node === node) host.loseDisk(1, false)
   }
 
-  private partition(next: TriggeredFaults["current"], random: Prng, disconnects = false): void {
+  private partition(next: Partition | undefined, random: Prng, disconnects = false): void {
     const { networks, strategies } = this.options
-    const isHeld = next?.partition.isHeld ?? (() => false)
+    const isHeld = next?.isHeld ?? (() => false)
     if (this.isCut) for (const network of networks) network.heal()
     this.current = next
     this.isCut = disconnects
@@ -287,11 +327,14 @@ export class TriggeredFaults {
   }
 
   private end(): void {
+    const { observer, timers, onEnd } = this.options
     if (this.isOver) return
     this.isOver = true
-    this.options.observer.onEvent = undefined
+    observer.onEvent = undefined
+    timers.resume()
     for (const node of [...this.stops.keys()]) this.stop(node)
     this.partition(undefined, this.random)
-    this.options.onEnd()
+    this.slowLinks(this.random)
+    onEnd()
   }
 }

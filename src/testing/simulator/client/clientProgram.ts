@@ -103,9 +103,8 @@ export class ClientProgram implements Workload {
           const method = this.getMethod(spec)
           cancel = client.call(spec, { method, consistent: true, mustComplete: false })
         }
-        const isFirst = calls++ === 0
-        if (random.chance(500))
-          time.after(random.below(pauseMsMax), isFirst ? begin : () => pace(begin))
+        if (calls++ > 0 && random.chance(500))
+          time.after(random.below(pauseMsMax), () => pace(begin))
         else time.after(0, begin)
         return () => {
           canceled = true

@@ -57,7 +57,8 @@ export const makeClient = (
   const makeWorkload = (client: SimClient): Workload => {
     if (program === undefined) {
       const timeoutMs = limits.callTimeoutMsMax
-      return new RandomWorkload({ client, time, random, behavior, choices, timeoutMs, pace })
+      const first = Math.abs(options.seed) + endpoint
+      return new RandomWorkload({ client, time, random, behavior, choices, first, timeoutMs, pace })
     }
     return new ClientProgram({
       client,

@@ -37,6 +37,8 @@ export interface RandomWorkloadOptions {
   readonly random: Prng
   readonly behavior: ClientBehavior
   readonly choices: ReadonlyArray<CallChoice>
+  /** Selects the first choice. Clients with consecutive numbers start with different requests. */
+  readonly first: number
   readonly timeoutMs: number
   /** Defers each call after the first until the adversary is ready for it. */
   readonly pace: (call: () => void) => void
@@ -51,7 +53,7 @@ export class RandomWorkload implements Workload {
   constructor(options: RandomWorkloadOptions) {
     this.options = options
     this.remaining = options.behavior.calls
-    this.next = options.random.below(options.choices.length)
+    this.next = options.first % options.choices.length
   }
 
   /**

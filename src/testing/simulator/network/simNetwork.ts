@@ -33,6 +33,8 @@ export interface NetworkTiming {
   readonly slowMsMax: number
   /** The maximum delay before a connection attempt. */
   readonly dialMsMax: number
+  /** Whether an endpoint redials a node that has not started yet without backing off. */
+  readonly redialsAtOnce?: boolean
   /** The maximum time that an endpoint takes to detect a broken connection. */
   readonly noticeMsMax: number
   /** A topology that determines the message delays, replacing the random delays above. */
@@ -327,13 +329,19 @@ export class SimNetwork implements Network {
     if (!arrives) this.scheduleClose(end.other, DEAD_MS_MAX)
     if (end.pair.current === getDialerEnd(end)) {
       end.pair.current = undefined
-      this.scheduleDial(end.pair, wasOpen ? 0 : REDIAL_REJECTED_MS)
+      const isAtOnce = wasOpen || (goodbye.code === "not_ready" && this.timing.redialsAtOnce)
+      this.scheduleDial(end.pair, isAtOnce ? 0 : REDIAL_REJECTED_MS)
     }
     this.finishClose(end, ended("us"))
   }
 
   /** Schedules a delivery to the other end. Returns false if the message is lost instead. */
   private transmit(end: SimChannel, arrive: () => void, bytes = 0): boolean {
+    return this.transmitPastGate(end, () => end.pair.gates[end.side].pass(arrive), bytes)
+  }
+
+  /** Hellos pass a closed gate, so that a node can restart while its messages are being held. */
+  private transmitPastGate(end: SimChannel, arrive: () => void, bytes = 0): boolean {
     if (this.time.nowMs < end.pair.mutedUntilMs[end.side]) this.kill(end)
     if (end.dead) {
       this.lost++
@@ -345,7 +353,7 @@ export class SimNetwork implements Network {
       end.lastMs,
       drawArrivalMs(end.path, bytes, now, departureMs, this.random, this.timing)
     )
-    this.time.after(end.lastMs - now, () => end.pair.gates[end.side].pass(arrive))
+    this.time.after(end.lastMs - now, arrive)
     return true
   }
 
@@ -393,10 +401,10 @@ export class SimNetwork implements Network {
     acceptorEnd.other = dialerEnd
     pair.current = dialerEnd
     const hello = dialerEnd.localHello
-    this.transmit(dialerEnd, () => {
+    this.transmitPastGate(dialerEnd, () => {
       if (!this.acceptHello(acceptorEnd, hello)) return
       const answer = acceptorEnd.localHello
-      this.transmit(acceptorEnd, () => {
+      this.transmitPastGate(acceptorEnd, () => {
         if (this.acceptHello(dialerEnd, answer)) this.open(dialerEnd, answer)
       })
       this.open(acceptorEnd, hello)

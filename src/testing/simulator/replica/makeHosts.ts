@@ -150,7 +150,8 @@ const makeNode = (
     const isStrict = options.seed % STRICT_EVERY === 1
     const checked = isStrict ? withDeterminismCheck(withMutationCheck(changed)) : changed
     return timers.wrap(
-      (isByzantine ? coalitions[plan.number - 1] : observer)?.wrap(checked, node) ?? checked
+      (isByzantine ? coalitions[plan.number - 1] : observer)?.wrap(checked, node) ?? checked,
+      node
     )
   }
   const ports: typeof decorate.ports = (original) => {

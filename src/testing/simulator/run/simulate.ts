@@ -89,7 +89,6 @@ import { RecoveryCheck, TIMELY_MS } from "./recovery.ts"
 import type { SimulateOptions, SimulationRun } from "./simulateOptions.ts"
 
 const CLIENTS_UNTIL_MS = 2500
-const TOGETHER_MS = 20
 /** The time after the faults end by which all liveness properties must hold. */
 const QUIET_MS_MAX = 60_000
 /**
@@ -115,6 +114,7 @@ export const simulate = (options: SimulateOptions): SimulationRun => new Simulat
 
 class Simulator {
   private readonly options: SimulateOptions
+  private readonly hasTriggered: boolean
   private readonly random: Prng
   private readonly time = new VirtualTime()
   private readonly hash = new EventHash()
@@ -147,6 +147,7 @@ class Simulator {
     const options = drawWindows(requested)
     const { seed, spec, programs = [] } = options
     this.options = options
+    this.hasTriggered = strategies.hasTriggered
     this.random = new Prng(seed)
     const random = this.random
     this.limits = drawLimits(random, options)
@@ -307,6 +308,8 @@ class Simulator {
     const random = this.random.fork()
     const timing = {
       ...drawNetworkTiming(this.random),
+      // The stages of triggered faults would pass while a client waits for a node that has started.
+      redialsAtOnce: this.hasTriggered,
       sites: this.options.sites,
       uplinks: this.uplinks
     }
@@ -395,13 +398,9 @@ class Simulator {
     }
     for (const host of hosts) this.time.after(random.below(100), () => host.boot())
     const { hasTimed, hasTriggered, timedEndMs } = this.adversary.strategies
-    // Programs make their calls in quick succession, so they must start together to overlap. Under
-    // triggered faults, all clients do, so that nodes receive their first requests in different
-    // orders and a protocol that decides only once has rival proposals.
-    for (const [i, client] of clients.entries()) {
-      if (hasTriggered) client.start(FAULTS_FROM_MS + random.below(TOGETHER_MS))
-      else client.start(random.below(i < programs.length ? FAULTS_FROM_MS : CLIENTS_UNTIL_MS))
-    }
+    // Programs make their calls in quick succession, so they must start together to overlap.
+    for (const [i, client] of hasTriggered ? [] : clients.entries())
+      client.start(random.below(i < programs.length ? FAULTS_FROM_MS : CLIENTS_UNTIL_MS))
     this.adversary.start(hosts, clients)
     const hasByzantineClient = hasTimed && random.chance(300) && choices.length > 0
     if (hasByzantineClient) this.strategies.set(BYZANTINE_ENDPOINT, ByzantineClient.strategy)

@@ -1,0 +1,74 @@
+/**
+ * Plans the stages that triggeredFaults.ts carries out. A bug needs several choices to coincide, so
+ * most are made once per run, as its *style*, instead of once per stage. The rates were tuned on
+ * the bug benchmark (docs/project/bug-benchmark.md).
+ */
+import type { Prng } from "../../../base/prng.ts"
+import type { FaultLog } from "./faultLog.ts"
+import { SHAPES } from "./partitions.ts"
+import type { Strategies, Strategy } from "./strategies.ts"
+
+/** Short runs leave calls for after the faults, and long runs reach later views. */
+const STAGE_COUNTS = [4, 10, 40, 40]
+
+/** A fault that the shrinker can remove without changing the random numbers of the others. */
+export interface Planned {
+  readonly position: number
+  readonly random: Prng
+}
+
+export interface Stage extends Planned {
+  /** Selects the step that the stage interrupts. Without it, the stage waits for a decision. */
+  readonly step?: number | undefined
+  readonly restart?: Planned | undefined
+  readonly pause?: Planned | undefined
+}
+
+export type StagePlan = ReturnType<typeof planStages>
+
+/** Rates are per mille. Those in the result apply to each stage. */
+export const planStages = (random: Prng, { allows, hasTimed }: Strategies, log: FaultLog) => {
+  const rate = (strategy: Strategy, rates: ReadonlyArray<number>): number =>
+    random.pick(rates) * Number(allows(strategy))
+  const plan = (perMille: number): Planned | undefined =>
+    log.plan(random.chance(perMille) ? [{ random: random.fork() }] : [])[0]
+  // Isolation finds the most bugs, and finds them best if several stages in a row use it.
+  const other = random.pick(SHAPES.filter((it) => it !== "isolate"))
+  const isolate = ["isolate"] as const
+  const drawn = random.pick([isolate, isolate, isolate, isolate, [other], [other, ...isolate]])
+  const shapes = drawn.some(allows) ? drawn.filter(allows) : SHAPES.filter(allows)
+  const pause = rate("pause", [200, 600, 900, 900])
+  const restart = rate("restart", [0, 0, 500, 1000])
+  return {
+    shapes,
+    disconnect: rate("disconnect", shapes.length > 0 ? [0, 0, 0, 0, 0, 0, 500] : [1000]),
+    conceal: rate("conceal", [0, 1000, 1000, 1000, 1000, 1000]),
+    silence: rate("silence", [0, 0, 0, 300, 600]),
+    bridges: random.pick([0, 0, 0, 0, 500, 1000]),
+    /** Without slow links, a crash can still come between a message and the sender's fsync. */
+    hasSlowLinks: random.chance(restart > 0 ? 600 : 900) && !hasTimed,
+    /** Stops the timers of one node, and of the nodes that are isolated. */
+    lateNode: plan(rate("lateTimers", [300])),
+    lateMinority: plan(rate("lateTimers", [600])),
+    /** A partition before any event, which leaves the first round with a bare quorum. */
+    opening: plan(500),
+    stages: planSteps(random).flatMap((step): ReadonlyArray<Stage> => {
+      const stage = plan(1000)
+      const parts = { step, restart: plan(restart), pause: plan(pause) }
+      return stage === undefined ? [] : [{ ...stage, ...parts }]
+    })
+  }
+}
+
+/**
+ * Plans attempts that each interrupt one step a few times and then wait for a decision. Every
+ * interruption leaves a minority with a value that a later round must not confuse with its own.
+ */
+const planSteps = (random: Prng): ReadonlyArray<Stage["step"]> => {
+  const length = random.pick(STAGE_COUNTS)
+  const depths = random.pick([[0], [0], [0, 1], [1], [1, 2], [2]])
+  const steps: Array<Stage["step"]> = []
+  while (steps.length < length)
+    steps.push(...new Array(random.pick(depths)).fill(random.below(2 ** 30)), undefined)
+  return steps
+}
