@@ -36,6 +36,28 @@ it.effect("Simulation.check fails if no call completes", () =>
   })
 )
 
+it.effect("Simulation.check counts the nodes without a disk that finish a call unasked", () =>
+  Simulation.check(
+    Bracha,
+    { group: "examples/reliable-broadcast/group.json", runs: 10, calls },
+    (run) => [run.replied("broadcast", 3), run.totality("broadcast")]
+  )
+)
+
+it.effect("Simulation.check finds a violation of totality in a group without disks", () =>
+  Effect.gen(function* () {
+    const Partial = ReliableBroadcast.protocol({
+      broadcast: ({ self, message, reply, wait }) =>
+        self === 1 ? wait : reply({ text: message.text }),
+      echo: ({ wait }) => wait,
+      ready: ({ wait }) => wait
+    })
+    const options = { nodes: 3, durable: false, faults: "none", runs: 1, calls } as const
+    const check = Simulation.check(Partial, options, (run) => run.totality("broadcast"))
+    expect(yield* message(check)).toMatch(/totality: node \d finished .* but node 1 never did/)
+  })
+)
+
 it.effect("Simulation.check fails if a requested fault is never injected", () =>
   Effect.gen(function* () {
     const faults = { crash: true, diskStall: true }

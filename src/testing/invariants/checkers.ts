@@ -153,6 +153,12 @@ export class Checkers implements CheckerContext {
     if (this.options.durable) this.correct.delete(node)
   }
 
+  /** Learns which calls a node without a WAL has finished, even if it sends no reply. */
+  onDiscarded(node: NodeId, { entries }: WalRecord): void {
+    for (const entry of this.liveNodes.includes(node) ? entries : [])
+      if (entry.kind === "final") this.getAgreement(node).replies.onLogged(node, entry)
+  }
+
   /** Instruments a node's handlers, deliveries and state machine. Call this at each start. */
   wrap(spec: ProtocolSpec, node: NodeId): ProtocolSpec {
     if (!this.isCorrect(node)) return spec

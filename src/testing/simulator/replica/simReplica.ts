@@ -258,16 +258,18 @@ export class SimReplica {
     })
   }
 
-  /** Wraps the engine to inject bugs, and to kill the process between two steps. */
+  /** Wraps the engine to inject bugs, observe a node without a WAL, or kill the process. */
   private wrapEngine(): ((engine: Engine) => ReplicaEngine) | undefined {
-    const { decorate, kills } = this.options
+    const { decorate, kills, disk, checkers } = this.options
     const decorateEngine = (engine: Engine): ReplicaEngine =>
       decorate.engine?.(engine, this.node) ?? engine
-    if (kills === undefined) return decorate.engine && decorateEngine
+    if (kills === undefined && disk !== undefined) return decorate.engine && decorateEngine
     return (engine) => {
       const inner = decorateEngine(engine)
       const step: ReplicaEngine["step"] = (input) => {
         const outputs = inner.step(input)
+        for (const output of disk === undefined ? outputs : [])
+          if (output.kind === "store") checkers.onDiscarded(this.node, output.record)
         if (this.maybeKill("step", ++this.steps)) throw new ProcessKilledError()
         return outputs
       }

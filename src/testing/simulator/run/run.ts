@@ -62,7 +62,7 @@ export interface Run<M> {
   /**
    * Checks termination: at least `needed` correct nodes replied to each call that a client waited
    * for. A call is exempt once its client is `windowCalls` calls ahead of it, because a slow node
-   * may then abandon the call.
+   * may then abandon the call. So is a call whose session a node has evicted.
    *
    * A client stops retransmitting its request once it has a result, so some nodes may never receive
    * the request. If your nodes vote only when they receive the request, the remaining nodes may
@@ -175,8 +175,8 @@ const checkReplyCount = (calls: ReadonlyArray<VisibleCall>, needed: number): Ver
     if (!isAwaited || answers.size >= needed) continue
     const { key = "" } = call
     // Nodes track a client's calls in a session. If they have evicted the session, for example
-    // because nodes without a WAL restarted, its calls may end with an unknown outcome.
-    if (call.result?.ok === false && key !== "" && checkers.sessions.isEvicted(key)) continue
+    // because nodes without a WAL restarted, they abandon its calls.
+    if (key !== "" && checkers.sessions.isEvicted(key)) continue
     // A client stops retrying once it has a result, so also count the nodes that executed the call
     // but sent no reply.
     const silent = agreement.live.filter((node) => !answers.has(node))
