@@ -3,7 +3,7 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs"
 import { tmpdir } from "node:os"
 import { join } from "node:path"
 import { expect, it } from "@effect/vitest"
-import { Effect } from "effect"
+import { Cause, Effect } from "effect"
 import { Simulation } from "quorate/testing"
 import { RegisterNode } from "../../examples/register/node.ts"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
@@ -33,6 +33,14 @@ it.effect("Simulation.check fails if no call completes", () =>
   Effect.gen(function* () {
     const options = { nodes: 3, runs: 2, clients: [Effect.void] }
     expect(yield* message(Simulation.check(RegisterNode, options))).toMatch(/no call completed/)
+  })
+)
+
+it.effect("Simulation.check rejects an unknown fault", () =>
+  Effect.gen(function* () {
+    const check = Simulation.check(Bracha, { nodes: 4, calls, faults: { crashes: false } as never })
+    const thrown = yield* Effect.flip(Effect.sandbox(check))
+    expect(Cause.pretty(thrown)).toContain('unknown fault "crashes": expected one of partition')
   })
 )
 

@@ -12,6 +12,7 @@ const INSTRUCTION =
   "To reproduce the run, pass these options to Simulation.check, or to ModelChecker.replay to " +
   "step through it."
 
+const SHRINK_LIMIT_HINT = "Shrinking reached its step limit, so some faults may be unrelated."
 const NONDETERMINISM_HINT =
   "The seed does not reproduce this run, so a handler, a client or the property is " +
   "nondeterministic. Use Effect's Clock and Random instead of Date, Math.random and crypto, and " +
@@ -43,5 +44,7 @@ export const explain = (
   // These options select the seeds or observe the check. They do not affect a run.
   const { corpus: _, cpuSecondsMax: __, onProgress: ___, ...runOptions } = userOptions
   const reproduction = formatReproduction(INSTRUCTION, runOptions, seed)
-  return { reason, message: [recorded.failure, `Diagram: ${path}`, ...reproduction].join("\n") }
+  const caveat = shrunk.hasGivenUp ? [SHRINK_LIMIT_HINT] : []
+  const lines = [recorded.failure, ...caveat, `Diagram: ${path}`, ...reproduction]
+  return { reason, message: lines.join("\n") }
 }

@@ -289,7 +289,8 @@ export const planFaults = (random: Prng, run: FaultOptions): ReadonlyArray<Plann
   for (const atMs of starts.sort((a, b) => a - b)) {
     planned.push(plan(atMs, "delay", { ...run, fromMs: atMs }))
   }
-  return planned
+  // A random partition may put every endpoint on the same side.
+  return planned.filter((it) => it.kind !== "partition" || it.drawn.pairs.length > 0)
 }
 
 export const startFaults = (

@@ -21,7 +21,7 @@ import { parseLearners } from "../../../runtime/group/parseQuorums.ts"
 import { validateGroup } from "../../../runtime/group/requirements.ts"
 import { inheritsState, type ProtocolSpec } from "../../../server/engine/types/protocol.ts"
 import { isStanding } from "../../../server/engine/voting/lanes.ts"
-import type { Strategies } from "../adversary/strategies.ts"
+import { FAULT_KINDS, type Strategies } from "../adversary/strategies.ts"
 import type { ClientBehavior } from "../client/randomCalls.ts"
 import { drawLinkLimits } from "../network/linkFaults.ts"
 import { checkSites } from "../network/sites.ts"
@@ -68,6 +68,9 @@ export const buildQuorumSystem = (
 export const checkOptions = (options: SimulateOptions): void => {
   const { choices, programs = [], byzantine, nodes, durable, spec, epochs = 1, sites } = options
   if (sites !== undefined) checkSites(sites)
+  for (const kind of typeof options.faults === "object" ? Object.keys(options.faults) : [])
+    if (!FAULT_KINDS.some((it) => it === kind))
+      throw new RangeError(`unknown fault "${kind}": expected one of ${FAULT_KINDS.join(", ")}`)
   assert(
     choices.length + programs.length > 0,
     "missing workload: add a request to `calls` or a program to `clients`"

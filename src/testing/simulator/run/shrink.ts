@@ -10,6 +10,13 @@ const checkGuarantees = (options: SimulateOptions): RunOutcome => {
   return { run, reason: run.failure }
 }
 
+interface Shrunk {
+  /** The one-based positions of the removed faults. */
+  readonly drop: ReadonlySet<number>
+  /** Whether the budget was spent before every fault had been tried. */
+  readonly hasGivenUp: boolean
+}
+
 /** The budget for shrinking, in simulated events over all attempts. It takes about ten seconds. */
 const STEPS_MAX = 400_000
 
@@ -17,13 +24,12 @@ const STEPS_MAX = 400_000
  * Removes planned faults from a failing run for as long as the run still fails, or until the budget
  * is spent. The shrunk run may fail for a different reason than the original.
  *
- * @returns the last failing run and the one-based positions of the removed faults, or `undefined`
- * if the original run passes
+ * @returns the last failing run, or `undefined` if the original run passes
  */
 export const shrink = (
   options: SimulateOptions,
   check: (options: SimulateOptions) => RunOutcome = checkGuarantees
-): (RunOutcome & { readonly drop: ReadonlySet<number> }) | undefined => {
+): (RunOutcome & Shrunk) | undefined => {
   let drop = new Set(options.drop)
   let checked = check({ ...options, drop })
   if (checked.reason === undefined) return undefined
@@ -47,7 +53,7 @@ export const shrink = (
     const injected = kept.filter((it) => checked.run.faults.some(({ position }) => position === it))
     minimize(injected.length < kept.length && stillFails(injected) ? injected : kept, stillFails)
   }
-  return { ...checked, drop }
+  return { ...checked, drop, hasGivenUp: steps >= STEPS_MAX }
 }
 
 /** Removes elements while the remainder still fails, in chunks that halve down to one element. */

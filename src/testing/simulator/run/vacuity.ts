@@ -76,6 +76,7 @@ export class VacuityCheck {
       isWanted && !this.faultKinds.has(kind) ? [kind] : []
     )
     if (absent.length === 0) return undefined
-    return `${lead} these faults were never injected: ${absent.join(", ")}. Increase \`runs\`.`
+    const hint = "Increase `runs`, unless the protocol, transport or fault budget rules them out"
+    return `${lead} these faults were never injected: ${absent.join(", ")}. ${hint}.`
   }
 }
