@@ -83,7 +83,7 @@ export class Coalition {
   private readonly votes = new Set<MethodSpec>()
   private readonly equivocations: Array<Equivocation> = []
   private readonly mutatedRounds = new Set<string>()
-  /** The round of the last fork. The members leave it to grow, in that round and the next. */
+  /** The round in which a member last forked the log. Mutations pause for it and the next round. */
   private forkRound = Number.NEGATIVE_INFINITY
   /** The rounds in which members have sent messages, and whether they are concealed. */
   private readonly rounds = new Map<string, Concealment | undefined>()

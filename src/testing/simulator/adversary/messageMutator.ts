@@ -147,7 +147,7 @@ export class MessageMutator {
   }
 }
 
-/** @param kept the functions whose results must not change */
+/** Copies fields from `earlier`, except those that would change a `kept` index or round. */
 const replay = (
   message: Message,
   earlier: Message,

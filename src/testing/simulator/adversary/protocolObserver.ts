@@ -59,7 +59,7 @@ export class ProtocolObserver {
   private readonly phases: ReadonlyMap<MethodId, string>
   /** The nodes that have taken each step, by the step's name and position. */
   private readonly steps = new Map<string, Array<NodeId>>()
-  /** The names of the latest steps that a node was the first to take. */
+  /** The most recent steps, such as "sent commit", each counted once for the whole group. */
   private recent: ReadonlyArray<string> = []
   private hasDecided = false
   private readonly lastSteps = new Map<NodeId, string>()

@@ -18,7 +18,7 @@ export interface Planned {
 }
 
 export interface Stage extends Planned {
-  /** Selects the step that the stage interrupts. Without it, the stage waits for a decision. */
+  /** A random number that selects the phase to interrupt, or `undefined` to await a decision. */
   readonly step?: number | undefined
   readonly restart?: Planned | undefined
   readonly pause?: Planned | undefined
@@ -45,7 +45,7 @@ export const planStages = (random: Prng, { allows, hasTimed }: Strategies, log: 
     conceal: rate("conceal", [0, 1000, 1000, 1000, 1000, 1000]),
     silence: rate("silence", [0, 0, 0, 300, 600]),
     bridges: random.pick([0, 0, 0, 0, 500, 1000]),
-    /** Without slow links, a crash can still come between a message and the sender's fsync. */
+    /** Rarer with restarts, because slow links hide a message sent before its fsync. */
     hasSlowLinks: random.chance(restart > 0 ? 600 : 900) && !hasTimed,
     /** Stops the timers of one node, and of the nodes that are isolated. */
     lateNode: plan(rate("lateTimers", [300])),

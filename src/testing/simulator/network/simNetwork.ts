@@ -33,7 +33,7 @@ export interface NetworkTiming {
   readonly slowMsMax: number
   /** The maximum delay before a connection attempt. */
   readonly dialMsMax: number
-  /** Whether an endpoint redials a node that has not started yet without backing off. */
+  /** Whether an endpoint skips the backoff after a node has rejected it as not ready. */
   readonly redialsAtOnce?: boolean
   /** The maximum time that an endpoint takes to detect a broken connection. */
   readonly noticeMsMax: number
