@@ -4,6 +4,7 @@ import { Context, Effect } from "effect"
 import type { GroupConfig } from "quorate"
 import { Simulation } from "quorate/testing"
 import { simulate, toSimulateOptions } from "#internal/testing"
+import { RegisterNode } from "../../examples/register/node.ts"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { GROUP_FILES } from "../../tools/sim/groupFiles.ts"
 import { runSeeds } from "../../tools/sim/seeds.ts"
@@ -79,5 +80,11 @@ describe("the `group` option of Simulation", () => {
       /^invalid epochs 2: /
     )
     expect(() => optionsOf({})).toThrow(/set `nodes` or `group`/)
+  })
+
+  it("rejects membership changes that a node would reject, with the same error", () => {
+    const options = { nodes: 3, epochs: 2, calls: { update: [{}] } }
+    const register = toSimulateOptions(RegisterNode, options, Context.empty())
+    expect(() => simulate({ ...register, seed: 1 })).toThrow(/does not support membership changes/)
   })
 })

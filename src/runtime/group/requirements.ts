@@ -7,6 +7,7 @@ import { checkIntersection, type QuorumSystem } from "../../quorum/QuorumSystem.
 import {
   findThresholdPhase,
   type GroupProblem,
+  inheritsState,
   type ProtocolSpec
 } from "../../server/engine/types/protocol.ts"
 import { getThreshold } from "./thresholdKeys.ts"
@@ -50,4 +51,27 @@ export const validateGroup = (
     if (problem !== undefined) return problem
   }
   return undefined
+}
+
+/**
+ * Rejects a membership change that would lose a protocol's state. Each epoch starts with an empty
+ * write-ahead log, and only a reconfigurable state machine carries over.
+ */
+export const validateReconfigurable = (
+  specs: ReadonlyArray<ProtocolSpec>
+): GroupProblem | undefined => {
+  const fixed = specs.find(({ stateful, methods }) => {
+    if (stateful?.stateMachine?.reconfigurable === true) return false
+    if (stateful?.record !== undefined || Object.keys(stateful?.lanes ?? {}).length > 0) return true
+    // An epoch that ends with a stop sign does not wait for the calls of other protocols.
+    return inheritsState(specs) && methods.some(({ call }) => call === "phase")
+  })
+  return (
+    fixed && {
+      reason:
+        `${fixed.name} does not support membership changes: it has ` +
+        'no "reconfigurable" state machine',
+      hint: "bootstrap a new group with a different name"
+    }
+  )
 }

@@ -34,7 +34,7 @@ import { decodePlan, type GroupPlan, toEpochPlan, toGroupConfig } from "../group
 import { checkAdmitted } from "../group/hostIdentity.ts"
 import { withMemberView } from "../group/learnerViews.ts"
 import { checkListenAddress } from "../group/linkPolicy.ts"
-import { validateGroup } from "../group/requirements.ts"
+import { validateGroup, validateReconfigurable } from "../group/requirements.ts"
 import { makeClock } from "../transport/clocks.ts"
 import { makeEndedEpochPort } from "./endedEpoch.ts"
 import { EpochRuntime, type ReplicaDeps } from "./epochRuntime.ts"
@@ -240,18 +240,8 @@ export class ReplicaEpochs implements Reconfigurator {
         `try again after ${seconds} seconds`
       )
     }
-    const unsupported = specs.find(({ stateful, methods }) => {
-      const hasLanes = Object.keys(stateful?.lanes ?? {}).length > 0
-      const hasPhases = methods.some(({ call }) => call === "phase")
-      const isFixed = hasLanes || (inherits && hasPhases)
-      return isFixed && stateful?.stateMachine?.reconfigurable !== true
-    })
-    if (unsupported !== undefined) {
-      const reason =
-        `${unsupported.name} does not support membership changes: it has ` +
-        'no "reconfigurable" state machine'
-      return fail(reason, "bootstrap a new group with a different name")
-    }
+    const fixed = validateReconfigurable(specs)
+    if (fixed !== undefined) return fail(fixed.reason, fixed.hint)
     const newcomers = this.findNewMembers(group)
     if (inherits && listQuorums(group.system).some((quorum) => quorum.has(newcomers))) {
       const reason =

@@ -4,6 +4,7 @@ import { join } from "node:path"
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Exit, Fiber, Layer, Scope } from "effect"
 import { CounterNode } from "../../../examples/counter/counter.ts"
+import { RegisterNode } from "../../../examples/register/node.ts"
 import * as NodeGroup from "../../../src/platform-node/NodeGroup.ts"
 import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
 import { Member } from "../../../src/runtime/host/Member.ts"
@@ -239,12 +240,17 @@ describe("reconfiguration", () => {
       }).pipe(Effect.scoped)
   )
 
-  it.live("rejects an announcement if a service declares its own lanes", () =>
+  it.live.each([
+    ["lanes", CounterNode],
+    ["a write-ahead log record", RegisterNode]
+  ] as const)("neither announces nor starts a later epoch if a service has %s", ([, protocol]) =>
     Effect.gen(function* () {
       const at = yield* place
-      const { reconfigurator } = yield* node(at, 1, 1, CounterNode)
+      const expected = `${protocol.spec.name} does not support membership changes`
+      const { reconfigurator } = yield* node(at, 1, 1, protocol)
       const { message } = yield* Effect.flip(reconfigurator.announce(at.files[1]!))
-      assert.include(message, "counter.v1.Counter does not support membership changes")
+      assert.include(message, expected)
+      assert.include(String(yield* Effect.flip(node(at, 5, 2, protocol))), expected)
     }).pipe(Effect.scoped)
   )
 })

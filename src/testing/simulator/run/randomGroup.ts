@@ -18,7 +18,7 @@ import {
 import { applyGroupLimits } from "../../../runtime/group/groupLimits.ts"
 import { decode, LearnerFields } from "../../../runtime/group/groupSchema.ts"
 import { parseLearners } from "../../../runtime/group/parseQuorums.ts"
-import { validateGroup } from "../../../runtime/group/requirements.ts"
+import { validateGroup, validateReconfigurable } from "../../../runtime/group/requirements.ts"
 import { inheritsState, type ProtocolSpec } from "../../../server/engine/types/protocol.ts"
 import { isStanding } from "../../../server/engine/voting/lanes.ts"
 import { FAULT_KINDS, type Strategies } from "../adversary/strategies.ts"
@@ -83,11 +83,10 @@ export const checkOptions = (options: SimulateOptions): void => {
   const lanes = Object.keys(spec.stateful?.lanes ?? {}).length > 0
   if (durable === false && lanes)
     throw new RangeError(`invalid durable false: ${spec.name} has lanes, which require a disk`)
-  if (epochs > 1 && ((lanes && !inheritsState([spec])) || durable === false))
-    throw new RangeError(
-      `invalid epochs ${epochs}: ${spec.name} cannot be reconfigured, because ` +
-        (durable === false ? "its nodes are not durable" : "it has lanes but no transferable state")
-    )
+  const fixed = epochs > 1 ? validateReconfigurable([spec]) : undefined
+  if (fixed !== undefined) throw new RangeError(`invalid epochs ${epochs}: ${fixed.reason}`)
+  if (epochs > 1 && durable === false)
+    throw new RangeError(`invalid epochs ${epochs}: membership changes require durable nodes`)
   if (epochs > 1 && options.learners !== undefined)
     throw new RangeError(`invalid epochs ${epochs}: a group with learners cannot be reconfigured`)
   if (epochs > 1 && options.group !== undefined)
