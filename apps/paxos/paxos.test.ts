@@ -15,6 +15,22 @@ describe("Paxos phase 1", () => {
     group.send(5, 4, "prepare", prepare, { lane: "ballots", round: ballot })
     expect(group.promised(4)).toBe(ballot)
   })
+
+  it("does not lead with a promise whose report is missing", () => {
+    const group = new PaxosGroup(5)
+    const slot = group.applied(1) + 1
+    // Only nodes 1 and 3 accept the first of two proposals. Node 2 also loses the reports on it.
+    for (const id of [2, 4, 5]) group.lost.set(id, slot)
+    group.put(2)
+    for (const id of [1, 5]) group.isolate(id)
+    const getPhases = (id: number) => group.sent(id).map(({ phase }) => phase)
+    for (let ms = 0; ms < ELECTION_TIMEOUT_MS && !getPhases(2).includes("prepare"); ms += 100)
+      group.later(100)
+    expect(getPhases(2)).toContain("prepare")
+    expect(group.promised(3)).toBe(group.promised(2))
+    expect(getPhases(2)).not.toContain("accept")
+    expect(group.reports(2)).toEqual([])
+  })
 })
 
 describe("Paxos phase 2", () => {
