@@ -130,7 +130,7 @@ describe("triggered faults", () => {
       // A proposer ignores the values that the acceptors report.
       const Forgetful = mutateContext(DecreeNode, ["promise"], () => ({ votes: { matching: [] } }))
       const options = { nodes: 3, calls: { propose: texts } }
-      const isolated = /node \d was isolated after it sent the first reply to a call/
+      const isolated = /node \d was isolated after it sent the first reply to call \d/
       for (let seed = 1; seed <= SEEDS_MAX; seed++) {
         const check = Simulation.check(Forgetful, { ...options, seed }, checkAgreement)
         const { message, seed: failed } = yield* Effect.flip(check)

@@ -2,10 +2,10 @@
 import { readFileSync } from "node:fs"
 import { describe, expect, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { linearizable, ModelChecker, operation, Simulation } from "quorate/testing"
+import { linearizable, ModelChecker, Models, operation, Simulation } from "quorate/testing"
 import { onTestFinished } from "vitest"
 import { RegisterNode } from "../../examples/register/node.ts"
-import { write } from "../../examples/register/register.ts"
+import { read, write } from "../../examples/register/register.ts"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import type { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { readRun } from "../../packages/viewer/run.ts"
@@ -79,6 +79,16 @@ describe("the report of a failed simulation", () => {
     expect(message).toContain("\nInjected faults: none\n")
   })
 
+  it("explains that a crash loses the state of a node that is not durable", async () => {
+    const reader = Effect.repeat(operation("read", null, read), { times: 7 })
+    const clients = [Effect.forEach([..."abcd"], (it) => operation("write", it, write(it))), reader]
+    const check = Simulation.check(RegisterNode, { nodes: 3, durable: false, clients }, (run) =>
+      linearizable(run.operations, Models.register(""))
+    )
+    const { message } = await failureOf(check)
+    expect(message).toMatch(/ crashed (.*\n)+The nodes are not durable, so a crash loses/)
+  })
+
   it("ends with options that reproduce the run", async () => {
     const options = paste(hasty.message)
     expect(options).toMatchObject({ seed: hasty.seed, runs: 1 })
@@ -143,14 +153,18 @@ describe("the report of npm run sim", () => {
 })
 
 describe("formatFaults", () => {
-  it("counts a long list by kind, and shows only its end", () => {
+  it.each([
+    [undefined, "The last 5", 12],
+    [-1, "Faults 1 to 5", 1],
+    [7, "Faults 6 to 10", 6]
+  ])("counts a long list by kind, and shows the faults around %s", (focus, shown, first) => {
     const faults = Array.from({ length: 16 }, (_, i) => ({
       kind: i % 4 === 0 ? "crash" : "partition",
       text: `fault ${i + 1}`
     }))
-    expect(formatFaults("Injected faults", faults)).toEqual([
-      "Injected faults: 16 (12 partition, 4 crash). The last 5:",
-      ...[12, 13, 14, 15, 16].map((i) => `  fault ${i}`)
+    expect(formatFaults("Injected faults", faults, focus)).toEqual([
+      `Injected faults: 16 (12 partition, 4 crash). ${shown}:`,
+      ...[0, 1, 2, 3, 4].map((i) => `  fault ${first + i}`)
     ])
   })
 })

@@ -8,10 +8,15 @@ export interface InjectedFault {
 const LISTED_MAX = 6
 const SHOWN_IN_SUMMARY = 5
 
-/** Returns the lines of a report that list the faults, or that count them by kind. */
+/**
+ * Returns the lines of a report that list the faults, or that count them by kind.
+ *
+ * @param focus the index of the fault in the middle of a summary, which otherwise shows the end
+ */
 export const formatFaults = (
   heading: string,
-  faults: ReadonlyArray<InjectedFault>
+  faults: ReadonlyArray<InjectedFault>,
+  focus = faults.length
 ): ReadonlyArray<string> => {
   if (faults.length === 0) return [`${heading}: none`]
   const lines = faults.map(({ text }) => `  ${text}`)
@@ -19,8 +24,13 @@ export const formatFaults = (
   const counts = [...Map.groupBy(faults, ({ kind }) => kind)]
     .sort(([, a], [, b]) => b.length - a.length)
     .map(([kind, { length }]) => `${length} ${kind}`)
+  const lastStart = faults.length - SHOWN_IN_SUMMARY
+  const start = Math.max(0, Math.min(lastStart, focus - Math.floor(SHOWN_IN_SUMMARY / 2)))
+  const end = start + SHOWN_IN_SUMMARY
+  const shown =
+    start === lastStart ? `The last ${SHOWN_IN_SUMMARY}` : `Faults ${start + 1} to ${end}`
   return [
-    `${heading}: ${faults.length} (${counts.join(", ")}). The last ${SHOWN_IN_SUMMARY}:`,
-    ...lines.slice(-SHOWN_IN_SUMMARY)
+    `${heading}: ${faults.length} (${counts.join(", ")}). ${shown}:`,
+    ...lines.slice(start, end)
   ]
 }

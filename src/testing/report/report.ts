@@ -3,6 +3,7 @@ import type { LoggedEvent } from "../../telemetry/eventLog.ts"
 import type { RecordedRun } from "../../telemetry/recordedRun.ts"
 import type { SimCall } from "../invariants/simCall.ts"
 import { formatOperation } from "../linearizability/formatViolation.ts"
+import type { Strategy } from "../simulator/adversary/strategies.ts"
 import { formatEndpoint, isNode } from "../simulator/network/endpoints.ts"
 import type { CheckedRun } from "../simulator/run/checkRun.ts"
 import { drawWindows } from "../simulator/run/randomGroup.ts"
@@ -19,6 +20,7 @@ import { formatFaults } from "./formatFaults.ts"
 import { findViolation } from "./violation.ts"
 
 const OPERATIONS_SHOWN = 6
+const CRASHES: ReadonlyArray<Strategy> = ["crash", "restart"]
 
 /** Replays a failing run with an event log. In the result, `failure` is the report. */
 export const recordFailure = (
@@ -51,13 +53,18 @@ export const makeReport = (
     relevantInstances.has(instance)
   )
   const faults = listFaults(run)
+  // A stall is detected long after it begins, so the last faults may be unrelated to it.
+  const stalledMs = property === "liveness" ? call?.calledMs : undefined
+  const focus = faults.findLastIndex(({ atMs }) => stalledMs === undefined || atMs <= stalledMs)
+  const losesState = options.durable === false && faults.some(({ kind }) => CRASHES.includes(kind))
   const report = [
     `Violated property: ${property} (seed ${run.seed})`,
     ...indent(reason.split("\n")),
     ...(call === undefined ? [] : [formatFailingCall(call, multicasts)]),
     ...formatActivity("Byzantine nodes:", byzantine, true),
     ...formatActivity("Byzantine clients:", byzantine, false),
-    ...formatFaults("Injected faults", faults),
+    ...formatFaults("Injected faults", faults, focus),
+    ...(losesState ? ["The nodes are not durable, so a crash loses all of a node's state."] : []),
     ...formatWindows(options),
     ...(call === undefined ? formatLastOperations(run) : [])
   ]
@@ -81,6 +88,7 @@ const listFaults = ({ faults }: SimulationRun) =>
     .sort((a, b) => a.atMs - b.atMs)
     .map(({ strategy, atMs, text, count }) => ({
       kind: strategy,
+      atMs,
       text: `at ${atMs} ms: ${text}${count > 1 ? ` (the last of ${count} such messages)` : ""}`
     }))
 

@@ -17,6 +17,7 @@ import { LIMITS, type Limits } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
 import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
+import { toCallKey } from "../../invariants/callKey.ts"
 import type { SimClient } from "../client/simClient.ts"
 import type { Endpoint } from "../network/endpoints.ts"
 import type { SimEpoch, SimHost } from "../replica/simHost.ts"
@@ -26,7 +27,7 @@ import { planBehaviors } from "./behaviors.ts"
 import { Coalition } from "./coalition.ts"
 import { FaultLog } from "./faultLog.ts"
 import { LateTimers } from "./lateTimers.ts"
-import { ProtocolObserver } from "./protocolObserver.ts"
+import { type InstanceFormatter, ProtocolObserver } from "./protocolObserver.ts"
 import { FAULTS_FROM_MS, type Strategies } from "./strategies.ts"
 import { type FaultOptions, planFaults, startFaults } from "./timedFaults.ts"
 import { TriggeredFaults } from "./triggeredFaults.ts"
@@ -78,7 +79,12 @@ export class Adversary {
     this.endMs = strategies.endMsMax
     this.log = new FaultLog(world, drop)
     this.timers = new LateTimers(this.log)
-    this.observer = new ProtocolObserver(spec)
+    const formatInstance: InstanceFormatter = (lane, index) => {
+      const key = toCallKey(lane, index)
+      const epoch = epochs.find(({ checkers }) => checkers.calls.some((it) => it.key === key))
+      return (epoch ?? epochs[0]!).checkers.formatInstance(lane, index)
+    }
+    this.observer = new ProtocolObserver(spec, formatInstance)
     if (strategies.hasTriggered && strategies.random.chance(PACED_PER_MILLE)) this.deferred = []
     if (strategies.byzantine !== "coalition" || byzantine.size === 0 || byzantineSpec) return
     const behaviors = planBehaviors(spec, strategies, this.log)
@@ -89,7 +95,7 @@ export class Adversary {
           system: system.merged() ?? system,
           epoch: number,
           log: this.log,
-          ...{ spec, network, proofs, behaviors }
+          ...{ spec, network, proofs, behaviors, formatInstance }
         })
     )
   }

@@ -34,7 +34,7 @@ import type { SimProofs } from "../replica/simProofs.ts"
 import type { Behavior } from "./behaviors.ts"
 import type { FaultLog } from "./faultLog.ts"
 import { getCodec, getOptions, isMutation, MessageMutator, type Mutant } from "./messageMutator.ts"
-import { formatMessage } from "./protocolObserver.ts"
+import { formatMessage, type InstanceFormatter } from "./protocolObserver.ts"
 import type { Tactic } from "./strategies.ts"
 
 /** The probability of another mutation in one phase and round, which often undoes the first. */
@@ -49,6 +49,7 @@ export interface CoalitionOptions {
   readonly proofs: SimProofs | undefined
   readonly behaviors: ReadonlyArray<Behavior>
   readonly log: FaultLog
+  readonly formatInstance: InstanceFormatter
 }
 
 interface Concealment {
@@ -214,7 +215,7 @@ export class Coalition {
       const mutant = rival?.mutant.isMoved === false ? rival.mutant : undefined
       const body = mutant?.body ?? message.body
       const change = mutant === undefined ? "" : ` with ${mutant.change}`
-      const what = `node ${from}'s ${formatMessage(method.name, message)}${change}`
+      const what = `node ${from}'s ${this.format(method, message)}${change}`
       log.add(
         mirror.position,
         "mirror",
@@ -264,7 +265,7 @@ export class Coalition {
     this.options.log.add(
       omit.position,
       "omit",
-      `node ${from} withheld ${formatMessage(method.name, message)} from node ${to}`
+      `node ${from} withheld ${this.format(method, message)} from node ${to}`
     )
     return true
   }
@@ -294,13 +295,17 @@ export class Coalition {
       this.substitutes.set(at, mutant?.isMoved ? undefined : mutant)
     }
     const substitute = this.substitutes.get(at)
-    const what = formatMessage(method.name, message)
+    const what = this.format(method, message)
     const deed =
       substitute === undefined
         ? `withheld ${what} from node ${to}`
         : `sent ${what} with ${substitute.change} to node ${to}`
     this.options.log.add(position, "conceal", `node ${from} ${deed}`)
     return substitute?.body
+  }
+
+  private format({ name }: MethodSpec, message: PhaseMessage): string {
+    return formatMessage(name, message, this.options.formatInstance)
   }
 
   private find(tactic: Tactic, method?: MethodSpec): Behavior | undefined {

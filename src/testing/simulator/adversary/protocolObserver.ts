@@ -7,7 +7,7 @@ import type { NodeId } from "../../../base/NodeId.ts"
 import { type HandlerInfo, wrapHandlers } from "../../../server/engine/handlers/wrapHandlers.ts"
 import type { CallId, Directive } from "../../../server/engine/types/directive.ts"
 import type { ProtocolSpec } from "../../../server/engine/types/protocol.ts"
-import { isSession } from "../../../wire/messages/laneKey.ts"
+import { decodeLane, isSession, type LaneKey } from "../../../wire/messages/laneKey.ts"
 import { getMethodId, type MethodId, type PhaseMessage } from "../../../wire/messages/message.ts"
 import type { Coverage } from "../run/coverage.ts"
 
@@ -36,11 +36,15 @@ interface HandlerContext {
 const RECENT_MAX = 12
 const ORDINALS = ["first", "second", "third"]
 
+/** Names a call or an index of a lane, as in "call 3" or "slots/7". */
+export type InstanceFormatter = (lane: LaneKey, index: number) => string
+
 /** Identifies a message among those of its sender, as in "commit of round 3 in slots/7". */
-export const formatMessage = (phase: string, { lane, index, round }: PhaseMessage): string => {
-  const instance = isSession(lane) ? "a call" : `${lane}/${index}`
-  return `${phase}${round > 0 ? ` of round ${round}` : ""} in ${instance}`
-}
+export const formatMessage = (
+  phase: string,
+  { lane, index, round }: PhaseMessage,
+  formatInstance: InstanceFormatter
+): string => `${phase}${round > 0 ? ` of round ${round}` : ""} in ${formatInstance(lane, index)}`
 
 /** Names a handler by its path in the protocol's source, as in `commit.agreed.quorum`. */
 const formatHandler = (info: HandlerInfo): string => {
@@ -71,8 +75,10 @@ export class ProtocolObserver {
   private lastLeader: NodeId | undefined
   private leaderChanges = 0
   private readonly hasLeader: boolean
+  private readonly formatInstance: InstanceFormatter
 
-  constructor(spec: ProtocolSpec) {
+  constructor(spec: ProtocolSpec, formatInstance: InstanceFormatter) {
+    this.formatInstance = formatInstance
     this.phases = new Map(spec.methods.map(({ fullName, name }) => [getMethodId(fullName), name]))
     this.names = spec.methods.flatMap(({ call, name }) => (call === "phase" ? `sent ${name}` : []))
     this.hasLeader = spec.stateful?.leader !== undefined
@@ -134,7 +140,9 @@ export class ProtocolObserver {
     if (directive.kind === "reply") {
       const call = directive.call ?? context.call
       const position = `${call?.session} ${call?.index}`
-      this.emit(DECIDED, position, node, (nth) => `sent the ${nth} reply to a call`)
+      const name = () =>
+        call ? this.formatInstance(decodeLane(call.session), call.index) : "a call"
+      this.emit(DECIDED, position, node, (nth) => `sent the ${nth} reply to ${name()}`)
     }
   }
 
@@ -142,7 +150,8 @@ export class ProtocolObserver {
   onSent(node: NodeId, message: PhaseMessage): void {
     const { method, lane, index, round } = message
     const phase = this.phases.get(method)!
-    const describe = (nth: string) => `sent the ${nth} ${formatMessage(phase, message)}`
+    const describe = (nth: string) =>
+      `sent the ${nth} ${formatMessage(phase, message, this.formatInstance)}`
     const name = isSession(lane) ? "calls" : lane
     this.highestRounds[name] = Math.max(this.highestRounds[name] ?? 0, round)
     this.emit(`sent ${phase}`, `${lane}/${index} ${round}`, node, describe, message.to)
