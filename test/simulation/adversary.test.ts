@@ -77,7 +77,7 @@ describe("triggered faults", () => {
     ["epochs", makeOptions("changing-members")],
     ["simulated links", { ...BROADCAST, network: "links" }],
     ["no disks", { ...BROADCAST, durable: false }],
-    ["a `faults` object", { ...BROADCAST, faults: { diskLoss: false, clockJump: false } }]
+    ["a `faults` object", { ...BROADCAST, faults: { diskLoss: false, clientCrash: false } }]
   ])("occur together with a coalition in a group with %s", (_, options) => {
     runUntilUsed(options, ["isolate", "pause", "mirror", "conceal"])
   })

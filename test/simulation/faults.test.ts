@@ -121,7 +121,7 @@ describe("planned faults", () => {
       .flat()
       .map(({ kind }) => kind)
     expect(new Set(kinds)).toEqual(
-      new Set(["partition", "partitionOneWay", "delay", "clockJump", "clientCrash"])
+      new Set(["partition", "partitionOneWay", "delay", "clientCrash"])
     )
   })
 

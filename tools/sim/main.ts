@@ -59,7 +59,7 @@ ${formatChoices(Object.keys(RUNS), 22)}
   --faults FAULTS   Faults to inject (default: none)
                       none: short message delays only
                       all: partitions, delays and crashes, at protocol events or at random times;
-                        disk stalls, failures and loss, clock jumps and client crashes;
+                        disk stalls, failures and loss, and client crashes;
                         in a Byzantine group, also f Byzantine nodes and equivocating clients
                       A,B: only the listed kinds, without Byzantine nodes. The kinds are:
 ${formatChoices(FAULT_KINDS, 24)}

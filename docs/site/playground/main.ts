@@ -31,7 +31,6 @@ const NO_OTHER_FAULTS = {
   diskStall: false,
   diskLoss: false,
   diskRollback: false,
-  clockJump: false,
   lateTimers: false
 }
 const FAULTS: { readonly [name: string]: Overrides["faults"] } = {

@@ -4,7 +4,7 @@
  * all faults end, and only the nodes in the fault budget misbehave or lose their state.
  *
  * - strategies.ts selects the strategies of each run.
- * - timedFaults.ts injects faults of the network, disks, clocks and clients at random times.
+ * - timedFaults.ts injects faults of the network, disks and clients at random times.
  * - triggeredFaults.ts partitions and crashes nodes at the events that protocolObserver.ts reports.
  *   stages.ts plans those faults, and lateTimers.ts stops the timers of some nodes.
  * - Byzantine nodes send valid but harmful messages (coalition.ts), run as two copies (twins.ts),

@@ -39,7 +39,6 @@ export const planBehaviors = (
   const plainPerMille = random.pick([0, 0, 150, 300])
   const proofsPerMille = random.pick([400, 1000, 1000])
   const mutatesProposals = random.chance(600)
-  const omitPerMille = random.chance(120) ? 400 : 0
   const planned = methods.flatMap(({ name, call, proofs }) => {
     const isPhase = call === "phase"
     const mirror = make(
@@ -49,7 +48,6 @@ export const planBehaviors = (
     )
     const isTarget = random.chance(isPhase && proofs !== undefined ? proofsPerMille : plainPerMille)
     if (!isTarget && !(isPhase && mutatesProposals)) return mirror
-    if (isPhase && random.chance(omitPerMille)) return make("omit", name, 500)
     const mutations = MUTATIONS.filter((it) => random.chance(it === "replay" ? 800 : 250))
     return [
       ...mirror,

@@ -6,7 +6,6 @@
  * - They mutate what their handlers send (messageMutator.ts). The member processes the mutant too,
  *   and so builds on it. To equivocate, it lets some nodes receive the original.
  * - mirror: they repeat a correct node's vote, so that each node finds its own opinion confirmed.
- * - omit: they withhold a message from some nodes.
  * - conceal: when a triggered fault isolates a node, they hide from the others what they have sent
  *   to that node, or equivocate.
  * - silence: they stop sending, so that every quorum needs every correct node.
@@ -75,8 +74,8 @@ export class Coalition {
   private readonly mutator: MessageMutator
   /** The messages that have been overheard, by sender and position. */
   private readonly heard = new Set<string>()
-  /** What each node has received from each member at each position. `undefined` is an omission. */
-  private readonly received = new Map<string, Uint8Array | undefined>()
+  /** What each node has received from each member at each position. */
+  private readonly received = new Map<string, Uint8Array>()
   /** The last sequence number on each link. A mirrored message reuses it, to leave no gap. */
   private readonly sequences = new Map<string, number>()
   /** The first sender at each position, and the phases that have had several at one position. */
@@ -251,23 +250,10 @@ export class Coalition {
     const isRelayed = message.sequence === 0 || (message.author ?? from) !== from
     if (isRelayed) return message
     const key = `${from} ${to} ${toPosition(message)}`
-    if (!this.received.has(key) && this.omits(from, to, message)) this.received.set(key, undefined)
-    const body = this.received.has(key) ? this.received.get(key) : this.choose(from, to, message)
+    const body = this.received.get(key) ?? this.choose(from, to, message)
     if (body === undefined) return undefined
     this.received.set(key, body)
     return bytesEqual(body, message.body) ? message : this.sign(from, { ...message, body })
-  }
-
-  private omits(from: NodeId, to: NodeId, message: PhaseMessage): boolean {
-    const method = this.methods.get(message.method)!
-    const omit = this.find("omit", method)
-    if (omit === undefined || !omit.random.chance(omit.perMille)) return false
-    this.options.log.add(
-      omit.position,
-      "omit",
-      `node ${from} withheld ${this.format(method, message)} from node ${to}`
-    )
-    return true
   }
 
   /** Returns the body that `to` receives, or `undefined` to leave the position open for now. */

@@ -22,7 +22,6 @@ export const TIMED_FAULTS = [
   "diskStall",
   "diskLoss",
   "diskRollback",
-  "clockJump",
   "clientCrash",
   "link"
 ] as const
@@ -44,7 +43,7 @@ const TRIGGERED = {
 type Triggered = keyof typeof TRIGGERED
 
 /** What colluding Byzantine nodes do. See coalition.ts. */
-const TACTICS = [...MUTATIONS, "omit", "mirror", "conceal", "silence"] as const
+const TACTICS = [...MUTATIONS, "mirror", "conceal", "silence"] as const
 export type Tactic = (typeof TACTICS)[number]
 
 export type Strategy = FaultKind | Triggered | Tactic | "twins" | "malformed"
@@ -78,7 +77,6 @@ export const getFaultKind = (strategy: Strategy): FaultKind | undefined =>
  * - `diskStall`: a disk completes no fsync for a while.
  * - `diskLoss`: a node loses its disk, and usually fails permanently.
  * - `diskRollback`: a node restarts from an older copy of its disk.
- * - `clockJump`: a machine's clock is set forward or back.
  * - `lateTimers`: the protocol's timers do not fire on some nodes for a while. Clocks are not
  *   affected. Disable this fault if safety depends on a timer, as in a lease that is not measured
  *   with `clock`.

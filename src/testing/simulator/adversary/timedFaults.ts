@@ -13,7 +13,6 @@ import { drawLinkFault, formatLinkFault } from "../network/linkFaults.ts"
 import type { SimLinks } from "../network/simLinks.ts"
 import type { Network } from "../network/simNetwork.ts"
 import type { SimHost } from "../replica/simHost.ts"
-import { drawSkewMs } from "../time/randomTimings.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
 import type { FaultLog } from "./faultLog.ts"
 import { TIMED_FAULTS } from "./strategies.ts"
@@ -191,16 +190,6 @@ const FAULTS = {
       `the disk of node ${node} was copied, and rolled back to the copy ${ageMs} ms later`,
     inject: ({ node, ...times }, run) => {
       for (const host of pickHosts(run, node)) host.rollBackDisk(times)
-    }
-  }),
-  /** A machine's clock is set forward or back, which affects its node from the next start. */
-  clockJump: defineFault({
-    weight: () => 2,
-    draw: (random, { nodes }) => ({ node: random.pick(nodes), byMs: drawSkewMs(random) }),
-    describe: ({ node, byMs }) => `the clock of node ${node} jumped by ${byMs} ms`,
-    inject: ({ node, byMs }, run) => {
-      for (const host of pickHosts(run, node))
-        host.forEachNode((replica) => replica.jumpClock(byMs))
     }
   }),
   /** A client's process is killed, or its program is interrupted. */
