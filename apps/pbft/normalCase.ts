@@ -23,6 +23,13 @@ export const NormalCase = Normal.protocol(
       each: ({ message, forward }) => forward.prepare(message)
     },
     prepare: { ...slots, agreed: ({ votes, forward }) => forward.commit(votes.value) },
-    commit: { ...slots, agreed: ({ votes, apply }) => apply(votes.value) }
+    commit: {
+      ...slots,
+      agreed: {
+        // A replica stops voting in a slot that it has applied, and its peers may need its commit.
+        oneCorrect: ({ votes, forward }) => forward.commit(votes.value),
+        quorum: ({ votes, apply }) => apply(votes.value)
+      }
+    }
   }
 )

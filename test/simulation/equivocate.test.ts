@@ -36,7 +36,7 @@ it.effect("Attack.equivocate breaks agreement with quorums of f + 1, but not of 
       hasVoted(context.self, context.seen("commit")) ? [] : run(context)
     )
     const { reason } = yield* Effect.flip(check({ ...NormalCase, spec }))
-    expect(reason).toMatch(/agreement|conflicting commands were decided/)
+    expect(reason).toMatch(/agreement|conflicting (commands|message)/)
     yield* check(NormalCase)
   })
 )

@@ -15,7 +15,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file pbft/v1/normal.proto.
  */
 export const file_pbft_v1_normal: GenFile = /*@__PURE__*/
-  fileDesc("ChRwYmZ0L3YxL25vcm1hbC5wcm90bxIHcGJmdC52MSIYCgZBbW91bnQSDgoGYW1vdW50GAEgASgRIhIKA1N1bRILCgNzdW0YASABKBEiTwoHT3JkZXJlZBISCgRzbG90GAEgASgBQgSY5BgBEiAKBGNhbGwYAiABKAsyEi5xdW9yYXRlLnYxLkNhbGxJZBIOCgZhbW91bnQYAyABKBEykgIKBk5vcm1hbBI4CgNBZGQSDy5wYmZ0LnYxLkFtb3VudBoMLnBiZnQudjEuU3VtIhL44xgFguQYClByZVByZXBhcmUSRwoKUHJlUHJlcGFyZRIQLnBiZnQudjEuT3JkZXJlZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIP+OMYBoLkGAdQcmVwYXJlEkMKB1ByZXBhcmUSEC5wYmZ0LnYxLk9yZGVyZWQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDvjjGAaC5BgGQ29tbWl0EkAKBkNvbW1pdBIQLnBiZnQudjEuT3JkZXJlZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_call, file_quorate_v1_options]);
+  fileDesc("ChRwYmZ0L3YxL25vcm1hbC5wcm90bxIHcGJmdC52MSIYCgZBbW91bnQSDgoGYW1vdW50GAEgASgRIhIKA1N1bRILCgNzdW0YASABKBEiTwoHT3JkZXJlZBISCgRzbG90GAEgASgBQgSY5BgBEiAKBGNhbGwYAiABKAsyEi5xdW9yYXRlLnYxLkNhbGxJZBIOCgZhbW91bnQYAyABKBEylAIKBk5vcm1hbBI4CgNBZGQSDy5wYmZ0LnYxLkFtb3VudBoMLnBiZnQudjEuU3VtIhL44xgFguQYClByZVByZXBhcmUSRwoKUHJlUHJlcGFyZRIQLnBiZnQudjEuT3JkZXJlZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIP+OMYBoLkGAdQcmVwYXJlEkMKB1ByZXBhcmUSEC5wYmZ0LnYxLk9yZGVyZWQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDvjjGAaC5BgGQ29tbWl0EkIKBkNvbW1pdBIQLnBiZnQudjEuT3JkZXJlZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIO+OMYBoLkGAZDb21taXRiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_call, file_quorate_v1_options]);
 
 /**
  * @generated from message pbft.v1.Amount
@@ -113,7 +113,7 @@ export const Normal: GenService<{
     output: typeof EmptySchema;
   },
   /**
-   * The sender has received a quorum of matching prepares.
+   * Some correct replica has received a quorum of matching prepares.
    *
    * @generated from rpc pbft.v1.Normal.Commit
    */

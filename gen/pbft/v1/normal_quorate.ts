@@ -48,9 +48,9 @@ export interface NormalMethods {
    */
   readonly prepare: Service.Phase<Ordered, "commit", "add">;
   /**
-   * The sender has received a quorum of matching prepares.
+   * Some correct replica has received a quorum of matching prepares.
    *
    * @generated from rpc pbft.v1.Normal.Commit
    */
-  readonly commit: Service.Phase<Ordered, never, "add">;
+  readonly commit: Service.Phase<Ordered, "commit", "add">;
 }
