@@ -302,8 +302,17 @@ export class ReplicaEpochs implements Reconfigurator {
     const { live = [], canceled = [], ended = 0 } = store ?? {}
     const last = Math.max(ended, ...[...live, ...canceled].map(({ number }) => number))
     if (file.number > last) return [...live, file]
-    // Until a second epoch is announced, the file alone describes the group.
-    if (last === 1 && ended === 0) return [file]
+    // Until a second epoch is announced, the file may change anything but the members, whose new
+    // quorums might not intersect the old ones.
+    if (last === 1 && ended === 0) {
+      const [stored, listed] = [live[0] ?? file, file].map((it) => it.system.members.join(", "))
+      if (stored === listed) return [file]
+      throw this.makeError(
+        1,
+        `the group file lists nodes ${listed}, but the data directory belongs to nodes ${stored}`,
+        'restore the group file; a membership change needs a higher "epoch"'
+      )
+    }
     // If the file describes a stored epoch, prefer the file, whose addresses may be newer.
     const matchesFile = ({ group: stored }: GroupPlan) => bytesEqual(stored.digest, group.digest)
     if (live.length > 0) return live.map((plan) => (matchesFile(plan) ? file : plan))
@@ -339,6 +348,10 @@ export class ReplicaEpochs implements Reconfigurator {
 
   /** @throws ReplicaError if the epoch cannot start */
   private *startRuntime(plan: GroupPlan): Generator<number, void> {
+    // The change may have been announced by a peer, or before the node ran its current protocols.
+    const specs = this.parts.protocols.map(({ spec }) => spec)
+    const fixed = this.runtimes.size > 0 ? validateReconfigurable(specs) : undefined
+    if (fixed !== undefined) throw this.makeError(plan.number, fixed.reason, fixed.hint)
     const runtime = yield* this.openRuntime(plan)
     if (!this.movesAddress(plan)) return this.addRuntime(runtime)
     const address = plan.group.addresses.get(this.self)

@@ -7,7 +7,7 @@ import { findThresholdPhase, type GroupProblem } from "../../server/engine/types
 import type { ThresholdKeyring } from "../../wire/signedBytes.ts"
 import { ReplicaError } from "../group/errors.ts"
 import type { Group } from "../group/Group.ts"
-import { INTERSECTION_HINT, validateGroup, validateReconfigurable } from "../group/requirements.ts"
+import { INTERSECTION_HINT, validateGroup } from "../group/requirements.ts"
 import { DEAL_HINT } from "../group/thresholdKeys.ts"
 import type { Protocol } from "../protocol/protocol.ts"
 import type { Transport } from "../transport/Transport.ts"
@@ -145,10 +145,7 @@ export const validateMember = (
     .find((reason) => reason !== undefined)
   if (intersectionProblem !== undefined) return fail(intersectionProblem, INTERSECTION_HINT)
   const specs = protocols.map(({ spec }) => spec)
-  const problem =
-    (group.epoch > 1 ? validateReconfigurable(specs) : undefined) ??
-    validateGroup(specs, system) ??
-    resolveThresholdKeyring(setup, group)
+  const problem = validateGroup(specs, system) ?? resolveThresholdKeyring(setup, group)
   return problem !== undefined && "reason" in problem
     ? fail(problem.reason, problem.hint)
     : undefined

@@ -247,10 +247,27 @@ describe("reconfiguration", () => {
     Effect.gen(function* () {
       const at = yield* place
       const expected = `${protocol.spec.name} does not support membership changes`
-      const { reconfigurator } = yield* node(at, 1, 1, protocol)
-      const { message } = yield* Effect.flip(reconfigurator.announce(at.files[1]!))
-      assert.include(message, expected)
-      assert.include(String(yield* Effect.flip(node(at, 5, 2, protocol))), expected)
+      const announce = ({ reconfigurator }: { readonly reconfigurator: Reconfigurator }) =>
+        reconfigurator.announce(at.files[1]!)
+      const getError = (run: Effect.Effect<unknown, unknown, Scope.Scope>) =>
+        Effect.map(Effect.flip(Effect.scoped(run)), String)
+      assert.include(yield* getError(Effect.flatMap(node(at, 1, 1, protocol), announce)), expected)
+      assert.include(yield* getError(node(at, 1, 2, protocol)), expected)
+      // Node 2 learns of the change before it runs the protocol.
+      yield* Effect.scoped(Effect.flatMap(node(at, 2, 1), announce))
+      assert.include(yield* getError(node(at, 2, 1, protocol)), expected)
+      // A group that is no longer changing may run it.
+      yield* node(at, 5, 2, protocol)
+    }).pipe(Effect.scoped)
+  )
+
+  it.live("refuses to restart with other members in the same epoch", () =>
+    Effect.gen(function* () {
+      const at = yield* place
+      yield* Effect.scoped(node(at, 1, 1))
+      writeFileSync(getEpochFile(at.folder, 1), JSON.stringify({ ...at.files[1]!, epoch: 1 }))
+      const failure = yield* Effect.flip(node(at, 1, 1))
+      assert.include(String(failure), "the data directory belongs to nodes 1, 2, 3, 4")
     }).pipe(Effect.scoped)
   )
 })
