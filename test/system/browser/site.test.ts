@@ -279,7 +279,7 @@ describe("the playground", () => {
     const label = /^"[ab]"$/m
     expect(await readDiagram(page)).toMatch(label)
     await page.locator("[name=runs]").fill("3")
-    expect(await press(page, "#simulate")).toMatch(/^passed: 3 runs passed/)
+    expect(await press(page, "#simulate")).toMatch(/^passed: 3 runs passed.*\s+Handlers: /)
     const passing = await readDiagram(page)
     expect(passing).toMatch(label)
     expect(passing).not.toContain("Violated property")

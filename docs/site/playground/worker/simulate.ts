@@ -3,6 +3,8 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import { ModelChecker, Simulation } from "quorate/testing"
 import {
+  formatCoverage,
+  formatUntested,
   recordRun,
   renderRunPage,
   type SimulateOptions,
@@ -38,11 +40,16 @@ export const simulate = (
   const options = { ...testOptions, ...overrides, onProgress }
   const firstRun = { ...toSimulateOptions(protocol, options, Context.empty()), seed }
   return Effect.match(Simulation.check(protocol, options, property), {
-    onSuccess: ({ runs, completed }) => ({
+    onSuccess: ({ runs, completed, coverage }) => ({
       kind: "passed",
-      text:
+      text: [
         `${formatCount(runs, "run")} passed, with ${formatCount(completed, "completed call")}. ` +
-        `The diagram shows the first call of seed ${seed}.`,
+          `The diagram shows the first call of seed ${seed}.`,
+        ...formatCoverage(coverage),
+        formatUntested(coverage) ?? []
+      ]
+        .flat()
+        .join("\n"),
       diagram: { ...drawRun(firstRun, `seed ${seed}`), showsFirstCall: true }
     }),
     onFailure: ({ seed, message }) => {
