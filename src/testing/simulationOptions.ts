@@ -86,7 +86,7 @@ export interface Options<Self, R = never, M = MethodsOf<Self>>
   /**
    * The number of Byzantine nodes, their IDs, or a description of their behavior. By default they
    * collude, equivocate and send mutated messages. Setting this option, even to 0, selects the
-   * Byzantine fault model.
+   * Byzantine fault model. With `faults: "none"`, only nodes that are listed by ID are Byzantine.
    * @defaultValue none: the group tolerates crash faults only, unless it has `learners`
    */
   readonly byzantine?: number | ReadonlyArray<NodeId> | ByzantineOptions<Self>
@@ -108,7 +108,10 @@ export interface Options<Self, R = never, M = MethodsOf<Self>>
    * @defaultValue true
    */
   readonly durable?: boolean
-  /** The ID of a fixed leader that the protocol cannot replace. This node never loses its disk. */
+  /**
+   * The ID of a fixed leader that the protocol cannot replace. This node never loses its disk, and
+   * is Byzantine only if `byzantine` lists its ID.
+   */
   readonly leader?: NodeId
   /**
    * The level at which the network is simulated.

@@ -37,6 +37,11 @@ const { spec, model, nodes, guarantees, calls } = PROTOCOLS["paxos"]!
 const choices = encodeCalls(spec, calls)
 const OPTIONS = { spec, model, nodes, guarantees, choices, epochs: 3, byzantine: 0, crash: true }
 
+it.each([1, 2])("a group of %i draws only changes that keep its state", (nodes) => {
+  for (let seed = 1; seed <= 4; seed++)
+    expect(simulate({ ...OPTIONS, nodes, faults: "none", seed }).failure).toBeUndefined()
+})
+
 /** An injected bug: the node starts the next epoch without waiting for the stop sign. */
 const hasty: ReplicaDecorator = {
   engine: (engine, node) => {

@@ -135,14 +135,15 @@ export const buildInitialSystem = (
  * Draws the members of each epoch. The first epoch has the members 1 to `nodes`, and later epochs
  * alternate between a larger group and a random subset of the original size. If the protocol
  * carries its state from one epoch to the next, half of the runs change one member at a time. With
- * weights, all runs do, because a heavy new member could outweigh the members that have the state.
+ * weights or a tiny group, all runs do, because the new members could otherwise form a quorum.
  */
 export const drawMembers = (
   random: Prng,
   { nodes, group, weights, epochs = 1, spec }: SimulateOptions
 ): ReadonlyArray<ReadonlyArray<NodeId>> => {
   if (group !== undefined) return [group.system.members]
-  if (epochs > 1 && inheritsState([spec]) && (weights !== undefined || random.chance(500)))
+  const isFragile = weights !== undefined || nodes < EXTRA_MEMBERS
+  if (epochs > 1 && inheritsState([spec]) && (isFragile || random.chance(500)))
     return changeOneByOne(random, nodes, epochs)
   const all = Array.from({ length: nodes + EXTRA_MEMBERS }, (_, i) => i + 1)
   return Array.from({ length: epochs }, (_, i) => {
@@ -196,7 +197,7 @@ const changeOneByOne = (
     const leaving = random.pick(members)
     const staying = members.filter((node) => node !== leaving)
     const [removes, adds] = [members.length > nodes && random.chance(500), random.chance(333)]
-    members = removes ? staying : [...(adds ? members : staying), newcomer]
+    members = removes ? staying : [...(adds || staying.length === 0 ? members : staying), newcomer]
     all.push(members)
   }
   return all
@@ -220,6 +221,7 @@ export const drawFaulty = (
   const named = typeof byzantine === "number" ? [] : byzantine
   let order =
     faults !== "none" ? random.shuffled(first.filter((node) => !named.includes(node))) : []
+  order = order.filter((node) => node !== leader)
   const systems = epochs.map((members) => buildQuorumSystem(options, members))
   const { isWeighted } = systems[0]!
   const fits = (nodes: ReadonlyArray<NodeId>) =>
@@ -246,7 +248,7 @@ export const drawFaulty = (
   // The checkers ignore a node that may lose its disk. If the run has no disk loss or rollback,
   // choosing such nodes would only exempt correct nodes from being checked.
   const keepsDisks = durable && !losesDisks
-  const losingDisk = (keepsDisks ? [] : order.filter((node) => node !== leader)).slice(
+  const losingDisk = (keepsDisks ? [] : order).slice(
     0,
     Math.max(0, Math.min(remainingBudget, forgetfulMax))
   )
