@@ -21,6 +21,7 @@ import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { DecreeNode } from "../../examples/single-decree/decree.ts"
 import { DIRECTIVES } from "../../src/server/engine/handlers/directives.ts"
+import { ProtocolObserver } from "../../src/testing/simulator/adversary/protocolObserver.ts"
 import { getFaultKind } from "../../src/testing/simulator/adversary/strategies.ts"
 import { RUNS } from "../../tools/sim/protocols.ts"
 import { mutateContext } from "../support/protocols/mutateHandlers.ts"
@@ -117,6 +118,11 @@ describe("triggered faults", () => {
     const drop = new Set(faults.map(({ position }) => position))
     expect(simulate({ ...options, seed, drop }).failure).toBeUndefined()
     expect(lateDueMs).toEqual([])
+  })
+
+  it("make a fixed leader Byzantine only if the test names it", () => {
+    const runs = runUntilUsed({ ...BROADCAST, leader: 1 }, ["silence", "deafen", "funnel"])
+    expect(new Set(runs.flatMap(({ byzantine }) => byzantine))).toEqual(new Set([2, 3, 4]))
   })
 
   it("crash only faulty nodes in a group without disks", () => {
@@ -243,6 +249,17 @@ describe("a passing check", () => {
       expect(Math.max(...isolated.map((it) => it.leaderChanges!))).toBeGreaterThan(1)
     })
   )
+
+  it("counts the leader changes of each epoch on the node that has seen the most", () => {
+    const observer = new ProtocolObserver(RUNS["raft"]!.spec, String)
+    // Node 1 is Byzantine, and so is not observed. Node 2 runs in two epochs at once.
+    for (const leader of [1, 1, 0, 2, 2]) {
+      observer.onLeader(2, 1, leader)
+      observer.onLeader(2, 2, 4)
+      observer.onLeader(3, 1, 1)
+    }
+    expect(observer.coverage.leaderChanges).toBe(1)
+  })
 
   it.effect("prints its coverage, and warns of a handler that never ran", () =>
     Effect.gen(function* () {

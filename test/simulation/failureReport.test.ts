@@ -1,17 +1,19 @@
 /** The report of a failed simulation leads from the violated property to its cause. */
 import { readFileSync } from "node:fs"
 import { describe, expect, it } from "@effect/vitest"
-import { Effect } from "effect"
-import { linearizable, ModelChecker, Models, operation, Simulation } from "quorate/testing"
+import { Context, Effect } from "effect"
+import { linearizable, ModelChecker, operation, Simulation } from "quorate/testing"
 import { onTestFinished } from "vitest"
+import { checkRun, type Strategy, toSimulateOptions } from "#internal/testing"
 import { RegisterNode } from "../../examples/register/node.ts"
-import { read, write } from "../../examples/register/register.ts"
+import { write } from "../../examples/register/register.ts"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import type { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { readRun } from "../../packages/viewer/run.ts"
 import type { MethodsOf } from "../../src/runtime/Service.ts"
 import { FIND_PATH } from "../../src/testing/model-checker/explorerPage.ts"
 import { formatFaults } from "../../src/testing/report/formatFaults.ts"
+import { makeReport } from "../../src/testing/report/report.ts"
 import { formatReproduction } from "../../src/testing/report/reproduction.ts"
 import { parseDropList } from "../../tools/sim/dropList.ts"
 import { RUNS } from "../../tools/sim/protocols.ts"
@@ -33,6 +35,24 @@ const paste = (report: string, scope: object = {}) =>
 
 const getFailingCall = (report: string): number =>
   Number(/^Failing call: call (\d+),/m.exec(report)![1])
+
+/** Returns the report of a run in which call 1 failed after the given faults. */
+const reportFaults = (
+  overrides: { readonly durable?: boolean },
+  rows: ReadonlyArray<readonly [position: number, strategy: Strategy, text: string]>
+): string => {
+  const calm = { ...BROADCAST_OPTIONS, faults: "none", ...overrides } as const
+  const options = { ...toSimulateOptions(Bracha, calm, Context.empty()), seed: 1 }
+  const checked = checkRun(options, undefined)
+  const faults = rows.map(([position, strategy, text], atMs) => ({
+    atMs,
+    position,
+    strategy,
+    text
+  }))
+  const failed = { ...checked, run: { ...checked.run, faults }, reason: "agreement: call 1" }
+  return makeReport(options, failed).report
+}
 
 const hasty = await failureOf(Simulation.check(HastyBroadcast, BROADCAST_OPTIONS))
 
@@ -79,14 +99,29 @@ describe("the report of a failed simulation", () => {
     expect(message).toContain("\nInjected faults: none\n")
   })
 
-  it("explains that a crash loses the state of a node that is not durable", async () => {
-    const reader = Effect.repeat(operation("read", null, read), { times: 7 })
-    const clients = [Effect.forEach([..."abcd"], (it) => operation("write", it, write(it))), reader]
-    const check = Simulation.check(RegisterNode, { nodes: 3, durable: false, clients }, (run) =>
-      linearizable(run.operations, Models.register(""))
+  it("says when more nodes are Byzantine than the group tolerates", async () => {
+    const options = { ...BROADCAST_OPTIONS, byzantine: [3, 4], faults: "none" } as const
+    const { message } = await failureOf(
+      Simulation.check(Bracha, options, () => ({ holds: false, reason: "never" }))
     )
-    const { message } = await failureOf(check)
-    expect(message).toMatch(/ crashed (.*\n)+The nodes are not durable, so a crash loses/)
+    expect(message).toContain("\nThis exceeds the faults that the group tolerates (f = 1).\n")
+    expect(hasty.message).not.toContain("exceeds")
+  })
+
+  it("shows the faults that concern the failing call, and both ends of a silence", () => {
+    const report = reportFaults({}, [
+      [1, "conceal", "withheld echo in call 1"],
+      [1, "conceal", "withheld echo in call 10"],
+      [2, "silence", "fell silent"],
+      [2, "silence", "resumed"],
+      ...[3, 4, 5, 6, 7].map((position) => [position, "pause", "paused"] as const)
+    ])
+    expect(report).toMatch(/in call 1 \(one of 2 such messages\)\n.* fell silent\n.* resumed\n/)
+  })
+
+  it.each([true, false])("says whether a crash loses a node's state (durable: %s)", (durable) => {
+    const report = reportFaults({ durable }, [[1, "restart", "crashed"]])
+    expect(report.includes("a crash loses all of a node's state")).toBe(!durable)
   })
 
   it("ends with options that reproduce the run", async () => {

@@ -1,9 +1,11 @@
 /** Formats a failed run's report: the violation first, then its possible causes. */
+import { sumWeights } from "../../quorum/QuorumSystem.ts"
 import type { LoggedEvent } from "../../telemetry/eventLog.ts"
 import type { RecordedRun } from "../../telemetry/recordedRun.ts"
 import type { SimCall } from "../invariants/simCall.ts"
 import { formatOperation } from "../linearizability/formatViolation.ts"
-import type { Strategy } from "../simulator/adversary/strategies.ts"
+import type { InjectedFault } from "../simulator/adversary/faultLog.ts"
+import { isMessageTactic, type Strategy } from "../simulator/adversary/strategies.ts"
 import { formatEndpoint, isNode } from "../simulator/network/endpoints.ts"
 import type { CheckedRun } from "../simulator/run/checkRun.ts"
 import { drawWindows } from "../simulator/run/randomGroup.ts"
@@ -52,16 +54,21 @@ export const makeReport = (
   const byzantine = listByzantineActivity(run, multicasts, (instance) =>
     relevantInstances.has(instance)
   )
-  const faults = listFaults(run)
+  const isAboutCall = ({ text }: { readonly text: string }): boolean =>
+    call !== undefined && new RegExp(`\\bcall ${call.number}\\b`).test(text)
+  const faults = listFaults(run, isAboutCall)
   // A stall is detected long after it begins, so the last faults may be unrelated to it.
   const stalledMs = property === "liveness" ? call?.calledMs : undefined
-  const focus = faults.findLastIndex(({ atMs }) => stalledMs === undefined || atMs <= stalledMs)
+  const focus = faults.findLastIndex(
+    faults.some(isAboutCall) ? isAboutCall : ({ atMs }) => atMs <= (stalledMs ?? atMs)
+  )
   const losesState = options.durable === false && faults.some(({ kind }) => CRASHES.includes(kind))
   const report = [
     `Violated property: ${property} (seed ${run.seed})`,
     ...indent(reason.split("\n")),
     ...(call === undefined ? [] : [formatFailingCall(call, multicasts)]),
     ...formatActivity("Byzantine nodes:", byzantine, true),
+    ...formatExcess(run),
     ...formatActivity("Byzantine clients:", byzantine, false),
     ...formatFaults("Injected faults", faults, focus),
     ...(losesState ? ["The nodes are not durable, so a crash loses all of a node's state."] : []),
@@ -81,15 +88,19 @@ export const makeReport = (
   return { report: report.join("\n"), marker }
 }
 
-/** Lists the faults in order. Of a Byzantine tactic that was repeated, it lists the last use. */
-const listFaults = ({ faults }: SimulationRun) =>
-  [...Map.groupBy(faults, ({ position, strategy }) => `${position} ${strategy}`).values()]
-    .map((uses) => ({ ...uses.at(-1)!, count: uses.length }))
+/** Lists the faults in order. Of a tactic for many messages, it lists the last relevant use. */
+const listFaults = ({ faults }: SimulationRun, isRelevant: (fault: InjectedFault) => boolean) =>
+  [
+    ...Map.groupBy(faults, ({ position, strategy }, i) =>
+      isMessageTactic(strategy) ? `${position} ${strategy}` : i
+    ).values()
+  ]
+    .map((uses) => ({ ...(uses.findLast(isRelevant) ?? uses.at(-1)!), count: uses.length }))
     .sort((a, b) => a.atMs - b.atMs)
     .map(({ strategy, atMs, text, count }) => ({
       kind: strategy,
       atMs,
-      text: `at ${atMs} ms: ${text}${count > 1 ? ` (the last of ${count} such messages)` : ""}`
+      text: `at ${atMs} ms: ${text}${count > 1 ? ` (one of ${count} such messages)` : ""}`
     }))
 
 const indent = (lines: ReadonlyArray<string>) => lines.map((line) => `  ${line}`)
@@ -107,6 +118,17 @@ const formatActivity = (heading: string, activities: ReadonlyArray<Activity>, of
     isNode(endpoint) === ofNodes ? lines : []
   )
   return lines.length === 0 ? [] : [heading, ...indent(lines)]
+}
+
+/** A test may exceed the fault model on purpose, but the protocol is then not to blame. */
+const formatExcess = ({ byzantine, epochs }: SimulationRun): ReadonlyArray<string> => {
+  const system = epochs
+    .map(({ plan }) => plan.system)
+    .find((it) => {
+      const faulty = it.members.filter((node) => byzantine.includes(node))
+      return it.learners === undefined && sumWeights(it, faulty) > it.faults
+    })
+  return system ? [`This exceeds the faults that the group tolerates (f = ${system.faults}).`] : []
 }
 
 const formatWindows = (options: SimulateOptions): ReadonlyArray<string> => {

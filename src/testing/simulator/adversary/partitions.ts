@@ -66,10 +66,12 @@ export const drawPartition = (
   const inside = new Set([...minority, ...some(clients, 300)])
   const isInside = (end: Endpoint) => inside.has(end)
   const exempt = new Set([...some(clients, 500), ...some(byzantine, bridges)])
+  const listReached = () => [...exempt].filter((it) => isNode(it) && !isInside(it))
   if (shape === "funnel") {
     const isHeld = (from: Endpoint, to: Endpoint) =>
       isNode(from) && isNode(to) && !isInside(to) && !exempt.has(to)
-    return { shape, isHeld, isInside, text: `only ${formatNodes(minority)} could receive messages` }
+    const text = `only ${formatNodes([...minority, ...listReached()])} could receive messages`
+    return { shape, isHeld, isInside, text }
   }
   const isOneWay = shape === "deafen"
   const outsider = others.findLast((it) => !isInside(it))
@@ -79,7 +81,7 @@ export const drawPartition = (
     !exempt.has(from) &&
     !exempt.has(to) &&
     !(isOneWay && isInside(from))
-  const reached = [...exempt].filter((it) => isNode(it) && !isInside(it))
+  const reached = listReached()
   const except = reached.length === 0 ? "" : ` (except for ${formatNodes(reached)})`
   const were = minority.length === 1 ? "was" : "were"
   return {

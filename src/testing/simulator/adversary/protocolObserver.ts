@@ -70,10 +70,10 @@ export class ProtocolObserver {
   private readonly handlers = new Map<string, { runs: number }>()
   private readonly directives: { [name: string]: number } = {}
   private readonly highestRounds: { [lane: string]: number } = {}
-  /** The nodes that consider themselves the leader, and the last one that began to. */
-  private readonly leading = new Set<NodeId>()
-  private lastLeader: NodeId | undefined
-  private leaderChanges = 0
+  /** The latest result of the `leader` function, by epoch and node. */
+  private readonly leaders = new Map<string, NodeId | undefined>()
+  /** The successive leaders by epoch and node. Node 0 has those that claimed to lead. */
+  private readonly successions = new Map<number, Map<NodeId, Array<NodeId>>>()
   private readonly hasLeader: boolean
   private readonly formatInstance: InstanceFormatter
 
@@ -104,7 +104,7 @@ export class ProtocolObserver {
       handlers: Object.fromEntries([...this.handlers].map(([name, { runs }]) => [name, runs])),
       directives: this.directives,
       highestRounds: this.highestRounds,
-      leaderChanges: this.hasLeader ? this.leaderChanges : undefined
+      leaderChanges: this.hasLeader ? this.countLeaderChanges() : undefined
     }
   }
 
@@ -158,12 +158,28 @@ export class ProtocolObserver {
   }
 
   /** Observes the result of the protocol's `leader` function, which is 0 during an election. */
-  onLeader(node: NodeId, leader: NodeId | undefined): void {
-    if (leader !== node) return void this.leading.delete(node)
-    if (this.leading.has(node)) return
-    this.leading.add(node)
-    if (node !== (this.lastLeader ?? node)) this.leaderChanges++
-    this.lastLeader = node
+  onLeader(node: NodeId, epoch: number, leader: NodeId | undefined): void {
+    const key = `${epoch} ${node}`
+    if (this.leaders.get(key) === leader) return
+    this.leaders.set(key, leader)
+    if (!leader) return
+    const byNode = this.successions.get(epoch) ?? new Map<NodeId, Array<NodeId>>()
+    this.successions.set(epoch, byNode)
+    for (const witness of leader === node ? [node, 0] : [node]) {
+      const earlier = byNode.get(witness) ?? []
+      if (earlier.at(-1) !== leader) byNode.set(witness, [...earlier, leader])
+    }
+  }
+
+  /**
+   * Uses each epoch's longest succession, because each is incomplete: an isolated node misses
+   * leaders, the followers of some protocols name none, and Byzantine nodes are not observed.
+   */
+  private countLeaderChanges(): number {
+    let total = 0
+    for (const byNode of this.successions.values())
+      total += Math.max(...byNode.values().map(({ length }) => length - 1))
+    return total
   }
 
   private emit(

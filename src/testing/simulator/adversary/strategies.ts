@@ -43,8 +43,13 @@ const TRIGGERED = {
 type Triggered = keyof typeof TRIGGERED
 
 /** What colluding Byzantine nodes do. See coalition.ts. */
-const TACTICS = [...MUTATIONS, "mirror", "conceal", "silence"] as const
+const MESSAGE_TACTICS = [...MUTATIONS, "mirror", "conceal"] as const
+const TACTICS = [...MESSAGE_TACTICS, "silence"] as const
 export type Tactic = (typeof TACTICS)[number]
+
+/** Returns true if the strategy acts on single messages, and so may occur many times in a run. */
+export const isMessageTactic = (strategy: Strategy): boolean =>
+  MESSAGE_TACTICS.some((it) => it === strategy)
 
 export type Strategy = FaultKind | Triggered | Tactic | "twins" | "malformed"
 export const TRIGGERED_STRATEGIES = Object.keys(TRIGGERED) as ReadonlyArray<Strategy>

@@ -12,8 +12,8 @@ export interface Coverage {
   /** The highest round of any message, by lane. Phases without a lane count as `calls`. */
   readonly highestRounds: { readonly [lane: string]: number }
   /**
-   * The number of times that a correct node took over from another as the leader, according to the
-   * protocol's `leader` function. It is `undefined` if there is no such function.
+   * The number of times that a node took over from another as the leader, according to the
+   * protocol's `leader` function on the correct nodes. It is `undefined` without such a function.
    */
   readonly leaderChanges: number | undefined
 }
