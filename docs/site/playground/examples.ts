@@ -112,10 +112,7 @@ export const PROTOCOLS: ReadonlyArray<Example> = [
       "apps/pbft/normalCase.test.ts"
     ],
     bug: [
-      [
-        "agreed: ({ votes, apply }) => apply(votes.value)",
-        "each: ({ message, apply }) => apply(message)"
-      ]
+      ["agreed: {\n", "each: ({ message, apply }) => apply(message),\n      agreed: {\n"]
     ],
     explanation:
       "A node executes a request after a single commit message, which may come from the " +
