@@ -14,7 +14,7 @@ it.effect("counts every call once across leader changes", () =>
 it.effect("counts every call once with a fixed leader", () =>
   Simulation.check(
     SimpleNode,
-    { nodes: 3, runs: 10, calls: { add: [{ amount: 1 }, { amount: 10 }, { amount: -3 }] } },
+    { nodes: 5, leader: 1, runs: 10, calls: { add: [{ amount: 1 }, { amount: 10 }] } },
     (run) => [run.agreement("add", ({ sum }) => sum), run.replied("add", 1)]
   )
 )

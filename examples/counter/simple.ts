@@ -16,6 +16,10 @@ export const SimpleNode = SimpleCounter.protocol(
     add: ({ message: { amount }, call, self, system, lanes, forward, wait }) =>
       self === system.member(0) ? forward.accept({ slot: lanes.slots.next, call, amount }) : wait,
     accept: { ...slots, each: ({ message, forward }) => forward.accepted(message) },
-    accepted: { ...slots, agreed: ({ votes, apply }) => apply(votes.value) }
+    accepted: {
+      ...slots,
+      // The quorum may arrive before the proposal, and other nodes may still need this node's vote.
+      agreed: ({ votes, forward, apply }) => [forward.accepted(votes.value), apply(votes.value)]
+    }
   }
 )

@@ -44,7 +44,10 @@ import type { InputInit, KeyOf, OutputInit } from "./method.ts"
  *         ? forward.accept({ slot: lanes.slots.next, call, amount })
  *         : wait,
  *     accept: { ...slots, each: ({ message, forward }) => forward.accepted(message) },
- *     accepted: { ...slots, agreed: ({ votes, apply }) => apply(votes.value) }
+ *     accepted: {
+ *       ...slots,
+ *       agreed: ({ votes, forward, apply }) => [forward.accepted(votes.value), apply(votes.value)]
+ *     }
  *   }
  * )
  * ```

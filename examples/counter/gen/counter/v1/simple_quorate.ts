@@ -50,5 +50,5 @@ export interface SimpleCounterMethods {
    *
    * @generated from rpc counter.v1.SimpleCounter.Accepted
    */
-  readonly accepted: Service.Phase<Slot, never, "add">;
+  readonly accepted: Service.Phase<Slot, "accepted", "add">;
 }
