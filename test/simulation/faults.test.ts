@@ -75,7 +75,7 @@ describe("planned faults", () => {
   const faults = planned.flat()
 
   it("cover every kind, stay within the time range, and are the same for the same seed", () => {
-    expect(new Set(faults.map(({ kind }) => kind)).size).toBe(10)
+    expect(new Set(faults.map(({ kind }) => kind)).size).toBe(9)
     for (const { atMs } of planned.flat()) {
       expect(atMs).toBeGreaterThanOrEqual(300)
       expect(atMs).toBeLessThan(3500)

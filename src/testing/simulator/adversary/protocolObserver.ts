@@ -178,7 +178,7 @@ export class ProtocolObserver {
   private countLeaderChanges(): number {
     let total = 0
     for (const byNode of this.successions.values())
-      total += Math.max(...byNode.values().map(({ length }) => length - 1))
+      total += Math.max(...[...byNode.values()].map(({ length }) => length - 1))
     return total
   }
 
