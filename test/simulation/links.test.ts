@@ -203,7 +203,7 @@ describe("the simulator with an injected link bug", () => {
           return old.call(this, nowMs)
         }
     )
-    expect(findFailure(100, {}, 19)).toMatch(
+    expect(findFailure(100, {}, 168)).toMatch(
       /closed as idle although received packets were still queued/
     )
   })

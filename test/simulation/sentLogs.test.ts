@@ -73,7 +73,7 @@ describe("tiny sent logs with long partitions and all faults enabled", () => {
   })
 
   it.each([
-    ["truncates messages too early", truncateEarly, BRACHA, 12],
+    ["truncates messages too early", truncateEarly, BRACHA, 179],
     ["truncates without notifying its peers", truncateSilently, PAXOS, 42]
   ])("expose a buggy node that %s", (_, plant, group, first) => {
     // To save time, the first seed is near a seed that finds the bug.

@@ -278,7 +278,7 @@ const BUGS: ReadonlyArray<Bug> = [
   {
     bug: "a member's progress is retained after it restarts",
     planted: { engine: ackKeptPastRestart },
-    first: 627,
+    first: 435,
     breaks: /totality|P5|P6|never completed/
   },
   {
