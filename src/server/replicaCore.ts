@@ -579,7 +579,8 @@ export class ReplicaCore {
       if (kind === "decided") return sentBeforeSync.has(entry.protocol)
       return kind === "heard" || kind === "heardBy"
     })
-    if (entries.some(({ kind }) => kind === "installed")) wal.queueParts(this.encodeInParts(record))
+    const hasSnapshot = entries.some(({ kind }) => kind === "installed")
+    if (hasSnapshot) wal.queueParts(this.encodeInParts(record, true))
     else wal.queue(encodeRecord(record, this.dedup), canWait)
     if (!canWait) this.lastMustSync = wal.appended
   }
@@ -587,16 +588,16 @@ export class ReplicaCore {
   private checkpoint(log: Wal): void {
     const record = makeCheckpoint(this.engine, this.held.toArray())
     if (typeof record === "string") this.halt(record)
-    else log.checkpoint(this.encodeInParts(record))
+    else log.checkpoint(this.encodeInParts(record, false))
   }
 
   /**
    * Encodes a checkpoint or snapshot as several records. Later records must not refer back to bytes
    * before this one, because replay may start here. Deduplication is therefore reset.
    */
-  private encodeInParts(record: WalRecord): Iterable<Uint8Array> {
+  private encodeInParts(record: WalRecord, isAtomic: boolean): Iterable<Uint8Array> {
     this.dedup.clear()
-    return encodeParts(record, this.limits.logPartBytes)
+    return encodeParts(record, this.limits.logPartBytes, isAtomic)
   }
 
   /** Releases held outputs in order, stopping at the first whose record is not durable. */

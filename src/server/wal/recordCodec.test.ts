@@ -145,6 +145,19 @@ describe("encodeParts", () => {
       { ...installed, body: NO_BYTES }
     ])
   })
+
+  it("puts all effects of a step in the last record, so that a crash keeps all or none", () => {
+    const pieces = [Uint8Array.of(1, 2), Uint8Array.of(3, 4)]
+    const snapshot = { encode: () => pieces.values() } as unknown as Snapshot
+    const stored: WalEntry = { kind: "stored", protocol: 1, body: new Uint8Array(10) }
+    const position = { protocol: 1, lane: "a", index: 1 }
+    const installed: WalEntry = { kind: "installed", ...position, body: NO_BYTES, snapshot }
+    const records = [...encodeParts({ entries: [stored, installed, stored, stored] }, 2, true)]
+    expect(records.map((it) => decodeRecord(it)!.entries.map(({ kind }) => kind))).toEqual([
+      ["part"],
+      ["part", "stored", "installed", "stored", "stored"]
+    ])
+  })
 })
 
 describe("WAL deduplication", () => {

@@ -248,14 +248,25 @@ export const encodeRecord = ({ entries }: WalRecord, dedup?: Dedup): Uint8Array 
  * Lazily encodes a large record as several records of about `partBytes` each. Replaying them in
  * order is equivalent to replaying the original record.
  *
+ * @param isAtomic whether to put everything except the pieces of snapshots in the last record. A
+ * crash may keep any prefix of the records, and must not keep only some effects of a step.
  * @throws NotSerializableError if a state is not plain data
  */
-export function* encodeParts({ entries }: WalRecord, partBytes: number): Generator<Uint8Array> {
+export function* encodeParts(
+  { entries }: WalRecord,
+  partBytes: number,
+  isAtomic = false
+): Generator<Uint8Array> {
   const writer = new Writer(4096, SHARED_BYTES_MAX)
+  const last: Array<WalEntry> = []
   beginRecord(writer)
   for (const entry of entries) {
     const parts = entry.kind === "installed" ? splitSnapshotEntry(entry, partBytes) : [entry]
     for (const part of parts) {
+      if (isAtomic && part.kind !== "part") {
+        last.push(part)
+        continue
+      }
       if (writer.length >= partBytes) {
         yield writer.take()
         beginRecord(writer)
@@ -263,6 +274,7 @@ export function* encodeParts({ entries }: WalRecord, partBytes: number): Generat
       writeEntry(writer, part)
     }
   }
+  for (const entry of last) writeEntry(writer, entry)
   yield writer.take()
 }
 
