@@ -27,7 +27,7 @@ export const suite = defineSuite(
         [AVID]: [["oneCorrect: ({ votes, forward }) => forward.ready({ root: votes.value }),", ""]]
       },
       violation: /totality/,
-      seed: 1
+      seed: 20000001
     },
     "avid-small-echo-quorum": {
       summary: "A node sends `ready` as soon as it can decode, after f + 1 echoes",
@@ -39,14 +39,14 @@ export const suite = defineSuite(
         ]
       },
       violation: /totality|agreement|conflicting/,
-      seed: 3
+      seed: 20000002
     },
     "avid-large-decoding-threshold": {
       summary: "A node waits for 2f + 1 fragments, although only f + 1 are certain to arrive",
       source: "Miller et al., 2016, figure 2",
       edits: { [AVID]: [["< getThreshold(system)", "< 2 * system.faults + 1"]] },
       violation: /totality/,
-      seed: 1
+      seed: 20000012
     }
   }
 )

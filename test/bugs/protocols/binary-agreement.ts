@@ -33,14 +33,14 @@ export const suite = defineSuite(
       source: "Mostéfaoui, Moumen and Raynal, 2014, BV-broadcast",
       edits: { [AGREEMENT]: [["return forward.bval({ round, yes })", "return []"]] },
       violation: STALL,
-      seed: 1
+      seed: 20000001
     },
     "binary-agreement-stops-early": {
       summary: "A node stops as soon as it decides, although other nodes need further rounds",
       source: "Miller et al., 2016, figure 11",
       edits: { [AGREEMENT]: [["[forward.term({ yes }), ...estimate]", "context.reply({ yes })"]] },
       violation: STALL,
-      seed: 17
+      seed: 20000002
     },
     "binary-agreement-no-confirmation": {
       summary: "A node collects its values from `aux` messages, which can arrive after the coin",
@@ -60,7 +60,7 @@ export const suite = defineSuite(
       edits: { [AGREEMENT]: [["isQuorum(counted.map", "isQuorum(votes.map"]] },
       // A node that has accepted no value yet fails the `isValid` check of its own `conf` message.
       violation: /agreement:|validity|conflicting|liveness|totality|isValid/,
-      seed: 1
+      seed: 20000003
     },
     "binary-agreement-unaccepted-values": {
       summary: "A node collects values that are not in `bin_values`",
@@ -69,13 +69,14 @@ export const suite = defineSuite(
         [AGREEMENT]: [["VALUES.filter((yes) => isAccepted(context, round, yes))", "VALUES"]]
       },
       violation: /agreement:|validity|conflicting|liveness|totality/,
-      seed: 1
+      seed: 20000002
     },
     "binary-agreement-early-coin": {
       summary: "A node discards a coin that arrives before a quorum of `conf` messages",
       source: "hbbft#171",
       edits: { [AGREEMENT]: [["undefined) return wait", "undefined) return []"]] },
       violation: STALL,
+      seed: 22000039,
       counterexamples: { "a script": revealCoinEarly }
     },
     "binary-agreement-decides-against-coin": {
@@ -83,7 +84,7 @@ export const suite = defineSuite(
       source: "Mostéfaoui, Moumen and Raynal, 2014, the decision rule",
       edits: { [AGREEMENT]: [[" && yes === coin", ""]] },
       violation: /agreement:|conflicting|liveness|totality/,
-      seed: 2
+      seed: 20000005
     },
     "binary-agreement-no-term-relay": {
       summary: "A node does not relay a decision that f + 1 nodes have sent",
@@ -94,7 +95,7 @@ export const suite = defineSuite(
         ]
       },
       violation: STALL,
-      seed: 3
+      seed: 20000002
     }
   }
 )

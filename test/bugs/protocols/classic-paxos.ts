@@ -23,6 +23,7 @@ export const suite = defineSuite(
       source: "Lamport, Paxos.tla, action Phase2b",
       edits: { [PAXOS]: [["persist.round(message.round),", ""]] },
       violation: /agreement/,
+      seed: 21000869,
       counterexamples: { "the model checker": checkThreeRounds(15) }
     },
     "classic-paxos-first-proposal": {
@@ -32,7 +33,7 @@ export const suite = defineSuite(
         [PAXOS]: [["persist.proposal(message)", "persist.proposal(state.proposal ?? message)"]]
       },
       violation: /agreement/,
-      seed: 147,
+      seed: 20000095,
       counterexamples: { "the model checker": checkThreeRounds(15) }
     },
     "classic-paxos-stale-round": {
@@ -47,7 +48,7 @@ export const suite = defineSuite(
         ]
       },
       violation: /agreement/,
-      seed: 149,
+      seed: 20001384,
       counterexamples: { "the model checker": checkFourRounds(18) }
     }
   }

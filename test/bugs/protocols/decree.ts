@@ -23,7 +23,7 @@ export const suite = defineSuite(
       source: "Lamport, 2001, section 2.2, P2c",
       edits: { [DECREE]: [["b.ballot - a.ballot", "a.ballot - b.ballot"]] },
       violation: /agreement/,
-      seed: 6
+      seed: 20000135
     },
     "decree-promise-not-persisted": {
       summary: "A restarted acceptor remembers only the ballot that it last accepted",
@@ -38,7 +38,7 @@ export const suite = defineSuite(
         ]
       },
       violation: /agreement/,
-      seed: 1418,
+      seed: 21000162,
       counterexamples: { "the model checker": checkWithRestart(12) }
     }
   }

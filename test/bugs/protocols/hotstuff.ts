@@ -27,7 +27,7 @@ export const suite = defineSuite(
         ]
       },
       violation: /agreement|durability|conflicting/,
-      seed: 87,
+      seed: 20000096,
       counterexamples: { "a script": () => forkAfterHiddenProposal(3) }
     },
     "hotstuff-no-lock": {
@@ -35,7 +35,7 @@ export const suite = defineSuite(
       source: "Yin et al., 2019, the safeNode predicate",
       edits: { [HOTSTUFF]: [[" && !isAbove(state.locked, getTip(chain))", ""]] },
       violation: /agreement|durability|conflicting/,
-      seed: 73,
+      seed: 20000020,
       counterexamples: { "a script": () => forkAfterHiddenProposal(4) }
     },
     "hotstuff-lock-not-persisted": {
@@ -50,6 +50,7 @@ export const suite = defineSuite(
         ]
       },
       violation: /agreement|durability|conflicting/,
+      seed: 21000046,
       counterexamples: { "a script": () => forkAfterHiddenProposal(4, [2, 3, 4]) }
     },
     "hotstuff-restart-without-timer": {
@@ -64,7 +65,7 @@ export const suite = defineSuite(
         ]
       },
       violation: /never completed|liveness/,
-      seed: 12
+      seed: 20000016
     }
   }
 )

@@ -24,7 +24,7 @@ export const suite = defineSuite(
         ]
       },
       violation: /not linearizable/,
-      seed: 1
+      seed: 20000003
     },
     "kv-restart-forgets-lease": {
       summary: "A restarted node does not wait for the lease that it may have granted to expire",

@@ -49,7 +49,7 @@ export const suite = defineSuite(
         ]
       },
       violation: UNSAFE,
-      seed: 1,
+      seed: 20000002,
       counterexamples: show.smallOrderingQuorum
     },
     "pbft-prepared-is-committed": {
@@ -64,7 +64,7 @@ export const suite = defineSuite(
         ]
       },
       violation: UNSAFE,
-      seed: 1
+      seed: 20000005
     },
     "pbft-batch-order-differs": {
       summary: "Half of the replicas execute the requests of a batch in reverse order",
@@ -83,7 +83,7 @@ export const suite = defineSuite(
         ]
       },
       violation: UNSAFE,
-      seed: 1,
+      seed: 20000001,
       counterexamples: show.batchOrderDiffers
     },
     "pbft-no-prepare-echo": {
@@ -91,6 +91,7 @@ export const suite = defineSuite(
       source: "Castro and Liskov, 2002 (request authentication)",
       edits: { [ORDERING]: [["isSupported ? forward.prepare(votes.value) : []", "[]"]] },
       violation: STALLED,
+      seed: 20000100,
       counterexamples: show.noPrepareEcho
     },
     "pbft-votes-in-old-view": {
@@ -104,35 +105,35 @@ export const suite = defineSuite(
         ]
       },
       violation: UNSAFE,
-      seed: 1
+      seed: 20000002
     },
     "pbft-read-skips-tentative": {
       summary: "A read does not wait for tentatively executed requests",
       source: "Castro and Liskov, 1999, section 5.1",
       edits: { [ORDERING]: [["while (state.prepared.has(index + 1)) index++", ""]] },
       violation: /not linearizable/,
-      seed: 3
+      seed: 20000004
     },
     "pbft-read-never-ordered": {
       summary: "A client does not order a read on which the replicas disagree",
       source: "Castro and Liskov, 1999, section 5.1",
       edits: { [CLIENT]: [['Effect.catchTag("CallError", () => submit(operation))', ""]] },
       violation: STALLED,
-      seed: 3
+      seed: 20000038
     },
     "pbft-small-read-quorum": {
       summary: "A client accepts the result of an unordered read from f + 1 replicas",
       source: "Castro and Liskov, 1999, section 5.1",
       edits: { [CLIENT]: [["system.quorum", "system.oneCorrect"]] },
       violation: /not linearizable/,
-      seed: 20
+      seed: 20000047
     },
     "pbft-watermark-off-by-one": {
       summary: "A stable checkpoint advances the low water mark one slot too far",
       source: "Castro and Liskov, 1999, section 4.3",
       edits: { [CHECKPOINTS]: [["stable.round + 1", "stable.round + 2"]] },
       violation: /set the low watermark of lane "slots" to \d+, which is beyond the next index/,
-      seed: 1,
+      seed: 20000001,
       counterexamples: show.watermarkOffByOne
     },
     "pbft-small-checkpoint-quorum": {
@@ -140,7 +141,7 @@ export const suite = defineSuite(
       source: "Castro and Liskov, 1999, section 4.3",
       edits: { [CHECKPOINTS]: [["if (!votes.agreed(system.quorum)) return []", ""]] },
       violation: /"isValid" check|liveness/,
-      seed: 1,
+      seed: 20000007,
       counterexamples: show.smallCheckpointQuorum
     },
     "pbft-unvouched-snapshot": {
@@ -153,21 +154,21 @@ export const suite = defineSuite(
       },
       // The replica stalls, or installs a snapshot and replies from a state that nobody decided.
       violation: /liveness|P11/,
-      seed: 8
+      seed: 20000036
     },
     "pbft-no-request-timeout": {
       summary: "A replica does not suspect a primary that leaves requests waiting",
       source: "Castro and Liskov, 1999, section 4.4",
       edits: { [VIEW_CHANGE]: [["hasExpired(timer, directives.isConnected(primary)) || ", ""]] },
       violation: STALLED,
-      seed: 1
+      seed: 20000002
     },
     "pbft-no-new-view-timeout": {
       summary: "A replica waits indefinitely for the next primary's NewView message",
       source: "MinBFT#180; Castro and Liskov, 1999, section 4.5.2",
       edits: { [VIEW_CHANGE]: [["hasExpired(timer,", "active && hasExpired(timer,"]] },
       violation: STALLED,
-      seed: 3
+      seed: 20000003
     },
     "pbft-no-backoff": {
       summary: "The view-change timeout does not grow from one view to the next",
@@ -181,7 +182,7 @@ export const suite = defineSuite(
       source: "Bravo, Chockler and Gotsman, 2022",
       edits: { [VIEW_CHANGE]: [["votes.highestRound(system.quorum)", "state.suspected"]] },
       violation: STALLED,
-      seed: 57
+      seed: 22000041
     },
     "pbft-no-suspicion-echo": {
       summary: "A replica does not echo a suspicion that f + 1 replicas share",
@@ -195,7 +196,7 @@ export const suite = defineSuite(
       source: "Castro and Liskov, 1999, section 4.4",
       edits: { [VIEW_CHANGE]: [["[...prepared]", "[]"]] },
       violation: UNSAFE,
-      seed: 1,
+      seed: 20000001,
       counterexamples: show.viewChangeOmitsPrepared
     },
     "pbft-view-change-omits-executed": {
@@ -210,7 +211,7 @@ export const suite = defineSuite(
         ]
       },
       violation: UNSAFE,
-      seed: 1
+      seed: 20000003
     },
     "pbft-small-view-change-quorum": {
       summary: "A view starts with f + 1 ViewChange messages",
@@ -220,7 +221,7 @@ export const suite = defineSuite(
         [PROOFS]: [["viewChanges, system, system.quorum", "viewChanges, system, system.oneCorrect"]]
       },
       violation: UNSAFE,
-      seed: 6
+      seed: 20000043
     },
     "pbft-unverified-prepared-certificate": {
       summary: "A replica does not verify the prepared certificates in a ViewChange message",
@@ -238,7 +239,7 @@ export const suite = defineSuite(
         [PROOFS]: [["certificate.round >= (highest.get(slot)?.round ?? 0)", "!highest.has(slot)"]]
       },
       violation: UNSAFE,
-      seed: 6
+      seed: 21000114
     },
     "pbft-no-null-requests": {
       summary: "A new primary skips the slots in which nothing was prepared",
@@ -252,14 +253,14 @@ export const suite = defineSuite(
         ]
       },
       violation: STALLED,
-      seed: 1
+      seed: 20000002
     },
     "pbft-new-view-not-enforced": {
       summary: "A backup accepts a batch that conflicts with the NewView message",
       source: "Castro and Liskov, 1999, section 4.4",
       edits: { [ORDERING]: [['"batch conflicts with the NewView message"', "undefined"]] },
       violation: UNSAFE,
-      seed: 21
+      seed: 20000020
     },
     "pbft-proposal-below-checkpoint": {
       summary: "A backup ignores a new view's checkpoint, and accepts proposals below it",
@@ -291,7 +292,7 @@ export const suite = defineSuite(
         ]
       },
       violation: UNSAFE,
-      seed: 4
+      seed: 20000003
     },
     "pbft-restart-resumes-old-view": {
       summary: "A replica that restarts during a view change returns to the view that it has left",

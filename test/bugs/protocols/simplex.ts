@@ -27,7 +27,7 @@ export const suite = defineSuite(
         ]
       },
       violation: /agreement|durability|conflicting/,
-      seed: 14
+      seed: 20000019
     },
     "simplex-finalize-after-nullify": {
       summary: "A node finalizes a view although it has timed out in that view",
@@ -36,7 +36,7 @@ export const suite = defineSuite(
         [SIMPLEX]: [["= state.timedOut < view", "= view === state.view || state.timedOut < view"]]
       },
       violation: /agreement|durability|conflicting/,
-      seed: 63
+      seed: 20000018
     }
   }
 )

@@ -19,21 +19,21 @@ export const suite = defineSuite(
       source: "Buchman et al., 2018, algorithm 1, line 49",
       edits: { [TENDERMINT]: [["proof?.index !== height ||", "proof === undefined ||"]] },
       violation: /agreement|durability|conflicting/,
-      seed: 4
+      seed: 20000003
     },
     "tendermint-round-clears-lock": {
       summary: "A node forgets its lock and its valid value in each new round",
       source: "Buchman et al., 2018, algorithm 1, line 53",
       edits: { [TENDERMINT]: [["if (height !== state.height) state.locked", "state.locked"]] },
       violation: /agreement|durability|conflicting/,
-      seed: 1
+      seed: 20000010
     },
     "tendermint-no-lock": {
       summary: "A node prevotes for a value that conflicts with its lock",
       source: "Buchman et al., 2018, algorithm 1, lines 23 and 29",
       edits: { [TENDERMINT]: [["id: votesFor ? id : NIL", "id"]] },
       violation: /agreement|durability|conflicting/,
-      seed: 42,
+      seed: 20000046,
       counterexamples: { "the model checker": checkTwoRounds(13) }
     },
     "tendermint-small-quorum": {
@@ -48,7 +48,7 @@ export const suite = defineSuite(
         ]
       },
       violation: /agreement|durability|conflicting|totality|liveness/,
-      seed: 1
+      seed: 20000001
     },
     "tendermint-lock-not-persisted": {
       summary: "A node loses its lock when it restarts",
@@ -62,7 +62,7 @@ export const suite = defineSuite(
         ]
       },
       violation: /agreement|durability|conflicting/,
-      seed: 42,
+      seed: 20000046,
       counterexamples: { "a script": restartLockedNode }
     }
   }
