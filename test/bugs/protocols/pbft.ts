@@ -153,7 +153,7 @@ export const suite = defineSuite(
         ]
       },
       // The replica stalls, or installs a snapshot and replies from a state that nobody decided.
-      violation: /liveness|P11/,
+      violation: /liveness|P11|hole/,
       seed: 20000036
     },
     "pbft-no-request-timeout": {

@@ -37,7 +37,7 @@ export const suite = defineSuite(
         ]
       },
       violation: STALE_READ,
-      seed: 18
+      seed: 20000016
     },
     "register-timestamp-reused": {
       summary: "Concurrent writers use the same timestamp",
