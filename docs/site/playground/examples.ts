@@ -111,9 +111,7 @@ export const PROTOCOLS: ReadonlyArray<Example> = [
       "proto/pbft/v1/normal.proto",
       "apps/pbft/normalCase.test.ts"
     ],
-    bug: [
-      ["agreed: {\n", "each: ({ message, apply }) => apply(message),\n      agreed: {\n"]
-    ],
+    bug: [["agreed: {\n", "each: ({ message, apply }) => apply(message),\n      agreed: {\n"]],
     explanation:
       "A node executes a request after a single commit message, which may come from the " +
       "Byzantine node. It must wait for a quorum of matching commits."
