@@ -1,4 +1,4 @@
-/** A node stops voting in a slot that it has applied, but a faulty peer may leave others short. */
+/** A node must vote before it applies a slot, because its peers may need that vote for a quorum. */
 import { expect, it } from "vitest"
 import { NormalCase } from "../../../apps/pbft/normalCase.ts"
 import { SimpleNode } from "../../../examples/counter/simple.ts"

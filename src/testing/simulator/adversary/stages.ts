@@ -45,7 +45,7 @@ export const planStages = (random: Prng, { allows, hasTimed }: Strategies, log: 
     conceal: rate("conceal", [0, 1000, 1000, 1000, 1000, 1000]),
     silence: rate("silence", [0, 0, 0, 300, 600]),
     bridges: random.pick([0, 0, 0, 0, 500, 1000]),
-    /** Rarer with restarts, because slow links hide a message sent before its fsync. */
+    /** Rarer with restarts, which expose a message sent before its fsync only if it is fast. */
     hasSlowLinks: random.chance(restart > 0 ? 600 : 900) && !hasTimed,
     /** Stops the timers of one node, and of the nodes that are isolated. */
     lateNode: plan(rate("lateTimers", [300])),
