@@ -97,6 +97,8 @@ export class WalChecker {
   }
 
   private markDurable(record: WrittenRecord): void {
+    if (!record.parts.slice(0, -1).every(hasNoEffect))
+      this.observer.onViolation("a crash could have kept only some effects of a step")
     this.observer.onDurable(record.parts)
     this.durableRecords.push(record)
   }
@@ -153,6 +155,10 @@ export class WalChecker {
     this.pending = []
   }
 }
+
+/** The pieces of a snapshot take effect only with the entry that installs it. */
+const hasNoEffect = (record: Uint8Array): boolean =>
+  decodeRecord(record)?.entries.every(({ kind }) => kind === "part") ?? true
 
 const startsWith = (
   records: ReadonlyArray<Uint8Array>,
