@@ -302,14 +302,13 @@ export class ReplicaEpochs implements Reconfigurator {
     const { live = [], canceled = [], ended = 0 } = store ?? {}
     const last = Math.max(ended, ...[...live, ...canceled].map(({ number }) => number))
     if (file.number > last) return [...live, file]
-    // Until a second epoch is announced, the file may change anything but the members, whose new
-    // quorums might not intersect the old ones.
+    // Until a second epoch is announced, the file may change anything but the quorums, because the
+    // new ones might not intersect the old ones.
     if (last === 1 && ended === 0) {
-      const [stored, listed] = [live[0] ?? file, file].map((it) => it.system.members.join(", "))
-      if (stored === listed) return [file]
+      if (formatQuorums(live[0] ?? file) === formatQuorums(file)) return [file]
       throw this.makeError(
         1,
-        `the group file lists nodes ${listed}, but the data directory belongs to nodes ${stored}`,
+        "the group file has other members or quorums than the data directory",
         'restore the group file; a membership change needs a higher "epoch"'
       )
     }
@@ -590,6 +589,11 @@ export class ReplicaEpochs implements Reconfigurator {
       throw new ReplicaError({ location: this.location, reason, hint })
     }
   }
+}
+
+const formatQuorums = ({ system }: GroupPlan): string => {
+  const { members, weightOf, model, faults, rules, learners } = system
+  return JSON.stringify([members, members.map(weightOf), model, faults, rules, learners])
 }
 
 const NO_OTHER_EPOCH = "this node is no longer a member and can be stopped"

@@ -261,13 +261,20 @@ describe("reconfiguration", () => {
     }).pipe(Effect.scoped)
   )
 
-  it.live("refuses to restart with other members in the same epoch", () =>
+  const changes: Record<string, (files: Place["files"]) => Partial<GroupConfig>> = {
+    members: (files) => ({ nodes: files[1]!.nodes }),
+    weights: (files) => ({ nodes: files[0]!.nodes.map((it) => ({ ...it, weight: it.id + 4 })) }),
+    f: () => ({ f: 0 }),
+    "fault model": () => ({ faults: "crash" }),
+    quorums: () => ({ quorums: { fast: { needed: 4, of: [1, 2, 3, 4] } } })
+  }
+  it.live.each(Object.entries(changes))("refuses to restart after a change of %s", ([, change]) =>
     Effect.gen(function* () {
       const at = yield* place
       yield* Effect.scoped(node(at, 1, 1))
-      writeFileSync(getEpochFile(at.folder, 1), JSON.stringify({ ...at.files[1]!, epoch: 1 }))
-      const failure = yield* Effect.flip(node(at, 1, 1))
-      assert.include(String(failure), "the data directory belongs to nodes 1, 2, 3, 4")
+      const file = { ...at.files[0], ...change(at.files) }
+      writeFileSync(getEpochFile(at.folder, 1), JSON.stringify(file))
+      assert.include(String(yield* Effect.flip(node(at, 1, 1))), "other members or quorums")
     }).pipe(Effect.scoped)
   )
 })
