@@ -32,11 +32,13 @@ const check = (protocol: typeof NormalCase) =>
 it.effect("Attack.equivocate breaks agreement with quorums of f + 1, but not of 2f + 1", () =>
   Effect.gen(function* () {
     const weak = withQuorum(NormalCase.spec, ["prepare", "commit"], "oneCorrect")
-    const spec = mutateHandlers(weak, ["prepare"], (context, run) =>
-      hasVoted(context.self, context.seen("commit")) ? [] : run(context)
-    )
+    // Each replica commits only once, so that the run gets as far as conflicting decisions.
+    const spec = mutateHandlers(weak, ["prepare", "commit"], (context, run) => {
+      const isDone = hasVoted(context.self, context.seen("commit"))
+      return run(isDone ? { ...context, forward: { commit: () => [] } } : context)
+    })
     const { reason } = yield* Effect.flip(check({ ...NormalCase, spec }))
-    expect(reason).toMatch(/agreement|conflicting (commands|message)/)
+    expect(reason).toMatch(/agreement|conflicting commands were decided/)
     yield* check(NormalCase)
   })
 )
