@@ -152,10 +152,12 @@ describe("encodeParts", () => {
     const stored: WalEntry = { kind: "stored", protocol: 1, body: new Uint8Array(10) }
     const position = { protocol: 1, lane: "a", index: 1 }
     const installed: WalEntry = { kind: "installed", ...position, body: NO_BYTES, snapshot }
-    const records = [...encodeParts({ entries: [stored, installed, stored, stored] }, 2, true)]
+    const records = [
+      ...encodeParts({ entries: [stored, installed, stored, { ...installed }] }, 2, true)
+    ]
     expect(records.map((it) => decodeRecord(it)!.entries.map(({ kind }) => kind))).toEqual([
       ["part"],
-      ["part", "stored", "installed", "stored", "stored"]
+      ["part", "stored", "installed", "stored", "part", "part", "installed"]
     ])
   })
 })

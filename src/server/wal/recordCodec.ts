@@ -248,8 +248,9 @@ export const encodeRecord = ({ entries }: WalRecord, dedup?: Dedup): Uint8Array 
  * Lazily encodes a large record as several records of about `partBytes` each. Replaying them in
  * order is equivalent to replaying the original record.
  *
- * @param isAtomic whether to put everything except the pieces of snapshots in the last record. A
- * crash may keep any prefix of the records, and must not keep only some effects of a step.
+ * @param isAtomic whether to put everything except the pieces of the first snapshot in the last
+ * record. A crash may keep any prefix of the records, and must not keep only some effects of a step.
+ * Further snapshots stay in place, because replay collects the pieces of one snapshot at a time.
  * @throws NotSerializableError if a state is not plain data
  */
 export function* encodeParts(
@@ -259,11 +260,12 @@ export function* encodeParts(
 ): Generator<Uint8Array> {
   const writer = new Writer(4096, SHARED_BYTES_MAX)
   const last: Array<WalEntry> = []
+  const firstSnapshot = entries.find(({ kind }) => kind === "installed")
   beginRecord(writer)
   for (const entry of entries) {
     const parts = entry.kind === "installed" ? splitSnapshotEntry(entry, partBytes) : [entry]
     for (const part of parts) {
-      if (isAtomic && part.kind !== "part") {
+      if (isAtomic && (entry !== firstSnapshot || part.kind !== "part")) {
         last.push(part)
         continue
       }

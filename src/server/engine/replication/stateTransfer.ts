@@ -70,8 +70,9 @@ const installFetched = (state: TransferDeps, machine: StateMachineRunner): void 
 
 /** Continues decoding fetched snapshots. Decoding spans ticks so that the node stays responsive. */
 export const decodeFetched = (state: TransferDeps): void => {
+  // Take one at a time, because the WAL can split only one snapshot per step into several records.
   for (const machine of state.machines.values())
-    if (machine.decoder.isActive) installFetched(state, machine)
+    if (machine.decoder.isActive) return installFetched(state, machine)
 }
 
 const endFetch = (
@@ -128,6 +129,7 @@ export const replayInstalled = (state: TransferDeps, entry: InstalledEntry): voi
   if (machine?.lane.key !== entry.lane || entry.index < machine.lane.applied) return
   if (machine.install(entry.index, machine.decoder.decode(entry.body)))
     resumeStateMachine(state, machine)
+  else state.outbox.halt(`failed to decode the logged snapshot of ${entry.lane}/${entry.index}`)
 }
 
 /** Resumes reads and execution after a snapshot was installed, interrupting any obsolete Effect. */
