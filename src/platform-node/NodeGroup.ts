@@ -53,7 +53,7 @@ import type { Reconfigurator } from "../runtime/host/Reconfigurator.ts"
 import { makeSharedHost, SharedHost } from "../runtime/host/SharedHost.ts"
 import { makeLogPrinter } from "../runtime/telemetry/operatorLog.ts"
 import { Transport } from "../runtime/transport/Transport.ts"
-import { openDisk } from "./dataDirectory.ts"
+import { hasStore, openDisk } from "./dataDirectory.ts"
 import { type Discovery, withDiscovery } from "./discovery/discovery.ts"
 import { readJson, readKeyFile, tryConfig } from "./files/readText.ts"
 import type { DialTlsFiles, ListenTlsFiles } from "./files/tlsFiles.ts"
@@ -615,7 +615,12 @@ const makeMember = Effect.fnUntraced(function* (
     onStart,
     ...ports.member
   }
-  if (!group.durable) return Member.of({ ...common, disk: undefined })
+  if (!group.durable) {
+    if (options?.dataDir === undefined || !hasStore(options.dataDir))
+      return Member.of({ ...common, disk: undefined })
+    const reason = `data directory ${options.dataDir} belongs to a durable group`
+    return yield* makeConfigError(path, reason, 'set "durable": true, or use an empty directory')
+  }
   if (options?.dataDir === undefined) {
     const reason = `missing data directory for node ${id} of durable group "${group.name}"`
     return yield* makeConfigError(path, reason, 'set "dataDir"')

@@ -1,9 +1,15 @@
 /** Opens a node's data directory as a scoped resource. */
+import { existsSync } from "node:fs"
+import { join } from "node:path"
 import * as Effect from "effect/Effect"
 import { LIMITS } from "../base/limits.ts"
 import { StorageError } from "../runtime/group/errors.ts"
+import { MANIFEST_FILE } from "../runtime/host/epochStore.ts"
 import { describeDiskError, isStoreFile, QUARANTINE } from "../server/wal/scan.ts"
 import { HostPorts } from "./hostPorts.ts"
+
+/** Returns true if a durable node has run in the directory. */
+export const hasStore = (directory: string): boolean => existsSync(join(directory, MANIFEST_FILE))
 
 /** Opens and locks the directory until the scope closes. */
 export const openDisk = (directory: string, init: boolean) =>

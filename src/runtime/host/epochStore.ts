@@ -25,7 +25,7 @@ import { decodePlan, type GroupPlan, toEpochPlan } from "../group/groupPlan.ts"
 type View = Parameters<typeof decodePlan>[2]
 type DiskCallback = (failure: DiskFailure | undefined) => void
 
-const FILE = "epochs"
+export const MANIFEST_FILE = "epochs"
 /** The quarantine is inside the data directory, because a rename cannot cross volumes. */
 export const QUARANTINED_EPOCHS_DIR = "quarantined-epochs"
 /**
@@ -87,8 +87,8 @@ export class EpochStore {
 
   /** Reads the manifest and finishes any deletions that a crash interrupted. */
   static open(disk: Disk, group: string, view?: View): EpochStore | StorageProblem {
-    const location = `${disk.path}/${FILE}`
-    const file = readMetadataFile<EpochsFile>(disk, FILE)
+    const location = `${disk.path}/${MANIFEST_FILE}`
+    const file = readMetadataFile<EpochsFile>(disk, MANIFEST_FILE)
     if ("reason" in file) return file
     if (file.value === undefined) return new EpochStore(disk, group, NO_EPOCHS)
     try {
@@ -250,7 +250,7 @@ export class EpochStore {
         recovered: { index: recovered.index, digests: recovered.digests.map(toHex) }
       })
     }
-    this.disk.create(FILE, encodeMetadataFile(file))
+    this.disk.create(MANIFEST_FILE, encodeMetadataFile(file))
     this.manifest = manifest
   }
 

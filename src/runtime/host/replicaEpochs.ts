@@ -148,6 +148,9 @@ export class ReplicaEpochs implements Reconfigurator {
           "cannot activate an epoch that has not been announced",
           "announce the epoch first"
         )
+      // A new member has started without an earlier epoch, so nothing has checked the change yet.
+      const fixed = validateReconfigurable(this.parts.protocols.map(({ spec }) => spec))
+      if (fixed !== undefined) return this.makeError(epoch, fixed.reason, fixed.hint)
       this.core.activate(epoch)
       return Effect.void
     })

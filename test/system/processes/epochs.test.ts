@@ -256,8 +256,9 @@ describe("reconfiguration", () => {
       // Node 2 learns of the change before it runs the protocol.
       yield* Effect.scoped(Effect.flatMap(node(at, 2, 1), announce))
       assert.include(yield* getError(node(at, 2, 1, protocol)), expected)
-      // A group that is no longer changing may run it.
-      yield* node(at, 5, 2, protocol)
+      // A group that is no longer changing may run it, but a new member cannot begin its epoch.
+      const { reconfigurator } = yield* node(at, 5, 2, protocol)
+      assert.include(yield* getError(reconfigurator.activate(2)), expected)
     }).pipe(Effect.scoped)
   )
 
@@ -266,6 +267,7 @@ describe("reconfiguration", () => {
     weights: (files) => ({ nodes: files[0]!.nodes.map((it) => ({ ...it, weight: it.id + 4 })) }),
     f: () => ({ f: 0 }),
     "fault model": () => ({ faults: "crash" }),
+    durability: () => ({ durable: false }),
     quorums: () => ({ quorums: { fast: { needed: 4, of: [1, 2, 3, 4] } } })
   }
   it.live.each(Object.entries(changes))("refuses to restart after a change of %s", ([, change]) =>
@@ -274,7 +276,8 @@ describe("reconfiguration", () => {
       yield* Effect.scoped(node(at, 1, 1))
       const file = { ...at.files[0], ...change(at.files) }
       writeFileSync(getEpochFile(at.folder, 1), JSON.stringify(file))
-      assert.include(String(yield* Effect.flip(node(at, 1, 1))), "other members or quorums")
+      const failure = yield* Effect.flip(node(at, 1, 1))
+      assert.match(String(failure), /other members or quorums|belongs to a durable group/)
     }).pipe(Effect.scoped)
   )
 })
