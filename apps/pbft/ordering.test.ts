@@ -1,12 +1,13 @@
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
 import { expect, it } from "@effect/vitest"
+import { StateMachine } from "quorate"
 import type { Attack } from "quorate/testing"
 import { ProposalSchema } from "../../gen/pbft/v1/pbft_pb.ts"
 import { makeQuorumSystem } from "../../src/quorum/QuorumSystem.ts"
 import { getRules } from "../../src/server/engine/handlers/rules.ts"
 import type { AnyHandler } from "../../src/server/engine/types/protocol.ts"
 import { expectTolerated, writer } from "../../test/simulation/pbft/byzantine.ts"
-import { prePrepare } from "./ordering.ts"
+import { prePrepare, read } from "./ordering.ts"
 import { pbft } from "./protocol.ts"
 import { initialState, NULL_DIGEST } from "./state.ts"
 import { store } from "./store.ts"
@@ -45,4 +46,16 @@ it("a replica fetches only the batches that the installed NewView message assign
   const { shouldFetch } = pbft(store).spec.stateful!
   const answers = [1, 2, 3].map((index) => shouldFetch!({ state, lane: "slots", index, name }))
   expect(answers).toEqual([true, false, false])
+})
+
+it("5.1: a read waits for the highest prepared slot, even above a gap", () => {
+  const handler = read(store) as (context: object) => unknown
+  const options = handler({
+    message: StateMachine.encodeOperation(store, { operation: { case: "get", value: "k" } }),
+    call: {},
+    state: { prepared: new Map([[3, {}]]) },
+    lanes: { slots: { applied: 1 } },
+    read: (_: unknown, options: unknown) => options
+  })
+  expect(options).toEqual({ index: 3 })
 })

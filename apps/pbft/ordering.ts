@@ -88,16 +88,16 @@ export const submit =
   }
 
 /**
- * Serves a read-only request. The read waits for all consecutive prepared slots, because a client
- * may already have accepted their tentative results.
+ * Serves a read-only request. A client may have accepted the result of any slot that f + 1 correct
+ * replicas have prepared, and the read's quorum includes one of them. The read therefore waits for
+ * this replica's highest prepared slot, even if the replica has missed a lower one.
  */
 export const read =
   <Op extends DescMessage>(stateMachine: Replication.OperationValidator<Op>): On<"read"> =>
   ({ message, call, state, lanes: { slots }, read, fail }) => {
     const error = Replication.validateOperation(stateMachine, message, true)
     if (error !== undefined) return fail("invalid_argument", error)
-    let index = slots.applied
-    while (state.prepared.has(index + 1)) index++
+    const index = Math.max(slots.applied, ...state.prepared.keys())
     return read(Replication.toQuery(message, call), { index })
   }
 

@@ -36,6 +36,7 @@ import type { NodeId } from "../base/NodeId.ts"
 import type { RankSet } from "../base/rankSet.ts"
 import { RingMap } from "../base/ringMap.ts"
 import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
+import type { TentativePosition } from "../quorum/Vote.ts"
 import type { Reply } from "../wire/messages/message.ts"
 import {
   describeMissingQuorum,
@@ -280,8 +281,8 @@ export class CallTable {
   }
 
   private handleTargetReply(call: PendingCall, slot: number, reply: Reply): void {
-    const { code } = reply
-    if (reply.tentative) return this.handleTentative(call, slot, reply.body)
+    const { code, tentative } = reply
+    if (tentative !== undefined) return this.handleTentative(call, slot, reply.body, tentative)
     if (code === undefined) this.handleSuccess(call, slot, reply)
     else if (!isRetryable(code)) this.handleFailure(call, slot, code, reply)
     else if (call.states[slot] === SENT) this.handleRetryable(call, slot, reply)
@@ -369,7 +370,12 @@ export class CallTable {
    * Passes a tentative (provisional) reply to the policy. The target stays pending until it sends
    * its final reply.
    */
-  private handleTentative(call: PendingCall, slot: number, body: Uint8Array): void {
+  private handleTentative(
+    call: PendingCall,
+    slot: number,
+    body: Uint8Array,
+    position: TentativePosition
+  ): void {
     const { collector, spec } = call
     if (collector?.addTentative === undefined) return this.drop()
     let reply: unknown
@@ -381,7 +387,7 @@ export class CallTable {
     }
     let completion: { readonly result: unknown } | undefined
     try {
-      completion = collector.addTentative(call.targets.nodes[slot]!, reply)
+      completion = collector.addTentative(call.targets.nodes[slot]!, reply, position)
     } catch (error) {
       return this.fail(call, "internal", `policy threw: ${getErrorMessage(error)}`)
     }

@@ -63,7 +63,7 @@ describe("a call that needs matching replies", () => {
   it("counts tentative digests together with the tentative full reply", () => {
     const policy = matching((value: number) => value, { tentative: true })
     const { client, call, named, others, digest } = start({ policy })
-    for (const other of others.slice(0, 2)) digest(other, 7, { tentative: true })
+    for (const other of others.slice(0, 2)) digest(other, 7, { tentative: { index: 1, round: 0 } })
     client.tentative(named, 7)
     expect(call.result).toEqual({ ok: true, value: 7 })
   })
@@ -124,7 +124,7 @@ describe("a call that needs matching replies", () => {
     const { client, call, named, others, digest } = start()
     for (let value = 0; value < 200; value++) {
       client.tentative(named, value)
-      digest(others[0]!, value + 1, { tentative: true })
+      digest(others[0]!, value + 1, { tentative: { index: 1, round: 0 } })
     }
     // These digests match a tentative reply that the designated node has since replaced.
     for (const other of others) digest(other, 5)

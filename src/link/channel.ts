@@ -178,7 +178,7 @@ export class Channel {
     if (this.state === "closed") return
     const { creditBytes, linkQueueBytesMax } = this.limits
     if (message.kind !== "reply" || this.queue.bytes <= 2 * creditBytes) this.queue.push(message)
-    else if (message.tentative === true) return mark("channel: tentative reply dropped")
+    else if (message.tentative !== undefined) return mark("channel: tentative reply dropped")
     else {
       mark("channel: reply held back")
       const { kind, session, index } = message

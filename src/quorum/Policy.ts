@@ -13,7 +13,7 @@ import {
 import type { Quorum } from "./quorumPredicate.ts"
 import { isValidRule, listRuleMembers, type QuorumRule, RuleQuorum } from "./quorumRule.ts"
 import { RankMap, Tally, type TallyGroup, type VoteValue, valuesEqual } from "./tally.ts"
-import type { Vote } from "./Vote.ts"
+import type { TentativePosition, Vote } from "./Vote.ts"
 
 /**
  * A client-side quorum function, which combines the nodes' replies into a call's result. A policy
@@ -58,9 +58,13 @@ export interface Collector<in R, out A> {
   readonly add: (from: NodeId, reply: R) => { readonly result: A } | undefined
   /**
    * Adds a *tentative* reply: a provisional result that the node's next reply replaces. Omit this
-   * function to ignore tentative replies.
+   * function to ignore tentative replies. Replies from different positions must not count together.
    */
-  readonly addTentative?: (from: NodeId, reply: R) => { readonly result: A } | undefined
+  readonly addTentative?: (
+    from: NodeId,
+    reply: R,
+    position: TentativePosition
+  ) => { readonly result: A } | undefined
   /**
    * Returns true if replies from the `pending` nodes could still satisfy the policy. Returning
    * false lets the call fail before its deadline.
@@ -208,8 +212,8 @@ export interface MatchingOptions {
   readonly quorum?: (system: QuorumSystem) => Quorum
   /**
    * Also completes the call when a full quorum (`system.quorum`) has sent matching replies, even if
-   * some or all of them are tentative. This is safe only if the protocol never changes a reply that
-   * a quorum has sent tentatively.
+   * some or all of them are tentative. Tentative replies match only if they come from the same
+   * instance and round. The protocol must never change a reply that a quorum has sent in one round.
    *
    * @defaultValue false
    * @source Castro and Liskov, Practical Byzantine Fault Tolerance, OSDI 1999, section 5.1
@@ -248,41 +252,49 @@ export const matching = <R>(
 ): Policy<R, R> => ({
   start: (system, targets) => {
     const finalQuorum = (options?.quorum ?? oneCorrect)(system)
-    const tentativeQuorum = options?.tentative === true ? system.quorum : undefined
     const filter = new ReplyFilter(system, targets)
     const tally = new Tally<R>(system.size)
-    /** The key of each node's latest tentative reply, by rank. */
-    let tentativeKeys: Map<number, VoteValue> | undefined
+    /** Each node's latest tentative reply, by rank. */
+    let tentatives: Map<number, TentativeVote> | undefined
     /** The number of matching replies, if the call completed with the help of tentative replies. */
     let tentativeCount = 0
-    const checkTentativeQuorum = (value: VoteValue): boolean => {
-      const voters = tally.groups.find((g) => valuesEqual(g.value, value))?.voters.clone()
-      const set = voters ?? new RankSet(system.size)
-      for (const [rank, other] of tentativeKeys ?? []) if (valuesEqual(other, value)) set.add(rank)
-      if (tentativeQuorum?.has(set) !== true) return false
-      tentativeCount = set.count
+    const checkTentativeQuorum = ({ value, index, round }: TentativeVote): boolean => {
+      const finals = tally.groups.find((group) => valuesEqual(group.value, value))
+      const voters = finals?.voters.clone() ?? new RankSet(system.size)
+      for (const [rank, other] of tentatives!)
+        if (other.index === index && other.round === round && valuesEqual(other.value, value))
+          voters.add(rank)
+      if (!system.quorum.has(voters)) return false
+      tentativeCount = voters.count
       return true
     }
-    const addTentative = (from: NodeId, reply: R): { readonly result: R } | undefined => {
+    /** A final reply holds at every position, so it can complete a quorum at any of them. */
+    const completesTentativeQuorum = (value: VoteValue): boolean => {
+      for (const vote of tentatives?.values() ?? [])
+        if (valuesEqual(vote.value, value) && checkTentativeQuorum(vote)) return true
+      return false
+    }
+    const addTentative = (from: NodeId, reply: R, { index, round }: TentativePosition) => {
       const rank = filter.rank(from)
       if (rank < 0) return undefined
       const value = tryOrUndefined(() => key(reply))
-      tentativeKeys?.delete(rank)
+      tentatives?.delete(rank)
       if (value === undefined) return undefined
-      tentativeKeys ??= new Map()
-      tentativeKeys.set(rank, value)
-      return checkTentativeQuorum(value) ? filter.finish(reply) : undefined
+      const vote = { value, index, round }
+      tentatives ??= new Map()
+      tentatives.set(rank, vote)
+      return checkTentativeQuorum(vote) ? filter.finish(reply) : undefined
     }
     const collector: Collector<R, R> = {
       add: (from, reply) => {
         const rank = filter.admit(from)
         if (rank < 0) return undefined
-        tentativeKeys?.delete(rank)
+        tentatives?.delete(rank)
         const value = tryOrUndefined(() => key(reply))
         if (value === undefined) return undefined
         const group = tally.add(rank, value, reply)
         assert(typeof group === "object", "duplicate reply reached the policy")
-        return finalQuorum.has(group.voters) || checkTentativeQuorum(value)
+        return finalQuorum.has(group.voters) || completesTentativeQuorum(value)
           ? filter.finish(reply)
           : undefined
       },
@@ -300,9 +312,13 @@ export const matching = <R>(
         return vote && { result: vote.vote }
       }
     }
-    return tentativeQuorum === undefined ? collector : { ...collector, addTentative }
+    return options?.tentative === true ? { ...collector, addTentative } : collector
   }
 })
+
+interface TentativeVote extends TentativePosition {
+  readonly value: VoteValue
+}
 
 /** Returns the group with the most votes, preferring the earliest group in a tie. */
 const findLargestGroup = <R>({ groups }: Tally<R>): TallyGroup<R> | undefined =>

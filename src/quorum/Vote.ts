@@ -19,3 +19,13 @@ export interface Vote<V> {
   /** The decoded message. */
   readonly message: V
 }
+
+/**
+ * The instance and round in which a node produced a tentative reply. In PBFT, these are the
+ * sequence number and the view.
+ * @inline
+ */
+export interface TentativePosition {
+  readonly index: number
+  readonly round: number
+}

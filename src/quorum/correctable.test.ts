@@ -21,7 +21,10 @@ const listUpdates = <A>(
   }
   const count = makeCorrectable(policy, show).start(system, RankSet.of(4, [0, 1, 2, 3]))
   for (const [from, reply, kind] of replies) {
-    const done = kind === "tentative" ? count.addTentative!(from, reply) : count.add(from, reply)
+    const done =
+      kind === "tentative"
+        ? count.addTentative!(from, reply, { index: 1, round: 0 })
+        : count.add(from, reply)
     if (done === undefined) continue
     show(done.result)
     break

@@ -56,7 +56,8 @@ export const makeCorrectable = <R, A>(
       needed,
       received,
       add: (from, reply) => handleReply(from, reply, collector.add(from, reply)),
-      addTentative: (from, reply) => handleReply(from, reply, collector.addTentative?.(from, reply))
+      addTentative: (from, reply, position) =>
+        handleReply(from, reply, collector.addTentative?.(from, reply, position))
     }
   }
 })

@@ -200,7 +200,7 @@ export class ReplicaMetrics {
 
   private takeCallStart(reply: Reply): CallStart {
     const { request } = this
-    if (reply.tentative === true) return UNKNOWN
+    if (reply.tentative !== undefined) return UNKNOWN
     if (request !== undefined && isReplyTo(reply, request)) {
       this.request = undefined
       return request

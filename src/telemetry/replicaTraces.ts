@@ -166,7 +166,7 @@ export class ReplicaTracer {
   }
 
   replied({ session: lane, index, tentative, code }: Reply): void {
-    if (this.open.size === 0 || tentative === true) return
+    if (this.open.size === 0 || tentative !== undefined) return
     const traced = this.findTrace({ lane, index })
     if (traced === undefined) return
     this.end(traced, "replied", code)

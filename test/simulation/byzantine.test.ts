@@ -102,7 +102,7 @@ describe("Corrupter", () => {
   it("turns some tentative replies into final failures that can still be encoded", () => {
     const corrupter = new Corrupter(new Prng(1), "corrupt")
     const replies = Array.from({ length: 200 }, () =>
-      corrupter.mutateReply({ ...reply, tentative: true })
+      corrupter.mutateReply({ ...reply, tentative: { index: 1, round: 0 } })
     ).filter((sent) => sent !== undefined)
     expect(replies.filter(({ code }) => code !== undefined).length).toBeGreaterThan(2)
     for (const sent of replies) expect(() => encodeMessage(sent)).not.toThrow()

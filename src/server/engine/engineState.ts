@@ -49,7 +49,7 @@ import { StateMachineRunner } from "./replication/stateMachine.ts"
 import { Timers } from "./timers.ts"
 import type { Step } from "./types/directive.ts"
 import type { IsEffect } from "./types/protocol.ts"
-import type { CallRef, FinalReply, ReplyDurability } from "./types/reply.ts"
+import type { CallRef, FinalReply, ReplyDurability, TentativeReply } from "./types/reply.ts"
 import type { Snapshot } from "./types/snapshot.ts"
 import { findRequestedMessage, OrphanPool, resumeOrphansIn } from "./voting/dependencies.ts"
 import { type BufferedMessage, MessageBuffer } from "./voting/earlyVotes.ts"
@@ -193,8 +193,8 @@ export class EngineState {
   completeCall(call: CallRef, reply: FinalReply, durability: ReplyDurability): void {
     completeCall(this, call, reply, durability)
   }
-  replyTentatively(call: CallRef, body: Uint8Array): void {
-    replyTentatively(this, call, body)
+  replyTentatively(call: CallRef, reply: TentativeReply): void {
+    replyTentatively(this, call, reply)
   }
   rejectPendingAttempts(protocol: Protocol): void {
     rejectPendingAttempts(this, protocol)

@@ -313,7 +313,7 @@ export class ReplicaAutomaton extends Automaton {
       if (output.kind === "report" && PROTOCOL_BUGS.has(output.type)) violations.add(output.detail)
       if (output.kind === "fault" && isCorrect(output.of))
         violations.add(`reported correct node ${output.of} as faulty: ${output.fault}`)
-      if (output.kind === "reply" && output.reply.tentative !== true) {
+      if (output.kind === "reply" && output.reply.tentative === undefined) {
         const { reply } = output
         const to = identities.getOwner(reply.session, reply.index)
         if (to < 0) sent.add(events.intern({ kind: "reply", from: self, to, reply }))

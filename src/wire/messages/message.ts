@@ -8,6 +8,7 @@
  */
 import type { ErrorCode } from "../../base/errorCode.ts"
 import type { NodeId } from "../../base/NodeId.ts"
+import type { TentativePosition } from "../../quorum/Vote.ts"
 import type { EpochStatus } from "./epochStatus.ts"
 import type { LaneKey } from "./laneKey.ts"
 
@@ -220,7 +221,7 @@ export interface Reply {
   readonly code?: ErrorCode
   readonly detail?: string
   /** Marks a provisional result, from which the final reply may differ. Never set with `code`. */
-  readonly tentative?: true
+  readonly tentative?: TentativePosition
   /**
    * With `redirect`, the node that accepts the call. Without a code, the designated node that sends
    * the full result, in which case the body is only the result's SHA-256 digest.

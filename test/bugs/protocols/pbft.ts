@@ -110,9 +110,18 @@ export const suite = defineSuite(
     "pbft-read-skips-tentative": {
       summary: "A read does not wait for tentatively executed requests",
       source: "Castro and Liskov, 1999, section 5.1",
-      edits: { [ORDERING]: [["while (state.prepared.has(index + 1)) index++", ""]] },
+      edits: { [ORDERING]: [[", ...state.prepared.keys()", ""]] },
       violation: /not linearizable/,
       seed: 20000004
+    },
+    "pbft-tentative-any-view": {
+      summary: "A client counts tentative replies from different views together",
+      source: "Castro and Liskov, 1999, section 5.1",
+      edits: {
+        "src/quorum/Policy.ts": [["other.index === index && other.round === round && ", ""]]
+      },
+      violation: /real time|not linearizable/,
+      counterexamples: show.tentativeAnyView
     },
     "pbft-read-never-ordered": {
       summary: "A client does not order a read on which the replicas disagree",

@@ -180,7 +180,11 @@ export class TestClient {
   }
 
   tentative({ to, message }: SentRequest, value: number): void {
-    this.core.onReply(to, { ...makeReply(message), body: bytes(value), tentative: true })
+    this.core.onReply(to, {
+      ...makeReply(message),
+      body: bytes(value),
+      tentative: { index: 1, round: 0 }
+    })
   }
 
   /** Replies with an error, which may be final or retryable depending on `code`. */

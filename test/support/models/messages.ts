@@ -72,7 +72,11 @@ const failed = fc.record(
 )
 const identity = fc.record({ by: node, values: fc.uint8Array({ maxLength: 60 }) })
 const arbSuccessReply = fc.record(
-  { node, tentative: fc.constant(true as const), status: metadata },
+  {
+    node,
+    tentative: fc.record({ index: arbCounter(1), round: arbCounter(0) }, { noNullPrototype: true }),
+    status: metadata
+  },
   { requiredKeys: [] }
 )
 const redirected = fc.record({ code: fc.constant("redirect" as const), node })
@@ -346,7 +350,8 @@ const toCallEnvelope = (m: Extract<Message, { session: string }>): Envelope => {
     detail: m.detail ?? "",
     node: m.node ?? 0,
     expiryWatermarkMs: BigInt(m.expiryWatermarkMs ?? 0),
-    tentative: m.tentative ?? false,
+    tentativeIndex: BigInt(m.tentative?.index ?? 0),
+    round: BigInt(m.tentative?.round ?? 0),
     ...(m.status && { status: m.status })
   })
 }

@@ -98,6 +98,7 @@ describe("a node that replies tentatively", () => {
   })
 })
 
+const AT = { index: 1, round: 0 }
 const byzantine = makeQuorumSystem([1, 2, 3, 4], "byzantine")
 const start = (policy: Policy<string, string>) =>
   policy.start(byzantine, new RankSet(4).complement())
@@ -106,41 +107,52 @@ const startTentative = () => start(matching((text: string) => text, { tentative:
 describe("Policy.matching with tentative replies", () => {
   it("accepts a quorum of tentative replies or f + 1 final replies", () => {
     const count = startTentative()
-    expect([1, 2].map((node) => count.addTentative!(node, "a"))).toEqual([undefined, undefined])
-    expect(count.addTentative!(3, "a")).toEqual({ result: "a" })
+    expect([1, 2].map((node) => count.addTentative!(node, "a", AT))).toEqual([undefined, undefined])
+    expect(count.addTentative!(3, "a", AT)).toEqual({ result: "a" })
     const finals = startTentative()
-    for (const node of [1, 2]) expect(finals.addTentative!(node, "b")).toBeUndefined()
+    for (const node of [1, 2]) expect(finals.addTentative!(node, "b", AT)).toBeUndefined()
     expect(finals.add(3, "a")).toBeUndefined()
     expect(finals.add(4, "a")).toEqual({ result: "a" })
   })
 
   it("counts only each node's final reply or latest tentative reply", () => {
     const count = startTentative()
-    for (const text of ["a", "a", "a"]) expect(count.addTentative!(1, text)).toBeUndefined()
-    expect(count.addTentative!(2, "a")).toBeUndefined()
+    for (const text of ["a", "a", "a"]) expect(count.addTentative!(1, text, AT)).toBeUndefined()
+    expect(count.addTentative!(2, "a", AT)).toBeUndefined()
     expect(count.add(2, "b")).toBeUndefined()
-    expect(count.addTentative!(2, "a")).toBeUndefined()
-    expect(count.addTentative!(1, "b")).toBeUndefined()
-    expect(count.addTentative!(3, "a")).toBeUndefined()
+    expect(count.addTentative!(2, "a", AT)).toBeUndefined()
+    expect(count.addTentative!(1, "b", AT)).toBeUndefined()
+    expect(count.addTentative!(3, "a", AT)).toBeUndefined()
     // Nodes 1 and 4 have replied "b" tentatively, and node 2's final reply is "b".
-    expect(count.addTentative!(4, "b")).toEqual({ result: "b" })
-    expect(count.addTentative!(3, "b")).toBeUndefined()
+    expect(count.addTentative!(4, "b", AT)).toEqual({ result: "b" })
+    expect(count.addTentative!(3, "b", AT)).toBeUndefined()
+  })
+
+  it.each([
+    { index: 2, round: 0 },
+    { index: 1, round: 1 }
+  ])("does not count a tentative reply from another position: %o", (other) => {
+    const count = startTentative()
+    for (const node of [1, 2]) count.addTentative!(node, "a", AT)
+    expect(count.addTentative!(3, "a", other)).toBeUndefined()
+    expect(count.addTentative!(2, "a", other)).toBeUndefined()
+    expect(count.add(4, "a")).toEqual({ result: "a" })
   })
 
   it("counts a final reply together with other nodes' tentative replies", () => {
     const count = startTentative()
-    for (const node of [1, 2]) expect(count.addTentative!(node, "a")).toBeUndefined()
+    for (const node of [1, 2]) expect(count.addTentative!(node, "a", AT)).toBeUndefined()
     expect(count.add(3, "a")).toEqual({ result: "a" })
   })
 
   it("does not accept tentative replies from only f faulty nodes and one correct node", () => {
     const count = startTentative()
-    expect(count.addTentative!(1, "wrong")).toBeUndefined()
-    expect(count.addTentative!(2, "wrong")).toBeUndefined()
+    expect(count.addTentative!(1, "wrong", AT)).toBeUndefined()
+    expect(count.addTentative!(2, "wrong", AT)).toBeUndefined()
     expect(count.canSucceed(RankSet.of(4, [0, 1, 2, 3]))).toBe(true)
-    expect(count.addTentative!(2, "truth")).toBeUndefined()
-    expect(count.addTentative!(3, "truth")).toBeUndefined()
-    expect(count.addTentative!(4, "truth")).toEqual({ result: "truth" })
+    expect(count.addTentative!(2, "truth", AT)).toBeUndefined()
+    expect(count.addTentative!(3, "truth", AT)).toBeUndefined()
+    expect(count.addTentative!(4, "truth", AT)).toEqual({ result: "truth" })
   })
 
   it("discards a node's current and earlier reply when the key function throws", () => {
@@ -149,10 +161,10 @@ describe("Policy.matching with tentative replies", () => {
       return text
     }
     const count = start(matching(key, { tentative: true }))
-    for (const node of [1, 2]) count.addTentative!(node, "a")
-    expect(count.addTentative!(2, "bad")).toBeUndefined()
-    expect(count.addTentative!(3, "a")).toBeUndefined()
-    expect(count.addTentative!(4, "a")).toEqual({ result: "a" })
+    for (const node of [1, 2]) count.addTentative!(node, "a", AT)
+    expect(count.addTentative!(2, "bad", AT)).toBeUndefined()
+    expect(count.addTentative!(3, "a", AT)).toBeUndefined()
+    expect(count.addTentative!(4, "a", AT)).toEqual({ result: "a" })
   })
 
   it("does not receive tentative replies unless the option is set", () => {
@@ -197,7 +209,7 @@ describe("a call with tentative replies", () => {
       ...two!.message,
       kind: "reply",
       body: new Uint8Array(2),
-      tentative: true
+      tentative: AT
     })
     expect(client.core.counters.malformed).toBe(1)
     client.down(1)

@@ -24,7 +24,7 @@ import type { CallState, Method, Protocol } from "../handlers/method.ts"
 import type { Registry } from "../handlers/registry.ts"
 import type { Outbox } from "../outbox.ts"
 import type { Route } from "../types/input.ts"
-import type { CallRef, FinalReply, ReplyDurability } from "../types/reply.ts"
+import type { CallRef, FinalReply, ReplyDurability, TentativeReply } from "../types/reply.ts"
 import type { Instance, WindowListener } from "../voting/lanes.ts"
 import type { Session, Sessions } from "./sessions.ts"
 
@@ -103,11 +103,11 @@ export const completeCall = (
 export const replyTentatively = (
   state: ReplyDeps,
   { session, index }: CallRef,
-  body: Uint8Array
+  reply: TentativeReply
 ): void => {
   const instance = state.sessions.get(session)?.open.get(index)
   if (instance === undefined) return state.outbox.count("tentative_without_call")
-  instance.tentative = body
+  instance.tentative = reply
   resendTentative(state, instance)
 }
 
@@ -115,8 +115,7 @@ export const resendTentative = (
   state: ReplyDeps,
   { call, tentative }: Instance<CallState>
 ): void => {
-  if (call !== undefined && tentative !== undefined)
-    replyTo(state, call, { body: tentative, tentative: true })
+  if (call !== undefined && tentative !== undefined) replyTo(state, call, tentative)
 }
 
 /** Rejects the call's current attempt without effect. The next attempt reruns the handler. */

@@ -21,7 +21,7 @@ import type { Protocol } from "../handlers/method.ts"
 import { type Batch, batchesEqual } from "../types/batch.ts"
 import type { Input } from "../types/input.ts"
 import type { IsEffect } from "../types/protocol.ts"
-import type { CallRef } from "../types/reply.ts"
+import type { CallRef, TentativeReply } from "../types/reply.ts"
 import type { DecidedEntry, WatermarkEntry } from "../types/walRecord.ts"
 import type { Instance, ProtocolLane, WindowListener } from "../voting/lanes.ts"
 import { type ReadDeps, serveReads } from "./reads.ts"
@@ -39,12 +39,14 @@ export interface ExecutionDeps extends ReadDeps, SnapshotDeps, WindowListener {
   readonly lanes: ReadonlyMap<LaneKey, ProtocolLane>
   /** The protocols whose `onTurnEnd` hook must run. */
   readonly activeProtocols: Set<Protocol>
-  replyTentatively(call: CallRef, body: Uint8Array): void
+  replyTentatively(call: CallRef, reply: TentativeReply): void
 }
 
 /** A validated `apply` directive: the commands for one index. */
 export interface Decision {
   readonly index: number
+  /** The round of the votes that led to the directive, or 0 outside a phase. */
+  readonly round: number
   readonly items: Batch
   /** Whether the commands execute before their decision, and can therefore be rolled back. */
   readonly tentative: boolean
@@ -55,7 +57,7 @@ export interface Decision {
 export const applyCommands = (
   state: ExecutionDeps,
   machine: StateMachineRunner,
-  { index, items, tentative, snapshot }: Decision
+  { index, round, items, tentative, snapshot }: Decision
 ): void => {
   const { lane, protocol } = machine
   const existing = machine.getBatch(index)
@@ -65,7 +67,7 @@ export const applyCommands = (
     )
   if (machine.isDecided(index)) return
   if (tentative) {
-    machine.guard(() => machine.propose(index, items))
+    machine.guard(() => machine.propose(index, round, items))
     return execute(state, machine)
   }
   if (snapshot) machine.snapshotsAt.add(index)
@@ -171,8 +173,7 @@ const INVALID_EFFECT_RESULT = "a command's Effect must succeed with a function o
 export const execute = (state: ExecutionDeps, machine: StateMachineRunner): void => {
   machine.guard(() => {
     executeDecided(state, machine)
-    for (const { call, answer } of machine.executeTentative())
-      if (answer.code === undefined) state.replyTentatively(call, answer.body)
+    for (const { call, reply } of machine.executeTentative()) state.replyTentatively(call, reply)
   })
   const { lane } = machine
   if (lane.hasManualWatermark) return

@@ -81,11 +81,22 @@ describe("a tentative apply", () => {
     const nodes = new SteppedGroup(makeLedger(script, readable), 1, "crash")
     nodes.call(1, put(1, { slot: 1, values: ["a"], tentative: true, answers: 1 }))
     nodes.call(1, put(2, { slot: 1, values: ["a"], round: 1, answers: 1 }))
-    const replies = nodes.replies.map(({ reply }) => [reply.index, reply.tentative === true])
+    const replies = nodes.replies.map(({ reply }) => [reply.index, reply.tentative])
     expect(replies).toEqual([
-      [1, true],
-      [1, false]
+      [1, { index: 1, round: 0 }],
+      [1, undefined]
     ])
+  })
+
+  it("never builds on a batch from another round", () => {
+    const nodes = new SteppedGroup(makeLedger(script, readable), 1, "crash")
+    const propose = (call: number, slot: number, round: number, value: string) =>
+      nodes.call(1, put(call, { slot, round, values: [value], tentative: true, answers: call }))
+    propose(1, 1, 0, "a")
+    propose(2, 2, 1, "b")
+    expect(nodes.answers()).toEqual(['1: {"before":""}'])
+    propose(3, 1, 1, "x")
+    expect(nodes.answers().at(-1)).toBe('1: {"before":"x"}')
   })
 
   it("is rolled back, newest first, if different commands are decided", () => {

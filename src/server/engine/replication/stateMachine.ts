@@ -10,6 +10,8 @@
  * Invariants:
  * - Batches are applied in index order, and a call executes at most once (replyCache.ts).
  * - Reads, snapshots and digests never observe tentative commands, which are rolled back first.
+ * - All tentative batches belong to one round. A quorum of replies from that round then vouches for
+ *   every undecided batch on which the result depends, and not only for the last one.
  * - No command executes after the stop sign (stopSign.ts).
  *
  * See docs/decisions/0011-state-machine.md.
@@ -46,7 +48,7 @@ import {
   type StateMachineSpec,
   tryDecode
 } from "../types/protocol.ts"
-import type { FinalReply } from "../types/reply.ts"
+import type { FinalReply, TentativeReply } from "../types/reply.ts"
 import { Snapshot } from "../types/snapshot.ts"
 import type { InstalledEntry, WalEntry } from "../types/walRecord.ts"
 import type { ProtocolLane } from "../voting/lanes.ts"
@@ -119,6 +121,8 @@ export class StateMachineRunner {
   private effect: Execution | undefined
   /** The tentatively executed batches, at consecutive indexes from `lane.applied + 1`. */
   private tentative: Array<TentativeBatch> = []
+  /** The round of the batches in `tentative` and `proposed`. */
+  private tentativeRound = 0
   /** The keys of the calls in `tentative`. */
   private readonly tentativeCalls = new Set<string>()
   /** The batches to execute tentatively once all lower indexes have executed. */
@@ -242,6 +246,7 @@ export class StateMachineRunner {
       replyCache.data,
       batches,
       tentativeBatches,
+      this.tentativeRound,
       reads.fingerprint
     ]
   }
@@ -457,7 +462,9 @@ export class StateMachineRunner {
 
   // ---------------------------------------------------------------- tentative execution
 
-  propose(index: number, batch: Batch): void {
+  propose(index: number, round: number, batch: Batch): void {
+    if (round !== this.tentativeRound) this.rollback(this.lane.applied + 1)
+    this.tentativeRound = round
     const executed = this.tentative.find((a) => a.index === index)
     if (executed !== undefined && batchesEqual(executed.batch, batch)) return
     if (executed !== undefined) this.rollback(index)
@@ -465,8 +472,8 @@ export class StateMachineRunner {
   }
 
   /** Executes the proposed batches up to the first gap, and returns their tentative replies. */
-  executeTentative(): ReadonlyArray<CallOutcome> {
-    const outcomes: Array<CallOutcome> = []
+  executeTentative(): ReadonlyArray<TentativeOutcome> {
+    const outcomes: Array<TentativeOutcome> = []
     while (this.itemsDone === 0 && this.token === 0 && !this.isStopped) {
       const index = this.lane.applied + this.tentative.length + 1
       const batch = this.proposed.get(index)
@@ -474,6 +481,7 @@ export class StateMachineRunner {
       this.proposed.delete(index)
       const executions: Array<Execution> = []
       const undos: Array<() => void> = []
+      const tentative = { index, round: this.tentativeRound }
       this.tentative.push({ index, batch, executions, undos })
       for (const item of batch) {
         const [run, undo] = recordChanges(() => this.execute(item, index, true))
@@ -487,8 +495,9 @@ export class StateMachineRunner {
         const { call, result } = run
         if (call === undefined || result === DUPLICATE) continue
         this.tentativeCalls.add(toCallKey(call))
-        const outcome = this.toOutcome(call, result)
-        if (outcome !== undefined) outcomes.push(outcome)
+        const answer = this.toOutcome(call, result)?.answer
+        if (answer !== undefined && answer.code === undefined)
+          outcomes.push({ call, reply: { body: answer.body, tentative } })
       }
     }
     return outcomes
@@ -665,4 +674,9 @@ export type EffectFinisher = (state: unknown) => object | undefined
 export interface CallOutcome {
   readonly call: ParsedCallId
   readonly answer: FinalReply
+}
+
+interface TentativeOutcome {
+  readonly call: ParsedCallId
+  readonly reply: TentativeReply
 }

@@ -1,7 +1,9 @@
 /**
  * The replies that complete calls.
  */
+
 import type { ErrorCode } from "../../../base/errorCode.ts"
+import type { TentativePosition } from "../../../quorum/Vote.ts"
 import type { Reply, Request } from "../../../wire/messages/message.ts"
 
 /** A call's final reply, which is cached until the client acknowledges it. */
@@ -26,4 +28,10 @@ export type ReplyDurability = "logged" | "decided" | "volatile"
 export interface CallCompleter {
   /** Records a call's final reply and sends it to the client. Only the first completion counts. */
   completeCall(call: CallRef, reply: FinalReply, durability: ReplyDurability): void
+}
+
+/** A provisional result, and the position at which this node produced it. */
+export interface TentativeReply {
+  readonly body: Uint8Array
+  readonly tentative: TentativePosition
 }

@@ -23,6 +23,7 @@ import type { LaneKey } from "../../../wire/messages/laneKey.ts"
 import type { MethodId, PhaseMessage } from "../../../wire/messages/message.ts"
 import type { CallView } from "../types/batch.ts"
 import type { Codec, LaneSpec } from "../types/protocol.ts"
+import type { TentativeReply } from "../types/reply.ts"
 import type { SnapshotMetadata } from "../types/snapshot.ts"
 import type { LaneEntry } from "../types/walRecord.ts"
 
@@ -99,7 +100,7 @@ export class Instance<Call extends InstanceCall = InstanceCall> {
   /** In a session, the cached call ID that phase handlers receive. */
   callView: CallView | undefined = undefined
   /** This node's latest tentative reply, which is resent to later attempts. */
-  tentative: Uint8Array | undefined = undefined
+  tentative: TentativeReply | undefined = undefined
   /** An ended instance accepts no further votes and never reopens. */
   ended = false
   /** The number of votes counted so far, which tells a waiting rule that new votes have arrived. */

@@ -240,11 +240,12 @@ const planReply = (
     throw new InvalidStepError("replied with an invalid call ID")
   }
   if (tentative !== true) return planCompletion(state, invocation, plan, targetCall, { body })
-  if (invocation.instance === undefined)
-    throw new InvalidStepError("replied tentatively outside a phase")
+  const { instance, received } = invocation
+  if (instance === undefined) throw new InvalidStepError("replied tentatively outside a phase")
+  const reply = { body, tentative: { index: instance.index, round: received?.round ?? 0 } }
   const call = targetCall ?? getOwnCall(invocation)
   if (call === undefined) plan.actions.push(() => state.outbox.count(WITHOUT_CALL))
-  else plan.messages.push(() => replyTentatively(state, call, body))
+  else plan.messages.push(() => replyTentatively(state, call, reply))
 }
 
 /** @param targetCall the call to complete, which defaults to the invocation's own call */

@@ -229,7 +229,7 @@ const encodeItem = (
 
 export const planDecision = (
   { limits, machines }: ValidationDeps,
-  { instance, method }: Invocation,
+  { instance, method, received }: Invocation,
   spec: StateMachineSpec,
   { items, tentative = false, snapshot = false, index }: DirectiveByKind<"apply">
 ): Decision => {
@@ -247,6 +247,11 @@ export const planDecision = (
       'applied tentatively, which requires "tentative: true" and a state made of tables'
     )
   }
+  if (tentative && instance?.lane !== lane) {
+    throw new InvalidStepError(
+      `applied tentatively outside a phase of lane "${lane.key}", so the round is unknown`
+    )
+  }
   if (items.length > limits.applyItemsMax) {
     throw new InvalidStepError(
       `applied too many commands at one index: ${items.length} (limit: ${limits.applyItemsMax})`
@@ -257,7 +262,8 @@ export const planDecision = (
   if (tentative) encodedBatches.set(items, encoded)
   const bytes = encoded.reduce((sum, { command }) => sum + command.length, 0)
   if (bytes > limits.bodyBytesMax) throw makeTooLargeError(limits, bytes)
-  return { index: index ?? instance!.index, items: encoded, tentative, snapshot }
+  const round = received?.round ?? 0
+  return { index: index ?? instance!.index, round, items: encoded, tentative, snapshot }
 }
 
 /** The window bounds the decisions that a node holds while it waits for a lower index. */
