@@ -73,12 +73,6 @@ const decode = (batch: Batch) => {
   return { commands, isBackup }
 }
 
-/**
- * Recognizes the stop sign, the last command before a membership change. The engine creates it, so
- * it is the only request without a client's signature.
- */
-const isStopSign = ({ signature }: Proof.SignedRequest): boolean => signature.length === 0
-
 export const submit =
   <Op extends DescMessage>(stateMachine: Replication.OperationValidator<Op>): On<"submit"> =>
   ({ message, proof, bodyBytesMax, fail, wait }) => {
@@ -136,8 +130,9 @@ export const relay: On<"relay"> = {
   lane: "relays",
   index: () => 1,
   round: (m) => m.number,
-  each: ({ message, calls, admit }) =>
-    message.requests.filter((request) => !calls.hasSeen(request)).map(admit)
+  isValid: ({ message }) => message.requests.length <= BATCH_MAX,
+  // A client may have made this replica drop a call that it has seen, so admit all of them.
+  each: ({ message, admit }) => message.requests.map(admit)
 }
 
 /** In a slot that the `NewView` message covers, a pre-prepare names its batch by digest. */
@@ -210,9 +205,9 @@ export const prePrepare = <Op extends DescMessage>(
       const isStored = slot < state.next && getBatch(state, { slot, digest }) !== undefined
       const { bytes } = packBatch(message.batch)
       const accepted = isStored ? wait : persist.accepted({ view, slot, digest, batch: bytes })
-      // A Byzantine primary may have invented clients. The replica therefore admits unknown
-      // requests, which applies the same checks as if their clients had sent them directly. The
-      // second step does not prepare the batch until all of its requests have been admitted.
+      // In an open group, a Byzantine primary can invent clients. The replica therefore admits
+      // unknown requests, which applies the limits on sessions. The second step does not prepare
+      // the batch until all of its requests have been admitted.
       const shouldAdmit =
         getNewViewDigest(state, slot) === undefined && isCurrentBatch(batch, context)
       return [accepted, ...(shouldAdmit ? getUnknownRequests(batch, context).map(admit) : [])]
@@ -330,10 +325,7 @@ export const commit: On<"commit"> = {
     const time = getNextClusterTime(state, view, batch, clock.nowMs)
     const recordTime = time && persist.time(time)
     const { commands, isBackup } = decodeCached(batch)
-    // Force a checkpoint at the stop sign, because no later slot will trigger one. A replica that
-    // is missing a batch needs this snapshot to reach the membership change.
-    const isLast = batch.requests.some(isStopSign)
-    const snapshot = isBackup || isLast || Batches.isCheckpoint(slot, getWatermarks(context))
+    const snapshot = isBackup || Batches.isCheckpoint(slot, getWatermarks(context))
     return [apply(commands, { snapshot }), recordTime ?? wait]
   }
 }

@@ -185,6 +185,12 @@ export const LIMITS = {
    */
   earlyVotesMax: 4096,
   /**
+   * The maximum number of calls that a node in a Byzantine group keeps pending because one member
+   * has relayed them, up to `peerInFlightBytesMax` in total. At the limit, the oldest call stays
+   * pending only if its client's session holds it too.
+   */
+  relayedCallsMax: 4096,
+  /**
    * The maximum number of one author's conflicting messages that a node buffers until the messages
    * that they reference arrive, up to `peerInFlightBytesMax` in total. At the limit, the node drops
    * the oldest message, which is retransmitted later.
@@ -489,6 +495,11 @@ export const REPLY_CACHE_LIMITS = {
    * `outcome_unknown`.
    */
   sessionsMax: 4096,
+  /**
+   * In a Byzantine group, the number of sessions above which a client's own oldest session is
+   * evicted first, if no other client has more.
+   */
+  clientShare: 16,
   /**
    * The number of calls that are tracked per session, counting back from the newest executed call.
    * An older call is never executed, because the cache cannot tell whether it is a duplicate.

@@ -1,7 +1,9 @@
 /** Policies: client-side quorum functions that combine the nodes' replies into a call's result. */
+
 import { assert } from "../base/assert.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import { RankSet } from "../base/rankSet.ts"
+import { tryOrUndefined } from "../base/tryOrUndefined.ts"
 import {
   checkIntersection,
   makeQuorumSystem,
@@ -420,17 +422,5 @@ class ReplyFilter {
   /** Returns true if a pending node may still reply. */
   canReceive(pending: RankSet): boolean {
     return !this.isDone && !pending.isSubsetOf(this.seen)
-  }
-}
-
-/**
- * Runs a user's callback on a reply, and returns `undefined` if it throws. Otherwise a faulty node
- * could fail the whole call by sending a reply that the callback cannot handle.
- */
-const tryOrUndefined = <A>(body: () => A): A | undefined => {
-  try {
-    return body()
-  } catch {
-    return undefined
   }
 }

@@ -41,7 +41,7 @@ import type { Limits } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import { runToEnd } from "../base/runToEnd.ts"
 import type { EpochStatus } from "../wire/messages/epochStatus.ts"
-import { formatLane, isSession } from "../wire/messages/laneKey.ts"
+import { formatLane, isSession, type LaneKey } from "../wire/messages/laneKey.ts"
 import {
   type ClientMessage,
   getMethodId,
@@ -49,7 +49,7 @@ import {
   type PeerMessage,
   type PhaseMessage
 } from "../wire/messages/message.ts"
-import type { Keyring } from "../wire/signedBytes.ts"
+import { encodeStopSignPreimage, type Keyring } from "../wire/signedBytes.ts"
 import { DuplicateFilter } from "./duplicateFilter.ts"
 import { getClientIdentity } from "./engine/calls/sessions.ts"
 import { Engine } from "./engine/engine.ts"
@@ -79,7 +79,8 @@ import type { StorageProblem, Wal } from "./wal/wal.ts"
 /** The part of an {@link Engine} that a {@link ReplicaCore} uses. */
 export type ReplicaEngine = Omit<Engine, "state">
 
-export interface ReplicaCoreOptions extends Omit<EngineOptions, "sign" | "keys" | "hasWal"> {
+export interface ReplicaCoreOptions
+  extends Omit<EngineOptions, "sign" | "signStopSign" | "listsClients" | "hasWal"> {
   /** Absent in a group without durability. */
   readonly wal: Wal | undefined
   readonly ports: ReplicaPorts
@@ -183,7 +184,7 @@ export class ReplicaCore {
 
   /** @throws ProtocolDefinitionError */
   constructor(options: ReplicaCoreOptions) {
-    const { keyring, limits, ports, self } = options
+    const { keyring, limits, ports, self, system, epoch = 1 } = options
     this.limits = limits
     this.wal = options.wal
     this.ports = ports
@@ -210,7 +211,7 @@ export class ReplicaCore {
       deliver
     })
     this.penalties = new Penalties({
-      system: options.system,
+      system,
       limits,
       options: options.penalties ?? {},
       penalize: (penalty) => ports.penalize?.(penalty),
@@ -225,11 +226,16 @@ export class ReplicaCore {
         shares && ((message: PhaseMessage) => shares.sign(message, () => this.wake()))
       this.thresholdSigner = shares
       this.signer = new BatchSigner({ self, keyring, methods, send, signShare })
-      this.verifier = new BatchVerifier({ limits, keyring, methods, deliver })
+      this.verifier = new BatchVerifier({ limits, keyring, system, epoch, methods, deliver })
     }
-    const sign = (envelope: PhaseMessage): Uint8Array => this.signer!.signNow(envelope)
+    const keyOptions = keyring && {
+      sign: (envelope: PhaseMessage) => this.signer!.signNow(envelope),
+      signStopSign: (session: LaneKey) =>
+        keyring.signer.sign(encodeStopSignPreimage(keyring.scope, session, epoch)),
+      listsClients: keyring.isListed !== undefined
+    }
     const hasWal = this.wal !== undefined
-    const make = (): Engine => new Engine({ ...options, hasWal, ...(keyring && { sign }) })
+    const make = (): Engine => new Engine({ ...options, hasWal, ...keyOptions })
     this.engine = options.makeEngine === undefined ? make() : options.makeEngine(make)
   }
 

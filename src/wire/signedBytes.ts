@@ -14,14 +14,16 @@ import type { NodeId } from "../base/NodeId.ts"
 import type { Signer, ThresholdScheme, Verifier, VerifyJob } from "../base/ports.ts"
 import { sha256 } from "../base/sha256.ts"
 import { encoder } from "../base/utf8.ts"
-import { isSignature } from "./merkleBatch.ts"
+import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
+import { isSignature, SIGNATURE_BYTES } from "./merkleBatch.ts"
 import {
   decodeLane,
   encodeLane,
   getOpenedMs,
   isSession,
   isStopSignSession,
-  type LaneKey
+  type LaneKey,
+  OWNER_BYTES
 } from "./messages/laneKey.ts"
 import type { Request, RequestProof } from "./messages/message.ts"
 import type { Evidence } from "./messages/signedMessage.ts"
@@ -33,6 +35,7 @@ import {
   type ThresholdFields,
   unpackProof
 } from "./messages/signedMessage.ts"
+import { decodeStopSignProof } from "./stopSignProof.ts"
 
 export const KEY_BYTES = 32
 export const NONCE_BYTES = 16
@@ -60,6 +63,8 @@ export interface Keyring {
   readonly keys: ReadonlyMap<NodeId, Uint8Array>
   readonly signer: Signer
   readonly verifier: Verifier
+  /** Returns true if the group admits a client with this key. Absent if it admits every key. */
+  readonly isListed?: ((clientKey: Uint8Array) => boolean) | undefined
   /** Required if a phase sets `scheme = THRESHOLD`. */
   readonly threshold?: ThresholdKeyring | undefined
 }
@@ -85,6 +90,7 @@ export interface ThresholdKeyring {
 const PHASE_MESSAGE = encodeAscii("quorate-phase-message/1")
 const THRESHOLD_MESSAGE = encodeAscii("quorate-threshold-message/1")
 const REQUEST = encodeAscii("quorate-request/1")
+const STOP_SIGN = encodeAscii("quorate-stop-sign/1")
 const ANNOUNCEMENT = encodeAscii("quorate-announcement/1")
 
 /**
@@ -112,6 +118,13 @@ export const encodeThresholdPreimage = (
     encodeSignedFields({ ...message, author: 0 })
   )
 
+/** @param epoch the number of the epoch that ends, which is the stop sign's call index */
+export const encodeStopSignPreimage = (
+  { digest }: SigningScope,
+  session: LaneKey,
+  epoch: number
+): Uint8Array => concatBytes(STOP_SIGN, digest, encodeLane(session), toBigEndian(epoch, 8))
+
 /** A dedicated buffer would cost more than hashing a small request. */
 const preimageSlab = new Slab()
 
@@ -135,7 +148,8 @@ export const encodeRequestPreimage = (
 
 /**
  * Computes the digest in a session ID. The digest covers the client's key so that no other client
- * can claim the session.
+ * can claim the session. It begins with a prefix of that key, so that the reply cache can tell
+ * which sessions belong to one client.
  */
 export const computeSessionDigest = (
   clientKey: Uint8Array,
@@ -145,7 +159,9 @@ export const computeSessionDigest = (
 ): Uint8Array => {
   const opened = new Uint8Array(8)
   new DataView(opened.buffer).setFloat64(0, openedAtMs)
-  return sha256(concatBytes(clientKey, group, nonce, opened)).subarray(0, SESSION_DIGEST_BYTES)
+  const digest = sha256(concatBytes(clientKey, group, nonce, opened))
+  digest.set(clientKey.subarray(0, OWNER_BYTES))
+  return digest.subarray(0, SESSION_DIGEST_BYTES)
 }
 
 const ANONYMOUS_CLIENTS = encodeAscii("quorate-anonymous-clients/1")
@@ -175,6 +191,8 @@ export interface GroupKeys extends Pick<Keyring, "scope" | "keys"> {
   /** An optional, faster replacement for {@link ownsSession}. */
   readonly ownsSession?: typeof ownsSession
   readonly thresholdKeys?: ThresholdKeys | undefined
+  /** Without it, no stop sign is valid. */
+  readonly system?: QuorumSystem
 }
 /** The signatures that must all be valid, or `undefined` if the proof is known to be invalid. */
 type Jobs = ReadonlyArray<VerifyJob> | undefined
@@ -185,14 +203,32 @@ export const makeRequestJobs = (
   { index, method, body }: Pick<SignedRequest, "index" | "method" | "body">,
   { clientKey: key, nonce, signature }: RequestProof
 ): Jobs => {
-  // No client sends or signs a stop sign, so its proof must be empty and has nothing to verify.
-  if (isSession(session) && isStopSignSession(session))
-    return key.length + nonce.length + signature.length + body.length === 0 ? [] : undefined
+  if (isSession(session) && isStopSignSession(session)) {
+    const isBare = key.length + nonce.length + body.length === 0
+    const signers = isBare && group.system && decodeStopSignProof(group.system, signature)
+    if (!signers) return undefined
+    const jobs = Array.from(signers, ([node, it]) =>
+      makeStopSignJob(group, session, index, node, it)
+    )
+    return jobs.every((job) => job !== undefined) ? jobs : undefined
+  }
   if (!(group.ownsSession ?? ownsSession)(group.scope, session, key, nonce)) return undefined
   const job = makeJob(key, signature, () =>
     encodeRequestPreimage(group.scope, { session, index, method, body })
   )
   return job && [job]
+}
+
+export const makeStopSignJob = (
+  { scope, keys }: GroupKeys,
+  session: LaneKey,
+  epoch: number,
+  author: NodeId,
+  signature: Uint8Array
+): VerifyJob | undefined => {
+  const key = keys.get(author)
+  if (key === undefined || signature.length !== SIGNATURE_BYTES) return undefined
+  return makeJob(key, signature, () => encodeStopSignPreimage(scope, session, epoch))
 }
 
 export const makeProofJobs = (group: GroupKeys, proof: Proof): Jobs => {

@@ -545,7 +545,8 @@ export type Envelope = Message<"quorate.v1.Envelope"> & {
 
   /**
    * For PHASE and REQUEST of a signed method, the Ed25519 signature (64 bytes), followed by a
-   * Merkle path if one signature covers a batch of messages.
+   * Merkle path if one signature covers a batch of messages. For EPOCH, the sender's signature of
+   * the stop sign.
    *
    * @generated from field: bytes signature = 18;
    */

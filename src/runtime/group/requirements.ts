@@ -42,7 +42,13 @@ export const validateGroup = (
 ): GroupProblem | undefined => {
   const threshold = findThresholdPhase(specs) && getThreshold(system)
   if (typeof threshold === "object") return threshold
-  for (const { stateful } of specs) {
+  for (const { stateful, methods } of specs) {
+    const carrier = methods.find(({ call }) => call === "multiparty")
+    if (system.model === "byzantine" && stateful?.stateMachine?.reconfigurable && !carrier?.signed)
+      return {
+        reason: `${carrier?.fullName} is not signed, so one faulty member could end the epoch`,
+        hint: 'set the signed option on that method, or "reconfigurable: false" on the state machine'
+      }
     for (const names of stateful?.intersecting ?? []) {
       const reason = checkIntersection(system, names)
       if (reason !== undefined) return { reason, hint: INTERSECTION_HINT }

@@ -36,7 +36,7 @@ import { ReplicaError } from "../group/errors.ts"
 import type { Group } from "../group/Group.ts"
 import { applyGroupLimits } from "../group/groupLimits.ts"
 import { checkUnaryAccess } from "../group/hostIdentity.ts"
-import { getCaller, isLoopback } from "../group/linkPolicy.ts"
+import { canConnect, distrustsRelays, getCaller, isLoopback } from "../group/linkPolicy.ts"
 import { getPreciseMs, type Observers, observeNode } from "../telemetry/attachObservers.ts"
 import { type LogPrinter, recordLine } from "../telemetry/operatorLog.ts"
 import { randomBytes } from "../transport/clocks.ts"
@@ -299,7 +299,10 @@ export class EpochRuntime {
     if (threshold !== undefined && "reason" in threshold)
       throw new ReplicaError({ location, ...threshold })
     const scope = { digest, epoch: 0 }
-    const keyring = signer && verifier && { scope, keys, signer, verifier, threshold }
+    const isListed = distrustsRelays(group)
+      ? (key: Uint8Array) => canConnect(group, key)
+      : undefined
+    const keyring = signer && verifier && { scope, keys, signer, verifier, isListed, threshold }
     try {
       return new HostBinding({
         host: sharedHost.host,

@@ -363,7 +363,7 @@ export interface CallerIdentity {
 export interface PendingCalls<M> {
   /** The number of pending calls. */
   readonly count: number
-  /** The number of calls that have stopped being pending since the node started. */
+  /** The number of pending calls that have been answered since the node started. */
   readonly endedCount: number
   /** The call that has been pending longest, or `undefined` if no call is pending. */
   readonly oldest: PendingCall<M> | undefined
@@ -373,10 +373,9 @@ export interface PendingCalls<M> {
    */
   readonly after: (number: number) => Iterable<PendingCall<M>>
   /**
-   * Returns true if this node has received the call directly from its client, even if the node has
-   * since replied to it or refused it. Use it to check a proposal, because a Byzantine member can
-   * generate client keys and propose validly signed calls that no real client made. See also the
-   * `admit` directive.
+   * Returns true if this node has received or admitted the call, even if it has since replied. In
+   * an open group, a Byzantine member can generate client keys and propose validly signed calls. To
+   * subject those to the limits on sessions, `admit` them and vote only once they have been seen.
    */
   readonly hasSeen: (call: Pick<CallId, "session" | "index">) => boolean
 }

@@ -67,6 +67,7 @@ class Fuzz {
       system: makeQuorumSystem([1, 2, 3, 4], "byzantine"),
       protocols: PROTOCOLS,
       limits: LIMITS_TINY,
+      signStopSign: () => new Uint8Array(64),
       isEffect: (value: any) => value?.effect === true
     })
     this.tokens = []

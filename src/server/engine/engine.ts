@@ -94,6 +94,7 @@ import { encodeState } from "../../state/stateCodec.ts"
 import type { MethodId } from "../../wire/messages/message.ts"
 import {
   cancelCall,
+  endUnexecutable,
   evictAbandoned,
   expireCalls,
   handleEffectResult,
@@ -157,8 +158,8 @@ export class Engine {
     if (input.kind !== "replay") state.atMs = input.atMs
     handleInput(state, input)
     while (state.admitted.length > 0) {
-      const request = state.admitted.shift()!
-      if (!state.outbox.halted) handleRelayedRequest(state, request)
+      const relayed = state.admitted.shift()!
+      if (!state.outbox.halted) handleRelayedRequest(state, relayed)
     }
     if (state.snapshots.length + state.digests.length > 0) runSnapshotHooks(state)
     return state.outbox.takeOutputs()
@@ -439,6 +440,7 @@ const runSnapshotHooks = (state: EngineState): void => {
 /** Runs timers and `onTurnEnd` hooks, then sends the messages of the turn. */
 const endTurn = (state: EngineState, tick: boolean): void => {
   advanceStopSign(state)
+  endUnexecutable(state)
   state.timers.fire(state.atMs, (timer, argument) => {
     // A state machine that has applied the stop sign makes no further progress. If its protocol's
     // timers ran, they would mistake that for a failed leader.

@@ -18,10 +18,11 @@ import type { Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import { sha256 } from "../../base/sha256.ts"
 import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
-import { EpochProgress, isKnownStopSign } from "../../wire/messages/epochState.ts"
+import { EpochProgress } from "../../wire/messages/epochState.ts"
 import { encodeLane, isStopSignSession, type LaneKey } from "../../wire/messages/laneKey.ts"
-import type { InstanceRef, MethodId, PhaseMessage, Request } from "../../wire/messages/message.ts"
+import type { InstanceRef, MethodId, PhaseMessage } from "../../wire/messages/message.ts"
 import { HandlerEffects } from "./calls/effects.ts"
+import { RelayedCalls, type RelayedRequest } from "./calls/relayedCalls.ts"
 import {
   completeCall,
   rejectAttempt,
@@ -46,6 +47,7 @@ import { SentLog } from "./peers/sentLog.ts"
 import { handleEarlyVotes } from "./peers/voteRouting.ts"
 import type { StateDigest } from "./replication/stateDigests.ts"
 import { StateMachineRunner } from "./replication/stateMachine.ts"
+import { sendEpochStatus } from "./replication/stopSign.ts"
 import { Timers } from "./timers.ts"
 import type { Step } from "./types/directive.ts"
 import type { IsEffect } from "./types/protocol.ts"
@@ -77,6 +79,10 @@ export interface EngineOptions extends RegistryOptions {
    * Default: false, and decisions are applied immediately.
    */
   readonly hasWal?: boolean
+  /** Signs the stop sign with this session. Required if a state machine's requests are signed. */
+  readonly signStopSign?: (session: LaneKey) => Uint8Array
+  /** Whether the host accepts signed requests only from listed clients. Default: false. */
+  readonly listsClients?: boolean
 }
 
 /** A node's tables, all of which are bounded. */
@@ -88,9 +94,12 @@ export class EngineState {
   readonly limits: Limits
   readonly isEffect: IsEffect
   readonly hasWal: boolean
+  readonly signStopSign: EngineOptions["signStopSign"]
+  readonly listsClients: boolean
   readonly outbox = new Outbox()
   readonly handlers: Registry
   readonly sessions: Sessions<CallState>
+  readonly relayed: RelayedCalls
   readonly lanes: ReadonlyMap<LaneKey, ProtocolLane>
   /** The state machines, by protocol ID. */
   readonly machines: ReadonlyMap<MethodId, StateMachineRunner>
@@ -117,7 +126,7 @@ export class EngineState {
   /** Counted votes whose parents are all present, and whose rules run before the step ends. */
   readonly readyVotes: Array<ReceivedVote> = []
   /** Requests from `admit` directives. Their calls open at the end of the step. */
-  readonly admitted: Array<Request> = []
+  readonly admitted: Array<RelayedRequest> = []
   /** Snapshots that were taken in this step. Their hooks run at its end. */
   readonly snapshots: Array<{ readonly protocol: Protocol; readonly snapshot: Snapshot }> = []
   /** State digests that were completed in this step. Their hooks run at its end. */
@@ -150,6 +159,8 @@ export class EngineState {
     this.limits = limits
     this.isEffect = options.isEffect
     this.hasWal = options.hasWal === true
+    this.signStopSign = options.signStopSign
+    this.listsClients = options.listsClients === true
     const now = (): number => this.atMs + this.sessions.clusterOffsetMs
     const uptime = (): number => this.atMs - this.bootedMs
     this.handlers = new Registry(options, {
@@ -167,12 +178,7 @@ export class EngineState {
       recentSnapshot: (protocol, least) =>
         this.machines.get(protocol)!.recentSnapshot(least, this.atMs),
       offeredSnapshot: (protocol) => this.machines.get(protocol)!.offer,
-      hasSeen: (key, index) => {
-        if (isStopSignSession(key)) return isKnownStopSign(this.epoch, key, index)
-        const session = this.sessions.get(key)
-        const isOpen = session?.open.get(index)?.call?.isRejected === false
-        return isOpen || session?.isFinished(index) === true
-      }
+      hasSeen: (protocol, session, index) => this.hasSeen(protocol, { session, index })
     })
     this.lanes = this.handlers.lanes
     this.machines = StateMachineRunner.createAll(this, this.handlers)
@@ -180,6 +186,7 @@ export class EngineState {
       .filter((node) => node !== self)
       .map((node) => new PeerProgress(node, system.rank(node), limits))
     this.sessions = new Sessions(limits, system.size, options.getCaller)
+    this.relayed = new RelayedCalls(system.size, limits, this.sessions)
     this.earlyVotes = new MessageBuffer(system.size, limits.earlyVotesMax, bytesMax)
     this.missingVotes = new MessageBuffer(system.size, 4 * limits.earlyVotesMax, bytesMax)
     this.orphans = new OrphanPool(2 * system.size, limits.unresolvedMessagesMax, bytesMax)
@@ -195,6 +202,9 @@ export class EngineState {
   }
   replyTentatively(call: CallRef, reply: TentativeReply): void {
     replyTentatively(this, call, reply)
+  }
+  sendEpochStatus(peer: PeerProgress): void {
+    sendEpochStatus(this, peer)
   }
   rejectPendingAttempts(protocol: Protocol): void {
     rejectPendingAttempts(this, protocol)
@@ -260,6 +270,17 @@ export class EngineState {
     return lane === undefined ? this.sessions.isExpired(key) : lane.isFinished(index)
   }
 
+  private hasSeen(protocol: MethodId, call: CallRef): boolean {
+    const { session: key, index } = call
+    if (isStopSignSession(key)) return this.epoch.authorized !== undefined
+    const session = this.sessions.get(key)
+    if (session?.open.get(index)?.call?.isRejected === false || session?.isFinished(index))
+      return true
+    return (
+      this.relayed.has(call) || this.machines.get(protocol)?.replyCache.canExecute(call) === false
+    )
+  }
+
   /** Returns the size of each table. */
   size(): { readonly [table: string]: number } {
     const sum = (counts: ReadonlyArray<number>): number => counts.reduce((a, b) => a + b, 0)
@@ -275,6 +296,7 @@ export class EngineState {
       sent: this.sent.count,
       sentBytes: this.sent.bytes,
       clientBytes: this.sessions.bytes,
+      relayed: this.relayed.count,
       earlyVotes: this.earlyVotes.count,
       missingVotes: this.missingVotes.count,
       deferred: this.deferred.size,

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest"
-import { getSigner, makeKeyring } from "../../../test/support/harnesses/signingNode.ts"
+import { getSigner, makeKeyring, SYSTEM } from "../../../test/support/harnesses/signingNode.ts"
 import { makeProtocol, makeRequest } from "../../../test/support/stepped/jsonProtocol.ts"
 import { LIMITS } from "../../base/limits.ts"
 import type { Verifier } from "../../base/ports.ts"
@@ -37,6 +37,8 @@ const setUp = () => {
     keyring.verifier.verify(jobs, done)
   }
   const queue = new BatchVerifier({
+    system: SYSTEM,
+    epoch: 1,
     limits: LIMITS,
     methods: new Map([[getMethodId(ask!.fullName), { ...ask!, signed: true }]]),
     keyring: { ...keyring, verifier: { verify } },

@@ -1,6 +1,11 @@
 /** P8: memory for unverified messages is bounded, per sender and for all clients. */
 import { describe, expect, it } from "vitest"
-import { MEMBERS, makeKeyring, signAs } from "../../../test/support/harnesses/signingNode.ts"
+import {
+  MEMBERS,
+  makeKeyring,
+  SYSTEM,
+  signAs
+} from "../../../test/support/harnesses/signingNode.ts"
 import { echo } from "../../../test/support/stepped/engineHelpers.ts"
 import {
   jsonCodec,
@@ -36,6 +41,8 @@ const verifying = () => {
     waiting.push(() => done(jobs.map(() => true)))
   }
   const queue = new BatchVerifier({
+    system: SYSTEM,
+    epoch: 1,
     limits,
     methods,
     keyring: { ...makeKeyring(1), verifier: { verify } },
@@ -109,6 +116,8 @@ it.each([
   const jobs: Array<() => void> = []
   const delivered: Array<Input> = []
   const queue = new BatchVerifier({
+    system: SYSTEM,
+    epoch: 1,
     limits,
     methods: new Map(Array.from(methods, ([id, method]) => [id, { ...method, proofs }])),
     keyring: { ...keyring, threshold: keys.makeKeyring(1, MEMBERS, 3, (job) => jobs.push(job)) },

@@ -18,7 +18,9 @@ import { Fifo } from "../../base/fifo.ts"
 import type { Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { VerifyJob } from "../../base/ports.ts"
+import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
 import { toRootJob } from "../../wire/merkleBatch.ts"
+import { makeStopSignSession } from "../../wire/messages/laneKey.ts"
 import { type ClientMessage, getPayloadBytes, type MethodId } from "../../wire/messages/message.ts"
 import {
   type GroupKeys,
@@ -27,6 +29,7 @@ import {
   makePhaseJob,
   makeProofJobs,
   makeRequestJobs,
+  makeStopSignJob,
   makeThresholdJob
 } from "../../wire/signedBytes.ts"
 import type { Input, Route } from "../engine/types/input.ts"
@@ -64,6 +67,8 @@ const NO_JOBS: ReadonlyArray<VerifyJob> = []
 export interface BatchVerifierOptions {
   readonly limits: Limits
   readonly keyring: Keyring
+  readonly system: QuorumSystem
+  readonly epoch: number
   readonly methods: ReadonlyMap<MethodId, MethodSpec>
   /**
    * Receives each sender's messages in order. Those with invalid signatures are marked `forged`.
@@ -86,9 +91,9 @@ export class BatchVerifier {
   constructor(options: BatchVerifierOptions) {
     this.options = options
     this.verified = new VerifiedCache(options.limits.verifiedBytesMax)
-    const { scope, keys, threshold } = options.keyring
-    const { ownsSession } = new SessionOwnerCache(scope)
-    this.keys = { scope, keys, ownsSession, thresholdKeys: threshold?.keys }
+    const { scope, keys, threshold, isListed } = options.keyring
+    const { ownsSession } = new SessionOwnerCache(scope, isListed)
+    this.keys = { scope, keys, ownsSession, thresholdKeys: threshold?.keys, system: options.system }
   }
 
   /**
@@ -236,6 +241,13 @@ export class BatchVerifier {
   /** Returns the signatures to verify, or `undefined` if the message is certainly forged. */
   private collectJobs(input: IncomingInput): ReadonlyArray<VerifyJob> | undefined {
     if (input.kind === "cancel") return NO_JOBS
+    if (input.kind === "message" && input.message.kind === "epoch") {
+      const { next, signature } = input.message
+      if (signature === undefined) return NO_JOBS
+      const session = makeStopSignSession(next)
+      const job = makeStopSignJob(this.keys, session, this.options.epoch, input.from, signature)
+      return job && [job]
+    }
     const message = input.kind === "request" ? input.request : input.message
     const method = "method" in message ? this.options.methods.get(message.method) : undefined
     if (method === undefined || !("body" in message)) return NO_JOBS
@@ -285,7 +297,8 @@ export class BatchVerifier {
       if (proofJobs === undefined) return undefined
       for (const job of proofJobs) jobs.push(job)
     }
-    return jobs
+    // `collectProofs` has counted each stop sign as only one signature.
+    return jobs.length <= limits.signaturesPerMessageMax ? jobs : undefined
   }
 }
 

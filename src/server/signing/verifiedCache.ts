@@ -7,7 +7,7 @@
 import { bytesEqual } from "../../base/bytes.ts"
 import type { VerifyJob } from "../../base/ports.ts"
 import type { LaneKey } from "../../wire/messages/laneKey.ts"
-import { ownsSession, type SigningScope } from "../../wire/signedBytes.ts"
+import { type Keyring, ownsSession, type SigningScope } from "../../wire/signedBytes.ts"
 
 /** The estimated memory overhead of an entry, in addition to the signed bytes. */
 const ENTRY_BYTES = 512
@@ -66,23 +66,29 @@ const toCacheKey = (signature: Uint8Array): number =>
 
 const SESSIONS_MAX = 4096
 
-/** Caches the owners of recent sessions, so that ownership is not recomputed for each request. */
+/**
+ * Checks that a session belongs to a client that the group admits, and caches the result. A member
+ * can embed any request in a message, so checking the clients of links would not be enough.
+ */
 export class SessionOwnerCache {
   private readonly owners = new Map<
     LaneKey,
     { readonly key: Uint8Array; readonly nonce: Uint8Array }
   >()
   private readonly scope: SigningScope
+  private readonly isListed: Keyring["isListed"]
 
-  constructor(scope: SigningScope) {
+  constructor(scope: SigningScope, isListed?: Keyring["isListed"]) {
     this.scope = scope
+    this.isListed = isListed
   }
 
   readonly ownsSession: typeof ownsSession = (_, session, key, nonce) => {
     const owner = this.owners.get(session)
     if (owner !== undefined && bytesEqual(owner.key, key) && bytesEqual(owner.nonce, nonce))
       return true
-    if (!ownsSession(this.scope, session, key, nonce)) return false
+    if (!ownsSession(this.scope, session, key, nonce) || this.isListed?.(key) === false)
+      return false
     if (this.owners.size >= SESSIONS_MAX) this.owners.delete(this.owners.keys().next().value!)
     this.owners.set(session, { key: new Uint8Array(key), nonce: new Uint8Array(nonce) })
     return true

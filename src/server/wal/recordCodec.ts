@@ -186,7 +186,8 @@ const commandSlices: Field<ReadonlyArray<CommandSlice>> = list<CommandSlice>({
   read: (from) => ({ start: from.uint(), length: from.uint(), ...optionalCall.read(from) })
 })
 
-type Fields<E> = { readonly [K in Exclude<keyof E, "kind" | "snapshot">]-?: Field<E[K]> }
+type Unlogged = "snapshot" | "signature" | "forged"
+type Fields<E> = { readonly [K in Exclude<keyof E, "kind" | Unlogged>]-?: Field<E[K]> }
 type OtherEntry = Exclude<WalEntry, PhaseMessage> | BackReference
 type Entries = {
   readonly [K in OtherEntry["kind"]]: readonly [

@@ -4,7 +4,7 @@ import type { NodeId } from "../../base/NodeId.ts"
 import {
   batchesEqual,
   CallView,
-  type EncodedCommand,
+  isStopSign,
   type ParsedCallId
 } from "../../server/engine/types/batch.ts"
 import { OperationRejectedError } from "../../server/engine/types/operationRejectedError.ts"
@@ -19,12 +19,7 @@ import type {
   WatermarkEntry
 } from "../../server/engine/types/walRecord.ts"
 import { decodeState, encodeState } from "../../state/stateCodec.ts"
-import {
-  decodeLane,
-  formatLane,
-  isStopSignSession,
-  type LaneKey
-} from "../../wire/messages/laneKey.ts"
+import { decodeLane, formatLane, type LaneKey } from "../../wire/messages/laneKey.ts"
 import { type CallFormatter, type CallKey, formatCallKey, toCallKey } from "./callKey.ts"
 import type { OrderPosition } from "./checkRealTime.ts"
 import { formatDiff } from "./diff.ts"
@@ -398,9 +393,6 @@ const catchRejection = (apply: () => unknown): unknown => {
     throw thrown
   }
 }
-
-const isStopSign = ({ call }: EncodedCommand): boolean =>
-  call !== undefined && isStopSignSession(call.session)
 
 const getCallKey = ({ session, index }: CallView): CallKey => toCallKey(decodeLane(session), index)
 

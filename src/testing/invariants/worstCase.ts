@@ -71,6 +71,17 @@ export const computeMemoryBounds = (l: Limits, group: GroupShape): ReadonlyArray
     ["open instances, excluding votes", instances, ENTRY_BYTES * (1 + group.rows), "instances"],
     ["votes in open instances, excluding bodies", votes, VOTE_BYTES],
     ["bodies of votes in open instances", votes, l.bodyBytesMax],
+    [
+      "relayed calls, excluding bodies",
+      applies * group.members * l.relayedCallsMax,
+      8 * ENTRY_BYTES,
+      "relayed"
+    ],
+    [
+      "bytes of relayed calls (encoded and decoded)",
+      applies * group.members,
+      2 * l.peerInFlightBytesMax
+    ],
     ["early votes, excluding bodies", peers * l.earlyVotesMax, ENTRY_BYTES, "earlyVotes"],
     ["bytes of early votes", peers, l.peerInFlightBytesMax],
     // The factor of 4 mirrors src/server/engine/engineState.ts.

@@ -4,11 +4,13 @@
  * If a protocol has a state machine, all members must leave the epoch in the same state. They
  * therefore agree on a stop sign, which also identifies the next epoch.
  */
+
 import { bytesEqual, NO_BYTES } from "../../base/bytes.ts"
+import type { NodeId } from "../../base/NodeId.ts"
 import { RankSet } from "../../base/rankSet.ts"
 import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
 import { type EpochState, type EpochStatus, hasReached } from "./epochStatus.ts"
-import { type LaneKey, makeStopSignSession } from "./laneKey.ts"
+import type { LaneKey } from "./laneKey.ts"
 import type { MethodId } from "./message.ts"
 
 /**
@@ -34,6 +36,10 @@ export class EpochProgress {
   state: EpochState
   /** The protocols whose stop sign, the epoch's last call, is pending or has been applied. */
   readonly stopSigns = new Set<MethodId>()
+  /** The stop sign that each member has most recently signed. */
+  readonly endorsements = new Map<NodeId, SignedStopSign>()
+  /** The first authorized stop sign that this node has learned of. */
+  authorized: SignedStopSign | undefined
   /**
    * The index of the next `Table` page to encode. A node encodes its state gradually before the
    * epoch ends, so that the final snapshot causes only a short pause.
@@ -41,7 +47,7 @@ export class EpochProgress {
   nextPage = 0
   /** The encoded configuration of the next epoch. It is empty until the epoch is closing. */
   next: Uint8Array = NO_BYTES
-  /** The latest transition, if any. The node sends it to each peer that connects. */
+  /** The latest transition, if any. */
   lastStatus: EpochStatus | undefined
 
   constructor(number: number) {
@@ -64,12 +70,11 @@ export class EpochProgress {
   }
 }
 
-/** Returns true if `session` and `index` identify the stop sign for the known next epoch. */
-export const isKnownStopSign = (
-  { number, next }: EpochProgress,
-  session: LaneKey,
-  index: number
-): boolean => next.length > 0 && index === number && session === makeStopSignSession(next)
+/** A stop sign's session, with one member's signature or with the whole proof. */
+export interface SignedStopSign {
+  readonly session: LaneKey
+  readonly signature: Uint8Array
+}
 
 /** One epoch of a group. */
 export interface EpochPlan {

@@ -24,4 +24,8 @@ export interface EpochStatus {
   readonly state: EpochState
   /** The encoded configuration of the next epoch, in the states `closing` and `over`. */
   readonly next: Uint8Array
+  /** The sender's signature of the stop sign for `next`, if the protocol's requests are signed. */
+  readonly signature?: Uint8Array
+  /** Set by the receiver if the signature is invalid. */
+  readonly forged?: true
 }

@@ -51,6 +51,13 @@ export const getOpenedMs = (session: LaneKey): number => {
   return ms
 }
 
+/** The length of the prefix of the client's key with which a session's digest begins. */
+export const OWNER_BYTES = 6
+
+/** Returns a short name for the session's client, which is the same in all of its sessions. */
+export const getOwner = (session: LaneKey): string =>
+  session.slice(OPENED_BYTES, OPENED_BYTES + OWNER_BYTES)
+
 /** Converts each byte to one character, without validating the result. */
 export const decodeLane = (bytes: Uint8Array): LaneKey => {
   if (bytes.length === SESSION_BYTES) return decodeSession(bytes, 0)

@@ -155,6 +155,7 @@ export const noPrepareEcho = scripted({
     }
   },
   clients: [startAfter(1_000, put("x", "a"))],
+  isOpen: true,
   limits: { sessionsMax: 128 }
 })
 
@@ -314,7 +315,6 @@ export const tentativeAnyView = ((): ReturnType<typeof scripted> => {
     script: (context) => {
       world = context.world
       isWritten = hasProposed = false
-      for (const node of context.nodes) node.jumpClock(-node.skewMs)
       world.time.after(WRITE_MS - 10, () => {
         hold(1, 3, WRITE_MS + 900)
         hold(context.clients[0]!.endpoint, 3, 12_000)

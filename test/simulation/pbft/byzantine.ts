@@ -29,7 +29,7 @@ import { START_MS } from "../../../src/testing/simulator/network/world.ts"
 import { type CheckedRun, checkRun } from "../../../src/testing/simulator/run/checkRun.ts"
 import type { Run } from "../../../src/testing/simulator/run/run.ts"
 import { encodeLane, type LaneKey } from "../../../src/wire/messages/laneKey.ts"
-import { getMethodId } from "../../../src/wire/messages/message.ts"
+import { getMethodId, type Request } from "../../../src/wire/messages/message.ts"
 import type { SignedRequest } from "../../../src/wire/messages/signedMessage.ts"
 import { withWindow } from "../../../tools/sim/protocols.ts"
 
@@ -170,12 +170,16 @@ export class ColludingClient {
     return this.submit(session, index, StateMachine.encodeOperation(store, { operation }).content)
   }
 
+  sign(request: Request): Request {
+    return this.key.attachProof(request)
+  }
+
   /** Signs a request whose operation is `content`, which need not be valid. */
   submit(session: LaneKey, index: number, content: Uint8Array): SignedRequest {
     const body = toBinary(OperationSchema, create(OperationSchema, { content }))
     const method = getMethodId("pbft.v1.Pbft/Submit")
     const at = { session, index, ackedBelow: 1, method, deadlineMs: 0, body }
-    const { proof } = this.key.attachProof({ kind: "request", ...at })
+    const { proof } = this.sign({ kind: "request", ...at })
     return { session: encodeLane(session), index, method, body, ...proof! }
   }
 }
@@ -262,6 +266,15 @@ export interface ScenarioOptions extends AttackOptions {
   /** Schedules scripted faults, such as network changes. */
   readonly script?: SimulateOptions["script"]
   readonly scriptMs?: number
+  /** Whether the engines treat the group as one with `"clients": "any"`. Default: false. */
+  readonly isOpen?: boolean
+}
+
+const openToAll: ReplicaDecorator = {
+  engine: (engine) => {
+    Object.assign(engine.state, { listsClients: false })
+    return engine
+  }
 }
 
 /** Simulates an attack once, with optional bugs injected into every node's handlers or engine. */
@@ -292,7 +305,7 @@ export const runScenario = (
     choices: [],
     programs,
     guarantees: { totality: false, quorums: false },
-    decorate,
+    decorate: { ...(tried.isOpen && openToAll), ...decorate },
     limits: { bodyBytesMax: LIMITS.bodyBytesMax, ...limits },
     scriptMs,
     ...(script && { script })

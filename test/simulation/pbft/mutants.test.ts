@@ -132,6 +132,7 @@ const MUTANTS: { readonly [name: string]: Mutant } = {
     handlers: { prePrepare: withContext(() => ({ calls: { hasSeen: () => true } })) },
     faultyProtocol: proposeFirst(...invented),
     clients: [readsZ],
+    isOpen: true,
     limits: { sessionsMax: 128 }
   },
   "backups that keep a primary that serves one call at a time": {

@@ -58,7 +58,7 @@ const LAST = 2 ** 52 - 1
 
 const YEAR_MS = 31_536_000_000
 
-/** Orders calls from 4,608 invented clients whose sessions are dated a year in the future. */
+/** Orders calls in 4,608 sessions that are dated a year in the future. */
 const crowding = () => {
   const batches = Array.from({ length: 9 }, (_, slot) =>
     Array.from({ length: 512 }, (_, i) =>
@@ -123,7 +123,7 @@ const SCENARIOS: { readonly [name: string]: AttackOptions } = {
             )
     })
   },
-  "orders calls from thousands of invented clients": {
+  "orders its own calls in thousands of sessions": {
     clients: [startAfter(2_000, writer("a"))],
     faultyProtocol: crowding()
   },

@@ -8,6 +8,7 @@ import type { PeerMessage, PhaseMessage } from "../../../src/wire/messages/messa
 import { encodePhasePreimage, type Keyring } from "../../../src/wire/signedBytes.ts"
 
 export const MEMBERS = [1, 2, 3, 4]
+export const SYSTEM = makeQuorumSystem(MEMBERS, "byzantine")
 export const DIGEST = new Uint8Array(32).fill(7)
 const simulated = new SimKeys()
 const soon = (then: () => void): void => then()
@@ -54,7 +55,7 @@ export const makeSigningHost = (
   let nowMs = 2_000
   const host = new ReplicaCore({
     self: 1,
-    system: makeQuorumSystem(MEMBERS, "byzantine"),
+    system: SYSTEM,
     protocols: [protocol],
     limits: LIMITS,
     wal: undefined,

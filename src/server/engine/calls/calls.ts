@@ -13,6 +13,7 @@
 
 import { bytesEqual, NO_BYTES } from "../../../base/bytes.ts"
 import type { ErrorCode } from "../../../base/errorCode.ts"
+import { tryOrUndefined } from "../../../base/tryOrUndefined.ts"
 import {
   CALL_INDEX_MAX,
   getOpenedMs,
@@ -27,16 +28,19 @@ import {
   getDurability,
   type Invocation,
   type Method,
+  type Protocol,
   type ResultHandler
 } from "../handlers/method.ts"
 import type { StateMachines } from "../replication/stateMachine.ts"
 import { completeAfterEpoch, usesStopSign } from "../replication/stopSign.ts"
+import { completesOwnCall, type Step } from "../types/directive.ts"
 import type { Input, Route } from "../types/input.ts"
 import { type IsEffect, MAYBE_PER_CLIENT, PER_CLIENT, tryDecode } from "../types/protocol.ts"
 import type { CallCompleter, CallRef, FinalReply } from "../types/reply.ts"
 import type { BufferedMessage, MessageBuffer } from "../voting/earlyVotes.ts"
 import type { Instance } from "../voting/lanes.ts"
 import type { HandlerEffects } from "./effects.ts"
+import { makeDetachedCall, type RelayedCalls, type RelayedRequest } from "./relayedCalls.ts"
 import {
   acknowledge,
   completeCall,
@@ -56,6 +60,10 @@ export interface CallDeps extends ReplyDeps, StateMachines, CallCompleter {
   readonly earlyVotes: MessageBuffer<PhaseMessage>
   readonly sent: { readonly deletableBytes: number }
   readonly logFull: boolean
+  readonly relayed: RelayedCalls
+  /** Whether the host accepts signed requests only from the clients that the group file lists. */
+  readonly listsClients: boolean
+  readonly activeProtocols: Set<Protocol>
   /** When a call was first rejected for lack of capacity, or 0. */
   overloadedAtMs: number
   /** Runs a handler, and passes its result to `then` unless it throws. */
@@ -74,13 +82,72 @@ const NO_ROUTE: Route = 0
  * route until the client's own request arrives. A relayed request never evicts a session or changes
  * a call that is already open.
  *
- * Whether the request is admitted must not depend on which of the client's acknowledgments have
- * reached this node. Otherwise a correct leader could hold a call that the other nodes reject, and
- * none of its batches would commit.
+ * The request is verified, so if it is a stop sign, the group has authorized it.
  */
-export const handleRelayedRequest = (state: CallDeps, request: Request): void => {
-  const session = state.sessions.get(request.session)
-  if (session?.open.get(request.index)?.call === undefined) handleRequest(state, NO_ROUTE, request)
+export const handleRelayedRequest = (state: CallDeps, { request, rank }: RelayedRequest): void => {
+  const { sessions, relayed, epoch } = state
+  const { session, index, proof } = request
+  const method = state.handlers.byId.get(request.method)!
+  const { protocol } = method
+  if (isStopSignSession(session)) {
+    epoch.authorized ??= proof && { session, signature: proof.signature }
+    return protocol.waits.markCallsChanged()
+  }
+  const getOpenCall = () => sessions.get(session)?.open.get(index)?.call
+  if (getOpenCall() === undefined && !relayed.has(request)) handleRequest(state, NO_ROUTE, request)
+  if (!mustHold(state, method, request)) return
+  const open = getOpenCall()
+  const pending = open !== undefined && open.number > 0 ? open : relayed.findPending(request)
+  const call = pending ?? openDetached(state, method, request)
+  if (call !== undefined) state.outbox.count("relayed_call_evicted", relayed.hold(call, rank))
+}
+
+/** See relayedCalls.ts. */
+const mustHold = (state: CallDeps, { protocol }: Method, request: Request): boolean => {
+  const { system, epoch, machines, sessions, listsClients } = state
+  const { session } = request
+  if (system.model !== "byzantine" || !epoch.acceptsCalls) return false
+  if (machines.get(protocol.id)?.replyCache.canExecute(request) !== true) return false
+  // In an open group, only the session table limits the clients that a member can invent.
+  return listsClients || sessions.get(session) !== undefined || sessions.isExpired(session)
+}
+
+/**
+ * Opens a call that its session has not accepted. The handler only decides whether the call becomes
+ * pending. Its directives do not execute, because it may already have run for this call.
+ */
+const openDetached = (state: CallDeps, method: Method, request: Request) => {
+  const call = makeDetachedCall(state, method, request)
+  if (call === undefined) return undefined
+  const { protocol } = method
+  const step = tryOrUndefined(() => method.run(makeCallContext(call, state.atMs)))
+  const isAccepted =
+    step !== undefined &&
+    !state.isEffect(step) &&
+    [step as Step].flat().every((it) => it?.kind !== "refuse" && !completesOwnCall(it))
+  if (isAccepted) protocol.calls.add(call)
+  protocol.waits.markCallsChanged()
+  if (protocol.hooks.has("onTurnEnd")) state.activeProtocols.add(protocol)
+  return call
+}
+
+/**
+ * Ends the oldest pending calls if they can no longer execute, for example because their client has
+ * skipped far ahead. No leader will order them, so they must not count against the leader.
+ */
+export const endUnexecutable = (state: CallDeps): void => {
+  if (state.system.model !== "byzantine") return
+  for (const { protocol, isStopped } of state.machines.values()) {
+    const { calls } = protocol
+    for (let call = calls.oldest; call !== undefined && !isStopped; call = calls.oldest) {
+      const reply = getCachedReply(state, call)
+      if (reply === undefined) break
+      const callRef = { session: call.session.key, index: call.index }
+      state.relayed.end(callRef, false)
+      calls.delete(call)
+      completeCall(state, callRef, reply, "decided")
+    }
+  }
 }
 
 export const handleRequest = (
@@ -287,6 +354,7 @@ const openCall = (
     hasTriedRead: false,
     token: 0,
     number: 0,
+    holders: 0,
     dueMs: computeDueMs(state, request),
     response: undefined
   }

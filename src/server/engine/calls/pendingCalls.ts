@@ -12,6 +12,8 @@ import { RingMap } from "../../../base/ringMap.ts"
 export interface NumberedCall {
   /** The call's number in its protocol's {@link PendingCalls}, from 1, or 0 if it is not there. */
   number: number
+  /** The number of members for which the call must stay pending. See relayedCalls.ts. */
+  holders: number
 }
 
 /** The ring's capacity. More pending calls than this are supported, but are rare and slower. */
@@ -27,6 +29,8 @@ export class PendingCalls<Call extends NumberedCall = NumberedCall> {
   private first = 1
   /** The number of the most recently added call. */
   newest = 0
+  /** Omits the calls that were dropped, because a client can cause any number of those. */
+  endedCount = 0
 
   add(call: Call): void {
     if (call.number > 0) return
@@ -34,7 +38,9 @@ export class PendingCalls<Call extends NumberedCall = NumberedCall> {
     this.byNumber.set(call.number, call)
   }
 
-  delete(call: Call): void {
+  delete(call: Call, isAnswered = false): void {
+    if (call.number === 0 || call.holders > 0) return
+    if (isAnswered) this.endedCount++
     this.byNumber.delete(call.number)
     call.number = 0
     while (this.first <= this.newest && !this.byNumber.has(this.first)) this.first++
@@ -44,13 +50,11 @@ export class PendingCalls<Call extends NumberedCall = NumberedCall> {
   skip(count: number): void {
     this.newest += count
     this.first += count
+    this.endedCount += count
   }
 
   get count(): number {
     return this.byNumber.size
-  }
-  get endedCount(): number {
-    return this.newest - this.byNumber.size
   }
   get oldest(): Call | undefined {
     return this.byNumber.get(this.first)

@@ -32,7 +32,9 @@ export interface SessionCall extends InstanceCall, NumberedCall {
   readonly method: InstanceCall["method"] & {
     readonly call: CallKind
     /** A session removes the calls that it closes from their protocol's pending calls. */
-    readonly protocol: { readonly calls: { delete(call: NumberedCall): void } }
+    readonly protocol: {
+      readonly calls: { delete(call: NumberedCall, isAnswered?: boolean): void }
+    }
   }
   /** The encoded metadata. The handler's context contains the decoded form. */
   readonly metadata: Uint8Array | undefined
@@ -116,7 +118,7 @@ export class Session<Call extends SessionCall = SessionCall> extends Lane<Call> 
 
   /** Finishes a call, and caches its reply unless the client has already acknowledged the call. */
   finish(index: number, reply: FinalReply): void {
-    this.close(index)
+    this.close(index, true)
     if (index < this.ackedBelow) {
       this.late.delete(index)
     } else {
@@ -198,7 +200,7 @@ export class Session<Call extends SessionCall = SessionCall> extends Lane<Call> 
     }
   }
 
-  private close(index: number): Call | undefined {
+  private close(index: number, isAnswered: boolean): Call | undefined {
     const instance = this.open.get(index)
     const running = this.running.get(index)
     const call = this.call(index)
@@ -206,7 +208,7 @@ export class Session<Call extends SessionCall = SessionCall> extends Lane<Call> 
     if (call !== undefined) {
       this.charge(-getQuotaBytes(call))
       this.client.calls--
-      call.method.protocol.calls.delete(call)
+      call.method.protocol.calls.delete(call, isAnswered)
     }
     this.owner.openCount -= (instance === undefined ? 0 : 1) + (running === undefined ? 0 : 1)
     this.open.delete(index)
@@ -267,7 +269,7 @@ export class Session<Call extends SessionCall = SessionCall> extends Lane<Call> 
   }
 
   private lose(index: number): void {
-    const call = this.close(index)
+    const call = this.close(index, false)
     if (call !== undefined) call.route = 0
     this.late.delete(index)
   }

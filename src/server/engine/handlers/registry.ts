@@ -72,7 +72,7 @@ export interface EngineAccess {
   readonly recentSnapshot: (protocol: MethodId, least: number) => Snapshot | undefined
   readonly offeredSnapshot: (protocol: MethodId) => Snapshot | undefined
   /** Returns true if this node has accepted the call, whether it is pending or has finished. */
-  readonly hasSeen: (session: LaneKey, index: number) => boolean
+  readonly hasSeen: (protocol: MethodId, session: LaneKey, index: number) => boolean
   /** Returns true for this node, and for a member to which it has a link. */
   readonly isConnected: (node: NodeId) => boolean
   /** The cluster time, and the time since the engine booted. */
@@ -141,7 +141,8 @@ export class Registry {
     const ownLanes = Object.keys(lanes).map((name) => this.lanes.get(name)!)
     const waits = new WaitingRules<PhaseRule, ReceivedVote>(this.reads, ownLanes, calls)
     const { engine, node } = this
-    const { clock, random, hasSeen, isConnected } = engine
+    const { clock, random, isConnected } = engine
+    const hasSeen = (session: LaneKey, index: number) => engine.hasSeen(id, session, index)
     const { records } = stateful
     const shared = {
       ...DIRECTIVES,

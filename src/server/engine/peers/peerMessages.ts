@@ -13,6 +13,7 @@ import { COUNT_MAX, formatLane } from "../../../wire/messages/laneKey.ts"
 import type { PeerMessage, PhaseMessage } from "../../../wire/messages/message.ts"
 import type { EngineState } from "../engineState.ts"
 import type { Method } from "../handlers/method.ts"
+import { handleEpochStatus } from "../replication/stopSign.ts"
 import { getVotableInstance, matchesPhase } from "../voting/votes.ts"
 import { handleLagging, handleTruncated } from "./lagging.ts"
 import type { PeerProgress } from "./peerProgress.ts"
@@ -49,7 +50,9 @@ export const handlePeerMessage = (
     case "progress":
       return handleProgress(peer, message)
     case "epoch":
-      return state.outbox.emit({ kind: "epoch", of: peer.node, status: message })
+      return message.forged === true
+        ? reportFault(state, peer, "bad_signature")
+        : handleEpochStatus(state, peer.node, message)
     default:
       return unreachable(message)
   }

@@ -23,7 +23,6 @@ import { mark } from "../../../base/coverageMark.ts"
 import type { Limits } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import { getQuorumValue, type QuorumSystem } from "../../../quorum/QuorumSystem.ts"
-import type { EpochProgress } from "../../../wire/messages/epochState.ts"
 import type {
   PhaseMessage,
   Progress,
@@ -54,7 +53,7 @@ interface FlowDeps {
 /** What the receiving side needs. */
 export interface ReceiverDeps extends FlowDeps, LaneLookup {
   readonly peers: ReadonlyArray<PeerProgress>
-  readonly epoch: EpochProgress
+  sendEpochStatus(peer: PeerProgress): void
 }
 
 /** What the sending side needs. */
@@ -86,8 +85,7 @@ export const handleLinkUp = (state: ReceiverDeps, peer: PeerProgress, storeId: s
   // sequence numbers. Skipping those numbers would skip the new messages.
   if (lastReceived > heard) mark("peers: re-requested messages that the peer may have lost")
   requestFrom(state, peer, lastReceived === 0 ? 0 : Math.min(lastReceived, heard) + 1)
-  const { lastStatus } = state.epoch
-  if (lastStatus !== undefined) state.outbox.send(peer, lastStatus)
+  state.sendEpochStatus(peer)
   for (const lane of state.votedLanes()) {
     lane.requeueRequest(peer.rank)
     requestDroppedFrom(state, peer, lane)

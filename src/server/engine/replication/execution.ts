@@ -16,9 +16,10 @@
  */
 
 import type { LaneKey } from "../../../wire/messages/laneKey.ts"
+import type { RelayedCalls } from "../calls/relayedCalls.ts"
 import { getFailure } from "../handlers/directives.ts"
 import type { Protocol } from "../handlers/method.ts"
-import { type Batch, batchesEqual } from "../types/batch.ts"
+import { type Batch, batchesEqual, isStopSign } from "../types/batch.ts"
 import type { Input } from "../types/input.ts"
 import type { IsEffect } from "../types/protocol.ts"
 import type { CallRef, TentativeReply } from "../types/reply.ts"
@@ -35,6 +36,7 @@ import type {
 
 export interface ExecutionDeps extends ReadDeps, SnapshotDeps, WindowListener {
   readonly hasWal: boolean
+  readonly relayed: RelayedCalls
   readonly isEffect: IsEffect
   readonly lanes: ReadonlyMap<LaneKey, ProtocolLane>
   /** The protocols whose `onTurnEnd` hook must run. */
@@ -70,7 +72,9 @@ export const applyCommands = (
     machine.guard(() => machine.propose(index, round, items))
     return execute(state, machine)
   }
-  if (snapshot) machine.snapshotsAt.add(index)
+  // No index after the stop sign can trigger the snapshot that a lagging member needs.
+  if (snapshot || (protocol.hooks.has("onSnapshotTaken") && items.some(isStopSign)))
+    machine.snapshotsAt.add(index)
   const entry: DecidedEntry = {
     kind: "decided",
     protocol: protocol.id,
@@ -210,5 +214,6 @@ const executeDecided = (state: ExecutionDeps, machine: StateMachineRunner): void
 
 const replyToApplied = (state: ExecutionDeps, applied: CallOutcome | undefined): void => {
   if (applied === undefined) return
+  state.relayed.end(applied.call)
   state.completeCall(applied.call, applied.answer, "decided")
 }

@@ -53,6 +53,26 @@ describe("ReplyCache", () => {
     expect([...getSessions(cache).values()][0]!.above.size).toBe(1)
   })
 
+  it("evicts a client's own sessions if it crowds a Byzantine group, even with future dates", () => {
+    const { sessionsMax } = REPLY_CACHE_LIMITS
+    const cache = new ReplyCache()
+    cache.add(callId(1, 2), makeReply("a"), true)
+    for (let at = 1; at <= 2 * sessionsMax; at++)
+      cache.add(callId(1, 1, 1e12 + at), undefined, true)
+    const restored = new ReplyCache(decodeState(encodeState(cache.data)))
+    for (const it of [cache, cache.copy(), restored]) {
+      it.add(callId(1, 3), makeReply("b"), true)
+      expect([2, 3].map((client) => it.getReply(callId(1, client)))).toEqual(
+        ["a", "b"].map(makeReply)
+      )
+      expect([it.canExecute(callId(1, 1, 1e12 + 1)), it.canExecute(callId(1, 4))]).toEqual([
+        false,
+        true
+      ])
+      expect(getSessions(it).size).toBe(sessionsMax)
+    }
+  })
+
   it("never lets a call run again after its session is evicted", () => {
     const cache = new ReplyCache()
     for (let at = 1; at <= REPLY_CACHE_LIMITS.sessionsMax + 1; at++)

@@ -10,6 +10,8 @@
  * - The contents, including evictions, depend only on the applied commands, so replicas with the
  *   same applied index have the same cache.
  * - Eviction never allows a call to execute again. Such a call fails with `outcome_unknown`.
+ * - In a Byzantine group, one client displaces at most `clientShare` sessions of the others,
+ *   however many sessions a faulty leader orders for it and whatever their opening times.
  *
  * @source Ongaro, Consensus: bridging theory and practice, 2014, section 6.3
  */
@@ -17,7 +19,12 @@ import { assert } from "../../../base/assert.ts"
 import { NO_BYTES } from "../../../base/bytes.ts"
 import { REPLY_CACHE_LIMITS } from "../../../base/limits.ts"
 import { EncodedValue } from "../../../state/stateCodec.ts"
-import { getOpenedMs, isStopSignSession, type LaneKey } from "../../../wire/messages/laneKey.ts"
+import {
+  getOpenedMs,
+  getOwner,
+  isStopSignSession,
+  type LaneKey
+} from "../../../wire/messages/laneKey.ts"
 import type { ParsedCallId } from "../types/batch.ts"
 import type { FinalReply } from "../types/reply.ts"
 
@@ -27,6 +34,13 @@ interface ExecutedCalls {
   below: number
   /** The indexes above `below` that have executed. */
   readonly above: Set<number>
+}
+
+/** A client that has sessions in the cache. */
+interface Owner {
+  sessions: number
+  /** An eviction watermark that applies only to this client. */
+  expiredMs: number
 }
 
 type Entry = readonly [session: LaneKey, index: number, answer: FinalReply]
@@ -97,6 +111,7 @@ const getEntryBytes = ({ body, detail, status }: FinalReply): number =>
 
 export class ReplyCache {
   private readonly sessions = new Map<LaneKey, ExecutedCalls>()
+  private readonly owners = new Map<string, Owner>()
   /** All replicas have the same page boundaries, because they add replies in the same order. */
   private readonly pages: Array<Page> = []
   private bytes = 0
@@ -111,10 +126,11 @@ export class ReplyCache {
     assert(isReplyCacheData(saved), "reply cache data must be validated before use")
     this.expiredMs = saved.expiredMs
     for (const [session, { below, above }] of saved.sessions) {
-      this.sessions.set(session, { below, above: new Set(above) })
+      this.addSession(session, { below, above: new Set(above) })
       if (isStopSignSession(session))
         this.lastStopSign = { session, index: Math.max(below - 1, ...above) }
     }
+    for (const [name, owner] of this.owners) owner.expiredMs = saved.owners.get(name) ?? -1
     for (const [session, index, answer] of saved.answers.flat())
       this.addReply(session, index, answer)
   }
@@ -124,6 +140,7 @@ export class ReplyCache {
     const copy = new ReplyCache()
     for (const [session, { below, above }] of this.sessions)
       copy.sessions.set(session, { below, above: new Set(above) })
+    for (const [name, owner] of this.owners) copy.owners.set(name, { ...owner })
     for (const page of this.pages) {
       if (page.isFull) copy.pages.push(page)
       else for (const entry of page.entries) copy.addReply(...entry)
@@ -141,14 +158,18 @@ export class ReplyCache {
       sessions,
       ([key, { below, above }]) => [key, { below, above }] as const
     )
-    return { sessions: new Map(indexes), answers: pages.map(({ data }) => data), expiredMs }
+    const owners = new Map<string, number>()
+    for (const [name, owner] of this.owners)
+      if (owner.expiredMs >= 0) owners.set(name, owner.expiredMs)
+    return { sessions: new Map(indexes), owners, answers: pages.map(({ data }) => data), expiredMs }
   }
 
   /** Returns false if the call has already executed, or if it never may. */
   canExecute({ session, index }: Pick<ParsedCallId, "session" | "index">): boolean {
     const executed = this.sessions.get(session)
-    if (executed === undefined) return getOpenedMs(session) > this.expiredMs
-    return index >= executed.below && !executed.above.has(index)
+    if (executed !== undefined) return index >= executed.below && !executed.above.has(index)
+    const owner = this.owners.get(getOwner(session))
+    return getOpenedMs(session) > Math.max(this.expiredMs, owner?.expiredMs ?? -1)
   }
 
   /** Returns the reply for a call that must not execute, or `undefined` if it may execute. */
@@ -188,14 +209,17 @@ export class ReplyCache {
     return this.lastStopSign?.index ?? 0
   }
 
-  /** Records that a call has executed. `reply` is `undefined` if the command returned no result. */
-  add({ session, index }: ParsedCallId, reply: FinalReply | undefined): void {
+  /**
+   * Records that a call has executed. `reply` is `undefined` if the command returned no result.
+   * @param isByzantine whether clients compete for the cache. It must be the same on all replicas.
+   */
+  add({ session, index }: ParsedCallId, reply: FinalReply | undefined, isByzantine = false): void {
     if (isStopSignSession(session)) {
       // The previous epoch's stop sign is no longer needed.
-      if (this.lastStopSign !== undefined) this.sessions.delete(this.lastStopSign.session)
+      if (this.lastStopSign !== undefined) this.deleteSession(this.lastStopSign.session)
       this.lastStopSign = { session, index }
     }
-    const executed = this.session(session)
+    const executed = this.session(session, isByzantine)
     const { above } = executed
     if (index !== executed.below) above.add(index)
     else executed.below++
@@ -208,22 +232,49 @@ export class ReplyCache {
     if (reply !== undefined) this.addReply(session, index, reply)
   }
 
-  private session(key: LaneKey): ExecutedCalls {
-    const { sessions } = this
-    const known = sessions.get(key)
+  private session(key: LaneKey, isByzantine: boolean): ExecutedCalls {
+    const known = this.sessions.get(key)
     if (known !== undefined) return known
     const executed: ExecutedCalls = { below: 1, above: new Set() }
-    sessions.set(key, executed)
-    if (sessions.size > REPLY_CACHE_LIMITS.sessionsMax) this.evictOldest()
+    this.addSession(key, executed)
+    if (this.sessions.size > REPLY_CACHE_LIMITS.sessionsMax)
+      this.evictOldest(isByzantine ? this.findHoarder() : undefined)
     return executed
   }
 
-  private evictOldest(): void {
-    const { sessions } = this
-    let [oldest] = sessions.keys()
-    for (const key of sessions.keys()) if (getOpenedMs(key) < getOpenedMs(oldest!)) oldest = key
-    sessions.delete(oldest!)
-    this.expiredMs = Math.max(this.expiredMs, getOpenedMs(oldest!))
+  private addSession(key: LaneKey, executed: ExecutedCalls): void {
+    const owner = this.owners.get(getOwner(key)) ?? { sessions: 0, expiredMs: -1 }
+    owner.sessions++
+    this.owners.set(getOwner(key), owner)
+    this.sessions.set(key, executed)
+  }
+
+  private deleteSession(key: LaneKey): void {
+    const name = getOwner(key)
+    if (this.sessions.delete(key) && --this.owners.get(name)!.sessions === 0)
+      this.owners.delete(name)
+  }
+
+  /** Returns the client with the most sessions, if it exceeds its share. */
+  private findHoarder(): string | undefined {
+    let [hoarder, most]: [string | undefined, number] = [undefined, REPLY_CACHE_LIMITS.clientShare]
+    // Break ties by name, because installing a snapshot can change the order of the clients.
+    for (const [name, { sessions }] of this.owners)
+      if (sessions > most || (sessions === most && hoarder !== undefined && name < hoarder))
+        [hoarder, most] = [name, sessions]
+    return hoarder
+  }
+
+  /** Evicts one client's oldest session, or by default the oldest of all. */
+  private evictOldest(name: string | undefined): void {
+    let oldest: LaneKey | undefined
+    // A key begins with its opening time, so keys sort by age.
+    for (const key of this.sessions.keys())
+      if ((oldest === undefined || key < oldest) && (name ?? getOwner(key)) === getOwner(key))
+        oldest = key
+    this.deleteSession(oldest!)
+    if (name === undefined) this.expiredMs = Math.max(this.expiredMs, getOpenedMs(oldest!))
+    else this.owners.get(name)!.expiredMs = getOpenedMs(oldest!)
   }
 
   private addReply(session: LaneKey, index: number, reply: FinalReply): void {
@@ -237,12 +288,15 @@ export class ReplyCache {
 
 interface ReplyCacheData {
   readonly sessions: ReadonlyMap<LaneKey, ExecutedCalls>
+  /** The clients' own eviction watermarks. */
+  readonly owners: ReadonlyMap<string, number>
   readonly answers: ReadonlyArray<ReadonlyArray<Entry>>
   readonly expiredMs: number
 }
 /** Checks that a value decoded from a snapshot has the shape of {@link ReplyCache.data}. */
 export const isReplyCacheData = (saved: any): saved is ReplyCacheData =>
   saved?.sessions instanceof Map &&
+  saved.owners instanceof Map &&
   [...saved.sessions.values()].every((ran) => ran?.above instanceof Set) &&
   Array.isArray(saved.answers) &&
   saved.answers.every(

@@ -23,6 +23,7 @@ import { formatThrown } from "../../../base/errorMessage.ts"
 import type { Limits } from "../../../base/limits.ts"
 import { RingMap } from "../../../base/ringMap.ts"
 import { runToEnd } from "../../../base/runToEnd.ts"
+import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
 import { ManifestBuilder } from "../../../state/blob.ts"
 import { cloneState } from "../../../state/clone.ts"
 import { captureState, decodeSteps, packPages } from "../../../state/stateCodec.ts"
@@ -58,6 +59,7 @@ import { SnapshotDecoder } from "./snapshotDecoder.ts"
 import { type StateDigest, StateHasher } from "./stateDigests.ts"
 
 export interface RunnerDeps {
+  readonly system: QuorumSystem
   readonly limits: Limits
   readonly outbox: Outbox
   readonly isEffect: IsEffect
@@ -395,7 +397,7 @@ export class StateMachineRunner {
     if (call === undefined) return undefined
     if (result === DUPLICATE) return { call, answer: this.replyCache.getReply(call)! }
     const applied = this.toOutcome(call, result)
-    this.replyCache.add(call, applied?.answer)
+    this.replyCache.add(call, applied?.answer, this.node.system.model === "byzantine")
     if (this.tentativeCalls.size > 0) this.tentativeCalls.delete(toCallKey(call))
     return applied
   }

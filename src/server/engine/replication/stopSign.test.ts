@@ -16,6 +16,7 @@ import type { ProtocolSpec } from "../types/protocol.ts"
 
 const NEXT = Uint8Array.of(2)
 const STOP_SIGN = { session: makeStopSignSession(NEXT), index: 1, method: "" }
+const SIGNATURE = new Uint8Array(64).fill(7)
 const CLOSE = { kind: "epoch", status: { kind: "epoch", state: "closing", next: NEXT } } as const
 
 /** Builds a protocol that decides nothing, and passes its oldest pending call to `observe`. */
@@ -53,7 +54,8 @@ const startStopped = (...protocols: Array<ProtocolSpec>) => {
     protocols,
     limits: LIMITS,
     isEffect: () => false,
-    epoch: 1
+    epoch: 1,
+    signStopSign: () => SIGNATURE
   })
   const { name } = protocols[0]!
   const items = [{ command: NO_BYTES, call: STOP_SIGN }]
@@ -103,12 +105,12 @@ describe("a stop sign", () => {
     expect(engine.pendingCalls.map(({ count }) => count)).toEqual([0, 1])
   })
 
-  it("carries a proof with an empty signature if the protocol's calls are signed", () => {
+  it("carries the closing members' signatures if the protocol's calls are signed", () => {
     const signatures: Array<Uint8Array> = []
     const second = makeUndecided("b", ({ proof }) => signatures.push(proof.signature))
     const methods = second.methods.map((it) => ({ ...it, signed: it.name === "submit" }))
     startStopped(makeUndecided("a"), { ...second, methods }).run(CLOSE)
-    expect(signatures[0]).toEqual(NO_BYTES)
+    expect(signatures[0]).toEqual(Uint8Array.of(0, 1, ...SIGNATURE))
   })
 })
 

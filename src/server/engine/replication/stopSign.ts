@@ -10,6 +10,10 @@
  * announced different successors to different members, so several stop signs can compete. The first
  * to be applied selects the successor.
  *
+ * Invariant: a stop sign takes effect only in a reconfigurable state machine, and only if a correct
+ * member has chosen that successor. Where requests are signed, each closing member signs the stop
+ * sign, and the stop sign carries enough of those signatures to prove this (stopSignProof.ts).
+ *
  * @source Lamport, Malkhi, Zhou, Stoppable Paxos, 2008
  */
 
@@ -18,7 +22,7 @@ import type { NodeId } from "../../../base/NodeId.ts"
 import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
 import { encodePages } from "../../../state/stateCodec.ts"
 import { getTables } from "../../../state/Table.ts"
-import type { EpochProgress } from "../../../wire/messages/epochState.ts"
+import type { EpochProgress, SignedStopSign } from "../../../wire/messages/epochState.ts"
 import type { EpochStatus } from "../../../wire/messages/epochStatus.ts"
 import {
   isStopSignSession,
@@ -26,11 +30,12 @@ import {
   makeStopSignSession
 } from "../../../wire/messages/laneKey.ts"
 import type { MethodId } from "../../../wire/messages/message.ts"
-import { Session, type Sessions } from "../calls/sessions.ts"
+import { encodeStopSignProof } from "../../../wire/stopSignProof.ts"
+import { makeDetachedCall, type RelayedCalls } from "../calls/relayedCalls.ts"
+import type { Sessions } from "../calls/sessions.ts"
 import { type CallState, getDurability, type Method, type Protocol } from "../handlers/method.ts"
 import type { Outbox } from "../outbox.ts"
 import type { PeerProgress } from "../peers/peerProgress.ts"
-import { tryDecode } from "../types/protocol.ts"
 import type { CallCompleter, CallRef, FinalReply } from "../types/reply.ts"
 import type { Snapshot } from "../types/snapshot.ts"
 import type { StateMachineRunner, StateMachines } from "./stateMachine.ts"
@@ -42,6 +47,9 @@ export interface EpochDeps extends StateMachines, CallCompleter {
   readonly atMs: number
   readonly epoch: EpochProgress
   readonly sessions: Sessions<CallState>
+  readonly relayed: RelayedCalls
+  /** Absent if the node has no private key. */
+  readonly signStopSign: ((session: LaneKey) => Uint8Array) | undefined
   readonly peers: ReadonlyArray<PeerProgress>
   /** The protocols whose `onTurnEnd` hook must run. */
   readonly activeProtocols: Set<Protocol>
@@ -70,9 +78,53 @@ const EPOCH_ENDED: FinalReply = { code: "epoch_ended", body: NO_BYTES }
 export const advanceEpoch = (state: EpochDeps, status: EpochStatus): void => {
   if (!state.epoch.advance(status)) return
   state.outbox.log(status)
-  for (const peer of state.peers) if (peer.up) state.outbox.send(peer, status)
+  for (const peer of state.peers) if (peer.up) sendEpochStatus(state, peer)
   state.outbox.emit({ kind: "epoch", of: state.self, status })
   if (status.state === "over") rejectPendingCalls(state)
+}
+
+export const sendEpochStatus = (state: EpochDeps, peer: PeerProgress): void => {
+  const { lastStatus } = state.epoch
+  if (lastStatus === undefined) return
+  const signature = endorse(state)
+  state.outbox.send(peer, signature === undefined ? lastStatus : { ...lastStatus, signature })
+}
+
+/** Signs the stop sign for the successor that this node has chosen, if it needs a signature. */
+const endorse = (state: EpochDeps): Uint8Array | undefined => {
+  const { self, epoch, signStopSign } = state
+  if (epoch.next.length === 0 || !needsProof(state)) return undefined
+  const session = makeStopSignSession(epoch.next)
+  if (epoch.endorsements.get(self)?.session !== session)
+    epoch.endorsements.set(self, { session, signature: signStopSign!(session) })
+  return epoch.endorsements.get(self)!.signature
+}
+
+const needsProof = (state: StateMachines): boolean =>
+  getReconfigurable(state).some(({ protocol }) => getCarrier(protocol).spec.signed === true)
+
+/** Returns the method whose call the stop sign poses as. */
+const getCarrier = ({ methods }: Protocol): Method =>
+  [...methods.values()].find(({ call }) => call === "multiparty")!
+
+/** Records a peer's status, whose signature the host has verified. */
+export const handleEpochStatus = (state: EpochDeps, node: NodeId, status: EpochStatus): void => {
+  const { next, signature } = status
+  if (signature !== undefined)
+    state.epoch.endorsements.set(node, { session: makeStopSignSession(next), signature })
+  state.outbox.emit({ kind: "epoch", of: node, status })
+}
+
+/** Returns the stop sign for the successor that this node has chosen, once it is authorized. */
+const authorize = (state: EpochDeps): SignedStopSign | undefined => {
+  const { epoch, system } = state
+  const session = makeStopSignSession(epoch.next)
+  if (endorse(state) === undefined) return { session, signature: NO_BYTES }
+  const signatures = new Map<NodeId, Uint8Array>()
+  for (const [node, endorsement] of epoch.endorsements)
+    if (endorsement.session === session) signatures.set(node, endorsement.signature)
+  const signature = encodeStopSignProof(system, signatures)
+  return signature && { session, signature }
 }
 
 /** The number of pages to encode per turn, which takes a few milliseconds. */
@@ -109,13 +161,13 @@ export const getHandoffSnapshots = (
 /** Opens the stop signs of a closing epoch, and ends it once all are applied. Runs in each turn. */
 export const advanceStopSign = (state: EpochDeps): void => {
   const { epoch } = state
-  if (epoch.state !== "closing") return
+  if (epoch.state === "closing") epoch.authorized ??= authorize(state)
+  else if (epoch.state !== "active" || epoch.authorized === undefined) return
   const [first, ...others] = getReconfigurable(state)
   if (first === undefined) return
-  // The first state machine selects the next epoch, and the others then order the same stop sign.
-  if (first.stopSign === undefined)
-    return openStopSign(state, first, makeStopSignSession(epoch.next))
-  for (const other of others) if (!other.isStopped) openStopSign(state, other, first.stopSign)
+  // The first state machine selects the next epoch, and only then do the others stop.
+  if (!first.isStopped) return openStopSign(state, first)
+  for (const other of others) if (!other.isStopped) openStopSign(state, other)
   if (!others.every(({ isStopped }) => isStopped) || !isNextEpoch(state, epoch.next)) return
   advanceEpoch(state, { kind: "epoch", state: "over", next: epoch.next })
 }
@@ -134,42 +186,21 @@ export const isNextEpoch = (state: StateMachines, next: Uint8Array): boolean => 
 }
 
 /** Adds the stop sign to the protocol's pending calls, so that the protocol orders it. */
-const openStopSign = (state: EpochDeps, { protocol }: StateMachineRunner, key: LaneKey): void => {
-  const { id, calls, methods, hooks } = protocol
-  const { sessions, system, epoch } = state
-  if (epoch.stopSigns.has(id)) return
-  epoch.stopSigns.add(id)
-  const method = [...methods.values()].find(({ call }) => call === "multiparty")!
-  const session = new Session(key, false, system.size, sessions)
-  const message = tryDecode(method.spec.input, NO_BYTES)!
-  const proof = method.spec.signed === true ? UNSIGNED : undefined
-  calls.add({
-    session,
-    index: epoch.number,
-    client: "",
-    method,
-    body: NO_BYTES,
-    message,
-    metadata: undefined,
-    identity: undefined,
-    response: undefined,
-    proof,
-    route: 0,
-    designated: undefined,
-    dueMs: 0,
-    isRejected: false,
-    hasTriedRead: false,
-    token: 0,
-    number: 0
-  })
+const openStopSign = (state: EpochDeps, { protocol }: StateMachineRunner): void => {
+  const { id, calls, hooks } = protocol
+  const { authorized, stopSigns, number: index } = state.epoch
+  if (authorized === undefined || stopSigns.has(id)) return
+  stopSigns.add(id)
+  const { session, signature } = authorized
+  const method = getCarrier(protocol)
+  const proof = method.spec.signed ? { clientKey: NO_BYTES, nonce: NO_BYTES, signature } : undefined
+  calls.add(makeDetachedCall(state, method, { session, index, body: NO_BYTES, proof })!)
   if (hooks.has("onTurnEnd")) state.activeProtocols.add(protocol)
 }
 
-/** No client signs a stop sign. Each node validates it against its own epoch: see `hasSeen`. */
-const UNSIGNED = { clientKey: NO_BYTES, nonce: NO_BYTES, signature: NO_BYTES }
-
 /** Completes the pending calls that a stopped state machine will never execute. */
 const rejectPendingCalls = (state: EpochDeps): void => {
+  state.relayed.clear()
   for (const { protocol } of getReconfigurable(state))
     for (const call of protocol.calls.after(0))
       if (isStopSignSession(call.session.key)) protocol.calls.delete(call)

@@ -5,6 +5,7 @@ import {
   decodeLane,
   encodeLane,
   formatLane,
+  isStopSignSession,
   type LaneKey,
   SESSION_BYTES
 } from "../../../wire/messages/laneKey.ts"
@@ -37,6 +38,9 @@ const isCallId = (call: CallId | undefined): call is CallId =>
   call.index >= 1 &&
   call.index < COUNT_MAX &&
   typeof call.method === "string"
+
+export const isStopSign = ({ call }: EncodedCommand): boolean =>
+  call !== undefined && isStopSignSession(call.session)
 
 export const batchesEqual = (a: Batch, b: Batch): boolean =>
   a === b || (a.length === b.length && a.every((item, at) => itemsEqual(item, b[at]!)))

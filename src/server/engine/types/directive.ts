@@ -210,3 +210,8 @@ export type Directive =
  * ```
  */
 export type Step = Directive | ReadonlyArray<Directive>
+
+export const completesOwnCall = (directive: Directive): boolean =>
+  (directive?.kind === "fail" && directive.call === undefined) ||
+  (directive?.kind === "read" && directive.call === undefined) ||
+  (directive?.kind === "reply" && directive.call === undefined && directive.tentative !== true)

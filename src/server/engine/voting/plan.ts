@@ -15,8 +15,8 @@ import { NO_BYTES } from "../../../base/bytes.ts"
 import { formatThrown } from "../../../base/errorMessage.ts"
 import { DIGEST_BYTES } from "../../../state/blob.ts"
 import type { LaneKey } from "../../../wire/messages/laneKey.ts"
-import type { Request } from "../../../wire/messages/message.ts"
 import { unpackProof } from "../../../wire/messages/signedMessage.ts"
+import type { RelayedRequest } from "../calls/relayedCalls.ts"
 import { completeCall, type ReplyDeps, rejectAttempt, replyTentatively } from "../calls/replies.ts"
 import { Session } from "../calls/sessions.ts"
 import { checkBodySize, InvalidStepError, toFailureReply } from "../handlers/directives.ts"
@@ -61,7 +61,7 @@ import {
 export interface PlanDeps extends ValidationDeps, VoteDeps, ReplyDeps, TransferDeps {
   readonly timers: Timers
   /** Requests from `admit` directives. Their calls open at the end of the step. */
-  readonly admitted: Array<Request>
+  readonly admitted: Array<RelayedRequest>
 }
 
 /** The validated actions of one step, in three lists that execute in order. */
@@ -217,7 +217,8 @@ const planDirective = (
     case "admit": {
       const request = parseSignedRequest(state, directive.request)
       if (request === undefined) return void actions.push(() => state.outbox.count("ignored"))
-      return void actions.push(() => state.admitted.push(request))
+      const rank = invocation.received?.rank ?? state.rank
+      return void actions.push(() => state.admitted.push({ request, rank }))
     }
     default:
       throw new InvalidStepError("returned a value that is not a directive")
@@ -261,6 +262,8 @@ const planCompletion = (
   const { method } = invocation
   const called = targetCall === undefined ? method : method.protocol.methods.get(targetCall.method)
   const durability = getDurability(called)
+  // A request handler sees only what the client sent to this node, and not what members relayed.
+  if (invocation.call === undefined) actions.push(() => state.relayed.end(call))
   actions.push(() => completeCall(state, call, reply, durability))
 }
 

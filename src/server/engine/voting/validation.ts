@@ -28,10 +28,16 @@ import type { StateMachines } from "../replication/stateMachine.ts"
 import {
   type EncodedCommand,
   getCalledMethod,
+  isStopSign,
   type ParsedCallId,
   parseCallId
 } from "../types/batch.ts"
-import type { BatchItem, Directive, Target } from "../types/directive.ts"
+import {
+  type BatchItem,
+  completesOwnCall,
+  type Directive,
+  type Target
+} from "../types/directive.ts"
 import { collectProofs } from "../types/nestedProofs.ts"
 import type { StateMachineSpec } from "../types/protocol.ts"
 import type { CallRef } from "../types/reply.ts"
@@ -60,11 +66,6 @@ export const checkCombination = (list: ReadonlyArray<Directive>): void => {
       "finished its instance twice; to apply several commands, pass a list to one apply"
     )
 }
-
-const completesOwnCall = (directive: Directive): boolean =>
-  (directive?.kind === "fail" && directive.call === undefined) ||
-  (directive?.kind === "read" && directive.call === undefined) ||
-  (directive?.kind === "reply" && directive.call === undefined && directive.tentative !== true)
 
 const endsInstance = (directive: Directive): boolean =>
   directive?.kind === "deliver" ||
@@ -227,6 +228,12 @@ const encodeItem = (
   return call === undefined ? { command: bytes } : { command: bytes, call }
 }
 
+/** Only a faulty member proposes a stop sign for a state machine that is not reconfigurable. */
+const encodeBatch = (spec: StateMachineSpec, items: ReadonlyArray<BatchItem>) => {
+  const encoded = items.map((item) => encodeItem(spec, item))
+  return spec.reconfigurable === true ? encoded : encoded.filter((item) => !isStopSign(item))
+}
+
 export const planDecision = (
   { limits, machines }: ValidationDeps,
   { instance, method, received }: Invocation,
@@ -257,7 +264,7 @@ export const planDecision = (
       `applied too many commands at one index: ${items.length} (limit: ${limits.applyItemsMax})`
     )
   }
-  const encoded = encodedBatches.get(items) ?? items.map((command) => encodeItem(spec, command))
+  const encoded = encodedBatches.get(items) ?? encodeBatch(spec, items)
   // Minor garbage collections never free the values of a `WeakMap`, so cache only what is reused.
   if (tentative) encodedBatches.set(items, encoded)
   const bytes = encoded.reduce((sum, { command }) => sum + command.length, 0)

@@ -258,7 +258,7 @@ export class WaitingRules<
       ({ lastUsed, lowWatermark, applied, fetching }) =>
         `${lastUsed} ${lowWatermark} ${applied} ${fetching?.index}`
     )
-    const counters = `${lanes} ${this.calls.newest} ${this.calls.endedCount}`
+    const counters = `${lanes} ${this.calls.newest} ${this.calls.count}`
     if (counters !== this.lastCounters) this.dirty |= LANES | CALLS
     this.lastCounters = counters
   }

@@ -1,4 +1,5 @@
 /** The signing keys of a simulated group, and the forgeries that its Byzantine nodes attempt. */
+import { toHex } from "../../../base/bytes.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
 import { sha256 } from "../../../base/sha256.ts"
@@ -40,6 +41,8 @@ export class SimProofs {
   private readonly members: ReadonlyArray<NodeId>
   private readonly keys: ReadonlyMap<NodeId, Uint8Array>
   private readonly methods: ReadonlyMap<MethodId, MethodSpec>
+  /** The group is closed: it admits its members, and the keys from {@link makeClientKey}. */
+  private readonly listed = new Set<string>()
   /** Signed messages that each Byzantine node has received. */
   private readonly seen = new Map<NodeId, Array<PhaseMessage>>()
 
@@ -56,6 +59,7 @@ export class SimProofs {
     this.threshold = findThresholdPhase([spec]) && new SimThreshold(seed)
     this.members = members
     this.keys = new Map(members.map((node) => [node, this.signer(node).publicKey]))
+    for (const key of this.keys.values()) this.listed.add(toHex(key))
     this.methods = new Map(spec.methods.map((method) => [getMethodId(method.fullName), method]))
   }
 
@@ -65,7 +69,14 @@ export class SimProofs {
 
   makeKeyring(node: NodeId, later: Defer, epoch?: number): Keyring {
     const verifier = this.simulated.verifier(later)
-    return { scope: makeScope(epoch), keys: this.keys, signer: this.signer(node), verifier }
+    const isListed = (key: Uint8Array): boolean => this.listed.has(toHex(key))
+    return {
+      scope: makeScope(epoch),
+      keys: this.keys,
+      signer: this.signer(node),
+      verifier,
+      isListed
+    }
   }
 
   /** Like {@link makeKeyring}, but includes a key share if a phase is threshold-signed. */
@@ -84,6 +95,7 @@ export class SimProofs {
 
   makeClientKey(name: string, random: Prng, epoch?: number): ClientKey {
     const signer = this.simulated.signer(name)
+    this.listed.add(toHex(signer.publicKey))
     const bytes = (length: number): Uint8Array => random.bytes(length)
     return new ClientKey({
       scope: makeScope(epoch),

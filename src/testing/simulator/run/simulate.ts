@@ -418,7 +418,7 @@ class Simulator {
       }).start(0, timedEndMs)
     }
     this.watch()
-    script?.({ world, nodes: this.nodes, clients })
+    script?.({ world, nodes: this.nodes, clients, checkers: this.epochs[0]!.checkers })
   }
 
   /** Returns true if the run no longer has to wait for this client. */

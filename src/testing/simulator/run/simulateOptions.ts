@@ -184,6 +184,7 @@ export interface ScriptContext {
   readonly world: World
   readonly nodes: ReadonlyArray<SimReplica>
   readonly clients: ReadonlyArray<SimClient>
+  readonly checkers: Checkers
 }
 
 export interface SimulationRun {

@@ -1,0 +1,119 @@
+/**
+ * Keeps the calls that members relay pending, whatever their clients tell this node.
+ *
+ * A client controls its session (sessions.ts). It can acknowledge a call that it never sent, send
+ * two requests under one index or exhaust its own quota, and it can do so on some nodes only. If
+ * that decided which relayed calls a node accepts, a client could make a correct leader ignore a
+ * call for which the other nodes are waiting, and they would replace the leader.
+ *
+ * Invariant: a relayed call is pending until it is answered or can no longer execute, unless the
+ * members that relayed it exceed their own quotas. The reply cache prevents a second execution, so
+ * this applies only to protocols with a state machine.
+ */
+import type { Limits } from "../../../base/limits.ts"
+import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
+import type { Request } from "../../../wire/messages/message.ts"
+import type { CallState, Method } from "../handlers/method.ts"
+import { tryDecode } from "../types/protocol.ts"
+import type { CallRef } from "../types/reply.ts"
+import { MessageBuffer } from "../voting/earlyVotes.ts"
+import { Session, type Sessions } from "./sessions.ts"
+
+/** A request from an `admit` directive, and the rank of the member whose message contained it. */
+export interface RelayedRequest {
+  readonly request: Request
+  readonly rank: number
+}
+
+export class RelayedCalls {
+  private readonly held: MessageBuffer<CallState>
+  private readonly sessions: Sessions<CallState>
+
+  constructor(members: number, limits: Limits, sessions: Sessions<CallState>) {
+    this.held = new MessageBuffer(members, limits.relayedCallsMax, limits.peerInFlightBytesMax)
+    this.sessions = sessions
+  }
+
+  get count(): number {
+    return this.held.count
+  }
+
+  /** This object's part of the engine's fingerprint. See `computeFingerprint`. */
+  get fingerprint(): ReadonlyArray<unknown> {
+    return this.held.all().map(({ name, index, rank }) => [name, index, rank])
+  }
+
+  /** Returns true if the call is held, even if its handler has rejected it. */
+  has({ session, index }: CallRef): boolean {
+    return this.held.at(session, index).length > 0
+  }
+
+  findPending({ session, index }: CallRef): CallState | undefined {
+    return this.held.at(session, index).find(({ message }) => message.number > 0)?.message
+  }
+
+  /** Charges the call to a member's quota. Returns the number of older calls that this evicts. */
+  hold(call: CallState, rank: number): number {
+    const { session, index, body } = call
+    const entries = this.held.at(session.key, index)
+    if (entries.some((entry) => entry.rank === rank && entry.message === call)) return 0
+    this.held.add({ name: session.key, index, rank, bytes: body.length, message: call })
+    call.holders++
+    const evicted = this.held.evictOverflow(rank)
+    for (const other of evicted) {
+      other.holders--
+      if (other.isRejected || this.sessions.call(other.session.key, other.index) !== other)
+        other.method.protocol.calls.delete(other)
+    }
+    return evicted.length
+  }
+
+  /** Removes a call from the pending calls, whichever members have relayed it. */
+  end({ session, index }: CallRef, isAnswered = true): void {
+    if (this.held.isEmpty) return
+    for (const { message: call } of this.held.takeAt(session, index)) {
+      call.holders--
+      call.method.protocol.calls.delete(call, isAnswered)
+    }
+  }
+
+  clear(): void {
+    for (const { name: session, index } of this.held.all()) this.end({ session, index }, false)
+  }
+}
+
+/** Creates a call outside the session table. Returns `undefined` if the request is malformed. */
+export const makeDetachedCall = (
+  { system, sessions }: { readonly system: QuorumSystem; readonly sessions: Sessions<CallState> },
+  method: Method,
+  {
+    session,
+    index,
+    body,
+    proof
+  }: CallRef & Pick<Request, "body"> & Partial<Pick<CallState, "proof">>
+): CallState | undefined => {
+  const message = tryDecode(method.spec.input, body)
+  return (
+    message && {
+      session: new Session(session, false, system.size, sessions),
+      index,
+      client: "",
+      method,
+      body,
+      message,
+      metadata: undefined,
+      identity: undefined,
+      proof,
+      route: 0,
+      designated: undefined,
+      isRejected: false,
+      hasTriedRead: false,
+      token: 0,
+      number: 0,
+      holders: 0,
+      dueMs: 0,
+      response: undefined
+    }
+  )
+}

@@ -1,0 +1,105 @@
+/** A listed client that signs validly cannot make the backups replace a correct primary. */
+
+import * as Effect from "effect/Effect"
+import { StateMachine } from "quorate"
+import { expect, it } from "vitest"
+import type { ScriptContext } from "#internal/testing"
+import { pbft } from "../../../apps/pbft/protocol.ts"
+import { store } from "../../../apps/pbft/store.ts"
+import { OperationSchema } from "../../../gen/quorate/v1/application_pb.ts"
+import { LIMITS, REPLY_CACHE_LIMITS } from "../../../src/base/limits.ts"
+import { getCodec } from "../../../src/runtime/protocol/codec.ts"
+import { makeClientChannels } from "../../../src/testing/simulator/network/endpoints.ts"
+import { START_MS } from "../../../src/testing/simulator/network/world.ts"
+import { encodeMessage } from "../../../src/wire/envelope.ts"
+import type { LaneKey } from "../../../src/wire/messages/laneKey.ts"
+import { getMethodId, type Request } from "../../../src/wire/messages/message.ts"
+import {
+  ColludingClient,
+  expectView,
+  get,
+  type Handler,
+  overrideHandlers,
+  put,
+  runScenario,
+  startAfter
+} from "./byzantine.ts"
+
+const ENDPOINT = 100_900
+const [PRIMARY, BACKUPS, ALL] = [[1], [2, 3, 4], [1, 2, 3, 4]]
+const { encode } = getCodec(OperationSchema)
+const operation = { case: "put", value: { key: "hostile", value: "v" } } as const
+const VALID = encode(StateMachine.encodeOperation(store, { operation }))
+const INVALID = encode({ content: Uint8Array.of(0xff) })
+const limits = { sessionsMax: 16 }
+
+interface Attacker {
+  readonly send: (to: ReadonlyArray<number>, request?: Partial<Request>) => void
+  readonly open: () => LaneKey
+}
+/** Each attack prepares some nodes, and then sends call 1 of its session to the others. */
+const ATTACKS: Record<string, (attacker: Attacker) => void> = {
+  "does nothing else": () => {},
+  "acknowledges the call": ({ send }) =>
+    send(PRIMARY, { index: 5_000, ackedBelow: 5_000, body: INVALID }),
+  "sends an invalid operation under the same index": ({ send }) => send(PRIMARY, { body: INVALID }),
+  "fills the session table": ({ send, open }) => {
+    for (let i = 0; i < limits.sessionsMax - 2; i++)
+      send(PRIMARY, { session: open(), body: INVALID })
+  },
+  "has a call executed that moves the reply cache past it": ({ send }) => {
+    send(BACKUPS)
+    send(ALL, { index: REPLY_CACHE_LIMITS.callsMax + 1, ackedBelow: 2 })
+  },
+  "uses call numbers that are out of range": ({ send }) => {
+    for (const index of [2 ** 32, 2 ** 52]) send(ALL, { index, ackedBelow: index })
+  }
+}
+
+const runAttack = (attack: (attacker: Attacker) => void, isMirrored: boolean) => {
+  let nowMs = 0
+  const script = ({ world: { time, network }, checkers }: ScriptContext): void => {
+    const client = new ColludingClient()
+    let sessions = 0
+    const open = () => client.session(++sessions, Math.floor(nowMs) - START_MS)
+    network.attach(ENDPOINT, makeClientChannels(ENDPOINT))
+    for (const node of ALL) network.join(ENDPOINT, node)
+    time.after(2_000, () => {
+      const session = open()
+      const method = getMethodId("pbft.v1.Pbft/Submit")
+      const send: Attacker["send"] = (to, fields) => {
+        const first = { session, index: 1, ackedBelow: 1, method, deadlineMs: 0, body: VALID }
+        const request = client.sign({ kind: "request", ...first, ...fields })
+        checkers.onByzantineCall(request.session, request.index, request.ackedBelow)
+        const recipients = !isMirrored || to === ALL ? to : to === PRIMARY ? BACKUPS : PRIMARY
+        for (const node of recipients)
+          network.send(ENDPOINT, node, encodeMessage(request), "request")
+      }
+      attack({ send, open })
+      time.after(100, () => send(BACKUPS))
+    })
+  }
+  // The Byzantine replica suspects the primary too, so one correct backup would be enough.
+  const faultyProtocol = overrideHandlers(
+    { tick: ({ forward }) => forward.suspect({ view: 1 }) },
+    pbft(store)
+  )
+  const later = Effect.andThen(get("x"), expectView(0))
+  const clients = [Effect.andThen(put("x", "a"), startAfter(6_000, later))]
+  const scenario = { node: 4, protocol: pbft(store), faultyProtocol, clients, script }
+  const tick: Handler = ({ clock }, correct) => {
+    nowMs = clock.nowMs
+    return correct()
+  }
+  return runScenario({ ...scenario, scriptMs: 8_000, limits: { ...LIMITS, ...limits } }, { tick })
+}
+
+it.each(Object.entries(ATTACKS))(
+  "the primary orders a call that only the backups have, even if the client %s",
+  (_, attack) => expect(runAttack(attack, false).reason).toBeUndefined()
+)
+
+it.each(Object.entries(ATTACKS))(
+  "the backups prepare a call that only the primary has, even if the client %s",
+  (_, attack) => expect(runAttack(attack, true).reason).toBeUndefined()
+)
