@@ -75,10 +75,10 @@ export * as Interceptor from "./runtime/protocol/Interceptor.ts"
 /**
  * Decodes and verifies signed messages, quorum certificates and evidence of equivocation.
  *
- * {@link Proof.read}, {@link Proof.agreed} and {@link Proof.readRequest} are for handlers. They do
- * not verify signatures, because a node verifies every proof in a message before the handler runs.
- * Outside a handler, nothing has checked the signatures, so use {@link Proof.verifyCertificate} and
- * {@link Proof.verifyEvidence}, which verify them.
+ * {@link Proof.read}, {@link Proof.agreed} and {@link Proof.readRequest} are for handlers. They
+ * accept only {@link Proof.Verified | verified} proofs, which come from the handler's context or
+ * from {@link Proof.verify}. Outside a handler, use {@link Proof.verifyCertificate} and
+ * {@link Proof.verifyEvidence}.
  */
 export * as Proof from "./runtime/protocol/Proof.ts"
 export type { Protocol } from "./runtime/protocol/protocol.ts"

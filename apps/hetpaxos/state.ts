@@ -17,7 +17,7 @@ import { type LearnerGraph, merge, type SetFamily } from "./learnerGraph.ts"
 import { addMessage, makeSlot, type Slot } from "./slot.ts"
 
 /** Messages as their authors signed them, keyed by name. */
-type SignedMessages = Map<string, Proof.SignedMessage>
+type SignedMessages = Map<string, Proof.Verified<Proof.SignedMessage>>
 
 /** A slot that this node has not applied, or that some learner has not decided. */
 export interface OpenSlot {
@@ -179,7 +179,7 @@ export const getSignedMessages = ({ open, decided }: ReadOnly<State>, slot: numb
   open.get(slot)?.signed ?? decided.get(slot)
 
 /** Adds a message to its slot. The engine delivers a message only after all of its references. */
-const receive = (state: State, signed: Proof.SignedMessage): void => {
+const receive = (state: State, signed: Proof.Verified<Proof.SignedMessage>): void => {
   const name = toHex(Proof.digestOf(signed))
   const decided = state.decided.get(signed.index)
   // Keep a late message for a decided slot, because peers may request it.
@@ -210,7 +210,7 @@ const receive = (state: State, signed: Proof.SignedMessage): void => {
 export const getBatch = (
   { signed }: ReadOnly<Pick<OpenSlot, "signed">>,
   value: string
-): Batch | undefined => {
+): Proof.Verified<Batch> | undefined => {
   const proposal = Proof.read(HetPaxos, "propose", signed.get(value)!)?.message
   return proposal?.value.case === "batch" ? proposal.value.value : undefined
 }

@@ -65,7 +65,7 @@ export const onSnapshotInstalled: When = Batches.announceCheckpoint
 
 /** Records a stable checkpoint and advances the low water mark past it. */
 export const markStable = (
-  stable: Proof.Certificate,
+  stable: Proof.Verified<Proof.Certificate>,
   { persist, setLowWatermark }: Pick<Parameters<When>[0], "persist" | "setLowWatermark">
 ) => [persist.stable(stable), setLowWatermark("slots", stable.round + 1)]
 
@@ -84,7 +84,7 @@ export const checkpoint: On<"checkpoint"> = {
 }
 
 /** Returns the snapshot that a checkpoint certificate describes, and the replicas that hold it. */
-export const toSnapshotOffer = (certificate: Proof.Certificate) => {
+export const toSnapshotOffer = (certificate: Proof.Verified<Proof.Certificate>) => {
   const { slot: index, digest, length } = Proof.read(Pbft, "checkpoint", certificate)!.message
   return { index, digest, length, from: certificate.votes.map(({ author }) => author) }
 }

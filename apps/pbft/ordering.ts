@@ -57,13 +57,13 @@ export const takeBatch = (
 
 /** Avoids decoding a batch twice when it is executed tentatively and then committed. */
 const decodeCache = new WeakMap<Batch, ReturnType<typeof decode>>()
-const decodeCached = (batch: Batch) => {
+const decodeCached = (batch: Proof.Verified<Batch>) => {
   const content = decodeCache.get(batch) ?? decode(batch)
   decodeCache.set(batch, content)
   return content
 }
 
-const decode = (batch: Batch) => {
+const decode = (batch: Proof.Verified<Batch>) => {
   let isBackup = false
   const commands = Batches.toCommands(batch, (signed) => {
     const request = Proof.readRequest(Pbft, "submit", signed)
@@ -140,7 +140,10 @@ const isByDigest = ({ batch, digest }: PrePrepare): boolean =>
   batch === undefined && digest.length > 0
 
 /** Returns a pre-prepare's batch. The engine defers the handlers until the replica holds it. */
-const getProposedBatch = (state: ReadOnly<State>, message: PrePrepare): Batch =>
+const getProposedBatch = (
+  state: ReadOnly<State>,
+  message: Proof.Verified<PrePrepare>
+): Proof.Verified<Batch> =>
   isByDigest(message) ? getBatch(state, message)! : (message.batch ?? NULL_BATCH)
 
 /**
@@ -261,7 +264,7 @@ const isCurrentBatch = (batch: Batch, { state, system, clock }: ValidationContex
 const hasPrepared = (self: NodeId, prepares: ReadonlyArray<Vote<unknown>>): boolean =>
   prepares.some(({ from }) => from === self)
 
-const getUnknownRequests = ({ requests }: Batch, { calls }: ValidationContext) =>
+const getUnknownRequests = ({ requests }: Proof.Verified<Batch>, { calls }: ValidationContext) =>
   requests.filter((request) => !calls.hasSeen(request))
 
 /**

@@ -2,7 +2,9 @@
  * Compares the validation of view-change messages with a simple model that follows the paper.
  * @source Castro and Liskov, OSDI 1999, sections 4.3 and 4.4
  */
+
 import { create, type DescMessage, type MessageInitShape, toBinary } from "@bufbuild/protobuf"
+import { Proof } from "quorate"
 import { expect, it } from "vitest"
 import {
   NewViewMessageSchema,
@@ -172,7 +174,10 @@ it("4.4: computeNewView accepts, rejects and computes new views as the paper spe
     const model = generateNewView(random)
     const members = Array.from({ length: model.members }, (_, at) => at + 1)
     const wanted = computeExpectedView(model)
-    const begun = computeNewView(makeQuorumSystem(members, "byzantine"), makeNewView(model))
+    const begun = computeNewView(
+      makeQuorumSystem(members, "byzantine"),
+      Proof.assumeVerified(makeNewView(model))
+    )
     expect(begun?.view, `${i}`).toEqual(wanted)
     if (wanted !== undefined) proven++
   }

@@ -22,7 +22,7 @@ import { NULL_DIGEST } from "./state.ts"
  */
 export const isValidViewChange = (
   system: QuorumSystem,
-  { view, stable, prepared }: ViewChangeMessage
+  { view, stable, prepared }: Proof.Verified<ViewChangeMessage>
 ): boolean => {
   if (stable !== undefined && verifyCertificate(system, "checkpoint", stable) === undefined)
     return false
@@ -38,7 +38,7 @@ export const isValidViewChange = (
 const verifyCertificate = (
   system: QuorumSystem,
   phase: "checkpoint" | "prepare",
-  certificate: Proof.Certificate
+  certificate: Proof.Verified<Proof.Certificate>
 ) => Proof.agreed(Pbft, phase, certificate, system, system.quorum)
 
 /** Returns the shortest prefix of the votes that forms a quorum. */
@@ -54,7 +54,10 @@ const takeQuorum = <Vote extends { readonly author: NodeId }>(
  * Removes the votes that a certificate does not need. A replica that had to wait for a batch may
  * hold a vote from every member, but `getWindow` leaves room for only a quorum in each slot.
  */
-export const dropSurplusVotes = (certificate: Proof.Certificate, system: QuorumSystem) => ({
+export const dropSurplusVotes = (
+  certificate: Proof.Verified<Proof.Certificate>,
+  system: QuorumSystem
+) => ({
   ...certificate,
   votes: takeQuorum(certificate.votes, system)
 })
@@ -64,7 +67,10 @@ export const dropSurplusVotes = (certificate: Proof.Certificate, system: QuorumS
  * its size. A Byzantine replica can pad its vote, so keeping all votes could make the certificate
  * too large to send.
  */
-export const trimCertificate = (certificate: Proof.Certificate, system: QuorumSystem) => {
+export const trimCertificate = (
+  certificate: Proof.Verified<Proof.Certificate>,
+  system: QuorumSystem
+) => {
   const sorted = certificate.votes
     .map((vote) => ({ ...vote, body: vote.body ?? certificate.body }))
     .sort((a, b) => a.body.length - b.body.length)
@@ -85,20 +91,23 @@ const VOTE_OVERHEAD_BYTES = 256
  * the highest view, or the null request. Returns `undefined` if the `ViewChange` messages do not
  * prove that a quorum has left the earlier views.
  */
-export const computeNewView = (system: QuorumSystem, { view, viewChanges }: NewViewMessage) => {
+export const computeNewView = (
+  system: QuorumSystem,
+  { view, viewChanges }: Proof.Verified<NewViewMessage>
+) => {
   if (viewChanges === undefined) return undefined
   const agreed = Proof.agreed(Pbft, "viewChange", viewChanges, system, system.quorum, () => true)
   if (agreed?.round !== view) return undefined
   const changes = agreed.votes.map(({ message }) => message)
   if (!changes.every((change) => change.view === view && isValidViewChange(system, change)))
     return undefined
-  const stable = changes.reduce<Proof.Certificate | undefined>(
+  const stable = changes.reduce<Proof.Verified<Proof.Certificate> | undefined>(
     (highest, change) =>
       (change.stable?.round ?? 0) > (highest?.round ?? 0) ? change.stable : highest,
     undefined
   )
   const stableSlot = stable?.round ?? 0
-  const highest = new Map<number, Proof.Certificate>()
+  const highest = new Map<number, Proof.Verified<Proof.Certificate>>()
   for (const certificate of changes.flatMap(({ prepared }) => prepared)) {
     const slot = certificate.index
     if (slot > stableSlot && certificate.round >= (highest.get(slot)?.round ?? 0))

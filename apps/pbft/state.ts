@@ -1,7 +1,7 @@
 /** The durable and volatile state of a PBFT replica. The engine stores the votes separately. */
 import { create } from "@bufbuild/protobuf"
 import { base64Encode } from "@bufbuild/protobuf/wire"
-import type { NodeId, QuorumSystem, ReadOnly, Service } from "quorate"
+import { type NodeId, Proof, type QuorumSystem, type ReadOnly, type Service } from "quorate"
 import type { CommandSchema } from "quorate/gen/quorate/v1/application_pb.js"
 import type { Certificate } from "quorate/gen/quorate/v1/proof_pb.js"
 import { Batches, type Replication } from "#internal/runtime"
@@ -36,9 +36,9 @@ export interface Durable {
   /** The stored batches, keyed by {@link getBatchKey}. */
   readonly batches: Map<string, StoredBatch>
   /** This replica's prepared certificate from the highest view, for each slot. */
-  readonly prepared: Map<number, Certificate>
+  readonly prepared: Map<number, Proof.Verified<Certificate>>
   /** The certificate of the latest stable checkpoint. */
-  stable: Certificate | undefined
+  stable: Proof.Verified<Certificate> | undefined
   /** The number of this replica's last `Relay` message. */
   relayed: number
   /** The latest sample of cluster time; see ordering.ts. */
@@ -170,26 +170,35 @@ type BatchId = Pick<Vote, "slot" | "digest">
 export const getBatchKey = ({ slot, digest }: BatchId): string => `${slot}/${base64Encode(digest)}`
 
 /** The null request, which fills a slot in which nothing was prepared (section 4.4). */
-export const NULL_BATCH = create(BatchSchema)
+export const NULL_BATCH = Proof.assumeVerified(create(BatchSchema))
 
 /** Returns a batch's encoding, and the digest that identifies the batch in later messages. */
-export const packBatch = (batch = NULL_BATCH): Batches.Packed => Batches.pack(BatchSchema, batch)
+export const packBatch = (batch: Batch = NULL_BATCH): Batches.Packed =>
+  Batches.pack(BatchSchema, batch)
 export const NULL_DIGEST = packBatch().digest
 
 /** The decoded batches of the slots in flight, which every phase reads. */
-const unpacked = new WeakMap<Uint8Array, Batch>()
+const unpacked = new WeakMap<Uint8Array, Proof.Verified<Batch>>()
 
 /** Returns the batch with this slot and digest, or `undefined` if the replica does not hold it. */
-export const getBatch = (state: ReadOnly<State>, id: BatchId): Batch | undefined => {
+export const getBatch = (
+  state: ReadOnly<State>,
+  id: BatchId
+): Proof.Verified<Batch> | undefined => {
   const bytes = state.batches.get(getBatchKey(id))?.bytes
   if (bytes === undefined)
     return Buffer.compare(id.digest, NULL_DIGEST) === 0 ? NULL_BATCH : undefined
-  if (!unpacked.has(bytes)) unpacked.set(bytes, Batches.unpack(BatchSchema, bytes))
+  if (!unpacked.has(bytes))
+    unpacked.set(bytes, Proof.assumeVerified(Batches.unpack(BatchSchema, bytes)))
   return unpacked.get(bytes)
 }
 
 /** Lets {@link getBatch} return a pre-prepare's batch instead of decoding the stored copy. */
-export const cacheBatch = (state: ReadOnly<State>, slot: number, batch: Batch): void => {
+export const cacheBatch = (
+  state: ReadOnly<State>,
+  slot: number,
+  batch: Proof.Verified<Batch>
+): void => {
   const bytes = state.batches.get(getBatchKey({ slot, digest: packBatch(batch).digest }))?.bytes
   if (bytes !== undefined) unpacked.set(bytes, batch)
 }

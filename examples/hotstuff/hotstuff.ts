@@ -40,7 +40,7 @@ interface State {
   /** `voted`, `locked` and `high` correspond to the paper's `vheight`, `b_lock` and `qc_high`. */
   voted: BlockRef
   locked: BlockRef
-  high: CertifiedChain
+  high: Proof.Verified<CertifiedChain>
   /** The blocks by ID. A block is stored only after its ancestors, down to the low watermark. */
   readonly blocks: Map<string, StoredBlock>
 }
@@ -84,19 +84,22 @@ const isAbove = (position: Position, other: Position) =>
 
 const getTip = ({ blocks: [top = GENESIS] }: Chain) => top
 /** Returns the chain that a QC certifies, or `undefined` if it is invalid. No QC means genesis. */
-const getCertified = (certificate: Proof.Certificate | undefined, system: QuorumSystem) =>
+const getCertified = (
+  certificate: Proof.Verified<Proof.Certificate> | undefined,
+  system: QuorumSystem
+) =>
   certificate === undefined
     ? create(ChainSchema)
     : Proof.agreed(HotStuff, "vote", certificate, system, system.quorum)?.message
 /** Returns the chain that a valid block extends. */
-const getAncestors = ({ justify }: ReadOnly<Block>) =>
+const getAncestors = ({ justify }: Proof.Verified<Block>) =>
   justify === undefined ? create(ChainSchema) : Proof.read(HotStuff, "vote", justify)!.message
 
 /** The paper's `updateQCHigh`: keeps the QC if it certifies a higher block than `qc_high`. */
 const updateHighQc = (
   { state, persist, setTimer }: Context<"state" | "persist" | "setTimer">,
   chain: Chain,
-  certificate: Proof.Certificate | undefined
+  certificate: Proof.Verified<Proof.Certificate> | undefined
 ) => {
   const [top, before] = [getTip(chain), getTip(state.high.chain!)]
   if (!isAbove(top, before)) return []
@@ -110,7 +113,8 @@ const updateHighQc = (
 const commit = ({ state, lanes, apply }: Context<"state" | "lanes" | "apply">, top: BlockRef) => {
   const decisions = []
   for (let ref = top; ref.height > lanes.blocks.applied; ) {
-    const block = Batches.unpack(BlockSchema, state.blocks.get(toKey(ref))!.bytes)
+    const { bytes } = state.blocks.get(toKey(ref))!
+    const block = Proof.assumeVerified(Batches.unpack(BlockSchema, bytes))
     const snapshot = Batches.isCheckpoint(ref.height, lanes.blocks)
     decisions.push(apply(decodeCommands(block), { index: ref.height, snapshot }))
     ref = getTip(getAncestors(block))
@@ -150,7 +154,7 @@ interface Progress {
 }
 const NO_PROGRESS: Progress = { call: 0, ended: 0, due: 0 }
 
-const decodeCommands = ({ requests }: ReadOnly<Block>) =>
+const decodeCommands = ({ requests }: Proof.Verified<Block>) =>
   requests.flatMap((signed) => {
     const request = Proof.readRequest(HotStuff, "submit", signed)
     return request === undefined ? [] : [{ command: request.message, call: request.call }]
@@ -168,7 +172,7 @@ export const HotStuffNode = HotStuff.protocol(
       view: 0,
       voted: GENESIS,
       locked: GENESIS,
-      high: create(CertifiedChainSchema, { chain: {} }),
+      high: Proof.assumeVerified(create(CertifiedChainSchema, { chain: {} })),
       blocks: new Map()
     }),
     volatile: (): Volatile => ({

@@ -20,7 +20,7 @@ export interface Vertex {
   readonly timeMs: number
   readonly parents: ReadonlyArray<Edge>
   readonly hasRequests: boolean
-  readonly proof: Proof.SignedMessage
+  readonly proof: Proof.Verified<Proof.SignedMessage>
   /** Whether the block references a quorum of the previous round, as every correct block does. */
   readonly hasQuorum: boolean
   /** The ID of the previous round's leader block that this block supports, or "". */

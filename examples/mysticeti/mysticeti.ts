@@ -92,12 +92,13 @@ interface Declared {
 }
 type Hook = Parameters<Service.HookOf<Mysticeti, Declared>>[0]
 
-const readBlock = (proof: Proof.SignedMessage) => Proof.read(Mysticeti, "propose", proof)!.message
+const readBlock = (proof: Proof.Verified<Proof.SignedMessage>) =>
+  Proof.read(Mysticeti, "propose", proof)!.message
 
 /** Decodes ordered requests, and drops the invalid ones that Byzantine authors have included. */
 const toCommands = <Op extends DescMessage>(
   application: Replication.OperationValidator<Op>,
-  requests: ReadonlyArray<Proof.SignedRequest>,
+  requests: ReadonlyArray<Proof.Verified<Proof.SignedRequest>>,
   timeMs: number
 ) =>
   Batches.toCommands({ requests, timeMs }, (signed) =>

@@ -16,7 +16,7 @@ const REQUESTS_MAX = 4096
 
 interface Call {
   readonly number: number
-  readonly proof: Proof.SignedRequest
+  readonly proof: Proof.Verified<Proof.SignedRequest>
 }
 /** For each pending call's number, the first round in which this node may propose the call. */
 export type Schedule = ReadonlyMap<number, number>
@@ -60,9 +60,12 @@ export const selectRequests = (
 }
 
 /** Splits the requests of a commit into one or more batches, each of which fits in one index. */
-export const splitRequests = (requests: ReadonlyArray<Proof.SignedRequest>, bytes: number) => {
+export const splitRequests = (
+  requests: ReadonlyArray<Proof.Verified<Proof.SignedRequest>>,
+  bytes: number
+) => {
   const rest = requests.map((proof) => ({ number: 0, proof }))
-  const batches: Array<ReadonlyArray<Proof.SignedRequest>> = []
+  const batches: Array<ReadonlyArray<Proof.Verified<Proof.SignedRequest>>> = []
   do {
     const batch = Batches.takeBatch(rest, { bytes, countMax: REQUESTS_MAX }).requests
     batches.push(batch)

@@ -22,7 +22,7 @@ export interface State {
   /** Relates the local clock to the timestamps of finalized blocks. */
   time: ClockSample | undefined
   /** The proposals, by the result of `toKey`. */
-  readonly blocks: Map<string, StoredBlock>
+  readonly blocks: Map<string, Proof.Verified<StoredBlock>>
   /** The key of each view's notarized block. The block's ancestors are notarized too. */
   readonly notarized: Map<number, string>
   readonly nullified: Set<number>
@@ -91,8 +91,12 @@ export const getTip = ({ view, compacted, notarized }: ReadOnly<State>): number 
 }
 
 /** Returns the notarized block of view `tip` and its ancestors above view `base`, by view. */
-export const getChain = (state: ReadOnly<State>, tip: number, base: number): Map<number, Block> => {
-  const chain = new Map<number, Block>()
+export const getChain = (
+  state: ReadOnly<State>,
+  tip: number,
+  base: number
+): Map<number, Proof.Verified<Block>> => {
+  const chain = new Map<number, Proof.Verified<Block>>()
   for (let view = tip; view > base; ) {
     const { proof, parent } = state.blocks.get(state.notarized.get(view)!)!
     chain.set(view, Proof.read(Simplex, "propose", proof!)!.message)
@@ -107,7 +111,10 @@ export const getChain = (state: ReadOnly<State>, tip: number, base: number): Map
  * @throws Error if those blocks skip the last finalized block. The paper's consistency theorem
  * rules that out, but a node that continued would silently diverge from its peers.
  */
-export const getFinalChain = (state: ReadOnly<State>, tip: number): Map<number, Block> => {
+export const getFinalChain = (
+  state: ReadOnly<State>,
+  tip: number
+): Map<number, Proof.Verified<Block>> => {
   const { finalized, compacted } = state
   const chain = getChain(state, tip, finalized)
   const { parent } = chain.get(Math.min(...chain.keys()))!

@@ -173,6 +173,8 @@ export interface Verifier {
     done: (valid: ReadonlyArray<boolean>) => void,
     turnJobs?: number
   ) => void
+  /** Verifies one signature on the calling thread. */
+  readonly verifySync: (job: VerifyJob) => boolean
 }
 
 /** One member's share of a threshold signature. */
@@ -201,6 +203,8 @@ export interface ThresholdScheme {
    * identity, or outside the prime-order subgroup, so each message has only one valid signature.
    */
   readonly verify: (job: VerifyJob, done: (isValid: boolean) => void) => void
+  /** Like {@link verify}, but on the calling thread. */
+  readonly verifySync: (job: VerifyJob) => boolean
   /** Interpolates the group's signature from a threshold of valid shares by distinct authors. */
   readonly combine: (
     shares: ReadonlyArray<SignatureShare>,

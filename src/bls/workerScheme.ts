@@ -50,6 +50,7 @@ export const startWorkerScheme = async (jobsMax = JOBS_MAX): Promise<WorkerSchem
     sign: (keyShare, message, done) => submit(["sign", copy(keyShare), hashMessage(message)], done),
     verify: ({ key, message, signature }, done) =>
       submit(["verify", copy(key), hashMessage(message), copy(signature)], done),
+    verifySync: ({ key, message, signature }) => curve.verify(key, hashMessage(message), signature),
     combine: (shares, done) => {
       const copies = shares.map(({ author, signature }) => ({ author, signature: copy(signature) }))
       submit(["combine", copies], done)

@@ -86,7 +86,7 @@ it("ReplicaEndpoint withholds credit, and drops nothing, while verification lags
     system: makeQuorumSystem(MEMBERS, "byzantine"),
     protocols: [{ ...bracha, methods: bracha.methods.map((it) => ({ ...it, signed: true })) }],
     limits: { ...LIMITS, peerInFlightBytesMax: 200, inboxMax: 10 },
-    keyring: { ...makeKeyring(1), verifier: { verify } }
+    keyring: { ...makeKeyring(1), verifier: { ...makeKeyring(1).verifier, verify } }
   })
   node.boot()
   const port = node.makePort()

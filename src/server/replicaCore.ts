@@ -80,7 +80,7 @@ import type { StorageProblem, Wal } from "./wal/wal.ts"
 export type ReplicaEngine = Omit<Engine, "state">
 
 export interface ReplicaCoreOptions
-  extends Omit<EngineOptions, "sign" | "signStopSign" | "listsClients" | "hasWal"> {
+  extends Omit<EngineOptions, "sign" | "verifier" | "signStopSign" | "listsClients" | "hasWal"> {
   /** Absent in a group without durability. */
   readonly wal: Wal | undefined
   readonly ports: ReplicaPorts
@@ -230,6 +230,7 @@ export class ReplicaCore {
     }
     const keyOptions = keyring && {
       sign: (envelope: PhaseMessage) => this.signer!.signNow(envelope),
+      verifier: this.verifier!.verifySync,
       signStopSign: (session: LaneKey) =>
         keyring.signer.sign(encodeStopSignPreimage(keyring.scope, session, epoch)),
       listsClients: keyring.isListed !== undefined

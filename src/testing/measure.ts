@@ -528,6 +528,10 @@ class MeasuredReplica {
         verify: (jobs, done) => {
           charge(jobs.length)
           verifier.verify(jobs, done)
+        },
+        verifySync: (job) => {
+          charge(1)
+          return verifier.verifySync(job)
         }
       }
     }
@@ -545,6 +549,10 @@ class MeasuredReplica {
     return {
       sign: (...args) => enqueue(share, () => scheme.sign(...args)),
       verify: (...args) => enqueue(verifyShare, () => scheme.verify(...args)),
+      verifySync: (job) => {
+        this.pendingCostMs += verifyShare / 1000
+        return scheme.verifySync(job)
+      },
       combine: (...args) => enqueue(combine, () => scheme.combine(...args))
     }
   }

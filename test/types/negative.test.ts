@@ -17,7 +17,8 @@ const FILES = {
   "negativeTimers.ts": 10,
   "negativeStateMachines.ts": 12,
   "negativeReplicated.ts": 13,
-  "negativeRecords.ts": 10
+  "negativeRecords.ts": 10,
+  "negativeProofs.ts": 9
 }
 const EXPECTED = /^\s*\/\/ @ts-expect-error (?<reason>.+)$/
 

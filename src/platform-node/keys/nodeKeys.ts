@@ -94,9 +94,9 @@ export const verify = (key: Uint8Array, message: Uint8Array, signature: Uint8Arr
 const INLINE_VERIFY_MAX = 4
 
 export const nodeVerifier: Verifier = {
+  verifySync: ({ key, message, signature }) => verify(key, message, signature),
   verify: (jobs, done, turnJobs = jobs.length) => {
-    if (turnJobs <= INLINE_VERIFY_MAX)
-      return done(jobs.map(({ key, message, signature }) => verify(key, message, signature)))
+    if (turnJobs <= INLINE_VERIFY_MAX) return done(jobs.map(nodeVerifier.verifySync))
     const verifyAsync = (
       { key, message, signature }: VerifyJob,
       onResult: (valid: boolean) => void

@@ -5,10 +5,12 @@
  * A signature covers a message's position as well as its body, so that the message cannot be
  * replayed elsewhere.
  */
-import type { DescService } from "@bufbuild/protobuf"
+
+import type { DescMessage, DescService, MessageShape } from "@bufbuild/protobuf"
 import { bytesEqual } from "../../base/bytes.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { VerifyJob } from "../../base/ports.ts"
+import { tryOrUndefined } from "../../base/tryOrUndefined.ts"
 import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
 import type { Quorum } from "../../quorum/quorumPredicate.ts"
 import type { VoteValue } from "../../quorum/tally.ts"
@@ -20,6 +22,7 @@ import { getMethodId, type MethodId } from "../../wire/messages/message.ts"
 import {
   type Certificate,
   digestMessage,
+  type ProofVerifier,
   type SignedMessage,
   type SignedRequest,
   unpackProof
@@ -28,14 +31,51 @@ import { makeEvidenceJobs, makeProofJobs } from "../../wire/signedBytes.ts"
 import type { Group } from "../group/Group.ts"
 import { isQuorumCertificate, votesAgree } from "./certificateCheck.ts"
 import { getCodec } from "./codec.ts"
-import type { Input, KeyOf, ServiceOf } from "./method.ts"
+import { makeProofFinder } from "./findProofs.ts"
+import type { KeyOf, Received, ServiceOf } from "./method.ts"
 import { getMethods } from "./methodOptions.ts"
+import type { Verified } from "./verified.ts"
 
 export type {
   Certificate,
   SignedMessage,
   SignedRequest
 } from "../../wire/messages/signedMessage.ts"
+export type { Verified } from "./verified.ts"
+
+/**
+ * Decodes a message that arrived inside a `bytes` field, such as a batch that the node has
+ * reconstructed from fragments, and verifies its proofs as the node does for a phase message.
+ * Verification blocks the node, unless the node has recently verified the same signatures.
+ *
+ * @param verifier the `verifier` from the handler's context
+ * @returns the message, or `undefined` if it is malformed or contains an invalid proof
+ * @example
+ * ```ts
+ * import { Proof, type Service } from "quorate"
+ * import { SignedRequestSchema } from "quorate/gen/quorate/v1/proof_pb.js"
+ *
+ * export const admitEncoded = (context: Service.BaseContext, bytes: Uint8Array) => {
+ *   const request = Proof.verify(context.verifier, SignedRequestSchema, bytes)
+ *   return request === undefined ? context.ignore("invalid request") : context.admit(request)
+ * }
+ * ```
+ */
+export const verify = <Schema extends DescMessage>(
+  verifier: ProofVerifier,
+  schema: Schema,
+  bytes: Uint8Array
+): Verified<MessageShape<Schema>> | undefined => {
+  const message = tryOrUndefined(() => getCodec(schema).decode(bytes) as MessageShape<Schema>)
+  if (message === undefined || !verifier(makeProofFinder(schema)?.(message) ?? [])) return undefined
+  return assumeVerified(message)
+}
+
+/**
+ * Marks a message as verified without checking it. Use it only for a message that this node has
+ * encoded itself while the message was verified, for example to store it as bytes.
+ */
+export const assumeVerified = <T>(message: T): Verified<T> => message as Verified<T>
 
 /** The decoded content of a signed message or certificate. */
 export interface SignedContent<Message> {
@@ -48,9 +88,8 @@ export interface SignedContent<Message> {
 }
 
 /**
- * Decodes a signed message or certificate that a handler has received. It does not verify
- * signatures, which the node has already done, and does not check that a certificate's signers form
- * a quorum. Use {@link agreed} for that check.
+ * Decodes a verified message or certificate. It does not check that a certificate's signers form a
+ * quorum. Use {@link agreed} for that check.
  *
  * @param service the generated service class
  * @param phase the local name of the expected phase, such as `"prepare"`
@@ -59,11 +98,11 @@ export interface SignedContent<Message> {
 export const read = <M, K extends KeyOf<M, "phase"> & string>(
   service: ServiceOf<M>,
   phase: K,
-  proof: SignedMessage | Certificate
-): SignedContent<Input<M, K>> | undefined => {
+  proof: Verified<SignedMessage | Certificate>
+): SignedContent<Received<M, K>> | undefined => {
   const message = decode(service.descriptor, phase, proof)
   const { index, round } = proof
-  return message && { message: message as Input<M, K>, index, round }
+  return message && { message: message as Received<M, K>, index, round }
 }
 
 /**
@@ -88,9 +127,8 @@ export interface CertifiedContent<Message> extends SignedContent<Message> {
 }
 
 /**
- * Decodes a certificate that a handler has received, and checks that its signers form a quorum and
- * voted for the same value. It does not verify signatures, which the node has already done. You
- * must still check that the certificate is for the index and round that you expect.
+ * Decodes a verified certificate, and checks that its signers form a quorum and voted for the same
+ * value. You must still check that the certificate is for the index and round that you expect.
  *
  * @param service the generated service class
  * @param phase the local name of the expected phase
@@ -104,22 +142,25 @@ export interface CertifiedContent<Message> extends SignedContent<Message> {
  * import { Proof, type QuorumSystem } from "quorate"
  * import { HotStuff } from "./gen/hotstuff/v1/hotstuff_quorate.ts"
  *
- * export const getCertifiedBlocks = (certificate: Proof.Certificate, system: QuorumSystem) =>
+ * export const getCertifiedBlocks = (
+ *   certificate: Proof.Verified<Proof.Certificate>,
+ *   system: QuorumSystem
+ * ) =>
  *   Proof.agreed(HotStuff, "vote", certificate, system, system.quorum)?.message.blocks
  * ```
  */
 export const agreed = <M, K extends KeyOf<M, "phase"> & string>(
   service: ServiceOf<M>,
   phase: K,
-  certificate: Certificate,
+  certificate: Verified<Certificate>,
   system: QuorumSystem,
   quorum: Quorum,
   agreeOn?: (body: Uint8Array) => VoteValue
-): CertifiedContent<Input<M, K>> | undefined => {
+): CertifiedContent<Received<M, K>> | undefined => {
   if (!isQuorumCertificate(system, certificate, quorum, agreeOn)) return undefined
   const first = read(service, phase, certificate)
   if (first === undefined) return undefined
-  const votes: Array<Vote<Input<M, K>>> = []
+  const votes: Array<Vote<Received<M, K>>> = []
   for (const { author, body } of certificate.votes) {
     const vote = body === undefined ? first : read(service, phase, { ...certificate, body })
     if (vote === undefined) return undefined
@@ -129,8 +170,7 @@ export const agreed = <M, K extends KeyOf<M, "phase"> & string>(
 }
 
 /**
- * Decodes a client's signed request that a handler has received. It does not verify the signature,
- * which the node has already done.
+ * Decodes a client's verified request.
  *
  * @param service the generated service class
  * @param method the local name of the expected `MULTIPARTY` method
@@ -140,11 +180,11 @@ export const agreed = <M, K extends KeyOf<M, "phase"> & string>(
 export const readRequest = <M, K extends KeyOf<M, "multiparty"> & string>(
   service: ServiceOf<M>,
   method: K,
-  signed: SignedRequest
-): { readonly message: Input<M, K>; readonly call: CallId } | undefined => {
+  signed: Verified<SignedRequest>
+): { readonly message: Received<M, K>; readonly call: CallId } | undefined => {
   const message = decode(service.descriptor, method, signed)
   const { session, index } = signed
-  return message && { message: message as Input<M, K>, call: { session, index, method } }
+  return message && { message: message as Received<M, K>, call: { session, index, method } }
 }
 
 const decode = (

@@ -19,11 +19,13 @@ import type {
 } from "../../server/engine/types/directive.ts"
 import type {
   Certificate,
+  ProofVerifier,
   SignedMessage,
   SignedRequest
 } from "../../wire/messages/signedMessage.ts"
 import type { CallResponse } from "../../wire/status.ts"
-import type { ForwardKey, Input, InputInit, KeyOf, OutputInit, ReplyKey } from "./method.ts"
+import type { Forwarded, ForwardKey, KeyOf, OutputInit, Received, ReplyKey } from "./method.ts"
+import type { Verified } from "./verified.ts"
 
 /**
  * Identifies a client's call. The identity is the same on every node. To refer to the call in a
@@ -104,7 +106,7 @@ export interface LaneReplyOptions {
  */
 export type Forward<M, K extends keyof M> = {
   readonly [P in ForwardKey<M, K>]: (
-    message: InputInit<M, P>,
+    message: Forwarded<M, P>,
     options?: ForwardOptions
   ) => Directive
 }
@@ -209,7 +211,7 @@ export declare abstract class Votes<V, P> {
    * Available only in signed phases. If the phase sets `scheme = THRESHOLD`, the certificate has
    * one 48-byte signature instead of the votes, whatever the size of the group.
    */
-  get certificate(): Certificate
+  get certificate(): Verified<Certificate>
   /**
    * A common coin: 32 pseudorandom bytes that are the same on every node, and that cannot be
    * predicted without the shares of a quorum. It differs for each instance, phase, round and
@@ -238,7 +240,7 @@ export interface ValueVotes<V> {
    * The signed votes for the value, or `undefined` if there are no votes for it. See
    * {@link Votes.certificate}.
    */
-  readonly certificate: Certificate | undefined
+  readonly certificate: Verified<Certificate> | undefined
 }
 
 /**
@@ -281,8 +283,21 @@ export interface HandlerClock {
  * Phase handlers, hooks and timers must be synchronous and deterministic, and must not modify
  * messages or state. Use `clock` and `random` instead of `Date.now()` and `Math.random()`.
  */
-export interface BaseContext
-  extends Pick<Directives, "wait" | "ignore" | "report" | "countVotes" | "admit"> {
+export interface BaseContext extends Pick<Directives, "wait" | "ignore" | "report"> {
+  /**
+   * Counts the signed messages in a `SignedMessage` or `Certificate` as votes, as if their authors
+   * had sent them directly. Votes for an instance that is not currently accepting votes are
+   * dropped.
+   */
+  readonly countVotes: (proof: Verified<SignedMessage | Certificate>) => Directive
+  /**
+   * Starts a client's call from a request that another member relayed, as if the client had sent it
+   * to this node. In a Byzantine group, the method must be signed. If the protocol also has a state
+   * machine, the call stays pending until it is answered, whatever its client tells this node.
+   */
+  readonly admit: (request: Verified<SignedRequest>) => Directive
+  /** The node's signature verifier, to pass to `Proof.verify`. */
+  readonly verifier: ProofVerifier
   /** The ID of this node. */
   readonly self: NodeId
   /** The group's members and quorums. */
@@ -390,9 +405,9 @@ export interface PendingCall<M> {
   /** The call's identity and caller. */
   readonly call: IncomingCall
   /** The client's request. */
-  readonly message: Input<M, KeyOf<M, "multiparty">>
+  readonly message: Received<M, KeyOf<M, "multiparty">>
   /** The request with the client's signature. Available only for signed methods. */
-  readonly proof: SignedRequest
+  readonly proof: Verified<SignedRequest>
 }
 
 interface EntryContext extends BaseContext, Pick<Directives, "refuse" | "fail"> {
@@ -409,12 +424,12 @@ interface EntryContext extends BaseContext, Pick<Directives, "refuse" | "fail"> 
  */
 export interface CallContext<M, K extends keyof M> extends EntryContext {
   /** The client's request. */
-  readonly message: Input<M, K>
+  readonly message: Received<M, K>
   /**
    * The request with the client's signature, which other nodes can verify. Send it in a field of
    * type `quorate.v1.SignedRequest`. Available only for signed methods.
    */
-  readonly proof: SignedRequest
+  readonly proof: Verified<SignedRequest>
   /**
    * Sends a phase message, by default to all members: `forward.PHASE(message, { to })`. The handler
    * must return the directive. See {@link Forward}.
@@ -437,7 +452,7 @@ export interface UnaryContext<M, K extends keyof M> extends EntryContext {
   /** The call's identity, caller and deadline. */
   readonly call: IncomingUnaryCall
   /** The client's request. */
-  readonly message: Input<M, K>
+  readonly message: Received<M, K>
   /** Sets response headers and trailers, which are sent whether the call succeeds or fails. */
   readonly response: CallResponse
   /** Sends this node's reply. */
@@ -457,12 +472,12 @@ export interface StreamContext<M, K extends keyof M>
    */
   readonly response: CallResponse
   /** The client's request. */
-  readonly message: Input<M, K>
+  readonly message: Received<M, K>
 }
 /** The context of a `UNICAST` or `MULTICAST` method's handler, which cannot reply. */
 export interface OneWayContext<M, K extends keyof M> extends BaseContext {
   /** The client's message. */
-  readonly message: Input<M, K>
+  readonly message: Received<M, K>
   /** The caller. A one-way message has no session or index. */
   readonly call: Pick<IncomingCall, "client" | "identity">
   /** The key-value pairs that the client attached to the message. */
@@ -485,7 +500,7 @@ export interface VotesContext<M, K extends keyof M, P> extends BaseContext {
    */
   readonly wait: Directive
   /** The votes that this node has received for this phase, instance and round. */
-  readonly votes: Votes<Input<M, K>, P>
+  readonly votes: Votes<Received<M, K>, P>
   /**
    * Returns the messages that this node has received in any phase of the same instance, that is,
    * for the same call or for the same lane and index.
@@ -496,7 +511,7 @@ export interface VotesContext<M, K extends keyof M, P> extends BaseContext {
   readonly seen: <Phase extends KeyOf<M, "phase">>(
     phase: Phase,
     round?: number
-  ) => SeenMessages<Input<M, Phase>>
+  ) => SeenMessages<Received<M, Phase>>
   /**
    * Sends a phase message, by default to all members: `forward.PHASE(message, { to })`. The handler
    * must return the directive. See {@link Forward}.
@@ -506,14 +521,14 @@ export interface VotesContext<M, K extends keyof M, P> extends BaseContext {
 /** The context of a phase's `each` handler, which runs once for every message. */
 export interface MessageContext<M, K extends keyof M, P> extends VotesContext<M, K, P> {
   /** The phase message that triggered the handler. */
-  readonly message: Input<M, K>
+  readonly message: Received<M, K>
   /** The member that sent the message. */
   readonly author: NodeId
   /**
    * The message with its author's signature, which other nodes can verify. Send it in a field of
    * type `quorate.v1.SignedMessage`. Available only in signed phases.
    */
-  readonly proof: SignedMessage
+  readonly proof: Verified<SignedMessage>
 }
 /** The messages received for one phase and round of an instance, as returned by `seen(phase)`. */
 export interface SeenMessages<V> {

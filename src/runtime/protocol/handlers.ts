@@ -24,7 +24,7 @@ import type {
   VotesContext
 } from "./context.ts"
 import type { HandlerError } from "./HandlerError.ts"
-import type { Input, KeyOf, OutputInit } from "./method.ts"
+import type { KeyOf, OutputInit, Received } from "./method.ts"
 
 /**
  * The return type of a handler for a client's call or message: directives, or an Effect that
@@ -109,7 +109,7 @@ type VotesRule<M, K extends keyof M, S, L extends string, E, A, P> = (
  */
 export interface PhaseRules<M, K extends keyof M, S, L extends string, E, A, P>
   extends PhaseSpec<
-    Input<M, K>,
+    Received<M, K>,
     P,
     NoInfer<L>,
     MessageRule<M, K, S, L, E, A, P>,
@@ -129,14 +129,14 @@ export type LaneKeys<M, L extends string> = {
 }
 interface LaneBinding<M, K extends keyof M, L extends string> {
   readonly lane: NoInfer<L>
-  readonly index: (message: Input<M, K>) => number
+  readonly index: (message: Received<M, K>) => number
 }
 /**
  * Infers the return type of each phase's `agreeOn`, which TypeScript cannot infer through
  * {@link Handlers}.
  */
 export type AgreeOn<M, P> = {
-  readonly [K in keyof P & keyof M]?: { readonly agreeOn?: (message: Input<M, K>) => P[K] }
+  readonly [K in keyof P & keyof M]?: { readonly agreeOn?: (message: Received<M, K>) => P[K] }
 }
 
 /**

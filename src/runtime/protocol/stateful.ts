@@ -1,4 +1,5 @@
 /** The types of stateful protocols, which keep state across calls. */
+
 import type { DescMessage, Message, MessageInitShape, MessageShape } from "@bufbuild/protobuf"
 import type * as Effect from "effect/Effect"
 import type { NodeId } from "../../base/NodeId.ts"
@@ -15,7 +16,8 @@ import type {
   HasApplyDirective,
   PendingCalls
 } from "./context.ts"
-import type { InputInit, KeyOf, OutputInit } from "./method.ts"
+import type { Forwarded, KeyOf, OutputInit } from "./method.ts"
+import type { OnlyVerified, Verified } from "./verified.ts"
 
 /**
  * The optional first argument of a service's `protocol` function. It declares everything that a
@@ -147,7 +149,7 @@ export type HookForward<M, L extends string> = [L] extends [never]
   ? {}
   : {
       readonly [P in KeyOf<M, "phase">]: (
-        message: InputInit<M, P>,
+        message: Forwarded<M, P>,
         options?: ForwardOptions
       ) => Directive
     }
@@ -256,7 +258,7 @@ type CasesIn<Fields> = {
   [Name in keyof Fields]-?: [keyof Fields] extends [Name] ? Extract<Fields[Name], Case> : never
 }[keyof Fields]
 /** The `oneof` cases of a decoded record, or `never` if the record is not a single `oneof`. */
-type CasesOf<Rec extends DescMessage> = CasesIn<Omit<MessageShape<Rec>, keyof Message>>
+type CasesOf<Rec extends DescMessage> = CasesIn<Omit<Verified<MessageShape<Rec>>, keyof Message>>
 type InitsOf<Rec extends DescMessage> = CasesIn<
   Omit<Exclude<MessageInitShape<Rec>, Message>, keyof Message>
 >
@@ -290,7 +292,7 @@ export type EvolveOf<State, Rec extends DescMessage> = {
 type WholeRecord<Rec extends DescMessage> = [Rec] extends [never]
   ? Undeclared
   : [CasesOf<Rec>] extends [never]
-    ? MessageShape<Rec>
+    ? Verified<MessageShape<Rec>>
     : ExpectedCases
 type ValueOf<Rec extends DescMessage, Name> = Extract<
   CasesOf<Rec>,
@@ -312,8 +314,12 @@ type FieldCases<State> = {
 type PersistDirective<Rec extends DescMessage> = [Rec] extends [never]
   ? (record: Undeclared) => Directive
   : [InitsOf<Rec>] extends [never]
-    ? (record: MessageInitShape<Rec>) => Directive
-    : { readonly [One in InitsOf<Rec> as One["case"]]: (value: One["value"]) => Directive }
+    ? (record: MessageInitShape<Rec> & OnlyVerified<MessageShape<Rec>>) => Directive
+    : {
+        readonly [One in InitsOf<Rec> as One["case"]]: (
+          value: One["value"] & OnlyVerified<ValueOf<Rec, One["case"]>>
+        ) => Directive
+      }
 
 /** The context properties that every stateful protocol has. */
 export interface HasState<State, Rec extends DescMessage, L extends string> {

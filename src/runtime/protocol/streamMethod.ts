@@ -31,8 +31,15 @@ export type StreamResult =
 /** Wraps a streaming handler so that the engine can run it as an ordinary unary method. */
 export const makeStreamMethod = (
   { input, output }: DescMethod,
-  handler: HandlerFunction
-): Pick<MethodSpec, "input" | "output" | "handler" | "isLongPoll" | "streamHandler"> => ({
+  handler: HandlerFunction,
+  findProofs?: MethodSpec["proofs"]
+): Pick<
+  MethodSpec,
+  "input" | "output" | "handler" | "isLongPoll" | "streamHandler" | "proofs"
+> => ({
+  ...(findProofs && {
+    proofs: ({ request }: { request?: object }) => (request ? findProofs(request) : [])
+  }),
   isLongPoll: true,
   streamHandler: handler,
   input: makeReadCodec(getCodec(input)),

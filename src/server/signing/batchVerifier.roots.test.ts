@@ -41,7 +41,7 @@ const setUp = () => {
     epoch: 1,
     limits: LIMITS,
     methods: new Map([[getMethodId(ask!.fullName), { ...ask!, signed: true }]]),
-    keyring: { ...keyring, verifier: { verify } },
+    keyring: { ...keyring, verifier: { ...keyring.verifier, verify } },
     deliver: (input) => accepted.push(input.kind === "request" && input.request.forged !== true)
   })
   /** Receives each array from a different sender, and returns whether each request is valid. */

@@ -45,7 +45,7 @@ const verifying = () => {
     epoch: 1,
     limits,
     methods,
-    keyring: { ...makeKeyring(1), verifier: { verify } },
+    keyring: { ...makeKeyring(1), verifier: { ...makeKeyring(1).verifier, verify } },
     deliver: (input) => delivered.push(input)
   })
   const ask = (route: number, bytes: number, index = 1): boolean => {

@@ -22,6 +22,7 @@ import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
 import { toRootJob } from "../../wire/merkleBatch.ts"
 import { makeStopSignSession } from "../../wire/messages/laneKey.ts"
 import { type ClientMessage, getPayloadBytes, type MethodId } from "../../wire/messages/message.ts"
+import type { ProofVerifier } from "../../wire/messages/signedMessage.ts"
 import {
   type GroupKeys,
   isThresholdSignature,
@@ -131,6 +132,21 @@ export class BatchVerifier {
       } else sender.due.push({ waiting, job })
     }
     return true
+  }
+
+  /** Verifies proofs that a handler has decoded itself, blocking until it is done. */
+  readonly verifySync: ProofVerifier = (proofs) => {
+    const { verifier, threshold } = this.options.keyring
+    const jobs = this.proofJobs({ proofs: () => proofs }, proofs)
+    if (jobs === undefined) return false
+    return jobs.every((job) => {
+      const root = toRootJob(job)
+      if (this.verified.has(root)) return true
+      const scheme = isThresholdSignature(root.signature) ? threshold!.scheme : verifier
+      const isValid = scheme.verifySync(root)
+      if (isValid) this.verified.add(root)
+      return isValid
+    })
   }
 
   /** Replaces each job with its signed Merkle root, and omits the roots that are known valid. */
@@ -283,6 +299,13 @@ export class BatchVerifier {
       // The engine counts it as malformed.
       return NO_JOBS
     }
+    return this.proofJobs(method, message)
+  }
+
+  private proofJobs(
+    method: Pick<MethodSpec, "proofs">,
+    message: object
+  ): ReadonlyArray<VerifyJob> | undefined {
     const { limits, methods } = this.options
     const proofs = collectProofs(
       (id) => methods.get(id),

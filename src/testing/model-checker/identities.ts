@@ -5,13 +5,18 @@
  * sessions, which are only registered.
  */
 
+import { LIMITS } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import { Prng } from "../../base/prng.ts"
 import type { ClientKey } from "../../client/clientKey.ts"
+import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
 import type { Sign } from "../../server/engine/handlers/method.ts"
 import type { ProtocolSpec } from "../../server/engine/types/protocol.ts"
+import { indexMethods } from "../../server/signing/batchSigner.ts"
+import { BatchVerifier } from "../../server/signing/batchVerifier.ts"
 import { type LaneKey, makeSessionKey } from "../../wire/messages/laneKey.ts"
 import type { CallKind, PhaseMessage, Request } from "../../wire/messages/message.ts"
+import type { ProofVerifier } from "../../wire/messages/signedMessage.ts"
 import { encodePhasePreimage } from "../../wire/signedBytes.ts"
 import { SimProofs } from "../simulator/replica/simProofs.ts"
 import type { ProcessId } from "./automaton.ts"
@@ -41,6 +46,16 @@ export class Identities {
     if (this.proofs === undefined) return undefined
     const { scope, signer } = this.proofs.makeKeyring(author, () => {})
     return (message) => signer.sign(encodePhasePreimage(scope, { ...message, author }))
+  }
+
+  /** Returns the function with which a node's handlers verify the proofs that they decode. */
+  getVerifier(spec: ProtocolSpec, self: NodeId, system: QuorumSystem): ProofVerifier | undefined {
+    const keyring = this.proofs?.makeMemberKeyring(self, system, () => {})
+    if (keyring === undefined) return undefined
+    // The clients of a replayed simulation run are not listed here.
+    const options = { keyring: { ...keyring, isListed: undefined }, system, epoch: 1 }
+    const methods = indexMethods([spec])
+    return new BatchVerifier({ ...options, methods, limits: LIMITS, deliver: () => {} }).verifySync
   }
 
   /** Returns the client's session for a kind of call. Multiparty calls have a separate session. */

@@ -10,6 +10,7 @@
  * The disk is not modeled: WAL records count as durable as soon as the engine emits them. The
  * shares of a threshold signature are combined within the transition that completes their quorum.
  */
+
 import { bytesEqual, toHex } from "../../base/bytes.ts"
 import { LIMITS, type Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
@@ -21,6 +22,7 @@ import type { Output, ReportKind } from "../../server/engine/types/output.ts"
 import type { ProtocolSpec } from "../../server/engine/types/protocol.ts"
 import type { DecidedEntry, FinalEntry, WalRecord } from "../../server/engine/types/walRecord.ts"
 import { getMethodId, type PhaseMessage } from "../../wire/messages/message.ts"
+import type { ProofVerifier } from "../../wire/messages/signedMessage.ts"
 import { Automaton, type Event, type EventTable } from "./automaton.ts"
 import type { Identities } from "./identities.ts"
 import { type Memento, MementoStore } from "./memento.ts"
@@ -74,6 +76,7 @@ const MEMENTOS_MAX = 16_384
 export class ReplicaAutomaton extends Automaton {
   private readonly options: ReplicaAutomatonOptions
   private readonly sign: Sign | undefined
+  private readonly verifier: ProofVerifier | undefined
   private readonly running: RunningReplica
   /** The ID of the state that `running` is in. */
   private current = 0
@@ -91,8 +94,9 @@ export class ReplicaAutomaton extends Automaton {
     super(options.events)
     this.options = options
     this.sign = options.identities.getSigner(options.self)
-    const { limits = SMALL_LIMITS } = options
-    this.fixed = new Set([options.spec, options.system.merged() ?? options.system, limits])
+    const { limits = SMALL_LIMITS, spec, self, system } = options
+    this.verifier = options.identities.getVerifier(spec, self, system)
+    this.fixed = new Set([spec, system.merged() ?? system, limits])
     this.running = this.start()
     this.objects = new MementoStore(this.running, this.fixed)
     this.moveTo(this.internRunning(this.running, -1, -1))
@@ -190,7 +194,7 @@ export class ReplicaAutomaton extends Automaton {
   private makeEngine(): Engine {
     const { self, system, spec, limits = SMALL_LIMITS } = this.options
     const engine = new Engine({
-      ...(this.sign && { sign: this.sign }),
+      ...(this.sign && { sign: this.sign, verifier: this.verifier! }),
       self,
       system: system.merged() ?? system,
       protocols: [spec],

@@ -99,6 +99,12 @@ export type Proof =
   | ({ readonly kind: "certificate" } & Certificate)
   | ({ readonly kind: "request" } & SignedRequest)
 
+/**
+ * Returns true if all signatures are valid, including those of the proofs nested in these proofs.
+ * @inline
+ */
+export type ProofVerifier = (proofs: ReadonlyArray<Proof>) => boolean
+
 /** The signed fields of a phase message, together with its author and signature. */
 export type SignedFields = Pick<PhaseMessage, "lane" | "index" | "method" | "round" | "body"> & {
   readonly author: NodeId

@@ -2,8 +2,10 @@
  * Scripted schedules for Heterogeneous Paxos. Node 2 leads the first ballot of slot 1, and the next
  * node leads the next ballot or slot. A ballot times out after 150 ms.
  */
+
 import { create } from "@bufbuild/protobuf"
 import { Effect } from "effect"
+import { Proof } from "quorate"
 import { Attack } from "quorate/testing"
 import { toPrograms } from "#internal/testing"
 import { BALLOTS_MAX } from "../../../apps/hetpaxos/ballots.ts"
@@ -22,7 +24,7 @@ const PROMISE_OR_VOTE = getMethodId("hetpaxos.v1.HetPaxos/PromiseOrVote")
 const FOREVER_MS = 1_000_000
 
 const makeEmptyBatch = (timeMs = 0) =>
-  ({ case: "batch", value: create(BatchSchema, { timeMs }) }) as const
+  ({ case: "batch", value: Proof.assumeVerified(create(BatchSchema, { timeMs })) }) as const
 
 /** Returns a client that fills `slots` slots. */
 const fillSlots = (slots: number) =>

@@ -3,7 +3,7 @@
 import { create, type MessageInitShape, toBinary } from "@bufbuild/protobuf"
 import { assert } from "@effect/vitest"
 import * as Effect from "effect/Effect"
-import { StateMachine } from "quorate"
+import { Proof, StateMachine } from "quorate"
 import { OperationSchema } from "quorate/gen/quorate/v1/application_pb.js"
 import {
   type Attack,
@@ -30,7 +30,6 @@ import { type CheckedRun, checkRun } from "../../../src/testing/simulator/run/ch
 import type { Run } from "../../../src/testing/simulator/run/run.ts"
 import { encodeLane, type LaneKey } from "../../../src/wire/messages/laneKey.ts"
 import { getMethodId, type Request } from "../../../src/wire/messages/message.ts"
-import type { SignedRequest } from "../../../src/wire/messages/signedMessage.ts"
 import { withWindow } from "../../../tools/sim/protocols.ts"
 
 /** The checkpoint interval, in slots. */
@@ -165,7 +164,7 @@ export class ColludingClient {
     return this.key.createSession(START_MS + aheadMs)
   }
 
-  put(session: LaneKey, index: number, key: string, value: string): SignedRequest {
+  put(session: LaneKey, index: number, key: string, value: string) {
     const operation = { case: "put", value: { key, value } } as const
     return this.submit(session, index, StateMachine.encodeOperation(store, { operation }).content)
   }
@@ -175,12 +174,12 @@ export class ColludingClient {
   }
 
   /** Signs a request whose operation is `content`, which need not be valid. */
-  submit(session: LaneKey, index: number, content: Uint8Array): SignedRequest {
+  submit(session: LaneKey, index: number, content: Uint8Array) {
     const body = toBinary(OperationSchema, create(OperationSchema, { content }))
     const method = getMethodId("pbft.v1.Pbft/Submit")
     const at = { session, index, ackedBelow: 1, method, deadlineMs: 0, body }
     const { proof } = this.sign({ kind: "request", ...at })
-    return { session: encodeLane(session), index, method, body, ...proof! }
+    return Proof.assumeVerified({ session: encodeLane(session), index, method, body, ...proof! })
   }
 }
 

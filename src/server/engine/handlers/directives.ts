@@ -153,17 +153,7 @@ export const DIRECTIVES = {
     ms,
     ...(argument !== undefined && { argument })
   }),
-  /**
-   * Counts the signed messages in a `SignedMessage` or `Certificate` as votes, as if their authors
-   * had sent them directly. Votes for an instance that is not currently accepting votes are
-   * dropped.
-   */
   countVotes: (proof: SignedMessage | Certificate): Directive => ({ kind: "countVotes", proof }),
-  /**
-   * Starts a client's call from a request that another member relayed, as if the client had sent it
-   * to this node. The method's handler runs unless this node already knows the call or has evicted
-   * its session. In a Byzantine group, the method must be signed.
-   */
   admit: (request: SignedRequest): Directive => ({ kind: "admit", request })
 } as const
 export type Directives = typeof DIRECTIVES

@@ -11,6 +11,7 @@ import type { Quorum } from "../../../quorum/quorumPredicate.ts"
 import { encodeState } from "../../../state/stateCodec.ts"
 import { COUNT_MAX, LANE_NAME, type LaneKey } from "../../../wire/messages/laneKey.ts"
 import { getMethodId, type MethodId } from "../../../wire/messages/message.ts"
+import type { ProofVerifier } from "../../../wire/messages/signedMessage.ts"
 import { PendingCalls } from "../calls/pendingCalls.ts"
 import { findStateConflict, makeProtocolState } from "../protocolState.ts"
 import {
@@ -90,6 +91,8 @@ export interface RegistryOptions {
   readonly epoch?: number
   /** Signs a message of this node for a proof. Absent if no phase is signed. */
   readonly sign?: Sign
+  /** Absent if the node has no keys, in which case no proof is valid. */
+  readonly verifier?: ProofVerifier
 }
 
 /** The protocols of a node and their methods, checked when the node starts. */
@@ -100,6 +103,7 @@ export class Registry {
   private readonly node: MemberInfo
   private readonly limits: Limits
   private readonly sign: Sign
+  private readonly verifier: ProofVerifier
   private readonly engine: EngineAccess
   private phases = 0
   private rules = 0
@@ -111,6 +115,7 @@ export class Registry {
     this.node = { self, system, bodyBytesMax: limits.bodyBytesMax }
     this.limits = limits
     this.sign = sign
+    this.verifier = options.verifier ?? ((proofs) => proofs.length === 0)
     this.engine = engine
     for (const spec of options.protocols) this.add(spec, epoch)
   }
@@ -152,6 +157,7 @@ export class Registry {
       clock,
       random,
       isConnected,
+      verifier: this.verifier,
       lanes,
       snapshot: () => engine.snapshot(id),
       recentSnapshot: (least: number) => engine.recentSnapshot(id, least),

@@ -13,28 +13,26 @@ import { THRESHOLD_SIGNATURE_BYTES, type ThresholdKeyring } from "../../../wire/
 /** Schedules a callback. */
 export type Defer = (then: () => void) => void
 
-export class SimKeys {
-  private readonly secrets = new Map<string, Uint8Array>()
+/** A key pair depends only on its name, so a replay can verify what the original run signed. */
+const secrets = new Map<string, Uint8Array>()
 
+export class SimKeys {
   /** Returns the key pair that is derived from `name`. */
   signer(name: string): Signer {
     const secret = sha256(encodeAscii(`secret of ${name}`))
     const publicKey = sha256(secret)
-    this.secrets.set(decodeLane(publicKey), secret)
+    secrets.set(decodeLane(publicKey), secret)
     return { publicKey, sign: (message) => computeSignature(secret, message) }
   }
 
   verifier(later: Defer): Verifier {
-    return {
-      verify: (jobs, done) =>
-        later(() =>
-          done(jobs.map(({ key, message, signature }) => this.verifySync(key, message, signature)))
-        )
-    }
+    const verifySync = ({ key, message, signature }: VerifyJob) =>
+      this.verifySync(key, message, signature)
+    return { verifySync, verify: (jobs, done) => later(() => done(jobs.map(verifySync))) }
   }
 
   verifySync(key: Uint8Array, message: Uint8Array, signature: Uint8Array): boolean {
-    const secret = this.secrets.get(decodeLane(key))
+    const secret = secrets.get(decodeLane(key))
     return secret !== undefined && bytesEqual(computeSignature(secret, message), signature)
   }
 }
@@ -74,6 +72,7 @@ export class SimThreshold {
       scheme: {
         sign: (key, message, done) => later(() => done(signDigest(key, sha256(message)))),
         verify: (job, done) => later(() => done(isValidThreshold(job))),
+        verifySync: isValidThreshold,
         combine: (shares, done) => later(() => done(this.combine(shares, threshold)))
       }
     }
