@@ -509,6 +509,18 @@ export const REPLY_CACHE_LIMITS = {
   replyBytesMax: 1_048_576
 } as const
 
+/** The limits on Protobuf messages. They are not configurable, because nodes must agree on them. */
+export const DECODING_LIMITS = {
+  /** The maximum size of a phase message, unless the phase sets the `max_bytes` option. */
+  phaseBytesDefault: 65_536,
+  /**
+   * The maximum number of nested messages, list items and map entries in a message, other than
+   * fixed-width numbers. Two bytes can decode to an object a hundred times as large. A message with
+   * more elements is malformed.
+   */
+  elementsMax: 65_536
+} as const
+
 /** Returns the tick interval of an idle node or client, which is one second by default. */
 export const idleTickMs = ({ tickMs, keepAliveMs }: Limits): number =>
   Math.max(tickMs, Math.min(20 * tickMs, keepAliveMs / 15))

@@ -19,7 +19,7 @@ it.each([
     .handler as PhaseSpec
   const isAccepted = (timeMs: number): boolean => {
     const message = toProposal({ requests: [], timeMs })
-    return system.members.some((author) => isValid!({ message, author, system, bytes: 100 }))
+    return system.members.some((author) => isValid!({ message, author, system }))
   }
   const timestamps = [1e12, Number.NaN, Number.POSITIVE_INFINITY, Number.NEGATIVE_INFINITY]
   expect(timestamps.filter(isAccepted)).toEqual([1e12])

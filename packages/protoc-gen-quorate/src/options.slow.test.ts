@@ -159,6 +159,17 @@ message Flat { map<int32, string> names = 7; }`,
     ]
   },
   {
+    why: "max_bytes on a method that is not a phase, or above the size of any message",
+    methods: [rpc("A", "MULTIPARTY"), rpc("P", "PHASE")].map((method) =>
+      method.replace(" }", " option (quorate.v1.max_bytes) = 2000000; }")
+    ),
+    expected: [
+      "6: S.A sets max_bytes but has call type MULTIPARTY; " +
+        "remove the option, which applies only to PHASE methods",
+      "7: S.P sets max_bytes to 2000000; expected at most 1048576"
+    ]
+  },
+  {
     why: "on_cancel on methods that are not MULTIPARTY",
     methods: ["QUORUM", "PHASE"].map(abandoned),
     expected: ["QUORUM", "PHASE"].map(

@@ -16,7 +16,15 @@ import {
   hasOption
 } from "@bufbuild/protobuf"
 import { nestedTypes } from "@bufbuild/protobuf/reflect"
-import { call, forwards, on_cancel, Scheme, scheme, signed } from "./gen/quorate/v1/options_pb.ts"
+import {
+  call,
+  forwards,
+  max_bytes,
+  on_cancel,
+  Scheme,
+  scheme,
+  signed
+} from "./gen/quorate/v1/options_pb.ts"
 
 export type Kind = "rpc" | "unicast" | "multicast" | "quorum" | "multiparty" | "phase"
 // Indexed by the value of quorate.v1.Call. Zero means that the option is not set.
@@ -29,7 +37,7 @@ const KINDS: ReadonlyArray<Kind> = [
   "multiparty",
   "phase"
 ]
-const OPTIONS = [call, forwards, signed, on_cancel, scheme]
+const OPTIONS = [call, forwards, signed, on_cancel, scheme, max_bytes]
 /** The `forwards` value which declares that a method forwards to no phase. */
 const NONE = "none"
 
@@ -97,6 +105,7 @@ export const readService = (service: DescService, problems: Diagnostics): Readon
     if (kind === "phase") checkPhase(desc, problems)
     checkSigned(desc, kind, problems)
     checkScheme(desc, kind, problems)
+    checkMaxBytes(desc, kind, problems)
     if (hasOption(desc, on_cancel) && kind !== "multiparty") {
       const problem = `sets on_cancel but has call type ${kind.toUpperCase()}`
       problems.add(desc, `${problem}; remove the option, which applies only to MULTIPARTY methods`)
@@ -157,6 +166,19 @@ const checkScheme = (method: DescMethod, kind: Kind, problems: Diagnostics): voi
     problems.add(method, `${problem}; remove the option, which applies only to PHASE methods`)
   } else if (!getOption(method, signed)) {
     problems.add(method, "sets scheme but is not signed; add option (quorate.v1.signed) = true")
+  }
+}
+
+/** The default of the `bodyBytesMax` limit, which applies to every message. */
+const BODY_BYTES_MAX = 1_048_576
+
+const checkMaxBytes = (method: DescMethod, kind: Kind, problems: Diagnostics): void => {
+  const bytes = getOption(method, max_bytes)
+  if (bytes > 0 && kind !== "phase") {
+    const problem = `sets max_bytes but has call type ${kind.toUpperCase()}`
+    problems.add(method, `${problem}; remove the option, which applies only to PHASE methods`)
+  } else if (bytes > BODY_BYTES_MAX) {
+    problems.add(method, `sets max_bytes to ${bytes}; expected at most ${BODY_BYTES_MAX}`)
   }
 }
 

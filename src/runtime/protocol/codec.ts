@@ -11,6 +11,7 @@
  *
  * See docs/decisions/0034-compiled-codecs.md.
  */
+
 import {
   create,
   type DescField,
@@ -25,6 +26,7 @@ import { NO_BYTES } from "../../base/bytes.ts"
 import { WrappingWriter } from "../../base/wrappingWriter.ts"
 import type { Codec } from "../../server/engine/types/protocol.ts"
 import { isCounter, isCounterValue, makeCounterCheck } from "./counters.ts"
+import { checkElements } from "./knownFields.ts"
 import { hasMap, sortMaps } from "./sortMaps.ts"
 
 // Drop unknown fields. If decoded messages kept them, a sender could add a field that makes two
@@ -35,21 +37,34 @@ const WRITE = { writeUnknownFields: false }
 
 const codecs = new WeakMap<DescMessage, Codec>()
 
-/** Returns a message type's codec. `encode` accepts either a message or a plain initializer. */
+/**
+ * Returns a message type's codec. `encode` accepts either a message or a plain initializer, and
+ * `decode` rejects a message with too many elements.
+ */
 export const getCodec = (schema: DescMessage): Codec => {
   let codec = codecs.get(schema)
   if (codec === undefined) {
-    const fast = compileCodec(schema)
-    const library = makeLibraryCodec(schema)
-    codec = {
-      decode: (bytes) => fast?.decode(bytes) ?? library.decode(bytes),
-      encode: hasMap(schema)
-        ? (init) => sortMaps(schema, library.encode(init))
-        : (init) => fast?.encode(init) ?? library.encode(init)
+    const { encode, decode } = makeLocalCodec(schema)
+    const decodeChecked: Codec["decode"] = (bytes) => {
+      checkElements(schema, bytes)
+      return decode(bytes)
     }
+    codec = { encode, decode: decodeChecked }
     codecs.set(schema, codec)
   }
   return codec
+}
+
+/** Like {@link getCodec}, but without a limit, for bytes that only this node has written. */
+export const makeLocalCodec = (schema: DescMessage): Codec => {
+  const fast = compileCodec(schema)
+  const library = makeLibraryCodec(schema)
+  return {
+    decode: (bytes) => fast?.decode(bytes) ?? library.decode(bytes),
+    encode: hasMap(schema)
+      ? (init) => sortMaps(schema, library.encode(init))
+      : (init) => fast?.encode(init) ?? library.encode(init)
+  }
 }
 
 /**

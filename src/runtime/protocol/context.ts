@@ -24,8 +24,16 @@ import type {
   SignedRequest
 } from "../../wire/messages/signedMessage.ts"
 import type { CallResponse } from "../../wire/status.ts"
-import type { Forwarded, ForwardKey, KeyOf, OutputInit, Received, ReplyKey } from "./method.ts"
-import type { Verified } from "./verified.ts"
+import type {
+  ForwardKey,
+  Input,
+  InputInit,
+  KeyOf,
+  OutputInit,
+  Received,
+  ReplyKey
+} from "./method.ts"
+import type { OnlyVerified, Verified } from "./verified.ts"
 
 /**
  * Identifies a client's call. The identity is the same on every node. To refer to the call in a
@@ -84,7 +92,7 @@ export interface LaneReplyOptions {
  * which logs a warning and fails a simulation unless the first value was sent before a restart.
  *
  * The node treats the following as if the handler had thrown, and executes none of its directives:
- * - The encoded message is larger than `bodyBytesMax`, or fails the phase's `isValid` check.
+ * - The encoded message exceeds the phase's `max_bytes` option, or fails its `isValid` check.
  * - The index is below 1, or the round is outside the configured `rounds`.
  * - The index is above the lane's window. If the handler is serving a client's request, the node
  *   instead rejects the attempt with `resource_exhausted`, and the client retries.
@@ -106,7 +114,7 @@ export interface LaneReplyOptions {
  */
 export type Forward<M, K extends keyof M> = {
   readonly [P in ForwardKey<M, K>]: (
-    message: Forwarded<M, P>,
+    message: InputInit<M, P> & OnlyVerified<Input<M, P>>,
     options?: ForwardOptions
   ) => Directive
 }
@@ -315,7 +323,8 @@ export interface BaseContext extends Pick<Directives, "wait" | "ignore" | "repor
    */
   readonly random: (label: number) => number
   /**
-   * The maximum size of an encoded message that a handler may send, in bytes (1 MiB by default).
+   * The maximum size of any encoded message, in bytes (1 MiB by default). A phase can use all of it
+   * only if its `max_bytes` option allows that.
    */
   readonly bodyBytesMax: number
 }

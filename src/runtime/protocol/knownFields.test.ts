@@ -1,9 +1,17 @@
-import { fromBinary, toBinary } from "@bufbuild/protobuf"
+import { create, type DescMessage, fromBinary, toBinary } from "@bufbuild/protobuf"
+import {
+  FieldMaskSchema,
+  ListValueSchema,
+  SourceCodeInfo_LocationSchema,
+  StructSchema
+} from "@bufbuild/protobuf/wkt"
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
-import { getCodec } from "../../../src/runtime/protocol/codec.ts"
+import { getCodec, makeLocalCodec } from "../../../src/runtime/protocol/codec.ts"
 import { findUnknown, listFieldIds } from "../../../src/runtime/protocol/knownFields.ts"
 import { makeNodeSchema } from "../../../test/support/models/schemas.ts"
+import { concatBytes } from "../../base/bytes.ts"
+import { DECODING_LIMITS } from "../../base/limits.ts"
 
 const current = makeNodeSchema()
 const old = makeNodeSchema("text", "right", "BLUE")
@@ -63,4 +71,29 @@ describe("findUnknown", () => {
     )
     fc.assert(property, { seed: 1, numRuns: 1_000 })
   })
+})
+
+it.each<[string, DescMessage, (count: number) => object]>([
+  ["nested messages", ListValueSchema, (count) => ({ values: new Array(count).fill({}) })],
+  ["strings", FieldMaskSchema, (count) => ({ paths: new Array(count).fill("") })],
+  [
+    "packed numbers",
+    SourceCodeInfo_LocationSchema,
+    (count) => ({ path: new Array(count).fill(1) })
+  ],
+  [
+    "map entries and their values",
+    StructSchema,
+    (count) => ({
+      fields: Object.fromEntries(Array.from({ length: Math.ceil(count / 2) }, (_, at) => [at, {}]))
+    })
+  ]
+])("a codec limits the number of %s, unless it is local", (_, schema, make) => {
+  const { elementsMax } = DECODING_LIMITS
+  const encode = (count: number) => toBinary(schema, create(schema, make(count)))
+  const [full, excessive] = [encode(elementsMax), encode(elementsMax + 1)]
+  const withUnknownField = (bytes: Uint8Array) => concatBytes(Uint8Array.of(0x78, 1), bytes)
+  expect(getCodec(schema).decode(withUnknownField(full))).toBeDefined()
+  expect(() => getCodec(schema).decode(withUnknownField(excessive))).toThrow("more than 65536")
+  expect(makeLocalCodec(schema).decode(excessive)).toBeDefined()
 })

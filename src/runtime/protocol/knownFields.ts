@@ -6,14 +6,18 @@
  * Every field and enum value has a *field ID*, a hash of its type's name and its number. Replicas
  * exchange these IDs to learn what their peers can interpret.
  *
- * Invariant: the result depends only on the arguments, and no input causes a throw.
+ * The same scan limits the number of elements that a message may decode to.
+ *
+ * Invariant: the result depends only on the arguments.
  */
+
 import { type DescEnum, type DescField, type DescMessage, ScalarType } from "@bufbuild/protobuf"
 import { WireType } from "@bufbuild/protobuf/wire"
 import { Reader } from "../../base/binary.ts"
 import { encodeAscii } from "../../base/bytes.ts"
 import { crc32 } from "../../base/crc32.ts"
 import { getErrorMessage } from "../../base/errorMessage.ts"
+import { DECODING_LIMITS } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 
 /** Returns the ID of every field and enum value that a message of this type can contain. */
@@ -57,6 +61,17 @@ export const findUnknown = (
   }
 }
 
+/**
+ * Checks what decoding a message would allocate, without allocating it.
+ * @throws Error if the message has too many elements, or is malformed
+ */
+export const checkElements = (schema: DescMessage, bytes: Uint8Array): void => {
+  // Every element takes at least one byte.
+  if (bytes.length > ELEMENTS_MAX) new Scanner(bytes, "skip").message(schema, bytes.length, 1)
+}
+
+const ELEMENTS_MAX = DECODING_LIMITS.elementsMax
+
 class UnknownFieldError extends Error {}
 
 /** The same limit as in `@bufbuild/protobuf`. */
@@ -64,11 +79,20 @@ const DEPTH_MAX = 100
 
 class Scanner {
   private readonly reader = new Reader()
+  private readonly skipsUnknown: boolean
   private readonly excluded: ReadonlySet<number> | undefined
+  private elements = 0
 
-  constructor(bytes: Uint8Array, excluded: ReadonlySet<number> | undefined) {
+  /** @param unknown further field IDs to treat as unknown, or "skip" to accept unknown fields */
+  constructor(bytes: Uint8Array, unknown: ReadonlySet<number> | "skip" | undefined) {
     this.reader.set(bytes, 0, bytes.length)
-    this.excluded = excluded
+    this.skipsUnknown = unknown === "skip"
+    this.excluded = unknown === "skip" ? undefined : unknown
+  }
+
+  private countElement(): void {
+    if (++this.elements <= ELEMENTS_MAX) return
+    throw new RangeError(`more than ${ELEMENTS_MAX} nested messages, list items and map entries`)
   }
 
   /** Scans up to `end`, or up to the end-group tag of a message with delimited encoding. */
@@ -78,9 +102,10 @@ class Scanner {
       const [number, wireType] = this.tag()
       if (end === "group" && wireType === WireType.EndGroup) return
       const field = schema.fields.find((candidate) => candidate.number === number)
-      if (field === undefined || this.excluded?.has(computeFieldId(schema, number)))
+      if (field === undefined && this.skipsUnknown) this.reader.skip(wireType)
+      else if (field === undefined || this.excluded?.has(computeFieldId(schema, number)))
         throw new UnknownFieldError(`unknown field ${number} in ${schema.typeName}`)
-      if (field.fieldKind === "map") this.mapEntry(field, wireType, depth)
+      else if (field.fieldKind === "map") this.mapEntry(field, wireType, depth)
       else if (isPacked(field, wireType)) this.packed(field, depth)
       else this.value(field, wireType, depth)
     }
@@ -88,6 +113,7 @@ class Scanner {
 
   private mapEntry(field: DescField & { fieldKind: "map" }, wireType: WireType, depth: number) {
     expectWireType(field, wireType, WireType.LengthDelimited)
+    this.countElement()
     for (const end = this.blockEnd(); this.isBefore(end); ) {
       const [number, inner] = this.tag()
       if (number === 1)
@@ -104,10 +130,13 @@ class Scanner {
 
   private value(field: DescField, wireType: WireType, depth: number): void {
     expectWireType(field, wireType, getWireType(field))
+    // A fixed-width number decodes to only a few times its size.
+    const isFixed = wireType === WireType.Bit32 || wireType === WireType.Bit64
+    if (field.message !== undefined || (field.fieldKind === "list" && !isFixed)) this.countElement()
     if (field.message !== undefined) {
       const end = wireType === WireType.StartGroup ? "group" : this.blockEnd()
       this.message(field.message, end, depth + 1)
-    } else if (field.enum !== undefined) {
+    } else if (field.enum !== undefined && !this.skipsUnknown) {
       const number = this.int32()
       if (
         field.enum.value[number] === undefined ||

@@ -2,7 +2,7 @@
 
 import type { DescService, Message, MessageInitShape } from "@bufbuild/protobuf"
 import type { GenMessage } from "@bufbuild/protobuf/codegenv2"
-import type { OnlyVerified, Verified } from "./verified.ts"
+import type { Verified } from "./verified.ts"
 
 /**
  * Describes a `MULTIPARTY` method in generated code: a call for which the nodes run phases among
@@ -65,8 +65,6 @@ export type Init<M extends Message> = MessageInitShape<GenMessage<M>>
 export type Input<M, K extends keyof M> = M[K] extends { readonly input: infer I } ? I : never
 /** {@link Input} as a handler receives it, with its proofs verified. */
 export type Received<M, K extends keyof M> = Verified<Input<M, K>>
-/** What a handler may forward to phase `K`: an initializer whose proofs are verified. */
-export type Forwarded<M, K extends keyof M> = InputInit<M, K> & OnlyVerified<Input<M, K>>
 /** The response type of method `K` in the method map `M`, or `never` if it has no response. */
 export type Output<M, K extends keyof M> = M[K] extends { readonly output: infer O } ? O : never
 /** An {@link Init | initializer} for the request or message of method `K`. */

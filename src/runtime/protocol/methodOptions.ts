@@ -10,12 +10,14 @@ import {
   Call,
   call,
   forwards,
+  max_bytes,
   OnCancel,
   on_cancel,
   Scheme,
   scheme,
   signed
 } from "../../../gen/quorate/v1/options_pb.ts"
+import { DECODING_LIMITS } from "../../base/limits.ts"
 import { ProtocolDefinitionError } from "../../server/engine/handlers/registry.ts"
 import type { CallKind } from "../../wire/messages/message.ts"
 import { getMethodId, type MethodId } from "../../wire/messages/message.ts"
@@ -38,6 +40,8 @@ export interface MethodInfo {
   readonly signed: boolean
   /** Whether the phase sets `scheme = THRESHOLD`. */
   readonly isThreshold: boolean
+  /** The maximum size of a phase's messages. Other methods have none of their own. */
+  readonly maxBytes: number | undefined
   /** Whether the method sets `idempotency_level = NO_SIDE_EFFECTS`. */
   readonly readOnly: boolean
   /** Whether the method is server-streaming, which only `RPC` and `QUORUM` methods can be. */
@@ -86,6 +90,7 @@ const parseMethods = (service: DescService): ReadonlyArray<MethodInfo> => {
       abandon: parseAbandon(desc, kind),
       signed: parseSigned(desc, kind),
       isThreshold: parseIsThreshold(desc, kind),
+      maxBytes: parseMaxBytes(desc, kind),
       readOnly: desc.idempotency === MethodOptions_IdempotencyLevel.NO_SIDE_EFFECTS,
       streams: desc.methodKind !== "unary"
     }
@@ -126,6 +131,13 @@ const parseIsThreshold = (method: DescMethod, kind: CallKind): boolean => {
     throw makeMethodError(method, "has an unknown scheme; upgrade Quorate")
   if (kind === "phase" && getOption(method, signed)) return true
   throw makeMethodError(method, "sets scheme, which applies only to signed PHASE methods")
+}
+
+const parseMaxBytes = (method: DescMethod, kind: CallKind): number | undefined => {
+  const bytes = getOption(method, max_bytes)
+  if (kind === "phase") return bytes || DECODING_LIMITS.phaseBytesDefault
+  if (bytes === 0) return undefined
+  throw makeMethodError(method, "sets max_bytes, which applies only to PHASE methods")
 }
 
 const parseForwards = (

@@ -16,7 +16,7 @@ import type {
   HasApplyDirective,
   PendingCalls
 } from "./context.ts"
-import type { Forwarded, KeyOf, OutputInit } from "./method.ts"
+import type { Input, InputInit, KeyOf, OutputInit } from "./method.ts"
 import type { OnlyVerified, Verified } from "./verified.ts"
 
 /**
@@ -149,7 +149,7 @@ export type HookForward<M, L extends string> = [L] extends [never]
   ? {}
   : {
       readonly [P in KeyOf<M, "phase">]: (
-        message: Forwarded<M, P>,
+        message: InputInit<M, P> & OnlyVerified<Input<M, P>>,
         options?: ForwardOptions
       ) => Directive
     }

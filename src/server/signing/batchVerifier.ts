@@ -35,7 +35,7 @@ import {
 } from "../../wire/signedBytes.ts"
 import type { Input, Route } from "../engine/types/input.ts"
 import { collectProofs } from "../engine/types/nestedProofs.ts"
-import type { MethodSpec } from "../engine/types/protocol.ts"
+import { fitsMethod, type MethodSpec } from "../engine/types/protocol.ts"
 import { isSameJob, SessionOwnerCache, VerifiedCache } from "./verifiedCache.ts"
 
 /** The inputs that can carry signatures, or that must stay in order with those that do. */
@@ -266,7 +266,9 @@ export class BatchVerifier {
     }
     const message = input.kind === "request" ? input.request : input.message
     const method = "method" in message ? this.options.methods.get(message.method) : undefined
-    if (method === undefined || !("body" in message)) return NO_JOBS
+    // The engine counts an oversized message as malformed.
+    if (method === undefined || !("body" in message) || !fitsMethod(method, message.body))
+      return NO_JOBS
     const outer = method.signed === true ? this.ownJobs(method, input) : NO_JOBS
     if (outer === undefined || method.proofs === undefined) return outer
     const nested = this.nestedJobs(method, message.body)

@@ -1,15 +1,15 @@
 import type { MethodId } from "../../../wire/messages/message.ts"
 import type { Proof } from "../../../wire/messages/signedMessage.ts"
-import { type MethodSpec, tryDecode } from "./protocol.ts"
+import { fitsMethod, type MethodSpec, tryDecode } from "./protocol.ts"
 
-type MethodLookup = (id: MethodId) => Pick<MethodSpec, "input" | "proofs"> | undefined
+type MethodLookup = (id: MethodId) => Pick<MethodSpec, "input" | "proofs" | "maxBytes"> | undefined
 
 /** The maximum nesting depth of proofs. For example, a view change contains certificates. */
 const DEPTH_MAX = 8
 
 /**
  * Recursively collects the proofs in a message, including proofs inside the signed messages.
- * @returns `undefined` if the proofs contain more than `max` signatures or are nested too deeply
+ * @returns `undefined` if the proofs contain more than `max` signatures, or are too deep or large
  */
 export const collectProofs = (
   methods: MethodLookup,
@@ -24,12 +24,14 @@ export const collectProofs = (
     if (depth > DEPTH_MAX) return false
     for (const proof of outerSpec.proofs(outer)) {
       const hasVotes = proof.kind === "certificate" && proof.thresholdSignature === undefined
-      left -= hasVotes ? proof.votes.length : 1
+      // A certificate without votes costs nothing to forge, but its body must still be decoded.
+      left -= hasVotes ? Math.max(1, proof.votes.length) : 1
       if (left < 0) return false
       found.push(proof)
       const inner = methods(proof.method)
       if (inner?.proofs === undefined) continue
       for (const body of getBodies(proof)) {
+        if (!fitsMethod(inner, body)) return false
         const nested = tryDecode(inner.input, body)
         if (nested !== undefined && !add(inner, nested, depth + 1)) return false
       }

@@ -103,8 +103,6 @@ export interface PhaseSpec<
     readonly author: NodeId
     /** The group's members and quorums. */
     readonly system: QuorumSystem
-    /** The size of the encoded message, in bytes. */
-    readonly bytes: number
   }) => boolean
   /**
    * Returns the part of a message that votes must agree on. Results are compared by value, and the
@@ -200,6 +198,8 @@ export interface MethodSpec {
   readonly signed?: boolean
   /** Whether the signatures of this signed phase are shares of a threshold signature. */
   readonly isThreshold?: boolean
+  /** The maximum size of the phase's messages, if it is less than `bodyBytesMax`. */
+  readonly maxBytes?: number
   /** Whether the method has no side effects, so that a client may retry it in another epoch. */
   readonly readOnly?: boolean
   /** Whether the method returns a stream, and may therefore delay its reply deliberately. */
@@ -226,6 +226,11 @@ export const sendsBeforeSync = ({ handler }: Pick<MethodSpec, "handler">): boole
 /** See {@link PhaseSpec.perNode}. */
 export const isPerNode = ({ handler }: Pick<MethodSpec, "handler">): boolean =>
   typeof handler === "object" && handler.perNode === true
+
+export const fitsMethod = (
+  { maxBytes = Number.POSITIVE_INFINITY }: Pick<MethodSpec, "maxBytes">,
+  body: Uint8Array
+): boolean => body.length <= maxBytes
 
 /** Returns the first phase that sets `scheme = THRESHOLD`, if there is one. */
 export const findThresholdPhase = (specs: ReadonlyArray<ProtocolSpec>): MethodSpec | undefined =>

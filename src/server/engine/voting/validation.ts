@@ -39,7 +39,7 @@ import {
   type Target
 } from "../types/directive.ts"
 import { collectProofs } from "../types/nestedProofs.ts"
-import type { StateMachineSpec } from "../types/protocol.ts"
+import { fitsMethod, type StateMachineSpec } from "../types/protocol.ts"
 import type { CallRef } from "../types/reply.ts"
 import type { DeliveredEntry, WatermarkEntry } from "../types/walRecord.ts"
 import { type Lane, ProtocolLane } from "./lanes.ts"
@@ -82,6 +82,12 @@ export const planForward = (
     throw new InvalidStepError(`forwarded to ${name}, which is not listed in its forwards option`)
   }
   const body = checkBodySize(state, method.spec.input.encode(directive.message))
+  if (!fitsMethod(method.spec, body)) {
+    throw new InvalidStepError(
+      `forwarded a message to ${name} that is too large: ${body.length} bytes ` +
+        `(limit: ${method.spec.maxBytes}); raise the phase's max_bytes option`
+    )
+  }
   const message = decodeMessage(method, instance, received?.round ?? 0, body)
   const specOf = (id: MethodId) => state.handlers.byId.get(id)?.spec
   const { signaturesPerMessageMax } = state.limits
@@ -118,7 +124,7 @@ export const planForward = (
     )
   }
   const { self, system } = state
-  if (phaseSpec.isValid?.({ message, author: self, system, bytes: body.length }) === false) {
+  if (phaseSpec.isValid?.({ message, author: self, system }) === false) {
     throw new InvalidStepError(
       `forwarded a message to ${name} that fails the phase's "isValid" check`
     )
@@ -210,9 +216,16 @@ export const parseSignedRequest = (
   // A client sends calls only within its window, so it has acknowledged all calls below the window.
   const ackedBelow = Math.max(1, index - state.limits.windowCalls + 1)
   const header = { session: callId.session, index, ackedBelow, method: method.id, deadlineMs: 0 }
-  const proof = signed ? { proof: { clientKey, nonce, signature } } : undefined
-  return { kind: "request", ...header, body, ...proof }
+  const proof = signed && {
+    clientKey: copy(clientKey),
+    nonce: copy(nonce),
+    signature: copy(signature)
+  }
+  return { kind: "request", ...header, body: copy(body), ...(proof && { proof }) }
 }
+
+/** A view would keep the member's whole message in memory, which the call's quota does not count. */
+const copy = (bytes: Uint8Array): Uint8Array => new Uint8Array(bytes)
 
 /** Avoids encoding a batch twice when it is applied tentatively and later decided. */
 const encodedBatches = new WeakMap<ReadonlyArray<BatchItem>, ReadonlyArray<EncodedCommand>>()

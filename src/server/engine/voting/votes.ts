@@ -23,7 +23,7 @@ import type { Registry } from "../handlers/registry.ts"
 import type { Outbox } from "../outbox.ts"
 import { isAddressedTo } from "../peers/peers.ts"
 import type { SentLog } from "../peers/sentLog.ts"
-import type { ParentRef } from "../types/protocol.ts"
+import { fitsMethod, type ParentRef } from "../types/protocol.ts"
 import type { EvidenceStore } from "./evidence.ts"
 import {
   type Instance,
@@ -53,9 +53,13 @@ export interface VoteDeps extends TallyDeps {
 
 type VotePosition = Pick<PhaseMessage, "lane" | "index" | "method" | "round">
 
-/** Returns true if the method is a phase for which the message's position is valid. */
-export const matchesPhase = (method: Method, message: VotePosition): boolean =>
+/** Returns true if the method is a phase for which the message's position and size are valid. */
+export const matchesPhase = (
+  method: Method,
+  message: VotePosition & Pick<PhaseMessage, "body">
+): boolean =>
   method.call === "phase" &&
+  fitsMethod(method.spec, message.body) &&
   (method.phaseSpec.lane === undefined
     ? isSession(message.lane)
     : method.phaseSpec.lane === message.lane) &&
@@ -103,7 +107,7 @@ export const parseVote = (
   try {
     message = decodeMessage(method, instance, round, body)
     if (!keyMatches(method, message, envelope)) return "key_mismatch"
-    if (isValid?.({ message, author, system, bytes: body.length }) === false) return "malformed"
+    if (isValid?.({ message, author, system }) === false) return "malformed"
     if (parents !== undefined && !hasValidParents(method, message, instance)) return "malformed"
   } catch {
     return "malformed"

@@ -9,7 +9,12 @@ import { bytesEqual, NO_BYTES } from "../../../base/bytes.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
 import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
-import type { Codec, MethodSpec, PhaseSpec } from "../../../server/engine/types/protocol.ts"
+import {
+  type Codec,
+  fitsMethod,
+  type MethodSpec,
+  type PhaseSpec
+} from "../../../server/engine/types/protocol.ts"
 
 /**
  * - replay: takes some fields from an earlier message of the same phase.
@@ -78,11 +83,9 @@ export class MessageMutator {
   isValid(method: MethodSpec, author: NodeId, body: Uint8Array): boolean {
     const { isValid } = getOptions(method)
     const { system } = this
+    if (!fitsMethod(method, body)) return false
     try {
-      return (
-        isValid?.({ message: method.input.decode(body), author, system, bytes: body.length }) !==
-        false
-      )
+      return isValid?.({ message: method.input.decode(body), author, system }) !== false
     } catch {
       return false
     }

@@ -12,7 +12,7 @@ import type { UnknownEnum } from "@bufbuild/protobuf";
  * Describes the file quorate/v1/options.proto.
  */
 export const file_quorate_v1_options: GenFile = /*@__PURE__*/
-  fileDesc("ChhxdW9yYXRlL3YxL29wdGlvbnMucHJvdG8SCnF1b3JhdGUudjEqaAoEQ2FsbBIUChBDQUxMX1VOU1BFQ0lGSUVEEAASBwoDUlBDEAESCwoHVU5JQ0FTVBACEg0KCU1VTFRJQ0FTVBADEgoKBlFVT1JVTRAEEg4KCk1VTFRJUEFSVFkQBRIJCgVQSEFTRRAGKjIKCE9uQ2FuY2VsEhkKFU9OX0NBTkNFTF9VTlNQRUNJRklFRBAAEgsKB0FCQU5ET04QASovCgZTY2hlbWUSFgoSU0NIRU1FX1VOU1BFQ0lGSUVEEAASDQoJVEhSRVNIT0xEEAE6RgoEY2FsbBIeLmdvb2dsZS5wcm90b2J1Zi5NZXRob2RPcHRpb25zGL+MAyABKA4yEC5xdW9yYXRlLnYxLkNhbGxSBGNhbGw6PAoIZm9yd2FyZHMSHi5nb29nbGUucHJvdG9idWYuTWV0aG9kT3B0aW9ucxjAjAMgAygJUghmb3J3YXJkczo4CgZzaWduZWQSHi5nb29nbGUucHJvdG9idWYuTWV0aG9kT3B0aW9ucxjBjAMgASgIUgZzaWduZWQ6UwoJb25fY2FuY2VsEh4uZ29vZ2xlLnByb3RvYnVmLk1ldGhvZE9wdGlvbnMYwowDIAEoDjIULnF1b3JhdGUudjEuT25DYW5jZWxSCG9uQ2FuY2VsOkwKBnNjaGVtZRIeLmdvb2dsZS5wcm90b2J1Zi5NZXRob2RPcHRpb25zGMSMAyABKA4yEi5xdW9yYXRlLnYxLlNjaGVtZVIGc2NoZW1lQiJaIHF1b3JhdGUvZ2VuL3F1b3JhdGUvdjE7cXVvcmF0ZXYxYgZwcm90bzM", [file_google_protobuf_descriptor]);
+  fileDesc("ChhxdW9yYXRlL3YxL29wdGlvbnMucHJvdG8SCnF1b3JhdGUudjEqaAoEQ2FsbBIUChBDQUxMX1VOU1BFQ0lGSUVEEAASBwoDUlBDEAESCwoHVU5JQ0FTVBACEg0KCU1VTFRJQ0FTVBADEgoKBlFVT1JVTRAEEg4KCk1VTFRJUEFSVFkQBRIJCgVQSEFTRRAGKjIKCE9uQ2FuY2VsEhkKFU9OX0NBTkNFTF9VTlNQRUNJRklFRBAAEgsKB0FCQU5ET04QASovCgZTY2hlbWUSFgoSU0NIRU1FX1VOU1BFQ0lGSUVEEAASDQoJVEhSRVNIT0xEEAE6RgoEY2FsbBIeLmdvb2dsZS5wcm90b2J1Zi5NZXRob2RPcHRpb25zGL+MAyABKA4yEC5xdW9yYXRlLnYxLkNhbGxSBGNhbGw6PAoIZm9yd2FyZHMSHi5nb29nbGUucHJvdG9idWYuTWV0aG9kT3B0aW9ucxjAjAMgAygJUghmb3J3YXJkczo4CgZzaWduZWQSHi5nb29nbGUucHJvdG9idWYuTWV0aG9kT3B0aW9ucxjBjAMgASgIUgZzaWduZWQ6UwoJb25fY2FuY2VsEh4uZ29vZ2xlLnByb3RvYnVmLk1ldGhvZE9wdGlvbnMYwowDIAEoDjIULnF1b3JhdGUudjEuT25DYW5jZWxSCG9uQ2FuY2VsOkwKBnNjaGVtZRIeLmdvb2dsZS5wcm90b2J1Zi5NZXRob2RPcHRpb25zGMSMAyABKA4yEi5xdW9yYXRlLnYxLlNjaGVtZVIGc2NoZW1lOj0KCW1heF9ieXRlcxIeLmdvb2dsZS5wcm90b2J1Zi5NZXRob2RPcHRpb25zGMWMAyABKA1SCG1heEJ5dGVzQiJaIHF1b3JhdGUvZ2VuL3F1b3JhdGUvdjE7cXVvcmF0ZXYxYgZwcm90bzM", [file_google_protobuf_descriptor]);
 
 /**
  * The communication pattern of a method.
@@ -196,4 +196,14 @@ export const on_cancel: GenExtension<MethodOptions, OnCancel> = /*@__PURE__*/
  */
 export const scheme: GenExtension<MethodOptions, Scheme> = /*@__PURE__*/
   extDesc(file_quorate_v1_options, 4);
+
+/**
+ * The maximum size of a PHASE message in bytes, up to 1048576. Defaults to 65536. A node keeps
+ * each member's messages until their instance ends, so the limit bounds what a faulty member can
+ * make it hold. Nodes reject a larger message without decoding it.
+ *
+ * @generated from extension: uint32 max_bytes = 50757;
+ */
+export const max_bytes: GenExtension<MethodOptions, number> = /*@__PURE__*/
+  extDesc(file_quorate_v1_options, 5);
 
