@@ -93,7 +93,7 @@ const serve = async ({ addresses, security }: ClusterSettings, id: number) => {
     const { session, index, body } = message
     channel.send({ kind: "reply", session, index, body })
   })
-  links.offer({ name: "bench", digest: makeHello(id).groupDigest }, echo)
+  links.offer({ name: "bench", digest: makeHello(id).groupDigest }, () => echo)
   const services = {
     accept: (connection: Parameters<LinkPool["accept"]>[0]) => links.accept(connection),
     services: [],

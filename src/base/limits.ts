@@ -241,7 +241,7 @@ export const LIMITS = {
    * receiver has not processed. Channels share no window, so a slow group does not delay others.
    */
   creditBytes: 2_097_152,
-  /** The maximum number of groups that share a link. Further channels are rejected. */
+  /** The maximum number of groups that share a link. Further groups are rejected. */
   channelsMax: 64,
   /** The maximum number of bytes that are queued for a connection's socket. Further frames wait. */
   backlogBytesMax: 262_144,

@@ -63,7 +63,7 @@ export interface ChannelLink {
   readonly open: (port: ChannelPort) => Channel
 }
 
-type Role = "member" | "client" | "node"
+type Role = "member" | "client" | "node" | "transfer channel"
 
 /** The role that may send each kind of message. A node sends replies to clients. */
 export const SENDER_ROLE: { readonly [Kind in Message["kind"]]: Role } = {
@@ -79,7 +79,8 @@ export const SENDER_ROLE: { readonly [Kind in Message["kind"]]: Role } = {
   request: "client",
   oneWay: "client",
   cancel: "client",
-  reply: "node"
+  reply: "node",
+  transfer: "transfer channel"
 }
 
 /** The maximum size of an encoded message, excluding its body, metadata, identity and status. */
@@ -277,7 +278,7 @@ export class Channel {
       this.close(rejection, false)
       return undefined
     }
-    this.peerRole = peerHello.node === 0 ? "client" : localHello.node === 0 ? "node" : "member"
+    this.peerRole = getPeerRole(localHello, peerHello)
     this.state = "open"
     this.port.onOpen(this, peerHello)
     this.link.schedule(this)
@@ -344,6 +345,12 @@ export class Channel {
     const freedBytes = this.processed + creditBytes - this.granted
     return this.state === "open" && freedBytes >= creditBytes / CREDIT_SHARE
   }
+}
+
+const getPeerRole = (local: Hello, peer: Hello): Role => {
+  if (peer.node === 0) return "client"
+  if (local.node === 0) return "node"
+  return local.transfer ? "transfer channel" : "member"
 }
 
 export const formatGoodbye = ({ code, detail }: Goodbye): string => `${code}: ${detail}`

@@ -36,6 +36,8 @@ export const checkHello = (local: Hello, peer: Hello): Goodbye | undefined => {
       detail: `${reason} (${differs}); use the same group file everywhere`
     }
   }
+  if (peer.transfer !== local.transfer)
+    return { code: "malformed", detail: "only one side has opened the channel for state transfer" }
   const bothHaveProtocols = peer.protocols !== undefined && local.protocols !== undefined
   if (bothHaveProtocols && !bytesEqual(peer.protocols, local.protocols)) {
     const reason =

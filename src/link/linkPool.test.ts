@@ -134,7 +134,7 @@ class Member extends ChannelRecorder {
   }
   offers(): this {
     const { group: name, groupDigest: digest } = this.port.hello()
-    this.links.offer({ name, digest }, this.port)
+    this.links.offer({ name, digest }, () => this.port)
     return this
   }
 }
@@ -181,7 +181,7 @@ describe("LinkPool", () => {
     const digest = (fill: number) => ({ groupDigest: new Uint8Array(32).fill(fill) })
     const [first, second] = [2, 3].map((fill) => {
       const owner = new ChannelRecorder({ hello: makeHello(2, digest(fill)) })
-      hostB.offer({ name: "g", digest: digest(fill).groupDigest }, owner.port)
+      hostB.offer({ name: "g", digest: digest(fill).groupDigest }, () => owner.port)
       return owner
     })
     const late = new ChannelRecorder({ hello: makeHello(1, digest(3)) })

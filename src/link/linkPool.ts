@@ -57,7 +57,7 @@ export interface GroupName {
 export type HostCheck = (peerKey: Uint8Array | undefined) => Goodbye | undefined
 
 interface OfferedGroup extends GroupName {
-  readonly port: ChannelPort
+  readonly getPort: (peerHello: Hello) => ChannelPort
   readonly checkHost: HostCheck
 }
 
@@ -87,14 +87,14 @@ export class LinkPool {
   /**
    * Accepts incoming channels for a group until the returned function is called.
    *
-   * @param checkHost rejects hosts before they reach `port`; by default, every host is admitted
+   * @param checkHost rejects hosts before they reach a port; by default, every host is admitted
    */
   offer(
     { name, digest }: GroupName,
-    port: ChannelPort,
+    getPort: OfferedGroup["getPort"],
     checkHost: HostCheck = () => undefined
   ): () => void {
-    const group = { name, digest, port, checkHost }
+    const group = { name, digest, getPort, checkHost }
     this.groups.add(group)
     return () => void this.groups.delete(group)
   }
@@ -222,7 +222,7 @@ export class LinkPool {
     const portOrGoodbye =
       group === undefined
         ? this.rejectUnknownGroup(peerHello, [...this.groups].filter(admits))
-        : (group.checkHost(peerKey) ?? group.port)
+        : (group.checkHost(peerKey) ?? group.getPort(peerHello))
     if ("code" in portOrGoodbye) {
       const end = {
         scope: "channel",

@@ -32,10 +32,6 @@ export const makeWebSocketTransport = (bridge: URL, signer: Signer): Transport["
         reason: "a browser cannot accept connections",
         hint: "run nodes with NodeGroup.layerMember"
       }),
-    openFetchChannel: () => ({
-      request: (_, done) => queueMicrotask(() => done({ kind: "unreachable" })),
-      close: () => {}
-    }),
     makeKey: () => signer,
     crypto: webCrypto,
     subscribeTicks: ticks.subscribe

@@ -157,8 +157,7 @@ const silent = (dialled: Array<string>) =>
         close: nothing
       }
     },
-    listen: () => Effect.fail({ reason: "nobody listens here", hint: "" }),
-    openFetchChannel: () => ({ request: () => {}, close: () => {} })
+    listen: () => Effect.fail({ reason: "nobody listens here", hint: "" })
   } as Transport["Service"])
 const group = (port: number) =>
   Group.layer({

@@ -28,7 +28,6 @@ import { checkHello, checkNodeId, checkRollback, checkStoreId } from "../link/ch
 import type { LinkSession } from "../link/security/handshake.ts"
 import { ClusterClock } from "../quorum/clusterClock.ts"
 import {
-  FETCH_TOKEN_BYTES,
   type Hello,
   INCARNATION_BYTES,
   LINK_VERSION,
@@ -346,12 +345,9 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
 
   /** Returns the port for outgoing channels to `dialed`, or by default for incoming channels. */
   makePort(dialed?: DialTarget): ChannelPort<C> {
-    const { ports, checkLink } = this.options
+    const { checkLink } = this.options
     return {
-      hello: (peerHello) => ({
-        ...this.makeHello(dialed?.node ?? peerHello?.node),
-        fetchToken: ports.randomBytes(FETCH_TOKEN_BYTES)
-      }),
+      hello: (peerHello) => this.makeHello(dialed?.node ?? peerHello?.node),
       check: (peerHello, channel) =>
         checkHello(channel.localHello, peerHello) ??
         checkLink?.(peerHello, channel) ??

@@ -254,6 +254,7 @@ const normalizeWithProtobuf = (bytes: Uint8Array, read: Message): Uint8Array => 
     lagging: ["lane", "index"],
     retransmitLane: ["lane", "index", "indexEnd"],
     retransmitByDigest: ["lane", "index", "body"],
+    transfer: ["index", "body"],
     progress: ["sequence", "finished"],
     epoch: ["sequence", "body"],
     request: ["lane", "index", "method", "acknowledgedBelow", "deadlineMs", "body"],

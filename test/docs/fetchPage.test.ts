@@ -2,11 +2,11 @@
 import { expect, it } from "vitest"
 import { bytesEqual, toHex } from "../../src/base/bytes.ts"
 import {
-  decodeFetchCall,
   decodeFetchReply,
-  encodeFetchCall,
-  encodeFetchReply
-} from "../../src/platform-node/http2/fetchMessage.ts"
+  decodeFetchRequest,
+  encodeFetchReply,
+  encodeFetchRequest
+} from "../../src/runtime/host/fetchMessage.ts"
 import { makeBlob } from "../../src/state/blob.ts"
 import { readSource } from "../repository/sources.ts"
 
@@ -26,17 +26,14 @@ it("the wire protocol page shows the correct manifest and digest of a blob", () 
 })
 
 it("the wire protocol page shows the correct encoding of a fetch request and reply", () => {
-  const call = decodeFetchCall(readDocumentedBytes("request"))!
+  const call = decodeFetchRequest(readDocumentedBytes("request"))!
   expect(call).toEqual({
-    groupDigest: new Uint8Array(32).fill(0xd1),
-    node: 3,
-    token: new Uint8Array(16).fill(0x70),
     digest: blob.digest,
     manifest: false,
     offset: 2,
     length: 8
   })
-  expect(bytesEqual(encodeFetchCall(call), readDocumentedBytes("request"))).toBe(true)
+  expect(bytesEqual(encodeFetchRequest(call), readDocumentedBytes("request"))).toBe(true)
   const answer = decodeFetchReply(readDocumentedBytes("reply"))!
   expect(answer).toEqual({ kind: "ok", bytes: Uint8Array.of(2, 3, 4, 5, 6, 7, 8, 9) })
   expect(bytesEqual(encodeFetchReply(answer), readDocumentedBytes("reply"))).toBe(true)

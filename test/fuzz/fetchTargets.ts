@@ -2,11 +2,11 @@
 import fc from "fast-check"
 import { LIMITS } from "../../src/base/limits.ts"
 import {
-  decodeFetchCall,
   decodeFetchReply,
-  encodeFetchCall,
-  encodeFetchReply
-} from "../../src/platform-node/http2/fetchMessage.ts"
+  decodeFetchRequest,
+  encodeFetchReply,
+  encodeFetchRequest
+} from "../../src/runtime/host/fetchMessage.ts"
 import { Offers } from "../../src/server/transfer/offers.ts"
 import { getChunkDigest, makeBlob, parseChunkEnds } from "../../src/state/blob.ts"
 import { arbBytes } from "../support/models/messages.ts"
@@ -17,9 +17,6 @@ const LENGTH = 50
 const blob = makeBlob(new Uint8Array(LENGTH).fill(7), 16)
 
 const call = fc.record({
-  groupDigest: arbBytes(32),
-  node: fc.integer({ min: 1, max: 65_535 }),
-  token: arbBytes(16),
   digest: fc.oneof(arbBytes(32), fc.constant(blob.digest)),
   manifest: fc.boolean(),
   offset: fc.integer({ min: 0, max: 60 }),
@@ -34,14 +31,14 @@ const arbReply = fc.oneof(
 const calls: Target = {
   name: "fetch call",
   cost: 4,
-  corpus: (seed) => fc.sample(call, { seed, numRuns: 300 }).map(encodeFetchCall),
+  corpus: (seed) => fc.sample(call, { seed, numRuns: 300 }).map(encodeFetchRequest),
   run: (bytes) => {
-    const read = roundTrip(bytes, decodeFetchCall, encodeFetchCall)
-    const asked = decodeFetchCall(bytes)
+    const read = roundTrip(bytes, decodeFetchRequest, encodeFetchRequest)
+    const asked = decodeFetchRequest(bytes)
     if (asked === undefined) return read
     const store = new Offers(LIMITS)
     store.offer(1, blob, 0)
-    const given = store.serve(asked.node, asked, 0)
+    const given = store.serve(1, asked, 0)
     if (given.kind === "ok" && given.bytes.length > blob.manifest.length)
       throw new Error("too much")
     return read

@@ -21,8 +21,6 @@ import { Members } from "../../gen/paxos/v1/members_pb.ts"
 import { Paxos as PaxosService } from "../../gen/paxos/v1/paxos_pb.ts"
 import { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { Pbft } from "../../gen/pbft/v1/pbft_pb.ts"
-import { Peer } from "../../gen/quorate/v1/link_pb.ts"
-import { parseGroup } from "../../src/runtime/group/Group.ts"
 import { keygenWith, runRecover } from "../support/cli.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { makeTempDir } from "../support/processes/program.ts"
@@ -71,15 +69,13 @@ describe("a group that keygen made with its defaults", () => {
   })
 
   it("rejects a stranger on every path, without revealing the group's name", async () => {
-    const { group, file, config, address } = await generate()
+    const { group, config, address } = await generate()
     // A node's own option must not open the group either.
     await group.deploy(1, storeProtocols(), { allowAnonymous: true })
     const at = { baseUrl: `http://${address}`, httpVersion: "2" } as const
     const connect = <S extends DescService>(service: S) =>
       createClient(service, createConnectTransport(at))
     const operation = StateMachine.encodeOperation(store, WRITE)
-    const { digest } = parseGroup(config, file) as { readonly digest: Uint8Array }
-    const range = { groupDigest: digest, node: 1, token: new Uint8Array(16) }
     const { clients: _, operators: __, ...open } = config
     const rejections = {
       link: await write(NodeGroup.layer(config)),
@@ -88,8 +84,7 @@ describe("a group that keygen made with its defaults", () => {
       connect: await getFailure(connect(PaxosService).submit(operation)),
       grpc: await getFailure(createClient(PaxosService, createGrpcTransport(at)).submit(operation)),
       phase: await getFailure(connect(PaxosService).prepare({})),
-      membership: await getFailure(connect(Members).change({})),
-      stateTransfer: await getFailure(connect(Peer).fetch(range))
+      membership: await getFailure(connect(Members).change({}))
     }
     for (const [path, rejection] of Object.entries(rejections)) {
       expect(rejection, path).toMatch(/unauthenticated/)

@@ -11,15 +11,14 @@ import { submit } from "../../apps/paxos/kv/client.ts"
 import { put } from "../../apps/paxos/kv/commands.ts"
 import { store } from "../../apps/paxos/kv/store.ts"
 import { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
-import { fromHex, NO_BYTES } from "../../src/base/bytes.ts"
-import { LIMITS } from "../../src/base/limits.ts"
+import { fromHex } from "../../src/base/bytes.ts"
 import {
   decodeAnnouncements,
   encodeAnnouncement,
   limitPackets
 } from "../../src/platform-node/discovery/mdnsRecords.ts"
 import { HostPorts, nodeHostPorts } from "../../src/platform-node/hostPorts.ts"
-import { type FetchCall, Transport } from "../../src/runtime/transport/Transport.ts"
+import { Transport } from "../../src/runtime/transport/Transport.ts"
 import { keygenWith } from "../support/cli.ts"
 import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { type SrvRecords, serveSrv } from "../support/network/dnsServer.ts"
@@ -127,18 +126,17 @@ describe("a transport with discovery", () => {
     const { config, start, clientKey } = await makeGroup({ discovery, publish })
     const node = await start(3)
     const earlier = { ...config, f: 0, nodes: config.nodes.slice(0, 2) }
-    const fetched: Array<string> = []
+    const dialed: Array<string> = []
     const makeTransport: HostPorts["makeTransport"] = (options) => {
       const real = nodeHostPorts.makeTransport(options)
       return {
         ...real,
         // The test's own connections never notice that their peer has gone.
-        dial: (address, events) =>
-          real.dial(address, events.onPacket === ignore ? { ...events, onClose: ignore } : events),
-        openFetchChannel: (address) => ({
-          request: () => void fetched.push(address),
-          close: ignore
-        })
+        dial: (address, events) => {
+          if (events.onPacket !== ignore) return real.dial(address, events)
+          dialed.push(address)
+          return real.dial(address, { ...events, onClose: ignore })
+        }
       }
     }
     const { context } = await run(
@@ -148,12 +146,6 @@ describe("a transport with discovery", () => {
     )
     const transport = Context.get(context, Transport)
     const key = fromHex(config.nodes[2]!.key!)!
-    const channel = transport.openFetchChannel("127.0.0.1:3", LIMITS, key)
-    const fetchesFrom = (address: string) =>
-      eventually(() => {
-        channel.request({ token: NO_BYTES } as FetchCall, ignore)
-        return fetched.at(-1) === address
-      })
     /** Dials node 3, and resolves to the reason for which the connection ends. */
     const dial = () =>
       new Promise<string>((onClose) => {
@@ -161,21 +153,26 @@ describe("a transport with discovery", () => {
         const connection = transport.dial("127.0.0.1:3", events, key)
         onTestFinished(() => connection.close())
       })
-    return { node, start, fetched, fetchesFrom, dial }
+    const reaches = (address: string) =>
+      eventually(() => {
+        void dial()
+        return dialed.at(-1) === address
+      })
+    return { node, start, dialed, reaches, dial }
   }
 
-  it("transfers state from the current address of a later epoch's member", async () => {
-    const { node, start, fetched, fetchesFrom } = await setup()
-    await fetchesFrom(node.listen)
+  it("dials the current address of a later epoch's member", async () => {
+    const { node, start, dialed, reaches } = await setup()
+    await reaches(node.listen)
     await node.stop()
     const moved = await start(3)
-    await fetchesFrom(moved.listen)
-    expect([...new Set(fetched)]).toEqual([node.listen, moved.listen])
+    await reaches(moved.listen)
+    expect([...new Set(dialed)]).toEqual([node.listen, moved.listen])
   })
 
   it("ends connections to a member's old address without waiting for a timeout", async () => {
-    const { node, start, fetchesFrom, dial } = await setup()
-    await fetchesFrom(node.listen)
+    const { node, start, reaches, dial } = await setup()
+    await reaches(node.listen)
     const ended = dial()
     await node.stop()
     const moved = await start(3)

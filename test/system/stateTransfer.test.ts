@@ -4,7 +4,9 @@ import { assert, describe, it } from "vitest"
 import { put as putOf } from "../../apps/paxos/kv/commands.ts"
 import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
 import { LIMITS, type Limits } from "../../src/base/limits.ts"
+import type { Channel } from "../../src/link/channel.ts"
 import * as Policy from "../../src/quorum/Policy.ts"
+import { encodeFetchRequest } from "../../src/runtime/host/fetchMessage.ts"
 import { makeBlob, parseChunkEnds } from "../../src/state/blob.ts"
 import type { SecurityLevel } from "../../src/wire/linkHello.ts"
 import { getMethodId } from "../../src/wire/messages/message.ts"
@@ -138,27 +140,48 @@ describe("state transfer to a lagging member", () => {
     assert.deepEqual(state(group, 3), state(group, 1))
   })
 
-  it("rejects a request without the fetch token that was issued to the requester", async () => {
-    const group = await small(2 ** 20)
-    await until(() => transfer(group, 3).counters.chunks > 0)
-    const { serve } = group.running.get(1)!.binding.fetches
-    const { self } = (group.running.get(1)!.binding as any).options
-    const token = group.running.get(1)!.binding.node.channelTo(3)!.localHello.fetchToken!
-    const call = { groupDigest: group.parsed.digest, node: 3, token, digest: new Uint8Array(32) }
-    const range = { ...call, manifest: false, offset: 0, length: 1 }
-    const codes = [
-      range,
-      { ...range, token: token.with(0, token[0]! ^ 1) },
-      { ...range, token: new Uint8Array(0) },
-      { ...range, node: 2 },
-      { ...range, node: self },
-      { ...range, node: 9 }
-    ].map((one) => {
-      const answer = serve(one)
-      return "code" in answer ? answer.code : answer.kind
-    })
-    const unknown = Array.from({ length: 5 }, () => "unauthenticated")
-    assert.deepEqual(codes, ["not_offered", ...unknown])
+  it("transfers a manifest that exceeds both a message and the channel's queue", async () => {
+    const tight = { bodyBytesMax: 65_536, creditBytes: 262_144, linkQueueBytesMax: 786_432 }
+    const log = { peerInFlightBytesMax: 262_144, sentLogBytesMax: 524_288 }
+    const chunks = { fetchChunkBytes: 64, fetchBytesMax: 4 * 2 ** 20 }
+    const group = await startWithLaggingMember({ ...tight, ...log, ...chunks }, 20, 42_000)
+    await until(() => applied(group, 3) >= 20)
+    assert.deepEqual(state(group, 3), state(group, 1))
+    assert.isAbove(makeBlob(state(group, 1), 64).manifest.length, tight.linkQueueBytesMax)
+  })
+
+  it("closes the transfer channel of a member that breaks its rules, and only that", async () => {
+    const group = await small(2 ** 30, "encrypted")
+    await until(() => applied(group, 3) >= 100)
+    const { node } = group.running.get(2)!.binding
+    const ordinary = node.channelTo(1)!
+    /** Opens a channel from node 2 to node 1, and resolves to the reason for which it closes. */
+    const attack = (claimed: number, act: (channel: Channel) => void) =>
+      new Promise<string>((resolve) =>
+        ordinary.openSibling({
+          hello: () => ({ ...node.makeHello(1), node: claimed, transfer: true }),
+          check: () => undefined,
+          onOpen: act,
+          receive: act,
+          onClose: (_, { text }) => resolve(text)
+        })
+      )
+    const send = (channel: Channel, body: Uint8Array, left = 0) =>
+      channel.send({ kind: "transfer", body, left })
+    for (const other of [3, 9]) assert.match(await attack(other, () => {}), /on the same link/)
+    assert.match(await attack(2, (it) => send(it, Uint8Array.of(255, 1))), /malformed/)
+    assert.match(await attack(2, (it) => send(it, Uint8Array.of(0), 2 ** 40)), /malformed/)
+    const blob = makeBlob(state(group, 1), 65_536)
+    transfer(group, 1).offer(1, blob)
+    const range = { digest: blob.digest, manifest: false, offset: 0, length: 65_536 }
+    // The requester keeps asking, and grants no credit for the replies.
+    const flood = (channel: Channel) => {
+      for (let i = 0; i < 4; i++) send(channel, encodeFetchRequest(range))
+    }
+    assert.match(await attack(2, flood), /too many unread/)
+    assert.isTrue(ordinary.isOpen)
+    const vote = { kind: "rewind", sequence: 1 } as const
+    assert.match(await attack(2, (it) => it.send(vote)), /"rewind" message from a transfer channel/)
   })
 
   it("does not blame a member for bytes that were corrupted in transit", async () => {

@@ -12,7 +12,7 @@ import type { Message, UnknownEnum } from "@bufbuild/protobuf";
  * Describes the file quorate/v1/link.proto.
  */
 export const file_quorate_v1_link: GenFile = /*@__PURE__*/
-  fileDesc("ChVxdW9yYXRlL3YxL2xpbmsucHJvdG8SCnF1b3JhdGUudjEiJAoGUGFja2V0Eg0KBWZyYW1lGAEgASgMEgsKA3RhZxgCIAEoDCKfAgoFRnJhbWUSEAoIc2VxdWVuY2UYASABKAQSDwoHY2hhbm5lbBgCIAEoBBIOCgZjcmVkaXQYAyABKAQSJwoJZW52ZWxvcGVzGAQgAygLMhQucXVvcmF0ZS52MS5FbnZlbG9wZRIfCgRvcGVuGAUgASgLMhEucXVvcmF0ZS52MS5IZWxsbxIkCgdnb29kYnllGAYgASgLMhMucXVvcmF0ZS52MS5Hb29kYnllEhAKCGZyYWdtZW50GAcgASgMEhUKDWZyYWdtZW50X2xlZnQYCCABKA0SJAoFaGVsbG8YCSABKAsyFS5xdW9yYXRlLnYxLkxpbmtIZWxsbxIkCgVwcm9vZhgKIAEoCzIVLnF1b3JhdGUudjEuTGlua1Byb29mIokCCgVIZWxsbxIPCgd2ZXJzaW9uGAEgASgNEg0KBWdyb3VwGAIgASgJEhQKDGdyb3VwX2RpZ2VzdBgDIAEoDBIMCgRub2RlGAQgASgNEhIKCmNsaWVudF9rZXkYBSABKAwSEAoIc3RvcmVfaWQYBiABKAwSEwoLaW5jYXJuYXRpb24YByABKAwSGwoTZXhwaXJ5X3dhdGVybWFya19tcxgIIAEoBBITCgtmZXRjaF90b2tlbhgJIAEoDBIRCglwcm90b2NvbHMYCiABKAwSGQoRcmVjZWl2ZWRfc2VxdWVuY2UYCyABKAQSEAoIY2xvY2tfbXMYDCABKAQSDwoHYXBwbGllZBgNIAEoBCJlCgdHb29kYnllEiMKBGNvZGUYASABKA4yFS5xdW9yYXRlLnYxLkVycm9yQ29kZRIOCgZkZXRhaWwYAiABKAkSEgoKbmV4dF9lcG9jaBgDIAEoDBIRCglyZWNvdmVyZWQYBCABKAgi7AEKCUxpbmtIZWxsbxIPCgd2ZXJzaW9uGAEgASgNEjUKCHNlY3VyaXR5GAIgASgOMiMucXVvcmF0ZS52MS5MaW5rSGVsbG8uU2VjdXJpdHlMZXZlbBIQCghob3N0X2tleRgDIAEoDBINCgVub25jZRgEIAEoDBIVCg1lcGhlbWVyYWxfa2V5GAUgASgMEhAKCHZlcnNpb25zGAYgAygNIk0KDVNlY3VyaXR5TGV2ZWwSHgoaU0VDVVJJVFlfTEVWRUxfVU5TUEVDSUZJRUQQABINCglQTEFJTlRFWFQQARINCglFTkNSWVBURUQQAiIrCglMaW5rUHJvb2YSEQoJc2lnbmF0dXJlGAEgASgMEgsKA21hYxgCIAEoDCLSBQoIRW52ZWxvcGUSJwoEa2luZBgBIAEoDjIZLnF1b3JhdGUudjEuRW52ZWxvcGUuS2luZBIQCghzZXF1ZW5jZRgCIAEoBBIQCghmaW5pc2hlZBgDIAEoBBIMCgRsYW5lGAQgASgMEg0KBWluZGV4GAUgASgEEhEKCWluZGV4X2VuZBgGIAEoBBIOCgZtZXRob2QYByABKAcSDQoFcm91bmQYCCABKAQSGgoSYWNrbm93bGVkZ2VkX2JlbG93GAkgASgEEhMKC2RlYWRsaW5lX21zGAogASgNEgwKBGJvZHkYCyABKAwSIwoEY29kZRgMIAEoDjIVLnF1b3JhdGUudjEuRXJyb3JDb2RlEg4KBmRldGFpbBgNIAEoCRIMCgRub2RlGA4gASgNEhsKE2V4cGlyeV93YXRlcm1hcmtfbXMYDyABKAQSFwoPdGVudGF0aXZlX2luZGV4GBAgASgEEg4KBmF1dGhvchgRIAEoDRIRCglzaWduYXR1cmUYEiABKAwSEgoKY2xpZW50X2tleRgUIAEoDBINCgVub25jZRgVIAEoDBINCgV0cmFjZRgWIAEoDBIQCghtZXRhZGF0YRgXIAEoDBIOCgZzdGF0dXMYGiABKAwSEAoIaWRlbnRpdHkYHiABKAwSDgoGbGVhZGVyGB8gASgNItgBCgRLaW5kEhQKEEtJTkRfVU5TUEVDSUZJRUQQABIJCgVQSEFTRRABEg4KClJFVFJBTlNNSVQQAhITCg9SRVRSQU5TTUlUX0xBTkUQAxIMCghQUk9HUkVTUxAEEgsKB1JFUVVFU1QQBRILCgdPTkVfV0FZEAYSCgoGQ0FOQ0VMEAcSCQoFUkVQTFkQCBIKCgZSRVdJTkQQCRINCglUUlVOQ0FURUQQChILCgdMQUdHSU5HEAsSCQoFRVBPQ0gQDBIYChRSRVRSQU5TTUlUX0JZX0RJR0VTVBANIm4KCE1ldGFkYXRhEjIKB2VudHJpZXMYASADKAsyIS5xdW9yYXRlLnYxLk1ldGFkYXRhLkVudHJpZXNFbnRyeRouCgxFbnRyaWVzRW50cnkSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgJOgI4ASLpAQoGU3RhdHVzEgwKBGNvZGUYASABKA0SKgoHZGV0YWlscxgCIAMoCzIZLnF1b3JhdGUudjEuU3RhdHVzLkRldGFpbBIqCgdoZWFkZXJzGAMgAygLMhkucXVvcmF0ZS52MS5TdGF0dXMuSGVhZGVyEisKCHRyYWlsZXJzGAQgAygLMhkucXVvcmF0ZS52MS5TdGF0dXMuSGVhZGVyGiUKBkRldGFpbBIMCgR0eXBlGAEgASgJEg0KBXZhbHVlGAIgASgMGiUKBkhlYWRlchIMCgRuYW1lGAEgASgJEg0KBXZhbHVlGAIgASgJIoMBCgxGZXRjaFJlcXVlc3QSFAoMZ3JvdXBfZGlnZXN0GAEgASgMEgwKBG5vZGUYAiABKA0SDQoFdG9rZW4YAyABKAwSDgoGZGlnZXN0GAQgASgMEhAKCG1hbmlmZXN0GAUgASgIEg4KBm9mZnNldBgGIAEoBBIOCgZsZW5ndGgYByABKA0iqQEKCkZldGNoUmVwbHkSLwoHb3V0Y29tZRgBIAEoDjIeLnF1b3JhdGUudjEuRmV0Y2hSZXBseS5PdXRjb21lEg0KBWJ5dGVzGAIgASgMEg8KB3dhaXRfbXMYAyABKA0iSgoHT3V0Y29tZRIXChNPVVRDT01FX1VOU1BFQ0lGSUVEEAASBgoCT0sQARIPCgtOT1RfT0ZGRVJFRBACEg0KCVRIUk9UVExFRBADMtoBCgRQZWVyEjIKBExpbmsSEi5xdW9yYXRlLnYxLlBhY2tldBoSLnF1b3JhdGUudjEuUGFja2V0KAEwARIzCglIYW5kc2hha2USEi5xdW9yYXRlLnYxLlBhY2tldBoSLnF1b3JhdGUudjEuUGFja2V0Ei4KBFNlbmQSEi5xdW9yYXRlLnYxLlBhY2tldBoSLnF1b3JhdGUudjEuUGFja2V0EjkKBUZldGNoEhgucXVvcmF0ZS52MS5GZXRjaFJlcXVlc3QaFi5xdW9yYXRlLnYxLkZldGNoUmVwbHlCIlogcXVvcmF0ZS9nZW4vcXVvcmF0ZS92MTtxdW9yYXRldjFiBnByb3RvMw", [file_quorate_v1_error]);
+  fileDesc("ChVxdW9yYXRlL3YxL2xpbmsucHJvdG8SCnF1b3JhdGUudjEiJAoGUGFja2V0Eg0KBWZyYW1lGAEgASgMEgsKA3RhZxgCIAEoDCKfAgoFRnJhbWUSEAoIc2VxdWVuY2UYASABKAQSDwoHY2hhbm5lbBgCIAEoBBIOCgZjcmVkaXQYAyABKAQSJwoJZW52ZWxvcGVzGAQgAygLMhQucXVvcmF0ZS52MS5FbnZlbG9wZRIfCgRvcGVuGAUgASgLMhEucXVvcmF0ZS52MS5IZWxsbxIkCgdnb29kYnllGAYgASgLMhMucXVvcmF0ZS52MS5Hb29kYnllEhAKCGZyYWdtZW50GAcgASgMEhUKDWZyYWdtZW50X2xlZnQYCCABKA0SJAoFaGVsbG8YCSABKAsyFS5xdW9yYXRlLnYxLkxpbmtIZWxsbxIkCgVwcm9vZhgKIAEoCzIVLnF1b3JhdGUudjEuTGlua1Byb29mIoYCCgVIZWxsbxIPCgd2ZXJzaW9uGAEgASgNEg0KBWdyb3VwGAIgASgJEhQKDGdyb3VwX2RpZ2VzdBgDIAEoDBIMCgRub2RlGAQgASgNEhIKCmNsaWVudF9rZXkYBSABKAwSEAoIc3RvcmVfaWQYBiABKAwSEwoLaW5jYXJuYXRpb24YByABKAwSGwoTZXhwaXJ5X3dhdGVybWFya19tcxgIIAEoBBIQCgh0cmFuc2ZlchgJIAEoCBIRCglwcm90b2NvbHMYCiABKAwSGQoRcmVjZWl2ZWRfc2VxdWVuY2UYCyABKAQSEAoIY2xvY2tfbXMYDCABKAQSDwoHYXBwbGllZBgNIAEoBCJlCgdHb29kYnllEiMKBGNvZGUYASABKA4yFS5xdW9yYXRlLnYxLkVycm9yQ29kZRIOCgZkZXRhaWwYAiABKAkSEgoKbmV4dF9lcG9jaBgDIAEoDBIRCglyZWNvdmVyZWQYBCABKAgi7AEKCUxpbmtIZWxsbxIPCgd2ZXJzaW9uGAEgASgNEjUKCHNlY3VyaXR5GAIgASgOMiMucXVvcmF0ZS52MS5MaW5rSGVsbG8uU2VjdXJpdHlMZXZlbBIQCghob3N0X2tleRgDIAEoDBINCgVub25jZRgEIAEoDBIVCg1lcGhlbWVyYWxfa2V5GAUgASgMEhAKCHZlcnNpb25zGAYgAygNIk0KDVNlY3VyaXR5TGV2ZWwSHgoaU0VDVVJJVFlfTEVWRUxfVU5TUEVDSUZJRUQQABINCglQTEFJTlRFWFQQARINCglFTkNSWVBURUQQAiIrCglMaW5rUHJvb2YSEQoJc2lnbmF0dXJlGAEgASgMEgsKA21hYxgCIAEoDCLgBQoIRW52ZWxvcGUSJwoEa2luZBgBIAEoDjIZLnF1b3JhdGUudjEuRW52ZWxvcGUuS2luZBIQCghzZXF1ZW5jZRgCIAEoBBIQCghmaW5pc2hlZBgDIAEoBBIMCgRsYW5lGAQgASgMEg0KBWluZGV4GAUgASgEEhEKCWluZGV4X2VuZBgGIAEoBBIOCgZtZXRob2QYByABKAcSDQoFcm91bmQYCCABKAQSGgoSYWNrbm93bGVkZ2VkX2JlbG93GAkgASgEEhMKC2RlYWRsaW5lX21zGAogASgNEgwKBGJvZHkYCyABKAwSIwoEY29kZRgMIAEoDjIVLnF1b3JhdGUudjEuRXJyb3JDb2RlEg4KBmRldGFpbBgNIAEoCRIMCgRub2RlGA4gASgNEhsKE2V4cGlyeV93YXRlcm1hcmtfbXMYDyABKAQSFwoPdGVudGF0aXZlX2luZGV4GBAgASgEEg4KBmF1dGhvchgRIAEoDRIRCglzaWduYXR1cmUYEiABKAwSEgoKY2xpZW50X2tleRgUIAEoDBINCgVub25jZRgVIAEoDBINCgV0cmFjZRgWIAEoDBIQCghtZXRhZGF0YRgXIAEoDBIOCgZzdGF0dXMYGiABKAwSEAoIaWRlbnRpdHkYHiABKAwSDgoGbGVhZGVyGB8gASgNIuYBCgRLaW5kEhQKEEtJTkRfVU5TUEVDSUZJRUQQABIJCgVQSEFTRRABEg4KClJFVFJBTlNNSVQQAhITCg9SRVRSQU5TTUlUX0xBTkUQAxIMCghQUk9HUkVTUxAEEgsKB1JFUVVFU1QQBRILCgdPTkVfV0FZEAYSCgoGQ0FOQ0VMEAcSCQoFUkVQTFkQCBIKCgZSRVdJTkQQCRINCglUUlVOQ0FURUQQChILCgdMQUdHSU5HEAsSCQoFRVBPQ0gQDBIYChRSRVRSQU5TTUlUX0JZX0RJR0VTVBANEgwKCFRSQU5TRkVSEA4ibgoITWV0YWRhdGESMgoHZW50cmllcxgBIAMoCzIhLnF1b3JhdGUudjEuTWV0YWRhdGEuRW50cmllc0VudHJ5Gi4KDEVudHJpZXNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAk6AjgBIukBCgZTdGF0dXMSDAoEY29kZRgBIAEoDRIqCgdkZXRhaWxzGAIgAygLMhkucXVvcmF0ZS52MS5TdGF0dXMuRGV0YWlsEioKB2hlYWRlcnMYAyADKAsyGS5xdW9yYXRlLnYxLlN0YXR1cy5IZWFkZXISKwoIdHJhaWxlcnMYBCADKAsyGS5xdW9yYXRlLnYxLlN0YXR1cy5IZWFkZXIaJQoGRGV0YWlsEgwKBHR5cGUYASABKAkSDQoFdmFsdWUYAiABKAwaJQoGSGVhZGVyEgwKBG5hbWUYASABKAkSDQoFdmFsdWUYAiABKAkiUAoMRmV0Y2hSZXF1ZXN0Eg4KBmRpZ2VzdBgBIAEoDBIQCghtYW5pZmVzdBgCIAEoCBIOCgZvZmZzZXQYAyABKAQSDgoGbGVuZ3RoGAQgASgNIqkBCgpGZXRjaFJlcGx5Ei8KB291dGNvbWUYASABKA4yHi5xdW9yYXRlLnYxLkZldGNoUmVwbHkuT3V0Y29tZRINCgVieXRlcxgCIAEoDBIPCgd3YWl0X21zGAMgASgNIkoKB091dGNvbWUSFwoTT1VUQ09NRV9VTlNQRUNJRklFRBAAEgYKAk9LEAESDwoLTk9UX09GRkVSRUQQAhINCglUSFJPVFRMRUQQAzKfAQoEUGVlchIyCgRMaW5rEhIucXVvcmF0ZS52MS5QYWNrZXQaEi5xdW9yYXRlLnYxLlBhY2tldCgBMAESMwoJSGFuZHNoYWtlEhIucXVvcmF0ZS52MS5QYWNrZXQaEi5xdW9yYXRlLnYxLlBhY2tldBIuCgRTZW5kEhIucXVvcmF0ZS52MS5QYWNrZXQaEi5xdW9yYXRlLnYxLlBhY2tldEIiWiBxdW9yYXRlL2dlbi9xdW9yYXRlL3YxO3F1b3JhdGV2MWIGcHJvdG8z", [file_quorate_v1_error]);
 
 /**
  * One message on a link's stream.
@@ -193,11 +193,11 @@ export type Hello = Message<"quorate.v1.Hello"> & {
   expiryWatermarkMs: bigint;
 
   /**
-   * Members only. A random token (16 bytes) that the receiver presents in a `FetchRequest`.
+   * Members only. Whether the channel carries state transfer instead of the group's messages.
    *
-   * @generated from field: bytes fetch_token = 9;
+   * @generated from field: bool transfer = 9;
    */
-  fetchToken: Uint8Array;
+  transfer: boolean;
 
   /**
    * Members only. The SHA-256 digest of the member's services, methods and lanes.
@@ -447,7 +447,7 @@ export type Envelope = Message<"quorate.v1.Envelope"> & {
 
   /**
    * The instance's index. For RETRANSMIT_LANE, the start of the range. For LAGGING, the first
-   * unfinished index.
+   * unfinished index. For TRANSFER, the number of bytes that follow this part.
    *
    * @generated from field: uint64 index = 5;
    */
@@ -713,6 +713,13 @@ export const Envelope_Kind = {
    * @generated from enum value: RETRANSMIT_BY_DIGEST = 13;
    */
   RETRANSMIT_BY_DIGEST: 13,
+
+  /**
+   * A part of a `FetchRequest` or a `FetchReply`, on a transfer channel.
+   *
+   * @generated from enum value: TRANSFER = 14;
+   */
+  TRANSFER: 14,
 } as const;
 
 /**
@@ -854,52 +861,30 @@ export const Status_HeaderSchema: GenMessage<Status_Header> = /*@__PURE__*/
  */
 export type FetchRequest = Message<"quorate.v1.FetchRequest"> & {
   /**
-   * The digest of the group that the blob belongs to.
-   *
-   * @generated from field: bytes group_digest = 1;
-   */
-  groupDigest: Uint8Array;
-
-  /**
-   * The requesting member's node ID.
-   *
-   * @generated from field: uint32 node = 2;
-   */
-  node: number;
-
-  /**
-   * Authenticates the request: the `fetch_token` from the serving member's `Hello`, or a secret
-   * derived from it.
-   *
-   * @generated from field: bytes token = 3;
-   */
-  token: Uint8Array;
-
-  /**
    * The blob's digest (32 bytes).
    *
-   * @generated from field: bytes digest = 4;
+   * @generated from field: bytes digest = 1;
    */
   digest: Uint8Array;
 
   /**
    * Whether the range is in the manifest instead of the blob.
    *
-   * @generated from field: bool manifest = 5;
+   * @generated from field: bool manifest = 2;
    */
   manifest: boolean;
 
   /**
    * The start of the range, in bytes.
    *
-   * @generated from field: uint64 offset = 6;
+   * @generated from field: uint64 offset = 3;
    */
   offset: bigint;
 
   /**
    * The length of the range, in bytes. The reply is shorter if the blob ends first.
    *
-   * @generated from field: uint32 length = 7;
+   * @generated from field: uint32 length = 4;
    */
   length: number;
 };
@@ -1029,16 +1014,6 @@ export const Peer: GenService<{
     methodKind: "unary";
     input: typeof PacketSchema;
     output: typeof PacketSchema;
-  },
-  /**
-   * Returns a byte range of a blob, such as a snapshot, to a member that has a link to this node.
-   *
-   * @generated from rpc quorate.v1.Peer.Fetch
-   */
-  fetch: {
-    methodKind: "unary";
-    input: typeof FetchRequestSchema;
-    output: typeof FetchReplySchema;
   },
 }> = /*@__PURE__*/
   serviceDesc(file_quorate_v1_link, 0);

@@ -91,7 +91,6 @@ export const makeSecureTransport = (
   return {
     ...transport,
     isSecure: true,
-    dial: (address, events) => transport.dial(`https://${address}`, events),
-    openFetchChannel: (address, limits) => transport.openFetchChannel(`https://${address}`, limits)
+    dial: (address, events) => transport.dial(`https://${address}`, events)
   }
 }

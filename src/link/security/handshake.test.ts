@@ -27,7 +27,6 @@ describe("handshake", () => {
     expect(authOf(dialer).peerKey).toEqual(bob.publicKey)
     expect(authOf(acceptor).peerKey).toEqual(alice.publicKey)
     expect(authOf(dialer).session).toEqual(authOf(acceptor).session)
-    expect(authOf(dialer).exporter).toEqual(authOf(acceptor).exporter)
     const sealed = authOf(dialer).sealer.seal(3, bytes("to bob"))
     expect(authOf(acceptor).opener.open(3, sealed)).toEqual(bytes("to bob"))
     const back = authOf(acceptor).sealer.seal(3, bytes("to alice"))

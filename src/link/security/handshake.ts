@@ -69,8 +69,6 @@ export interface LinkAuth {
   readonly peerKey: Uint8Array
   /** The 32-byte transcript hash, which uniquely identifies the link. */
   readonly session: Uint8Array
-  /** A 32-byte shared secret for deriving keys that are used outside the link. */
-  readonly exporter: Uint8Array
   /** The ciphers for outgoing and incoming frames. */
   readonly sealer: FrameCipher
   readonly opener: FrameCipher
@@ -279,7 +277,6 @@ const agreeOnKeys = (
     auth: {
       peerKey,
       session,
-      exporter: keys.exporter,
       sealer: makeCipher(role),
       opener: makeCipher(peerRole)
     },

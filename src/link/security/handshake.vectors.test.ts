@@ -13,7 +13,6 @@ import { readTestVectors } from "../../../test/support/models/wireVectors.ts"
 import type { Crypto, KeyExchange } from "../../base/ports.ts"
 import { nodeCrypto } from "../../platform-node/keys/nodeCrypto.ts"
 import { exportRawKey, parseSigner } from "../../platform-node/keys/nodeKeys.ts"
-import { makeSealedCredential } from "../../server/transfer/fetchCipher.ts"
 import { LINK_VERSION } from "../../wire/channelHello.ts"
 import type { HandshakeStep } from "./handshake.ts"
 import { deriveLinkKeys, encodeProofPreimage, hashTranscript, hkdf } from "./linkKeys.ts"
@@ -85,12 +84,6 @@ const session = hashTranscript({
 const secret = d.exchange.deriveSecret(a.exchange.publicKey)!
 const keys = deriveLinkKeys(nodeCrypto, session, secret)
 const FRAME = parseHex("0803")
-const RANGE = { digest: new Uint8Array(32).fill(0xd4), manifest: false, offset: 8, length: 4 }
-const fetching = makeSealedCredential(
-  { ...nodeCrypto, random: (length) => new Uint8Array(length).fill(0xc3) },
-  keys.exporter,
-  new Uint8Array(16).fill(0x70)
-)
 const sealed = third.session!.auth!.sealer.seal(3, FRAME)
 
 describe("handshake test vectors", () => {
@@ -108,16 +101,13 @@ describe("handshake test vectors", () => {
       "acceptor's proof key": hex(keys.acceptor.proof),
       "dialer's sealing key": hex(keys.dialer.sealing),
       "acceptor's sealing key": hex(keys.acceptor.sealing),
-      exporter: hex(keys.exporter),
       "acceptor's signed bytes": hex(encodeProofPreimage(session, "acceptor", bob.publicKey)),
       "acceptor's proof": hex(second.send!.proof!),
       "dialer's signed bytes": hex(encodeProofPreimage(session, "dialer", alice.publicKey)),
       "dialer's proof": hex(third.send!.proof!),
       "dialer's frame 3": hex(FRAME),
       "frame 3 ciphertext": hex(sealed.frame),
-      "frame 3 tag": hex(sealed.tag),
-      "fetch request token": hex(fetching.token),
-      "fetch reply bytes": hex(fetching.seal(RANGE, parseHex("0809")))
+      "frame 3 tag": hex(sealed.tag)
     })
   })
 

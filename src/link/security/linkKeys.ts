@@ -39,22 +39,18 @@ export interface SideKeys {
   readonly sealing: Uint8Array
 }
 
-export interface LinkKeys extends Readonly<Record<LinkRole, SideKeys>> {
-  /** A shared secret for deriving keys that are used outside the link. */
-  readonly exporter: Uint8Array
-}
+export type LinkKeys = Readonly<Record<LinkRole, SideKeys>>
 
 export const deriveLinkKeys = (
   crypto: Crypto,
   session: Uint8Array,
   secret: Uint8Array
 ): LinkKeys => {
-  const bytes = hkdf(crypto, { secret, salt: session, info: KEYS, length: 5 * HASH_BYTES })
+  const bytes = hkdf(crypto, { secret, salt: session, info: KEYS, length: 4 * HASH_BYTES })
   const key = (i: number): Uint8Array => bytes.slice(i * HASH_BYTES, (i + 1) * HASH_BYTES)
   return {
     dialer: { proof: key(0), sealing: key(2) },
-    acceptor: { proof: key(1), sealing: key(3) },
-    exporter: key(4)
+    acceptor: { proof: key(1), sealing: key(3) }
   }
 }
 

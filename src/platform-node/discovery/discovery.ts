@@ -5,8 +5,8 @@
  * see a discovered address, and nothing waits for discovery: a member that has not been found is
  * unreachable like any other, and its link is redialed until the member appears.
  *
- * Invariant: links and state transfers dial only addresses from the address book
- * (src/link/addressBook.ts), which decides what to accept.
+ * Invariant: links dial only addresses from the address book (src/link/addressBook.ts), which
+ * decides what to accept.
  */
 import { networkInterfaces } from "node:os"
 import * as Effect from "effect/Effect"
@@ -22,7 +22,7 @@ import { getLinkTarget } from "../../runtime/group/hostIdentity.ts"
 import type { LogPrinter } from "../../runtime/telemetry/operatorLog.ts"
 import { RateLimitedLogger } from "../../runtime/telemetry/rateLimitedLog.ts"
 import { makeClock, randomInt } from "../../runtime/transport/clocks.ts"
-import type { FetchChannel, Transport } from "../../runtime/transport/Transport.ts"
+import type { Transport } from "../../runtime/transport/Transport.ts"
 import { encodeAnnouncementPreimage } from "../../wire/signedBytes.ts"
 import { splitHostPort } from "../http2/http2Sessions.ts"
 import { isTlsAddress } from "../http2/tls.ts"
@@ -92,8 +92,6 @@ export const withDiscovery = Effect.fnUntraced(function* (
   return {
     ...transport,
     dial: (target, events, key) => resolver.dial(target, events, key!),
-    openFetchChannel: (target, limits, key) =>
-      resolver.fetches(target, key!, (found) => transport.openFetchChannel(found, limits)),
     listen: (address, host) =>
       Effect.tap(transport.listen(address, host), () =>
         Effect.sync(() => session.announce?.(() => makeAnnouncements(group.name, address, signer)))
@@ -196,23 +194,6 @@ class Resolver {
       ...events,
       onClose: (reason) => void (this.connections.delete(events) && events.onClose(reason))
     })
-  }
-
-  /** Returns a channel that resolves the member again for each request. */
-  fetches(target: string, key: Uint8Array, open: (found: string) => FetchChannel): FetchChannel {
-    let last: { readonly found: string; readonly channel: FetchChannel } | undefined
-    return {
-      request: (call, done) => {
-        const found = this.resolve(target, key)
-        if (found === undefined) return void setImmediate(done, { kind: "unreachable" })
-        if (found !== last?.found) {
-          last?.channel.close()
-          last = { found, channel: open(found) }
-        }
-        last.channel.request(call, done)
-      },
-      close: () => last?.channel.close()
-    }
   }
 
   close(): void {

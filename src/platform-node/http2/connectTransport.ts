@@ -6,7 +6,6 @@
  *   directly on a TCP socket (tcpLinks.ts).
  * - The *unary transport* is for networks that block streaming. Members send link frames as unary
  *   calls (memberCallServer.ts).
- * - State transfers fetch ranges of a snapshot (fetches.ts).
  * - All other requests come from standard Connect and gRPC clients (anonymousRoutes.ts), which
  *   may also use HTTP/1.1 (http1Server.ts).
  *
@@ -45,8 +44,6 @@ import { nodeCrypto } from "../keys/nodeCrypto.ts"
 import { makeSigner } from "../keys/nodeKeys.ts"
 import type { AnonymousServer, HttpRequest, HttpResponse } from "./anonymousRoutes.ts"
 import { ClientSessions } from "./clientSessions.ts"
-import { FetchServer, openFetchChannel } from "./fetches.ts"
-import { FETCH_PATH } from "./fetchMessage.ts"
 import { FrameStream, LINK_CONTENT_TYPE, LINK_PATH } from "./frameStream.ts"
 import {
   checkBrowserRequest,
@@ -75,7 +72,6 @@ import {
   reportHandshakeFailures,
   restrictByIssuer
 } from "./tls.ts"
-import { isCallTo } from "./unaryCalls.ts"
 
 export interface TransportOptions {
   /**
@@ -109,7 +105,6 @@ export const makeConnectTransport = (
           resume(failure === undefined ? Effect.succeed(server) : Effect.fail(failure))
         )
       }),
-    openFetchChannel: (address, limits) => openFetchChannel(address, limits, options.dial),
     makeKey: makeSigner,
     crypto: nodeCrypto,
     tasks: NODE_TASKS
@@ -180,7 +175,6 @@ class NodeServer implements Listener {
   private readonly sessions = new Set<ServerHttp2Session>()
   private readonly sockets = new Set<Socket>()
   private readonly partialRequests: PartialRequests
-  private readonly fetches: FetchServer
   private readonly unary: UnaryLinks
   private readonly tls: ListenTls | undefined
   private isDraining = false
@@ -198,7 +192,6 @@ class NodeServer implements Listener {
     this.limits = limits
     this.admission = new Admission(limits, sharedAddress)
     this.partialRequests = new PartialRequests(limits)
-    this.fetches = new FetchServer(host, limits)
     const serve = (request: Http2ServerRequest, response: Http2ServerResponse): void =>
       this.serve(request, response)
     const options = {
@@ -422,14 +415,11 @@ class NodeServer implements Listener {
     if (isMemberCall(headers)) return this.serveMemberCall(stream, headers)
     if (this.isDraining) return stream.respond({ ":status": 503 }, { endStream: true })
     this.partialRequests.add(stream)
-    if (isCallTo(FETCH_PATH, headers)) this.fetches.serve(stream)
-    else {
-      // Some clients send thousands of requests and cancel them in the same packets. Deferring lets
-      // the cancellations arrive first, so that those requests are never handled.
-      setImmediate(
-        () => stream.destroyed || stream.closed || void this.serveAnonymous(request, response)
-      )
-    }
+    // Some clients send thousands of requests and cancel them in the same packets. Deferring lets
+    // the cancellations arrive first, so that those requests are never handled.
+    setImmediate(
+      () => stream.destroyed || stream.closed || void this.serveAnonymous(request, response)
+    )
   }
 
   private serveMemberCall(stream: ServerHttp2Stream, headers: IncomingHttpHeaders): void {

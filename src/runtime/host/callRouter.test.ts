@@ -2,7 +2,7 @@
 import type { DescService } from "@bufbuild/protobuf"
 import { assert, describe, it } from "vitest"
 import { Kv, ReliableBroadcast } from "../../../test/support/protocols/services.ts"
-import type { FetchCall, UnaryCall } from "../transport/Transport.ts"
+import type { UnaryCall } from "../transport/Transport.ts"
 import { CallRouter, type ReplicaServices } from "./callRouter.ts"
 import type { Host } from "./host.ts"
 
@@ -16,7 +16,7 @@ const nodesAt = (
   const taken: Array<string> = []
   for (const [name, epoch, answers] of nodes) {
     const node: Partial<ReplicaServices> = {
-      group: { name, epoch, digest: Uint8Array.of(epoch) },
+      group: { name, epoch },
       services: [ReliableBroadcast.descriptor],
       ...(answers !== undefined && { acceptsCalls: () => answers }),
       unary: () => {
@@ -55,25 +55,12 @@ describe("CallRouter with several epochs of a group", () => {
   })
 })
 
-it("CallRouter routes a fetch only to the epoch with the matching group digest", () => {
-  const router = new CallRouter({} as Host)
-  for (const epoch of [1, 2]) {
-    const group = { name: "rb", epoch, digest: Uint8Array.of(epoch) }
-    const fetch = () => ({ kind: "throttled", waitMs: epoch })
-    router.add({ group, services: [], fetch } as Partial<ReplicaServices> as ReplicaServices)
-  }
-  const fetched = (digest: number) =>
-    router.fetch({ groupDigest: Uint8Array.of(digest) } as FetchCall)
-  assert.deepEqual(fetched(2), { kind: "throttled", waitMs: 2 })
-  assert.include(fetched(3), { code: "wrong_group" })
-})
-
 describe("CallRouter.isReady", () => {
   /** Returns the readiness of the whole host, the broadcast service and the key-value service. */
   const ready = (...nodes: ReadonlyArray<readonly [string, number, DescService, boolean]>) => {
     const router = new CallRouter({} as Host)
     for (const [name, epoch, service, isReady] of nodes) {
-      const group = { name, epoch, digest: Uint8Array.of(epoch) }
+      const group = { name, epoch }
       const node = { group, services: [service], isReady: () => isReady }
       router.add(node as Partial<ReplicaServices> as ReplicaServices)
     }

@@ -3,34 +3,26 @@
  *
  * One host can serve nodes of several groups. During a membership change, it also runs a separate
  * node for each epoch of a group. Incoming links, which all groups share, go to the host's link
- * pool. Unary calls, state transfer requests and health checks go to the node of the matching group
- * and epoch.
+ * pool. Unary calls and health checks go to the node of the matching group and epoch.
  */
 import type { DescService } from "@bufbuild/protobuf"
-import { bytesEqual, NO_BYTES } from "../../base/bytes.ts"
+import { NO_BYTES } from "../../base/bytes.ts"
 import type { Connection, ConnectionEvents, UnaryEndpoints } from "../../base/ports.ts"
-import type { RangeReply } from "../../server/transfer/offers.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import type { Group } from "../group/Group.ts"
-import type {
-  FetchCall,
-  HostServices,
-  UnaryCall,
-  UnaryPeer,
-  UnaryReply
-} from "../transport/Transport.ts"
+import type { HostServices, UnaryCall, UnaryPeer, UnaryReply } from "../transport/Transport.ts"
 import type { Host } from "./host.ts"
 
 /** The services that one node provides at its host's address. */
 export interface ReplicaServices
   extends Pick<HostServices, "services" | "unary">,
-    Required<Pick<HostServices, "peer" | "fetch">> {
+    Required<Pick<HostServices, "peer">> {
   /** Whether gRPC server reflection lists the services. False if clients must authenticate. */
   readonly allowsReflection: boolean
   /** Returns true if the node can serve calls. */
   readonly isReady: () => boolean
-  /** The name, epoch, digest and addresses of the node's group. */
-  readonly group: Pick<Group["Service"], "name" | "epoch" | "digest"> &
+  /** The name, epoch and addresses of the node's group. */
+  readonly group: Pick<Group["Service"], "name" | "epoch"> &
     Partial<Pick<Group["Service"], "addresses">>
   /**
    * Returns false while the node's epoch has been announced but not yet activated. If the function
@@ -69,9 +61,6 @@ export class CallRouter implements HostServices {
   readonly peer = (endpoints: UnaryEndpoints): UnaryPeer | Goodbye =>
     this.findByName(endpoints.group)?.peer(endpoints) ?? UNKNOWN_GROUP
 
-  readonly fetch = (call: FetchCall): RangeReply | Goodbye =>
-    this.findByDigest(call.groupDigest)?.fetch(call) ?? UNKNOWN_GROUP
-
   /**
    * Routes a call by its service, because a unary call does not name a group. The call fails if
    * several groups on this host provide that service.
@@ -104,9 +93,6 @@ export class CallRouter implements HostServices {
     return [...this.nodes].filter(({ services }) =>
       services.some(({ typeName }) => typeName === service)
     )
-  }
-  private findByDigest(digest: Uint8Array): ReplicaServices | undefined {
-    return [...this.nodes].find(({ group }) => bytesEqual(group.digest, digest))
   }
   private findByName(name: string): ReplicaServices | undefined {
     return [...this.nodes].find(({ group }) => group.name === name)

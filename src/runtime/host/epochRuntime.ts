@@ -245,8 +245,7 @@ export class EpochRuntime {
       allowsReflection: checkUnaryAccess(group, "own port") === undefined,
       // An epoch that is over rejects calls, even if its successor has not started yet.
       isReady: () => this.node.isReady && state() !== "over",
-      unary: (call, done) => this.gateway.call(call, done),
-      fetch: this.binding.fetches.serve
+      unary: (call, done) => this.gateway.call(call, done)
     })
     return Effect.mapBoth(opened, {
       onSuccess: (unregister) => {

@@ -6,6 +6,7 @@
  * keeps a channel open to every other member. Of each pair of members, one dials and the other
  * accepts; see `shouldDial`.
  */
+
 import * as Effect from "effect/Effect"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Channel } from "../../link/channel.ts"
@@ -17,6 +18,7 @@ import {
   ReplicaEndpoint,
   STOPPING
 } from "../../server/endpoint.ts"
+import type { Hello } from "../../wire/channelHello.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import { DELAY_MS_MAX } from "../duration.ts"
 import type { Group } from "../group/Group.ts"
@@ -66,7 +68,7 @@ export class HostBinding {
       print: (line, about) => host.warn(line, { ...about, group: group.name, node: self })
     })
     this.dialer = new PeerDialer(options)
-    this.fetches = new PeerFetcher(options, () => this.node)
+    this.fetches = new PeerFetcher(options.limits, () => this.node)
     this.node = new ReplicaEndpoint<Channel>({
       ...options,
       system: group.system,
@@ -83,7 +85,8 @@ export class HostBinding {
     const { group, options } = this
     const { host, self } = options
     host.join(this)
-    this.cleanups.push(host.links.offer(group, this.port(), (key) => checkAdmitted(group, key)))
+    const getPort = (hello: Hello) => (hello.transfer ? this.fetches.uploadPort : this.port())
+    this.cleanups.push(host.links.offer(group, getPort, (key) => checkAdmitted(group, key)))
     for (const [node, address] of group.addresses) {
       if (node === self) continue
       if (shouldDial(group.keys, self, node)) this.cleanups.push(this.dial(node, address))
@@ -137,6 +140,7 @@ export class HostBinding {
   }
   tick(): void {
     this.probeInboundPeers()
+    this.fetches.tick()
     this.node.core.tick()
   }
 
@@ -145,7 +149,7 @@ export class HostBinding {
    * open connection to break, and the node detects a failed peer only by calling it on ticks.
    */
   get isIdle(): boolean {
-    return this.node.core.isIdle && this.group.transport !== "unary"
+    return this.node.core.isIdle && this.fetches.isIdle && this.group.transport !== "unary"
   }
 
   /** The counters for metrics. The link counters cover all groups on the host. */

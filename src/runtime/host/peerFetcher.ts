@@ -1,99 +1,203 @@
 /**
- * Performs the I/O for state transfer (src/server/transfer). It downloads snapshots and their
- * content-addressed parts from other members, and serves the same requests for them.
+ * Carries the requests and replies of state transfer (src/server/transfer) over the members' links.
  *
- * Transfers use their own connections instead of the link between two members, so they must be
- * authenticated separately. Each member sends a token in its hello on the link, and the peer
- * presents that token with every request. If the link is encrypted, each response is also encrypted
- * and authenticated, with a key derived from the link's handshake.
+ * A requester opens a *transfer channel* next to its ordinary channel to the member. The link
+ * interleaves the two and gives each its own credit, so votes do not queue behind a snapshot, and a
+ * node can download while it is not processing votes. The member replies in the order of the
+ * requests.
+ *
+ * Invariants:
+ * - A transfer channel is used only while the member's ordinary channel is open on the same link.
+ *   It therefore needs no authentication of its own, and a ban covers it too.
+ * - A member has at most one transfer channel in each direction, with a limited number of requests.
  */
-import { timingSafeEqual } from "../../base/bytes.ts"
+import { Fifo } from "../../base/fifo.ts"
+import type { Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
-import type { Channel } from "../../link/channel.ts"
-import type { EndpointOptions, ReplicaEndpoint } from "../../server/endpoint.ts"
+import type { Channel, ChannelPort } from "../../link/channel.ts"
+import { checkHello } from "../../link/checkHello.ts"
+import { Reassembler } from "../../link/reassembler.ts"
+import { type ReplicaEndpoint, STOPPING } from "../../server/endpoint.ts"
 import type { FetchResult, PeerFetch } from "../../server/transfer/download.ts"
-import {
-  type FetchCredential,
-  makePlaintextCredential,
-  makeSealedCredential
-} from "../../server/transfer/fetchCipher.ts"
-import type { RangeReply } from "../../server/transfer/offers.ts"
+import { getRangeBytesMax } from "../../server/transfer/offers.ts"
+import type { Hello } from "../../wire/channelHello.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
-import type { Group } from "../group/Group.ts"
-import type { FetchCall, FetchChannel, Transport } from "../transport/Transport.ts"
+import type { Message, TransferPart } from "../../wire/messages/message.ts"
+import {
+  decodeFetchReply,
+  decodeFetchRequest,
+  encodeFetchReply,
+  encodeFetchRequest,
+  FETCH_HEADER_BYTES_MAX
+} from "./fetchMessage.ts"
 
-const UNREACHABLE: FetchResult = { kind: "unreachable" }
+const NOT_LINKED: Goodbye = {
+  code: "not_ready",
+  detail: "state transfer requires the member's channel on the same link"
+}
 
-interface PeerFetcherOptions extends Pick<EndpointOptions<Channel>, "self" | "limits"> {
-  readonly group: Group["Service"]
-  readonly transport: Transport["Service"]
+/** One end of a transfer channel. */
+class Transfer {
+  readonly channel: Channel
+  /** At the requester, the IDs of the requests that await a reply. */
+  readonly awaited = new Fifo<number>()
+  /** The encoded messages that have not been passed to the channel in full. */
+  readonly unsent = new Fifo<Uint8Array>()
+  readonly received = new Reassembler()
+  private sentBytes = 0
+
+  constructor(channel: Channel) {
+    this.channel = channel
+  }
+
+  /** Sends in parts, because a manifest can exceed both a message and the channel's queue. */
+  flush({ bodyBytesMax, creditBytes, fragmentBytes }: Limits): void {
+    const { channel, unsent } = this
+    while (unsent.length > 0 && channel.queuedBytes < creditBytes) {
+      const bytes = unsent.peek()!
+      const end = this.sentBytes + Math.min(bodyBytesMax, fragmentBytes)
+      const body = bytes.subarray(this.sentBytes, end)
+      const left = Math.max(0, bytes.length - end)
+      this.sentBytes = left > 0 ? end : 0
+      if (left === 0) unsent.shift()
+      channel.send({ kind: "transfer", body, left })
+    }
+  }
 }
 
 export class PeerFetcher {
-  private readonly options: PeerFetcherOptions
+  private readonly limits: Limits
   private readonly getNode: () => ReplicaEndpoint<Channel>
-  private readonly channels = new Map<NodeId, FetchChannel>()
+  private readonly downloads = new Map<NodeId, Transfer>()
+  private readonly uploads = new Map<NodeId, Transfer>()
+  /** The limit on a channel's requests. It leaves room for those that have timed out. */
+  private readonly requestsMax: number
   private stopped = false
 
-  constructor(options: PeerFetcherOptions, getNode: () => ReplicaEndpoint<Channel>) {
-    this.options = options
+  constructor(limits: Limits, getNode: () => ReplicaEndpoint<Channel>) {
+    this.limits = limits
     this.getNode = getNode
+    this.requestsMax = 2 * limits.fetchRequestsMax
   }
 
   readonly request = ({ id, peer, ...range }: PeerFetch): void => {
-    if (this.stopped) return
-    const { group, self } = this.options
-    const onResult = (id: number, result: FetchResult): void =>
-      this.getNode().core.transfer.handleResult(id, result)
-    const credential = this.getCredential(peer, "peerHello")
-    // The core is calling this function and is not reentrant, so report the failure asynchronously.
-    if (credential === undefined) return void setImmediate(onResult, id, UNREACHABLE)
-    const call = { groupDigest: group.digest, node: self, token: credential.token, ...range }
-    this.channelTo(peer).request(call, (result) => {
-      if (result.kind !== "ok") return onResult(id, result)
-      const bytes = credential.open(range, result.bytes)
-      // If the response fails authentication, an on-path attacker may have altered it. Treat the
-      // member as unreachable, not as having sent invalid data.
-      onResult(id, bytes === undefined ? UNREACHABLE : { kind: "ok", bytes })
-    })
+    const download = this.downloads.get(peer) ?? this.openDownload(peer)
+    if (download === undefined || download.awaited.length >= this.requestsMax) return this.fail(id)
+    download.awaited.push(id)
+    download.unsent.push(encodeFetchRequest(range))
+    download.flush(this.limits)
   }
 
-  readonly serve = ({ node, token, ...range }: FetchCall): RangeReply | Goodbye => {
-    const credential = this.getCredential(node, "localHello")
-    if (credential === undefined || !timingSafeEqual(credential.token, token))
-      return { code: "unauthenticated", detail: `invalid state transfer token for node ${node}` }
-    const reply = this.getNode().core.transfer.serve(node, range)
-    if (reply.kind !== "ok") return reply
-    return { kind: "ok", bytes: credential.seal(range, reply.bytes) }
+  /** The port for the transfer channels that members open. */
+  readonly uploadPort: ChannelPort = {
+    hello: (peerHello) => this.makeHello(peerHello!.node),
+    check: (peerHello, channel) =>
+      checkHello(channel.localHello, peerHello) ??
+      (this.isLinked(peerHello.node, channel) ? undefined : NOT_LINKED),
+    onOpen: (channel, { node }) => {
+      channel.id = node
+      const replaced = { code: "replaced", detail: "replaced by a newer channel" } as const
+      this.uploads.get(node)?.channel.close(replaced, false)
+      this.uploads.set(node, new Transfer(channel))
+    },
+    receive: ({ id }, message) => this.serve(this.uploads.get(id)!, message),
+    onClose: ({ id }) => void this.uploads.delete(id)
+  }
+
+  /** Whether no message is waiting for room in its channel. */
+  get isIdle(): boolean {
+    return this.transfers.every(({ unsent }) => unsent.length === 0)
+  }
+
+  tick(): void {
+    for (const transfer of this.transfers) {
+      const { channel } = transfer
+      if (this.isLinked(channel.id, channel)) transfer.flush(this.limits)
+      else channel.close(NOT_LINKED, false)
+    }
   }
 
   stop(): void {
     this.stopped = true
-    for (const channel of this.channels.values()) channel.close()
+    for (const { channel } of this.transfers) channel.close(STOPPING, false)
   }
 
-  /** @param hello the hello of the side that serves the request, which contains the token */
-  private getCredential(
-    member: NodeId,
-    hello: "localHello" | "peerHello"
-  ): FetchCredential | undefined {
-    const { transport } = this.options
-    const link = this.getNode().channelTo(member)
-    const token = link?.[hello]?.fetchToken
-    if (token === undefined) return undefined
-    const auth = link!.session?.auth
-    return auth
-      ? makeSealedCredential(transport.crypto!, auth.exporter, token)
-      : makePlaintextCredential(token)
+  private get transfers(): ReadonlyArray<Transfer> {
+    return [...this.downloads.values(), ...this.uploads.values()]
   }
 
-  private channelTo(peer: NodeId): FetchChannel {
-    const { group, transport, limits } = this.options
-    let channel = this.channels.get(peer)
-    if (channel === undefined) {
-      channel = transport.openFetchChannel(group.addresses.get(peer)!, limits, group.keys.get(peer))
-      this.channels.set(peer, channel)
+  private openDownload(peer: NodeId): Transfer | undefined {
+    const channel = this.getNode()
+      .channelTo(peer)
+      ?.openSibling({
+        hello: () => this.makeHello(peer),
+        check: (peerHello, { localHello }) => checkHello(localHello, peerHello),
+        onOpen: () => {},
+        receive: (_, message) => this.accept(this.downloads.get(peer)!, message),
+        onClose: () => {
+          for (const id of this.downloads.get(peer)?.awaited.toArray() ?? []) this.fail(id)
+          this.downloads.delete(peer)
+        }
+      })
+    if (channel === undefined || channel.isClosed) return undefined
+    channel.id = peer
+    return this.downloads.set(peer, new Transfer(channel)).get(peer)
+  }
+
+  private serve(upload: Transfer, message: Message): void {
+    const { channel, unsent } = upload
+    if (!this.isLinked(channel.id, channel)) return channel.close(NOT_LINKED, false)
+    const range = read(upload, message, FETCH_HEADER_BYTES_MAX, decodeFetchRequest)
+    if (range === undefined) return
+    if (unsent.length >= this.requestsMax) {
+      const detail = `too many unread state transfer replies (limit: ${this.requestsMax})`
+      return channel.close({ code: "resource_exhausted", detail }, false)
     }
-    return channel
+    unsent.push(encodeFetchReply(this.getNode().core.transfer.serve(channel.id, range)))
+    upload.flush(this.limits)
   }
+
+  private accept(download: Transfer, message: Message): void {
+    const { awaited, channel } = download
+    if (awaited.length === 0)
+      return channel.close({ code: "malformed", detail: "unrequested state transfer reply" }, false)
+    const bytesMax = FETCH_HEADER_BYTES_MAX + getRangeBytesMax(this.limits)
+    const reply = read(download, message, bytesMax, decodeFetchReply)
+    if (reply !== undefined) this.report(awaited.shift()!, reply)
+  }
+
+  /** Reports the failure asynchronously, because the caller may be the core. */
+  private fail(id: number): void {
+    if (!this.stopped) setImmediate(() => this.report(id, { kind: "unreachable" }))
+  }
+
+  private report(id: number, result: FetchResult): void {
+    if (!this.stopped) this.getNode().core.transfer.handleResult(id, result)
+  }
+
+  private isLinked(member: NodeId, { session }: Channel): boolean {
+    return session !== undefined && this.getNode().channelTo(member)?.session === session
+  }
+
+  private makeHello(to: NodeId): Hello {
+    return { ...this.getNode().makeHello(to), transfer: true }
+  }
+}
+
+/** Returns the message that a part completes, if any. Closes the channel if it is malformed. */
+const read = <A>(
+  { channel, received }: Transfer,
+  part: Message,
+  bytesMax: number,
+  decode: (bytes: Uint8Array) => A | undefined
+): A | undefined => {
+  channel.release()
+  // A transfer channel accepts no other kind of message.
+  const { body, left } = part as TransferPart
+  const bytes = received.take(body, left, bytesMax)
+  if (bytes === undefined) return undefined
+  const message = typeof bytes === "string" ? undefined : decode(bytes)
+  if (message === undefined)
+    channel.close({ code: "malformed", detail: "malformed state transfer message" }, false)
+  return message
 }

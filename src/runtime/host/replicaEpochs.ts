@@ -599,7 +599,7 @@ export class ReplicaEpochs implements Reconfigurator {
         ? undefined
         : checkAdmitted((this.core.newest as GroupPlan | undefined)?.group ?? group, key)
     const { links } = parts.sharedHost.host
-    this.endedEpochCleanups.push(links.offer({ name: group.name, digest }, port, checkHost))
+    this.endedEpochCleanups.push(links.offer({ name: group.name, digest }, () => port, checkHost))
     if (this.endedEpochCleanups.length > ENDED_EPOCHS_MAX) this.endedEpochCleanups.shift()?.()
   }
 

@@ -2,19 +2,16 @@
  * The interface through which hosts open connections and serve calls. Production uses the sockets
  * in src/platform-node.
  *
- * A transport carries three kinds of traffic:
+ * A transport carries two kinds of traffic:
  * - Links run Quorate's own wire protocol (src/link).
  * - Unary calls are ordinary RPCs. Standard gRPC and Connect clients use them, and so does the
  *   "unary" transport, which replaces streams between members on networks that block streaming.
- * - Fetches download byte ranges of a snapshot that another member has offered for state transfer.
  */
 import type { DescService } from "@bufbuild/protobuf"
 import * as Context from "effect/Context"
 import type * as Effect from "effect/Effect"
 import { NO_BYTES } from "../../base/bytes.ts"
 import type { ErrorCode } from "../../base/errorCode.ts"
-import type { Limits } from "../../base/limits.ts"
-import type { NodeId } from "../../base/NodeId.ts"
 import type {
   Connection,
   ConnectionEvents,
@@ -22,8 +19,6 @@ import type {
   Signer,
   UnaryEndpoints
 } from "../../base/ports.ts"
-import type { FetchResult } from "../../server/transfer/download.ts"
-import type { FetchRange, RangeReply } from "../../server/transfer/offers.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import type { MethodId } from "../../wire/messages/message.ts"
 import type { TaskQueues } from "./turn.ts"
@@ -80,23 +75,6 @@ export const makeUnaryError = (code: ErrorCode, detail: string): UnaryError => (
   detail
 })
 
-/** A member's request for a byte range of an offered snapshot. It is not sent over a link. */
-export interface FetchCall extends FetchRange {
-  /** The digest of the requesting member's group configuration. */
-  readonly groupDigest: Uint8Array
-  /** The ID of the requesting member. */
-  readonly node: NodeId
-  /** Authenticates the member, which received this token over its link to this host. */
-  readonly token: Uint8Array
-}
-/** Downloads byte ranges of snapshots from one host. It connects on the first request. */
-export interface FetchChannel {
-  /** Requests a byte range, and calls `done` once, asynchronously, with the result. */
-  readonly request: (call: FetchCall, done: (result: FetchResult) => void) => void
-  /** Closes the channel. */
-  readonly close: () => void
-}
-
 /** The remote member of a link that is tunneled through unary calls. */
 export interface UnaryPeer extends UnaryEndpoints {
   /** The remote member's address. */
@@ -138,11 +116,6 @@ export interface HostServices extends UnaryHandler {
    * or the reason for rejection.
    */
   readonly peer?: (ends: UnaryEndpoints) => UnaryPeer | Goodbye
-  /**
-   * Serves a byte range of an offered snapshot, or returns the reason for rejection. If absent, the
-   * host does not serve state transfers.
-   */
-  readonly fetch?: (call: FetchCall) => RangeReply | Goodbye
   /** Called when the transport drops a connection because it received invalid data. */
   readonly onProtocolError: (remote: string, what: string) => void
 }
@@ -210,8 +183,6 @@ export class Transport extends Context.Service<
      * Starts serving `host` at `address` (`host:port`). Fails if it cannot listen on the address.
      */
     readonly listen: (address: string, host: HostServices) => Effect.Effect<Listener, ListenFailure>
-    /** Opens a channel for state transfer from a host. `key` has the same meaning as in `dial`. */
-    readonly openFetchChannel: (address: string, limits: Limits, key?: Uint8Array) => FetchChannel
     /** Generates an Ed25519 key for a client. If absent, clients cannot sign requests. */
     readonly makeKey?: () => Signer
     /** The cryptographic primitives for encrypted links. If absent, only plaintext links work. */

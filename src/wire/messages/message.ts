@@ -235,7 +235,15 @@ export interface Reply {
   readonly status?: Uint8Array | undefined
 }
 
-export type Message = PeerMessage | ClientMessage | Reply
+/** A part of a request or reply of state transfer. */
+export interface TransferPart {
+  readonly kind: "transfer"
+  readonly body: Uint8Array
+  /** The number of bytes in the later parts. */
+  readonly left: number
+}
+
+export type Message = PeerMessage | ClientMessage | Reply | TransferPart
 
 /** Returns the size of the variable parts of a message: body, metadata, identity and status. */
 export const getPayloadBytes = (message: Message): number => {

@@ -87,7 +87,10 @@ export class UnaryNet {
     this.limits = { ...LIMITS, ...options.limits }
     this.dialer = new Host(this, 1)
     this.acceptor = new Host(this, 2)
-    this.acceptor.links.offer({ name: "g", digest: makeHello(2).groupDigest }, this.acceptor.port)
+    this.acceptor.links.offer(
+      { name: "g", digest: makeHello(2).groupDigest },
+      () => this.acceptor.port
+    )
     this.dialer.keep = this.dialer.links.openPersistentChannel(
       {
         name: "2",

@@ -105,6 +105,7 @@ export const arbMessage: fc.Arbitrary<Message> = fc.oneof(
     })
     .filter(({ from, to }) => from < to),
   fc.record({ kind: fc.constant("retransmitByDigest" as const), lane, index: arbCounter(1), body }),
+  fc.record({ kind: fc.constant("transfer" as const), left: arbCounter(0), body }),
   fc.record({ kind: fc.constant("truncated" as const), sequence: arbCounter(1) }),
   fc.record({ kind: fc.constant("lagging" as const), lane, lowWatermark: arbCounter(1) }),
   fc.record({
@@ -157,7 +158,7 @@ export const arbHello: fc.Arbitrary<Hello> = fc.oneof(
     node,
     clientKey: arbEmpty,
     storeId: arbBytes(16),
-    fetchToken: arbBytes(16),
+    transfer: fc.constant(true as const),
     protocols: arbBytes(32)
   }),
   fc.record({
@@ -295,6 +296,12 @@ export const toProtobuf = (m: Message): Envelope => {
         kind: Envelope_Kind.RETRANSMIT_BY_DIGEST,
         lane: encodeLane(m.lane),
         index: BigInt(m.index),
+        body: m.body
+      })
+    case "transfer":
+      return create(EnvelopeSchema, {
+        kind: Envelope_Kind.TRANSFER,
+        index: BigInt(m.left),
         body: m.body
       })
     case "progress":

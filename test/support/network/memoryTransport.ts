@@ -3,7 +3,6 @@ import * as Effect from "effect/Effect"
 import { LIMITS } from "../../../src/base/limits.ts"
 import type { Connection, ConnectionEvents, Packet } from "../../../src/base/ports.ts"
 import type {
-  FetchChannel,
   HostServices,
   Listener,
   ListenFailure,
@@ -145,18 +144,6 @@ class Network {
       })
     }
   }
-  /** Opens a fetch channel, which calls the host directly but responds asynchronously. */
-  fetches(address: string): FetchChannel {
-    return {
-      request: (call, done) => {
-        setImmediate(() => {
-          const reply = this.hosts.get(address)?.fetch?.(call)
-          done(reply === undefined || "code" in reply ? { kind: "unreachable" } : reply)
-        })
-      },
-      close: () => {}
-    }
-  }
   cut(address: string): void {
     for (const end of this.ends) {
       if (end.address === address) end.end("connection reset")
@@ -181,7 +168,6 @@ export const makeMemoryNetwork = (): MemoryNetwork => {
           const listener = network.listen(address, host)
           return "reason" in listener ? Effect.fail(listener) : Effect.succeed(listener)
         }),
-      openFetchChannel: (address) => network.fetches(address),
       tasks: NODE_TASKS
     },
     cut: (address) => network.cut(address),

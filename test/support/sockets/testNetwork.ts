@@ -111,7 +111,6 @@ export class TestNetwork {
       dial: (address, events) => direct.dial(route(address), events),
       dialUnary: (peer, events) =>
         direct.dialUnary!({ ...peer, address: route(peer.address) }, events),
-      openFetchChannel: (address, limits) => direct.openFetchChannel(route(address), limits),
       // A node that accepts a unary link sends its own calls to the address that `peer` returns.
       listen: (address, server) => {
         const peer: typeof server.peer = (ends) => {

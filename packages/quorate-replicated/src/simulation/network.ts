@@ -13,7 +13,6 @@ import type { Transport } from "quorate"
 import {
   type Connection,
   type ConnectionEvents,
-  type FetchResult,
   type HostServices,
   Members,
   NODE_TASKS,
@@ -91,15 +90,7 @@ export class SimNetwork {
             for (const socket of this.sockets) if (socket.host === host) socket.close()
           })
           return { stopAccepting, close }
-        }),
-      openFetchChannel: (address, { fetchTimeoutMs }) => ({
-        request: (call, done) =>
-          void this.request<FetchResult>(local, address, fetchTimeoutMs, ({ host }, respond) => {
-            const range = host?.fetch?.(call)
-            respond(range === undefined || "code" in range ? undefined : structuredClone(range))
-          }).then(done, () => done({ kind: "unreachable" })),
-        close: () => {}
-      })
+        })
     }
   }
 

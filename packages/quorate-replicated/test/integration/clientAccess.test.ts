@@ -7,7 +7,6 @@ import { describe, expect, it, onTestFinished, vi } from "vitest"
 import { Members } from "../../../../gen/paxos/v1/members_pb.ts"
 import { Paxos } from "../../../../gen/paxos/v1/paxos_pb.ts"
 import { LINK_HEADER } from "../../../../src/link/unary/unaryHeaders.ts"
-import { FETCH_PATH } from "../../../../src/platform-node/http2/fetchMessage.ts"
 import { LINK_CONTENT_TYPE, LINK_PATH } from "../../../../src/platform-node/http2/frameStream.ts"
 import { splitHostPort } from "../../../../src/platform-node/http2/http2Sessions.ts"
 import { type DialTls, makeTlsDialOptions } from "../../../../src/platform-node/http2/tls.ts"
@@ -55,7 +54,6 @@ const FORBIDDEN: ReadonlyArray<OutgoingHttpHeaders> = [
   ...[Paxos, Members, Replicas, Bootstrap, Upgrades, Inspection].flatMap(({ typeName, methods }) =>
     methods.map(({ name }) => ({ ":path": `/${typeName}/${name}` }))
   ),
-  { ":path": FETCH_PATH },
   { ":path": LINK_PATH, "content-type": LINK_CONTENT_TYPE },
   // Headers, and not the path, select the link that is tunneled through unary calls.
   {

@@ -6,7 +6,6 @@ import { assert, it, onTestFinished, vi } from "vitest"
 import { LIMITS } from "../../../../src/base/limits.ts"
 import { ClientSessions } from "../../../../src/platform-node/http2/clientSessions.ts"
 import { makeConnectTransport } from "../../../../src/platform-node/http2/connectTransport.ts"
-import { FETCH_PATH } from "../../../../src/platform-node/http2/fetchMessage.ts"
 import { LINK_CONTENT_TYPE, LINK_PATH } from "../../../../src/platform-node/http2/frameStream.ts"
 import { splitHostPort } from "../../../../src/platform-node/http2/http2Sessions.ts"
 import { type DialTls, makeTlsDialOptions } from "../../../../src/platform-node/http2/tls.ts"
@@ -57,7 +56,6 @@ const ORDER = { requests: [{ call: "1", name: "book", input }] }
 const REQUESTS = [
   ["runs a command", "/replicated.v1.Replicas/Execute", "application/json", ORDER],
   ["joins", "/paxos.v1.Members/Change", "application/json", { announce: "{}" }],
-  ["reads the state", FETCH_PATH, "application/proto", {}],
   ["poses as an instance", LINK_PATH, LINK_CONTENT_TYPE, {}],
   ["forwards a command", "/replicated.v1.Replicas/Forward", "application/json", ORDER]
 ] as const

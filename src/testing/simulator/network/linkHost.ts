@@ -119,7 +119,8 @@ export class LinkHost {
   }
 
   offer(name: string, port: Port): void {
-    this.links.offer({ name, digest: GROUP.digest }, this.withChecks(port))
+    const checked = this.withChecks(port)
+    this.links.offer({ name, digest: GROUP.digest }, () => checked)
   }
 
   accept(end: StreamEnd, connection: Connection): ConnectionEvents {
