@@ -90,7 +90,7 @@ it.each<[string, DescMessage, (count: number) => object]>([
   ]
 ])("a codec limits the number of %s, unless it is local", (_, schema, make) => {
   const { elementsMax } = DECODING_LIMITS
-  const encode = (count: number) => toBinary(schema, create(schema, make(count)))
+  const encode = (count: number) => toBinary(schema, create(schema, { ...make(count) }))
   const [full, excessive] = [encode(elementsMax), encode(elementsMax + 1)]
   const withUnknownField = (bytes: Uint8Array) => concatBytes(Uint8Array.of(0x78, 1), bytes)
   expect(getCodec(schema).decode(withUnknownField(full))).toBeDefined()

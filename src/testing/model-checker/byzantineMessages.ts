@@ -85,7 +85,8 @@ export class ByzantineMessages {
     const { system, identities } = this.options
     if (this.options.byzantineMessages?.(method.name, message) === false) return
     // Every node would drop an invalid message, so it cannot affect the search.
-    if (keyed.isValid?.({ message, author: from, system, bytes: body.length }) === false) return
+    if (body.length > (method.maxBytes ?? body.length)) return
+    if (keyed.isValid?.({ message, author: from, system }) === false) return
     const { lane } = keyed
     const instances =
       lane === undefined ? [...this.instances.values()] : [{ lane, index: keyed.index!(message) }]
