@@ -1,6 +1,6 @@
 /**
  * The proof that a group has authorized a stop sign: the signatures of enough closing members to
- * include a correct one. It takes the place of a client's signature in a `SignedRequest`.
+ * include a correct one. It replaces a client's signature in a `SignedRequest`.
  *
  * The encoding is a sequence of entries, each a node ID (2 bytes, big-endian) and a signature.
  */

@@ -47,7 +47,7 @@ export const validateGroup = (
     if (system.model === "byzantine" && stateful?.stateMachine?.reconfigurable && !carrier?.signed)
       return {
         reason: `${carrier?.fullName} is not signed, so one faulty member could end the epoch`,
-        hint: 'set the signed option on that method, or "reconfigurable: false" on the state machine'
+        hint: 'set the signed option on the method, or "reconfigurable: false" on the state machine'
       }
     for (const names of stateful?.intersecting ?? []) {
       const reason = checkIntersection(system, names)

@@ -616,8 +616,9 @@ export class ReplicaEpochs implements Reconfigurator {
 }
 
 const formatQuorums = ({ system }: GroupPlan): string => {
-  const { members, weightOf, model, faults, rules, learners } = system
-  return JSON.stringify([members, members.map(weightOf), model, faults, rules, learners])
+  const { members, model, rules, learners } = system
+  const weights = members.map(system.weightOf)
+  return JSON.stringify([members, weights, model, system.faults, rules, learners])
 }
 
 const NO_OTHER_EPOCH = "this node is no longer a member and can be stopped"

@@ -250,7 +250,7 @@ export const encodeRecord = ({ entries }: WalRecord, dedup?: Dedup): Uint8Array 
  * order is equivalent to replaying the original record.
  *
  * @param isAtomic whether to put everything except the pieces of the first snapshot in the last
- * record. A crash may keep any prefix of the records, and must not keep only some effects of a step.
+ * record. A crash may keep any prefix of the records, but must not keep only part of a step.
  * Further snapshots stay in place, because replay collects the pieces of one snapshot at a time.
  * @throws NotSerializableError if a state is not plain data
  */

@@ -53,7 +53,7 @@ describe("ReplyCache", () => {
     expect([...getSessions(cache).values()][0]!.above.size).toBe(1)
   })
 
-  it("evicts a client's own sessions if it crowds a Byzantine group, even with future dates", () => {
+  it("evicts a client's sessions if it crowds a Byzantine group, even with future dates", () => {
     const { sessionsMax } = REPLY_CACHE_LIMITS
     const cache = new ReplyCache()
     cache.add(callId(1, 2), makeReply("a"), true)
