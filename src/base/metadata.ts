@@ -2,6 +2,7 @@
 
 import { Reader, Writer } from "./binary.ts"
 import { NO_BYTES } from "./bytes.ts"
+import { prepareForKey } from "./integerKeys.ts"
 import { LIMITS } from "./limits.ts"
 
 /**
@@ -58,6 +59,7 @@ const decode = (bytes: Uint8Array): Metadata | undefined => {
       else entry.skip(field & 7)
     }
     if (!entry.ok) return undefined
+    prepareForKey(metadata, name)
     metadata[name] = text
   }
   return reader.ok ? metadata : undefined
