@@ -521,6 +521,17 @@ export const DECODING_LIMITS = {
   elementsMax: 65_536
 } as const
 
+/**
+ * The limits on the keys in a remote client's input. They exclude the keys that an attacker can
+ * make collide in V8's hash tables, which would make decoding take quadratic time.
+ */
+export const INPUT_KEY_LIMITS = {
+  /** The number and bigint keys in one `Map` or `Set`. V8 hashes such keys without a seed. */
+  numericKeysMax: 256,
+  /** The length of a key in an object, `Map` or `Set`. V8 hashes a longer string by its length. */
+  keyLengthMax: 16_383
+} as const
+
 /** Returns the tick interval of an idle node or client, which is one second by default. */
 export const idleTickMs = ({ tickMs, keepAliveMs }: Limits): number =>
   Math.max(tickMs, Math.min(20 * tickMs, keepAliveMs / 15))

@@ -18,12 +18,14 @@
  * - Equal data with the same insertion order has the same encoding on every machine, so replicas
  *   can compare their states by digest.
  * - Decoding is safe on untrusted bytes: it limits the nesting depth, and never allocates memory
- *   based on a declared length alone.
+ *   based on a declared length alone. With `limitKeys`, it also takes linear time.
  */
 
 import { Reader, SHARED_BYTES_MAX, Writer } from "../base/binary.ts"
 import { concatAll, concatBytes, NO_BYTES, sumLengths } from "../base/bytes.ts"
 import { makeDate } from "../base/dates.ts"
+import { prepareForKey } from "../base/integerKeys.ts"
+import { INPUT_KEY_LIMITS } from "../base/limits.ts"
 import { isDate, isPlainObject } from "../base/realm.ts"
 import { runToEnd } from "../base/runToEnd.ts"
 import { PACKED_SIZE_MIN, type PackedEntries, type Page, Table } from "./Table.ts"
@@ -361,7 +363,8 @@ const writeObject = (to: Writer, value: object, path: Path, sink: CaptureSink): 
     let i = 0
     for (const [key, item] of value) {
       writeChild(to, key, path, `.keys()[${i++}]`, sink)
-      const at = typeof key === "object" ? `.get(…)` : `.get(${String(key)})`
+      // Formatting a bigint in decimal takes superlinear time.
+      const at = `.get(${typeof key === "object" || typeof key === "bigint" ? "…" : String(key)})`
       writeChild(to, item, path, at, sink)
     }
     return
@@ -594,7 +597,8 @@ const writeChild = (
 }
 
 /**
- * Decodes the result of {@link encodeState}, in time and memory proportional to its length.
+ * Decodes the result of {@link encodeState}. It accepts any keys, so that every state that a
+ * replica can hold can also be restored.
  *
  * @throws NotSerializableError if the bytes are not a valid encoding
  */
@@ -603,10 +607,32 @@ export const decodeState = (bytes: Uint8Array): unknown => decodeWith(new Reader
 /**
  * Like {@link decodeState}, but never packs a table. Use it for untrusted values that may become
  * part of a state, because packed entries are stored as they are, without further checks.
+ *
+ * @param options `limitKeys` enforces {@link INPUT_KEY_LIMITS}. Set it where a value first arrives
+ *   from a client, and never for committed data, which a replica must not reject.
  */
-export const decodeUnpacked = (bytes: Uint8Array): unknown =>
-  decodeWith(new UnpackedReader(), bytes)
+export const decodeUnpacked = (bytes: Uint8Array, { limitKeys = false } = {}): unknown =>
+  decodeWith(limitKeys ? new KeyLimitingReader() : new UnpackedReader(), bytes)
 class UnpackedReader extends Reader {}
+class KeyLimitingReader extends UnpackedReader {}
+
+/** Returns a function that checks each key of one collection, before the key is hashed. */
+const makeKeyCheck = (): (<Key>(key: Key) => Key) => {
+  const { numericKeysMax, keyLengthMax } = INPUT_KEY_LIMITS
+  let numericKeys = 0
+  return (key) => {
+    if (typeof key === "string" && key.length > keyLengthMax)
+      throw new NotSerializableError(
+        `a key is too long: ${key.length} characters (limit: ${keyLengthMax}); send it as a value`
+      )
+    if ((typeof key === "number" || typeof key === "bigint") && ++numericKeys > numericKeysMax)
+      throw new NotSerializableError(
+        `a Map or Set has more than ${numericKeysMax} numeric keys; use string keys or an array`
+      )
+    return key
+  }
+}
+const acceptKey = <Key>(key: Key): Key => key
 
 const decodeWith = (reader: Reader, bytes: Uint8Array): unknown => {
   reader.set(bytes, 0, bytes.length)
@@ -815,12 +841,20 @@ function* readSteps(from: Reader, depth: number): Generator<number, unknown> {
   const array: Array<unknown> = []
   for (let left = count; left > 0 && from.ok; left--) {
     if (tag === TAG.array) array.push(yield* readSteps(from, depth + 1))
-    else setProperty(object, readString(from, from.byte()), yield* readSteps(from, depth + 1))
+    else
+      setProperty(object, count, readString(from, from.byte()), yield* readSteps(from, depth + 1))
   }
   return tag === TAG.array ? array : object
 }
 
-const setProperty = (object: Record<string, unknown>, key: string, value: unknown): void => {
+/** @param count the number of properties that the object will have */
+const setProperty = (
+  object: Record<string, unknown>,
+  count: number,
+  key: string,
+  value: unknown
+): void => {
+  prepareForKey(object, key, count)
   if (key !== "__proto__") object[key] = value
   else {
     // An assignment would change the prototype.
@@ -925,6 +959,7 @@ function* readTable(from: Reader, count: number, depth: number): Generator<numbe
 
 const readCollection = (from: Reader, tag: number, count: number, depth: number): unknown => {
   const next = (): unknown => readValue(from, depth + 1)
+  const checkKey = from instanceof KeyLimitingReader ? makeKeyCheck() : acceptKey
   switch (tag) {
     case TAG.array: {
       const array: Array<unknown> = []
@@ -933,12 +968,12 @@ const readCollection = (from: Reader, tag: number, count: number, depth: number)
     }
     case TAG.map: {
       const map = new Map<unknown, unknown>()
-      for (let i = 0; i < count && from.ok; i++) map.set(next(), next())
+      for (let i = 0; i < count && from.ok; i++) map.set(checkKey(next()), next())
       return map
     }
     case TAG.set: {
       const set = new Set<unknown>()
-      for (let i = 0; i < count && from.ok; i++) set.add(next())
+      for (let i = 0; i < count && from.ok; i++) set.add(checkKey(next()))
       return set
     }
     case TAG.table:
@@ -946,7 +981,7 @@ const readCollection = (from: Reader, tag: number, count: number, depth: number)
     case TAG.object: {
       const object: Record<string, unknown> = {}
       for (let i = 0; i < count && from.ok; i++)
-        setProperty(object, readString(from, from.byte()), next())
+        setProperty(object, count, checkKey(readString(from, from.byte())), next())
       return object
     }
     default:

@@ -1,7 +1,7 @@
 /** Checks the code, commands and limits in the READMEs and guides against the repository. */
 import { describe, expect, it } from "vitest"
 import { ERROR_CODES } from "../../src/base/errorCode.ts"
-import { LIMITS } from "../../src/base/limits.ts"
+import { INPUT_KEY_LIMITS, LIMITS } from "../../src/base/limits.ts"
 import { formatViolations, PATHS, readSource, type Violation } from "../repository/sources.ts"
 import { checkCodeBlocks, checkCommands, checkDocumentedLimits, parseCodeBlocks } from "./pages.ts"
 
@@ -90,7 +90,9 @@ it("the error reference lists every error code with its retry behavior and resol
 it("every documented limit has the value that the code uses", () => {
   expect(readSource("docs/reference/limits.md").text).toMatch(/^\| `bodyBytesMax` \|/m)
   expect(
-    formatViolations(docs.flatMap((source) => checkDocumentedLimits(source, { ...LIMITS })))
+    formatViolations(
+      docs.flatMap((source) => checkDocumentedLimits(source, { ...LIMITS, ...INPUT_KEY_LIMITS }))
+    )
   ).toEqual([])
 })
 

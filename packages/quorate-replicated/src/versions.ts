@@ -72,13 +72,19 @@ const unsupportedError = (problem: string): RejectedError =>
 export const findCommand = <State>({ commands }: Program<State>, name: string) =>
   Object.hasOwn(commands, name) ? commands[name] : undefined
 
+/** @throws RejectedError if this version lacks the command */
+export const getCommand = <State>(program: Program<State>, name: string) => {
+  const command = findCommand(program, name)
+  if (command === undefined) throw unsupportedError(`has no command "${name}"`)
+  return command
+}
+
 /** @throws RejectedError if this version lacks the command that the caller invoked */
 export const bindCommand = <State>(
   program: Program<State>,
   { name, input }: { readonly name: string; readonly input: unknown }
 ): ((draft: State) => unknown) => {
-  const command = findCommand(program, name)
-  if (command === undefined) throw unsupportedError(`has no command "${name}"`)
+  const command = getCommand(program, name)
   return (draft) => {
     try {
       return command(draft, input)

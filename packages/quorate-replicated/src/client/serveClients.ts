@@ -9,7 +9,7 @@ import type { MessageInitShape } from "@bufbuild/protobuf"
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import { HandlerError, type Protocol } from "quorate"
-import { decodeState, encodeState, NotSerializableError } from "quorate/internal"
+import { decodeUnpacked, encodeState, NotSerializableError } from "quorate/internal"
 import { checkInput, checkInputSize } from "../command.ts"
 import {
   type ExceptionHandler,
@@ -29,7 +29,7 @@ import {
 import { type InspectionOptions, makeExporter } from "../inspection.ts"
 import type { ServiceReplica } from "../replica.ts"
 import { makeCancelable } from "../signals.ts"
-import { findCommand } from "../versions.ts"
+import { findCommand, getCallerProgram, getCommand } from "../versions.ts"
 import { ATTEMPT_TIMEOUT_MS } from "./channel.ts"
 
 export interface ClientServiceOptions
@@ -135,13 +135,16 @@ const checkCommand = async <State>(
       `invalid command name: expected 1 to ${NAME_LENGTH_MAX} characters`,
       400
     )
+  // Any of this replica's versions may define the command, because only the leader knows which
+  // version is active, and whether an earlier version has already executed the call.
+  getCommand(getCallerProgram(replica.program, name), name)
   // The replica forwards these bytes, which can be much larger than the value that they decode to.
   checkInputSize(input)
   // A client that has the definition has validated the input. If the leader's schema then rejects
   // the input, their versions differ, which the leader reports.
   const command = version === 0 ? findCommand(replica.activeProgram, name) : undefined
   try {
-    await checkInput(command ?? {}, decodeState(input))
+    await checkInput(command ?? {}, decodeUnpacked(input, { limitKeys: true }))
   } catch (error) {
     if (!(error instanceof NotSerializableError)) throw error
     throw new RejectedError(`malformed input: ${error.message}`, 400)

@@ -220,6 +220,8 @@ describe("a remote client", () => {
     [{ name: "x".repeat(256) }, /invalid command name/],
     [{ idempotencyKey: "" }, /invalid idempotency key/],
     [{ input: Uint8Array.of(255, 255) }, /malformed input/],
+    [{ name: "cancel", input: Uint8Array.of(255, 255) }, /has no command "cancel"/],
+    [{ input: encodeState(new Set(range(0, 257))) }, /more than 256 numeric keys/],
     [{ input: encodeState("x".repeat(1_000_001)) }, /input is too large/],
     [{ input: PADDED_INPUT }, /input is too large/],
     [{ name: "book", version: 1 }, /rejects the input of "book"/]
