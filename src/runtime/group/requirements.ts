@@ -3,7 +3,7 @@
  * membership, the simulator and the model checker all use this function, so they accept the same
  * groups.
  */
-import { checkIntersection, type QuorumSystem } from "../../quorum/QuorumSystem.ts"
+import { checkIntersection, listQuorums, type QuorumSystem } from "../../quorum/QuorumSystem.ts"
 import {
   findThresholdPhase,
   type GroupProblem,
@@ -81,3 +81,30 @@ export const validateReconfigurable = (
     }
   )
 }
+
+/**
+ * Rejects a change of a state machine's members that would be unsafe, or that the members which
+ * stay might be unable to complete.
+ */
+export const validateHandover = (
+  previous: QuorumSystem,
+  next: QuorumSystem
+): GroupProblem | undefined => {
+  const staying = next.members.filter((member) => previous.rank(member) >= 0)
+  const added = next.members.filter((member) => previous.rank(member) < 0)
+  const hint = "change fewer members at a time, and change weights in a separate epoch"
+  if (listQuorums(next).some((quorum) => next.isQuorum(added, quorum))) {
+    const count = `${added.length} of ${next.size}`
+    return { reason: `too many new members: ${count} could form a quorum without the state`, hint }
+  }
+  if (previous.model === "byzantine" && !previous.isQuorum(staying, previous.oneCorrect))
+    return { reason: "the members that stay weigh too little to end the current epoch", hint }
+  if (added.length === 0 || next.model !== "byzantine" || next.learners) return
+  // A new member trusts a state only if correct members that outweigh f vouch for it.
+  const weights = staying.map(next.weightOf)
+  const mayFail = weights.filter((weight) => weight <= next.faults)
+  if (sum(weights) - Math.min(sum(mayFail), next.faults) > next.faults) return undefined
+  return { reason: "the members that stay weigh too little to vouch for the state", hint }
+}
+
+const sum = (values: ReadonlyArray<number>): number => values.reduce((a, b) => a + b, 0)

@@ -20,9 +20,7 @@ import * as Effect from "effect/Effect"
 import { bytesEqual, toHex } from "../../base/bytes.ts"
 import { getErrorHint, getErrorMessage } from "../../base/errorMessage.ts"
 import type { NodeId } from "../../base/NodeId.ts"
-import { RankSet } from "../../base/rankSet.ts"
 import { runToEnd } from "../../base/runToEnd.ts"
-import { listQuorums } from "../../quorum/QuorumSystem.ts"
 import { inheritsState } from "../../server/engine/types/protocol.ts"
 import { type EpochPorts, Epochs } from "../../server/membership/epochs.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
@@ -34,7 +32,7 @@ import { decodePlan, type GroupPlan, toEpochPlan, toGroupConfig } from "../group
 import { checkAdmitted } from "../group/hostIdentity.ts"
 import { withMemberView } from "../group/learnerViews.ts"
 import { checkListenAddress, distrustsRelays, keepsClients } from "../group/linkPolicy.ts"
-import { validateGroup, validateReconfigurable } from "../group/requirements.ts"
+import { validateGroup, validateHandover, validateReconfigurable } from "../group/requirements.ts"
 import { makeClock } from "../transport/clocks.ts"
 import { makeEndedEpochPort } from "./endedEpoch.ts"
 import { EpochRuntime, type ReplicaDeps } from "./epochRuntime.ts"
@@ -243,15 +241,12 @@ export class ReplicaEpochs implements Reconfigurator {
         `try again after ${seconds} seconds`
       )
     }
-    const fixed = validateReconfigurable(specs)
-    if (fixed !== undefined) return fail(fixed.reason, fixed.hint)
-    const newcomers = this.findNewMembers(group)
-    if (inherits && listQuorums(group.system).some((quorum) => quorum.has(newcomers))) {
-      const reason =
-        `too many new members: ${newcomers.count} of ${group.system.size} ` +
-        "could form a quorum without the current state"
-      return fail(reason, "replace fewer members at a time")
-    }
+    // An epoch that is only announced may be canceled, so it is not the baseline.
+    const previous = this.core.plans.findLast((it) => this.core.isTakingOver(it)) ?? group
+    const blocked =
+      validateReconfigurable(specs) ??
+      (inherits ? validateHandover(previous.system, group.system) : undefined)
+    if (blocked !== undefined) return fail(blocked.reason, blocked.hint)
     if (!currentGroup.durable || !group.durable || store?.supportsEpochs !== true) {
       return fail(
         "membership changes require a durable group",
@@ -285,17 +280,6 @@ export class ReplicaEpochs implements Reconfigurator {
     return listenProblem === undefined
       ? validateMember(parts, group)
       : new ReplicaError({ location: this.location, ...listenProblem })
-  }
-
-  /**
-   * Returns the members that a proposed group adds. The baseline is the newest epoch that has begun
-   * or has been chosen as a successor, because an epoch that is only announced may be canceled.
-   */
-  private findNewMembers({ system }: Group["Service"]): RankSet {
-    const newest = this.core.plans.findLast((plan) => this.core.isTakingOver(plan))
-    const previous = newest?.system ?? system
-    const added = system.members.filter((member) => previous.rank(member) < 0)
-    return RankSet.of(system.size, added.map(system.rank))
   }
 
   /** Returns the epochs to open at startup, reconciling the manifest with the group file. */
