@@ -28,6 +28,15 @@ export interface Options {
    * @defaultValue no values, so all callers share the quotas of one client
    */
   readonly identify?: (context: HandlerContext) => Metadata
+  /**
+   * The names of the request headers that handlers receive as `metadata`, in any letter case. Every
+   * node that the call reaches can read them, including a Byzantine node, so do not list a header
+   * that contains a credential. `authorization`, `proxy-authorization`, `cookie` and the headers of
+   * HTTP, Connect and gRPC themselves are never forwarded.
+   *
+   * @defaultValue none
+   */
+  readonly forwardHeaders?: ReadonlyArray<string>
 }
 
 /** The routes of one service on one node, as returned by {@link make}. */
@@ -90,9 +99,10 @@ export interface Routes {
  */
 export const make = (
   { descriptor }: { readonly descriptor: DescService },
-  { identify }: Options = {}
+  { identify, forwardHeaders = [] }: Options = {}
 ): Routes => {
   const mount = new Mount()
+  const forwarded = new Set(forwardHeaders.map((name) => name.toLowerCase()))
   /** Returns the handler for one request. A stream uses that handler for each of its reads. */
   const makeHandler = (context: HandlerContext): UnaryHandler => {
     const identity = identify === undefined ? NO_BYTES : encodeIdentity(identify(context))
@@ -105,7 +115,7 @@ export const make = (
       if (call === "phase") continue
       const makeRoute = streams ? makeStreamRoute : makeUnaryRoute
       const route = (request: never, context: HandlerContext) =>
-        makeRoute(desc, makeHandler(context))(request, context)
+        makeRoute(desc, makeHandler(context), forwarded)(request, context)
       router.rpc(desc, route as never)
     }
     return router

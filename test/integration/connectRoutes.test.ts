@@ -159,7 +159,8 @@ const itRejectsForgedIdentities = (getGroup: () => SocketGroup, nodes: Array<Rec
   })
 
 describe('a group with "allowAnonymous": "mounted"', () => {
-  const kvRoutes = ConnectRoutes.make(Kv, { identify })
+  const forwardHeaders = ["x-user", "Tenant", "cookie", "quorate-identity", "mounted"]
+  const kvRoutes = ConnectRoutes.make(Kv, { identify, forwardHeaders })
   const feedRoutes = ConnectRoutes.make(Feed, { identify })
   const kv = connect(KvService, kvRoutes)
   const feed = connect(FeedService, feedRoutes)
@@ -237,15 +238,22 @@ describe('a group with "allowAnonymous": "mounted"', () => {
     expect(JSON.stringify(seen)).not.toMatch(/Bearer|secret/)
   })
 
+  it("forwards only the listed headers, and none by default", async () => {
+    const headers = { ...as("ann").headers, "x-api-key": "secret", tenant: "north" }
+    await kv.info({}, { ...LONG_TIMEOUT, headers })
+    await readAll(feed.follow({}, { ...LONG_TIMEOUT, headers }))
+    expect(seen.map(({ metadata }) => metadata)).toEqual([{ tenant: "north" }, {}])
+  })
+
   it("does not forward a header that an interceptor deletes", async () => {
     const strip: ConnectInterceptor = (next) => (request) => {
-      request.header.delete("x-api-key")
+      request.header.delete("x-user")
       return next(request)
     }
     const transport = createRouterTransport(kvRoutes.register, {
       router: { interceptors: [strip] }
     })
-    const headers = { "x-api-key": "secret", tenant: "north" }
+    const headers = { "x-user": "secret", tenant: "north" }
     await createClient(KvService, transport).info({}, { ...LONG_TIMEOUT, headers })
     expect(seen.map(({ metadata }) => metadata)).toEqual([{ tenant: "north" }])
   })

@@ -308,7 +308,8 @@ const makeStandardClient = (
 
 let clients: Record<(typeof ENTRIES)[number]["entry"], Client>
 const groups: Array<SocketGroup> = []
-const routes = [ConnectRoutes.make(Kv), ConnectRoutes.make(Feed)]
+const forwardHeaders = ["probe", "caller", "entry"]
+const routes = [Kv, Feed].map((it) => ConnectRoutes.make(it, { forwardHeaders }))
 const router = createServer(
   connectNodeAdapter({
     interceptors: [atConnectEntry],

@@ -11,8 +11,9 @@ import type { UnaryHandler, UnaryReply } from "../../runtime/transport/Transport
 import { parseTraceparent } from "../../wire/traceContext.ts"
 import { copyHeaders, StreamResponse, toConnectError } from "./anonymousReplies.ts"
 
+/** @param forwarded the lowercase names of the only headers that may become metadata */
 export const makeUnaryRoute =
-  (method: DescMethod, calls: UnaryHandler) =>
+  (method: DescMethod, calls: UnaryHandler, forwarded?: ReadonlySet<string>) =>
   async (request: never, context: HandlerContext): Promise<unknown> => {
     const { signal } = context
     // The client may have given up while the router's interceptors were running.
@@ -20,7 +21,10 @@ export const makeUnaryRoute =
     const reply = await new Promise<UnaryReply>((resolve, reject) => {
       const body = toBinary(method.input, request)
       const deadlineMs = getTimeoutMs(context) ?? 0
-      const cancel = calls.unary({ ...toUnaryCall(method, context), body, deadlineMs }, resolve)
+      const cancel = calls.unary(
+        { ...toUnaryCall(method, context, forwarded), body, deadlineMs },
+        resolve
+      )
       const stop = (): void => {
         cancel()
         reject(signal.reason)
@@ -37,9 +41,9 @@ const LOCAL_NODE = 0
 
 /** Serves a streaming method by reading this node's stream like a Quorate client would. */
 export const makeStreamRoute =
-  (method: DescMethod, calls: UnaryHandler) =>
+  (method: DescMethod, calls: UnaryHandler, forwarded?: ReadonlySet<string>) =>
   (request: never, context: HandlerContext): AsyncIterable<unknown> => {
-    const call = { ...toUnaryCall(method, context), stream: context.signal }
+    const call = { ...toUnaryCall(method, context, forwarded), stream: context.signal }
     const body = toBinary(method.input, request)
     const response = new StreamResponse(context)
     const items = readStreams(makeCallPort(calls, call, response), {
@@ -111,11 +115,15 @@ const getTimeoutMs = (context: HandlerContext): number | undefined => {
 /** The context key for the caller's address; see `UnaryCall`. */
 export const CALLER_ADDRESS = createContextKey("")
 
-const toUnaryCall = ({ parent, name }: DescMethod, { requestHeader, values }: HandlerContext) => ({
+const toUnaryCall = (
+  { parent, name }: DescMethod,
+  { requestHeader, values }: HandlerContext,
+  forwarded: ReadonlySet<string> | undefined
+) => ({
   method: `${parent.typeName}/${name}`,
   address: values.get(CALLER_ADDRESS),
   trace: parseTraceparent(requestHeader.get("traceparent")),
-  metadata: extractMetadata(requestHeader)
+  metadata: extractMetadata(requestHeader, forwarded)
 })
 
 /** Headers that belong to HTTP, Connect, gRPC or tracing rather than to the application. */
@@ -131,9 +139,15 @@ const CREDENTIAL_HEADER = /^(authorization|cookie|proxy-authorization)$/
  *
  * @throws ConnectError if they exceed the limit
  */
-const extractMetadata = (headers: Headers): Uint8Array | undefined => {
+const extractMetadata = (
+  headers: Headers,
+  forwarded?: ReadonlySet<string>
+): Uint8Array | undefined => {
   const applicationHeaders = [...headers].filter(
-    ([name]) => !TRANSPORT_HEADER.test(name) && !CREDENTIAL_HEADER.test(name)
+    ([name]) =>
+      forwarded?.has(name) !== false &&
+      !TRANSPORT_HEADER.test(name) &&
+      !CREDENTIAL_HEADER.test(name)
   )
   const metadata = encodeMetadata(Object.fromEntries(applicationHeaders))
   if (metadata.length <= LIMITS.metadataBytesMax) return metadata.length > 0 ? metadata : undefined
