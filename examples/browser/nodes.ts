@@ -51,8 +51,8 @@ export const startNodes = Effect.fnUntraced(function* (addresses: ReadonlyArray<
       key: keyFile(id),
       dataDir: join(folder, `data-${id}`),
       init: true,
-      // Every page connects from the bridge's address.
-      sharedAddress: true
+      // The bridge runs on this machine, and reports the address of each page.
+      trustedProxies: ["127.0.0.1"]
     })
     const attacker = Layer.provideMerge(Attack.layer({ toClient: inflate }), member)
     const node = Replica.layer(pbft(ledger))

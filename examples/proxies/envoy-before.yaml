@@ -1,5 +1,5 @@
 # Envoy in front of a group. It terminates TLS for all clients and uses plaintext HTTP/2 to the
-# nodes. The nodes connect to each other directly and must set sharedAddress: true.
+# nodes. The nodes connect to each other directly and must set trustedProxies: ["127.0.0.1"].
 #
 # This setup needs two group files. The nodes' file lists node N at 127.0.0.1:700N, and the clients'
 # file lists it at 127.0.0.1:740N with "tls": true. Standard Connect and gRPC clients connect to
@@ -33,6 +33,8 @@ static_resources:
               typed_config:
                 "@type": type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
                 stat_prefix: quorate
+                # Report each client's address, to which the node applies its limits.
+                use_remote_address: true
                 codec_type: HTTP2
                 # By default, Envoy resets a stream after 5 idle minutes. That is normally enough,
                 # because hosts send data at least every 15 s. A timeout of one day also keeps a

@@ -1,6 +1,6 @@
 # Envoy between the nodes of a group. Peers and clients reach each node through its own proxy port.
 # The group file lists node N at 127.0.0.1:700N, and node N sets listen: "127.0.0.1:710N" and
-# sharedAddress: true.
+# trustedProxies: ["127.0.0.1"].
 #
 #   envoy -c /etc/quorate/envoy-between.yaml
 static_resources:
@@ -16,6 +16,8 @@ static_resources:
               typed_config:
                 "@type": type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
                 stat_prefix: quorate
+                # Report each client's address, to which the node applies its limits.
+                use_remote_address: true
                 # Without TLS, Quorate uses HTTP/2 with prior knowledge.
                 codec_type: HTTP2
                 # By default, Envoy resets a stream after 5 idle minutes. That is normally enough,

@@ -55,6 +55,8 @@ const evaluateConstraints = (l: Limits): { readonly [constraint: string]: boolea
       l.connectionsPerAddressMax <= getPortConnectionsMax(l) / 2,
     "handshakesOpenPerAddressMax must be at most half of handshakesOpenMax":
       l.handshakesOpenMax >= 2 * l.handshakesOpenPerAddressMax,
+    "handshakesOpenPerConnectionMax must be at most handshakesOpenPerAddressMax":
+      l.handshakesOpenPerConnectionMax <= l.handshakesOpenPerAddressMax,
     "addressesMax must exceed the port's connection limit":
       l.addressesMax > getPortConnectionsMax(l),
     "inboxMax must be at least drainInputsMax": l.inboxMax >= l.drainInputsMax,

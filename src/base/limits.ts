@@ -310,20 +310,49 @@ export const LIMITS = {
    */
   requestsArrivingMax: 2048,
   /**
-   * The maximum total size of partially received requests. Even an unauthenticated client can make
-   * a node buffer a partial request, including in a group that admits only listed clients.
+   * The maximum total size of partially received requests. At the limit, the oldest request is
+   * reset.
    */
   requestsArrivingBytesMax: 268_435_456,
+  /**
+   * The maximum total size of the replies that standard clients have not read. At the limit, the
+   * oldest reply is reset.
+   */
+  repliesUnreadBytesMax: 268_435_456,
+  /**
+   * The time within which a request outside a link must arrive, and within which its caller must
+   * read each message of the reply. After that, the request is reset.
+   */
+  requestTimeoutMs: 30_000,
+  /**
+   * The maximum size of a health or reflection request, before and after decompression. A larger
+   * request receives `resource_exhausted`. A node buffers at most four times this size for such a
+   * request or for a call that it rejects, and discards the rest.
+   */
+  smallRequestBytesMax: 4_096,
   /** The maximum number of pending handshakes from one address. Further links are rejected. */
   handshakesOpenPerAddressMax: 256,
-  /** The maximum number of pending handshakes from all addresses. Further links are rejected. */
+  /**
+   * The maximum number of pending handshakes on one connection. At the limit, a new handshake
+   * evicts the oldest handshake of the client that has the most there, or is rejected if it comes
+   * from that client. Only a proxy's connection has several clients.
+   */
+  handshakesOpenPerConnectionMax: 128,
+  /**
+   * The maximum number of pending handshakes from all addresses. At the limit, a new handshake
+   * evicts the oldest handshake of the source that has the most, or is rejected if it comes from
+   * that source.
+   */
   handshakesOpenMax: 1024,
   /**
    * The maximum number of remote addresses that a node tracks. It evicts addresses without
    * connections first.
    */
   addressesMax: 8192,
-  /** The maximum size of a frame during the handshake. A larger frame closes the connection. */
+  /**
+   * The maximum size of a frame during the handshake. A larger frame closes the connection, and so
+   * does more than `HANDSHAKE_FRAMES_MAX` times this size in total.
+   */
   handshakeFrameBytesMax: 4_096,
   /** The timeout for each step of connection setup: HTTP/2, the hello and the handshake. */
   helloTimeoutMs: 5_000,
@@ -484,6 +513,9 @@ export const LIMITS = {
 
 /** The resource limits of a node or client. Names that contain `Ms` are in milliseconds. */
 export type Limits = Readonly<typeof LIMITS>
+
+/** The number of maximum-size frames that a node reads from a link before it is authenticated. */
+export const HANDSHAKE_FRAMES_MAX = 8
 
 /**
  * The limits of the reply cache, which deduplicates an application's calls. They are not

@@ -1,6 +1,6 @@
 import { assert, describe, expect, it } from "vitest"
 import { LIMITS } from "../base/limits.ts"
-import { Admission, toAddressKey } from "./admission.ts"
+import { Admission, type PendingHandshake, toAddressKey } from "./admission.ts"
 
 const limits = {
   ...LIMITS,
@@ -76,16 +76,34 @@ describe("Admission: connections", () => {
   })
 })
 
+/** Returns a function that starts a handshake, and the names of the evicted handshakes. */
+const makeHandshakes = (port: Admission) => {
+  const evicted: Array<string> = []
+  const start = (remote: string, reported?: string) =>
+    port.admitStream(port.identify(remote, reported), () => evicted.push(reported ?? remote), 0)
+  return { start, evicted }
+}
+
 describe("Admission: pending handshakes", () => {
-  it("limits pending handshakes per address and in total", () => {
+  it("limits pending handshakes per address", () => {
     const port = new Admission(limits)
-    for (const remote of ["a:1", "b:1"]) connect(port, remote, 0)
-    expect([port.admitStream("a:1"), port.admitStream("a:1")]).toEqual([undefined, undefined])
-    expect(port.admitStream("a:1")).toBe("too many pending handshakes from this address (limit: 2)")
-    expect(port.admitStream("b:1")).toBeUndefined()
-    expect(port.admitStream("b:1")).toBe("too many pending handshakes (limit: 3)")
-    port.finishHandshake("a:1", true, 0)
-    expect(port.admitStream("b:1")).toBeUndefined()
+    const { start } = makeHandshakes(port)
+    connect(port, "a:1", 0)
+    const [first] = [start("a:1"), start("a:1")]
+    expect(start("a:1")).toBe("too many pending handshakes from this address (limit: 2)")
+    for (let i = 0; i < 2; i++) port.finishHandshake(first as PendingHandshake, true, 0)
+    expect(start("a:1")).toBeTypeOf("object")
+    expect(port.size().pendingHandshakes).toBe(2)
+  })
+
+  it("evicts from the source that holds the most at the total limit, or rejects it", () => {
+    const port = new Admission({ ...limits, handshakesOpenPerAddressMax: 3 })
+    const { start, evicted } = makeHandshakes(port)
+    for (const remote of ["a:1", "b:1", "c:1"]) connect(port, remote, 0)
+    for (const remote of ["a:1", "b:1", "b:1"]) start(remote)
+    expect(start("b:1")).toBe("too many pending handshakes (limit: 3)")
+    expect(start("c:1")).toBeTypeOf("object")
+    expect(evicted).toEqual(["b:1"])
     expect(port.size().pendingHandshakes).toBe(3)
   })
 })
@@ -95,8 +113,8 @@ describe("Admission: failed handshakes", () => {
     const port = new Admission(limits)
     const attempt = (remote: string, done: boolean): boolean => {
       if (connect(port, remote, 5_000) !== undefined) return false
-      port.admitStream(remote)
-      port.finishHandshake(remote, done, 5_000)
+      const handshake = port.admitStream(port.identify(remote), failOnClose, 5_000)
+      port.finishHandshake(handshake as PendingHandshake, done, 5_000)
       port.releaseConnection(remote)
       return true
     }
@@ -111,8 +129,9 @@ describe("Admission: handshakes on an open connection", () => {
   it("charges every handshake except the first against the connection rate limit", () => {
     const port = new Admission(limits)
     const shakes = (remote: string, times: number, atMs = 5_000): number =>
-      Array.from({ length: times }, () => port.recordHandshake(remote, atMs)).filter((no) => !no)
-        .length
+      Array.from({ length: times }, () => port.recordHandshake(port.identify(remote), atMs)).filter(
+        (no) => !no
+      ).length
     // Replacement links and links of other groups each use their own connection.
     for (let i = 0; i < 11; i++) {
       expect(connect(port, `a:${i}`, 5_000)).toBeUndefined()
@@ -122,7 +141,7 @@ describe("Admission: handshakes on an open connection", () => {
     }
     connect(port, "b:1", 5_000)
     expect(shakes("b:1", 100)).toBe(11)
-    expect(port.recordHandshake("b:1", 5_000)).toBe(
+    expect(port.recordHandshake(port.identify("b:1"), 5_000)).toBe(
       "too many handshakes from this address (limit: 10 per second)"
     )
     expect(connect(port, "b:2", 5_000)).toBe(
@@ -132,16 +151,56 @@ describe("Admission: handshakes on an open connection", () => {
   })
 })
 
-describe("Admission behind a reverse proxy", () => {
-  it("applies only the global limits", () => {
-    const port = new Admission(limits, true)
-    for (let i = 0; i < 100; i++) expect(connect(port, `10.0.0.1:${i}`, 0)).toBeUndefined()
-    for (let i = 0; i < 3; i++) expect(port.admitStream("10.0.0.1:1")).toBeUndefined()
-    for (let i = 0; i < 100; i++) expect(port.recordHandshake("10.0.0.1:1", 0)).toBeUndefined()
+describe("Admission behind a trusted proxy", () => {
+  const behindProxy = (change: Partial<typeof limits> = {}) => {
+    const port = new Admission({ ...limits, addressesMax: 100, handshakesOpenMax: 6, ...change })
     for (let i = 0; i < 100; i++)
-      expect(port.recordReset(port.getAddressKey("10.0.0.1:1"), 0)).toBe(0)
-    expect(port.admitStream("10.0.0.1:1")).toBe("too many pending handshakes (limit: 3)")
-    expect(port.size()).toEqual({ addresses: 0, pendingHandshakes: 3 })
+      expect(port.admitConnection(`proxy:${i}`, failOnClose, 0, true)).toBeUndefined()
+    return { port, ...makeHandshakes(port) }
+  }
+
+  it("limits each reported client across connections", () => {
+    const { port, start } = behindProxy()
+    for (const remote of ["proxy:1", "proxy:2"]) start(remote, "a")
+    expect(start("proxy:3", "a")).toMatch(/from this address/)
+    expect(start("proxy:3", "b")).toBeTypeOf("object")
+    const shake = (i: number) => port.recordHandshake(port.identify(`proxy:${i}`, "a"), 5_000)
+    expect(Array.from({ length: 50 }, (_, i) => shake(i)).filter((no) => !no)).toHaveLength(11)
+  })
+
+  it("limits each connection if the proxy reports nothing", () => {
+    const { start } = behindProxy()
+    for (let i = 0; i < 2; i++) start("proxy:1")
+    expect(start("proxy:1")).toMatch(/from this address/)
+    expect(start("proxy:2")).toBeTypeOf("object")
+  })
+
+  it("ignores the reports of other hosts, and never charges a report to a direct host", () => {
+    const { port } = behindProxy()
+    connect(port, "a:1", 0)
+    expect(port.identify("a:1", "b")).toEqual(port.identify("a:1"))
+    expect(port.identify("proxy:1", "a").client).not.toBe(port.identify("a:1").client)
+  })
+
+  it("shares a full connection among the clients that it multiplexes", () => {
+    const { start, evicted } = behindProxy({
+      handshakesOpenPerAddressMax: 3,
+      handshakesOpenPerConnectionMax: 3
+    })
+    for (const client of ["a", "b", "b"]) start("proxy:1", client)
+    expect(start("proxy:1", "b")).toBe("too many pending handshakes per connection (limit: 3)")
+    expect(start("proxy:1", "c")).toBeTypeOf("object")
+    expect(evicted).toEqual(["b"])
+  })
+
+  it("evicts no other host for a client that forges reports", () => {
+    const { port, start, evicted } = behindProxy({ handshakesOpenPerConnectionMax: 2 })
+    connect(port, "member:1", 0)
+    start("member:1")
+    start("proxy:0")
+    for (let i = 0; i < 50; i++) start(`proxy:${1 + (i % 2)}`, `forged${i}`)
+    expect(evicted).toHaveLength(46)
+    expect(evicted.filter((it) => !it.startsWith("forged"))).toEqual([])
   })
 })
 
@@ -175,7 +234,8 @@ it("Admission evicts idle addresses before an older address that is over its rat
 
 it("Admission delays only the address that exceeds resetsPerSecond", () => {
   const port = new Admission({ ...limits, resetsPerSecond: 5 })
-  const waste = (remote: string, atMs: number) => port.recordReset(port.getAddressKey(remote), atMs)
+  const waste = (remote: string, atMs: number) =>
+    port.recordReset(port.identify(remote).client, atMs)
   for (const remote of ["a:1", "b:1"]) expect(connect(port, remote, 0)).toBeUndefined()
   const waits = Array.from({ length: 9 }, () => waste("a:1", 0))
   expect(waits).toEqual([0, 0, 0, 0, 0, 200, 400, 600, 800])

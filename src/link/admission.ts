@@ -6,9 +6,13 @@
  * total. A connection carries a link once its handshake has succeeded. Throughout this file,
  * `remote` is the `address:port` of a connection's other end.
  *
- * Invariant: a connection that carries an established link is never evicted to admit another.
+ * The limits of a trusted proxy's requests apply to the client address that the proxy reports. If
+ * it reports none, as a TCP proxy does, each of its connections counts as one client.
+ *
+ * Invariants:
+ * - A connection that carries an established link is never evicted to admit another.
+ * - A full table of pending handshakes rejects only the source that holds the most.
  */
-import { assert } from "../base/assert.ts"
 import { getPortConnectionsMax, type Limits } from "../base/limits.ts"
 import { RateLimiter } from "../base/rateLimiter.ts"
 
@@ -23,11 +27,31 @@ interface AddressState {
 
 interface OpenConnection {
   readonly address: string
+  readonly isProxy: boolean
+  /** The number of streams whose handshake is still pending. */
+  handshakes: number
   /** The number of established links on the connection. */
   links: number
   /** Whether a handshake has started. The first is not rate limited, as the connection was. */
   handshakeStarted: boolean
   readonly close: () => void
+}
+
+/** The origin of a request, as returned by {@link Admission.identify}. */
+export interface Source {
+  readonly remote: string
+  /** The key under which the per-address limits and quotas apply. */
+  readonly client: string
+  /** Whether a proxy reported the client, in which case other clients may share the connection. */
+  readonly isReported: boolean
+}
+
+export interface PendingHandshake {
+  readonly connection: OpenConnection
+  readonly client: AddressState
+  /** The host at the other end of the connection, which is the client unless it is a proxy. */
+  readonly peer: AddressState
+  readonly evict: () => void
 }
 
 /** A failed handshake is charged to the address's rate limit as this many extra connections. */
@@ -44,46 +68,67 @@ export class Admission {
     failed: 0
   }
   private readonly limits: Limits
-  /** Disables the per-address limits, because all connections come from one proxy. */
-  private readonly isBehindProxy: boolean
   private readonly addresses = new Map<string, AddressState>()
   /** The open connections, least recently used first. */
   private readonly open = new Map<string, OpenConnection>()
-  private handshakes = 0
+  /** The pending handshakes, oldest first. */
+  private readonly pending = new Set<PendingHandshake>()
 
-  constructor(limits: Limits, isBehindProxy = false) {
+  constructor(limits: Limits) {
     this.limits = limits
-    this.isBehindProxy = isBehindProxy
   }
 
   /**
    * Admits a connection, or returns the reason for rejecting it. At capacity, this evicts the least
    * recently used connection that has no link. Call {@link releaseConnection} when an admitted
    * connection closes.
+   *
+   * @param isProxy whether the connection comes from a trusted proxy, whose clients are not known
+   * until they send requests
    */
-  admitConnection(remote: string, close: () => void, atMs: number): string | undefined {
+  admitConnection(
+    remote: string,
+    close: () => void,
+    atMs: number,
+    isProxy = false
+  ): string | undefined {
     const { connectionsPerAddressMax, handshakesPerSecond } = this.limits
-    const address = this.isBehindProxy
-      ? undefined
-      : (this.findAddress(remote) ?? this.add(remote, atMs))
-    if (address !== undefined && address.resets.waitMs(atMs) > 0) {
+    const addressKey = toAddressKey(remote)
+    const address = this.getAddress(addressKey, atMs)
+    if (!isProxy && this.isPenalized(addressKey, atMs)) {
       this.counters.resets++
       return "too many canceled or rejected requests from this address"
     }
-    if (address?.limiter.tryTake(0, atMs) === false) {
+    if (!isProxy && !address.limiter.tryTake(0, atMs)) {
       this.counters.rate++
       return `too many connections from this address (limit: ${handshakesPerSecond} per second)`
     }
-    const addressKey = toAddressKey(remote)
-    const isCrowded = address !== undefined && address.connections >= connectionsPerAddressMax
+    const isCrowded = !isProxy && address.connections >= connectionsPerAddressMax
     if (isCrowded || this.open.size >= getPortConnectionsMax(this.limits)) {
       this.counters.connections++
       if (!this.evictConnection(isCrowded ? addressKey : undefined))
         return "connection limit reached and every connection is in use"
     }
-    this.open.set(remote, { address: addressKey, links: 0, handshakeStarted: false, close })
-    if (address !== undefined) address.connections++
+    this.open.set(remote, {
+      address: addressKey,
+      isProxy,
+      handshakes: 0,
+      links: 0,
+      handshakeStarted: false,
+      close
+    })
+    address.connections++
     return undefined
+  }
+
+  /** @param reported the client address in the request, which counts only from a trusted proxy */
+  identify(remote: string, reported?: string): Source {
+    const { isProxy, address = toAddressKey(remote) } = this.open.get(remote) ?? {}
+    if (isProxy !== true) return { remote, client: address, isReported: false }
+    if (reported === undefined) return { remote, client: remote, isReported: false }
+    // A TCP proxy passes on a forged header, so a report must not affect hosts that connect
+    // directly or through a different proxy.
+    return { remote, client: `${toAddressKey(`${reported}:0`)} via ${address}`, isReported: true }
   }
 
   /** Marks the connection as recently used. Call this for each request. */
@@ -102,27 +147,27 @@ export class Admission {
 
   /** This is idempotent, because an evicted connection is released again when it closes. */
   releaseConnection(remote: string): void {
-    if (!this.open.delete(remote)) return
-    const address = this.findAddress(remote)
-    if (address !== undefined) address.connections--
+    const connection = this.open.get(remote)
+    if (connection === undefined) return
+    this.open.delete(remote)
+    this.addresses.get(connection.address)!.connections--
   }
 
   /**
    * Records a canceled or rejected request, which costs the node as much as a request it serves.
    *
-   * @param address a key from {@link getAddressKey}
+   * @param address the `client` of a {@link Source}
    * @returns the milliseconds until the address is back within its rate limit
    */
   recordReset(address: string, atMs: number): number {
-    const resets = this.addresses.get(address)?.resets
-    if (resets === undefined) return 0
+    const { resets } = this.getAddress(address, atMs)
     const waitMs = resets.waitMs(atMs)
     return waitMs < this.limits.resetPenaltyMsMax ? resets.take(0, atMs) : waitMs
   }
 
-  /** Returns the key under which a host is rate limited, or an empty string behind a proxy. */
-  getAddressKey(remote: string): string {
-    return this.isBehindProxy ? "" : toAddressKey(remote)
+  /** Returns true while the address is over the rate limit of {@link recordReset}. */
+  isPenalized(address: string, atMs: number): boolean {
+    return (this.addresses.get(address)?.resets.waitMs(atMs) ?? 0) > 0
   }
 
   /**
@@ -130,11 +175,11 @@ export class Admission {
    * over its rate limit. The caller should then stop accepting streams on the connection, because
    * rejecting a connection is cheaper than rejecting each stream.
    */
-  recordHandshake(remote: string, atMs: number): string | undefined {
+  recordHandshake({ remote, client }: Source, atMs: number): string | undefined {
     const connection = this.open.get(remote)
-    const isFirst = connection?.handshakeStarted === false
+    const isFirst = connection?.handshakeStarted === false && !connection.isProxy
     if (connection !== undefined) connection.handshakeStarted = true
-    if (isFirst || this.findAddress(remote)?.limiter.tryTake(0, atMs) !== false) return undefined
+    if (isFirst || this.getAddress(client, atMs).limiter.tryTake(0, atMs)) return undefined
     this.counters.rate++
     return (
       "too many handshakes from this address (limit: " +
@@ -145,39 +190,72 @@ export class Admission {
   /**
    * Admits a stream, or returns the reason for rejecting it. Call {@link finishHandshake} when an
    * admitted stream's handshake ends.
+   *
+   * @param evict closes the stream if a later handshake takes its place
    */
-  admitStream(remote: string): string | undefined {
-    const { handshakesOpenMax, handshakesOpenPerAddressMax } = this.limits
-    if (this.handshakes >= handshakesOpenMax) {
-      this.counters.streamsTotal++
-      return `too many pending handshakes (limit: ${handshakesOpenMax})`
-    }
-    const address = this.findAddress(remote)
-    if (address !== undefined && address.handshakes >= handshakesOpenPerAddressMax) {
+  admitStream(source: Source, evict: () => void, atMs: number): PendingHandshake | string {
+    const { handshakesOpenMax, handshakesOpenPerAddressMax, handshakesOpenPerConnectionMax } =
+      this.limits
+    const connection = this.open.get(source.remote)
+    if (connection === undefined) return "the connection is closed"
+    const client = this.getAddress(source.client, atMs)
+    if (client.handshakes >= handshakesOpenPerAddressMax) {
       this.counters.streams++
       return `too many pending handshakes from this address (limit: ${handshakesOpenPerAddressMax})`
     }
-    this.handshakes++
-    if (address !== undefined) address.handshakes++
-    return undefined
+    const isCrowded = connection.handshakes >= handshakesOpenPerConnectionMax
+    if (isCrowded || this.pending.size >= handshakesOpenMax) {
+      this.counters[isCrowded ? "streams" : "streamsTotal"]++
+      const victim = this.findHeaviest(isCrowded ? connection : undefined)
+      if (victim.client === client && victim.connection === connection) {
+        return isCrowded
+          ? `too many pending handshakes per connection (limit: ${handshakesOpenPerConnectionMax})`
+          : `too many pending handshakes (limit: ${handshakesOpenMax})`
+      }
+      this.finishHandshake(victim, false, atMs)
+      victim.evict()
+    }
+    const handshake = { connection, client, peer: this.addresses.get(connection.address)!, evict }
+    this.pending.add(handshake)
+    countHandshake(handshake, 1)
+    return handshake
   }
 
-  /** @param succeeded false if the handshake failed or timed out */
-  finishHandshake(remote: string, succeeded: boolean, atMs: number): void {
-    assert(this.handshakes > 0, "no handshake is pending")
-    this.handshakes--
-    const address = this.findAddress(remote)
-    if (address === undefined) return
-    address.handshakes--
+  /**
+   * This is idempotent, because an evicted handshake ends again when its stream closes.
+   *
+   * @param succeeded false if the handshake failed or timed out
+   */
+  finishHandshake(handshake: PendingHandshake, succeeded: boolean, atMs: number): void {
+    if (!this.pending.delete(handshake)) return
+    countHandshake(handshake, -1)
     if (succeeded) return
+    const { limiter } = handshake.client
     this.counters.failed++
     // `tryTake` stops at an empty bucket, so the address never goes into debt. If this node is
     // paused, all of its peers' handshakes time out, and a debt would lock those peers out.
-    for (let left = FAILED_HANDSHAKE_COST; left > 0; left--) address.limiter.tryTake(0, atMs)
+    for (let left = FAILED_HANDSHAKE_COST; left > 0; left--) limiter.tryTake(0, atMs)
   }
 
   size(): { readonly addresses: number; readonly pendingHandshakes: number } {
-    return { addresses: this.addresses.size, pendingHandshakes: this.handshakes }
+    return { addresses: this.addresses.size, pendingHandshakes: this.pending.size }
+  }
+
+  /**
+   * Returns the oldest handshake of the source that holds the most, optionally on one connection.
+   * Its client, its connection and its peer all count, because an attacker behind a proxy can
+   * multiply the first by forging reports, or the second by reconnecting.
+   */
+  private findHeaviest(only: OpenConnection | undefined): PendingHandshake {
+    let [heaviest, most]: [PendingHandshake | undefined, number] = [undefined, 0]
+    for (const handshake of this.pending) {
+      const { client, connection, peer } = handshake
+      const held = client.handshakes + connection.handshakes + peer.handshakes
+      if (held <= most || (only ?? connection) !== connection) continue
+      heaviest = handshake
+      most = held
+    }
+    return heaviest!
   }
 
   /** Closes the least recently used connection without a link, optionally from a given address. */
@@ -191,11 +269,9 @@ export class Admission {
     return false
   }
 
-  private findAddress(remote: string): AddressState | undefined {
-    return this.isBehindProxy ? undefined : this.addresses.get(toAddressKey(remote))
-  }
-
-  private add(remote: string, atMs: number): AddressState {
+  private getAddress(key: string, atMs: number): AddressState {
+    const known = this.addresses.get(key)
+    if (known !== undefined) return known
     if (this.addresses.size >= this.limits.addressesMax) this.evictAddresses(atMs)
     const { handshakesPerSecond, handshakesBurst, resetsPerSecond, rateBurstMs } = this.limits
     const limiterOf = (messagesPerSecond: number, burstMs: number): RateLimiter =>
@@ -206,7 +282,7 @@ export class Admission {
       limiter: limiterOf(handshakesPerSecond, (1_000 * handshakesBurst) / handshakesPerSecond),
       resets: limiterOf(resetsPerSecond, rateBurstMs)
     }
-    this.addresses.set(toAddressKey(remote), address)
+    this.addresses.set(key, address)
     return address
   }
 
@@ -219,6 +295,10 @@ export class Admission {
     const idle = empty.filter(([, { limiter }]) => limiter.isIdle(atMs))
     for (const [name] of idle.length > 0 ? idle : empty) this.addresses.delete(name)
   }
+}
+
+const countHandshake = ({ connection, client, peer }: PendingHandshake, change: 1 | -1): void => {
+  for (const holder of new Set([connection, client, peer])) holder.handshakes += change
 }
 
 /**

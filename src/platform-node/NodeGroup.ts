@@ -63,6 +63,7 @@ import { HostPorts } from "./hostPorts.ts"
 import { splitHostPort } from "./http2/http2Sessions.ts"
 import { forceHttp2 } from "./http2/tcpLinks.ts"
 import { isTlsAddress } from "./http2/tls.ts"
+import { findInvalidProxy } from "./http2/trustedProxies.ts"
 import { getSharePath, readKeyShares } from "./keys/keyShares.ts"
 import { CLIENT_KEY_FILE, nodeVerifier } from "./keys/nodeKeys.ts"
 
@@ -257,7 +258,7 @@ const addDiscovery = Effect.fnUntraced(function* (
 const makeTransport = Effect.fnUntraced(function* (
   path: string,
   options:
-    | (Pick<FileOptions, "tls" | "transport"> & Pick<MemberOptions, "listenTls" | "sharedAddress">)
+    | (Pick<FileOptions, "tls" | "transport"> & Pick<MemberOptions, "listenTls" | "trustedProxies">)
     | undefined,
   node?: NodeId
 ) {
@@ -280,10 +281,17 @@ const makeTransport = Effect.fnUntraced(function* (
   const transport = (yield* HostPorts).makeTransport({
     dial,
     listen,
-    sharedAddress: options?.sharedAddress
+    trustedProxies: yield* checkProxies(path, options?.trustedProxies)
   })
   return options?.transport === undefined ? transport : forceHttp2(transport)
 })
+
+const checkProxies = (location: string, proxies: MemberOptions["trustedProxies"]) => {
+  const invalid = findInvalidProxy(proxies)
+  if (invalid === undefined) return Effect.succeed(proxies)
+  const hint = 'expected an IP address or a CIDR range, such as "10.0.0.0/24"'
+  return Effect.fail(makeConfigError(location, `invalid trusted proxy "${invalid}"`, hint))
+}
 
 const makeMemberTransport = Effect.fnUntraced(function* (
   path: string,
@@ -344,11 +352,13 @@ export interface MemberOptions
    */
   readonly tls?: DialTlsFiles | undefined
   /**
-   * Disables the connection limits per source address, for a node whose connections all come from
-   * one address, such as a proxy's. The total limits still apply.
-   * @defaultValue false
+   * The IP addresses or CIDR ranges of the proxies and bridges in front of the node, such as
+   * `["10.0.0.0/24"]`. For their connections, the limits per address apply to the rightmost address
+   * in `X-Forwarded-For` that is not in this list. Without such an address, as behind a TCP proxy,
+   * the limits apply to each connection.
+   * @defaultValue none
    */
-  readonly sharedAddress?: boolean
+  readonly trustedProxies?: ReadonlyArray<string> | undefined
   /**
    * Polls the group file, and performs a membership change when the file's `epoch` increases.
    * @defaultValue false
@@ -406,7 +416,7 @@ interface ReplicaLimits {
 }
 
 /** The options of a shared host, which apply to all of its nodes; see {@link layerHost}. */
-export interface HostOptions extends Pick<MemberOptions, "listenTls" | "sharedAddress" | "tls"> {
+export interface HostOptions extends Pick<MemberOptions, "listenTls" | "trustedProxies" | "tls"> {
   /**
    * The `host:port` address to listen on: the nodes' common address in their group files, or the
    * address to which a proxy forwards.
@@ -443,7 +453,7 @@ export const layerHost = (options: HostOptions): Layer.Layer<SharedHost, GroupCo
   Layer.effect(
     SharedHost,
     Effect.gen(function* () {
-      const { listen: address, key, listenTls, tls, sharedAddress } = options
+      const { listen: address, key, listenTls, tls } = options
       if (!isAddress(address)) {
         const reason = `invalid listen address "${address}"`
         return yield* makeFileError(
@@ -452,18 +462,19 @@ export const layerHost = (options: HostOptions): Layer.Layer<SharedHost, GroupCo
           'expected "host:port" with a port from 1 to 65535'
         )
       }
+      const trustedProxies = yield* checkProxies("NodeGroup.layerHost", options.trustedProxies)
       const signer = key === undefined ? undefined : yield* readKey(key)
       const name = `host ${address}`
       const print = makeLogPrinter(yield* Effect.context<never>(), { host: address })
       const files = { dial: tls, listen: listenTls }
       const { dial, listen } = yield* openTls(files, { name, print, isNode: true })
-      const transport = (yield* HostPorts).makeTransport({ dial, listen, sharedAddress })
+      const transport = (yield* HostPorts).makeTransport({ dial, listen, trustedProxies })
       return yield* makeSharedHost({ transport, signer, address, name, print })
     })
   )
 
 /** The options that a shared host sets for all of its nodes. */
-const HOST_OPTIONS = ["listen", "listenTls", "tls", "sharedAddress", "key"] as const
+const HOST_OPTIONS = ["listen", "listenTls", "tls", "trustedProxies", "key"] as const
 
 /**
  * Provides the `Group`, `Transport` and `Member` services that `Replica.layer` needs to run one

@@ -1,11 +1,13 @@
 /** Admission control: the limits that apply to connections before their hosts authenticate. */
 import { type ClientHttp2Session, type ClientHttp2Stream, connect, constants } from "node:http2"
-import { Effect } from "effect"
+import { Effect, Layer } from "effect"
+import { NodeGroup } from "quorate/platform-node"
 import { assert, it, onTestFinished } from "vitest"
 import { LIMITS, type Limits } from "../../src/base/limits.ts"
 import type { Connection } from "../../src/base/ports.ts"
 import { makeConnectTransport } from "../../src/platform-node/http2/connectTransport.ts"
 import { type HostServices, makeUnaryError } from "../../src/runtime/transport/Transport.ts"
+import { eventually } from "../support/eventually.ts"
 import {
   ConnectionRecorder,
   findFreeAddress,
@@ -23,9 +25,9 @@ const REJECTED_METHOD = "kv.v1.Kv/Put"
 /** A valid request for each method, whose first field is a string. */
 const BODY = Uint8Array.of(10, 1, 97)
 
-const listening = async (change: Partial<Limits>, sharedAddress = false) => {
+const listening = async (change: Partial<Limits>, trustedProxies: Array<string> = []) => {
   const at = await findFreeAddress()
-  const transport = makeConnectTransport({ ...LIMITS, ...change }, { sharedAddress })
+  const transport = makeConnectTransport({ ...LIMITS, ...change }, { trustedProxies })
   const accepted: Array<Connection> = []
   const reported: Array<string> = []
   const services = makeHostServices((connection) => {
@@ -39,7 +41,13 @@ const listening = async (change: Partial<Limits>, sharedAddress = false) => {
     return () => {}
   }
   const listener = await Effect.runPromise(
-    transport.listen(at, { ...services, services: [Kv.descriptor], onProtocolError, unary })
+    transport.listen(at, {
+      ...services,
+      services: [Kv.descriptor],
+      reflectedServices: [Kv.descriptor],
+      onProtocolError,
+      unary
+    })
   )
   onTestFinished(() => Effect.runPromise(listener.close))
   const open = (): ClientHttp2Session => {
@@ -51,12 +59,14 @@ const listening = async (change: Partial<Limits>, sharedAddress = false) => {
   return { open, accepted, reported, at }
 }
 
-const status = (session: ClientHttp2Session, path = "/quorate.v1.Peer/Link"): Promise<number> =>
+const LINK = "/quorate.v1.Peer/Link"
+const status = (session: ClientHttp2Session, path = LINK, headers = {}): Promise<number> =>
   new Promise((resolve) => {
     const stream = session.request({
       ":method": "POST",
       ":path": path,
-      "content-type": "application/connect+proto"
+      "content-type": "application/connect+proto",
+      ...headers
     })
     stream.on("error", () => resolve(0))
     stream.once("response", (headers) => resolve(Number(headers[":status"])))
@@ -106,10 +116,57 @@ it("admission evicts an idle connection, but not a link, at the per-address limi
     ["evicted a connection without a link to free capacity"]
   )
 
-  const proxied = await listening({ connectionsPerAddressMax: 1 }, true)
+  const proxied = await listening({ connectionsPerAddressMax: 1 }, ["127.0.0.1"])
   const sessions = [proxied.open(), proxied.open(), proxied.open()]
   for (const session of sessions) assert.strictEqual(await status(session), 200)
   assert.isTrue(sessions.every((session) => !session.closed))
+})
+
+it("admission lets no connection lock out other clients behind a proxy", async () => {
+  const limits = { handshakesOpenMax: 4, handshakesOpenPerConnectionMax: 2 }
+  const { open, reported } = await listening(limits, ["127.0.0.0/8"])
+  for (const attacker of [open(), open()]) {
+    const statuses = await Promise.all([1, 2, 3].map(() => status(attacker)))
+    assert.deepStrictEqual(statuses, [200, 200, 429])
+  }
+  assert.strictEqual(await status(open()), 200)
+  assert.include(reported, "evicted a pending handshake to free capacity")
+})
+
+it.each([
+  [["127.0.0.1"], 200],
+  [["10.0.0.1"], 429]
+])("admission separates reported clients only if %j lists the peer", async (proxies, expected) => {
+  const session = (await listening({ handshakesOpenPerAddressMax: 1 }, proxies)).open()
+  const from = (client: string) => status(session, LINK, { "x-forwarded-for": client })
+  assert.strictEqual(await from("192.0.2.1"), 200)
+  assert.strictEqual(await from("192.0.2.9, 192.0.2.1"), 429)
+  assert.strictEqual(await from("192.0.2.2"), expected)
+})
+
+it("admission throttles a reported client that cancels, but not its proxy", async () => {
+  const session = (await listening({ resetsPerSecond: 8, rateBurstMs: 1 }, ["127.0.0.1"])).open()
+  const from = (client: string) => ({ "x-forwarded-for": client })
+  const request = {
+    ":method": "POST",
+    ":path": `/${WAITS}`,
+    "content-type": "application/proto",
+    ...from("192.0.2.1")
+  }
+  // Twenty resets earn a penalty of more than two seconds.
+  const streams = Array.from({ length: 20 }, () => session.request(request).on("error", () => {}))
+  assert.strictEqual(await status(session, "/nothing"), 404)
+  for (const stream of streams) stream.close(constants.NGHTTP2_CANCEL)
+  await eventually(async () =>
+    assert.strictEqual(await status(session, "/nothing", from("192.0.2.1")), 429)
+  )
+  assert.strictEqual(await status(session, LINK, from("192.0.2.2")), 200)
+})
+
+it("a host fails to start if a trusted proxy is not an address or a range", async () => {
+  const host = NodeGroup.layerHost({ listen: "127.0.0.1:1", trustedProxies: ["proxy.example"] })
+  const error = await Layer.build(host).pipe(Effect.scoped, Effect.flip, Effect.runPromise)
+  assert.include(error.message, 'invalid trusted proxy "proxy.example"')
 })
 
 /** Starts a request and sends part of its body, without ending the stream. */

@@ -346,11 +346,11 @@ describe("the HTTP/1.1 listener", () => {
     expect(await closed).toMatch(/^HTTP\/1.1 200/)
   })
 
-  it.each([{ requestsArrivingMax: 1 }, { requestsArrivingBytesMax: 15 }])(
+  it.each([{ requestsArrivingMax: 1 }, { requestsArrivingBytesMax: 1_500 }])(
     "drops the oldest incomplete request at %o",
     async (limits) => {
       const { address } = await listen(limits)
-      const partial = formatRequest(CLOSE, TOTAL, `{${" ".repeat(9)}}`).slice(0, -1)
+      const partial = formatRequest(CLOSE, TOTAL, `{${" ".repeat(999)}}`).slice(0, -1)
       const clients = [openSocket(address, partial), openSocket(address, partial)]
       await Promise.race(clients.map(({ closed }) => closed))
       const survivor = clients.find(({ socket }) => !socket.destroyed)!

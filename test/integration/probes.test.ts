@@ -155,8 +155,9 @@ describe("health watch streams", () => {
     // The node loads the library on the first request, whose client may disconnect meanwhile.
     let late = true
     const server = createServer((request, response) => {
-      if (late) response.stream.once("close", () => clients.serve(request, response))
-      else clients.serve(request, response)
+      if (late)
+        response.stream.once("close", () => clients.serve(request, response, { address: "" }))
+      else clients.serve(request, response, { address: "" })
     })
     onTestFinished(() => void server.close())
     await once(server.listen(0, "127.0.0.1"), "listening")

@@ -1,5 +1,6 @@
 /** Tests the bridge between hostile pages and a hostile node, which are both raw sockets. */
 import { once } from "node:events"
+import { createServer as createHttp2Server } from "node:http2"
 import { createServer, type Socket } from "node:net"
 import { describe, expect, it, onTestFinished, vi } from "vitest"
 import { WebSocket } from "ws"
@@ -28,7 +29,11 @@ const start = async (options?: BridgeOptions) => {
     node.close()
     for (const socket of accepted) socket.destroy()
   })
-  const bridge = await startBridge(group, options)
+  // A dial that reports no client uses TCP, whose bytes these tests can write and count.
+  const bridge = await startBridge(group, {
+    wrapDial: (dial) => (address, events) => dial(address, events),
+    ...options
+  })
   const urlOf = (id: number): string => `${bridge.url}?node=${group.config.nodes[id - 1]!.key}`
   /** Resolves to the open socket, or to the HTTP status with which the bridge rejected it. */
   const request = (url = urlOf(1), origin = ORIGIN) =>
@@ -59,6 +64,18 @@ describe("WebBridge", () => {
     expect(await request(urlOf(1).replace("/quorate", "/other"))).toBe(404)
     expect(dial).not.toHaveBeenCalled()
     await eventually(() => bridge.sockets.size === 0)
+  })
+
+  it("reports a page's address to the node, even in a group that uses TCP", async () => {
+    const { urlOf, group } = await start({ wrapDial: (dial) => dial })
+    const node = createHttp2Server().listen(group.port(2), "127.0.0.1")
+    onTestFinished(() => void node.close())
+    await once(node, "listening")
+    const page = new WebSocket(urlOf(2), { headers: { "x-forwarded-for": "192.0.2.1" } })
+    const [stream, headers] = await once(node, "stream")
+    stream.on("error", () => {}).session.destroy()
+    expect(headers["x-forwarded-for"]).toBe("192.0.2.1,127.0.0.1")
+    await closeCode(page)
   })
 
   it("leaves other paths to the server's other listeners", async () => {

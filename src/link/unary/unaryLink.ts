@@ -13,7 +13,7 @@ import { NO_BYTES } from "../../base/bytes.ts"
 import { mark } from "../../base/coverageMark.ts"
 import type { ErrorCode } from "../../base/errorCode.ts"
 import { Fifo } from "../../base/fifo.ts"
-import type { Limits } from "../../base/limits.ts"
+import { HANDSHAKE_FRAMES_MAX, type Limits } from "../../base/limits.ts"
 import type { Connection, ConnectionEvents, Packet } from "../../base/ports.ts"
 import {
   decodePacket,
@@ -69,9 +69,6 @@ interface BufferedCall {
   readonly respond: Responder
 }
 
-/** The size of the reorder window, in frames, until the handshake has completed. */
-const EARLY_FRAMES_MAX = 8
-
 /** Disables batching and fragmentation, so that each phase message maps to exactly one call. */
 export const toUnaryLimits = (limits: Limits): Limits => ({
   ...limits,
@@ -88,7 +85,8 @@ export class UnaryLink implements Connection {
   private readonly options: UnaryLinkOptions
   private readonly limits: Limits
   private state: "open" | "closing" | "over" = "open"
-  private isAuthenticated = false
+  /** Whether the handshake has completed. Only {@link markAuthenticated} sets this. */
+  isAuthenticated = false
   /** The sequence number of the last frame that was passed to `send`. */
   private sent = 0
   private readonly queue = new Fifo<{ readonly sequence: number; readonly packet: Packet }>()
@@ -154,7 +152,7 @@ export class UnaryLink implements Connection {
     // A proxy may retry a call whose frame was already delivered.
     if (sequence <= this.received) return respond(OK_REPLY)
     if (this.state !== "open") return respond(CLOSED_REPLY)
-    const windowSize = this.isAuthenticated ? this.limits.unaryInFlight : EARLY_FRAMES_MAX
+    const windowSize = this.isAuthenticated ? this.limits.unaryInFlight : HANDSHAKE_FRAMES_MAX
     if (sequence > this.received + windowSize) {
       const reason = `frame ${sequence} is too far ahead of frame ${this.received + 1}`
       return respond(

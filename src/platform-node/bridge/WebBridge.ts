@@ -16,6 +16,7 @@ import { Group } from "../../runtime/group/Group.ts"
 import { getLinkTarget } from "../../runtime/group/hostIdentity.ts"
 import { requireEncryptedLinks } from "../../runtime/group/linkPolicy.ts"
 import { Transport } from "../../runtime/transport/Transport.ts"
+import { FORWARDED_FOR } from "../http2/trustedProxies.ts"
 import { relay, SOCKET_OPTIONS } from "./relay.ts"
 
 /** The options of {@link layer}. */
@@ -47,8 +48,8 @@ export interface Options {
 
 /**
  * Relays the connections of browser clients to the group's nodes until the layer's scope closes.
- * The bridge dials only the members of the group, and needs no key. Start the nodes with
- * `sharedAddress`, because all pages reach them from the bridge's address.
+ * The bridge dials only the members of the group, and needs no key. It reports each page's address
+ * in `X-Forwarded-For`, so list the bridge's address in the nodes' `trustedProxies`.
  *
  * The layer fails with `GroupConfigError` if an option is invalid or the group has plaintext links.
  *
@@ -165,13 +166,14 @@ class Bridge {
       if (--openEnds === 0) this.sockets.delete(socket)
     }
     socket.once("close", onEndClosed)
+    const forwardedFor = getForwardedFor(request)
     const dial = (events: ConnectionEvents): Connection => {
       openEnds++
       const onClose = (reason: string): void => {
         onEndClosed()
         events.onClose(reason)
       }
-      return this.transport.dial(target.address, { ...events, onClose }, target.key)
+      return this.transport.dial(target.address, { ...events, onClose }, target.key, forwardedFor)
     }
     this.webSockets.handleUpgrade(request, socket, head, (page) => relay(page, dial))
   }
@@ -186,6 +188,16 @@ class Bridge {
       .map((node) => getLinkTarget(this.group, node))
       .find((target) => target.key !== undefined && toHex(target.key) === key)
   }
+}
+
+/** The part of a page's own header that is passed on, which fits the entries that a node reads. */
+const FORWARDED_LENGTH_MAX = 512
+
+/** Appends the peer's address, as any proxy does, because the bridge may itself be behind one. */
+const getForwardedFor = ({ headers, socket }: IncomingMessage): string => {
+  const received = String(headers[FORWARDED_FOR] ?? "").slice(-FORWARDED_LENGTH_MAX)
+  // A server that listens on a Unix socket has no peer address.
+  return [received.replace(/[^!-~]/g, ""), socket.remoteAddress].filter(Boolean).join(",")
 }
 
 const reject = (socket: Duplex, status: number): void => {

@@ -91,7 +91,7 @@ export const withDiscovery = Effect.fnUntraced(function* (
   yield* scheduleLookups(session)
   return {
     ...transport,
-    dial: (target, events, key) => resolver.dial(target, events, key!),
+    dial: (target, events, key, forwardedFor) => resolver.dial(target, events, key!, forwardedFor),
     listen: (address, host) =>
       Effect.tap(transport.listen(address, host), () =>
         Effect.sync(() => session.announce?.(() => makeAnnouncements(group.name, address, signer)))
@@ -177,7 +177,12 @@ class Resolver {
     }
   }
 
-  dial(target: string, events: ConnectionEvents, key: Uint8Array): Connection {
+  dial(
+    target: string,
+    events: ConnectionEvents,
+    key: Uint8Array,
+    forwardedFor?: string
+  ): Connection {
     const found = this.resolve(target, key)
     if (found === undefined) {
       setImmediate(events.onClose, NOT_FOUND)
@@ -190,10 +195,9 @@ class Resolver {
       }
     }
     this.connections.set(events, toHex(key))
-    return this.transport.dial(found, {
-      ...events,
-      onClose: (reason) => void (this.connections.delete(events) && events.onClose(reason))
-    })
+    const onClose = (reason: string): void =>
+      void (this.connections.delete(events) && events.onClose(reason))
+    return this.transport.dial(found, { ...events, onClose }, undefined, forwardedFor)
   }
 
   close(): void {

@@ -139,7 +139,7 @@ const CREDENTIAL_HEADER = /^(authorization|cookie|proxy-authorization)$/
  *
  * @throws ConnectError if they exceed the limit
  */
-const extractMetadata = (
+export const extractMetadata = (
   headers: Headers,
   forwarded?: ReadonlySet<string>
 ): Uint8Array | undefined => {

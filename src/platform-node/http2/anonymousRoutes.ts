@@ -4,10 +4,16 @@
  */
 import type { IncomingHttpHeaders, IncomingMessage, ServerResponse } from "node:http"
 import { constants, type Http2ServerRequest, type Http2ServerResponse } from "node:http2"
-import type { Socket } from "node:net"
 import type { Writable } from "node:stream"
 import { createRegistry, type DescService } from "@bufbuild/protobuf"
-import { Code, ConnectError, createContextValues, type ServiceImpl } from "@connectrpc/connect"
+import {
+  Code,
+  ConnectError,
+  createContextKey,
+  createContextValues,
+  type HandlerContext,
+  type ServiceImpl
+} from "@connectrpc/connect"
 import { parseTimeout as parseConnectTimeout } from "@connectrpc/connect/protocol-connect"
 import { parseTimeout as parseGrpcTimeout } from "@connectrpc/connect/protocol-grpc"
 import { connectNodeAdapter } from "@connectrpc/connect-node"
@@ -16,8 +22,13 @@ import { ServerReflection } from "../../../gen/grpc/reflection/v1/reflection_pb.
 import { Peer } from "../../../gen/quorate/v1/link_pb.ts"
 import type { Limits } from "../../base/limits.ts"
 import { DELAY_MS_MAX } from "../../runtime/duration.ts"
-import type { HostServices, UnaryHandler } from "../../runtime/transport/Transport.ts"
-import { CALLER_ADDRESS, makeStreamRoute, makeUnaryRoute } from "./anonymousCalls.ts"
+import type { HostServices, UnaryError, UnaryHandler } from "../../runtime/transport/Transport.ts"
+import {
+  CALLER_ADDRESS,
+  extractMetadata,
+  makeStreamRoute,
+  makeUnaryRoute
+} from "./anonymousCalls.ts"
 import { SEND_HEADERS, toConnectError } from "./anonymousReplies.ts"
 import { LINK_CONTENT_TYPE } from "./frameStream.ts"
 import { makeGzip } from "./gzip.ts"
@@ -28,6 +39,16 @@ type Routes = ReturnType<typeof connectNodeAdapter>
 export type HttpRequest = Http2ServerRequest | IncomingMessage
 export type HttpResponse = Http2ServerResponse | ServerResponse
 
+/** What the listener has determined from a request's headers. */
+export interface Caller {
+  /** The caller's address for quotas; see `UnaryCall`. */
+  readonly address: string
+  /** The error with which the host's services reject the request, if any. */
+  readonly rejection?: UnaryError | undefined
+  /** Called when the request has become a health watch, which may stay open indefinitely. */
+  readonly onWatching?: () => void
+}
+
 export class AnonymousServer {
   private readonly host: HostServices
   private readonly limits: Limits
@@ -37,32 +58,23 @@ export class AnonymousServer {
   private services: HostServices["services"] | undefined
   private routes: Routes | undefined
   private readonly calls: UnaryHandler
-  private readonly addressOf: (socket: Socket) => string
   private readonly gzip: ReturnType<typeof makeGzip>
-  private readonly responses = new WeakMap<HttpRequest, HttpResponse>()
+  private readonly requests = new WeakMap<HttpRequest, Caller & { response: HttpResponse }>()
 
-  /** @param addressOf returns the caller's address for quotas; see `UnaryCall` */
-  constructor(
-    host: HostServices,
-    limits: Limits,
-    {
-      calls = host,
-      addressOf = () => ""
-    }: { calls?: UnaryHandler; addressOf?: (socket: Socket) => string } = {}
-  ) {
+  constructor(host: HostServices, limits: Limits, calls: UnaryHandler = host) {
     this.calls = calls
     this.host = host
     this.limits = limits
-    this.addressOf = addressOf
     this.gzip = makeGzip(limits)
   }
 
-  serve(request: HttpRequest, response: HttpResponse): void {
+  serve(request: HttpRequest, response: HttpResponse, caller: Caller): void {
     const [path] = request.url!.split("?", 1)
     if (LONG_LIVED_PATHS.has(path!) && !this.tryAdmitStream(response)) {
       sendStatus(response, constants.HTTP_STATUS_TOO_MANY_REQUESTS)
       return
     }
+    if (path === WATCH_PATH) request.once("end", () => caller.onWatching?.())
     const { services } = this.host
     if (this.routes === undefined || this.services !== services) {
       this.services = services
@@ -70,7 +82,7 @@ export class AnonymousServer {
     }
     abortOnWriteError(response)
     clampTimeouts(request.headers)
-    this.responses.set(request, response)
+    this.requests.set(request, { ...caller, response })
     try {
       this.routes(request, response)
     } catch {
@@ -95,8 +107,6 @@ export class AnonymousServer {
 
   private makeRoutes(): Routes {
     const { host, limits, gzip } = this
-    const decompressSmall: typeof gzip.decompress = (bytes) =>
-      gzip.decompress(bytes, SMALL_REQUEST_BYTES_MAX)
     return connectNodeAdapter({
       routes: (router) => {
         // `Peer.Link` is the stream between Quorate hosts. connectTransport.ts intercepts valid
@@ -118,7 +128,8 @@ export class AnonymousServer {
           }
           // Reflection lists exactly the services that standard clients may call.
           const isOpen = host.reflectedServices?.some((it) => it.typeName === service.typeName)
-          const options = isOpen === true ? { acceptCompression: [gzip] } : {}
+          const readMaxBytes = isOpen ? limits.batchBytesMax + 16 : limits.smallRequestBytesMax
+          const options = { readMaxBytes, requestGate: checkHeaders }
           router.service(service, methods as Partial<ServiceImpl<DescService>>, options)
         }
         router.service(Health, makeHealthService(host, limits), {
@@ -131,24 +142,30 @@ export class AnonymousServer {
         ])
         for (const method of REFLECTION) router.rpc(method, (it) => reflection.serve(it))
       },
-      contextValues: (request) =>
-        createContextValues()
-          .set(CALLER_ADDRESS, this.addressOf(request.socket))
-          .set(SEND_HEADERS, (headers) => sendHeaders(this.responses.get(request)!, headers)),
-      readMaxBytes: limits.batchBytesMax + 16,
+      contextValues: (request) => {
+        const { address, rejection, response } = this.requests.get(request)!
+        return createContextValues()
+          .set(CALLER_ADDRESS, address)
+          .set(REJECTION, rejection)
+          .set(SEND_HEADERS, (headers) => sendHeaders(response, headers))
+      },
+      readMaxBytes: limits.smallRequestBytesMax,
       writeMaxBytes: limits.batchBytesMax + 16,
-      acceptCompression: [{ ...gzip, decompress: decompressSmall }],
+      acceptCompression: [gzip],
       jsonOptions: makeJsonOptions(host.services)
     })
   }
 }
 
-/**
- * The maximum decompressed size of a request for health, for reflection, or for a service that
- * rejects standard clients. Without this limit, any host could keep a node of a closed group busy
- * by sending a few kilobytes of highly compressed data per second.
- */
-const SMALL_REQUEST_BYTES_MAX = 4_096
+const REJECTION = createContextKey<UnaryError | undefined>(undefined)
+
+/** Rejects a call before Connect reads, decompresses or decodes its body. */
+const checkHeaders = ({ values, requestHeader }: HandlerContext): void => {
+  const rejection = values.get(REJECTION)
+  if (rejection !== undefined) throw toConnectError(rejection.code, rejection.detail)
+  // This throws if the headers are too large.
+  extractMetadata(requestHeader)
+}
 
 /** Returns the JSON options that let an `Any` hold any message from the services' files. */
 const makeJsonOptions = (services: ReadonlyArray<DescService>) => ({
@@ -200,6 +217,8 @@ const { serverReflectionInfo } = ServerReflection.method
 const REFLECTION = [ServerReflection.typeName, "grpc.reflection.v1alpha.ServerReflection"].map(
   (typeName) => ({ ...serverReflectionInfo, parent: { ...ServerReflection, typeName } })
 )
-const LONG_LIVED_PATHS = new Set(
-  [Health.method.watch, ...REFLECTION].map(({ parent, name }) => `/${parent.typeName}/${name}`)
-)
+const WATCH_PATH = `/${Health.typeName}/${Health.method.watch.name}`
+const LONG_LIVED_PATHS = new Set([
+  WATCH_PATH,
+  ...REFLECTION.map(({ parent, name }) => `/${parent.typeName}/${name}`)
+])

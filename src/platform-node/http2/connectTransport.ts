@@ -25,18 +25,21 @@ import {
 } from "node:http2"
 import type { Server, Socket } from "node:net"
 import { hostname } from "node:os"
+import { setImmediate as nextIteration } from "node:timers/promises"
 import { createServer as createTlsServer } from "node:tls"
+import type { DescService } from "@bufbuild/protobuf"
 import * as Effect from "effect/Effect"
 import type { ErrorCode } from "../../base/errorCode.ts"
 import { LIMITS, type Limits } from "../../base/limits.ts"
 import type { Connection, ConnectionEvents } from "../../base/ports.ts"
-import { Admission } from "../../link/admission.ts"
-import type {
-  HostServices,
-  Listener,
-  ListenFailure,
-  Transport,
-  UnaryHandler
+import { Admission, type Source } from "../../link/admission.ts"
+import {
+  type HostServices,
+  type Listener,
+  type ListenFailure,
+  makeUnaryError,
+  type Transport,
+  type UnaryHandler
 } from "../../runtime/transport/Transport.ts"
 import { NODE_TASKS } from "../../runtime/transport/turn.ts"
 import { getListenHint } from "../files/systemError.ts"
@@ -60,9 +63,9 @@ import {
   splitHostPort,
   suspendIdleTimeout
 } from "./http2Sessions.ts"
-import { isMemberCall, UnaryLinks } from "./memberCallServer.ts"
+import { type HandshakeCallback, isMemberCall, UnaryLinks } from "./memberCallServer.ts"
 import { PartialRequests } from "./partialRequests.ts"
-import { dialTcp, isTcp, makeMuxServer } from "./tcpLinks.ts"
+import { dialTcp, isTcp, makeMuxServer, toHttp2 } from "./tcpLinks.ts"
 import {
   type DialTls,
   isPathAllowed,
@@ -72,13 +75,11 @@ import {
   reportHandshakeFailures,
   restrictByIssuer
 } from "./tls.ts"
+import { FORWARDED_FOR, TrustedProxies } from "./trustedProxies.ts"
 
 export interface TransportOptions {
-  /**
-   * Disables the limits per source address, for a host whose connections all come from one address,
-   * such as a proxy's. The total limits still apply.
-   */
-  readonly sharedAddress?: boolean | undefined
+  /** The addresses and CIDR ranges of the proxies whose `X-Forwarded-For` header is accepted. */
+  readonly trustedProxies?: ReadonlyArray<string> | undefined
   /** The TLS settings for outgoing connections. By default, the CAs of Node.js are trusted. */
   readonly dial?: DialTls | undefined
   /** The TLS settings for incoming connections. By default, the host listens without TLS. */
@@ -93,10 +94,11 @@ export const makeConnectTransport = (
 ): Transport["Service"] => {
   const unary = new UnaryLinks(limits, options.dial)
   return {
-    dial: (address, events) =>
-      isTcp(address)
+    // A TCP link has no headers in which to report a client. Every node also accepts HTTP/2.
+    dial: (address, events, _key, forwardedFor) =>
+      isTcp(address) && forwardedFor === undefined
         ? dialTcp(address, events, limits)
-        : dial(address, events, limits, options.dial),
+        : dial(toHttp2(address), events, limits, { tls: options.dial, forwardedFor }),
     dialUnary: (peer, events) => unary.dial(peer, events),
     listen: (address, host) =>
       Effect.callback((resume) => {
@@ -115,7 +117,7 @@ const dial = (
   address: string,
   events: ConnectionEvents,
   limits: Limits,
-  tls: DialTls | undefined
+  { tls, forwardedFor }: { tls: DialTls | undefined; forwardedFor: string | undefined }
 ): Connection => {
   const sessions = new ClientSessions({
     address,
@@ -127,7 +129,8 @@ const dial = (
     ":method": "POST",
     ":path": LINK_PATH,
     "content-type": LINK_CONTENT_TYPE,
-    "connect-protocol-version": "1"
+    "connect-protocol-version": "1",
+    ...(forwardedFor !== undefined && { [FORWARDED_FOR]: forwardedFor })
   })
   const frames = new FrameStream(stream, {
     isServer: false,
@@ -154,7 +157,7 @@ const dial = (
 /** Explains to the operator why a link request received this HTTP status. */
 const formatHttpStatus = (status: number): string => {
   if (status === TOO_MANY_REQUESTS)
-    return "the node is limiting links from this address; behind a proxy, set sharedAddress"
+    return "the node is limiting links from this address; behind a proxy, set trustedProxies"
   if (status === NEEDS_HTTP2.status) return NEEDS_HTTP2.message
   const proxy = status === 502 || status === 503 || status === 504
   return proxy
@@ -172,6 +175,7 @@ class NodeServer implements Listener {
   private readonly server: Server
   private readonly http1: Http1Server
   private readonly admission: Admission
+  private readonly proxies: TrustedProxies
   private readonly sessions = new Set<ServerHttp2Session>()
   private readonly sockets = new Set<Socket>()
   private readonly partialRequests: PartialRequests
@@ -184,13 +188,14 @@ class NodeServer implements Listener {
   constructor(
     host: HostServices,
     limits: Limits,
-    { listen: tls, sharedAddress, unary }: TransportOptions & { readonly unary: UnaryLinks }
+    { listen: tls, trustedProxies, unary }: TransportOptions & { readonly unary: UnaryLinks }
   ) {
     this.unary = unary
     this.tls = tls
     this.host = host
     this.limits = limits
-    this.admission = new Admission(limits, sharedAddress)
+    this.admission = new Admission(limits)
+    this.proxies = new TrustedProxies(trustedProxies)
     this.partialRequests = new PartialRequests(limits)
     const serve = (request: Http2ServerRequest, response: Http2ServerResponse): void =>
       this.serve(request, response)
@@ -236,6 +241,15 @@ class NodeServer implements Listener {
       if (!destroyed && !closed) response.writeContinue()
       serve(request, response)
     })
+    // The default responses have a body, so a client that never reads would keep the stream open.
+    const reject =
+      (status: number) =>
+      ({ stream }: Http2ServerRequest) => {
+        if (!stream.destroyed && !stream.closed)
+          stream.respond({ ":status": status }, { endStream: true })
+      }
+    http.on("checkExpectation", reject(constants.HTTP_STATUS_EXPECTATION_FAILED))
+    http.on("connect", reject(constants.HTTP_STATUS_METHOD_NOT_ALLOWED))
     this.server.on("connection", (socket: Socket) => this.handleConnection(socket))
     http.on("session", (session) => this.handleSession(session))
   }
@@ -291,7 +305,8 @@ class NodeServer implements Listener {
       this.host.onProtocolError(remote, "evicted a connection without a link to free capacity")
       socket.destroy()
     }
-    const rejection = this.admission.admitConnection(remote, evict, performance.now())
+    const isProxy = this.proxies.has(socket.remoteAddress)
+    const rejection = this.admission.admitConnection(remote, evict, performance.now(), isProxy)
     if (rejection !== undefined) {
       socket.destroy()
       return this.host.onProtocolError(remote, rejection)
@@ -319,19 +334,21 @@ class NodeServer implements Listener {
   /** Destroys a session whose client cancels too many requests, as in a rapid reset attack. */
   private limitResets(session: ServerHttp2Session, remote: string): void {
     let isServing = true
-    const address = this.admission.getAddressKey(remote)
-    const onStreamReset = (): void => {
+    const onStreamReset = (headers: IncomingHttpHeaders): void => {
       // A closing connection aborts all of its streams, which does not count as abuse.
       if (session.closed || session.destroyed) return
-      if (this.admission.recordReset(address, performance.now()) === 0 || !isServing) return
+      const { client, isReported } = this.identify(remote, headers)
+      // Other clients may share a reported client's session, so `isThrottled` rejects it instead.
+      if (this.admission.recordReset(client, performance.now()) === 0 || isReported) return
+      if (!isServing) return
       isServing = false
       this.host.onProtocolError(remote, "too many canceled requests")
       session.goaway(constants.NGHTTP2_ENHANCE_YOUR_CALM)
       setImmediate(() => session.destroy())
     }
-    session.on("stream", (stream) => {
+    session.on("stream", (stream, headers) => {
       this.admission.touch(remote)
-      stream.once("close", () => stream.aborted && onStreamReset())
+      stream.once("close", () => stream.aborted && onStreamReset(headers))
     })
   }
 
@@ -345,16 +362,46 @@ class NodeServer implements Listener {
     session.once("close", () => clearTimeout(timer))
   }
 
+  private identify(remote: string, headers?: IncomingHttpHeaders): Source {
+    return this.admission.identify(remote, this.proxies.findClient(headers?.[FORWARDED_FOR]))
+  }
+
+  /** Returns true for a proxy's client whose own connection would be rejected. */
+  private isThrottled({ client, isReported }: Source): boolean {
+    return isReported && this.admission.isPenalized(client, performance.now())
+  }
+
   /** Serves a standard client. Few nodes have such clients, so Connect is loaded on first use. */
-  private async serveAnonymous(request: HttpRequest, response: HttpResponse): Promise<void> {
-    const { host, limits, calls, getQuotaAddress } = this
+  private async serveAnonymous(
+    request: HttpRequest,
+    response: HttpResponse,
+    { client }: Source
+  ): Promise<void> {
+    const { host, limits, calls, partialRequests } = this
+    const body = "stream" in request ? request.stream : request
+    const method = request.url!.slice(1).split("?", 1)[0]!
+    const isNamed = ({ typeName }: DescService): boolean => method.startsWith(`${typeName}/`)
+    // Decide only once, because a body that was limited for a rejected call must not be served.
+    const rejection = host.services.some(isNamed) ? host.checkUnary?.(method) : UNKNOWN_SERVICE
+    if (rejection === undefined && host.reflectedServices?.some(isNamed)) partialRequests.add(body)
+    else partialRequests.addSmall(body)
+    // Some clients send thousands of requests and cancel them in the same packets. Deferring lets
+    // the cancellations arrive first, so that those requests are never handled.
+    if ("stream" in request) await nextIteration()
     this.anonymousServer ??= import("./anonymousRoutes.ts").then(
-      ({ AnonymousServer }) =>
-        new AnonymousServer(host, limits, { calls, addressOf: getQuotaAddress })
+      ({ AnonymousServer }) => new AnonymousServer(host, limits, calls)
     )
     const clients = await this.anonymousServer
     // The client may have disconnected while Connect was loading.
-    if (!request.socket.destroyed) clients.serve(request, response)
+    if (
+      "stream" in request
+        ? request.stream.destroyed || request.stream.closed
+        : request.socket.destroyed
+    )
+      return
+    partialRequests.addReply(response)
+    const onWatching = (): void => partialRequests.release(body)
+    clients.serve(request, response, { address: client, rejection, onWatching })
   }
 
   /**
@@ -379,18 +426,14 @@ class NodeServer implements Listener {
     }
   }
 
-  /** Returns the address that identifies a client without a link for quota purposes. */
-  private readonly getQuotaAddress = (socket: Socket | undefined): string =>
-    this.admission.getAddressKey(formatRemote(socket))
-
   private serveHttp1(request: IncomingMessage, response: ServerResponse): void {
     const { socket } = request
     if (socket.destroyed) return
     this.admission.touch(formatRemote(socket))
-    const rejection = this.checkHttp1(request)
+    const source = this.identify(formatRemote(socket), request.headers)
+    const rejection = this.isThrottled(source) ? THROTTLED : this.checkHttp1(request)
     if (rejection !== undefined) return sendRejection(response, rejection)
-    this.partialRequests.add(request)
-    void this.serveAnonymous(request, response)
+    void this.serveAnonymous(request, response, source)
   }
 
   private checkHttp1(request: IncomingMessage): HttpRejection | undefined {
@@ -410,73 +453,82 @@ class NodeServer implements Listener {
     const path = isMemberCall(headers) ? LINK_PATH : request.url
     if (!isPathAllowed(this.tls, stream.session?.socket, path))
       return stream.respond({ ":status": constants.HTTP_STATUS_FORBIDDEN }, { endStream: true })
-    if (isLinkRequest(request) && !this.isDraining) return this.serveHttp2Link(stream)
+    const source = this.identify(formatRemote(stream.session?.socket), headers)
     // Existing links keep working while draining, and each link limits its own pending calls.
-    if (isMemberCall(headers)) return this.serveMemberCall(stream, headers)
+    if (isMemberCall(headers)) return this.serveMemberCall(stream, headers, source)
     if (this.isDraining) return stream.respond({ ":status": 503 }, { endStream: true })
-    this.partialRequests.add(stream)
-    // Some clients send thousands of requests and cancel them in the same packets. Deferring lets
-    // the cancellations arrive first, so that those requests are never handled.
-    setImmediate(
-      () => stream.destroyed || stream.closed || void this.serveAnonymous(request, response)
-    )
+    if (this.isThrottled(source))
+      return stream.respond({ ":status": TOO_MANY_REQUESTS }, { endStream: true })
+    if (isLinkRequest(request)) return this.serveHttp2Link(stream, source)
+    void this.serveAnonymous(request, response, source)
   }
 
-  private serveMemberCall(stream: ServerHttp2Stream, headers: IncomingHttpHeaders): void {
-    const remote = formatRemote(stream.session?.socket)
+  private serveMemberCall(
+    stream: ServerHttp2Stream,
+    headers: IncomingHttpHeaders,
+    source: Source
+  ): void {
     this.unary.serve(stream, headers, {
       host: this.host,
-      remote,
+      remote: source.remote,
       isDraining: this.isDraining,
-      admit: () => this.admitHandshake(remote, stream.session),
-      onHandshakeEnd: (done) => this.admission.finishHandshake(remote, done, performance.now())
+      admit: (evict) => this.admitHandshake(source, evict, stream.session),
+      limitRequest: () => this.partialRequests.addSmall(stream)
     })
   }
 
-  private serveHttp2Link(stream: ServerHttp2Stream): void {
-    const socket = stream.session?.socket
-    if (!this.tryAdmitLink(socket, stream.session))
-      return stream.respond({ ":status": TOO_MANY_REQUESTS }, { endStream: true })
-    stream.respond({ ":status": constants.HTTP_STATUS_OK, "content-type": LINK_CONTENT_TYPE })
-    this.accept(stream, socket)
+  private serveHttp2Link(stream: ServerHttp2Stream, source: Source): void {
+    if (!this.tryAccept(stream, source))
+      stream.respond({ ":status": TOO_MANY_REQUESTS }, { endStream: true })
   }
 
   private serveTcpLink(socket: Socket): void {
-    if (this.isDraining || !this.tryAdmitLink(socket)) socket.destroy()
-    else this.accept(socket, socket)
+    if (this.isDraining || !this.tryAccept(socket, this.identify(formatRemote(socket))))
+      socket.destroy()
   }
 
-  /** Returns true if the source address may open another link, and reports a rejection. */
-  private tryAdmitLink(socket: Socket | undefined, session?: Http2Session): boolean {
-    const rejection = this.admitHandshake(formatRemote(socket), session)
-    if (rejection !== undefined) this.host.onProtocolError(formatRemote(socket), rejection)
-    return rejection === undefined
-  }
-
-  /** Returns the reason why the source address may not open another link now, if any. */
-  private admitHandshake(remote: string, session: Http2Session | undefined): string | undefined {
-    const rateLimitError = this.admission.recordHandshake(remote, performance.now())
+  /** Returns the function to call when the handshake ends, or the reason for rejecting it. */
+  private admitHandshake(
+    source: Source,
+    evict: (reason: string) => void,
+    session: Http2Session | undefined
+  ): HandshakeCallback | string {
+    const { admission } = this
+    const rateLimitError = admission.recordHandshake(source, performance.now())
     // Close gracefully, because behind a proxy the session may carry other hosts' links.
-    if (rateLimitError !== undefined) session?.close()
-    return rateLimitError ?? this.admission.admitStream(remote)
+    if (rateLimitError !== undefined && !source.isReported) session?.close()
+    const pending =
+      rateLimitError ?? admission.admitStream(source, () => evict(EVICTED), performance.now())
+    if (typeof pending !== "string")
+      return (succeeded) => admission.finishHandshake(pending, succeeded, performance.now())
+    this.host.onProtocolError(source.remote, pending)
+    return pending
   }
 
-  private accept(stream: ServerHttp2Stream | Socket, socket: Socket | undefined): void {
-    const remote = formatRemote(socket)
-    const frames = new FrameStream(stream, {
-      isServer: stream !== socket,
+  /** Starts a link's handshake, or returns false if its source may not open another link now. */
+  private tryAccept(stream: ServerHttp2Stream | Socket, source: Source): boolean {
+    const { remote } = source
+    const isHttp2 = "rstCode" in stream
+    const session = isHttp2 ? stream.session : undefined
+    const finishHandshake = this.admitHandshake(source, (reason) => frames.fail(reason), session)
+    if (typeof finishHandshake === "string") return false
+    if (isHttp2)
+      stream.respond({ ":status": constants.HTTP_STATUS_OK, "content-type": LINK_CONTENT_TYPE })
+    const frames: FrameStream = new FrameStream(stream, {
+      isServer: isHttp2,
       remote,
       limits: this.limits,
       onHandshakeEnd: (succeeded) => {
-        this.admission.finishHandshake(remote, succeeded, performance.now())
+        finishHandshake(succeeded)
         if (!succeeded) return
-        if ("rstCode" in stream) suspendIdleTimeout(stream, this.limits)
+        if (isHttp2) suspendIdleTimeout(stream, this.limits)
         this.admission.updateLinkCount(remote, 1)
         stream.once("close", () => this.admission.updateLinkCount(remote, -1))
       },
       onProtocolError: (reason) => this.host.onProtocolError(remote, reason)
     })
     frames.events = this.host.accept(frames)
+    return true
   }
 }
 
@@ -486,6 +538,9 @@ const REJECTION_CODES: ReadonlySet<ErrorCode> = new Set([
   "too_early",
   "session_expired"
 ])
+
+const EVICTED = "evicted a pending handshake to free capacity"
+const UNKNOWN_SERVICE = makeUnaryError("unimplemented", "this host does not serve that service")
 
 const HOSTNAME = hostname()
 const PEER_PATH = "/quorate.v1.Peer/"
@@ -499,6 +554,11 @@ const NEEDS_HTTP2: HttpRejection = {
   status: constants.HTTP_STATUS_HTTP_VERSION_NOT_SUPPORTED,
   code: "unimplemented",
   message: "a proxy converted the request to HTTP/1.1; configure it to use HTTP/2 to the node"
+}
+const THROTTLED: HttpRejection = {
+  status: constants.HTTP_STATUS_TOO_MANY_REQUESTS,
+  code: "resource_exhausted",
+  message: "too many canceled or rejected requests from this address"
 }
 const SHUTTING_DOWN: HttpRejection = {
   status: constants.HTTP_STATUS_SERVICE_UNAVAILABLE,

@@ -15,7 +15,7 @@ import type { Duplex } from "node:stream"
 import { LARGE_BYTES_MIN, releaseBytes } from "../../base/buffers.ts"
 import { ByteAccumulator } from "../../base/byteAccumulator.ts"
 import { sumLengths } from "../../base/bytes.ts"
-import type { Limits } from "../../base/limits.ts"
+import { HANDSHAKE_FRAMES_MAX, type Limits } from "../../base/limits.ts"
 import type { Connection, ConnectionEvents, Packet } from "../../base/ports.ts"
 import {
   decodePacket,
@@ -63,6 +63,8 @@ export class FrameStream implements Connection {
   private isEnded = false
   private wasPaused = false
   private isHandshakeSettled = false
+  /** The number of bytes that the peer may still send before it is authenticated. */
+  private allowance: number
   /** The first recorded reason for closing, which is passed to `onClose`. */
   private closeReason: string | undefined
 
@@ -76,7 +78,16 @@ export class FrameStream implements Connection {
       onTooLarge: (bytes) => this.fail(`message is too large: ${bytes} bytes`)
     })
     this.reader = reader
-    stream.on("data", (chunk: Uint8Array) => reader.push(chunk))
+    this.allowance = HANDSHAKE_FRAMES_MAX * options.limits.handshakeFrameBytesMax
+    stream.on("data", (chunk: Uint8Array) => {
+      reader.push(chunk)
+      // Count afterward, because a chunk can contain the end of the handshake and what follows it.
+      this.allowance -= chunk.length
+      if (this.allowance >= 0) return
+      this.fail("too much data before the handshake completed")
+      // A link that has already failed would otherwise keep reading while it closes.
+      stream.destroy()
+    })
     const ended = (text: string): void => this.end(options.getCloseReason?.() ?? text)
     stream.on("end", () => ended("the peer ended the stream"))
     stream.on("error", (error: Error) => {
@@ -110,6 +121,7 @@ export class FrameStream implements Connection {
   }
 
   markAuthenticated(): void {
+    this.allowance = Number.POSITIVE_INFINITY
     this.settleHandshake(true)
     this.readDirectly()
     this.reader.bytesMax = this.options.limits.batchBytesMax + PACKET_EXTRA_BYTES_MAX

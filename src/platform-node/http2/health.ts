@@ -21,7 +21,7 @@ export const makeHealthService = (
   check: ({ service }) => {
     const status = getServingStatus(host, service)
     if (status !== Status.SERVICE_UNKNOWN) return { status }
-    throw new ConnectError(`unknown service "${service}"`, Code.NotFound)
+    throw new ConnectError("unknown service", Code.NotFound)
   },
 
   /** Resends the status periodically, to avoid proxy idle timeouts and to detect dead clients. */

@@ -7,7 +7,7 @@
 import type { IncomingHttpHeaders, ServerHttp2Stream } from "node:http2"
 import { constants } from "node:http2"
 import { toHex } from "../../base/bytes.ts"
-import type { Limits } from "../../base/limits.ts"
+import { HANDSHAKE_FRAMES_MAX, type Limits } from "../../base/limits.ts"
 import type { ConnectionEvents } from "../../base/ports.ts"
 import {
   LINK_HEADER,
@@ -35,16 +35,17 @@ interface ServedLink {
 }
 
 /** Called when a handshake ends. */
-type HandshakeCallback = (succeeded: boolean) => void
+export type HandshakeCallback = (succeeded: boolean) => void
 
 export interface ServeOptions {
   readonly host: HostServices
   readonly remote: string
   /** Whether the host is shutting down, in which case new links are rejected. */
   readonly isDraining: boolean
-  /** Admits a new link, or returns why it is rejected. `onHandshakeEnd` follows each admission. */
-  readonly admit: () => string | undefined
-  readonly onHandshakeEnd: HandshakeCallback
+  /** Admits a new link's handshake, or reports and returns why it is rejected. */
+  readonly admit: (evict: (reason: string) => void) => HandshakeCallback | string
+  /** Applies the limits for unauthenticated callers to the request. */
+  readonly limitRequest: () => void
 }
 
 /** Returns true if the request carries a frame of a link between members. */
@@ -72,12 +73,14 @@ export class UnaryLinks {
   /** Passes an incoming call to its link, which is created if the call starts a handshake. */
   serve(stream: ServerHttp2Stream, headers: IncomingHttpHeaders, options: ServeOptions): void {
     const respond = makeResponder(stream)
-    if (headers["content-type"] !== CONTENT_TYPE) {
-      const type = headers["content-type"]
-      const detail = `invalid content type ${type} for a member call: expected ${CONTENT_TYPE}`
-      return respond(makeUnaryError("malformed", detail))
-    }
     const served = this.find(headers, options)
+    if ("code" in served || !served.link.isAuthenticated) options.limitRequest()
+    else {
+      // The stream would otherwise outlive its link, and the link's limit on pending bytes.
+      const cancel = (): void => stream.close(constants.NGHTTP2_CANCEL)
+      const timer = setTimeout(cancel, this.limits.requestTimeoutMs)
+      stream.once("close", () => clearTimeout(timer))
+    }
     if ("code" in served) return respond(served)
     this.limitPendingBytes(stream, served, respond)
     readRequest(stream, served.link.bodyBytesMax, respond, (body) => {
@@ -85,7 +88,7 @@ export class UnaryLinks {
     })
   }
 
-  /** Rejects the call if the link's pending calls exceed `linkQueueBytesMax` in total. */
+  /** Rejects the call if the link's pending calls are too large in total. */
   private limitPendingBytes(
     stream: ServerHttp2Stream,
     served: ServedLink,
@@ -95,8 +98,12 @@ export class UnaryLinks {
     stream.on("data", (chunk: Uint8Array) => {
       bytes += chunk.length
       served.bytes += chunk.length
-      if (served.bytes <= this.limits.linkQueueBytesMax) return
-      const detail = `too many request bytes in flight (limit: ${this.limits.linkQueueBytesMax})`
+      const { linkQueueBytesMax, handshakeFrameBytesMax } = this.limits
+      const bytesMax = served.link.isAuthenticated
+        ? linkQueueBytesMax
+        : HANDSHAKE_FRAMES_MAX * handshakeFrameBytesMax
+      if (served.bytes <= bytesMax) return
+      const detail = `too many request bytes in flight (limit: ${bytesMax})`
       respond(makeUnaryError("resource_exhausted", detail))
       stream.close(constants.NGHTTP2_CANCEL)
     })
@@ -106,6 +113,11 @@ export class UnaryLinks {
   }
 
   private find(headers: IncomingHttpHeaders, options: ServeOptions): ServedLink | UnaryError {
+    if (headers["content-type"] !== CONTENT_TYPE) {
+      const type = headers["content-type"]
+      const detail = `invalid content type ${type} for a member call: expected ${CONTENT_TYPE}`
+      return makeUnaryError("malformed", detail)
+    }
     const peerRoute = parseRoute(headers)
     if (peerRoute === undefined)
       return makeUnaryError("malformed", "missing or invalid link headers")
@@ -121,7 +133,7 @@ export class UnaryLinks {
   }
 
   private accept(peerRoute: UnaryRoute, options: ServeOptions): ServedLink | UnaryError {
-    const { host, remote, isDraining, admit, onHandshakeEnd } = options
+    const { host, remote, isDraining, admit } = options
     if (isDraining) return makeUnaryError("not_ready", "node is shutting down")
     const { group, from, to, link } = peerRoute
     const endpoints = { group, from: to, to: from }
@@ -133,16 +145,9 @@ export class UnaryLinks {
     const linksMax = 2 * this.limits.membersMax + this.limits.handshakesOpenMax
     if (this.links.size >= linksMax)
       return makeUnaryError("resource_exhausted", `too many open links (limit: ${linksMax})`)
-    const rejection = admit()
-    if (rejection !== undefined) {
-      host.onProtocolError(remote, rejection)
-      return makeUnaryError("resource_exhausted", rejection)
-    }
-    const accepted = this.open(peer, {
-      route: { ...endpoints, link },
-      remote,
-      settled: onHandshakeEnd
-    })
+    const settled = admit((reason) => accepted.fail(reason))
+    if (typeof settled === "string") return makeUnaryError("resource_exhausted", settled)
+    const accepted: UnaryLink = this.open(peer, { route: { ...endpoints, link }, remote, settled })
     accepted.events = host.accept(accepted)
     return this.links.get(toLinkKey(link, to)) ?? makeUnaryError("not_ready", "the link is closed")
   }

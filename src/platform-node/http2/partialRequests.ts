@@ -1,63 +1,173 @@
-import { IncomingMessage } from "node:http"
-import { constants, type ServerHttp2Stream } from "node:http2"
+/**
+ * Bounds the memory and the time that a caller without a link can take by sending a request slowly
+ * or by not reading its reply. A normal transfer ends within milliseconds, so the oldest transfer
+ * is reset whenever a limit is exceeded.
+ */
+import { IncomingMessage, type ServerResponse } from "node:http"
+import { constants, type Http2ServerResponse, type ServerHttp2Stream } from "node:http2"
+import type { Writable } from "node:stream"
 import type { Limits } from "../../base/limits.ts"
 
-type RequestBody = ServerHttp2Stream | IncomingMessage
+type Request = ServerHttp2Stream | IncomingMessage
 
-/**
- * Bounds the number and total size of requests whose bodies are still arriving, as a defense
- * against slow senders. A normal request arrives within milliseconds, so the oldest request is
- * reset whenever a limit is exceeded. The long-lived streams between Quorate hosts are not counted.
- */
+/** The memory that a chunk occupies, however few bytes it contains. */
+const CHUNK_BYTES_MIN = 256
+/** The memory that the objects of a call occupy while its reply is unread. */
+const CALL_BYTES = 16_384
+
 export class PartialRequests {
-  private readonly limits: Pick<Limits, "requestsArrivingMax" | "requestsArrivingBytesMax">
-  /** The number of bytes received for each request, oldest request first. */
-  private readonly requests = new Map<RequestBody, number>()
-  private bytes = 0
+  private readonly limits: Limits
+  private readonly requests: Transfers
+  private readonly replies: Transfers
 
-  constructor(limits: Pick<Limits, "requestsArrivingMax" | "requestsArrivingBytesMax">) {
+  constructor(limits: Limits) {
+    const { requestsArrivingMax, requestsArrivingBytesMax, requestTimeoutMs } = limits
     this.limits = limits
+    this.requests = new Transfers(requestsArrivingMax, requestsArrivingBytesMax, requestTimeoutMs)
+    // One turn can answer thousands of calls, so only their size limits the replies.
+    this.replies = new Transfers(Infinity, limits.repliesUnreadBytesMax, requestTimeoutMs)
   }
 
-  add(stream: RequestBody): void {
-    if (!hasBody(stream)) return
-    if (this.requests.size >= this.limits.requestsArrivingMax) this.resetOldest()
-    this.requests.set(stream, 0)
-    for (const event of ["end", "close"]) stream.once(event, () => this.delete(stream))
-    // Part of the body may have arrived with the headers.
-    this.recordBytes(stream, stream.readableLength)
-    // Intercept `push`, because a "data" listener would consume the body before its reader starts.
-    const push = stream.push.bind(stream)
-    stream.push = (chunk: Uint8Array | null, encoding) => {
-      if (chunk !== null) this.recordBytes(stream, chunk.length)
-      return push(chunk, encoding)
+  /** Limits a call that the node will serve, until its body has arrived. */
+  add(request: Request): void {
+    if (!hasBody(request)) return
+    this.limitBody(request, this.limits.batchBytesMax + this.limits.smallRequestBytesMax)
+    request.once("end", () => this.release(request))
+  }
+
+  /**
+   * Limits a request that any host may send, until the caller has received the reply. Its reader
+   * must reject a message that exceeds `smallRequestBytesMax`, because the body may be truncated.
+   */
+  addSmall(request: Request): void {
+    if (request instanceof IncomingMessage) {
+      if (!hasBody(request)) return
+      // An HTTP/1.1 connection has only one reply at a time.
+      request.once("end", () => this.release(request))
     }
+    // A reflection stream contains many messages.
+    this.limitBody(request, 4 * this.limits.smallRequestBytesMax)
   }
 
-  private recordBytes(stream: RequestBody, bytes: number): void {
-    const before = this.requests.get(stream)
-    if (before === undefined) return
-    this.requests.set(stream, before + bytes)
-    this.bytes += bytes
-    while (this.bytes > this.limits.requestsArrivingBytesMax) this.resetOldest()
+  /** Stops limiting a request whose body has arrived. */
+  release(request: Request): void {
+    this.requests.delete(request)
   }
 
-  private resetOldest(): void {
-    const [first] = this.requests.keys()
-    this.delete(first!)
-    // HTTP/1.1 cannot reset a request without closing its connection.
-    if (first instanceof IncomingMessage) first.socket.destroy()
-    else first!.close(constants.NGHTTP2_ENHANCE_YOUR_CALM)
+  /** Limits a response whenever some of it is waiting for the caller to read. */
+  addReply(response: Http2ServerResponse | ServerResponse): void {
+    const request = "stream" in response ? response.stream : response.req
+    const output = response as Writable
+    const [write, end] = [output.write.bind(output), output.end.bind(output)]
+    let [unread, isClosed] = [0, false]
+    const charge = (bytes: number): void => {
+      if (!isClosed) this.replies.charge(request, bytes + (unread === 0 ? CALL_BYTES : 0))
+      unread += bytes
+    }
+    // Connect always calls this overload.
+    output.write = ((chunk: Uint8Array, encoding: BufferEncoding, done: WriteCallback) => {
+      charge(chunk.length)
+      return write(chunk, encoding, (error) => {
+        // The caller is reading, so the timeout restarts for the remaining bytes.
+        const remaining = unread - chunk.length
+        this.replies.delete(request)
+        unread = 0
+        if (remaining > 0) charge(remaining)
+        done(error)
+      })
+    }) as Writable["write"]
+    output.end = () => {
+      // Even the end of an HTTP/2 response waits for flow control.
+      charge(1)
+      return end()
+    }
+    output.once("close", () => {
+      isClosed = true
+      this.replies.delete(request)
+    })
   }
 
-  private delete(stream: RequestBody): void {
-    this.bytes -= this.requests.get(stream) ?? 0
-    this.requests.delete(stream)
+  /**
+   * Discards the part of a body that exceeds `bytesMax`. The reader has rejected the request by
+   * then, and a reset would keep its error from the caller.
+   */
+  private limitBody(request: Request, bytesMax: number): void {
+    // Part of the body may have arrived with the headers.
+    let bytes = request.readableLength
+    let cost = bytes
+    request.once("close", () => this.release(request))
+    this.requests.charge(request, cost)
+    // Intercept `push`, because a "data" listener would consume the body before its reader starts.
+    const push = request.push.bind(request)
+    request.push = (chunk: Uint8Array | null) => {
+      if (chunk === null) return push(null)
+      // Copy, because a chunk is a view that would keep the socket's whole read buffer alive.
+      const kept = new Uint8Array(chunk.subarray(0, Math.max(0, bytesMax - bytes)))
+      bytes += kept.length
+      // A request that has been reset can still receive the chunks that were already read.
+      if (kept.length > 0 && this.requests.has(request)) {
+        const chunkCost = Math.max(kept.length, CHUNK_BYTES_MIN)
+        cost += chunkCost
+        if (cost > 2 * bytesMax) this.requests.reset(request)
+        else this.requests.charge(request, chunkCost)
+      }
+      return push(kept)
+    }
   }
 }
 
-const hasBody = (stream: RequestBody): boolean => {
-  if (!(stream instanceof IncomingMessage)) return !stream.endAfterHeaders
-  const { "content-length": length = "0", "transfer-encoding": encoding } = stream.headers
+type WriteCallback = (error?: Error | null) => void
+
+/** A table of unfinished transfers, which resets the oldest transfer at each of its limits. */
+class Transfers {
+  private readonly countMax: number
+  private readonly bytesMax: number
+  private readonly timeoutMs: number
+  /** The transfers, oldest first. */
+  private readonly entries = new Map<Request, { bytes: number; readonly timer: NodeJS.Timeout }>()
+  private bytes = 0
+
+  constructor(countMax: number, bytesMax: number, timeoutMs: number) {
+    this.countMax = countMax
+    this.bytesMax = bytesMax
+    this.timeoutMs = timeoutMs
+  }
+
+  has(request: Request): boolean {
+    return this.entries.has(request)
+  }
+
+  /** Adds bytes to a transfer, and starts its timeout if it is new. */
+  charge(request: Request, bytes: number): void {
+    const entry = this.entries.get(request) ?? {
+      bytes: 0,
+      timer: setTimeout(() => this.reset(request), this.timeoutMs).unref()
+    }
+    this.entries.set(request, entry)
+    entry.bytes += bytes
+    this.bytes += bytes
+    while (this.entries.size > this.countMax || this.bytes > this.bytesMax)
+      this.reset(this.entries.keys().next().value!)
+  }
+
+  reset(request: Request): void {
+    this.delete(request)
+    // HTTP/1.1 cannot reset a request without closing its connection.
+    if (request instanceof IncomingMessage) request.socket?.destroy()
+    else request.close(constants.NGHTTP2_ENHANCE_YOUR_CALM)
+  }
+
+  delete(request: Request): void {
+    const entry = this.entries.get(request)
+    if (entry === undefined) return
+    clearTimeout(entry.timer)
+    this.bytes -= entry.bytes
+    this.entries.delete(request)
+  }
+}
+
+const hasBody = (request: Request): boolean => {
+  if (!(request instanceof IncomingMessage)) return !request.endAfterHeaders
+  const { "content-length": length = "0", "transfer-encoding": encoding } = request.headers
   return length !== "0" || encoding !== undefined
 }

@@ -33,10 +33,9 @@ export class Reflection {
   }
 
   async *serve(requests: AsyncIterable<ServerReflectionRequest>) {
-    for await (const request of requests) {
-      const messageResponse = this.find(request.messageRequest)
-      yield { validHost: request.host, originalRequest: request, messageResponse }
-    }
+    // Responses omit `original_request`, so that no caller can make the node hold its bytes.
+    for await (const { messageRequest } of requests)
+      yield { messageResponse: this.find(messageRequest) }
   }
 
   private find(request: ServerReflectionRequest["messageRequest"]): ReflectionResponse {
@@ -46,18 +45,18 @@ export class Reflection {
         return { case: "listServicesResponse", value: { service } }
       }
       case "fileByFilename":
-        return makeFileResponse(this.files.get(request.value), request.value)
+        return makeFileResponse(this.files.get(request.value))
       case "fileContainingSymbol":
-        return makeFileResponse(this.findFile(request.value), request.value)
+        return makeFileResponse(this.findFile(request.value))
       case "fileContainingExtension": {
         const { containingType, extensionNumber } = request.value
         const found = this.listExtensions(containingType).find(
           (it) => it.number === extensionNumber
         )
-        return makeFileResponse(found?.file, `extension ${extensionNumber} of ${containingType}`)
+        return makeFileResponse(found?.file)
       }
       case "allExtensionNumbersOfType": {
-        if (this.types.getMessage(request.value) === undefined) return makeNotFound(request.value)
+        if (this.types.getMessage(request.value) === undefined) return NOT_FOUND
         const extensionNumber = this.listExtensions(request.value).map((it) => it.number)
         const value = { baseTypeName: request.value, extensionNumber }
         return { case: "allExtensionNumbersResponse", value }
@@ -99,15 +98,14 @@ const encodeDescriptor = (file: DescFile): Uint8Array => {
   return descriptorCache.get(file)!
 }
 
-const makeFileResponse = (file: DescFile | undefined, name: string): ReflectionResponse => {
-  if (file === undefined) return makeNotFound(name)
+const makeFileResponse = (file: DescFile | undefined): ReflectionResponse => {
+  if (file === undefined) return NOT_FOUND
   const fileDescriptorProto = [...collectImports(file)].map(encodeDescriptor)
   return { case: "fileDescriptorResponse", value: { fileDescriptorProto } }
 }
 
-const makeNotFound = (name: string): ReflectionResponse =>
-  makeErrorResponse(Code.NotFound, `not found: ${name}`)
 const makeErrorResponse = (errorCode: Code, errorMessage: string): ReflectionResponse => ({
   case: "errorResponse",
   value: { errorCode, errorMessage }
 })
+const NOT_FOUND = makeErrorResponse(Code.NotFound, "not found")

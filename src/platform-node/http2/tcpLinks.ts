@@ -14,11 +14,12 @@ const FIRST_BYTE = 0
 
 const TCP = "tcp://"
 export const isTcp = (address: string): boolean => address.startsWith(TCP)
+export const toHttp2 = (address: string): string => address.replace(TCP, "")
 
 /** Makes a transport dial HTTP/2 even if the group file says TCP, as needed behind a proxy. */
 export const forceHttp2 = (transport: Transport["Service"]): Transport["Service"] => ({
   ...transport,
-  dial: (address, events) => transport.dial(address.replace(TCP, ""), events)
+  dial: (address, ...rest) => transport.dial(toHttp2(address), ...rest)
 })
 
 /** Opens a link's connection over plain TCP. */

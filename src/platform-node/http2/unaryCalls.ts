@@ -69,10 +69,6 @@ const parseErrorMessage = (body: Uint8Array): string | undefined => {
 
 // ---------------------------------------------------------------- serving
 
-/** Returns true if the request is a binary Protobuf call to the method at `path`. */
-export const isCallTo = (path: string, headers: IncomingHttpHeaders): boolean =>
-  headers[":path"] === path && headers["content-type"] === CONTENT_TYPE
-
 /** Returns a function that responds to a call. Only its first invocation has an effect. */
 export const makeResponder = (stream: ServerHttp2Stream): ((reply: UnaryReply) => void) => {
   let answered = false

@@ -6,17 +6,23 @@
  * pool. Unary calls and health checks go to the node of the matching group and epoch.
  */
 import type { DescService } from "@bufbuild/protobuf"
-import { NO_BYTES } from "../../base/bytes.ts"
 import type { Connection, ConnectionEvents, UnaryEndpoints } from "../../base/ports.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import type { Group } from "../group/Group.ts"
-import type { HostServices, UnaryCall, UnaryPeer, UnaryReply } from "../transport/Transport.ts"
+import {
+  type HostServices,
+  makeUnaryError,
+  type UnaryCall,
+  type UnaryError,
+  type UnaryPeer,
+  type UnaryReply
+} from "../transport/Transport.ts"
 import type { Host } from "./host.ts"
 
 /** The services that one node provides at its host's address. */
 export interface ReplicaServices
   extends Pick<HostServices, "services" | "unary">,
-    Required<Pick<HostServices, "peer">> {
+    Required<Pick<HostServices, "checkUnary" | "peer">> {
   /** Whether gRPC server reflection lists the services. False if clients must authenticate. */
   readonly allowsReflection: boolean
   /** Returns true if the node can serve calls. */
@@ -61,16 +67,28 @@ export class CallRouter implements HostServices {
   readonly peer = (endpoints: UnaryEndpoints): UnaryPeer | Goodbye =>
     this.findByName(endpoints.group)?.peer(endpoints) ?? UNKNOWN_GROUP
 
+  readonly checkUnary = (method: string): UnaryError | undefined => {
+    const node = this.route({ method })
+    return "code" in node ? node : node.checkUnary(method)
+  }
+
+  readonly unary = (call: UnaryCall, done: (reply: UnaryReply) => void) => {
+    const node = this.route(call)
+    if (!("code" in node)) return node.unary(call, done)
+    done(node)
+    return () => {}
+  }
+
   /**
    * Routes a call by its service, because a unary call does not name a group. The call fails if
    * several groups on this host provide that service.
    */
-  readonly unary = (call: UnaryCall, done: (reply: UnaryReply) => void) => {
+  private route(call: Pick<UnaryCall, "method" | "stream">): ReplicaServices | UnaryError {
     const service = call.method.slice(0, call.method.lastIndexOf("/"))
     const running = this.findByService(service)
     const [name, otherName] = new Set(running.map(({ group }) => group.name))
     const node = selectEpoch(running)
-    if (node !== undefined && otherName === undefined) return node.unary(call, done)
+    if (node !== undefined && otherName === undefined) return node
     const ambiguity =
       `groups "${name}" and "${otherName}" both serve it; use a ` +
       "Quorate client to select the group"
@@ -78,8 +96,7 @@ export class CallRouter implements HostServices {
     const reason = node === undefined ? "this host does not serve that service" : ambiguity
     // A stream starts only on a service that is being served, so its node has stopped since then.
     const code = node === undefined && call.stream !== undefined ? "unavailable" : "unimplemented"
-    done({ body: NO_BYTES, code, detail: `${detail}: ${reason}` })
-    return () => {}
+    return makeUnaryError(code, `${detail}: ${reason}`)
   }
 
   readonly isReady = (service: string): boolean | undefined => {

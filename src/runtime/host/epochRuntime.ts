@@ -245,6 +245,7 @@ export class EpochRuntime {
       allowsReflection: checkUnaryAccess(group, "own port") === undefined,
       // An epoch that is over rejects calls, even if its successor has not started yet.
       isReady: () => this.node.isReady && state() !== "over",
+      checkUnary: (method) => this.gateway.check({ method }),
       unary: (call, done) => this.gateway.call(call, done)
     })
     return Effect.mapBoth(opened, {

@@ -16,7 +16,12 @@ import { getMethodId } from "../../wire/messages/message.ts"
 import { checkUnaryAccess } from "../group/hostIdentity.ts"
 import type { Observers } from "../telemetry/attachObservers.ts"
 import { traceIncoming } from "../telemetry/spans.ts"
-import { makeUnaryError, type UnaryCall, type UnaryReply } from "../transport/Transport.ts"
+import {
+  makeUnaryError,
+  type UnaryCall,
+  type UnaryError,
+  type UnaryReply
+} from "../transport/Transport.ts"
 import type { HostBindingOptions } from "./hostBinding.ts"
 import type { ReplicaClient } from "./replicaClient.ts"
 
@@ -27,12 +32,6 @@ export interface GatewayOptions
   readonly observers: Observers
 }
 type ReplyCallback = (reply: UnaryReply) => void
-
-/** Replies immediately, and returns a cancel function that does nothing. */
-const replyNow = (reply: UnaryReply, done: ReplyCallback): (() => void) => {
-  done(reply)
-  return () => {}
-}
 
 export class Gateway {
   private readonly options: GatewayOptions
@@ -55,20 +54,22 @@ export class Gateway {
 
   /** See `UnaryHandler.unary`. */
   call(call: UnaryCall, done: ReplyCallback): () => void {
-    // Check access first, so that a rejected caller cannot discover which methods exist.
-    const entry = call.mounted === undefined ? "own port" : "mounted route"
-    const problem = checkUnaryAccess(this.options.group, entry)
-    if (problem !== undefined) return replyNow(makeUnaryError("unauthenticated", problem), done)
-    const method = this.methods.get(call.method)
-    if (method === undefined) {
-      return replyNow(makeUnaryError("unimplemented", `unknown method ${call.method}`), done)
-    }
-    const rejection = this.validateCall(call, method)
-    if (rejection !== undefined) return replyNow(rejection, done)
-    return this.callAnonymously(call, method, done)
+    const rejection = this.check(call)
+    if (rejection === undefined)
+      return this.callAnonymously(call, this.methods.get(call.method)!, done)
+    done(rejection)
+    return () => {}
   }
 
-  private validateCall(call: UnaryCall, method: MethodSpec): UnaryReply | undefined {
+  /** Returns the error with which the call is rejected, which never depends on its body. */
+  check(call: Omit<UnaryCall, "body" | "deadlineMs">): UnaryError | undefined {
+    // Check access first, so that a rejected caller cannot discover which methods exist.
+    const entry = call.mounted === undefined ? "own port" : "mounted route"
+    const denial = checkUnaryAccess(this.options.group, entry)
+    if (denial !== undefined) return makeUnaryError("unauthenticated", denial)
+    const method = this.methods.get(call.method)
+    if (method === undefined)
+      return makeUnaryError("unimplemented", `unknown method ${call.method}`)
     if (method.call === "phase") {
       const detail = `${call.method} is a PHASE method, which only group members can send`
       return makeUnaryError("unimplemented", detail)

@@ -102,8 +102,16 @@ export interface HostServices extends UnaryHandler {
   readonly accept: (connection: Connection) => ConnectionEvents
   /** The services that standard gRPC and Connect clients may call. */
   readonly services: ReadonlyArray<DescService>
-  /** The services that gRPC server reflection describes. If absent, reflection describes none. */
+  /**
+   * The services that are open to standard clients, which gRPC server reflection describes. The
+   * other services accept only small requests.
+   */
   readonly reflectedServices?: ReadonlyArray<DescService>
+  /**
+   * Returns the error with which `unary` would reject any call to a method, so that the transport
+   * does not have to read the request.
+   */
+  readonly checkUnary?: (method: string) => UnaryError | undefined
   /** Returns the addresses in the group files, whose names are valid in a `Host` header. */
   readonly getAddresses?: () => ReadonlyArray<string>
   /**
@@ -165,8 +173,14 @@ export class Transport extends Context.Service<
      * @param address the remote `host:port`, with the prefix `https://` or `tcp://` if needed
      * @param key the remote member's public key, which service discovery can use to find its
      * address
+     * @param forwardedFor the `X-Forwarded-For` header, if a bridge relays a client's connection
      */
-    readonly dial: (address: string, events: ConnectionEvents, key?: Uint8Array) => Connection
+    readonly dial: (
+      address: string,
+      events: ConnectionEvents,
+      key?: Uint8Array,
+      forwardedFor?: string
+    ) => Connection
     /**
      * Whether the transport itself encrypts every connection and authenticates both ends, even to
      * addresses that do not request TLS. A node then logs no warning about plaintext links.

@@ -122,6 +122,7 @@ export const computeMemoryBounds = (l: Limits, group: GroupShape): ReadonlyArray
     ["rate limiters for peers and clients", links, 2 * ENTRY_BYTES],
     ["bytes of partially received requests", l.requestsArrivingBytesMax, 1],
     ["bytes of requests awaiting decompression", l.requestsArrivingBytesMax, 1],
+    ["bytes of replies that standard clients have not read", l.repliesUnreadBytesMax, 1],
     ["tracked remote addresses", l.addressesMax, 2 * ENTRY_BYTES],
     ["events of traced calls", l.tracesMax * l.traceEventsMax, ENTRY_BYTES],
     ["equivocations kept as evidence", l.evidenceMax, 2 * l.bodyBytesMax],

@@ -52,7 +52,7 @@ const serve = async (relay: Socket): Promise<void> => {
       : undefined
     group.update({ nodes: [{ id: 1, address: group.address(1), tls: useTls }] })
     // The suite cancels calls and reconnects faster than a single address normally may.
-    await group.deploy(1, ConformanceProtocol, { listenTls, sharedAddress: true })
+    await group.deploy(1, ConformanceProtocol, { listenTls, trustedProxies: ["127.0.0.1"] })
     const address = { host: "127.0.0.1", port: group.port(1) }
     const response = { ...address, ...(useTls && { pemCert: serverCreds!.cert }) }
     const bytes = toBinary(ServerCompatResponseSchema, create(ServerCompatResponseSchema, response))

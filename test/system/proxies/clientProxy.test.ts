@@ -25,7 +25,7 @@ const fronted = async (name: ProxyName) => {
     addresses: proxy.addresses(7000),
     clientAddresses: proxy.addresses(7400),
     tls: { clients: true },
-    member: { sharedAddress: true }
+    member: { trustedProxies: ["127.0.0.1"] }
   })
   const front = `localhost:${proxy.address(7400).split(":")[1]}`
   return { group, front }

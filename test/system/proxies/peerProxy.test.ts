@@ -19,7 +19,7 @@ import {
 } from "../../support/sockets/broadcastGroup.ts"
 
 /** The options for a node that is reachable only through a proxy. */
-const BEHIND = { sharedAddress: true }
+const BEHIND = { trustedProxies: ["127.0.0.1"] }
 
 const proxied = async (
   name: ProxyName,

@@ -90,20 +90,24 @@ const NOT_READY = {
     "see quorate-replicated bootstrap --help"
 } as const
 
+const findBootstrapMethod = (method: string) =>
+  Bootstrap.methods.find(({ name }) => method === `${Bootstrap.typeName}/${name}`)?.localName as
+    | BootstrapMethod
+    | undefined
+
 /** Serves the `Bootstrap` service, and rejects links and all other calls. */
 const makeBootstrapHost = (handler: BootstrapHandler): HostServices => ({
   services: [Bootstrap, Members, Inspection, Upgrades],
+  checkUnary: (method) => {
+    if (findBootstrapMethod(method) !== undefined) return undefined
+    handler.onProbe()
+    return makeUnaryError(NOT_READY.code, NOT_READY.detail)
+  },
   unary: ({ method }, done) => {
-    const rpc = Bootstrap.methods.find(({ name }) => method === `${Bootstrap.typeName}/${name}`)
-    if (rpc === undefined) {
-      handler.onProbe()
-      done(makeUnaryError(NOT_READY.code, NOT_READY.detail))
-    } else {
-      void handler.handle(rpc.localName as BootstrapMethod).then(({ ok, message }) => {
-        const reply = create(BootstrapReplySchema, { ok, message })
-        done({ body: toBinary(BootstrapReplySchema, reply) })
-      })
-    }
+    void handler.handle(findBootstrapMethod(method)!).then(({ ok, message }) => {
+      const reply = create(BootstrapReplySchema, { ok, message })
+      done({ body: toBinary(BootstrapReplySchema, reply) })
+    })
     return () => {}
   },
   accept: (connection) => {
