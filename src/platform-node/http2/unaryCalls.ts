@@ -1,6 +1,6 @@
 /**
  * Sends and serves unary Connect calls directly on HTTP/2 streams, without decoding their bodies.
- * Members use these calls for state transfer and on the unary transport.
+ * Members use these calls on the unary transport.
  */
 import {
   type ClientHttp2Stream,
