@@ -109,3 +109,9 @@ export const decodePlan = (
   // Descriptions are compared as bytes, so each epoch must have exactly one encoding.
   return bytesEqual(plan.encodedConfig, description) ? plan : undefined
 }
+
+/** Returns a string that is equal for two plans if they have the same members and quorums. */
+export const formatQuorums = ({ system }: EpochPlan): string => {
+  const { members, weightOf, model, faults, rules, learners } = system
+  return JSON.stringify([members, members.map(weightOf), model, faults, rules, learners])
+}

@@ -28,7 +28,13 @@ import type { EpochPlan } from "../../wire/messages/epochState.ts"
 import type { EpochStatus } from "../../wire/messages/epochStatus.ts"
 import { GroupConfigError, isDataLossError, ReplicaError } from "../group/errors.ts"
 import { type Group, type GroupConfig, parseGroup } from "../group/Group.ts"
-import { decodePlan, type GroupPlan, toEpochPlan, toGroupConfig } from "../group/groupPlan.ts"
+import {
+  decodePlan,
+  formatQuorums,
+  type GroupPlan,
+  toEpochPlan,
+  toGroupConfig
+} from "../group/groupPlan.ts"
 import { checkAdmitted } from "../group/hostIdentity.ts"
 import { withMemberView } from "../group/learnerViews.ts"
 import { checkListenAddress, distrustsRelays, keepsClients } from "../group/linkPolicy.ts"
@@ -597,12 +603,6 @@ export class ReplicaEpochs implements Reconfigurator {
       throw new ReplicaError({ location: this.location, reason, hint })
     }
   }
-}
-
-const formatQuorums = ({ system }: GroupPlan): string => {
-  const { members, model, rules, learners } = system
-  const weights = members.map(system.weightOf)
-  return JSON.stringify([members, weights, model, system.faults, rules, learners])
 }
 
 const NO_OTHER_EPOCH = "this node is no longer a member and can be stopped"

@@ -224,7 +224,7 @@ export const parseSignedRequest = (
   return { kind: "request", ...header, body: copy(body), ...(proof && { proof }) }
 }
 
-/** A view would keep the member's whole message in memory, which the call's quota does not count. */
+/** A view would keep the member's whole message in memory, which no quota of the call counts. */
 const copy = (bytes: Uint8Array): Uint8Array => new Uint8Array(bytes)
 
 /** Avoids encoding a batch twice when it is applied tentatively and later decided. */
