@@ -113,11 +113,15 @@ export class SimReplica {
       )
     }
     this.endpoint = group
-    network.attach(this.node, (node) =>
-      this.withChannelChecks(
-        group.makePort(node === undefined ? node : { node, address: `node ${node}` })
-      )
-    )
+    network.attach(this.node, (node) => {
+      const port = group.makePort(node === undefined ? node : { node, address: `node ${node}` })
+      const hello: typeof port.hello = (peerHello) => {
+        // The seeds that tests and documentation record depend on this draw.
+        this.options.random.bytes(16)
+        return port.hello(peerHello)
+      }
+      return this.withChannelChecks({ ...port, hello })
+    })
     world.fetches.attach(this.node, this, serveFetches(core, this.options))
     let skippedMs = 0
     const tick = (): void => {
