@@ -42,7 +42,14 @@ it("quorate recover reports invalid input without creating any files", () => {
   mkdirSync(data)
   writeFileSync(
     join(data, "epochs"),
-    encodeMetadataFile({ ended: 0, digests: [], formerKeys: [], live: [], canceled: [] })
+    encodeMetadataFile({
+      ended: 0,
+      digests: [],
+      formerKeys: [],
+      live: [],
+      canceled: [],
+      requesters: {}
+    })
   )
   assert.match(run()!, /data: data directory is empty or missing/)
   assert.match(run("7")!, /group "g": unknown node 7; expected one of 1, 2, 3, 4/)

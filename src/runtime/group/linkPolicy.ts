@@ -36,16 +36,13 @@ export const canConnect = (
   return operators?.has(hex) === true || isMember(keys, hostKey)
 }
 
-/** Returns true if nodes check whose signed requests their peers embed in messages. */
-export const distrustsRelays = ({ faults, clients }: AccessConfig): boolean =>
-  faults === "byzantine" && clients !== "any"
+/** The keys, in hexadecimal, whose signed requests a node accepts inside its peers' messages. */
+export type Requesters = "any" | ReadonlyArray<string>
 
-/** Returns true if `after` admits every client that `before` does. */
-export const keepsClients = (before: AccessConfig, after: AccessConfig): boolean => {
-  if (before.clients === "any") return after.clients === "any"
-  const listed = [...before.clients, ...(before.operators ?? [])]
-  return listed.every((hex) => canConnect(after, fromHex(hex)!))
-}
+export const listRequesters = ({ faults, clients, operators, keys }: AccessConfig): Requesters =>
+  faults === "crash" || clients === "any"
+    ? "any"
+    : [...clients, ...(operators ?? []), ...[...keys.values()].map(toHex)]
 
 export const isMember = (keys: AccessConfig["keys"], hostKey: Uint8Array): boolean =>
   [...keys.values()].some((key) => bytesEqual(key, hostKey))

@@ -13,6 +13,7 @@
 
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
+import { toHex } from "../../base/bytes.ts"
 import type { Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Disk } from "../../base/ports.ts"
@@ -36,7 +37,7 @@ import { ReplicaError } from "../group/errors.ts"
 import type { Group } from "../group/Group.ts"
 import { applyGroupLimits } from "../group/groupLimits.ts"
 import { checkUnaryAccess } from "../group/hostIdentity.ts"
-import { canConnect, distrustsRelays, getCaller, isLoopback } from "../group/linkPolicy.ts"
+import { getCaller, isLoopback, type Requesters } from "../group/linkPolicy.ts"
 import { getPreciseMs, type Observers, observeNode } from "../telemetry/attachObservers.ts"
 import { type LogPrinter, recordLine } from "../telemetry/operatorLog.ts"
 import { randomBytes } from "../transport/clocks.ts"
@@ -61,6 +62,7 @@ export interface ReplicaDeps extends ReplicaSetup {
 export interface EpochRuntimeOptions {
   readonly deps: ReplicaDeps
   readonly group: Group["Service"]
+  readonly requesters: Requesters
   /** The epoch's storage, or `undefined` if the node has no disk. */
   readonly disk: Disk | undefined
   /** Whether to create an empty WAL if none exists. */
@@ -290,7 +292,7 @@ export class EpochRuntime {
   }
 
   private makeBinding({ protocols, observers }: ReturnType<typeof observeNode>): HostBinding {
-    const { deps, group, ports } = this.options
+    const { deps, group, ports, requesters } = this.options
     const { member, transport, limits, sharedHost } = deps
     const location = `node ${member.id} of group "${group.name}"`
     const { signer, verifier, makeCore } = member
@@ -299,9 +301,8 @@ export class EpochRuntime {
     if (threshold !== undefined && "reason" in threshold)
       throw new ReplicaError({ location, ...threshold })
     const scope = { digest, epoch: 0 }
-    const isListed = distrustsRelays(group)
-      ? (key: Uint8Array) => canConnect(group, key)
-      : undefined
+    const listed = requesters === "any" ? undefined : new Set(requesters)
+    const isListed = listed && ((key: Uint8Array) => listed.has(toHex(key)))
     const keyring = signer && verifier && { scope, keys, signer, verifier, isListed, threshold }
     try {
       return new HostBinding({

@@ -85,6 +85,21 @@ describe("epoch descriptions", () => {
 })
 
 describe("EpochStore", () => {
+  it("keeps a removed client's requests valid until its epoch ends", () => {
+    const [a, b] = ["a".repeat(64), "b".repeat(64)]
+    const withClients = (epoch: number, clients: "any" | ReadonlyArray<string>) => {
+      const nodes = config(epoch, 1).nodes.map((it) => ({ ...it, key: "1".repeat(64) }))
+      return toEpochPlan(makeGroup({ ...config(epoch), faults: "byzantine", f: 0, nodes, clients }))
+    }
+    const disk = diskAt(join(makeTempDir(), "data"))
+    for (const clients of [[a], [b], []]) storeAt(disk).add(withClients(1, clients))
+    assert.includeMembers([...storeAt(disk).getRequesters(withClients(1, []))], [a, b])
+    assert.notInclude(storeAt(disk).getRequesters(withClients(2, [b])), a)
+    storeAt(disk).add(withClients(2, "any"))
+    assert.equal(storeAt(disk).getRequesters(withClients(2, [b])), "any")
+    disk.close()
+  })
+
   it("stores epoch 1 at the top of the data directory and later epochs in subdirectories", () => {
     const folder = join(makeTempDir(), "data")
     const disk = diskAt(folder)

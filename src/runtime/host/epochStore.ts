@@ -13,6 +13,7 @@
  * nowhere else. That store is moved to `quarantined-epochs` instead of being deleted. The
  * quarantine is laid out like a data directory, so that `quorate recover` can read it.
  */
+
 import { bytesEqual, fromHex, toHex } from "../../base/bytes.ts"
 import { getErrorHint, getErrorMessage, isDataLoss } from "../../base/errorMessage.ts"
 import { LIMITS } from "../../base/limits.ts"
@@ -20,6 +21,7 @@ import type { Disk, DiskFailure } from "../../base/ports.ts"
 import { encodeMetadataFile, readMetadataFile } from "../../server/wal/metadataFile.ts"
 import type { StorageProblem } from "../../server/wal/wal.ts"
 import { decodePlan, type GroupPlan, toEpochPlan } from "../group/groupPlan.ts"
+import { listRequesters, type Requesters } from "../group/linkPolicy.ts"
 
 /** The third argument of {@link decodePlan}. */
 type View = Parameters<typeof decodePlan>[2]
@@ -48,13 +50,22 @@ interface EpochManifest {
    * the other members may still choose a canceled epoch as the successor.
    */
   readonly canceled: ReadonlyArray<GroupPlan>
+  /** By epoch number. See {@link EpochStore.getRequesters}. */
+  readonly requesters: Readonly<Record<number, Requesters>>
   readonly recovered?: RecoveryPoint | undefined
 }
 
 /** The name prefix of a directory that is being deleted. */
 const DISCARDED_PREFIX = "discarded-"
 
-const NO_EPOCHS: EpochManifest = { ended: 0, digests: [], formerKeys: [], live: [], canceled: [] }
+const NO_EPOCHS: EpochManifest = {
+  ended: 0,
+  digests: [],
+  formerKeys: [],
+  live: [],
+  canceled: [],
+  requesters: {}
+}
 
 /** {@link EpochManifest} as it is stored, with digests in hex and each epoch as its group file. */
 interface EpochsFile {
@@ -63,6 +74,7 @@ interface EpochsFile {
   readonly formerKeys: ReadonlyArray<string>
   readonly live: ReadonlyArray<unknown>
   readonly canceled: ReadonlyArray<unknown>
+  readonly requesters: EpochManifest["requesters"]
   readonly recovered?: { readonly index: number; readonly digests: ReadonlyArray<string> }
 }
 
@@ -134,6 +146,16 @@ export class EpochStore {
   }
 
   /**
+   * Returns every client that this node's group files have admitted during the epoch. A removed
+   * client cannot connect, but its requests must stay valid. Otherwise, a lagging node could never
+   * accept the messages that it has missed.
+   */
+  getRequesters({ number, group }: GroupPlan): Requesters {
+    const [earlier, current] = [this.manifest.requesters[number] ?? [], listRequesters(group)]
+    return earlier === "any" || current === "any" ? "any" : [...new Set([...earlier, ...current])]
+  }
+
+  /**
    * Opens an epoch's store.
    *
    * @throws Error with a message for the operator if the disk fails
@@ -174,6 +196,7 @@ export class EpochStore {
     this.write({
       ...this.manifest,
       canceled,
+      requesters: { ...this.manifest.requesters, [plan.number]: this.getRequesters(plan) },
       live: [...live, plan].sort((a, b) => a.number - b.number)
     })
   }
@@ -240,18 +263,22 @@ export class EpochStore {
 
   private write(manifest: EpochManifest): void {
     const { ended, digests, formerKeys, live, canceled, recovered } = manifest
+    const requesters = Object.fromEntries(
+      [...live, ...canceled].map(({ number }) => [number, manifest.requesters[number] ?? []])
+    )
     const file: EpochsFile = {
       ended,
       digests: digests.map(toHex),
       formerKeys,
       live: live.map(toGroupJson),
       canceled: canceled.map(toGroupJson),
+      requesters,
       ...(recovered && {
         recovered: { index: recovered.index, digests: recovered.digests.map(toHex) }
       })
     }
     this.disk.create(MANIFEST_FILE, encodeMetadataFile(file))
-    this.manifest = manifest
+    this.manifest = { ...manifest, requesters }
   }
 
   /** Returns the numbers of the ended epochs whose stores still exist. */
@@ -316,8 +343,7 @@ const parseManifest = (file: EpochsFile, group: string, view?: View): EpochManif
     index: file.recovered.index,
     digests: parseDigests(file.recovered.digests)
   }
-  const { ended, formerKeys } = file
-  return { ended, digests: parseDigests(file.digests), formerKeys, live, canceled, recovered }
+  return { ...file, digests: parseDigests(file.digests), live, canceled, recovered }
 }
 
 const isEveryDefined = <T>(items: ReadonlyArray<T | undefined>): items is ReadonlyArray<T> =>

@@ -37,7 +37,7 @@ import {
 } from "../group/groupPlan.ts"
 import { checkAdmitted } from "../group/hostIdentity.ts"
 import { withMemberView } from "../group/learnerViews.ts"
-import { checkListenAddress, distrustsRelays, keepsClients } from "../group/linkPolicy.ts"
+import { checkListenAddress, listRequesters } from "../group/linkPolicy.ts"
 import { validateGroup, validateHandover, validateReconfigurable } from "../group/requirements.ts"
 import { makeClock } from "../transport/clocks.ts"
 import { makeEndedEpochPort } from "./endedEpoch.ts"
@@ -295,8 +295,6 @@ export class ReplicaEpochs implements Reconfigurator {
     const { live = [], canceled = [], ended = 0 } = store ?? {}
     const last = Math.max(ended, ...[...live, ...canceled].map(({ number }) => number))
     if (file.number > last) return [...live, file]
-    const current = live.find(({ number }) => number === file.number)
-    if (current !== undefined) this.checkClientsKept(current.group)
     // Until a second epoch is announced, the file may change anything but the quorums, because the
     // new ones might not intersect the old ones.
     if (last === 1 && ended === 0) {
@@ -315,25 +313,6 @@ export class ReplicaEpochs implements Reconfigurator {
       reason: `epoch ${file.number} has ended, and the data directory contains no later epoch`,
       hint: "start the node with the latest group file, or retire it if it is no longer a member"
     })
-  }
-
-  /**
-   * A node rejects a peer's message that contains a request from an unlisted client. If the list
-   * shrank within an epoch, a lagging node could never accept the messages that it has missed.
-   *
-   * @throws ReplicaError if the group file removes a client whose requests the epoch may contain
-   */
-  private checkClientsKept(stored: Group["Service"]): void {
-    const { group, parts } = this
-    const relaysRequests = parts.protocols.some(({ spec }) =>
-      spec.methods.some(({ call, signed }) => call === "multiparty" && signed === true)
-    )
-    if (!relaysRequests || !distrustsRelays(group) || keepsClients(stored, group)) return
-    throw this.makeError(
-      group.epoch,
-      "the group file removes a client, which in a Byzantine group is a membership change",
-      'restore the group file, and announce the new list with a higher "epoch"'
-    )
   }
 
   /**
@@ -393,6 +372,7 @@ export class ReplicaEpochs implements Reconfigurator {
     const init = !this.starting || (!isInManifest && (parts.member.init || this.runtimes.size > 0))
     const runtime = yield* EpochRuntime.open({
       deps: parts,
+      requesters: store?.getRequesters(plan) ?? listRequesters(group),
       group,
       init,
       disk: store === undefined ? parts.member.disk : this.getDisk(number, store),

@@ -4,8 +4,6 @@ import { writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Exit, Fiber, Layer, Scope } from "effect"
-import { pbft } from "../../../apps/pbft/protocol.ts"
-import { store } from "../../../apps/pbft/store.ts"
 import { CounterNode } from "../../../examples/counter/counter.ts"
 import { RegisterNode } from "../../../examples/register/node.ts"
 import * as NodeGroup from "../../../src/platform-node/NodeGroup.ts"
@@ -262,20 +260,6 @@ describe("reconfiguration", () => {
       // A group that is no longer changing may run it, but a new member cannot begin its epoch.
       const { reconfigurator } = yield* node(at, 5, 2, protocol)
       assert.include(yield* getError(reconfigurator.activate(2)), expected)
-    }).pipe(Effect.scoped)
-  )
-
-  it.live("lets a restart add a client whose requests members order, but not remove one", () =>
-    Effect.gen(function* () {
-      const at = yield* place
-      const [first, second] = [1, 2].map(() => NodeGroup.generateKey().publicKey)
-      const restart = (clients: ReadonlyArray<string>) => {
-        writeFileSync(getEpochFile(at.folder, 1), JSON.stringify({ ...at.files[0], clients }))
-        return Effect.scoped(node(at, 1, 1, pbft(store)))
-      }
-      yield* restart([first!])
-      yield* restart([first!, second!])
-      assert.include(String(yield* Effect.flip(restart([first!]))), "removes a client")
     }).pipe(Effect.scoped)
   )
 
