@@ -149,7 +149,8 @@ it("a replica that has been replaced does not rejoin the group", async () => {
   const group = { group: "shop", nodes: [{ id: 3, address: gone }] }
   writeFileSync(join(data, "identity.json"), encodeMetadataFile({ id: 3, group, hasJoined: true }))
   mkdirSync(join(data, "3"))
-  writeFileSync(join(data, "3", "epochs"), encodeMetadataFile({ ended: 1, digests: [], live: [] }))
+  const epochs = { ended: 1, digests: [], live: [], requesters: {} }
+  writeFileSync(join(data, "3", "epochs"), encodeMetadataFile(epochs))
   const why = await start(3, [a, b, gone], data).then(() => "", String)
   assert.match(why, /is no longer a member of the group \(members: .*\): stop this replica/)
 })
