@@ -6,23 +6,20 @@
  * `system.size` ballots, it does so at once if the leader is known to lag (the ballot is then
  * "skipped"), or if the leader proposes a call that the node rejects. Otherwise such a leader would
  * cost a timeout in every slot that it leads.
- *
- * A slot has a limited number of ballots, which bounds its memory. Invariant: in the second half of
- * these ballots, every ballot change requires the full timeout of a correct node. Because the
- * timeouts grow exponentially, Byzantine nodes, wrong suspicions and restarts cannot use up the
- * ballots quickly.
  */
 import { Ballot, type NodeId, type QuorumSystem } from "quorate"
 import { type Bits, toBits } from "./learnerGraph.ts"
 import { isLagging } from "./progress.ts"
 import { type Context, getPendingSlot, isDecided, type On, type When } from "./state.ts"
 
-/** The maximum number of ballots in a slot. Their timeouts add up to about ten days. */
-export const BALLOTS_MAX = 63
 /** The timeout of the first ballots of every slot. */
 const BALLOT_TIMEOUT_MS = 150
 /** The timeout doubles after this number of failed ballots. */
 const FAILURES_PER_DOUBLING = 3
+/** The timeout is at most 512 times the first, or 77 seconds. */
+const DOUBLINGS_MAX = 9
+/** The ballots in which a restart shortens the timeout. */
+const BRIEF_BALLOTS = 32
 
 export const byBallot = {
   lane: "slots",
@@ -35,7 +32,7 @@ export const getLeader = (slot: number, ballot: number, system: QuorumSystem): N
 
 /** Returns the ballot timeout in milliseconds after `failures` ballots of the slot have failed. */
 export const getTimeoutMs = (failures: number): number =>
-  BALLOT_TIMEOUT_MS * 2 ** Math.floor(failures / FAILURES_PER_DOUBLING)
+  BALLOT_TIMEOUT_MS * 2 ** Math.min(DOUBLINGS_MAX, Math.floor(failures / FAILURES_PER_DOUBLING))
 
 const isSkipped = ({ state, system }: Context, slot: number, ballot: number): boolean =>
   ballot < system.size && isLagging(state, system.rank(getLeader(slot, ballot, system)))
@@ -58,11 +55,10 @@ export const getFailedLeaders = (context: Context, slot: number, ballot: number)
  */
 const requestNextBallot = (context: Context, slot: number, current: number) => {
   const requests = []
-  for (let ballot = current + 1; ballot < BALLOTS_MAX; ballot++) {
+  for (let ballot = current + 1; ; ballot++) {
     requests.push(context.forward.ballotChange({ slot, ballot }))
-    if (!isSkipped(context, slot, ballot)) break
+    if (!isSkipped(context, slot, ballot)) return requests
   }
-  return requests
 }
 
 /**
@@ -86,8 +82,8 @@ export const updateBallotTimer = (context: Context) => {
   const ballot = state.open.get(slot)?.currentBallot ?? 0
   if (waiting?.slot === slot && waiting.ballot === ballot) return []
   // A restarted node has no reason to expect the current ballot to succeed, so it waits briefly.
-  // The later ballots are exempt, because a node in a crash loop would use up one per restart.
-  const isBrief = waiting === undefined && ballot < BALLOTS_MAX / 2
+  // The later ballots are exempt, because a node in a crash loop would add one to the DAG each time.
+  const isBrief = waiting === undefined && ballot < BRIEF_BALLOTS
   const failures = isBrief ? 0 : getFailedBallots(context, slot, ballot).length
   const timeoutMs = getTimeoutMs(failures)
   return [
@@ -110,7 +106,6 @@ export const onBallotTimeout: When = (context) => {
  */
 export const ballotChange: On<"ballotChange"> = {
   ...byBallot,
-  isValid: ({ message }) => message.ballot < BALLOTS_MAX,
   each: ({ votes, index, round, state, system, persist, forward, report }) => {
     if (!votes.agreed(system.oneCorrect)) return []
     if (isDecided(state, index) || round <= (state.open.get(index)?.currentBallot ?? 0)) return []

@@ -21,7 +21,6 @@ import { agree, graph, threshold } from "../../test/support/hetpaxos/graphs.ts"
 import { receive } from "../../test/support/stepped/engineHelpers.ts"
 import { makeRequest, makeSession } from "../../test/support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../test/support/stepped/steppedGroup.ts"
-import { BALLOTS_MAX, getTimeoutMs } from "./ballots.ts"
 import { ENTRY_LENGTH_MAX, log } from "./log.ts"
 import { hetpaxos } from "./protocol.ts"
 
@@ -202,14 +201,7 @@ it("a node answers a retried call from a checkpoint that it has fetched", () => 
   expect(group.append(16, 50)).toEqual([1, 2, 3, 4])
 })
 
-it("a slot has enough ballots and message positions to stay undecided for a week", () => {
-  const timeouts = Array.from({ length: BALLOTS_MAX }, (_, ballot) => getTimeoutMs(ballot))
-  expect(timeouts.reduce((sum, ms) => sum + ms, 0)).toBeGreaterThan(7 * 86_400_000)
-  // Each ballot needs a promise and a vote, and positions start at 1.
-  expect(SPEC.stateful!.lanes!["slots"]!.rounds).toBeGreaterThan(2 * BALLOTS_MAX)
-})
-
-it("repeated restarts consume at most half of a slot's ballots", () => {
+it("repeated restarts shorten only the first 32 ballots of a slot", () => {
   const group = new Group()
   let requested = 0
   // No ballot can succeed, because only requests for the next ballot arrive.
@@ -229,7 +221,7 @@ it("repeated restarts consume at most half of a slot's ballots", () => {
     }
     group.advance(200)
   }
-  expect(requested).toBe(Math.ceil(BALLOTS_MAX / 2))
+  expect(requested).toBe(32)
 })
 
 it("nodes that only another learner trusts cannot force a ballot change", () => {

@@ -201,10 +201,18 @@ const receive = (state: State, signed: Proof.Verified<Proof.SignedMessage>): voi
     message.proposal.length === 0 ? undefined : proposals.get(toHex(message.proposal))
   // Ignore a promise that does not reference a valid proposal.
   if (message.proposal.length > 0 && promisedBallot === undefined) return
+  const refs = message.refs.map(toHex)
+  const ballot = promisedBallot?.number ?? getHighestBallot(slot, refs)
+  // A ballot takes one promise, and one vote per learner. A Byzantine acceptor could claim a
+  // position that only this node's lane has grown to, and peers would miss that reference.
+  if (message.position > (ballot + 1) * (state.graph.learners.length + 1)) return
   const author = state.members.indexOf(signed.author)
-  addMessage(state.graph, slot, { name, author, refs: message.refs.map(toHex), promisedBallot })
+  addMessage(state.graph, slot, { name, author, refs, promisedBallot })
   closeIfDone(state, signed.index)
 }
+
+const getHighestBallot = ({ nodes }: Slot, names: ReadonlyArray<string>): number =>
+  Math.max(0, ...names.map((name) => nodes.get(name)?.ballot.number ?? 0))
 
 /** Returns the batch that a ballot's value stands for. */
 export const getBatch = (

@@ -84,8 +84,7 @@ export const compactSlots: When = ({
   setLowWatermark,
   wait
 }) => {
-  const { applied, lowWatermark, last } = slots
-  const window = last + 1 - lowWatermark
+  const { applied, lowWatermark, window } = slots
   let { acceptedBytes } = state
   if (acceptedBytes <= bodyBytesMax && applied - lowWatermark < window / 2) return wait
   let from = lowWatermark

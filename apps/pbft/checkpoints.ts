@@ -32,8 +32,9 @@ export const getWindow = (system: QuorumSystem): number => {
  * slots, so in a large group the high water mark is lowered to match {@link getWindow}.
  */
 export const getWatermarks = ({ lanes, system }: Pick<Parameters<When>[0], "lanes" | "system">) => {
-  const { lowWatermark, last } = lanes.slots
-  return { lowWatermark, last: Math.min(last, lowWatermark + getWindow(system) - 1) }
+  const { lowWatermark } = lanes.slots
+  const window = Math.min(lanes.slots.window, getWindow(system))
+  return { lowWatermark, last: lowWatermark + window - 1, window }
 }
 
 /**

@@ -28,7 +28,7 @@ import {
 
 /** The maximum number of commands in a block. */
 const BATCH = 256
-/** The maximum number of open heights. Nodes take a checkpoint every half window. */
+/** The number of open heights, unless none commits. Nodes take a checkpoint every half window. */
 const WINDOW = 128
 /** The base interval at which a node checks that the leader is serving its calls. */
 const VIEW_TIMEOUT_MS = 1000
@@ -131,6 +131,10 @@ const update = (
   ...(block && block.view === top!.view ? commit(context, block) : [])
 ]
 
+/** Keeps the blocks since the previous checkpoint, which a slightly lagging node may fetch. */
+const prune = ({ lanes, persist }: Context<"lanes" | "persist">, checkpoint: number) =>
+  persist.pruned(Math.max(0, checkpoint - Math.ceil(lanes.blocks.window / 2)))
+
 /** The paper's `onNextSyncView`: requests a view and sends `qc_high` with the request. */
 const requestView = (
   { state, update, forward }: Context<"state" | "update" | "forward">,
@@ -183,9 +187,9 @@ export const HotStuffNode = HotStuff.protocol(
     }),
     record: RecordSchema,
     evolve: {
-      block: ({ blocks }, block) => {
-        blocks.set(toKey({ id: block.digest }), block)
-        for (const [key, old] of blocks) if (old.height <= block.height - WINDOW) blocks.delete(key)
+      block: ({ blocks }, block) => void blocks.set(toKey({ id: block.digest }), block),
+      pruned: ({ blocks }, last) => {
+        for (const [key, { height }] of blocks) if (height <= last) blocks.delete(key)
       }
     },
     lookup: ({ state, index, name }) => {
@@ -193,7 +197,7 @@ export const HotStuffNode = HotStuff.protocol(
       return block?.height === index ? { content: block.bytes } : undefined
     },
     lanes: {
-      blocks: { window: WINDOW, rounds: "latest", manualWatermark: true },
+      blocks: { window: WINDOW, rounds: "latest", manualWatermark: true, grows: "window" },
       views: { rounds: "latest" },
       checkpoints: { rounds: "latest" }
     },
@@ -261,10 +265,14 @@ export const HotStuffNode = HotStuff.protocol(
     },
     onSnapshotTaken: ({ index, digest, length, forward }) =>
       forward.checkpoint({ index, digest, length }),
-    onSnapshotInstalled: ({ snapshot, offer, forward }) => {
+    onSnapshotInstalled: ({ snapshot, offer, forward, ...context }) => {
       const installed = snapshot()
       const { index, digest, length } = installed
-      return [offer(installed), forward.checkpoint({ index, digest, length })]
+      return [
+        prune(context, index),
+        offer(installed),
+        forward.checkpoint({ index, digest, length })
+      ]
     }
   },
   {
@@ -353,10 +361,10 @@ export const HotStuffNode = HotStuff.protocol(
             ...(isBehind(state, applied) ? [] : [setTimer("catchUp", CATCH_UP_MS, applied)])
           ]
         },
-        quorum: ({ votes, lanes, setLowWatermark, wait }) =>
-          votes.value.index > lanes.blocks.applied
+        quorum: ({ round: index, setLowWatermark, wait, ...context }) =>
+          index > context.lanes.blocks.applied
             ? wait
-            : setLowWatermark("blocks", votes.value.index + 1)
+            : [prune(context, index), setLowWatermark("blocks", index + 1)]
       }
     }
   }

@@ -52,7 +52,7 @@ export interface Options {
 }
 const DEFAULTS: Options = { depth: 16, interval: 32, timeoutMs: 500 }
 
-/** The maximum number of rounds that a node stores. */
+/** The number of rounds that a node stores, unless they pass without a checkpoint. */
 const WINDOW = 512
 const MEMBERS_MAX = 128
 /** A node that has produced no block for this many rounds owns no requests. */
@@ -279,7 +279,7 @@ export const mysticeti = <App, Op extends DescMessage, Res extends DescMessage>(
       checkGroup: (system) => checkGroup(system, settings),
       lanes: {
         log: { window: 256 },
-        dag: { window: WINDOW, manualWatermark: true },
+        dag: { window: WINDOW, manualWatermark: true, grows: "window" },
         checkpoints: { window: 2, rounds: "latest" }
       },
       stateMachine: { ...Replication.toSpec(stateMachine), reconfigurable: false },

@@ -7,7 +7,7 @@ import type { Directive, NodeId, QuorumSystem, ReadOnly } from "quorate"
 import { CommandSchema, type Entry, Raft, RecordSchema } from "./gen/raft/v1/raft_quorate.ts"
 
 const [FOLLOWER, CANDIDATE, LEADER] = [0, 1, 2]
-/** The maximum number of uncommitted entries. Calls use only half, leaving space for no-ops. */
+/** The number of uncommitted entries. Calls use only half, and no-ops can extend the window. */
 const WINDOW = 1024
 const HEARTBEAT_MS = 100
 
@@ -61,11 +61,13 @@ export const RaftNode = Raft.protocol(
         // "If an existing entry conflicts with a new one, delete it and all that follow it."
         state.last = index
         state.log.set(index, entry)
-        state.log.delete(index - WINDOW - 1)
+      },
+      compacted: ({ log }, first) => {
+        for (const index of log.keys()) if (index < first) log.delete(index)
       }
     },
     lanes: {
-      log: { window: WINDOW, rounds: "latest", manualWatermark: true },
+      log: { window: WINDOW, rounds: "latest", manualWatermark: true, grows: "window" },
       terms: { rounds: "latest" }
     },
     stateMachine: {
@@ -99,16 +101,17 @@ export const RaftNode = Raft.protocol(
           : again
       }
     },
-    onTurnEnd: ({ state, lanes: { log }, calls, setLowWatermark, update, forward }) => {
+    onTurnEnd: ({ state, lanes: { log }, calls, setLowWatermark, persist, update, forward }) => {
       // Applied indexes can be closed, because this node has already broadcast their entries.
       const done = log.applied < log.lowWatermark ? [] : [setLowWatermark("log", log.applied + 1)]
+      if (state.log.has(log.applied - WINDOW)) done.push(persist.compacted(log.applied))
       if (state.role !== LEADER) return done
       const { currentTerm: term } = state
       const entries = []
       let index = state.last
       let prevLogTerm = termAt(state, index)
       for (const { number, call, message } of calls.after(state.appended)) {
-        if (index > log.applied + WINDOW / 2) break
+        if (index > log.applied + log.window / 2) break
         const command = { call, amount: message.amount }
         const entry = { index: ++index, term, prevLogTerm, command }
         entries.push(forward.appendEntries({ term, entry }), update.appended(number))

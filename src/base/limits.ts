@@ -564,6 +564,9 @@ export const INPUT_KEY_LIMITS = {
   keyLengthMax: 16_383
 } as const
 
+/** The largest multiple of its declared size to which a lane grows, which takes 68 years. */
+export const LANE_GROWTH_MAX = 32
+
 /** Returns the tick interval of an idle node or client, which is one second by default. */
 export const idleTickMs = ({ tickMs, keepAliveMs }: Limits): number =>
   Math.max(tickMs, Math.min(20 * tickMs, keepAliveMs / 15))

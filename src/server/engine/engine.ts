@@ -390,6 +390,7 @@ const handleInput = (state: EngineState, input: Input): void => {
       expireCalls(state)
       evictAbandoned(state)
       retryEarlyVotes(state)
+      growLanes(state)
       requestParents(state)
       warnIfNearlyFull(state)
       prepareSnapshots(state)
@@ -397,6 +398,16 @@ const handleInput = (state: EngineState, input: Input): void => {
       return endTurn(state, true)
     default:
       return unreachable(input)
+  }
+}
+
+/** An idle node's rare ticks suffice, because a lane grows at most once per second. */
+const growLanes = (state: EngineState): void => {
+  for (const lane of state.lanes.values()) {
+    if (!lane.growIfStuck(state.atMs)) continue
+    state.requestDroppedIn(lane)
+    for (const protocol of state.handlers.protocols.values())
+      if (lane.key in protocol.lanes) state.activeProtocols.add(protocol)
   }
 }
 

@@ -28,8 +28,8 @@ const describeProtocol = ({ name, methods, stateful }: ProtocolSpec): Part => [
     .sort(compareByName),
   Object.entries(stateful?.lanes ?? {})
     .map(([lane, spec]): Part => {
-      const { window = 0, rounds = 1, manualWatermark: setLowWatermark = false } = spec
-      return [lane, window, rounds, setLowWatermark]
+      const { window = 0, rounds = 1, manualWatermark = false, grows } = spec
+      return [lane, window, rounds, manualWatermark, ...(grows ? [grows] : [])]
     })
     .sort(compareByName)
 ]

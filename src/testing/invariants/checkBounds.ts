@@ -2,10 +2,13 @@
  * Checks that memory is bounded (guarantee P8). A node's engine reports the size of each of its
  * tables, and this file compares those sizes with the worst cases that worstCase.ts computes.
  */
-import type { Limits } from "../../base/limits.ts"
+import { LANE_GROWTH_MAX, type Limits } from "../../base/limits.ts"
 import { getRules } from "../../server/engine/handlers/rules.ts"
-import type { ProtocolSpec } from "../../server/engine/types/protocol.ts"
+import type { LaneSpec, ProtocolSpec } from "../../server/engine/types/protocol.ts"
 import { computeMemoryBounds, type GroupShape } from "./worstCase.ts"
+
+const getGrowth = (lane: LaneSpec | undefined, limit: LaneSpec["grows"]): number =>
+  lane?.grows === limit ? LANE_GROWTH_MAX : 1
 
 /** Returns the parameters that determine the worst-case memory use of a single-protocol group. */
 export const toGroupShape = (spec: ProtocolSpec, members: number): GroupShape => {
@@ -16,9 +19,12 @@ export const toGroupShape = (spec: ProtocolSpec, members: number): GroupShape =>
     const { lane = "", rounds = 1 } = typeof handler === "function" ? {} : handler
     rules = Math.max(rules, getRules(handler).length)
     const retainedRounds = lanes[lane]?.rounds ?? rounds
-    rows += retainedRounds === "latest" ? 1 : retainedRounds
+    rows += retainedRounds === "latest" ? 1 : retainedRounds * getGrowth(lanes[lane], "rounds")
   }
-  const laneInstances = Object.values(lanes).reduce((sum, { window = 1 }) => sum + window, 0)
+  const laneInstances = Object.values(lanes).reduce(
+    (sum, lane) => sum + (lane.window ?? 1) * getGrowth(lane, "window"),
+    0
+  )
   const applications = spec.stateful?.stateMachine ? 1 : 0
   return { members, rows, laneInstances, applications, rules }
 }

@@ -8,7 +8,6 @@ import { Effect } from "effect"
 import { Proof } from "quorate"
 import { Attack } from "quorate/testing"
 import { toPrograms } from "#internal/testing"
-import { BALLOTS_MAX } from "../../../apps/hetpaxos/ballots.ts"
 import { makeClient } from "../../../apps/hetpaxos/client.ts"
 import { log } from "../../../apps/hetpaxos/log.ts"
 import { HetPaxos, hetpaxos } from "../../../apps/hetpaxos/protocol.ts"
@@ -56,8 +55,8 @@ export const splitVotesAndFallSilent = (suite: Suite) =>
     }
   })
 
-/** Node 4 proposes two values in the last ballot of slot 1, which it leads, and does not vote. */
-export const equivocateInLastBallot = (suite: Suite) =>
+/** Node 4 proposes two values in a late ballot of slot 1, which it leads, and does not vote. */
+export const equivocateInLateBallot = (suite: Suite) =>
   runScenario(suite, {
     programs: fillSlots(1),
     byzantine: [4],
@@ -67,7 +66,7 @@ export const equivocateInLastBallot = (suite: Suite) =>
       ({ calls, state, forward }: Context) =>
         calls.count === 0 || state.open.size > 0
           ? []
-          : forward.propose({ slot: 1, ballot: BALLOTS_MAX - 1, value: makeEmptyBatch() })
+          : forward.propose({ slot: 1, ballot: 62, value: makeEmptyBatch() })
     ),
     attack: Attack.equivocate(HetPaxos, {
       propose: () => ({ value: makeEmptyBatch(1) })

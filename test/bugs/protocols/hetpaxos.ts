@@ -61,7 +61,7 @@ export const suite: Suite = defineSuite(
         ]
       },
       violation: /liveness/,
-      counterexamples: { "a script": () => scripts.equivocateInLastBallot(suite) }
+      counterexamples: { "a script": () => scripts.equivocateInLateBallot(suite) }
     },
     "hetpaxos-decision-without-votes": {
       summary: "A node that decides does not pass on the votes, which its peers may have missed",

@@ -4,7 +4,7 @@
  * part of each handler context is built once.
  */
 
-import type { Limits } from "../../../base/limits.ts"
+import { LANE_GROWTH_MAX, type Limits } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
 import type { Quorum } from "../../../quorum/quorumPredicate.ts"
@@ -290,7 +290,7 @@ export class Registry {
       isThreshold,
       phaseSpec,
       isReferable: isReferable(spec, protocol.spec),
-      rounds: lane?.rounds === "latest" ? COUNT_MAX : (lane?.rounds ?? phaseSpec.rounds ?? 1),
+      rounds: lane === undefined ? (phaseSpec.rounds ?? 1) : getRoundsMax(lane),
       isStanding: lane !== undefined && isStanding(lane),
       shared,
       sign: this.sign
@@ -338,7 +338,15 @@ const throwNoMethod = (): never => {
 }
 const NO_MESSAGE: Codec = { decode: throwNoMethod, encode: throwNoMethod }
 
+const getRoundsMax = ({ rounds = 1, grows }: LaneSpec): number =>
+  rounds === "latest" ? COUNT_MAX : rounds * (grows === "rounds" ? LANE_GROWTH_MAX : 1)
+
 const checkLane = (description: string, lane: LaneSpec, limits: Limits): void => {
+  if (lane.grows === "rounds" && lane.rounds === "latest") {
+    throw new ProtocolDefinitionError(
+      `${description} already allows any round; remove "grows", or set "rounds" to a number`
+    )
+  }
   if (lane.rounds !== "latest" && !isInRange(lane.rounds ?? 1, limits.roundsMax)) {
     throw new ProtocolDefinitionError(
       `invalid "rounds" for ${description}: expected 1 to ` +

@@ -79,6 +79,10 @@ export const acceptVote = (
   envelope: PhaseMessage
 ): void => {
   if (instance.ended) return state.outbox.count("late_message")
+  if (!instance.lane.acceptsRound(envelope.round)) {
+    instance.lane.dropIndex(rank, instance.index)
+    return state.outbox.count("above_window")
+  }
   const vote = parseVote(state, method, instance, rank, envelope)
   if (typeof vote !== "string") return state.handleVote(vote)
   if (vote !== "old_round") return reportFault(state, getPeer(state, rank), vote)

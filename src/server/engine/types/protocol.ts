@@ -269,6 +269,15 @@ export interface LaneSpec {
    * @defaultValue false
    */
   readonly manualWatermark?: boolean
+  /**
+   * The limit that grows if the lane is stuck at it. Set this if every failed attempt to decide
+   * uses up an index or a round, because the protocol could otherwise stall permanently.
+   *
+   * Once the low watermark has stayed in place for a second, and a member needs more room, the
+   * limit grows by its declared size. Each further step takes twice as long, so a lane reaches at
+   * most 17 times its size in a day. It shrinks again as the low watermark advances, and on restart.
+   */
+  readonly grows?: "window" | "rounds"
 }
 
 /** Lifecycle hooks. Like phase handlers, they are synchronous and return directives. */

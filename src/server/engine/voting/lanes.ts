@@ -8,11 +8,14 @@
  *
  * Invariants:
  * - The window alone bounds memory. Votes never expire with age.
+ * - A lane that `grows` is k times its declared size only if its low watermark has at some point
+ *   stayed in place for 2^(k - 2) seconds. See docs/decisions/0089-growing-lanes.md.
  * - The low watermark never decreases, and a finished instance never reopens.
  */
 
 import { assert } from "../../../base/assert.ts"
 import { bytesEqual } from "../../../base/bytes.ts"
+import { LANE_GROWTH_MAX } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { RankSet } from "../../../base/rankSet.ts"
 import { RingMap } from "../../../base/ringMap.ts"
@@ -263,8 +266,8 @@ export interface Range {
 }
 
 /**
- * A lane accepts votes for the indexes in [lowWatermark, lowWatermark + window). Every open
- * instance is unfinished, and `lowWatermark` never decreases.
+ * A lane accepts votes for the indexes in [lowWatermark, end). Every open instance is unfinished,
+ * and neither `lowWatermark` nor `end` ever decreases.
  */
 export abstract class Lane<Call extends InstanceCall = InstanceCall> {
   readonly key: LaneKey
@@ -273,7 +276,7 @@ export abstract class Lane<Call extends InstanceCall = InstanceCall> {
   readonly isLatestOnly: boolean
   readonly open: RingMap<Instance<Call>>
   /** By peer rank, the range of indexes whose messages were dropped and must be requested again. */
-  private readonly dropped = new Map<number, { low: number; high: number }>()
+  protected readonly dropped = new Map<number, { low: number; high: number }>()
   /** By peer rank, the range of indexes whose retransmission has been requested. */
   private readonly requested = new Map<number, Range>()
   /** The start of the window. In a session, the lowest unfinished index from `ackedBelow` on. */
@@ -298,6 +301,16 @@ export abstract class Lane<Call extends InstanceCall = InstanceCall> {
     return this.lowWatermark
   }
 
+  /** The first index above the window. */
+  get end(): number {
+    return this.lowWatermark + this.window
+  }
+
+  /** Returns false if peers' votes in this round must wait until the lane has grown. */
+  acceptsRound(_round: number): boolean {
+    return true
+  }
+
   /** Records that a peer's message was dropped, so that it is requested when the window moves. */
   dropIndex(rank: number, index: number): void {
     const range = this.dropped.get(rank)
@@ -315,8 +328,8 @@ export abstract class Lane<Call extends InstanceCall = InstanceCall> {
    */
   takeDropped(rank: number): Range | undefined {
     const range = this.dropped.get(rank)
-    const end = this.lowWatermark + this.window
     if (range === undefined) return undefined
+    const { end } = this
     if (range.high >= end && end - range.low < this.window / 2) return undefined
     const from = Math.max(range.low, this.lowest)
     const to = Math.min(range.high + 1, end)
@@ -352,14 +365,15 @@ export abstract class Lane<Call extends InstanceCall = InstanceCall> {
   private findMissing(rank: number, to: number): number | undefined {
     const range = this.requested.get(rank)
     if (range === undefined) return undefined
-    for (let index = Math.max(range.from, to - 2 * this.window); index < range.to; index++) {
+    const size = this.end - this.lowWatermark
+    for (let index = Math.max(range.from, to - 2 * size); index < range.to; index++) {
       if (!this.isFinished(index)) return index
     }
     return undefined
   }
 
   inWindow(index: number): boolean {
-    return index < this.lowWatermark + this.window
+    return index < this.end
   }
 
   /** Returns the unfinished instance at `index`, opening it if necessary. */
@@ -374,6 +388,9 @@ export abstract class Lane<Call extends InstanceCall = InstanceCall> {
   }
 }
 
+/** How long a lane's low watermark must stay in place before the lane first grows. */
+const GROWTH_DELAY_MS = 1_000
+
 /** A lane that a protocol declares. */
 export class ProtocolLane extends Lane {
   /** The highest index that the state machine has applied. */
@@ -382,7 +399,7 @@ export class ProtocolLane extends Lane {
   lastUsed = 0
   /** The snapshot that the node is fetching, if a state transfer is in progress. */
   fetching: SnapshotMetadata | undefined
-  /** Finished indexes above `lowWatermark`, at most `window` of them. */
+  /** The finished indexes in the window. */
   private readonly finishedAhead = new Set<number>()
   readonly isStanding: boolean
   /** Whether instances finish through `setLowWatermark` instead of through their decisions. */
@@ -395,9 +412,20 @@ export class ProtocolLane extends Lane {
   catchUpTarget = 0
   /** Set while the lane is full. `at` is the low watermark at which it has been since `sinceMs`. */
   full: { readonly at: number; readonly sinceMs: number; isReported: boolean } | undefined
+  private readonly grows: LaneSpec["grows"]
+  private readonly declaredRounds: number
+  /** The number of rounds in which peers' votes count. */
+  private rounds: number
+  /** The value of `end` when the window last grew. */
+  private grownEnd = 0
+  /** The low watermark, and the time since which it has neither moved nor has the lane grown. */
+  private unchanged = { at: 0, sinceMs: 0 }
 
   constructor(key: LaneKey, spec: LaneSpec) {
-    super(key, spec.window ?? 1, spec.rounds === "latest")
+    const { window = 1, rounds = 1, grows } = spec
+    super(key, window, rounds === "latest")
+    this.grows = grows
+    this.rounds = this.declaredRounds = rounds === "latest" ? Number.POSITIVE_INFINITY : rounds
     this.isStanding = isStanding(spec)
     this.hasManualWatermark = spec.manualWatermark === true
   }
@@ -406,13 +434,47 @@ export class ProtocolLane extends Lane {
     return index < this.lowWatermark || this.finishedAhead.has(index)
   }
 
+  override get end(): number {
+    return Math.max(this.lowWatermark + this.window, this.grownEnd)
+  }
+
+  override acceptsRound(round: number): boolean {
+    return round < this.rounds
+  }
+
   override get fingerprint(): ReadonlyArray<unknown> {
-    return [...super.fingerprint, this.lastUsed, [...this.finishedAhead].sort((a, b) => a - b)]
+    const ahead = [...this.finishedAhead].sort((a, b) => a - b)
+    return [...super.fingerprint, this.lastUsed, ahead, this.end, this.rounds]
   }
 
   /** Whether every index in the window is in use. A standing lane is never considered full. */
   get isFull(): boolean {
-    return !this.isStanding && this.open.size + this.finishedAhead.size >= this.window
+    const used = this.open.size + this.finishedAhead.size
+    return !this.isStanding && used >= this.end - this.lowWatermark
+  }
+
+  /**
+   * Adds the declared number of indexes or rounds once more, if the lane is stuck and some member
+   * needs more room. That member may be Byzantine, so each step takes twice as long as the last.
+   * @returns true if the lane has grown
+   */
+  growIfStuck(atMs: number): boolean {
+    const { grows, lowWatermark, end, window, rounds, declaredRounds } = this
+    if (grows === undefined) return false
+    if (this.unchanged.at !== lowWatermark) {
+      this.unchanged = { at: lowWatermark, sinceMs: atMs }
+      this.rounds = declaredRounds
+      return false
+    }
+    const isWindow = grows === "window"
+    const factor = isWindow ? Math.ceil((end - lowWatermark) / window) : rounds / declaredRounds
+    const needsRoom = this.dropped.size > 0 || (isWindow && this.lastUsed >= end - 1)
+    const isDue = atMs >= this.unchanged.sinceMs + GROWTH_DELAY_MS * 2 ** (factor - 1)
+    if (!needsRoom || !isDue || factor >= LANE_GROWTH_MAX) return false
+    this.unchanged.sinceMs = atMs
+    if (isWindow) this.grownEnd = end + window
+    else this.rounds += declaredRounds
+    return true
   }
 
   /** Finishes every instance below `index`. */
@@ -488,6 +550,8 @@ export interface LaneView {
   readonly last: number
   /** The lowest unfinished index, at which the lane's window starts. */
   readonly lowWatermark: number
+  /** The declared size of the window, which stays the same even if the lane grows. */
+  readonly window: number
   /** The applied index: the highest index that the state machine has executed. */
   readonly applied: number
   /** The index of the snapshot that this node is fetching, or 0 if no state transfer is running. */
@@ -496,13 +560,14 @@ export interface LaneView {
 
 /** Creates the lane's view for handlers. Every access calls `trackRead` to update the read set. */
 export const makeLaneView = (lane: ProtocolLane, trackRead: () => void): LaneView => ({
+  window: lane.window,
   get next() {
     trackRead()
     return lane.lastUsed + 1
   },
   get last() {
     trackRead()
-    return lane.lowWatermark + lane.window - 1
+    return lane.end - 1
   },
   get lowWatermark() {
     trackRead()

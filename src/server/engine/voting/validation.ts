@@ -296,7 +296,7 @@ const checkDecisionIndex = (lane: Lane, index: number): void => {
   if (lane.inWindow(index) || lane.open.has(index)) return
   throw new LaneFullError(
     `applied at index ${index}, which is beyond the window of lane "${lane.key}" ` +
-      `(last: ${lane.lowWatermark + lane.window - 1})`
+      `(last: ${lane.end - 1})`
   )
 }
 

@@ -225,7 +225,8 @@ export const countSignedVote = (state: VoteDeps, signed: SignedFields): void => 
   if (rank === state.rank) return
   const lane = state.lane(signed.lane)
   const instance = lane && getVotableInstance(lane, signed.index)
-  if (rank < 0 || instance === undefined) return state.outbox.count("proof_dropped")
+  if (rank < 0 || instance?.lane.acceptsRound(signed.round) !== true)
+    return state.outbox.count("proof_dropped")
   const envelope: PhaseMessage = { ...signed, kind: "phase", sequence: 0, ackedBelow: 0 }
   const vote = parseVote(state, method, instance, rank, envelope)
   if (typeof vote === "string") state.outbox.count(vote)

@@ -255,8 +255,8 @@ export class WaitingRules<
     this.dirty |= VOTES
     if ((this.combinedReadSet & (LANES | CALLS)) === 0) return
     const lanes = this.lanes.map(
-      ({ lastUsed, lowWatermark, applied, fetching }) =>
-        `${lastUsed} ${lowWatermark} ${applied} ${fetching?.index}`
+      ({ lastUsed, lowWatermark, end, applied, fetching }) =>
+        `${lastUsed} ${lowWatermark} ${end} ${applied} ${fetching?.index}`
     )
     const counters = `${lanes} ${this.calls.newest} ${this.calls.count}`
     if (counters !== this.lastCounters) this.dirty |= LANES | CALLS

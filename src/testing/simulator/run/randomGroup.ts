@@ -293,10 +293,10 @@ export const drawWindows = (options: SimulateOptions): SimulateOptions => {
   const slack = random.below(4)
   const narrow = (protocol: ProtocolSpec): ProtocolSpec => {
     const lanes = Object.entries(protocol.stateful?.lanes ?? {}).map(([name, lane]) => {
-      const { window = 1, manualWatermark: setLowWatermark } = lane
+      const { window = 1, manualWatermark } = lane
       // Normally the window slides as instances finish. A protocol that moves the window itself,
       // for example at checkpoints, could deadlock with a smaller window than it declared.
-      const windowMin = windows[name] ?? (setLowWatermark === true ? window : 1)
+      const windowMin = windows[name] ?? (manualWatermark === true ? window : 1)
       return [
         name,
         isStanding(lane) ? lane : { ...lane, window: Math.min(window, windowMin + slack) }
