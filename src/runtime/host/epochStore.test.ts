@@ -94,7 +94,7 @@ describe("EpochStore", () => {
     const disk = diskAt(join(makeTempDir(), "data"))
     for (const clients of [[a], [b], []]) storeAt(disk).add(withClients(1, clients))
     assert.includeMembers([...storeAt(disk).getRequesters(withClients(1, []))], [a, b])
-    assert.notInclude(storeAt(disk).getRequesters(withClients(2, [b])), a)
+    assert.notInclude([...storeAt(disk).getRequesters(withClients(2, [b]))], a)
     storeAt(disk).add(withClients(2, "any"))
     assert.equal(storeAt(disk).getRequesters(withClients(2, [b])), "any")
     disk.close()
