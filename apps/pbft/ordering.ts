@@ -95,11 +95,11 @@ export const read =
     return read(Replication.toQuery(message, call), { index })
   }
 
-/** Proposes the batches that the `NewView` message carried over, and then pending requests. */
+/** The primary proposes the batches that `NewView` carried over, and then pending requests. */
 export const propose: When = (context) => {
-  const { state, system, self, lanes, calls, clock, bodyBytesMax, update, forward, wait } = context
+  const { state, lanes, calls, clock, bodyBytesMax, update, forward, wait } = context
   const { view, active } = state
-  if (!active || getPrimary(view, system) !== self) return wait
+  if (!active) return wait
   const { lowWatermark, last } = getWatermarks(context)
   const { applied } = lanes.slots
   const steps = []

@@ -29,7 +29,7 @@ import {
   submit
 } from "./ordering.ts"
 import { checkGroup, evolve, getPrimary, initialState, initialVolatile, lookup } from "./state.ts"
-import { newView, onStart, suspect, tick, viewChange } from "./viewChange.ts"
+import { newView, onStart, relayNewCalls, suspect, tick, viewChange } from "./viewChange.ts"
 
 export { Pbft }
 
@@ -102,7 +102,10 @@ export const pbft = <State, Op extends DescMessage, Res extends DescMessage>(
       timers: { tick: tick(tickMs) },
       leader: ({ state, system }) => (state.active ? getPrimary(state.view, system) : 0),
       onStart: onStart(tickMs),
-      onTurnEnd: propose,
+      onTurnEnd: (context) =>
+        getPrimary(context.state.view, context.system) === context.self
+          ? propose(context)
+          : relayNewCalls(context),
       onSnapshotTaken,
       onSnapshotInstalled
     },

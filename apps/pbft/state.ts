@@ -65,6 +65,8 @@ export interface Volatile {
   adoptedTime: Durable["time"]
   /** The applied index at the previous tick. */
   lastApplied: number
+  /** The number of the last call that this replica has relayed during a probation. */
+  lastRelayedCall: number
   timer: ViewTimer
   throughput: Throughput
 }
@@ -122,6 +124,7 @@ export const initialVolatile = (): Volatile => ({
   offered: undefined,
   adoptedTime: undefined,
   lastApplied: 0,
+  lastRelayedCall: 0,
   timer: startTimer(0, true),
   throughput: INITIAL_THROUGHPUT
 })

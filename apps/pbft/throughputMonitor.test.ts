@@ -6,31 +6,51 @@ import {
   type Throughput
 } from "./throughputMonitor.ts"
 
-/** Runs one full measurement per pair of completed calls and calls that are open at each tick. */
-const after = (
-  pace: Throughput,
-  ...times: ReadonlyArray<readonly [done: number, open: number]>
-): Throughput =>
-  times.reduce((last, [done, open]) => {
-    const ended = last.completed + done
-    return Array.from({ length: 9 }).reduce<Throughput>(
-      (it) => sampleThroughput(it, ended, open),
-      last
-    )
-  }, pace)
+/** A period of constant load, with the calls that are open and that end at each of its ticks. */
+type Period = readonly [ticks: number, open: number, ending: number, bytesEach?: number]
 
-const fast = after(INITIAL_THROUGHPUT, [40, 8], [100, 8], [60, 8])
+/** Returns the monitor's state after each tick. */
+const sample = (initial: Throughput, ...periods: ReadonlyArray<Period>) => {
+  const states = [initial]
+  let { calls, bytes } = initial.completed
+  for (const [ticks, open, ending, bytesEach = 100] of periods)
+    for (let tick = 0; tick < ticks; tick++) {
+      calls += ending
+      bytes += ending * bytesEach
+      states.push(sampleThroughput(states.at(-1)!, { calls, bytes }, open))
+    }
+  return states.slice(1)
+}
+const findsSlow = (initial: Throughput, ...periods: ReadonlyArray<Period>) =>
+  sample(initial, ...periods).some(({ slow }) => slow)
+
+const fast = sample(INITIAL_THROUGHPUT, [9, 8, 40], [9, 8, 100], [9, 8, 60]).at(-1)!
 
 it("the monitor flags a primary below a quarter of peak throughput under the same load", () => {
-  expect(after(fast, [30, 8]).slow).toBe(false)
-  expect(after(fast, [20, 8]).slow).toBe(true)
+  expect(findsSlow(fast, [40, 8, 25])).toBe(false)
+  expect(findsSlow(fast, [40, 8, 24])).toBe(true)
+})
+
+it.each([3, 9, 13, 17, 22])("the monitor flags a steep drop after %i ticks", (ticks) => {
+  expect(findsSlow(INITIAL_THROUGHPUT, [ticks, 64, 200], [40, 64, 100])).toBe(false)
+  expect(findsSlow(INITIAL_THROUGHPUT, [ticks, 64, 200], [40, 64, 10])).toBe(true)
 })
 
 it("the monitor does not flag a primary when the load drops or stops", () => {
-  expect(after(fast, [1, 2]).slow).toBe(false)
-  expect(after(fast, [0, 0], [0, 0]).slow).toBe(false)
+  expect(findsSlow(fast, [40, 2, 1])).toBe(false)
+  expect(findsSlow(fast, [40, 0, 0])).toBe(false)
+})
+
+it("the monitor does not flag a primary that serves fewer but larger calls", () => {
+  expect(findsSlow(fast, [40, 8, 1, 2_500])).toBe(false)
+})
+
+it("the monitor does not flag a primary that recovers once the calls are relayed to it", () => {
+  const states = sample(fast, [9, 8, 1], [135, 8, 50])
+  expect(states.some(({ slow }) => slow)).toBe(false)
+  expect([states[8]!.probationTicks, states.at(-1)!.probationTicks]).toEqual([128, 0])
 })
 
 it("the monitor expects less throughput from the next primary", () => {
-  expect(after(lowerExpectation(after(fast, [20, 8])), [20, 8]).slow).toBe(false)
+  expect(findsSlow(lowerExpectation(fast), [40, 8, 20])).toBe(false)
 })

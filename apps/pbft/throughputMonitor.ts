@@ -6,64 +6,77 @@
  * several consecutive ticks. Its throughput is the number of calls that ended, and its load is the
  * sum of the pending calls over those ticks.
  *
+ * A client must not be able to make a correct primary look slow, so two more conditions apply:
+ * - The bytes served must drop too, because larger calls take longer.
+ * - The primary must have had the calls. A low measurement therefore only starts a *probation*, in
+ *   which the replica relays every call at once. A low measurement during probation is conclusive.
+ *
  * @source Clement et al., Making Byzantine fault tolerant systems tolerate Byzantine faults, NSDI
  * 2009: expected throughput
  */
 
+/** A number of calls, and the total size of their requests. */
+interface Work {
+  readonly calls: number
+  readonly bytes: number
+}
+
 export interface Throughput {
-  /** The number of calls that had ended when the current measurement began. */
-  readonly completed: number
+  /** The work that had ended when the current measurement began. */
+  readonly completed: Work
   /** The number of ticks in the current measurement, and its load so far. */
   readonly ticks: number
   readonly pendingSum: number
-  /** The highest throughput of any measurement, and the load during that measurement. */
-  readonly peak: number
+  /** The measurement in which the most calls ended, and its load. */
+  readonly peak: Work
   readonly peakPendingSum: number
-  /** Whether the last measurement fell below a quarter of `peak`, under at least the same load. */
+  /** The number of ticks that remain in the probation, or 0 if there is none. */
+  readonly probationTicks: number
+  /** Whether the last measurement showed that the primary is slow. */
   readonly slow: boolean
 }
 
 /** The length of a measurement, in consecutive ticks with open calls. */
 const SAMPLE_TICKS = 8
+/** A Byzantine primary can be slow between two probations, so a probation is comparatively long. */
+const PROBATION_TICKS = 16 * SAMPLE_TICKS
 
 export const INITIAL_THROUGHPUT: Throughput = {
-  completed: 0,
+  completed: { calls: 0, bytes: 0 },
   ticks: 0,
-  peak: 0,
+  pendingSum: 0,
+  peak: { calls: 0, bytes: 0 },
   peakPendingSum: 0,
-  slow: false,
-  pendingSum: 0
+  probationTicks: 0,
+  slow: false
 }
 
 /**
  * Updates the measurement at a tick.
  *
- * @param completed the number of calls that have ended at this replica since it started
+ * @param completed the work that has ended at this replica since it started
  * @param open the number of calls that are currently open
  */
-export const sampleThroughput = (
-  throughput: Throughput,
-  completed: number,
-  open: number
-): Throughput => {
-  const { peak } = throughput
-  const next = { ...throughput, completed, ticks: 0, pendingSum: 0, slow: false }
+export const sampleThroughput = (before: Throughput, completed: Work, open: number): Throughput => {
+  const { peak, peakPendingSum, ticks } = before
+  const current = { ...before, probationTicks: Math.max(0, before.probationTicks - 1), slow: false }
+  const next = { ...current, completed, ticks: 0, pendingSum: 0 }
   if (open === 0) return next
-  const pendingSum = throughput.pendingSum + open
-  if (throughput.ticks < SAMPLE_TICKS)
-    return { ...throughput, ticks: throughput.ticks + 1, pendingSum, slow: false }
-  const done = completed - throughput.completed
-  if (done >= peak) return { ...next, peak: done, peakPendingSum: pendingSum }
+  const pendingSum = before.pendingSum + open
+  if (ticks < SAMPLE_TICKS) return { ...current, ticks: ticks + 1, pendingSum }
+  const calls = completed.calls - before.completed.calls
+  const bytes = completed.bytes - before.completed.bytes
+  if (calls >= peak.calls) return { ...next, peak: { calls, bytes }, peakPendingSum: pendingSum }
   // Low throughput is the primary's fault only if the load has not dropped too. Load is summed over
   // all ticks, because the number of pending calls at a single tick can be unrepresentative.
-  return { ...next, slow: pendingSum >= throughput.peakPendingSum && 4 * done < peak }
+  if (pendingSum < peakPendingSum || 4 * calls >= peak.calls || 4 * bytes >= peak.bytes) return next
+  return { ...next, probationTicks: PROBATION_TICKS, slow: before.probationTicks > 0 }
 }
 
 /** Halves the expected throughput for a new primary, as the load or hardware may have changed. */
-export const lowerExpectation = (throughput: Throughput): Throughput => ({
-  ...throughput,
-  ticks: 0,
-  pendingSum: 0,
-  peak: Math.floor(throughput.peak / 2),
-  slow: false
+export const lowerExpectation = ({ completed, peak, peakPendingSum }: Throughput): Throughput => ({
+  ...INITIAL_THROUGHPUT,
+  completed,
+  peak: { calls: Math.floor(peak.calls / 2), bytes: Math.floor(peak.bytes / 2) },
+  peakPendingSum
 })

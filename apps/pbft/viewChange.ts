@@ -82,7 +82,7 @@ export const tick =
     // Throughput is compared only at the base timeout, because a backoff indicates a slow network.
     const throughput = sampleThroughput(
       expected,
-      calls.endedCount,
+      { calls: calls.endedCount, bytes: calls.endedBytes },
       isBehind || timer.backoff > 0 ? 0 : calls.count
     )
     const steps = [
@@ -108,10 +108,34 @@ export const tick =
       ]
     // Relays back off exponentially: they follow the first, second and fourth late tick, and so on.
     if (!Number.isInteger(Math.log2(timer.waited)) || !active || primary === self) return steps
-    const number = state.relayed + 1
-    const relayed = directives.persist.relayed(number)
-    return [...steps, relayed, directives.forward.relay({ number, requests }, { to: primary })]
+    // In a probation, another relay in this turn would supersede this one.
+    if (throughput.probationTicks > 0) return [...steps, directives.update.lastRelayedCall(0)]
+    return [...steps, ...sendRelay({ state, system, ...directives }, requests)]
   }
+
+type RelayContext = Pick<Parameters<When>[0], "state" | "system" | "persist" | "forward">
+
+const sendRelay = (
+  { state, system, persist, forward }: RelayContext,
+  requests: ReturnType<typeof takeBatch>["requests"]
+) => {
+  const number = state.relayed + 1
+  const to = getPrimary(state.view, system)
+  return [persist.relayed(number), forward.relay({ number, requests }, { to })]
+}
+
+/** Enough calls to fill the primary's pipeline, but too few to exceed this replica's quota there. */
+const RELAYED_MAX = { bytes: 2_097_152, countMax: 2_048 }
+
+/** Relays new calls to a primary that is on probation; see throughputMonitor.ts. */
+export const relayNewCalls: When = (context) => {
+  const { state, calls, bodyBytesMax, update, wait } = context
+  if (state.throughput.probationTicks === 0 || !state.active) return wait
+  const limit = Batches.takeBatch(calls.after(0), RELAYED_MAX).last
+  if (state.lastRelayedCall >= limit) return wait
+  const { requests, last } = takeBatch(calls.after(state.lastRelayedCall), bodyBytesMax)
+  return [update.lastRelayedCall(last), ...sendRelay(context, requests)]
+}
 
 export const suspect: On<"suspect"> = {
   lane: "suspicions",

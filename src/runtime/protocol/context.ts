@@ -389,6 +389,8 @@ export interface PendingCalls<M> {
   readonly count: number
   /** The number of pending calls that have been answered since the node started. */
   readonly endedCount: number
+  /** The total size of those calls' encoded requests, in bytes. */
+  readonly endedBytes: number
   /** The call that has been pending longest, or `undefined` if no call is pending. */
   readonly oldest: PendingCall<M> | undefined
   /**

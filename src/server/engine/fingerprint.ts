@@ -12,7 +12,8 @@ export const computeFingerprint = (state: EngineState): ReadonlyArray<unknown> =
     state,
     waits.fingerprint,
     [...calls.after(0)].map(({ session, index, number }) => [session.key, index, number]),
-    calls.endedCount
+    calls.endedCount,
+    calls.endedBytes
   ]),
   [...state.lanes.values(), ...state.sessions.all()].map((lane) => lane.fingerprint),
   [...state.machines.values()].map((machine) => machine.fingerprint),

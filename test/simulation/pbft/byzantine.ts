@@ -267,6 +267,8 @@ export interface ScenarioOptions extends AttackOptions {
   readonly scriptMs?: number
   /** Whether the engines treat the group as one with `"clients": "any"`. Default: false. */
   readonly isOpen?: boolean
+  /** Replaces the random delays of the network. */
+  readonly roundTripMs?: number
 }
 
 const openToAll: ReplicaDecorator = {
@@ -307,6 +309,7 @@ export const runScenario = (
     decorate: { ...(tried.isOpen && openToAll), ...decorate },
     limits: { bodyBytesMax: LIMITS.bodyBytesMax, ...limits },
     scriptMs,
+    ...(tried.roundTripMs && { sites: { names: ["site"], roundTripMs: [[tried.roundTripMs]] } }),
     ...(script && { script })
   }
   return checkRun(options, served)

@@ -28,14 +28,18 @@ import {
 const ENDPOINT = 100_900
 const [PRIMARY, BACKUPS, ALL] = [[1], [2, 3, 4], [1, 2, 3, 4]]
 const { encode } = getCodec(OperationSchema)
-const operation = { case: "put", value: { key: "hostile", value: "v" } } as const
-const VALID = encode(StateMachine.encodeOperation(store, { operation }))
+const encodePut = (value: string) => {
+  const operation = { case: "put", value: { key: "hostile", value } } as const
+  return encode(StateMachine.encodeOperation(store, { operation }))
+}
+const VALID = encodePut("v")
 const INVALID = encode({ content: Uint8Array.of(0xff) })
 const limits = { sessionsMax: 16 }
 
 interface Attacker {
   readonly send: (to: ReadonlyArray<number>, request?: Partial<Request>) => void
   readonly open: () => LaneKey
+  readonly after: (ms: number, action: () => void) => void
 }
 /** Each attack prepares some nodes, and then sends call 1 of its session to the others. */
 const ATTACKS: Record<string, (attacker: Attacker) => void> = {
@@ -56,7 +60,34 @@ const ATTACKS: Record<string, (attacker: Attacker) => void> = {
   }
 }
 
-const runAttack = (attack: (attacker: Attacker) => void, isMirrored: boolean) => {
+/** A period in which the client sends calls to some nodes every 100 ms. */
+type Load = readonly [fromMs: number, toMs: number, to: Array<number>, count: number, bytes: number]
+
+/** Each attack sets a record for throughput, which the primary then cannot repeat. */
+const LOADS: Record<string, ReadonlyArray<Load>> = {
+  "larger calls": [
+    [0, 3_000, BACKUPS, 4, 1],
+    [3_000, 3_100, BACKUPS, 60, 60_000]
+  ],
+  "calls that only the backups receive": [
+    [0, 3_000, ALL, 14, 1],
+    [0, 8_000, BACKUPS, 1, 1],
+    [3_000, 8_000, BACKUPS, 2, 1]
+  ]
+}
+
+const sendLoads =
+  (loads: ReadonlyArray<Load>) =>
+  ({ send, after }: Attacker) => {
+    let index = 1
+    for (const [fromMs, toMs, to, count, bytes] of loads) {
+      const body = encodePut("v".repeat(bytes))
+      for (let atMs = fromMs; atMs < toMs; atMs += 100)
+        for (let i = 0; i < count; i++) after(atMs, () => send(to, { index: ++index, body }))
+    }
+  }
+
+const runAttack = (attack: (attacker: Attacker) => void, isMirrored: boolean, lastsMs = 0) => {
   let nowMs = 0
   const script = ({ world: { time, network }, checkers }: ScriptContext): void => {
     const client = new ColludingClient()
@@ -75,7 +106,7 @@ const runAttack = (attack: (attacker: Attacker) => void, isMirrored: boolean) =>
         for (const node of recipients)
           network.send(ENDPOINT, node, encodeMessage(request), "request")
       }
-      attack({ send, open })
+      attack({ send, open, after: (ms, action) => time.after(ms, action) })
       time.after(100, () => send(BACKUPS))
     })
   }
@@ -85,13 +116,14 @@ const runAttack = (attack: (attacker: Attacker) => void, isMirrored: boolean) =>
     pbft(store)
   )
   const later = Effect.andThen(get("x"), expectView(0))
-  const clients = [Effect.andThen(put("x", "a"), startAfter(6_000, later))]
+  const clients = [Effect.andThen(put("x", "a"), startAfter(6_000 + lastsMs, later))]
   const scenario = { node: 4, protocol: pbft(store), faultyProtocol, clients, script }
   const tick: Handler = ({ clock }, correct) => {
     nowMs = clock.nowMs
     return correct()
   }
-  return runScenario({ ...scenario, scriptMs: 8_000, limits: { ...LIMITS, ...limits } }, { tick })
+  const timing = { scriptMs: 8_000 + lastsMs, ...(lastsMs > 0 && { roundTripMs: 4 }) }
+  return runScenario({ ...scenario, ...timing, limits: { ...LIMITS, ...limits } }, { tick })
 }
 
 it.each(Object.entries(ATTACKS))(
@@ -103,3 +135,25 @@ it.each(Object.entries(ATTACKS))(
   "the backups prepare a call that only the primary has, even if the client %s",
   (_, attack) => expect(runAttack(attack, true).reason).toBeUndefined()
 )
+
+it.each(Object.entries(LOADS))(
+  "the throughput monitor does not blame the primary for %s",
+  (_, loads) => expect(runAttack(sendLoads(loads), false, 6_000).reason).toBeUndefined()
+)
+
+it("the throughput monitor replaces a primary that slows down but avoids timeouts", () => {
+  // Long ticks let the primary be many times slower than the simulated disks.
+  const protocol = pbft(store, { tickMs: 1_000 })
+  const onTurnEnd: Handler = ({ state, clock, wait }, correct) =>
+    clock.uptimeMs > 11_000 && clock.nowMs < state.proposed.atMs + 900 ? wait : correct()
+  const faultyProtocol = overrideHandlers({ onTurnEnd }, protocol)
+  const writes = Effect.replicateEffect(put("x", "a"), 800, { concurrency: 8 })
+  const clients = [Effect.andThen(writes, expectView(1))]
+  const scenario = {
+    protocol,
+    faultyProtocol,
+    clients,
+    limits: { windowCalls: 16, earlyVotesMax: 16 }
+  }
+  expect(runScenario({ ...scenario, roundTripMs: 16 }).reason).toBeUndefined()
+})

@@ -14,6 +14,7 @@ export interface NumberedCall {
   number: number
   /** The number of members for which the call must stay pending. See relayedCalls.ts. */
   holders: number
+  readonly body: Uint8Array
 }
 
 /** The ring's capacity. More pending calls than this are supported, but are rare and slower. */
@@ -31,6 +32,8 @@ export class PendingCalls<Call extends NumberedCall = NumberedCall> {
   newest = 0
   /** Omits the calls that were dropped, because a client can cause any number of those. */
   endedCount = 0
+  /** The total size of those calls' requests. */
+  endedBytes = 0
 
   add(call: Call): void {
     if (call.number > 0) return
@@ -40,7 +43,10 @@ export class PendingCalls<Call extends NumberedCall = NumberedCall> {
 
   delete(call: Call, isAnswered = false): void {
     if (call.number === 0 || call.holders > 0) return
-    if (isAnswered) this.endedCount++
+    if (isAnswered) {
+      this.endedCount++
+      this.endedBytes += call.body.length
+    }
     this.byNumber.delete(call.number)
     call.number = 0
     while (this.first <= this.newest && !this.byNumber.has(this.first)) this.first++

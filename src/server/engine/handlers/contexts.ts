@@ -110,6 +110,9 @@ export class PendingCallsView {
   get endedCount(): number {
     return this.calls.endedCount
   }
+  get endedBytes(): number {
+    return this.calls.endedBytes
+  }
   get oldest(): object | undefined {
     const { oldest } = this.calls
     return oldest && toPendingCall(oldest)
