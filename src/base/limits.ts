@@ -179,6 +179,11 @@ export const LIMITS = {
    */
   peerUnfinishedMax: 65_536,
   /**
+   * The maximum memory of one member's votes in open calls, not counting small votes. Clients share
+   * it fairly. At the limit, the node drops a vote, and requests it again once there is room.
+   */
+  peerVoteBytesMax: 268_435_456,
+  /**
    * The maximum number of early votes that a node buffers from one member, up to
    * `peerInFlightBytesMax` in total. At the limit, the node drops the oldest message, and requests
    * that message again when its instance opens.
@@ -548,9 +553,11 @@ export const DECODING_LIMITS = {
   /**
    * The maximum number of nested messages, list items and map entries in a message, other than
    * fixed-width numbers. Two bytes can decode to an object a hundred times as large. A message with
-   * more elements is malformed.
+   * more elements is malformed. The first few integer keys of a map count up to 64 times each.
    */
-  elementsMax: 65_536
+  elementsMax: 65_536,
+  /** The maximum size of a map's key. V8 hashes a longer string by its length alone. */
+  keyBytesMax: 16_383
 } as const
 
 /**

@@ -23,10 +23,11 @@ import {
 } from "@bufbuild/protobuf"
 import { Reader, Writer } from "../../base/binary.ts"
 import { NO_BYTES } from "../../base/bytes.ts"
+import { DECODING_LIMITS } from "../../base/limits.ts"
 import { WrappingWriter } from "../../base/wrappingWriter.ts"
 import type { Codec } from "../../server/engine/types/protocol.ts"
 import { isCounter, isCounterValue, makeCounterCheck } from "./counters.ts"
-import { checkElements } from "./knownFields.ts"
+import { hasElements, measureElements } from "./knownFields.ts"
 import { hasMap, sortMaps } from "./sortMaps.ts"
 
 // Drop unknown fields. If decoded messages kept them, a sender could add a field that makes two
@@ -44,15 +45,24 @@ const codecs = new WeakMap<DescMessage, Codec>()
 export const getCodec = (schema: DescMessage): Codec => {
   let codec = codecs.get(schema)
   if (codec === undefined) {
-    const { encode, decode } = makeLocalCodec(schema)
-    const decodeChecked: Codec["decode"] = (bytes) => {
-      checkElements(schema, bytes)
-      return decode(bytes)
-    }
-    codec = { encode, decode: decodeChecked }
+    codec = hasElements(schema) ? makeLimitedCodec(schema) : makeLocalCodec(schema)
     codecs.set(schema, codec)
   }
   return codec
+}
+
+const makeLimitedCodec = (schema: DescMessage): Codec => {
+  const { encode, decode } = makeLocalCodec(schema)
+  // Every element takes at least one byte, but a map's key can count as many elements.
+  const uncheckedBytesMax = hasMap(schema) ? 0 : DECODING_LIMITS.elementsMax
+  return {
+    encode,
+    decode: (bytes) => {
+      if (bytes.length > uncheckedBytesMax) measureElements(schema, bytes)
+      return decode(bytes)
+    },
+    measure: (bytes) => measureElements(schema, bytes)
+  }
 }
 
 /** Like {@link getCodec}, but without a limit, for bytes that only this node has written. */

@@ -85,7 +85,9 @@ it.each<[string, DescMessage, (count: number) => object]>([
     "map entries and their values",
     StructSchema,
     (count) => ({
-      fields: Object.fromEntries(Array.from({ length: Math.ceil(count / 2) }, (_, at) => [at, {}]))
+      fields: Object.fromEntries(
+        Array.from({ length: Math.ceil(count / 2) }, (_, at) => [`k${at}`, {}])
+      )
     })
   ]
 ])("a codec limits the number of %s, unless it is local", (_, schema, make) => {
@@ -96,4 +98,29 @@ it.each<[string, DescMessage, (count: number) => object]>([
   expect(getCodec(schema).decode(withUnknownField(full))).toBeDefined()
   expect(() => getCodec(schema).decode(withUnknownField(excessive))).toThrow("more than 65536")
   expect(makeLocalCodec(schema).decode(excessive)).toBeDefined()
+})
+
+describe("a codec's limits on map keys", () => {
+  const decode = (keys: ReadonlyArray<string>, maps: number) => {
+    const fields = Object.fromEntries(keys.map((key) => [key, {}]))
+    const value = { kind: { case: "structValue", value: { fields } } } as const
+    const list = create(ListValueSchema, { values: new Array(maps).fill(value) })
+    return () => getCodec(ListValueSchema).decode(toBinary(ListValueSchema, list))
+  }
+
+  it("reject keys that V8 would hash by their length", () => {
+    expect(decode(["k".repeat(16_383)], 1)).not.toThrow()
+    expect(decode(["k".repeat(16_384)], 1)).toThrow("map key of 16384 bytes")
+  })
+
+  it("count the array that an integer key allocates", () => {
+    expect(decode(["key"], 2_000)).not.toThrow()
+    expect(decode(["1023"], 2_000)).toThrow("more than 65536")
+    expect(
+      decode(
+        Array.from({ length: 9_000 }, (_, key) => `${key}`),
+        1
+      )
+    ).not.toThrow()
+  })
 })

@@ -6,7 +6,7 @@
  * Every field and enum value has a *field ID*, a hash of its type's name and its number. Replicas
  * exchange these IDs to learn what their peers can interpret.
  *
- * The same scan limits the number of elements that a message may decode to.
+ * The same scan measures and limits what a message would decode to.
  *
  * Invariant: the result depends only on the arguments.
  */
@@ -62,15 +62,38 @@ export const findUnknown = (
 }
 
 /**
- * Checks what decoding a message would allocate, without allocating it.
- * @throws Error if the message has too many elements, or is malformed
+ * Estimates the memory of a message's lists, maps and nested messages, without decoding it.
+ * @returns a size in bytes
+ * @throws Error if the message exceeds {@link DECODING_LIMITS}, or is malformed
  */
-export const checkElements = (schema: DescMessage, bytes: Uint8Array): void => {
-  // Every element takes at least one byte.
-  if (bytes.length > ELEMENTS_MAX) new Scanner(bytes, "skip").message(schema, bytes.length, 1)
+export const measureElements = (schema: DescMessage, bytes: Uint8Array): number => {
+  const scanner = new Scanner(bytes, "skip")
+  scanner.message(schema, bytes.length, 1)
+  return scanner.elementBytes
 }
 
-const ELEMENTS_MAX = DECODING_LIMITS.elementsMax
+/** Returns false if the type itself bounds the number of elements in a message. */
+export const hasElements = (schema: DescMessage, within: Array<DescMessage> = []): boolean =>
+  within.includes(schema) ||
+  schema.fields.some(
+    ({ fieldKind, message }) =>
+      fieldKind === "list" ||
+      fieldKind === "map" ||
+      (message !== undefined && hasElements(message, [...within, schema]))
+  )
+
+const { elementsMax: ELEMENTS_MAX, keyBytesMax: KEY_BYTES_MAX } = DECODING_LIMITS
+/** The memory of a decoded object, string or byte array without its content, and of a number. */
+const OBJECT_BYTES = 128
+const NUMBER_BYTES = 16
+/** The memory that each field of its type adds to a nested message, even if it is not set. */
+const FIELD_BYTES = 16
+/**
+ * V8 stores an object's integer keys in an array, even if it must skip up to 1,023 unused slots of
+ * 8 bytes. It switches to a hash table after a few such keys, or at once for a larger gap.
+ */
+const SPARSE_KEYS = 8
+const SPARSE_GAP = 1_024
 
 class UnknownFieldError extends Error {}
 
@@ -82,6 +105,7 @@ class Scanner {
   private readonly skipsUnknown: boolean
   private readonly excluded: ReadonlySet<number> | undefined
   private elements = 0
+  elementBytes = 0
 
   /** @param unknown further field IDs to treat as unknown, or "skip" to accept unknown fields */
   constructor(bytes: Uint8Array, unknown: ReadonlySet<number> | "skip" | undefined) {
@@ -90,14 +114,17 @@ class Scanner {
     this.excluded = unknown === "skip" ? undefined : unknown
   }
 
-  private countElement(): void {
-    if (++this.elements <= ELEMENTS_MAX) return
+  private countElement(bytes: number): void {
+    this.elementBytes += bytes
+    this.elements += Math.ceil(bytes / OBJECT_BYTES)
+    if (this.elements <= ELEMENTS_MAX) return
     throw new RangeError(`more than ${ELEMENTS_MAX} nested messages, list items and map entries`)
   }
 
   /** Scans up to `end`, or up to the end-group tag of a message with delimited encoding. */
   message(schema: DescMessage, end: number | "group", depth: number): void {
     if (depth > DEPTH_MAX) throw new RangeError(`more than ${DEPTH_MAX} levels of nesting`)
+    let entries: Map<DescField, number> | undefined
     while (end === "group" || this.isBefore(end)) {
       const [number, wireType] = this.tag()
       if (end === "group" && wireType === WireType.EndGroup) return
@@ -105,22 +132,45 @@ class Scanner {
       if (field === undefined && this.skipsUnknown) this.reader.skip(wireType)
       else if (field === undefined || this.excluded?.has(computeFieldId(schema, number)))
         throw new UnknownFieldError(`unknown field ${number} in ${schema.typeName}`)
-      else if (field.fieldKind === "map") this.mapEntry(field, wireType, depth)
-      else if (isPacked(field, wireType)) this.packed(field, depth)
+      else if (field.fieldKind === "map") {
+        const index = this.mapEntry(field, wireType, depth)
+        if (index < SPARSE_KEYS || index >= SPARSE_KEYS * SPARSE_GAP) continue
+        const count = (entries ??= new Map()).get(field) ?? 0
+        entries.set(field, count + 1)
+        if (count < SPARSE_KEYS) this.countElement(8 * Math.min(index, SPARSE_GAP))
+      } else if (isPacked(field, wireType)) this.packed(field, depth)
       else this.value(field, wireType, depth)
     }
   }
 
+  /** Returns the entry's key as an array index, or a negative number if it is not one. */
   private mapEntry(field: DescField & { fieldKind: "map" }, wireType: WireType, depth: number) {
     expectWireType(field, wireType, WireType.LengthDelimited)
-    this.countElement()
+    this.countElement(OBJECT_BYTES)
+    let index = -1
     for (const end = this.blockEnd(); this.isBefore(end); ) {
       const [number, inner] = this.tag()
       if (number === 1)
-        this.reader.skip(expectWireType(field, inner, getScalarWireType(field.mapKey)))
+        index = this.mapKey(expectWireType(field, inner, getScalarWireType(field.mapKey)))
       else if (number === 2) this.value(field, inner, depth)
       else throw new RangeError(`unexpected field ${number} in a map entry`)
     }
+    return index
+  }
+
+  private mapKey(wireType: WireType): number {
+    const { reader } = this
+    if (wireType === WireType.Varint) return this.int32()
+    if (wireType !== WireType.LengthDelimited) {
+      const low = reader.fixed32()
+      if (wireType === WireType.Bit64) reader.fixed32()
+      return low
+    }
+    const key = reader.view(reader.blockLength(reader.end))
+    if (key.length > KEY_BYTES_MAX)
+      throw new RangeError(`map key of ${key.length} bytes (limit: ${KEY_BYTES_MAX})`)
+    const isIndex = key.length <= 4 && key.every((byte) => byte >= 0x30 && byte <= 0x39)
+    return isIndex ? Number(String.fromCharCode(...key)) : -1
   }
 
   private packed(field: DescField, depth: number): void {
@@ -132,8 +182,11 @@ class Scanner {
     expectWireType(field, wireType, getWireType(field))
     // A fixed-width number decodes to only a few times its size.
     const isFixed = wireType === WireType.Bit32 || wireType === WireType.Bit64
-    if (field.message !== undefined || (field.fieldKind === "list" && !isFixed)) this.countElement()
+    if (field.message !== undefined || (field.fieldKind === "list" && !isFixed))
+      this.countElement(wireType === WireType.Varint ? NUMBER_BYTES : OBJECT_BYTES)
+    else if (wireType === WireType.LengthDelimited && depth > 1) this.elementBytes += OBJECT_BYTES
     if (field.message !== undefined) {
+      this.elementBytes += FIELD_BYTES * field.message.fields.length
       const end = wireType === WireType.StartGroup ? "group" : this.blockEnd()
       this.message(field.message, end, depth + 1)
     } else if (field.enum !== undefined && !this.skipsUnknown) {

@@ -35,6 +35,7 @@
  * voting/
  * - lanes.ts: lanes, their windows and their instances
  * - votes.ts: validates and counts votes, and records this node's own messages
+ * - voteBudget.ts: bounds the memory of each member's votes in open calls
  * - steps.ts: runs handlers
  * - plan.ts, validation.ts: validate and execute the directives that handlers return
  * - evidence.ts: the evidence of equivocation
@@ -390,6 +391,7 @@ const handleInput = (state: EngineState, input: Input): void => {
       expireCalls(state)
       evictAbandoned(state)
       retryEarlyVotes(state)
+      state.sessions.voteBudget.requestDropped(state)
       growLanes(state)
       requestParents(state)
       warnIfNearlyFull(state)

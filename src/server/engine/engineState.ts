@@ -296,6 +296,7 @@ export class EngineState {
       sent: this.sent.count,
       sentBytes: this.sent.bytes,
       clientBytes: this.sessions.bytes,
+      voteBytes: this.sessions.voteBudget.bytes,
       relayed: this.relayed.count,
       earlyVotes: this.earlyVotes.count,
       missingVotes: this.missingVotes.count,

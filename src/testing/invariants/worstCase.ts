@@ -5,6 +5,8 @@
  * For the meaning of each limit, see src/base/limits.ts.
  */
 import type { Limits } from "../../base/limits.ts"
+import { VIEWS_MAX } from "../../server/engine/calls/sessions.ts"
+import { SMALL_VOTE_BYTES } from "../../server/engine/voting/voteBudget.ts"
 import { getRangeBytesMax } from "../../server/transfer/offers.ts"
 
 export interface GroupShape {
@@ -35,6 +37,8 @@ const ENTRY_BYTES = 256
 const RING_BYTES = 96
 /** The size of one member's vote in a vote set. */
 const VOTE_BYTES = 96
+/** What a byte of a message counts against a budget, if it consists of empty strings. */
+const DECODED_PER_BYTE = 65
 const TRACKED_BYTES = 60
 /**
  * The memory needed per byte that awaits signature verification: the byte itself, and a share of
@@ -52,6 +56,9 @@ export const computeMemoryBounds = (l: Limits, group: GroupShape): ReadonlyArray
   const cachedReplies = l.sessionsMax * l.windowCalls
   const instances = l.callsMax + group.laneInstances
   const votes = instances * group.rows * group.members
+  const voteBytes = peers * (l.peerVoteBytesMax + DECODED_PER_BYTE * l.bodyBytesMax)
+  // A request and the peers' votes in each of the first open calls, and the first early votes.
+  const viewedFrames = VIEWS_MAX * (1 + group.rows * peers + 1)
   // A state machine may lag by `applyAheadMax` decisions, and a full window of later decisions may
   // be waiting for a missing index. Tentative execution can hold as many again, hence the factor 2.
   const unapplied = 2 * (group.applications * l.applyAheadMax + group.laneInstances)
@@ -69,8 +76,10 @@ export const computeMemoryBounds = (l: Limits, group: GroupShape): ReadonlyArray
     ["cached replies, excluding bodies", cachedReplies, ENTRY_BYTES, "replies"],
     ["pending calls without phases, excluding bodies", l.callsMax, ENTRY_BYTES, "running"],
     ["open instances, excluding votes", instances, ENTRY_BYTES * (1 + group.rows), "instances"],
-    ["votes in open instances, excluding bodies", votes, VOTE_BYTES],
-    ["bodies of votes in open instances", votes, l.bodyBytesMax],
+    ["votes in open instances, with small bodies", votes, VOTE_BYTES + 2 * SMALL_VOTE_BYTES],
+    ["bytes of peers' larger votes in open calls (encoded and decoded)", voteBytes, 2, "voteBytes"],
+    ["bodies of votes in lanes", group.laneInstances * group.rows * group.members, l.bodyBytesMax],
+    ["frames that retained messages refer to", viewedFrames, 2 * l.batchBytesTarget],
     [
       "relayed calls, excluding bodies",
       applies * group.members * l.relayedCallsMax,

@@ -85,6 +85,19 @@ describe("P8: bounded memory", () => {
     expect(checks).toBeGreaterThan(5_000)
     expect(peaks["sessions"]).toBeGreaterThan(2)
   })
+
+  it("completes every call although the members' votes exceed their budgets", () => {
+    const broadcast = ["a", "b"].map((letter) => ({ text: letter.repeat(300) }))
+    const choices = encodeCalls(Bracha.spec, { broadcast })
+    const limits = { bodyBytesMax: 1_024, peerVoteBytesMax: 2_000 }
+    let dropped = 0
+    for (let seed = 1; seed <= scaleSeeds(8); seed++) {
+      const { failure, nodes } = simulate({ ...RUN, seed, choices, limits })
+      expect(failure, `seed ${seed}`).toBeUndefined()
+      for (const { core } of nodes) dropped += core?.engine.counters["over_budget"] ?? 0
+    }
+    expect(dropped).toBeGreaterThan(0)
+  })
 })
 
 const RUN = {

@@ -35,7 +35,13 @@ import type { StateMachines } from "../replication/stateMachine.ts"
 import { completeAfterEpoch, usesStopSign } from "../replication/stopSign.ts"
 import { completesOwnCall, type Step } from "../types/directive.ts"
 import type { Input, Route } from "../types/input.ts"
-import { type IsEffect, MAYBE_PER_CLIENT, PER_CLIENT, tryDecode } from "../types/protocol.ts"
+import {
+  type IsEffect,
+  MAYBE_PER_CLIENT,
+  PER_CLIENT,
+  tryDecode,
+  tryMeasure
+} from "../types/protocol.ts"
 import type { CallCompleter, CallRef, FinalReply } from "../types/reply.ts"
 import type { BufferedMessage, MessageBuffer } from "../voting/earlyVotes.ts"
 import type { Instance } from "../voting/lanes.ts"
@@ -49,7 +55,13 @@ import {
   resendTentative,
   sendReply
 } from "./replies.ts"
-import { ANONYMOUS_CLIENTS, getClientIdentity, LOCAL_CLIENT, Session } from "./sessions.ts"
+import {
+  ANONYMOUS_CLIENTS,
+  getClientIdentity,
+  getQuotaBytes,
+  LOCAL_CLIENT,
+  Session
+} from "./sessions.ts"
 
 export interface CallDeps extends ReplyDeps, StateMachines, CallCompleter {
   readonly atMs: number
@@ -330,12 +342,15 @@ const openCall = (
   method: Method,
   session: Session<CallState>
 ): void => {
-  const detail = checkCapacity(state, method, session, request)
+  const bodyBytes = tryMeasure(method.spec.input, request.body)
+  if (bodyBytes === undefined) return rejectRequest(state, route, request, { code: "malformed" })
+  const detail = checkCapacity(state, method, session, request, bodyBytes)
   if (detail !== undefined) {
     state.overloadedAtMs ||= state.atMs
     return rejectRequest(state, route, request, { code: "resource_exhausted", detail })
   }
-  const { index, body, proof, designated, metadata, caller: client = session.client.name } = request
+  const { index, proof, designated, metadata, caller: client = session.client.name } = request
+  const { body } = state.sessions.toRetained(request)
   const message = tryDecode(method.spec.input, body)
   if (message === undefined) return rejectRequest(state, route, request, { code: "malformed" })
   const call: CallState = {
@@ -344,6 +359,7 @@ const openCall = (
     client,
     method,
     body,
+    bytes: getQuotaBytes(request) - body.length + bodyBytes,
     message,
     metadata,
     identity: request.identity,
@@ -374,7 +390,8 @@ const checkCapacity = (
   state: CallDeps,
   method: Method,
   session: Session<CallState>,
-  { body, index, caller = session.client.name }: Request
+  { index, caller = session.client.name }: Request,
+  bytes: number
 ): string | undefined => {
   const { limits, sessions, sent, logFull } = state
   const { client, open } = session
@@ -383,9 +400,9 @@ const checkCapacity = (
   if (sessions.isAtCallLimit && !open.has(index)) {
     return `too many pending calls on this node (${sessions.openCount})`
   }
-  if (!session.reclaim(body.length))
+  if (!session.reclaim(bytes))
     return `client memory quota exceeded: ${client.bytes} bytes of requests and replies`
-  if (!sessions.reclaim(body.length))
+  if (!sessions.reclaim(bytes))
     return `node memory quota exceeded: ${sessions.bytes} bytes of requests and replies`
   if (method.call !== "multiparty") {
     if (state.effects.canRun(caller)) return undefined

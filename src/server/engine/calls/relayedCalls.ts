@@ -14,7 +14,7 @@ import type { Limits } from "../../../base/limits.ts"
 import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
 import type { Request } from "../../../wire/messages/message.ts"
 import type { CallState, Method } from "../handlers/method.ts"
-import { tryDecode } from "../types/protocol.ts"
+import { tryDecode, tryMeasure } from "../types/protocol.ts"
 import type { CallRef } from "../types/reply.ts"
 import { MessageBuffer } from "../voting/earlyVotes.ts"
 import { Session, type Sessions } from "./sessions.ts"
@@ -54,10 +54,10 @@ export class RelayedCalls {
 
   /** Charges the call to a member's quota. Returns the number of older calls that this evicts. */
   hold(call: CallState, rank: number): number {
-    const { session, index, body } = call
+    const { session, index, bytes } = call
     const entries = this.held.at(session.key, index)
     if (entries.some((entry) => entry.rank === rank && entry.message === call)) return 0
-    this.held.add({ name: session.key, index, rank, bytes: body.length, message: call })
+    this.held.add({ name: session.key, index, rank, bytes, message: call })
     call.holders++
     const evicted = this.held.evictOverflow(rank)
     for (const other of evicted) {
@@ -93,6 +93,8 @@ export const makeDetachedCall = (
     proof
   }: CallRef & Pick<Request, "body"> & Partial<Pick<CallState, "proof">>
 ): CallState | undefined => {
+  const bytes = tryMeasure(method.spec.input, body)
+  if (bytes === undefined) return undefined
   const message = tryDecode(method.spec.input, body)
   return (
     message && {
@@ -101,6 +103,7 @@ export const makeDetachedCall = (
       client: "",
       method,
       body,
+      bytes,
       message,
       metadata: undefined,
       identity: undefined,

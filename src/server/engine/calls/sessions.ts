@@ -24,6 +24,7 @@ import type { Route } from "../types/input.ts"
 import type { FinalReply } from "../types/reply.ts"
 import type { SessionEntry, WalEntry } from "../types/walRecord.ts"
 import { type Instance, type InstanceCall, Lane } from "../voting/lanes.ts"
+import { VoteBudget } from "../voting/voteBudget.ts"
 import type { NumberedCall } from "./pendingCalls.ts"
 
 /** What a session needs to know about an open call. */
@@ -36,6 +37,8 @@ export interface SessionCall extends InstanceCall, NumberedCall {
       readonly calls: { delete(call: NumberedCall, isAnswered?: boolean): void }
     }
   }
+  /** What the call counts against quotas, including the memory of its decoded request. */
+  readonly bytes: number
   /** The encoded metadata. The handler's context contains the decoded form. */
   readonly metadata: Uint8Array | undefined
   /** The client connection that receives the reply, or 0 if no client is waiting. */
@@ -166,7 +169,7 @@ export class Session<Call extends SessionCall = SessionCall> extends Lane<Call> 
 
   /** Opens a call. Its request counts against the quotas until the call finishes. */
   beginCall(call: Call): void {
-    this.charge(getQuotaBytes(call))
+    this.charge(call.bytes)
     this.client.calls++
     if (call.method.call === "multiparty") return
     this.owner.openCount++
@@ -182,6 +185,8 @@ export class Session<Call extends SessionCall = SessionCall> extends Lane<Call> 
   release(): void {
     const calls = this.calls()
     for (const call of calls) call.method.protocol.calls.delete(call)
+    for (const instance of this.open.values()) this.owner.voteBudget.release(instance)
+    this.owner.voteBudget.forget(this)
     this.client.calls -= calls.length
     this.owner.openCount -= this.open.size + this.running.size
     this.charge(-this.bytes)
@@ -204,9 +209,12 @@ export class Session<Call extends SessionCall = SessionCall> extends Lane<Call> 
     const instance = this.open.get(index)
     const running = this.running.get(index)
     const call = this.call(index)
-    if (instance !== undefined) instance.ended = true
+    if (instance !== undefined) {
+      instance.ended = true
+      this.owner.voteBudget.release(instance)
+    }
     if (call !== undefined) {
-      this.charge(-getQuotaBytes(call))
+      this.charge(-call.bytes)
       this.client.calls--
       call.method.protocol.calls.delete(call, isAnswered)
     }
@@ -316,6 +324,7 @@ export class Sessions<Call extends SessionCall = SessionCall> {
   openCount = 0
   readonly limits: Limits
   readonly getCaller: CallerLookup
+  readonly voteBudget: VoteBudget
   private readonly members: number
   private readonly clients = new Map<string, ClientUsage>()
 
@@ -323,6 +332,7 @@ export class Sessions<Call extends SessionCall = SessionCall> {
     this.limits = limits
     this.members = members
     this.getCaller = getCaller
+    this.voteBudget = new VoteBudget(members, limits.peerVoteBytesMax)
   }
 
   /** Records the cluster time at the local time `atMs`. The offset never decreases. */
@@ -369,6 +379,14 @@ export class Sessions<Call extends SessionCall = SessionCall> {
   /** Whether the node lacks the capacity for another call or instance. */
   get isAtCallLimit(): boolean {
     return this.openCount >= this.limits.callsMax
+  }
+
+  /**
+   * Returns the message, with a copy of its body if many calls are open. A body is usually a view,
+   * which keeps its whole frame in memory, and a sender can pad that frame.
+   */
+  toRetained<Message extends { readonly body: Uint8Array }>(message: Message): Message {
+    return this.openCount < VIEWS_MAX ? message : withOwnBody(message)
   }
 
   get isFull(): boolean {
@@ -436,6 +454,13 @@ export class Sessions<Call extends SessionCall = SessionCall> {
     return session
   }
 }
+
+/** The number of open calls up to which their messages may be views of frames. */
+export const VIEWS_MAX = 1_024
+
+export const withOwnBody = <Message extends { readonly body: Uint8Array }>(
+  message: Message
+): Message => ({ ...message, body: new Uint8Array(message.body) })
 
 /** The tombstone for a reply that was dropped before the client acknowledged it. */
 const REPLY_DELETED: FinalReply = {

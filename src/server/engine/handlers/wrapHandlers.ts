@@ -92,7 +92,7 @@ export const withMutationCheck = (spec: ProtocolSpec): ProtocolSpec => {
 }
 
 const makeFrozenCodec = (codec: Codec): Codec => ({
-  encode: codec.encode,
+  ...codec,
   decode: (bytes) => deepFreeze(codec.decode(bytes))
 })
 

@@ -15,7 +15,7 @@ import { RankSet } from "../../../base/rankSet.ts"
 import { getQuorumValue } from "../../../quorum/QuorumSystem.ts"
 import type { InstanceRef, PhaseMessage } from "../../../wire/messages/message.ts"
 import { type AcknowledgeDeps, acknowledge } from "../calls/replies.ts"
-import { Session, type Sessions } from "../calls/sessions.ts"
+import { Session, VIEWS_MAX, withOwnBody } from "../calls/sessions.ts"
 import type { Method, ReceivedVote } from "../handlers/method.ts"
 import type { Fault } from "../types/output.ts"
 import type { BufferedMessage, MessageBuffer } from "../voting/earlyVotes.ts"
@@ -27,7 +27,6 @@ import type { SentLog } from "./sentLog.ts"
 
 export interface RoutingDeps extends ReceiverDeps, TallyDeps, AcknowledgeDeps, Peers {
   readonly sent: SentLog
-  readonly sessions: Sessions
   readonly earlyVotes: MessageBuffer<PhaseMessage>
   /** Unopened instances for which votes may have been dropped. */
   readonly missingVotes: MessageBuffer<{ readonly requests: number }>
@@ -85,6 +84,7 @@ export const acceptVote = (
   }
   const vote = parseVote(state, method, instance, rank, envelope)
   if (typeof vote !== "string") return state.handleVote(vote)
+  if (vote === "over_budget") return state.outbox.count(vote)
   if (vote !== "old_round") return reportFault(state, getPeer(state, rank), vote)
   if (!state.handleDetached(instance, method, rank, envelope)) state.outbox.count(vote)
 }
@@ -144,7 +144,8 @@ const bufferEarlyVote = (
   if (same?.message.sequence === 0 && message.sequence > 0) earlyVotes.remove(same)
   // Keep an author's second value as evidence of equivocation, but not a third.
   else if (earlierVotes.length > 1 || same !== undefined) return state.outbox.count("duplicate")
-  earlyVotes.add({ name: lane, index, rank, bytes: body.length, message })
+  const retained = earlyVotes.count < VIEWS_MAX ? message : withOwnBody(message)
+  earlyVotes.add({ name: lane, index, rank, bytes: body.length, message: retained })
   const senders = new RankSet(system.size)
   for (const vote of earlyVotes.at(lane, index)) senders.add(vote.rank)
   if (system.oneCorrect.has(senders) && openInstance(state, { lane, index })) return

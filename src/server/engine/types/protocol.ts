@@ -19,6 +19,20 @@ export interface Codec {
   readonly decode: (bytes: Uint8Array) => object
   /** Accepts a complete message or a plain object with its fields. */
   readonly encode: (message: object) => Uint8Array
+  /**
+   * Estimates how many bytes the decoded message needs beyond its encoded size, and throws if it is
+   * malformed. Absent if that amount is small for every message.
+   */
+  readonly measure?: (bytes: Uint8Array) => number
+}
+
+/** Returns what a message counts against quotas, or `undefined` if it is malformed. */
+export const tryMeasure = (codec: Codec, bytes: Uint8Array): number | undefined => {
+  try {
+    return bytes.length + (codec.measure?.(bytes) ?? 0)
+  } catch {
+    return undefined
+  }
 }
 
 export type HandlerFunction = (context: any) => unknown

@@ -94,6 +94,13 @@ export interface InstanceCall {
   token: number
 }
 
+/** The memory of a member's vote in a client's call. See voteBudget.ts. */
+export interface VoteCharge {
+  readonly rank: number
+  readonly client: string
+  readonly bytes: number
+}
+
 /** One run of a protocol's phases, with the votes that it has collected. */
 export class Instance<Call extends InstanceCall = InstanceCall> {
   readonly lane: Lane
@@ -110,6 +117,7 @@ export class Instance<Call extends InstanceCall = InstanceCall> {
   votesCounted = 0
   /** The ranks of the members whose messages caused a handler to throw. */
   throwingRanks: RankSet | undefined = undefined
+  charges: Array<VoteCharge> | undefined = undefined
   /** Allocated lazily, because a call that is ordered in a protocol lane has no votes itself. */
   private voteSets: Map<VoteKey, VoteSet> = NO_VOTES
   /** The highest round of each author by phase, in a lane with `rounds: "latest"`. */

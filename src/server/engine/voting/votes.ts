@@ -17,13 +17,13 @@ import type { TallyGroup, VoteValue } from "../../../quorum/tally.ts"
 import { formatLane, isSession, type LaneKey } from "../../../wire/messages/laneKey.ts"
 import type { MethodId, PhaseMessage } from "../../../wire/messages/message.ts"
 import { MESSAGE_DIGEST_BYTES, type SignedFields } from "../../../wire/messages/signedMessage.ts"
-import { Session } from "../calls/sessions.ts"
-import type { Method, ReceivedVote } from "../handlers/method.ts"
+import { Session, type Sessions } from "../calls/sessions.ts"
+import type { CallState, Method, ReceivedVote } from "../handlers/method.ts"
 import type { Registry } from "../handlers/registry.ts"
 import type { Outbox } from "../outbox.ts"
 import { isAddressedTo } from "../peers/peers.ts"
 import type { SentLog } from "../peers/sentLog.ts"
-import { fitsMethod, type ParentRef } from "../types/protocol.ts"
+import { fitsMethod, type ParentRef, tryMeasure } from "../types/protocol.ts"
 import type { EvidenceStore } from "./evidence.ts"
 import {
   type Instance,
@@ -33,12 +33,14 @@ import {
   StoredVote,
   type VoteSet
 } from "./lanes.ts"
+import { SMALL_VOTE_BYTES } from "./voteBudget.ts"
 
 /** What validating and counting a vote needs. */
 export interface TallyDeps extends LocalMember {
   readonly system: QuorumSystem
   readonly outbox: Outbox
   readonly equivocations: EvidenceStore
+  readonly sessions: Sessions<CallState>
 }
 
 /** What producing a vote needs, from this node's own message or from a proof. */
@@ -94,9 +96,11 @@ export const parseVote = (
   method: Method,
   instance: Instance,
   rank: number,
-  envelope: PhaseMessage,
+  received: PhaseMessage,
   detached?: VoteSet
-): ReceivedVote | "malformed" | "key_mismatch" | "old_round" => {
+): ReceivedVote | "malformed" | "key_mismatch" | "old_round" | "over_budget" => {
+  const envelope = chargeVote(state, method, instance, rank, received)
+  if (typeof envelope === "string") return envelope
   const { round, body } = envelope
   const { system } = state
   const { parents, digest } = method.phaseSpec
@@ -115,6 +119,28 @@ export const parseVote = (
   const voteSet = detached ?? instance.voteSet(method.number, round, rank, state)
   if (voteSet === undefined) return "old_round"
   return { method, instance, voteSet, round, rank, message, envelope }
+}
+
+/** Charges a vote in a client's call to its author, and returns the message to retain. */
+const chargeVote = (
+  { sessions }: TallyDeps,
+  { number, spec }: Method,
+  instance: Instance,
+  rank: number,
+  envelope: PhaseMessage
+): PhaseMessage | "malformed" | "over_budget" => {
+  const { lane } = instance
+  const { round, body } = envelope
+  if (!(lane instanceof Session)) return envelope
+  const bytes = tryMeasure(spec.input, body)
+  if (bytes === undefined) return "malformed"
+  // An author's second vote is not retained, and unsigned votes that are equal share their memory.
+  const isFree =
+    bytes <= SMALL_VOTE_BYTES ||
+    instance.getTally(number, round)?.getVote(rank) !== undefined ||
+    (spec.signed !== true && instance.findEqualVote(number, round, body) !== undefined)
+  const fits = isFree || sessions.voteBudget.charge(lane, instance, rank, bytes)
+  return fits ? sessions.toRetained(envelope) : "over_budget"
 }
 
 /** Returns the parents of a message at `index`. A bare digest refers to that same index. */
