@@ -155,14 +155,14 @@ describe("a host with nodes of two groups", () => {
       yield* Effect.gen(function* () {
         yield* read()
         for (const host of [0, 1]) stuck.add(host)
-        const value = "x".repeat(100_000)
+        const value = "x".repeat(50_000)
         const put = Kv.use((it) =>
           it.put({ key: value }, { policy: Quorum.majority(), timeout: 300_000 })
         )
         // Send more than the stalled nodes' flow-control credit allows, so that the calls block.
         const waiting = yield* Effect.forkScoped(
           Effect.all(
-            Array.from({ length: 40 }, () => put),
+            Array.from({ length: 80 }, () => put),
             { concurrency: "unbounded" }
           )
         )
