@@ -41,6 +41,8 @@ interface State {
   voted: BlockRef
   locked: BlockRef
   high: Proof.Verified<CertifiedChain>
+  /** The number of this node's last `relay` message. */
+  relayed: number
   /** The blocks by ID. A block is stored only after its ancestors, down to the low watermark. */
   readonly blocks: Map<string, StoredBlock>
 }
@@ -58,7 +60,7 @@ interface Declared {
   readonly state: State
   readonly volatile: Volatile
   readonly record: typeof RecordSchema
-  readonly lanes: "blocks" | "views" | "checkpoints"
+  readonly lanes: "blocks" | "views" | "relays" | "checkpoints"
   readonly timers: "tick" | "catchUp"
   readonly command: typeof CommandSchema
   readonly query: never
@@ -141,6 +143,20 @@ const requestView = (
   view: number
 ) => [update.requestedView(view), forward.newView({ view, justify: state.high.certificate })]
 
+/** A client could otherwise depose a correct leader, by sending a call only to the other nodes. */
+const relay = ({ state, self, system, calls, bodyBytesMax, persist, forward }: RelayContext) => {
+  const [number, to] = [state.relayed + 1, getLeader(state.view, system)]
+  const { requests } = Batches.takeBatch(calls.after(0), {
+    bytes: bodyBytesMax / 2,
+    countMax: BATCH
+  })
+  if (to === self || requests.length === 0) return []
+  return [persist.relayed(number), forward.relay({ number, requests }, { to })]
+}
+type RelayContext = Context<
+  "state" | "self" | "system" | "calls" | "bodyBytesMax" | "persist" | "forward"
+>
+
 /** Doubles the timeout for each view since the last certified block, up to 64 times the base. */
 const viewTimeoutMs = (view: number, { high }: Pick<State, "high">) =>
   VIEW_TIMEOUT_MS * 2 ** Math.max(0, Math.min(6, view - getTip(high.chain!).view))
@@ -177,6 +193,7 @@ export const HotStuffNode = HotStuff.protocol(
       voted: GENESIS,
       locked: GENESIS,
       high: Proof.assumeVerified(create(CertifiedChainSchema, { chain: {} })),
+      relayed: 0,
       blocks: new Map()
     }),
     volatile: (): Volatile => ({
@@ -199,6 +216,7 @@ export const HotStuffNode = HotStuff.protocol(
     lanes: {
       blocks: { window: WINDOW, rounds: "latest", manualWatermark: true, grows: "window" },
       views: { rounds: "latest" },
+      relays: { rounds: "latest" },
       checkpoints: { rounds: "latest" }
     },
     stateMachine: {
@@ -228,7 +246,7 @@ export const HotStuffNode = HotStuff.protocol(
         const isStarved = isStillPending && (endedCount === before.ended || endedCount >= due)
         return isStarved && requestedView <= view
           ? [nextTick, ...requestView(context, view + 1)]
-          : nextTick
+          : [nextTick, ...relay({ ...context, calls })]
       },
       // This timer never backs off. A node that a faulty leader excludes sees no QC that would end
       // its backoff, and the next leader may need its vote.
@@ -322,6 +340,13 @@ export const HotStuffNode = HotStuff.protocol(
       round: (m) => getTip(m).view,
       // onReceiveVote
       agreed: ({ votes, ...context }) => updateHighQc(context, votes.value, votes.certificate)
+    },
+    relay: {
+      lane: "relays",
+      index: () => 1,
+      round: (m) => m.number,
+      isValid: ({ message }) => message.requests.length <= BATCH,
+      each: ({ message, admit }) => message.requests.map(admit)
     },
     newView: {
       lane: "views",

@@ -15,7 +15,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file hotstuff/v1/hotstuff.proto.
  */
 export const file_hotstuff_v1_hotstuff: GenFile = /*@__PURE__*/
-  fileDesc("Chpob3RzdHVmZi92MS9ob3RzdHVmZi5wcm90bxILaG90c3R1ZmYudjEiKgoHQ29tbWFuZBIOCgZhbW91bnQYASABKAUSDwoHcGF5bG9hZBgCIAEoDCIVCgZSZXN1bHQSCwoDc3VtGAEgASgFIogBCgVCbG9jaxIUCgZoZWlnaHQYASABKAFCBJjkGAESEgoEdmlldxgCIAEoAUIEmOQYARIoCgdqdXN0aWZ5GAMgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZRIrCghyZXF1ZXN0cxgEIAMoCzIZLnF1b3JhdGUudjEuU2lnbmVkUmVxdWVzdCJACghCbG9ja1JlZhIUCgZoZWlnaHQYASABKAFCBJjkGAESEgoEdmlldxgCIAEoAUIEmOQYARIKCgJpZBgDIAEoDCIuCgVDaGFpbhIlCgZibG9ja3MYASADKAsyFS5ob3RzdHVmZi52MS5CbG9ja1JlZiJECgRWaWV3EhIKBHZpZXcYASABKAFCBJjkGAESKAoHanVzdGlmeRgCIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUiPwoIU25hcHNob3QSEwoFaW5kZXgYASABKAFCBJjkGAESDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSLpAQoGUmVjb3JkEhQKBHZpZXcYASABKAFCBJjkGAFIABImCgV2b3RlZBgDIAEoCzIVLmhvdHN0dWZmLnYxLkJsb2NrUmVmSAASJwoGbG9ja2VkGAQgASgLMhUuaG90c3R1ZmYudjEuQmxvY2tSZWZIABIrCgRoaWdoGAUgASgLMhsuaG90c3R1ZmYudjEuQ2VydGlmaWVkQ2hhaW5IABIpCgVibG9jaxgGIAEoCzIYLmhvdHN0dWZmLnYxLlN0b3JlZEJsb2NrSAASFgoGcHJ1bmVkGAcgASgBQgSY5BgBSABCCAoGcmVjb3JkImEKDkNlcnRpZmllZENoYWluEiEKBWNoYWluGAEgASgLMhIuaG90c3R1ZmYudjEuQ2hhaW4SLAoLY2VydGlmaWNhdGUYAiABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlIkIKC1N0b3JlZEJsb2NrEhQKBmhlaWdodBgBIAEoAUIEmOQYARINCgVieXRlcxgCIAEoDBIOCgZkaWdlc3QYAyABKAwy0QIKCEhvdFN0dWZmEkUKBlN1Ym1pdBIULmhvdHN0dWZmLnYxLkNvbW1hbmQaEy5ob3RzdHVmZi52MS5SZXN1bHQiEPjjGAWC5BgEbm9uZYjkGAESQQoHUHJvcG9zZRISLmhvdHN0dWZmLnYxLkJsb2NrGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igr44xgGqOQYgIBAEjwKBFZvdGUSEi5ob3RzdHVmZi52MS5DaGFpbhoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSII+OMYBojkGAESOgoHTmV3VmlldxIRLmhvdHN0dWZmLnYxLlZpZXcaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSQQoKQ2hlY2twb2ludBIVLmhvdHN0dWZmLnYxLlNuYXBzaG90GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("Chpob3RzdHVmZi92MS9ob3RzdHVmZi5wcm90bxILaG90c3R1ZmYudjEiKgoHQ29tbWFuZBIOCgZhbW91bnQYASABKAUSDwoHcGF5bG9hZBgCIAEoDCIVCgZSZXN1bHQSCwoDc3VtGAEgASgFIogBCgVCbG9jaxIUCgZoZWlnaHQYASABKAFCBJjkGAESEgoEdmlldxgCIAEoAUIEmOQYARIoCgdqdXN0aWZ5GAMgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZRIrCghyZXF1ZXN0cxgEIAMoCzIZLnF1b3JhdGUudjEuU2lnbmVkUmVxdWVzdCJACghCbG9ja1JlZhIUCgZoZWlnaHQYASABKAFCBJjkGAESEgoEdmlldxgCIAEoAUIEmOQYARIKCgJpZBgDIAEoDCIuCgVDaGFpbhIlCgZibG9ja3MYASADKAsyFS5ob3RzdHVmZi52MS5CbG9ja1JlZiJECgRWaWV3EhIKBHZpZXcYASABKAFCBJjkGAESKAoHanVzdGlmeRgCIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUiTAoHUmVsYXllZBIUCgZudW1iZXIYASABKAFCBJjkGAESKwoIcmVxdWVzdHMYAiADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QiPwoIU25hcHNob3QSEwoFaW5kZXgYASABKAFCBJjkGAESDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSKCAgoGUmVjb3JkEhQKBHZpZXcYASABKAFCBJjkGAFIABImCgV2b3RlZBgDIAEoCzIVLmhvdHN0dWZmLnYxLkJsb2NrUmVmSAASJwoGbG9ja2VkGAQgASgLMhUuaG90c3R1ZmYudjEuQmxvY2tSZWZIABIrCgRoaWdoGAUgASgLMhsuaG90c3R1ZmYudjEuQ2VydGlmaWVkQ2hhaW5IABIpCgVibG9jaxgGIAEoCzIYLmhvdHN0dWZmLnYxLlN0b3JlZEJsb2NrSAASFgoGcHJ1bmVkGAcgASgBQgSY5BgBSAASFwoHcmVsYXllZBgIIAEoAUIEmOQYAUgAQggKBnJlY29yZCJhCg5DZXJ0aWZpZWRDaGFpbhIhCgVjaGFpbhgBIAEoCzISLmhvdHN0dWZmLnYxLkNoYWluEiwKC2NlcnRpZmljYXRlGAIgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSJCCgtTdG9yZWRCbG9jaxIUCgZoZWlnaHQYASABKAFCBJjkGAESDQoFYnl0ZXMYAiABKAwSDgoGZGlnZXN0GAMgASgMMpQDCghIb3RTdHVmZhJFCgZTdWJtaXQSFC5ob3RzdHVmZi52MS5Db21tYW5kGhMuaG90c3R1ZmYudjEuUmVzdWx0IhD44xgFguQYBG5vbmWI5BgBEkEKB1Byb3Bvc2USEi5ob3RzdHVmZi52MS5CbG9jaxoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIK+OMYBqjkGICAQBI8CgRWb3RlEhIuaG90c3R1ZmYudjEuQ2hhaW4aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiCPjjGAaI5BgBEjoKB05ld1ZpZXcSES5ob3RzdHVmZi52MS5WaWV3GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGEkEKBVJlbGF5EhQuaG90c3R1ZmYudjEuUmVsYXllZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIK+OMYBqjkGICAQBJBCgpDaGVja3BvaW50EhUuaG90c3R1ZmYudjEuU25hcHNob3QaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAZiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * @generated from message hotstuff.v1.Command
@@ -168,6 +168,30 @@ export const ViewSchema: GenMessage<View> = /*@__PURE__*/
   messageDesc(file_hotstuff_v1_hotstuff, 5);
 
 /**
+ * @generated from message hotstuff.v1.Relayed
+ */
+export type Relayed = Message<"hotstuff.v1.Relayed"> & {
+  /**
+   * Increases with each `Relay` message that the node sends.
+   *
+   * @generated from field: double number = 1;
+   */
+  number: number;
+
+  /**
+   * @generated from field: repeated quorate.v1.SignedRequest requests = 2;
+   */
+  requests: SignedRequest[];
+};
+
+/**
+ * Describes the message hotstuff.v1.Relayed.
+ * Use `create(RelayedSchema)` to create a new message.
+ */
+export const RelayedSchema: GenMessage<Relayed> = /*@__PURE__*/
+  messageDesc(file_hotstuff_v1_hotstuff, 6);
+
+/**
  * @generated from message hotstuff.v1.Snapshot
  */
 export type Snapshot = Message<"hotstuff.v1.Snapshot"> & {
@@ -192,10 +216,10 @@ export type Snapshot = Message<"hotstuff.v1.Snapshot"> & {
  * Use `create(SnapshotSchema)` to create a new message.
  */
 export const SnapshotSchema: GenMessage<Snapshot> = /*@__PURE__*/
-  messageDesc(file_hotstuff_v1_hotstuff, 6);
+  messageDesc(file_hotstuff_v1_hotstuff, 7);
 
 /**
- * A write-ahead log record. Each case except `block` replaces the state field of the same name.
+ * A write-ahead log record. Each case except `block` and `pruned` replaces the state field of the same name.
  *
  * @generated from message hotstuff.v1.Record
  */
@@ -241,6 +265,12 @@ export type Record = Message<"hotstuff.v1.Record"> & {
      */
     value: number;
     case: "pruned";
+  } | {
+    /**
+     * @generated from field: double relayed = 8;
+     */
+    value: number;
+    case: "relayed";
   } | { case: undefined; value?: undefined };
 };
 
@@ -249,7 +279,7 @@ export type Record = Message<"hotstuff.v1.Record"> & {
  * Use `create(RecordSchema)` to create a new message.
  */
 export const RecordSchema: GenMessage<Record> = /*@__PURE__*/
-  messageDesc(file_hotstuff_v1_hotstuff, 7);
+  messageDesc(file_hotstuff_v1_hotstuff, 8);
 
 /**
  * @generated from message hotstuff.v1.CertifiedChain
@@ -271,7 +301,7 @@ export type CertifiedChain = Message<"hotstuff.v1.CertifiedChain"> & {
  * Use `create(CertifiedChainSchema)` to create a new message.
  */
 export const CertifiedChainSchema: GenMessage<CertifiedChain> = /*@__PURE__*/
-  messageDesc(file_hotstuff_v1_hotstuff, 8);
+  messageDesc(file_hotstuff_v1_hotstuff, 9);
 
 /**
  * @generated from message hotstuff.v1.StoredBlock
@@ -300,7 +330,7 @@ export type StoredBlock = Message<"hotstuff.v1.StoredBlock"> & {
  * Use `create(StoredBlockSchema)` to create a new message.
  */
 export const StoredBlockSchema: GenMessage<StoredBlock> = /*@__PURE__*/
-  messageDesc(file_hotstuff_v1_hotstuff, 9);
+  messageDesc(file_hotstuff_v1_hotstuff, 10);
 
 /**
  * Chained HotStuff (Yin, Malkhi, Reiter, Gueta, Abraham, PODC 2019, algorithms 4 and 5).
@@ -344,6 +374,16 @@ export const HotStuff: GenService<{
   newView: {
     methodKind: "unary";
     input: typeof ViewSchema;
+    output: typeof EmptySchema;
+  },
+  /**
+   * Passes pending calls to the leader, to which their clients may not have sent them.
+   *
+   * @generated from rpc hotstuff.v1.HotStuff.Relay
+   */
+  relay: {
+    methodKind: "unary";
+    input: typeof RelayedSchema;
     output: typeof EmptySchema;
   },
   /**
