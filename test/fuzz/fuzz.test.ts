@@ -66,6 +66,16 @@ describe("the fuzzer", () => {
     expect(fuzz(choosy, options).finding?.what).toBe("valid input was rejected")
   })
 
+  it("reports a decoder that is slow only on inputs of the maximum size", () => {
+    const slow = target(({ length }) => {
+      const before = process.threadCpuUsage()
+      while (length > 1_000_000 && process.threadCpuUsage(before).user < 550_000);
+      return true
+    })
+    const { finding } = fuzz(slow, { inputs: 10, seed: 1, folder: makeTempDir() })
+    expect(finding?.what).toMatch(/^an input of \d{7} bytes took/)
+  })
+
   it("generates the same inputs from the same seed", () => {
     const seen = (seed: number): string => {
       const all: Array<string> = []

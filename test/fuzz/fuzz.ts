@@ -1,14 +1,16 @@
 /**
  * A mutation-based fuzzer for decoders. It runs a target on its valid corpus and then on mutations
- * of that corpus. An input is a finding if the target throws or is too slow. Findings are saved as
- * files, so that they can be replayed as regression tests.
+ * of that corpus. It then repeats parts of the inputs up to the maximum message size. An input is a
+ * finding if the target throws, is too slow or retains too much memory. Findings are saved as files,
+ * so that they can be replayed as regression tests.
  */
 import { createHash } from "node:crypto"
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { fileURLToPath } from "node:url"
+import { DECODING_LIMITS, LIMITS } from "../../src/base/limits.ts"
 import { Prng } from "../../src/base/prng.ts"
-import { mutateBytes } from "./mutate.ts"
+import { enlarge, mutateBytes } from "./mutate.ts"
 
 /** A decoder together with the checks on its results. */
 export interface Target {
@@ -21,6 +23,10 @@ export interface Target {
   readonly mutate?: (random: Prng, bytes: Uint8Array) => Uint8Array
   /** Returns whether the bytes were accepted. Throws if a check fails. */
   readonly run: (bytes: Uint8Array) => boolean
+  /** Returns what a node would keep of an accepted input. By default, it keeps nothing. */
+  readonly retain?: (bytes: Uint8Array) => unknown
+  /** The memory that the node accounts for besides the input's size. Defaults to none. */
+  readonly measure?: (bytes: Uint8Array) => number
 }
 
 export interface Outcome {
@@ -56,8 +62,18 @@ const SLOW_MS = 20
 const REMEASUREMENTS = 5
 export const FINDINGS_DIR = fileURLToPath(new URL("./findings/", import.meta.url))
 
-/** An input exceeded the time limit. It is not shrunk, because a shorter input may be fast. */
-class SlowInputError extends Error {}
+/** The sizes of large inputs: the default maximum of a phase message, and of any message. */
+const LARGE_BYTES = [DECODING_LIMITS.phaseBytesDefault, LIMITS.bodyBytesMax]
+/** The number of large inputs of each size. */
+const LARGE_INPUTS = 8
+/** The limits on a large input. The time is for a target of cost 1. */
+const NANOSECONDS_PER_BYTE = 500
+const RETAINED_PER_BYTE = 2
+/** The variation in the size of the heap, for example from compiled code. */
+const NOISE_BYTES = 524_288
+
+/** An input exceeded a limit on time or memory. It is not shrunk, because that lowers its cost. */
+class CostlyInputError extends Error {}
 
 export const fuzz = (
   target: Target,
@@ -89,7 +105,7 @@ export const fuzz = (
       const tookMs = performance.now() - beginMs
       worstMs = Math.max(worstMs, tookMs < slowMs ? tookMs : measureCpuMs(target, bytes))
       if (worstMs >= slowMs)
-        throw new SlowInputError(`an input of ${bytes.length} bytes took ${worstMs} ms`)
+        throw new CostlyInputError(`an input of ${bytes.length} bytes took ${worstMs} ms`)
       if (isAccepted && bytes.length <= KEPT_BYTES_MAX && random.chance(KEPT_PER_MILLE)) {
         corpus[random.below(corpus.length)] = bytes
       }
@@ -97,7 +113,35 @@ export const fuzz = (
       return outcome(saveFinding(folder, target, bytes, thrown))
     }
   }
-  return outcome()
+  const small = outcome()
+  for (const size of LARGE_BYTES) {
+    for (let i = 0; i < LARGE_INPUTS; i++) {
+      const bytes = enlarge(random, random.pick(valid), size)
+      try {
+        checkLargeInput(target, bytes)
+      } catch (thrown) {
+        return { ...small, finding: saveFinding(folder, target, bytes, thrown) }
+      }
+    }
+  }
+  return small
+}
+
+const checkLargeInput = (target: Target, bytes: Uint8Array): void => {
+  const { run, cost, retain, measure } = target
+  const beginMs = performance.now()
+  const isAccepted = run(bytes)
+  const slowMs = (cost * NANOSECONDS_PER_BYTE * bytes.length) / 1e6
+  const tookMs = performance.now() - beginMs < slowMs ? 0 : measureCpuMs(target, bytes)
+  if (tookMs > Math.max(slowMs, SLOW_MS))
+    throw new CostlyInputError(`an input of ${bytes.length} bytes took ${tookMs} ms`)
+  if (!isAccepted || retain === undefined) return
+  const before = memoryUsed(1)
+  const retained = [retain(bytes)]
+  const grown = memoryUsed(1) - before
+  retained.pop()
+  if (grown > RETAINED_PER_BYTE * (bytes.length + (measure?.(bytes) ?? 0)) + NOISE_BYTES)
+    throw new CostlyInputError(`an input of ${bytes.length} bytes retained ${grown} bytes`)
 }
 
 const nextInput = (
@@ -131,10 +175,10 @@ const measureCpuMs = (target: Target, bytes: Uint8Array): number => {
 }
 
 /** Returns the bytes in use after garbage collection, or 0 if Node.js lacks `--expose-gc`. */
-const memoryUsed = (): number => {
+const memoryUsed = (collections = 3): number => {
   if (globalThis.gc === undefined) return 0
   // Off-heap memory is freed one collection later.
-  for (let i = 0; i < 3; i++) globalThis.gc()
+  for (let i = 0; i < collections; i++) globalThis.gc()
   const { heapUsed, arrayBuffers } = process.memoryUsage()
   return heapUsed + arrayBuffers
 }
@@ -158,7 +202,10 @@ const saveFinding = (
       return firstLine(other) === what
     }
   }
-  const small = thrown instanceof SlowInputError ? bytes : shrink(bytes, breaks)
+  const small =
+    thrown instanceof CostlyInputError || bytes.length > SHRUNK_BYTES_MAX
+      ? bytes
+      : shrink(bytes, breaks)
   const hash = createHash("sha256").update(small).digest("hex").slice(0, 8)
   const file = join(folder, `${target.name}-${hash}.hex`)
   mkdirSync(folder, { recursive: true })
@@ -171,6 +218,8 @@ const saveFinding = (
 }
 
 const SHRINKS_MAX = 4_000
+/** Shrinking a larger input would take minutes. */
+const SHRUNK_BYTES_MAX = 65_536
 
 const shrink = (bytes: Uint8Array, fails: (bytes: Uint8Array) => boolean): Uint8Array => {
   let best = bytes

@@ -38,6 +38,17 @@ export const mutateBytes = (
   return bytes.length > BYTES_MAX ? bytes.slice(0, BYTES_MAX) : bytes
 }
 
+/** Repeats an input, or a part of it, as often as fits in `size` bytes. */
+export const enlarge = (random: Prng, from: Uint8Array, size: number): Uint8Array => {
+  const isWhole = random.chance(500)
+  const at = isWhole ? 0 : random.below(from.length + 1)
+  const part = from.subarray(at, isWhole ? from.length : at + 1 + random.below(RUN_MAX))
+  if (part.length === 0 || from.length >= size) return from
+  const times = Math.floor((size - from.length) / part.length)
+  const middle = Buffer.alloc(times * part.length, part)
+  return join(from.subarray(0, at), middle, from.subarray(at))
+}
+
 const step = (random: Prng, bytes: Uint8Array, others: ReadonlyArray<Uint8Array>): Uint8Array => {
   const { length } = bytes
   const at = random.below(length + 1)

@@ -41,7 +41,8 @@ const envelope: Target = {
   name: "envelope",
   cost: 1,
   corpus: (seed) => sample(arbMessage, seed).map(encodeProtobuf),
-  run: (bytes) => roundTrip(bytes, (it) => decodeMessage(it, 0, it.length), encodeMessage)
+  run: (bytes) => roundTrip(bytes, (it) => decodeMessage(it, 0, it.length), encodeMessage),
+  retain: (bytes) => decodeMessage(bytes, 0, bytes.length)
 }
 
 const frames: Target = {
@@ -56,6 +57,7 @@ const NONE = new Uint8Array(0)
 /** The parts of an HTTP/2 stream that a connection uses. */
 class FakeStream extends EventEmitter {
   readonly written: Array<Uint8Array> = []
+  readonly push = (): boolean => true
   rstCode = 0
   destroyed = false
   closed = false
@@ -95,6 +97,8 @@ const readPackets = (bytes: Uint8Array, pieces: ReadonlyArray<number>): Received
     onPacket: (it: Packet) => void packets.push(it),
     onClose: () => {}
   } as never
+  // Before the handshake, a connection ends after a few KiB, at a point that depends on the chunks.
+  if (bytes.length > LIMITS.handshakeFrameBytesMax) connection.markAuthenticated()
   for (let at = 0, i = 0; at < bytes.length; i++) {
     const next = at + pieces[i % pieces.length]!
     stream.emit("data", bytes.subarray(at, next))
