@@ -53,9 +53,11 @@ const mutateAll = (
 ): ReadonlyArray<PeerMessage> => messages.flatMap((message) => corrupter.mutatePeerMessage(message))
 const envelopes = Array.from({ length: 200 }, (_, i) => envelope(i + 1, 1 + (i % 7)))
 
+const TARGET = { methods: [], bodyBytesMax: 1_024 }
+
 describe("Corrupter", () => {
   it("replays old messages unchanged, with new sequence numbers, and in other instances", () => {
-    const corrupter = new Corrupter(new Prng(1), "replay")
+    const corrupter = new Corrupter(new Prng(1), TARGET, "replay")
     const all = mutateAll(corrupter, envelopes) as ReadonlyArray<PhaseMessage>
     expect(all.length).toBeGreaterThan(250)
     const renumbered = all.filter((one) => one.body[0] !== one.sequence)
@@ -65,14 +67,14 @@ describe("Corrupter", () => {
   })
 
   it("fabricates messages for sessions and calls that no client created", () => {
-    const corrupter = new Corrupter(new Prng(1), "fabricate")
+    const corrupter = new Corrupter(new Prng(1), TARGET, "fabricate")
     const all = mutateAll(corrupter, envelopes) as ReadonlyArray<PhaseMessage>
     expect(all.some((one) => one.lane !== SESSION)).toBe(true)
     expect(all.some((one) => one.lane === SESSION && one.index > 7)).toBe(true)
   })
 
   it("floods a peer with phase messages and control messages", () => {
-    const all = mutateAll(new Corrupter(new Prng(1), "flood"), envelopes)
+    const all = mutateAll(new Corrupter(new Prng(1), TARGET, "flood"), envelopes)
     expect(new Set(all.map(({ kind }) => kind))).toEqual(
       new Set(["phase", "retransmit", "rewind", "retransmitLane", "truncated", "lagging"])
     )
@@ -80,7 +82,7 @@ describe("Corrupter", () => {
   })
 
   it("corrupts message bodies and encoded messages", () => {
-    const corrupter = new Corrupter(new Prng(1), "corrupt")
+    const corrupter = new Corrupter(new Prng(1), TARGET, "corrupt")
     const bodies = (mutateAll(corrupter, envelopes) as ReadonlyArray<PhaseMessage>).map(
       ({ body }) => body.length
     )
@@ -94,13 +96,13 @@ describe("Corrupter", () => {
   const reply: Reply = { kind: "reply", session: SESSION, index: 1, body: Uint8Array.of(1) }
 
   it("sends nothing in the silent attack", () => {
-    const corrupter = new Corrupter(new Prng(1), "silent")
+    const corrupter = new Corrupter(new Prng(1), TARGET, "silent")
     expect(mutateAll(corrupter, [envelope(1), { kind: "retransmit", sequence: 1 }])).toEqual([])
     expect(corrupter.mutateReply(reply)).toBeUndefined()
   })
 
   it("turns some tentative replies into final failures that can still be encoded", () => {
-    const corrupter = new Corrupter(new Prng(1), "corrupt")
+    const corrupter = new Corrupter(new Prng(1), TARGET, "corrupt")
     const replies = Array.from({ length: 200 }, () =>
       corrupter.mutateReply({ ...reply, tentative: { index: 1, round: 0 } })
     ).filter((sent) => sent !== undefined)
@@ -109,7 +111,7 @@ describe("Corrupter", () => {
   })
 
   it("renumbers phase and control messages without modifying their bodies", () => {
-    const corrupter = new Corrupter(new Prng(1), "renumber")
+    const corrupter = new Corrupter(new Prng(1), TARGET, "renumber")
     const sentFor = <M extends PeerMessage>(message: M) =>
       mutateAll(corrupter, new Array(100).fill(message)) as ReadonlyArray<M>
     const messages = sentFor(envelope(1))
@@ -122,7 +124,10 @@ describe("Corrupter", () => {
   })
 
   it("combines one to three attacks, depending on the seed", () => {
-    const attacks = Array.from({ length: 200 }, (_, i) => new Corrupter(new Prng(i)).attacks)
+    const attacks = Array.from(
+      { length: 200 },
+      (_, i) => new Corrupter(new Prng(i), TARGET).attacks
+    )
     expect(new Set(attacks.flat())).toEqual(new Set(ATTACKS))
     expect(new Set(attacks.map((some) => some.length))).toEqual(new Set([1, 2, 3]))
   })

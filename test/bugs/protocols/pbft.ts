@@ -120,7 +120,8 @@ export const suite = defineSuite(
       edits: {
         "src/quorum/Policy.ts": [["other.index === index && other.round === round && ", ""]]
       },
-      violation: /real time|not linearizable/,
+      violation: /combined tentative replies|real time|not linearizable/,
+      seed: 20000005,
       counterexamples: show.tentativeAnyView
     },
     "pbft-read-never-ordered": {

@@ -21,6 +21,16 @@ export const suite = defineSuite(
       violation: /agreement|durability|conflicting/,
       seed: 20000003
     },
+    "tendermint-unsigned-stop-sign": {
+      summary: "A node applies a stop sign that no member has signed",
+      source: "Lamport, Malkhi and Zhou, 2010, section 3",
+      edits: {
+        "src/wire/signedBytes.ts": [["if (!signers) return undefined", "if (!signers) return []"]],
+        "src/server/engine/voting/validation.ts": [["spec.reconfigurable === true", "spec"]]
+      },
+      violation: /liveness/,
+      seed: 20000159
+    },
     "tendermint-round-clears-lock": {
       summary: "A node forgets its lock and its valid value in each new round",
       source: "Buchman et al., 2018, algorithm 1, line 53",

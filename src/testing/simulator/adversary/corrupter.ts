@@ -7,12 +7,25 @@
  */
 import { NO_BYTES } from "../../../base/bytes.ts"
 import type { Prng } from "../../../base/prng.ts"
+import type { MethodSpec } from "../../../server/engine/types/protocol.ts"
 import type { Hello } from "../../../wire/channelHello.ts"
 import { EPOCH_STATES } from "../../../wire/messages/epochStatus.ts"
-import type { PeerMessage, PhaseMessage, Reply } from "../../../wire/messages/message.ts"
+import {
+  getMethodId,
+  type PeerMessage,
+  type PhaseMessage,
+  type Reply
+} from "../../../wire/messages/message.ts"
 import { START_MS } from "../network/world.ts"
 import { drawSkewMs } from "../time/randomTimings.ts"
-import { garble, HUGE_NUMBER, MessageForger } from "./forgedMessages.ts"
+import {
+  addStopSign,
+  forgeEpochStatus,
+  garble,
+  HUGE_NUMBER,
+  inflate,
+  MessageForger
+} from "./forgedMessages.ts"
 
 /**
  * The attacks that a {@link Corrupter} can apply to its node's outgoing messages:
@@ -22,8 +35,19 @@ import { garble, HUGE_NUMBER, MessageForger } from "./forgedMessages.ts"
  * - fabricate: votes in calls that no client made
  * - flood: sends bursts of messages of many kinds
  * - corrupt: changes bytes in bodies and in encoded messages
+ * - stop: claims that the epoch has ended, and proposes a stop sign
+ * - inflate: pads messages to their maximum size
  */
-export const ATTACKS = ["silent", "renumber", "replay", "fabricate", "flood", "corrupt"] as const
+export const ATTACKS = [
+  "silent",
+  "renumber",
+  "replay",
+  "fabricate",
+  "flood",
+  "corrupt",
+  "stop",
+  "inflate"
+] as const
 export type AttackKind = (typeof ATTACKS)[number]
 
 const DESCRIPTIONS: { readonly [Kind in AttackKind]: string } = {
@@ -32,20 +56,30 @@ const DESCRIPTIONS: { readonly [Kind in AttackKind]: string } = {
   replay: "replays old messages",
   fabricate: "votes in calls that no client made",
   flood: "floods its peers",
-  corrupt: "corrupts its messages"
+  corrupt: "corrupts its messages",
+  stop: "forges the end of the epoch",
+  inflate: "pads its messages to the maximum size"
+}
+
+/** What a corrupter knows about its group. */
+export interface Target {
+  readonly methods: ReadonlyArray<MethodSpec>
+  readonly bodyBytesMax: number
 }
 
 /** Rewrites the messages of a correct core, applying one of its attacks at random to each. */
 export class Corrupter {
   readonly attacks: ReadonlyArray<AttackKind>
   private readonly random: Prng
+  private readonly target: Target
   private readonly forger: MessageForger
   /** The body of the last reply, which can replace that of the next. */
   private lastReply = NO_BYTES as Uint8Array
 
   /** @param attacks the attacks to use. By default, one to three are chosen at random. */
-  constructor(random: Prng, ...attacks: ReadonlyArray<AttackKind>) {
+  constructor(random: Prng, target: Target, ...attacks: ReadonlyArray<AttackKind>) {
     this.random = random
+    this.target = target
     this.forger = new MessageForger(random)
     const drawn = (): AttackKind => random.pick(ATTACKS)
     this.attacks = attacks.length > 0 ? attacks : Array.from({ length: 1 + random.below(3) }, drawn)
@@ -62,7 +96,7 @@ export class Corrupter {
   }
 
   /** Returns the messages to send instead of `message`. */
-  mutatePeerMessage(message: PeerMessage): ReadonlyArray<PeerMessage> {
+  mutatePeerMessage(message: PeerMessage, epoch = 1): ReadonlyArray<PeerMessage> {
     const attack = this.random.pick(this.attacks)
     // Sequence number 0 marks a message that is relayed because a peer requested it by digest.
     if (message.kind === "phase" && message.sequence === 0)
@@ -76,6 +110,12 @@ export class Corrupter {
       case "flood":
         if (this.random.chance(900)) return [message]
         return [message, ...this.forger.flood(message)]
+      case "stop": {
+        if (message.kind !== "phase")
+          return this.random.chance(900) ? [message] : [message, forgeEpochStatus(this.random)]
+        const { input } = this.getMethod(message)
+        return [withBody(message, addStopSign(input, message.body, epoch))]
+      }
       default:
         return message.kind === "phase" ? this.replace(attack, message) : [message]
     }
@@ -90,9 +130,20 @@ export class Corrupter {
         return random.chance(500) ? [message] : [message, this.forger.forge(message)]
       case "corrupt":
         return [random.chance(700) ? message : withBody(message, garble(random, message.body))]
+      case "inflate": {
+        // Hashing large messages is slow, and one of them is enough to overflow a certificate.
+        if (random.chance(800)) return [message]
+        const { bodyBytesMax } = this.target
+        const { maxBytes = bodyBytesMax } = this.getMethod(message)
+        return [withBody(message, inflate(message.body, Math.min(maxBytes, bodyBytesMax)))]
+      }
       default:
         return [message]
     }
+  }
+
+  private getMethod({ method }: PhaseMessage): MethodSpec {
+    return this.target.methods.find(({ fullName }) => getMethodId(fullName) === method)!
   }
 
   /** Occasionally corrupts an encoded message, if the attacks include "corrupt". */

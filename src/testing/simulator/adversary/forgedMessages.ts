@@ -1,9 +1,18 @@
 /**
  * Forges the extra messages that a Byzantine node sends: votes in calls or log slots that do not
- * exist, old messages under new numbers, floods of control messages, and malformed bytes.
+ * exist, old messages under new numbers, floods of control messages, stop signs that the group has
+ * not authorized, messages of the maximum size, and malformed bytes.
  */
+import { NO_BYTES } from "../../../base/bytes.ts"
 import type { Prng } from "../../../base/prng.ts"
-import { isSession, makeSessionKey } from "../../../wire/messages/laneKey.ts"
+import { type Codec, tryDecode } from "../../../server/engine/types/protocol.ts"
+import type { EpochStatus } from "../../../wire/messages/epochStatus.ts"
+import {
+  encodeLane,
+  isSession,
+  makeSessionKey,
+  makeStopSignSession
+} from "../../../wire/messages/laneKey.ts"
 import type { PeerMessage, PhaseMessage } from "../../../wire/messages/message.ts"
 import { START_MS } from "../network/world.ts"
 
@@ -93,6 +102,46 @@ export class MessageForger {
     const { wire: _, ...message } = old
     return message
   }
+}
+
+/** Describes an epoch that no operator has announced. */
+const UNKNOWN_EPOCH = Uint8Array.of(0xff)
+
+/** Returns a claim that the current epoch is ending or has ended. */
+export const forgeEpochStatus = (random: Prng): EpochStatus => ({
+  kind: "epoch",
+  state: random.pick(["closing", "over"]),
+  next: UNKNOWN_EPOCH,
+  ...(random.chance(300) && { signature: random.bytes(64) })
+})
+
+/** Adds an unsigned stop sign to every list of client requests in a message. */
+export const addStopSign = (codec: Codec, body: Uint8Array, epoch: number): Uint8Array => {
+  const session = encodeLane(makeStopSignSession(UNKNOWN_EPOCH))
+  const unsigned = { body: NO_BYTES, clientKey: NO_BYTES, nonce: NO_BYTES, signature: NO_BYTES }
+  const visit = (value: any): void => {
+    if (typeof value !== "object" || value === null || ArrayBuffer.isView(value)) return
+    if (value[0]?.$typeName === "quorate.v1.SignedRequest")
+      value.push({ ...value[0], ...unsigned, session, index: epoch })
+    else Object.values(value).forEach(visit)
+  }
+  const message = tryDecode(codec, body)
+  visit(message)
+  return message === undefined ? body : codec.encode(message)
+}
+
+/** The tag of the highest Protobuf field number, with the wire type of a byte string. */
+const UNKNOWN_TAG = [0xfa, 0xff, 0xff, 0xff, 0x0f]
+
+/** Pads a message to `size` bytes with an unknown field, which does not change its meaning. */
+export const inflate = (body: Uint8Array, size: number): Uint8Array => {
+  const length = size - body.length - UNKNOWN_TAG.length - 4
+  if (length < 0) return body
+  const varint = [0, 7, 14, 21].map((shift) => ((length >> shift) & 0x7f) | (shift < 21 ? 0x80 : 0))
+  const padded = new Uint8Array(size)
+  padded.set(body)
+  padded.set([...UNKNOWN_TAG, ...varint], body.length)
+  return padded
 }
 
 /** Returns a copy of `bytes` in which some bytes may be changed, removed or appended. */

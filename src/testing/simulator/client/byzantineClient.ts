@@ -4,12 +4,15 @@
  *
  * This client opens many sessions with false times, uses indexes far beyond the window,
  * acknowledges calls that it never made, sends different requests under one index, and calls
- * methods that are not meant for clients.
+ * methods that are not meant for clients. If the protocol needs signatures, the group lists this
+ * client, and most of its sessions sign validly.
  *
  * Correct clients must be unaffected, which the run's ordinary checks verify.
  */
 import type { Limits } from "../../../base/limits.ts"
+import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
+import type { ClientKey } from "../../../client/clientKey.ts"
 import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
 import type { ProtocolSpec } from "../../../server/engine/types/protocol.ts"
 import { encodeMessage } from "../../../wire/envelope.ts"
@@ -18,6 +21,7 @@ import { type ClientMessage, getMethodId } from "../../../wire/messages/message.
 import type { Checkers } from "../../invariants/checkers.ts"
 import { type Endpoint, makeClientChannels } from "../network/endpoints.ts"
 import { START_MS, type World } from "../network/world.ts"
+import type { SimProofs } from "../replica/simProofs.ts"
 import type { CallChoice } from "./randomCalls.ts"
 
 export interface ByzantineClientOptions {
@@ -29,6 +33,8 @@ export interface ByzantineClientOptions {
   readonly checkers: Checkers
   readonly spec: ProtocolSpec
   readonly choices: ReadonlyArray<CallChoice>
+  readonly proofs: SimProofs | undefined
+  readonly epoch: number
   /** Whether to send different requests under one index. Only Byzantine groups tolerate that. */
   readonly equivocates: boolean
 }
@@ -36,23 +42,30 @@ export interface ByzantineClientOptions {
 /** An index that no correct client reaches. */
 const HUGE_INDEX = 2 ** 40
 const SESSIONS_MAX = 24
+const INVENTED_EVERY = 4
+const MALFORMED = Uint8Array.of(0xff)
+/** Long enough for a claim to reach the leader before the other nodes can relay the call. */
+const CLAIM_LEAD_MS = 50
 
 export class ByzantineClient {
   /** Describes the client in a failure report. */
   static readonly strategy = "floods the nodes with invalid sessions, call numbers and methods"
   readonly endpoint: Endpoint
   private readonly options: ByzantineClientOptions
+  private readonly key: ClientKey | undefined
   private readonly sessions: Array<LaneKey> = []
 
   constructor(options: ByzantineClientOptions) {
+    const { endpoint, world, system, proofs, random, epoch } = options
     this.options = options
-    this.endpoint = options.endpoint
+    this.endpoint = endpoint
+    this.key = proofs?.makeClientKey(`client ${endpoint}`, random, epoch)
+    world.network.attach(endpoint, makeClientChannels(endpoint))
+    for (const node of system.members) world.network.join(endpoint, node)
   }
 
   start(fromMs: number, untilMs: number): void {
-    const { world, system, random } = this.options
-    world.network.attach(this.endpoint, makeClientChannels(this.endpoint))
-    for (const node of system.members) world.network.join(this.endpoint, node)
+    const { world, random } = this.options
     const act = (): void => {
       if (world.time.nowMs > untilMs) return
       const burst = random.chance(100) ? 1 + random.below(12) : 1
@@ -62,16 +75,53 @@ export class ByzantineClient {
     world.time.after(fromMs, act)
   }
 
+  /** Tries to make the leader drop a call, and then sends that call to the other nodes only. */
+  discredit(leader: NodeId): void {
+    const { world, system, random, limits, choices, checkers } = this.options
+    const { method, body } = random.pick(choices.filter((it) => it.method.call === "multiparty"))
+    const session = this.openSession(START_MS + world.time.nowMs)
+    const id = getMethodId(method.fullName)
+    const call = { kind: "request", session, index: 1, ackedBelow: 1, method: id } as const
+    const request = { ...call, deadlineMs: 0, body }
+    const far = 2 * limits.windowCalls + 2
+    const claims = [
+      { ...request, index: far, ackedBelow: far, body: MALFORMED },
+      { ...request, body: MALFORMED },
+      { ...request, deadlineMs: 1, body: random.pick(choices).body },
+      undefined
+    ]
+    const claim = random.pick(claims)
+    checkers.onByzantineCall(session, claim?.index ?? 1, claim?.ackedBelow ?? 1)
+    if (claim !== undefined) this.send(leader, claim)
+    world.time.after(CLAIM_LEAD_MS, () => {
+      for (const node of system.members) if (node !== leader) this.send(node, request)
+    })
+  }
+
+  private send(node: NodeId, message: ClientMessage): void {
+    const { world, proofs } = this.options
+    const signed = this.key === undefined ? message : proofs!.signRequest(this.key, message)
+    world.network.send(this.endpoint, node, encodeMessage(signed), message.kind)
+  }
+
+  private openSession(openedMs: number): LaneKey {
+    return this.key?.createSession(openedMs) ?? this.inventSession(openedMs)
+  }
+
+  /** No key owns such a session, so its requests stay unsigned. */
+  private inventSession(openedMs: number): LaneKey {
+    return makeSessionKey(openedMs, this.options.random.bytes(16))
+  }
+
   private act(): void {
-    const { random, system, world } = this.options
+    const { random, system } = this.options
     const session = this.drawSession()
     const number = 1 + random.below(6)
     const index = random.chance(150) ? this.drawIndex(number) : number
     const ackedBelow = random.chance(300) ? this.drawIndex(index) : 1
     for (const node of system.members) {
       if (random.chance(200)) continue
-      const message = this.drawMessage(session, index, ackedBelow)
-      world.network.send(this.endpoint, node, encodeMessage(message), message.kind)
+      this.send(node, this.drawMessage(session, index, ackedBelow))
     }
   }
 
@@ -101,7 +151,8 @@ export class ByzantineClient {
     }
     const offsetMs = random.pick([0, 0, 0, -10_000, 50_000, 10_000_000])
     const openedMs = START_MS + world.time.nowMs + offsetMs
-    const session = makeSessionKey(openedMs, random.bytes(16))
+    const isOwn = this.sessions.length % INVENTED_EVERY !== INVENTED_EVERY - 1
+    const session = isOwn ? this.openSession(openedMs) : this.inventSession(openedMs)
     this.sessions.push(session)
     return session
   }

@@ -26,6 +26,7 @@ import type { ClientMessage } from "../../../wire/messages/message.ts"
 import { formatCode } from "../../../wire/status.ts"
 import type { History } from "../../History.ts"
 import { toCallKey } from "../../invariants/callKey.ts"
+import { withRoundCheck } from "../../invariants/checkTentative.ts"
 import type { SimCall } from "../../invariants/simCall.ts"
 import type { Outcome } from "../../linearizability/operation.ts"
 import { type Endpoint, makeClientChannels } from "../network/endpoints.ts"
@@ -207,6 +208,7 @@ export class SimClient {
       world.record("call", this.endpoint, number)
       return {
         ...moved,
+        policy: withRoundCheck(moved.policy, (what) => checkers.fail(what)),
         body: (node) => {
           const body = moved.body(node)
           if (body !== undefined) this.byBody.set(body, epochCall)

@@ -57,7 +57,7 @@ export const makeHosts = (node: NodeId, parts: HostContext): ReadonlyArray<SimHo
   if (!isByzantine || hasProtocol || parts.adversary.strategies.byzantine !== "twins") {
     const corrupter =
       isByzantine && !hasProtocol && parts.adversary.strategies.byzantine === "malformed"
-        ? new Corrupter(random)
+        ? new Corrupter(random, { methods: options.spec.methods, ...parts.limits })
         : undefined
     if (isByzantine)
       strategies.set(

@@ -374,7 +374,7 @@ export class SimReplica {
           ports.sendToPeer(peer, message)
           return this.afterSend(isUnwritten)
         }
-        for (const changed of corrupter.mutatePeerMessage(message)) {
+        for (const changed of corrupter.mutatePeerMessage(message, this.options.epoch)) {
           const signed = this.signForged(changed)
           checkers.onSent(this.node, signed)
           network.send(this.node, peer, corrupter.mutateBytes(encodeMessage(signed)), signed.kind)

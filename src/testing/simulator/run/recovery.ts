@@ -3,13 +3,14 @@
  * within a stated multiple of its base timeout, whatever happened before.
  *
  * The other liveness checks only require that every call is answered eventually, so they miss a
- * timeout that has grown and never shrinks. This check begins when they have passed, in four steps:
+ * timeout that has grown and never shrinks. This check begins when they have passed, in five steps:
  * 1. It builds the history that such bugs need and that a few seconds of random faults rarely
  *    produce: repeated leader failures, a long period of slow links, and a restart of all nodes.
  * 2. It waits for one call to complete, all nodes to reconnect and all state transfers to finish.
  *    It then leaves the group fault-free for a while, either idle or under load.
  * 3. It crashes the leader, or silences it without closing its connections.
  * 4. It measures how long a client waits, and then restarts the crashed node.
+ * 5. In some runs of a Byzantine group, a client tries to get a correct leader replaced.
  *
  * Invariants:
  * - The check does not change the events that precede it, and has its own random numbers.
@@ -21,6 +22,7 @@
 import { formatCount } from "../../../base/formatCount.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
+import type { ByzantineClient } from "../client/byzantineClient.ts"
 import type { Endpoint } from "../network/endpoints.ts"
 import type { SimEpoch, SimHost } from "../replica/simHost.ts"
 
@@ -79,6 +81,7 @@ export interface RecoveryCheckOptions {
   readonly allows: { readonly crash: boolean; readonly delay: boolean }
   /** The endpoint of the client that makes the calls. */
   readonly client: Endpoint
+  readonly makeHostileClient: (random: Prng) => ByzantineClient
   /** Makes one call, and retries it until it is answered. */
   readonly call: (answered: () => void) => void
 }
@@ -96,6 +99,10 @@ const SLOW_DELAYS = 8
 const STABLE_CALLS = 4
 /** Some stable periods end with up to this much idle time, in which timers may slow down. */
 const LONG_IDLE_MS = 20_000
+
+/** The share of runs in which a client attacks the leader, and the number of its calls. */
+const HOSTILE_PER_MILLE = 200
+const HOSTILE_CALLS = 3
 
 /** A coroutine in virtual time. To wait, it yields a function that arranges a call of `resume`. */
 type Steps<Result = void> = Generator<(resume: () => void) => void, Result>
@@ -128,10 +135,20 @@ export class RecoveryCheck {
   }
 
   private *check(): Steps {
-    const { random, allows } = this.options
+    const { random, allows, hosts, epoch } = this.options
     if (allows.crash) yield* this.failLeaders(random.pick(LEADER_FAILURES))
     if (allows.delay && random.chance(250)) yield* this.slowLinks()
     if (allows.crash && random.chance(500)) yield* this.restartAll()
+    if (!(yield* this.settle())) return
+    yield* this.stayStable()
+    yield* this.measure()
+    for (const host of hosts) host.boot()
+    const hasLeader = epoch.plan.system.model === "byzantine" && this.findLeader() !== undefined
+    if (hasLeader && random.chance(HOSTILE_PER_MILLE)) yield* this.discreditLeader()
+  }
+
+  /** Waits for a call, all links and all state transfers. Returns false if the check has failed. */
+  private *settle(): Steps<boolean> {
     if (!(yield* this.request(STALLED_MS)))
       return this.fail(`no call completed within ${STALLED_MS} ms of the last fault`)
     // Reconnecting has its own backoff, which must not count toward the protocol's failover time.
@@ -139,11 +156,33 @@ export class RecoveryCheck {
       return this.fail("the correct nodes did not reconnect")
     // A state transfer whose source has crashed waits for `fetchTimeoutMs` before it retries. That
     // wait must not count toward the failover time either.
-    if (!(yield* this.waitUntil(() => !this.awaitsTransfer())))
-      return this.fail("a state transfer did not finish")
-    yield* this.stayStable()
-    yield* this.measure()
-    for (const host of this.options.hosts) host.boot()
+    if (yield* this.waitUntil(() => !this.awaitsTransfer())) return true
+    return this.fail("a state transfer did not finish")
+  }
+
+  /** Checks that a leader that keeps its role under correct calls also keeps it under attack. */
+  private *discreditLeader(): Steps {
+    const { random, bound, faulty, hosts, makeHostileClient } = this.options
+    const { timeoutMs, stableMs = 10 * timeoutMs } = bound
+    const client = makeHostileClient(random.fork())
+    // A Byzantine node could otherwise replace the leader together with one that is catching up.
+    for (const node of faulty) this.crash(node, 2 * STALLED_MS)
+    const leaders = new Set<NodeId | undefined>()
+    for (let periods = 0; periods < 2; periods++) {
+      if (!(yield* this.settle())) return
+      yield* this.sleep(stableMs)
+      leaders.add(this.findLeader())
+    }
+    const [leader] = leaders
+    if (leaders.size === 1 && leader !== undefined && !faulty.includes(leader)) {
+      for (let calls = 0; calls < HOSTILE_CALLS; calls++) client.discredit(leader)
+      yield* this.sleep(2 * stableMs)
+      if (this.findLeader() !== leader)
+        this.fail(
+          `a client that withheld its calls from node ${leader} deposed that correct leader`
+        )
+    }
+    for (const host of hosts) host.boot()
   }
 
   /** Crashes one leader after another. These crashes may exceed the fault budget. */
@@ -229,7 +268,7 @@ export class RecoveryCheck {
       }
       if (latencyMs <= boundMs) continue
       const { timeoutMs } = this.options.bound
-      return this.fail(
+      return void this.fail(
         `a call ${isAnswered ? "took" : "was still pending after"} ${latencyMs} ms when ` +
           `${node === leader ? `the leader, node ${node},` : `node ${node}`} ` +
           `${isSilent ? "became unresponsive" : "crashed"}; ` +
@@ -324,8 +363,9 @@ export class RecoveryCheck {
     yield (resume) => this.options.epoch.world.time.after(durationMs, resume)
   }
 
-  private fail(what: string): void {
+  private fail(what: string): false {
     const history = ["the run's faults", ...this.history].join(", then ")
     this.options.epoch.checkers.fail(`bounded recovery: ${what}. History: ${history}`)
+    return false
   }
 }

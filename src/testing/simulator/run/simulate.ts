@@ -106,6 +106,8 @@ const QUIET_CHECKS = 5
 /** The lowest client endpoint. It exceeds all node IDs. */
 const CLIENTS_FROM = 100_000
 const BYZANTINE_ENDPOINT = 110_000
+/** The Byzantine client of the recovery check. */
+const HOSTILE_ENDPOINT = BYZANTINE_ENDPOINT + 1
 /** The lowest endpoint for the recovery check's client. */
 const PROBES_FROM = 105_000
 
@@ -384,7 +386,7 @@ class Simulator {
   }
 
   private start(): void {
-    const { script, spec, model, choices, programs = [] } = this.options
+    const { script, choices, programs = [] } = this.options
     const random = this.random
     const [hosts, clients] = [this.hosts, this.clients]
     const { world } = this.epochs[0]!
@@ -404,21 +406,20 @@ class Simulator {
     this.adversary.start(hosts, clients)
     const hasByzantineClient = hasTimed && random.chance(300) && choices.length > 0
     if (hasByzantineClient) this.strategies.set(BYZANTINE_ENDPOINT, ByzantineClient.strategy)
-    for (const { plan, world, checkers } of hasByzantineClient ? this.epochs : []) {
-      new ByzantineClient({
-        endpoint: BYZANTINE_ENDPOINT,
-        world,
-        system: plan.system,
-        limits: this.limits,
-        checkers,
-        random: random.fork(),
-        spec,
-        choices,
-        equivocates: model === "byzantine"
-      }).start(0, timedEndMs)
-    }
+    for (const epoch of hasByzantineClient ? this.epochs : [])
+      this.makeByzantineClient(epoch, BYZANTINE_ENDPOINT, random.fork()).start(0, timedEndMs)
     this.watch()
     script?.({ world, nodes: this.nodes, clients, checkers: this.epochs[0]!.checkers })
+  }
+
+  private makeByzantineClient(epoch: SimEpoch, endpoint: Endpoint, random: Prng): ByzantineClient {
+    const { spec, model, choices } = this.options
+    const { plan, world, checkers } = epoch
+    return new ByzantineClient({
+      ...{ endpoint, world, checkers, random, spec, choices },
+      ...{ system: plan.system, epoch: plan.number, limits: this.limits, proofs: this.proofs },
+      equivocates: model === "byzantine"
+    })
   }
 
   /** Returns true if the run no longer has to wait for this client. */
@@ -502,7 +503,7 @@ class Simulator {
   private checkLiveness(): string | undefined {
     for (const { world, checkers } of this.epochs) {
       const mustBeConnected = (end: number): boolean =>
-        end !== BYZANTINE_ENDPOINT && (end >= CLIENTS_FROM || checkers.mustProgress.includes(end))
+        end < BYZANTINE_ENDPOINT && (end >= CLIENTS_FROM || checkers.mustProgress.includes(end))
       const { network } = world
       const missing =
         checkers.checkLiveness() ??
@@ -551,6 +552,7 @@ class Simulator {
       tolerates: (node) => this.tolerates(system, new Set([...faulty, node]), endpoint),
       allows: { crash: crash && durable && allows("crash"), delay: allows("delay") },
       client: endpoint,
+      makeHostileClient: (forked) => this.makeByzantineClient(epoch, HOSTILE_ENDPOINT, forked),
       call: connectProbe(request, {
         endpoint,
         epochs: this.getEpochViews(endpoint),

@@ -1,0 +1,33 @@
+import { StateMachine } from "quorate"
+import { store } from "../../../apps/pbft/store.ts"
+import { RECOVERY_BOUNDS } from "../../../tools/sim/recoveryBounds.ts"
+import { replicated } from "../../simulation/pbft/byzantine.ts"
+import { defineSuite } from "../bug.ts"
+
+const submit = ["v", "w"].map((value) =>
+  StateMachine.encodeOperation(store, { operation: { case: "put", value: { key: "k", value } } })
+)
+
+export const suite = defineSuite(
+  {
+    protocol: replicated,
+    options: {
+      nodes: 4,
+      byzantine: 1,
+      mayLag: true,
+      calls: { submit },
+      recovery: RECOVERY_BOUNDS.pbft
+    }
+  },
+  {
+    "pbft-client-deposes-primary": {
+      summary: "The primary drops a relayed call if its client claims to have acknowledged it",
+      source: "Clement et al., 2009, section 2",
+      edits: {
+        "src/server/engine/calls/calls.ts": [["!mustHold(state, method, request)", "true"]]
+      },
+      violation: /deposed that correct leader/,
+      seed: 20000013
+    }
+  }
+)
