@@ -39,7 +39,7 @@ export class MementoStore {
     // `parts` doubles as the work queue: newly discovered objects are appended during the loop.
     for (let at = 0; at < parts.length; at++) {
       const { target, kind, contents } = parts[at]!
-      if (at < last.length && kind.matches(target, contents)) continue
+      if (at < last.length && matches(kind, target, contents)) continue
       const changed = { target, kind, contents: kind.contents(target) }
       parts[at] = changed
       if (kind === BYTES) continue
@@ -57,7 +57,7 @@ export class MementoStore {
 
   restore(memento: Memento): void {
     for (const { target, kind, contents } of memento)
-      if (!kind.matches(target, contents)) kind.restore(target, contents)
+      if (!matches(kind, target, contents)) kind.restore(target, contents)
     this.last = memento
   }
 
@@ -73,6 +73,16 @@ interface ContainerOps {
   readonly matches: (it: any, contents: Contents) => boolean
   readonly restore: (it: any, contents: Contents) => void
 }
+
+/** Names the common kinds, so that V8 can inline them. This is the model checker's hottest loop. */
+const matches = (kind: ContainerOps, target: object, contents: Contents): boolean =>
+  kind === FIELDS
+    ? FIELDS.matches(target, contents)
+    : kind === LIST
+      ? LIST.matches(target, contents)
+      : kind === MAP
+        ? MAP.matches(target, contents)
+        : kind.matches(target, contents)
 
 const makeObjectSnapshot = (target: object): ObjectSnapshot => ({
   target,
@@ -96,6 +106,8 @@ const MAP: ContainerOps = {
   },
   matches: (it: Map<unknown, unknown>, contents) => {
     if (2 * it.size !== contents.length) return false
+    // Most collections are empty, and an iterator would dominate their cost.
+    if (it.size === 0) return true
     let at = 0
     for (const [key, value] of it)
       if (key !== contents[at++] || value !== contents[at++]) return false
@@ -111,6 +123,7 @@ const SET: ContainerOps = {
   contents: (it: Set<unknown>) => [...it],
   matches: (it: Set<unknown>, contents) => {
     if (it.size !== contents.length) return false
+    if (it.size === 0) return true
     let at = 0
     for (const one of it) if (one !== contents[at++]) return false
     return true

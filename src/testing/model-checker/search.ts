@@ -84,7 +84,7 @@ export class Search {
    * The IDs of the global states to expand at each depth. A state reappears at later depths to
    * expand its longer steps, which keeps the search in order of path length.
    */
-  private queues: Array<Set<number>> = []
+  private queues: Array<Array<number>> = []
   private readonly steps: Array<Step> = []
   private readonly frontiers = new Map<string, StepFrontier>()
   /**
@@ -113,7 +113,7 @@ export class Search {
 
   /** The number of states that are queued for the next depth. */
   get frontier(): number {
-    return this.queues[this.depth + 1]?.size ?? 0
+    return this.queues[this.depth + 1]?.length ?? 0
   }
 
   /** Runs the search. It yields often, so that the caller can report progress or stop it. */
@@ -129,44 +129,47 @@ export class Search {
 
   private *searchAll(): Generator<void> {
     const { initial } = this.space
-    const row = initial.slice()
+    const [row, next] = [initial.slice(), initial.slice()]
     this.isComplete = false
     this.frontiers.clear()
     this.frontiersByNetwork.clear()
     this.table = new StateTable(initial.length)
-    this.queues = [new Set([this.table.add(initial, -1, -1, 0)])]
+    this.queues = [[this.table.add(initial, -1, -1, 0)]]
     for (this.depth = 0; this.depth < this.queues.length; this.depth++) {
       for (const stateId of this.queues[this.depth] ?? []) {
         if (stateId % 64 === 0) yield
         this.table.read(stateId, row)
-        if (this.table.size > this.options.statesMax || this.expand(stateId, row)) return
+        if (this.table.size > this.options.statesMax || this.expand(stateId, row, next)) return
       }
       delete this.queues[this.depth]
     }
     this.isComplete = true
   }
 
-  /** Checks a state and queues its successors for this depth. Returns true on a violation. */
-  private expand(stateId: number, row: Int32Array): boolean {
+  /**
+   * Checks a state and queues its successors for this depth. Returns true on a violation.
+   * @param next scratch space for a successor's row
+   */
+  private expand(stateId: number, row: Int32Array, next: Int32Array): boolean {
     const { space, steps, table, depth } = this
     const { property, atQuiescence } = this.options
     const invisibleCount = depth - table.cost(stateId)
     if (invisibleCount === 0 && this.check(stateId, row, "always", property)) return true
-    const next = row.slice()
     const stepFrontiers = this.getFrontiers(row)
     for (const found of stepFrontiers) {
       for (const stepId of this.expandFrontier(found, invisibleCount)) {
         const { part, events, to } = steps[stepId]!
-        next.set(row)
+        // `set` is slow for such short arrays.
+        for (let at = 0; at < row.length; at++) next[at] = row[at]!
         space.enter(next, part, to, events.at(-1) === space.restart)
         const id = table.add(next, stateId, stepId, depth + 1)
-        if (id >= 0) this.getQueue(depth + 1).add(id)
+        if (id >= 0) this.getQueue(depth + 1).push(id)
       }
     }
     const hasLongerSteps = stepFrontiers.some(
       ({ frontier, found }) => frontier.length > 0 || found.length > invisibleCount + 1
     )
-    if (hasLongerSteps) this.getQueue(depth + 1).add(stateId)
+    if (hasLongerSteps) this.getQueue(depth + 1).push(stateId)
     else if (stepFrontiers.every((found) => (found.quiescence ??= this.findQuiescence(found))))
       return this.check(
         stateId,
@@ -178,8 +181,8 @@ export class Search {
     return false
   }
 
-  private getQueue(depth: number): Set<number> {
-    return (this.queues[depth] ??= new Set())
+  private getQueue(depth: number): Array<number> {
+    return (this.queues[depth] ??= [])
   }
 
   private check(

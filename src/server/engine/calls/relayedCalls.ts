@@ -29,8 +29,8 @@ export class RelayedCalls {
   private readonly held: MessageBuffer<CallState>
   private readonly sessions: Sessions<CallState>
 
-  constructor(members: number, limits: Limits, sessions: Sessions<CallState>) {
-    this.held = new MessageBuffer(members, limits.relayedCallsMax, limits.peerInFlightBytesMax)
+  constructor(limits: Limits, sessions: Sessions<CallState>) {
+    this.held = new MessageBuffer(limits.relayedCallsMax, limits.peerInFlightBytesMax)
     this.sessions = sessions
   }
 

@@ -332,7 +332,7 @@ export class Sessions<Call extends SessionCall = SessionCall> {
     this.limits = limits
     this.members = members
     this.getCaller = getCaller
-    this.voteBudget = new VoteBudget(members, limits.peerVoteBytesMax)
+    this.voteBudget = new VoteBudget(limits.peerVoteBytesMax)
   }
 
   /** Records the cluster time at the local time `atMs`. The offset never decreases. */

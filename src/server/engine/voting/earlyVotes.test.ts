@@ -8,7 +8,7 @@ const BYTES_MAX = 20
 
 describe("MessageBuffer", () => {
   it("P14: evicts only a member's own oldest messages when it exceeds its quota", () => {
-    const table = new MessageBuffer<number>(MEMBERS, COUNT_MAX, BYTES_MAX)
+    const table = new MessageBuffer<number>(COUNT_MAX, BYTES_MAX)
     for (let message = 0; message < 6; message++)
       for (const rank of message < 4 ? [0, 1] : [0])
         table.add({ name: "a", index: 1, rank, bytes: 1, message })
@@ -17,7 +17,7 @@ describe("MessageBuffer", () => {
   })
 
   it("keeps a member's newest message even if it exceeds the byte quota", () => {
-    const table = new MessageBuffer<string>(MEMBERS, COUNT_MAX, BYTES_MAX)
+    const table = new MessageBuffer<string>(COUNT_MAX, BYTES_MAX)
     for (const message of ["small", "large"])
       table.add({ name: "a", index: 1, rank: 0, bytes: message === "large" ? 99 : 1, message })
     expect(table.evictOverflow(0)).toEqual(["small"])
@@ -27,7 +27,7 @@ describe("MessageBuffer", () => {
   it("matches a list-based model in 200 random runs", () => {
     for (let seed = 1; seed <= 200; seed++) {
       const random = new Prng(seed)
-      const table = new MessageBuffer<number>(MEMBERS, COUNT_MAX, BYTES_MAX)
+      const table = new MessageBuffer<number>(COUNT_MAX, BYTES_MAX)
       let list: Array<BufferedMessage<number>> = []
       const remove = (removed: ReadonlyArray<BufferedMessage<number>>): void => {
         list = list.filter((entry) => !removed.includes(entry))

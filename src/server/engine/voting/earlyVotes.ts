@@ -15,6 +15,8 @@ interface MemberQuota<T> {
   bytes: number
 }
 
+const UNUSED = { entries: new Set<never>(), bytes: 0 } as const
+
 /**
  * Buffers messages that cannot be processed yet. An early vote waits for its instance to open, and
  * an orphan waits for a parent. Each member has its own quota, so a Byzantine member cannot
@@ -22,14 +24,13 @@ interface MemberQuota<T> {
  */
 export class MessageBuffer<T> {
   private readonly waiting = new Map<string, Map<number, Array<BufferedMessage<T>>>>()
-  /** By rank. */
-  private readonly quotas: ReadonlyArray<MemberQuota<T>>
+  /** By rank. A quota is created on first use, because most buffers are never used. */
+  private readonly quotas: Array<MemberQuota<T>> = []
   private readonly countMax: number
   private readonly bytesMax: number
 
   /** `countMax` and `bytesMax` define each member's quota. */
-  constructor(members: number, countMax: number, bytesMax: number) {
-    this.quotas = Array.from({ length: members }, () => ({ entries: new Set(), bytes: 0 }))
+  constructor(countMax: number, bytesMax: number) {
     this.countMax = countMax
     this.bytesMax = bytesMax
   }
@@ -44,7 +45,7 @@ export class MessageBuffer<T> {
 
   /** Returns a member's messages, oldest first. */
   byMember(rank: number): ReadonlyArray<BufferedMessage<T>> {
-    return [...this.quotas[rank]!.entries]
+    return [...(this.quotas[rank] ?? UNUSED).entries]
   }
 
   /** Returns all messages, by rank, each member's oldest first. */
@@ -64,6 +65,7 @@ export class MessageBuffer<T> {
     const entries = byIndex.get(index)
     if (entries === undefined) byIndex.set(index, [entry])
     else entries.push(entry)
+    while (this.quotas.length <= rank) this.quotas.push({ entries: new Set(), bytes: 0 })
     const quota = this.quotas[rank]!
     quota.entries.add(entry)
     quota.bytes += bytes
@@ -95,14 +97,14 @@ export class MessageBuffer<T> {
 
   /** Removes a member's messages for which `isObsolete` returns true. */
   purge(rank: number, isObsolete: (message: T) => boolean): void {
-    for (const entry of this.quotas[rank]!.entries)
+    for (const entry of (this.quotas[rank] ?? UNUSED).entries)
       if (isObsolete(entry.message)) this.remove(entry)
   }
 
   /** Removes and returns a member's oldest messages until the remainder fit its quota. */
   evictOverflow(rank: number): ReadonlyArray<T> {
     const dropped: Array<T> = []
-    const { entries } = this.quotas[rank]!
+    const { entries } = this.quotas[rank] ?? UNUSED
     for (const oldest of entries) {
       // One message is always allowed, even if it exceeds the quota on its own.
       if (entries.size === 1 || this.isWithinQuota(rank)) break
@@ -114,7 +116,7 @@ export class MessageBuffer<T> {
 
   /** @param headroom divides the quota, so 2 tests whether the quota is at most half used */
   isWithinQuota(rank: number, headroom = 1): boolean {
-    const { entries, bytes } = this.quotas[rank]!
+    const { entries, bytes } = this.quotas[rank] ?? UNUSED
     return entries.size * headroom <= this.countMax && bytes * headroom <= this.bytesMax
   }
 

@@ -35,23 +35,22 @@ interface Account {
 const getOldestCalls = ({ lowest, lowWatermark }: Session) => [...new Set([lowest, lowWatermark])]
 
 export class VoteBudget {
-  /** By rank. */
-  private readonly accounts: ReadonlyArray<Account>
+  /** By rank, for the members that have sent a large vote. */
+  private readonly accounts = new Map<number, Account>()
   private readonly bytesMax: number
 
-  constructor(members: number, bytesMax: number) {
-    const makeAccount = (): Account => ({ bytes: 0, byClient: new Map(), waiting: new Map() })
-    this.accounts = Array.from({ length: members }, makeAccount)
+  constructor(bytesMax: number) {
     this.bytesMax = bytesMax
   }
 
   get bytes(): number {
-    return this.accounts.reduce((sum, { bytes }) => sum + bytes, 0)
+    return [...this.accounts.values()].reduce((sum, { bytes }) => sum + bytes, 0)
   }
 
   /** Charges a member's vote to its instance. Returns false if the vote must be dropped. */
   charge(session: Session, instance: Instance, rank: number, bytes: number): boolean {
-    const account = this.accounts[rank]!
+    const account = this.accounts.get(rank) ?? { bytes: 0, byClient: new Map(), waiting: new Map() }
+    this.accounts.set(rank, account)
     const isOldest = getOldestCalls(session).includes(instance.index)
     if (!this.hasRoom(account, session, isOldest ? HEADROOM.oldestCall : HEADROOM.otherCall)) {
       const requested = account.waiting.get(session) ?? []
@@ -73,12 +72,12 @@ export class VoteBudget {
   }
 
   forget(session: Session): void {
-    for (const { waiting } of this.accounts) waiting.delete(session)
+    for (const { waiting } of this.accounts.values()) waiting.delete(session)
   }
 
   /** Requests the dropped votes that now fit. Runs on every tick. */
   requestDropped(listener: WindowListener): void {
-    for (const [rank, account] of this.accounts.entries()) {
+    for (const [rank, account] of this.accounts) {
       const { waiting } = account
       for (const [session, requested] of [...waiting].slice(0, SESSIONS_PER_TICK)) {
         const request = (first: number, last: number): void => {
@@ -105,7 +104,7 @@ export class VoteBudget {
   }
 
   private add({ rank, client, bytes }: VoteCharge, sign: 1 | -1): void {
-    const account = this.accounts[rank]!
+    const account = this.accounts.get(rank)!
     const held = (account.byClient.get(client) ?? 0) + sign * bytes
     account.bytes += sign * bytes
     if (held === 0) account.byClient.delete(client)
