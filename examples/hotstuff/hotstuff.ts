@@ -294,7 +294,10 @@ export const HotStuffNode = HotStuff.protocol(
     }
   },
   {
-    submit: ({ wait }) => wait,
+    submit: ({ proof, bodyBytesMax, fail, wait }) =>
+      proof.body.length <= bodyBytesMax / 2
+        ? wait
+        : fail("invalid_argument", `command is too large (limit: ${bodyBytesMax / 2} bytes)`),
     propose: {
       ...blocks,
       isValid: ({ message: { height, view, justify, requests }, author, system }) => {

@@ -1,7 +1,10 @@
 /** Tests how a HotStuff node copes with a Byzantine leader. */
+import { create, toBinary } from "@bufbuild/protobuf"
 import { expect, it } from "vitest"
+import { CommandSchema } from "../../../examples/hotstuff/gen/hotstuff/v1/hotstuff_pb.ts"
 import { HotStuffNode } from "../../../examples/hotstuff/hotstuff.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
+import { makeRequest } from "../../support/stepped/jsonProtocol.ts"
 import { SteppedGroup } from "../../support/stepped/steppedGroup.ts"
 
 it("a HotStuff node does not vote for a block with more commands than it can apply", () => {
@@ -25,4 +28,13 @@ it("a HotStuff node that a leader has excluded fetches a checkpoint despite its 
   group.later(1000, () => false)
   expect(group.state(4)).toMatchObject({ view: 6 })
   expect(group.engines.get(4)!.awaitsTransfer).toBe(true)
+})
+
+it("a HotStuff node rejects a command that is too large to propose or relay", () => {
+  const group = new SteppedGroup(HotStuffNode.spec, 4, "byzantine")
+  const signed = new Uint8Array(64)
+  const proof = { clientKey: signed, nonce: signed, signature: signed }
+  const body = toBinary(CommandSchema, create(CommandSchema, { payload: new Uint8Array(600_000) }))
+  group.call(2, makeRequest("hotstuff.v1.HotStuff", "Submit", {}, { body, proof }))
+  expect(group.clientReplies).toMatchObject([{ detail: expect.stringMatching(/too large/) }])
 })
