@@ -234,3 +234,16 @@ it("nodes that only another learner trusts cannot force a ballot change", () => 
   const context = { system, state: stateful!.state!({ self: 1, system }) }
   expect(rule!.run({ ...context, votes: { agreed }, index: 1, round: 62 })).toEqual([])
 })
+
+it("a node ignores a proposal whose value comes from a later ballot", () => {
+  const group = new Group()
+  const propose = (ballot: number, value: object) => {
+    const body = toBinary(ProposalSchema, create(ProposalSchema, { slot: 1, ballot, ...value }))
+    group.forge("Propose", ballot, body)
+    return digestMessage({ ...makeMessage("Propose", ballot, body), author: FAULTY })
+  }
+  const later = propose(60, { value: { case: "batch", value: {} } })
+  propose(0, { value: { case: "original", value: later } })
+  group.deliver()
+  expect(group.sent(1).map(({ phase }) => phase)).not.toContain("promiseOrVote")
+})

@@ -191,8 +191,11 @@ const receive = (state: State, signed: Proof.Verified<Proof.SignedMessage>): voi
   const proposal = Proof.read(HetPaxos, "propose", signed)?.message
   if (proposal !== undefined) {
     const { ballot: number, value } = proposal
-    const original = value.case === "original" ? proposals.get(toHex(value.value))?.value : name
-    if (original !== undefined) proposals.set(name, { number, value: original })
+    const original =
+      value.case === "original" ? proposals.get(toHex(value.value)) : { number, value: name }
+    // Peers may not accept a later ballot's messages yet, and would then miss that reference.
+    if (original !== undefined && original.number <= number)
+      proposals.set(name, { number, value: original.value })
     return
   }
   const message = Proof.read(HetPaxos, "promiseOrVote", signed)?.message
