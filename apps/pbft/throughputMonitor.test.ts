@@ -6,18 +6,19 @@ import {
   type Throughput
 } from "./throughputMonitor.ts"
 
-/** A period of constant load, with the calls that are open and that end at each of its ticks. */
+/** A period of constant load, with the mean number of open calls and those that end per tick. */
 type Period = readonly [ticks: number, open: number, ending: number, bytesEach?: number]
 
 /** Returns the monitor's state after each tick. */
 const sample = (initial: Throughput, ...periods: ReadonlyArray<Period>) => {
   const states = [initial]
-  let { calls, bytes } = initial.completed
+  let { calls, bytes, waitedMs } = initial.completed
   for (const [ticks, open, ending, bytesEach = 100] of periods)
     for (let tick = 0; tick < ticks; tick++) {
       calls += ending
       bytes += ending * bytesEach
-      states.push(sampleThroughput(states.at(-1)!, { calls, bytes }, open))
+      waitedMs += 250 * open
+      states.push(sampleThroughput(states.at(-1)!, { calls, bytes, waitedMs }, Math.ceil(open)))
     }
   return states.slice(1)
 }
@@ -39,6 +40,10 @@ it.each([3, 9, 13, 17, 22])("the monitor flags a steep drop after %i ticks", (ti
 it("the monitor does not flag a primary when the load drops or stops", () => {
   expect(findsSlow(fast, [40, 2, 1])).toBe(false)
   expect(findsSlow(fast, [40, 0, 0])).toBe(false)
+})
+
+it("the monitor does not flag a primary if calls are open only briefly, at each tick", () => {
+  expect(findsSlow(INITIAL_THROUGHPUT, [9, 1, 100], [40, 0.05, 2])).toBe(false)
 })
 
 it("the monitor does not flag a primary that serves fewer but larger calls", () => {

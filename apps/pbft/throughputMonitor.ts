@@ -2,9 +2,9 @@
  * Detects a primary that avoids timeouts but delivers less than a quarter of the group's earlier
  * peak throughput, under at least the same load.
  *
- * The replica samples its pending client calls at each tick of its timer. A measurement spans
- * several consecutive ticks. Its throughput is the number of calls that ended, and its load is the
- * sum of the pending calls over those ticks.
+ * A measurement spans several consecutive ticks of the replica's timer. Its throughput is the
+ * number of calls that ended, and its load is the total time for which calls were pending. Sampling
+ * the load at the ticks instead would let a client falsify it by timing its calls.
  *
  * A client must not be able to make a correct primary look slow, so two more conditions apply:
  * - The bytes served must drop too, because larger calls take longer.
@@ -15,21 +15,20 @@
  * 2009: expected throughput
  */
 
-/** A number of calls, and the total size of their requests. */
+/** The calls that have ended, the size of their requests, and the time that all calls waited. */
 interface Work {
   readonly calls: number
   readonly bytes: number
+  readonly waitedMs: number
 }
 
 export interface Throughput {
   /** The work that had ended when the current measurement began. */
   readonly completed: Work
-  /** The number of ticks in the current measurement, and its load so far. */
+  /** The number of ticks in the current measurement. */
   readonly ticks: number
-  readonly pendingSum: number
-  /** The measurement in which the most calls ended, and its load. */
+  /** The measurement in which the most calls ended. */
   readonly peak: Work
-  readonly peakPendingSum: number
   /** The number of ticks that remain in the probation, or 0 if there is none. */
   readonly probationTicks: number
   /** Whether the last measurement showed that the primary is slow. */
@@ -41,12 +40,12 @@ const SAMPLE_TICKS = 8
 /** A Byzantine primary can be slow between two probations, so a probation is comparatively long. */
 const PROBATION_TICKS = 16 * SAMPLE_TICKS
 
+const NO_WORK: Work = { calls: 0, bytes: 0, waitedMs: 0 }
+
 export const INITIAL_THROUGHPUT: Throughput = {
-  completed: { calls: 0, bytes: 0 },
+  completed: NO_WORK,
   ticks: 0,
-  pendingSum: 0,
-  peak: { calls: 0, bytes: 0 },
-  peakPendingSum: 0,
+  peak: NO_WORK,
   probationTicks: 0,
   slow: false
 }
@@ -58,25 +57,23 @@ export const INITIAL_THROUGHPUT: Throughput = {
  * @param open the number of calls that are currently open
  */
 export const sampleThroughput = (before: Throughput, completed: Work, open: number): Throughput => {
-  const { peak, peakPendingSum, ticks } = before
+  const { peak, ticks } = before
   const current = { ...before, probationTicks: Math.max(0, before.probationTicks - 1), slow: false }
-  const next = { ...current, completed, ticks: 0, pendingSum: 0 }
+  const next = { ...current, completed, ticks: 0 }
   if (open === 0) return next
-  const pendingSum = before.pendingSum + open
-  if (ticks < SAMPLE_TICKS) return { ...current, ticks: ticks + 1, pendingSum }
+  if (ticks < SAMPLE_TICKS) return { ...current, ticks: ticks + 1 }
   const calls = completed.calls - before.completed.calls
   const bytes = completed.bytes - before.completed.bytes
-  if (calls >= peak.calls) return { ...next, peak: { calls, bytes }, peakPendingSum: pendingSum }
-  // Low throughput is the primary's fault only if the load has not dropped too. Load is summed over
-  // all ticks, because the number of pending calls at a single tick can be unrepresentative.
-  if (pendingSum < peakPendingSum || 4 * calls >= peak.calls || 4 * bytes >= peak.bytes) return next
+  const waitedMs = completed.waitedMs - before.completed.waitedMs
+  if (calls >= peak.calls) return { ...next, peak: { calls, bytes, waitedMs } }
+  // Low throughput is the primary's fault only if the load has not dropped too.
+  if (waitedMs < peak.waitedMs || 4 * calls >= peak.calls || 4 * bytes >= peak.bytes) return next
   return { ...next, probationTicks: PROBATION_TICKS, slow: before.probationTicks > 0 }
 }
 
 /** Halves the expected throughput for a new primary, as the load or hardware may have changed. */
-export const lowerExpectation = ({ completed, peak, peakPendingSum }: Throughput): Throughput => ({
+export const lowerExpectation = ({ completed, peak }: Throughput): Throughput => ({
   ...INITIAL_THROUGHPUT,
   completed,
-  peak: { calls: Math.floor(peak.calls / 2), bytes: Math.floor(peak.bytes / 2) },
-  peakPendingSum
+  peak: { ...peak, calls: Math.floor(peak.calls / 2), bytes: Math.floor(peak.bytes / 2) }
 })

@@ -82,7 +82,7 @@ export const tick =
     // Throughput is compared only at the base timeout, because a backoff indicates a slow network.
     const throughput = sampleThroughput(
       expected,
-      { calls: calls.endedCount, bytes: calls.endedBytes },
+      { calls: calls.endedCount, bytes: calls.endedBytes, waitedMs: calls.waitedMs },
       isBehind || timer.backoff > 0 ? 0 : calls.count
     )
     const steps = [

@@ -454,6 +454,7 @@ const runSnapshotHooks = (state: EngineState): void => {
 const endTurn = (state: EngineState, tick: boolean): void => {
   advanceStopSign(state)
   endUnexecutable(state)
+  for (const { calls } of state.handlers.protocols.values()) calls.sample(state.atMs)
   state.timers.fire(state.atMs, (timer, argument) => {
     // A state machine that has applied the stop sign makes no further progress. If its protocol's
     // timers ran, they would mistake that for a failed leader.

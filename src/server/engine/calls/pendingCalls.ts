@@ -34,6 +34,17 @@ export class PendingCalls<Call extends NumberedCall = NumberedCall> {
   endedCount = 0
   /** The total size of those calls' requests. */
   endedBytes = 0
+  /** The total time for which calls have been pending, up to the last call of {@link sample}. */
+  waitedMs = 0
+  private sampledMs = 0
+  private sampledCount = 0
+
+  /** Adds the time since the previous sample. Runs at the end of each turn. */
+  sample(atMs: number): void {
+    this.waitedMs += this.sampledCount * (atMs - this.sampledMs)
+    this.sampledMs = atMs
+    this.sampledCount = this.count
+  }
 
   add(call: Call): void {
     if (call.number > 0) return

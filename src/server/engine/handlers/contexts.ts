@@ -113,6 +113,9 @@ export class PendingCallsView {
   get endedBytes(): number {
     return this.calls.endedBytes
   }
+  get waitedMs(): number {
+    return this.calls.waitedMs
+  }
   get oldest(): object | undefined {
     const { oldest } = this.calls
     return oldest && toPendingCall(oldest)
