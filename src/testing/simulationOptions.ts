@@ -132,9 +132,6 @@ export interface Options<Self, R = never, M = MethodsOf<Self>>
    *
    * The protocol's `leader` hook identifies the leader. If the protocol has no such hook, a random
    * node fails instead, and the call is repeated as many times as the group has members.
-   *
-   * In a Byzantine group whose leader does not rotate, some runs also check that a client cannot
-   * get a correct leader replaced by withholding its calls from that leader.
    * @defaultValue no check
    */
   readonly recovery?: RecoveryBound

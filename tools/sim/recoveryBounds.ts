@@ -22,6 +22,7 @@ export const RECOVERY_BOUNDS = {
   // wait doubles for each further faulty primary. The backups reconsider their backoff every 8
   // checks and have reset it by the second time, so the stable period is 16 checks.
   pbft: {
+    stableLeader: true,
     timeoutMs: 250,
     multiple: ({ faulty }) => sum(faulty, (view) => 1 + 2 * 2 ** view) + 1,
     stableMs: 4_000
@@ -59,6 +60,7 @@ export const RECOVERY_BOUNDS = {
   // must fetch them before it votes. That takes 0.8 timeouts: two ticks of 50 ms until the first
   // request, and a round trip for each of up to 70 blocks since the last checkpoint.
   hotstuff: {
+    stableLeader: true,
     timeoutMs: 1_000,
     multiple: ({ faulty, alreadyFaulty }) =>
       sum(faulty, (view) => 2 * 2 ** view) + (alreadyFaulty === 0 ? 0 : 0.8) + 0.25,

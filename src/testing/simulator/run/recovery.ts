@@ -10,7 +10,7 @@
  *    It then leaves the group fault-free for a while, either idle or under load.
  * 3. It crashes the leader, or silences it without closing its connections.
  * 4. It measures how long a client waits, and then restarts the crashed node.
- * 5. In some runs of a Byzantine group, a client tries to get a correct leader replaced.
+ * 5. With `stableLeader`, a client may then try to get a correct leader replaced.
  *
  * Invariants:
  * - The check does not change the events that precede it, and has its own random numbers.
@@ -44,6 +44,12 @@ export interface RecoveryBound {
    * @defaultValue 10 times `timeoutMs`
    */
   readonly stableMs?: number
+  /**
+   * Declares that a correct leader keeps its role on a timely network. In a Byzantine group, some
+   * runs then check that a client cannot get it replaced, by withholding calls from it.
+   * @defaultValue false
+   */
+  readonly stableLeader?: boolean
 }
 
 /** The state of a group when its leader fails. */
@@ -135,7 +141,7 @@ export class RecoveryCheck {
   }
 
   private *check(): Steps {
-    const { random, allows, hosts, epoch } = this.options
+    const { random, allows, hosts, epoch, bound } = this.options
     if (allows.crash) yield* this.failLeaders(random.pick(LEADER_FAILURES))
     if (allows.delay && random.chance(250)) yield* this.slowLinks()
     if (allows.crash && random.chance(500)) yield* this.restartAll()
@@ -143,8 +149,8 @@ export class RecoveryCheck {
     yield* this.stayStable()
     yield* this.measure()
     for (const host of hosts) host.boot()
-    const hasLeader = epoch.plan.system.model === "byzantine" && this.findLeader() !== undefined
-    if (hasLeader && random.chance(HOSTILE_PER_MILLE)) yield* this.discreditLeader()
+    const isExposed = bound.stableLeader === true && epoch.plan.system.model === "byzantine"
+    if (isExposed && random.chance(HOSTILE_PER_MILLE)) yield* this.discreditLeader()
   }
 
   /** Waits for a call, all links and all state transfers. Returns false if the check has failed. */
@@ -160,21 +166,20 @@ export class RecoveryCheck {
     return this.fail("a state transfer did not finish")
   }
 
-  /** Checks that a leader that keeps its role under correct calls also keeps it under attack. */
+  /** Checks that a correct leader keeps its role while a client attacks it. */
   private *discreditLeader(): Steps {
     const { random, bound, faulty, hosts, makeHostileClient } = this.options
     const { timeoutMs, stableMs = 10 * timeoutMs } = bound
     const client = makeHostileClient(random.fork())
     // A Byzantine node could otherwise replace the leader together with one that is catching up.
     for (const node of faulty) this.crash(node, 2 * STALLED_MS)
-    const leaders = new Set<NodeId | undefined>()
+    // The first period may still replace a crashed leader, and the second resets the timeouts.
     for (let periods = 0; periods < 2; periods++) {
       if (!(yield* this.settle())) return
       yield* this.sleep(stableMs)
-      leaders.add(this.findLeader())
     }
-    const [leader] = leaders
-    if (leaders.size === 1 && leader !== undefined && !faulty.includes(leader)) {
+    const leader = this.findLeader()
+    if (leader !== undefined && !faulty.includes(leader)) {
       for (let calls = 0; calls < HOSTILE_CALLS; calls++) client.discredit(leader)
       yield* this.sleep(2 * stableMs)
       if (this.findLeader() !== leader)
