@@ -553,7 +553,7 @@ export const DECODING_LIMITS = {
   /**
    * The maximum number of nested messages, list items and map entries in a message, other than
    * fixed-width numbers. Two bytes can decode to an object a hundred times as large. A message with
-   * more elements is malformed. The first few integer keys of a map count up to 64 times each.
+   * more elements is malformed. A gap between small integer keys of a map counts as elements too.
    */
   elementsMax: 65_536,
   /** The maximum size of a map's key. V8 hashes a longer string by its length alone. */

@@ -115,7 +115,9 @@ describe("a codec's limits on map keys", () => {
 
   it("count the array that an integer key allocates", () => {
     expect(decode(["key"], 2_000)).not.toThrow()
+    expect(decode(["2020", "2021"], 2_000)).not.toThrow()
     expect(decode(["1023"], 2_000)).toThrow("more than 65536")
+    expect(decode([..."123456789", "1023", "2046"], 400)).toThrow("more than 65536")
     expect(
       decode(
         Array.from({ length: 9_000 }, (_, key) => `${key}`),

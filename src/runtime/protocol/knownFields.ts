@@ -89,11 +89,12 @@ const NUMBER_BYTES = 16
 /** The memory that each field of its type adds to a nested message, even if it is not set. */
 const FIELD_BYTES = 16
 /**
- * V8 stores an object's integer keys in an array, even if it must skip up to 1,023 unused slots of
- * 8 bytes. It switches to a hash table after a few such keys, or at once for a larger gap.
+ * V8 stores an object's integer keys in an array, which grows by half and may skip up to 1,024
+ * slots of 8 bytes. It uses a hash table instead after a larger gap, or for a large sparse array.
  */
-const SPARSE_KEYS = 8
-const SPARSE_GAP = 1_024
+const SLOT_BYTES = 12
+const GAP_MAX = 1_024
+const SPARSE_SLOTS_MAX = 8_192
 
 class UnknownFieldError extends Error {}
 
@@ -114,9 +115,9 @@ class Scanner {
     this.excluded = unknown === "skip" ? undefined : unknown
   }
 
-  private countElement(bytes: number): void {
+  private countElement(bytes: number, elements = 1): void {
     this.elementBytes += bytes
-    this.elements += Math.ceil(bytes / OBJECT_BYTES)
+    this.elements += elements
     if (this.elements <= ELEMENTS_MAX) return
     throw new RangeError(`more than ${ELEMENTS_MAX} nested messages, list items and map entries`)
   }
@@ -124,7 +125,7 @@ class Scanner {
   /** Scans up to `end`, or up to the end-group tag of a message with delimited encoding. */
   message(schema: DescMessage, end: number | "group", depth: number): void {
     if (depth > DEPTH_MAX) throw new RangeError(`more than ${DEPTH_MAX} levels of nesting`)
-    let entries: Map<DescField, number> | undefined
+    let highestIndexes: Map<DescField, number> | undefined
     while (end === "group" || this.isBefore(end)) {
       const [number, wireType] = this.tag()
       if (end === "group" && wireType === WireType.EndGroup) return
@@ -134,10 +135,13 @@ class Scanner {
         throw new UnknownFieldError(`unknown field ${number} in ${schema.typeName}`)
       else if (field.fieldKind === "map") {
         const index = this.mapEntry(field, wireType, depth)
-        if (index < SPARSE_KEYS || index >= SPARSE_KEYS * SPARSE_GAP) continue
-        const count = (entries ??= new Map()).get(field) ?? 0
-        entries.set(field, count + 1)
-        if (count < SPARSE_KEYS) this.countElement(8 * Math.min(index, SPARSE_GAP))
+        const highest = highestIndexes?.get(field) ?? 0
+        if (index <= highest || index > Math.min(1.5 * highest + GAP_MAX + 16, SPARSE_SLOTS_MAX))
+          continue
+        highestIndexes ??= new Map()
+        highestIndexes.set(field, index)
+        const bytes = SLOT_BYTES * (index - highest)
+        this.countElement(bytes, Math.floor(bytes / OBJECT_BYTES))
       } else if (isPacked(field, wireType)) this.packed(field, depth)
       else this.value(field, wireType, depth)
     }
@@ -155,7 +159,8 @@ class Scanner {
       else if (number === 2) this.value(field, inner, depth)
       else throw new RangeError(`unexpected field ${number} in a map entry`)
     }
-    return index
+    const isZigzag = field.mapKey === ScalarType.SINT32 || field.mapKey === ScalarType.SINT64
+    return isZigzag ? index >> 1 : index
   }
 
   private mapKey(wireType: WireType): number {
