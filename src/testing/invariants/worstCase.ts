@@ -4,9 +4,9 @@
  *
  * For the meaning of each limit, see src/base/limits.ts.
  */
-import type { Limits } from "../../base/limits.ts"
+import { DECODING_LIMITS, type Limits } from "../../base/limits.ts"
 import { VIEWS_MAX } from "../../server/engine/calls/sessions.ts"
-import { SMALL_VOTE_BYTES } from "../../server/engine/voting/voteBudget.ts"
+import { EXEMPT_CALLS, SMALL_VOTE_BYTES } from "../../server/engine/voting/voteBudget.ts"
 import { getRangeBytesMax } from "../../server/transfer/offers.ts"
 
 export interface GroupShape {
@@ -57,6 +57,8 @@ export const computeMemoryBounds = (l: Limits, group: GroupShape): ReadonlyArray
   const instances = l.callsMax + group.laneInstances
   const votes = instances * group.rows * group.members
   const voteBytes = peers * (l.peerVoteBytesMax + DECODED_PER_BYTE * l.bodyBytesMax)
+  const exemptVotes = l.sessionsMax * EXEMPT_CALLS * group.rows * peers
+  const { phaseBytesDefault } = DECODING_LIMITS
   // A request and the peers' votes in each of the first open calls, and the first early votes.
   const viewedFrames = VIEWS_MAX * (1 + group.rows * peers + 1)
   // A state machine may lag by `applyAheadMax` decisions, and a full window of later decisions may
@@ -78,6 +80,7 @@ export const computeMemoryBounds = (l: Limits, group: GroupShape): ReadonlyArray
     ["open instances, excluding votes", instances, ENTRY_BYTES * (1 + group.rows), "instances"],
     ["votes in open instances, with small bodies", votes, VOTE_BYTES + 2 * SMALL_VOTE_BYTES],
     ["bytes of peers' larger votes in open calls (encoded and decoded)", voteBytes, 2, "voteBytes"],
+    ["bodies of peers' votes in each session's oldest calls", exemptVotes, phaseBytesDefault],
     ["bodies of votes in lanes", group.laneInstances * group.rows * group.members, l.bodyBytesMax],
     ["frames that retained messages refer to", viewedFrames, 2 * l.batchBytesTarget],
     [

@@ -97,6 +97,8 @@ export interface InstanceCall {
 /** The memory of a member's vote in a client's call. See voteBudget.ts. */
 export interface VoteCharge {
   readonly rank: number
+  readonly phase: number
+  readonly round: number
   readonly client: string
   readonly bytes: number
 }

@@ -34,7 +34,7 @@ describe("a member's budget for votes", () => {
   it("bounds its votes in calls that never finish, however many clients help it", () => {
     const group = start()
     flood(group, 1, 100)
-    expect(group.sizes(1)["voteBytes"]).toBeLessThan(0.35 * BUDGET)
+    expect(group.sizes(1)["voteBytes"]).toBeLessThan(0.52 * BUDGET)
     for (const client of indexes(120)) flood(group, 1 + client, 20)
     expect(group.sizes(1)["voteBytes"]).toBeLessThan(BUDGET + 1_100)
     expect(group.counts(1)["over_budget"]).toBeGreaterThan(2_000)
@@ -43,7 +43,7 @@ describe("a member's budget for votes", () => {
   it("counts what a vote decodes to", () => {
     const group = start({ ...jsonCodec, measure: (bytes) => (bytes.length === 2 ? 10_000 : 0) })
     flood(group, 1, 100, {})
-    expect(group.counts(1)["over_budget"]).toBe(96)
+    expect(group.counts(1)["over_budget"]).toBe(95)
   })
 
   it("delays the calls that exceed it, but completes them all", () => {
@@ -53,6 +53,22 @@ describe("a member's budget for votes", () => {
     expect(group.counts(1)["over_budget"]).toBeGreaterThan(0)
     expect(group.answers()).toHaveLength(4 * 200)
     for (const node of group.ids) expect(group.sizes(node)["voteBytes"]).toBe(0)
+  })
+
+  it("completes the calls of more clients than it has room for", () => {
+    const group = start()
+    for (const client of indexes(120)) group.callAll("run", {}, { client, name: `${client}` })
+    group.later(1_000)
+    expect(group.answers()).toHaveLength(4 * 120)
+  })
+
+  it("exempts only two calls of a client that keeps acknowledging its oldest call", () => {
+    const group = start()
+    for (const index of indexes(100)) {
+      group.callAll("run", { waits: true }, { name: "client", index, ackedBelow: index })
+      group.send(4, 1, "first", { text }, { index })
+    }
+    expect(group.counts(1)["over_budget"]).toBe(48)
   })
 
   it("leaves room for a client after another has filled its share", () => {

@@ -5,10 +5,13 @@
  * can vote in all of them with messages of the maximum size. Each member therefore has a budget. A
  * vote that does not fit is dropped, and is requested again once there is room.
  *
+ * The budget can fill up with calls that each need one more vote. A session's oldest calls, on
+ * which all nodes eventually agree, are therefore exempt from it.
+ *
  * Invariants:
- * - A member's large votes exceed its budget by at most one vote.
- * - No client can use up a correct member's budget, because each client has a fair share of it.
- * - A session always makes progress, because part of that share is reserved for its oldest calls.
+ * - A member's charged votes exceed its budget by at most one vote.
+ * - A client holds only a fair share of a member's budget.
+ * - A session has at most {@link EXEMPT_CALLS} open calls that have been exempted.
  */
 import type { Instance, Lane, VoteCharge, WindowListener } from "./lanes.ts"
 
@@ -17,10 +20,7 @@ type Session = Lane & { readonly client: { readonly name: string } }
 
 /** A vote up to this size is not charged, because the limit on open calls bounds it well enough. */
 export const SMALL_VOTE_BYTES = 256
-
-/** A client may hold less than the free budget divided by these numbers. */
-const HEADROOM = { oldestCall: 1, otherCall: 2, toResume: 4 }
-
+export const EXEMPT_CALLS = 2
 /** The number of sessions for which one tick requests dropped votes from one member. */
 const SESSIONS_PER_TICK = 64
 
@@ -31,12 +31,15 @@ interface Account {
   readonly waiting: Map<Session, ReadonlyArray<number>>
 }
 
-/** The client's oldest unacknowledged call, and the oldest call that is unfinished on this node. */
+const makeAccount = (): Account => ({ bytes: 0, byClient: new Map(), waiting: new Map() })
+
+/** The oldest call that is unfinished on this node, and the oldest that the client still awaits. */
 const getOldestCalls = ({ lowest, lowWatermark }: Session) => [...new Set([lowest, lowWatermark])]
 
 export class VoteBudget {
   /** By rank, for the members that have sent a large vote. */
   private readonly accounts = new Map<number, Account>()
+  private readonly exempted = new Map<Session, ReadonlyArray<Instance>>()
   private readonly bytesMax: number
 
   constructor(bytesMax: number) {
@@ -47,24 +50,27 @@ export class VoteBudget {
     return [...this.accounts.values()].reduce((sum, { bytes }) => sum + bytes, 0)
   }
 
-  /** Charges a member's vote to its instance. Returns false if the vote must be dropped. */
-  charge(session: Session, instance: Instance, rank: number, bytes: number): boolean {
-    const account = this.accounts.get(rank) ?? { bytes: 0, byClient: new Map(), waiting: new Map() }
+  /** Charges a member's vote to its instance, once. Returns false if the vote must be dropped. */
+  charge(session: Session, instance: Instance, vote: Omit<VoteCharge, "client">): boolean {
+    const { rank, phase, round } = vote
+    const isSame = (it: VoteCharge) => it.rank === rank && it.phase === phase && it.round === round
+    if (instance.charges?.some((it) => isSame(it) && it.bytes >= vote.bytes)) return true
+    const account = this.accounts.get(rank) ?? makeAccount()
     this.accounts.set(rank, account)
-    const isOldest = getOldestCalls(session).includes(instance.index)
-    if (!this.hasRoom(account, session, isOldest ? HEADROOM.oldestCall : HEADROOM.otherCall)) {
-      const requested = account.waiting.get(session) ?? []
-      account.waiting.set(
-        session,
-        requested.filter((index) => index !== instance.index)
-      )
-      return false
+    if (this.hasRoom(account, session, 1)) {
+      const charge = { ...vote, client: session.client.name }
+      instance.charges ??= []
+      instance.charges.push(charge)
+      this.add(charge, 1)
+      return true
     }
-    const charge = { rank, client: session.client.name, bytes }
-    instance.charges ??= []
-    instance.charges.push(charge)
-    this.add(charge, 1)
-    return true
+    if (this.exempt(session, instance)) return true
+    const requested = account.waiting.get(session) ?? []
+    account.waiting.set(
+      session,
+      requested.filter((index) => index !== instance.index)
+    )
+    return false
   }
 
   release({ charges }: Instance): void {
@@ -72,11 +78,13 @@ export class VoteBudget {
   }
 
   forget(session: Session): void {
+    this.exempted.delete(session)
     for (const { waiting } of this.accounts.values()) waiting.delete(session)
   }
 
-  /** Requests the dropped votes that now fit. Runs on every tick. */
+  /** Requests the dropped votes that the node would now accept. Runs on every tick. */
   requestDropped(listener: WindowListener): void {
+    for (const session of this.exempted.keys()) this.getExempted(session)
     for (const [rank, account] of this.accounts) {
       const { waiting } = account
       for (const [session, requested] of [...waiting].slice(0, SESSIONS_PER_TICK)) {
@@ -87,18 +95,37 @@ export class VoteBudget {
         }
         // A session that still waits moves to the back of the queue.
         waiting.delete(session)
-        if (this.hasRoom(account, session, HEADROOM.toResume)) {
+        if (this.hasRoom(account, session, 2)) {
           request(session.lowest, session.end - 1)
-        } else if (this.hasRoom(account, session, HEADROOM.oldestCall)) {
-          const oldest = getOldestCalls(session)
-          for (const index of oldest) if (!requested.includes(index)) request(index, index)
-          waiting.set(session, oldest)
-        } else waiting.set(session, requested)
+          continue
+        }
+        const exempted = this.getExempted(session).map(({ index }) => index)
+        const calls = exempted.length < EXEMPT_CALLS ? getOldestCalls(session) : []
+        const wanted = [...new Set([...exempted, ...calls])]
+        for (const index of wanted) if (!requested.includes(index)) request(index, index)
+        waiting.set(session, wanted)
       }
     }
   }
 
-  /** @source Choudhury and Hahne, Dynamic queue length thresholds, 1998; see fairShare.ts */
+  private exempt(session: Session, instance: Instance): boolean {
+    const exempted = this.getExempted(session)
+    if (exempted.includes(instance)) return true
+    if (exempted.length >= EXEMPT_CALLS || !getOldestCalls(session).includes(instance.index))
+      return false
+    this.exempted.set(session, [...exempted, instance])
+    return true
+  }
+
+  /** Returns the exempted calls that are still open, and forgets the others. */
+  private getExempted(session: Session): ReadonlyArray<Instance> {
+    const open = this.exempted.get(session)?.filter(({ ended }) => !ended) ?? []
+    if (open.length === 0) this.exempted.delete(session)
+    else this.exempted.set(session, open)
+    return open
+  }
+
+  /** The rule of fairShare.ts. With a `headroom` of 2, the client's share has room to spare. */
   private hasRoom({ bytes, byClient }: Account, { client }: Session, headroom: number): boolean {
     return headroom * (byClient.get(client.name) ?? 0) < this.bytesMax - bytes
   }

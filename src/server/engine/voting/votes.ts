@@ -139,7 +139,8 @@ const chargeVote = (
     bytes <= SMALL_VOTE_BYTES ||
     instance.getTally(number, round)?.getVote(rank) !== undefined ||
     (spec.signed !== true && instance.findEqualVote(number, round, body) !== undefined)
-  const fits = isFree || sessions.voteBudget.charge(lane, instance, rank, bytes)
+  const fits =
+    isFree || sessions.voteBudget.charge(lane, instance, { rank, phase: number, round, bytes })
   return fits ? sessions.toRetained(envelope) : "over_budget"
 }
 
