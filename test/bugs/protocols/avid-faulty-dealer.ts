@@ -27,7 +27,7 @@ export const suite = defineSuite(
         [AVID]: [["oneCorrect: ({ votes, forward }) => forward.ready({ root: votes.value }),", ""]]
       },
       violation: /totality/,
-      seed: 20000001
+      seed: 20000029
     },
     "avid-small-echo-quorum": {
       summary: "A node sends `ready` as soon as it can decode, after f + 1 echoes",
@@ -46,7 +46,7 @@ export const suite = defineSuite(
       source: "Miller et al., 2016, figure 2",
       edits: { [AVID]: [["< getThreshold(system)", "< 2 * system.faults + 1"]] },
       violation: /totality/,
-      seed: 20000012
+      seed: 20000018
     }
   }
 )

@@ -53,7 +53,7 @@ export const suite = defineSuite(
       source: "hbbft, commit babbd2f",
       edits: { [AVID]: [["author === system.member(0)", "true"]] },
       violation: ANY_GUARANTEE,
-      seed: 20000044
+      seed: 20000149
     },
     "avid-mixed-roots": {
       summary: "A node decodes from all valid echoes, whatever their root",

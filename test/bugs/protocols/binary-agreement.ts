@@ -60,7 +60,7 @@ export const suite = defineSuite(
       edits: { [AGREEMENT]: [["isQuorum(counted.map", "isQuorum(votes.map"]] },
       // A node that has accepted no value yet fails the `isValid` check of its own `conf` message.
       violation: /agreement:|validity|conflicting|liveness|totality|isValid/,
-      seed: 20000003
+      seed: 20000005
     },
     "binary-agreement-unaccepted-values": {
       summary: "A node collects values that are not in `bin_values`",
@@ -69,7 +69,7 @@ export const suite = defineSuite(
         [AGREEMENT]: [["VALUES.filter((yes) => isAccepted(context, round, yes))", "VALUES"]]
       },
       violation: /agreement:|validity|conflicting|liveness|totality/,
-      seed: 20000002
+      seed: 20000005
     },
     "binary-agreement-early-coin": {
       summary: "A node discards a coin that arrives before a quorum of `conf` messages",
@@ -84,7 +84,7 @@ export const suite = defineSuite(
       source: "Mostéfaoui, Moumen and Raynal, 2014, the decision rule",
       edits: { [AGREEMENT]: [[" && yes === coin", ""]] },
       violation: /agreement:|conflicting|liveness|totality/,
-      seed: 20000005
+      seed: 20000002
     },
     "binary-agreement-no-term-relay": {
       summary: "A node does not relay a decision that f + 1 nodes have sent",

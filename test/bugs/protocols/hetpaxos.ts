@@ -40,7 +40,7 @@ export const suite: Suite = defineSuite(
       source: "Sheff et al., 2020, as published; see docs/protocols/hetpaxos.md",
       edits: { [STATE]: [["declared.isMerged ? merge(declared) : declared", "declared"]] },
       violation: /liveness/,
-      seed: 20000030,
+      seed: 21000040,
       counterexamples: { "a script": () => scripts.decideForCustomerOnly(suite) }
     },
     "hetpaxos-never-buried": {
@@ -68,7 +68,7 @@ export const suite: Suite = defineSuite(
       source: "Sheff et al., 2020: acceptors forward every message that they receive",
       edits: { [PROTOCOL]: [["getDecidingVotes(open.slot).map(fromHex)", "[]"]] },
       violation: /liveness/,
-      seed: 22000009,
+      seed: 21000124,
       counterexamples: { "a script": () => scripts.showVoteToOneNode(suite) }
     },
     "hetpaxos-caught-disconnects": {

@@ -53,7 +53,7 @@ export const suite: Suite = defineSuite(
         ]
       },
       violation: DIVERGENCE,
-      seed: 20000079
+      seed: 20000006
     },
     "mysticeti-commit-on-support": {
       summary: "A node commits a leader that a quorum supports, without waiting for certificates",
@@ -62,7 +62,7 @@ export const suite: Suite = defineSuite(
         [DAG]: [['getBlocks(dag, round + 2), "certifies"', 'getBlocks(dag, round + 1), "supports"']]
       },
       violation: DIVERGENCE,
-      seed: 20000003
+      seed: 20000017
     },
     "mysticeti-early-anchor": {
       summary:
@@ -70,7 +70,7 @@ export const suite: Suite = defineSuite(
       source: "Babel et al., 2023, the indirect decision rule",
       edits: { [DAG]: [["let anchorRound = round + 3", "let anchorRound = round + 2"]] },
       violation: DIVERGENCE,
-      seed: 20000129,
+      seed: 20000035,
       counterexamples: { "a script": () => scripts.hideThirdCertificate(suite) }
     },
     "mysticeti-unlinked-certificate": {
@@ -92,7 +92,7 @@ export const suite: Suite = defineSuite(
       source: "Danezis et al., 2022 (Narwhal): nodes must agree on the garbage collection round",
       edits: { [DAG]: [["round > leader.round - depth && ", ""]] },
       violation: DIVERGENCE,
-      seed: 20000143
+      seed: 20000144
     },
     "mysticeti-no-leader-timeout": {
       summary: "A node waits for a leader's block for as long as the leader is connected",

@@ -91,7 +91,7 @@ export const suite = defineSuite(
       source: "Castro and Liskov, 2002 (request authentication)",
       edits: { [ORDERING]: [["isSupported ? forward.prepare(votes.value) : []", "[]"]] },
       violation: STALLED,
-      seed: 20000100,
+      seed: 21000477,
       counterexamples: show.noPrepareEcho
     },
     "pbft-votes-in-old-view": {
@@ -105,7 +105,7 @@ export const suite = defineSuite(
         ]
       },
       violation: UNSAFE,
-      seed: 20000002
+      seed: 20000010
     },
     "pbft-read-skips-tentative": {
       summary: "A read does not wait for tentatively executed requests",
@@ -129,7 +129,7 @@ export const suite = defineSuite(
       source: "Castro and Liskov, 1999, section 5.1",
       edits: { [CLIENT]: [['Effect.catchTag("CallError", () => submit(operation))', ""]] },
       violation: STALLED,
-      seed: 20000038
+      seed: 20000012
     },
     "pbft-small-read-quorum": {
       summary: "A client accepts the result of an unordered read from f + 1 replicas",
@@ -171,7 +171,7 @@ export const suite = defineSuite(
       source: "Castro and Liskov, 1999, section 4.4",
       edits: { [VIEW_CHANGE]: [["hasExpired(timer, directives.isConnected(primary)) || ", ""]] },
       violation: STALLED,
-      seed: 20000002
+      seed: 20000005
     },
     "pbft-no-new-view-timeout": {
       summary: "A replica waits indefinitely for the next primary's NewView message",
@@ -192,7 +192,7 @@ export const suite = defineSuite(
       source: "Bravo, Chockler and Gotsman, 2022",
       edits: { [VIEW_CHANGE]: [["votes.highestRound(system.quorum)", "state.suspected"]] },
       violation: STALLED,
-      seed: 22000041
+      seed: 21000229
     },
     "pbft-no-suspicion-echo": {
       summary: "A replica does not echo a suspicion that f + 1 replicas share",
@@ -221,7 +221,7 @@ export const suite = defineSuite(
         ]
       },
       violation: UNSAFE,
-      seed: 20000003
+      seed: 20000001
     },
     "pbft-small-view-change-quorum": {
       summary: "A view starts with f + 1 ViewChange messages",
@@ -263,14 +263,14 @@ export const suite = defineSuite(
         ]
       },
       violation: STALLED,
-      seed: 20000002
+      seed: 20000007
     },
     "pbft-new-view-not-enforced": {
       summary: "A backup accepts a batch that conflicts with the NewView message",
       source: "Castro and Liskov, 1999, section 4.4",
       edits: { [ORDERING]: [['"batch conflicts with the NewView message"', "undefined"]] },
       violation: UNSAFE,
-      seed: 20000020
+      seed: 21000002
     },
     "pbft-proposal-below-checkpoint": {
       summary: "A backup ignores a new view's checkpoint, and accepts proposals below it",

@@ -58,7 +58,7 @@ export const suite = defineSuite(
         ]
       },
       violation: /agreement|durability|conflicting|totality|liveness/,
-      seed: 20000001
+      seed: 20000004
     },
     "tendermint-lock-not-persisted": {
       summary: "A node loses its lock when it restarts",
