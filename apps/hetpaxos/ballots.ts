@@ -82,7 +82,7 @@ export const updateBallotTimer = (context: Context) => {
   const ballot = state.open.get(slot)?.currentBallot ?? 0
   if (waiting?.slot === slot && waiting.ballot === ballot) return []
   // A restarted node has no reason to expect the current ballot to succeed, so it waits briefly.
-  // The later ballots are exempt, because a node in a crash loop would add one to the DAG each time.
+  // The later ballots are exempt, because a node in a crash loop would add a ballot per restart.
   const isBrief = waiting === undefined && ballot < BRIEF_BALLOTS
   const failures = isBrief ? 0 : getFailedBallots(context, slot, ballot).length
   const timeoutMs = getTimeoutMs(failures)

@@ -124,7 +124,7 @@ const sendRelay = (
   return [persist.relayed(number), forward.relay({ number, requests }, { to })]
 }
 
-/** Enough calls to fill the primary's pipeline, but too few to exceed this replica's quota there. */
+/** Enough calls to fill the primary's pipeline, but not to exceed this replica's quota there. */
 const RELAYED_MAX = { bytes: 2_097_152, countMax: 2_048 }
 
 /** Relays new calls to a primary that is on probation; see throughputMonitor.ts. */

@@ -1,8 +1,8 @@
 /**
  * A mutation-based fuzzer for decoders. It runs a target on its valid corpus and then on mutations
  * of that corpus. It then repeats parts of the inputs up to the maximum message size. An input is a
- * finding if the target throws, is too slow or retains too much memory. Findings are saved as files,
- * so that they can be replayed as regression tests.
+ * finding if the target throws, is too slow or retains too much memory. Findings are saved as
+ * files, so that they can be replayed as regression tests.
  */
 import { createHash } from "node:crypto"
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs"

@@ -289,7 +289,7 @@ export interface LaneSpec {
    *
    * Once the low watermark has stayed in place for a second, and a member needs more room, the
    * limit grows by its declared size. Each further step takes twice as long, so a lane reaches at
-   * most 17 times its size in a day. It shrinks again as the low watermark advances, and on restart.
+   * most 17 times its size in a day. It shrinks as the low watermark advances, and on restart.
    */
   readonly grows?: "window" | "rounds"
 }

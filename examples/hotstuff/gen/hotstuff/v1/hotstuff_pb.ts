@@ -219,7 +219,7 @@ export const SnapshotSchema: GenMessage<Snapshot> = /*@__PURE__*/
   messageDesc(file_hotstuff_v1_hotstuff, 7);
 
 /**
- * A write-ahead log record. Each case except `block` and `pruned` replaces the state field of the same name.
+ * A write-ahead log record. By default, a case replaces the state field of the same name.
  *
  * @generated from message hotstuff.v1.Record
  */
