@@ -15,6 +15,7 @@ import { keygenWith } from "../support/cli.ts"
 import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { Kv } from "../support/golden/ts/kv/v1/kv_quorate.ts"
 import { Nested } from "../support/protocols/nestedCalls.ts"
+import { LargeBracha } from "../support/protocols/services.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"
 
 const TEXT = "a payload that cannot occur by chance"
@@ -51,7 +52,7 @@ const caller = (file: string, options?: NodeGroup.FileOptions) => {
 describe("a group with encrypted links", () => {
   it("serves a client with any key if the group file allows any client", async () => {
     const group = await makeGroup("--clients", "any")
-    await startAll(group)
+    await startAll(group, LargeBracha)
     const call = caller(group.groupFile)
     for (let i = 0; i < 20; i++) expect(await call(`${i}`)).toBe(`${i}`)
     const large = "x".repeat(300_000)

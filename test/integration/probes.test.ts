@@ -229,7 +229,7 @@ describe("gRPC reflection", () => {
     expect(method).toEqual(file)
     expect([none, nothing, missing]).toEqual([["NotFound"], ["InvalidArgument"], ["NotFound"]])
     expect(extension).toEqual(["quorate/v1/options.proto", "google/protobuf/descriptor.proto"])
-    expect(numbers).toEqual([50_751, 50_752, 50_753, 50_754, 50_756])
+    expect(numbers).toEqual([50_751, 50_752, 50_753, 50_754, 50_756, 50_757])
   })
 
   it.each([

@@ -3,12 +3,12 @@
 import { connect } from "node:http2"
 import { Effect, Layer } from "effect"
 import { describe, expect, it, onTestFinished, vi } from "vitest"
-import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { Quorum } from "../../src/index.ts"
 import { NodeGroup } from "../../src/platform-node/index.ts"
 import { keygenWith } from "../support/cli.ts"
 import { eventually } from "../support/eventually.ts"
+import { LargeBracha } from "../support/protocols/services.ts"
 import { SocketGroup } from "../support/sockets/socketGroup.ts"
 
 const NODES = [1, 2, 3, 4]
@@ -18,7 +18,7 @@ const makeGroup = async (security: string) => {
   const keys = keygenWith("--group", "calls", "--security", security)
   const group = await SocketGroup.make({ size: NODES.length, keys, transport: "unary" })
   const start = (id: number, transport: "unary" | "http2" = "unary") =>
-    group.deploy(id, Bracha, { groupFile: group.copyGroupFile({ transport }) })
+    group.deploy(id, LargeBracha, { groupFile: group.copyGroupFile({ transport }) })
   const call = (): ((text: string) => Promise<string>) => {
     const runtime = group.makeRuntime(
       Layer.provide(ReliableBroadcast.layer, NodeGroup.layerFile(group.groupFile))

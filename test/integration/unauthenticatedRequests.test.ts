@@ -119,14 +119,18 @@ describe("health and reflection", () => {
 describe("a request outside a link", () => {
   const MEMBER_CALL = { "quorate-link": "invalid" }
 
-  it.each([CHECK, SERVED, "/unknown.v1.Service/Call"])(
-    "to %s times out if incomplete",
-    async (path) => {
-      const stream = open((await listen({ requestTimeoutMs: 50 })).at)(path)
-      stream.write(Uint8Array.of(10))
-      expect(await getResetCode(stream)).toBe(RESET)
-    }
-  )
+  it.each([CHECK, SERVED])("to %s times out if incomplete", async (path) => {
+    const stream = open((await listen({ requestTimeoutMs: 50 })).at)(path)
+    stream.write(Uint8Array.of(10))
+    expect(await getResetCode(stream)).toBe(RESET)
+  })
+
+  it("to an unknown method is closed if incomplete", async () => {
+    const stream = open((await listen({ requestTimeoutMs: 50 })).at)("/unknown.v1.Service/Call")
+    stream.write(Uint8Array.of(10))
+    // Node.js may close the stream after the error response, before the timeout does.
+    expect([constants.NGHTTP2_NO_ERROR, RESET]).toContain(await getResetCode(stream))
+  })
 
   it("times out if it is incomplete over HTTP/1.1", async () => {
     const socket = connectTcp(splitHostPort((await listen({ requestTimeoutMs: 50 })).at))

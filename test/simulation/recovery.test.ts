@@ -79,7 +79,7 @@ describe("bounded recovery", () => {
       return run({ ...context, forward: { ...context.forward, propose } })
     })
     // Each call takes four blocks. With this seed, node 4 misses almost a checkpoint interval.
-    const excluding = { byzantine: [1], byzantineSpec, callsPerClient: 11, seed: 9 }
+    const excluding = { byzantine: [1], byzantineSpec, callsPerClient: 11, seed: 26 }
     const { failure, recovery } = simulate({ ...options, ...excluding })
     expect(failure).toBeUndefined()
     // Fetching the blocks exceeds the bound for a crash, so Byzantine faults need a larger bound.

@@ -96,7 +96,8 @@ it("a new block references a late block, but no block that lacks a quorum of par
 })
 
 it("the nodes propose a pending call one after another, and again once its block expires", () => {
-  const proof = { session: Uint8Array.of(3), index: 1, body: new Uint8Array() }
+  const empty = new Uint8Array()
+  const proof = { session: Uint8Array.of(3), index: 1, body: empty, signature: empty }
   const calls = [{ number: 1, proof }] as unknown as Parameters<typeof selectRequests>[0]
   const rounds = system.members.map((self) => {
     let schedule: Schedule = new Map()

@@ -100,7 +100,8 @@ describe("Mysticeti", () => {
       Effect.all(
         Array.from({ length: 8 }, () => submit),
         { concurrency: 8 }
-      )
+      ),
+      { seed: 4 }
     )
     expect(run.completed).toBe(8)
     expect(run.extraIndexes).toBeGreaterThan(0)

@@ -67,3 +67,9 @@ export const makeKv = (heard: Received = { hints: [], told: [], interrupted: [] 
           : reply.get({ value: votes.value })
     }
   })
+
+/** Bracha's broadcast, whose phases accept messages of up to `bodyBytesMax`. */
+export const LargeBracha: typeof Bracha = {
+  ...Bracha,
+  spec: { ...Bracha.spec, methods: Bracha.spec.methods.map(({ maxBytes: _, ...method }) => method) }
+}
