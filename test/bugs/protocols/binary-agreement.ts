@@ -76,7 +76,6 @@ export const suite = defineSuite(
       source: "hbbft#171",
       edits: { [AGREEMENT]: [["undefined) return wait", "undefined) return []"]] },
       violation: STALL,
-      seed: 22000039,
       counterexamples: { "a script": revealCoinEarly }
     },
     "binary-agreement-decides-against-coin": {
