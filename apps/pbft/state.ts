@@ -65,7 +65,7 @@ export interface Volatile {
   adoptedTime: Durable["time"]
   /** The applied index at the previous tick. */
   lastApplied: number
-  /** The number of the last call that this replica has relayed during a probation. */
+  /** The last call relayed to a primary that is suspected to be slow; see throughputMonitor.ts. */
   lastRelayedCall: number
   timer: ViewTimer
   throughput: Throughput

@@ -124,7 +124,10 @@ const sendRelay = (
   return [persist.relayed(number), forward.relay({ number, requests }, { to })]
 }
 
-/** Enough calls to fill the primary's pipeline, but not to exceed this replica's quota there. */
+/**
+ * A replica relays only its oldest pending calls, up to these limits. The primary holds a limited
+ * number of relayed calls per replica, and would evict the oldest ones to make room for more.
+ */
 const RELAYED_MAX = { bytes: 2_097_152, countMax: 2_048 }
 
 /** Relays new calls to a primary that is on probation; see throughputMonitor.ts. */

@@ -72,7 +72,7 @@ const RETAINED_PER_BYTE = 2
 /** The variation in the size of the heap, for example from compiled code. */
 const NOISE_BYTES = 524_288
 
-/** An input exceeded a limit on time or memory. It is not shrunk, because that lowers its cost. */
+/** An input exceeded a limit on time or memory. It is saved whole, as a part would cost less. */
 class CostlyInputError extends Error {}
 
 export const fuzz = (

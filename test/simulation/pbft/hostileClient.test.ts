@@ -142,7 +142,7 @@ it.each(Object.entries(LOADS))(
 )
 
 it("the throughput monitor replaces a primary that slows down but avoids timeouts", () => {
-  // Long ticks let the primary be many times slower than the simulated disks.
+  // With 1 s ticks, the primary can delay each batch by 900 ms without causing a timeout.
   const protocol = pbft(store, { tickMs: 1_000 })
   const onTurnEnd: Handler = ({ state, clock, wait }, correct) =>
     clock.uptimeMs > 11_000 && clock.nowMs < state.proposed.atMs + 900 ? wait : correct()

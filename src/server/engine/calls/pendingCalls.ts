@@ -34,7 +34,7 @@ export class PendingCalls<Call extends NumberedCall = NumberedCall> {
   endedCount = 0
   /** The total size of those calls' requests. */
   endedBytes = 0
-  /** The total time for which calls have been pending, up to the last call of {@link sample}. */
+  /** The sum of all calls' waiting times, as of the end of the last turn. */
   waitedMs = 0
   private sampledMs = 0
   private sampledCount = 0

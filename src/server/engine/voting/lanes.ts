@@ -428,7 +428,7 @@ export class ProtocolLane extends Lane {
   private rounds: number
   /** The value of `end` when the window last grew. */
   private grownEnd = 0
-  /** The low watermark, and the time since which it has neither moved nor has the lane grown. */
+  /** The low watermark at the last tick, and when it last moved or the lane last grew. */
   private unchanged = { at: 0, sinceMs: 0 }
 
   constructor(key: LaneKey, spec: LaneSpec) {

@@ -119,9 +119,9 @@ export const forgeEpochStatus = (random: Prng): EpochStatus => ({
 export const addStopSign = (codec: Codec, body: Uint8Array, epoch: number): Uint8Array => {
   const session = encodeLane(makeStopSignSession(UNKNOWN_EPOCH))
   const unsigned = { body: NO_BYTES, clientKey: NO_BYTES, nonce: NO_BYTES, signature: NO_BYTES }
-  const visit = (value: any): void => {
+  const visit = (value: unknown): void => {
     if (typeof value !== "object" || value === null || ArrayBuffer.isView(value)) return
-    if (value[0]?.$typeName === "quorate.v1.SignedRequest")
+    if (Array.isArray(value) && value[0]?.$typeName === "quorate.v1.SignedRequest")
       value.push({ ...value[0], ...unsigned, session, index: epoch })
     else Object.values(value).forEach(visit)
   }
