@@ -82,7 +82,11 @@ const makeReadCodec = (request: Codec): Codec => ({
       )
     return { ...read, request: read.request && request.decode(read.request) }
   },
-  encode: (read) => toBinary(ReadStreamRequestSchema, create(ReadStreamRequestSchema, read))
+  encode: (read) => toBinary(ReadStreamRequestSchema, create(ReadStreamRequestSchema, read)),
+  measure: (bytes) => {
+    const read = fromBinary(ReadStreamRequestSchema, bytes)
+    return (read.request && request.measure?.(read.request)) ?? 0
+  }
 })
 
 export const STREAM_ID_BYTES = 16
