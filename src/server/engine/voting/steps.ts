@@ -83,9 +83,12 @@ export interface PlannedStep {
 export const handleVote = (state: StepDeps, received: ReceivedVote): void => {
   const { method, instance } = received
   const counted = countVote(state, received)
-  if (counted !== undefined) instance.votesCounted++
-  const group = counted ?? (method.isReferable ? admitSecondValue(state, received) : undefined)
-  if (group !== undefined) runUnlessOrphan(state, received, group)
+  if (counted !== undefined) {
+    instance.votesCounted++
+    return runUnlessOrphan(state, received, counted)
+  }
+  const group = method.isReferable ? admitSecondValue(state, received) : undefined
+  if (group !== undefined) runUnlessOrphan(state, { ...received, isSecondValue: true }, group)
 }
 
 /** Runs the rules for a message that cannot count. Returns false if no orphan references it. */
@@ -155,7 +158,7 @@ const runRule = (state: StepDeps, waiting: PhaseRuleRun): void => {
     if ((flags.firedRules & rule.bit) !== 0 || !rule.quorum.has(voters)) return
     flags.firedRules |= rule.bit
   }
-  method.protocol.waits.beginRule()
+  method.protocol.waits.beginRule(waiting)
   const context = makeRuleContext(received, group, rule.trigger)
   invoke(state, { method, instance, call: undefined, received, waiting }, context)
 }

@@ -44,6 +44,8 @@ export interface CountedVote {
   readonly round: number
   /** The author's rank. */
   readonly rank: number
+  /** Set if the vote conflicts with the one that counts. See dependencies.ts. */
+  readonly isSecondValue?: true
 }
 
 /** A handler invocation, with everything that the engine needs to run it again. */
@@ -196,7 +198,11 @@ export class WaitingRules<
   }
 
   /** Resets the read set. Call this before each run of a phase handler. */
-  beginRule(): void {
+  beginRule({ rule, received }: RuleRun<R, V>): void {
+    // An author can sign any number of second values, so only its latest may wait. The node fetches
+    // the others again.
+    if (received.isSecondValue === true)
+      this.suspended = this.suspended.filter((it) => !isSecondValueAt(it, rule, received))
     // Reads of an unproxied state are invisible, so assume that the handler reads it.
     this.currentReads.bits =
       isPlainObject(this.view) || this.view === undefined ? 0 : 1 << OVERFLOW_POSITION
@@ -279,6 +285,12 @@ export class WaitingRules<
 }
 
 const NONE: ReadonlyArray<never> = []
+
+const isSecondValueAt = (run: RuleRun, rule: TrackedRule, { voteSet, rank }: CountedVote) =>
+  run.rule === rule &&
+  run.received.isSecondValue === true &&
+  run.received.voteSet === voteSet &&
+  run.received.rank === rank
 
 /** Orders handlers by the position of their votes rather than by when those votes arrived. */
 const compareRuns = (a: RuleRun, b: RuleRun): number => {
