@@ -3,8 +3,9 @@
  *
  * Every node broadcasts one block per round, which carries requests and references earlier blocks.
  * There are no votes: each node derives the same total order from its own copy of the DAG (dag.ts).
- * The engine fetches missing parents. Checkpoints, which the paper leaves out, let nodes discard
- * old rounds and let a lagging node catch up by state transfer.
+ * The engine fetches missing parents. Two additions to the paper bound a node's memory: claims limit
+ * conflicting blocks (forks.ts), and checkpoints let nodes discard old rounds. A lagging node
+ * catches up by state transfer.
  *
  * @source Babel et al., Mysticeti: Reaching the Latency Limits with Uncertified DAGs, NDSS 2025
  */
@@ -29,7 +30,10 @@ import {
   toId,
   type Vertex
 } from "./dag.ts"
+import { type Disputes, isFirst, listFirstBlocks, openDispute } from "./forks.ts"
 import {
+  type Block,
+  type Claim,
   Mysticeti,
   type Position,
   PositionSchema,
@@ -67,6 +71,7 @@ interface State {
    */
   readonly depth: number
   readonly dag: Map<number, Map<string, Vertex>>
+  readonly disputes: Disputes
   decided: Position
   /** The positions of this node's recent snapshots, by index. */
   readonly checkpoints: Map<number, Position>
@@ -91,6 +96,10 @@ interface Declared {
   readonly query: Replication.Query
 }
 type Hook = Parameters<Service.HookOf<Mysticeti, Declared>>[0]
+interface Received extends Pick<Hook, "state" | "system" | "persist"> {
+  readonly message: Block
+  readonly proof: Proof.Verified<Proof.SignedMessage>
+}
 
 const readBlock = (proof: Proof.Verified<Proof.SignedMessage>) =>
   Proof.read(Mysticeti, "propose", proof)!.message
@@ -198,6 +207,52 @@ const propose = (context: Hook, { timeoutMs }: Options) => {
   ]
 }
 
+const getId = (proof: Proof.SignedMessage) => toId(Proof.digestOf(proof))
+
+/**
+ * Stores a block, even one without a quorum of parents, which this node never references. A node
+ * that has discarded those parents cannot check them, so rejecting the block would make correct
+ * nodes disagree on whether its descendants exist.
+ */
+const store = ({
+  message: { round, parents },
+  proof,
+  state: { dag },
+  system,
+  persist
+}: Received) => {
+  const id = getId(proof)
+  if (dag.get(round)?.has(id)) return []
+  const patterns = findPatterns(dag, { round, parents: parents.map(toEdge) }, system)
+  return persist.block({ id, proof, ...patterns })
+}
+
+/**
+ * Returns true once this node will propose no more in the round. Its claim must list its own block,
+ * and any other message in the round would advance `lanes.dag.next` past that block.
+ */
+const hasPassed = ({ state, lanes }: Pick<Hook, "state" | "lanes">, round: number): boolean =>
+  round < lanes.dag.next || round <= state.decided.round
+
+/** Makes this node's claims for the disputed rounds that it has passed. */
+const claim = (context: Hook) => {
+  const { state, self, system, persist, forward } = context
+  return [...state.disputes].flatMap(([round, { isClaimed }]) => {
+    if (isClaimed || !hasPassed(context, round)) return []
+    const digests = listFirstBlocks(state.dag, round)
+    return [persist.claimed(round), forward.echo({ round, claimer: system.rank(self), digests })]
+  })
+}
+
+/** Each claim has its own reliable broadcast, in the instance of the disputed round. */
+const claims = {
+  lane: "dag",
+  index: (m: Claim) => m.round,
+  round: (m: Claim) => m.claimer,
+  isValid: ({ message, system }: { message: Claim; system: QuorumSystem }) =>
+    message.claimer < system.size && message.digests.length <= system.size
+} as const
+
 /** Discards the rounds that no leader after the checkpoint can order. */
 const prune = (
   { persist, setLowWatermark }: Pick<Hook, "persist" | "setLowWatermark">,
@@ -241,6 +296,7 @@ export const mysticeti = <App, Op extends DescMessage, Res extends DescMessage>(
       state: ({ system }): State => ({
         depth: depth + getFaultyRoundsMax(system),
         dag: new Map(),
+        disputes: new Map(),
         decided: create(PositionSchema, { ordered: system.members.map(() => 0) }),
         checkpoints: new Map()
       }),
@@ -270,8 +326,14 @@ export const mysticeti = <App, Op extends DescMessage, Res extends DescMessage>(
           })
         },
         checkpoint: ({ checkpoints }, position) => void checkpoints.set(position.index, position),
-        pruned: ({ dag, checkpoints }, first) => {
-          for (const round of dag.keys()) if (round < first) dag.delete(round)
+        disputed: ({ disputes }, round) => void openDispute(disputes, round),
+        claimed: ({ disputes }, round) => void (openDispute(disputes, round).isClaimed = true),
+        delivered: ({ disputes }, { round, digests }) => {
+          for (const digest of digests) openDispute(disputes, round).accepted.add(toId(digest))
+        },
+        pruned: ({ dag, disputes, checkpoints }, first) => {
+          for (const byRound of [dag, disputes])
+            for (const round of byRound.keys()) if (round < first) byRound.delete(round)
           for (const [index, { round }] of checkpoints) if (round < first) checkpoints.delete(index)
         }
       },
@@ -279,7 +341,7 @@ export const mysticeti = <App, Op extends DescMessage, Res extends DescMessage>(
       checkGroup: (system) => checkGroup(system, settings),
       lanes: {
         log: { window: 256 },
-        dag: { window: WINDOW, manualWatermark: true, grows: "window" },
+        dag: { window: WINDOW, rounds: MEMBERS_MAX, manualWatermark: true, grows: "window" },
         checkpoints: { window: 2, rounds: "latest" }
       },
       stateMachine: { ...Replication.toSpec(stateMachine), reconfigurable: false },
@@ -300,6 +362,7 @@ export const mysticeti = <App, Op extends DescMessage, Res extends DescMessage>(
         }
       },
       onTurnEnd: (context) => [
+        ...claim(context),
         ...commit(context, stateMachine, settings),
         ...propose(context, settings)
       ],
@@ -329,14 +392,40 @@ export const mysticeti = <App, Op extends DescMessage, Res extends DescMessage>(
         parents: (m) => m.parents.map(({ round, digest }) => ({ index: round, digest })),
         isValid: ({ message: { round, parents }, system }) =>
           parents.length <= system.size && parents.every((parent) => parent.round < round),
-        // A block without a quorum of parents is stored too, although this node never references
-        // it. A node that has discarded those parents cannot check them, so rejecting the block
-        // would make correct nodes disagree on whether its descendants exist.
-        each: ({ message: { round, parents }, proof, state: { dag }, system, persist }) => {
-          const id = toId(Proof.digestOf(proof))
-          if (dag.get(round)?.has(id)) return []
-          const patterns = findPatterns(dag, { round, parents: parents.map(toEdge) }, system)
-          return persist.block({ id, proof, ...patterns })
+        each: [
+          (context) => {
+            const { message, author, state, persist } = context
+            if (isFirst(state.dag, state.disputes, message.round, author)) return store(context)
+            const isKnown = state.dag.get(message.round)?.has(getId(context.proof))
+            return isKnown || state.disputes.has(message.round)
+              ? []
+              : persist.disputed(message.round)
+          },
+          (context) => {
+            const dispute = context.state.disputes.get(context.message.round)
+            if (dispute === undefined) return []
+            return dispute.accepted.has(getId(context.proof)) ? store(context) : context.wait
+          }
+        ]
+      },
+      echo: {
+        ...claims,
+        each: (context) => {
+          const { message, author, state, system, persist, forward, wait } = context
+          if (system.rank(author) !== message.claimer) return []
+          if (!hasPassed(context, message.round)) return wait
+          const isNew = !state.disputes.has(message.round)
+          return [forward.echo(message), ...(isNew ? [persist.disputed(message.round)] : [])]
+        },
+        agreed: ({ votes: { value }, ...context }) =>
+          hasPassed(context, value.round) ? context.forward.ready(value) : context.wait
+      },
+      ready: {
+        ...claims,
+        agreed: {
+          oneCorrect: ({ votes: { value }, ...context }) =>
+            hasPassed(context, value.round) ? context.forward.ready(value) : context.wait,
+          quorum: ({ votes, persist }) => persist.delivered(votes.value)
         }
       },
       checkpoint: {

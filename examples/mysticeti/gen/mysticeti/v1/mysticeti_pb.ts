@@ -17,7 +17,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file mysticeti/v1/mysticeti.proto.
  */
 export const file_mysticeti_v1_mysticeti: GenFile = /*@__PURE__*/
-  fileDesc("ChxteXN0aWNldGkvdjEvbXlzdGljZXRpLnByb3RvEgxteXN0aWNldGkudjEiiQEKBUJsb2NrEhMKBXJvdW5kGAEgASgBQgSY5BgBEicKB3BhcmVudHMYAiADKAsyFi5teXN0aWNldGkudjEuQmxvY2tSZWYSKwoIcmVxdWVzdHMYAyADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSFQoHdGltZV9tcxgEIAEoAUIEmOQYASIvCghCbG9ja1JlZhITCgVyb3VuZBgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwiewoIUG9zaXRpb24SEwoFcm91bmQYASABKAFCBJjkGAESEwoFaW5kZXgYAiABKAFCBJjkGAESFwoJY29tbWl0dGVkGAMgASgBQgSY5BgBEhUKB3RpbWVfbXMYBCABKAFCBJjkGAESFQoHb3JkZXJlZBgFIAMoAUIEmOQYASJUCghTbmFwc2hvdBIoCghwb3NpdGlvbhgBIAEoCzIWLm15c3RpY2V0aS52MS5Qb3NpdGlvbhIOCgZkaWdlc3QYAiABKAwSDgoGbGVuZ3RoGAMgASgNIq8BCgZSZWNvcmQSKgoFYmxvY2sYASABKAsyGS5teXN0aWNldGkudjEuU3RvcmVkQmxvY2tIABIpCgdkZWNpZGVkGAIgASgLMhYubXlzdGljZXRpLnYxLlBvc2l0aW9uSAASLAoKY2hlY2twb2ludBgDIAEoCzIWLm15c3RpY2V0aS52MS5Qb3NpdGlvbkgAEhYKBnBydW5lZBgEIAEoAUIEmOQYAUgAQggKBnJlY29yZCJ8CgtTdG9yZWRCbG9jaxIKCgJpZBgBIAEoCRIoCgVwcm9vZhgCIAEoCzIZLnF1b3JhdGUudjEuU2lnbmVkTWVzc2FnZRISCgpoYXNfcXVvcnVtGAMgASgIEhAKCHN1cHBvcnRzGAQgASgJEhEKCWNlcnRpZmllcxgFIAEoCSIVCgNBZGQSDgoGYW1vdW50GAEgASgFIhIKA1N1bRILCgNzdW0YASABKAUy7gEKCU15c3RpY2V0aRJFCgZTdWJtaXQSFS5xdW9yYXRlLnYxLk9wZXJhdGlvbhoSLnF1b3JhdGUudjEuUmVzdWx0IhD44xgFguQYBG5vbmWI5BgBEk4KB1Byb3Bvc2USEy5teXN0aWNldGkudjEuQmxvY2saFi5nb29nbGUucHJvdG9idWYuRW1wdHkiFvjjGAaC5BgEbm9uZYjkGAGo5BiAgEASSgoKQ2hlY2twb2ludBIWLm15c3RpY2V0aS52MS5TbmFwc2hvdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("ChxteXN0aWNldGkvdjEvbXlzdGljZXRpLnByb3RvEgxteXN0aWNldGkudjEiiQEKBUJsb2NrEhMKBXJvdW5kGAEgASgBQgSY5BgBEicKB3BhcmVudHMYAiADKAsyFi5teXN0aWNldGkudjEuQmxvY2tSZWYSKwoIcmVxdWVzdHMYAyADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSFQoHdGltZV9tcxgEIAEoAUIEmOQYASIvCghCbG9ja1JlZhITCgVyb3VuZBgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwiPgoFQ2xhaW0SEwoFcm91bmQYASABKAFCBJjkGAESDwoHY2xhaW1lchgCIAEoDRIPCgdkaWdlc3RzGAMgAygMInsKCFBvc2l0aW9uEhMKBXJvdW5kGAEgASgBQgSY5BgBEhMKBWluZGV4GAIgASgBQgSY5BgBEhcKCWNvbW1pdHRlZBgDIAEoAUIEmOQYARIVCgd0aW1lX21zGAQgASgBQgSY5BgBEhUKB29yZGVyZWQYBSADKAFCBJjkGAEiVAoIU25hcHNob3QSKAoIcG9zaXRpb24YASABKAsyFi5teXN0aWNldGkudjEuUG9zaXRpb24SDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSKMAgoGUmVjb3JkEioKBWJsb2NrGAEgASgLMhkubXlzdGljZXRpLnYxLlN0b3JlZEJsb2NrSAASKQoHZGVjaWRlZBgCIAEoCzIWLm15c3RpY2V0aS52MS5Qb3NpdGlvbkgAEiwKCmNoZWNrcG9pbnQYAyABKAsyFi5teXN0aWNldGkudjEuUG9zaXRpb25IABIWCgZwcnVuZWQYBCABKAFCBJjkGAFIABIYCghkaXNwdXRlZBgFIAEoAUIEmOQYAUgAEhcKB2NsYWltZWQYBiABKAFCBJjkGAFIABIoCglkZWxpdmVyZWQYByABKAsyEy5teXN0aWNldGkudjEuQ2xhaW1IAEIICgZyZWNvcmQifAoLU3RvcmVkQmxvY2sSCgoCaWQYASABKAkSKAoFcHJvb2YYAiABKAsyGS5xdW9yYXRlLnYxLlNpZ25lZE1lc3NhZ2USEgoKaGFzX3F1b3J1bRgDIAEoCBIQCghzdXBwb3J0cxgEIAEoCRIRCgljZXJ0aWZpZXMYBSABKAkiFQoDQWRkEg4KBmFtb3VudBgBIAEoBSISCgNTdW0SCwoDc3VtGAEgASgFMokDCglNeXN0aWNldGkSRQoGU3VibWl0EhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIQ+OMYBYLkGARub25liOQYARJOCgdQcm9wb3NlEhMubXlzdGljZXRpLnYxLkJsb2NrGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ihb44xgGguQYBG5vbmWI5BgBqOQYgIBAEk8KBEVjaG8SEy5teXN0aWNldGkudjEuQ2xhaW0aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiGvjjGAaC5BgERWNob4LkGAVSZWFkeajkGIAkEkgKBVJlYWR5EhMubXlzdGljZXRpLnYxLkNsYWltGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhL44xgGguQYBVJlYWR5qOQYgCQSSgoKQ2hlY2twb2ludBIWLm15c3RpY2V0aS52MS5TbmFwc2hvdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * @generated from message mysticeti.v1.Block
@@ -78,6 +78,37 @@ export const BlockRefSchema: GenMessage<BlockRef> = /*@__PURE__*/
   messageDesc(file_mysticeti_v1_mysticeti, 1);
 
 /**
+ * The first block of each author that one node has stored in a disputed round.
+ *
+ * @generated from message mysticeti.v1.Claim
+ */
+export type Claim = Message<"mysticeti.v1.Claim"> & {
+  /**
+   * @generated from field: double round = 1;
+   */
+  round: number;
+
+  /**
+   * The rank of that node.
+   *
+   * @generated from field: uint32 claimer = 2;
+   */
+  claimer: number;
+
+  /**
+   * @generated from field: repeated bytes digests = 3;
+   */
+  digests: Uint8Array[];
+};
+
+/**
+ * Describes the message mysticeti.v1.Claim.
+ * Use `create(ClaimSchema)` to create a new message.
+ */
+export const ClaimSchema: GenMessage<Claim> = /*@__PURE__*/
+  messageDesc(file_mysticeti_v1_mysticeti, 2);
+
+/**
  * Everything that a node needs, apart from the DAG, to continue the total order after a round.
  * All nodes compute the same position for a round.
  *
@@ -123,7 +154,7 @@ export type Position = Message<"mysticeti.v1.Position"> & {
  * Use `create(PositionSchema)` to create a new message.
  */
 export const PositionSchema: GenMessage<Position> = /*@__PURE__*/
-  messageDesc(file_mysticeti_v1_mysticeti, 2);
+  messageDesc(file_mysticeti_v1_mysticeti, 3);
 
 /**
  * @generated from message mysticeti.v1.Snapshot
@@ -150,7 +181,7 @@ export type Snapshot = Message<"mysticeti.v1.Snapshot"> & {
  * Use `create(SnapshotSchema)` to create a new message.
  */
 export const SnapshotSchema: GenMessage<Snapshot> = /*@__PURE__*/
-  messageDesc(file_mysticeti_v1_mysticeti, 3);
+  messageDesc(file_mysticeti_v1_mysticeti, 4);
 
 /**
  * A write-ahead log record.
@@ -189,6 +220,30 @@ export type Record = Message<"mysticeti.v1.Record"> & {
      */
     value: number;
     case: "pruned";
+  } | {
+    /**
+     * A round in which some node has found a fork.
+     *
+     * @generated from field: double disputed = 5;
+     */
+    value: number;
+    case: "disputed";
+  } | {
+    /**
+     * A round for which this node has made its claim.
+     *
+     * @generated from field: double claimed = 6;
+     */
+    value: number;
+    case: "claimed";
+  } | {
+    /**
+     * A claim that the reliable broadcast has delivered.
+     *
+     * @generated from field: mysticeti.v1.Claim delivered = 7;
+     */
+    value: Claim;
+    case: "delivered";
   } | { case: undefined; value?: undefined };
 };
 
@@ -197,7 +252,7 @@ export type Record = Message<"mysticeti.v1.Record"> & {
  * Use `create(RecordSchema)` to create a new message.
  */
 export const RecordSchema: GenMessage<Record> = /*@__PURE__*/
-  messageDesc(file_mysticeti_v1_mysticeti, 4);
+  messageDesc(file_mysticeti_v1_mysticeti, 5);
 
 /**
  * A block, and the patterns that it forms with its parents. See `Vertex` in dag.ts.
@@ -236,7 +291,7 @@ export type StoredBlock = Message<"mysticeti.v1.StoredBlock"> & {
  * Use `create(StoredBlockSchema)` to create a new message.
  */
 export const StoredBlockSchema: GenMessage<StoredBlock> = /*@__PURE__*/
-  messageDesc(file_mysticeti_v1_mysticeti, 5);
+  messageDesc(file_mysticeti_v1_mysticeti, 6);
 
 /**
  * The operation and the result of the counter that server.ts replicates.
@@ -255,7 +310,7 @@ export type Add = Message<"mysticeti.v1.Add"> & {
  * Use `create(AddSchema)` to create a new message.
  */
 export const AddSchema: GenMessage<Add> = /*@__PURE__*/
-  messageDesc(file_mysticeti_v1_mysticeti, 6);
+  messageDesc(file_mysticeti_v1_mysticeti, 7);
 
 /**
  * @generated from message mysticeti.v1.Sum
@@ -272,7 +327,7 @@ export type Sum = Message<"mysticeti.v1.Sum"> & {
  * Use `create(SumSchema)` to create a new message.
  */
 export const SumSchema: GenMessage<Sum> = /*@__PURE__*/
-  messageDesc(file_mysticeti_v1_mysticeti, 7);
+  messageDesc(file_mysticeti_v1_mysticeti, 8);
 
 /**
  * Mysticeti-C (Babel et al., NDSS 2025), which replicates any state machine.
@@ -296,6 +351,24 @@ export const Mysticeti: GenService<{
   propose: {
     methodKind: "unary";
     input: typeof BlockSchema;
+    output: typeof EmptySchema;
+  },
+  /**
+   * Bracha's reliable broadcast of a claim, which starts when the claimer echoes it. See forks.ts.
+   *
+   * @generated from rpc mysticeti.v1.Mysticeti.Echo
+   */
+  echo: {
+    methodKind: "unary";
+    input: typeof ClaimSchema;
+    output: typeof EmptySchema;
+  },
+  /**
+   * @generated from rpc mysticeti.v1.Mysticeti.Ready
+   */
+  ready: {
+    methodKind: "unary";
+    input: typeof ClaimSchema;
     output: typeof EmptySchema;
   },
   /**

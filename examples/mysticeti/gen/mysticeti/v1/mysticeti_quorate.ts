@@ -3,7 +3,7 @@
 /* eslint-disable */
 
 import { Service } from "quorate";
-import type { Block, Snapshot } from "./mysticeti_pb.ts";
+import type { Block, Claim, Snapshot } from "./mysticeti_pb.ts";
 import { Mysticeti as Mysticeti$1 } from "./mysticeti_pb.ts";
 import type { Operation, Result } from "quorate/gen/quorate/v1/application_pb.js";
 
@@ -42,6 +42,16 @@ export interface MysticetiMethods {
    * @generated from rpc mysticeti.v1.Mysticeti.Propose
    */
   readonly propose: Service.Phase<Block, never, "submit">;
+  /**
+   * Bracha's reliable broadcast of a claim, which starts when the claimer echoes it. See forks.ts.
+   *
+   * @generated from rpc mysticeti.v1.Mysticeti.Echo
+   */
+  readonly echo: Service.Phase<Claim, "echo" | "ready", "submit">;
+  /**
+   * @generated from rpc mysticeti.v1.Mysticeti.Ready
+   */
+  readonly ready: Service.Phase<Claim, "ready", "submit">;
   /**
    * Announces the sender's snapshot. Once a quorum has it, old rounds can be discarded.
    *
