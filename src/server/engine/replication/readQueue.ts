@@ -65,6 +65,12 @@ export class ReadQueue {
     else reads.push(read)
   }
 
+  /** Adds a read that is due to the retries, ahead of its client's long polls, which may not be. */
+  postpone(read: PendingRead): void {
+    this.retries.set(read.client, [read, ...(this.retries.get(read.client) ?? [])])
+    this.idleTo = 0
+  }
+
   /** Removes and returns an unstarted read whose index has been applied. */
   take(applied: number): PendingRead | undefined {
     return this.unstarted[0] !== undefined && this.unstarted[0].index <= applied

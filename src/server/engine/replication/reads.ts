@@ -40,7 +40,7 @@ export const submitRead = (
   // The client keeps retrying a rejected read, so do not repeat the query while the queue is full.
   if (call?.hasTriedRead === true && !canQueueRead(state, machine, read)) return false
   const canRunNow = read.index <= lane.applied && !isStopped
-  if (canRunNow && tryRead(state, machine, read)) return true
+  if (canRunNow && tryRead(state, machine, read) !== undefined) return true
   if (!canQueueRead(state, machine, read)) {
     if (call !== undefined) call.hasTriedRead = true
     return false
@@ -67,13 +67,19 @@ const isAwaited = ({ sessions }: ReadDeps, { call: { session, index } }: Pending
   return call !== undefined && call.route !== 0
 }
 
+/** The size of the results after which the remaining reads of an index wait for spare time. */
+const SERVED_BYTES_MAX = 4_194_304
+
 /** Answers the queued reads whose index has been applied. */
 export const serveReads = (state: ReadDeps, machine: StateMachineRunner): void => {
   // After the stop sign, reads could be stale, because the next epoch may have a newer state.
   if (machine.isStopped) return
   const { reads, lane } = machine
-  for (let next = reads.take(lane.applied); next !== undefined; next = reads.take(lane.applied))
-    serveOrRequeue(state, machine, next)
+  let bytes = 0
+  for (let next = reads.take(lane.applied); next !== undefined; next = reads.take(lane.applied)) {
+    if (bytes < SERVED_BYTES_MAX) bytes += serveOrRequeue(state, machine, next)
+    else reads.postpone(next)
+  }
 }
 
 /** Retries one long-poll read per state machine against the current state. */
@@ -98,22 +104,28 @@ const isReadFinished = (
     : state.isFinished(session, index)
 }
 
-const serveOrRequeue = (state: ReadDeps, machine: StateMachineRunner, read: PendingRead): void => {
-  if (tryRead(state, machine, read)) return
-  machine.reads.addRetry({ ...read, index: machine.lane.applied + 1 })
+/** Returns the size of the result. */
+const serveOrRequeue = (
+  state: ReadDeps,
+  machine: StateMachineRunner,
+  read: PendingRead
+): number => {
+  const reply = tryRead(state, machine, read)
+  if (reply === undefined) machine.reads.addRetry({ ...read, index: machine.lane.applied + 1 })
+  return reply?.body.length ?? 0
 }
 
-/** Runs a read and completes its call. Returns false if the query has no result yet. */
-const tryRead = (state: ReadDeps, machine: StateMachineRunner, read: PendingRead): boolean => {
+/** Runs a read and completes its call. Returns `undefined` if the query has no result yet. */
+const tryRead = (state: ReadDeps, machine: StateMachineRunner, read: PendingRead) => {
   const { protocol } = machine
   let reply: FinalReply
   try {
     const body = machine.read(read)
-    if (body === undefined) return false
+    if (body === undefined) return undefined
     reply = { body }
   } catch (thrown) {
     reply = machine.toErrorReply("read", read.call, thrown)
   }
   state.completeCall(read.call, reply, getDurability(protocol.methods.get(read.call.method)))
-  return true
+  return reply
 }

@@ -119,6 +119,18 @@ describe("a state machine read", () => {
     expect(take()).toEqual([])
   })
 
+  it("P8: is postponed once the reads of its index have produced 4 MiB", () => {
+    let count = 0
+    const read = () => ({ all: `${++count}`.repeat(500_000) })
+    const nodes = new SteppedGroup(makeLedger(script, { ...readable, read }), 1, "crash")
+    for (let index = 1; index <= 10; index++)
+      nodes.input(1, { kind: "request", route: 1, request: ask(index, { prefix: "", at: 1 }) })
+    nodes.call(1, put(1, { slot: 1, value: "a" }))
+    expect(count).toBe(9)
+    nodes.settle()
+    expect(count).toBe(10)
+  })
+
   it("is reevaluated in round-robin order across clients", () => {
     const { nodes, call, take } = watching()
     for (const index of [1, 2, 3]) call("x", index, { prefix: `z${index}` })
