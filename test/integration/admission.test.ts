@@ -163,6 +163,37 @@ it("admission throttles a reported client that cancels, but not its proxy", asyn
   assert.strictEqual(await status(session, LINK, from("192.0.2.2")), 200)
 })
 
+it("admission keeps a proxy's connection open however many requests are canceled", async () => {
+  const session = (await listening({ resetsPerSecond: 8 }, ["127.0.0.1"])).open()
+  const request = { ":method": "POST", ":path": `/${WAITS}`, "x-forwarded-for": "192.0.2.1" }
+  const streams = Array.from({ length: 200 }, () => session.request(request).on("error", () => {}))
+  await until(streams[0]!, "ready")
+  for (const stream of streams) stream.close(constants.NGHTTP2_CANCEL)
+  await new Promise((resolve) => session.ping(resolve))
+  assert.strictEqual(await status(session, LINK, { "x-forwarded-for": "192.0.2.2" }), 200)
+})
+
+it("admission closes a connection that keeps sending a rejected body", async () => {
+  const session = (await listening({ resetsPerSecond: 8 })).open()
+  const code = new Promise((resolve) => session.once("goaway", resolve))
+  begin(session, new Uint8Array(4_000_000), WAITS)
+  assert.strictEqual(await code, constants.NGHTTP2_ENHANCE_YOUR_CALM)
+})
+
+it("admission delays the health checks of a client that sends too many", async () => {
+  const session = (await listening({ resetsPerSecond: 0.001, rateBurstMs: 1_000_000 })).open()
+  const answered: Array<string> = []
+  const call = async (method: string) => {
+    await until(begin(session, BODY, method).end(), "response")
+    answered.push(method)
+  }
+  const check = "grpc.health.v1.Health/Check"
+  await call(check)
+  void call(check)
+  await call(REPLIES)
+  assert.deepStrictEqual(answered, [check, REPLIES])
+})
+
 it("a host fails to start if a trusted proxy is not an address or a range", async () => {
   const host = NodeGroup.layerHost({ listen: "127.0.0.1:1", trustedProxies: ["proxy.example"] })
   const error = await Layer.build(host).pipe(Effect.scoped, Effect.flip, Effect.runPromise)

@@ -25,7 +25,7 @@ import {
 } from "node:http2"
 import type { Server, Socket } from "node:net"
 import { hostname } from "node:os"
-import { setImmediate as nextIteration } from "node:timers/promises"
+import { setImmediate as nextIteration, setTimeout as sleep } from "node:timers/promises"
 import { createServer as createTlsServer } from "node:tls"
 import type { DescService } from "@bufbuild/protobuf"
 import * as Effect from "effect/Effect"
@@ -197,16 +197,11 @@ class NodeServer implements Listener {
     this.admission = new Admission(limits)
     this.proxies = new TrustedProxies(trustedProxies)
     this.partialRequests = new PartialRequests(limits)
-    const serve = (request: Http2ServerRequest, response: Http2ServerResponse): void =>
-      this.serve(request, response)
-    const options = {
-      ...makeSessionOptions(limits),
-      // One read can contain thousands of stream resets, which nghttp2 processes before
-      // `limitResets` can react. These limits let nghttp2 end the session in the middle of a read.
-      streamResetBurst: 4 * limits.resetsPerSecond,
-      streamResetRate: limits.resetsPerSecond
-    }
-    const http = createServer(options, serve)
+    // One read can contain thousands of stream resets, which nghttp2 processes before `limitResets`
+    // can react. A limit lets nghttp2 end the session in the middle of a read. A proxy's session
+    // has none, because one client could then disconnect all the others.
+    const direct = this.makeHttp2Server(limits.resetsPerSecond)
+    const proxied = this.makeHttp2Server(UNLIMITED_RESETS)
     const drop = (socket: Socket, problem: string): void => {
       host.onProtocolError(formatRemote(socket), problem)
       socket.destroy()
@@ -217,7 +212,10 @@ class NodeServer implements Listener {
       drop
     })
     const http1 = (socket: Socket): void => this.http1.accept(socket)
-    const http2 = (socket: Socket): void => void http.emit("connection", socket)
+    const http2 = (socket: Socket): void => {
+      const isProxy = this.proxies.has(socket.remoteAddress ?? "")
+      void (isProxy ? proxied : direct).emit("connection", socket)
+    }
     if (tls === undefined) {
       const link = (socket: Socket): void => this.serveTcpLink(socket)
       const timedOut = (socket: Socket): void => drop(socket, NO_REQUEST_MESSAGE)
@@ -235,6 +233,15 @@ class NodeServer implements Listener {
       // Node.js does not close the socket after every failure, for example after a timeout.
       server.on("tlsClientError", (_, socket) => socket.destroy())
     }
+    this.server.on("connection", (socket: Socket) => this.handleConnection(socket))
+  }
+
+  /** Returns a server that only parses connections. It never listens. */
+  private makeHttp2Server(resetsPerSecond: number): Server {
+    const serve = (request: Http2ServerRequest, response: Http2ServerResponse): void =>
+      this.serve(request, response)
+    const resets = { streamResetBurst: 4 * resetsPerSecond, streamResetRate: resetsPerSecond }
+    const http = createServer({ ...makeSessionOptions(this.limits), ...resets }, serve)
     // The default handler throws, and crashes the process, if the client has reset the request.
     http.on("checkContinue", (request: Http2ServerRequest, response: Http2ServerResponse) => {
       const { destroyed, closed } = request.stream
@@ -250,8 +257,7 @@ class NodeServer implements Listener {
       }
     http.on("checkExpectation", reject(constants.HTTP_STATUS_EXPECTATION_FAILED))
     http.on("connect", reject(constants.HTTP_STATUS_METHOD_NOT_ALLOWED))
-    this.server.on("connection", (socket: Socket) => this.handleConnection(socket))
-    http.on("session", (session) => this.handleSession(session))
+    return http.on("session", (session) => this.handleSession(session))
   }
 
   listen(address: string, hint: string, done: (failure: ListenFailure | undefined) => void): void {
@@ -333,23 +339,29 @@ class NodeServer implements Listener {
 
   /** Destroys a session whose client cancels too many requests, as in a rapid reset attack. */
   private limitResets(session: ServerHttp2Session, remote: string): void {
-    let isServing = true
-    const onStreamReset = (headers: IncomingHttpHeaders): void => {
-      // A closing connection aborts all of its streams, which does not count as abuse.
-      if (session.closed || session.destroyed) return
-      const { client, isReported } = this.identify(remote, headers)
-      // Other clients may share a reported client's session, so `isThrottled` rejects it instead.
-      if (this.admission.recordReset(client, performance.now()) === 0 || isReported) return
-      if (!isServing) return
-      isServing = false
-      this.host.onProtocolError(remote, "too many canceled requests")
-      session.goaway(constants.NGHTTP2_ENHANCE_YOUR_CALM)
-      setImmediate(() => session.destroy())
-    }
     session.on("stream", (stream, headers) => {
       this.admission.touch(remote)
-      stream.once("close", () => stream.aborted && onStreamReset(headers))
+      stream.once("close", () => {
+        // A closing connection aborts all of its streams, which does not count as abuse.
+        if (stream.aborted && !session.closed && !session.destroyed)
+          this.recordWaste(this.identify(remote, headers), session)
+      })
     })
+  }
+
+  /**
+   * Counts a canceled request, or a part of a body that was discarded. Returns false if the client
+   * has exceeded its limit, in which case its session is destroyed.
+   */
+  private recordWaste(source: Source, session: Http2Session | undefined): boolean {
+    if (this.admission.recordReset(source.client, performance.now()) === 0) return true
+    // Other clients may share a reported client's session, so `isThrottled` rejects it instead.
+    if (source.isReported || session === undefined || session.destroyed) return false
+    if (!this.sessions.delete(session as ServerHttp2Session)) return false
+    this.host.onProtocolError(source.remote, "too many canceled requests")
+    session.goaway(constants.NGHTTP2_ENHANCE_YOUR_CALM)
+    setImmediate(() => session.destroy())
+    return false
   }
 
   /** Destroys a session that opens no stream in time, because it only occupies a connection. */
@@ -375,16 +387,21 @@ class NodeServer implements Listener {
   private async serveAnonymous(
     request: HttpRequest,
     response: HttpResponse,
-    { client }: Source
+    source: Source
   ): Promise<void> {
     const { host, limits, calls, partialRequests } = this
+    const { client } = source
+    const session = "stream" in request ? request.stream.session : undefined
     const body = "stream" in request ? request.stream : request
     const method = request.url!.slice(1).split("?", 1)[0]!
     const isNamed = ({ typeName }: DescService): boolean => method.startsWith(`${typeName}/`)
     // Decide only once, because a body that was limited for a rejected call must not be served.
     const rejection = host.services.some(isNamed) ? host.checkUnary?.(method) : UNKNOWN_SERVICE
-    if (rejection === undefined && host.reflectedServices?.some(isNamed)) partialRequests.add(body)
-    else partialRequests.addSmall(body)
+    const isCall = rejection === undefined && host.reflectedServices?.some(isNamed) === true
+    partialRequests[isCall ? "add" : "addSmall"](body, () => this.recordWaste(source, session))
+    // No quota of a group applies to these requests, which any host may send.
+    const waitMs = isCall ? 0 : this.admission.recordReset(client, performance.now())
+    if (waitMs > 0) await sleep(waitMs, undefined, { ref: false })
     // Some clients send thousands of requests and cancel them in the same packets. Deferring lets
     // the cancellations arrive first, so that those requests are never handled.
     if ("stream" in request) await nextIteration()
@@ -473,7 +490,8 @@ class NodeServer implements Listener {
       remote: source.remote,
       isDraining: this.isDraining,
       admit: (evict) => this.admitHandshake(source, evict, stream.session),
-      limitRequest: () => this.partialRequests.addSmall(stream)
+      limitRequest: () =>
+        this.partialRequests.addSmall(stream, () => this.recordWaste(source, stream.session))
     })
   }
 
@@ -538,6 +556,8 @@ const REJECTION_CODES: ReadonlySet<ErrorCode> = new Set([
   "too_early",
   "session_expired"
 ])
+
+const UNLIMITED_RESETS = 2 ** 28
 
 const EVICTED = "evicted a pending handshake to free capacity"
 const UNKNOWN_SERVICE = makeUnaryError("unimplemented", "this host does not serve that service")

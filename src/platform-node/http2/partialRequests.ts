@@ -10,6 +10,9 @@ import type { Limits } from "../../base/limits.ts"
 
 type Request = ServerHttp2Stream | IncomingMessage
 
+/** Called for every `DISCARD_BYTES` of a body that are discarded. Returns false to reset it. */
+type DiscardListener = () => boolean
+const DISCARD_BYTES = 16_384
 /** The memory that a chunk occupies, however few bytes it contains. */
 const CHUNK_BYTES_MIN = 256
 /** The memory that the objects of a call occupy while its reply is unread. */
@@ -29,9 +32,10 @@ export class PartialRequests {
   }
 
   /** Limits a call that the node will serve, until its body has arrived. */
-  add(request: Request): void {
+  add(request: Request, onDiscard: DiscardListener): void {
     if (!hasBody(request)) return
-    this.limitBody(request, this.limits.batchBytesMax + this.limits.smallRequestBytesMax)
+    const { batchBytesMax, smallRequestBytesMax } = this.limits
+    this.limitBody(request, batchBytesMax + smallRequestBytesMax, onDiscard)
     request.once("end", () => this.release(request))
   }
 
@@ -39,14 +43,14 @@ export class PartialRequests {
    * Limits a request that any host may send, until the caller has received the reply. Its reader
    * must reject a message that exceeds `smallRequestBytesMax`, because the body may be truncated.
    */
-  addSmall(request: Request): void {
+  addSmall(request: Request, onDiscard: DiscardListener): void {
     if (request instanceof IncomingMessage) {
       if (!hasBody(request)) return
       // An HTTP/1.1 connection has only one reply at a time.
       request.once("end", () => this.release(request))
     }
     // A reflection stream contains many messages.
-    this.limitBody(request, 4 * this.limits.smallRequestBytesMax)
+    this.limitBody(request, 4 * this.limits.smallRequestBytesMax, onDiscard)
   }
 
   /** Stops limiting a request whose body has arrived. */
@@ -91,10 +95,11 @@ export class PartialRequests {
    * Discards the part of a body that exceeds `bytesMax`. The reader has rejected the request by
    * then, and a reset would keep its error from the caller.
    */
-  private limitBody(request: Request, bytesMax: number): void {
+  private limitBody(request: Request, bytesMax: number, onDiscard: DiscardListener): void {
     // Part of the body may have arrived with the headers.
     let bytes = request.readableLength
     let cost = bytes
+    let discarded = 0
     request.once("close", () => this.release(request))
     this.requests.charge(request, cost)
     // Intercept `push`, because a "data" listener would consume the body before its reader starts.
@@ -104,6 +109,11 @@ export class PartialRequests {
       // Copy, because a chunk is a view that would keep the socket's whole read buffer alive.
       const kept = new Uint8Array(chunk.subarray(0, Math.max(0, bytesMax - bytes)))
       bytes += kept.length
+      discarded += chunk.length - kept.length
+      if (discarded >= DISCARD_BYTES) {
+        discarded %= DISCARD_BYTES
+        if (!onDiscard()) this.requests.reset(request)
+      }
       // A request that has been reset can still receive the chunks that were already read.
       if (kept.length > 0 && this.requests.has(request)) {
         const chunkCost = Math.max(kept.length, CHUNK_BYTES_MIN)
