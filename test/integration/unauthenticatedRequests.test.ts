@@ -2,9 +2,12 @@
 import { once } from "node:events"
 import { type ClientHttp2Stream, connect, constants, type Settings } from "node:http2"
 import { connect as connectTcp } from "node:net"
+import { gzipSync } from "node:zlib"
+import type { DescService } from "@bufbuild/protobuf"
+import { ListValueSchema, MethodOptions_IdempotencyLevel } from "@bufbuild/protobuf/wkt"
 import { Effect } from "effect"
 import { describe, expect, it, onTestFinished } from "vitest"
-import { LIMITS, type Limits } from "../../src/base/limits.ts"
+import { DECODING_LIMITS, LIMITS, type Limits } from "../../src/base/limits.ts"
 import { makeConnectTransport } from "../../src/platform-node/http2/connectTransport.ts"
 import { splitHostPort } from "../../src/platform-node/http2/http2Sessions.ts"
 import { makeUnaryError } from "../../src/runtime/transport/Transport.ts"
@@ -25,14 +28,14 @@ const GRPC = { "content-type": "application/grpc" }
 const NEVER_READS = { initialWindowSize: 0 }
 const RESET = constants.NGHTTP2_ENHANCE_YOUR_CALM
 
-const listen = async (change: Partial<Limits> = {}) => {
+const listen = async (change: Partial<Limits> = {}, service: DescService = Kv.descriptor) => {
   const at = await findFreeAddress()
   const recorder = new ConnectionRecorder()
   const listener = await Effect.runPromise(
     makeConnectTransport({ ...LIMITS, shutdownMs: 50, ...change }).listen(at, {
       ...makeHostServices(() => recorder.events),
-      services: [Kv.descriptor],
-      reflectedServices: [Kv.descriptor],
+      services: [service],
+      reflectedServices: [service],
       checkUnary: (method) =>
         `/${method}` === REJECTED ? makeUnaryError("unauthenticated", "no key") : undefined,
       unary: (_, done) => {
@@ -113,6 +116,48 @@ describe("health and reflection", () => {
     const reflection = await readText(request(REFLECT, GRPC).end(query))
     expect([health, reflection].join()).toMatch(/unknown service.*not found/s)
     expect([health, reflection].join()).not.toContain("echo")
+  })
+})
+
+describe("a standard client's request", () => {
+  const idempotency = MethodOptions_IdempotencyLevel.NO_SIDE_EFFECTS
+  const methods = Kv.descriptor.methods.map((it) => ({
+    ...it,
+    input: ListValueSchema,
+    idempotency
+  }))
+  const binary = (count: number) => Buffer.alloc(2 * count, Uint8Array.of(10, 0))
+  const json = (count: number, item = "{}") => Buffer.from(`[${new Array(count).fill(item)}]`)
+  const post = (type: string, body: Buffer, headers = {}): [string, object, Buffer] => [
+    SERVED,
+    { "content-type": `application/${type}`, ...headers },
+    body
+  ]
+  const GZIP = { "content-encoding": "gzip", "grpc-encoding": "gzip" }
+  const requests: Record<string, (count: number) => [string, object, Buffer?]> = {
+    binary: (count) => post("proto", binary(count)),
+    JSON: (count) => post("json", json(count)),
+    "JSON with sparse keys": (count) => post("json", json(Math.ceil(count / 90), '{"1000":1}')),
+    gzip: (count) => post("proto", gzipSync(binary(count)), GZIP),
+    "gRPC-Web": (count) => post("grpc-web", envelope(binary(count))),
+    "gRPC-Web with gzip": (count) =>
+      post("grpc-web", envelope(gzipSync(binary(count))).fill(1, 0, 1), GZIP),
+    GET: (count) => {
+      const message = gzipSync(binary(count)).toString("base64url")
+      const query = `encoding=proto&base64=1&compression=gzip&message=${message}`
+      return [`${SERVED}?${query}`, { ":method": "GET" }]
+    }
+  }
+
+  it.each(Object.keys(requests))("in %s has its elements counted before decoding", async (name) => {
+    const request = open((await listen({}, { ...Kv.descriptor, methods })).at)
+    const send = async (count: number) => {
+      const [path, headers, body] = requests[name]!(count)
+      const stream = request(path, headers)
+      return decodeURIComponent(await readText(body ? stream.end(body) : stream))
+    }
+    expect(await send(10)).not.toMatch(/invalid|grpc-status: [^0]/)
+    expect(await send(DECODING_LIMITS.elementsMax + 1)).toContain("more than 65536 nested")
   })
 })
 

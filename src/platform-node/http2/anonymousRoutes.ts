@@ -34,6 +34,7 @@ import { LINK_CONTENT_TYPE } from "./frameStream.ts"
 import { makeGzip } from "./gzip.ts"
 import { makeHealthService } from "./health.ts"
 import { collectImports, Reflection } from "./reflection.ts"
+import { checkElements, shareBody } from "./requestElements.ts"
 
 type Routes = ReturnType<typeof connectNodeAdapter>
 export type HttpRequest = Http2ServerRequest | IncomingMessage
@@ -129,8 +130,14 @@ export class AnonymousServer {
           // Reflection lists exactly the services that standard clients may call.
           const isOpen = host.reflectedServices?.some((it) => it.typeName === service.typeName)
           const readMaxBytes = isOpen ? limits.batchBytesMax + 16 : limits.smallRequestBytesMax
-          const options = { readMaxBytes, requestGate: checkHeaders }
+          const requestGate = (context: HandlerContext) => {
+            checkHeaders(context)
+            return checkElements(context, gzip, readMaxBytes)
+          }
+          const options = { readMaxBytes, requestGate }
           router.service(service, methods as Partial<ServiceImpl<DescService>>, options)
+          const added = router.handlers.splice(-service.methods.length)
+          router.handlers.push(...added.map((handler) => shareBody(handler, readMaxBytes)))
         }
         router.service(Health, makeHealthService(host, limits), {
           shutdownSignal: this.stopping.signal

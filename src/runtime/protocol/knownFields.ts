@@ -72,6 +72,32 @@ export const measureElements = (schema: DescMessage, bytes: Uint8Array): number 
   return scanner.elementBytes
 }
 
+/**
+ * Like {@link measureElements}, but for the result of `JSON.parse`. It ignores scalars, whose cost
+ * is proportional to their size.
+ * @throws RangeError if the value has too many elements
+ */
+export const checkJsonElements = (json: unknown): void => {
+  const pending = [json]
+  for (let elements = 0; pending.length > 0; ) {
+    const value = pending.pop()
+    if (typeof value !== "object" || value === null) continue
+    const isList = Array.isArray(value)
+    let highest = 0
+    for (const key of isList ? [] : Object.keys(value)) {
+      const bytes = getGapBytes(highest, Number(key))
+      if (bytes > 0) highest = Number(key)
+      elements += Math.floor(bytes / OBJECT_BYTES)
+    }
+    for (const child of isList ? value : Object.values(value)) {
+      if (typeof child !== "object") continue
+      if (!Array.isArray(child) || isList) elements++
+      pending.push(child)
+    }
+    if (elements > ELEMENTS_MAX) throw new RangeError(TOO_MANY_ELEMENTS)
+  }
+}
+
 /** Returns false if the type itself bounds the number of elements in a message. */
 export const hasElements = (schema: DescMessage, within: Array<DescMessage> = []): boolean =>
   within.includes(schema) ||
@@ -96,6 +122,14 @@ const SLOT_BYTES = 12
 const GAP_MAX = 1_024
 const SPARSE_SLOTS_MAX = 8_192
 
+/** Returns the memory by which an integer key extends a map whose highest such key is `highest`. */
+const getGapBytes = (highest: number, index: number): number =>
+  index > highest && index <= Math.min(1.5 * highest + GAP_MAX + 16, SPARSE_SLOTS_MAX)
+    ? SLOT_BYTES * (index - highest)
+    : 0
+
+const TOO_MANY_ELEMENTS = `more than ${ELEMENTS_MAX} nested messages, list items and map entries`
+
 class UnknownFieldError extends Error {}
 
 /** The same limit as in `@bufbuild/protobuf`. */
@@ -118,8 +152,7 @@ class Scanner {
   private countElement(bytes: number, elements = 1): void {
     this.elementBytes += bytes
     this.elements += elements
-    if (this.elements <= ELEMENTS_MAX) return
-    throw new RangeError(`more than ${ELEMENTS_MAX} nested messages, list items and map entries`)
+    if (this.elements > ELEMENTS_MAX) throw new RangeError(TOO_MANY_ELEMENTS)
   }
 
   /** Scans up to `end`, or up to the end-group tag of a message with delimited encoding. */
@@ -135,12 +168,10 @@ class Scanner {
         throw new UnknownFieldError(`unknown field ${number} in ${schema.typeName}`)
       else if (field.fieldKind === "map") {
         const index = this.mapEntry(field, wireType, depth)
-        const highest = highestIndexes?.get(field) ?? 0
-        if (index <= highest || index > Math.min(1.5 * highest + GAP_MAX + 16, SPARSE_SLOTS_MAX))
-          continue
+        const bytes = getGapBytes(highestIndexes?.get(field) ?? 0, index)
+        if (bytes === 0) continue
         highestIndexes ??= new Map()
         highestIndexes.set(field, index)
-        const bytes = SLOT_BYTES * (index - highest)
         this.countElement(bytes, Math.floor(bytes / OBJECT_BYTES))
       } else if (isPacked(field, wireType)) this.packed(field, depth)
       else this.value(field, wireType, depth)

@@ -1,0 +1,88 @@
+/**
+ * Applies `DECODING_LIMITS` to a standard client's request before Connect decodes it. Connect limits
+ * only the size of a message, and has no hook between reading and decoding it.
+ */
+import { Code, ConnectError, createContextKey, type HandlerContext } from "@connectrpc/connect"
+import type { Compression, UniversalHandler } from "@connectrpc/connect/protocol"
+import { getErrorMessage } from "../../base/errorMessage.ts"
+import {
+  checkJsonElements,
+  hasElements,
+  measureElements
+} from "../../runtime/protocol/knownFields.ts"
+
+/** The flags and the length that precede a message in every protocol but unary Connect. */
+const PREFIX_BYTES = 5
+const READ_BODY = createContextKey<(() => Promise<Buffer>) | undefined>(undefined)
+
+/** Lets {@link checkElements} read a request's body before the handler does. */
+export const shareBody = (handler: UniversalHandler, readMaxBytes: number): UniversalHandler => {
+  if (!hasElements(handler.method.input)) return handler
+  const handle: (...args: Parameters<UniversalHandler>) => ReturnType<UniversalHandler> = (
+    request
+  ) => {
+    let body: Promise<Buffer> | undefined
+    const read = () => (body ??= readBody(request.body as AsyncIterable<Uint8Array>, readMaxBytes))
+    request.contextValues!.set(READ_BODY, read)
+    const replay = async function* () {
+      yield await read()
+    }
+    return handler({ ...request, body: replay() })
+  }
+  return Object.assign(handle, handler)
+}
+
+/** Stops reading once the body is so large that Connect will reject it. */
+const readBody = async (body: AsyncIterable<Uint8Array>, bytesMax: number): Promise<Buffer> => {
+  const chunks: Array<Uint8Array> = []
+  const iterator = body[Symbol.asyncIterator]()
+  // Leaving a `for await` loop would destroy the stream on which the error must be sent.
+  for (let bytes = 0; bytes <= PREFIX_BYTES + bytesMax; ) {
+    const { done, value } = await iterator.next()
+    if (done) break
+    chunks.push(value)
+    bytes += value.length
+  }
+  return Buffer.concat(chunks)
+}
+
+/** @throws ConnectError if the request is malformed or has too many elements */
+export const checkElements = async (
+  context: HandlerContext,
+  gzip: Compression,
+  readMaxBytes: number
+): Promise<void> => {
+  const read = context.values.get(READ_BODY)
+  if (read === undefined) return
+  const { bytes, isJson, isCompressed } =
+    context.requestMethod === "GET" ? parseQuery(context) : parseBody(context, await read())
+  if (bytes.length > readMaxBytes) return
+  const message = isCompressed ? await gzip.decompress(bytes, readMaxBytes) : bytes
+  try {
+    if (isJson) checkJsonElements(JSON.parse(new TextDecoder().decode(message)))
+    else measureElements(context.method.input, message)
+  } catch (error) {
+    throw new ConnectError(`invalid request: ${getErrorMessage(error)}`, Code.InvalidArgument)
+  }
+}
+
+const parseQuery = ({ url }: HandlerContext) => {
+  const query = new URL(url).searchParams
+  return {
+    bytes: Buffer.from(query.get("message") ?? "", query.get("base64") === "1" ? "base64" : "utf8"),
+    isJson: query.get("encoding") === "json",
+    isCompressed: query.get("compression") === "gzip"
+  }
+}
+
+const parseBody = ({ requestHeader }: HandlerContext, body: Buffer) => {
+  const type = requestHeader.get("content-type")!.toLowerCase()
+  const isJson = type.includes("json")
+  if (!/^application\/(grpc|connect)/.test(type))
+    return { bytes: body, isJson, isCompressed: requestHeader.get("content-encoding") === "gzip" }
+  const bytes = body.subarray(PREFIX_BYTES)
+  // Connect would decode a second message before it rejects it.
+  if (bytes.length > 0 && bytes.length > body.readUInt32BE(1))
+    throw new ConnectError("protocol error: received extra input message", Code.Unimplemented)
+  return { bytes, isJson, isCompressed: (body[0]! & 1) === 1 }
+}
