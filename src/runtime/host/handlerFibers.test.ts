@@ -16,7 +16,15 @@ const cases = {
     const start = () => Effect.as(resource as Effect.Effect<void>, Stream.never)
     const encode = () => new Uint8Array()
     const response = new ResponseBuilder()
-    const read = { ...name, quotaName: name.client, received: 0, start, encode, response }
+    const read = {
+      ...name,
+      quotaName: name.client,
+      received: 0,
+      requestBytes: 0,
+      start,
+      encode,
+      response
+    }
     const open = HandlerStreams.use((streams) => streams.read(read))
     const close = HandlerStreams.useSync((streams) => streams.end(name))
     fibers.start(1, open, undefined, () => {})

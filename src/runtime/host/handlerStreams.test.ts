@@ -21,6 +21,7 @@ it("OpenStreams closes an idle stream unless its client sends keep-alives", asyn
         client: "a",
         quotaName: "a",
         received: 0,
+        requestBytes: 0,
         start: quiet,
         encode,
         response
@@ -43,6 +44,7 @@ it("OpenStreams closes an idle stream unless its client sends keep-alives", asyn
     client: "a",
     quotaName: "a",
     received: 0,
+    requestBytes: 0,
     encode,
     response,
     start: undefined
@@ -57,6 +59,7 @@ it("OpenStreams does not let another client read or close a stream whose ID it k
     client: "a",
     quotaName: "a",
     received: 0,
+    requestBytes: 0,
     encode,
     start: undefined,
     response
@@ -71,21 +74,34 @@ it("OpenStreams does not let another client read or close a stream whose ID it k
   await Effect.runPromise(streams.stop)
 })
 
-it("OpenStreams limits each client to half of the free streams", async () => {
-  const streams = new OpenStreams()
-  const read = (number: number, quotaName: string) => {
-    const stream = new Uint8Array(16)
-    new DataView(stream.buffer).setUint32(0, number)
-    const start = () => Effect.succeed(Stream.concat(Stream.make(stream), Stream.never))
-    const request = { stream, client: "", quotaName, received: 0, start, encode, response }
-    return Effect.runPromise(streams.read(request))
+it.each([1, 4])(
+  "OpenStreams limits each client to half of the free capacity, at %i MiB per stream",
+  async (weight) => {
+    const requestBytes = weight * LIMITS.bodyBytesMax - 1
+    const streams = new OpenStreams()
+    const read = (number: number, quotaName: string) => {
+      const stream = new Uint8Array(16)
+      new DataView(stream.buffer).setUint32(0, number)
+      const start = () => Effect.succeed(Stream.concat(Stream.make(stream), Stream.never))
+      const request = {
+        stream,
+        client: "",
+        quotaName,
+        received: 0,
+        start,
+        encode,
+        response,
+        requestBytes
+      }
+      return Effect.runPromise(streams.read(request))
+    }
+    const half = LIMITS.streamsMax / 2 / weight
+    for (let i = 0; i < half; i++) void read(i, "a")
+    expect(await read(half, "a")).toBe("full")
+    for (let i = half; i < 1.5 * half; i++) void read(i, "b")
+    expect(await read(2 * half, "b")).toBe("full")
+    expect(await read(2 * half, "c")).toMatchObject({ items: [expect.anything()] })
+    await Effect.runPromise(streams.stop)
+    expect(streams.count).toBe(0)
   }
-  const half = LIMITS.streamsMax / 2
-  for (let i = 0; i < half; i++) void read(i, "a")
-  expect(await read(half, "a")).toBe("full")
-  for (let i = half; i < 1.5 * half; i++) void read(i, "b")
-  expect(await read(2 * half, "b")).toBe("full")
-  expect(await read(2 * half, "c")).toMatchObject({ items: [expect.anything()] })
-  await Effect.runPromise(streams.stop)
-  expect(streams.count).toBe(0)
-})
+)

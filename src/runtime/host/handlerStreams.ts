@@ -48,6 +48,8 @@ export interface StreamRead {
   readonly received: number
   /** Creates the stream. It is `undefined` if an earlier call has already done so. */
   readonly start: StreamStarter | undefined
+  /** The memory of the decoded request, which the stream keeps. */
+  readonly requestBytes: number
   readonly encode: (item: object) => Uint8Array
   /** This call's response, which carries the stream's headers and trailers. */
   readonly response: CallResponse
@@ -68,6 +70,8 @@ const noop = (): void => {}
 /** A running stream, its buffer, and at most one pending read. */
 class OpenStream {
   readonly quotaName: string
+  /** How many streams this one counts as, which is more than one if its request is large. */
+  readonly weight: number
   private readonly encode: StreamRead["encode"]
   private readonly buffer = new StreamBuffer(LIMITS.streamBytesMax)
   private readonly close: () => void
@@ -86,11 +90,12 @@ class OpenStream {
   private idleTimer: ReturnType<typeof setTimeout> | undefined
 
   constructor(
-    { quotaName, encode }: StreamRead,
+    { quotaName, requestBytes, encode }: StreamRead,
     close: () => void,
     onUnreadExit: UnreadExitHandler
   ) {
     this.quotaName = quotaName
+    this.weight = 1 + Math.floor(requestBytes / LIMITS.bodyBytesMax)
     this.encode = encode
     this.close = close
     this.onUnreadExit = onUnreadExit
@@ -247,9 +252,12 @@ export class OpenStreams {
   }
 
   private isFullFor(quotaName: string): boolean {
-    const countClientStreams = () =>
-      [...this.open.values()].filter((open) => open.quotaName === quotaName).length
-    return !withinFairShare(this.open.size, LIMITS.streamsMax, countClientStreams)
+    let [used, held] = [0, 0]
+    for (const open of this.open.values()) {
+      used += open.weight
+      if (open.quotaName === quotaName) held += open.weight
+    }
+    return !withinFairShare(used, LIMITS.streamsMax, () => held)
   }
 
   /** Keeps a stream open while its client is still processing earlier items. */

@@ -23,6 +23,7 @@ import type { HandlerError } from "./HandlerError.ts"
 /** A `ReadStreamRequest` in which the method's own request has been decoded. */
 interface DecodedRead extends Omit<ReadStreamRequest, "request"> {
   readonly request: object | undefined
+  readonly requestBytes: number
 }
 export type StreamResult =
   | Stream.Stream<object, HandlerError>
@@ -45,7 +46,8 @@ export const makeStreamMethod = (
   input: makeReadCodec(getCodec(input)),
   output: getCodec(ReadStreamResponseSchema),
   handler: (context: any) => {
-    const { stream, received, action, request, deadlineMs }: DecodedRead = context.message
+    const { stream, received, action, request, requestBytes, deadlineMs }: DecodedRead =
+      context.message
     const {
       call: { client, quotaName },
       response
@@ -64,7 +66,7 @@ export const makeStreamMethod = (
         return Effect.succeed(streams.keepAlive({ stream, client }))
       if (action === ReadStreamRequest_Action.CLOSE)
         return Effect.succeed(streams.end({ stream, client }))
-      const read = { stream, client, quotaName, start, encode, response }
+      const read = { stream, client, quotaName, start, requestBytes, encode, response }
       return streams.read({ ...read, received: Number(received) })
     })
     return Effect.map(batch, (items) =>
@@ -80,7 +82,9 @@ const makeReadCodec = (request: Codec): Codec => ({
       throw new Error(
         `invalid stream ID: ${read.stream.length} bytes (expected ${STREAM_ID_BYTES})`
       )
-    return { ...read, request: read.request && request.decode(read.request) }
+    const body = read.request
+    const requestBytes = body === undefined ? 0 : body.length + (request.measure?.(body) ?? 0)
+    return { ...read, request: body && request.decode(body), requestBytes }
   },
   encode: (read) => toBinary(ReadStreamRequestSchema, create(ReadStreamRequestSchema, read)),
   measure: (bytes) => {
