@@ -18,6 +18,7 @@ import { bytesEqual, fromHex, toHex } from "../../base/bytes.ts"
 import { getErrorHint, getErrorMessage, isDataLoss } from "../../base/errorMessage.ts"
 import { LIMITS } from "../../base/limits.ts"
 import type { Disk, DiskFailure } from "../../base/ports.ts"
+import { sha256 } from "../../base/sha256.ts"
 import { encodeMetadataFile, readMetadataFile } from "../../server/wal/metadataFile.ts"
 import type { StorageProblem } from "../../server/wal/wal.ts"
 import { decodePlan, type GroupPlan, toEpochPlan } from "../group/groupPlan.ts"
@@ -52,6 +53,8 @@ interface EpochManifest {
   readonly canceled: ReadonlyArray<GroupPlan>
   /** By epoch number. See {@link EpochStore.getRequesters}. */
   readonly requesters: Readonly<Record<number, Requesters>>
+  /** See {@link EpochStore.recordAccess}. */
+  readonly fileAccess?: string | undefined
   readonly recovered?: RecoveryPoint | undefined
 }
 
@@ -75,6 +78,7 @@ interface EpochsFile {
   readonly live: ReadonlyArray<unknown>
   readonly canceled: ReadonlyArray<unknown>
   readonly requesters: EpochManifest["requesters"]
+  readonly fileAccess?: string | undefined
   readonly recovered?: { readonly index: number; readonly digests: ReadonlyArray<string> }
 }
 
@@ -153,6 +157,21 @@ export class EpochStore {
   getRequesters({ number, group }: GroupPlan): Requesters {
     const [earlier, current] = [this.manifest.requesters[number] ?? [], listRequesters(group)]
     return earlier === "any" || current === "any" ? "any" : [...new Set([...earlier, ...current])]
+  }
+
+  /**
+   * Records whom the group file admits. Returns false instead if that list has changed in a file
+   * that the node no longer follows, where removing a client would have no effect.
+   *
+   * @throws Error if the disk fails
+   */
+  recordAccess({ clients, operators }: GroupPlan["group"], isFollowed: boolean): boolean {
+    const lists = [clients === "any" ? clients : [...clients].sort(), [...(operators ?? [])].sort()]
+    const fileAccess = toHex(sha256(new TextEncoder().encode(JSON.stringify(lists))))
+    const previous = this.manifest.fileAccess
+    if (!isFollowed) return (previous ?? fileAccess) === fileAccess
+    if (previous !== fileAccess) this.write({ ...this.manifest, fileAccess })
+    return true
   }
 
   /**
@@ -273,6 +292,7 @@ export class EpochStore {
       live: live.map(toGroupJson),
       canceled: canceled.map(toGroupJson),
       requesters,
+      fileAccess: manifest.fileAccess,
       ...(recovered && {
         recovered: { index: recovered.index, digests: recovered.digests.map(toHex) }
       })

@@ -101,12 +101,27 @@ export class ReplicaEpochs implements Reconfigurator {
    * @throws ReplicaError if an epoch cannot start
    */
   *openAll(): Generator<number, void> {
-    for (const plan of this.plans()) {
+    const plans = this.plans()
+    const isFollowed = plans.at(-1)!.group === this.group
+    if (!isFollowed) this.recordAccess(false)
+    for (const plan of plans) {
       if (this.store?.live.some(({ number }) => number === plan.number)) this.core.add(plan)
       else this.core.announce(plan)
       for (const next of this.unopened.splice(0)) yield* this.startRuntime(next)
     }
+    if (isFollowed) this.recordAccess(true)
     this.starting = false
+  }
+
+  private recordAccess(isFollowed: boolean): void {
+    const { store, group } = this
+    if (store?.supportsEpochs !== true) return
+    if (this.withDisk(() => store.recordAccess(group, isFollowed))) return
+    throw this.makeError(
+      group.epoch,
+      '"clients" or "operators" changed in a group file that describes an earlier epoch',
+      "make the change in the group file of the current epoch"
+    )
   }
 
   /** Connects all epochs to their members and clients. */

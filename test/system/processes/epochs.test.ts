@@ -281,6 +281,19 @@ describe("reconfiguration", () => {
       assert.match(String(failure), /other members or quorums|belongs to a durable group/)
     }).pipe(Effect.scoped)
   )
+
+  it.live("refuses to restart after a change of the clients in an outdated group file", () =>
+    Effect.gen(function* () {
+      const at = yield* place
+      const announce = ({ reconfigurator }: { reconfigurator: Reconfigurator }) =>
+        reconfigurator.announce(at.files[1]!)
+      yield* Effect.scoped(Effect.flatMap(node(at, 1, 1), announce))
+      yield* Effect.scoped(node(at, 1, 1))
+      writeFileSync(getEpochFile(at.folder, 1), JSON.stringify({ ...at.files[0], clients: [] }))
+      assert.include(String(yield* Effect.flip(node(at, 1, 1))), "describes an earlier epoch")
+      yield* node(at, 1, 2)
+    }).pipe(Effect.scoped)
+  )
 })
 
 it.live("the reconfigurable example announces and activates an epoch on signals", () =>
