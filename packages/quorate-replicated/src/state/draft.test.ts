@@ -15,3 +15,12 @@ it("commands and patches keep the state's objects out of V8's slow dictionary mo
     expect(objects.filter(([, it]) => !hasFastProperties(it)).map(([name]) => name)).toEqual([])
   }
 })
+
+it("a command does not expand an object's sparse integer keys into an array", () => {
+  const hasHashedElements = new Function("object", "return %HasDictionaryElements(object)")
+  let box = makeBox({ byId: {} as Record<string, number> })
+  for (const key of ["1000", "other"]) {
+    box = runInBox(box, ({ byId }) => void (byId[key] = 1)).box
+    expect(hasHashedElements(box.state.byId)).toBe(true)
+  }
+})

@@ -5,7 +5,7 @@
  * large object is therefore stored as a shared base plus an overlay, a linked list of later writes.
  * It is flattened into a plain object when a reader needs one or when the overlay grows too long.
  */
-import { copyFields, INSPECT } from "quorate/internal"
+import { copyFields, INSPECT, prepareForKey } from "quorate/internal"
 import { markInState } from "./frozen.ts"
 
 export type FrozenRecord = Readonly<Record<string, unknown>>
@@ -108,12 +108,14 @@ const copyWith = (base: FrozenRecord, written: Writes) => {
   let size = 0
   // This loop is twice as fast as `Object.assign` for thousands of properties.
   for (const key in base) {
+    prepareForKey(made, key, size)
     made[key] = largeByKey?.has(key) ? undefined : base[key]
     size++
   }
   for (const [key, value] of written) {
     if (Object.hasOwn(made, key)) size--
     largeByKey?.delete(key)
+    prepareForKey(made, key, size)
     if (value === DELETED) Reflect.deleteProperty(made, key)
     else made[key] = value
     if (value instanceof LargeObject) largeByKey = (largeByKey ?? new Map()).set(key, value)
